@@ -31,21 +31,26 @@ import (
 func NewDocker() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "docker", Short: "Make Docker Engine reject revoked client certificates",
-		Long: `Docker Engine with certificates of an authority of yours. "holdfast ca issue --profile docker-engine" makes an engine's certificate,
-"holdfast swarm" is about the CA of a swarm, and "holdfast proxy" is a front for an engine that also cuts live streams.`,
+		Long: `Protect Docker Engine with certificates from a named CA.
+"holdfast ca issue --profile docker-engine" issues the engine's certificate, and
+"holdfast swarm" manages the CA of a swarm. "holdfast proxy" runs in front of an
+engine and also closes the open streams of revoked clients.`,
 		Example: "  holdfast docker authz /etc/docker/tls",
 	}
 	cmd.AddCommand(newDockerAuthz())
 	return cmd
 }
 
-// rulesHelp is the part of the help texts about --rules; a test reads the example.
-const rulesHelp = `Without --rules, everybody with a good certificate may do everything. FILE has a rule for each user, by the common name of the
-certificate; SIGHUP reads it again:
+// rulesHelp is the help text for --rules. A test parses its example.
+const rulesHelp = `Without --rules, every client with a valid certificate has full access. The
+rules file has one rule per user, who is identified by the certificate's common
+name. SIGHUP reloads the file.
 
 ` + indentedRules + `
-read-only is what ps, images, inspect, logs, stats, events and info ask; no files of containers, no keys of a swarm. In a path, * is
-one part and ** one or more, as in POST /images/**/push. Who may create containers, or exec in them, is root on the host.`
+read-only allows the requests made by ps, images, inspect, logs, stats, events
+and info. It does not allow reading container files or swarm keys. In a path, *
+matches one segment and ** matches one or more, as in POST /images/**/push. A
+user who may create containers or exec in them has root access to the host.`
 
 const indentedRules = `  users:
     ann: all
@@ -54,27 +59,27 @@ const indentedRules = `  users:
   others: none          # all, read-only, none or a list; default: none
 `
 
-// followFlags say whose revocations are followed, and how.
+// followFlags holds the flags for revocation checks and access rules.
 type followFlags struct {
 	grace time.Duration
 	rules string
 
-	trackers []*certagent.Tracker // of follower
+	trackers []*certagent.Tracker // set by the follower method
 }
 
 func (f *followFlags) flags(cmd *cobra.Command) {
-	cmdutil.DurationVar(cmd.Flags(), &f.grace, "grace", crlwatch.Limit, "how long clients are let in while the cluster does not answer")
-	cmd.Flags().StringVar(&f.rules, "rules", "", "file with what each user may do, YAML")
+	cmdutil.DurationVar(cmd.Flags(), &f.grace, "grace", crlwatch.Limit, "how long to keep accepting clients while the cluster is unreachable")
+	cmd.Flags().StringVar(&f.rules, "rules", "", "YAML file with the access rules for each user")
 }
 
 func (f *followFlags) check() error {
 	if f.grace < 2*time.Second {
-		return cmdutil.UsageError(errors.New("--grace: at least 2s, because the cluster is asked twice a second"))
+		return cmdutil.UsageError(errors.New("--grace must be at least 2s, because the cluster is polled twice a second"))
 	}
 	return nil
 }
 
-// readRules reads --rules; nil without it.
+// readRules reads the --rules file. It returns nil if the flag is not set.
 func (f *followFlags) readRules() (*dockerauthz.Rules, error) {
 	if f.rules == "" {
 		return nil, nil
@@ -90,7 +95,7 @@ func (f *followFlags) readRules() (*dockerauthz.Rules, error) {
 	return r, nil
 }
 
-// keepRules reads --rules again at each SIGHUP, and gives them to set.
+// keepRules reloads the --rules file on each SIGHUP and passes the rules to set.
 func (f *followFlags) keepRules(ctx context.Context, log *slog.Logger, set func(*dockerauthz.Rules)) {
 	again := make(chan os.Signal, 1)
 	signal.Notify(again, syscall.SIGHUP)
@@ -102,16 +107,17 @@ func (f *followFlags) keepRules(ctx context.Context, log *slog.Logger, set func(
 		case <-again:
 			r, err := f.readRules()
 			if err != nil {
-				log.Error("the rules stay as they were", "error", err)
+				log.Error("cannot reload the rules; keeping the previous rules", "error", err)
 				continue
 			}
 			set(r)
-			log.Info("the rules were read again")
+			log.Info("reloaded the rules")
 		}
 	}
 }
 
-// follower follows the authorities that places name: directories of `holdfast ca issue`, or files of `holdfast ca show --output renew`.
+// follower returns a Follower for the CRLs of the given CAs. Each path is a directory written by
+// `holdfast ca issue`, or a file that contains the output of `holdfast ca show --output renew`.
 func (f *followFlags) follower(places []string, log *slog.Logger, changed func()) (*crlwatch.Follower, error) {
 	o := crlwatch.Options{
 		Limit: f.grace, Now: time.Now, Log: log, Changed: changed,
@@ -132,10 +138,11 @@ func (f *followFlags) follower(places []string, log *slog.Logger, changed func()
 	return crlwatch.New(o), nil
 }
 
-// firstAnswer is how long a program waits for the cluster before it serves.
+// firstAnswer is how long to wait for the cluster's first response before serving.
 const firstAnswer = 3 * time.Second
 
-// runFollower follows until ctx ends. It returns when the cluster has answered, or does not seem to.
+// runFollower starts following CRLs in the background until ctx is done. It returns after the
+// cluster's first response, or after firstResponseTimeout.
 func (f *followFlags) runFollower(ctx context.Context, work *sync.WaitGroup, follower *crlwatch.Follower, log *slog.Logger) {
 	for _, tracker := range f.trackers {
 		work.Go(func() { tracker.Run(ctx, log) })
@@ -155,30 +162,41 @@ func newDockerAuthz() *cobra.Command {
 	var f followFlags
 	var listen string
 	cmd := &cobra.Command{
-		Use: "authz DIR...", Short: "Run as dockerd's authorization plugin: revoked and expired clients are refused", Args: cobra.MinimumNArgs(1),
-		Long: `Run as an authorization plugin of Docker Engine. dockerd reads no revocation lists, but it asks this program about every request:
-who comes over TLS with a certificate that is revoked or has expired is refused, and docker shows why. DIR has the engine's certificate,
-as "holdfast ca issue --profile docker-engine --out DIR" wrote it; its clients have certificates of the same authority. For clients of
-another one add a file of "holdfast ca show NAME --output renew".
+		Use: "authz DIR...", Short: "Run a dockerd plugin that rejects revoked clients", Args: cobra.MinimumNArgs(1),
+		Long: `Run a Docker Engine authorization plugin that rejects TLS clients whose
+certificates are revoked or expired. dockerd does not read certificate
+revocation lists (CRLs), but it consults the plugin for every request, and
+docker shows the reason for a rejection.
 
-Then have the engine ask, in /etc/docker/daemon.json, and restart it:
+DIR contains the engine's certificate, as written by "holdfast ca issue
+--profile docker-engine --out DIR". Clients must have certificates from the same
+CA. To accept clients of another CA, add a file that contains the output of
+"holdfast ca show NAME --output renew".
+
+Enable the plugin in /etc/docker/daemon.json, and restart the engine:
 
   {"authorization-plugins": ["holdfast"]}
 
-From then on dockerd neither starts nor answers without the plugin: the unit holdfast-docker-authz starts before docker.service. If the
-plugin cannot run, remove that line and restart docker.
+dockerd then neither starts nor responds without the plugin, so the unit
+holdfast-docker-authz starts before docker.service. If the plugin cannot run,
+remove that line and restart docker.
 
-The signed lists are read at the public ports of the cluster, twice a second; that needs no right and no certificate. While the cluster
-does not answer for longer than --grace, TLS clients are refused. Requests on the engine's local socket pass always, and are logged.
-A request that runs already, such as "docker events", runs on: "holdfast proxy" cuts it. Current engines pass BuildKit's gRPC requests
-to the builder without asking any plugin: only "holdfast proxy" keeps revoked clients from building.
+The plugin polls the cluster's public ports for signed CRLs twice a second,
+which requires no permissions or certificate. If the cluster is unreachable for
+longer than --grace, TLS clients are rejected. Requests on the engine's local
+socket are always allowed, and are logged.
+
+The plugin cannot stop a running request, such as "docker events", but
+"holdfast proxy" can. Current engines pass BuildKit's gRPC requests to the
+builder without consulting any plugin, so only "holdfast proxy" prevents revoked
+clients from building.
 
 ` + rulesHelp,
 		Example: `  holdfast docker authz /etc/docker/tls
   holdfast docker authz /etc/docker/tls --rules /etc/docker/rules.yaml`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runDockerAuthz(cmd, &f, listen, args) },
 	}
-	cmd.Flags().StringVar(&listen, "listen", "unix:///run/docker/plugins/holdfast.sock", "socket for dockerd; its name is that of the plugin")
+	cmd.Flags().StringVar(&listen, "listen", "unix:///run/docker/plugins/holdfast.sock", "socket that dockerd connects to; its file name is the plugin's name")
 	f.flags(cmd)
 	return cmd
 }
@@ -202,7 +220,9 @@ func runDockerAuthz(cmd *cobra.Command, f *followFlags, listen string, places []
 	}
 	asked := make(chan struct{})
 	check := func(leaf *x509.Certificate) error {
-		<-asked // dockerd has held requests back during a restart, and sends them before the lists are read; those of the local socket do not wait
+		// After a restart, dockerd sends its queued requests before the CRLs are loaded, so wait for
+		// them. Requests on the local socket skip this check.
+		<-asked
 		return follower.CheckLeaf(leaf)
 	}
 	plugin := dockerauthz.New(dockerauthz.Options{Revoked: check, Now: time.Now, Log: log})
@@ -222,8 +242,8 @@ func runDockerAuthz(cmd *cobra.Command, f *followFlags, listen string, places []
 	f.runFollower(ctx, &work, follower, log)
 	close(asked)
 	log.Info("serving dockerd", "socket", listen, "rules", f.rules)
-	log.Warn("current Docker engines pass BuildKit's gRPC requests to the builder without asking any plugin, so a revoked client can still build",
-		"hint", "only `holdfast proxy`, in place of dockerd's TLS port, prevents that")
+	log.Warn("current Docker engines pass BuildKit's gRPC requests to the builder without consulting any plugin, so a revoked client can still build",
+		"hint", "to prevent this, use `holdfast proxy` instead of dockerd's TLS port")
 	cmdutil.NotifySystemd("READY=1")
 	select {
 	case err = <-served:

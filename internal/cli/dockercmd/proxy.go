@@ -24,7 +24,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// proxyFlags are the flags of `holdfast proxy`.
+// proxyFlags holds the flags of `holdfast proxy`.
 type proxyFlags struct {
 	followFlags
 	listen, to string
@@ -37,16 +37,22 @@ func NewProxy() *cobra.Command {
 	var f proxyFlags
 	cmd := &cobra.Command{
 		Use: "proxy DIR --listen HOST:PORT --to ADDRESS", Short: "Serve a local socket over mutual TLS, with revocation checks", Args: cobra.ExactArgs(1),
-		Long: `Be the front of a program that does not check certificates, or not well: clients come over TLS with a certificate, and their bytes go
-to a unix socket or a port on this host, whatever protocol they are. DIR has the proxy's certificate, as "holdfast ca issue --out DIR"
-wrote it, and clients need one of the same authority.
+		Long: `Run a mutual TLS proxy in front of a program that does not verify client
+certificates, or does not verify them fully. The proxy forwards any protocol to
+a Unix socket or a port on this host. DIR contains the proxy's certificate, as
+written by "holdfast ca issue --out DIR". Clients need a certificate from the
+same CA.
 
-When a certificate is revoked, its connections are cut within a second, streams too; and when it expires. While the cluster does not answer
-for longer than --grace, clients are refused, and connections are cut. Clients that speak HTTP/1.1 are told why. Renewed certificates are
-read without a restart: "holdfast cert agent DIR" renews them.
+When a certificate is revoked, the proxy closes its connections within a second,
+including streams. It also closes them when the certificate expires. If the
+cluster is unreachable for longer than --grace, the proxy rejects new clients
+and closes existing connections. HTTP/1.1 clients receive the reason. The proxy
+loads renewed certificates without a restart; run "holdfast cert agent DIR" to
+renew them.
 
-The program behind the proxy does not know who the client is: its own socket must not be open to others. With --rules the proxy reads the
-requests of docker clients, and decides about each.
+The program behind the proxy cannot identify clients, so its own socket must not
+be accessible to others. With --rules, the proxy parses Docker API requests and
+authorizes each request.
 
 ` + rulesHelp,
 		Example: `  holdfast proxy /etc/docker/tls --listen 0.0.0.0:2376 \
@@ -56,22 +62,22 @@ requests of docker clients, and decides about each.
 		RunE: func(cmd *cobra.Command, args []string) error { return runProxy(cmd, &f, args[0]) },
 	}
 	s := cmd.Flags()
-	s.StringVar(&f.listen, "listen", "", "HOST:PORT for clients")
-	s.StringVar(&f.to, "to", "", "what is behind the proxy: unix:///PATH, or HOST:PORT on loopback")
-	s.StringArrayVar(&f.clients, "clients", nil, "`directory` with ca.pem and renew.yaml of another authority whose clients are let in too (repeatable)")
-	s.StringArrayVar(&f.names, "name", nil, "common name that is let in (repeatable; default: all)")
+	s.StringVar(&f.listen, "listen", "", "HOST:PORT on which to accept clients")
+	s.StringVar(&f.to, "to", "", "address of the program behind the proxy: unix:///PATH, or a loopback HOST:PORT")
+	s.StringArrayVar(&f.clients, "clients", nil, "`directory` with the ca.pem and renew.yaml of another CA whose clients are also accepted (repeatable)")
+	s.StringArrayVar(&f.names, "name", nil, "client common name to accept (repeatable; default: all)")
 	f.flags(cmd)
 	return cmd
 }
 
-// service returns network and address of --to.
+// service returns the network and address that --to specifies.
 func (f *proxyFlags) service() (network, address string, err error) {
 	if path, ok := strings.CutPrefix(f.to, "unix://"); ok && strings.HasPrefix(path, "/") && path != "/" {
 		return "unix", path, nil
 	}
 	host, _, err := net.SplitHostPort(f.to)
 	if ip := net.ParseIP(host); err != nil || host != "localhost" && (ip == nil || !ip.IsLoopback()) {
-		return "", "", cmdutil.UsageError(fmt.Errorf("--to %q: expected unix:///PATH, or HOST:PORT on loopback, because the way there is not encrypted", f.to))
+		return "", "", cmdutil.UsageError(fmt.Errorf("--to %q: expected unix:///PATH, or HOST:PORT on loopback, because the backend connection is not encrypted", f.to))
 	}
 	return "tcp", f.to, nil
 }
@@ -143,7 +149,7 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 	return err
 }
 
-// identity returns the TLS of the proxy, which reads its files again when they change.
+// identity returns the proxy's TLS identity, which reloads its files when they change.
 func (f *proxyFlags) identity(dir string, o proxy.Options, follower *crlwatch.Follower) (*authn.Identity, error) {
 	files := certagent.In(dir)
 	var more []string
@@ -161,7 +167,7 @@ func (f *proxyFlags) identity(dir string, o proxy.Options, follower *crlwatch.Fo
 		switch err := follower.Check(c); {
 		case errors.Is(err, crlwatch.ErrRevoked):
 			return true, nil
-		case errors.Is(err, crlwatch.ErrSilent): // let in for as long as it takes to say why not
+		case errors.Is(err, crlwatch.ErrSilent): // accept the handshake so that the proxy can report the reason
 			return false, nil
 		default:
 			return false, err

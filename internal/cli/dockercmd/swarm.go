@@ -21,7 +21,8 @@ import (
 func NewSwarm() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "swarm", Short: "Use a Holdfast CA as the external CA of a Docker swarm",
-		Long: `Docker swarms whose CA is an authority of this cluster. The server serves it with --listen-cfssl.`,
+		Long: `Use a CA of this cluster as the external CA of a Docker swarm. The server must
+serve the CA with --listen-cfssl.`,
 		Example: `  holdfast server --listen-cfssl swarm=https://ca.example.com:8888
   holdfast swarm move swarm --url https://ca.example.com:8888`,
 	}
@@ -33,18 +34,23 @@ func newSwarmBootstrap() *cobra.Command {
 	var t cmdutil.Target
 	var dir, cluster, endpoint, output string
 	cmd := &cobra.Command{
-		Use: "bootstrap NAME --url URL", Short: "Prepare an engine so that its new swarm has the authority NAME as its CA from the start", Args: cobra.ExactArgs(1),
-		Long: `Prepare a Docker engine so that its new swarm has the authority NAME as its CA from the start. "docker swarm init" alone ignores
---external-ca and creates its own CA. It accepts an external CA only if the engine's directory contains the certificates of the CA
-and of the first manager. This command writes them: swarm-root-ca.crt, swarm-node.crt and swarm-node.key (0600). Run it as root on
-the engine's host, while the engine is not in a swarm, then run the docker command that it prints.`,
+		Use: "bootstrap NAME --url URL", Short: "Prepare an engine to create a swarm with a Holdfast CA", Args: cobra.ExactArgs(1),
+		Long: `Prepare a Docker engine so that its new swarm uses the CA NAME from the start.
+
+On its own, "docker swarm init" ignores --external-ca and creates its own CA. It
+accepts an external CA only if the engine's directory already contains the
+certificates of the CA and the first manager. This command writes
+swarm-root-ca.crt, swarm-node.crt and swarm-node.key with mode 0600.
+
+Run it as root on the engine's host while the engine is not in a swarm, and then
+run the docker command that it prints.`,
 		Example: "  holdfast swarm bootstrap swarm --url https://ca.example.com:8888",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if endpoint == "" {
-				return cmdutil.UsageError(errors.New("--url is missing: the URL of the authority on the server, as in --listen-cfssl"))
+				return cmdutil.UsageError(errors.New("--url is required: specify the URL at which the server serves the CA, as in --listen-cfssl"))
 			}
 			if !strings.HasPrefix(endpoint, "https://") {
-				return cmdutil.UsageError(fmt.Errorf("--url %q: a swarm uses only https", endpoint))
+				return cmdutil.UsageError(fmt.Errorf("--url %q: a swarm requires an https URL", endpoint))
 			}
 			if cluster == "" {
 				var err error
@@ -56,15 +62,15 @@ the engine's host, while the engine is not in a swarm, then run the docker comma
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&dir, "dir", "/var/lib/docker/swarm/certificates", "the engine's directory of swarm certificates")
-	f.StringVar(&cluster, "cluster", "", "id of the swarm, 25 letters and digits (default: a new one)")
-	f.StringVar(&endpoint, "url", "", "URL of the authority, such as https://ca.example.com:8888")
+	f.StringVar(&dir, "dir", "/var/lib/docker/swarm/certificates", "directory of the engine's swarm certificates")
+	f.StringVar(&cluster, "cluster", "", "swarm ID of 25 letters and digits (default: random)")
+	f.StringVar(&endpoint, "url", "", "URL of the CA, such as https://ca.example.com:8888")
 	t.AddFlags(cmd)
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
-// swarmID returns a random id in the format of swarms: 25 digits of base 36.
+// swarmID returns a random ID in the format that Swarm uses: 25 base-36 digits.
 func swarmID(r io.Reader) (string, error) {
 	limit := new(big.Int).Exp(big.NewInt(36), big.NewInt(25), nil)
 	n, err := rand.Int(r, limit)
@@ -74,13 +80,13 @@ func swarmID(r io.Reader) (string, error) {
 	return fmt.Sprintf("%025s", n.Text(36)), nil
 }
 
-// swarmFiles are the names that an engine looks for.
+// swarmFiles lists the certificate and key files that an engine looks for.
 var swarmFiles = [...]string{"swarm-root-ca.crt", "swarm-node.crt", "swarm-node.key"}
 
 func bootstrapSwarm(cmd *cobra.Command, t *cmdutil.Target, output, authority, dir, cluster, endpoint string) error {
 	files, err := cmdutil.CreateFiles(dir, true, 0o600, swarmFiles[:]...)
 	if errors.Is(err, cmdutil.ErrFileExists) {
-		return fmt.Errorf("%w: this engine is or was in a swarm (docker swarm leave)", err)
+		return fmt.Errorf("%w: this engine is or was in a swarm (run docker swarm leave)", err)
 	}
 	if err != nil {
 		return err
@@ -115,7 +121,7 @@ func bootstrapSwarm(cmd *cobra.Command, t *cmdutil.Target, output, authority, di
 	}
 	chain, err := certs.ParseCertificates([]byte(answer.Certificate))
 	if err != nil {
-		return fmt.Errorf("the server's answer: %w", err)
+		return fmt.Errorf("invalid response from the server: %w", err)
 	}
 	if err := files.Write([]byte(root.Root), certs.EncodeCertificates(chain[0]), encoded); err != nil {
 		return cmdutil.UnwrittenCertificate(err, authority, answer.Serial)

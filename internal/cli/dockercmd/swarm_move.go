@@ -26,22 +26,23 @@ import (
 
 const cfsslSign = "/api/v1/cfssl/sign"
 
-// mover takes one swarm to an authority, or away from it: at the cluster, which allows it, and at a manager of the swarm.
+// mover migrates a swarm to or from a Holdfast CA. It talks to the cluster, which authorizes the
+// migration, and to a manager of the swarm.
 type mover struct {
 	cmdutil.Target
-	name     string // of the authority
+	name     string // name of the CA
 	socket   string
 	manager  *swarm.Manager
 	progress io.Writer
 }
 
 func (m *mover) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&m.socket, "docker", defaultSocket(), "the manager's socket")
+	cmd.Flags().StringVar(&m.socket, "docker", defaultSocket(), "Docker socket of the swarm manager")
 	m.Target.AddFlags(cmd)
 	cmdutil.AddResultFlag(cmd)
 }
 
-// defaultSocket is where docker connects to, if that is a local socket.
+// defaultSocket returns DOCKER_HOST if it is a Unix socket, and Docker's default socket otherwise.
 func defaultSocket() string {
 	if host := os.Getenv("DOCKER_HOST"); strings.HasPrefix(host, "unix://") {
 		return host
@@ -59,21 +60,26 @@ func newSwarmMove() *cobra.Command {
 	var m mover
 	var urls []string
 	cmd := &cobra.Command{
-		Use: "move NAME --url URL", Short: "Make the authority NAME the CA of a swarm that exists", Args: cobra.ExactArgs(1),
-		Long: `Make the authority NAME the CA of a swarm that exists, while its services run. Run it as root on a manager; to the cluster it needs an admin's
-certificate. The managers have to reach the URL, which is the one of "holdfast server --listen-cfssl". Give it once for each member that serves
-the authority: a swarm takes the next one when one does not answer.
+		Use: "move NAME --url URL", Short: "Migrate an existing swarm to a Holdfast CA", Args: cobra.ExactArgs(1),
+		Long: `Migrate an existing swarm to the CA NAME while its services keep running. Run
+the command as root on a manager, with an admin certificate for the cluster. The
+managers must be able to reach the URL that is set with
+"holdfast server --listen-cfssl". Repeat --url for each member that serves the
+CA. The swarm tries the next URL when a member does not respond.
 
-Every node gets a new certificate, which takes seconds. The swarm trusts both CAs until the last node has one, so a node that is down holds up
-the end, but nothing else: start it, or remove it with "docker node rm --force". The command waits for the end. If it is ended before, the swarm
-goes on, and the same command waits again. Join tokens are new afterwards.
+Every node receives a new certificate, which takes seconds. The swarm trusts
+both CAs until the last node has its new certificate. A node that is down only
+delays completion; start it, or remove it with "docker node rm --force". The
+command waits for completion. If you interrupt it, the migration continues, and
+you can run the command again to resume waiting. The migration changes the
+swarm's join tokens.
 
-Of a swarm that has the authority already, it changes the URLs.`,
+If the swarm already uses the CA, the command updates its URLs.`,
 		Example: `  holdfast swarm move swarm --url https://a.example.com:8888 \
       --url https://b.example.com:8888`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(urls) == 0 {
-				return cmdutil.UsageError(errors.New("--url is missing: the URL of the authority on the server, as in --listen-cfssl"))
+				return cmdutil.UsageError(errors.New("--url is required: specify the URL at which the server serves the CA, as in --listen-cfssl"))
 			}
 			for i, u := range urls {
 				parsed, err := url.Parse(u)
@@ -88,7 +94,7 @@ Of a swarm that has the authority already, it changes the URLs.`,
 			return m.moveIn(cmd, urls)
 		},
 	}
-	cmd.Flags().StringSliceVar(&urls, "url", nil, "URL of the authority, such as https://ca.example.com:8888; several, or the flag several times")
+	cmd.Flags().StringSliceVar(&urls, "url", nil, "URL of the CA, such as https://ca.example.com:8888 (comma-separated or repeated)")
 	m.flags(cmd)
 	return cmd
 }
@@ -97,12 +103,15 @@ func newSwarmLeave() *cobra.Command {
 	var m mover
 	var shared bool
 	cmd := &cobra.Command{
-		Use: "leave NAME", Short: "Give a swarm whose CA is the authority NAME a CA of its own again", Args: cobra.ExactArgs(1),
-		Long: `Give a swarm whose CA is the authority NAME a CA of its own again, Docker's, while its services run. Run it as root on a manager; to the cluster it
-needs an admin's certificate. As with "holdfast swarm move", every node gets a new certificate, and the command waits for the last one. Then the
-authority revokes those that it had issued to the nodes.
+		Use: "leave NAME", Short: "Return a swarm to Docker's built-in CA", Args: cobra.ExactArgs(1),
+		Long: `Migrate a swarm from the CA NAME back to Docker's built-in CA while its services
+keep running. Run the command as root on a manager, with an admin certificate
+for the cluster. As with "holdfast swarm move", every node receives a new
+certificate, and the command waits for the last node. The CA NAME then revokes
+the certificates that it issued to the nodes.
 
-An authority is replaced (holdfast rotate ca NAME) while no swarm has it: leave, replace it, and move again.`,
+A CA can be rotated only while no swarm uses it. Run this command, then
+"holdfast rotate ca NAME", and then move the swarm back.`,
 		Example: "  holdfast swarm leave swarm",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := m.open(cmd, args[0]); err != nil {
@@ -111,12 +120,13 @@ An authority is replaced (holdfast rotate ca NAME) while no swarm has it: leave,
 			return m.moveAway(cmd, shared)
 		},
 	}
-	cmd.Flags().BoolVar(&shared, "shared", false, "also if other swarms have the authority as their CA, and the managers of this one may do everything in them")
+	cmd.Flags().BoolVar(&shared, "shared", false, "proceed even if other swarms use the same CA, which lets this swarm's managers take control of them")
 	m.flags(cmd)
 	return cmd
 }
 
-// root returns a root for the swarm: the authority's key and name.
+// root returns a root certificate for the swarm that has the CA's key and subject, and the digest
+// of its key.
 func (m *mover) root(ctx context.Context) (pem string, digest string, err error) {
 	var answer admintypes.SwarmRoot
 	if err := cmdutil.Call(ctx, &m.Target, cmdutil.AuthorityPath(m.name, "/swarm-root"), nil, &answer); err != nil {
@@ -124,12 +134,12 @@ func (m *mover) root(ctx context.Context) (pem string, digest string, err error)
 	}
 	certificates, err := certs.ParseCertificates([]byte(answer.Root))
 	if err != nil {
-		return "", "", fmt.Errorf("the server's answer: %w", err)
+		return "", "", fmt.Errorf("invalid response from the server: %w", err)
 	}
 	return answer.Root, certs.KeyDigest(certificates[0]), nil
 }
 
-// allow tells the cluster what the swarm does.
+// allow reports the swarm's migration state to the cluster.
 func (m *mover) allow(ctx context.Context, s *swarm.Swarm, b admintypes.SwarmBody) error {
 	for {
 		var answer admintypes.SwarmAnswer
@@ -153,7 +163,7 @@ func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
 	here := certs.KeyDigest(s.Root) == key
 	switch {
 	case here && s.Rotating:
-		return swarm.ErrRefused.WithHint("the swarm is getting a CA of its own: wait for that with `holdfast swarm leave %s`", m.name)
+		return swarm.ErrRefused.WithHint("the swarm is migrating to its own CA; run `holdfast swarm leave %s` to wait until it finishes", m.name)
 	case here && slices.Equal(urls, s.URLs):
 	case here:
 		if err := m.refused(ctx, m.manager.UseAuthority(ctx, s, s.RootPEM, urls), urls, s.RootPEM); err != nil {
@@ -161,13 +171,13 @@ func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
 		}
 		cmdutil.PrintChanges(out, "the swarm "+s.ID, cmdutil.SettingChanges([]cmdutil.Setting{{Name: "URLs", Value: strings.Join(s.URLs, ", ")}}, []cmdutil.Setting{{Name: "URLs", Value: strings.Join(urls, ", ")}}))
 	case s.Rotating && (s.Next == nil || certs.KeyDigest(s.Next) != key):
-		return swarm.ErrRefused.WithHint("the swarm is getting another CA already; wait until `docker info` says nothing of a root rotation")
+		return swarm.ErrRefused.WithHint("the swarm is already migrating to another CA; wait until `docker info` no longer shows a root rotation")
 	default:
 		if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmIn, Roots: s.RootPEM}); err != nil {
 			return err
 		}
 		if s.Rotating {
-			break // an earlier command has begun
+			break // an earlier command started the migration
 		}
 		if err := m.refused(ctx, m.manager.UseAuthority(ctx, s, root, urls), urls, root); err != nil {
 			return errors.Join(err, m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}))
@@ -179,9 +189,9 @@ func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
 	if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "the CA of the swarm %s is %s: %d nodes have certificates of it\n", s.ID, m.name, len(s.Nodes))
+	fmt.Fprintf(out, "swarm %s uses CA %s: %d nodes have certificates from it\n", s.ID, m.name, len(s.Nodes))
 	if !here {
-		fmt.Fprintln(out, "its join tokens are new: docker swarm join-token worker")
+		fmt.Fprintln(out, "its join tokens have changed; run: docker swarm join-token worker")
 	}
 	return cmdutil.PrintIfJSON(cmd, map[string]any{"swarm": s.ID, "authority": m.name, "nodes": len(s.Nodes), "urls": urls})
 }
@@ -199,7 +209,7 @@ func (m *mover) moveAway(cmd *cobra.Command, shared bool) error {
 	own := func(root *x509.Certificate) bool { return certs.KeyDigest(root) != key }
 	if !own(s.Root) && !s.Rotating {
 		if s.Root.MaxPathLen == 0 && s.Root.MaxPathLenZero {
-			return swarm.ErrRefused.WithHint("its root is from an earlier release of Holdfast, and allows no CA that the next one could be below. Make a new swarm (docker swarm leave)")
+			return swarm.ErrRefused.WithHint("the swarm's root was created by an earlier release of Holdfast and cannot cross-sign another CA. Create a new swarm (docker swarm leave)")
 		}
 		if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmAway, Shared: shared}); err != nil {
 			return err
@@ -220,10 +230,11 @@ func (m *mover) moveAway(cmd *cobra.Command, shared bool) error {
 		return err
 	}
 	result := map[string]any{"swarm": s.ID, "nodes": len(s.Nodes)}
-	return cmdutil.PrintResult(cmd, result, "the swarm %s has a CA of its own; its join tokens are new\n", s.ID)
+	return cmdutil.PrintResult(cmd, result, "swarm %s now has its own CA; its join tokens have changed\n", s.ID)
 }
 
-// wait waits until every node has a certificate of the root that there reports, and says what it waits for.
+// wait blocks until every node has a certificate from a root that satisfies isTarget. It prints the
+// progress while it waits.
 func (m *mover) wait(ctx context.Context, there func(root *x509.Certificate) bool) (*swarm.Swarm, error) {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
@@ -234,27 +245,28 @@ func (m *mover) wait(ctx context.Context, there func(root *x509.Certificate) boo
 		case err == nil && !s.Rotating && there(s.Root):
 			return s, nil
 		case err == nil && !s.Rotating:
-			return nil, swarm.ErrRefused.WithHint("the swarm has given up the change of its CA, or somebody else has: see the log of dockerd")
+			return nil, swarm.ErrRefused.WithHint("the swarm's CA rotation was aborted, by the swarm or by another user; check the dockerd log")
 		case err == nil:
 			failed = 0
 			if text := waitsFor(s); text != said {
 				said = text
 				fmt.Fprintln(m.progress, text)
 			}
-		case ctx.Err() != nil || failed > 60: // another manager may become the leader meanwhile
+		case ctx.Err() != nil || failed > 60: // errors are retried, because a new leader may be elected
 			return nil, err
 		default:
 			failed++
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("the swarm goes on without this command; run it again to see the end: %w", ctx.Err())
+			return nil, fmt.Errorf("the migration continues without this command; run it again to wait for completion: %w", ctx.Err())
 		case <-tick.C:
 		}
 	}
 }
 
-// waitsFor names the nodes that have no certificate of the next root yet.
+// waitsFor describes the progress of the migration, and names the nodes that delay it because they
+// are not ready.
 func waitsFor(s *swarm.Swarm) string {
 	former, count := certs.KeyDigest(s.Root), 0
 	var down []string
@@ -264,7 +276,7 @@ func waitsFor(s *swarm.Swarm) string {
 		}
 		count++
 		if n.State != "ready" {
-			down = append(down, fmt.Sprintf("%s is %s: start it, or docker node rm --force %s", n.Host, n.State, n.ID))
+			down = append(down, fmt.Sprintf("%s is %s: start it, or run docker node rm --force %s", n.Host, n.State, n.ID))
 		}
 	}
 	text := fmt.Sprintf("%d of %d nodes have new certificates", len(s.Nodes)-count, len(s.Nodes))
@@ -274,28 +286,29 @@ func waitsFor(s *swarm.Swarm) string {
 	return text
 }
 
-// refused completes Docker's refusal to have an external CA with what this host sees there.
+// refused adds a diagnosis to err if Docker rejected the external CA. For an unreachable CA, it
+// includes the result of connecting to each URL from this host.
 func (m *mover) refused(ctx context.Context, err error, urls []string, root string) error {
 	switch {
 	case swarm.RefusedAs(err, "from one external CA to a different"):
-		return swarm.ErrRefused.WithHint("the swarm has another external CA: give it one of its own first. If that is an authority here: holdfast swarm leave NAME")
+		return swarm.ErrRefused.WithHint("the swarm uses another external CA; return it to its built-in CA first. If that CA is in this cluster, run: holdfast swarm leave NAME")
 	case swarm.RefusedAs(err, swarm.NotCrossSigned):
-		return swarm.ErrRefused.WithHint("%s. The members that serve %s say in their log why they refused it", fault.From(err).Hint, m.name)
+		return swarm.ErrRefused.WithHint("%s. Check the logs of the members that serve %s for the reason", fault.From(err).Hint, m.name)
 	case !swarm.RefusedAs(err, swarm.Unreachable):
 		return err
 	}
 	var seen []string
 	for _, u := range urls {
-		text := "answers this host"
+		text := "reachable from this host"
 		if err := reach(ctx, u, root); err != nil {
 			text = err.Error()
 		}
 		seen = append(seen, strings.TrimSuffix(u, cfsslSign)+": "+text)
 	}
-	return swarm.ErrRefused.WithHint("the leader of the swarm gets no connection to the authority. %s. Does a member serve it (holdfast server --listen-cfssl %s=URL)?", strings.Join(seen, "; "), m.name)
+	return swarm.ErrRefused.WithHint("the swarm's leader cannot connect to the CA. %s. Check that a member serves it (holdfast server --listen-cfssl %s=URL)", strings.Join(seen, "; "), m.name)
 }
 
-// reach connects to an external CA as a manager does, which trusts the root only.
+// reach connects to an external CA as a swarm manager would, trusting only root.
 func reach(ctx context.Context, address, root string) error {
 	u, err := url.Parse(address)
 	if err != nil {

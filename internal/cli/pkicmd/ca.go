@@ -26,12 +26,15 @@ import (
 // NewCA returns the command `holdfast ca`.
 func NewCA() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "ca", Short: "Manage certificate authorities, their policies, CRLs and ACME",
-		Long: `Certificate authorities of the cluster. Their keys are sealed in the cluster and never leave it unencrypted. Every certificate
-is recorded in the replicated log before it is issued, and a revocation cuts its connections on every member at once.
+		Use: "ca", Short: "Manage certificate authorities (CAs), CRLs and ACME",
+		Long: `Manage the cluster's certificate authorities (CAs). Their keys are encrypted at
+rest and never leave the cluster unencrypted. Every certificate is recorded in
+the replicated log before it is issued. Revoking a certificate immediately
+closes its connections on every member.
 
-The cluster's own issuers are authorities too: "holdfast ca issue client --name alice" issues a certificate for a client of the
-store, "admin" one for an administrator. Revoking such a certificate ends its connections.`,
+The cluster's built-in issuers are also CAs. For example,
+"holdfast ca issue client --name alice" issues a certificate for a client of the
+store, and the "admin" CA issues certificates for administrators.`,
 		Example: `  # Create a root CA, or import a CA of openssl ca or easy-rsa.
   holdfast ca init web --mode self-signed
   holdfast ca import web /root/ca
@@ -53,13 +56,13 @@ store, "admin" one for an administrator. Revoking such a certificate ends its co
 	return cmd
 }
 
-// authorityTarget is a target with the output format of a command.
+// authorityTarget holds the connection flags and the output format of a command.
 type authorityTarget struct {
 	cmdutil.Target
 	output string
 }
 
-// flags defines the connection flags and --output, whose formats are as for cmdutil.AddOutputFlag.
+// flags defines the connection flags and --output. outputs is passed to cmdutil.AddOutputFlag.
 func (t *authorityTarget) flags(cmd *cobra.Command, outputs ...string) {
 	t.Target.AddFlags(cmd)
 	cmdutil.AddOutputFlag(cmd, &t.output, outputs...)
@@ -67,7 +70,7 @@ func (t *authorityTarget) flags(cmd *cobra.Command, outputs ...string) {
 	cmd.PreRunE = func(*cobra.Command, []string) error { return t.CheckKeyPair() }
 }
 
-// readCertificates reads the certificates in the file that a flag names.
+// readCertificates reads the certificates in file. flag is used in error messages.
 func readCertificates(flag, file string) ([]*x509.Certificate, error) {
 	data, err := userfile.ReadFile(file, pemfile.MaxSize)
 	if err != nil {
@@ -81,31 +84,46 @@ func readCertificates(flag, file string) ([]*x509.Certificate, error) {
 }
 
 func caInitHelp() string {
-	return `Create an authority. Its key is created and sealed in the cluster and never leaves it unencrypted. The modes:
+	return `Create a certificate authority (CA). Its key is generated in the cluster, is
+encrypted at rest, and never leaves the cluster unencrypted. --mode selects the
+type of CA:
 
-  internal      an issuing CA under the cluster's services root, which is created with the first internal authority
-  self-signed   a root of its own
-  external      an issuing CA under your own CA: the command prints a signing request, and "holdfast ca accept" installs the
-                certificate that your CA has issued
+  internal      an intermediate CA under the cluster's services root, which is
+                created together with the first internal CA
+  self-signed   a standalone root CA
+  external      an intermediate CA under your own CA; the command prints a
+                certificate signing request (CSR), and "holdfast ca accept"
+                installs the signed certificate
 
-The policy says which certificates the authority issues. It comes from a file (YAML or JSON, unknown keys are errors) and from
-flags, which override the file. The default is openssl's policy_anything with minimum requirements:
+The policy determines which certificates the CA may issue. It is read from a
+YAML or JSON file, in which unknown keys are errors. Flags override the file.
+The default is OpenSSL's policy_anything plus minimum requirements:
 
 ` + indent(policyExample) + `
-The rule for a field of the subject is match (equal to the authority's own), supplied (required) or optional. As with
-"openssl ca", fields without a rule are left out of certificates, and a note says so. The patterns for names are
-dns:db.example.com, dns:*.example.com (one label), dns:**.example.com (any labels), ip:10.0.0.0/8, email:*@example.com,
-uri:spiffe://example.com/**. RSA keys below 2048 bits and signatures with SHA-1 or MD5 are refused with every policy.
+Each subject field has one of three rules: match (must equal the CA's own
+value), supplied (required) or optional. As with "openssl ca", fields without a
+rule are omitted from certificates, and a note is printed. Name patterns have
+the forms dns:db.example.com, dns:*.example.com (one label), dns:**.example.com
+(any number of labels), ip:10.0.0.0/8, email:*@example.com and
+uri:spiffe://example.com/**. RSA keys shorter than 2048 bits and SHA-1 or MD5
+signatures are rejected regardless of the policy.
 
-The file can define more profiles, with openssl's words for usages, or OIDs:
+The file can define custom profiles. Specify key usages by OpenSSL name or OID:
 
   own-profiles:
-    vpn: {key-usages: [digitalSignature], extended-usages: [clientAuth, 1.3.6.1.5.5.7.3.17], life: 7d, max-life: 30d}
+    vpn:
+      key-usages: [digitalSignature]
+      extended-usages: [clientAuth, 1.3.6.1.5.5.7.3.17]
+      life: 7d
+      max-life: 30d
 
---permit and --exclude write name constraints into the authority's certificate: clients refuse what is outside, whoever has the
-key. They cannot be changed later. dns:example.com is for that host and all below it, ip:10.0.0.0/8 for a network,
-email:example.com and uri:example.com for the mailboxes and URIs of one host, with a dot before the name for hosts below it.
-A kind without --permit stays unlimited: for no addresses at all, --exclude ip:0.0.0.0/0,ip:::/0`
+--permit and --exclude add name constraints to the CA certificate. Clients
+enforce these constraints, so they apply even if the CA key is stolen. They
+cannot be changed later. dns:example.com matches that host and its subdomains,
+and ip:10.0.0.0/8 matches a network. email:example.com and uri:example.com match
+the mailboxes and URIs of one host; add a leading dot to match its subdomains
+instead. A name type without --permit is unconstrained. To forbid all IP
+addresses, use --exclude ip:0.0.0.0/0,ip:::/0.`
 }
 
 func newCAInit() *cobra.Command {
@@ -115,7 +133,7 @@ func newCAInit() *cobra.Command {
 	var life, crlLife, csrOut, pkiURL, rootOut string
 	var serveACME bool
 	cmd := &cobra.Command{
-		Use: "init NAME", Short: "Create an authority", Args: cobra.ExactArgs(1),
+		Use: "init NAME", Short: "Create a certificate authority (CA)", Args: cobra.ExactArgs(1),
 		Long: caInitHelp(),
 		Example: `  # Create a CA for one domain, whose certificates are valid for 30 days.
   holdfast ca init web --san 'dns:**.example.com' --cert-ttl 30d
@@ -142,10 +160,10 @@ func newCAInit() *cobra.Command {
 				addPKIURLs(&b, pkiURL)
 			}
 			if csrOut != "" && b.Mode != pkitypes.ModeExternal {
-				return cmdutil.UsageError(errors.New("--csr-out is for --mode external"))
+				return cmdutil.UsageError(errors.New("--csr-out requires --mode external"))
 			}
 			if rootOut != "" && !serveACME || serveACME && b.Mode == pkitypes.ModeExternal {
-				return cmdutil.UsageError(errors.New("--root-out needs --acme; for an external CA, run `holdfast ca acme NAME --on` after `holdfast ca accept`"))
+				return cmdutil.UsageError(errors.New("--root-out requires --acme; for an external CA, run `holdfast ca acme NAME --on` after `holdfast ca accept`"))
 			}
 			roots, err := cmdutil.CreateFile(rootOut, 0o644)
 			if err != nil {
@@ -165,7 +183,7 @@ func newCAInit() *cobra.Command {
 				return err
 			}
 			if err := request.Write([]byte(i.CSR)); err != nil {
-				return cmdutil.WithHint(err, "the authority is created; its request: holdfast ca show "+i.Name+" --output csr")
+				return cmdutil.WithHint(err, "the CA was created; to print its CSR, run: holdfast ca show "+i.Name+" --output csr")
 			}
 			var served adminapi.ACMEAnswer
 			if serveACME {
@@ -173,7 +191,7 @@ func newCAInit() *cobra.Command {
 					err = writeRoots(roots, &served)
 				}
 				if err != nil {
-					return fmt.Errorf("the authority is created, but `holdfast ca acme %s --on` must be repeated: %w", i.Name, err)
+					return fmt.Errorf("the CA was created, but you must run `holdfast ca acme %s --on` to finish the ACME setup: %w", i.Name, err)
 				}
 			}
 			if t.output == "json" {
@@ -186,28 +204,28 @@ func newCAInit() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar((*string)(&b.Mode), "mode", string(pkitypes.ModeInternal), "internal, self-signed or external")
-	f.StringVar(&b.Subject, "subject", "", "its subject, as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: /CN=NAME)")
-	f.StringVar(&b.Key, "key", "p256", "its key: "+strings.Join(certs.KeyKinds(), ", "))
-	f.StringVar(&life, "ttl", "", "lifetime of its own certificate, such as 3650d (default: 5 years for internal, 10 for self-signed)")
+	f.StringVar((*string)(&b.Mode), "mode", string(pkitypes.ModeInternal), "type of CA: internal, self-signed or external")
+	f.StringVar(&b.Subject, "subject", "", "subject of the CA, such as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: /CN=NAME)")
+	f.StringVar(&b.Key, "key", "p256", "key type of the CA: "+strings.Join(certs.KeyKinds(), ", "))
+	f.StringVar(&life, "ttl", "", "lifetime of the CA certificate, such as 3650d (default: 5 years for internal, 10 for self-signed)")
 	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
-	f.StringArrayVar(&b.CRLURLs, "crl-url", nil, "URL of its revocation list, which is written into certificates (repeatable)")
-	f.StringArrayVar(&b.IssuerURLs, "issuer-url", nil, "URL of its own certificate (DER), which is written into certificates (repeatable)")
-	f.StringArrayVar(&b.OCSPURLs, "ocsp-url", nil, "URL of its OCSP answers, which is written into certificates (repeatable)")
-	f.StringVar(&pkiURL, "pki-url", "", "http://HOST:PORT at which members serve all three (holdfast server --listen-pki): sets --crl-url, --issuer-url and --ocsp-url")
-	f.StringVar(&crlLife, "crl-ttl", "", "lifetime of a revocation list; it is renewed after half of that (default: 7d)")
+	f.StringArrayVar(&b.CRLURLs, "crl-url", nil, "CRL URL to include in issued certificates (repeatable)")
+	f.StringArrayVar(&b.IssuerURLs, "issuer-url", nil, "URL of the CA certificate (DER) to include in issued certificates (repeatable)")
+	f.StringArrayVar(&b.OCSPURLs, "ocsp-url", nil, "OCSP responder URL to include in issued certificates (repeatable)")
+	f.StringVar(&pkiURL, "pki-url", "", "http://HOST:PORT of the members' PKI listener (holdfast server --listen-pki); sets --crl-url, --issuer-url and --ocsp-url")
+	f.StringVar(&crlLife, "crl-ttl", "", "lifetime of a CRL, which is reissued after half of this time (default: 7d)")
 	cmdutil.AddFlagAlias(f, "crl-life", "crl-ttl")
-	f.StringSliceVar(&b.Names.Permitted, "permit", nil, "name constraint: only these dns:, ip:, email: or uri: names (repeatable)")
-	f.StringSliceVar(&b.Names.Excluded, "exclude", nil, "name constraint: none of these names (repeatable)")
-	f.StringVar(&csrOut, "csr-out", "", "external: write the request into this new file instead of printing it")
-	f.BoolVar(&serveACME, "acme", false, "serve ACME, as \"holdfast ca acme NAME --on\" does")
+	f.StringSliceVar(&b.Names.Permitted, "permit", nil, "name constraint that permits only these dns:, ip:, email: or uri: names (repeatable)")
+	f.StringSliceVar(&b.Names.Excluded, "exclude", nil, "name constraint that excludes these names (repeatable)")
+	f.StringVar(&csrOut, "csr-out", "", "with --mode external, write the CSR to this new file instead of printing it")
+	f.BoolVar(&serveACME, "acme", false, "enable ACME, like \"holdfast ca acme NAME --on\"")
 	f.StringVar(&rootOut, "root-out", "", rootOutHelp)
 	p.flags(cmd)
 	t.flags(cmd)
 	return cmd
 }
 
-// addPKIURLs adds the addresses that a listener for signed objects has for an authority.
+// addPKIURLs adds the CA's CRL, issuer and OCSP URLs on the PKI listener at base.
 func addPKIURLs(b *admintypes.CreateBody, base string) {
 	base = strings.TrimRight(base, "/")
 	b.CRLURLs = append(b.CRLURLs, base+"/crl/"+b.Name+".crl")
@@ -226,15 +244,15 @@ func indent(text string) string {
 func printFounded(cmd *cobra.Command, i *pkitypes.Info, csrOut string) error {
 	w := cmd.OutOrStdout()
 	if !i.Waiting {
-		fmt.Fprintf(w, "created the authority %s (%s): %s, until %s\n", i.Name, i.Mode, i.Subject, i.NotAfter.UTC().Format("2006-01-02"))
+		fmt.Fprintf(w, "created CA %s (%s): %s, valid until %s\n", i.Name, i.Mode, i.Subject, i.NotAfter.UTC().Format("2006-01-02"))
 		return nil
 	}
 	if csrOut == "" {
 		fmt.Fprint(w, i.CSR)
 	} else {
-		fmt.Fprintf(w, "wrote the request of %s to %s\n", i.Subject, csrOut)
+		fmt.Fprintf(w, "wrote the CSR for %s to %s\n", i.Subject, csrOut)
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "have it signed by your CA (CA:TRUE, keyCertSign, cRLSign), then: holdfast ca accept %s --cert chain.pem\n", i.Name)
+	fmt.Fprintf(cmd.ErrOrStderr(), "sign the CSR with your CA (CA:TRUE, keyCertSign, cRLSign), then run: holdfast ca accept %s --cert chain.pem\n", i.Name)
 	return nil
 }
 
@@ -242,15 +260,20 @@ func newCAAccept() *cobra.Command {
 	var t authorityTarget
 	var file string
 	cmd := &cobra.Command{
-		Use: "accept NAME --cert FILE", Short: "Install the certificate that your CA has issued for an external authority", Args: cobra.ExactArgs(1),
-		Long: `Install the certificate that your own CA has issued for an external authority's request. The file is PEM: the authority's
-certificate first, then those above it. Only certificates are sent, even if the file contains more. The cluster checks the key,
-CA:TRUE, keyUsage (keyCertSign and cRLSign), path lengths, signatures, key identifiers, name constraints and validity. A renewed
-certificate for the same key and subject is installed the same way, if certificates that were issued before still verify with it.`,
+		Use: "accept NAME --cert FILE", Short: "Install the signed certificate of an external CA", Args: cobra.ExactArgs(1),
+		Long: `Install the certificate that your own CA issued for the certificate signing
+request (CSR) of an external CA. The file must be in PEM format, with the new CA
+certificate first, followed by its chain. Only certificates are sent to the
+cluster, even if the file contains other data.
+
+The cluster checks the key, CA:TRUE, keyUsage (keyCertSign and cRLSign), path
+lengths, signatures, key identifiers, name constraints and validity. You can
+install a renewed certificate for the same key and subject in the same way,
+provided that previously issued certificates still verify against it.`,
 		Example: "  holdfast ca accept corp --cert chain.pem",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if file == "" {
-				return cmdutil.UsageError(errors.New("--cert FILE is missing"))
+				return cmdutil.UsageError(errors.New("--cert FILE is required"))
 			}
 			chain, err := readCertificates("--cert", file)
 			if err != nil {
@@ -261,16 +284,16 @@ certificate for the same key and subject is installed the same way, if certifica
 				return err
 			}
 			for _, f := range certs.StrictFaults(chain) {
-				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s: clients that verify strictly, as Python from 3.13 on, refuse what is below it\n", f)
+				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s: clients that verify strictly, such as Python 3.13 and later, reject certificates issued under it\n", f)
 			}
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), i)
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "the authority %s is in force: %s, issued by %s, until %s\n", i.Name, i.Subject, i.Issuer, i.NotAfter.UTC().Format("2006-01-02"))
+			fmt.Fprintf(cmd.OutOrStdout(), "CA %s is active: %s, issued by %s, valid until %s\n", i.Name, i.Subject, i.Issuer, i.NotAfter.UTC().Format("2006-01-02"))
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&file, "cert", "", "the chain, PEM, the authority's own certificate first")
+	cmd.Flags().StringVar(&file, "cert", "", "PEM file with the CA certificate, followed by its chain")
 	t.flags(cmd)
 	return cmd
 }
@@ -278,7 +301,7 @@ certificate for the same key and subject is installed the same way, if certifica
 func newCAList() *cobra.Command {
 	var t authorityTarget
 	cmd := &cobra.Command{
-		Use: "list", Short: "List the authorities", Args: cobra.NoArgs,
+		Use: "list", Short: "List the CAs", Args: cobra.NoArgs,
 		Example: "  holdfast ca list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all struct {
@@ -291,12 +314,12 @@ func newCAList() *cobra.Command {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), all)
 			}
 			tw := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
-			fmt.Fprintln(tw, "NAME\tMODE\tSUBJECT\tUNTIL\tREVOKED")
+			fmt.Fprintln(tw, "NAME\tMODE\tSUBJECT\tEXPIRES\tREVOKED")
 			for _, i := range all.Authorities {
-				until, revoked := "waits for its certificate", "-"
+				until, revoked := "waiting for certificate", "-"
 				switch {
 				case i.Ended != nil:
-					until = "ended " + i.Ended.UTC().Format("2006-01-02")
+					until = "disabled " + i.Ended.UTC().Format("2006-01-02")
 				case !i.Waiting:
 					until = i.NotAfter.UTC().Format("2006-01-02")
 				}
@@ -315,11 +338,19 @@ func newCAList() *cobra.Command {
 func newCAShow() *cobra.Command {
 	var t authorityTarget
 	cmd := &cobra.Command{
-		Use: "show NAME", Short: "Show an authority, or print its certificate", Args: cobra.ExactArgs(1),
-		Long: `Show an authority. --output ca prints what relying parties trust, as in the file ca.pem; pem prints its own certificate; chain prints that certificate and
-those above it up to the root; csr prints the signing request of an external authority; renew prints the file renew.yaml, which says
-where certificates of the authority are renewed, for a host that does not have it; spiffe prints its SPIFFE trust bundle.
-"holdfast ca show root --output public" prints the roots that ACME, EST and cfssl clients need for the public port.`,
+		Use: "show NAME", Short: "Show a CA or print its certificate", Args: cobra.ExactArgs(1),
+		Long: `Show the details of a certificate authority (CA), or print one of its files.
+--output selects what to print:
+
+  ca       the certificates that relying parties trust, as in ca.pem
+  pem      the CA certificate
+  chain    the CA certificate and its chain up to the root
+  csr      the certificate signing request (CSR) of an external CA
+  renew    the file renew.yaml, which tells a host where to renew certificates
+  spiffe   the SPIFFE trust bundle
+
+"holdfast ca show root --output public" prints the roots that ACME, EST and
+cfssl clients must trust to connect to the public port.`,
 		Example: `  holdfast ca show web
 
   # Write the certificate that clients must trust.
@@ -335,13 +366,13 @@ where certificates of the authority are renewed, for a host that does not have i
 				return cmdutil.PrintJSON(w, i)
 			case "ca":
 				if i.CA == "" {
-					return fmt.Errorf("%s has no certificate yet, or the member that answered runs an earlier release", i.Name)
+					return fmt.Errorf("%s has no certificate yet, or the responding member runs an earlier release", i.Name)
 				}
 				fmt.Fprint(w, i.CA)
 				return nil
 			case "public":
 				if i.Name != "root" || i.Public == "" {
-					return errors.New("--output public is for the cluster's root, and needs a member of this release: holdfast ca show root --output public")
+					return errors.New("--output public applies only to the cluster's root and requires a member that runs this release; use: holdfast ca show root --output public")
 				}
 				fmt.Fprint(w, i.Public)
 				return nil
@@ -353,7 +384,7 @@ where certificates of the authority are renewed, for a host that does not have i
 				return cmdutil.PrintJSON(w, bundle)
 			case "renew":
 				if i.Renew == nil {
-					return fmt.Errorf("%s renews no certificates for their holders, or the member that answered has no public port", i.Name)
+					return fmt.Errorf("%s does not let holders renew their certificates, or the responding member has no public port", i.Name)
 				}
 				text, err := i.Renew.Text()
 				if err != nil {
@@ -363,18 +394,18 @@ where certificates of the authority are renewed, for a host that does not have i
 				return err
 			case "csr":
 				if i.CSR == "" {
-					return fmt.Errorf("%s has no signing request: its mode is %s", i.Name, i.Mode)
+					return fmt.Errorf("%s has no CSR because its mode is %s", i.Name, i.Mode)
 				}
 				fmt.Fprint(w, i.CSR)
 				return nil
 			case "pem", "chain":
 				if i.Waiting {
-					return fmt.Errorf("%s has no certificate yet: have its request signed (--output csr), then holdfast ca accept", i.Name)
+					return fmt.Errorf("%s has no certificate yet: sign its CSR (--output csr), then run holdfast ca accept", i.Name)
 				}
 				if t.output == "pem" {
 					certificates, err := certs.ParseCertificates([]byte(i.Chain))
 					if err != nil {
-						return fmt.Errorf("the server's answer: %w", err)
+						return fmt.Errorf("invalid response from the server: %w", err)
 					}
 					_, err = w.Write(certs.EncodeCertificates(certificates[0]))
 					return err
@@ -395,14 +426,14 @@ func printAuthority(w io.Writer, i *pkitypes.Info) error {
 	line("name", "%s (%s)", i.Name, i.Mode)
 	line("subject", "%s", i.Subject)
 	if i.Waiting {
-		line("certificate", "none yet: have the request signed, then holdfast ca accept %s", i.Name)
+		line("certificate", "none yet: sign the CSR, then run holdfast ca accept %s", i.Name)
 	} else {
 		line("issuer", "%s", i.Issuer)
 		line("serial", "%s", i.Serial)
 		line("valid", "%s until %s", i.NotBefore.UTC().Format(time.DateTime), i.NotAfter.UTC().Format(time.DateTime))
 	}
 	if m := i.Importing; m != nil {
-		line("import", "not finished, %d of %d records: if it was interrupted, run holdfast ca import again", m.Done, m.Records)
+		line("import", "incomplete, %d of %d records; if it was interrupted, run holdfast ca import again", m.Done, m.Records)
 	}
 	printConstraints(line, i.Names)
 	if i.CRL != nil {
@@ -424,12 +455,12 @@ func printAuthority(w io.Writer, i *pkitypes.Info) error {
 		line("OCSP URL", "%s", u)
 	}
 	if !i.Issues {
-		what := "nothing on command: members are certified by joining"
+		what := "nothing on request; members receive their certificates when they join"
 		switch {
 		case i.Ended != nil:
-			what = fmt.Sprintf("nothing but revocation lists: it ended at %s", i.Ended.UTC().Format(time.DateTime))
+			what = fmt.Sprintf("only CRLs; disabled at %s", i.Ended.UTC().Format(time.DateTime))
 		case i.Mode == pkitypes.ModeRoot:
-			what = "authorities only"
+			what = "only CA certificates"
 		}
 		line("issues", "%s", what)
 		return tw.Flush()
@@ -438,7 +469,7 @@ func printAuthority(w io.Writer, i *pkitypes.Info) error {
 	line("profiles", "%s", strings.Join(p.Profiles, ", "))
 	for _, name := range p.Profiles {
 		if own, ok := p.OwnProfiles[name]; ok {
-			line("own profile", "%s: %s; for %s, at most %s", name, strings.Join(slices.Concat(own.KeyUsages, own.ExtendedUsages), ", "), p.For(name).Life, p.For(name).MaxLife)
+			line("custom profile", "%s: %s; lifetime %s, at most %s", name, strings.Join(slices.Concat(own.KeyUsages, own.ExtendedUsages), ", "), p.For(name).Life, p.For(name).MaxLife)
 		}
 	}
 	for _, field := range certs.PolicyFields() {
@@ -450,12 +481,12 @@ func printAuthority(w io.Writer, i *pkitypes.Info) error {
 	line("wildcards", "%t", p.Wildcards)
 	line("keys", "%s; RSA of at least %d bits", strings.Join(p.Keys, ", "), p.MinRSABits)
 	line("hash", "at least %s", p.MinHash)
-	line("life", "%s, at most %s", p.Life, p.MaxLife)
+	line("lifetime", "%s, at most %s", p.Life, p.MaxLife)
 	line("renewals", "%s", p.RenewGraceText())
 	return tw.Flush()
 }
 
-// printConstraints prints the name constraints of an authority, and what they leave open.
+// printConstraints prints the name constraints of a CA and the name types that are unconstrained.
 func printConstraints(line func(key, format string, args ...any), names certs.Constraints) {
 	if names.Empty() {
 		return
@@ -467,7 +498,7 @@ func printConstraints(line func(key, format string, args ...any), names certs.Co
 		line("excludes", "%s", strings.Join(names.Excluded, ", "))
 	}
 	if free := names.Free(); free != nil {
-		line("not limited", "%s", strings.Join(free, ", "))
+		line("unconstrained", "%s", strings.Join(free, ", "))
 	}
 }
 
@@ -478,14 +509,15 @@ func orNone(s string) string {
 	return s
 }
 
-// parseLife reads a duration that may be in days; empty is 0.
+// parseLife parses a positive duration, which may be given in days. It returns 0 for an empty
+// string.
 func parseLife(flag, text string) (certs.Duration, error) {
 	var d certs.Duration
 	if text == "" {
 		return 0, nil
 	}
 	if err := d.UnmarshalText([]byte(text)); err != nil || d <= 0 {
-		return 0, cmdutil.UsageError(fmt.Errorf("%s %q: such as 90d or 36h", flag, text))
+		return 0, cmdutil.UsageError(fmt.Errorf("%s %q: expected a duration such as 90d or 36h", flag, text))
 	}
 	return d, nil
 }

@@ -21,13 +21,15 @@ func newCAACME() *cobra.Command {
 	var key bool
 	var rootOut string
 	cmd := &cobra.Command{
-		Use: "acme NAME", Short: "Let programs prove host names to an authority and get certificates (ACME)", Args: cobra.ExactArgs(1),
-		Long: `Show or change how an authority serves ACME, the protocol of certbot, lego, Caddy and others. It is off until --on. Without flags the
-command shows the settings and the addresses for clients.
+		Use: "acme NAME", Short: "Show or change the ACME settings of a CA", Args: cobra.ExactArgs(1),
+		Long: `Show or change the ACME settings of a CA. ACME clients such as certbot, lego and
+Caddy obtain certificates by proving that they control a host name. ACME is
+disabled until you pass --on. Without flags, the command shows the settings and
+the directory URLs for clients.
 
-Only the settings that are given change, and --off keeps the others for the next
---on. --network and --profile replace the stored list. To remove a setting, give
---external=false, --network none, --profile none or --resolver none.`,
+Only the settings that you specify change, and --off keeps the others for the
+next --on. --network and --profile replace the stored list. To remove a setting,
+use --external=false, --network none, --profile none or --resolver none.`,
 		Example: `  # Serve ACME, and write the root that clients such as Caddy must trust.
   holdfast ca acme web --on --root-out root.pem
 
@@ -47,7 +49,7 @@ Only the settings that are given change, and --off keeps the others for the next
 			path, given := cmdutil.AuthorityPath(args[0], "/acme"), cmd.Flags().Changed
 			changes := f.on || f.off || given("external") || given("network") || given("resolver") || given("profile")
 			if f.on && f.off || key && (changes || rootOut != "") {
-				return cmdutil.UsageError(errors.New("give one of --on, --off and --new-key; --new-key changes no setting"))
+				return cmdutil.UsageError(errors.New("specify only one of --on, --off and --new-key; --new-key cannot be combined with other settings"))
 			}
 			if key {
 				return newACMEKey(cmd, &t, path)
@@ -86,26 +88,26 @@ Only the settings that are given change, and --off keeps the others for the next
 		},
 	}
 	fl := cmd.Flags()
-	fl.BoolVar(&f.on, "on", false, "serve ACME")
-	fl.BoolVar(&f.off, "off", false, "stop serving ACME; accounts and settings stay")
-	fl.BoolVar(&f.external, "external", false, "new accounts need a key that an admin has made (external account binding)")
-	fl.StringArrayVar(&f.networks, "network", nil, "the network in which names have to be (repeatable; none: all but loopback, link-local and metadata addresses)")
-	fl.StringVar(&f.resolver, "resolver", "", "IP:PORT of the DNS server that members ask about names (none: their own)")
-	fl.StringSliceVar(&f.profiles, "profile", nil, "profiles that clients can order, the default first (none: only server)")
+	fl.BoolVar(&f.on, "on", false, "enable ACME")
+	fl.BoolVar(&f.off, "off", false, "disable ACME, but keep the accounts and settings")
+	fl.BoolVar(&f.external, "external", false, "require an admin-created key for new accounts (external account binding)")
+	fl.StringArrayVar(&f.networks, "network", nil, "network that names must resolve to (repeatable; none allows all but loopback, link-local and metadata addresses)")
+	fl.StringVar(&f.resolver, "resolver", "", "IP:PORT of the DNS server used to validate names (none uses each member's system resolver)")
+	fl.StringSliceVar(&f.profiles, "profile", nil, "profiles that clients can order; the first is the default (none allows only server)")
 	fl.StringVar(&rootOut, "root-out", "", rootOutHelp)
-	fl.BoolVar(&key, "new-key", false, "make a key that admits one account")
+	fl.BoolVar(&key, "new-key", false, "create an external account binding key for one account")
 	t.flags(cmd)
 	return cmd
 }
 
-// acmeFlags are the flags that change the ACME settings.
+// acmeFlags holds the flags that change the ACME settings.
 type acmeFlags struct {
 	on, off, external  bool
 	networks, profiles []string
 	resolver           string
 }
 
-// apply returns s with the values of the flags that were given.
+// apply returns s updated with the flags that were set.
 func (f *acmeFlags) apply(cmd *cobra.Command, s acme.Settings) (acme.Settings, error) {
 	given := cmd.Flags().Changed
 	s.On = f.on || s.On && !f.off
@@ -131,7 +133,7 @@ func (f *acmeFlags) apply(cmd *cobra.Command, s acme.Settings) (acme.Settings, e
 	for _, text := range networks {
 		p, err := netip.ParsePrefix(text)
 		if err != nil {
-			return s, cmdutil.UsageError(fmt.Errorf("--network %q: such as 10.0.0.0/8", text))
+			return s, cmdutil.UsageError(fmt.Errorf("--network %q: expected a network such as 10.0.0.0/8", text))
 		}
 		s.Networks = append(s.Networks, p.Masked())
 	}
@@ -162,7 +164,7 @@ func newACMEKey(cmd *cobra.Command, t *authorityTarget, path string) (err error)
 
 const rootOutHelp = "write the roots that ACME clients need for the public port to this new `file`"
 
-// writeRoots writes what ACME clients must trust, if a file was named.
+// writeRoots writes the roots that ACME clients must trust to file, if --root-out was set.
 func writeRoots(file *cmdutil.PendingFiles, served *adminapi.ACMEAnswer) error {
 	if len(file.Files) > 0 && served.Roots == "" {
 		return cmdutil.WithHint(errors.New("the member runs an earlier release, which does not send its roots"), "run `holdfast ca show root --output ca`")
@@ -170,20 +172,21 @@ func writeRoots(file *cmdutil.PendingFiles, served *adminapi.ACMEAnswer) error {
 	return file.Write([]byte(served.Roots))
 }
 
-// printACME prints the settings. rootFile has the roots for clients, unless it is empty.
+// printACME prints the ACME settings. rootFile is the file that the roots were written to, or
+// empty.
 func printACME(cmd *cobra.Command, name string, now *adminapi.ACMEAnswer, rootFile string) error {
 	w := cmd.OutOrStdout()
 	if !now.On {
-		fmt.Fprintf(w, "ACME is off for %s; turn it on: holdfast ca acme %s --on\n", name, name)
+		fmt.Fprintf(w, "ACME is off for %s; to enable it, run: holdfast ca acme %s --on\n", name, name)
 		return nil
 	}
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	for _, d := range now.Directories {
 		fmt.Fprintf(tw, "directory\t%s\n", d)
 	}
-	accounts, to, resolver := "everybody", "all but loopback, link-local and metadata addresses", "the members' own"
+	accounts, to, resolver := "open to anyone", "all but loopback, link-local and metadata addresses", "each member's system resolver"
 	if now.External {
-		accounts = "with a key from --new-key"
+		accounts = "only with a key from --new-key"
 	}
 	if len(now.Networks) > 0 {
 		to = strings.Trim(fmt.Sprint(now.Networks), "[]")

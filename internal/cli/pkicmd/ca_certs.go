@@ -19,7 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-// certSearch are the flags that select certificates.
+// certSearch holds the flags that filter certificates.
 type certSearch struct{ within, name, by string }
 
 func (s *certSearch) values() (url.Values, error) {
@@ -44,12 +44,15 @@ func newCACerts() *cobra.Command {
 	var s certSearch
 	var connected bool
 	cmd := &cobra.Command{
-		Use: "certs [NAME]", Short: "List issued certificates, of one authority or of all", Args: cobra.MaximumNArgs(1),
-		Long: `List the certificates that an authority has issued, by serial number, or those of all authorities.
+		Use: "certs [NAME]", Short: "List issued certificates", Args: cobra.MaximumNArgs(1),
+		Long: `List the certificates that the CA NAME has issued, ordered by serial number.
+Without NAME, list the certificates of all CAs. --output json includes the
+certificates themselves.
 
---output openssl-index prints the database of "openssl ca" (index.txt), for "openssl ca -status" and "openssl ocsp -index". If a subject has
-more than one certificate, as after a renewal, they also need a file index.txt.attr with the line: unique_subject = no. json includes the
-certificates themselves.`,
+--output openssl-index prints an "openssl ca" database (index.txt) for use with
+"openssl ca -status" and "openssl ocsp -index". If a subject has more than one
+certificate, for example after a renewal, these commands also need a file
+index.txt.attr that contains the line "unique_subject = no".`,
 		Example: `  holdfast ca certs web
 
   # List valid certificates that expire within 30 days, even if renewed.
@@ -69,13 +72,13 @@ certificates themselves.`,
 				return err
 			}
 			if len(args) == 0 && t.output == "openssl-index" {
-				return cmdutil.UsageError(errors.New("--output openssl-index is for one authority: name it"))
+				return cmdutil.UsageError(errors.New("--output openssl-index requires the name of a CA"))
 			}
 			names, path := args, "/certs"
 			if len(query) > 0 {
 				path = "/certs/search"
 			}
-			if t.output != "openssl-index" { // that is of one key
+			if t.output != "openssl-index" { // an OpenSSL index covers a single CA key
 				if names, err = searched(cmd, &t.Target, args); err != nil {
 					return err
 				}
@@ -108,27 +111,28 @@ certificates themselves.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&s.within, "expiring", "", "only valid ones that end within this time, such as 30d")
-	f.StringVar(&s.name, "name", "", "only those with this common name, host name, address, mail address or URI")
-	f.StringVar(&s.by, "by", "", "only those that this admin, client or holder of a grant has asked for")
-	f.BoolVar(&connected, "connected", false, "only those with live connections to members, and these")
+	f.StringVar(&s.within, "expiring", "", "list only valid certificates that expire within this time, such as 30d")
+	f.StringVar(&s.name, "name", "", "list only certificates with this common name, host name, IP address, email address or URI")
+	f.StringVar(&s.by, "by", "", "list only certificates requested by this admin, client or grant holder")
+	f.BoolVar(&connected, "connected", false, "list only certificates with open connections to members, and show the connections")
 	t.flags(cmd, "text", "json", "openssl-index")
 	return cmd
 }
 
-// askConnected returns the live connections of all members, and warns of those that have not told theirs.
+// askConnected returns the open connections of all members. It prints a warning for each member
+// that did not report its connections.
 func askConnected(cmd *cobra.Command, t *cmdutil.Target) (*admintypes.Connected, error) {
 	var live admintypes.Connected
 	if err := cmdutil.Call(cmd.Context(), t, "connections", nil, &live); err != nil {
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(live.Missing)) {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the connections of member %q are missing: %s\n", name, live.Missing[name])
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: cannot list the connections of member %q: %s\n", name, live.Missing[name])
 	}
 	return &live, nil
 }
 
-// inUse returns the certificates of page that have connections, with these.
+// inUse returns the certificates in page that have open connections, with Connections filled in.
 func inUse(page []pkitypes.IssuedInfo, bySerial map[string][]pkitypes.Connections) (used []pkitypes.IssuedInfo) {
 	for _, c := range page {
 		if c.Connections = bySerial[c.Serial]; c.Connections != nil {
@@ -138,7 +142,8 @@ func inUse(page []pkitypes.IssuedInfo, bySerial map[string][]pkitypes.Connection
 	return used
 }
 
-// searched returns the authorities to search: that of args with those that it has replaced, or all.
+// searched returns the names of the CAs to search: the CA named in args and its other generations,
+// or all CAs if args is empty.
 func searched(cmd *cobra.Command, t *cmdutil.Target, args []string) (names []string, err error) {
 	var all struct {
 		Authorities []pkitypes.Info `json:"authorities"`
@@ -160,12 +165,12 @@ func searched(cmd *cobra.Command, t *cmdutil.Target, args []string) (names []str
 		}
 	}
 	if len(names) == 0 && len(args) > 0 {
-		return args, nil // the cluster says what is wrong with it
+		return args, nil // let the cluster report the unknown name
 	}
 	return names, nil
 }
 
-// eachIssued calls do with one page of an index after the other.
+// eachIssued calls do for each page of the certificate list at path.
 func eachIssued(cmd *cobra.Command, t *cmdutil.Target, path string, query url.Values, do func([]pkitypes.IssuedInfo) error) error {
 	query = maps.Clone(query)
 	for {
@@ -180,25 +185,26 @@ func eachIssued(cmd *cobra.Command, t *cmdutil.Target, path string, query url.Va
 	}
 }
 
-// certPrinter prints certificates as they come, so that memory does not grow with their number.
+// certPrinter prints certificates as they arrive, so that memory use does not grow with their
+// number.
 type certPrinter struct {
 	w      io.Writer
 	table  *tabwriter.Writer
 	output string
-	names  bool // of authorities
-	count  int  // printed elements of an array, or waiting lines of a table
+	names  bool // whether to print the name of each certificate's CA
+	count  int  // JSON array elements printed, or table rows buffered
 }
 
-// tableLines is how many lines of a table are aligned with each other at least, if there are so many.
+// tableLines is the number of table rows that are buffered for alignment before they are flushed.
 const tableLines = 500
 
 func newCertPrinter(w io.Writer, output string, names, connections bool) *certPrinter {
 	p := &certPrinter{w: w, table: tabwriter.NewWriter(w, 0, 4, 2, ' ', 0), output: output, names: names}
 	if output == "text" {
 		if names {
-			fmt.Fprint(p.table, "AUTHORITY\t")
+			fmt.Fprint(p.table, "CA\t")
 		}
-		fmt.Fprint(p.table, "SERIAL\tSTATUS\tPROFILE\tSUBJECT\tNAMES\tUNTIL")
+		fmt.Fprint(p.table, "SERIAL\tSTATUS\tPROFILE\tSUBJECT\tNAMES\tEXPIRES")
 		if connections {
 			fmt.Fprint(p.table, "\tCONNECTIONS")
 		}
@@ -235,7 +241,7 @@ func (p *certPrinter) print(name string, page []pkitypes.IssuedInfo) error {
 	return p.table.Flush()
 }
 
-// element prints one element of the array that PrintJSON would print.
+// element prints one element of a JSON array, formatted as PrintJSON would format it.
 func (p *certPrinter) element(c pkitypes.IssuedInfo) error {
 	var b bytes.Buffer
 	enc := cmdutil.JSONLines(&b)
@@ -262,7 +268,7 @@ func (p *certPrinter) end() error {
 	return err
 }
 
-// printIssued prints lines of a table; first is the beginning of each.
+// printIssued prints one table row per certificate, each prefixed with first.
 func printIssued(w io.Writer, first string, list []pkitypes.IssuedInfo) {
 	for _, c := range list {
 		status := c.Status
@@ -279,7 +285,8 @@ func printIssued(w io.Writer, first string, list []pkitypes.IssuedInfo) {
 	}
 }
 
-// printIndex prints certificates as `openssl ca` keeps them: status, end, revocation, serial number, file, subject.
+// printIndex prints certificates in the index.txt format of `openssl ca`: status, expiry,
+// revocation, serial number, file name and subject.
 func printIndex(w io.Writer, list []pkitypes.IssuedInfo) error {
 	for _, c := range list {
 		flag, revoked := "V", ""
@@ -304,7 +311,7 @@ func printIndex(w io.Writer, list []pkitypes.IssuedInfo) error {
 	return nil
 }
 
-// opensslTime is ASN.1's UTCTime, or GeneralizedTime from 2050 on.
+// opensslTime formats t as an ASN.1 UTCTime, or as a GeneralizedTime for 2050 and later.
 func opensslTime(t time.Time) string {
 	if t = t.UTC(); t.Year() < 2050 {
 		return t.Format("060102150405Z")

@@ -26,11 +26,14 @@ func newCAPolicy() *cobra.Command {
 	var set string
 	var dry bool
 	cmd := &cobra.Command{
-		Use: "policy NAME", Short: "Show or change the policy of an authority", Args: cobra.ExactArgs(1),
-		Long: `Print the policy of an authority as the file that --set takes (and "holdfast ca init --policy"), or change it.
+		Use: "policy NAME", Short: "Show or change the issuance policy of a CA", Args: cobra.ExactArgs(1),
+		Long: `Show or change the issuance policy of a CA. The policy is printed in the format
+that --set and "holdfast ca init --policy" accept.
 
-What was issued stays valid. Renewals follow the policy that is in force then, so a name that it does not allow any more is not renewed.
-A file replaces the whole policy; values that it does not name are those of a new authority. The audit record has each change.`,
+Existing certificates remain valid after a change. Renewals are checked against
+the current policy, so a certificate with a name that is no longer allowed
+cannot be renewed. A file replaces the whole policy, and omitted keys take the
+defaults of a new CA. Each change is recorded in the audit log.`,
 		Example: `  # Edit the policy, see which certificates it would refuse, and apply it.
   holdfast ca policy web > web.yaml
   holdfast ca policy web --set web.yaml --dry-run
@@ -49,7 +52,7 @@ A file replaces the whole policy; values that it does not name are those of a ne
 			}
 			switch {
 			case next == nil && dry:
-				return cmdutil.UsageError(errors.New("--dry-run: say what to change, with --set FILE or single values"))
+				return cmdutil.UsageError(errors.New("--dry-run requires a change: specify --set FILE or individual policy flags"))
 			case next == nil:
 				return printPolicy(cmd.OutOrStdout(), t.output, &i)
 			case dry:
@@ -71,14 +74,14 @@ A file replaces the whole policy; values that it does not name are those of a ne
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&set, "set", "", "file with the new policy, YAML or JSON; - is standard input")
-	f.BoolVar(&dry, "dry-run", false, "change nothing; list the valid certificates that the policy would refuse")
+	f.StringVar(&set, "set", "", "YAML or JSON file with the new policy, or - for standard input")
+	f.BoolVar(&dry, "dry-run", false, "list the valid certificates that the new policy would reject, without changing it")
 	p.values(cmd)
 	t.flags(cmd)
 	return cmd
 }
 
-// next returns the policy that the command line asks for; nil if it asks for none.
+// next returns the new policy that the flags specify, or nil if they specify no change.
 func (p *policyFlags) next(cmd *cobra.Command, file string, present certs.Policy) (*certs.Policy, error) {
 	var own policyFlags
 	single := &cobra.Command{}
@@ -93,8 +96,8 @@ func (p *policyFlags) next(cmd *cobra.Command, file string, present certs.Policy
 		if err != nil {
 			return nil, err
 		}
-		if strings.TrimSpace(string(data)) == "" { // what a command that failed leaves behind its > or |
-			return nil, cmdutil.UsageError(fmt.Errorf("--set %s is empty, and nothing was changed. For the policy of a new authority, write {} into it", file))
+		if strings.TrimSpace(string(data)) == "" { // probably the output of a failed command
+			return nil, cmdutil.UsageError(fmt.Errorf("--set %s is empty, so nothing was changed; to reset the policy to the defaults, use a file that contains {}", file))
 		}
 		if present, err = readPolicy(data); err != nil {
 			return nil, fmt.Errorf("--set %s: %w", file, err)
@@ -117,7 +120,7 @@ func printPolicy(w io.Writer, output string, i *pkitypes.Info) error {
 	return err
 }
 
-// tryPolicy prints what a policy would refuse, a page at a time.
+// tryPolicy prints the valid certificates that the policy next would reject, one page at a time.
 func tryPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *certs.Policy) error {
 	w := cmd.OutOrStdout()
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
@@ -134,7 +137,7 @@ func tryPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *certs.
 		}
 		for _, r := range page.Refused {
 			if refused++; refused == 1 && t.output == "text" {
-				fmt.Fprintln(tw, "SERIAL\tPROFILE\tSUBJECT\tNAMES\tUNTIL\tWHY")
+				fmt.Fprintln(tw, "SERIAL\tPROFILE\tSUBJECT\tNAMES\tEXPIRES\tREASON")
 			}
 			if t.output == "text" {
 				fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\n", r.Serial, r.Profile, r.Subject, strings.Join(r.Names, ","), r.NotAfter.UTC().Format("2006-01-02"), r.Why)
@@ -150,7 +153,7 @@ func tryPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *certs.
 	if t.output == "json" {
 		return cmdutil.PrintJSON(w, all)
 	}
-	_, err := fmt.Fprintf(w, "%d of %d valid certificates would not be issued any more as they are; nothing was changed\n", refused, all.Checked)
+	_, err := fmt.Fprintf(w, "%d of %d valid certificates would be rejected by the new policy; nothing was changed\n", refused, all.Checked)
 	return err
 }
 
@@ -158,9 +161,11 @@ func newCAEnd() *cobra.Command {
 	var t authorityTarget
 	var undo bool
 	cmd := &cobra.Command{
-		Use: "end NAME", Short: "Have an authority issue nothing any more", Args: cobra.ExactArgs(1),
-		Long: `Have an authority issue and renew nothing any more. What it has issued stays valid until its end and can be revoked, and the
-revocation list is renewed until the authority's own certificate ends. Nothing is deleted: --undo has it issue again.`,
+		Use: "end NAME", Short: "Stop a CA from issuing certificates", Args: cobra.ExactArgs(1),
+		Long: `Disable a CA, so that it no longer issues or renews certificates. Existing
+certificates remain valid until they expire and can still be revoked. The
+certificate revocation list (CRL) is reissued until the CA certificate expires.
+Nothing is deleted, and --undo enables the CA again.`,
 		Example: `  holdfast ca end web
 
   # Let the CA issue certificates again.
@@ -173,15 +178,15 @@ revocation list is renewed until the authority's own certificate ends. Nothing i
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), i)
 			}
-			text := "issues nothing any more; what it has issued stays valid and can be revoked"
+			text := "no longer issues certificates; existing certificates remain valid and can be revoked"
 			if undo {
 				text = "issues certificates"
 			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "the authority %s %s\n", i.Name, text)
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "CA %s %s\n", i.Name, text)
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&undo, "undo", false, "have an authority that has ended issue certificates again")
+	cmd.Flags().BoolVar(&undo, "undo", false, "enable a disabled CA again")
 	t.flags(cmd)
 	return cmd
 }

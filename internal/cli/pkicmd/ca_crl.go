@@ -25,20 +25,26 @@ func newCACRL() *cobra.Command {
 	var out string
 	var delta bool
 	cmd := &cobra.Command{
-		Use: "crl NAME", Short: "Print or write an authority's revocation list", Args: cobra.ExactArgs(1),
-		Long: `Print an authority's revocation list, or write it to --out, replacing the file atomically. The list is renewed first if a
-revocation is missing in it. The public port serves it too, without a client certificate, as DER: /v1/crl/NAME.crl.
+		Use: "crl NAME", Short: "Print or write the certificate revocation list (CRL) of a CA", Args: cobra.ExactArgs(1),
+		Long: `Print the certificate revocation list (CRL) of a CA, or write it to --out,
+replacing the file atomically. If a revocation is missing from the CRL, the CRL
+is reissued first. The public port also serves it in DER format at
+/v1/crl/NAME.crl, without requiring a client certificate.
 
-  pem   nginx, haproxy, OpenSSL. If the cluster's root is above the authority, the root's list follows, because these programs
-        need a list of every CA in the chain. While the authority is replaced, so does that of the former one
-  der   etcd, Java, Windows: one list
+--output selects the format:
 
-Without --output a new file is DER if its name ends in .crl or .der; an existing file keeps its format.`,
+  pem   For nginx, haproxy and OpenSSL. These programs need a CRL for every CA
+        in the chain, so if the CA is under the cluster's root, the root's CRL
+        is appended. During a rotation, the previous CA's CRL is appended too.
+  der   For etcd, Java and Windows. The output is a single CRL.
+
+Without --output, an existing file keeps its format, and a new file is written
+as DER if its name ends in .crl or .der.`,
 		Example: `  holdfast ca crl web --out web.crl
   holdfast ca crl web -o pem --out /etc/nginx/crl.pem`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if t.output == "json" && out != "" {
-				return cmdutil.UsageError(errors.New("--out takes pem or der; json describes the list"))
+				return cmdutil.UsageError(errors.New("--out requires the format pem or der; json only describes the CRL"))
 			}
 			if !cmd.Flags().Changed("output") && out != "" {
 				t.output = listForm(out)
@@ -47,12 +53,12 @@ Without --output a new file is DER if its name ends in .crl or .der; an existing
 			if delta {
 				kind = pkitypes.DeltaSuffix
 			}
-			var list []byte // read first, because this renews the list
+			var list []byte // fetched first, because fetching may reissue the CRL
 			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0]+kind, "/crl"), nil, &list); err != nil {
 				return err
 			}
 			if delta && holdsFullList(out) {
-				return fmt.Errorf("%s has a full list, and whoever reads it would lose its revocations: write the delta list to another file", out)
+				return fmt.Errorf("%s contains a full CRL, and overwriting it would drop revocations; write the delta CRL to another file", out)
 			}
 			if t.output == "der" && !delta {
 				if err := checkOneList(cmd, &t.Target, args[0], out); err != nil {
@@ -65,13 +71,13 @@ Without --output a new file is DER if its name ends in .crl or .der; an existing
 					return err
 				}
 				if delta {
-					i.CRL, i.Above = i.Delta, "" // roots have full lists only
+					i.CRL, i.Above = i.Delta, "" // roots have no delta CRLs
 				}
 				if t.output == "json" {
 					return cmdutil.PrintJSON(cmd.OutOrStdout(), i.CRL)
 				}
 				list = pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: list})
-				var former pkitypes.Info // it may be below a former services root
+				var former pkitypes.Info // the previous CA may be under a previous services root
 				if i.Former != "" && i.Mode == pkitypes.ModeInternal && !delta {
 					if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(i.Former, ""), nil, &former); err != nil {
 						return err
@@ -83,7 +89,7 @@ Without --output a new file is DER if its name ends in .crl or .der; an existing
 					}
 					var more []byte
 					if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(name+kind, "/crl"), nil, &more); err != nil {
-						return fmt.Errorf("the list of %s, which belongs to that of %s: %w", name, i.Name, err)
+						return fmt.Errorf("cannot fetch the CRL of %s, which must accompany the CRL of %s: %w", name, i.Name, err)
 					}
 					list = append(list, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: more})...)
 				}
@@ -95,13 +101,15 @@ Without --output a new file is DER if its name ends in .crl or .der; an existing
 			return replaceFile(out, list)
 		},
 	}
-	cmd.Flags().StringVar(&out, "out", "", "file for the list")
-	cmd.Flags().BoolVar(&delta, "delta", false, "the delta list, which has only the latest revocations (see holdfast ca delta)")
+	cmd.Flags().StringVar(&out, "out", "", "file to write the CRL to")
+	cmd.Flags().BoolVar(&delta, "delta", false, "print the delta CRL, which contains only recent revocations (see holdfast ca delta)")
 	t.flags(cmd, "pem", "der", "json")
 	return cmd
 }
 
-// checkOneList keeps the file out from losing the revocations of a former key, for which DER has no room. Without a file it only warns.
+// checkOneList returns an error if overwriting out would drop the revocations of the CA's previous
+// key, because a DER file holds only one CRL. If out is missing or empty, it prints a warning
+// instead.
 func checkOneList(cmd *cobra.Command, t *cmdutil.Target, name, out string) error {
 	var i, former pkitypes.Info
 	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(name, ""), nil, &i); err != nil || i.Former == "" {
@@ -110,16 +118,16 @@ func checkOneList(cmd *cobra.Command, t *cmdutil.Target, name, out string) error
 	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(i.Former, ""), nil, &former); err != nil || former.CRL == nil || former.CRL.Revoked == 0 {
 		return err
 	}
-	problem := fmt.Sprintf("DER holds one list, and that of %[1]s lacks what its former key has revoked (%[3]d), whose certificates are still accepted. "+
-		"Use --output pem for both lists, or go by `holdfast ca crl %[2]s` until the replacement is finished", name, i.Former, former.CRL.Revoked)
+	problem := fmt.Sprintf("DER holds only one CRL, and the CRL of %[1]s omits the revocations (%[3]d) of its previous key, whose certificates are still accepted. "+
+		"Use --output pem to get both CRLs, or use `holdfast ca crl %[2]s` until the rotation is finished", name, i.Former, former.CRL.Revoked)
 	if len(contentOf(out)) > 0 {
-		return fmt.Errorf("%s is left as it is. %s", out, problem)
+		return fmt.Errorf("%s was not changed. %s", out, problem)
 	}
 	_, err := fmt.Fprintln(cmd.ErrOrStderr(), "warning:", problem)
 	return err
 }
 
-// holdsFullList reports whether a file begins with a revocation list that is no delta list.
+// holdsFullList reports whether the first CRL in file is a full CRL rather than a delta CRL.
 func holdsFullList(file string) bool {
 	blocks, err := pemfile.Find(contentOf(file), pemfile.RevocationList, pemfile.Known)
 	if err != nil {
@@ -129,7 +137,8 @@ func holdsFullList(file string) bool {
 	return err == nil && !slices.ContainsFunc(list.Extensions, func(e pkix.Extension) bool { return e.Id.String() == "2.5.29.27" })
 }
 
-// contentOf returns what a file has that is about to be replaced; nothing for a pipe or device, or if it cannot be read.
+// contentOf returns the content of a file that is about to be replaced. It returns nil for a pipe,
+// a device or an unreadable file.
 func contentOf(file string) []byte {
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 		return nil
@@ -138,7 +147,8 @@ func contentOf(file string) []byte {
 	return data
 }
 
-// listForm returns the default format for a file. An existing file keeps its format, because programs read it.
+// listForm returns the default CRL format for file. An existing file keeps its format, because
+// other programs depend on it.
 func listForm(file string) string {
 	switch there := contentOf(file); {
 	case bytes.Contains(there, []byte("-----BEGIN")):
@@ -152,8 +162,9 @@ func listForm(file string) string {
 	return "pem"
 }
 
-// replaceFile replaces a file atomically, so that a server never reads half a list. It follows a symbolic link and replaces its target; it
-// writes directly to a device or a pipe, such as /dev/stdout.
+// replaceFile replaces a file atomically, so that a server never reads a partial CRL. If file is a
+// symbolic link, its target is replaced. A device or pipe, such as /dev/stdout, is written
+// directly.
 func replaceFile(file string, data []byte) error {
 	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() {
 		f, err := os.OpenFile(file, os.O_WRONLY, 0)

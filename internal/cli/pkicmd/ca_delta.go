@@ -16,14 +16,19 @@ func newCADelta() *cobra.Command {
 	var s pkitypes.DeltaSettings
 	var off bool
 	cmd := &cobra.Command{
-		Use: "delta NAME", Short: "Show whether an authority offers delta revocation lists, or change that", Args: cobra.ExactArgs(1),
-		Long: `A delta list has only the latest revocations. Programs that know such lists fetch the full list every few days, and the short one as
-often as they like. With --on the full list says where the delta list is; it still has every revocation, and certificates do not change.
+		Use: "delta NAME", Short: "Show or change the delta CRL settings of a CA", Args: cobra.ExactArgs(1),
+		Long: `Show or change whether a CA publishes delta certificate revocation lists (CRLs).
+A delta CRL contains only recent revocations. Clients that support delta CRLs
+can fetch the full CRL every few days and the delta CRL as often as they need.
+With --on, the full CRL includes the URL of the delta CRL. The full CRL still
+contains every revocation, and certificates do not change.
 
-OpenSSL needs -extended_crl and -use_deltas. Without the first it takes a delta list for the full one, and accepts what was revoked earlier.
-So do not give one to nginx, haproxy or curl, and leave this off if such programs fetch lists over a network that you do not trust.
+OpenSSL requires -extended_crl and -use_deltas. Without -extended_crl, it
+mistakes a delta CRL for a full CRL and accepts certificates that were revoked
+earlier. Do not give a delta CRL to nginx, haproxy or curl, and leave delta CRLs
+disabled if such programs fetch CRLs over an untrusted network.
 
-The addresses change only with --pki-url, and --off keeps them for the next --on.`,
+The URLs change only with --pki-url, and --off keeps them for the next --on.`,
 		Example: `  holdfast ca delta web --on
   holdfast ca crl web --delta --out delta.pem`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -33,7 +38,7 @@ The addresses change only with --pki-url, and --off keeps them for the next --on
 			}
 			urls := cmd.Flags().Changed("pki-url")
 			if s.On && off {
-				return cmdutil.UsageError(errors.New("give --on or --off, not both"))
+				return cmdutil.UsageError(errors.New("specify --on or --off, not both"))
 			}
 			var i pkitypes.Info
 			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
@@ -43,9 +48,9 @@ The addresses change only with --pki-url, and --off keeps them for the next --on
 				before, wasOn := deltaSettings(&i), len(i.DeltaURLs) > 0
 				s.On, s.Default = s.On || wasOn && !off, urls && len(s.PKIURLs) == 0
 				if urls && !s.On {
-					return cmdutil.UsageError(errors.New("--pki-url is for --on"))
+					return cmdutil.UsageError(errors.New("--pki-url requires --on"))
 				}
-				if urls || s.On != wasOn { // a member of an earlier release resets the addresses
+				if urls || s.On != wasOn { // on earlier releases, a redundant request resets the URLs
 					i = pkitypes.Info{}
 					if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/delta"), s, &i); err != nil {
 						return err
@@ -58,17 +63,17 @@ The addresses change only with --pki-url, and --off keeps them for the next --on
 				return cmdutil.PrintJSON(w, map[string]any{"on": len(i.DeltaURLs) > 0, "urls": append([]string{}, i.DeltaURLs...), "delta": i.Delta})
 			}
 			if len(i.DeltaURLs) == 0 {
-				_, err := fmt.Fprintf(w, "the full list of %s names no delta list; to change that: holdfast ca delta %[1]s --on\n", i.Name)
+				_, err := fmt.Fprintf(w, "delta CRLs are off for %s; to enable them, run: holdfast ca delta %[1]s --on\n", i.Name)
 				return err
 			}
-			_, err = fmt.Fprintf(w, "the full list of %s names the delta list at %s\nas a file: holdfast ca crl %[1]s --delta --out FILE\n", i.Name, strings.Join(i.DeltaURLs, ", "))
+			_, err = fmt.Fprintf(w, "the full CRL of %s points to the delta CRL at %s\nto write it to a file, run: holdfast ca crl %[1]s --delta --out FILE\n", i.Name, strings.Join(i.DeltaURLs, ", "))
 			return err
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&s.On, "on", false, "make delta lists, and name them in the full list")
-	f.BoolVar(&off, "off", false, "make none any more")
-	f.StringArrayVar(&s.PKIURLs, "pki-url", nil, "http://HOST:PORT at which members serve lists (repeatable; none, and at first: as in the authority's CRL URLs)")
+	f.BoolVar(&s.On, "on", false, "publish delta CRLs and include their URLs in the full CRL")
+	f.BoolVar(&off, "off", false, "stop publishing delta CRLs")
+	f.StringArrayVar(&s.PKIURLs, "pki-url", nil, "http://HOST:PORT at which members serve CRLs (repeatable; initially, or with none, taken from the CA's CRL URLs)")
 	t.flags(cmd)
 	return cmd
 }

@@ -18,21 +18,24 @@ func newCAEST() *cobra.Command {
 	var on, off bool
 	var profile string
 	cmd := &cobra.Command{
-		Use: "est NAME", Short: "Let devices and programs get and renew certificates over EST", Args: cobra.ExactArgs(1),
-		Long: `Show or change how an authority serves EST (RFC 7030), the protocol of network devices, strongSwan and others. It is off until --on. Without
-flags the command shows the settings and the addresses for clients.
+		Use: "est NAME", Short: "Show or change the EST settings of a CA", Args: cobra.ExactArgs(1),
+		Long: `Show or change a CA's settings for Enrollment over Secure Transport (EST,
+RFC 7030), which network devices, strongSwan and others use to obtain and renew
+certificates. EST is disabled until you pass --on. Without flags, the command
+shows the settings and the URLs for clients.
 
-Holders of a certificate of the authority renew it with that certificate, and need no token.
+To renew a certificate, a client authenticates with that certificate and needs
+no token.
 
-Only the settings that are given change, and --off keeps the profile.`,
-		Example: `  # Serve EST. First certificates have the server profile.
+Only the settings that you specify change, and --off keeps the profile.`,
+		Example: `  # Enable EST. Initial enrollments use the server profile.
   holdfast ca est web --on
 
   # Create a token, which the client sends as its password.
   holdfast ca grant web --to router-7 --uses 1 > token`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if on && off {
-				return cmdutil.UsageError(errors.New("give one of --on and --off"))
+				return cmdutil.UsageError(errors.New("specify --on or --off, not both"))
 			}
 			path := cmdutil.AuthorityPath(args[0], "/est")
 			var now admintypes.ESTAnswer
@@ -52,7 +55,7 @@ Only the settings that are given change, and --off keeps the profile.`,
 				return cmdutil.PrintJSON(w, now)
 			}
 			if !now.On {
-				_, err := fmt.Fprintf(w, "EST is off for %s; turn it on: holdfast ca est %s --on\n", args[0], args[0])
+				_, err := fmt.Fprintf(w, "EST is off for %s; to enable it, run: holdfast ca est %s --on\n", args[0], args[0])
 				return err
 			}
 			tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
@@ -64,9 +67,9 @@ Only the settings that are given change, and --off keeps the profile.`,
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&on, "on", false, "serve EST")
-	f.BoolVar(&off, "off", false, "stop that; certificates stay valid")
-	f.StringVar(&profile, "profile", "", "what first certificates are for, where the grant allows it; otherwise they get the grant's first profile (at first: server)")
+	f.BoolVar(&on, "on", false, "enable EST")
+	f.BoolVar(&off, "off", false, "disable EST; issued certificates remain valid")
+	f.StringVar(&profile, "profile", "", "profile for initial enrollments; if the grant does not allow it, the grant's first profile is used (initially: server)")
 	t.flags(cmd)
 	return cmd
 }

@@ -26,17 +26,19 @@ func newCAExport() *cobra.Command {
 	var recipients []string
 	var out string
 	cmd := &cobra.Command{
-		Use: "export NAME --out FILE", Short: "Write an encrypted copy of an authority, for the safe", Args: cobra.ExactArgs(1),
-		Long: `Write an encrypted copy of an authority of yours: its key, certificates, policy, what it has issued and what it has revoked.
-"holdfast ca import" brings it into any cluster.
+		Use: "export NAME --out FILE", Short: "Export an encrypted offline backup of a CA", Args: cobra.ExactArgs(1),
+		Long: `Export an encrypted offline backup of a named CA. The export contains the CA's
+key, certificate chain, policy, issued certificates and revocations.
+"holdfast ca import" imports it into any cluster.
 
-The member encrypts it, in the format of age, as it does a backup: for the recovery code of the cluster's backups ("holdfast backup
-recovery create"), and for every --recipient. Whoever opens it can sign as the authority. The audit record says who has asked, and for
-which recipients.`,
+The member encrypts the export in the age format, like a backup. It can be
+decrypted with the cluster's backup recovery code (see
+"holdfast backup recovery create") or by any --recipient. Anyone who can decrypt
+it can sign as the CA. The audit log records the requester and the recipients.`,
 		Example: "  holdfast ca export web --out web.age",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if out == "" || out == "-" || blobstore.IsURL(out) {
-				return cmdutil.UsageError(errors.New("--out FILE names a new file on this host"))
+				return cmdutil.UsageError(errors.New("--out FILE must name a new file on this host"))
 			}
 			if _, err := os.Lstat(out); err == nil {
 				return fmt.Errorf("%s exists, and %w", out, cmdutil.ErrFileExists)
@@ -60,13 +62,13 @@ which recipients.`,
 				return err
 			}
 			if anchors, err := certs.ParseCertificates([]byte(i.CA)); err == nil && len(anchors) > 1 {
-				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s is being replaced, and the copy has the key that signs now. Export the other one by its name in: holdfast ca list\n", i.Name)
+				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s is being rotated, and the export contains only the current signing key. Export the other key by the name shown in: holdfast ca list\n", i.Name)
 			}
 			return sayExported(cmd.OutOrStdout(), t.output, i.Name, file.Path, recipients)
 		},
 	}
-	cmd.Flags().StringVar(&out, "out", "", "new file for the copy")
-	cmd.Flags().StringArrayVar(&recipients, "recipient", nil, "also encrypt it for this age public key (age1…); may be given several times")
+	cmd.Flags().StringVar(&out, "out", "", "new file to write the export to")
+	cmd.Flags().StringArrayVar(&recipients, "recipient", nil, "also encrypt the export for this age public key (age1…; repeatable)")
 	t.flags(cmd)
 	return cmd
 }
@@ -85,14 +87,14 @@ func sayExported(w io.Writer, output, name, file string, recipients []string) er
 	if output == "json" {
 		return cmdutil.PrintJSON(w, map[string]any{"authority": name, "file": file, "time": info.Time, "code": info.Code, "recipients": append([]string{}, recipients...), "signer": signer})
 	}
-	fmt.Fprintf(w, "wrote the authority %s as of %s to %s\n", name, info.Time.Format(time.RFC3339), file)
+	fmt.Fprintf(w, "exported CA %s as of %s to %s\n", name, info.Time.Format(time.RFC3339), file)
 	if info.Code != "" {
-		fmt.Fprintf(w, "it opens with the recovery code %s of the cluster's backups: keep the two apart\n", info.Code)
+		fmt.Fprintf(w, "the cluster's backup recovery code %s decrypts it; store the code and the file separately\n", info.Code)
 	}
 	if len(recipients) > 0 {
-		fmt.Fprintf(w, "recipients open it with --identity FILE --signed-by=%s: write that down\n", signer)
+		fmt.Fprintf(w, "recipients decrypt it with --identity FILE --signed-by=%s: keep a record of this signer\n", signer)
 	}
 	name, _, _ = strings.Cut(name, ".")
-	fmt.Fprintf(w, "check it: holdfast ca import %s %s --dry-run\n", name, cmdutil.ShellQuote(file))
+	fmt.Fprintf(w, "to verify it, run: holdfast ca import %s %s --dry-run\n", name, cmdutil.ShellQuote(file))
 	return nil
 }

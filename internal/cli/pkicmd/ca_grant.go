@@ -25,26 +25,35 @@ func newCAGrant() *cobra.Command {
 	var life, maxLife string
 	var oidc oidcFlags
 	cmd := &cobra.Command{
-		Use: "grant NAME --to WHO", Short: "Let a host, a job or a team request certificates from an authority", Args: cobra.ExactArgs(1),
-		Long: `Let somebody who is no admin request certificates from one authority. The command prints a request token, once: the cluster keeps only
-its hash. Copy it in a secure way, as a file.
+		Use: "grant NAME --to WHO", Short: "Allow a host, job or team to request certificates", Args: cobra.ExactArgs(1),
+		Long: `Create a grant, which allows a host, job or team to request certificates from
+one CA without being an admin. The command prints a request token only once,
+because the cluster stores only its hash. Transfer it securely, as a file.
 
-With --client there is no token: WHO is the common name of a client certificate ("holdfast ca issue client --name WHO"), whose holder runs
-"holdfast ca issue" like an admin.
+With --client, there is no token. WHO is the common name of a client certificate
+("holdfast ca issue client --name WHO"), and its holder runs "holdfast ca issue"
+as an admin would.
 
-With --cfssl it prints a configuration for cfssl instead, with a secret auth key. Its holder may also revoke what was issued with it.
+With --cfssl, the command prints a cfssl configuration with a secret auth key
+instead. The holder of the key may also revoke the certificates issued with it.
 
-With --oidc-issuer there is no secret: workloads show an OIDC token, such as that of a Kubernetes service account or a CI job. The
-command prints where the cluster is. {CLAIM} in --name and --host stands for a claim of the token.
+With --oidc-issuer, there is no secret. Instead, workloads present an OIDC
+token, such as a Kubernetes service account token or a CI job token. The command
+prints the file for --origin, which tells them how to reach the cluster. {CLAIM}
+in --name and --host is replaced with that claim of the token.
 
-A grant can only narrow the authority's policy, as that is at each request. Without a flag it allows the hosts, profiles and lifetimes that
-the policy allows today. The common name has to be WHO or one of the certified hosts, unless --name allows others. In a client certificate
-the common name is a user, so there a host counts only if --host names its domain. All other fields of the subject are fixed: --subject
-sets them, and fields that have to match the authority's are filled in. --subject '/serialNumber=FOC*' lets devices keep a serial number
-that matches.
+A grant can only narrow the CA's policy, which is checked again on each request.
+By default, a grant allows the hosts, profiles and lifetimes that the policy
+allows when the grant is created. The common name must be WHO or one of the
+certificate's hosts, unless --name allows others. In a client certificate, the
+common name identifies a user, so a host is accepted as the common name only if
+--host names its domain. All other subject fields are fixed: --subject sets
+them, and fields that must match the CA's are filled in automatically. --subject
+'/serialNumber=FOC*' lets devices keep a matching serial number.
 
-The holders renew their certificates without the token, also after the grant has expired, but not once it is revoked; and not if --max-ttl
-is below the authority's usual life: then they request new ones.`,
+Holders renew their certificates without the token, even after the grant
+expires, but not after it is revoked. If --max-ttl is shorter than the CA's
+default lifetime, holders cannot renew and must request new certificates.`,
 		Example: `  # Create a token, and request a certificate with it.
   holdfast ca grant web --to ci --profile server --host '*.ci.example.com' \
       --max-ttl 7d > token
@@ -66,7 +75,7 @@ is below the authority's usual life: then they request new ones.`,
       --profile server --name cart.shop.svc --host cart.shop.svc`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if b.To == "" {
-				return cmdutil.UsageError(errors.New("--to WHO is missing: a name for the holder, such as ci"))
+				return cmdutil.UsageError(errors.New("--to WHO is required: specify a name for the holder, such as ci"))
 			}
 			var err error
 			if b.Life, err = parseLife("--ttl", life); err != nil {
@@ -85,29 +94,29 @@ is below the authority's usual life: then they request new ones.`,
 			if err := printGrant(cmd, &t, &g); err != nil || t.output == "json" {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.ErrOrStderr(), "grant %s: until %s %s may request %s\n", g.ID, g.Expires.Local().Format(time.RFC1123), g.To, allowed(&g.Grant))
+			_, err = fmt.Fprintf(cmd.ErrOrStderr(), "grant %s: until %s, %s may request %s\n", g.ID, g.Expires.Local().Format(time.RFC1123), g.To, allowed(&g.Grant))
 			return err
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&b.To, "to", "", "who gets the right: a name for the holder of the token")
-	f.BoolVar(&b.Client, "client", false, "--to is the common name of a client certificate, and there is no token")
-	f.BoolVar(&b.CFSSL, "cfssl", false, "print a configuration for cfssl with an auth key, instead of a token")
-	f.StringSliceVar(&b.Limits.Profiles, "profile", nil, "profiles, comma-separated or repeated (default: those of the policy)")
-	f.StringSliceVar(&b.Limits.Hosts, "host", nil, "patterns of hosts and addresses, such as *.example.com or 10.0.0.0/8, or as in a policy (default: those of the policy)")
-	f.StringSliceVar(&b.Limits.Names, "name", nil, "common names besides the hosts; * stands for any text (default: WHO)")
-	f.StringVar(&b.Limits.Subject, "subject", "", "the other fields of every subject, such as /O=Example/OU=ci")
-	f.StringVar(&maxLife, "max-ttl", "", "maximum lifetime of a certificate (default: that of the policy)")
+	f.StringVar(&b.To, "to", "", "name of the grant's holder")
+	f.BoolVar(&b.Client, "client", false, "treat --to as the common name of a client certificate, and create no token")
+	f.BoolVar(&b.CFSSL, "cfssl", false, "print a cfssl configuration with an auth key instead of a token")
+	f.StringSliceVar(&b.Limits.Profiles, "profile", nil, "allowed profiles, comma-separated or repeated (default: from the policy)")
+	f.StringSliceVar(&b.Limits.Hosts, "host", nil, "allowed host and address patterns, such as *.example.com or 10.0.0.0/8, or in policy syntax (default: from the policy)")
+	f.StringSliceVar(&b.Limits.Names, "name", nil, "common names allowed in addition to the hosts; * matches any text (default: WHO)")
+	f.StringVar(&b.Limits.Subject, "subject", "", "fixed subject fields other than the common name, such as /O=Example/OU=ci")
+	f.StringVar(&maxLife, "max-ttl", "", "maximum lifetime of a certificate (default: from the policy)")
 	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
 	f.StringVar(&life, "ttl", "30d", "how long the grant is valid, at most 3650d")
-	f.IntVar(&b.Uses, "uses", 0, "how many certificates may be issued (default: any number)")
+	f.IntVar(&b.Uses, "uses", 0, "maximum number of certificates to issue (default: unlimited)")
 	oidc.flags(cmd)
 	t.flags(cmd)
 	return cmd
 }
 
-// printGrant prints the secret of a new grant. If that fails, it revokes the grant: a part of the
-// secret may have been written, and the grant would be listed as usable.
+// printGrant prints the secret of a new grant. If printing fails, it revokes the grant, because
+// part of the secret may have been written and the grant would otherwise be listed as usable.
 func printGrant(cmd *cobra.Command, t *authorityTarget, g *adminapi.GrantAnswer) (err error) {
 	text := g.Token + "\n"
 	switch {
@@ -128,16 +137,17 @@ func printGrant(cmd *cobra.Command, t *authorityTarget, g *adminapi.GrantAnswer)
 	if err == nil {
 		return nil
 	}
-	err = fmt.Errorf("the grant %s could not be written: %w", g.ID, err)
+	err = fmt.Errorf("cannot write grant %s: %w", g.ID, err)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(cmd.Context()), cmdutil.WithdrawTimeout)
 	defer cancel()
 	if cmdutil.Call(ctx, &t.Target, "ca/grants/"+url.PathEscape(g.ID)+"/revoke", struct{}{}, new(authority.Grant)) != nil {
-		return cmdutil.WithHint(err, "revoking the grant failed too: holdfast ca revoke-grant "+g.ID)
+		return cmdutil.WithHint(err, "revoking the grant also failed; run: holdfast ca revoke-grant "+g.ID)
 	}
 	return cmdutil.WithHint(err, "the grant was revoked; correct the output and run the command again")
 }
 
-// cfsslConfig returns the configuration with which cfssl has the members sign, one after the other until one answers.
+// cfsslConfig returns a cfssl configuration that uses the members as remote signers. cfssl tries
+// them in order until one responds.
 func cfsslConfig(g *adminapi.GrantAnswer) any {
 	type object = map[string]any
 	return object{
@@ -147,14 +157,14 @@ func cfsslConfig(g *adminapi.GrantAnswer) any {
 	}
 }
 
-// allowed describes what a grant allows.
+// allowed returns a description of what a grant allows.
 func allowed(g *authority.Grant) string {
 	number := "certificates"
 	if g.Uses > 0 {
 		number = fmt.Sprintf("%d of %d certificates", g.Uses-g.Used, g.Uses)
 	}
 	l := &g.Limits
-	text := fmt.Sprintf("%s of %s for %s at most; profiles %s; hosts %s; common names %s", number, g.Authority, l.MaxLife, strings.Join(l.Profiles, ", "),
+	text := fmt.Sprintf("%s from %s, valid for at most %s; profiles %s; hosts %s; common names %s", number, g.Authority, l.MaxLife, strings.Join(l.Profiles, ", "),
 		orNone(strings.Join(l.Hosts, ", ")), strings.Join(l.Names, ", "))
 	if l.Subject != "" {
 		text += "; subject " + l.Subject
@@ -169,7 +179,7 @@ func newCAGrants() *cobra.Command {
 	var t authorityTarget
 	var every bool
 	cmd := &cobra.Command{
-		Use: "grants [NAME]", Short: "List who may request certificates", Args: cobra.MaximumNArgs(1),
+		Use: "grants [NAME]", Short: "List the grants to request certificates", Args: cobra.MaximumNArgs(1),
 		Example: `  holdfast ca grants web
   holdfast ca grants --all`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -180,7 +190,7 @@ func newCAGrants() *cobra.Command {
 			all := []authority.Grant{}
 			tw := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
 			if t.output == "text" {
-				fmt.Fprintln(tw, "ID\tTO\tUNTIL\tMAY REQUEST")
+				fmt.Fprintln(tw, "ID\tTO\tEXPIRES\tMAY REQUEST")
 			}
 			for {
 				var page authority.GrantPage
@@ -222,7 +232,7 @@ func newCAGrants() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&every, "all", false, "those that are revoked, expired or used up too")
+	cmd.Flags().BoolVar(&every, "all", false, "include revoked, expired and exhausted grants")
 	t.flags(cmd)
 	return cmd
 }
@@ -232,14 +242,16 @@ func newCARevokeGrant() *cobra.Command {
 	var issued bool
 	var reason string
 	cmd := &cobra.Command{
-		Use: "revoke-grant ID", Short: "Revoke the right to request certificates, and what was issued with it", Args: cobra.ExactArgs(1),
+		Use: "revoke-grant ID", Short: "Revoke a grant and, optionally, its certificates", Args: cobra.ExactArgs(1),
 		PostRunE: t.checkRevocation,
-		Long: `Revoke a grant: nothing is issued with it any more, and certificates that were issued with it are not renewed. They stay valid until their
-end, unless --certificates revokes them too, with all that were renewed from them.`,
+		Long: `Revoke a grant. It can no longer be used to request certificates, and the
+certificates issued with it can no longer be renewed. They remain valid until
+they expire, unless you pass --certificates, which revokes them and all of their
+renewals.`,
 		Example: "  holdfast ca revoke-grant 93b1d07c55e2a6f1 --certificates",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if reason != "" && !issued {
-				return cmdutil.UsageError(errors.New("--reason is for the certificates: give --certificates too"))
+				return cmdutil.UsageError(errors.New("--reason requires --certificates"))
 			}
 			if _, err := certs.ParseReason(reason); err != nil {
 				return err
@@ -247,7 +259,7 @@ end, unless --certificates revokes them too, with all that were renewed from the
 			w := cmd.OutOrStdout()
 			g, all, err := revokeGrant(cmd.Context(), &t.Target, args[0], issued, reason)
 			if g != nil && t.output == "text" {
-				fmt.Fprintf(w, "revoked the grant %s: %s requests nothing from %s with it any more\n", g.ID, cell(g.To), g.Authority)
+				fmt.Fprintf(w, "revoked grant %s: %s can no longer use it to request certificates from %s\n", g.ID, cell(g.To), g.Authority)
 				printRevoked(w, all)
 			}
 			if err != nil {
@@ -259,14 +271,14 @@ end, unless --certificates revokes them too, with all that were renewed from the
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&issued, "certificates", false, "revoke every certificate that was issued with it, too")
-	cmd.Flags().StringVar(&reason, "reason", "", "the reason for that (default: unspecified)")
+	cmd.Flags().BoolVar(&issued, "certificates", false, "also revoke every certificate issued with the grant")
+	cmd.Flags().StringVar(&reason, "reason", "", "revocation reason for the certificates (default: unspecified)")
 	t.flags(cmd)
 	return cmd
 }
 
-// revokeGrant revokes a grant, and with certificates what was issued with it, a page at a time.
-// After an error it returns what it has revoked until then.
+// revokeGrant revokes a grant. If certificates is true, it also revokes the certificates issued
+// with the grant, one page at a time. On error, it returns those revoked so far.
 func revokeGrant(ctx context.Context, t *cmdutil.Target, id string, certificates bool, reason string) (*authority.Grant, []pkitypes.Revoked, error) {
 	path, g, all := "ca/grants/"+url.PathEscape(id), new(authority.Grant), []pkitypes.Revoked{}
 	if err := cmdutil.Call(ctx, t, path+"/revoke", struct{}{}, g); err != nil {

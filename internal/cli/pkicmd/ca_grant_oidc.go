@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/idtoken"
 )
 
-// oidcFlags describe the issuer that a grant trusts.
+// oidcFlags holds the flags that describe the OIDC issuer that a grant trusts.
 type oidcFlags struct {
 	issuer, audience string
 	claims           []string
@@ -24,18 +24,18 @@ type oidcFlags struct {
 
 func (f *oidcFlags) flags(cmd *cobra.Command) {
 	s := cmd.Flags()
-	s.StringVar(&f.issuer, "oidc-issuer", "", "trust OIDC tokens of the issuer with this `URL`, in place of a secret")
-	s.StringVar(&f.audience, "audience", "", "the audience that OIDC tokens must name")
-	s.StringArrayVar(&f.claims, "claim", nil, "a condition on OIDC tokens, as `CLAIM=PATTERN`; * stands for any text (one for each claim; all must hold)")
-	s.StringVar(&f.caFile, "oidc-ca", "", "`file` with the CA of the issuer's server (default: the members' system roots)")
+	s.StringVar(&f.issuer, "oidc-issuer", "", "trust OIDC tokens from the issuer at this `URL` instead of creating a secret")
+	s.StringVar(&f.audience, "audience", "", "audience that OIDC tokens must contain")
+	s.StringArrayVar(&f.claims, "claim", nil, "required token claim, as `CLAIM=PATTERN`; * matches any text (once per claim; all must match)")
+	s.StringVar(&f.caFile, "oidc-ca", "", "`file` with the CA certificate of the issuer's server (default: the members' system roots)")
 	s.StringVar(&f.keysFile, "oidc-jwks", "", "`file` with the issuer's public keys, if members cannot fetch them")
 }
 
-// read returns the issuer; nil without --oidc-issuer.
+// read returns the issuer that the flags describe, or nil if --oidc-issuer is not set.
 func (f *oidcFlags) read() (*idtoken.Issuer, error) {
 	if f.issuer == "" {
 		if f.audience != "" || f.claims != nil || f.caFile != "" || f.keysFile != "" {
-			return nil, cmdutil.UsageError(errors.New("--audience, --claim, --oidc-ca and --oidc-jwks need --oidc-issuer"))
+			return nil, cmdutil.UsageError(errors.New("--audience, --claim, --oidc-ca and --oidc-jwks require --oidc-issuer"))
 		}
 		return nil, nil
 	}
@@ -63,12 +63,12 @@ func (f *oidcFlags) read() (*idtoken.Issuer, error) {
 			return nil, fmt.Errorf("--oidc-jwks %s is empty", f.keysFile)
 		}
 	}
-	return i, i.Check() // before a private key could be sent
+	return i, i.Check() // checked locally, so that a private key is never sent
 }
 
-// describeIssuer says which tokens a grant accepts.
+// describeIssuer returns a description of the tokens that a grant accepts.
 func describeIssuer(i *idtoken.Issuer) string {
-	text := fmt.Sprintf("OIDC tokens of %q for the audience %q", i.URL, i.Audience)
+	text := fmt.Sprintf("OIDC tokens from %q for audience %q", i.URL, i.Audience)
 	for _, name := range slices.Sorted(maps.Keys(i.Claims)) {
 		text += fmt.Sprintf(", %s", cell(name+"="+i.Claims[name]))
 	}

@@ -32,7 +32,7 @@ type caImport struct {
 	dryRun, asOfCopy              bool
 }
 
-// importReport is what the command prints.
+// importReport is the result that `holdfast ca import` prints.
 type importReport struct {
 	Name         string           `json:"name"`
 	Subject      string           `json:"subject"`
@@ -40,24 +40,30 @@ type importReport struct {
 	Files        []string         `json:"files"`
 	Certificates int64            `json:"certificates"`
 	Revocations  int64            `json:"revocations"`
-	Listed       int64            `json:"listed"` // lines of revocation lists
+	Listed       int64            `json:"listed"` // number of CRL entries
 	NextList     int64            `json:"nextList"`
 	Policy       certs.Policy     `json:"policy"`
 	Known        time.Time        `json:"revocationsKnownUntil,omitzero"`
 	Notes        []string         `json:"notes,omitempty"`
-	Import       *pkitypes.Import `json:"import,omitempty"` // nil: a dry run
+	Import       *pkitypes.Import `json:"import,omitempty"` // nil for a dry run
 }
 
 func newCAImport() *cobra.Command {
 	var c caImport
 	cmd := &cobra.Command{
-		Use: "import NAME [DIR|FILE]", Short: "Take over an authority of openssl or easy-rsa, from PKCS #12, or from its copy", Args: cobra.RangeArgs(1, 2),
-		Long: `Take over an authority that exists, with its key, what it has issued and what it has revoked. Nobody has to trust anything new.
+		Use: "import NAME [DIR|FILE]", Short: "Import a CA from OpenSSL, easy-rsa, PKCS #12 or an export", Args: cobra.RangeArgs(1, 2),
+		Long: `Import an existing CA with its key, issued certificates and revocations. The
+source can be an "openssl ca" or easy-rsa directory, PEM files, a PKCS #12 file
+or an export. Clients do not need to trust a new root.
 
-Rules for subjects and lifetimes come from openssl.cnf; flags override them. Numbers of revocation lists go on. Notes say what is not taken
-over. The files are not changed. The authority appears when all of its records are in the cluster: after an interruption run the command
-again. If the authority is there already, the command adds the certificates and revocations that it lacks, and takes back none.`,
-		Example: `  # Check a directory of openssl ca or easy-rsa offline, and then import it.
+Subject rules and lifetimes are read from openssl.cnf, and flags override them.
+CRL numbering continues where it left off. The command prints a note for
+anything that it does not import, and it does not modify the source files.
+
+The CA becomes available once all of its records are in the cluster. If the
+import is interrupted, run the command again. If the CA already exists, the
+command adds missing certificates and revocations, and never removes any.`,
+		Example: `  # Check an openssl ca or easy-rsa directory offline, and then import it.
   holdfast ca import corp /root/ca --dry-run
   holdfast ca import corp /root/ca
 
@@ -65,7 +71,7 @@ again. If the authority is there already, the command adds the certificates and 
   holdfast ca import corp --cert ca.pem --key ca-key.pem --issued server.pem
   holdfast ca import corp ca.p12
 
-  # Import a file of "holdfast ca export".
+  # Import a file written by "holdfast ca export".
   holdfast ca import corp corp.age --crl newest.crl`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 {
@@ -75,23 +81,23 @@ again. If the authority is there already, the command adds the certificates and 
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&c.from.Config, "config", "", "configuration of openssl ca (default: the one in DIR)")
-	f.StringVar(&c.from.Section, "section", "", "its section, as openssl ca -name (default: default_ca)")
-	f.StringVar(&c.from.Cert, "cert", "", "the authority's certificate")
-	f.StringVar(&c.from.Key, "key", "", "the authority's key")
-	f.StringVar(&c.from.Chain, "chain", "", "file with the certificates above an intermediate")
-	f.StringVar(&c.passwordFile, "password-file", "", "file whose first line is the password of the key; - is standard input (default: a prompt)")
-	f.StringArrayVar(&c.from.Lists, "crl", nil, "file with a revocation list of the authority: what it names is revoked too (repeatable)")
-	f.StringArrayVar(&c.from.Issued, "issued", nil, "file with certificates of the authority that are in no index (repeatable)")
-	f.Int64Var(&c.from.NextList, "crl-number", 0, "number of the next revocation list (default: it goes on)")
-	f.BoolVar(&c.from.Renewable, "renewable", false, "holders of the certificates that are valid now may renew them without an admin")
-	f.BoolVar(&c.asOfCopy, "as-of-copy", false, "take a copy without a newer --crl: what was revoked after it was made is good again")
-	f.BoolVar(&c.dryRun, "dry-run", false, "only read the files, and say what would be imported")
-	f.StringArrayVar(&c.urls.CRLURLs, "crl-url", nil, "URL of its revocation list in new certificates (repeatable; default: as before)")
-	f.StringArrayVar(&c.urls.IssuerURLs, "issuer-url", nil, "the same for its own certificate")
-	f.StringArrayVar(&c.urls.OCSPURLs, "ocsp-url", nil, "the same for its OCSP answers")
-	f.StringVar(&c.pkiURL, "pki-url", "", "http://HOST:PORT at which members serve all three (holdfast server --listen-pki)")
-	f.StringVar(&c.crlLife, "crl-ttl", "", "lifetime of a revocation list (default: as before, or 7d)")
+	f.StringVar(&c.from.Config, "config", "", "configuration file of openssl ca (default: found in DIR)")
+	f.StringVar(&c.from.Section, "section", "", "section of the configuration file, as in openssl ca -name (default: default_ca)")
+	f.StringVar(&c.from.Cert, "cert", "", "file with the CA certificate")
+	f.StringVar(&c.from.Key, "key", "", "file with the CA's private key")
+	f.StringVar(&c.from.Chain, "chain", "", "file with the certificate chain of an intermediate CA")
+	f.StringVar(&c.passwordFile, "password-file", "", "file whose first line is the key's password, or - for standard input (default: prompt)")
+	f.StringArrayVar(&c.from.Lists, "crl", nil, "file with a CRL of the CA, whose entries are also imported as revocations (repeatable)")
+	f.StringArrayVar(&c.from.Issued, "issued", nil, "file with issued certificates that are not in the index (repeatable)")
+	f.Int64Var(&c.from.NextList, "crl-number", 0, "number of the next CRL (default: continue the existing sequence)")
+	f.BoolVar(&c.from.Renewable, "renewable", false, "let holders of currently valid certificates renew them without an admin")
+	f.BoolVar(&c.asOfCopy, "as-of-copy", false, "import an export without a newer --crl; certificates revoked after the export become valid again")
+	f.BoolVar(&c.dryRun, "dry-run", false, "only read the files and show what would be imported")
+	f.StringArrayVar(&c.urls.CRLURLs, "crl-url", nil, "CRL URL to include in new certificates (repeatable; default: unchanged)")
+	f.StringArrayVar(&c.urls.IssuerURLs, "issuer-url", nil, "URL of the CA certificate to include in new certificates (repeatable; default: unchanged)")
+	f.StringArrayVar(&c.urls.OCSPURLs, "ocsp-url", nil, "OCSP responder URL to include in new certificates (repeatable; default: unchanged)")
+	f.StringVar(&c.pkiURL, "pki-url", "", "http://HOST:PORT of the members' PKI listener (holdfast server --listen-pki); sets --crl-url, --issuer-url and --ocsp-url")
+	f.StringVar(&c.crlLife, "crl-ttl", "", "lifetime of a CRL (default: unchanged, or 7d)")
 	cmdutil.AddFlagAlias(f, "crl-life", "crl-ttl")
 	c.keys.AddFlags(cmd)
 	c.policy.flags(cmd)
@@ -100,13 +106,16 @@ again. If the authority is there already, the command adds the certificates and 
 }
 
 func (c *caImport) run(cmd *cobra.Command, name string) error {
+	if c.dryRun {
+		cmdutil.WarnUnused(cmd, "with --dry-run")
+	}
 	s, err := c.open(cmd)
 	if err != nil {
 		return err
 	}
 	p := &s.Authority
 	if urls := slices.Concat(p.CRLURLs, p.OCSPURLs); len(urls) > 0 {
-		s.Notes = append(s.Notes, fmt.Sprintf("clients look for revocations at %q: have the cluster's served there (holdfast ca crl %s --out FILE, holdfast server --listen-pki)", urls, name))
+		s.Notes = append(s.Notes, fmt.Sprintf("clients check for revocations at %q; serve the cluster's revocation data there (holdfast ca crl %s --out FILE, holdfast server --listen-pki)", urls, name))
 	}
 	if err := c.override(cmd, name, p); err != nil {
 		return err
@@ -140,22 +149,22 @@ func (c *caImport) run(cmd *cobra.Command, name string) error {
 func (c *caImport) open(cmd *cobra.Command) (*caimport.Source, error) {
 	o := c.from
 	if o.From == "" && o.Cert == "" && o.Config == "" {
-		return nil, cmdutil.UsageError(errors.New("say where the authority is: holdfast ca import NAME DIR, NAME FILE, or NAME --cert FILE --key FILE"))
+		return nil, cmdutil.UsageError(errors.New("specify the CA to import: holdfast ca import NAME DIR, NAME FILE, or NAME --cert FILE --key FILE"))
 	}
 	p := cmdutil.NewProgress(cmd.ErrOrStderr(), "checked")
 	defer p.End()
 	p.Unit = "records"
 	o.Env, o.Now, o.Progress = os.LookupEnv, cmdutil.Now(), func() { p.Add(1) }
-	o.Password = func(file string) (string, error) { return password(cmd, c.passwordFile, "password of "+file) }
+	o.Password = func(file string) (string, error) { return password(cmd, c.passwordFile, "password for "+file) }
 	o.Keys = func() (backupfile.Keys, error) { return c.keys.Keys(cmd, false) }
 	s, err := caimport.Open(cmd.Context(), o)
 	if err == nil && s.Copied.IsZero() && (c.asOfCopy || c.keys.Given()) {
-		err = cmdutil.UsageError(errors.New("--as-of-copy, --code-file, --identity, --signed-by and --any-signer are for a file of holdfast ca export"))
+		err = cmdutil.UsageError(errors.New("--as-of-copy, --code-file, --identity, --signed-by and --any-signer apply only to a file written by holdfast ca export"))
 	}
 	return s, err
 }
 
-// override puts the flags in the place of the settings that were read.
+// override applies the flags to the settings that were read from the source.
 func (c *caImport) override(cmd *cobra.Command, name string, p *pkitypes.Portable) (err error) {
 	var policy *certs.Policy
 	if p.Policy.Subject == nil {
@@ -191,8 +200,8 @@ func (c *caImport) send(cmd *cobra.Command, name string, s *caimport.Source) (*p
 	}
 	if !s.Copied.IsZero() && !s.CaughtUp && !c.asOfCopy {
 		return nil, cmdutil.WithHint(
-			fmt.Errorf("the copy knows no revocation after %s: certificates that were revoked since could be good again", s.Copied.Format(time.RFC3339)),
-			"give the authority's newest full revocation list with --crl FILE; one from before the copy does not count. If there is none: --as-of-copy",
+			fmt.Errorf("the export contains no revocations after %s, so certificates revoked since then could become valid again", s.Copied.Format(time.RFC3339)),
+			"pass the CA's latest full CRL with --crl FILE; it must be newer than the export. If there is no such CRL, use --as-of-copy",
 		)
 	}
 	p := cmdutil.NewProgress(cmd.ErrOrStderr(), "sent")
@@ -210,20 +219,20 @@ func (r *importReport) print(w io.Writer) {
 	fmt.Fprintf(w, "read %s\n", strings.Join(r.Files, ", "))
 	fmt.Fprintf(w, "found %q, until %s; certificates: %d, revocations: %d", r.Subject, r.NotAfter.UTC().Format(time.DateOnly), r.Certificates, r.Revocations)
 	if r.Listed > 0 {
-		fmt.Fprintf(w, ", on revocation lists: %d", r.Listed)
+		fmt.Fprintf(w, ", CRL entries: %d", r.Listed)
 	}
 	fmt.Fprintln(w)
 	switch i := r.Import; {
 	case i == nil:
-		fmt.Fprintln(w, "nothing was imported: that is done without --dry-run. --output json has the policy")
+		fmt.Fprintln(w, "nothing was imported; omit --dry-run to import, or use --output json to see the policy")
 	case i.Existed:
-		fmt.Fprintf(w, "the authority %s was there; new certificates: %d, new revocations: %d\n", r.Name, i.Issued, i.Revoked)
-		fmt.Fprintf(w, "its settings and the records that it had are as they were, whatever the files and flags say: holdfast ca policy %s\n", r.Name)
+		fmt.Fprintf(w, "CA %s already exists; new certificates: %d, new revocations: %d\n", r.Name, i.Issued, i.Revoked)
+		fmt.Fprintf(w, "its settings and existing records are unchanged, regardless of the files and flags; see: holdfast ca policy %s\n", r.Name)
 	default:
-		fmt.Fprintf(w, "imported the authority %s; its revocation lists go on with number %d\n", r.Name, r.NextList)
-		fmt.Fprintf(w, "issue and revoke only here from now on. See: holdfast ca show %s, holdfast ca certs %[1]s\n", r.Name)
+		fmt.Fprintf(w, "imported CA %s; the next CRL number is %d\n", r.Name, r.NextList)
+		fmt.Fprintf(w, "from now on, issue and revoke its certificates only in this cluster. See: holdfast ca show %s, holdfast ca certs %[1]s\n", r.Name)
 	}
 	if !r.Known.IsZero() {
-		fmt.Fprintf(w, "revocations after %s may be missing in these files: revoke those certificates again\n", r.Known.UTC().Format(time.RFC3339))
+		fmt.Fprintf(w, "revocations after %s may be missing from these files; revoke those certificates again\n", r.Known.UTC().Format(time.RFC3339))
 	}
 }

@@ -26,33 +26,41 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// profileHelp lists the profiles.
+// profileHelp returns the list of profiles for help texts, wrapped at 80 columns.
 func profileHelp() string {
 	var b strings.Builder
 	for _, f := range certs.Forms() {
-		fmt.Fprintf(&b, "  %-14s %s (%s)\n", f.Name, f.About, f.Usages())
+		line := fmt.Sprintf("  %-14s", f.Name)
+		for _, word := range strings.Fields(f.About + " (" + f.Usages() + ")") {
+			if len(line)+1+len(word) > 80 {
+				b.WriteString(line + "\n")
+				line = strings.Repeat(" ", 16)
+			}
+			line += " " + word
+		}
+		b.WriteString(line + "\n")
 	}
 	return b.String()
 }
 
-// order contains the flags of issue and sign.
+// order holds the flags shared by `holdfast ca issue` and `holdfast ca sign`.
 type order struct {
 	authorityTarget
 	profile, subject, life   string
 	hosts                    []string
-	token, oidcToken, origin string // files
+	token, oidcToken, origin string // file names
 }
 
 func (o *order) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.profile, "profile", "", "purpose of the certificate; the cluster's own issuers have only one each and need no flag")
-	f.StringVar(&o.subject, "subject", "", "its subject, as /O=Example/CN=name")
-	f.StringSliceVar(&o.hosts, "host", nil, "host names, addresses and SPIFFE ids, comma-separated or repeated")
-	f.StringVar(&o.life, "ttl", "", "its lifetime, such as 90d (default: from the policy); with less than that, its holder cannot renew it")
+	f.StringVar(&o.profile, "profile", "", "certificate profile; not needed for the cluster's built-in issuers, which have only one each")
+	f.StringVar(&o.subject, "subject", "", "subject of the certificate, such as /O=Example/CN=name")
+	f.StringSliceVar(&o.hosts, "host", nil, "host names, IP addresses and SPIFFE IDs, comma-separated or repeated")
+	f.StringVar(&o.life, "ttl", "", "lifetime of the certificate, such as 90d (default: from the policy); holders cannot renew a certificate with less than the default")
 	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
-	f.StringVar(&o.token, "token-file", "", "file with a request token of \"holdfast ca grant\"; no client context or certificate is needed then. - is standard input")
-	f.StringVar(&o.oidcToken, "oidc-token-file", "", "file with an OIDC token that a grant trusts, such as that of a Kubernetes service account; needs --origin. - is standard input")
-	f.StringVar(&o.origin, "origin", "", "with --oidc-token-file: file that says where the cluster is, as \"holdfast ca grant\" has printed it")
+	f.StringVar(&o.token, "token-file", "", "file with a request token from \"holdfast ca grant\", or - for standard input; replaces the client context and certificate")
+	f.StringVar(&o.oidcToken, "oidc-token-file", "", "file with an OIDC token that a grant trusts, such as a Kubernetes service account token, or - for standard input; requires --origin")
+	f.StringVar(&o.origin, "origin", "", "with --oidc-token-file, the file printed by \"holdfast ca grant\" that describes how to reach the cluster")
 	o.authorityTarget.flags(cmd)
 }
 
@@ -60,17 +68,22 @@ func newCAIssue() *cobra.Command {
 	var o order
 	var name, kind, out string
 	cmd := &cobra.Command{
-		Use: "issue NAME --profile PROFILE --name COMMON-NAME", Short: "Create a key here and get a certificate for it from an authority", Args: cobra.ExactArgs(1),
-		Long: `Create a key on this host, get a certificate for it from the authority NAME, and write to --out:
+		Use: "issue NAME --profile PROFILE --name COMMON-NAME", Short: "Generate a key locally and issue a certificate for it", Args: cobra.ExactArgs(1),
+		Long: `Generate a private key on this host, request a certificate for it from the CA
+NAME, and write these files to the --out directory:
 
-  key.pem    the private key, which does not leave this host
-  cert.pem   the certificate, followed by the authority's own if that has another CA above it
-  ca.pem     the authority itself, to be trusted: so certificates of other authorities are not accepted. It is self-signed,
-             so OpenSSL, nginx, haproxy, Python, Java, Go and curl take it as it is
+  key.pem      The private key, which never leaves this host.
+  cert.pem     The certificate, followed by the CA certificate if the CA is an
+               intermediate.
+  ca.pem       The trust anchor for this CA only, so that certificates from
+               other CAs are rejected. It is self-signed, so OpenSSL, nginx,
+               haproxy, Python, Java, Go and curl accept it as is.
+  renew.yaml   Where to renew the certificate. Renew it on this host with
+               "holdfast ca renew DIR", or automatically with
+               "holdfast cert agent DIR".
 
-  renew.yaml where the certificate is renewed: "holdfast ca renew DIR" on this host, or "holdfast cert agent DIR" by itself
-
-All are new files with mode 0600; existing files are not overwritten. The profiles:
+The files are created with mode 0600, and existing files are never overwritten.
+The profiles are:
 
 ` + profileHelp(),
 		Example: `  holdfast ca issue web --profile server --name db --host db.example.com \
@@ -81,8 +94,8 @@ All are new files with mode 0600; existing files are not overwritten. The profil
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.subject == "" && name != "" {
 				o.subject = certs.DN{{Name: "commonName", Value: name}}.String()
-			} else if name != "" || o.subject == "" && o.profile != "spiffe" { // there the id is the name
-				return cmdutil.UsageError(errors.New("give the certificate a name, with --name or --subject: --name COMMON-NAME, or --subject /O=Example/CN=NAME"))
+			} else if name != "" || o.subject == "" && o.profile != "spiffe" { // the SPIFFE ID serves as the name
+				return cmdutil.UsageError(errors.New("specify exactly one of --name or --subject: --name COMMON-NAME, or --subject /O=Example/CN=NAME"))
 			}
 			names := []string{certagent.KeyFile, certagent.CertFile, certagent.CAFile, certagent.OriginFile}
 			files, err := cmdutil.CreateFiles(out, true, 0o600, names...)
@@ -103,7 +116,7 @@ All are new files with mode 0600; existing files are not overwritten. The profil
 			if err := files.Write(key, []byte(answer.Certificate), []byte(answer.CA), origin); err != nil {
 				return cmdutil.UnwrittenCertificate(err, args[0], answer.Serial)
 			}
-			if origin == nil { // an earlier release, or no public port
+			if origin == nil { // the member runs an earlier release or has no public port
 				if err := os.Remove(filepath.Join(out, certagent.OriginFile)); err != nil {
 					return err
 				}
@@ -115,19 +128,19 @@ All are new files with mode 0600; existing files are not overwritten. The profil
 			if err := o.report(cmd, answer, strings.Join(names, ", ")); err != nil || origin == nil || o.output == "json" {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "renew it with: holdfast ca renew %s, or by itself: holdfast cert agent %s\n", out, out)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "renew it with: holdfast ca renew %s, or automatically with: holdfast cert agent %s\n", out, out)
 			return err
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&name, "name", "", "its common name; short for --subject /CN=NAME")
-	f.StringVar(&kind, "key", "p256", "kind of the new key: "+strings.Join(append(certs.KeyKinds(), "ed25519"), ", "))
-	f.StringVar(&out, "out", ".", "directory for the files")
+	f.StringVar(&name, "name", "", "common name of the certificate; short for --subject /CN=NAME")
+	f.StringVar(&kind, "key", "p256", "type of the new key: "+strings.Join(append(certs.KeyKinds(), "ed25519"), ", "))
+	f.StringVar(&out, "out", ".", "directory to write the files to")
 	o.flags(cmd)
 	return cmd
 }
 
-// issue creates a key and gets a certificate for it.
+// issue generates a key and requests a certificate for it.
 func (o *order) issue(cmd *cobra.Command, authority, kind string) (*admintypes.SignAnswer, []byte, error) {
 	var subject certs.DN
 	var err error
@@ -158,7 +171,7 @@ func (o *order) issue(cmd *cobra.Command, authority, kind string) (*admintypes.S
 	return answer, encoded, err
 }
 
-// sign sends a signing request.
+// sign submits a CSR to the CA.
 func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b admintypes.SignBody) (*admintypes.SignAnswer, error) {
 	life, err := parseLife(cmdutil.TypedFlag(cmd.Flags(), "ttl"), o.life)
 	if err != nil {
@@ -167,7 +180,7 @@ func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminty
 	b.Profile, b.CSR, b.Life = o.profile, string(csr), life
 	switch {
 	case (o.oidcToken == "") != (o.origin == "") || o.oidcToken != "" && o.token != "":
-		return nil, cmdutil.UsageError(errors.New("give --oidc-token-file and --origin together, and without --token-file"))
+		return nil, cmdutil.UsageError(errors.New("--oidc-token-file and --origin must be used together, and without --token-file"))
 	case o.oidcToken != "":
 		cmdutil.WarnUnused(cmd, "with --oidc-token-file")
 		origin, err := certagent.ReadOrigin(o.origin)
@@ -199,13 +212,14 @@ func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminty
 	return &answer, cmdutil.Call(cmd.Context(), &o.Target, cmdutil.AuthorityPath(authority, "/sign"), b, &answer)
 }
 
-// report prints what was issued; if where is empty, it prints the certificate itself.
+// report prints a summary of the issued certificate. If where is empty, it prints the certificate
+// itself.
 func (o *order) report(cmd *cobra.Command, a *admintypes.SignAnswer, where string) error {
 	for _, n := range a.Notes {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: "+n)
 	}
 	if a.Repeated {
-		fmt.Fprintln(cmd.ErrOrStderr(), "note: the same was asked within the last minute; this is the certificate from then")
+		fmt.Fprintln(cmd.ErrOrStderr(), "note: an identical request was made within the last minute; this is the certificate issued for that request")
 	}
 	w := cmd.OutOrStdout()
 	switch {
@@ -214,7 +228,7 @@ func (o *order) report(cmd *cobra.Command, a *admintypes.SignAnswer, where strin
 	case where == "":
 		fmt.Fprint(w, a.Certificate)
 	default:
-		fmt.Fprintf(w, "issued %s, serial %s, until %s\nwrote %s\n", cmp.Or(a.Subject, "without a subject"), a.Serial, a.NotAfter.UTC().Format("2006-01-02"), where)
+		fmt.Fprintf(w, "issued %s, serial %s, until %s\nwrote %s\n", cmp.Or(a.Subject, "(no subject)"), a.Serial, a.NotAfter.UTC().Format("2006-01-02"), where)
 	}
 	return nil
 }
@@ -223,17 +237,22 @@ func newCASign() *cobra.Command {
 	var o order
 	var file, out string
 	cmd := &cobra.Command{
-		Use: "sign NAME --csr FILE --profile PROFILE", Short: "Issue a certificate for a signing request that was created elsewhere", Args: cobra.ExactArgs(1),
-		Long: `Issue a certificate for a signing request (PKCS #10, PEM or DER; - is standard input). Only the request is sent, even if the file
-contains more. Subject and names come from the request, unless --subject or --host is given. Extensions come from the profile:
-others in the request are left out with a note, and CA:TRUE is refused. The certificate is printed, or written to --out. The same
-request within a minute gets the same certificate. The profiles:
+		Use: "sign NAME --csr FILE --profile PROFILE", Short: "Issue a certificate for an existing CSR", Args: cobra.ExactArgs(1),
+		Long: `Issue a certificate for a PKCS #10 certificate signing request (CSR) in PEM or
+DER format. Use --csr - to read standard input. Only the CSR is sent to the
+cluster, even if the file contains other data.
+
+The subject and names are taken from the CSR, unless you specify --subject or
+--host. Extensions are taken from the profile. Other extensions in the CSR are
+omitted with a note, and a CSR with CA:TRUE is rejected. The certificate is
+printed, or written to --out. Repeating a request within a minute returns the
+same certificate. The profiles are:
 
 ` + profileHelp(),
 		Example: "  holdfast ca sign web --profile server --csr db.csr --out db.pem",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if file == "" {
-				return cmdutil.UsageError(errors.New("--csr FILE is missing"))
+				return cmdutil.UsageError(errors.New("--csr FILE is required"))
 			}
 			data, err := cmdutil.ReadInput(cmd.InOrStdin(), file, pemfile.MaxSize)
 			if err != nil {
@@ -241,7 +260,7 @@ request within a minute gets the same certificate. The profiles:
 			}
 			csr, err := pemfile.FindOne(data, pemfile.Request, pemfile.Known)
 			if err != nil {
-				return fmt.Errorf("--csr %s holds no signing request that can be used: %w", file, err)
+				return fmt.Errorf("--csr %s contains no usable CSR: %w", file, err)
 			}
 			place, err := cmdutil.CreateFile(out, 0o644)
 			if err != nil {
@@ -259,7 +278,7 @@ request within a minute gets the same certificate. The profiles:
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&file, "csr", "", "the request")
+	f.StringVar(&file, "csr", "", "file with the CSR, or - for standard input")
 	f.StringVar(&out, "out", "", "new file for the certificate (default: print it)")
 	o.flags(cmd)
 	return cmd
@@ -270,17 +289,23 @@ func newCARevoke() *cobra.Command {
 	var b admintypes.RevokeBody
 	var file string
 	cmd := &cobra.Command{
-		Use: "revoke NAME [SERIAL]", Short: "Revoke certificates; their connections are cut at once", Args: cobra.RangeArgs(1, 2),
+		Use: "revoke NAME [SERIAL]", Short: "Revoke certificates and close their connections", Args: cobra.RangeArgs(1, 2),
 		PostRunE: t.checkRevocation,
-		Long: `Revoke certificates of an authority: by serial number, by file, or all with a common name. When the command returns, the
-revocation is in the log: requests with the certificate are refused, every member cuts its connections, and the revocation list
-is renewed. Revoking twice changes nothing. --force is needed if no admin would be left, or too few members for a majority.
+		Long: `Revoke certificates of a CA by serial number, by file or by common name. When
+the command returns, the revocation is committed: requests that use the
+certificate are rejected, every member closes its connections, and the
+certificate revocation list (CRL) is reissued. Revoking a certificate again has
+no effect. --force is required if the revocation would leave no admin or would
+break quorum.
 
-Reasons: unspecified, keyCompromise, CACompromise, affiliationChanged, superseded, cessationOfOperation, privilegeWithdrawn,
-AACompromise. A certificate cannot be put on hold: a revocation is permanent.
+The reasons are unspecified, keyCompromise, CACompromise, affiliationChanged,
+superseded, cessationOfOperation, privilegeWithdrawn and AACompromise.
+Revocation is permanent, and a certificate cannot be put on hold.
 
-The predecessors and renewals of a certificate are revoked with it, unless the reason is superseded. A key that is revoked as
-keyCompromise is never certified again. After revoking an admin, the command lists the credentials that this admin has created.`,
+A certificate's predecessors and renewals are revoked with it, unless the reason
+is superseded. A key that is revoked for keyCompromise is never certified again.
+After revoking an admin certificate, the command lists the credentials that the
+admin created.`,
 		Example: `  # Revoke all certificates of a lost laptop.
   holdfast ca revoke vpn --name ann-laptop --reason keyCompromise
 
@@ -300,7 +325,7 @@ keyCompromise is never certified again. After revoking an admin, the command lis
 			}
 			given := slices.DeleteFunc([]string{b.Serial, b.Certificate, b.CommonName}, func(s string) bool { return s == "" })
 			if len(given) != 1 {
-				return cmdutil.UsageError(errors.New("say what to revoke: one of SERIAL, --cert and --name"))
+				return cmdutil.UsageError(errors.New("specify exactly one of SERIAL, --cert and --name"))
 			}
 			answer, err := revokeCertificates(cmd.Context(), &t.Target, args[0], b)
 			if err != nil {
@@ -315,16 +340,16 @@ keyCompromise is never certified again. After revoking an admin, the command lis
 			}
 			printRevoked(cmd.OutOrStdout(), answer.Revoked)
 			if len(answer.Revoked) == 0 {
-				fmt.Fprintln(cmd.OutOrStdout(), "nothing to revoke: every certificate of that name is revoked or has expired")
+				fmt.Fprintln(cmd.OutOrStdout(), "nothing to revoke: every certificate with that name is already revoked or has expired")
 			}
 			return printRemaining(cmd.OutOrStdout(), remaining)
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&file, "cert", "", "file with the certificate, PEM")
+	f.StringVar(&file, "cert", "", "PEM file with the certificate to revoke")
 	f.StringVar(&b.CommonName, "name", "", "revoke every certificate with this common name")
-	f.StringVar(&b.Reason, "reason", "", "the reason (default: unspecified)")
-	f.BoolVar(&b.Force, "force", false, "revoke even the last admin, or members without which there is no majority")
+	f.StringVar(&b.Reason, "reason", "", "revocation reason (default: unspecified)")
+	f.BoolVar(&b.Force, "force", false, "revoke even if this leaves no admin or breaks quorum")
 	t.flags(cmd)
 	return cmd
 }

@@ -20,9 +20,11 @@ import (
 
 func newCALog() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "log", Short: "The append-only log of all issued certificates, with proofs",
-		Long: `Every certificate that the cluster issues goes into a log, a Merkle tree as in Certificate Transparency. Keep a checkpoint of it outside
-the cluster: then nobody can remove or change what was issued until then without you noticing. These commands verify all proofs on this host.`,
+		Use: "log", Short: "Audit the append-only log of issued certificates",
+		Long: `Audit the certificate log. Every certificate that the cluster issues is appended
+to a Merkle tree, as in Certificate Transparency. If you keep a checkpoint
+outside the cluster, you can detect any removal or modification of the entries
+that it covers. These commands verify all proofs locally.`,
 		Example: `  # Save a checkpoint once, and verify the log against it regularly.
   holdfast ca log checkpoint > checkpoint
   holdfast ca log verify checkpoint --update`,
@@ -34,7 +36,7 @@ the cluster: then nobody can remove or change what was issued until then without
 func keptCheckpoint(file string) (certlog.Checkpoint, error) {
 	text, err := userfile.ReadText(file, userfile.MaxSecret)
 	if err != nil {
-		return certlog.Checkpoint{}, cmdutil.WithHint(err, "make the first checkpoint with: holdfast ca log checkpoint > FILE")
+		return certlog.Checkpoint{}, cmdutil.WithHint(err, "create the first checkpoint with: holdfast ca log checkpoint > FILE")
 	}
 	c, err := certlog.ParseCheckpoint(string(text))
 	if err != nil {
@@ -43,14 +45,15 @@ func keptCheckpoint(file string) (certlog.Checkpoint, error) {
 	return c, nil
 }
 
-// logView is the log as it is now, verified to continue a checkpoint from before.
+// logView is the current state of the log, verified to be consistent with a saved checkpoint.
 type logView struct {
 	members   *adminclient.Client
 	kept, now certlog.Checkpoint
 }
 
-// viewLog asks the cluster for its log. given says whether there is a file with a checkpoint: an empty name, as from a variable that is not set,
-// must not turn the check off.
+// viewLog fetches the current checkpoint. If given is true, it verifies the log against the
+// checkpoint in file. given is a separate parameter so that an empty file name, for example from an
+// unset shell variable, does not disable the check.
 func viewLog(cmd *cobra.Command, t *authorityTarget, file string, given bool) (v logView, err error) {
 	if given {
 		if v.kept, err = keptCheckpoint(file); err != nil {
@@ -63,10 +66,10 @@ func viewLog(cmd *cobra.Command, t *authorityTarget, file string, given bool) (v
 	return v, err
 }
 
-// update replaces the kept checkpoint.
+// update replaces the saved checkpoint with the current checkpoint.
 func (v *logView) update(file string) error {
 	if err := replaceFile(file, []byte(v.now.Text)); err != nil {
-		return cmdutil.WithHint(err, "the log is verified, but "+file+" still has the former checkpoint")
+		return cmdutil.WithHint(err, "the log was verified, but "+file+" still contains the previous checkpoint")
 	}
 	return nil
 }
@@ -74,7 +77,7 @@ func (v *logView) update(file string) error {
 func newCALogCheckpoint() *cobra.Command {
 	var t authorityTarget
 	cmd := &cobra.Command{
-		Use: "checkpoint", Short: "Print the signed checkpoint of the log, to keep it outside the cluster", Args: cobra.NoArgs,
+		Use: "checkpoint", Short: "Print a signed checkpoint to store outside the cluster", Args: cobra.NoArgs,
 		Example: "  holdfast ca log checkpoint > checkpoint",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			v, err := viewLog(cmd, &t, "", false)
@@ -87,7 +90,7 @@ func newCALogCheckpoint() *cobra.Command {
 			if _, err := io.WriteString(cmd.OutOrStdout(), v.now.Text); err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "the log has %d entries; keep this in a file, and later: holdfast ca log verify FILE\n", v.now.Size)
+			fmt.Fprintf(cmd.ErrOrStderr(), "the log has %d entries; save this checkpoint to a file, and later run: holdfast ca log verify FILE\n", v.now.Size)
 			return nil
 		},
 	}
@@ -112,14 +115,14 @@ func newCALogVerify() *cobra.Command {
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]any{"kept": v.kept, "now": v.now, "updated": update})
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "the log continues the checkpoint: %d entries unchanged, %d new\n", v.kept.Size, v.now.Size-v.kept.Size)
+			fmt.Fprintf(cmd.OutOrStdout(), "the log is consistent with the checkpoint: %d entries unchanged, %d new\n", v.kept.Size, v.now.Size-v.kept.Size)
 			if update {
 				fmt.Fprintf(cmd.OutOrStdout(), "wrote the new checkpoint to %s\n", args[0])
 			}
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&update, "update", false, "then replace FILE by the new checkpoint")
+	cmd.Flags().BoolVar(&update, "update", false, "after verifying, replace FILE with the new checkpoint")
 	t.flags(cmd)
 	return cmd
 }
@@ -129,14 +132,15 @@ func newCALogList() *cobra.Command {
 	var since string
 	var update bool
 	cmd := &cobra.Command{
-		Use: "list", Short: "Print the entries of the log, each verified", Args: cobra.NoArgs,
-		Long: `Print the entries of the log in their order, one a line, also with --output json. Each is verified before it is printed, and
-none can be left out.`,
+		Use: "list", Short: "Verify and print the entries of the log", Args: cobra.NoArgs,
+		Long: `Print the entries of the certificate log in order, one per line, even with
+--output json. Each entry is verified before it is printed, and the cluster
+cannot omit an entry without being detected.`,
 		Example: `  # List the certificates that were issued after the checkpoint.
   holdfast ca log list --since checkpoint`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if update && since == "" {
-				return cmdutil.UsageError(errors.New("--update needs --since FILE"))
+				return cmdutil.UsageError(errors.New("--update requires --since FILE"))
 			}
 			v, err := viewLog(cmd, &t, since, cmd.Flags().Changed("since"))
 			if err != nil {
@@ -159,13 +163,14 @@ none can be left out.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&since, "since", "", "file with a checkpoint: verify that the log continues it, and print only what is new")
-	cmd.Flags().BoolVar(&update, "update", false, "then replace that file by the new checkpoint")
+	cmd.Flags().StringVar(&since, "since", "", "checkpoint file to verify the log against; only newer entries are printed")
+	cmd.Flags().BoolVar(&update, "update", false, "after verifying, replace the --since file with the new checkpoint")
 	t.flags(cmd)
 	return cmd
 }
 
-// loggedCertificate describes an entry. All of it comes from the leaf, because only that is proven.
+// loggedCertificate describes a log entry. All fields are derived from the leaf, because the proof
+// covers nothing else.
 type loggedCertificate struct {
 	Index    int64     `json:"index"`
 	Serial   string    `json:"serial,omitempty"`
@@ -180,12 +185,12 @@ type loggedCertificate struct {
 func describeEntry(e certlog.Entry) loggedCertificate {
 	l := loggedCertificate{Index: e.Index, Leaf: e.Leaf}
 	if name, ok := e.Record(); ok {
-		l.Note = fmt.Sprintf("only the issuer's key and the serial number are on record: %q", name)
+		l.Note = fmt.Sprintf("only the issuer's key and the serial number are recorded: %q", name)
 		return l
 	}
 	c, err := x509.ParseCertificate(e.Leaf)
 	if err != nil {
-		l.Note = fmt.Sprintf("the certificate cannot be read: %q", err)
+		l.Note = fmt.Sprintf("cannot parse the certificate: %q", err)
 		return l
 	}
 	l.Serial, l.Issuer, l.Subject, l.NotAfter = c.SerialNumber.Text(16), c.Issuer.String(), c.Subject.String(), c.NotAfter
@@ -199,7 +204,7 @@ func describeEntry(e certlog.Entry) loggedCertificate {
 	return l
 }
 
-// String quotes names, so that none can forge a line.
+// String formats the entry as one line. Names are quoted so that they cannot forge another line.
 func (l loggedCertificate) String() string {
 	if l.Note != "" {
 		return fmt.Sprintf("%d  %s", l.Index, l.Note)
@@ -211,7 +216,7 @@ func (l loggedCertificate) String() string {
 	return text
 }
 
-// logProof shows without the cluster that a certificate is in the log.
+// logProof is an inclusion proof for a certificate, which can be verified offline.
 type logProof struct {
 	certlog.Entry
 	Checkpoint string `json:"checkpoint"`
@@ -222,9 +227,11 @@ func newCALogProve() *cobra.Command {
 	var kept, saved string
 	cmd := &cobra.Command{
 		Use: "prove FILE", Short: "Prove that a certificate is in the log", Args: cobra.ExactArgs(1),
-		Long: `Prove that the first certificate in FILE is in the log. That says that it was issued, not that it is still valid.
+		Long: `Prove that the first certificate in FILE is in the certificate log. This shows
+that the certificate was issued, not that it is still valid.
 
---output json prints the proof. Anybody who has a checkpoint of the log can verify that later, without the cluster.`,
+--output json prints the inclusion proof. Anyone with a checkpoint of the log
+can verify the proof later, without access to the cluster.`,
 		Example: `  holdfast ca log prove db/cert.pem --checkpoint checkpoint
 
   # Save a proof, and verify it later without the cluster.
@@ -253,20 +260,20 @@ func newCALogProve() *cobra.Command {
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), logProof{e, v.now.Text})
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "the certificate %x is entry %d in the log of %d entries\n", chain[0].SerialNumber, e.Index, v.now.Size)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "certificate %x is entry %d in the log of %d entries\n", chain[0].SerialNumber, e.Index, v.now.Size)
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&kept, "checkpoint", "", "file with a checkpoint that the log has to continue; with --proof, whose key has to have signed the proof")
-	cmd.Flags().StringVar(&saved, "proof", "", "file with a proof: verify that, and do not ask the cluster")
+	cmd.Flags().StringVar(&kept, "checkpoint", "", "checkpoint file to verify the log against; with --proof, the proof must be signed with the checkpoint's key")
+	cmd.Flags().StringVar(&saved, "proof", "", "verify the proof in this file instead of contacting the cluster")
 	t.flags(cmd)
 	return cmd
 }
 
-// savedProof verifies the proof in a file.
+// savedProof verifies the inclusion proof in file.
 func savedProof(file, keptFile string, cert *x509.Certificate) (in certlog.Checkpoint, e certlog.Entry, err error) {
 	if keptFile == "" {
-		return in, e, cmdutil.UsageError(errors.New("--proof needs --checkpoint FILE, which says whose log it has to be: anybody can make a log"))
+		return in, e, cmdutil.UsageError(errors.New("--proof requires --checkpoint FILE to identify the trusted log, because anyone can create a log"))
 	}
 	kept, err := keptCheckpoint(keptFile)
 	if err != nil {
@@ -277,11 +284,11 @@ func savedProof(file, keptFile string, cert *x509.Certificate) (in certlog.Check
 		return in, e, err
 	}
 	var p logProof
-	if _, err = userfile.DecodeJSON(data, &p); err == nil { // a later release may print more keys
+	if _, err = userfile.DecodeJSON(data, &p); err == nil { // a later release may add fields
 		in, err = certlog.ParseCheckpoint(p.Checkpoint)
 	}
 	if err != nil {
-		return in, e, cmdutil.WithHint(fmt.Errorf("--proof %s: %v", file, err), "it has to be what holdfast ca log prove --output json has printed")
+		return in, e, cmdutil.WithHint(fmt.Errorf("--proof %s: %v", file, err), "use a file that contains the output of holdfast ca log prove --output json")
 	}
 	if err := in.SameLog(kept); err != nil {
 		return in, e, err

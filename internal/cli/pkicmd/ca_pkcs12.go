@@ -16,7 +16,8 @@ import (
 	"holdfast.dev/holdfast/internal/clients/certagent"
 )
 
-// password returns the first line of file, or asks on the terminal: with each prompt, and the answers have to be the same.
+// password returns the first line of file, or reads a password from the terminal. It shows each
+// prompt in turn, and all answers must match.
 func password(cmd *cobra.Command, file string, prompts ...string) (string, error) {
 	switch {
 	case file != "" && (file != "-" || !term.IsTerminal(int(os.Stdin.Fd()))):
@@ -26,7 +27,7 @@ func password(cmd *cobra.Command, file string, prompts ...string) (string, error
 		}
 		return certagent.Password(text)
 	case !term.IsTerminal(int(os.Stdin.Fd())):
-		return "", errors.New("a password is needed, and there is no terminal to ask on: give --password-file FILE")
+		return "", errors.New("a password is required, but there is no terminal to prompt on; use --password-file FILE")
 	}
 	word := ""
 	for i, prompt := range prompts {
@@ -35,7 +36,7 @@ func password(cmd *cobra.Command, file string, prompts ...string) (string, error
 			return "", err
 		}
 		if i > 0 && string(text) != word {
-			return "", errors.New("the passwords differ")
+			return "", errors.New("the passwords do not match")
 		}
 		word = string(text)
 	}
@@ -47,11 +48,16 @@ func newCAPKCS12() *cobra.Command {
 	var key, caFile, passwordFile, output string
 	var replace bool
 	cmd := &cobra.Command{
-		Use: "pkcs12 DIR|CERT --out FILE", Short: "Write an issued certificate and its key as PKCS #12, for Java, Windows and browsers", Args: cobra.ExactArgs(1),
-		Long: `Write an issued certificate with its key and chain as PKCS #12 (.p12, .pfx), and what is trusted as a trust store for Java. DIR is what
-"holdfast ca issue --out DIR" has written; for a certificate from elsewhere name its file, and the key with --key. No cluster is asked.
+		Use: "pkcs12 DIR|CERT --out FILE", Short: "Write a certificate and its key as a PKCS #12 file", Args: cobra.ExactArgs(1),
+		Long: `Write an issued certificate with its key and chain as a PKCS #12 file (.p12,
+.pfx) for Java, Windows and browsers. The command can also write the trusted CAs
+as a Java trust store. It does not contact the cluster.
 
-After "holdfast ca renew" run it again, with --replace. The agent does both by itself.`,
+DIR is a directory written by "holdfast ca issue --out DIR". For any other
+certificate, specify its file, and pass the key with --key.
+
+After "holdfast ca renew", run this command again with --replace. The
+certificate agent performs both steps automatically.`,
 		Example: `  holdfast ca pkcs12 db --out db.p12 --truststore trust.p12
 
   # Renew the certificate and rewrite both files automatically.
@@ -66,22 +72,22 @@ After "holdfast ca renew" run it again, with --replace. The agent does both by i
 				s.CA = caFile
 			}
 			if p.TrustStore != "" && s.CA == "" || p.TrustStore == "" && caFile != "" {
-				return cmdutil.UsageError(errors.New("--truststore FILE is made of ca.pem in DIR, or of --ca FILE"))
+				return cmdutil.UsageError(errors.New("--truststore FILE requires ca.pem in DIR or --ca FILE, and --ca requires --truststore"))
 			}
 			files := slices.DeleteFunc([]string{p.KeyStore, p.TrustStore}, func(name string) bool { return name == "" })
 			if err := checkPKCS12Files(files, []string{s.Cert, s.Key, s.CA, s.Origin, passwordFile}, replace); err != nil {
 				return err
 			}
-			if p.Password, err = password(cmd, passwordFile, "new password", "once more"); err != nil {
+			if p.Password, err = password(cmd, passwordFile, "new password", "repeat the password"); err != nil {
 				return err
 			}
 			if err = s.WritePKCS12(p); errors.Is(err, certagent.ErrNoKey) && s.Key == s.Cert {
-				return cmdutil.WithHint(err, "the key is in another file: name it with --key FILE")
+				return cmdutil.WithHint(err, "if the key is in a separate file, specify it with --key FILE")
 			} else if err != nil {
 				return err
 			}
 			if strings.ContainsFunc(p.Password, func(r rune) bool { return r < ' ' || r > '~' }) {
-				fmt.Fprintln(cmd.ErrOrStderr(), "note: the password is not printable ASCII: Java 17 does not open these files, and calls the password incorrect")
+				fmt.Fprintln(cmd.ErrOrStderr(), "note: the password is not printable ASCII; Java 17 cannot open these files and reports an incorrect password")
 			}
 			if output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string][]string{"files": files})
@@ -89,26 +95,27 @@ After "holdfast ca renew" run it again, with --replace. The agent does both by i
 			for _, name := range files {
 				fmt.Fprintln(cmd.OutOrStdout(), "wrote "+name)
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), "after a renewal run this again with --replace, or have it done: holdfast cert agent DIR --copy pkcs12=FILE --password-file FILE")
+			fmt.Fprintln(cmd.OutOrStdout(), "after a renewal, run this again with --replace, or automate it with: holdfast cert agent DIR --copy pkcs12=FILE --password-file FILE")
 			return nil
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&p.KeyStore, "out", "", "file for the key and its certificates")
-	f.StringVar(&p.TrustStore, "truststore", "", "file for what is trusted")
-	f.StringVar(&key, "key", "", "file with the key, if CERT is a file that does not have it")
+	f.StringVar(&p.KeyStore, "out", "", "file to write the key and its certificates to")
+	f.StringVar(&p.TrustStore, "truststore", "", "file to write the trusted CA certificates to")
+	f.StringVar(&key, "key", "", "file with the private key, if CERT does not contain it")
 	f.StringVar(&caFile, "ca", "", "file with the certificates for --truststore (default: ca.pem in DIR)")
-	f.StringVar(&passwordFile, "password-file", "", "file whose first line is the password; - is standard input (default: a prompt)")
-	f.BoolVar(&p.Legacy, "legacy", false, "use 3DES and SHA-1, for programs that do not read AES in PKCS #12")
-	f.BoolVar(&replace, "replace", false, "replace files that exist")
+	f.StringVar(&passwordFile, "password-file", "", "file whose first line is the password, or - for standard input (default: prompt)")
+	f.BoolVar(&p.Legacy, "legacy", false, "use 3DES and SHA-1, for programs that do not support AES in PKCS #12")
+	f.BoolVar(&replace, "replace", false, "overwrite existing files")
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
-// checkPKCS12Files returns an error if writing files would destroy something.
+// checkPKCS12Files returns an error if writing files would overwrite an input file, or any existing
+// file unless replace is true.
 func checkPKCS12Files(files, inputs []string, replace bool) error {
 	if len(files) == 0 || len(files) == 2 && filepath.Clean(files[0]) == filepath.Clean(files[1]) {
-		return cmdutil.UsageError(errors.New("give --out FILE, --truststore FILE, or both with a file each"))
+		return cmdutil.UsageError(errors.New("specify --out FILE, --truststore FILE, or both with different files"))
 	}
 	for _, name := range files {
 		there, err := os.Stat(name)
@@ -120,11 +127,11 @@ func checkPKCS12Files(files, inputs []string, replace bool) error {
 		}
 		for _, input := range inputs {
 			if info, err := os.Stat(input); err == nil && os.SameFile(info, there) {
-				return fmt.Errorf("%s is one of the files that are read: choose another name", name)
+				return fmt.Errorf("%s is also an input file; choose another name", name)
 			}
 		}
 		if !replace {
-			return cmdutil.WithHint(fmt.Errorf("%s exists", name), "--replace replaces it, with all entries that it has")
+			return cmdutil.WithHint(fmt.Errorf("%s exists", name), "use --replace to overwrite it, including all of its entries")
 		}
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// policyExample is ca.DefaultPolicy as a file; a test checks that they are equal.
+// policyExample is certs.DefaultPolicy in file form. A test checks that they are equal.
 const policyExample = `subject:
   countryName: optional
   stateOrProvinceName: optional
@@ -29,11 +29,12 @@ min-rsa-bits: 2048
 min-hash: sha256
 life: 90d
 max-life: 825d
-profiles: [server, client, peer, agent, docker-engine, docker-client, etcd-server, etcd-peer, etcd-client,
-  swarm-node, consul-server, consul-agent]
+profiles: [server, client, peer, agent, docker-engine, docker-client,
+  etcd-server, etcd-peer, etcd-client, swarm-node, consul-server,
+  consul-agent]
 `
 
-// policyFlags are the flags that define a policy, with or without a file.
+// policyFlags holds the flags that define a policy, with or without a file.
 type policyFlags struct {
 	file             string
 	fields, sans     []string
@@ -46,28 +47,28 @@ type policyFlags struct {
 }
 
 func (p *policyFlags) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&p.file, "policy", "", "file with the policy, YAML or JSON")
+	cmd.Flags().StringVar(&p.file, "policy", "", "YAML or JSON file with the policy")
 	p.values(cmd)
 }
 
-// values adds the flags for single values.
+// values defines the flags that set individual policy values.
 func (p *policyFlags) values(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringArrayVar(&p.fields, "field", nil, "rule for a subject field, such as stateOrProvinceName=supplied (repeatable; other fields keep their rules; FIELD=none removes a rule)")
 	f.StringArrayVar(&p.sans, "san", nil, "pattern of names that are allowed in certificates (repeatable; replaces the list; none clears it)")
 	f.BoolVar(&p.wildcards, "wildcards", false, "allow wildcard names such as *.example.com")
-	f.StringSliceVar(&p.keys, "allow-key", nil, "allowed kinds of keys: rsa, p256, p384, p521, ed25519 (replaces the list)")
+	f.StringSliceVar(&p.keys, "allow-key", nil, "allowed key types: rsa, p256, p384, p521, ed25519 (replaces the list)")
 	f.IntVar(&p.minRSABits, "min-rsa-bits", 0, "minimum size of RSA keys, at least 2048")
-	f.StringVar(&p.minHash, "min-hash", "", "minimum hash of signatures: sha256, sha384 or sha512")
+	f.StringVar(&p.minHash, "min-hash", "", "weakest allowed signature hash: sha256, sha384 or sha512")
 	f.StringVar(&p.usual, "cert-ttl", "", "default lifetime of a certificate, such as 90d")
 	cmdutil.AddFlagAlias(f, "life", "cert-ttl")
 	f.StringVar(&p.atTheMost, "max-ttl", "", "maximum lifetime of a certificate")
 	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
-	f.StringVar(&p.grace, "renew-grace", "", "how long after its end the holder can still renew a certificate; 0 for never (default: 400d)")
+	f.StringVar(&p.grace, "renew-grace", "", "how long after expiry the holder can still renew a certificate; 0 disables this (default: 400d)")
 	f.StringSliceVar(&p.profiles, "profiles", nil, "allowed profiles (replaces the list): "+strings.Join(certs.FormNames(), ", "))
 }
 
-// policy reads the file and applies the flags.
+// policy reads the policy file, if any, and applies the flags.
 func (p *policyFlags) policy(cmd *cobra.Command) (*certs.Policy, error) {
 	policy := certs.DefaultPolicy()
 	if p.file != "" {
@@ -82,15 +83,15 @@ func (p *policyFlags) policy(cmd *cobra.Command) (*certs.Policy, error) {
 	return p.apply(cmd, policy)
 }
 
-// apply changes the values of a policy for which there are flags.
+// apply returns a copy of policy updated with the flags that were set.
 func (p *policyFlags) apply(cmd *cobra.Command, policy certs.Policy) (*certs.Policy, error) {
-	subject := map[string]certs.Rule{} // the caller compares the result with its policy
+	subject := map[string]certs.Rule{} // copied, because the caller compares the result with the original
 	maps.Copy(subject, policy.Subject)
 	policy.Subject = subject
 	for _, text := range p.fields {
 		field, rule, ok := strings.Cut(text, "=")
 		if !ok {
-			return nil, cmdutil.UsageError(fmt.Errorf("--field %q: write FIELD=match, FIELD=supplied or FIELD=optional; FIELD=none removes the rule", text))
+			return nil, cmdutil.UsageError(fmt.Errorf("--field %q: expected FIELD=match, FIELD=supplied or FIELD=optional; FIELD=none removes the rule", text))
 		}
 		if subject[field] = certs.Rule(rule); rule == "none" {
 			delete(subject, field)
@@ -130,7 +131,7 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy certs.Policy) (*certs.Pol
 	if changed("renew-grace") {
 		policy.RenewGrace = new(certs.Duration)
 		if err := policy.RenewGrace.UnmarshalText([]byte(p.grace)); err != nil {
-			return nil, cmdutil.UsageError(fmt.Errorf("--renew-grace %q: such as 400d or 0", p.grace))
+			return nil, cmdutil.UsageError(fmt.Errorf("--renew-grace %q: expected a duration such as 400d, or 0", p.grace))
 		}
 	}
 	if !changed("cert-ttl") && policy.Life > policy.MaxLife { // the default of --cert-ttl must not conflict with a given --max-ttl
@@ -139,9 +140,10 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy certs.Policy) (*certs.Pol
 	return &policy, policy.Check()
 }
 
-// readPolicy reads a policy file. Missing keys have the values of ca.DefaultPolicy; unknown keys are errors.
+// readPolicy parses a policy file. Missing keys take their values from certs.DefaultPolicy, and
+// unknown keys are errors.
 func readPolicy(data []byte) (certs.Policy, error) {
-	var said certs.Policy // only what the file sets
+	var said certs.Policy // only the values that the file sets
 	if err := userfile.DecodeYAML(data, &said); err != nil {
 		return said, err
 	}

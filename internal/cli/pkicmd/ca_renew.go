@@ -18,16 +18,26 @@ func newCARenew() *cobra.Command {
 	var key, origin, output string
 	var newKey bool
 	cmd := &cobra.Command{
-		Use: "renew DIR|CERT", Short: "Renew a certificate on the host that has it; no admin is needed", Args: cobra.ExactArgs(1),
-		Long: `Get a certificate that replaces the present one, and write it in its place. The key is the proof, so this needs no admin and no
-client context. DIR is what "holdfast ca issue --out DIR" has written; for a certificate from elsewhere name its file, and the key with
---key. The file renew.yaml beside it says where the authority is: "holdfast ca show NAME --output renew" prints it.
+		Use: "renew DIR|CERT", Short: "Renew a certificate on its host, without an admin", Args: cobra.ExactArgs(1),
+		Long: `Renew a certificate and replace its file. The private key authenticates the
+request, so no admin or client context is needed.
 
-The new certificate has the same names and profile, and lives as long, as far as the authority's policy allows that now. The present
-one stays valid until its end. One that has ended is renewed too, for 400 days if the policy does not say otherwise (an admin's: never).
-A revoked one is not, nor any that was renewed from it or to it, nor one that was issued for less than the authority's usual life.
+DIR is a directory written by "holdfast ca issue --out DIR". For any other
+certificate, specify its file, and pass the key with --key. The file renew.yaml
+next to the certificate describes how to reach the CA.
+"holdfast ca show NAME --output renew" prints that file.
 
-The program that uses the files has to read them again: "holdfast cert agent" does all of that by itself.`,
+The new certificate has the same names, profile and lifetime, as far as the CA's
+current policy allows. The previous certificate remains valid until it expires.
+An expired certificate can be renewed for 400 days, unless the policy sets
+another limit. The following certificates cannot be renewed:
+
+  - expired admin certificates
+  - revoked certificates, and their predecessors and renewals
+  - certificates issued for less than the CA's default lifetime
+
+The program that uses the files must reload them. "holdfast cert agent"
+automates both renewal and reloading.`,
 		Example: `  holdfast ca renew /etc/nginx/tls
   holdfast ca renew site.crt --key site.key --new-key`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -37,7 +47,7 @@ The program that uses the files has to read them again: "holdfast cert agent" do
 			}
 			answer, err := s.Renew(cmd.Context(), cmdutil.HostEnv(), newKey)
 			if errors.Is(err, certagent.ErrNoKey) && s.Key == s.Cert {
-				return cmdutil.WithHint(err, "the key is in another file: name it with --key FILE")
+				return cmdutil.WithHint(err, "if the key is in a separate file, specify it with --key FILE")
 			}
 			if err != nil {
 				return err
@@ -48,19 +58,19 @@ The program that uses the files has to read them again: "holdfast cert agent" do
 			for _, n := range answer.Notes {
 				fmt.Fprintln(cmd.ErrOrStderr(), "note: "+n)
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "renewed %s, serial %s, until %s\nwrote %s\n", cmp.Or(answer.Subject, "without a subject"), answer.Serial, answer.NotAfter.UTC().Format(time.DateTime), s.Cert)
+			fmt.Fprintf(cmd.OutOrStdout(), "renewed %s, serial %s, until %s\nwrote %s\n", cmp.Or(answer.Subject, "(no subject)"), answer.Serial, answer.NotAfter.UTC().Format(time.DateTime), s.Cert)
 			return nil
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&key, "key", "", "file with the key, if CERT is a file that does not have it")
-	f.StringVar(&origin, "origin", "", "file that says where the certificate is renewed (default: renew.yaml beside it)")
-	f.BoolVar(&newKey, "new-key", false, "create a new key of the same kind")
+	f.StringVar(&key, "key", "", "file with the private key, if CERT does not contain it")
+	f.StringVar(&origin, "origin", "", "file that describes where to renew the certificate (default: renew.yaml next to the certificate)")
+	f.BoolVar(&newKey, "new-key", false, "generate a new key of the same type")
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
-// storeAt returns the files of a directory, or of a certificate.
+// storeAt returns the certificate store for name, which is a directory or a certificate file.
 func storeAt(name, key, origin string) (certagent.Store, error) {
 	info, err := os.Stat(name)
 	if err != nil {
@@ -69,7 +79,7 @@ func storeAt(name, key, origin string) (certagent.Store, error) {
 	s := certagent.Store{Cert: name, Key: cmp.Or(key, name), Origin: filepath.Join(filepath.Dir(name), certagent.OriginFile)}
 	if info.IsDir() {
 		if key != "" {
-			return s, cmdutil.UsageError(errors.New("--key is for a certificate that is named by its file"))
+			return s, cmdutil.UsageError(errors.New("--key applies only to a certificate file, not to a directory"))
 		}
 		s = certagent.In(name)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -73,6 +74,22 @@ func TestEmptyPolicy(t *testing.T) {
 		cmd.SetIn(strings.NewReader(text))
 		if _, err := new(policyFlags).next(cmd, "-", certs.DefaultPolicy()); (err == nil) != taken {
 			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+// TestImportDryRunWarns checks that a dry run, which is offline, warns about connection flags.
+func TestImportDryRunWarns(t *testing.T) {
+	t.Parallel()
+	const warning = "warning: --endpoints has no effect with --dry-run\n"
+	for flag, want := range map[string]bool{"--dry-run": true, "--dry-run=false": false} {
+		var stderr strings.Builder
+		root := cmdutil.NewRoot(NewCA())
+		root.SetErr(&stderr)
+		// The directory contains no CA, so the command fails before it connects.
+		root.SetArgs([]string{"ca", "import", "web", t.TempDir(), flag, "--endpoints", "https://127.0.0.1:1"})
+		if err := root.ExecuteContext(t.Context()); err == nil || strings.Contains(stderr.String(), warning) != want {
+			t.Errorf("%s: error %v, stderr %q", flag, err, stderr.String())
 		}
 	}
 }

@@ -41,7 +41,7 @@ agent. To manage the CAs that issue them, use "holdfast ca".`,
 	return cmd
 }
 
-// agentFlags are the flags of `holdfast cert agent`.
+// agentFlags holds the flags of `holdfast cert agent`.
 type agentFlags struct {
 	file                string
 	one                 certagent.Certificate
@@ -53,15 +53,20 @@ type agentFlags struct {
 func newCertAgent() *cobra.Command {
 	var f agentFlags
 	cmd := &cobra.Command{
-		Use: "agent [DIR]", Short: "Keep certificates on this host fresh, for programs that only read files", Args: cobra.MaximumNArgs(1),
-		Long: `Keep certificates fresh for programs that only read files: etcd, Consul, dockerd, nginx, haproxy, kube-apiserver. DIR is what
-"holdfast ca issue --out DIR" has written.
+		Use: "agent [DIR]", Short: "Renew certificate files on this host automatically", Args: cobra.MaximumNArgs(1),
+		Long: `Run an agent that automatically renews certificates for programs that read them
+from files, such as etcd, Consul, dockerd, nginx, haproxy and kube-apiserver.
+DIR is a directory written by "holdfast ca issue --out DIR".
 
-The agent renews a certificate after two thirds of its life, also one that has ended while the host was off. It takes over what is
-trusted (ca.pem) when that changes, writes all files, each in one step, and then runs the reload command, again and again until it
-succeeds. While the cluster is away, the files stay as they are. The agent needs no certificate but those that it renews.
+The agent renews a certificate after two thirds of its lifetime, even if it
+expired while the host was down. It also updates ca.pem when the trusted CAs
+change. After a change, it replaces each file atomically and then runs the
+reload command, retrying until it succeeds. While the cluster is unreachable,
+the files are left unchanged. The agent needs no credentials other than the
+certificates that it renews.
 
-For several certificates use --config FILE, with these keys (SIGHUP reads the file again):
+To manage several certificates, use --config FILE. SIGHUP reloads the file. It
+has these keys:
 
 ` + indent(agentExample),
 		Example: `  holdfast cert agent /etc/nginx/tls --reload "nginx -s reload"
@@ -70,47 +75,49 @@ For several certificates use --config FILE, with these keys (SIGHUP reads the fi
 		RunE: func(cmd *cobra.Command, args []string) error { return runCertAgent(cmd, &f, args) },
 	}
 	s := cmd.Flags()
-	s.StringVar(&f.file, "config", "", "file with certificates, YAML; instead of DIR")
-	s.StringArrayVar(&f.copies, "copy", nil, "another file to write, as `KIND=FILE` with cert, key, ca, combined, pkcs12 or truststore (repeatable)")
-	s.StringVar(&f.one.PasswordFile, "password-file", "", "file whose first line is the password of the copies pkcs12 and truststore")
-	s.BoolVar(&f.one.Legacy, "legacy", false, "write these with 3DES and SHA-1, for programs that do not read AES in PKCS #12")
-	s.StringVar(&f.one.Owner, "owner", "", "user who owns the files that the program reads (default: they keep their owner)")
-	s.StringVar(&f.one.Group, "group", "", "group of these files")
-	s.StringVar(&f.one.Mode, "mode", "", "mode of these files, such as 0640")
-	s.StringVar(&f.reload, "reload", "", "command after a change, split at spaces and run without a shell")
-	s.StringVar(&f.one.ReloadShell, "reload-shell", "", "the same for /bin/sh -c")
-	s.BoolVar(&f.one.NewKey, "new-key", false, "create a new key with each renewal")
-	s.StringVar(&f.renewBefore, "renew-before", "", "renew when so much of the life is left, such as 30d, if that is earlier than usual")
-	s.StringVar(&f.metrics, "metrics", "", "HOST:PORT on loopback for /metrics (default: off)")
+	s.StringVar(&f.file, "config", "", "YAML file that lists the certificates to manage, instead of DIR")
+	s.StringArrayVar(&f.copies, "copy", nil, "additional file to write, as `KIND=FILE`, where KIND is cert, key, ca, combined, pkcs12 or truststore (repeatable)")
+	s.StringVar(&f.one.PasswordFile, "password-file", "", "file whose first line is the password for the pkcs12 and truststore copies")
+	s.BoolVar(&f.one.Legacy, "legacy", false, "use 3DES and SHA-1, for programs that do not support AES in PKCS #12")
+	s.StringVar(&f.one.Owner, "owner", "", "owner of the files that the program reads (default: unchanged)")
+	s.StringVar(&f.one.Group, "group", "", "group of the files that the program reads")
+	s.StringVar(&f.one.Mode, "mode", "", "mode of the files that the program reads, such as 0640")
+	s.StringVar(&f.reload, "reload", "", "command to run after a change; it is split at spaces and run without a shell")
+	s.StringVar(&f.one.ReloadShell, "reload-shell", "", "command to run with /bin/sh -c after a change")
+	s.BoolVar(&f.one.NewKey, "new-key", false, "generate a new key for each renewal")
+	s.StringVar(&f.renewBefore, "renew-before", "", "renew when this much lifetime remains, such as 30d, if that is earlier than the default")
+	s.StringVar(&f.metrics, "metrics", "", "loopback HOST:PORT on which to serve /metrics (default: off)")
 	return cmd
 }
 
-// agentExample is a configuration; a test reads it.
-const agentExample = `metrics: 127.0.0.1:2382            # on loopback only; off by default
+// agentExample is the example configuration in the help text. A test parses it.
+const agentExample = `metrics: 127.0.0.1:2382         # loopback only; off by default
 certificates:
-  - dir: /etc/holdfast/web         # as "holdfast ca issue --out DIR" wrote it
-    copy:                          # files as the program wants them; without any it reads those in dir
+  - dir: /etc/holdfast/web      # written by "holdfast ca issue --out DIR"
+    copy:                       # optional; otherwise the program reads dir
       cert: /etc/nginx/site.crt
       key: /etc/nginx/site.key
       ca: /etc/nginx/ca.crt
-      combined: /etc/haproxy/site.pem   # certificates and key
-      pkcs12: /etc/kafka/site.p12       # the same in PKCS #12
-      truststore: /etc/kafka/trust.p12  # ca in PKCS #12, for Java
-    password-file: /etc/kafka/password  # of these two; with "legacy: true" they have 3DES instead of AES
-    owner: root                    # of the files that the program reads; by default they keep owner and mode
-    group: haproxy
+      combined: /etc/haproxy/site.pem   # certificates and key in PEM
+      pkcs12: /etc/kafka/site.p12       # certificates and key in PKCS #12
+      truststore: /etc/kafka/trust.p12  # trusted CAs in PKCS #12, for Java
+    password-file: /etc/kafka/password  # for pkcs12 and truststore
+    legacy: false               # true: use 3DES instead of AES in PKCS #12
+    owner: root                 # owner, group and mode of the files that
+    group: haproxy              # the program reads; unchanged by default
     mode: "0640"
-    reload: [systemctl, reload, nginx, haproxy]   # or reload-shell: a line for /bin/sh
+    # Use reload-shell instead to run a command line with /bin/sh.
+    reload: [systemctl, reload, nginx, haproxy]
     reload-limit: 1m
-    renew-before: 30d              # default: after two thirds of the life
-    new-key: false                 # true: a new key with each renewal
+    renew-before: 30d           # default: after two thirds of the lifetime
+    new-key: false              # true: generate a new key for each renewal
 `
 
-// config returns the configuration of the file or of the flags.
+// config returns the agent configuration from the --config file or from the other flags.
 func (f *agentFlags) config(cmd *cobra.Command, args []string) (*certagent.Config, error) {
 	if f.file != "" {
 		if len(args) > 0 || cmd.Flags().NFlag() > 1 {
-			return nil, cmdutil.UsageError(errors.New("--config FILE has all settings: leave out DIR and the other flags"))
+			return nil, cmdutil.UsageError(errors.New("--config FILE cannot be combined with DIR or other flags"))
 		}
 		data, err := userfile.ReadConfig(f.file)
 		if err != nil {
@@ -123,7 +130,7 @@ func (f *agentFlags) config(cmd *cobra.Command, args []string) (*certagent.Confi
 		return c, cmdutil.ExpandPaths(cmd, c.Paths()...)
 	}
 	if len(args) == 0 {
-		return nil, cmdutil.UsageError(errors.New("give the directory of a certificate, or --config FILE"))
+		return nil, cmdutil.UsageError(errors.New("specify a certificate directory or --config FILE"))
 	}
 	one := f.one
 	one.Dir = args[0]
@@ -131,7 +138,7 @@ func (f *agentFlags) config(cmd *cobra.Command, args []string) (*certagent.Confi
 		kind, name, _ := strings.Cut(text, "=")
 		to := map[string]*string{"cert": &one.Copy.Cert, "key": &one.Copy.Key, "ca": &one.Copy.CA, "combined": &one.Copy.Combined, "pkcs12": &one.Copy.PKCS12, "truststore": &one.Copy.TrustStore}[kind]
 		if to == nil || name == "" || *to != "" {
-			return nil, cmdutil.UsageError(fmt.Errorf("--copy %q: write KIND=FILE, with each of cert, key, ca, combined, pkcs12 and truststore at most once", text))
+			return nil, cmdutil.UsageError(fmt.Errorf("--copy %q: expected KIND=FILE, with each of cert, key, ca, combined, pkcs12 and truststore at most once", text))
 		}
 		*to = name
 	}
@@ -169,7 +176,8 @@ func runCertAgent(cmd *cobra.Command, f *agentFlags, args []string) error {
 	}
 }
 
-// runAgentOnce runs an agent until ctx ends, or until a signal comes and the configuration can be read again: then it returns that one.
+// runAgentOnce runs an agent until ctx is done, or until a signal arrives and the configuration is
+// reloaded successfully. In the second case, it returns the new configuration.
 func runAgentOnce(ctx context.Context, c *certagent.Config, log *slog.Logger, again <-chan os.Signal, read func() (*certagent.Config, error)) (*certagent.Config, error) {
 	a, err := certagent.New(c, cmdutil.HostEnv(), log)
 	if err != nil {
@@ -186,13 +194,13 @@ func runAgentOnce(ctx context.Context, c *certagent.Config, log *slog.Logger, ag
 		}
 		work.Go(func() {
 			if err := a.ServeMetrics(ctx, l); err != nil {
-				log.Error("metrics are not served any more", "error", err)
+				log.Error("the metrics server stopped", "error", err)
 			}
 		})
 	}
 	work.Go(func() {
 		a.Run(ctx, func() {
-			log.Info("keeping certificates fresh", "count", len(c.Certificates))
+			log.Info("certificate agent started", "count", len(c.Certificates))
 			cmdutil.NotifySystemd("READY=1")
 		})
 	})
@@ -203,10 +211,10 @@ func runAgentOnce(ctx context.Context, c *certagent.Config, log *slog.Logger, ag
 		case <-again:
 			next, err := read()
 			if err == nil {
-				log.Info("the configuration was read again")
+				log.Info("reloaded the configuration")
 				return next, nil
 			}
-			log.Error("the configuration stays as it was", "error", err)
+			log.Error("cannot reload the configuration; keeping the previous configuration", "error", err)
 		}
 	}
 }

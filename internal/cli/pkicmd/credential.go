@@ -25,8 +25,8 @@ import (
 func NewCredential() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "credential", Aliases: []string{"credentials"}, Short: "List and revoke certificates, tokens and other credentials",
-		Long: `List and revoke everything that grants access: certificates, join tokens, grants,
-cfssl keys, ACME accounts and their keys, KMS identities, and standbys.`,
+		Long: `List and revoke everything that grants access: certificates, join tokens,
+grants, cfssl keys, ACME accounts and their keys, KMS identities, and standbys.`,
 		Example: `  holdfast credential list
   holdfast credential revoke join-token/5f0c1e9a7b3d2c41`,
 	}
@@ -38,15 +38,15 @@ func newCredentialList() *cobra.Command {
 	var t authorityTarget
 	var kind, by string
 	cmd := &cobra.Command{
-		Use: "list", Short: "List the credentials that grant access now", Args: cobra.NoArgs,
-		Long: `List the credentials that grant access now, with their creator and their last
-use. An expired certificate is listed while it can be renewed. Certificates of
-named CAs are listed only with --kind certificate or --by. The time of the last
-use can be up to 11 minutes early.
+		Use: "list", Short: "List the credentials that currently grant access", Args: cobra.NoArgs,
+		Long: `List the credentials that currently grant access, with their creator and time of
+last use. An expired certificate is listed as long as it can be renewed.
+Certificates of named CAs are listed only with --kind certificate or --by. The
+time of last use can be up to 11 minutes out of date.
 
 The kinds are:
 
-  admin, client, agent, kms   certificates of the cluster's own issuers
+  admin, client, agent, kms   certificates of the cluster's built-in issuers
   certificate                 certificates of named CAs
   join-token, standby
   request-token, client-grant, cfssl-key, oidc-grant
@@ -62,14 +62,14 @@ The kinds are:
 			case t.output == "json":
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), list)
 			case len(list) == 0:
-				fmt.Fprintln(cmd.OutOrStdout(), "no such credential grants access")
+				fmt.Fprintln(cmd.OutOrStdout(), "no matching credentials")
 				return nil
 			}
 			return printCredentials(cmd.OutOrStdout(), list)
 		},
 	}
-	cmd.Flags().StringVar(&kind, "kind", "", "only credentials of this kind")
-	cmd.Flags().StringVar(&by, "by", "", "only credentials whose creator has this name")
+	cmd.Flags().StringVar(&kind, "kind", "", "list only credentials of this kind")
+	cmd.Flags().StringVar(&by, "by", "", "list only credentials whose creator has this name")
 	t.flags(cmd)
 	return cmd
 }
@@ -108,10 +108,10 @@ func printCredentials(w io.Writer, list []pkitypes.Credential) error {
 	return tw.Flush()
 }
 
-// cell returns a name for a table in a terminal. A name with unprintable characters is quoted.
+// cell formats name as a table cell for a terminal. A name with unprintable characters is quoted.
 func cell(name string) string { return cmp.Or(cmdutil.Printable(name), "-") }
 
-// revocation is `holdfast credential revoke`, and its result.
+// revocation holds the flags and the result of `holdfast credential revoke`.
 type revocation struct {
 	t            authorityTarget
 	reason       string
@@ -120,7 +120,7 @@ type revocation struct {
 
 	ID      string             `json:"id"`
 	Revoked []pkitypes.Revoked `json:"revoked"`
-	// Remaining are the credentials that a revoked admin has created.
+	// Remaining lists the credentials that a revoked admin created and that are still valid.
 	Remaining []pkitypes.Credential `json:"remaining,omitempty"`
 }
 
@@ -133,8 +133,9 @@ func newCredentialRevoke() *cobra.Command {
 certificate also revokes its predecessors and renewals, and closes their
 connections. Revoking a standby revokes its admin certificate.
 
-Certificates that a grant or an ACME account has obtained stay valid until they
-expire, unless --certificates revokes them too. They are not renewed.`,
+Certificates obtained with a revoked grant or ACME account can no longer be
+renewed. They remain valid until they expire, unless you pass --certificates to
+revoke them too.`,
 		Example: `  holdfast credential revoke join-token/5f0c1e9a7b3d2c41
   holdfast credential revoke grant/93b1d07c55e2a6f1 --certificates`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -155,14 +156,15 @@ expire, unless --certificates revokes them too. They are not renewed.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&r.reason, "reason", "", "the reason in the CRL, such as keyCompromise (default: unspecified)")
+	f.StringVar(&r.reason, "reason", "", "revocation reason in the CRL, such as keyCompromise (default: unspecified)")
 	f.BoolVar(&r.certificates, "certificates", false, "also revoke the certificates of a grant or an ACME account")
 	f.BoolVar(&r.force, "force", false, "revoke even the last admin certificate")
 	r.t.flags(cmd)
 	return cmd
 }
 
-// run revokes the credential, and describes the effect beyond r.Revoked.
+// run revokes the credential. It returns a description of any effect other than the revocations in
+// r.Revoked.
 func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 	ctx, t := cmd.Context(), &r.t.Target
 	if _, err := certs.ParseReason(r.reason); err != nil {
@@ -171,20 +173,20 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 	kind, rest, _ := strings.Cut(r.ID, "/")
 	obtains, isCertificate := kind == "grant" || kind == "acme-account", kind == "certificate" || kind == "standby"
 	effect = map[string]string{
-		"grant": "it obtains and renews no more certificates", "acme-account": "it orders no more certificates",
-		"join-token": "it admits no member", "acme-key": "it admits no account",
+		"grant": "it can no longer obtain or renew certificates", "acme-account": "it can no longer order certificates",
+		"join-token": "it can no longer be used to join the cluster", "acme-key": "it can no longer be used to create an account",
 	}[kind]
 	switch {
 	case rest == "" || effect == "" && !isCertificate:
-		return "", cmdutil.UsageError(fmt.Errorf("%q is not the ID of a credential: see `holdfast credential list`", r.ID))
+		return "", cmdutil.UsageError(fmt.Errorf("%q is not a credential ID; see `holdfast credential list`", r.ID))
 	case r.certificates && !obtains:
-		return "", cmdutil.UsageError(errors.New("--certificates is for a grant or an ACME account"))
+		return "", cmdutil.UsageError(errors.New("--certificates applies only to a grant or an ACME account"))
 	case r.force && !isCertificate:
-		return "", cmdutil.UsageError(errors.New("--force is for a certificate or a standby"))
+		return "", cmdutil.UsageError(errors.New("--force applies only to a certificate or a standby"))
 	case r.reason != "" && !isCertificate && !r.certificates:
-		return "", cmdutil.UsageError(errors.New("--reason is for certificates: omit it, or add --certificates for a grant or an ACME account"))
+		return "", cmdutil.UsageError(errors.New("--reason applies only to certificates; omit it, or add --certificates for a grant or an ACME account"))
 	case obtains && !r.certificates:
-		effect += "; --certificates also revokes those that it has"
+		effect += "; --certificates also revokes its existing certificates"
 	}
 	switch kind {
 	case "certificate":
@@ -226,7 +228,7 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 			continue
 		}
 		if c.Serial == "" {
-			return cmdutil.WithHint(errors.New("the standby's certificate is not on record, because it has not followed this release yet"),
+			return cmdutil.WithHint(errors.New("the standby's certificate is unknown, because the standby has not connected since the upgrade to this release"),
 				"find it with `holdfast credential list --kind admin`, revoke it, and run `holdfast follow forget "+cmdutil.ShellQuote(name)+"`")
 		}
 		if err := r.certificate(cmd, "admin", c.Serial); err != nil {
@@ -238,31 +240,32 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 			err = members.ForgetStandby(cmd.Context(), name)
 		}
 		if err != nil {
-			return cmdutil.WithHint(fmt.Errorf("the standby's certificate is revoked, but the standby is still listed: %w", err), "run `holdfast follow forget "+cmdutil.ShellQuote(name)+"`")
+			return cmdutil.WithHint(fmt.Errorf("the standby's certificate was revoked, but the standby is still listed: %w", err), "run `holdfast follow forget "+cmdutil.ShellQuote(name)+"`")
 		}
 		return nil
 	}
-	return cmdutil.WithHint(fmt.Errorf("there is no standby %q", name), "see: holdfast credential list --kind standby")
+	return cmdutil.WithHint(fmt.Errorf("standby %q not found", name), "to list the standbys, run: holdfast credential list --kind standby")
 }
 
 func revokeCertificates(ctx context.Context, t *cmdutil.Target, name string, b admintypes.RevokeBody) (answer admintypes.RevokeAnswer, err error) {
 	err = cmdutil.Call(ctx, t, cmdutil.AuthorityPath(name, "/revoke"), b, &answer)
 	if issuer, _, _ := strings.Cut(name, "."); issuer == "admin" && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) {
-		err = cmdutil.WithHint(err, "revoking the certificate with which this command connects closes its connection before the answer; "+
+		err = cmdutil.WithHint(err, "if this command revoked its own certificate, the connection was closed before the response arrived; "+
 			"another admin can check with `holdfast credential list --kind admin`")
 	}
 	return answer, err
 }
 
-// checkRevocation fails a revocation that was made on a cluster from which another has taken over.
-// No answer is no failure: the command may have revoked its own certificate.
+// checkRevocation returns an error if the revocation was made on a cluster that has failed over to
+// another cluster. It ignores a failed request, because the command may have revoked its own
+// certificate.
 func (t *authorityTarget) checkRevocation(cmd *cobra.Command, _ []string) error {
 	var trust pkitypes.Trust
 	if cmdutil.Call(cmd.Context(), &t.Target, "trust", nil, &trust) != nil || !trust.TakenOver {
 		return nil
 	}
 	return cmdutil.WithHint(
-		fmt.Errorf("the revocation holds only on this cluster, and the cluster %s has taken over from it", trust.Successor),
+		fmt.Errorf("the revocation applies only to this cluster, which has failed over to cluster %s", trust.Successor),
 		"repeat the command on that cluster; `holdfast status` shows its address",
 	)
 }
@@ -271,17 +274,18 @@ func printRevoked(w io.Writer, list []pkitypes.Revoked) {
 	for _, r := range list {
 		switch {
 		case r.Expired:
-			fmt.Fprintf(w, "ended the renewal of %s %s, which has expired (%s)\n", r.Serial, cell(r.Subject), r.Reason)
+			fmt.Fprintf(w, "blocked the renewal of %s %s, which has expired (%s)\n", r.Serial, cell(r.Subject), r.Reason)
 		case r.Already:
-			fmt.Fprintf(w, "revoked %s %s (%s, already at %s)\n", r.Serial, cell(r.Subject), r.Reason, r.At.UTC().Format(time.DateTime))
+			fmt.Fprintf(w, "revoked %s %s (%s, already revoked at %s)\n", r.Serial, cell(r.Subject), r.Reason, r.At.UTC().Format(time.DateTime))
 		default:
 			fmt.Fprintf(w, "revoked %s %s (%s)\n", r.Serial, cell(r.Subject), r.Reason)
 		}
 	}
 }
 
-// createdByRevoked returns the credentials that revoked admins have created. The revocation has
-// succeeded by then, so a failure is only a note: the command may have revoked its own certificate.
+// createdByRevoked returns the credentials that the revoked admins created. The revocation has
+// already succeeded, and the command may have revoked its own certificate, so a failure only prints
+// a note.
 func createdByRevoked(cmd *cobra.Command, t *cmdutil.Target, issuer string, revoked []pkitypes.Revoked) []pkitypes.Credential {
 	query := url.Values{}
 	for _, r := range revoked {
@@ -294,7 +298,7 @@ func createdByRevoked(cmd *cobra.Command, t *cmdutil.Target, issuer string, revo
 	}
 	list, err := listCredentials(cmd.Context(), t, query)
 	if err != nil {
-		fmt.Fprintln(cmd.ErrOrStderr(), "note: what this admin has created still works, and could not be listed; another admin can run `holdfast credential list --by NAME`")
+		fmt.Fprintln(cmd.ErrOrStderr(), "note: credentials created by this admin remain valid, but could not be listed; another admin can run `holdfast credential list --by NAME`")
 	}
 	return list
 }
@@ -303,6 +307,6 @@ func printRemaining(w io.Writer, list []pkitypes.Credential) error {
 	if len(list) == 0 {
 		return nil
 	}
-	fmt.Fprintln(w, "\nThis admin has created these credentials, which still work (holdfast credential revoke ID):")
+	fmt.Fprintln(w, "\nThis admin created the following credentials, which remain valid (holdfast credential revoke ID):")
 	return printCredentials(w, list)
 }

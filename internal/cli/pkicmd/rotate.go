@@ -23,10 +23,12 @@ func NewRotate() *cobra.Command {
 	plan := rotationPlan{t: &t.Target}
 	cmd := &cobra.Command{
 		Use: "rotate", Short: "Rotate CAs, the cluster secret and other keys without downtime",
-		Long: `Replace the secrets on which the cluster stands, while it works.
+		Long: `Rotate the cluster's CAs, secret and other keys without downtime.
 
---all --dry-run shows what it would do. It includes the keys for API servers (alone: holdfast kms rotate), and with --code-out those of backups.
-Docker swarms and external authorities need you: it names each with its next step.`,
+--all rotates everything, including the KMS keys for Kubernetes API servers
+("holdfast kms rotate" rotates only those keys). With --code-out, it also
+rotates the backup keys. Add --dry-run to see the plan first. Docker swarms and
+external CAs require manual steps, which the command lists.`,
 		Args: cobra.NoArgs,
 		Example: `  # Rotate everything, once a year or after a member was compromised.
   holdfast rotate --all --dry-run
@@ -37,7 +39,7 @@ Docker swarms and external authorities need you: it names each with its next ste
   holdfast rotate status web`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !all && (plan.dryRun || plan.codeOut != "" || plan.yes) {
-				return cmdutil.UsageError(errors.New("--yes, --dry-run and --code-out need --all"))
+				return cmdutil.UsageError(errors.New("--yes, --dry-run and --code-out require --all"))
 			}
 			if !all {
 				return cmd.Help()
@@ -45,16 +47,17 @@ Docker swarms and external authorities need you: it names each with its next ste
 			return plan.run(cmd, t.output)
 		},
 	}
-	cmd.Flags().BoolVar(&all, "all", false, "begin to replace every authority and key that can be replaced")
-	cmd.Flags().BoolVar(&plan.dryRun, "dry-run", false, "show what --all would do, and change nothing")
-	cmd.Flags().StringVar(&plan.codeOut, "code-out", "", "with --all: replace the keys of backups too, and write their recovery code to this new `FILE`")
+	cmd.Flags().BoolVar(&all, "all", false, "start rotating every CA and key that can be rotated")
+	cmd.Flags().BoolVar(&plan.dryRun, "dry-run", false, "show what --all would do, without changing anything")
+	cmd.Flags().StringVar(&plan.codeOut, "code-out", "", "with --all, also rotate the backup keys and write the new recovery code to this new `FILE`")
 	cmdutil.AddYesFlag(cmd, &plan.yes)
 	t.flags(cmd)
 	cmd.AddCommand(newRotateCA(), newRotateSecret(), newRotateGossip(), newRotateBackup(), newRotateStatus())
 	return cmd
 }
 
-// pathRotation is the path for the authority that the arguments name, or for the cluster's own.
+// pathRotation returns the API path for rotating the CA named in args, or the cluster CA if args is
+// empty.
 func pathRotation(args []string) string {
 	if len(args) == 0 {
 		return "ca/rotation"
@@ -75,9 +78,11 @@ func newRotateStatus() *cobra.Command {
 	var holders bool
 	var t authorityTarget
 	cmd := &cobra.Command{
-		Use: "status [NAME]", Short: "Show how far authorities are replaced, and what that waits for", Args: cobra.MaximumNArgs(1),
-		Long: `Show how far the cluster's own authority is replaced and what that waits for, and then the same of each other one that is being replaced; or of
-the authority NAME alone. --output json has one: the cluster's own, or NAME.`,
+		Use: "status [NAME]", Short: "Show the progress of CA rotations", Args: cobra.MaximumNArgs(1),
+		Long: `Show the progress of CA rotations and what each one is waiting for. Without
+NAME, the command shows the cluster CA, followed by every other CA that is being
+rotated. With NAME, it shows only that CA. --output json describes a single CA:
+NAME, or the cluster CA by default.`,
 		Example: `  holdfast rotate status
 
   # List the certificates that have not been renewed yet.
@@ -106,7 +111,7 @@ the authority NAME alone. --output json has one: the cluster's own, or NAME.`,
 			return printSecretStatus(cmd.Context(), &t.Target, cmd.OutOrStdout())
 		},
 	}
-	cmd.Flags().BoolVar(&holders, "holders", false, "name the certificates that --finish would cut off, or the swarms that have to leave first")
+	cmd.Flags().BoolVar(&holders, "holders", false, "list the certificates that would be rejected after --finish, or the swarms that must leave the CA first")
 	t.flags(cmd)
 	return cmd
 }
@@ -116,14 +121,14 @@ func printHolders(w io.Writer, r *pkitypes.Rotation, args []string) {
 	case len(r.Swarms) > 0 && len(args) > 0:
 		fmt.Fprintln(w, args[0], swarmSteps(args[0], r.Swarms))
 	case r.Phase == pkitypes.Staged:
-		fmt.Fprintln(w, "only hosts that run a Holdfast program report whether they have the new ca.pem; `holdfast ca certs` lists who holds certificates")
+		fmt.Fprintln(w, "only hosts that run a Holdfast program report whether they have the new ca.pem; `holdfast ca certs` lists all certificate holders")
 	case r.Phase == pkitypes.Idle || len(r.Below) > 0:
 	case r.Unrenewed == 0:
-		fmt.Fprintln(w, "every certificate of the former one has been renewed")
+		fmt.Fprintln(w, "every certificate of the previous CA has been renewed")
 	default:
 		fmt.Fprintf(w, "not renewed yet (%d):\n", r.Unrenewed)
 		for _, c := range r.First {
-			fmt.Fprintf(w, "  %s %s %q, asked for by %s\n", c.Authority, c.Serial, c.Subject, cell(c.By))
+			fmt.Fprintf(w, "  %s %s %q, requested by %s\n", c.Authority, c.Serial, c.Subject, cell(c.By))
 		}
 		if more := r.Unrenewed - len(r.First); more > 0 {
 			fmt.Fprintf(w, "  and %d more\n", more)
@@ -131,7 +136,7 @@ func printHolders(w io.Writer, r *pkitypes.Rotation, args []string) {
 	}
 }
 
-// printOthers says how far the authorities are that are being replaced beside the cluster's own.
+// printOthers prints the progress of every rotation other than that of the cluster CA.
 func printOthers(ctx context.Context, t *cmdutil.Target, w io.Writer) error {
 	var all struct {
 		Authorities []pkitypes.Info `json:"authorities"`
@@ -159,7 +164,8 @@ func printOthers(ctx context.Context, t *cmdutil.Target, w io.Writer) error {
 	return nil
 }
 
-// beingReplaced returns the names of those that have a next or a former one beside them, but for the cluster's own.
+// beingReplaced returns the names of the CAs that have a staged or previous generation. It omits
+// the cluster's built-in issuers.
 func beingReplaced(all []pkitypes.Info) (names []string) {
 	for _, i := range all {
 		if name, _, other := strings.Cut(i.Name, "."); other && i.Mode != pkitypes.ModeRole {
@@ -173,27 +179,39 @@ func newRotateCA() *cobra.Command {
 	var t authorityTarget
 	var issuers, apply, finish, cancel bool
 	cmd := &cobra.Command{
-		Use: "ca [NAME]", Short: "Replace the cluster's own root and issuers, or the authority NAME", Args: cobra.MaximumNArgs(1),
-		Long: `Replace the root and the issuers of the certificates of members, admins, clients, agents and KMS plugins; or the authority NAME, internal
-or self-signed, with the same subject and policy.
+		Use: "ca [NAME]", Short: "Rotate the cluster's root and issuers, or a named CA", Args: cobra.MaximumNArgs(1),
+		Long: `Rotate the cluster CA: the root and the issuers that sign the certificates of
+members, admins, clients, agents and KMS plugins. With NAME, rotate that
+internal or self-signed CA instead, keeping its subject and policy. A rotation
+has three phases:
 
-  staged    the new ones exist, and every member accepts their certificates. ca.pem has both roots from now on
-  applied   the new ones sign, and members have new certificates. The former certificates are still accepted
-  over      the former ones are refused
+  staged     The new CAs exist, and every member accepts their certificates.
+             From this point, ca.pem contains both roots.
+  applied    The new CAs sign, and members have new certificates. The previous
+             certificates are still accepted.
+  finished   The previous certificates are rejected.
 
-The leader takes each step by itself once it cuts nobody off: every member that answers has adopted the one before, and the certificates that
-others got before it have ended. So on a cluster whose certificates are its own, all of it takes seconds. --apply and --finish do not wait
-for the certificates of others: renew those first, or their holders are cut off; "holdfast cert agent" keeps ca.pem up to date on its hosts. A
-member that is off meanwhile finds back by itself.
+The leader advances to the next phase automatically when no client would lose
+access: every reachable member has adopted the current phase, and all
+certificates issued to others before that phase have expired. If only the
+cluster itself holds certificates, the rotation takes seconds. A member that is
+down during the rotation catches up automatically.
 
-ACME, EST and cfssl clients have the cluster's root in a file. The public port serves them the previous root until --finish, so give them
-the output of "holdfast ca show root --output public" first.
+--apply and --finish do not wait for other certificate holders. Renew their
+certificates first, or they lose access. "holdfast cert agent" keeps ca.pem up
+to date on the hosts where it runs.
 
-NAME "services" is the root above the internal authorities. The new one certifies those that are made or replaced from then on, and the former
-one goes when none is left below it, or with --finish.
+ACME, EST and cfssl clients keep the cluster's root in a file. The public port
+serves them the previous root until --finish, so first give them the output of
+"holdfast ca show root --output public".
 
-With --issuers the root stays, so clients need no new ca.pem, and the first wait is none. Only the member that has the root's key can do that:
-the one that has founded the cluster, or has replaced the root last.`,
+The NAME "services" refers to the root of the internal CAs. The new services
+root signs the CAs that are created or rotated afterwards. The previous root is
+retired when no CA remains under it, or with --finish.
+
+With --issuers, the root is kept, so clients need no new ca.pem and the staged
+phase does not wait for them. This works only on the member that has the root
+key, which is the member that bootstrapped the cluster or last rotated the root.`,
 		Example: `  # Rotate the cluster's root and issuers.
   holdfast rotate ca
 
@@ -211,10 +229,10 @@ the one that has founded the cluster, or has replaced the root last.`,
 				}
 			}
 			if issuers && len(args) > 0 {
-				return cmdutil.UsageError(errors.New("--issuers is for the cluster's own authority"))
+				return cmdutil.UsageError(errors.New("--issuers applies only to the cluster CA"))
 			}
 			if given > 1 || given == 1 && issuers {
-				return cmdutil.UsageError(errors.New("give one of --issuers, --apply, --finish and --cancel"))
+				return cmdutil.UsageError(errors.New("specify only one of --issuers, --apply, --finish and --cancel"))
 			}
 			var before, r pkitypes.Rotation
 			if apply || finish {
@@ -235,17 +253,17 @@ the one that has founded the cluster, or has replaced the root last.`,
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&issuers, "issuers", false, "keep the root, replace only the issuers below it")
-	f.BoolVar(&apply, "apply", false, "have the new ones sign now, although others hold certificates from before")
-	f.BoolVar(&finish, "finish", false, "refuse the former certificates now, although others hold some")
-	f.BoolVar(&cancel, "cancel", false, "forget new ones that do not sign yet")
+	f.BoolVar(&issuers, "issuers", false, "keep the root and rotate only the issuers under it")
+	f.BoolVar(&apply, "apply", false, "start signing with the new keys now, even if some holders may not trust them yet")
+	f.BoolVar(&finish, "finish", false, "reject the previous certificates now, even if some are still in use")
+	f.BoolVar(&cancel, "cancel", false, "cancel a staged rotation and discard its new keys")
 	t.flags(cmd)
 	return cmd
 }
 
-// awaitAdoption waits until the members that answer have adopted the current phase, for settleTime
-// at most. A step before that cuts off their certificates and the admin contexts on their hosts. It
-// also gives programs on hosts time to follow, and leaves the last answer in last.
+// awaitAdoption waits up to settleTime for the reachable members to adopt the current phase.
+// Advancing earlier would invalidate their certificates and the admin contexts on their hosts. It
+// also gives programs on other hosts time to catch up. It stores the last response in last.
 func awaitAdoption(ctx context.Context, t *cmdutil.Target, path string, last *pkitypes.Rotation) error {
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
@@ -268,10 +286,11 @@ func awaitAdoption(ctx context.Context, t *cmdutil.Target, path string, last *pk
 	}
 }
 
-// settleTime is how long a command waits for members to follow.
+// settleTime is how long a command waits for members to catch up.
 const settleTime = time.Minute
 
-// settle waits until the leader has taken the steps that it can take now. What it waits for longer is printed by printRotation.
+// settle waits until the leader has taken every rotation step that is currently possible. Longer
+// waits are reported by printRotation.
 func settle(ctx context.Context, t *cmdutil.Target, r *pkitypes.Rotation, path string, progress io.Writer) {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
@@ -281,7 +300,7 @@ func settle(ctx context.Context, t *cmdutil.Target, r *pkitypes.Rotation, path s
 	for r.Phase != pkitypes.Idle && len(r.Below) == 0 && (len(r.Waiting) > 0 || r.Until == nil || !time.Now().Before(*r.Until)) {
 		if r.Phase != said {
 			said = r.Phase
-			fmt.Fprintf(progress, "%s; waiting until everybody follows\n", r.Phase)
+			fmt.Fprintf(progress, "%s; waiting for all members to catch up\n", r.Phase)
 		}
 		select {
 		case <-ctx.Done():
@@ -317,53 +336,57 @@ func printPhase(w io.Writer, r *pkitypes.Rotation, args []string) {
 	switch r.Phase {
 	case pkitypes.Idle:
 		if r.Since == nil {
-			fmt.Fprintf(w, "%s has never been replaced; do it with `%s`\n", whole, command)
+			fmt.Fprintf(w, "%s has never been rotated; to rotate it, run `%s`\n", whole, command)
 			return
 		}
-		fmt.Fprintf(w, "%s is not being replaced; nothing of the former one is accepted since %s\n", whole, date(r.Since))
+		fmt.Fprintf(w, "%s is not being replaced; certificates of the previous CA have been rejected since %s\n", whole, date(r.Since))
 		return
 	case pkitypes.Staged:
-		fmt.Fprintf(w, "staged since %s: new keys for %s, which sign nothing yet\n", date(r.Since), what)
+		fmt.Fprintf(w, "staged since %s: new keys for %s exist, but do not sign yet\n", date(r.Since), what)
 	case pkitypes.Applied:
-		fmt.Fprintf(w, "applied since %s: the new keys of %s sign; certificates of the former ones are still accepted\n", date(r.Since), what)
+		fmt.Fprintf(w, "applied since %s: the new keys of %s sign; certificates from the previous keys are still accepted\n", date(r.Since), what)
 	}
 	if len(r.Addresses) > 0 {
-		fmt.Fprintf(w, "certificates of the new key name these addresses; members serve them, and a mirror has to as well: %s\n", strings.Join(r.Addresses, ", "))
+		fmt.Fprintf(w, "certificates from the new key contain these URLs, which members serve and any mirror must also serve: %s\n", strings.Join(r.Addresses, ", "))
 	}
 	if len(r.Below) > 0 {
-		fmt.Fprintf(w, "whoever trusts this root needs both now: holdfast ca show %s --output ca\n", servicesRoot)
-		fmt.Fprintf(w, "the former one goes when these are replaced (holdfast rotate ca NAME): %s\n", strings.Join(r.Below, ", "))
+		fmt.Fprintf(w, "clients that trust this root now need both roots: holdfast ca show %s --output ca\n", servicesRoot)
+		fmt.Fprintf(w, "the previous root is retired once these CAs are rotated (holdfast rotate ca NAME): %s\n", strings.Join(r.Below, ", "))
 	}
 	if len(r.Waiting) > 0 {
-		fmt.Fprintf(w, "waits for these members to follow: %s\n", strings.Join(r.Waiting, ", "))
+		fmt.Fprintf(w, "waiting for these members to catch up: %s\n", strings.Join(r.Waiting, ", "))
 	}
 	if len(r.Silent) > 0 {
-		fmt.Fprintf(w, "not waited for, since they do not answer; they follow when they are back: %s\n", strings.Join(r.Silent, ", "))
+		fmt.Fprintf(w, "not waiting for these unreachable members, which catch up when they return: %s\n", strings.Join(r.Silent, ", "))
 	}
 	if r.Until == nil || time.Now().After(*r.Until) {
 		return
 	}
-	next, need, advice := "--apply", "know the new one", "renew them, or copy the new ca.pem to whoever has the former"
+	next, need, advice := "--apply", "trust the new CA", "renew them, or copy the new ca.pem to every host that has the previous one"
 	if r.Phase == pkitypes.Applied {
-		next, need, advice = "--finish", "work afterwards", "renew those that `"+strings.Replace(command, " ca", " status", 1)+" --holders` names"
+		next, need, advice = "--finish", "be accepted afterwards", "renew the certificates that `"+strings.Replace(command, " ca", " status", 1)+" --holders` lists"
 	}
-	fmt.Fprintf(w, "goes on by itself at %s, and waits until then for certificates in other hands that would not %s (there are %d)\n", date(r.Until), need, r.Holders)
+	fmt.Fprintf(w, "continues automatically at %s; until then, it waits for certificate holders that would not %s (there are %d)\n", date(r.Until), need, r.Holders)
 	if r.Imported {
-		fmt.Fprintln(w, "the key that is replaced was imported: there may be more, which are on no record here")
+		fmt.Fprintln(w, "the previous key was imported, so it may have issued other certificates that are not recorded here")
 	}
-	fmt.Fprintf(w, "sooner: %s; then %s %s\n", advice, command, next)
+	fmt.Fprintf(w, "to continue sooner: %s; then run %s %s\n", advice, command, next)
 }
 
 func newRotateGossip() *cobra.Command {
 	var t authorityTarget
 	var finish bool
 	cmd := &cobra.Command{
-		Use: "gossip", Short: "Replace the key of the gossip between members and agents", Args: cobra.NoArgs,
-		Long: `Give every agent a new gossip key, and have all use it. The former key is removed, unless agents are away, which know no other one: it is kept for
-them until --finish.
+		Use: "gossip", Short: "Rotate the gossip encryption key of members and agents", Args: cobra.NoArgs,
+		Long: `Rotate the gossip encryption key. The command installs a new key on every agent,
+makes it the primary key, and removes the previous key. If some agents are
+unreachable, the previous key is kept for them until you run --finish.
 
-Agents keep the new key over restarts, also if their configuration names the former one. An agent that was away when the former key was removed, and
-new agents, need the present one: "holdfast consul keygen -cluster". For a cluster of "holdfast consul agent": "holdfast consul keyring".`,
+Agents keep the new key across restarts, even if their configuration contains
+the previous key. New agents, and agents that were unreachable when the previous
+key was removed, need the current key, which "holdfast consul keygen -cluster"
+prints. For a cluster that runs "holdfast consul agent", use
+"holdfast consul keyring" instead.`,
 		Example: "  holdfast rotate gossip",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var answer admintypes.GossipRotation
@@ -376,18 +399,18 @@ new agents, need the present one: "holdfast consul keygen -cluster". For a clust
 			}
 			fmt.Fprintf(w, "%d agents use the new key\n", answer.Agents)
 			if answer.Former > 0 {
-				fmt.Fprintf(w, "the former key is kept for agents that do not answer: %s\nonce they are back, or are not needed: holdfast rotate gossip --finish\n", strings.Join(answer.Away, ", "))
+				fmt.Fprintf(w, "the previous key is kept for these unreachable agents: %s\nwhen they return or are no longer needed, run: holdfast rotate gossip --finish\n", strings.Join(answer.Away, ", "))
 			}
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&finish, "finish", false, "make no new key, but remove the former ones")
+	cmd.Flags().BoolVar(&finish, "finish", false, "remove the previous keys without creating a new key")
 	t.flags(cmd)
 	return cmd
 }
 
-// rotateGossip rotates the gossip key, or with finish removes the previous keys. An agent that has
-// just stopped fails the request until gossip notices, so it is repeated for settleTime at most.
+// rotateGossip rotates the gossip key or, if finish is true, removes the previous keys. The request
+// fails until gossip detects an agent that has just stopped, so it is retried for up to settleTime.
 func rotateGossip(ctx context.Context, t *cmdutil.Target, finish bool, answer *admintypes.GossipRotation) error {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()

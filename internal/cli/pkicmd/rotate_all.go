@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-// What becomes of a secret in `holdfast rotate --all`.
+// The possible outcomes for a secret in `holdfast rotate --all`.
 const (
 	outcomePlanned  = "planned"
 	outcomeReplaced = "replaced"
@@ -26,31 +26,32 @@ const (
 	outcomeFailed   = "failed"
 )
 
-// rotationItem is one secret of the cluster.
+// rotationItem describes the rotation of one of the cluster's secrets.
 type rotationItem struct {
 	What    string `json:"what"`
 	Outcome string `json:"outcome"`
 	Text    string `json:"text"`
 
-	do func(context.Context) (outcome, text string, err error) // nil: nothing is done
+	do func(context.Context) (outcome, text string, err error) // nil if there is nothing to run
 }
 
-// rotationPlan is `holdfast rotate --all`.
+// rotationPlan holds the flags and the planned steps of `holdfast rotate --all`.
 type rotationPlan struct {
 	t       *cmdutil.Target
 	dryRun  bool
 	codeOut string
 	yes     bool
-	code    *cmdutil.CodeChange // for the keys of backups
+	code    *cmdutil.CodeChange // rotates the backup keys
 	items   []rotationItem
 }
 
-// run begins to replace everything that can be replaced, and says of the rest whose turn it is. What fails does not hold up the others.
+// run starts every rotation that can run automatically and prints the manual steps for the rest. A
+// failed rotation does not stop the others.
 func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
 	ctx, w := cmd.Context(), cmd.OutOrStdout()
 	file, err := cmdutil.CreateFile(p.codeOut, 0o600)
 	if errors.Is(err, cmdutil.ErrFileExists) {
-		return fmt.Errorf("--code-out %s exists: name another file, and keep this one for the backups from before", p.codeOut)
+		return fmt.Errorf("--code-out %s exists; choose another file, and keep this one for older backups", p.codeOut)
 	}
 	if err != nil {
 		return err
@@ -78,17 +79,17 @@ func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
 	case output == "json":
 		err = cmdutil.PrintJSON(w, map[string]any{"secrets": p.items})
 	case p.dryRun:
-		fmt.Fprintln(w, "\nNothing was changed; do it without --dry-run")
+		fmt.Fprintln(w, "\nNothing was changed; omit --dry-run to start the rotation")
 	default:
-		fmt.Fprintln(w, "\nAuthorities change by themselves as certificates end: holdfast rotate status [NAME]")
+		fmt.Fprintln(w, "\nCA rotations continue automatically as certificates expire; see: holdfast rotate status [NAME]")
 	}
 	if failed > 0 {
-		return fmt.Errorf("%d of them could not be replaced", failed)
+		return fmt.Errorf("%d of the rotations failed", failed)
 	}
 	return err
 }
 
-// perform does the item, unless the command was interrupted.
+// perform runs the item's rotation, unless the command was interrupted.
 func (i *rotationItem) perform(ctx context.Context) {
 	if ctx.Err() != nil {
 		i.set("", "", cmdutil.ErrInterrupted)
@@ -96,16 +97,16 @@ func (i *rotationItem) perform(ctx context.Context) {
 	}
 	outcome, text, err := i.do(ctx)
 	if i.set(outcome, text, err); errors.Is(err, context.Canceled) || err != nil && errors.Is(err, context.Cause(ctx)) {
-		i.Text = "INTERRUPTED: the cluster may have begun to replace it; see holdfast rotate status"
+		i.Text = "INTERRUPTED: the cluster may have started the rotation; see holdfast rotate status"
 	}
 }
 
 func (i *rotationItem) set(outcome, text string, err error) {
 	switch {
 	case errors.Is(err, pkitypes.ErrRotating), errors.Is(err, pkitypes.ErrSecretMoves):
-		outcome, text = outcomeUnderWay, "is being replaced already"
+		outcome, text = outcomeUnderWay, "is already being rotated"
 	case err != nil:
-		outcome, text = outcomeFailed, "NOT REPLACED: "+err.Error()
+		outcome, text = outcomeFailed, "NOT ROTATED: "+err.Error()
 		if hint := cmdutil.HintOf(err); hint != "" {
 			text += " (" + hint + ")"
 		}
@@ -113,19 +114,20 @@ func (i *rotationItem) set(outcome, text string, err error) {
 	i.Outcome, i.Text = outcome, text
 }
 
-// will adds what the command does.
+// will adds a step that the command performs.
 func (p *rotationPlan) will(what, text string, do func(context.Context) (string, string, error)) {
 	p.items = append(p.items, rotationItem{what, outcomePlanned, text, do})
 }
 
-// leave adds what it does not: the operator has to act, or err is in the way.
+// leave adds a step that the command does not perform, because it needs manual action or because
+// err prevents it.
 func (p *rotationPlan) leave(what, text string, err error) {
 	i := rotationItem{What: what}
 	i.set(outcomeYours, text, err)
 	p.items = append(p.items, i)
 }
 
-// plan only reads.
+// plan builds the list of steps without changing anything.
 func (p *rotationPlan) plan(ctx context.Context) error {
 	var all struct {
 		Authorities []pkitypes.Info `json:"authorities"`
@@ -133,28 +135,28 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	if err := cmdutil.Call(ctx, p.t, "ca/authorities", nil, &all); err != nil {
 		return err
 	}
-	p.will("the cluster secret", "would be replaced", p.secret) // first: new keys are sealed under it
-	if hasInternal(all.Authorities) {                           // before those that it certifies
-		p.will("the services root", "would be replaced, unless authorities still have to leave a former one", p.stage(servicesRoot))
+	p.will("the cluster secret", "would be rotated", p.secret) // first, because it encrypts the new keys
+	if hasInternal(all.Authorities) {                          // before the CAs that it signs
+		p.will("the services root", "would be rotated, unless CAs remain under a previous root", p.stage(servicesRoot))
 	}
 	for _, i := range all.Authorities {
 		switch what := "authority " + i.Name; {
 		case i.Mode == pkitypes.ModeRole || i.Ended != nil || strings.Contains(i.Name, "."):
 		case i.Mode == pkitypes.ModeExternal:
-			p.leave(what, "is certified by your CA: `holdfast ca init NEW --mode external --csr-out FILE`, have it signed, `holdfast ca accept NEW`, issue anew from that, `holdfast ca end "+i.Name+"`", nil)
+			p.leave(what, "is signed by your CA: run `holdfast ca init NEW --mode external --csr-out FILE`, sign the CSR, run `holdfast ca accept NEW`, reissue the certificates from NEW, and run `holdfast ca end "+i.Name+"`", nil)
 		default:
 			p.planAuthority(ctx, what, i.Name)
 		}
 	}
-	p.will("keys for API servers", "a new key would be used; former ones decrypt", func(ctx context.Context) (string, string, error) {
-		return outcomeReplaced, "a new key is in use; former ones decrypt", cmdutil.Call(ctx, p.t, "kms/rotate", struct{}{}, new(pkitypes.KeyStatus))
+	p.will("keys for API servers", "a new key would be used; previous keys would still decrypt", func(ctx context.Context) (string, string, error) {
+		return outcomeReplaced, "a new key is in use; previous keys still decrypt", cmdutil.Call(ctx, p.t, "kms/rotate", struct{}{}, new(pkitypes.KeyStatus))
 	})
-	p.will("gossip key", "would be replaced, if this member gossips", p.gossip)
+	p.will("gossip key", "would be rotated if this member uses gossip", p.gossip)
 	if err := p.planBackups(ctx); err != nil {
 		return err
 	}
 	p.planShared(ctx)
-	p.planAuthority(ctx, "the cluster's own CA") // last: the certificate of this command may be refused seconds later
+	p.planAuthority(ctx, "the cluster's own CA") // last, because this command's certificate may be rejected seconds later
 	return nil
 }
 
@@ -173,16 +175,17 @@ func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...s
 	case len(r.Swarms) > 0:
 		p.leave(what, swarmSteps(args[0], r.Swarms), nil)
 	default:
-		p.will(what, "would be staged: trusted at once, signing when nobody is cut off by that", p.stage(args...))
+		p.will(what, "would be staged: the new key is trusted immediately and signs once no client would lose access", p.stage(args...))
 	}
 }
 
 func swarmSteps(name string, swarms []string) string {
-	return fmt.Sprintf("is the CA of the swarm %s: on a manager `holdfast swarm leave %s`, `holdfast rotate ca %[2]s`, `holdfast swarm move %[2]s --url URL`", strings.Join(swarms, ", "), name)
+	return fmt.Sprintf("is the CA of the swarm %s: on a manager, run `holdfast swarm leave %s`, `holdfast rotate ca %[2]s` and `holdfast swarm move %[2]s --url URL`", strings.Join(swarms, ", "), name)
 }
 
-// planBackups replaces their keys only on request: a new recovery code that nobody keeps would cost every later backup.
-// It returns an error if the admin does not confirm the new code.
+// planBackups plans to rotate the backup keys only if --code-out is set, because all later backups
+// would be unusable if the new recovery code were not saved. It returns an error if the admin does
+// not confirm the new code.
 func (p *rotationPlan) planBackups(ctx context.Context) error {
 	const what = "keys of backups"
 	var s backup.Status
@@ -198,20 +201,20 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 			p.leave(what, "", err)
 			return nil
 		}
-		p.will(what, "would be replaced, with a new recovery code in "+p.codeOut, func(ctx context.Context) (string, string, error) {
-			return outcomeReplaced, "are replaced, with a new recovery code in " + p.codeOut + ": " + keepCodes, p.code.Apply(ctx)
+		p.will(what, "would be rotated, with a new recovery code in "+p.codeOut, func(ctx context.Context) (string, string, error) {
+			return outcomeReplaced, "were rotated, with a new recovery code in " + p.codeOut + ": " + keepCodes, p.code.Apply(ctx)
 		})
 		return nil
 	}
 	if unread != nil || s.Recovery.Code != "" || s.Schedule != nil {
-		p.leave(what, "need a new recovery code, which you have to keep: `holdfast rotate backup`, or --code-out FILE here", unread)
+		p.leave(what, "need a new recovery code, which you must save: run `holdfast rotate backup`, or add --code-out FILE", unread)
 	}
 	return nil
 }
 
 func (p *rotationPlan) stage(args ...string) func(context.Context) (string, string, error) {
 	return func(ctx context.Context) (string, string, error) {
-		return outcomeBegun, "begun", cmdutil.Call(ctx, p.t, pathRotation(args), admintypes.RotationBody{Step: "stage"}, new(pkitypes.Rotation))
+		return outcomeBegun, "started", cmdutil.Call(ctx, p.t, pathRotation(args), admintypes.RotationBody{Step: "stage"}, new(pkitypes.Rotation))
 	}
 }
 
@@ -221,20 +224,20 @@ func (p *rotationPlan) secret(ctx context.Context) (outcome, text string, err er
 		err = settleSecret(ctx, p.t, &s)
 	}
 	if !s.Done {
-		return outcomeBegun, "begun; the log of the leader says what it waits for", err
+		return outcomeBegun, "started; the leader's log shows what the rotation is waiting for", err
 	}
-	return outcomeReplaced, "is replaced", err
+	return outcomeReplaced, "was rotated", err
 }
 
 func (p *rotationPlan) gossip(ctx context.Context) (outcome, text string, err error) {
 	var g admintypes.GossipRotation
 	err = rotateGossip(ctx, p.t, false, &g)
 	if err != nil && fault.From(err).Kind == fault.Conflict {
-		return outcomeUnused, "this member does not gossip", nil
+		return outcomeUnused, "this member does not use gossip", nil
 	}
-	text = fmt.Sprintf("%d agents use the new one", g.Agents)
+	text = fmt.Sprintf("%d agents use the new key", g.Agents)
 	if g.Former > 0 {
-		return outcomeBegun, text + "; the former one is kept for " + strings.Join(g.Away, ", ") + " until `holdfast rotate gossip --finish`", err
+		return outcomeBegun, text + "; the previous key is kept for " + strings.Join(g.Away, ", ") + " until you run `holdfast rotate gossip --finish`", err
 	}
 	return outcomeReplaced, text, err
 }

@@ -13,15 +13,18 @@ func newRotateBackup() *cobra.Command {
 	var out string
 	var yes bool
 	cmd := &cobra.Command{
-		Use: "backup", Short: "Replace the keys that encrypt and sign backups; makes a new recovery code", Args: cobra.NoArgs,
-		Long: `Replace the key that backups are encrypted for and the key that signs them, and print the new recovery code. It is stored nowhere else, and
-no other code opens a backup from now on. Earlier backups open with the code of their time: keep that until they are gone.
+		Use: "backup", Short: "Rotate the backup keys and create a new recovery code", Args: cobra.NoArgs,
+		Long: `Rotate the keys that encrypt and sign backups, and print the new recovery code.
+The code is not stored anywhere else, and no other code can decrypt new backups.
+Older backups still require the code that was current when they were taken, so
+keep that code until they are deleted.
 
-A schedule makes a new whole state at once, and standbys go on following. Whoever opens backups with --identity needs the new signer for
---signed-by: holdfast backup recovery show.
+A backup schedule takes a new full backup immediately, and standbys continue to
+replicate. If you decrypt backups with --identity, pass the new signer to
+--signed-by. "holdfast backup recovery show" prints it.
 
-The keys change only after the new code was written. On a terminal, the command
-asks before it replaces a code.`,
+The keys change only after the new code has been written. On a terminal, the
+command asks for confirmation before it replaces a code.`,
 		Example: "  holdfast rotate backup --code-out new-code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			file, err := cmdutil.CreateFile(out, 0o600)
@@ -43,7 +46,7 @@ asks before it replaces a code.`,
 			case out != "":
 				fmt.Fprintln(cmd.OutOrStdout(), "the new recovery code is in", out)
 			}
-			fmt.Fprintln(cmd.ErrOrStderr(), "backups have new keys; "+keepCodes)
+			fmt.Fprintln(cmd.ErrOrStderr(), "rotated the backup keys; "+keepCodes)
 			return nil
 		},
 	}
@@ -54,4 +57,4 @@ asks before it replaces a code.`,
 	return cmd
 }
 
-const keepCodes = "keep the new code apart from the backups, and the former one for older backups"
+const keepCodes = "store the new code separately from the backups, and keep the previous code for older backups"

@@ -12,12 +12,14 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// This file tells an admin which hosts and clients a rotation concerns.
+// This file reports which hosts and clients a rotation affects.
 
-// hostWait is how long a step waits for programs on hosts, which ask the cluster every five seconds.
+// hostWait is how long a rotation step waits for programs on other hosts, which poll the cluster
+// every five seconds.
 const hostWait = 15 * time.Second
 
-// hostsRun reports whether a host is behind that has reported recently enough to be running.
+// hostsRun reports whether any lagging host has checked in recently enough to be considered
+// running.
 func hostsRun(r *pkitypes.Rotation) bool {
 	return slices.ContainsFunc(r.Hosts, func(h pkitypes.Host) bool { return time.Since(h.Seen) < pkitypes.CheckInEvery+time.Minute })
 }
@@ -26,7 +28,7 @@ func printHosts(w io.Writer, r *pkitypes.Rotation) {
 	if r.HostsBehind == 0 {
 		return
 	}
-	fmt.Fprintf(w, "hosts that have not caught up (%d); a running certificate agent, KMS plugin or standby does so within seconds:\n", r.HostsBehind)
+	fmt.Fprintf(w, "hosts that have not caught up (%d); a running certificate agent, KMS plugin or standby catches up within seconds:\n", r.HostsBehind)
 	for _, h := range r.Hosts {
 		fmt.Fprintf(w, "  %s %s at %s lacks %s; last report %s\n", h.Authority, cell(h.Subject), h.Address, h.Lacks, h.Seen.Local().Format("2006-01-02 15:04"))
 	}
@@ -35,7 +37,8 @@ func printHosts(w io.Writer, r *pkitypes.Rotation) {
 	}
 }
 
-// rootExchange is the manual step for clients that have the cluster's root in a file.
+// rootExchange returns the instructions for updating clients that keep the cluster's root in a
+// file.
 func rootExchange(applied bool) string {
 	const give = "give them the output of `holdfast ca show root --output public`, and then run "
 	if applied {
@@ -44,33 +47,34 @@ func rootExchange(applied bool) string {
 	return give + "`holdfast rotate ca --apply` and, when hosts have renewed their certificates, `holdfast rotate ca --finish`"
 }
 
-// printPinning lists the ACME, EST and cfssl clients while they need a new root.
+// printPinning lists the ACME, EST and cfssl clients that still need the new root.
 func printPinning(w io.Writer, r *pkitypes.Rotation) {
 	if !r.PreviousServed && (!r.NewRoot || len(r.Clients) == 0) {
 		return
 	}
-	fmt.Fprintln(w, "these clients have the cluster's root in a file, and the public port serves them the previous root until --finish:")
+	fmt.Fprintln(w, "these clients keep the cluster's root in a file, and the public port serves them the previous root until --finish:")
 	for _, c := range r.Clients {
 		fmt.Fprintf(w, "  %s\n", c)
 	}
 	if len(r.Clients) == 0 {
-		fmt.Fprintln(w, "  none is configured any more")
+		fmt.Fprintln(w, "  none are currently configured")
 	}
 	fmt.Fprintln(w, rootExchange(r.Phase != pkitypes.Staged))
 }
 
-// planPinning names the clients for which a new root needs the admin.
+// planPinning adds a manual step for the clients to which an admin must distribute the new root.
 func (p *rotationPlan) planPinning(r *pkitypes.Rotation) {
 	if len(r.Clients) > 0 {
 		p.leave("the root in client files", strings.Join(r.Clients, "; ")+" keep the previous root for now: "+rootExchange(r.Phase == pkitypes.Applied), nil)
 	}
 }
 
-// planShared names the secrets that every member can read, and that only their holders can replace.
+// planShared adds a manual step for each secret that every member can read but only its holder can
+// replace.
 func (p *rotationPlan) planShared(ctx context.Context) {
 	list, err := listCredentials(ctx, p.t, url.Values{"shared": {""}})
 	if err != nil {
-		p.leave("cfssl and ACME keys", "could not be listed, and are not replaced: see `holdfast ca grants`", nil)
+		p.leave("cfssl and ACME keys", "could not be listed and were not rotated; see `holdfast ca grants`", nil)
 	}
 	for _, c := range list {
 		what, create := "ACME account key", "a new key (`holdfast ca acme "+c.Authority+" --new-key`)"

@@ -18,14 +18,18 @@ const secretPath = "cluster-secret"
 func newRotateSecret() *cobra.Command {
 	var t authorityTarget
 	cmd := &cobra.Command{
-		Use: "secret", Short: "Replace the secret under which the cluster's keys are sealed", Args: cobra.NoArgs,
-		Long: `Replace the cluster secret. The keys of authorities and API servers, encryption configurations, the gossip key and credentials for backups are
-sealed under it in the replicated state, and each member has it.
+		Use: "secret", Short: "Rotate the secret that encrypts the cluster's keys", Args: cobra.NoArgs,
+		Long: `Rotate the cluster secret. Every member has this secret. In the replicated
+state, it encrypts the CA keys, the KMS keys for API servers, encryption
+configurations, the gossip key and backup credentials.
 
-Members tell each other the new one over their own connections, then everything is sealed anew. That takes seconds. A member that is off gets it
-when it is back. Members keep the former one, which opens older backups.
+Members exchange the new secret over their peer connections, and then everything
+is re-encrypted. This takes seconds. A member that is down receives the secret
+when it returns. Members keep the previous secret to decrypt older backups.
 
-After a member was lost to somebody, this is the first step: he had the secret and the keys too, so replace these as well, with "holdfast rotate --all".`,
+If a member was compromised, rotate the secret first. The attacker also had
+access to the keys that it encrypts, so rotate those keys too, with
+"holdfast rotate --all".`,
 		Example: "  holdfast rotate secret",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s admintypes.SecretRotation
@@ -46,7 +50,7 @@ After a member was lost to somebody, this is the first step: he had the secret a
 	return cmd
 }
 
-// settleSecret waits until everything is sealed under the new secret, for settleTime at most.
+// settleSecret waits up to settleTime for everything to be re-encrypted with the new secret.
 func settleSecret(ctx context.Context, t *cmdutil.Target, s *admintypes.SecretRotation) error {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
@@ -78,16 +82,16 @@ func printSecretStatus(ctx context.Context, t *cmdutil.Target, w io.Writer) erro
 
 func printSecret(w io.Writer, s *admintypes.SecretRotation) {
 	if s.Since == nil {
-		fmt.Fprintln(w, "the cluster secret has never been replaced; do it with `holdfast rotate secret`")
+		fmt.Fprintln(w, "the cluster secret has never been rotated; to rotate it, run `holdfast rotate secret`")
 		return
 	}
 	since := s.Since.Local().Format("2006-01-02 15:04")
 	if s.Done {
-		fmt.Fprintf(w, "the cluster secret is that of %s; nothing in the present state is sealed under a former one\n", since)
+		fmt.Fprintf(w, "the cluster secret was rotated at %s; nothing in the current state is encrypted with a previous secret\n", since)
 	} else {
-		fmt.Fprintf(w, "the cluster secret was replaced at %s; not everything is sealed anew yet, and the log of the leader says what that waits for\n", since)
+		fmt.Fprintf(w, "the cluster secret was rotated at %s; re-encryption is not complete, and the leader's log shows what it is waiting for\n", since)
 	}
 	if len(s.Away) > 0 {
-		fmt.Fprintf(w, "members that do not answer get the new one when they are back: %s\n", strings.Join(s.Away, ", "))
+		fmt.Fprintf(w, "these unreachable members receive the new secret when they return: %s\n", strings.Join(s.Away, ", "))
 	}
 }

@@ -25,16 +25,16 @@ func TestPrintRotation(t *testing.T) {
 		args []string
 		want []string // one for each line
 	}{
-		{pkitypes.Rotation{}, nil, []string{"the cluster's own authority has never been replaced; do it with `holdfast rotate ca`"}},
-		{pkitypes.Rotation{}, []string{"web"}, []string{"web has never been replaced; do it with `holdfast rotate ca web`"}},
-		{pkitypes.Rotation{Since: &since}, []string{"web"}, []string{"web is not being replaced; nothing of the former one is accepted since 2026-01-02 03:04"}},
+		{pkitypes.Rotation{}, nil, []string{"the cluster's own authority has never been rotated; to rotate it, run `holdfast rotate ca`"}},
+		{pkitypes.Rotation{}, []string{"web"}, []string{"web has never been rotated; to rotate it, run `holdfast rotate ca web`"}},
+		{pkitypes.Rotation{Since: &since}, []string{"web"}, []string{"web is not being replaced; certificates of the previous CA have been rejected since 2026-01-02 03:04"}},
 		{
 			pkitypes.Rotation{Since: &since, Phase: pkitypes.Staged, NewRoot: true, Waiting: []string{"two"}, Holders: 1, Until: &until}, nil,
-			[]string{"staged since 2026-01-02 03:04: new keys for the root and the issuers", "waits for these members to follow: two", "(there are 1)", "; then holdfast rotate ca --apply"},
+			[]string{"staged since 2026-01-02 03:04: new keys for the root and the issuers", "waiting for these members to catch up: two", "(there are 1)", "; then run holdfast rotate ca --apply"},
 		},
 		{
 			pkitypes.Rotation{Since: &since, Phase: pkitypes.Applied, Holders: 3, Until: &until}, []string{"web"},
-			[]string{"applied since 2026-01-02 03:04: the new keys of web sign", "(there are 3)", "; then holdfast rotate ca web --finish"},
+			[]string{"applied since 2026-01-02 03:04: the new keys of web sign", "(there are 3)", "; then run holdfast rotate ca web --finish"},
 		},
 	} {
 		var b strings.Builder
