@@ -22,23 +22,23 @@ func NewBackup() *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use: "backup TO", Short: "Back up the cluster, once or on a schedule", Args: cobra.ExactArgs(1),
-		Long: `Write a full backup of the cluster to a new file: keys with their revisions and
-leases, users, Consul KV entries, services, CAs, revocations and KMS keys.
-Clients can continue to work during the backup.
+		Long: `Write a full backup of the cluster to a new file. The backup contains keys with
+their revisions and leases, users, Consul KV entries, services, CAs, revocations
+and KMS keys. Clients can continue to work during the backup.
 
 TO is a file that does not exist yet, a directory, s3://BUCKET/PREFIX, or - for
-standard output. A backup never replaces a file. For a file whose name looks
-like a command, write ./NAME.
+standard output. A backup never overwrites a file. If the file name looks like a
+command, write ./NAME.
 
-The file is encrypted for the cluster's backup recovery code, which "holdfast
-backup recovery create" creates once, and for every --recipient. "holdfast
-restore" creates a new cluster from the file and the code.
+The file is encrypted for the cluster's backup recovery code and for every
+--recipient. Create the code once with "holdfast backup recovery create". To
+create a new cluster from the file and the code, use "holdfast restore".
 
 For point-in-time recovery, use "holdfast backup schedule".`,
 		Example: `  holdfast backup /mnt/backups/
   holdfast backup s3://backups/production --output json
 
-  # For Consul agents, give the HTTP address of a server.
+  # For Consul agents, specify the HTTP address of a server.
   holdfast backup consul.backup --endpoints http://127.0.0.1:8500`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkBackupDestination(cmd, args[0]); err != nil {
@@ -75,7 +75,7 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 			}
 			var s backup.RecoveryStatus
 			if err := members.Call(cmd.Context(), "backup/recovery", nil, &s); err == nil && s.RootKey == backup.RootKeyMissing {
-				fmt.Fprintln(cmd.ErrOrStderr(), "the key of the cluster's root is not in it: the member that has it has not run since the recovery code was made")
+				fmt.Fprintln(cmd.ErrOrStderr(), "the backup does not contain the root CA key: the member that holds the key has not run since the recovery code was created")
 			}
 			return nil
 		},
@@ -83,8 +83,8 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	f := cmd.Flags()
-	f.StringArrayVar(&recipients, "recipient", nil, "also encrypt it for this age public key (age1…); may be given several times")
-	f.BoolVar(&local, "local", false, "copy the state of one member without a quorum: it may lack the newest writes")
+	f.StringArrayVar(&recipients, "recipient", nil, "also encrypt the backup for this age public key (age1…; repeatable)")
+	f.BoolVar(&local, "local", false, "back up one member's state without requiring quorum; the latest writes may be missing")
 	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.AddCommand(newBackupRecovery(), newBackupSchedule(), newBackupStatus(), newBackupList(), newBackupVerify(), newBackupPrune())
 	return cmd
@@ -93,13 +93,13 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 func printWritten(cmd *cobra.Command, f *writtenBackup, output string) error {
 	w := cmd.ErrOrStderr()
 	if f.Path == "-" {
-		fmt.Fprintf(w, "wrote %s to the standard output\n", cmdutil.FormatSize(f.bytes))
+		fmt.Fprintf(w, "wrote %s to standard output\n", cmdutil.FormatSize(f.bytes))
 		return nil
 	}
 	if f.checked {
 		fmt.Fprintf(w, "wrote %s to %s\n", cmdutil.FormatSize(f.bytes), f.Path)
 	} else {
-		fmt.Fprintf(w, "S3 acknowledged %s for %s\nnot checked: these credentials may not read the file (s3:GetObject)\n", cmdutil.FormatSize(f.bytes), f.Path)
+		fmt.Fprintf(w, "S3 acknowledged %s for %s\nnot checked: these credentials are not allowed to read the file (s3:GetObject)\n", cmdutil.FormatSize(f.bytes), f.Path)
 	}
 	fmt.Fprintf(w, "check it: holdfast backup verify %s\n", cmdutil.ShellQuote(f.Path))
 	if output != "json" {

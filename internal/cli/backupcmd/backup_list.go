@@ -24,14 +24,16 @@ func newBackupList() *cobra.Command {
 	var t cmdutil.Target
 	var output string
 	cmd := &cobra.Command{
-		Use: "list [FROM]", Short: "List what can be restored from a backup destination", Args: cobra.MaximumNArgs(1),
-		Long: `List the clusters that have backups at a destination, their full backups, the
-time ranges that can be restored, the gaps, and the recovery code or recipients
-that open each range. FROM is a directory or s3://BUCKET/PREFIX. Without FROM,
-a member of the cluster lists the destination of its schedule.
+		Use: "list [FROM]", Short: "List the backups at a backup destination", Args: cobra.MaximumNArgs(1),
+		Long: `List the backups at a destination. For each cluster, the output shows the full
+backups, the time ranges available for point-in-time recovery, any gaps, and the
+recovery code or recipients that can decrypt each range.
 
-No key is needed. The list shows that the files of a range are all there. To
-check their content, use "holdfast backup verify".`,
+FROM is a directory or s3://BUCKET/PREFIX. Without FROM, a cluster member lists
+the destination of the backup schedule.
+
+No key is needed. The command checks only that all files of a range exist. To
+check their contents, use "holdfast backup verify".`,
 		Example: `  holdfast backup list
   holdfast backup list s3://backups/production`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -44,7 +46,7 @@ check their content, use "holdfast backup verify".`,
 			}
 			switch {
 			case errors.Is(err, admintypes.ErrNoRoute):
-				return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot list backups"), "name the destination: holdfast backup list FROM")
+				return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot list backups"), "specify the destination: holdfast backup list FROM")
 			case err != nil:
 				return err
 			case output == "json":
@@ -59,8 +61,8 @@ check their content, use "holdfast backup verify".`,
 	return cmd
 }
 
-// askDestination is cmdutil.Call for a request that makes the member list its backup destination, which
-// may take minutes.
+// askDestination is like cmdutil.Call, for requests that make the member list its backup
+// destination. Such requests can take minutes.
 func askDestination(ctx context.Context, t *cmdutil.Target, path string, into any) error {
 	var answer []byte
 	if err := cmdutil.Call(ctx, t, path, nil, &answer); err != nil {
@@ -69,7 +71,7 @@ func askDestination(ctx context.Context, t *cmdutil.Target, path string, into an
 	return json.Unmarshal(answer, into)
 }
 
-// openDestination opens a directory or a prefix that must exist already.
+// openDestination opens a directory or an S3 prefix. A directory must already exist.
 func openDestination(ctx context.Context, destination string) (blobstore.Store, error) {
 	if err := checkDestination(destination); err != nil {
 		return nil, err
@@ -83,7 +85,7 @@ func openDestination(ctx context.Context, destination string) (blobstore.Store, 
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, backupplan.ErrNothing.WithHint("%q does not exist", destination)
 	case err == nil && !info.IsDir():
-		return nil, cmdutil.UsageError(fmt.Errorf("%q is a file: name its directory, or check the file with `holdfast backup verify`", destination))
+		return nil, cmdutil.UsageError(fmt.Errorf("%q is a file: specify its directory, or check the file with `holdfast backup verify`", destination))
 	}
 	return store, err
 }
@@ -108,7 +110,7 @@ func printListing(out io.Writer, l *backupplan.Listing) error {
 		if c.ID == l.Current {
 			which = " (this cluster)"
 		} else if l.Current != "" {
-			which = " (a former cluster, or another one)"
+			which = " (a previous or unrelated cluster)"
 		}
 		fmt.Fprintf(w, "\ncluster %s%s\n", c.ID, which)
 		for i, h := range c.Histories {
@@ -132,14 +134,14 @@ func printListing(out io.Writer, l *backupplan.Listing) error {
 	for _, f := range l.Unusable {
 		fmt.Fprintf(w, "  %s: %s\n", cmdutil.Printable(f.File), cmdutil.Printable(f.Reason))
 	}
-	fmt.Fprintln(w, "\nThe content of the files was not read. To check it: holdfast backup verify FROM")
+	fmt.Fprintln(w, "\nThe contents of the files were not read. To check them: holdfast backup verify FROM")
 	if len(l.Clusters) > 1 {
-		fmt.Fprintln(w, "Retention does not remove the files of a former cluster. To remove them: holdfast backup prune FROM --cluster ID")
+		fmt.Fprintln(w, "Retention does not delete the files of a previous cluster. To delete them: holdfast backup prune FROM --cluster ID")
 	}
 	return w.Flush()
 }
 
-// printHistory prints the ranges and gaps of a history in the order of its log.
+// printHistory prints the ranges and gaps of a history in log order.
 func printHistory(w io.Writer, h backupplan.ListedHistory) {
 	gaps := h.Gaps
 	printGaps := func(before uint64) {
@@ -149,7 +151,7 @@ func printHistory(w io.Writer, h backupplan.ListedHistory) {
 	}
 	for _, r := range h.Ranges {
 		printGaps(r.FromIndex)
-		fmt.Fprintf(w, "    restorable from %s until %s\n      opened by %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), openedBy(r.Code, r.Recipients))
+		fmt.Fprintf(w, "    restorable from %s until %s\n      encrypted for %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), openedBy(r.Code, r.Recipients))
 		for _, f := range r.Full {
 			fmt.Fprintf(w, "      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, cmdutil.FormatSize(f.Bytes))
 		}

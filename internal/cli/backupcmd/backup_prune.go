@@ -16,7 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// pruning is one run of `holdfast backup prune`.
+// pruning holds the flags of `holdfast backup prune`.
 type pruning struct {
 	selection
 	t          cmdutil.Target
@@ -27,25 +27,25 @@ type pruning struct {
 func newBackupPrune() *cobra.Command {
 	var p pruning
 	cmd := &cobra.Command{
-		Use: "prune FROM --cluster ID", Short: "Delete the scheduled backups of a former cluster", Args: cobra.ExactArgs(1),
-		Long: `Delete the files that the schedule of a former cluster has left at a destination.
-A restore and a failover create a cluster with a new ID, and its retention never
-deletes the files of another cluster. "holdfast backup list" shows the IDs.
+		Use: "prune FROM --cluster ID", Short: "Delete the scheduled backups of a previous cluster", Args: cobra.ExactArgs(1),
+		Long: `Delete the scheduled backups that a previous cluster left at a destination. A
+restore or failover creates a cluster with a new ID, and retention never deletes
+the files of another cluster. To see the IDs, run "holdfast backup list".
 
-The command says what it would delete, and asks before it does. It refuses to
-delete the newest backups at the destination, those of the cluster that the last
-failover or restore created, and those of the cluster in the current context.
-Manual backups are never deleted.`,
+The command shows what it will delete and asks for confirmation. It refuses to
+delete the newest backups at the destination, the backups of the cluster created
+by the last failover or restore, and the backups of the cluster in the current
+context. Manual backups are never deleted.`,
 		Example: "  holdfast backup prune s3://backups/production --cluster 6451068f441d1f91",
 		RunE:    func(cmd *cobra.Command, args []string) error { return p.run(cmd, args[0]) },
 	}
 	p.t.AddFlags(cmd)
 	p.t.AddUserFlag(cmd)
 	f := cmd.Flags()
-	f.StringVar(&p.cluster, "cluster", "", "the ID of the cluster whose files are deleted")
+	f.StringVar(&p.cluster, "cluster", "", "ID of the cluster whose backups to delete")
 	f.StringVar(&p.history, "history", "", "delete only this history of the cluster")
-	f.BoolVar(&p.yes, "yes", false, "do not ask; required without a terminal")
-	f.BoolVar(&p.force, "force", false, "delete the files even if they are the newest ones, or the cluster still runs")
+	f.BoolVar(&p.yes, "yes", false, "do not ask for confirmation; required without a terminal")
+	f.BoolVar(&p.force, "force", false, "delete the backups even if they are the newest or the cluster is still running")
 	cmdutil.AddOutputFlag(cmd, &p.output)
 	return cmd
 }
@@ -57,10 +57,10 @@ func (p *pruning) run(cmd *cobra.Command, destination string) error {
 		return err
 	}
 	if id == 0 {
-		return cmdutil.UsageError(fmt.Errorf("--cluster is missing: `holdfast backup list %s` shows the IDs", cmdutil.ShellQuote(destination)))
+		return cmdutil.UsageError(fmt.Errorf("--cluster is missing: run `holdfast backup list %s` to see the IDs", cmdutil.ShellQuote(destination)))
 	}
-	if history == nil && cmd.Flags().Changed("history") { // an unset variable in a script
-		return cmdutil.UsageError(errors.New("--history is empty: give an ID, or leave the flag out to delete all histories of the cluster"))
+	if history == nil && cmd.Flags().Changed("history") { // probably an unset variable in a script
+		return cmdutil.UsageError(errors.New("--history is empty: specify an ID, or omit the flag to delete all histories of the cluster"))
 	}
 	store, err := openDestination(ctx, destination)
 	if err != nil {
@@ -71,7 +71,7 @@ func (p *pruning) run(cmd *cobra.Command, destination string) error {
 		return err
 	}
 	if len(plan.Clusters) == 0 {
-		return backupplan.ErrNothing.WithHint("%q has no files of a schedule", destination)
+		return backupplan.ErrNothing.WithHint("%q contains no scheduled backups", destination)
 	}
 	cluster, _, err := plan.Select(backupplan.Target{Cluster: id, History: history}, time.Time{})
 	if err != nil {
@@ -108,9 +108,10 @@ func (p *pruning) run(cmd *cobra.Command, destination string) error {
 	return p.remove(cmd, store, files, what)
 }
 
-// refuseNeeded refuses to delete the files that a restore is most likely to need.
+// refuseNeeded returns an error if the histories to delete are the ones that a restore is most
+// likely to need.
 func (p *pruning) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cluster *backupplan.Cluster, doomed []*backupplan.History) error {
-	const hint = "nothing was deleted. If the files are really not needed, add --force"
+	const hint = "nothing was deleted. If you are sure that the files are not needed, add --force"
 	newest := plan.Clusters[len(plan.Clusters)-1].Newest()
 	switch {
 	case slices.Contains(doomed, newest):
@@ -123,9 +124,9 @@ func (p *pruning) refuseNeeded(ctx context.Context, plan *backupplan.Plan, clust
 		return nil
 	}
 	if former := plan.Predecessor(cluster); former != nil {
-		return cmdutil.WithHint(fmt.Errorf("that cluster has continued cluster %s after a failover or a restore, so it may have the newest data", node.HexID(former.ID)), hint)
+		return cmdutil.WithHint(fmt.Errorf("that cluster is the successor of cluster %s after a failover or restore, so it may have the newest data", node.HexID(former.ID)), hint)
 	}
-	// Two running clusters may share a destination. There may be no cluster to ask.
+	// Two running clusters may share a destination, so ask the current cluster if it is reachable.
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	var s backup.Status
@@ -135,7 +136,7 @@ func (p *pruning) refuseNeeded(ctx context.Context, plan *backupplan.Plan, clust
 	return nil
 }
 
-// remove deletes the files, and reports what a new listing shows.
+// remove deletes the files, and then lists the destination again to confirm that they are gone.
 func (p *pruning) remove(cmd *cobra.Command, store blobstore.Store, files []*backupplan.File, what string) error {
 	progress := cmdutil.NewProgress(cmd.ErrOrStderr(), "deleted")
 	progress.Unit = "files"
@@ -146,7 +147,7 @@ func (p *pruning) remove(cmd *cobra.Command, store blobstore.Store, files []*bac
 		list, err = store.List(cmd.Context())
 	}
 	if err != nil {
-		return cmdutil.WithHint(fmt.Errorf("%d of %d files were deleted: %w", progress.Count, len(files), err), "run the command again to delete the others")
+		return cmdutil.WithHint(fmt.Errorf("%d of %d files were deleted: %w", progress.Count, len(files), err), "run the command again to delete the remaining files")
 	}
 	there := map[string]bool{}
 	for _, o := range list {
@@ -154,8 +155,8 @@ func (p *pruning) remove(cmd *cobra.Command, store blobstore.Store, files []*bac
 	}
 	if left := len(slices.DeleteFunc(slices.Clone(files), func(f *backupplan.File) bool { return !there[f.String()] })); left > 0 {
 		return cmdutil.WithHint(
-			fmt.Errorf("%d of %d files are still there", left, len(files)),
-			"they are under a retention lock, these credentials may not delete, or the cluster still writes them",
+			fmt.Errorf("%d of %d files still exist", left, len(files)),
+			"check whether the files are under a retention lock, whether these credentials are allowed to delete them, and whether the cluster is still writing them",
 		)
 	}
 	if p.output == "json" {

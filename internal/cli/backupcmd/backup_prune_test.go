@@ -69,7 +69,7 @@ func TestPruneAfterFailover(t *testing.T) {
 		flags, refusal string
 		left           int
 	}{
-		{"--cluster 2", "has continued cluster 0000000000000001", 3},
+		{"--cluster 2", "is the successor of cluster 0000000000000001", 3},
 		{"--cluster 1", "the newest backups", 3},
 		{"--cluster 2 --force --history=", "--history is empty", 3},
 		{"--cluster 2 --force", "", 2},

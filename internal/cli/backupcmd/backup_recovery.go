@@ -14,28 +14,29 @@ import (
 
 func newBackupRecovery() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "recovery", Short: "The recovery code of the cluster's backups",
+		Use: "recovery", Short: "Manage the cluster's backup recovery code",
 		Example: `  holdfast backup recovery create > code
   holdfast backup recovery show`,
 	}
 	var t, shown cmdutil.Target
 	var yes bool
 	create := &cobra.Command{
-		Use: "create", Short: "Create the recovery code, shown once", Args: cobra.NoArgs,
-		Long: `Create the recovery code of the cluster's backups and print it. The code is not
-stored anywhere. The code and a backup together reveal all data of the cluster.
-Older backups still need the previous code.
+		Use: "create", Short: "Create the backup recovery code and print it once", Args: cobra.NoArgs,
+		Long: `Create the cluster's backup recovery code and print it. The code is not stored
+anywhere. Anyone who has both the code and a backup can read all of the
+cluster's data. Older backups still require the previous code.
 
-The code takes effect only after it was written. On a terminal, the command asks
-before it replaces a code.
+The new code takes effect only after it has been written to the output. On a
+terminal, the command asks for confirmation before it replaces a code.
 
-A member's data directory has a different code: holdfast seal recovery create.`,
+A member's data directory has a separate recovery code. To create that code, use
+"holdfast seal recovery create".`,
 		Example: "  holdfast backup recovery create > code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := cmdutil.NewCodeChange(cmd, &t, cmdutil.PathBackupCode, yes).Run(cmd.Context()); err != nil {
 				return err
 			}
-			fmt.Fprintln(cmd.ErrOrStderr(), "the code is in force: write it down and keep it apart from the backups; it is shown only this once\nif there was a code before, it opens the backups of its time, and none from now on\nnext: holdfast backup TO, or holdfast backup schedule TO")
+			fmt.Fprintln(cmd.ErrOrStderr(), "the recovery code is now active and will not be shown again: write it down and store it separately from the backups\nany previous code decrypts only the backups that were taken while it was active\nnext: holdfast backup TO, or holdfast backup schedule TO")
 			return nil
 		},
 	}
@@ -44,7 +45,7 @@ A member's data directory has a different code: holdfast seal recovery create.`,
 	t.AddFlags(create)
 	t.AddUserFlag(create)
 	show := &cobra.Command{
-		Use: "show", Short: "Show which code is in force, and the key that signs backups", Args: cobra.NoArgs,
+		Use: "show", Short: "Show the active code's ID and the backup signing key", Args: cobra.NoArgs,
 		Example: "  holdfast backup recovery show",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s backup.RecoveryStatus
@@ -58,12 +59,12 @@ A member's data directory has a different code: holdfast seal recovery create.`,
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), s)
 			}
 			w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
-			fmt.Fprintf(w, "code\t%s\nmade\t%s by %s\nsigner\t%s\n", s.Code, s.Created.Format(time.RFC3339), s.By, s.Signer)
+			fmt.Fprintf(w, "code\t%s\ncreated\t%s by %s\nsigner\t%s\n", s.Code, s.Created.Format(time.RFC3339), s.By, s.Signer)
 			switch s.RootKey {
 			case backup.RootKeyKept:
-				fmt.Fprintln(w, "key of the cluster's root\tin every backup")
+				fmt.Fprintln(w, "root CA key\tin every backup")
 			case backup.RootKeyMissing:
-				fmt.Fprintln(w, "key of the cluster's root\tnot in backups: the member that has it has not run since the code was made")
+				fmt.Fprintln(w, "root CA key\tnot in backups: the member that holds the key has not run since the code was created")
 			}
 			return w.Flush()
 		},

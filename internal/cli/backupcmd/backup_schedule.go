@@ -32,23 +32,22 @@ func newBackupSchedule() *cobra.Command {
 	var t cmdutil.Target
 	var o scheduleFlags
 	cmd := &cobra.Command{
-		Use: "schedule [TO]", Short: "Make the cluster back itself up regularly, with all changes in between", Args: cobra.MaximumNArgs(1),
-		Long: `Make the cluster take full and incremental backups automatically, for
-point-in-time recovery with "holdfast restore TO --at TIME". TO is a directory
-that all members share, or s3://BUCKET/PREFIX. "none" ends the schedule and
-keeps the backups.
+		Use: "schedule [TO]", Short: "Schedule continuous backups for point-in-time recovery", Args: cobra.MaximumNArgs(1),
+		Long: `Schedule automatic full and incremental backups for point-in-time recovery with
+"holdfast restore TO --at TIME". TO is a directory that all members share, or
+s3://BUCKET/PREFIX. Specify "none" to remove the schedule and keep the backups.
 
-If there is a schedule, the command changes only the settings that you give,
-and prints the difference. The defaults apply to a new schedule.
+If a schedule exists, the command changes only the settings that you specify,
+and prints the changes. The defaults apply only to a new schedule.
 
-With an S3 URL as TO, the credentials, endpoint, region and CA bundle of this
-command's environment or AWS profile are stored with the schedule, encrypted.
-If there are no credentials, the stored ones remain. They are never sent to
-another endpoint.
+If TO is an S3 URL, the command reads the credentials, endpoint, region and CA
+bundle from its environment or AWS profile. They are encrypted and stored with
+the schedule. If the command finds no credentials, the stored credentials are
+kept. They are never sent to a different endpoint.
 
-Members of "holdfast etcd" and "holdfast consul agent" write files only for a
-known caller: use a client certificate, --user, or a unix socket (--endpoints
-unix:///PATH).`,
+Members of "holdfast etcd" and "holdfast consul agent" write files only for an
+authenticated caller. Use a client certificate, --user, or a Unix socket
+(--endpoints unix:///PATH).`,
 		Example: `  holdfast backup schedule s3://backups/production --keep 90d
   holdfast backup schedule /mnt/backups --every 6h
   holdfast backup schedule --keep 30d
@@ -57,7 +56,7 @@ unix:///PATH).`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			err := o.run(cmd, &t, args)
 			if err != nil && cmd.Context().Err() != nil {
-				return cmdutil.WithHint(errors.New("interrupted: the schedule may have been changed"), "see which schedule is in force: holdfast backup status")
+				return cmdutil.WithHint(errors.New("interrupted: the schedule may have been changed"), "check the current schedule: holdfast backup status")
 			}
 			return err
 		},
@@ -66,9 +65,9 @@ unix:///PATH).`,
 	t.AddUserFlag(cmd)
 	f := cmd.Flags()
 	cmdutil.DurationVar(f, &o.every, "every", backup.DefaultEvery, "time between full backups")
-	cmdutil.DurationVar(f, &o.log, "log-every", backup.DefaultLog, "time between incremental backups: about as much is lost if all members are lost")
-	cmdutil.DurationVar(f, &o.keep, "keep", backup.DefaultKeep, "retention period, within which every moment can be restored")
-	f.StringArrayVar(&o.recipients, "recipient", nil, "also encrypt for this age public key (repeatable); replaces the stored list, and none clears it")
+	cmdutil.DurationVar(f, &o.log, "log-every", backup.DefaultLog, "time between incremental backups; roughly the window of data loss if all members are lost")
+	cmdutil.DurationVar(f, &o.keep, "keep", backup.DefaultKeep, "retention period for point-in-time recovery")
+	f.StringArrayVar(&o.recipients, "recipient", nil, "also encrypt for this age public key (repeatable); replaces the stored recipients, and \"none\" clears them")
 	f.BoolVar(&o.memberCredentials, "member-credentials", false, "use the S3 credentials in the environment of each member")
 	cmdutil.AddOutputFlag(cmd, &o.output)
 	return cmd
@@ -78,11 +77,11 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string
 	anySetting := o.memberCredentials || slices.ContainsFunc([]string{"every", "log-every", "keep", "recipient"}, cmd.Flags().Changed)
 	switch end := len(args) == 1 && args[0] == "none"; {
 	case end && anySetting:
-		return cmdutil.UsageError(errors.New("none ends the schedule and takes no settings"))
+		return cmdutil.UsageError(errors.New("\"none\" removes the schedule and cannot be combined with other settings"))
 	case end:
 		return o.end(cmd, t)
 	case len(args) == 0 && !anySetting:
-		return cmdutil.UsageError(errors.New("name a destination or a setting to change. To see the schedule: holdfast backup status"))
+		return cmdutil.UsageError(errors.New("specify a destination or a setting to change. To see the schedule: holdfast backup status"))
 	}
 	change, err := o.change(cmd, args)
 	if err != nil {
@@ -112,12 +111,12 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string
 		return err
 	}
 	if change.Credentials.Temporary() {
-		fmt.Fprintln(cmd.ErrOrStderr(), "CAUTION: these credentials are temporary (AWS_SESSION_TOKEN). Backups fail when they expire: use permanent ones, or --member-credentials")
+		fmt.Fprintln(cmd.ErrOrStderr(), "CAUTION: these credentials are temporary (AWS_SESSION_TOKEN), and backups will fail when they expire. Use permanent credentials or --member-credentials")
 	}
 	return o.print(cmd, &r)
 }
 
-// change returns what the command line gives.
+// change returns the schedule change that the command line specifies.
 func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backup.ScheduleChange, err error) {
 	given := func(flag string, d time.Duration) *int64 {
 		if !cmd.Flags().Changed(flag) {
@@ -131,7 +130,7 @@ func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backup.Sche
 			return c, err
 		}
 	}
-	if len(args) == 0 { // the credentials of an admin who changes --keep are not meant for the schedule
+	if len(args) == 0 { // changing only a setting such as --keep must not store the admin's credentials
 		return c, nil
 	}
 	c.To = args[0]
@@ -146,7 +145,8 @@ func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backup.Sche
 	return c, err
 }
 
-// changeOnEarlierRelease applies a change through a member that can only replace the whole schedule.
+// changeOnEarlierRelease applies a change through a member that runs an earlier release and can
+// only replace the whole schedule.
 func changeOnEarlierRelease(ctx context.Context, members *adminclient.Client, c backup.ScheduleChange) (r backup.ScheduleResult, err error) {
 	var before backup.Status
 	if err := members.Call(ctx, "backup/schedule", nil, &before); err != nil {
@@ -161,17 +161,17 @@ func changeOnEarlierRelease(ctx context.Context, members *adminclient.Client, c 
 	mayHaveKeys := before.Schedule != nil && blobstore.IsURL(before.Schedule.To) && !keepsNoSecrets
 	if mayHaveKeys && blobstore.IsURL(want.To) && !c.Credentials.HasKeys() && !c.MemberCredentials {
 		return r, cmdutil.WithHint(
-			errors.New("the member runs an earlier release, which would delete the stored S3 credentials. Nothing was changed"),
-			"repeat the command with the destination, and with the credentials in the environment or --member-credentials. Or upgrade the members first",
+			errors.New("the member runs an earlier release, which would delete the stored S3 credentials; nothing was changed"),
+			"repeat the command with the destination and either credentials in the environment or --member-credentials, or upgrade the members first",
 		)
 	}
-	r.NewKeys = c.Credentials.HasKeys() // what was stored before is unknown
+	r.NewKeys = c.Credentials.HasKeys() // the previously stored credentials are unknown
 	request := backup.ScheduleRequest{To: want.To, Every: want.Every, Log: want.Log, Keep: want.Keep, Recipients: want.Recipients, Credentials: c.Credentials}
 	err = members.Call(ctx, "backup/schedule", request, &r.Status)
 	return r, err
 }
 
-// end ends the schedule, and prints how to get it back.
+// end removes the schedule and prints the command that recreates it.
 func (o *scheduleFlags) end(cmd *cobra.Command, t *cmdutil.Target) error {
 	members, err := t.Client()
 	if err != nil {
@@ -203,7 +203,7 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backup.ScheduleResult) erro
 	switch {
 	case r.Previous == nil:
 	case r.Schedule == nil:
-		fmt.Fprintf(w, "ended the backup schedule; its backups remain. To resume it:\n  %s\n", r.Previous.Command())
+		fmt.Fprintf(w, "removed the backup schedule; its backups remain. To resume it:\n  %s\n", r.Previous.Command())
 	default:
 		cmdutil.PrintChanges(w, "the backup schedule", changes)
 		if r.Schedule.To != r.Previous.To {
@@ -240,7 +240,7 @@ func scheduleSettings(v *backup.ScheduleView, s3 blobstore.Summary) []cmdutil.Se
 	}
 }
 
-// printProbe prints what the member observed when it tried the destination with a file.
+// printProbe prints the results of the member's test of the destination.
 func printProbe(w io.Writer, r *blobstore.Report) {
 	line := func(what, text string) { fmt.Fprintf(w, "  %-20s%s\n", what, text) }
 	either := func(is bool, yes, no string) string {
@@ -252,7 +252,7 @@ func printProbe(w io.Writer, r *blobstore.Report) {
 	const unknown = "unknown: the attempt failed for another reason"
 	fmt.Fprintln(w, "tested the destination with a file:")
 	line("write, read, list", "allowed")
-	line("delete", either(r.Delete == blobstore.Allowed, "allowed", "refused: while that lasts, --keep deletes nothing and the test file remains"))
+	line("delete", either(r.Delete == blobstore.Allowed, "allowed", "refused: --keep cannot delete old backups until this is allowed, and the test file remains"))
 	b := r.S3
 	if b == nil {
 		return
@@ -262,10 +262,10 @@ func printProbe(w io.Writer, r *blobstore.Report) {
 		blobstore.Allowed: either(b.Versioning, "allowed, and the previous version remains", "allowed: an attacker with these credentials can destroy backups"),
 		blobstore.Refused: "refused",
 	}[b.Overwrite], unknown))
-	line("versioning", either(b.Versioning, "on: a lifecycle rule has to expire noncurrent versions", "not observed"))
-	line("Object Lock", either(b.ObjectLock != "", b.ObjectLock+" until "+b.LockedUntil.UTC().Format(time.RFC3339), "not observed (seeing it needs s3:GetBucketObjectLockConfiguration)"))
+	line("versioning", either(b.Versioning, "on: use a lifecycle rule to expire noncurrent versions", "not observed"))
+	line("Object Lock", either(b.ObjectLock != "", b.ObjectLock+" until "+b.LockedUntil.UTC().Format(time.RFC3339), "not observed (detecting it requires s3:GetBucketObjectLockConfiguration)"))
 	line("abort uploads", cmp.Or(map[blobstore.Outcome]string{
 		blobstore.Allowed: "allowed",
-		blobstore.Refused: "refused: a lifecycle rule has to abort incomplete multipart uploads",
+		blobstore.Refused: "refused: use a lifecycle rule to abort incomplete multipart uploads",
 	}[b.AbortUploads], unknown))
 }

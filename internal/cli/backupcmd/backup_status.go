@@ -19,14 +19,14 @@ func newBackupStatus() *cobra.Command {
 	var output string
 	var check bool
 	cmd := &cobra.Command{
-		Use: "status", Short: "Show the schedule and the state of backups", Args: cobra.NoArgs,
-		Long: `Show the backup schedule and the time up to which the cluster's writes are in an
-unbroken chain of files at its destination. Members cannot decrypt backups: to
-check their content, use "holdfast backup verify".
+		Use: "status", Short: "Show the backup schedule and its progress", Args: cobra.NoArgs,
+		Long: `Show the backup schedule and the latest time to which the cluster can be
+restored from an unbroken chain of files at the destination. Members cannot
+decrypt backups. To check the contents, use "holdfast backup verify".
 
---check is for monitoring and scripts. It makes a member read the destination
-now, prints only the problems, and exits with 1 if there is one. A cluster
-without a schedule is a problem.`,
+Use --check for monitoring and scripts. It makes a member read the destination
+immediately, prints only the problems, and exits with status 1 if there are any.
+A missing schedule counts as a problem.`,
 		Example: `  holdfast backup status
 
   # For monitoring: exit with 1 if there is a problem.
@@ -45,7 +45,7 @@ without a schedule is a problem.`,
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	cmdutil.AddOutputFlag(cmd, &output)
-	cmd.Flags().BoolVar(&check, "check", false, "compare with the files at the destination, print only problems, and exit with 1 if there is one")
+	cmd.Flags().BoolVar(&check, "check", false, "check the files at the destination, print only problems, and exit with status 1 if there are any")
 	return cmd
 }
 
@@ -63,7 +63,7 @@ func checkBackups(cmd *cobra.Command, t *cmdutil.Target, output string) error {
 	case output == "json":
 		err = cmdutil.PrintJSON(w, c)
 	case len(c.Problems) == 0:
-		fmt.Fprintf(w, "ok: the writes until %s are in an unbroken chain of files at %s\n", cmdutil.FormatTime(c.Progress.Covered), cmdutil.Printable(c.Schedule.To))
+		fmt.Fprintf(w, "ok: writes up to %s are backed up in an unbroken chain of files at %s\n", cmdutil.FormatTime(c.Progress.Covered), cmdutil.Printable(c.Schedule.To))
 	default:
 		for _, problem := range c.Problems {
 			fmt.Fprintln(w, "problem:", cmdutil.Printable(problem))
@@ -83,16 +83,16 @@ func printBackups(out io.Writer, s *backup.Status, output string) error {
 	if s.Recovery.Code == "" {
 		fmt.Fprintln(w, "recovery code\tnone: holdfast backup recovery create")
 	} else {
-		fmt.Fprintf(w, "recovery code\t%s, made %s\n", s.Recovery.Code, s.Recovery.Created.Format(time.RFC3339))
+		fmt.Fprintf(w, "recovery code\t%s, created %s\n", s.Recovery.Code, s.Recovery.Created.Format(time.RFC3339))
 	}
 	if s.Schedule == nil {
 		fmt.Fprintln(w, "schedule\tnone: holdfast backup schedule TO")
 		return w.Flush()
 	}
 	seconds := func(n int64) string { return cmdutil.FormatDuration(time.Duration(n) * time.Second) }
-	fmt.Fprintf(w, "schedule\tto %s: a whole state every %s, the log every %s, kept for %s\n", s.Schedule.To, seconds(s.Schedule.Every), seconds(s.Schedule.Log), seconds(s.Schedule.Keep))
+	fmt.Fprintf(w, "schedule\tto %s: full backup every %s, incremental backup every %s, kept for %s\n", s.Schedule.To, seconds(s.Schedule.Every), seconds(s.Schedule.Log), seconds(s.Schedule.Keep))
 	if p := s.Progress; p != nil {
-		fmt.Fprintf(w, "newest whole state\t%s\ncovered until\t%s\n", cmdutil.FormatTime(p.State), cmdutil.FormatTime(p.Covered))
+		fmt.Fprintf(w, "latest full backup\t%s\ncovered until\t%s\n", cmdutil.FormatTime(p.State), cmdutil.FormatTime(p.Covered))
 		if !p.Checked.IsZero() {
 			fmt.Fprintf(w, "files last checked\t%s\n", cmdutil.FormatTime(p.Checked))
 		}
@@ -106,7 +106,7 @@ func printBackups(out io.Writer, s *backup.Status, output string) error {
 			fmt.Fprintf(w, "gap\tfrom %s until %s: holdfast backup list\n", cmdutil.FormatTime(p.Gap.From), cmdutil.FormatTime(p.Gap.Until))
 		}
 		if p.Failed != "" {
-			fmt.Fprintf(w, "FAILS since %s\t%s\n", p.Since.Format(time.RFC3339), p.Failed)
+			fmt.Fprintf(w, "FAILING since %s\t%s\n", p.Since.Format(time.RFC3339), p.Failed)
 		}
 	}
 	return w.Flush()

@@ -18,12 +18,13 @@ func newBackupVerify() *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use: "verify FROM", Short: "Check that a backup can be restored, without restoring it", Args: cobra.ExactArgs(1),
-		Long: `Read every file that "holdfast restore" would use with the same arguments. Check
-that the key decrypts each file, that the cluster has signed it, and that no
-file is missing or corrupt. Nothing is written.
+		Long: `Verify a backup by reading every file that "holdfast restore" would use with the
+same arguments. The command checks that the key decrypts each file, that the
+cluster signed it, and that no file is missing or corrupt. It writes nothing.
 
-For a schedule, these are the newest full backup before the point in time and
-the incremental backups after it. "holdfast backup list" shows gaps elsewhere.`,
+For scheduled backups, it reads the latest full backup before the point in time
+and the incremental backups that follow. To find gaps at other times, use
+"holdfast backup list".`,
 		Example: `  holdfast backup verify s3://backups/production --code-file code
   holdfast backup verify /mnt/backups --at "yesterday 14:00" --code-file code`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -42,7 +43,7 @@ the incremental backups after it. "holdfast backup list" shows gaps elsewhere.`,
 				return err
 			}
 			if len(l.Skipped) > 0 && (errors.Is(l.Skipped[0], backupfile.ErrDamaged) || !o.stopAtGap) {
-				return cmdutil.WithHint(fmt.Errorf("a full backup cannot be used: %v", l.Skipped[0]), "a restore still works, from an earlier full backup. If the file is corrupt, move it away")
+				return cmdutil.WithHint(fmt.Errorf("a full backup cannot be used: %v", l.Skipped[0]), "you can still restore from an earlier full backup. If the file is corrupt, move it out of the destination")
 			}
 			return printVerified(cmd, l, options, output)
 		},
@@ -57,7 +58,7 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, o restore.Options, out
 	until := l.Known
 	switch {
 	case o.Revision != 0:
-		until = time.Time{} // only a restore finds the time of a revision
+		until = time.Time{} // only a restore can determine the time of a revision
 	case !o.Time.IsZero() && o.Time.Before(until):
 		until = o.Time
 	}
@@ -66,7 +67,7 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, o restore.Options, out
 			Cluster  string             `json:"cluster"`
 			History  backupfile.History `json:"history,omitempty"`
 			Full     time.Time          `json:"fullBackup"`
-			Revision int64              `json:"revision,omitempty"` // left out if only a restore can tell
+			Revision int64              `json:"revision,omitempty"` // omitted if only a restore can determine it
 			Time     time.Time          `json:"time,omitzero"`
 			Files    int                `json:"files"`
 		}{node.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files}
@@ -75,12 +76,12 @@ func printVerified(cmd *cobra.Command, l *restore.Loaded, o restore.Options, out
 		}
 		return cmdutil.PrintJSON(w, out)
 	}
-	fmt.Fprintf(w, "good: cluster %016x, whole state of %s, revision %d", l.Info.Cluster, l.Info.Time.Format(time.RFC3339), l.Info.Revision)
+	fmt.Fprintf(w, "good: cluster %016x, full backup of %s, revision %d", l.Info.Cluster, l.Info.Time.Format(time.RFC3339), l.Info.Revision)
 	if until.After(l.Info.Time) {
-		fmt.Fprintf(w, ", and what was written since until %s", until.UTC().Format(time.RFC3339))
+		fmt.Fprintf(w, ", and incremental backups up to %s", until.UTC().Format(time.RFC3339))
 	}
 	fmt.Fprintln(w)
-	w = cmd.ErrOrStderr() // scripts expect one line
+	w = cmd.ErrOrStderr() // scripts expect one line on standard output
 	fmt.Fprintf(w, "read 1 full backup and %s", incrementals(l.Files-1))
 	if !l.RevisionUnknown {
 		fmt.Fprintf(w, "; they restore revision %d", l.Revision)

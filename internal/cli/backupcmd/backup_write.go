@@ -18,25 +18,25 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-// A copier fetches a backup from a member. When the member starts to answer, it calls begin and
-// writes to the result.
+// A copier fetches a backup from a member. When the member starts to respond, the copier calls
+// begin and writes the backup to the returned writer.
 type copier func(ctx context.Context, begin func() (io.Writer, error)) error
 
-// writtenBackup is a file that WriteBackup writes.
+// writtenBackup describes a file written by WriteBackup.
 type writtenBackup struct {
 	Path    string
-	checked bool // the file was read at the destination
+	checked bool // the file was read back from the destination
 
 	bytes    int64
 	sum      hash.Hash
-	head     []byte // the first headBytes
+	head     []byte // first headBytes bytes of the file
 	info     backupfile.Info
-	complete bool // the member sent all of it
+	complete bool // the member sent the entire backup
 }
 
 const (
-	headBytes = 256 << 10 // more than the header of a backup
-	// confirmWait limits the look at the destination after Ctrl-C, and the cleanup.
+	headBytes = 256 << 10 // larger than a backup's header
+	// confirmWait is the timeout for checking the destination after Ctrl-C, and for the cleanup.
 	confirmWait = 5 * time.Second
 )
 
@@ -47,7 +47,7 @@ func (f *writtenBackup) Write(p []byte) (int, error) {
 	return f.sum.Write(p)
 }
 
-// fetch runs copyTo and notes what it writes.
+// fetch runs copyTo and records the size, checksum and header of the data.
 func (f *writtenBackup) fetch(ctx context.Context, copyTo copier, begin func() io.Writer) error {
 	err := copyTo(ctx, func() (io.Writer, error) { return io.MultiWriter(begin(), f), nil })
 	if err != nil {
@@ -60,8 +60,8 @@ func (f *writtenBackup) fetch(ctx context.Context, copyTo copier, begin func() i
 	return nil
 }
 
-// WriteBackup copies a backup to a new file, which appears only when it is complete, and then looks
-// for the file at the destination.
+// WriteBackup copies a backup to a new file, and then confirms that the file exists at the
+// destination. The file becomes visible only when it is complete.
 func WriteBackup(ctx context.Context, to string, stdout io.Writer, copyTo copier) (*writtenBackup, error) {
 	f := &writtenBackup{Path: to, sum: sha256.New()}
 	if to == "-" {
@@ -89,7 +89,8 @@ func WriteBackup(ctx context.Context, to string, stdout io.Writer, copyTo copier
 	return f, nil
 }
 
-// backupName returns the directory or prefix of the file for the destination to, and its name.
+// backupName returns the directory or S3 prefix, and the file name, for a backup written to the
+// destination to.
 func backupName(ctx context.Context, to string) (place, name string, err error) {
 	if !blobstore.IsURL(to) && !strings.HasSuffix(to, "/") {
 		switch info, err := blobstore.Stat(ctx, to); {
@@ -102,7 +103,7 @@ func backupName(ctx context.Context, to string) (place, name string, err error) 
 			return "", "", cmdutil.UsageError(fmt.Errorf("%s is not a file", to))
 		}
 	}
-	// The random part keeps apart the backups that start in the same second.
+	// The random suffix distinguishes backups that start in the same second.
 	return to, fmt.Sprintf("holdfast-%s-%s.backup", time.Now().UTC().Format("20060102T150405Z"), strings.ToLower(rand.Text()[:8])), nil
 }
 
@@ -114,7 +115,7 @@ func (f *writtenBackup) put(ctx context.Context, store blobstore.Store, name str
 	begun, copied := make(chan struct{}), make(chan error, 1)
 	go func() {
 		err := f.fetch(ctx, copyTo, func() io.Writer { close(begun); return in })
-		in.CloseWithError(err) // nil means the end of the file
+		in.CloseWithError(err) // a nil error signals EOF
 		copied <- err
 	}()
 	select {
@@ -135,17 +136,17 @@ func (f *writtenBackup) put(ctx context.Context, store blobstore.Store, name str
 
 var errInterruptedBackup = errors.New("interrupted: no file was written")
 
-// confirm turns the result of put into what is true of the destination.
+// confirm determines the outcome of the backup from putErr and the actual state of the destination.
 func (f *writtenBackup) confirm(ctx context.Context, store blobstore.Store, name string, putErr error) error {
 	switch {
 	case errors.Is(putErr, blobstore.ErrExists):
-		return blobstore.ErrExists.WithHint("a backup never replaces %s. Name a directory to get a new file each time, or another file", cmdutil.ShellQuote(f.Path))
+		return blobstore.ErrExists.WithHint("a backup never overwrites %s. Specify a different file, or a directory to get a new file each time", cmdutil.ShellQuote(f.Path))
 	case putErr != nil && ctx.Err() == nil:
 		return putErr
 	case !f.complete:
 		return errInterruptedBackup
 	}
-	// The file may be there although put was interrupted, so the look outlasts ctx.
+	// The file may exist even if put was interrupted, so the check must outlive ctx.
 	look, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(confirmWait, cancel) })()
@@ -155,15 +156,16 @@ func (f *writtenBackup) confirm(ctx context.Context, store blobstore.Store, name
 	case putErr != nil && errors.Is(err, blobstore.ErrNotThere):
 		return fmt.Errorf("interrupted: %s was not written", f.Path)
 	case putErr != nil:
-		return cmdutil.WithHint(fmt.Errorf("interrupted while %s was being completed", f.Path), "it may be there. Check it: holdfast backup verify "+cmdutil.ShellQuote(f.Path))
-	case err != nil && !errors.Is(err, blobstore.ErrRefused): // credentials that may only write are fine
+		return cmdutil.WithHint(fmt.Errorf("interrupted while %s was being completed", f.Path), "the file may exist. To check it: holdfast backup verify "+cmdutil.ShellQuote(f.Path))
+	case err != nil && !errors.Is(err, blobstore.ErrRefused): // write-only credentials are allowed
 		return fmt.Errorf("the destination accepted %s, but reading it back failed: %w", f.Path, err)
 	}
 	return nil
 }
 
-// removeKilledBackups removes the temporary files of manual backups that nothing has written to for
-// a day. The file at path is new, and shows the time of the file server.
+// removeKilledBackups removes temporary files from manual backups that have not been modified for a
+// day. The file at path was just written, so its modification time serves as the file server's
+// current time.
 func removeKilledBackups(ctx context.Context, store blobstore.Store, path string) {
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
@@ -171,7 +173,7 @@ func removeKilledBackups(ctx context.Context, store blobstore.Store, path string
 	if err != nil {
 		return
 	}
-	_, _ = blobstore.RemoveUnfinished(ctx, store, func(o blobstore.Object) bool { // the backup is good either way
+	_, _ = blobstore.RemoveUnfinished(ctx, store, func(o blobstore.Object) bool { // a failed cleanup does not affect the backup
 		_, scheduled := backupfile.ParseName(o.Name)
 		return !scheduled && newest.ModTime().Sub(o.Modified) > 24*time.Hour
 	})

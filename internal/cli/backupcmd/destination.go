@@ -16,8 +16,8 @@ import (
 
 var errNoDestination = errors.New("invalid backup destination")
 
-// checkDestination returns a usage error with a suggestion if an argument that names backups is a
-// mistyped URL. Every command that takes such an argument calls it.
+// checkDestination returns a usage error with a suggestion if arg is a mistyped URL. Every command
+// that takes a backup destination calls it.
 func checkDestination(arg string) error {
 	if err := blobstore.CheckDestination(arg); err != nil {
 		return cmdutil.UsageError(fmt.Errorf("%w: %s", errNoDestination, fault.From(err).Hint))
@@ -25,8 +25,8 @@ func checkDestination(arg string) error {
 	return nil
 }
 
-// guesses lists words that people try because other tools have them, by the command that does what
-// they want. The first matching row wins.
+// guesses maps subcommand names that users know from other tools to the equivalent Holdfast
+// command. The first matching row wins.
 type guesses []struct{ command, words string }
 
 var backupGuesses = guesses{
@@ -51,7 +51,7 @@ var scheduleGuesses = guesses{
 	{"holdfast backup schedule --help", "help"},
 }
 
-// find returns the command for a guessed word, or nothing.
+// find returns the command for a guessed word, or "" if there is no match.
 func (g guesses) find(word string) string {
 	for _, row := range g {
 		if slices.Contains(strings.Fields(row.words), strings.ToLower(word)) {
@@ -71,8 +71,9 @@ func isDirectory(cmd *cobra.Command, path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// checkBackupDestination checks the argument of `holdfast backup`. Scripts name files with bare
-// words, and a refusal would leave them without backups, so only likely commands are refused.
+// checkBackupDestination checks the argument of `holdfast backup`. It rejects only words that are
+// probably meant as commands, because scripts use bare words as file names and would otherwise be
+// left without backups.
 func checkBackupDestination(cmd *cobra.Command, arg string) error {
 	if err := checkDestination(arg); err != nil {
 		return err
@@ -83,7 +84,8 @@ func checkBackupDestination(cmd *cobra.Command, arg string) error {
 	if meant := backupGuesses.find(arg); meant != "" {
 		return guessError(cmd, arg, "`"+meant+"`")
 	}
-	// "first" and "host" are two edits from "list", and "st" begins like "status".
+	// Avoid false matches: "first" and "host" are two edits from "list", and "st" is a prefix of
+	// "status".
 	names := slices.DeleteFunc(cmdutil.SimilarCommands(cmd, arg), func(name string) bool { return !strings.EqualFold(name[:1], arg[:1]) })
 	if len(names) > 0 && len(arg) > 2 && !strings.ContainsFunc(arg, unicode.IsDigit) {
 		return guessError(cmd, arg, strings.Join(names, " or "))
@@ -102,8 +104,8 @@ func checkScheduleDestination(cmd *cobra.Command, arg string) error {
 	return nil
 }
 
-// checkScheduleMove checks an argument that is about to replace the destination of a schedule. A
-// wrong guess would move all backups, so a bare word must be an existing directory.
+// checkScheduleMove checks an argument that would replace the destination of a schedule. A mistyped
+// subcommand would redirect all backups, so a bare word must name an existing directory.
 func checkScheduleMove(cmd *cobra.Command, arg string) error {
 	if !strings.Contains(arg, "/") && !isDirectory(cmd, arg) {
 		return guessError(cmd, arg, "`holdfast backup status` or `holdfast backup schedule none`")

@@ -30,7 +30,7 @@ func TestGuessedWordIsNoPath(t *testing.T) {
 		"backup schedule noen":            "write ./noen",
 		"backup schedule s3:b":            "did you mean s3://b?",
 		"backup schedule":                 "holdfast backup status",
-		"backup schedule none --keep 1d":  "takes no settings",
+		"backup schedule none --keep 1d":  "cannot be combined with other settings",
 		"backup - -o json":                "cannot be -",
 	} {
 		root := cmdutil.NewRoot(NewBackup())

@@ -29,17 +29,17 @@ func NewImport() *cobra.Command {
 	return cmd
 }
 
-// firstMember is the member that an import makes.
+// firstMember holds the flags that describe the member that an import creates.
 type firstMember struct{ as, dataDir, name, host, kek, peerURLs string }
 
 func (t *firstMember) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&t.as, "as", "etcd", "the command that will start the member: etcd, or server, which makes an authority of its own")
-	f.StringVar(&t.dataDir, "data-dir", "", "the data directory to make (default: that of the command that will start it)")
-	f.StringVar(&t.name, "name", "", "the member's name")
-	f.StringVar(&t.host, "advertise-host", "", "with --as server: name or address under which others reach this host (default: its first address)")
+	f.StringVar(&t.as, "as", "etcd", "command that will start the member: etcd, or server (which creates its own CA)")
+	f.StringVar(&t.dataDir, "data-dir", "", "data directory to create (default: the default of the command selected by --as)")
+	f.StringVar(&t.name, "name", "", "name of the new member")
+	f.StringVar(&t.host, "advertise-host", "", "with --as server: name or address at which other hosts reach this host (default: its first address)")
 	f.StringVar(&t.peerURLs, "peer-urls", "", "with --as etcd: the member's --initial-advertise-peer-urls")
-	f.StringVar(&t.kek, "seal-kek", "", "place of the sealing key, as for \"holdfast server --seal-kek\"")
+	f.StringVar(&t.kek, "seal-kek", "", "location of the key encryption key (KEK), as for \"holdfast server --seal-kek\"")
 }
 
 func (t *firstMember) config() (*config.Config, error) {
@@ -48,9 +48,9 @@ func (t *firstMember) config() (*config.Config, error) {
 	case mode != config.ModeEtcd && mode != config.ModeServer:
 		return nil, cmdutil.UsageError(fmt.Errorf("--as %q: expected etcd or server", t.as))
 	case mode == config.ModeServer && t.peerURLs != "":
-		return nil, cmdutil.UsageError(errors.New("--peer-urls goes with --as etcd; --as server takes --advertise-host"))
+		return nil, cmdutil.UsageError(errors.New("--peer-urls requires --as etcd; with --as server, use --advertise-host"))
 	case mode == config.ModeEtcd && t.host != "":
-		return nil, cmdutil.UsageError(errors.New("--advertise-host goes with --as server; --as etcd takes --peer-urls"))
+		return nil, cmdutil.UsageError(errors.New("--advertise-host requires --as server; with --as etcd, use --peer-urls"))
 	}
 	m := restoredMember{dataDir: t.dataDir, name: t.name, host: t.host, kek: t.kek, peerURLs: t.peerURLs}
 	return m.config(mode, nil)
@@ -62,20 +62,26 @@ func newImportEtcd() *cobra.Command {
 	var from, walDir string
 	var idle time.Duration
 	cmd := &cobra.Command{
-		Use: "etcd [FROM]", Short: "Make the first member of a new cluster out of what etcd has kept", Args: cobra.MaximumNArgs(1),
-		Long: `Make the first member of a new cluster out of what etcd has kept, in an empty data directory. FROM is a file of "etcdctl snapshot save",
-or the data directory of an etcd that has been stopped. Nothing is changed there.
+		Use: "etcd [FROM]", Short: "Create a new cluster from etcd's data", Args: cobra.MaximumNArgs(1),
+		Long: `Migrate from etcd by creating the first member of a new cluster in an empty data
+directory. FROM is a file written by "etcdctl snapshot save", or the data
+directory of a stopped etcd. The source is not modified.
 
-Every import makes a separate cluster, so run it on one host only. To keep etcd's members, import nothing: stop etcd on all of them and
-start "holdfast etcd" on the same directories, or on what "etcdutl snapshot restore" has written.
+Every import creates a separate cluster, so run it on only one host. To keep
+etcd's membership, do not import. Instead, stop etcd on all members and start
+"holdfast etcd" on the same directories, or on the directories written by
+"etcdutl snapshot restore".
 
-Keys come with their revisions, versions and leases, and with the history that etcd still had, so that clients which watch go on from
-the revision that they know. Users come with their passwords, roles with their permissions.
+Keys are imported with their revisions, versions, leases and uncompacted
+history, so watchers can resume from their last revision. Users keep their
+passwords, and roles keep their permissions.
 
-With --from it copies a running etcd while its clients go on writing, and says how far it is behind. Stop the writers, press Enter, and
-start the member that was made.
+With --from, the command copies a running etcd while its clients continue to
+write, and reports the replication lag. To cut over, stop the writers, press
+Enter, and start the new member.
 
-Other members join the one that was made, with empty directories: "etcdctl member add", or "holdfast token create" with --as server.`,
+Other members then join with empty data directories. Add them with "etcdctl
+member add", or with "holdfast token create" if you used --as server.`,
 		Example: `  # Import a snapshot, and then start the member.
   holdfast import etcd backup.db --data-dir infra0.holdfast --name infra0 \
       --peer-urls https://10.0.1.10:2380
@@ -89,19 +95,21 @@ Other members join the one that was made, with empty directories: "etcdctl membe
 				return err
 			}
 			if (from == "") == (len(args) == 0) {
-				return cmdutil.UsageError(errors.New("name a file or a directory, or a running etcd with --from"))
+				return cmdutil.UsageError(errors.New("specify either a file or directory, or a running etcd with --from"))
 			}
 			if from != "" {
+				warnIfSet(cmd, "wal-dir", "with --from")
 				old.Endpoints = from
 				return importRunning(cmd, c, &old, idle)
 			}
 			cmdutil.WarnUnused(cmd, "without --from")
+			warnIfSet(cmd, "when-idle", "without --from")
 			return importFile(cmd, c, args[0], walDir)
 		},
 	}
 	t.flags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&walDir, "wal-dir", "", "of a stopped etcd: its --wal-dir, if it had one")
+	f.StringVar(&walDir, "wal-dir", "", "without --from: the --wal-dir of the stopped etcd, if it used that flag")
 	f.StringVar(&from, "from", "", "client URLs of a running etcd, comma-separated")
 	old.AddTLSFlags(cmd)
 	for _, name := range []string{"cacert", "client-cert", "client-key"} {
@@ -109,8 +117,15 @@ Other members join the one that was made, with empty directories: "etcdctl membe
 	}
 	cmdutil.AddResultFlag(cmd)
 	old.AddUserFlag(cmd)
-	cmdutil.DurationVar(f, &idle, "when-idle", 0, "with --from: do not wait for Enter, but until nothing was written for so long (10s)")
+	cmdutil.DurationVar(f, &idle, "when-idle", 0, "with --from: cut over when etcd has had no writes for this long, such as 10s, instead of waiting for Enter")
 	return cmd
+}
+
+// warnIfSet is like cmdutil.WarnUnused, for a single flag that is not a connection flag.
+func warnIfSet(cmd *cobra.Command, name, when string) {
+	if cmd.Flags().Changed(name) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: --%s has no effect %s\n", name, when)
+	}
 }
 
 func importFile(cmd *cobra.Command, c *config.Config, from, walDir string) error {
@@ -142,7 +157,8 @@ func runImport(cmd *cobra.Command, c *config.Config, source string, load func(co
 	return r, cluster, err
 }
 
-// reportImport prints the result of an import. With JSON, the next steps go to standard error.
+// reportImport prints the result of an import. With JSON output, the next steps are written to
+// standard error.
 func reportImport(cmd *cobra.Command, c *config.Config, cluster uint64, r *etcdimport.Imported) error {
 	if err := sayImported(cmdutil.Notes(cmd), c, cluster, r); err != nil {
 		return err
@@ -156,21 +172,21 @@ func reportImport(cmd *cobra.Command, c *config.Config, cluster uint64, r *etcdi
 func sayImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.Imported) error {
 	fmt.Fprintf(w, "imported %d keys, %d leases, %d users and %d roles, at revision %d\n", r.Keys, r.Leases, r.Users, r.Roles, r.Revision)
 	if r.Compacted > 0 {
-		fmt.Fprintf(w, "history begins at revision %d, where etcd had compacted it\n", r.Compacted)
+		fmt.Fprintf(w, "history begins at revision %d, where etcd last compacted it\n", r.Compacted)
 	}
 	if r.Keys == 0 {
-		fmt.Fprintln(w, "there are no keys: was this etcd used with API version 2? Its keys are not imported")
+		fmt.Fprintln(w, "no keys were found; if this etcd was used with API version 2, note that v2 keys are not imported")
 	}
 	if r.Members > 1 {
-		fmt.Fprintf(w, "etcd had %d members, and this is what one of them had: if another one had a newer revision when it stopped, import that one\n", r.Members)
+		fmt.Fprintf(w, "etcd had %d members, and only one member's data was imported; if another member stopped at a newer revision, import that member instead\n", r.Members)
 	}
-	fmt.Fprintf(w, "it is cluster %s now, in %s\n", node.HexID(cluster), c.DataDir)
-	fmt.Fprintln(w, "it has one member: import on this host only, and let other members join with empty directories")
+	fmt.Fprintf(w, "created cluster %s in %s\n", node.HexID(cluster), c.DataDir)
+	fmt.Fprintln(w, "the cluster has one member: import on this host only, and let other members join with empty directories")
 	if err := sayKey(w, c); err != nil {
 		return err
 	}
 	if r.Bytes > limits.DefaultQuota/10*9 {
-		fmt.Fprintf(w, "its size is %s, near or above the default quota of %s: start it with a larger one\n", cmdutil.FormatSize(r.Bytes), cmdutil.FormatSize(limits.DefaultQuota))
+		fmt.Fprintf(w, "the data size of %s is near or above the default quota of %s; start the member with a larger quota\n", cmdutil.FormatSize(r.Bytes), cmdutil.FormatSize(limits.DefaultQuota))
 	}
 	_, err := fmt.Fprintf(w, "\nstart it: holdfast %s --data-dir %s\n", c.Mode, c.DataDir)
 	return err

@@ -20,7 +20,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// importRunning copies a running etcd until the user says that its writers have stopped.
+// importRunning copies a running etcd until the user confirms that its writers have stopped, or
+// until etcd has been idle for the given duration.
 func importRunning(cmd *cobra.Command, c *config.Config, old *cmdutil.Target, idle time.Duration) error {
 	cl, err := dialEtcd(old)
 	if err != nil {
@@ -57,12 +58,12 @@ func importRunning(cmd *cobra.Command, c *config.Config, old *cmdutil.Target, id
 		return err
 	}
 	if !asked.IsZero() {
-		fmt.Fprintf(cmdutil.Notes(cmd), "cut over in %s: every key is what etcd has at revision %d\n", time.Since(asked).Round(time.Millisecond), r.Revision)
+		fmt.Fprintf(cmdutil.Notes(cmd), "cut over in %s: all keys match etcd at revision %d\n", time.Since(asked).Round(time.Millisecond), r.Revision)
 	}
 	said := reportImport(cmd, c, cluster, r)
 	since, err := m.WrittenSince(ctx, r.Revision)
 	if err == nil && since {
-		return cmdutil.WithHint(errors.New("etcd was written to after the cut-over"), "those writes are only there. Stop the writers, remove "+c.DataDir+" and begin anew")
+		return cmdutil.WithHint(errors.New("etcd was written to after the cut-over"), "those writes exist only in etcd. Stop the writers, remove "+c.DataDir+" and import again")
 	}
 	return said
 }
@@ -88,27 +89,27 @@ func dialEtcd(old *cmdutil.Target) (*clientv3.Client, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if _, err := cl.Status(ctx, conf.Endpoints[0]); err != nil {
-		return nil, errors.Join(fmt.Errorf("etcd at %s does not answer: %w", conf.Endpoints[0], err), cl.Close())
+		return nil, errors.Join(fmt.Errorf("etcd at %s is not responding: %w", conf.Endpoints[0], err), cl.Close())
 	}
 	return cl, nil
 }
 
-// awaitLine returns when the user has pressed Enter.
+// awaitLine waits until the user presses Enter.
 func awaitLine(r io.Reader) error {
 	if _, err := bufio.NewReader(r).ReadString('\n'); err != nil {
-		return cmdutil.UsageError(errors.New("the standard input has ended, so nobody can say that the writers have stopped: leave it open, or give --when-idle"))
+		return cmdutil.UsageError(errors.New("standard input was closed before the cut-over was confirmed; keep it open, or use --when-idle"))
 	}
 	return nil
 }
 
-// following shows how far a copy is behind.
+// following displays the replication lag of an import.
 type following struct {
 	w        io.Writer
 	terminal bool
 	idle     time.Duration
 	said     time.Time
 	open     bool
-	compared bool // as it was said last
+	compared bool // last reported value of Lag.Compared
 }
 
 func newFollowing(w io.Writer, idle time.Duration) *following {
@@ -128,7 +129,7 @@ func (f *following) tell(l etcdimport.Lag) {
 	case l.Cutting:
 		next = "waiting until etcd has no new writes"
 	case f.idle > 0:
-		next = fmt.Sprintf("it ends when nothing was written for %s", f.idle)
+		next = fmt.Sprintf("will cut over after %s without writes", f.idle)
 	}
 	line := fmt.Sprintf("revision %d, %d behind, %s: %s", l.Revision, l.Behind, l.Since.Round(time.Second/10), next)
 	if f.said = time.Now(); f.terminal {

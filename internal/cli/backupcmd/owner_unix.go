@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// ownerOf returns the user who owns a file.
+// ownerOf returns the user ID of the file's owner.
 func ownerOf(path string) (uid int, ok bool) {
 	info, err := os.Stat(path)
 	if err != nil {

@@ -17,7 +17,7 @@ type pointInTime struct {
 	time     time.Time
 }
 
-// describe says how the value was read.
+// describe returns a description of how the value was interpreted.
 func (p pointInTime) describe(now time.Time) string {
 	if p.revision != 0 {
 		return fmt.Sprintf("revision %d", p.revision)
@@ -35,8 +35,8 @@ func (p pointInTime) describe(now time.Time) string {
 
 var errPointInTime = errors.New(`expected a revision, or a time such as "5m ago", "14:30", "yesterday 14:30", "2026-12-22 14:30" or 2026-12-22T14:30:00Z`)
 
-// parsePointInTime reads a revision or a time as people type it. A time without a zone is in the
-// location of now. It refuses a text that can mean two times.
+// parsePointInTime parses a revision, or a time in one of several common formats. A time without a
+// zone is interpreted in the location of now. Ambiguous times are rejected.
 func parsePointInTime(text string, now time.Time) (pointInTime, error) {
 	if len(text) > 100 {
 		return pointInTime{}, errPointInTime
@@ -63,7 +63,7 @@ func parsePointInTime(text string, now time.Time) (pointInTime, error) {
 
 var agePart = regexp.MustCompile(`^([0-9]{1,5}(?:\.[0-9]{1,3})?|AN? ) ?([A-Z]+) ?`)
 
-// parseAge reads "5m ago", "1 hour 30 minutes ago", "-5m" and "5m".
+// parseAge parses a relative time such as "5m ago", "1 hour 30 minutes ago", "-5m" or "5m".
 func parseAge(text string) (age time.Duration, ok bool) {
 	const day = 24 * time.Hour
 	text = strings.TrimPrefix(strings.TrimSuffix(text, " AGO"), "-")
@@ -100,7 +100,7 @@ func parseAge(text string) (age time.Duration, ok bool) {
 }
 
 var (
-	// clockPart matches a time of day and the zone after it, anywhere in a text.
+	// clockPart matches a time of day and an optional time zone anywhere in a string.
 	clockPart = regexp.MustCompile(`(?:^| AT | |T)([0-9]{1,2}(?::[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]{1,9})?)?(?: ?[AP]M)?| ?[AP]M))` +
 		`(?: ?((?:UTC|GMT)?[+-][0-9]{2}(?::?[0-9]{2})?(?: [A-Z]{3,5})?|[A-Z]{1,5}))?(?: |$)`)
 	weekday     = regexp.MustCompile(`^(MON|TUE|WED|THU|FRI|SAT|SUN)[A-Z]* `)
@@ -108,9 +108,9 @@ var (
 	zoneOffset  = regexp.MustCompile(`^(?:UTC|GMT)?([+-][0-9]{2}):?([0-9]{2})?`)
 )
 
-// parseDateTime reads a date, a time of day, or both. text is in upper case.
+// parseDateTime parses a date, a time of day, or both. text must be in upper case.
 func parseDateTime(text string, now time.Time) (time.Time, error) {
-	for _, layout := range []string{"20060102T150405Z", "20060102T1504Z"} { // as in the names of files
+	for _, layout := range []string{"20060102T150405Z", "20060102T1504Z"} { // the formats used in file names
 		if t, err := time.Parse(layout, text); err == nil {
 			return t, nil
 		}
@@ -148,7 +148,7 @@ func parseDateTime(text string, now time.Time) (time.Time, error) {
 	return inLocation(wall, location, zone)
 }
 
-// parseDate reads a date. Only the year, month and day of the result count.
+// parseDate parses a date. Only the year, month and day of the result are meaningful.
 func parseDate(text string, now time.Time) (time.Time, error) {
 	switch text {
 	case "", "TODAY":
@@ -166,7 +166,7 @@ func parseDate(text string, now time.Time) (time.Time, error) {
 	if t, ok := parseAny(text, "2006-1-2", "2006/1/2", "2.1.2006", "1/2/2006", "2/1/2006", "Jan 2 2006", "January 2 2006", "2 Jan 2006", "2 January 2006"); ok {
 		return t, nil
 	}
-	// Logs leave out the year: it is the last one in which the date has come.
+	// Log timestamps often omit the year, so use the most recent occurrence of the date.
 	for year := now.Year(); year >= now.Year()-1; year-- {
 		t, ok := parseAny(fmt.Sprint(text, " ", year), "Jan 2 2006", "January 2 2006", "2 Jan 2006", "2 January 2006")
 		if ok && (year < now.Year() || t.YearDay() <= now.YearDay()) {
@@ -185,11 +185,11 @@ func parseAny(text string, layouts ...string) (time.Time, bool) {
 	return time.Time{}, false
 }
 
-// inLocation returns the time at which clocks in a location showed wall, which is given in UTC.
-// abbreviation may be empty, or select one of the location's zones.
+// inLocation returns the instant at which clocks in location showed the wall-clock time wall, which
+// is passed as a UTC value. If abbreviation is not empty, it selects one of the location's zones.
 func inLocation(wall time.Time, location *time.Location, abbreviation string) (time.Time, error) {
 	var found []time.Time
-	for _, near := range []time.Time{wall.AddDate(0, 0, -1), wall.AddDate(0, 0, 1)} { // before and after a change of the offset
+	for _, near := range []time.Time{wall.AddDate(0, 0, -1), wall.AddDate(0, 0, 1)} { // covers both sides of an offset change
 		_, offset := near.In(location).Zone()
 		t := wall.Add(-time.Duration(offset) * time.Second).In(location)
 		name, actual := t.Zone()

@@ -22,7 +22,7 @@ import (
 
 var errRestoreInterrupted = cmdutil.WithHint(
 	errors.New("interrupted: nothing was restored, and the backups are unchanged"),
-	"run the same command again. No member starts on a partly restored data directory",
+	"run the same command again; a member cannot start from a partially restored data directory",
 )
 
 // NewRestore returns the command `holdfast restore`.
@@ -68,28 +68,36 @@ func NewRestore() *cobra.Command {
 	}
 	cmd := &cobra.Command{
 		Use: "restore FROM", Short: "Restore a backup or a point in time as a new cluster", Args: cobra.ExactArgs(1),
-		Long: `Create the first member of a new cluster from a backup, in an empty data directory. FROM is a file, - for the standard input, or the
-directory or s3://BUCKET/PREFIX of a schedule, from which any moment that is kept can be restored (--at). Only the recovery code of the
-cluster's backups is needed.
+		Long: `Restore a backup, or perform point-in-time recovery, by creating the first
+member of a new cluster in an empty data directory. FROM is a file, - for
+standard input, or the directory or s3://BUCKET/PREFIX of a backup schedule.
+With scheduled backups, --at selects any time within the retention period. The
+only key that you need is the cluster's backup recovery code.
 
-The new cluster has another id: it and members of the former cluster refuse each other. Clients keep their certificates. Keys, users,
-services and authorities are those of the restored moment. Revisions continue far above the former ones, so that watching clients notice that
-they have to read again. Join tokens are invalid.
+The new cluster has a different ID, so its members and the members of the
+previous cluster reject each other. Clients keep their certificates. Keys,
+users, services and CAs are restored to the selected point in time. Revisions
+jump far ahead, so that watchers notice that they must read the data again.
+Existing join tokens become invalid.
 
-Some state only moves forward, and is carried over from all later backups that
-can be read: KMS keys, the recovery code, the records of certificates, and
-whatever was revoked, including users and their permissions. The command reports
-what it carried over, what it could not read, and what is left to do.
+Some state is never rolled back: KMS keys, the recovery code, certificate
+records, and all revocations, including removed users and permissions. This
+state is carried over from all later backups that can be read. The command
+reports what it carried over, what it could not read, and the remaining steps.
 
-Afterwards start the member, and let others join it. On a host with the package,
---service also starts the member. It stops holdfast.service only after the whole
-backup was restored, and keeps the previous data directory under another name.
+After the restore, start the member and let other members join it. On a host
+with the package, --service also starts the member. It stops holdfast.service
+only after the whole backup has been restored, and keeps the previous data
+directory under a different name.
 
-A backup of Consul agents becomes the data directory of a server: holdfast consul agent -server -data-dir DIR, with its configuration.`,
+A backup of Consul agents is restored as the data directory of a server. Start
+the server with its usual configuration:
+
+  holdfast consul agent -server -data-dir DIR`,
 		Example: `  # As root on a host with the package:
   holdfast restore s3://backups/production --service
 
-  # Elsewhere, to a point in time:
+  # On any other host, restore to a point in time:
   holdfast restore s3://backups/production --at "10m ago" \
       --code-file code --data-dir holdfast.data
   holdfast server --data-dir holdfast.data`,
@@ -108,7 +116,7 @@ A backup of Consul agents becomes the data directory of a server: holdfast consu
 	o.flags(cmd)
 	m.define(cmd.Flags())
 	f := cmd.Flags()
-	f.BoolVar(&forService, "service", false, "as root: restore for holdfast.service, with its settings, user and sealing key, and start it")
+	f.BoolVar(&forService, "service", false, "restore for holdfast.service with its settings, user and key encryption key (KEK), and start it (requires root)")
 	f.BoolVar(&replace, "replace", false, clustercmd.ReplaceUsage)
 	how.define(cmd)
 	return cmd
@@ -118,16 +126,16 @@ A backup of Consul agents becomes the data directory of a server: holdfast consu
 type restoredMember struct{ file, dataDir, name, host, kek, peerURLs string }
 
 func (m *restoredMember) define(f *pflag.FlagSet) {
-	f.StringVar(&m.file, "config", "", "the YAML configuration file of \"holdfast server\" for the new member; flags override it")
-	f.StringVar(&m.dataDir, "data-dir", "", "the new data directory (default: holdfast.data; for a cluster of \"holdfast etcd\" NAME.etcd; for one of \"holdfast consul agent\" there is none)")
-	f.StringVar(&m.name, "name", "", "the member's name")
-	f.StringVar(&m.host, "advertise-host", "", "name or address of this host for others (default: its first address)")
-	f.StringVar(&m.peerURLs, "peer-urls", "", "for a cluster of \"holdfast etcd\": the member's --initial-advertise-peer-urls")
-	f.StringVar(&m.kek, "seal-kek", "", "place of the sealing key, as for \"holdfast server --seal-kek\"")
+	f.StringVar(&m.file, "config", "", "\"holdfast server\" YAML configuration file for the new member; flags override it")
+	f.StringVar(&m.dataDir, "data-dir", "", "data directory to create (default: holdfast.data, or for \"holdfast etcd\" NAME.etcd; required for \"holdfast consul agent\")")
+	f.StringVar(&m.name, "name", "", "name of the new member")
+	f.StringVar(&m.host, "advertise-host", "", "name or address at which other hosts reach this host (default: its first address)")
+	f.StringVar(&m.peerURLs, "peer-urls", "", "for a \"holdfast etcd\" cluster: the member's --initial-advertise-peer-urls")
+	f.StringVar(&m.kek, "seal-kek", "", "location of the key encryption key (KEK), as for \"holdfast server --seal-kek\"")
 }
 
-// config returns the configuration for creating the member from a backup of that mode. s is nil
-// without --service.
+// config returns the configuration for creating the member from a backup of the given mode. s is
+// nil unless --service is set.
 func (m *restoredMember) config(mode config.Mode, s *serviceRestore) (*config.Config, error) {
 	if mode != config.ModeServer && (s != nil || m.file != "") {
 		return nil, cmdutil.WithHint(fmt.Errorf("this is a backup of `holdfast %s`, but --service and --config are for `holdfast server`", mode), "restore it with --data-dir instead")
@@ -142,7 +150,7 @@ func (m *restoredMember) config(mode config.Mode, s *serviceRestore) (*config.Co
 		c = config.Etcd()
 	case config.ModeConsul:
 		c = config.ConsulAgent()
-		c.Advertise.Peer = config.MustURLs("http://127.0.0.1:8300") // until the agent starts, with the address in its configuration
+		c.Advertise.Peer = config.MustURLs("http://127.0.0.1:8300") // placeholder until the agent starts with its configured address
 	default:
 		return nil, fmt.Errorf("a backup of `holdfast %s` cannot be restored by this release", mode)
 	}
@@ -161,7 +169,7 @@ func (m *restoredMember) config(mode config.Mode, s *serviceRestore) (*config.Co
 	c.DataDir, c.Name = cmp.Or(m.dataDir, c.DataDir), cmp.Or(m.name, c.Name)
 	c.Advertise.Host, c.Seal.KEK = cmp.Or(m.host, c.Advertise.Host), cmp.Or(m.kek, c.Seal.KEK)
 	if c.DataDir == "" && mode == config.ModeConsul {
-		return nil, cmdutil.UsageError(errors.New("--data-dir is missing: the data_dir of the agent's configuration, an empty directory"))
+		return nil, cmdutil.UsageError(errors.New("--data-dir is missing: specify the data_dir from the agent's configuration, which must be empty"))
 	}
 	if c.DataDir == "" {
 		c.DataDir = c.Name + ".etcd" // as etcd does
@@ -172,7 +180,7 @@ func (m *restoredMember) config(mode config.Mode, s *serviceRestore) (*config.Co
 			return nil, cmdutil.UsageError(fmt.Errorf("--peer-urls: %w", err))
 		}
 	}
-	if mode != config.ModeServer || m.peerURLs != "" { // the rest of the settings is not known yet
+	if mode != config.ModeServer || m.peerURLs != "" { // the remaining settings are not known yet
 		return c, nil
 	}
 	if _, err := c.Validate(); err != nil {
@@ -181,7 +189,7 @@ func (m *restoredMember) config(mode config.Mode, s *serviceRestore) (*config.Co
 	return c, nil
 }
 
-// sayStart prints where the member's sealing key is and how to start the member.
+// sayStart prints the location of the member's KEK and the command that starts the member.
 func (m *restoredMember) sayStart(w io.Writer, c *config.Config) error {
 	if err := sayKey(w, c); err != nil {
 		return err
@@ -199,9 +207,9 @@ func (m *restoredMember) sayStart(w io.Writer, c *config.Config) error {
 		}
 		fmt.Fprintln(w)
 	case config.ModeConsul:
-		fmt.Fprintf(w, "\nstart it with the configuration that it had: holdfast consul agent -server -data-dir %s …\n", cmdutil.ShellQuote(c.DataDir))
+		fmt.Fprintf(w, "\nstart it with its previous configuration: holdfast consul agent -server -data-dir %s …\n", cmdutil.ShellQuote(c.DataDir))
 	case config.ModeEtcd:
-		fmt.Fprintf(w, "\nstart it with the flags that it had: holdfast %s --name %s --data-dir %s …\n", c.Mode, cmdutil.ShellQuote(c.Name), cmdutil.ShellQuote(c.DataDir))
+		fmt.Fprintf(w, "\nstart it with its previous flags: holdfast %s --name %s --data-dir %s …\n", c.Mode, cmdutil.ShellQuote(c.Name), cmdutil.ShellQuote(c.DataDir))
 	}
 	return nil
 }

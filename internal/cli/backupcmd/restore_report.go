@@ -18,7 +18,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// restoreFlags say what a restore carries over, and how it reports.
+// restoreFlags holds the flags that control what a restore carries over and how it reports the
+// result.
 type restoreFlags struct {
 	crls   []string
 	skip   bool
@@ -27,8 +28,8 @@ type restoreFlags struct {
 
 func (f *restoreFlags) define(cmd *cobra.Command) {
 	set := cmd.Flags()
-	set.StringArrayVar(&f.crls, "crl", nil, "file with a CRL of the former cluster that is newer than the backup; may be given several times")
-	set.BoolVar(&f.skip, "skip-later-revocations", false, "leave out what was revoked after the restored moment, to undo a mistake; KMS keys are carried over in any case")
+	set.StringArrayVar(&f.crls, "crl", nil, "file containing a CRL from the previous cluster that is newer than the backup (repeatable)")
+	set.BoolVar(&f.skip, "skip-later-revocations", false, "do not carry over revocations made after the restore point, to undo a mistake; KMS keys are always carried over")
 	cmdutil.AddOutputFlag(cmd, &f.output)
 }
 
@@ -55,7 +56,7 @@ type restoreReport struct {
 	FromCRLs     int                  `json:"revokedFromCRLs"`
 	KnownUntil   time.Time            `json:"knownUntil"`
 	Unreadable   []unreadableInterval `json:"unreadable"`
-	RecoveryCode string               `json:"recoveryCode,omitempty"` // its ID, not the code
+	RecoveryCode string               `json:"recoveryCode,omitempty"` // ID of the code, not the code itself
 	RootKey      bool                 `json:"rootKey"`
 	WasReadOnly  bool                 `json:"wasReadOnly"`
 	Standbys     []string             `json:"formerStandbys"`
@@ -66,7 +67,7 @@ type unreadableInterval struct {
 	From    time.Time `json:"from,omitzero"`
 	Until   time.Time `json:"until,omitzero"`
 	Reason  string    `json:"reason"`
-	Covered bool      `json:"covered"` // by a later full backup
+	Covered bool      `json:"covered"` // a later full backup covers the interval
 }
 
 func newRestoreReport(c *config.Config, r *node.Restored) restoreReport {
@@ -84,8 +85,8 @@ func newRestoreReport(c *config.Config, r *node.Restored) restoreReport {
 	return out
 }
 
-// report says what a restore did, and has sayStart say how to continue. With JSON, the lines of
-// sayStart go to the standard error.
+// report prints the result of a restore, and then calls printNext to print the next steps. With
+// JSON output, the next steps are written to standard error.
 func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Restored, sayStart func(io.Writer, *config.Config) error) error {
 	w := cmd.OutOrStdout()
 	if f.output == "json" {
@@ -102,9 +103,9 @@ func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Rest
 
 func sayRestored(w io.Writer, c *config.Config, r *node.Restored) {
 	fmt.Fprintf(w, "restored cluster %s as of %s, revision %d\n", node.HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)
-	fmt.Fprintf(w, "it is cluster %s now, in %s\n", node.HexID(r.Cluster), c.DataDir)
-	sayTallies(w, "carried over from after that moment:", r.Carried.Kept)
-	sayTallies(w, "NOT carried over, because of --skip-later-revocations (repeat those that were no mistake):", r.Carried.Skipped)
+	fmt.Fprintf(w, "created cluster %s in %s\n", node.HexID(r.Cluster), c.DataDir)
+	sayTallies(w, "carried over from after the restore point:", r.Carried.Kept)
+	sayTallies(w, "NOT carried over because of --skip-later-revocations (repeat any that were intended):", r.Carried.Skipped)
 	if r.FromCRLs > 0 {
 		fmt.Fprintf(w, "\ncertificates revoked because of --crl: %d\n", r.FromCRLs)
 	}
@@ -121,7 +122,8 @@ func sayRestored(w io.Writer, c *config.Config, r *node.Restored) {
 	sayDifferences(w, c, r)
 }
 
-// namesShown is how many names of one kind the text has. The JSON has more.
+// namesShown is the maximum number of names of each kind in the text output. The JSON output lists
+// more.
 const namesShown = 5
 
 func sayTallies(w io.Writer, title string, list []restore.Tally) {
@@ -145,7 +147,7 @@ func quoteAll(names []string) string {
 	return strings.Join(quoted, ", ")
 }
 
-// sayUnknown names the times whose forward-only state is missing.
+// sayUnknown prints the time ranges from which revocations and keys could not be carried over.
 func sayUnknown(w io.Writer, c *config.Config, r *node.Restored) {
 	at := func(t time.Time, otherwise string) string {
 		if t.IsZero() {
@@ -157,55 +159,55 @@ func sayUnknown(w io.Writer, c *config.Config, r *node.Restored) {
 		fmt.Fprintln(w, "\nthese later backups could not be read:")
 	}
 	for _, i := range r.Unreadable {
-		effect := "WARNING: revocations and rotations of that time are not known, so repeat them"
+		effect := "WARNING: revocations and rotations from that period are unknown, so repeat them"
 		switch {
 		case i.Covered:
-			effect = "a later full backup had what is carried over from that time"
+			effect = "the state from that period was carried over from a later full backup"
 		case c.Mode == config.ModeServer:
-			effect += "; a KMS key that was created then is missing, and what it encrypted cannot be decrypted"
+			effect += "; any KMS key created in that period is missing, and data encrypted with it cannot be decrypted"
 		}
 		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", at(i.From, "an unknown time"), at(i.Until, "an unknown time"), i.Reason, effect)
 	}
 	switch known := at(r.Known, "that moment"); c.Mode {
 	case config.ModeServer:
 		fmt.Fprintf(w, "\nrevocations after %s are not known: repeat them\n", known)
-		fmt.Fprintln(w, "keys that were created after that time are not known either")
+		fmt.Fprintln(w, "keys created after that time are also missing")
 	case config.ModeEtcd:
-		fmt.Fprintf(w, "\nusers and permissions that were removed after %s are back: remove them again\n", known)
+		fmt.Fprintf(w, "\nusers and permissions that were removed after %s have been restored: remove them again\n", known)
 	case config.ModeConsul:
 	}
 }
 
 func sayDifferences(w io.Writer, c *config.Config, r *node.Restored) {
-	fmt.Fprintln(w, "\nwhat else is different:")
+	fmt.Fprintln(w, "\nother effects of the restore:")
 	say := func(format string, args ...any) { fmt.Fprintf(w, "  - "+format+"\n", args...) }
 	if r.WasReadOnly {
-		say("the former cluster was read-only at that moment, and this one accepts writes: make sure that no cluster that took over is still in use")
+		say("the previous cluster was read-only at the restore point, but this cluster accepts writes: make sure that no successor from a failover is still in use")
 	}
 	if c.Mode == config.ModeServer {
 		say(cmdutil.TokensInvalid)
 		if !r.RootKey {
-			say("the key of the cluster's root was not in the backup")
+			say("the root CA key was not in the backup")
 		}
 	}
 	if len(r.Standbys) > 0 {
-		say("no standby follows this cluster; set up those of the former cluster again: %s", quoteAll(r.Standbys))
+		say("no standby follows this cluster; set up the previous cluster's standbys again: %s", quoteAll(r.Standbys))
 	}
 	if r.Recovery == nil {
-		say("it has no recovery code")
+		say("the cluster has no recovery code")
 	} else {
-		say("its backups will need the recovery code with the ID %s, created at %s", r.Recovery.Code, r.Recovery.Created.UTC().Format(time.RFC3339))
+		say("new backups will need the recovery code with the ID %s, created at %s", r.Recovery.Code, r.Recovery.Created.UTC().Format(time.RFC3339))
 		if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered }) {
-			say("if that code was replaced in the backups that could not be read, replace it again: holdfast rotate backup")
+			say("if that code was rotated during the period of the unreadable backups, rotate it again: holdfast rotate backup")
 		}
 	}
 	if r.ScheduleCommand == "" {
-		say("it has no backup schedule")
+		say("the cluster has no backup schedule")
 		return
 	}
 	command := r.ScheduleCommand
 	if c.Mode == config.ModeConsul {
 		command += " --endpoints unix://PATH (a socket in addresses.http)"
 	}
-	say("it has no backup schedule, because this may be a test. To back it up like the former cluster: %s", command)
+	say("the cluster has no backup schedule, in case this restore is a test. To use the previous cluster's schedule: %s", command)
 }

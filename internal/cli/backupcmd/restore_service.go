@@ -20,11 +20,12 @@ type serviceRestore struct {
 	*clustercmd.Replacement
 }
 
-// finish starts the service on the restored data, waits until it serves that cluster, and reports.
+// finish starts the service on the restored data, waits until it serves the restored cluster, and
+// prints the report.
 func (s *serviceRestore) finish(cmd *cobra.Command, r *node.Restored, how restoreFlags) error {
 	err := s.Commit(cmd.Context(), service.Once{}, s.unit.Serves(func(status *node.Status) error {
 		if status.Cluster != node.HexID(r.Cluster) {
-			return fmt.Errorf("cluster %s answers instead of the restored cluster", status.Cluster)
+			return fmt.Errorf("cluster %s responded instead of the restored cluster", status.Cluster)
 		}
 		return nil
 	}))
@@ -35,18 +36,19 @@ func (s *serviceRestore) finish(cmd *cobra.Command, r *node.Restored, how restor
 }
 
 func (s *serviceRestore) sayStarted(w io.Writer, _ *config.Config) error {
-	fmt.Fprintf(w, "\n%s runs the restored cluster\n", service.Name)
+	fmt.Fprintf(w, "\n%s is running the restored cluster\n", service.Name)
 	s.PrintPrevious(w)
 	_, err := fmt.Fprint(w, clustercmd.AddMembersHint)
 	return err
 }
 
-// refuseUnusableRestore refuses a restore that the service could not open: into the data directory
-// of unit, with the default sealing key instead of the unit's credential. unit may be nil.
+// refuseUnusableRestore returns an error if the service could not open the restored data. That
+// happens when the restore writes to the data directory of unit with the default KEK instead of the
+// unit's credential. unit may be nil.
 func refuseUnusableRestore(c, unit *config.Config) error {
 	if c.Seal.KEK != "" || !clustercmd.IsServiceDir(c.DataDir, unit) {
 		return nil
 	}
-	return cmdutil.WithHint(errors.New(c.DataDir+" is the data directory of "+service.Name+", which could not open data that is restored with another sealing key"),
+	return cmdutil.WithHint(errors.New(c.DataDir+" is the data directory of "+service.Name+", which cannot open data restored with a different key encryption key (KEK)"),
 		"as root, repeat the command with --service instead of --data-dir")
 }

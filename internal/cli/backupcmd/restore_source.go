@@ -30,21 +30,21 @@ type KeyFlags struct {
 // AddFlags defines the flags on cmd.
 func (k *KeyFlags) AddFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringArrayVar(&k.codeFiles, "code-file", nil, "file with a recovery code of the cluster's backups; may be repeated (default: HOLDFAST_BACKUP_CODE, or a prompt)")
-	f.StringArrayVar(&k.identities, "identity", nil, "file with the age identity of a recipient, as written by age-keygen, instead of the code; may be repeated")
+	f.StringArrayVar(&k.codeFiles, "code-file", nil, "file containing a backup recovery code (repeatable; default: HOLDFAST_BACKUP_CODE, or a prompt)")
+	f.StringArrayVar(&k.identities, "identity", nil, "file containing a recipient's age identity from age-keygen, to use instead of the recovery code (repeatable)")
 	f.StringVar(&k.signer, "signed-by", "", "with --identity: the key that must have signed the backup, as printed by \"holdfast backup recovery show\"")
 	f.BoolVar(&k.anySigner, "any-signer", false, "with --identity: accept a backup with any signature")
 }
 
-// Given reports whether any of the flags was given.
+// Given reports whether any of the flags is set.
 func (k *KeyFlags) Given() bool {
 	return len(k.codeFiles)+len(k.identities) > 0 || k.signer != "" || k.anySigner
 }
 
-// Keys reads the keys that the flags name.
+// Keys reads the keys that the flags specify.
 func (k *KeyFlags) Keys(cmd *cobra.Command, stdinTaken bool) (out backupfile.Keys, err error) {
 	if len(k.identities) == 0 && (k.signer != "" || k.anySigner) {
-		return out, cmdutil.UsageError(errors.New("--signed-by and --any-signer need --identity: with the recovery code the signature is always checked"))
+		return out, cmdutil.UsageError(errors.New("--signed-by and --any-signer require --identity; with a recovery code, the signature is always checked"))
 	}
 	out.AnySigner = k.anySigner
 	for _, name := range k.identities {
@@ -69,9 +69,10 @@ func (k *KeyFlags) Keys(cmd *cobra.Command, stdinTaken bool) (out backupfile.Key
 		if err != nil {
 			return out, err
 		}
-		// A mistyped code must not pass for one that merely does not fit a later file.
+		// Reject a mistyped code here, or it would look like a valid code that does not match a
+		// later file.
 		if _, err := seal.RecoveryKEK(code); err != nil {
-			return out, cmdutil.WithHint(fmt.Errorf("--code-file %s: %w", name, err), "each file holds one code; repeat --code-file for several")
+			return out, cmdutil.WithHint(fmt.Errorf("--code-file %s: %w", name, err), "put one code in each file, and repeat --code-file for multiple codes")
 		}
 		codes = append(codes, code)
 	}
@@ -93,19 +94,19 @@ func askCode(cmd *cobra.Command, stdinTaken bool) (seal.Secret, error) {
 		return seal.NewSecret([]byte(strings.TrimSpace(text))), nil
 	}
 	if stdinTaken || !cmdutil.IsTerminal(os.Stdin) {
-		return seal.Secret{}, cmdutil.UsageError(errors.New("the recovery code is missing: give --code-file, or HOLDFAST_BACKUP_CODE"))
+		return seal.Secret{}, cmdutil.UsageError(errors.New("the recovery code is missing: use --code-file or set HOLDFAST_BACKUP_CODE"))
 	}
-	text, err := cmdutil.AskSecret(cmd.Context(), os.Stdin, cmd.ErrOrStderr(), "recovery code of the cluster's backups")
+	text, err := cmdutil.AskSecret(cmd.Context(), os.Stdin, cmd.ErrOrStderr(), "backup recovery code")
 	return seal.NewSecret(bytes.TrimSpace(text)), err
 }
 
-// selection contains the flags that select some of the files at a destination.
+// selection contains the flags that select a cluster and a history at a destination.
 type selection struct{ cluster, history string }
 
 func (s *selection) parse() (cluster uint64, history *backupfile.History, err error) {
 	if s.cluster != "" {
 		if cluster, err = strconv.ParseUint(s.cluster, 16, 64); err != nil || cluster == 0 {
-			return 0, nil, cmdutil.UsageError(fmt.Errorf("--cluster %q: an id has 16 hexadecimal digits", s.cluster))
+			return 0, nil, cmdutil.UsageError(fmt.Errorf("--cluster %q: expected an ID of 16 hexadecimal digits", s.cluster))
 		}
 	}
 	if s.history != "" {
@@ -129,14 +130,15 @@ type opening struct {
 func (o *opening) flags(cmd *cobra.Command) {
 	o.KeyFlags.AddFlags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&o.at, "at", "", `the point in time: a revision, or a time such as "5m ago", "2026-12-22 14:00" (local) or 2026-12-22T14:00:00Z (default: the newest state)`)
-	f.StringVar(&o.cluster, "cluster", "", "the ID of the cluster, if the destination has backups of several clusters")
-	f.StringVar(&o.history, "history", "", "the ID of a history, as \"holdfast backup list\" shows it (default: the one that contains the point in time)")
+	f.StringVar(&o.at, "at", "", `point in time to restore: a revision, or a time such as "5m ago", "2026-12-22 14:00" (local) or 2026-12-22T14:00:00Z (default: the newest state)`)
+	f.StringVar(&o.cluster, "cluster", "", "ID of the cluster, if the destination contains backups of several clusters")
+	f.StringVar(&o.history, "history", "", "ID of a history, as shown by \"holdfast backup list\" (default: the history that contains the point in time)")
 	f.BoolVar(&o.stopAtGap, "stop-at-gap", false, "if a file is missing or corrupt, accept the newest state before it")
-	f.Int64Var(&o.least, "min-revision", 0, "refuse a backup that ends before this revision")
+	f.Int64Var(&o.least, "min-revision", 0, "reject a backup that ends before this revision")
 }
 
-// options returns the options from the flags, with the keys that they name. Progress goes to p.
+// options builds the restore options from the flags, and reads the keys that they specify. Progress
+// is reported to p.
 func (o *opening) options(cmd *cobra.Command, from string, p *cmdutil.Progress) (out restore.Options, err error) {
 	out = restore.Options{
 		From: from, Stdin: cmd.InOrStdin(), Getenv: os.Getenv, Least: o.least, StopAtGap: o.stopAtGap || faultinject.IgnoreGap.Planted(),

@@ -13,8 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
-// sayKey says where the sealing key of a new data directory is. People restore as root and give the directory to the user of a service
-// afterwards, who has another place for keys.
+// sayKey prints the location of a new data directory's KEK. Operators often restore as root and
+// then hand the directory to a service user, whose default key location is different.
 func sayKey(w io.Writer, c *config.Config) error {
 	d, err := datadir.OpenExisting(c, datadir.System(slog.New(slog.DiscardHandler)))
 	if err != nil {
@@ -24,7 +24,7 @@ func sayKey(w io.Writer, c *config.Config) error {
 	if err := d.Close(); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "its sealing key is %s: the member has to run as a user who can read it\n", key)
+	fmt.Fprintf(w, "the key encryption key (KEK) is %s: the member must run as a user who can read it\n", key)
 	dir, err := filepath.Abs(c.DataDir)
 	if err != nil {
 		return err
@@ -37,7 +37,7 @@ func sayKey(w io.Writer, c *config.Config) error {
 	if u, err := user.LookupId(name); err == nil {
 		name = u.Username
 	}
-	fmt.Fprintf(w, "CAUTION: you are root, and %s belongs to %s. If the member is to run as that user, remove the new directory and do this as that user: runuser -u %s -- holdfast …\n",
+	fmt.Fprintf(w, "CAUTION: you are root, and %s belongs to %s. If the member will run as that user, remove the new directory and repeat the command as that user: runuser -u %s -- holdfast …\n",
 		filepath.Dir(dir), name, name)
 	return nil
 }

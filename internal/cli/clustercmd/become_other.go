@@ -10,7 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-// becomeEtcdctl runs etcdctl, which is this binary under that name, and passes its exit code on.
+// becomeEtcdctl runs this binary as etcdctl in a child process and returns its exit code.
 func becomeEtcdctl(args, env []string) error {
 	self, err := os.Executable()
 	if err != nil {

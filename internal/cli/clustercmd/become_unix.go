@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// becomeEtcdctl replaces this process by etcdctl, which is this binary under that name: its package sets globals, and
-// must not run beside anything else.
+// becomeEtcdctl replaces this process with the same binary running as etcdctl. The etcdctl package
+// sets global variables, so it needs a process of its own.
 func becomeEtcdctl(args, env []string) error {
 	self, err := os.Executable()
 	if err != nil {

@@ -20,13 +20,22 @@ import (
 func NewContext() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "context", Short: "Select the cluster that commands connect to",
-		Long: `A client context contains the endpoints of a cluster and a client certificate for it. "holdfast server" writes one for the user
-who starts it, and renews it while it runs. Without --context, commands use the current context. That is the first one that was
-written, until "holdfast context use" selects another one or a new server uses the same addresses.
+		Long: `Manage client contexts. A context contains the endpoints of a cluster and a
+client certificate. "holdfast server" writes a context for the user who starts
+it, and renews the certificate while it runs.
 
-Contexts are in the user's configuration directory ($XDG_CONFIG_HOME or ~/.config). While root has none, root's commands use those
-of the service that the packages install, in ` + contexts.ServiceDir + `. A service user without a home directory has them in a
-directory that the server's log shows: XDG_CONFIG_HOME=DIR holdfast context list.`,
+Without --context, commands use the current context. The first context that is
+written becomes the current context. It remains current until you select another
+with "holdfast context use", or until a new server uses the same addresses.
+
+Contexts are stored in the user's configuration directory ($XDG_CONFIG_HOME or
+~/.config). If root has no contexts, commands run by root use the contexts of
+the packaged service in ` + contexts.ServiceDir + `.
+
+If a service user has no home directory, the server logs the directory that it
+uses instead. To list the contexts there, run:
+
+  XDG_CONFIG_HOME=DIR holdfast context list`,
 		Example: `  holdfast context list
   holdfast context use 6451`,
 	}
@@ -39,7 +48,7 @@ type contextInfo struct {
 	Name      string    `json:"name"`
 	Current   bool      `json:"current"`
 	Endpoints []string  `json:"endpoints"`
-	Until     time.Time `json:"until,omitzero"` // the end of its certificate
+	Until     time.Time `json:"until,omitzero"` // expiry of the client certificate
 }
 
 func newContextList() *cobra.Command {
@@ -68,11 +77,11 @@ func printContexts(w io.Writer, list []contextInfo, output string) error {
 		return cmdutil.PrintJSON(w, list)
 	}
 	if len(list) == 0 {
-		_, err := fmt.Fprintln(w, "no client context: `holdfast server` writes one for the user who starts it")
+		_, err := fmt.Fprintln(w, "no client contexts found; `holdfast server` writes a context for the user who starts it")
 		return err
 	}
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintln(tw, "CURRENT\tNAME\tCERTIFICATE UNTIL\tENDPOINTS")
+	fmt.Fprintln(tw, "CURRENT\tNAME\tCERTIFICATE EXPIRES\tENDPOINTS")
 	for _, c := range list {
 		current, until := "", "cannot be read"
 		if c.Current {
@@ -86,7 +95,8 @@ func printContexts(w io.Writer, list []contextInfo, output string) error {
 	return tw.Flush()
 }
 
-// endOf returns when the certificate in a file expires; zero if there is none.
+// endOf returns the expiry time of the first certificate in file, or the zero time if no
+// certificate can be read.
 func endOf(file string) (end time.Time) {
 	data, err := userfile.ReadFile(file, pemfile.MaxSize)
 	if err != nil {
@@ -100,7 +110,7 @@ func endOf(file string) (end time.Time) {
 
 func newContextUse() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "use NAME", Short: "Make a context the current one; the beginning of its name is enough", Args: cobra.ExactArgs(1),
+		Use: "use NAME", Short: "Set the current context by name or name prefix", Args: cobra.ExactArgs(1),
 		Example: "  holdfast context use 6451",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeContext(cmd, args[0], contexts.Use, "%s is the current context: %s\n")
@@ -113,11 +123,13 @@ func newContextUse() *cobra.Command {
 func newContextRemove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "remove NAME", Short: "Remove a context and its certificate", Args: cobra.ExactArgs(1),
-		Long: `Remove a context with its certificate and key from this host. The certificate stays valid until it expires or is revoked
-(holdfast ca revoke). A server that runs as this user writes its context again within a minute.`,
+		Long: `Remove a context, including its certificate and key, from this host. The
+certificate remains valid until it expires or you revoke it with "holdfast ca
+revoke". If a server is running as this user, it recreates its context within a
+minute.`,
 		Example: "  holdfast context remove 6451068f441d1f91",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return changeContext(cmd, args[0], contexts.Remove, "%s is removed; it led to %s\n")
+			return changeContext(cmd, args[0], contexts.Remove, "removed context %s (endpoints: %s)\n")
 		},
 	}
 	cmdutil.AddResultFlag(cmd)
@@ -126,7 +138,7 @@ func newContextRemove() *cobra.Command {
 
 func changeContext(cmd *cobra.Command, name string, change func(dir, name string) (contexts.Context, error), done string) error {
 	if name == "" {
-		return cmdutil.UsageError(fmt.Errorf("the name is empty; holdfast context list shows them"))
+		return cmdutil.UsageError(fmt.Errorf("the context name is empty; run holdfast context list to see the names"))
 	}
 	dir, err := contexts.UserDir()
 	if err != nil {

@@ -22,11 +22,14 @@ import (
 func NewCtl() *cobra.Command {
 	return &cobra.Command{
 		Use:   "ctl [etcdctl's commands and flags]",
-		Short: "Run etcdctl with the endpoints and certificates of the context",
-		Long: `All of etcdctl. Endpoints and certificates come from the client context that "holdfast server" has written, unless flags or
-ETCDCTL_* variables set others. --context NAME, as the first argument, selects another context than the current one ("holdfast
-context list" shows them). The context's certificates are used only for servers of its cluster: --endpoints HOST:PORT of another
-server means plain text, as with etcdctl.`,
+		Short: "Run etcdctl with the current client context",
+		Long: `Run any etcdctl command. Endpoints and certificates come from the client context
+that "holdfast server" wrote, unless flags or ETCDCTL_* variables override them.
+To use a different context, pass --context NAME as the first argument. To see
+the available contexts, run "holdfast context list".
+
+The context's certificates are used only for servers of its own cluster. For any
+other server, --endpoints HOST:PORT connects without TLS, as etcdctl does.`,
 		DisableFlagParsing: true,
 		Example: `  holdfast ctl put foo bar
   holdfast ctl get --prefix "" --keys-only
@@ -34,7 +37,7 @@ server means plain text, as with etcdctl.`,
   holdfast ctl --endpoints http://127.0.0.1:2379 endpoint status
   holdfast ctl --client-cert alice/cert.pem --client-key alice/key.pem get foo`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 || len(args) == 1 && cmdutil.IsHelpArgument(args[0]) { // etcdctl's help follows
+			if len(args) == 0 || len(args) == 1 && cmdutil.IsHelpArgument(args[0]) { // etcdctl prints its own help after this
 				fmt.Fprintf(cmd.OutOrStdout(), "%s\n\nExamples:\n%s\n\n", cmd.Long, cmd.Example)
 			}
 			args = etcdctlArgs(args)
@@ -69,8 +72,9 @@ func etcdctlArgs(args []string) []string {
 	return args
 }
 
-// CtlEnv adds values from the client context that neither flags nor variables set. It uses the context's certificates only for the context's
-// own cluster. Other endpoints work as in etcdctl: without a scheme they mean plain text.
+// CtlEnv returns env with variables added from the client context for the settings that args and
+// env leave unset. The context's certificates are used only for the context's own cluster. Other
+// endpoints behave as in etcdctl: an endpoint without a scheme does not use TLS.
 func CtlEnv(name string, args, env []string) ([]string, error) {
 	_, endpointsGiven := given("endpoints", args, env)
 	certs := false
@@ -96,7 +100,7 @@ func CtlEnv(name string, args, env []string) ([]string, error) {
 	return env, nil
 }
 
-// given returns the value of an etcdctl flag or of its variable.
+// given returns the value of an etcdctl flag or of the corresponding environment variable.
 func given(flag string, args, env []string) (value string, ok bool) {
 	for i, a := range args {
 		if v, is := strings.CutPrefix(a, "--"+flag+"="); is {
@@ -115,9 +119,10 @@ func given(flag string, args, env []string) (value string, ok bool) {
 	return value, ok
 }
 
-// ofContext reports whether the endpoints belong to the cluster of a context: the context lists them, or the first server that answers has a
-// certificate of that cluster. It sends no client certificate to any other server. If no server answers, it returns true, and etcdctl reports
-// the problem.
+// ofContext reports whether the endpoints belong to the context's cluster. They do if the context
+// lists one of them, or if the first reachable server presents a certificate from that cluster. The
+// client certificate is never sent to any other server. If no server is reachable, ofContext
+// returns true and leaves it to etcdctl to report the error.
 func ofContext(own contexts.Context, endpoints []string) bool {
 	host := func(endpoint string) string {
 		_, rest, ok := strings.Cut(endpoint, "://")
@@ -145,7 +150,8 @@ func ofContext(own contexts.Context, endpoints []string) bool {
 	return true
 }
 
-// provesOwn reports whether the server at the other end of c has a certificate of the context's cluster.
+// provesOwn reports whether the server at the other end of c presents a certificate from the
+// context's cluster.
 func provesOwn(ctx context.Context, own contexts.Context, c net.Conn, address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -155,10 +161,10 @@ func provesOwn(ctx context.Context, own contexts.Context, c net.Conn, address st
 	defer stop()
 	_, err = authn.SecureForeign(ctx, c, cmdutil.OutboundTLS(own), authn.Target{Host: host}, cmdutil.ClientEnv())
 	var name x509.HostnameError
-	return err == nil || errors.As(err, &name) // etcdctl reports a wrong host name
+	return err == nil || errors.As(err, &name) // etcdctl will report the host name mismatch
 }
 
-// probeLimit is the time limit for finding out whose server an endpoint is.
+// probeLimit is the timeout for determining which cluster an endpoint belongs to.
 const probeLimit = 2 * time.Second
 
 // needsServer reports whether an etcdctl command line connects to a server at all.

@@ -25,9 +25,9 @@ import (
 func NewEtcd(revision string) *cobra.Command {
 	return &cobra.Command{
 		Use:   "etcd [etcd's flags]",
-		Short: "Run in place of etcd, with its flags and configuration",
+		Short: "Run as a drop-in replacement for etcd",
 		Long:  etcdflags.Help(),
-		// etcd's flags use Go's syntax, not cobra's: they are passed on unchanged.
+		// etcd's flags use the syntax of Go's flag package, so cobra must pass them on unparsed.
 		DisableFlagParsing: true,
 		Example: `  holdfast etcd --name infra0 --data-dir infra0.etcd
   holdfast etcd --config-file /etc/etcd/etcd.yaml`,
@@ -46,7 +46,7 @@ func NewEtcd(revision string) *cobra.Command {
 // RunEtcd runs `etcd` with its arguments. It writes all messages to the log, in etcd's format.
 func RunEtcd(args []string, revision string) int {
 	if len(args) > 0 && (args[0] == "gateway" || args[0] == "grpc-proxy") {
-		fmt.Fprintf(os.Stderr, "error: %q is not in this build\nhint: use a TCP load balancer, or clients that know every endpoint\n", args[0])
+		fmt.Fprintf(os.Stderr, "error: %q is not in this build\nhint: use a TCP load balancer, or configure clients with all endpoints\n", args[0])
 		return 1
 	}
 	stdout := cmdutil.NewCheckedOutput(os.Stdout)
@@ -60,7 +60,7 @@ func RunEtcd(args []string, revision string) int {
 	streams := logs.Streams{Stdout: os.Stdout, Stderr: os.Stderr, Now: time.Now}
 	log, logErr := logs.Open(result.Config.Log, streams)
 	if logErr != nil {
-		// The configured log cannot be opened: report that in the default one.
+		// The configured log cannot be opened, so report the error in the default log.
 		log, _ = logs.Open(config.Etcd().Log, streams)
 		err = errors.Join(err, logErr)
 	}
@@ -88,7 +88,7 @@ func RunEtcd(args []string, revision string) int {
 	return 0
 }
 
-// logEnd logs why the process ends, with the hint.
+// logEnd logs the fatal error that makes the process exit, including its hint.
 func logEnd(ctx context.Context, log *slog.Logger, err error) {
 	attrs := []slog.Attr{slog.Any("error", err)}
 	var shadowed *etcdflags.ShadowedError
@@ -100,5 +100,5 @@ func logEnd(ctx context.Context, log *slog.Logger, err error) {
 	if errors.As(err, &f) && f.Hint != "" {
 		attrs = append(attrs, slog.String("hint", f.Hint))
 	}
-	log.LogAttrs(ctx, logs.LevelFatal, "the server stops", attrs...)
+	log.LogAttrs(ctx, logs.LevelFatal, "stopping the server", attrs...)
 }

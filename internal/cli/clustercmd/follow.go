@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/standby"
 )
 
-// standbyFlags are the flags that `holdfast follow` has in addition to a member's.
+// standbyFlags holds the flags that `holdfast follow` accepts in addition to the server flags.
 type standbyFlags struct {
 	cmdutil.Target
 	replace, service bool
@@ -36,18 +36,19 @@ func newStandbyRun() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "follow",
 		Short: "Run a standby that replicates a cluster for failover",
-		Long: `Run a standby for failover. It copies a cluster of "holdfast server" over mutual
-TLS and then receives every write, usually within a second. The copy is
-encrypted at rest with a key of this host. The standby is not a member: the
-cluster neither waits for it nor counts it.
+		Long: `Run a standby for failover. The standby copies a "holdfast server" cluster over
+mutual TLS and then receives every write, usually within a second. The copy is
+encrypted at rest with this host's own key. The standby is not a member: the
+cluster does not wait for it, and it does not count toward quorum.
 
-The standby needs an admin certificate of the cluster, and the flags of the
-member that it becomes after "holdfast follow take-over". The same command line
-then starts that member.
+The standby needs an admin certificate for the cluster. It also needs the flags
+of the member that it becomes after "holdfast follow take-over". After a
+failover, the same command line starts that member.
 
-To fail back, stop the former members and run this command with --replace on
-each of their hosts. It sets the member's data aside and follows the cluster
-that took over. After a take-over on one of these hosts, the others join it.`,
+To fail back, stop the members of the previous cluster and run this command with
+--replace on each of their hosts. It moves the member's data aside and follows
+the new cluster. When you then fail over to one of these hosts, the other hosts
+join it.`,
 		Args: cobra.NoArgs,
 		Example: `  # On a member's host, issue a certificate and copy it to the standby's host.
   holdfast ca issue admin --name standby --out standby
@@ -70,12 +71,12 @@ that took over. After a take-over on one of these hosts, the others join it.`,
 	f.define(cmd.Flags(), c)
 	hideStartFlags(cmd)
 	t.AddFlags(cmd)
-	cmd.Flags().BoolVar(&t.replace, "replace", false, "set a former member's data directory aside and follow the cluster that took over")
-	cmd.Flags().BoolVar(&t.service, "service", false, "as root: copy the cluster, have holdfast.service continue as its standby, and exit")
+	cmd.Flags().BoolVar(&t.replace, "replace", false, "after a failover, move an old member's data directory aside and follow the new cluster")
+	cmd.Flags().BoolVar(&t.service, "service", false, "copy the cluster, start holdfast.service as its standby, and exit (requires root)")
 	return cmd
 }
 
-// hideStartFlags hides the flags that matter only for the start of an existing or joining member.
+// hideStartFlags hides the flags that apply only when an existing or joining member starts.
 func hideStartFlags(cmd *cobra.Command) {
 	for _, name := range []string{"join", "join-file", "peers", "force-new-cluster", "skip-entry"} {
 		cmd.Flags().Lookup(name).Hidden = true
@@ -93,10 +94,10 @@ func runFollow(cmd *cobra.Command, c *config.Config, f *serverFlags, t *standbyF
 	}
 	if t.Endpoints == "" && t.Context == "" && t.CertFile == "" {
 		if held, _ := node.HoldsStandby(final.DataDir); held {
-			from = nil // the current context may be that of another cluster
+			from = nil // the current context may belong to a different cluster
 		}
 	} else if unknown != nil {
-		log.Warn("the cluster to follow is not described in full; an existing standby follows the same cluster as before", "error", unknown)
+		log.Warn("the connection flags are incomplete; an existing standby continues to follow the same cluster", "error", unknown)
 	}
 	err = runStandby(cmd.Context(), final, log, from, t.replace)
 	if errors.Is(err, node.ErrNoStandby) && unknown != nil {
@@ -105,7 +106,8 @@ func runFollow(cmd *cobra.Command, c *config.Config, f *serverFlags, t *standbyF
 	return errors.Join(err, log.Close())
 }
 
-// runStandby runs the standby in the data directory, and then the member that it becomes.
+// runStandby runs the standby in the data directory. If the standby becomes a member, runStandby
+// then runs that member.
 func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *node.Former, replace bool) error {
 	env := node.System(log.Logger)
 	m, err := standby.Run(ctx, standby.Options{Config: c, Env: env, From: from, Replace: replace}, func() { cmdutil.NotifySystemd("READY=1") })
@@ -125,10 +127,10 @@ func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *node
 	return serve(ctx, c, env)
 }
 
-var errNoCluster = cmdutil.WithHint(errors.New("a standby needs the addresses of a cluster, its CA and an admin's certificate: --endpoints, --cacert, --cert and --key"),
-	"`holdfast ca issue admin --name standby --out standby` writes the three files, on a member's host: carry them here")
+var errNoCluster = cmdutil.WithHint(errors.New("a standby requires the cluster's endpoints, its CA certificate and an admin certificate: set --endpoints, --cacert, --client-cert and --client-key"),
+	"run `holdfast ca issue admin --name standby --out standby` on a member's host, and copy the three files to this host")
 
-// followedCluster returns the cluster that the flags and the context lead to.
+// followedCluster returns the cluster that the flags and the client context select.
 func followedCluster(t *cmdutil.Target) (*node.Former, error) {
 	c, err := t.Resolve()
 	switch {
@@ -154,11 +156,14 @@ func followedCluster(t *cmdutil.Target) (*node.Former, error) {
 func newForgetStandby() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
-		Use: "forget NAME", Short: "Tell the cluster that a standby is gone for good", Args: cobra.ExactArgs(1),
-		Long: `Tell the cluster that the standby NAME is gone for good: "holdfast status" does not ask for it any more. A standby that follows is noted
-again. Revoke its certificate too, if nobody is to use it: holdfast ca revoke.
+		Use: "forget NAME", Short: "Stop monitoring a decommissioned standby", Args: cobra.ExactArgs(1),
+		Long: `Remove the standby NAME from the cluster's list of standbys, so that "holdfast
+status" no longer reports it as missing. If the standby is still following the
+cluster, it is registered again. If its certificate is no longer needed, also
+revoke it with "holdfast ca revoke".
 
-On a cluster that has taken over, "holdfast follow forget former" says that the former cluster never comes back.`,
+After a failover, run "holdfast follow forget former" on the new cluster to
+declare that the previous cluster will never return.`,
 		Example: "  holdfast follow forget site-b",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			members, err := t.Client()
@@ -168,7 +173,7 @@ On a cluster that has taken over, "holdfast follow forget former" says that the 
 			if err := members.ForgetStandby(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			return cmdutil.PrintResult(cmd, map[string]string{"forgotten": args[0]}, "%s is forgotten\n", args[0])
+			return cmdutil.PrintResult(cmd, map[string]string{"forgotten": args[0]}, "the cluster no longer tracks %s\n", args[0])
 		},
 	}
 	cmdutil.AddResultFlag(cmd)

@@ -29,8 +29,8 @@ import (
 // followService runs `holdfast follow --service`.
 func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
 	return WithService(cmd, nil, func(p *Service) error {
-		if t.Endpoints == "" && t.Context == "" { // the default would be this host's own member
-			return cmdutil.UsageError(errors.New("--service requires --endpoints: the client URLs of the cluster to follow"))
+		if t.Endpoints == "" && t.Context == "" { // the default context refers to this host's own member
+			return cmdutil.UsageError(errors.New("--service requires --endpoints with the client URLs of the cluster to follow"))
 		}
 		if !p.orStandby {
 			return cmdutil.WithHint(errors.New("the service cannot run a standby"), "add --or-standby to its ExecStart= with `systemctl edit holdfast`")
@@ -43,7 +43,7 @@ func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
 	})
 }
 
-// follow copies the cluster at from, and then has the service continue as its standby.
+// follow copies the cluster described by from, and then starts the service as its standby.
 func (p *Service) follow(cmd *cobra.Command, r *Replacement, from *node.Former) error {
 	ctx := cmd.Context()
 	log, err := logs.Open(config.Log{Level: "error", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
@@ -51,7 +51,7 @@ func (p *Service) follow(cmd *cobra.Command, r *Replacement, from *node.Former) 
 		return err
 	}
 	env := node.System(log.Logger)
-	if err := copyCredentials(from, r.Credentials); err != nil { // the standby renews its copies
+	if err := copyCredentials(from, r.Credentials); err != nil { // the standby renews the copied credentials
 		return err
 	}
 	if from, err = p.resolve(ctx, env, from); err != nil {
@@ -83,13 +83,13 @@ func (p *Service) follow(cmd *cobra.Command, r *Replacement, from *node.Former) 
 		return err
 	}
 	w := cmd.OutOrStdout()
-	fmt.Fprintf(w, "%s runs a standby of cluster %s at %s, at revision %d\n", service.Name, s.Cluster, strings.Join(s.From, ","), s.Revision)
+	fmt.Fprintf(w, "%s is running a standby of cluster %s at %s, at revision %d\n", service.Name, s.Cluster, strings.Join(s.From, ","), s.Revision)
 	r.PrintPrevious(w)
-	_, err = fmt.Fprintln(w, "\ncheck it: holdfast follow status\nfail over: holdfast follow take-over")
+	_, err = fmt.Fprintln(w, "\nto check the standby: holdfast follow status\nto fail over: holdfast follow take-over")
 	return err
 }
 
-// resolve finds the cluster to follow in place of the service's member.
+// resolve determines which cluster the standby should follow when it replaces the service's member.
 func (p *Service) resolve(ctx context.Context, env node.Env, from *node.Former) (*node.Former, error) {
 	var cluster string
 	var siblings []string
@@ -104,17 +104,17 @@ func (p *Service) resolve(ctx context.Context, env node.Env, from *node.Former) 
 	next, err := standby.Resolve(ctx, env, from, left, siblings)
 	if err != nil {
 		if s, _, _ := from.Locate(ctx, env, func(s *node.Status) bool { return s.Cluster == cluster }); s != nil {
-			return nil, cmdutil.WithHint(fmt.Errorf("this host is a member of cluster %s, which it would follow; nothing was changed", cluster), "give the addresses of the other cluster, or run this on the standby's host")
+			return nil, cmdutil.WithHint(fmt.Errorf("this host is a member of cluster %s and cannot also follow it; nothing was changed", cluster), "specify the endpoints of the other cluster, or run this command on the standby's host")
 		}
 		return nil, err
 	}
 	if slices.Contains(from.Endpoints, next.Endpoints[0]) {
-		next.Endpoints = from.Endpoints // they may be names that outlast the members
+		next.Endpoints = from.Endpoints // these may be DNS names that outlive the members
 	}
 	return next, nil
 }
 
-// copyCluster runs a standby until it has a complete copy. It gives up at the first error.
+// copyCluster runs a standby until it has a complete copy. It returns on the first error.
 func copyCluster(ctx context.Context, o standby.Options, progress io.Writer) (err error) {
 	f, err := standby.New(o)
 	if err != nil {
@@ -149,14 +149,16 @@ func copyCluster(ctx context.Context, o standby.Options, progress io.Writer) (er
 	}
 }
 
-// credentialFiles returns the paths in from, by the name that the service's copy of each file has.
+// credentialFiles returns pointers to the paths in from, keyed by the file name of the service's
+// copy.
 func credentialFiles(from *node.Former) map[string]*string {
 	files := map[string]*string{"ca.pem": &from.CAFile, "cert.pem": &from.CertFile, "key.pem": &from.KeyFile}
 	maps.DeleteFunc(files, func(_ string, path *string) bool { return *path == "" })
 	return files
 }
 
-// copyCredentials copies the files of from to dir, and has from name the copies.
+// copyCredentials copies the credential files in from to dir, and updates from to refer to the
+// copies.
 func copyCredentials(from *node.Former, dir string) error {
 	for name, path := range credentialFiles(from) {
 		content, err := userfile.ReadFile(*path, pemfile.MaxSize)
@@ -171,8 +173,9 @@ func copyCredentials(from *node.Former, dir string) error {
 	return nil
 }
 
-// defaultsToService reports whether a command about the standby of this host means the service:
-// it names no data directory, the default directory does not exist, and the host has the package.
+// defaultsToService reports whether a local standby command should act on the service. It should if
+// no data directory is specified, the default directory does not exist, and the package is
+// installed.
 func defaultsToService(cmd *cobra.Command) bool {
 	if cmd.Flags().Changed("data-dir") || cmd.Flags().Changed("config") {
 		return false
@@ -193,11 +196,12 @@ func askLocal(ctx context.Context, dir, path string, body, into any) error {
 	return err
 }
 
-// useServiceKey changes the settings for serving a copy that the service has set aside.
+// useServiceKey adjusts c and env to use the service's KEK if the data directory is a copy that the
+// service moved aside.
 func useServiceKey(c *config.Config, env *node.Env) {
 	dir, _, aside := strings.Cut(c.DataDir, ".replaced-")
 	if aside && c.Seal.KEK == "" && IsServiceDir(dir, ServiceDefaults()) {
 		c.Seal.KEK = "file:" + packagedKey
-		env.UserConfigDir = "" // a context of root's own would hide the service's context
+		env.UserConfigDir = "" // a context written for root would hide the service's context
 	}
 }

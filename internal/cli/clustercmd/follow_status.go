@@ -18,14 +18,15 @@ import (
 	"holdfast.dev/holdfast/internal/server/standby"
 )
 
-// localFlags are the flags of commands that act on the standby of this host.
+// localFlags holds the flags of commands that act on the standby on this host.
 type localFlags struct {
 	server serverFlags
 	given  *config.Config
 	output string
 }
 
-// define defines a member's flags. Most are hidden: they matter only if the standby is stopped.
+// define registers the server flags. Most are hidden because they apply only if the standby is
+// stopped.
 func (l *localFlags) define(cmd *cobra.Command) {
 	l.given = config.Server()
 	l.server.define(cmd.Flags(), l.given)
@@ -54,7 +55,7 @@ func newFollowStatus() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeoutCause(cmd.Context(), 10*time.Second, errors.New("the standby does not answer"))
+			ctx, cancel := context.WithTimeoutCause(cmd.Context(), 10*time.Second, errors.New("the standby is not responding"))
 			defer cancel()
 			var s standby.Status
 			if err := askLocal(ctx, c.DataDir, "status", nil, &s); err != nil {
@@ -75,16 +76,16 @@ func newFollowStatus() *cobra.Command {
 		},
 	}
 	l.define(cmd)
-	cmd.Flags().BoolVar(&check, "check", false, "exit with 1 unless the standby is up to date and ready to take over")
+	cmd.Flags().BoolVar(&check, "check", false, "exit with status 1 unless the standby is up to date and ready for failover")
 	return cmd
 }
 
 func printStandby(w io.Writer, s *standby.Status, dataDir string, now time.Time) error {
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintf(tw, "follows\t%s at %s\n", cmp.Or(s.Cluster, "a cluster that has sent nothing yet"), strings.Join(s.From, ","))
+	fmt.Fprintf(tw, "follows\t%s at %s\n", cmp.Or(s.Cluster, "an unknown cluster (no data received yet)"), strings.Join(s.From, ","))
 	switch s.State {
 	case standby.StateCopying:
-		fmt.Fprintf(tw, "state\tcopying the whole state: %s\n", cmdutil.FormatSize(s.Copied))
+		fmt.Fprintf(tw, "state\tcopying the full state: %s\n", cmdutil.FormatSize(s.Copied))
 	case standby.StateWaiting:
 		fmt.Fprintf(tw, "state\tNOT CONNECTED: %s\n", s.Reason)
 	case standby.StateDiverged:
@@ -96,10 +97,10 @@ func printStandby(w io.Writer, s *standby.Status, dataDir string, now time.Time)
 		fmt.Fprintf(tw, "what to do\t%s\n", withDataDir(s.Hint, dataDir))
 	}
 	if s.Successor != "" {
-		fmt.Fprintf(tw, "NOT NEEDED\tanother cluster has taken over, at %s. %s\n", s.Successor, withDataDir("To follow it: `holdfast follow reseed`", dataDir))
+		fmt.Fprintf(tw, "NOT NEEDED\tanother cluster has taken over at %s. %s\n", s.Successor, withDataDir("To follow it, run `holdfast follow reseed`", dataDir))
 	}
 	if !s.Covered.IsZero() {
-		fmt.Fprintf(tw, "revision\t%d\nhas everything until\t%s (%s ago)\n", s.Revision, s.Covered.Format(time.RFC3339), now.Sub(s.Covered).Round(time.Second))
+		fmt.Fprintf(tw, "revision\t%d\nup to date as of\t%s (%s ago)\n", s.Revision, s.Covered.Format(time.RFC3339), now.Sub(s.Covered).Round(time.Second))
 	}
 	for _, p := range s.Problems {
 		fmt.Fprintf(tw, "problem\t%s\n", p)
@@ -107,7 +108,7 @@ func printStandby(w io.Writer, s *standby.Status, dataDir string, now time.Time)
 	return tw.Flush()
 }
 
-// withDataDir completes the commands in a standby's hint that need the data directory.
+// withDataDir adds --data-dir to the commands in hint that require it.
 func withDataDir(hint, dataDir string) string {
 	for _, command := range []string{"`holdfast follow reseed", "`holdfast follow status"} {
 		hint = strings.ReplaceAll(hint, command+"`", command+" --data-dir "+cmdutil.ShellQuote(dataDir)+"`")

@@ -25,19 +25,19 @@ func newTakeOver() *cobra.Command {
 	var codeFile string
 	cmd := &cobra.Command{
 		Use: "take-over", Short: "Fail over to the standby on this host", Args: cobra.NoArgs,
-		Long: `Check that the new member can start, make the followed cluster read-only, receive
-its last writes, and start the standby as the first member of a new cluster.
-The command succeeds when that member has accepted a write. No write is lost,
-and revisions and watches continue. After a failure or Ctrl-C, the followed
-cluster accepts writes again.
+		Long: `Fail over to the standby on this host. The command checks that the new member
+can start, makes the followed cluster read-only, receives its last writes, and
+starts the standby as the first member of a new cluster. It succeeds once that
+member has accepted a write. No write is lost, and revisions and watches
+continue. After a failure or Ctrl-C, the followed cluster accepts writes again.
 
-If the cluster does not answer, nothing happens, because it may still accept
-writes. If it is lost, repeat the command with --lost: its last writes may be
-missing, revisions continue far above the previous ones, and the cluster is
-made read-only if it returns.
+If the followed cluster is unreachable, the command changes nothing, because
+that cluster may still be accepting writes. If the cluster is lost, repeat the
+command with --lost. In that case, its last writes may be missing, revisions
+jump far ahead, and the previous cluster is made read-only if it returns.
 
-Clients keep their certificates and need the new addresses. Other members join
-with a token of the new cluster.`,
+Clients keep their certificates but need the new addresses. Other members join
+with a token from the new cluster.`,
 		Example: "  holdfast follow take-over --data-dir standby.data --code-file recovery-code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := l.config(cmd)
@@ -64,8 +64,8 @@ with a token of the new cluster.`,
 		},
 	}
 	l.define(cmd)
-	cmd.Flags().BoolVar(&t.Lost, "lost", false, "take over although the cluster does not answer or has diverged")
-	cmd.Flags().StringVar(&codeFile, "code-file", "", "file with the recovery code of the cluster's backups, which opens the root key")
+	cmd.Flags().BoolVar(&t.Lost, "lost", false, "fail over even if the cluster is unreachable or has diverged")
+	cmd.Flags().StringVar(&codeFile, "code-file", "", "file containing the cluster's backup recovery code, which decrypts the root CA key")
 	return cmd
 }
 
@@ -86,8 +86,8 @@ func askStandby[T any](cmd *cobra.Command, c *config.Config, path string, body a
 	return answer, runs, err
 }
 
-// runStopped runs a stopped standby until call returns. Without a member's flags, the standby has
-// the configuration of its last start.
+// runStopped runs a stopped standby until call returns. If no server flags are set, the standby
+// uses the configuration from its last start.
 func runStopped(cmd *cobra.Command, c *config.Config, call func(*standby.Follower) error) error {
 	log, err := logs.Open(config.Log{Level: "error", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
 	if err != nil {
@@ -97,7 +97,7 @@ func runStopped(cmd *cobra.Command, c *config.Config, call func(*standby.Followe
 	cmd.Flags().Visit(func(fl *pflag.Flag) { o.KeptConfig = o.KeptConfig && !fl.Hidden })
 	s, err := standby.New(o)
 	if errors.Is(err, node.ErrIsMember) {
-		return node.ErrIsMember.WithHint("a standby that has taken over is a member: `holdfast status` shows its cluster")
+		return node.ErrIsMember.WithHint("a standby becomes a member after a failover; run `holdfast status` to see its cluster")
 	}
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func runStopped(cmd *cobra.Command, c *config.Config, call func(*standby.Followe
 	defer cancel()
 	ran := make(chan *standby.Member, 1)
 	go func() {
-		m, _ := s.Run(ctx) // call gets the error
+		m, _ := s.Run(ctx) // call receives the error
 		ran <- m
 	}()
 	err = call(s)
@@ -123,36 +123,37 @@ func sayTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, runs bool) 
 	fmt.Fprintf(w, "took over from cluster %s at revision %d; this is cluster %s now\n", t.Former, t.Revision, t.Cluster)
 	switch {
 	case t.Complete:
-		fmt.Fprintln(w, "nothing was lost; the former cluster is read-only: stop it soon, because clients that know both addresses use both")
+		fmt.Fprintln(w, "nothing was lost; the previous cluster is read-only. Stop it soon, because clients that know both addresses will use both clusters")
 	case t.Diverged:
-		fmt.Fprintln(w, "the former cluster has another history: what it acknowledged after the two diverged is lost here. "+
-			"It is made read-only as soon as it answers, and those writes can be read there")
+		fmt.Fprintln(w, "the previous cluster has a different history: writes that it acknowledged after the clusters diverged are missing here. "+
+			"It will be made read-only as soon as it is reachable, and you can read those writes there")
 	default:
-		fmt.Fprintf(w, "what the former cluster acknowledged since %s may be lost. If it comes back, it is made read-only\n", t.Covered.Format(time.RFC3339))
+		fmt.Fprintf(w, "writes that the previous cluster acknowledged since %s may be lost. If it returns, it will be made read-only\n", t.Covered.Format(time.RFC3339))
 	}
 	fmt.Fprintln(w, cmdutil.TokensInvalid)
 	if !t.Checked {
-		fmt.Fprintln(w, "the standby runs an earlier release, which has not checked that the new member started: run `holdfast status` on this host")
+		fmt.Fprintln(w, "the standby runs an earlier release, which does not check that the new member started; run `holdfast status` on this host")
 	}
 	if !t.RootKey {
 		fmt.Fprintln(w, "the root CA's key was not recovered. Only `holdfast rotate ca --issuers` needs it, and `holdfast rotate ca` creates a new root")
 	}
 	if !runs {
-		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Start the standby's own command line again, or with its flags: holdfast server --data-dir %s\n", cmdutil.ShellQuote(dataDir))
+		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", cmdutil.ShellQuote(dataDir))
 	}
-	_, err := fmt.Fprintln(w, "let other members join: holdfast token create")
+	_, err := fmt.Fprintln(w, "to add more members: holdfast token create")
 	return err
 }
 
 func newReseed() *cobra.Command {
 	var l localFlags
 	cmd := &cobra.Command{
-		Use: "reseed", Short: "Set the standby's copy aside and copy the cluster again", Args: cobra.NoArgs,
-		Long: `Set the copy of the standby on this host aside, and copy the cluster again. Use
-it when the standby has diverged, or to follow a cluster that has taken over or
-was restored. It does nothing to a standby that is following its cluster.
+		Use: "reseed", Short: "Move the standby's data aside and copy the cluster again", Args: cobra.NoArgs,
+		Long: `Move the data of the standby on this host aside, and copy the cluster again. Use
+this command when the standby has diverged, or to follow the new cluster after a
+failover or a restore. It has no effect on a standby that is following its
+cluster.
 
-The previous copy is never deleted. "holdfast follow salvage" makes it readable.`,
+The previous copy is never deleted. To read it, use "holdfast follow salvage".`,
 		Example: "  holdfast follow reseed --data-dir standby.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := l.config(cmd)
@@ -165,7 +166,7 @@ The previous copy is never deleted. "holdfast follow salvage" makes it readable.
 			}
 			if runs && r.SetAside != "" {
 				if err := awaitStandby(cmd.Context(), c.DataDir); err != nil {
-					return fmt.Errorf("the previous copy is in %s, but the standby has not started again: %w", r.SetAside, err)
+					return fmt.Errorf("the previous copy is in %s, but the standby has not restarted: %w", r.SetAside, err)
 				}
 			}
 			w := cmd.OutOrStdout()
@@ -173,14 +174,14 @@ The previous copy is never deleted. "holdfast follow salvage" makes it readable.
 			case l.output == "json":
 				return cmdutil.PrintJSON(w, r)
 			case r.SetAside == "":
-				_, err = fmt.Fprintln(w, "nothing was changed: the standby can follow its cluster with the copy that it has")
+				_, err = fmt.Fprintln(w, "nothing was changed: the standby can follow its cluster with its current copy")
 				return err
 			case runs:
-				fmt.Fprintf(w, "the standby copies cluster %s now; %s\n", r.Cluster, withDataDir("`holdfast follow status` shows the progress", c.DataDir))
+				fmt.Fprintf(w, "the standby is now copying cluster %s; %s\n", r.Cluster, withDataDir("`holdfast follow status` shows the progress", c.DataDir))
 			default:
-				fmt.Fprintf(w, "the standby copies cluster %s when it is started again\n", r.Cluster)
+				fmt.Fprintf(w, "the standby will copy cluster %s at its next start\n", r.Cluster)
 			}
-			_, err = fmt.Fprintf(w, "the previous copy is in %s\nto read writes that only it has: holdfast follow salvage --data-dir %s --listen-client https://127.0.0.1:PORT\n", r.SetAside, cmdutil.ShellQuote(r.SetAside))
+			_, err = fmt.Fprintf(w, "the previous copy is in %s\nto read writes that exist only there: holdfast follow salvage --data-dir %s --listen-client https://127.0.0.1:PORT\n", r.SetAside, cmdutil.ShellQuote(r.SetAside))
 			return err
 		},
 	}
@@ -188,7 +189,7 @@ The previous copy is never deleted. "holdfast follow salvage" makes it readable.
 	return cmd
 }
 
-// awaitStandby waits until the standby in dir answers.
+// awaitStandby waits until the standby in dir responds.
 func awaitStandby(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
@@ -209,13 +210,13 @@ func newSalvage() *cobra.Command {
 	c := config.Server()
 	var f serverFlags
 	cmd := &cobra.Command{
-		Use: "salvage", Short: "Serve a copy that was set aside as a separate, read-only cluster", Args: cobra.NoArgs,
-		Long: `Serve a standby's copy that "holdfast follow reseed" has set aside, until Ctrl-C.
+		Use: "salvage", Short: "Serve a standby's previous copy as a read-only cluster", Args: cobra.NoArgs,
+		Long: `Serve a copy that "holdfast follow reseed" moved aside, until you press Ctrl-C.
 The copy becomes a separate, read-only cluster that accepts the certificates of
-the followed cluster. Read lost writes there, and write them to the followed
-cluster again. The followed cluster is not changed.
+the followed cluster. You can read lost writes from it and write them to the
+followed cluster again. This command does not change the followed cluster.
 
-Unless flags say otherwise, the peer and public ports are free loopback ports.`,
+By default, the peer and public listeners use free loopback ports.`,
 		Example: `  holdfast follow salvage --data-dir standby.data.replaced-20260102T030405Z \
       --listen-client https://127.0.0.1:12379
   holdfast ctl --endpoints https://127.0.0.1:12379 get --prefix "" \
@@ -244,7 +245,7 @@ Unless flags say otherwise, the peer and public ports are free loopback ports.`,
 	return cmd
 }
 
-// useFreePorts sets those of the named flags that were not given to free loopback ports.
+// useFreePorts sets each of the named flags that is still unset to a free loopback port.
 func useFreePorts(cmd *cobra.Command, names ...string) error {
 	for _, name := range names {
 		if cmd.Flags().Changed(name) {
@@ -254,7 +255,7 @@ func useFreePorts(cmd *cobra.Command, names ...string) error {
 		if err != nil {
 			return err
 		}
-		defer l.Close() // after the loop, so that the ports differ
+		defer l.Close() // keep it open until the loop ends, so that the ports differ
 		if err := cmd.Flags().Set(name, "https://"+l.Addr().String()); err != nil {
 			return err
 		}

@@ -24,14 +24,18 @@ func NewJoin() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join [TOKEN]",
 		Short: "Move a running, unused member into another cluster",
-		Long: `Have the running member of this host join another cluster. That is for members that a package or a unit has started: each has
-founded a cluster of its own, which nobody has used. The command line of the member stays as it is.
+		Long: `Move the running member on this host into another cluster. Use this command when
+a package or systemd unit has started the member and it has bootstrapped its own
+cluster, which is still unused. The member's command line does not change.
 
-The token can also be in HOLDFAST_JOIN or an argument, but other users of the host can see arguments.
+You can also pass the token in HOLDFAST_JOIN or as an argument. Note that other
+users of the host can see arguments.
 
-The member first makes sure that its own cluster holds nothing and that the other one admits it. Otherwise the command says why, and
-nothing has changed. Then the member is started again, in the same process, as one of the other cluster. Its sealing key, its recovery
-codes and its audit record stay. The client context leads to the joined cluster.`,
+The member first checks that its own cluster is empty and that the other cluster
+accepts it. If not, the command reports the reason and changes nothing. The
+member then restarts within the same process and joins the other cluster. It
+keeps its key encryption key (KEK), its recovery codes and its audit log. The
+client context switches to the new cluster.`,
 		Args: cobra.MaximumNArgs(1),
 		Example: `  # On a member of the cluster to join:
   holdfast token create > token
@@ -51,9 +55,9 @@ codes and its audit record stay. The client context leads to the joined cluster.
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "cluster %s has admitted this host as member %s; the member is started again for that\n", joined.Cluster, joined.Member)
+			fmt.Fprintf(cmd.ErrOrStderr(), "cluster %s has admitted this host as member %s; the member is restarting\n", joined.Cluster, joined.Member)
 			if t.Endpoints != "" || t.CertFile != "" {
-				fmt.Fprintln(cmd.ErrOrStderr(), "its log says when it serves")
+				fmt.Fprintln(cmd.ErrOrStderr(), "check the member's log to see when it is ready")
 				return cmdutil.PrintIfJSON(cmd, joined)
 			}
 			if err := awaitJoined(cmd.Context(), cmdutil.Notes(cmd), joined); err != nil {
@@ -64,16 +68,16 @@ codes and its audit record stay. The client context leads to the joined cluster.
 	}
 	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
-	cmd.Flags().StringVar(&file, "token-file", "", "file with the join token; - for standard input")
+	cmd.Flags().StringVar(&file, "token-file", "", "file containing the join token, or - for standard input")
 	return cmd
 }
 
-// joinToken returns the token from where the user has put it.
+// joinToken reads the join token from file, from the argument or from HOLDFAST_JOIN.
 func joinToken(file string, args []string, stdin io.Reader) (string, error) {
 	text, from := "", ""
 	switch {
 	case file != "" && len(args) > 0:
-		return "", cmdutil.UsageError(fmt.Errorf("--token-file and a token: give one of them"))
+		return "", cmdutil.UsageError(fmt.Errorf("specify either --token-file or a token argument, not both"))
 	case file != "":
 		data, err := cmdutil.ReadText(stdin, file, userfile.MaxSecret)
 		if err != nil {
@@ -87,7 +91,7 @@ func joinToken(file string, args []string, stdin io.Reader) (string, error) {
 	default:
 		text, from = os.Getenv("HOLDFAST_JOIN"), "HOLDFAST_JOIN"
 		if text == "" {
-			return "", cmdutil.UsageError(fmt.Errorf("there is no join token: give --token-file FILE (`holdfast token create` on a member of the other cluster prints a token)"))
+			return "", cmdutil.UsageError(fmt.Errorf("there is no join token: use --token-file FILE (to get a token, run `holdfast token create` on a member of the other cluster)"))
 		}
 	}
 	if text = userfile.Trim(text); text == "" {
@@ -96,10 +100,11 @@ func joinToken(file string, args []string, stdin io.Reader) (string, error) {
 	return text, nil
 }
 
-// joinedLimit is how long a member may take to serve in its new cluster. It gives up by itself after a minute if no other member reaches it.
+// joinedLimit is how long to wait for a member to become ready in its new cluster. The member
+// itself gives up after a minute if no other member can reach it.
 const joinedLimit = 90 * time.Second
 
-// awaitJoined waits until the member serves as one of its new cluster.
+// awaitJoined waits until the member is ready in its new cluster.
 func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAnswer) error {
 	ctx, cancel := context.WithTimeout(ctx, joinedLimit)
 	defer cancel()
@@ -107,7 +112,7 @@ func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAns
 	for {
 		s, err := joinedStatus(ctx, joined)
 		if err == nil {
-			_, err = fmt.Fprintf(out, "this host is a member of cluster %s, which has %d now; %s\n", s.Cluster, len(s.Members), s.Quorum.Text)
+			_, err = fmt.Fprintf(out, "this host is a member of cluster %s, which now has %d members; %s\n", s.Cluster, len(s.Members), s.Quorum.Text)
 			return err
 		}
 		if ctx.Err() == nil {
@@ -115,14 +120,15 @@ func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAns
 		}
 		select {
 		case <-ctx.Done():
-			return cmdutil.WithHint(fmt.Errorf("the member has joined, but does not serve there yet: %w", cmp.Or(last, ctx.Err())),
-				"its log says why. The members of the other cluster have to reach this host at its peer port (2380); it goes on by itself when they do, or at its next start")
+			return cmdutil.WithHint(fmt.Errorf("the member has joined the cluster but is not ready yet: %w", cmp.Or(last, ctx.Err())),
+				"check the member's log, and make sure that the other members can reach this host on its peer port (2380). The member continues automatically when they can, or at its next start")
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }
 
-// joinedStatus returns the status of the new cluster, once the member has written a context for it and votes there.
+// joinedStatus returns the status of the new cluster. It returns an error until the member has
+// written a context for that cluster and has become a voter.
 func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*node.Status, error) {
 	c, err := cmdutil.CurrentContext(joined.Cluster)
 	if err != nil {
@@ -137,5 +143,5 @@ func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*node.St
 			return &s, nil
 		}
 	}
-	return nil, fmt.Errorf("it has not caught up yet")
+	return nil, fmt.Errorf("the member has not caught up yet")
 }

@@ -20,7 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// removeTimeout limits the request that removes a member.
+// removeTimeout is the timeout of the request that removes a member.
 const removeTimeout = 15 * time.Second
 
 func newMemberRemove() *cobra.Command {
@@ -65,14 +65,14 @@ func findMember(members []node.StatusMember, nameOrID string) (node.StatusMember
 	found := slices.DeleteFunc(slices.Clone(members), func(m node.StatusMember) bool {
 		return (nameOrID == "" || m.Name != nameOrID) && (notID != nil || m.ID != node.HexID(id))
 	})
-	const hint = "`holdfast member list` shows the names and IDs"
+	const hint = "run `holdfast member list` to see the names and IDs"
 	switch len(found) {
 	case 0:
 		return node.StatusMember{}, cmdutil.WithHint(fmt.Errorf("no member has the name or ID %q", nameOrID), hint)
 	case 1:
 		return found[0], nil
 	}
-	return node.StatusMember{}, cmdutil.WithHint(fmt.Errorf("%q matches %d members", nameOrID, len(found)), "give the ID; "+hint)
+	return node.StatusMember{}, cmdutil.WithHint(fmt.Errorf("%q matches %d members", nameOrID, len(found)), "specify the ID; "+hint)
 }
 
 // removeMember calls etcd's MemberRemove, and returns the number of members that remain.
@@ -88,7 +88,7 @@ func removeMember(ctx context.Context, t *cmdutil.Target, m node.StatusMember) (
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	conf := clientv3.Config{Context: ctx, Logger: zap.NewNop()}
-	// The removed member may exit before it answers, so prefer the other members.
+	// The removed member may exit before it responds, so prefer the other members.
 	conf.Endpoints = slices.DeleteFunc(slices.Clone(c.Endpoints), func(e string) bool { return slices.Contains(m.ClientURLs, e) })
 	if len(conf.Endpoints) == 0 {
 		conf.Endpoints = c.Endpoints
@@ -113,7 +113,7 @@ func removeMember(ctx context.Context, t *cmdutil.Target, m node.StatusMember) (
 	return len(answer.Members), nil
 }
 
-// explainRemoval adds a hint to the error of a removal.
+// explainRemoval adds a hint to the error from a failed removal.
 func explainRemoval(err error) error {
 	hint := "check whether the member was removed: holdfast member list"
 	if errors.Is(err, rpctypes.ErrUnhealthy) || errors.Is(err, rpctypes.ErrMemberNotEnoughStarted) {
@@ -122,14 +122,14 @@ func explainRemoval(err error) error {
 	return cmdutil.WithHint(fmt.Errorf("cannot remove the member: %w", err), hint)
 }
 
-// removalText says what was removed and what to do next.
+// removalText returns a message that names the removed member and lists the next steps.
 func removalText(s *node.Status, m node.StatusMember, remaining int) string {
 	name := m.ID
 	if m.Name != "" {
 		name = fmt.Sprintf("%s (%s)", cmdutil.Printable(m.Name), m.ID)
 	}
 	text := fmt.Sprintf("removed member %s from cluster %s; members left: %d\n", name, s.Cluster, remaining)
-	text += "its data directory cannot be used again: disable its service, so that it does not restart\n"
+	text += "the member's data directory cannot be reused; disable its service so that it does not restart\n"
 	if config.Mode(s.Mode) != config.ModeServer {
 		return text + "to add a replacement: holdfast ctl member add NAME --peer-urls URL\n"
 	}

@@ -14,19 +14,21 @@ import (
 func NewReadOnly() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "read-only", Short: "Make the cluster read-only, or writable again",
-		Long: `In a read-only cluster, keys, leases, Consul KV entries, services, sessions and
-users do not change. Reads, certificates, rotations, backups and membership
-changes continue. "holdfast follow take-over" makes the former cluster
-read-only. When a cluster is writable again, its leases and sessions restart
-with their full TTL.`,
+		Long: `Make the cluster read-only, or writable again. In a read-only cluster, keys,
+leases, Consul KV entries, services, sessions and users cannot change. Reads,
+certificate operations, rotations, backups and membership changes still work.
+
+A failover with "holdfast follow take-over" makes the previous cluster
+read-only. When a cluster becomes writable again, its leases and sessions
+restart with their full TTL.`,
 		Example: `  holdfast read-only on
   holdfast read-only off`,
 	}
-	cmd.AddCommand(newReadOnlyChange(true, "on", "Refuse writes from clients"))
+	cmd.AddCommand(newReadOnlyChange(true, "on", "Reject writes from clients"))
 	off := newReadOnlyChange(false, "off", "Accept writes from clients")
-	off.Long = `Accept writes from clients again. The cluster refuses this while a cluster that
-has taken over from it answers, because clients could write to both. If that
-cluster does not answer, it is made read-only when it returns.`
+	off.Long = `Accept writes from clients again. After a failover, the previous cluster rejects
+this command while a successor cluster is reachable, because clients could write
+to both. If the successor is unreachable, it is made read-only when it returns.`
 	cmd.AddCommand(off)
 	return cmd
 }
@@ -44,14 +46,14 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 			}
 			if _, err := members.SetReadOnly(cmd.Context(), change); err != nil {
 				if cmd.Context().Err() != nil {
-					return cmdutil.WithHint(errors.New("interrupted before the cluster answered"), "the request may have arrived: `holdfast status` says whether the cluster is read-only")
+					return cmdutil.WithHint(errors.New("interrupted before the cluster responded"), "the request may have been applied; run `holdfast status` to see whether the cluster is read-only")
 				}
 				return err
 			}
 			done := "the cluster accepts writes"
 			var s node.Status
 			if on {
-				done = "the cluster is read-only; holdfast read-only off ends that"
+				done = "the cluster is read-only; run holdfast read-only off to accept writes again"
 			} else if members.Status(cmd.Context(), &s) == nil && len(s.AlarmDetails) > 0 {
 				done = "the cluster is no longer read-only, but an alarm blocks writes: see `holdfast status`"
 			}
@@ -62,7 +64,7 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	if !on {
-		cmd.Flags().BoolVar(&change.Force, "force", false, "accept writes even if the cluster that took over still does")
+		cmd.Flags().BoolVar(&change.Force, "force", false, "accept writes even if the successor cluster also accepts writes")
 	}
 	return cmd
 }

@@ -20,7 +20,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// serverFlags are the few flags of `holdfast server`; everything else is in the configuration file.
+// serverFlags holds the flags of `holdfast server`. All other settings are available only in the
+// configuration file.
 type serverFlags struct {
 	file                        string
 	listenClient, listenPeer    string
@@ -38,18 +39,30 @@ func NewServer() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "server",
 		Short: "Start a member with mutual TLS and encryption at rest",
-		Long: `Start a secured member. With an empty data directory it creates its own certificate authority. It uses TLS on every port, and
-mutual TLS on every port that serves data, seals everything on disk, and writes a client context for the user who started it, so
-that "holdfast ctl" and "holdfast status" work at once.
+		Long: `Start a secure cluster member. With an empty data directory, the member creates
+its own certificate authority (CA). It uses TLS on every port, requires mutual
+TLS on every port that serves data, and encrypts all data at rest. It also
+writes a client context for the user who started it, so that "holdfast ctl" and
+"holdfast status" work immediately.
 
-A second member needs a token that "holdfast token create" prints on the first one.
+To add a member, run "holdfast token create" on an existing member, and start
+the new member with that token.
 
-Ports: 2379 clients, 2380 members, 2378 public (the root certificate, joining, liveness, revocation lists). Consul's discovery,
-CFSSL, signed objects and separate metrics are served only if a --listen-... flag is given. The key for the data directory is in the
-user's configuration directory, unless --seal-kek sets another place.
+The default ports are:
 
-All settings can be in one strict YAML file (--config); flags override the file. --print-config checks the effective
-configuration and prints it in that format, every key with its value.`,
+  2379  clients
+  2380  peers
+  2378  public: root certificate, joining, liveness checks and CRLs
+
+Consul service discovery, CFSSL, the PKI endpoints and a separate metrics port
+are enabled only by their --listen-... flags.
+
+The key encryption key (KEK) for the data directory is stored in the user's
+configuration directory, unless --seal-kek specifies another location.
+
+All settings can be stored in a YAML file (--config), which is parsed strictly.
+Flags override the file. --print-config validates the effective configuration
+and prints every key and its value in the same format.`,
 		Args: cobra.NoArgs,
 		Example: `  # Bootstrap a cluster, or restart this member.
   holdfast server
@@ -78,7 +91,7 @@ configuration and prints it in that format, every key with its value.`,
 	return cmd
 }
 
-// keysOfEtcdFlags has the keys of the configuration file for the flags with which etcd is tuned.
+// keysOfEtcdFlags maps etcd's tuning flags to the corresponding keys in the configuration file.
 var keysOfEtcdFlags = map[string]string{
 	"auto-compaction-mode": "compaction.mode", "auto-compaction-retention": "compaction.retention",
 	"compaction-batch-limit": "compaction.batch-limit", "compaction-sleep-interval": "compaction.sleep-interval",
@@ -89,48 +102,49 @@ var keysOfEtcdFlags = map[string]string{
 	"enable-pprof": "web.pprof", "metrics": "web.metrics-level",
 }
 
-// serverFlagError says where `holdfast server` has a setting that was given as a flag of etcd.
+// serverFlagError converts a flag error to a usage error. If the unknown flag is an etcd flag, the
+// error names the corresponding configuration key.
 func serverFlagError(_ *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
 		if section, key, ok := strings.Cut(keysOfEtcdFlags[unknown.GetSpecifiedName()], "."); ok {
-			err = fmt.Errorf("%w: that is a flag of `holdfast etcd`; here write `%s: {%s: VALUE}` into the file of --config", err, section, key)
+			err = fmt.Errorf("%w: this is a flag of `holdfast etcd`; set `%s: {%s: VALUE}` in the --config file instead", err, section, key)
 		}
 	}
 	return cmdutil.UsageError(err)
 }
 
-// define defines the flags. One that stands in c also needs a line in load.
+// define registers the flags. Each flag that is bound to a field of c must also be handled in load.
 func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 	fl.StringVar(&f.file, "config", "", "YAML configuration file")
-	fl.BoolVar(&f.printConfig, "print-config", false, "check the effective configuration, print it and exit")
-	fl.StringVar(&c.Name, "name", c.Name, "this member's name (default: the host's)")
-	fl.Lookup("name").DefValue = "" // the help must not depend on the host: it becomes a man page
-	fl.StringVar(&c.DataDir, "data-dir", c.DataDir, "the data directory")
-	fl.StringVar(&c.Join, "join", "", "join token of an existing cluster (better: --join-file or HOLDFAST_JOIN, because other users can see arguments)")
-	fl.StringVar(&c.JoinFile, "join-file", "", "file with the join token; after joining it is not needed any more")
-	fl.StringVar(&c.Bootstrap.InitialCluster, "peers", "", "present addresses of the other members, needed only if all have moved at once: NAME=https://HOST:2380,...")
-	fl.StringVar(&f.listenClient, "listen-client", c.Listen.Client.String(), "URLs for clients")
-	fl.StringVar(&f.listenPeer, "listen-peer", c.Listen.Peer.String(), "URLs for members")
-	fl.StringVar(&f.listenPublic, "listen-public", c.Listen.Public.String(), "URLs for joining")
-	fl.StringVar(&f.listenMetrics, "listen-metrics", "", "URLs for /metrics and /health; http on loopback addresses only")
-	fl.StringVar(&f.listenConsul, "listen-consul", "", "URLs for Consul's HTTP API, over mutual TLS (default: not served)")
-	fl.StringVar(&f.listenPKI, "listen-pki", "", "http:// URLs for revocation lists, certificates of authorities and OCSP, for everybody (default: not served)")
-	fl.StringVar(&c.Listen.DNS, "listen-dns", "", "HOST:PORT for serving the catalog over DNS (default: not served)")
-	fl.StringVar(&c.Listen.Gossip, "listen-gossip", "", "HOST:PORT for encrypted gossip with the other members and with agents (default: none)")
-	fl.StringArrayVar(&f.listenCFSSL, "listen-cfssl", nil, "NAME=URL: serve the certificate authority NAME to a Docker swarm as its external CA; may be given several times")
-	fl.StringVar(&c.Advertise.Host, "advertise-host", "", "name or address of this host for others; it is added to the certificates (default: the host's first address)")
-	fl.StringVar(&c.Seal.KEK, "seal-kek", "", "place of the sealing key: file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH, credential:NAME")
-	fl.StringVar(&c.Seal.EncryptionConfig, "encryption-provider-config", "", "Kubernetes EncryptionConfiguration for encrypting values (in force on all members; without the flag this member withdraws its own)")
-	fl.StringVar(&c.Seal.EncryptionPrefix, "encryption-etcd-prefix", c.Seal.EncryptionPrefix, "prefix of the keys that the EncryptionConfiguration covers")
-	fl.StringArrayVar(&c.Audit.To, "audit-to", nil, "where the audit record is sent as it grows: syslog:, syslog+tls://HOST:PORT, file:///PATH, https://HOST/PATH; may be given several times")
-	cmdutil.DurationVar(fl, &c.TLS.StaleTrust, "stale-trust", 0, "after this time without a leader, in which it hears of no revocation, the member answers only admins and health checks; 0: no limit")
-	fl.StringVar(&c.SkipEntry, "skip-entry", "", "INDEX:HASH of a log entry at which members crash: it is skipped; needed for one start of every member")
-	fl.BoolVar(&c.Bootstrap.ForceNewCluster, "force-new-cluster", false, "continue with the data of this member alone, because most members are lost for good; it counts once, and is refused while another member answers")
-	fl.StringVar(&c.Tracing.Endpoint, "tracing-endpoint", "", "send OpenTelemetry traces of requests to this collector (OTLP over gRPC): https://HOST:4317, or http:// on this host (default: none)")
-	fl.UintVar(&c.Tracing.SamplingRate, "tracing-sampling-rate", 0, "how many of a million requests begin a trace; those that are part of a client's trace are recorded anyway")
-	fl.StringVar(&c.Log.Level, "log-level", c.Log.Level, "debug, info, warn or error")
-	fl.StringVar(&c.Log.Format, "log-format", c.Log.Format, "text or json")
+	fl.BoolVar(&f.printConfig, "print-config", false, "validate the effective configuration, print it and exit")
+	fl.StringVar(&c.Name, "name", c.Name, "name of this member (default: the host name)")
+	fl.Lookup("name").DefValue = "" // the help becomes a man page, so it must not depend on the host
+	fl.StringVar(&c.DataDir, "data-dir", c.DataDir, "path to the data directory")
+	fl.StringVar(&c.Join, "join", "", "join token for an existing cluster (prefer --join-file or HOLDFAST_JOIN, because other users can see arguments)")
+	fl.StringVar(&c.JoinFile, "join-file", "", "file containing the join token; not needed after the member has joined")
+	fl.StringVar(&c.Bootstrap.InitialCluster, "peers", "", "current addresses of the other members, needed only if all of them have moved at once: NAME=https://HOST:2380,...")
+	fl.StringVar(&f.listenClient, "listen-client", c.Listen.Client.String(), "URLs to listen on for client traffic")
+	fl.StringVar(&f.listenPeer, "listen-peer", c.Listen.Peer.String(), "URLs to listen on for peer traffic")
+	fl.StringVar(&f.listenPublic, "listen-public", c.Listen.Public.String(), "URLs to listen on for public requests, such as joining")
+	fl.StringVar(&f.listenMetrics, "listen-metrics", "", "URLs to listen on for /metrics and /health; accepts http on loopback addresses only")
+	fl.StringVar(&f.listenConsul, "listen-consul", "", "URLs to listen on for Consul's HTTP API, with mutual TLS (default: disabled)")
+	fl.StringVar(&f.listenPKI, "listen-pki", "", "http:// URLs that serve CRLs, CA certificates and OCSP without authentication (default: disabled)")
+	fl.StringVar(&c.Listen.DNS, "listen-dns", "", "HOST:PORT on which to serve the catalog over DNS (default: disabled)")
+	fl.StringVar(&c.Listen.Gossip, "listen-gossip", "", "HOST:PORT for encrypted gossip with other members and agents (default: disabled)")
+	fl.StringArrayVar(&f.listenCFSSL, "listen-cfssl", nil, "NAME=URL: serve the CA NAME as the external CA of a Docker swarm (repeatable)")
+	fl.StringVar(&c.Advertise.Host, "advertise-host", "", "name or address at which other hosts reach this host; added to its certificates (default: the host's first address)")
+	fl.StringVar(&c.Seal.KEK, "seal-kek", "", "location of the key encryption key (KEK): file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH or credential:NAME")
+	fl.StringVar(&c.Seal.EncryptionConfig, "encryption-provider-config", "", "Kubernetes EncryptionConfiguration file for encrypting values; applies to all members (starting without the flag withdraws this member's configuration)")
+	fl.StringVar(&c.Seal.EncryptionPrefix, "encryption-etcd-prefix", c.Seal.EncryptionPrefix, "key prefix to which the EncryptionConfiguration applies")
+	fl.StringArrayVar(&c.Audit.To, "audit-to", nil, "destination to stream the audit log to: syslog:, syslog+tls://HOST:PORT, file:///PATH or https://HOST/PATH (repeatable)")
+	cmdutil.DurationVar(fl, &c.TLS.StaleTrust, "stale-trust", 0, "serve only admins and health checks after this long without a leader, because the member may have missed revocations; 0 means no limit")
+	fl.StringVar(&c.SkipEntry, "skip-entry", "", "skip the log entry INDEX:HASH that crashes members; start every member once with this flag")
+	fl.BoolVar(&c.Bootstrap.ForceNewCluster, "force-new-cluster", false, "form a one-member cluster from this member's data after quorum is permanently lost; takes effect only once, and is rejected while another member is reachable")
+	fl.StringVar(&c.Tracing.Endpoint, "tracing-endpoint", "", "send OpenTelemetry request traces to this collector (OTLP over gRPC): https://HOST:4317, or http:// on this host (default: disabled)")
+	fl.UintVar(&c.Tracing.SamplingRate, "tracing-sampling-rate", 0, "number of requests per million that start a trace; requests that are part of a client's trace are always recorded")
+	fl.StringVar(&c.Log.Level, "log-level", c.Log.Level, "log level: debug, info, warn or error")
+	fl.StringVar(&c.Log.Format, "log-format", c.Log.Format, "log format: text or json")
 }
 
 func runServer(cmd *cobra.Command, c *config.Config, f *serverFlags, orStandby bool) error {
@@ -148,7 +162,8 @@ func runServer(cmd *cobra.Command, c *config.Config, f *serverFlags, orStandby b
 	return errors.Join(serve(cmd.Context(), final, env), log.Close())
 }
 
-// begin returns the configuration and the log of a member that is to be started. The log is nil if the configuration was only to be printed.
+// begin validates the configuration and opens the log for a member that is about to start. With
+// --print-config, it prints the configuration and returns a nil log.
 func (f *serverFlags) begin(cmd *cobra.Command, c *config.Config) (*config.Config, *logs.Log, error) {
 	final, err := f.finish(cmd, c)
 	if err != nil {
@@ -160,7 +175,7 @@ func (f *serverFlags) begin(cmd *cobra.Command, c *config.Config) (*config.Confi
 	}
 	if f.printConfig {
 		trial := final.Log
-		trial.Outputs = []string{"stderr"} // checks level and format without creating a file
+		trial.Outputs = []string{"stderr"} // validate the level and format without creating a file
 		if _, err := logs.Open(trial, logs.Streams{Stderr: io.Discard, Now: time.Now}); err != nil {
 			return nil, nil, cmdutil.UsageError(err)
 		}
@@ -272,13 +287,14 @@ func (f *serverFlags) load(cmd *cobra.Command, flags *config.Config) (*config.Co
 	return c, nil
 }
 
-// serve runs a member until ctx ends or the member stops by itself. A member that joins another cluster is started again for that.
+// serve runs a member until ctx is canceled or the member stops. It restarts a member that stops in
+// order to join another cluster.
 func serve(ctx context.Context, c *config.Config, env node.Env) error {
 	defer gctune.Pace()()
 	for {
 		n, err := node.Start(ctx, c, env)
-		if err != nil && ctx.Err() != nil { // if it was a fault, the next start meets it again
-			env.Log.Info("stopped during the start", "error", err)
+		if err != nil && ctx.Err() != nil { // a real failure will recur at the next start
+			env.Log.Info("stopped during startup", "error", err)
 			return nil
 		}
 		if err != nil {
@@ -288,12 +304,12 @@ func serve(ctx context.Context, c *config.Config, env node.Env) error {
 			return err
 		}
 		if ctx.Err() != nil {
-			return nil // stopped meanwhile: the next start goes on
+			return nil // stopped in the meantime; the next start resumes the join
 		}
 	}
 }
 
-// AwaitMember waits until the member has stopped. When ctx ends, it stops the member.
+// AwaitMember waits until the member has stopped. It stops the member when ctx is canceled.
 func AwaitMember(ctx context.Context, n *node.Node, log *slog.Logger) error {
 	ready := n.Ready()
 	for {
@@ -312,18 +328,19 @@ func AwaitMember(ctx context.Context, n *node.Node, log *slog.Logger) error {
 	}
 }
 
-// ended waits for a member that stops by itself, but not for ever: a disk that does not answer must not keep the process alive.
+// ended waits for a member that is shutting down on its own. The wait has a timeout, so that an
+// unresponsive disk cannot keep the process alive.
 func ended(n *node.Node, log *slog.Logger) error {
 	select {
 	case <-n.Done():
 	case <-time.After(10 * time.Second):
-		return errors.New("the member ends because of a fault, and closing its files does not return")
+		return errors.New("the member is exiting after a failure, and timed out closing its files")
 	}
 	err := n.Wait()
 	if errors.Is(err, node.ErrRemoved) {
-		log.Warn("the member has been permanently removed from the cluster; to come back, move its data directory away and join as a new member",
-			"hint", "somebody has removed it, or another host has taken its place while it did not answer (\"A member was replaced that was only switched off\" in docs/cluster/troubleshooting.md). "+
-				"Keep the directory that you move away. If the cluster was forced to go on without this member (--force-new-cluster), it may hold the last writes, which the cluster has lost")
+		log.Warn("the member has been permanently removed from the cluster; to rejoin, move its data directory aside and join as a new member",
+			"hint", "an admin removed this member, or another host replaced it while it was unreachable (see \"Bring back a replaced member\" in docs/cluster/membership.md). "+
+				"Keep the old data directory: if the cluster was recovered without this member (--force-new-cluster), the directory may contain recent writes that the cluster has lost")
 		return nil
 	}
 	return err

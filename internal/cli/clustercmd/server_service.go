@@ -16,26 +16,26 @@ import (
 	"holdfast.dev/holdfast/internal/server/service"
 )
 
-// serviceFlags are the flags of `holdfast server` that concern holdfast.service.
+// serviceFlags holds the flags of `holdfast server` that apply to holdfast.service.
 type serviceFlags struct{ service, replace, orStandby bool }
 
 // ReplaceUsage is the usage text of the --replace flag.
-const ReplaceUsage = "with --service: keep the service's current data as DATA-DIR.replaced-TIME without asking"
+const ReplaceUsage = "with --service, move the service's current data to DATA-DIR.replaced-TIME without prompting"
 
 // ErrReplaceAlone is returned for --replace without --service.
 var ErrReplaceAlone = cmdutil.UsageError(errors.New("--replace requires --service"))
 
 func (s *serviceFlags) define(fl *pflag.FlagSet) {
-	fl.BoolVar(&s.service, "service", false, "as root, with --force-new-cluster or --join-file: apply that flag to holdfast.service, wait until it serves, and exit")
+	fl.BoolVar(&s.service, "service", false, "apply --force-new-cluster or --join-file to holdfast.service, wait until it is ready, and exit (requires root)")
 	fl.BoolVar(&s.replace, "replace", false, ReplaceUsage)
 	fl.BoolVar(&s.orStandby, "or-standby", false, "if the data directory belongs to a standby, run the standby, as \"holdfast follow\" does")
 }
 
-// change runs `holdfast server --service`. flags contains the values of the command line.
+// change runs `holdfast server --service`. flags holds the values from the command line.
 func (s *serviceFlags) change(cmd *cobra.Command, flags *config.Config) error {
 	switch force := flags.Bootstrap.ForceNewCluster; {
 	case force == (flags.JoinFile != ""):
-		return cmdutil.UsageError(errors.New("--service requires either --force-new-cluster or --join-file; `systemctl start holdfast` only starts the service"))
+		return cmdutil.UsageError(errors.New("--service requires either --force-new-cluster or --join-file; to just start the service, run `systemctl start holdfast`"))
 	case force && s.replace:
 		return cmdutil.UsageError(errors.New("--force-new-cluster keeps the member's data: omit --replace"))
 	case force:
@@ -57,9 +57,9 @@ func (s *serviceFlags) change(cmd *cobra.Command, flags *config.Config) error {
 func (p *Service) force(cmd *cobra.Command) error {
 	ctx := cmd.Context()
 	if standby, _ := node.HoldsStandby(p.Config.DataDir); standby {
-		return cmdutil.WithHint(errors.New("the service runs a standby, not a member"), "a standby becomes a cluster with `holdfast follow take-over`")
+		return cmdutil.WithHint(errors.New("the service runs a standby, not a member"), "to fail over to the standby, run `holdfast follow take-over`")
 	}
-	// The member checks this at its start too. Checking now avoids stopping a healthy member.
+	// The member also checks this at startup. Checking now avoids stopping a healthy member.
 	if s, err := p.status(ctx); err == nil {
 		if err := refuseForce(s); err != nil {
 			return err
@@ -67,12 +67,12 @@ func (p *Service) force(cmd *cobra.Command) error {
 	}
 	err := p.Restart(ctx, service.Once{Flag: "--force-new-cluster"})
 	if errors.Is(err, service.ErrStillStarting) {
-		return cmdutil.WithHint(errors.New("interrupted: the service may have removed the other members already"), "`holdfast status` lists the members")
+		return cmdutil.WithHint(errors.New("interrupted: the service may have removed the other members already"), "run `holdfast status` to list the members")
 	}
 	if err != nil {
 		return err
 	}
-	// The flag counts again only after a start without it.
+	// Restart without the flag, because it can take effect again only after such a start.
 	var alone *node.Status
 	if err = p.Restart(ctx, service.Once{}); err == nil {
 		err = awaitService(ctx, p.Serves(func(s *node.Status) error {
@@ -83,18 +83,18 @@ func (p *Service) force(cmd *cobra.Command) error {
 		}))
 	}
 	if err != nil {
-		return cmdutil.WithHint(fmt.Errorf("the service was started with --force-new-cluster, but was not seen serving alone: %v", err), "check it with `holdfast status` and `journalctl -u holdfast`")
+		return cmdutil.WithHint(fmt.Errorf("the service was started with --force-new-cluster, but did not become ready as the only member: %v", err), "check it with `holdfast status` and `journalctl -u holdfast`")
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s runs the only member of cluster %s, at revision %d\nwrites that only the other members had are lost\n%s",
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is running the only member of cluster %s, at revision %d\nwrites that existed only on the other members are lost\n%s",
 		service.Name, alone.Cluster, alone.Revision, AddMembersHint)
 	return err
 }
 
-// refuseForce returns an error if the member with status s reaches another member.
+// refuseForce returns an error if s shows that another member is reachable.
 func refuseForce(s *node.Status) error {
 	for _, m := range s.Members {
 		if m.ID != s.Member && m.Answers {
-			return cmdutil.WithHint(fmt.Errorf("--force-new-cluster is refused: member %q answers; nothing was changed", m.Name),
+			return cmdutil.WithHint(fmt.Errorf("--force-new-cluster is refused: another member of the cluster is running (%q); nothing was changed", m.Name),
 				"while a majority of the members remains, replace the lost members instead. If the majority is lost permanently, stop every other member first")
 		}
 	}
@@ -103,13 +103,14 @@ func refuseForce(s *node.Status) error {
 
 // AddMembersHint tells the user how to add the other hosts to a cluster of one member.
 const AddMembersHint = `
-add each other host: run "holdfast token create > token" here, and there:
+to add a host, run "holdfast token create > token" here, and on that host:
   holdfast server --service --join-file token
 `
 
-// join has the service join a cluster as a new member.
+// join starts the service as a new member of the cluster that issued token.
 func (p *Service) join(cmd *cobra.Command, r *Replacement, token string) error {
-	// The token applies to one start only. Ctrl-C or a reboot can lead to a start without it.
+	// The token applies to only one start, and Ctrl-C or a reboot can cause a start without it.
+	// Reserve the directory so that such a start does not bootstrap a new cluster.
 	data, err := datadir.Open(r.Config, datadir.System(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		return err
@@ -120,14 +121,14 @@ func (p *Service) join(cmd *cobra.Command, r *Replacement, token string) error {
 	var joined *node.Status
 	err = r.Commit(cmd.Context(), service.Once{Variable: "HOLDFAST_JOIN=" + token}, p.Serves(func(s *node.Status) error {
 		if joined = s; len(s.Members) < 2 {
-			return errors.New("the member is alone in its cluster")
+			return errors.New("the cluster has no other members")
 		}
 		return nil
 	}))
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "%s runs a member of cluster %s, which has %d members; %s\n", service.Name, joined.Cluster, len(joined.Members), joined.Quorum.Text)
+	fmt.Fprintf(cmd.OutOrStdout(), "%s is running a member of cluster %s, which has %d members; %s\n", service.Name, joined.Cluster, len(joined.Members), joined.Quorum.Text)
 	r.PrintPrevious(cmd.OutOrStdout())
 	return nil
 }

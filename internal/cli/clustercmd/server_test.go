@@ -63,7 +63,7 @@ func TestStopDuringTheStart(t *testing.T) {
 	c.Bootstrap.State, c.Bootstrap.InitialCluster = "existing", c.Name+"="+c.Listen.Peer.String()+",other="+url()
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
-	if err := serve(ctx, c, node.System(slog.New(slog.NewTextHandler(log, nil)))); err != nil || !strings.Contains(log.String(), "stopped during the start") {
+	if err := serve(ctx, c, node.System(slog.New(slog.NewTextHandler(log, nil)))); err != nil || !strings.Contains(log.String(), "stopped during startup") {
 		t.Errorf("%v\n%s", err, log)
 	}
 }

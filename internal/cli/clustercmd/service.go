@@ -23,7 +23,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/service"
 )
 
-// The configuration file and the sealing key of the unit that the packages install.
+// These are the paths of the configuration file and the KEK of the packaged systemd unit.
 const (
 	packagedConfig = "/etc/holdfast/holdfast.yaml"
 	packagedKey    = "/etc/holdfast/sealing.key"
@@ -32,12 +32,12 @@ const (
 // Service is the member or standby that holdfast.service runs. Commands with --service change it.
 type Service struct {
 	*service.Unit
-	Config    *config.Config // as the unit's command line yields it
+	Config    *config.Config // derived from the unit's command line
 	orStandby bool           // the unit can run a standby
 }
 
-// WithService calls f with the service of this host. The unit's own settings apply, so it refuses
-// the flags of a member, except those in allowed.
+// WithService calls f with the service on this host. The unit's own settings apply, so WithService
+// rejects all server flags that are not in allowed.
 func WithService(cmd *cobra.Command, allowed []string, f func(*Service) error) (err error) {
 	member := pflag.NewFlagSet("", pflag.ContinueOnError)
 	new(serverFlags).define(member, config.Server())
@@ -59,12 +59,13 @@ func WithService(cmd *cobra.Command, allowed []string, f func(*Service) error) (
 	defer func() { err = errors.Join(err, unit.Close()) }()
 	p := &Service{Unit: unit}
 	if p.Config, p.orStandby, err = unitConfig(unit.Args[1:], unit.WorkingDir); err != nil {
-		return fmt.Errorf("the settings of %s: %v", service.Name, err) // not a usage error of this command
+		return fmt.Errorf("reading the settings of %s: %v", service.Name, err) // not a usage error of this command
 	}
 	return f(p)
 }
 
-// unitConfig returns the configuration of `holdfast server` with args, started in dir.
+// unitConfig returns the configuration that `holdfast server` would use if started with args in
+// dir.
 func unitConfig(args []string, dir string) (c *config.Config, orStandby bool, err error) {
 	cmd, flags, f, s := &cobra.Command{}, config.Server(), serverFlags{}, serviceFlags{}
 	f.define(cmd.Flags(), flags)
@@ -85,10 +86,10 @@ func unitConfig(args []string, dir string) (c *config.Config, orStandby bool, er
 	if c, err = f.load(cmd, flags); err != nil {
 		return nil, false, err
 	}
-	// ~ is the home directory of the unit's user, not that of root, who runs this command.
+	// A ~ refers to the home directory of the unit's user, but this command runs as root.
 	if err := c.EachPath(func(path *string) error {
 		if _, err := os.Stat(absolute(*path)); err != nil && strings.HasPrefix(*path, "~") {
-			return fmt.Errorf("%s depends on the user who reads it: write the full path", *path)
+			return fmt.Errorf("%s depends on the user who reads it; use an absolute path", *path)
 		}
 		return nil
 	}); err != nil {
@@ -121,7 +122,8 @@ func (p *Service) status(ctx context.Context) (*node.Status, error) {
 	return s, adminclient.New(cmdutil.ClientOptions(c)).Status(ctx, s)
 }
 
-// content describes what the service's data directory contains. It is empty if there is nothing.
+// content describes the contents of the service's data directory. It returns "" if the directory is
+// empty or does not exist.
 func (p *Service) content(ctx context.Context) string {
 	if names, err := os.ReadDir(p.Config.DataDir); len(names) == 0 && (err == nil || errors.Is(err, os.ErrNotExist)) {
 		return ""
@@ -131,12 +133,12 @@ func (p *Service) content(ctx context.Context) string {
 	}
 	s, err := p.status(ctx)
 	if err != nil {
-		return "the data of a member that does not answer"
+		return "the data of a member that is not responding"
 	}
 	return fmt.Sprintf("a running member of cluster %s (members: %d, revision: %d)", s.Cluster, len(s.Members), s.Revision)
 }
 
-// agree returns nil if the service has no data, or if the operator agrees to set it aside.
+// agree returns nil if the service has no data, or if the operator agrees to move the data aside.
 func (p *Service) agree(cmd *cobra.Command, replace bool) error {
 	if replace {
 		return nil
@@ -155,14 +157,14 @@ func (p *Service) agree(cmd *cobra.Command, replace bool) error {
 // Replacement is a new data directory for the service.
 type Replacement struct {
 	*service.Stage
-	Config   *config.Config // the service's, with the new directory
-	previous string         // after commit: where the previous data is; empty if there was none
+	Config   *config.Config // the service's configuration, with the new directory
+	previous string         // location of the previous data, if any; set by Commit
 }
 
 // Replace calls f with an empty data directory. The service is not changed unless f commits it.
 func (p *Service) Replace(cmd *cobra.Command, agreed bool, f func(*Replacement) error) (err error) {
 	if p.Config.Joins() {
-		return cmdutil.WithHint(errors.New("the service is configured to join a cluster"), "remove the join token from its configuration: a member does not need it after joining")
+		return cmdutil.WithHint(errors.New("the service is configured to join a cluster"), "remove the join token from its configuration; a member does not need the token after joining")
 	}
 	if err := p.useKey(cmd.Context()); err != nil {
 		return err
@@ -180,7 +182,7 @@ func (p *Service) Replace(cmd *cobra.Command, agreed bool, f func(*Replacement) 
 	return f(&Replacement{Stage: stage, Config: &c})
 }
 
-// useKey makes the service's sealing key available to this process.
+// useKey makes the service's KEK available to this process.
 func (p *Service) useKey(ctx context.Context) error {
 	switch kind, at, _ := strings.Cut(p.Config.Seal.KEK, ":"); {
 	case kind == "credential":
@@ -190,12 +192,12 @@ func (p *Service) useKey(ctx context.Context) error {
 		}
 		return os.Setenv("CREDENTIALS_DIRECTORY", dir)
 	case (kind == "file" || kind == "passphrase-file") && filepath.IsAbs(at) && !datadir.Within(p.Config.DataDir, at):
-		if _, err := os.Stat(at); err != nil { // a key that root creates would be unreadable for the service
-			return fmt.Errorf("the sealing key of %s: %w", service.Name, err)
+		if _, err := os.Stat(at); err != nil { // the service could not read a key created by root
+			return fmt.Errorf("checking the key encryption key (KEK) of %s: %w", service.Name, err)
 		}
 		return nil
 	}
-	return cmdutil.WithHint(fmt.Errorf("--service cannot use the sealing key %q", p.Config.Seal.KEK),
+	return cmdutil.WithHint(fmt.Errorf("--service cannot use the key encryption key (KEK) %q", p.Config.Seal.KEK),
 		"set seal.kek to credential:sealing-key in "+packagedConfig+", or to an absolute path outside the data directory")
 }
 
@@ -215,10 +217,11 @@ func (r *Replacement) Commit(ctx context.Context, once service.Once, observe fun
 	if r.previous != "" {
 		done += ", and the previous data is in " + r.previous
 	}
-	return cmdutil.WithHint(fmt.Errorf("%s, but it was not seen working: %v", done, err), "check it with `systemctl status holdfast` and `journalctl -u holdfast`")
+	return cmdutil.WithHint(fmt.Errorf("%s, but the service did not become ready: %v", done, err), "check it with `systemctl status holdfast` and `journalctl -u holdfast`")
 }
 
-// awaitService calls observe until it succeeds, and returns its last error after joinedLimit.
+// awaitService calls observe until it succeeds. If joinTimeout elapses first, it returns the last
+// error.
 func awaitService(ctx context.Context, observe func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, joinedLimit)
 	defer cancel()
@@ -235,8 +238,8 @@ func awaitService(ctx context.Context, observe func(context.Context) error) erro
 	}
 }
 
-// Serves returns a check that the service's member votes in a cluster with a leader, and that ok
-// accepts its status.
+// Serves returns a function that checks that the service's member is a voter, that its cluster has
+// a leader, and that ok accepts its status.
 func (p *Service) Serves(ok func(*node.Status) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		s, err := p.status(ctx)
@@ -244,7 +247,7 @@ func (p *Service) Serves(ok func(*node.Status) error) func(context.Context) erro
 		case err != nil:
 			return err
 		case s.Leader == "" || s.Learner:
-			return errors.New("the member has no leader or does not vote yet")
+			return errors.New("the member has no leader or is not a voter yet")
 		}
 		return ok(s)
 	}
@@ -272,8 +275,8 @@ func ServiceDefaults() *config.Config {
 	return c
 }
 
-// IsServiceDir reports whether dir is the data directory of unit, and only the service has its key.
-// unit may be nil.
+// IsServiceDir reports whether dir is the data directory of unit and its KEK is available only to
+// the service. unit may be nil.
 func IsServiceDir(dir string, unit *config.Config) bool {
 	abs, err := filepath.Abs(dir)
 	return err == nil && unit != nil && abs == filepath.Clean(unit.DataDir) && strings.HasPrefix(unit.Seal.KEK, "credential:")

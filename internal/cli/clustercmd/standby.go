@@ -6,14 +6,16 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-// NewStandby returns the command `holdfast standby`, whose subcommands are aliases of those of
-// `holdfast follow`.
+// NewStandby returns the command `holdfast standby`. Its subcommands are aliases of `holdfast
+// follow` and its subcommands.
 func NewStandby() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "standby", Short: "Run a standby for disaster recovery, and fail over to it",
-		Long: `A standby keeps a copy of a cluster at another site. It is not a member and does
-not count toward quorum. Promoting it makes it the first member of a new
-cluster. These commands are aliases of "holdfast follow" and its subcommands.`,
+		Long: `Run a standby for disaster recovery and failover. A standby keeps a copy of a
+cluster at another site. It is not a member and does not count toward quorum.
+When you promote it, it becomes the first member of a new cluster.
+
+These commands are aliases of "holdfast follow" and its subcommands.`,
 		Example: `  holdfast standby run --context production --data-dir standby.data
   holdfast standby status --data-dir standby.data
   holdfast standby promote --data-dir standby.data`,

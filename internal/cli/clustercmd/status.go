@@ -21,14 +21,21 @@ func NewStatus() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the health of the cluster and any problems",
-		Long: `Show the problems that you have to solve, and then the status of a member and its cluster: members, which of them answer and how
-many more may fail, leader, revision and size, how the data directory is sealed, certificates and when they expire, and every
-weakening in force.
+		Long: `Show the health of the cluster. The output starts with any problems and their
+remedies, followed by:
 
-The member that answers also contacts the others. If it cannot reach any, the command tries the other endpoints.
+  - the members, which of them are reachable, and how many more can fail
+  - the leader, the revision and the database size
+  - the state of encryption at rest
+  - the certificates and their expiry dates
+  - any insecure settings
 
---check is for monitoring and scripts: it prints only the problems, and exits with 1 if there is one or if no member answers.
---output json prints everything as JSON; its field names are stable.`,
+The queried member also contacts the other members. If it cannot reach any of
+them, the command tries the other endpoints.
+
+Use --check for monitoring and scripts. It prints only the problems, and exits
+with status 1 if there are any or if no member responds. --output json prints
+the full status with stable field names.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast status
 
@@ -60,21 +67,21 @@ The member that answers also contacts the others. If it cannot reach any, the co
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	cmdutil.AddOutputFlag(cmd, &output)
-	cmd.Flags().BoolVar(&check, "check", false, "print only problems that you have to solve, and exit with 1 if there is one")
+	cmd.Flags().BoolVar(&check, "check", false, "print only problems, and exit with status 1 if there are any")
 	return cmd
 }
 
-// printNeeds prints the problems that an operator has to solve.
+// printNeeds prints the problems that require operator action.
 func printNeeds(w io.Writer, s *node.Status) error {
 	switch {
 	case s.Quorum.Voters == 0:
-		_, err := fmt.Fprintln(w, "the member that answered is of a release that does not say what needs you: update it")
+		_, err := fmt.Fprintln(w, "the queried member runs an earlier release that does not report problems; upgrade it")
 		return err
 	case len(s.Needs) == 0:
-		_, err := fmt.Fprintf(w, "nothing needs you; %s\n", s.Quorum.Text)
+		_, err := fmt.Fprintf(w, "no problems found; %s\n", s.Quorum.Text)
 		return err
 	}
-	fmt.Fprintln(w, "this needs you:")
+	fmt.Fprintln(w, "problems:")
 	for _, n := range s.Needs {
 		if _, err := fmt.Fprintf(w, "  ! %s\n    %s\n", n.What, n.Remedy); err != nil {
 			return err
@@ -89,7 +96,7 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 		return err
 	}
 	for _, a := range s.Advice {
-		fmt.Fprintf(w, "worth doing: %s\n    %s\n", a.What, a.Remedy)
+		fmt.Fprintf(w, "recommendation: %s\n    %s\n", a.What, a.Remedy)
 	}
 	fmt.Fprintln(w)
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
@@ -108,22 +115,22 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 	line("revision", "%d (term %d, index %d, applied %d)", s.Revision, s.Term, s.RaftIndex, s.AppliedIndex)
 	line("size", "%s in use, %s on disk, quota %s", bytesOf(s.SizeInUse), bytesOf(s.Size), bytesOf(s.Quota))
 	line("connections", "%d", s.Connections)
-	line("sealing", "key %s, generation %d, opened by %s", s.Sealing.Fingerprint, s.Sealing.Generation, s.Sealing.Key)
+	line("encryption", "key %s, generation %d, unlocked by %s", s.Sealing.Fingerprint, s.Sealing.Generation, s.Sealing.Key)
 	line("", "%s", s.Sealing.Protects)
 	line("", "key slots: %s", strings.Join(s.Sealing.Slots, ", "))
 	if b := s.Backups; b != nil && b.Schedule != nil {
 		line("backups", "to %s", b.Schedule.To)
 		if b.Progress != nil {
-			line("", "newest whole state %s, covered until %s", cmdutil.FormatTime(b.Progress.State), cmdutil.FormatTime(b.Progress.Covered))
+			line("", "latest full backup %s, covered until %s", cmdutil.FormatTime(b.Progress.State), cmdutil.FormatTime(b.Progress.Covered))
 		}
 	}
 	for i, t := range s.Audit {
 		key, state := "", fmt.Sprintf("sent up to event %d", t.Sent)
 		if i == 0 {
-			key = "audit record"
+			key = "audit log"
 		}
-		if t.Error != "" || t.Since != nil && now.Sub(*t.Since) > 5*time.Second { // events that have just come are on their way
-			state += fmt.Sprintf(", %d wait", t.Pending)
+		if t.Error != "" || t.Since != nil && now.Sub(*t.Since) > 5*time.Second { // very recent events are still in transit
+			state += fmt.Sprintf(", %d pending", t.Pending)
 		}
 		if t.Error != "" {
 			state += ": " + cmdutil.Printable(t.Error)
@@ -131,7 +138,7 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 		line(key, "to %s, %s", t.Target, state)
 	}
 	if s.Damage > 0 {
-		line("DAMAGE", "the scrub has found %d damaged files; see the log", s.Damage)
+		line("CORRUPTION", "the scrub found %d corrupt files; see the log", s.Damage)
 	}
 	for _, a := range s.Alarms {
 		line("ALARM", "%s", a)
@@ -163,7 +170,7 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 	if err := tw.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintln(w, "\nweakenings in force")
+	fmt.Fprintln(w, "\ninsecure settings")
 	if len(s.Weakenings) == 0 {
 		fmt.Fprintln(w, "  none")
 	}
@@ -173,21 +180,21 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 	return nil
 }
 
-// heard returns the text that says whether a member answers.
+// heard describes whether m is reachable.
 func heard(s *node.Status, m node.StatusMember) string {
 	switch {
-	case s.Quorum.Voters == 0: // an older release does not know
+	case s.Quorum.Voters == 0: // earlier releases do not report reachability
 		return ""
 	case m.Repairs:
-		return "replaces its damaged state by that of another member"
+		return "repairing its corrupt state from another member"
 	case m.ID == s.Member:
-		return "was asked"
+		return "queried member"
 	case m.Answers:
-		return "answers"
+		return "reachable"
 	case m.LastHeard != nil:
-		return "DOES NOT ANSWER since " + m.LastHeard.UTC().Format("2006-01-02 15:04:05 UTC")
+		return "UNREACHABLE since " + m.LastHeard.UTC().Format("2006-01-02 15:04:05 UTC")
 	}
-	return "DOES NOT ANSWER"
+	return "UNREACHABLE"
 }
 
 func printCertificates(tw *tabwriter.Writer, s *node.Status, now time.Time) {
@@ -196,9 +203,9 @@ func printCertificates(tw *tabwriter.Writer, s *node.Status, now time.Time) {
 	}
 	fmt.Fprintln(tw, "\ncertificates")
 	for _, c := range s.Certificates {
-		renews := "replace it in time"
+		renews := "needs manual renewal"
 		if c.RenewsItself {
-			renews = "renews itself"
+			renews = "renews automatically"
 		}
 		left := c.NotAfter.Sub(now)
 		state := fmt.Sprintf("%d days left", int(left.Hours()/24))
@@ -209,7 +216,7 @@ func printCertificates(tw *tabwriter.Writer, s *node.Status, now time.Time) {
 	}
 }
 
-// bytesOf returns a size as text.
+// bytesOf formats a size in binary units. It returns "none" for a negative size.
 func bytesOf(n int64) string {
 	if n < 0 {
 		return "none"

@@ -26,15 +26,20 @@ func NewToken() *cobra.Command {
 	create := &cobra.Command{
 		Use:   "create",
 		Short: "Create a join token",
-		Long: `Create a join token. It pins the cluster's root certificate and contains a secret that admits one member, once. The cluster
-stores only its hash. Copy it to the other host in a secure way, as a file.
+		Long: `Create a join token. The token pins the cluster's root certificate and contains
+a single-use secret that admits one member. The cluster stores only a hash of
+the secret. Copy the token to the new host securely, as a file.
 
-A member that runs already, and that nobody has used, joins with "holdfast join --token-file token".
+If the new host is already running an unused member, join it with:
 
---join TOKEN works too, but other users of that host can see arguments.
+  holdfast join --token-file token
 
-If a member does not answer, a host that joins with the token under its name or its address takes its place for good. The command then names
-that member. A host has the name of its machine unless --name gives it another one.`,
+The server also accepts --join TOKEN, but other users of that host can see
+arguments.
+
+If a member is unreachable, a host that joins with the same name or address
+replaces that member permanently. This command warns about each unreachable
+member. A member's name is its host name, unless --name overrides it.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast token create --ttl 12h > token
 
@@ -42,7 +47,7 @@ that member. A host has the name of its machine unless --name gives it another o
   holdfast server --join-file token`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if ttl < time.Second {
-				return cmdutil.UsageError(fmt.Errorf("--ttl %s: at least a second", ttl))
+				return cmdutil.UsageError(fmt.Errorf("--ttl %s: must be at least 1s", ttl))
 			}
 			var answer admintypes.TokenAnswer
 			if err := cmdutil.Call(cmd.Context(), &t, "tokens", map[string]int64{"ttl": int64(ttl / time.Second)}, &answer); err != nil {
@@ -58,26 +63,27 @@ that member. A host has the name of its machine unless --name gives it another o
 			if err := cmdutil.PrintCredential(cmd.Context(), cmd.OutOrStdout(), "join token", text); err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "admits one member until %s; on that host: holdfast server --join-file FILE with the line above; if a member runs there that nobody has used: holdfast join --token-file FILE\n", answer.Expires.Local().Format(time.RFC1123))
+			fmt.Fprintf(cmd.ErrOrStderr(), "the token admits one member until %s\nsave it to a file on the new host and run: holdfast server --join-file FILE\nif that host already runs an unused member: holdfast join --token-file FILE\n", answer.Expires.Local().Format(time.RFC1123))
 			if token, err := certs.ParseToken(answer.Token); err == nil && onlyHere(token.Endpoints) {
-				fmt.Fprintf(cmd.ErrOrStderr(), "it leads to %s, which other hosts do not reach: for them start this member with --advertise-host NAME first, and make another token then\n", strings.Join(token.Endpoints, ", "))
+				fmt.Fprintf(cmd.ErrOrStderr(), "the token points to %s, which other hosts cannot reach. To add other hosts, restart this member with --advertise-host NAME and create a new token\n", strings.Join(token.Endpoints, ", "))
 			}
 			for _, id := range slices.Sorted(maps.Keys(answer.Silent)) {
 				name := cmdutil.ShellQuote(answer.Silent[id])
-				fmt.Fprintf(cmd.ErrOrStderr(), "CAUTION: %s (%s) does not answer. A host that joins with this token under that name, or at that address, takes its place for good. "+
-					"Start it with --name %s if you want that, with another --name if not\n", name, id, name)
+				fmt.Fprintf(cmd.ErrOrStderr(), "CAUTION: %s (%s) is unreachable. A host that joins with this token and has the same name or address replaces that member permanently. "+
+					"To replace it, start the new member with --name %s; otherwise, use a different --name\n", name, id, name)
 			}
 			return nil
 		},
 	}
 	cmdutil.AddResultFlag(create)
 	t.AddFlags(create)
-	cmdutil.DurationVar(create.Flags(), &ttl, "ttl", time.Hour, "how long the token is valid, such as 12h or 7d, at most 30d")
+	cmdutil.DurationVar(create.Flags(), &ttl, "ttl", time.Hour, "lifetime of the token, such as 12h or 7d (at most 30d)")
 	cmd.AddCommand(create)
 	return cmd
 }
 
-// onlyHere reports whether all endpoints, each HOST:PORT, are on loopback.
+// onlyHere reports whether all endpoints are loopback addresses. Each endpoint has the form
+// HOST:PORT.
 func onlyHere(endpoints []string) bool {
 	return !slices.ContainsFunc(endpoints, func(e string) bool {
 		host, _, err := net.SplitHostPort(e)

@@ -16,20 +16,23 @@ func NewUpgrade() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "upgrade",
 		Short: "Check and finish a rolling upgrade",
-		Long: `Members are upgraded one after the other. For a day after the last one, new features of the log and the state are not used, so
-that every member can go back to the earlier version. Then the feature level is raised, and no member can go back.
+		Long: `Check and finish a rolling upgrade. Upgrade the members one at a time. For one
+day after the last member is upgraded, new log and state features are not used,
+so that you can downgrade any member. The cluster then raises its feature level,
+and a downgrade is no longer possible.
 
-For a cluster of Consul agents, give the HTTP address of a server: --endpoints http://127.0.0.1:8500`,
-		Example: `  # Before you restart each member, check that the others keep the quorum.
+For a cluster of Consul agents, specify the HTTP address of a server, such as
+--endpoints http://127.0.0.1:8500.`,
+		Example: `  # Before you restart each member, check that the cluster will keep quorum.
   holdfast upgrade check
 
-  # Show until when a downgrade is possible, or end that period now.
+  # Show the deadline for a downgrade, or finish the upgrade now.
   holdfast upgrade status
   holdfast upgrade finish`,
 	}
 	var t cmdutil.Target
 	status := &cobra.Command{
-		Use: "status", Short: "Show the feature level, and until when members can go back", Args: cobra.NoArgs,
+		Use: "status", Short: "Show the feature level and the deadline for a downgrade", Args: cobra.NoArgs,
 		Example: "  holdfast upgrade status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s admintypes.UpgradeStatus
@@ -46,16 +49,18 @@ For a cluster of Consul agents, give the HTTP address of a server: --endpoints h
 	}
 	cmdutil.AddResultFlag(status)
 	finish := &cobra.Command{
-		Use: "finish", Short: "Raise the feature level now: no member can go back to the earlier version", Args: cobra.NoArgs,
-		Long: `Raise the feature level now, if every member runs this version. From then on new features are used, and the earlier version
-refuses the members' data directories. Only admins may do this.`,
+		Use: "finish", Short: "Raise the feature level now, which prevents a downgrade", Args: cobra.NoArgs,
+		Long: `Finish a rolling upgrade by raising the feature level now. Every member must be
+running this version. Afterward, the cluster uses the new features, and the
+earlier version rejects the members' data directories. This command requires
+admin permissions.`,
 		Example: "  holdfast upgrade finish",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s admintypes.UpgradeStatus
 			if err := cmdutil.Call(cmd.Context(), &t, "upgrade/finish", struct{}{}, &s); err != nil {
 				return err
 			}
-			return cmdutil.PrintResult(cmd, s, "feature level %d is in force on every member\n", s.FeatureLevel)
+			return cmdutil.PrintResult(cmd, s, "feature level %d is active on every member\n", s.FeatureLevel)
 		},
 	}
 	cmdutil.AddResultFlag(finish)
@@ -72,11 +77,11 @@ func printUpgrade(w io.Writer, u *admintypes.UpgradeInfo) {
 	switch {
 	case u == nil:
 	case u.Until != nil:
-		fmt.Fprintf(w, "upgraded: members can go back to the former version until %s, then feature level %d comes; sooner with `holdfast upgrade finish`\n", u.Until.Local().Format(time.RFC1123), u.Level)
+		fmt.Fprintf(w, "upgraded: a downgrade is possible until %s, when feature level %d takes effect; to activate it now, run `holdfast upgrade finish`\n", u.Until.Local().Format(time.RFC1123), u.Level)
 	default:
-		fmt.Fprintf(w, "being upgraded: feature level %d waits for these members, which run an earlier version or have not started yet:\n", u.Level)
+		fmt.Fprintf(w, "upgrade in progress: feature level %d is waiting for these members, which run an earlier version or have not started yet:\n", u.Level)
 		for i, id := range u.Waiting {
-			if i < len(u.Names) && u.Names[i] != "" { // members of earlier versions send no names
+			if i < len(u.Names) && u.Names[i] != "" { // earlier versions do not send names
 				id += "  " + u.Names[i]
 			}
 			fmt.Fprintf(w, "  %s\n", id)

@@ -16,13 +16,16 @@ func newUpgradeCheck() *cobra.Command {
 	var t cmdutil.Target
 	var wait time.Duration
 	cmd := &cobra.Command{
-		Use: "check", Short: "Check that the cluster keeps its quorum while one member is restarted", Args: cobra.NoArgs,
-		Long: `Check that the cluster keeps its quorum while one of its members is restarted. The exit code is 1 if another member does not answer
-and the cluster cannot lose one more. A cluster of one or two members always pauses while one of them is restarted: that is no reason to
-refuse.
+		Use: "check", Short: "Check that one member can restart without losing quorum", Args: cobra.NoArgs,
+		Long: `Check that the cluster will keep quorum while one member restarts during a
+rolling upgrade. The command exits with status 1 if another member is
+unreachable and the cluster cannot tolerate one more failure. A cluster of one
+or two members always pauses during a restart, so that alone does not fail the
+check.
 
-The packages ask this before they restart a member with its new version. With --wait the command waits for the members that do not answer:
-they may be starting again themselves.`,
+The packages run this check before they restart a member with a new version.
+With --wait, the command waits for unreachable members, which may be restarting
+too.`,
 		Example: "  holdfast upgrade check --wait 1m && systemctl restart holdfast",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			members, err := t.Client()
@@ -43,12 +46,12 @@ they may be starting again themselves.`,
 	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
-	cmdutil.DurationVar(cmd.Flags(), &wait, "wait", 0, "how long to wait for members that do not answer")
+	cmdutil.DurationVar(cmd.Flags(), &wait, "wait", 0, "how long to wait for unreachable members")
 	return cmd
 }
 
-// awaitSpare asks for the status, again after each pause, until the cluster can do without one member. After limit it returns the last reason
-// why it cannot.
+// awaitSpare polls the status at intervals of pause until the cluster can tolerate the loss of one
+// member. If limit elapses first, it returns the last error.
 func awaitSpare(ctx context.Context, limit, pause time.Duration, ask func(context.Context) (node.Status, error)) error {
 	end := time.After(limit)
 	for {
@@ -69,12 +72,13 @@ func awaitSpare(ctx context.Context, limit, pause time.Duration, ask func(contex
 	}
 }
 
-// spare returns an error if a restart of one member would end the quorum although other members could prevent that.
+// spare returns an error if restarting one member would break quorum only because other members are
+// unreachable.
 func spare(s *node.Status) error {
 	q := s.Quorum
 	if s.Learner || q.Answer == q.Voters || q.Answer != q.Needed {
-		return nil // without a quorum there is nothing to lose
+		return nil // this includes a cluster that has already lost quorum
 	}
-	return cmdutil.WithHint(fmt.Errorf("%d of %d voting members answer, and %d are needed: without one more, writes would stop", q.Answer, q.Voters, q.Needed),
-		"first bring back the members that do not answer: `holdfast status` names them")
+	return cmdutil.WithHint(fmt.Errorf("%d of %d voting members are reachable and quorum requires %d: restarting a member would stop writes", q.Answer, q.Voters, q.Needed),
+		"bring the unreachable members back first; run `holdfast status` to list them")
 }
