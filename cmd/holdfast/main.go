@@ -8,8 +8,9 @@ import (
 	"holdfast.dev/holdfast/internal/cli"
 )
 
-// builtFrom is the source revision of a packaged binary. The linker sets it: what the go command writes by itself also depends on the tags of
-// the clone, and the same revision has to give the same bits.
+// builtFrom is the source revision of a packaged binary, set by the linker. The version information
+// that the go command embeds also depends on the tags in the clone, which would make builds of the
+// same revision differ.
 var builtFrom = ""
 
 func main() { os.Exit(cli.Main(builtFrom)) }

@@ -29,17 +29,26 @@ func newCompletion() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "completion bash|zsh|fish|powershell",
 		Short: "Print the completion script for a shell",
-		Long: `Print the script that completes holdfast's commands in your shell: commands and flags, all of ctl, and the names of contexts,
-authorities, profiles, certificates and members. Names come from the cluster of the context, if it answers within a second.
+		Long: `Print the shell completion script for holdfast. It completes commands and flags,
+including those of ctl, and the names of contexts, CAs, profiles, certificates
+and members. Names are fetched from the cluster of the client context if it
+responds within a second.
 
-These lines put it in place, for the shells that start from then on:
+To install the script for new shells, run the command for your shell.
 
-  bash        holdfast completion bash > ~/.local/share/bash-completion/completions/holdfast
-              (make the directory first; it needs the package bash-completion)
-  zsh         holdfast completion zsh > "${fpath[1]}/_holdfast"
-              (in ~/.zshrc: autoload -U compinit; compinit)
-  fish        holdfast completion fish > ~/.config/fish/completions/holdfast.fish
-  PowerShell  holdfast completion powershell >> $PROFILE`,
+bash (requires the bash-completion package):
+  dir=~/.local/share/bash-completion/completions
+  mkdir -p "$dir"
+  holdfast completion bash > "$dir/holdfast"
+
+zsh (requires "autoload -U compinit; compinit" in ~/.zshrc):
+  holdfast completion zsh > "${fpath[1]}/_holdfast"
+
+fish:
+  holdfast completion fish > ~/.config/fish/completions/holdfast.fish
+
+PowerShell:
+  holdfast completion powershell >> $PROFILE`,
 		Args: cobra.ExactArgs(1), ValidArgs: []string{"bash", "zsh", "fish", "powershell"}, DisableFlagsInUseLine: true,
 		Example: `  # Enable completions in the current bash session.
   source <(holdfast completion bash)
@@ -63,20 +72,22 @@ These lines put it in place, for the shells that start from then on:
 				}
 				return root.GenPowerShellCompletionWithDesc(out)
 			}
-			return cmdutil.UsageError(fmt.Errorf("unknown shell %q: bash, zsh, fish or powershell", args[0]))
+			return cmdutil.UsageError(fmt.Errorf("unknown shell %q: expected bash, zsh, fish or powershell", args[0]))
 		},
 	}
-	cmd.Flags().BoolVar(&plain, "no-descriptions", false, "complete without descriptions")
+	cmd.Flags().BoolVar(&plain, "no-descriptions", false, "omit the descriptions from completions")
 	return cmd
 }
 
-// completer returns what can follow args on the command line of cmd. A description may stand behind a tab.
+// completer returns the candidates for the word that follows args on the command line of cmd. Each
+// candidate may be followed by a tab and a description.
 type completer func(ctx context.Context, cmd *cobra.Command, args []string) []string
 
-// completeLimit is how long completing may take. A shell waits for it.
+// completeLimit is the timeout for a completion. It is short because the shell blocks until the
+// completion returns.
 const completeLimit = 800 * time.Millisecond
 
-// function returns f for cobra. It never fails: there are no completions then.
+// function adapts f to cobra. After an error or a timeout, it returns no completions.
 func (f completer) function() cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(context.Background(), completeLimit)
@@ -92,7 +103,7 @@ func (f completer) function() cobra.CompletionFunc {
 	}
 }
 
-// first limits f to the first argument.
+// first returns a completer that applies f only to the first argument.
 func (f completer) first() completer {
 	return func(ctx context.Context, cmd *cobra.Command, args []string) []string {
 		if len(args) > 0 {
@@ -102,7 +113,7 @@ func (f completer) first() completer {
 	}
 }
 
-// addCompletions says for the whole tree what completes arguments and the values of flags.
+// addCompletions registers the completers for the arguments and flag values of all commands.
 func addCompletions(root *cobra.Command) {
 	arguments := map[string]completer{
 		"context use": completer(completeContexts).first(), "context remove": completer(completeContexts).first(),
@@ -129,7 +140,7 @@ func addCompletions(root *cobra.Command) {
 		case path == "ctl":
 			cmd.ValidArgsFunction = completeCtl
 		case cmd.ValidArgs == nil && !cmd.DisableFlagParsing && cmd.Args != nil && cmd.Args(cmd, []string{"x"}) != nil:
-			cmd.ValidArgsFunction = cobra.NoFileCompletions // it takes none
+			cmd.ValidArgsFunction = cobra.NoFileCompletions // the command takes no arguments
 		}
 		cmd.Flags().VisitAll(func(flag *pflag.Flag) {
 			f := flags[flag.Name]
@@ -140,7 +151,7 @@ func addCompletions(root *cobra.Command) {
 				f = func(context.Context, *cobra.Command, []string) []string { return words }
 			}
 			if f != nil {
-				cmd.RegisterFlagCompletionFunc(flag.Name, f.function()) //nolint:errcheck // the flag exists, and has none yet
+				cmd.RegisterFlagCompletionFunc(flag.Name, f.function()) //nolint:errcheck // the flag exists and has no completion function yet
 			}
 		})
 		for _, sub := range cmd.Commands() {
@@ -150,7 +161,8 @@ func addCompletions(root *cobra.Command) {
 	add(root)
 }
 
-// choices returns the words of a flag's usage that consists only of them, such as "text or json": the flag takes one of them.
+// choices returns the allowed values of a flag whose usage only lists them, such as "text or json".
+// It returns nil for any other usage.
 func choices(usage string) []string {
 	words := strings.Split(strings.ReplaceAll(usage, " or ", ", "), ", ")
 	if len(words) < 2 || slices.ContainsFunc(words, func(w string) bool {
@@ -172,7 +184,9 @@ func completeContexts(context.Context, *cobra.Command, []string) (out []string) 
 	return out
 }
 
-// askForNames gets path from the cluster of the context that the command line selects. Whoever names endpoints means another cluster.
+// askForNames requests path from the cluster of the selected client context, and reports whether it
+// succeeded. It sends no request if --endpoints is set, because that flag refers to a different
+// cluster.
 func askForNames(ctx context.Context, cmd *cobra.Command, path string, into any) bool {
 	if f := cmd.Flags().Lookup("endpoints"); f != nil && f.Changed {
 		return false
@@ -202,7 +216,7 @@ func completeAuthorities(ctx context.Context, cmd *cobra.Command, _ []string) (o
 	return out
 }
 
-// completeProfiles returns the profiles that the authority in args has.
+// completeProfiles returns the profiles of the CA that args names.
 func completeProfiles(ctx context.Context, cmd *cobra.Command, args []string) []string {
 	if len(args) > 0 {
 		for _, a := range authorities(ctx, cmd) {
@@ -230,7 +244,7 @@ func completeFindings(context.Context, *cobra.Command, []string) []string { retu
 
 func completeForms(context.Context, *cobra.Command, []string) []string { return certs.FormNames() }
 
-// certificates returns the first certificates that an authority has issued.
+// certificates returns the first page of the certificates that a CA has issued.
 func certificates(ctx context.Context, cmd *cobra.Command, name string) []pkitypes.IssuedInfo {
 	var page pkitypes.IssuedPage
 	if !askForNames(ctx, cmd, cmdutil.AuthorityPath(name, "/certs"), &page) {
@@ -239,7 +253,8 @@ func certificates(ctx context.Context, cmd *cobra.Command, name string) []pkityp
 	return page.Certificates
 }
 
-// completeRevoked returns the authorities, and then the serial numbers of the certificates that the authority has issued.
+// completeRevoked completes the arguments of "ca revoke": first the name of a CA, then the serial
+// number of one of its valid certificates.
 func completeRevoked(ctx context.Context, cmd *cobra.Command, args []string) (out []string) {
 	switch len(args) {
 	case 0:
@@ -269,7 +284,8 @@ func completeCommonNames(ctx context.Context, cmd *cobra.Command, args []string)
 	return out
 }
 
-// commonName returns the common name in a subject as `holdfast ca certs` shows it; empty: there is none.
+// commonName returns the common name in a subject as `holdfast ca certs` prints it, or "" if the
+// subject has none.
 func commonName(subject string) string {
 	dn, err := certs.ParseDN(subject)
 	if err != nil {
@@ -287,7 +303,8 @@ func completeConsul(context.Context, *cobra.Command, []string) []string {
 	return consulcmd.Completions()
 }
 
-// completeCtl lets etcdctl complete its command line. The ids of members are added, which etcdctl does not know.
+// completeCtl delegates completion to etcdctl. It also completes member IDs, which etcdctl does
+// not.
 func completeCtl(_ *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(context.Background(), completeLimit)
 	defer cancel()
@@ -316,12 +333,13 @@ func completeCtl(_ *cobra.Command, args []string, word string) ([]string, cobra.
 	}
 	lines = lines[:len(lines)-1]
 	if len(args) == 0 && strings.HasPrefix("--context", word) && word != "" {
-		lines = append(lines, "--context\tclient context (default: the current one)")
+		lines = append(lines, "--context\tclient context (default: the current context)")
 	}
 	return lines, directive
 }
 
-// memberArgument reports whether the id of a member follows args: then it returns where the command begins, else -1.
+// memberArgument returns the index in args of the etcdctl command that takes a member ID as its
+// next argument, or -1 if there is no such command.
 func memberArgument(args []string) int {
 	n := len(args)
 	switch {
@@ -333,7 +351,8 @@ func memberArgument(args []string) int {
 	return -1
 }
 
-// memberIDs lists the members. flags are those of etcdctl that were given. A user without a password would be asked for it.
+// memberIDs returns the IDs and names of the members. flags are the etcdctl flags on the command
+// line. It never logs in as a user, because etcdctl might prompt for a password.
 func memberIDs(ctx context.Context, context string, flags []string) (out []string) {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, "ETCDCTL_USER=") || strings.HasPrefix(v, "ETCDCTL_WRITE_OUT=")
@@ -365,7 +384,8 @@ func memberIDs(ctx context.Context, context string, flags []string) (out []strin
 	return out
 }
 
-// etcdctl runs etcdctl, which is this binary under that name, without a terminal. It returns what it prints.
+// etcdctl runs this binary under the name etcdctl, without a terminal, and returns its standard
+// output.
 func etcdctl(ctx context.Context, env []string, args ...string) (string, error) {
 	self, err := os.Executable()
 	if err != nil {

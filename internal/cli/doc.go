@@ -1,12 +1,12 @@
-// Package cli assembles the command line of holdfast: the command tree, the help, shell
-// completions and man pages. The commands are in the packages below it, one for each family, and
-// what they share is in package cmdutil. Linked as etcd, consul or etcdctl, the binary behaves as
-// `holdfast etcd`, `holdfast consul` or etcdctl.
+// Package cli assembles the holdfast command line: the command tree, help, shell completions and
+// man pages. Each family of commands is implemented in a subpackage, and their shared code is in
+// package cmdutil. When the binary is invoked as etcd, consul or etcdctl, it behaves like `holdfast
+// etcd`, `holdfast consul` or etcdctl.
 //
-// A new command goes into the package of its family. A new top-level command also needs a line in
-// root.go.
+// To add a command, put it in the package of its family. A new top-level command must also be
+// registered in root.go.
 //
-// Invariants: an error is printed once, with a hint if there is one. The exit code is 0 for
-// success, 1 for failure and 2 for wrong usage. A command fails if its standard output could not be
-// written.
+// An error is printed exactly once, followed by its hint if it has one. The exit code is 0 for
+// success, 1 for failure and 2 for a usage error. A command fails if it cannot write to standard
+// output.
 package cli

@@ -2,9 +2,10 @@ package cli
 
 import "syscall"
 
-// keepOutOfDumps disables core dumps of this process, because its memory contains keys: the kernel writes no core file, passes none to a
-// collector, and lets only root read the memory. It ignores errors, because they should not prevent a start. Child processes may enable core
-// dumps again.
+// keepOutOfDumps disables core dumps of this process, because its memory contains keys. The kernel
+// then writes no core file, passes no dump to a collector, and allows only root to read the process
+// memory. Errors are ignored because they should not prevent startup. Child processes may enable
+// core dumps again.
 func keepOutOfDumps() {
 	limit := syscall.Rlimit{}
 	if err := syscall.Getrlimit(syscall.RLIMIT_CORE, &limit); err == nil {

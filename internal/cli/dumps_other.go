@@ -2,5 +2,6 @@
 
 package cli
 
-// keepOutOfDumps does nothing: docs/SECURITY.md says how to disable core dumps on the host.
+// keepOutOfDumps does nothing on this platform. docs/SECURITY.md explains how to disable core dumps
+// on the host.
 func keepOutOfDumps() {}

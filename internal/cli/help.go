@@ -14,11 +14,12 @@ import (
 )
 
 const (
-	helpWidth  = 80 // columns of the help
-	flagColumn = 28 // where the usage of a flag begins
+	helpWidth  = 80 // maximum width of help text, in columns
+	flagColumn = 28 // column at which a flag's usage starts
 )
 
-// setHelp replaces cobra's help, which wraps nothing and needs a line for each command.
+// setHelp replaces cobra's help output, which does not wrap text and uses a full line for each
+// command.
 func setHelp(root *cobra.Command, groups []commandGroup) {
 	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
 		if cmd.HasParent() {
@@ -30,7 +31,7 @@ func setHelp(root *cobra.Command, groups []commandGroup) {
 	root.InitDefaultHelpCmd()
 	for _, cmd := range root.Commands() {
 		if cmd.Name() == "help" {
-			cmd.Long, cmd.Example = "Show the help of a command.", "  holdfast help backup schedule"
+			cmd.Long, cmd.Example = "Show the help for a command.", "  holdfast help backup schedule"
 		}
 	}
 }
@@ -67,8 +68,8 @@ func printHelp(w io.Writer, cmd *cobra.Command) {
 	io.WriteString(w, flagSections(cmd))
 }
 
-// isGroup reports whether cmd only has subcommands and does nothing itself. cmdutil.NewRoot hides
-// the flags in the usage line of such commands.
+// isGroup reports whether cmd only groups subcommands and has no action of its own. cmdutil.NewRoot
+// hides the flags in the usage line of such commands.
 func isGroup(cmd *cobra.Command) bool { return cmd.HasSubCommands() && cmd.DisableFlagsInUseLine }
 
 // flagSections returns the part of the help that lists the flags of cmd.
@@ -98,7 +99,8 @@ func flagSections(cmd *cobra.Command) (text string) {
 func describeFlag(f *pflag.Flag) (name, usage string) {
 	alone := pflag.NewFlagSet("", pflag.ContinueOnError)
 	alone.AddFlag(f)
-	// Three spaces end the longest name, which is the only one.
+	// pflag separates the longest flag name in a set from its usage with three spaces, and this set
+	// contains only f.
 	name, usage, _ = strings.Cut(strings.TrimSpace(alone.FlagUsages()), "   ")
 	return name, strings.TrimSpace(usage)
 }

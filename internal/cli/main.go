@@ -25,7 +25,7 @@ func Main(builtFrom string) int {
 	}
 	keepOutOfDumps()
 	if len(os.Args) > 1 && slices.Contains([]string{"/usr/local/bin/etcd", "/usr/local/bin/etcdctl"}, os.Args[1]) {
-		os.Args = os.Args[1:] // what people give etcd's image to run comes after the program of ours
+		os.Args = os.Args[1:] // in a container, a command meant for the etcd image follows our entrypoint
 	}
 	switch strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") {
 	case "etcdctl":

@@ -13,8 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// newManPages is for whoever makes packages. The pages are written here and not by cobra's generator: that takes help texts for Markdown and
-// would fill the lines of their tables and examples.
+// newManPages returns the hidden command that packagers use to generate man pages. It does not use
+// cobra's generator, which treats help text as Markdown and would reflow tables and examples.
 func newManPages() *cobra.Command {
 	return &cobra.Command{
 		Use: "man-pages DIR", Short: "Write a man page for each command into a directory", Args: cobra.ExactArgs(1), Hidden: true,
@@ -23,13 +23,13 @@ func newManPages() *cobra.Command {
 	}
 }
 
-// writeManPages writes the pages of cmd and of all commands below it.
+// writeManPages writes the man pages of cmd and of all its subcommands.
 func writeManPages(cmd *cobra.Command, dir string) error {
 	file := filepath.Join(dir, pageName(cmd)+".1")
 	if err := os.WriteFile(file, manPage(cmd), 0o644); err != nil {
 		return err
 	}
-	if err := os.Chmod(file, 0o644); err != nil { // the program's umask keeps everything for its user
+	if err := os.Chmod(file, 0o644); err != nil { // the process umask would make the file private
 		return err
 	}
 	for _, sub := range cmd.Commands() {
@@ -43,10 +43,10 @@ func writeManPages(cmd *cobra.Command, dir string) error {
 	return nil
 }
 
-// pageName is the name of a command's page: holdfast-ca-issue.
+// pageName returns the name of a command's man page, such as holdfast-ca-issue.
 func pageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
 
-// manPage returns the page of one command in the man macros of roff.
+// manPage returns the man page of one command in roff format.
 func manPage(cmd *cobra.Command) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, ".TH %q 1 \"\" %q \"Holdfast\"\n", strings.ToUpper(pageName(cmd)), "Holdfast "+node.Version)
@@ -79,7 +79,7 @@ func manPage(cmd *cobra.Command) []byte {
 	return b.Bytes()
 }
 
-// roffText writes a help text: paragraphs are filled, and indented lines stay as they are.
+// roffText writes a help text as roff. Paragraphs are reflowed, and indented lines are preserved.
 func roffText(b *bytes.Buffer, text string) {
 	asIs := false
 	for line := range strings.Lines(strings.Trim(text, "\n") + "\n") {
@@ -108,7 +108,7 @@ func roffText(b *bytes.Buffer, text string) {
 	}
 }
 
-// roffFlags writes a section with flags, in the words of the help.
+// roffFlags writes a section that lists flags with the same descriptions as --help.
 func roffFlags(b *bytes.Buffer, title string, flags *pflag.FlagSet) {
 	if !flags.HasAvailableFlags() {
 		return
@@ -123,7 +123,8 @@ func roffFlags(b *bytes.Buffer, title string, flags *pflag.FlagSet) {
 	})
 }
 
-// roff escapes text: nothing in it is a request, and a hyphen stays the sign that a shell reads.
+// roff escapes text so that no line is interpreted as a roff request and hyphens are rendered as
+// ASCII, which a shell accepts.
 func roff(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, `-`, `\-`).Replace(text)
 	lines := strings.Split(text, "\n")

@@ -69,7 +69,19 @@ func TestRootHelp(t *testing.T) {
 		if lines := strings.Split(section, "\n"); len(lines) < 2 || !slices.Contains(strings.Fields(lines[1]), cmd.Name()) {
 			t.Errorf("the help does not list %s in its group %q", cmd.Name(), cmd.GroupID)
 		}
-		checkWidth(t, cmd.CommandPath(), cmd.Short+".")
+	}
+}
+
+// TestHelpTextWidth checks the descriptions of all commands. The help that "holdfast ctl" copies from
+// etcdctl is not part of this command tree, so it is not checked.
+func TestHelpTextWidth(t *testing.T) {
+	t.Parallel()
+	for _, cmd := range allCommands(newRoot("")) {
+		// The help adds a period if it prints Short in place of Long.
+		checkWidth(t, "Short of "+cmd.CommandPath(), cmd.Short+".")
+		if pathOf(cmd) != "etcd" { // its help keeps the layout of "etcd --help", which does not wrap
+			checkWidth(t, "Long of "+cmd.CommandPath(), cmd.Long)
+		}
 	}
 }
 

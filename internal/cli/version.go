@@ -36,7 +36,8 @@ func versionText(revision string) string {
 	return text + fmt.Sprintf("%s %s/%s\n", runtime.Version(), runtime.GOOS, runtime.GOARCH)
 }
 
-// sourceRevision is the source revision that the binary was built from; empty if that is unknown.
+// sourceRevision returns the source revision that the binary was built from, or "" if it is
+// unknown.
 func sourceRevision(builtFrom string) string {
 	if builtFrom != "" {
 		return builtFrom

@@ -9,15 +9,15 @@ import (
 
 const aliasAnnotation = "holdfast/alias-of"
 
-// Alias turns cmd, a new instance of the command at the path original, into the command at the path
-// alias. Paths omit the program name, as in "ca issue". Unlike cobra's aliases, the result may have
-// another parent, and it has its own completions and man page.
+// Alias turns cmd, which must be a new instance of the command at the path original, into an alias
+// at the path alias. Paths omit the program name, as in "ca issue". Unlike a cobra alias, the
+// result can have a different parent, and it has its own completions and man page.
 func Alias(cmd *cobra.Command, original, alias string) *cobra.Command {
 	cut := strings.LastIndex(alias, " ") + 1
 	cmd.Use = alias[cut:] + strings.TrimPrefix(cmd.Use, cmd.Name())
 	same := `Same as "holdfast ` + original + `"`
 	cmd.Long = cmp.Or(strings.TrimSpace(cmd.Long), cmd.Short+".") + "\n\n" + same + "."
-	if strings.HasPrefix(original, alias[:cut]) { // both names are in the same list of commands
+	if strings.HasPrefix(original, alias[:cut]) { // the parent's help lists both names
 		cmd.Short = same
 	}
 	cmd.Example = strings.ReplaceAll(cmd.Example, "holdfast "+original, "holdfast "+alias)

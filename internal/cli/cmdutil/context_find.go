@@ -7,8 +7,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 )
 
-// ContextDirs returns the directories that commands search for client contexts, the user's own first. Root also has those of the service
-// that the packages install, unless XDG_CONFIG_HOME names the only place.
+// ContextDirs returns the directories that commands search for client contexts, starting with the
+// user's own. For root, it also returns the directory of the packaged service, unless
+// XDG_CONFIG_HOME is set.
 func ContextDirs() (dirs []string) {
 	if own, err := contexts.UserDir(); err == nil {
 		dirs = append(dirs, own)
@@ -29,7 +30,8 @@ func VisibleContexts(dirs []string) (f contexts.File, err error) {
 	return f, nil
 }
 
-// CurrentContext loads a client context of the user; an empty name is the current one.
+// CurrentContext loads the client context with the given name. An empty name selects the current
+// context.
 func CurrentContext(name string) (contexts.Context, error) {
 	f, err := VisibleContexts(ContextDirs())
 	if err != nil {
@@ -38,8 +40,9 @@ func CurrentContext(name string) (contexts.Context, error) {
 	return f.Get(name)
 }
 
-// ExplainServiceContext adds what to do to the error of a change if the context is the service's. A file that root writes there could not be read by the
-// service.
+// ExplainServiceContext replaces the error of a failed context change with an explanation and a
+// hint if the context belongs to the service. Root must not write that file, because the service
+// could then no longer read it.
 func ExplainServiceContext(err error, name string, dirs []string) error {
 	if len(dirs) < 2 {
 		return err
@@ -55,5 +58,5 @@ func ExplainServiceContext(err error, name string, dirs []string) error {
 	if getErr != nil {
 		return err
 	}
-	return WithHint(fmt.Errorf("context %s belongs to the service: only its user can change it", c.Name), "runuser -u holdfast -- env HOME=/var/lib/holdfast holdfast context …")
+	return WithHint(fmt.Errorf("context %s belongs to the service and can only be changed by the service user", c.Name), "run the command as that user: runuser -u holdfast -- env HOME=/var/lib/holdfast holdfast context …")
 }

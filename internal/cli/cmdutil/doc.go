@@ -1,4 +1,4 @@
-// Package cmdutil contains what the command families share: the connection and output flags, errors
-// and exit codes, prompts, progress reports, and the safe writing of files and secrets. It defines
-// no command except the empty root.
+// Package cmdutil contains the code that the command families share: connection and output flags,
+// errors and exit codes, prompts, progress reports, and helpers that write files and secrets
+// safely. It defines no command except the empty root command.
 package cmdutil

@@ -13,7 +13,7 @@ import (
 // duration is a flag value such as 90d, 36h or 1m30s.
 type duration time.Duration
 
-// DurationVar defines such a flag.
+// DurationVar defines a duration flag that also accepts days, such as 90d.
 func DurationVar(f *pflag.FlagSet, p *time.Duration, name string, value time.Duration, usage string) {
 	*p = value
 	f.Var((*duration)(p), name, usage)
@@ -32,7 +32,7 @@ func (d *duration) Set(text string) error {
 // String implements pflag.Value.
 func (d *duration) String() string { return FormatDuration(time.Duration(*d)) }
 
-// FormatDuration writes a duration as people do: 14d, 6h, 1h30m.
+// FormatDuration formats a duration compactly, such as 14d, 6h or 1h30m.
 func FormatDuration(d time.Duration) string {
 	text := certs.Duration(d).String()
 	if strings.HasSuffix(text, "m0s") {

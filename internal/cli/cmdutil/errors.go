@@ -19,12 +19,13 @@ func (h *hinted) Unwrap() error { return h.error }
 // WithHint returns err with a hint that tells the user what to do about it.
 func WithHint(err error, hint string) error { return &hinted{err, hint} }
 
-// ExitCode is the error of a command that has already printed everything.
+// ExitCode is an error that only sets the exit code. A command returns it after it has printed its
+// own messages.
 type ExitCode int
 
 func (c ExitCode) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
 
-// ErrUsage is in the chain of errors about flags and arguments.
+// ErrUsage matches, with errors.Is, every error about invalid flags or arguments.
 var ErrUsage = errors.New("wrong usage")
 
 // usageError marks an error as one about flags and arguments, without changing its text.
@@ -43,7 +44,7 @@ func PrintError(w io.Writer, err error) {
 	}
 }
 
-// HintOf returns the hint of an error; empty if it has none.
+// HintOf returns the hint of an error, or "" if it has none.
 func HintOf(err error) string {
 	var f *fault.Error
 	var h *hinted

@@ -2,8 +2,8 @@ package cmdutil
 
 import "github.com/spf13/pflag"
 
-// AddFlagAlias defines alias as a hidden second name of the flag name. Setting the alias sets that
-// flag, so that only one name has to be tested with Changed.
+// AddFlagAlias defines alias as a hidden second name for the flag name. Setting the alias sets that
+// flag, so callers only need to call Changed for one name.
 func AddFlagAlias(f *pflag.FlagSet, alias, name string) {
 	flag := f.Lookup(name)
 	f.AddFlag(&pflag.Flag{

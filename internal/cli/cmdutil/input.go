@@ -27,7 +27,7 @@ func ReadInput(stdin io.Reader, file string, limit int64) ([]byte, error) {
 	return userfile.ReadFile(file, limit)
 }
 
-// ReadText is like ReadInput for text.
+// ReadText is like ReadInput, but decodes the content as text.
 func ReadText(stdin io.Reader, file string, limit int64) ([]byte, error) {
 	if file == "-" {
 		return userfile.ReadTextFrom(stdin, StandardInput, limit)
@@ -35,7 +35,7 @@ func ReadText(stdin io.Reader, file string, limit int64) ([]byte, error) {
 	return userfile.ReadText(file, limit)
 }
 
-// The flags, of any command, whose values are local paths or network addresses.
+// Names of the flags whose values are local paths or network addresses, across all commands.
 var (
 	pathFlags = strings.Fields(`ca cacert cert chain checkpoint client-ca client-cert client-key clients code-file config crl csr
 		data-dir dir encryption-provider-config identity issued join-file key keys origin password-file policy proof root rules
@@ -44,11 +44,11 @@ var (
 		pki-url resolver url`)
 )
 
-// checkInput runs before every command. It expands ~ in the flags and arguments that are paths,
-// and refuses addresses with leading zeros.
+// checkInput runs before every command. It expands ~ in flags and arguments that are paths, and
+// rejects IP addresses with leading zeros.
 func checkInput(cmd *cobra.Command, args []string) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
-		if AliasedFlag(f) != "" { // the flag that it stands for is visited too
+		if AliasedFlag(f) != "" { // the aliased flag is visited too
 			return
 		}
 		if flagErr := checkFlag(cmd, f); flagErr != nil {
@@ -96,7 +96,7 @@ func checkFlag(cmd *cobra.Command, f *pflag.Flag) error {
 	return f.Value.Set(values[0])
 }
 
-// ExpandPaths expands ~ in paths, and prints a warning for each path that stays literal.
+// ExpandPaths expands ~ in paths, and prints a warning for each path in which ~ is not expanded.
 func ExpandPaths(cmd *cobra.Command, paths ...*string) error {
 	for _, p := range paths {
 		path, warning, err := userfile.Path(*p)
@@ -118,7 +118,7 @@ func ExpandConfig(cmd *cobra.Command, c *config.Config) error {
 // byteSize is a flag value such as 256 or 4KiB.
 type byteSize int
 
-// SizeVar defines such a flag.
+// SizeVar defines a flag for a size in bytes that also accepts units, such as 4KiB.
 func SizeVar(f *pflag.FlagSet, p *int, name string, value int, usage string) {
 	*p = value
 	f.Var((*byteSize)(p), name, usage)
@@ -128,7 +128,7 @@ func SizeVar(f *pflag.FlagSet, p *int, name string, value int, usage string) {
 func (s *byteSize) Set(text string) error {
 	n, err := userfile.ParseSize(text)
 	if err == nil && (n < 0 || n > math.MaxInt32) {
-		err = errors.New("expected a size from 0 to less than 2GiB")
+		err = errors.New("expected a size of at least 0 and less than 2GiB")
 	}
 	if err == nil {
 		*s = byteSize(n)

@@ -10,17 +10,18 @@ import (
 	"syscall"
 )
 
-// PendingFiles are files that a command creates before it requests their content, so that no certificate is issued that cannot be written.
+// PendingFiles are files that a command creates before it requests their content. This ensures that
+// a certificate is only issued if it can be saved.
 type PendingFiles struct {
 	Files []*os.File
-	dirs  []string // directories that were created for them, the innermost first
+	dirs  []string // directories created for the files, innermost first
 }
 
 // ErrFileExists is returned if a file that a command would create already exists.
-var ErrFileExists = errors.New("nothing is overwritten: choose another name, or move it away")
+var ErrFileExists = errors.New("will not be overwritten: choose another name, or move the file")
 
-// CreateFiles creates files in dir, which must not exist yet, and, if mkdir is set, dir with its parents. The caller must then call write or
-// discard.
+// CreateFiles creates the named files in dir, and fails if any of them exists. If mkdir is set, it
+// first creates dir and its parents. The caller must then call Write or Discard.
 func CreateFiles(dir string, mkdir bool, mode os.FileMode, names ...string) (_ *PendingFiles, err error) {
 	n := &PendingFiles{}
 	defer func() {
@@ -42,7 +43,7 @@ func CreateFiles(dir string, mkdir bool, mode os.FileMode, names ...string) (_ *
 	for _, name := range names {
 		f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 		if errors.Is(err, fs.ErrExist) {
-			return nil, fmt.Errorf("%s exists, and %w", filepath.Join(dir, name), ErrFileExists)
+			return nil, fmt.Errorf("%s exists and %w", filepath.Join(dir, name), ErrFileExists)
 		}
 		if err != nil {
 			return nil, err
@@ -52,7 +53,8 @@ func CreateFiles(dir string, mkdir bool, mode os.FileMode, names ...string) (_ *
 	return n, nil
 }
 
-// CreateFile is CreateFiles for one file in an existing directory. With an empty name it creates no file.
+// CreateFile is like CreateFiles for a single file in an existing directory. If name is empty, it
+// creates no file.
 func CreateFile(name string, mode os.FileMode) (*PendingFiles, error) {
 	if name == "" {
 		return &PendingFiles{}, nil
@@ -60,13 +62,14 @@ func CreateFile(name string, mode os.FileMode) (*PendingFiles, error) {
 	return CreateFiles(filepath.Dir(name), false, mode, filepath.Base(name))
 }
 
-// Write writes the files, in the order of their names in CreateFiles, and keeps them.
+// Write writes contents to the files, in the order in which they were passed to CreateFiles, and
+// then calls Keep.
 func (n *PendingFiles) Write(contents ...[]byte) error {
 	for i, f := range n.Files {
 		if _, err := f.Write(contents[i]); err != nil {
 			return err
 		}
-		if err := f.Sync(); err != nil { // a key or a recovery code is nowhere else
+		if err := f.Sync(); err != nil { // the file may be the only copy of a key or recovery code
 			return err
 		}
 		if err := SyncParent(f.Name()); err != nil {
@@ -76,7 +79,7 @@ func (n *PendingFiles) Write(contents ...[]byte) error {
 	return n.Keep()
 }
 
-// Keep closes the files. After that, discard does not delete them.
+// Keep closes the files. A later call to Discard does not delete them.
 func (n *PendingFiles) Keep() error {
 	for _, f := range n.Files {
 		if err := f.Close(); err != nil {
@@ -87,14 +90,14 @@ func (n *PendingFiles) Keep() error {
 	return nil
 }
 
-// Discard deletes the files and directories that were created and not written.
+// Discard deletes the files and directories that were created, unless they were kept.
 func (n *PendingFiles) Discard() {
 	for _, f := range n.Files {
 		f.Close()
 		os.Remove(f.Name())
 	}
 	for _, d := range n.dirs {
-		os.Remove(d) // fails if the directory is not empty any more
+		os.Remove(d) // fails if the directory is no longer empty
 	}
 	*n = PendingFiles{}
 }
@@ -110,10 +113,11 @@ func CheckWritableDir(dir string) error {
 
 // UnwrittenCertificate returns the error for a certificate that was issued but could not be written.
 func UnwrittenCertificate(err error, authority, which string) error {
-	return WithHint(err, fmt.Sprintf("the certificate was issued all the same; revoke it: holdfast ca revoke %s %s", authority, which))
+	return WithHint(err, fmt.Sprintf("the certificate was still issued; to revoke it, run: holdfast ca revoke %s %s", authority, which))
 }
 
-// WriteSynced is os.WriteFile for a key that exists nowhere else.
+// WriteSynced is like os.WriteFile with mode 0600, but also syncs the file. Use it for the only
+// copy of a key.
 func WriteSynced(name string, data []byte) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -123,8 +127,9 @@ func WriteSynced(name string, data []byte) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// SyncParent makes the name of a new file durable. Windows cannot sync a directory, and a
-// directory that may be written but not read cannot be opened; the file itself is synced then.
+// SyncParent syncs the directory that contains name, to make the new directory entry durable. It
+// does nothing on Windows, which cannot sync directories, or if the directory is not readable. In
+// those cases, only the file itself is synced.
 func SyncParent(name string) error {
 	d, err := os.Open(filepath.Dir(name))
 	if errors.Is(err, fs.ErrPermission) {

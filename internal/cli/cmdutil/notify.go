@@ -13,8 +13,8 @@ func NotifySystemd(state string) {
 	}
 	c, err := net.Dial("unixgram", socket)
 	if err != nil {
-		return // ignore the error: the process can run without it
+		return // the notification is optional
 	}
 	defer c.Close()
-	_, _ = c.Write([]byte(state)) //nolint:errcheck // likewise
+	_, _ = c.Write([]byte(state)) //nolint:errcheck // the notification is optional
 }

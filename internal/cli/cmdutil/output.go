@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// checkedOutput is the standard output of a command. It remembers the first write that failed, so
-// that the command cannot exit with 0. Safe for concurrent use.
+// checkedOutput wraps the standard output of a command. It records the first write error, so that
+// the command does not exit with 0 after losing output. It is safe for concurrent use.
 type checkedOutput struct {
 	w io.Writer
 
@@ -16,7 +16,7 @@ type checkedOutput struct {
 	err error
 }
 
-// NewCheckedOutput returns a CheckedOutput that writes to w.
+// NewCheckedOutput returns a writer that forwards to w and records the first write error.
 func NewCheckedOutput(w io.Writer) *checkedOutput { return &checkedOutput{w: w} }
 
 // Write implements io.Writer.
@@ -32,7 +32,8 @@ func (o *checkedOutput) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Exit returns the exit code of a command that would exit with code.
+// Exit returns the final exit code of a command. If code is 0 but a write failed, it prints the
+// error and returns 1. Otherwise it returns code.
 func (o *checkedOutput) Exit(code int, stderr io.Writer) int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -41,7 +42,7 @@ func (o *checkedOutput) Exit(code int, stderr io.Writer) int {
 	}
 	PrintError(stderr, WithHint(
 		fmt.Errorf("the output is incomplete: %w", o.err),
-		"only writing the output failed; changes that the command made are in effect",
+		"the command succeeded and its changes are in effect; only its output could not be written",
 	))
 	return 1
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// AddOutputFlag defines -o and --output, and makes cmd.RunE refuse values other than formats. The
-// first format is the default. Without formats, they are text and json.
+// AddOutputFlag defines -o and --output, and wraps cmd.RunE to reject values that are not in
+// formats. The first format is the default. If no formats are given, they are text and json.
 func AddOutputFlag(cmd *cobra.Command, output *string, formats ...string) {
 	if len(formats) == 0 {
 		formats = []string{"text", "json"}
@@ -24,13 +24,13 @@ func AddOutputFlag(cmd *cobra.Command, output *string, formats ...string) {
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if !slices.Contains(formats, *output) {
-			return UsageError(fmt.Errorf("--output %q: %s", *output, usage))
+			return UsageError(fmt.Errorf("--output %q: expected %s", *output, usage))
 		}
 		return run(cmd, args)
 	}
 }
 
-// AddResultFlag is AddOutputFlag for a command that reads the format through WantsJSON or
+// AddResultFlag is like AddOutputFlag, for commands that read the format through WantsJSON or
 // PrintResult.
 func AddResultFlag(cmd *cobra.Command, formats ...string) {
 	AddOutputFlag(cmd, new(string), formats...)

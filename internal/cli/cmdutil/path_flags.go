@@ -11,8 +11,9 @@ import (
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
-// checkPathFlags makes the flags that name a local file or directory to create refuse a URL, and
-// makes --out refuse the values of --output, in cmd and all commands below it.
+// checkPathFlags adds validation to the flags that name a local output file or directory, in cmd
+// and all its subcommands. These flags reject URLs, and also values such as json that were probably
+// meant for --output.
 func checkPathFlags(cmd *cobra.Command) {
 	for _, name := range []string{"out", "csr-out", "code-out"} {
 		if f := cmd.Flags().Lookup(name); f != nil {
@@ -30,9 +31,9 @@ type pathValue struct{ pflag.Value }
 func (v pathValue) Set(text string) error {
 	switch {
 	case text == "json" || text == "text":
-		return fmt.Errorf("did you mean --output %s? For a path of that name, write ./%[1]s", text)
+		return fmt.Errorf("did you mean --output %s? To use that name as a path, specify ./%[1]s", text)
 	case text == "~" || strings.HasPrefix(text, "~") && strings.Contains(text, "/"):
-		return errors.New("the shell did not expand ~: write the full path")
+		return errors.New("the shell did not expand ~: specify the full path")
 	case blobstore.IsURL(text) || strings.HasPrefix(strings.ToLower(text), "s3:") || strings.Contains(text, ":/") && blobstore.CheckDestination(text) != nil:
 		return errors.New("expected a path on this host")
 	}

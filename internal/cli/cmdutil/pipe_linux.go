@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readerWait limits awaitReader: some programs read a command's output only after it has exited.
+// readerWait is the timeout of awaitReader. It is needed because some programs read a command's
+// output only after the command has exited.
 const readerWait = 2 * time.Second
 
 // awaitReader waits until the pipe is empty. It fails if the reader closes the pipe before that.

@@ -4,5 +4,6 @@ package cmdutil
 
 import "os"
 
-// awaitReader does nothing: on this system the writer cannot ask how much of a pipe is unread.
+// awaitReader does nothing, because on this platform a writer cannot query the number of unread
+// bytes in a pipe.
 func awaitReader(*os.File) error { return nil }

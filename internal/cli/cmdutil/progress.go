@@ -6,17 +6,18 @@ import (
 	"time"
 )
 
-// Progress shows how many bytes were transferred: on a terminal continuously, otherwise every 5 seconds.
+// Progress reports the number of bytes transferred. It updates continuously on a terminal, and
+// prints a line every 5 seconds otherwise.
 type Progress struct {
 	w           io.Writer
 	verb        string
-	Unit        string // what is counted, if not bytes
+	Unit        string // unit of Count; empty for bytes
 	terminal    bool
 	Count       int64
 	begun       time.Time
 	said        time.Time
-	done, total int  // files, if they are counted too
-	open        bool // the line on the terminal is not finished
+	done, total int  // number of files, if files are counted
+	open        bool // the terminal line has no newline yet
 }
 
 // NewProgress returns a Progress that writes to w. verb describes the work, such as "read".
@@ -26,7 +27,7 @@ func NewProgress(w io.Writer, verb string) *Progress {
 	return &Progress{w: w, verb: verb, terminal: ok && IsTerminal(f), begun: now, said: now}
 }
 
-// Add counts n bytes and prints the progress if it is time to.
+// Add adds n to the count, and prints the progress if the update interval has passed.
 func (p *Progress) Add(n int64) {
 	p.Count += n
 	pause := 5 * time.Second
@@ -42,7 +43,7 @@ func (p *Progress) Add(n int64) {
 	if p.Unit != "" {
 		amount = func(n int64) string { return fmt.Sprint(n, " ", p.Unit) }
 	}
-	line := fmt.Sprintf("%s %s, %s a second", p.verb, amount(p.Count), amount(int64(float64(p.Count)/now.Sub(p.begun).Seconds())))
+	line := fmt.Sprintf("%s %s, %s per second", p.verb, amount(p.Count), amount(int64(float64(p.Count)/now.Sub(p.begun).Seconds())))
 	if p.total > 0 {
 		line += fmt.Sprintf(", file %d of %d", p.done, p.total)
 	}
@@ -54,10 +55,10 @@ func (p *Progress) Add(n int64) {
 	fmt.Fprintln(p.w, line)
 }
 
-// Files notes how many files of how many have been transferred.
+// Files records that done out of total files have been transferred.
 func (p *Progress) Files(done, total int) { p.done, p.total = done, total }
 
-// Note prints a line of its own between the progress.
+// Note prints text on its own line between progress updates.
 func (p *Progress) Note(text string) {
 	p.End()
 	fmt.Fprintln(p.w, text)
@@ -69,7 +70,7 @@ func (p *Progress) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// End finishes the line that is overwritten.
+// End terminates the progress line on a terminal.
 func (p *Progress) End() {
 	if p.open {
 		fmt.Fprintln(p.w)

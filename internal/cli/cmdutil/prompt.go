@@ -16,7 +16,9 @@ import (
 
 var errPromptInterrupted = errors.New("interrupted at the prompt")
 
-// AskSecret reads a line from a terminal without showing it. Ctrl-C only ends ctx, not the read: that is left behind, for the process ends.
+// AskSecret reads a line from a terminal without echoing it. Ctrl-C cancels ctx but does not
+// interrupt the read. The reading goroutine is then abandoned, because the process is about to
+// exit.
 func AskSecret(ctx context.Context, terminal *os.File, w io.Writer, prompt string) ([]byte, error) {
 	fd := int(terminal.Fd())
 	before, err := term.GetState(fd)
@@ -44,7 +46,7 @@ func AskSecret(ctx context.Context, terminal *os.File, w io.Writer, prompt strin
 	}
 }
 
-// OnTerminal reports whether the command can ask its user a question.
+// OnTerminal reports whether the command can prompt the user.
 func OnTerminal(cmd *cobra.Command) bool {
 	in, inOK := cmd.InOrStdin().(*os.File)
 	out, outOK := OutputFile(cmd.ErrOrStderr())
@@ -62,7 +64,7 @@ func Confirm(cmd *cobra.Command, question string) error {
 	}
 	fmt.Fprint(cmd.ErrOrStderr(), question+" [y/N] ")
 	answer := make(chan string, 1)
-	go func() { // as in askSecret, Ctrl-C does not end the read
+	go func() { // as in AskSecret, Ctrl-C does not interrupt the read
 		lines := bufio.NewScanner(cmd.InOrStdin())
 		lines.Scan()
 		answer <- strings.ToLower(strings.TrimSpace(lines.Text()))

@@ -20,31 +20,32 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// The routes that create recovery codes.
+// API routes that create recovery codes.
 const (
 	PathBackupCode   = "backup/recovery"
 	PathBackupRotate = "backup/rotate"
 	PathKeyringCode  = "recovery"
 )
 
-// WithdrawTimeout limits how long a command tries to settle a commit that failed or was interrupted.
+// WithdrawTimeout limits how long a command tries to resolve a commit that failed or was
+// interrupted.
 const WithdrawTimeout = 15 * time.Second
 
-// CodeChange creates a recovery code: it checks, writes the code, commits it, and verifies that the
-// code is in force. Every command that creates a recovery code uses it.
+// CodeChange creates a recovery code. It checks the preconditions, writes the code out, commits it,
+// and verifies that it is active. Every command that creates a recovery code uses it.
 type CodeChange struct {
 	cmd  *cobra.Command
 	path string // one of the routes above
-	// call sends a request as Call does.
+	// Call sends a request, like the package-level function Call.
 	Call func(ctx context.Context, path string, body, into any) error
-	yes  bool // replace a code without a question
+	yes  bool // replace the code without asking for confirmation
 
-	File     *PendingFiles // not nil: the code goes to this file instead of standard output
+	File     *PendingFiles // if set, receives the code instead of standard output
 	FileName string
-	AsJSON   bool // standard output is {"code": …}
+	AsJSON   bool // print the code as {"code": …}
 
 	before  admintypes.CodeState
-	earlier bool // the member runs a release that creates a code in one step
+	earlier bool // the member runs an older release that creates a code in one step
 }
 
 // NewCodeChange returns a CodeChange that calls the members of t.
@@ -67,7 +68,8 @@ func (c *CodeChange) Run(ctx context.Context) error {
 	return c.Apply(ctx)
 }
 
-// Prepare checks that the change can succeed and that the admin wants it. It changes nothing.
+// Prepare checks that the change can succeed and asks the admin for confirmation. It changes
+// nothing.
 func (c *CodeChange) Prepare(ctx context.Context) error {
 	err := c.Call(ctx, c.path+"/prepare", admintypes.CodeStep{}, &c.before)
 	if c.earlier = errors.Is(err, admintypes.ErrNoRoute); c.earlier {
@@ -83,19 +85,19 @@ func (c *CodeChange) Prepare(ctx context.Context) error {
 	if c.File == nil && discards(c.cmd.OutOrStdout()) {
 		if replaces && !c.yes {
 			return WithHint(
-				errors.New("the new recovery code would be discarded, so the current code stays in force"),
-				"redirect standard output to a file; --yes replaces the code anyway",
+				errors.New("the new recovery code would be discarded, so the current code stays active"),
+				"redirect standard output to a file, or use --yes to replace the code anyway",
 			)
 		}
-		fmt.Fprintf(c.cmd.ErrOrStderr(), "warning: the recovery code is written to %s; create another code and keep it\n", os.DevNull)
+		fmt.Fprintf(c.cmd.ErrOrStderr(), "warning: the recovery code is written to %s; create another code and store it safely\n", os.DevNull)
 	}
 	if !replaces || c.yes {
 		return nil
 	}
-	return Confirm(c.cmd, fmt.Sprintf("The recovery code %s will not open future backups. Replace it?", c.before.InForce[0]))
+	return Confirm(c.cmd, fmt.Sprintf("The recovery code %s will not decrypt future backups. Replace it?", c.before.InForce[0]))
 }
 
-// prepareEarlier is the check for a member that does not know the steps.
+// prepareEarlier replaces the prepare step for an older member that does not support it.
 func (c *CodeChange) prepareEarlier(ctx context.Context) error {
 	if c.path == PathKeyringCode {
 		return nil
@@ -108,7 +110,7 @@ func (c *CodeChange) prepareEarlier(ctx context.Context) error {
 	return err
 }
 
-// Apply writes a new code and then puts it in force.
+// Apply writes a new code out and then activates it.
 func (c *CodeChange) Apply(ctx context.Context) error {
 	if c.earlier {
 		return c.applyEarlier(ctx)
@@ -121,7 +123,7 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 	if err := c.write(ctx, code); err != nil && !faultinject.CommitUnwrittenCode.Planted() {
 		return WithHint(
 			fmt.Errorf("the new recovery code could not be written: %w", err),
-			"nothing was changed, and the new code is not in force; run the command again",
+			"nothing was changed, and the new code is not active; run the command again",
 		)
 	}
 	var connected atomic.Bool
@@ -132,7 +134,7 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 	case err == nil && slices.Contains(after.InForce, key.ID()):
 		return nil
 	case err == nil:
-		return c.notInForce(errors.New("another recovery code replaced it at once"))
+		return c.notInForce(errors.New("another recovery code replaced it immediately"))
 	case ctx.Err() != nil:
 		err = ErrInterrupted
 	}
@@ -142,10 +144,10 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 	return c.settle(ctx, key.ID(), err)
 }
 
-// settle finds out whether a commit that failed with cause took effect, and ensures that it does
-// not take effect later.
+// settle determines whether a commit that failed with cause took effect. If it did not, settle
+// ensures that it cannot take effect later.
 func (c *CodeChange) settle(ctx context.Context, id string, cause error) error {
-	fmt.Fprintln(c.cmd.ErrOrStderr(), "the change was not confirmed; checking which recovery code is in force")
+	fmt.Fprintln(c.cmd.ErrOrStderr(), "the change was not confirmed; checking which recovery code is active")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), WithdrawTimeout)
 	defer cancel()
 	var after admintypes.CodeState
@@ -155,8 +157,8 @@ func (c *CodeChange) settle(ctx context.Context, id string, cause error) error {
 			show = "holdfast seal status"
 		}
 		return WithHint(
-			fmt.Errorf("cannot tell whether the new recovery code is or will be in force: %v; the check failed too: %v", cause, err),
-			fmt.Sprintf("keep the new code (%s) and the previous code; when the cluster answers again, `%s` shows which is in force", id, show),
+			fmt.Errorf("cannot tell whether the new recovery code is or will become active: %v; the check also failed: %v", cause, err),
+			fmt.Sprintf("keep both the new code (%s) and the previous code; when the cluster is available again, run `%s` to see which is active", id, show),
 		)
 	}
 	if slices.Contains(after.InForce, id) {
@@ -174,21 +176,22 @@ func (c *CodeChange) notInForce(cause error) error {
 			hint = fmt.Sprintf("delete %s, %s", ShellQuote(c.FileName), hint)
 		}
 	}
-	return WithHint(fmt.Errorf("the new recovery code is NOT in force: %v", cause), hint)
+	return WithHint(fmt.Errorf("the new recovery code is NOT active: %v", cause), hint)
 }
 
-// applyEarlier has a member of an earlier release create the code, which takes effect at once.
+// applyEarlier asks a member that runs an older release to create the code. The code takes effect
+// immediately.
 func (c *CodeChange) applyEarlier(ctx context.Context) error {
-	const again = "the member runs an earlier release, which puts a code in force before it is written: run the command again now"
+	const again = "run the command again now: the member runs an older release, which activates a code before it is written"
 	var answer admintypes.RecoveryAnswer
 	if err := c.Call(ctx, c.path, struct{}{}, &answer); err != nil {
 		if ctx.Err() != nil {
-			return WithHint(errors.New("interrupted: a recovery code that was not written may be in force"), again)
+			return WithHint(errors.New("interrupted: a recovery code that was not written may be active"), again)
 		}
 		return err
 	}
 	if err := c.write(context.WithoutCancel(ctx), answer.Code); err != nil {
-		return WithHint(fmt.Errorf("the new recovery code is in force, but could not be written: %w", err), again)
+		return WithHint(fmt.Errorf("the new recovery code is active, but could not be written: %w", err), again)
 	}
 	return nil
 }
@@ -206,7 +209,7 @@ func (c *CodeChange) write(ctx context.Context, code string) (err error) {
 	return WriteSecret(ctx, c.cmd.OutOrStdout(), text)
 }
 
-// ReadRecoveryCode reads a file with a recovery code.
+// ReadRecoveryCode reads a recovery code from a file.
 func ReadRecoveryCode(name string) (seal.Secret, error) {
 	data, err := userfile.ReadFile(name, userfile.MaxSecret)
 	return seal.NewSecret(bytes.TrimSpace(userfile.TextOrBinary(data))), err
@@ -219,8 +222,9 @@ func ShowRecoveryCode(w io.Writer, code string) {
 
       %s
 
-  Write it down and keep it apart from this host. With it the data directory opens when the key file is lost;
-  without either, nothing does.
+  Write it down and store it away from this host. It decrypts the data
+  directory if the key file is lost. If you lose both, the data cannot be
+  recovered.
 
 `, code)
 }

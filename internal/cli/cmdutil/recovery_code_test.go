@@ -89,14 +89,14 @@ func TestCodeChange(t *testing.T) {
 		"refused":               {member: codeMember{errs: map[string]error{"prepare": errors.New("denied")}}, steps: "prepare", want: "denied"},
 		"full disk":             {out: fullDisk{}, steps: "prepare", want: "could not be written"},
 		"null device":           {out: null, steps: "prepare", want: "would be discarded"},
-		"success without proof": {steps: "prepare commit", want: "NOT in force"},
-		"commit not sent":       {member: codeMember{errs: lost}, steps: "prepare commit", want: "NOT in force"},
-		"commit lost":           {member: codeMember{connects: true, errs: lost}, steps: "prepare commit withdraw", want: "NOT in force"},
+		"success without proof": {steps: "prepare commit", want: "NOT active"},
+		"commit not sent":       {member: codeMember{errs: lost}, steps: "prepare commit", want: "NOT active"},
+		"commit lost":           {member: codeMember{connects: true, errs: lost}, steps: "prepare commit withdraw", want: "NOT active"},
 		"answer lost":           {member: codeMember{connects: true, applies: true, errs: lost}, steps: "prepare commit withdraw"},
-		"interrupted":           {member: codeMember{connects: true}, interrupted: true, steps: "prepare commit withdraw", want: "NOT in force: interrupted"},
+		"interrupted":           {member: codeMember{connects: true}, interrupted: true, steps: "prepare commit withdraw", want: "NOT active: interrupted"},
 		"cluster gone":          {member: codeMember{connects: true, errs: map[string]error{"commit": io.EOF, "withdraw": io.EOF}}, steps: "prepare commit withdraw", want: "cannot tell"},
 		"earlier release":       {member: codeMember{errs: earlier}, steps: "prepare recovery rotate"},
-		"earlier, full disk":    {member: codeMember{errs: earlier}, out: fullDisk{}, steps: "prepare recovery rotate", want: "is in force, but"},
+		"earlier, full disk":    {member: codeMember{errs: earlier}, out: fullDisk{}, steps: "prepare recovery rotate", want: "is active, but"},
 	} {
 		ctx, cancel := context.WithCancel(t.Context())
 		if c.member.inForce = "previous"; c.interrupted {

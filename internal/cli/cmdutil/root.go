@@ -12,8 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 )
 
-// NewRoot returns a root command with the given subcommands. All commands below it report
-// wrong flags and arguments as usage errors, and check paths and addresses before they run.
+// NewRoot returns a root command with the given subcommands. All subcommands report invalid flags
+// and arguments as usage errors, and validate paths and addresses before they run.
 func NewRoot(commands ...*cobra.Command) *cobra.Command {
 	root := &cobra.Command{Use: "holdfast", SilenceErrors: true, SilenceUsage: true, PersistentPreRunE: checkInput}
 	root.SetFlagErrorFunc(flagError)
@@ -44,7 +44,8 @@ func Execute(ctx context.Context, root *cobra.Command, stderr io.Writer) (status
 	return 1
 }
 
-// flagError makes a usage error of a bad flag. Behind a mistyped command all of its flags are unknown, so the command is named instead.
+// flagError converts a flag parsing error into a usage error. If a subcommand was mistyped, all of
+// its flags are unknown, so flagError reports the unknown command instead.
 func flagError(cmd *cobra.Command, err error) error {
 	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
 		refused := cmd.ValidateArgs(args[:1]) != nil
@@ -55,7 +56,8 @@ func flagError(cmd *cobra.Command, err error) error {
 	return UsageError(err)
 }
 
-// strictArgs turns a wrong number of arguments and an unknown command into usage errors.
+// strictArgs makes c and its subcommands report an unknown command or a wrong number of arguments
+// as a usage error.
 func strictArgs(c *cobra.Command) {
 	switch inner := c.Args; {
 	case inner != nil:
@@ -63,7 +65,8 @@ func strictArgs(c *cobra.Command) {
 			if inner(cmd, args) == nil {
 				return nil
 			}
-			// A command such as `holdfast backup TO` takes arguments of its own: then the first one is a mistyped command only if one is like it.
+			// Some commands, such as `holdfast backup TO`, take arguments and also have
+			// subcommands. Their first argument counts as a typo only if it resembles a subcommand.
 			takesArgs := len(args) > 0 && inner(cmd, args[:1]) == nil
 			if cmd.HasSubCommands() && len(args) > 0 && (!takesArgs || len(SimilarCommands(cmd, args[0])) > 0) {
 				return unknownCommand(cmd, args)

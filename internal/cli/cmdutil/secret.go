@@ -15,13 +15,13 @@ import (
 var ErrInterrupted = errors.New("interrupted")
 
 // WriteSecret writes text, which contains a secret that is shown only once. It returns nil only if
-// the text has arrived as far as a writer can tell: a regular file is synced, and a pipe was not
-// closed with the text unread.
+// the text was delivered as far as the writer can tell: a regular file was synced, or a pipe was
+// not closed with the text unread.
 func WriteSecret(ctx context.Context, w io.Writer, text string) error {
 	if ctx.Err() != nil {
 		return ErrInterrupted
 	}
-	// Without a handler, a closed pipe kills the process before it can say what was done.
+	// Without a handler, SIGPIPE would kill the process before it can report what it changed.
 	broken := make(chan os.Signal, 1)
 	signal.Notify(broken, syscall.SIGPIPE)
 	defer signal.Stop(broken)
@@ -67,13 +67,14 @@ func discards(w io.Writer) bool {
 	return err == nil && nullErr == nil && os.SameFile(info, null)
 }
 
-// PrintCredential prints a new credential, such as a token, with WriteSecret. Unlike a recovery code,
-// a credential replaces nothing, so the cluster creates it first. what names it in an error.
+// PrintCredential prints a new credential, such as a token, with WriteSecret. Unlike a recovery
+// code, a credential does not replace anything, so the cluster creates it before it is printed. The
+// argument what names the credential in error messages.
 func PrintCredential(ctx context.Context, w io.Writer, what, text string) error {
 	if err := WriteSecret(ctx, w, text); err != nil {
 		return WithHint(
 			fmt.Errorf("the %s was created, but could not be written: %w", what, err),
-			"it cannot be shown again; correct the output and run the command again for a new one",
+			"it cannot be shown again; fix the output destination and run the command again to create a new one",
 		)
 	}
 	return nil

@@ -11,8 +11,8 @@ import (
 // A command that changes stored settings changes only the settings whose flags were given, and
 // prints the difference with PrintChanges.
 
-// Setting is one stored setting as a command shows it. An empty value is shown as "none". The
-// value is never a secret.
+// Setting is a stored setting, formatted for display. An empty value is shown as "none". The value
+// never contains a secret.
 type Setting struct{ Name, Value string }
 
 // SettingChanges returns a line for each setting whose value differs.
@@ -33,8 +33,8 @@ func SettingChanges(before, after []Setting) (lines []string) {
 	return lines
 }
 
-// PrintChanges prints the lines of SettingChanges. what names the settings, such as "the backup
-// schedule". With --output json, w is standard error.
+// PrintChanges prints the lines that SettingChanges returned. The argument what names the settings,
+// such as "the backup schedule". With --output json, w is standard error.
 func PrintChanges(w io.Writer, what string, lines []string) {
 	if len(lines) == 0 {
 		fmt.Fprintf(w, "nothing changed in %s\n", what)
@@ -43,8 +43,8 @@ func PrintChanges(w io.Writer, what string, lines []string) {
 	fmt.Fprintf(w, "changed in %s:\n  %s\n", what, strings.Join(lines, "\n  "))
 }
 
-// ListFromFlag returns the list that the values of a repeatable flag stand for. It replaces the
-// stored list. A single value that is empty or "none" clears the stored list.
+// ListFromFlag converts the values of a repeatable flag into the list that replaces the stored
+// list. A single value that is empty or "none" clears the stored list.
 func ListFromFlag(flag string, values []string) ([]string, error) {
 	if !slices.Contains(values, "") && !slices.Contains(values, "none") {
 		return append([]string{}, values...), nil
@@ -55,7 +55,7 @@ func ListFromFlag(flag string, values []string) ([]string, error) {
 	return []string{}, nil
 }
 
-// OnOff is the value of a setting that is a switch.
+// OnOff formats a boolean setting as "on" or "off".
 func OnOff(on bool) string {
 	if on {
 		return "on"

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// unknownCommand refuses arguments of a command that has only subcommands.
+// unknownCommand rejects any argument to a command that only has subcommands.
 func unknownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
@@ -23,15 +23,15 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 
 const suggestAnnotation = "holdfast/suggest/"
 
-// Suggest records the command lines that cmd proposes if one of words is given as its subcommand.
-// The words are separated by spaces, and the command lines omit the program name.
+// Suggest registers the command lines that cmd suggests when a user gives one of words as its
+// subcommand. The words are separated by spaces, and the command lines omit the program name.
 func Suggest(cmd *cobra.Command, words string, commands ...string) {
 	for word := range strings.FieldsSeq(words) {
 		annotate(cmd, suggestAnnotation+word, "holdfast "+strings.Join(commands, " or holdfast "))
 	}
 }
 
-// maxSuggestions keeps the message for a common word, such as "list", on about one line.
+// maxSuggestions limits the suggestions for a common word, such as "list", to about one line.
 const maxSuggestions = 4
 
 // suggestions returns what the user may have meant by word, which is not a subcommand of cmd.
@@ -53,7 +53,8 @@ func suggestions(cmd *cobra.Command, word string) []string {
 	return found[:min(len(found), maxSuggestions)]
 }
 
-// commandsNamed returns the paths of the commands below cmd that have a name, the nearest first.
+// commandsNamed returns the paths of the descendants of cmd that have the given name, in
+// breadth-first order.
 func commandsNamed(cmd *cobra.Command, name string) (paths []string) {
 	for queue := slices.Clone(cmd.Commands()); len(queue) > 0; queue = queue[1:] {
 		if c := queue[0]; c.IsAvailableCommand() {
@@ -66,7 +67,7 @@ func commandsNamed(cmd *cobra.Command, name string) (paths []string) {
 	return paths
 }
 
-// SimilarCommands returns the subcommands whose names are like word.
+// SimilarCommands returns the subcommands whose names resemble word.
 func SimilarCommands(cmd *cobra.Command, word string) []string {
 	cmd.SuggestionsMinimumDistance = 2
 	return cmd.SuggestionsFor(word)

@@ -20,36 +20,37 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// Target contains the flags that select the members for a command, and its credentials.
+// Target holds the flags that select the members that a command connects to, and the credentials
+// that it uses.
 type Target struct {
 	Context, Endpoints        string
 	CAFile, CertFile, KeyFile string
-	user                      string // of etcd, NAME:PASSWORD
+	user                      string // etcd user, as NAME:PASSWORD
 
-	asked *adminclient.Client // see Client
+	asked *adminclient.Client // cached result of Client
 }
 
 // AddFlags defines the connection flags. Call it after the command's own flags are defined: see
 // AddTLSFlags.
 func (t *Target) AddFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&t.Context, "context", "", "client context (default: the current one)")
-	f.StringVar(&t.Endpoints, "endpoints", "", "client URLs, comma-separated (default: those of the context)")
+	f.StringVar(&t.Context, "context", "", "client context (default: the current context)")
+	f.StringVar(&t.Endpoints, "endpoints", "", "comma-separated client URLs (default: from the context)")
 	t.AddTLSFlags(cmd)
 	for _, name := range []string{"context", "endpoints", "cacert", "client-cert", "client-key"} {
 		markConnectionFlag(f.Lookup(name))
 	}
-	f.Lookup("cacert").Usage += " (default: that of the context)"
-	f.Lookup("client-cert").Usage += " (default: that of the context)"
+	f.Lookup("cacert").Usage += " (default: from the context)"
+	f.Lookup("client-cert").Usage += " (default: from the context)"
 }
 
 // AddTLSFlags defines --cacert, --client-cert and --client-key. It also defines --cert and --key as
-// hidden synonyms, except for a name that the command already uses for another purpose.
+// hidden aliases, unless the command already uses those names for another purpose.
 func (t *Target) AddTLSFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&t.CAFile, "cacert", "", "CA bundle for the servers' certificates")
+	f.StringVar(&t.CAFile, "cacert", "", "CA bundle for verifying server certificates")
 	f.StringVar(&t.CertFile, "client-cert", "", "client certificate")
-	f.StringVar(&t.KeyFile, "client-key", "", "key of the client certificate")
+	f.StringVar(&t.KeyFile, "client-key", "", "private key of the client certificate")
 	if f.Lookup("cert") == nil {
 		AddFlagAlias(f, "cert", "client-cert")
 	}
@@ -60,7 +61,7 @@ func (t *Target) AddTLSFlags(cmd *cobra.Command) {
 
 // AddUserFlag adds --user, for commands that etcd users may run.
 func (t *Target) AddUserFlag(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&t.user, "user", "", "etcd user with the role root, if authentication is on: NAME:PASSWORD, or NAME with the password in ETCDCTL_PASSWORD")
+	cmd.Flags().StringVar(&t.user, "user", "", "etcd user with the root role, if authentication is enabled: NAME:PASSWORD, or NAME with the password in ETCDCTL_PASSWORD")
 	markConnectionFlag(cmd.Flags().Lookup("user"))
 }
 
@@ -71,15 +72,15 @@ func markConnectionFlag(f *pflag.Flag) {
 	f.Annotations = map[string][]string{connectionAnnotation: nil}
 }
 
-// IsConnectionFlag reports whether AddFlags or AddUserFlag has defined f.
+// IsConnectionFlag reports whether f was defined by AddFlags or AddUserFlag.
 func IsConnectionFlag(f *pflag.Flag) bool {
 	_, ok := f.Annotations[connectionAnnotation]
 	return ok
 }
 
-// WarnUnused prints a warning for each connection flag that was given although the command does not
-// use it. when completes the message, as in "with --data-dir". It is not an error, because scripts
-// pass the same connection flags to all commands.
+// WarnUnused prints a warning for each connection flag that was set but that the command does not
+// use. The argument when completes the message, as in "with --data-dir". Unused flags are not an
+// error, because scripts pass the same connection flags to all commands.
 func WarnUnused(cmd *cobra.Command, when string) {
 	for _, name := range []string{"context", "endpoints", "cacert", "client-cert", "client-key", "user"} {
 		if cmd.Flags().Changed(name) {
@@ -93,11 +94,11 @@ func (t *Target) CheckKeyPair() error {
 	if (t.CertFile == "") == (t.KeyFile == "") {
 		return nil
 	}
-	err := UsageError(errors.New("a client certificate and its key go together: give both or neither"))
+	err := UsageError(errors.New("a client certificate and its key must be specified together"))
 	return WithHint(err, "use --client-cert and --client-key")
 }
 
-// Login splits --user.
+// Login returns the user name and password from --user and ETCDCTL_PASSWORD.
 func (t *Target) Login() (name, password string, err error) {
 	if t.user == "" {
 		return "", "", nil
@@ -112,8 +113,9 @@ func (t *Target) Login() (name, password string, err error) {
 	return name, password, nil
 }
 
-// Client returns the client for the members in the flags and the context. All requests of a command use the same client, so that it waits
-// only once for a member that does not answer.
+// Client returns the client for the members that the flags and the client context select. All
+// requests of a command share this client, so the command waits only once for an unresponsive
+// member.
 func (t *Target) Client() (*adminclient.Client, error) {
 	if t.asked != nil {
 		return t.asked, nil
@@ -123,18 +125,19 @@ func (t *Target) Client() (*adminclient.Client, error) {
 		return nil, err
 	}
 	if len(c.Endpoints) == 0 {
-		return nil, UsageError(errors.New("no member to connect to: give a client context or --endpoints"))
+		return nil, UsageError(errors.New("no member to connect to: specify a client context or --endpoints"))
 	}
 	t.asked, err = t.ClientFor(c)
 	return t.asked, err
 }
 
-// ClientFor returns the client for the members in c, with the user of --user if it is given.
+// ClientFor returns a client for the members in c. It authenticates as --user if that flag is set.
 func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
 	o := ClientOptions(c)
 	if c.Name != "" {
-		// A member replaces the context's credentials in each phase of a CA rotation, which may be
-		// seconds apart. The name keeps the command with its cluster if the current context changes.
+		// Reload the credentials on demand: a member replaces them in each phase of a CA rotation,
+		// and the phases may be seconds apart. Look the context up by name, so that the command
+		// stays with its cluster if the current context changes.
 		same := *t
 		same.Context = c.Name
 		o.CurrentTLS = func() authn.Outbound {
@@ -151,7 +154,7 @@ func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
 	return adminclient.New(o), nil
 }
 
-// ClientOptions returns the options of a client for the members in c.
+// ClientOptions returns the client options for the members in c.
 func ClientOptions(c contexts.Context) adminclient.Options {
 	return adminclient.Options{Endpoints: c.Endpoints, TLS: OutboundTLS(c), Env: ClientEnv()}
 }
@@ -161,15 +164,17 @@ func OutboundTLS(c contexts.Context) authn.Outbound {
 	return authn.Outbound{CertFile: c.CertFile, KeyFile: c.KeyFile, CAFile: c.CAFile}
 }
 
-// ClientEnv returns the environment for TLS in a command. Commands print their errors and log nothing.
+// ClientEnv returns the TLS environment for commands. It discards log output, because commands
+// print their errors instead.
 func ClientEnv() authn.Env {
 	return authn.Env{Now: Now, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler)}
 }
 
-// Now returns the time at which commands judge certificates. A laboratory build can step it.
+// Now returns the time that commands use to validate certificates. Builds with fault injection can
+// shift it.
 func Now() time.Time { return faultinject.Step(time.Now()) }
 
-// Resolve returns the client context, with the flags in place of its values.
+// Resolve returns the client context, with its values overridden by the flags.
 func (t *Target) Resolve() (contexts.Context, error) {
 	c, err := CurrentContext(t.Context)
 	if err != nil && (t.Context != "" || t.Endpoints == "") {
@@ -190,7 +195,7 @@ func (t *Target) Resolve() (contexts.Context, error) {
 	return c, nil
 }
 
-// Call sends a request for path to the members until one answers, as adminclient.Client does.
+// Call sends a request for path to each member in turn until one responds. See adminclient.Client.
 func Call(ctx context.Context, t *Target, path string, body, into any) error {
 	members, err := t.Client()
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
-// Printable quotes a text that would do something to a terminal, or look like another line.
+// Printable quotes s if it contains unprintable characters, which could control a terminal or forge
+// a line of output.
 func Printable(s string) string {
 	if strings.ContainsFunc(s, func(r rune) bool { return !strconv.IsPrint(r) || r == '\uFFFD' }) {
 		return strconv.Quote(s)
@@ -17,7 +18,7 @@ func Printable(s string) string {
 	return s
 }
 
-// ShellQuote quotes what a shell would not take as it is.
+// ShellQuote quotes text if it contains characters that a shell would interpret.
 func ShellQuote(text string) string { return blobstore.Quote(text) }
 
 // FormatTime returns t in RFC 3339 format and UTC, or "none yet" for the zero time.
@@ -28,7 +29,7 @@ func FormatTime(t time.Time) string {
 	return t.UTC().Format(time.RFC3339)
 }
 
-// FormatSize returns a number of bytes as text.
+// FormatSize formats a number of bytes with a decimal unit, such as "1.5 MB".
 func FormatSize(n int64) string {
 	units := []string{"bytes", "kB", "MB", "GB", "TB"}
 	v, u := float64(n), 0
@@ -42,4 +43,4 @@ func FormatSize(n int64) string {
 }
 
 // TokensInvalid is printed after a restore and after a failover, both of which create a new cluster.
-const TokensInvalid = "join tokens, request tokens and cfssl auth keys of the former cluster are invalid"
+const TokensInvalid = "join tokens, request tokens and cfssl auth keys of the previous cluster are invalid"

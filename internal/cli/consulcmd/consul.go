@@ -33,7 +33,8 @@ func NewConsul(revision string) *cobra.Command {
 		Use:   "consul COMMAND",
 		Short: "Run in place of Consul, with its commands and configuration",
 		Long:  consulHelp(),
-		// Consul's flags use Go's syntax, not cobra's: they are passed on unchanged.
+		// Consul's flags use the syntax of package flag, not cobra's, so they are passed through
+		// unchanged.
 		DisableFlagParsing: true,
 		Example:            overviewExamples,
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -45,25 +46,25 @@ func NewConsul(revision string) *cobra.Command {
 	}
 }
 
-// consulCommand is one command of `holdfast consul`.
+// consulCommand is a subcommand of `holdfast consul`.
 type consulCommand struct {
 	name, what string
 	run        func(args []string, std streams) error
 }
 
-// streams are where a command reads and writes.
+// streams holds the standard input, output and error of a command.
 type streams struct {
 	in       io.Reader
 	out, err io.Writer
 }
 
-// fail prints a message of Consul, which scripts may match, and returns exit code 1.
+// fail prints one of Consul's error messages, which scripts may match, and returns exit code 1.
 func (s streams) fail(text string) error {
 	fmt.Fprintln(s.err, text)
 	return cmdutil.ExitCode(1)
 }
 
-// failWith is like fail for a message that is followed by an error and its hint.
+// failWith is like fail, but appends an error and its hint to the message.
 func (s streams) failWith(text string, err error) error {
 	text += ": " + err.Error()
 	if hint := cmdutil.HintOf(err); hint != "" {
@@ -77,22 +78,22 @@ func consulCommands(revision string) []consulCommand {
 		{"agent", "run an agent (see `holdfast consul agent -help`)", consulAgent},
 		{"catalog", "list data centers, nodes or services", consulCatalog},
 		{"event", "fire a user event: -name NAME [PAYLOAD]", consulEvent},
-		{"force-leave", "make a failed member leave: NODE", consulForceLeave},
-		{"info", "show the agent's information about itself", consulInfo},
-		{"join", "make the agent join others: ADDRESS...", consulJoin},
-		{"keygen", "create a gossip key", consulKeygen},
-		{"keyring", "list and change the gossip keys: -list, -install, -use, -remove", consulKeyring},
+		{"force-leave", "force a failed member to leave the cluster: NODE", consulForceLeave},
+		{"info", "show the agent's runtime statistics", consulInfo},
+		{"join", "join the agent to a cluster: ADDRESS...", consulJoin},
+		{"keygen", "generate a gossip encryption key", consulKeygen},
+		{"keyring", "manage gossip encryption keys: -list, -install, -use, -remove", consulKeyring},
 		{"kv", "get, put, delete and list keys", consulKV},
-		{"leave", "make the agent leave its cluster and stop", consulLeave},
+		{"leave", "leave the cluster gracefully and stop the agent", consulLeave},
 		{"lock", "run a command while holding a lock: PREFIX COMMAND...", consulLock},
 		{"maint", "enable, disable or show maintenance mode", consulMaint},
-		{"members", "list the agents of the data center", consulMembers},
-		{"operator", "show and change the servers: raft, autopilot", consulOperator},
-		{"reload", "make the agent reload its configuration", consulReload},
-		{"services", "register or deregister services of the agent", consulServices},
+		{"members", "list the agents in the data center", consulMembers},
+		{"operator", "inspect and manage the servers: raft, autopilot", consulOperator},
+		{"reload", "reload the agent's configuration", consulReload},
+		{"services", "register or deregister services with the agent", consulServices},
 		{"snapshot", "save, restore or inspect a snapshot: save|restore|inspect FILE", consulSnapshot},
 		{"validate", "check configuration files and directories: PATH...", consulValidate},
-		{"version", "print the version; -format=json", func(args []string, std streams) error { return consulVersion(args, std, revision) }},
+		{"version", "print the version, as text or with -format=json", func(args []string, std streams) error { return consulVersion(args, std, revision) }},
 		{"watch", "print data, or run a handler when it changes: -type TYPE", consulWatch},
 	}
 }
@@ -108,16 +109,16 @@ func Completions() (out []string) {
 
 func consulHelp() string {
 	var b strings.Builder
-	b.WriteString("Usage: holdfast consul COMMAND [flags] [arguments]\n\nLinked as \"consul\" the binary behaves as \"holdfast consul\".\n\nCommands:\n")
+	b.WriteString("Usage: holdfast consul COMMAND [flags] [arguments]\n\nRun in place of Consul, with its commands and configuration. When the binary is\ninvoked as \"consul\", it behaves like \"holdfast consul\".\n\nCommands:\n")
 	for _, c := range consulCommands("") {
 		fmt.Fprintf(&b, "  %-12s %s\n", c.name, c.what)
 	}
-	b.WriteString("\nCommands that connect to an agent accept -http-addr, -ca-file, -client-cert and -client-key, or CONSUL_HTTP_ADDR, CONSUL_HTTP_SSL,\n" +
-		"CONSUL_CACERT, CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY (default: http://127.0.0.1:8500).\n")
+	b.WriteString("\nCommands that connect to an agent accept -http-addr, -ca-file, -client-cert and\n-client-key. They also read CONSUL_HTTP_ADDR, CONSUL_HTTP_SSL, CONSUL_CACERT,\n" +
+		"CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY. The default address is\nhttp://127.0.0.1:8500.\n")
 	return b.String()
 }
 
-// Run runs `consul` with its arguments.
+// Run runs `consul` with the given arguments and returns its exit code.
 func Run(args []string, revision string) (status int) {
 	stdout := cmdutil.NewCheckedOutput(os.Stdout)
 	defer func() { status = stdout.Exit(status, os.Stderr) }()
@@ -150,11 +151,11 @@ func Run(args []string, revision string) (status int) {
 		cmdutil.PrintError(std.err, err)
 		return 1
 	}
-	fmt.Fprintf(std.err, "error: %q is not a command of this build\nhint: %s\n", args[0], insteadOf(args[0]))
+	fmt.Fprintf(std.err, "error: %q is not a supported command\nhint: %s\n", args[0], insteadOf(args[0]))
 	return 127
 }
 
-// runGroup runs the subcommand that args name. Without one it prints the help and fails, as
+// runGroup runs the subcommand that args names. If args is empty, it prints the help and fails, as
 // Consul does.
 func runGroup(group string, args []string, std streams, commands []consulCommand) error {
 	if len(args) > 0 && !slices.Contains([]string{"-h", "-help", "--help", "help"}, args[0]) {
@@ -163,7 +164,7 @@ func runGroup(group string, args []string, std streams, commands []consulCommand
 				return c.run(args[1:], std)
 			}
 		}
-		return cmdutil.WithHint(fmt.Errorf("%q is not a command of consul %s", args[0], group), "holdfast consul "+group+" -help")
+		return cmdutil.WithHint(fmt.Errorf("%q is not a subcommand of consul %s", args[0], group), "holdfast consul "+group+" -help")
 	}
 	fmt.Fprintf(std.err, "Usage: holdfast consul %s COMMAND [flags]\n\nCommands:\n", group)
 	for _, c := range commands {
@@ -175,12 +176,12 @@ func runGroup(group string, args []string, std streams, commands []consulCommand
 	return flag.ErrHelp
 }
 
-// insteadOf returns a replacement for a command of Consul that this build does not have.
+// insteadOf returns the hint for a Consul command that Holdfast does not support.
 func insteadOf(command string) string {
 	if command == "tls" {
-		return "certificates are made with openssl or `holdfast ca`"
+		return "create certificates with openssl or `holdfast ca`"
 	}
-	return "holdfast consul -help lists those that are"
+	return "run holdfast consul -help to list the supported commands"
 }
 
 // consulAgent runs an agent until a signal stops it.
@@ -194,11 +195,11 @@ func consulAgent(args []string, std streams) error {
 	case errors.Is(err, flag.ErrHelp), errors.As(err, &f) && f.Hint != "":
 		return err
 	default:
-		return cmdutil.WithHint(err, "holdfast consul agent -help, or holdfast consul validate FILE")
+		return cmdutil.WithHint(err, "run holdfast consul agent -help, or check the configuration with holdfast consul validate FILE")
 	}
 	if result.Scratch != "" {
 		if err := os.Mkdir(result.Scratch, 0o700); err != nil {
-			return fmt.Errorf("a directory for -dev: %w", err)
+			return fmt.Errorf("creating a temporary directory for -dev: %w", err)
 		}
 		defer os.RemoveAll(result.Scratch)
 	}
@@ -237,16 +238,18 @@ func consulAgent(args []string, std streams) error {
 		if errors.As(err, &f) && f.Hint != "" {
 			attrs = append(attrs, slog.String("hint", f.Hint))
 		}
-		log.LogAttrs(context.Background(), logs.LevelFatal, "the agent stops", attrs...)
+		log.LogAttrs(context.Background(), logs.LevelFatal, "the agent is exiting", attrs...)
 		return cmdutil.ExitCode(1)
 	}
 	return nil
 }
 
-// consulStopLimit is the time limit for stopping an agent: Consul's users and its test suite wait at most 10 s.
+// consulStopLimit is the timeout for stopping an agent. Consul's users and its test suite wait at
+// most 10 seconds.
 const consulStopLimit = 8 * time.Second
 
-// awaitConsul waits until the agent has stopped. Signals stop it or make it reload its configuration.
+// awaitConsul waits until the agent has stopped. Meanwhile, it handles the signals that stop the
+// agent or reload its configuration.
 func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signal, log *slog.Logger) error {
 	ready := a.Ready()
 	for {
@@ -259,7 +262,7 @@ func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signa
 		case s := <-signals:
 			if s == syscall.SIGHUP {
 				if err := a.Reload(context.Background()); err != nil {
-					log.Error("the configuration was not reloaded; the old one stays in force", "error", err)
+					log.Error("the configuration was not reloaded; the previous configuration remains active", "error", err)
 				}
 				continue
 			}
@@ -278,8 +281,9 @@ func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signa
 	}
 }
 
-// awaitStop waits until the agent has stopped, the time limit is over, or a second signal comes. A signal right after the first one does not
-// count as the second: timeout(1) and many supervisors signal the process and then its group, and closing a terminal also sends SIGHUP.
+// awaitStop waits until the agent has stopped, the timeout expires, or a second signal arrives. It
+// ignores SIGHUP and any signal that immediately follows the first, because timeout(1) and many
+// supervisors signal both the process and its group, and closing a terminal also sends SIGHUP.
 func awaitStop(stop context.Context, done <-chan error, signals <-chan os.Signal) error {
 	asked := time.Now()
 	for {
@@ -288,10 +292,10 @@ func awaitStop(stop context.Context, done <-chan error, signals <-chan os.Signal
 			return err
 		case s := <-signals:
 			if s != syscall.SIGHUP && time.Since(asked) >= time.Second {
-				return errors.New("stopped at the second signal, before everything was closed")
+				return errors.New("a second signal interrupted the graceful shutdown")
 			}
 		case <-stop.Done():
-			return errors.New("not everything could be closed in time")
+			return errors.New("the graceful shutdown timed out")
 		}
 	}
 }

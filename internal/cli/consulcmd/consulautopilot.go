@@ -24,7 +24,7 @@ const autopilotPath = "/v1/operator/autopilot/"
 func consulAutopilot(args []string, std streams) error {
 	return runGroup("operator autopilot", args, std, []consulCommand{
 		{"get-config", "show the Autopilot configuration", consulGetAutopilot},
-		{"health", "show one line per server; exit code 2 if a server is unhealthy", consulAutopilotHealth},
+		{"health", "show each server's health; exit with 2 if one is unhealthy", consulAutopilotHealth},
 		{"set-config", "change the Autopilot configuration", consulSetAutopilot},
 		{"state", "show the health of the cluster and of each server", consulAutopilotState},
 	})
@@ -54,17 +54,17 @@ func consulGetAutopilot(args []string, std streams) error {
 	return nil
 }
 
-// consulSetAutopilot changes the settings that are given and keeps the others.
+// consulSetAutopilot changes the settings whose flags are set, and keeps the other settings.
 func consulSetAutopilot(args []string, std streams) error {
 	set, c := clientFlags("operator autopilot set-config")
 	var a autopilotConfig
 	var changes []func()
-	changeFlag(set, &changes, &a.CleanupDeadServers, parseSwitch, "cleanup-dead-servers", "`true|false`: remove a dead server when another one takes its place")
-	changeFlag(set, &changes, &a.LastContactThreshold, parsePeriod, "last-contact-threshold", "the `duration` for which a healthy server may leave heartbeats unanswered")
-	changeFlag(set, &changes, &a.MaxTrailingLogs, parseCount, "max-trailing-logs", "the `number` of entries that a healthy server may be behind")
-	changeFlag(set, &changes, &a.MinQuorum, parseCount, "min-quorum", "the `number` of voters below which no dead server is removed")
-	changeFlag(set, &changes, &a.ServerStabilizationTime, parsePeriod, "server-stabilization-time", "the `duration` for which a new server must be healthy before it votes")
-	const enterprise = "a setting of Consul Enterprise: it is stored, and has no effect"
+	changeFlag(set, &changes, &a.CleanupDeadServers, parseSwitch, "cleanup-dead-servers", "`true|false`: remove a dead server when a new server replaces it")
+	changeFlag(set, &changes, &a.LastContactThreshold, parsePeriod, "last-contact-threshold", "maximum `duration` that a healthy server may go without responding to heartbeats")
+	changeFlag(set, &changes, &a.MaxTrailingLogs, parseCount, "max-trailing-logs", "maximum `number` of log entries by which a healthy server may trail the leader")
+	changeFlag(set, &changes, &a.MinQuorum, parseCount, "min-quorum", "minimum `number` of voters; dead servers are not removed below it")
+	changeFlag(set, &changes, &a.ServerStabilizationTime, parsePeriod, "server-stabilization-time", "`duration` for which a new server must be healthy before it becomes a voter")
+	const enterprise = "Consul Enterprise setting; it is stored but has no effect"
 	text := func(s string) (string, error) { return s, nil }
 	changeFlag(set, &changes, &a.RedundancyZoneTag, text, "redundancy-zone-tag", enterprise)
 	changeFlag(set, &changes, &a.DisableUpgradeMigration, parseSwitch, "disable-upgrade-migration", enterprise)
@@ -72,7 +72,7 @@ func consulSetAutopilot(args []string, std streams) error {
 	if err := parse(set, args, std, "operator autopilot set-config [flags]", 0, 0); err != nil {
 		return err
 	}
-	c.stale = false // the current configuration is needed
+	c.stale = false // the update must start from the current configuration
 	if err := c.askFor(autopilotPath+"configuration", &a); err != nil {
 		return fmt.Errorf("querying the Autopilot configuration: %w", err)
 	}
@@ -88,14 +88,14 @@ func consulSetAutopilot(args []string, std streams) error {
 		return fmt.Errorf("setting the Autopilot configuration: %w", err)
 	}
 	if string(bytes.TrimSpace(answer)) != "true" {
-		return cmdutil.WithHint(errors.New("the configuration was changed by another client at the same time"), "run the command again")
+		return cmdutil.WithHint(errors.New("another client changed the configuration concurrently"), "run the command again")
 	}
 	fmt.Fprintln(std.out, "Configuration updated!")
 	return nil
 }
 
-// changeFlag declares a flag that, if it is given, adds the assignment of its value to changes. As in
-// Consul, a boolean may stand without a value.
+// changeFlag defines a flag that, when set, appends a function to changes that assigns the flag's
+// value to field. As in Consul, a boolean flag may omit its value.
 func changeFlag[T any](set *flag.FlagSet, changes *[]func(), field *T, parse func(string) (T, error), name, usage string) {
 	declare := set.Func
 	if _, ok := any(field).(*bool); ok {
@@ -119,7 +119,7 @@ func parseSwitch(text string) (bool, error) {
 func parseCount(text string) (uint64, error) {
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, errors.New("expected a whole number, 0 or more")
+		return 0, errors.New("expected a non-negative integer")
 	}
 	return n, nil
 }
@@ -132,7 +132,8 @@ func parsePeriod(text string) (string, error) {
 	return d.String(), nil
 }
 
-// autopilotServer is a server in the answers of operator/autopilot/state and health.
+// autopilotServer is a server in the responses of operator/autopilot/state and
+// operator/autopilot/health.
 type autopilotServer struct {
 	ID, Name, Address, Version, LastContact  string
 	Status, NodeType, NodeStatus, SerfStatus string
@@ -141,8 +142,8 @@ type autopilotServer struct {
 	Meta                                     map[string]string
 }
 
-// askAutopilot runs the common part of state and health. It fills into, and prints the answer
-// itself if -format=json is given; pretty is false then.
+// askAutopilot implements the common part of the state and health commands. It decodes the response
+// into into. With -format=json, it also prints the response and returns false for pretty.
 func askAutopilot(name string, args []string, std streams, into any) (pretty bool, err error) {
 	set, c := clientFlags("operator autopilot " + name)
 	format := set.String("format", "pretty", "pretty or json")
@@ -154,7 +155,7 @@ func askAutopilot(name string, args []string, std streams, into any) (pretty boo
 	}
 	data, err := c.ask(http.MethodGet, autopilotPath+name, nil, nil)
 	if status := (*consulclient.StatusError)(nil); errors.As(err, &status) && status.Code == http.StatusTooManyRequests && json.Valid([]byte(status.Text)) {
-		data, err = []byte(status.Text), nil // a server is unhealthy
+		data, err = []byte(status.Text), nil // status 429 means that a server is unhealthy
 	}
 	if err == nil {
 		err = json.Unmarshal(data, into)

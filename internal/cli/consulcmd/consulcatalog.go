@@ -39,7 +39,7 @@ func catalogDatacenters(args []string, std streams) error {
 	return nil
 }
 
-// pairFlag declares a flag that takes KEY=VALUE and may be repeated.
+// pairFlag defines a flag that takes KEY=VALUE and may be repeated.
 func pairFlag(set *flag.FlagSet, name, what string, add func(key, value string) error) {
 	set.Func(name, what+", as `KEY=VALUE`; may be repeated", func(text string) error {
 		key, value, ok := strings.Cut(text, "=")
@@ -50,7 +50,7 @@ func pairFlag(set *flag.FlagSet, name, what string, add func(key, value string) 
 	})
 }
 
-// queryFlag declares a flag that sets the query parameter of its name.
+// queryFlag defines a flag that sets the query parameter of the same name.
 func queryFlag(set *flag.FlagSet, q url.Values, name, what string) {
 	set.Func(name, what, func(text string) error {
 		if q.Del(name); text != "" {
@@ -60,20 +60,20 @@ func queryFlag(set *flag.FlagSet, q url.Values, name, what string) {
 	})
 }
 
-// catalogFlags declares the flags that select from the catalog, and returns the query that they fill.
+// catalogFlags defines the flags that filter the catalog, and returns the query that they populate.
 func catalogFlags(set *flag.FlagSet) url.Values {
 	q := url.Values{}
-	queryFlag(set, q, "filter", "a filter `expression`")
-	pairFlag(set, "node-meta", "only nodes with this metadata", func(key, value string) error { q.Add("node-meta", key+":"+value); return nil })
+	queryFlag(set, q, "filter", "filter the results with this `expression`")
+	pairFlag(set, "node-meta", "list only nodes with this metadata", func(key, value string) error { q.Add("node-meta", key+":"+value); return nil })
 	return q
 }
 
 func catalogNodes(args []string, std streams) error {
 	set, c := clientFlags("catalog nodes")
 	q := catalogFlags(set)
-	queryFlag(set, q, "near", "list this `node` first; _agent is the agent's own")
-	detailed := set.Bool("detailed", false, "show whole IDs, tagged addresses and metadata")
-	service := set.String("service", "", "only nodes with an instance of this service")
+	queryFlag(set, q, "near", "list this `node` first; _agent means the agent's own node")
+	detailed := set.Bool("detailed", false, "show full IDs, tagged addresses and metadata")
+	service := set.String("service", "", "list only nodes with an instance of this service")
 	if err := parse(set, args, std, "catalog nodes [flags]", 0, 0); err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func catalogNodes(args []string, std streams) error {
 	}
 	nodes, err := askJSON[[]struct {
 		ID, Node, Address, Datacenter   string
-		TaggedAddresses, Meta, NodeMeta map[string]string // an instance has NodeMeta in place of Meta
+		TaggedAddresses, Meta, NodeMeta map[string]string // service instances have NodeMeta instead of Meta
 	}](c, http.MethodGet, path, q, nil)
 	if err != nil {
 		return std.failWith("Error listing nodes", err)
@@ -110,7 +110,7 @@ func catalogNodes(args []string, std streams) error {
 func catalogServices(args []string, std streams) error {
 	set, c := clientFlags("catalog services")
 	q := catalogFlags(set)
-	node := set.String("node", "", "only services of this node")
+	node := set.String("node", "", "list only the services on this node")
 	withTags := set.Bool("tags", false, "show the tags of each service")
 	if err := parse(set, args, std, "catalog services [flags]", 0, 0); err != nil {
 		return err
@@ -134,7 +134,8 @@ func catalogServices(args []string, std streams) error {
 	return printColumns(std.out, 6, rows)
 }
 
-// serviceTags returns the tags of all services by name; with a node, only those of that node.
+// serviceTags returns the tags of each service, by service name. If node is set, it returns only
+// the services on that node.
 func (c *consulClient) serviceTags(node string, q url.Values) (map[string][]string, error) {
 	if node == "" {
 		return askJSON[map[string][]string](c, http.MethodGet, "/v1/catalog/services", q, nil)
@@ -152,7 +153,7 @@ func (c *consulClient) serviceTags(node string, q url.Values) (map[string][]stri
 	return services, err
 }
 
-// joinPairs returns the pairs of m as KEY=VALUE, sorted by key.
+// joinPairs formats the entries of m as KEY=VALUE, sorted by key.
 func joinPairs(m map[string]string, separator string) string {
 	var pairs []string
 	for _, key := range slices.Sorted(maps.Keys(m)) {

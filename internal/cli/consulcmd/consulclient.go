@@ -44,34 +44,34 @@ type consulClient struct {
 	client                                                     *http.Client
 }
 
-// clientFlags declares the flags of commands that connect to an agent.
+// clientFlags defines the flags of commands that connect to an agent.
 func clientFlags(name string) (*flag.FlagSet, *consulClient) {
 	c := &consulClient{
 		address: os.Getenv("CONSUL_HTTP_ADDR"), caFile: os.Getenv("CONSUL_CACERT"), certFile: os.Getenv("CONSUL_CLIENT_CERT"),
 		keyFile: os.Getenv("CONSUL_CLIENT_KEY"), serverName: os.Getenv("CONSUL_TLS_SERVER_NAME"), caPath: os.Getenv("CONSUL_CAPATH"),
 	}
-	c.tls, _ = strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL")) // anything but true is false, as in Consul
+	c.tls, _ = strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL")) // an invalid value means false, as in Consul
 	if v, err := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL_VERIFY")); err == nil {
 		c.skip = !v
 	}
 	set := flag.NewFlagSet("consul "+name, flag.ContinueOnError)
 	set.StringVar(&c.address, "http-addr", c.address, "the agent's address: HOST:PORT, http://…, https://… or unix://PATH")
-	set.StringVar(&c.caFile, "ca-file", c.caFile, "the CA of the agent's certificate")
-	set.StringVar(&c.certFile, "client-cert", c.certFile, "the client certificate")
-	set.StringVar(&c.keyFile, "client-key", c.keyFile, "its key")
-	set.StringVar(&c.serverName, "tls-server-name", c.serverName, "the expected name in the agent's certificate")
-	set.StringVar(&c.datacenter, "datacenter", "", "the data center; there is only one")
-	set.BoolVar(&c.stale, "stale", false, "any server may answer")
-	set.StringVar(&c.caPath, "ca-path", c.caPath, "a directory of CA certificates, in place of -ca-file")
-	set.StringVar(&c.token, "token", "", "an ACL token for an agent of Consul; Holdfast's agents ignore it (default: CONSUL_HTTP_TOKEN)")
-	set.StringVar(&c.tokenFile, "token-file", "", "a file with that token (default: CONSUL_HTTP_TOKEN_FILE)")
-	set.StringVar(&c.namespace, "namespace", "", "the namespace; Holdfast has only default")
-	set.StringVar(&c.partition, "partition", "", "the partition; Holdfast has only default")
+	set.StringVar(&c.caFile, "ca-file", c.caFile, "CA file for verifying the agent's certificate")
+	set.StringVar(&c.certFile, "client-cert", c.certFile, "client certificate file")
+	set.StringVar(&c.keyFile, "client-key", c.keyFile, "private key of the client certificate")
+	set.StringVar(&c.serverName, "tls-server-name", c.serverName, "server name to expect in the agent's certificate")
+	set.StringVar(&c.datacenter, "datacenter", "", "data center to query; Holdfast supports only one")
+	set.BoolVar(&c.stale, "stale", false, "allow any server to respond, not only the leader")
+	set.StringVar(&c.caPath, "ca-path", c.caPath, "directory of CA certificates, instead of -ca-file")
+	set.StringVar(&c.token, "token", "", "ACL token for a Consul agent; Holdfast agents ignore it (default: CONSUL_HTTP_TOKEN)")
+	set.StringVar(&c.tokenFile, "token-file", "", "file that contains the ACL token (default: CONSUL_HTTP_TOKEN_FILE)")
+	set.StringVar(&c.namespace, "namespace", "", "namespace to query; Holdfast supports only \"default\"")
+	set.StringVar(&c.partition, "partition", "", "partition to query; Holdfast supports only \"default\"")
 	return set, c
 }
 
-// parse parses the flags of a command and checks the number of its arguments; a negative most allows any number. usage is the command line
-// after "consul".
+// parse parses the flags of a command and checks that the number of arguments is between minArgs
+// and maxArgs. A negative maxArgs means no upper limit. usage is the synopsis after "consul".
 func parse(set *flag.FlagSet, args []string, std streams, usage string, least, most int) error {
 	set.SetOutput(io.Discard) // the caller prints the error
 	set.Usage = func() {}
@@ -130,7 +130,8 @@ func (c *consulClient) open() error {
 	return nil
 }
 
-// findToken sets the token. Flags override variables, and within each a file overrides a value.
+// findToken determines the ACL token. Flags take precedence over environment variables, and in both
+// cases a token file takes precedence over a literal token.
 func (c *consulClient) findToken() (err error) {
 	if c.token == "" && c.tokenFile == "" {
 		c.token, c.tokenFile = os.Getenv("CONSUL_HTTP_TOKEN"), os.Getenv("CONSUL_HTTP_TOKEN_FILE")
@@ -141,7 +142,8 @@ func (c *consulClient) findToken() (err error) {
 	return err
 }
 
-// request sends one request with the common parameters. The caller closes the body of the answer.
+// request sends one request with the common query parameters. The caller must close the response
+// body.
 func (c *consulClient) request(ctx context.Context, method, path string, query url.Values, body io.Reader) (*http.Response, error) {
 	if err := c.open(); err != nil {
 		return nil, err
@@ -165,7 +167,7 @@ func (c *consulClient) request(ctx context.Context, method, path string, query u
 		return nil, err
 	}
 	if c.token != "" {
-		r.Header.Set("Authorization", "Bearer "+c.token) // unlike X-Consul-Token, it does not follow a redirect to another host
+		r.Header.Set("Authorization", "Bearer "+c.token) // unlike X-Consul-Token, this header is dropped on a redirect to another host
 	}
 	answer, err := c.client.Do(r)
 	if err != nil {
@@ -174,7 +176,8 @@ func (c *consulClient) request(ctx context.Context, method, path string, query u
 	return answer, nil
 }
 
-// Do implements consulclient.Agent. After a first request it is safe for concurrent use.
+// Do implements consulclient.Agent. It is safe for concurrent use after the first request has
+// completed.
 func (c *consulClient) Do(ctx context.Context, method, path string, query url.Values, body []byte) (consulclient.Answer, error) {
 	r, err := c.request(ctx, method, path, query, bytes.NewReader(body))
 	if err != nil {
@@ -182,12 +185,12 @@ func (c *consulClient) Do(ctx context.Context, method, path string, query url.Va
 	}
 	defer r.Body.Close()
 	a := consulclient.Answer{Status: r.StatusCode}
-	a.Index, _ = strconv.ParseUint(r.Header.Get("X-Consul-Index"), 10, 64) // most answers have none
+	a.Index, _ = strconv.ParseUint(r.Header.Get("X-Consul-Index"), 10, 64) // most responses have no index
 	a.Body, err = io.ReadAll(r.Body)
 	return a, err
 }
 
-// ask sends one request and returns the body of the answer.
+// ask sends one request and returns the response body.
 func (c *consulClient) ask(method, path string, query url.Values, body []byte) ([]byte, error) {
 	a, err := c.Do(context.Background(), method, path, query, body)
 	if err == nil && a.Status != http.StatusOK {
@@ -196,7 +199,7 @@ func (c *consulClient) ask(method, path string, query url.Values, body []byte) (
 	return a.Body, err
 }
 
-// askJSON sends one request and decodes the answer.
+// askJSON sends one request and decodes the JSON response.
 func askJSON[T any](c *consulClient, method, path string, query url.Values, body []byte) (v T, err error) {
 	data, err := c.ask(method, path, query, body)
 	if err != nil {
@@ -205,7 +208,8 @@ func askJSON[T any](c *consulClient, method, path string, query url.Values, body
 	return consulclient.Decode[T](data)
 }
 
-// reach fails a command that would otherwise wait, if no agent answers.
+// reach returns an error if the agent does not respond. Commands that would otherwise keep waiting
+// call it first.
 func (c *consulClient) reach(std streams) error {
 	if _, err := c.ask(http.MethodGet, "/v1/agent/self", nil, nil); err != nil {
 		return std.failWith("Error querying Consul agent", err)
@@ -215,21 +219,21 @@ func (c *consulClient) reach(std streams) error {
 
 // explain adds a hint to the error of a request.
 func (c *consulClient) explain(err error) error {
-	what := fmt.Errorf("asking the agent: %w", err)
+	what := fmt.Errorf("querying the agent: %w", err)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return cmdutil.WithHint(what, "no agent listens there: start one, or give another address with -http-addr or CONSUL_HTTP_ADDR")
+		return cmdutil.WithHint(what, "no agent is listening at this address: start an agent, or set another address with -http-addr or CONSUL_HTTP_ADDR")
 	case errors.Is(err, io.EOF) && strings.HasPrefix(c.address, "http://"):
-		return cmdutil.WithHint(what, "the port seems to speak TLS: -http-addr https"+strings.TrimPrefix(c.address, "http"))
+		return cmdutil.WithHint(what, "the port appears to use TLS: try -http-addr https"+strings.TrimPrefix(c.address, "http"))
 	case strings.Contains(err.Error(), "unknown authority"):
-		return cmdutil.WithHint(what, "give the CA of the agent's certificate: -ca-file or CONSUL_CACERT")
+		return cmdutil.WithHint(what, "specify the CA of the agent's certificate with -ca-file or CONSUL_CACERT")
 	case strings.Contains(err.Error(), "certificate required"):
-		return cmdutil.WithHint(what, "the agent wants a client certificate: -client-cert and -client-key")
+		return cmdutil.WithHint(what, "the agent requires a client certificate: use -client-cert and -client-key")
 	}
 	return what
 }
 
-// askFor decodes a JSON answer.
+// askFor sends a GET request for path and decodes the JSON response.
 func (c *consulClient) askFor(path string, into any) error {
 	data, err := c.ask(http.MethodGet, path, nil, nil)
 	if err != nil {
@@ -238,7 +242,7 @@ func (c *consulClient) askFor(path string, into any) error {
 	return json.Unmarshal(data, into)
 }
 
-// simple parses the command line of a command without flags of its own.
+// simple parses the command line of a command that has only the connection flags.
 func simple(usage string, args []string, std streams, least, most int) (*consulClient, []string, error) {
 	name, _, _ := strings.Cut(usage, " ")
 	set, c := clientFlags(name)
@@ -282,7 +286,7 @@ func consulLeave(args []string, std streams) error {
 
 func consulForceLeave(args []string, std streams) error {
 	set, c := clientFlags("force-leave")
-	prune := set.Bool("prune", false, "forget the member")
+	prune := set.Bool("prune", false, "remove the member from the member list entirely")
 	if err := parse(set, args, std, "force-leave [flags] NODE", 1, 1); err != nil {
 		return err
 	}
@@ -326,7 +330,7 @@ func consulInfo(args []string, std streams) error {
 
 func consulKeygen(args []string, std streams) error {
 	set := flag.NewFlagSet("consul keygen", flag.ContinueOnError)
-	cluster := set.Bool("cluster", false, "instead of creating a key, show that of the \"holdfast server\" cluster in the client context, for its agents")
+	cluster := set.Bool("cluster", false, "instead of generating a key, print the gossip key of the \"holdfast server\" cluster in the client context, for use by its agents")
 	if err := parse(set, args, std, "keygen [-cluster]", 0, 0); err != nil {
 		return err
 	}
@@ -366,8 +370,8 @@ func consulVersion(args []string, std streams, revision string) error {
 func consulValidate(args []string, std streams) error {
 	set := flag.NewFlagSet("consul validate", flag.ContinueOnError)
 	quiet := set.Bool("quiet", false, "print nothing if the configuration is valid")
-	plaintext := set.Bool("insecure-allow-plaintext", false, "as the agent's flag of that name")
-	format := set.String("config-format", "", "json or hcl; default: by the names of the files")
+	plaintext := set.Bool("insecure-allow-plaintext", false, "validate as if the agent were started with this flag")
+	format := set.String("config-format", "", "json or hcl (default: determined by the file extension)")
 	if err := parse(set, args, std, "validate [-quiet] [-config-format FORMAT] [-insecure-allow-plaintext] PATH...", 1, -1); err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// consulRing is an element of the answer of operator/keyring.
+// consulRing is one keyring in the response of operator/keyring.
 type consulRing struct {
 	WAN               bool
 	Datacenter        string
@@ -18,14 +18,15 @@ type consulRing struct {
 	NumNodes          int
 }
 
-// consulKeyring changes the gossip keys of a running cluster: install, use, remove.
+// consulKeyring lists, installs, activates or removes the gossip encryption keys of a running
+// cluster.
 func consulKeyring(args []string, std streams) error {
 	set, c := clientFlags("keyring")
-	install := set.String("install", "", "give this key to every agent, which then understands it")
-	use := set.String("use", "", "have every agent encrypt with this key, which is installed")
-	remove := set.String("remove", "", "remove this key, which is not in use")
-	list := set.Bool("list", false, "list the installed keys, and how many agents have each")
-	primary := set.Bool("list-primary", false, "list the keys that agents encrypt with")
+	install := set.String("install", "", "install this key on every agent, so that agents can decrypt with it")
+	use := set.String("use", "", "make this installed key the primary key, which agents encrypt with")
+	remove := set.String("remove", "", "remove this key, which must not be the primary key")
+	list := set.Bool("list", false, "list the installed keys and the number of agents that have each key")
+	primary := set.Bool("list-primary", false, "list the primary keys")
 	if err := parse(set, args, std, "keyring [flags]", 0, 0); err != nil {
 		return err
 	}
@@ -36,7 +37,7 @@ func consulKeyring(args []string, std streams) error {
 		}
 	}
 	if given != 1 {
-		return errors.New("only one of -install, -use, -remove, -list and -list-primary must be given")
+		return errors.New("exactly one of -install, -use, -remove, -list and -list-primary must be given")
 	}
 	change := func(method, what, key string) error {
 		fmt.Fprintln(std.out, "==> "+what)

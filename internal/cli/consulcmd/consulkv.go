@@ -20,13 +20,17 @@ import (
 
 const kvHelp = `Usage: holdfast consul kv COMMAND [flags] [arguments]
 
-  get KEY            print the value; -recurse everything below a prefix, -keys names only
-  put KEY [VALUE]    write; @FILE and - (standard input) read the value
-  delete KEY         remove; -recurse everything below a prefix
-  export [PREFIX]    print everything below a prefix, in the format of Consul's own export
-  import FILE        write pairs from an export: @FILE, - (standard input) or the text itself; -prefix P is added before each key
+  get KEY            Print a value. -recurse prints all entries with the prefix
+                     KEY, and -keys prints only their keys.
+  put KEY [VALUE]    Write a value. Use @FILE to read it from a file, or - to
+                     read it from standard input.
+  delete KEY         Delete a key. -recurse deletes all keys with that prefix.
+  export [PREFIX]    Print all entries with a prefix in Consul's export format.
+  import FILE        Import entries from an export, given as @FILE, - (standard
+                     input) or literal JSON. -prefix P prepends P to each key.
 
-put and delete take -cas -modify-index N: only if the key was not changed since.
+With -cas -modify-index N, put and delete succeed only if the key has not
+changed since index N.
 `
 
 // kvOptions are the flags of get and put.
@@ -37,18 +41,18 @@ type kvOptions struct {
 }
 
 func (o *kvOptions) define(set *flag.FlagSet) {
-	set.BoolVar(&o.recurse, "recurse", false, "everything below a prefix (get, delete)")
-	set.BoolVar(&o.keys, "keys", false, "names only (get)")
-	set.StringVar(&o.separator, "separator", "/", "with -keys and without -recurse: list names only up to this text (get)")
-	set.BoolVar(&o.detailed, "detailed", false, "also indexes, flags and session (get)")
-	set.BoolVar(&o.base64, "base64", false, "the value is in base64 (get, put)")
-	set.Uint64Var(&o.flags, "flags", 0, "a number to store with the value (put)")
-	set.BoolVar(&o.acquire, "acquire", false, "lock the key for -session (put)")
-	set.BoolVar(&o.release, "release", false, "unlock the key, which -session holds (put)")
-	set.StringVar(&o.session, "session", "", "the ID of a session (put)")
+	set.BoolVar(&o.recurse, "recurse", false, "apply to all keys with the given prefix (get, delete)")
+	set.BoolVar(&o.keys, "keys", false, "print only the keys, without values (get)")
+	set.StringVar(&o.separator, "separator", "/", "with -keys and without -recurse, list keys only up to this separator (get)")
+	set.BoolVar(&o.detailed, "detailed", false, "also print the indexes, flags and session (get)")
+	set.BoolVar(&o.base64, "base64", false, "treat the value as base64-encoded (get, put)")
+	set.Uint64Var(&o.flags, "flags", 0, "number to store with the value (put)")
+	set.BoolVar(&o.acquire, "acquire", false, "acquire the lock on the key for -session (put)")
+	set.BoolVar(&o.release, "release", false, "release the lock that -session holds on the key (put)")
+	set.StringVar(&o.session, "session", "", "ID of a session, for -acquire and -release (put)")
 }
 
-// consulKV reads and writes keys: kv get|put|delete|export|import.
+// consulKV implements the kv subcommands get, put, delete, export and import.
 func consulKV(args []string, std streams) error {
 	usage := map[string]string{"get": "kv get [flags] KEY", "put": "kv put [flags] KEY [VALUE]", "delete": "kv delete [flags] KEY", "export": "kv export [flags] [PREFIX]", "import": "kv import [flags] [DATA]"}
 	if len(args) == 0 || usage[args[0]] == "" {
@@ -61,8 +65,8 @@ func consulKV(args []string, std streams) error {
 	set, c := clientFlags("kv " + args[0])
 	var o kvOptions
 	o.define(set)
-	cas := set.Bool("cas", false, "only if the key was not changed since -modify-index (put, delete)")
-	index := set.Uint64("modify-index", 0, "with -cas; 0: only if the key does not exist")
+	cas := set.Bool("cas", false, "succeed only if the key has not changed since -modify-index (put, delete)")
+	index := set.Uint64("modify-index", 0, "expected modify index for -cas; 0 means that the key must not exist")
 	prefix := set.String("prefix", "", "prefix to add to each key (import)")
 	most := 1
 	if args[0] == "put" {
@@ -156,8 +160,8 @@ func (c *consulClient) kvGet(path, key string, o kvOptions, out io.Writer) error
 	return err
 }
 
-// givenData is what an argument of `consul kv` stands for: the standard input
-// for -, a file for @FILE, else its own text.
+// givenData returns the data for an argument of `consul kv`: standard input for -, the content of
+// the file for @FILE, and otherwise the argument itself.
 func givenData(arg string, in io.Reader) ([]byte, error) {
 	if arg == "-" {
 		return userfile.Read(in, cmdutil.StandardInput, userfile.MaxData)
@@ -170,7 +174,7 @@ func givenData(arg string, in io.Reader) ([]byte, error) {
 
 func (c *consulClient) kvPut(path string, q url.Values, o kvOptions, args []string, std streams) error {
 	if (o.acquire || o.release) && o.session == "" {
-		return errors.New("-acquire and -release need -session")
+		return errors.New("-acquire and -release require -session")
 	}
 	var value []byte
 	var err error
@@ -191,7 +195,7 @@ func (c *consulClient) kvPut(path string, q url.Values, o kvOptions, args []stri
 	done, refused := "Data written to", "not written: the key was changed"
 	if o.acquire {
 		q.Set("acquire", o.session)
-		done, refused = "Lock acquired on", "lock not acquired: another session holds it, or its lock-delay has not passed"
+		done, refused = "Lock acquired on", "lock not acquired: another session holds it, or its lock-delay has not expired"
 	}
 	if o.release {
 		q.Set("release", o.session)

@@ -15,7 +15,8 @@ import (
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
-// filedPair is a pair in the files of `consul kv export`. Namespace and Partition come from Consul Enterprise.
+// filedPair is a KV entry in the format of `consul kv export`. Namespace and Partition are set by
+// Consul Enterprise.
 type filedPair struct {
 	Key       string `json:"key"`
 	Flags     uint64 `json:"flags"`
@@ -24,7 +25,7 @@ type filedPair struct {
 	Partition string `json:"partition,omitempty"`
 }
 
-// kvExport prints everything below a prefix, as `consul kv export` does.
+// kvExport prints all entries with a prefix, as `consul kv export` does.
 func (c *consulClient) kvExport(prefix string, out io.Writer) error {
 	data, err := c.ask(http.MethodGet, "/v1/kv/"+(&url.URL{Path: prefix}).EscapedPath(), url.Values{"recurse": {""}}, nil)
 	var status *consulclient.StatusError
@@ -55,13 +56,14 @@ func (c *consulClient) kvExport(prefix string, out io.Writer) error {
 	return enc.Encode(pairs)
 }
 
-// The limits of one transaction: number of operations, and bytes of its body.
+// Limits for one import transaction: the number of operations and the body size in bytes.
 const (
 	importOps   = 64
 	importBytes = 400 << 10
 )
 
-// kvImport writes the pairs in a file of `consul kv export` below a prefix.
+// kvImport writes the entries from the output of `consul kv export`, and prepends prefix to each
+// key.
 func (c *consulClient) kvImport(from, prefix string, std streams) error {
 	if from == "" {
 		from = "-"
@@ -79,17 +81,17 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 	}
 	unknown, err := userfile.DecodeJSON(text, &pairs)
 	if err != nil {
-		return cmdutil.WithHint(fmt.Errorf("this is not a file of `consul kv export`: %s: %w", name, err), "give @FILE, or - for the standard input")
+		return cmdutil.WithHint(fmt.Errorf("the input is not in the format of `consul kv export`: %s: %w", name, err), "specify @FILE, or - for standard input")
 	}
 	for _, key := range unknown {
-		fmt.Fprintf(std.err, "warning: %s: %s is not imported: an entry has key, flags and value\n", name, key)
+		fmt.Fprintf(std.err, "warning: %s: %s is not imported: only the fields key, flags and value are supported\n", name, key)
 	}
 	for i, p := range pairs {
 		if p.Key == "" {
-			return fmt.Errorf("pair %d has no key; nothing was written", i+1)
+			return fmt.Errorf("entry %d has no key; nothing was written", i+1)
 		}
 		if p.Namespace != "" && p.Namespace != "default" || p.Partition != "" && p.Partition != "default" {
-			return fmt.Errorf("%s is in namespace %q, partition %q, which exist in Consul Enterprise only; nothing was written", p.Key, p.Namespace, p.Partition)
+			return fmt.Errorf("%s is in namespace %q, partition %q, which requires Consul Enterprise; nothing was written", p.Key, p.Namespace, p.Partition)
 		}
 	}
 	for len(pairs) > 0 {
@@ -99,7 +101,7 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 			n++
 		}
 		if err := c.write(pairs[:n], prefix); err != nil {
-			return fmt.Errorf("%s was not written, nor what follows: %w", prefix+pairs[0].Key, err)
+			return fmt.Errorf("%s and all later entries were not written: %w", prefix+pairs[0].Key, err)
 		}
 		for _, p := range pairs[:n] {
 			fmt.Fprintf(std.out, "Imported: %s\n", prefix+p.Key)
@@ -109,13 +111,13 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 	return nil
 }
 
-// write writes a few pairs, all or none.
+// write writes a batch of entries atomically.
 func (c *consulClient) write(pairs []filedPair, prefix string) error {
 	if len(pairs) == 1 {
 		q := url.Values{"flags": {strconv.FormatUint(pairs[0].Flags, 10)}}
 		data, err := c.ask(http.MethodPut, "/v1/kv/"+(&url.URL{Path: prefix + pairs[0].Key}).EscapedPath(), q, pairs[0].Value)
 		if err == nil && strings.TrimSpace(string(data)) != "true" {
-			err = errors.New("the agent refused it")
+			err = errors.New("the agent rejected the write")
 		}
 		return err
 	}

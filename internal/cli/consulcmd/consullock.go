@@ -21,8 +21,9 @@ import (
 // childGrace is the time between SIGTERM and SIGKILL for the child of lock and watch.
 const childGrace = 5 * time.Second
 
-// WrapperArgs returns the arguments of `consul` if a command line is one of lock or watch. They run programs of the user, which have to
-// inherit the user's umask and limits, and they hold no keys.
+// WrapperArgs returns the arguments of `consul` and reports whether the command line runs lock or
+// watch. These commands run the user's programs, which must inherit the user's umask and resource
+// limits. They hold no keys, so they do not need the usual process hardening.
 func WrapperArgs(line []string) (args []string, ok bool) {
 	switch {
 	case strings.TrimSuffix(filepath.Base(line[0]), ".exe") == "consul":
@@ -33,27 +34,29 @@ func WrapperArgs(line []string) (args []string, ok bool) {
 	return args, len(args) > 0 && (args[0] == "lock" || args[0] == "watch")
 }
 
-// childFlags declares -shell. The child writes directly to the outputs of this process.
+// childFlags defines -shell and returns the child command, which writes directly to the standard
+// output and error of this process.
 func childFlags(set *flag.FlagSet, std streams) *consulclient.Command {
 	c := &consulclient.Command{Stdout: std.out, Stderr: std.err}
 	if f, ok := cmdutil.OutputFile(std.out); ok {
 		c.Stdout = f
 	}
-	set.BoolVar(&c.Shell, "shell", true, "run the command with $SHELL, or /bin/sh")
+	set.BoolVar(&c.Shell, "shell", true, "run the command with $SHELL, or with /bin/sh if it is not set")
 	return c
 }
 
-// stopSignal is the cause of a context that a signal has ended.
+// stopSignal is the cause of a context that was canceled by a signal.
 type stopSignal struct{ os.Signal }
 
 func (s stopSignal) Error() string { return s.String() }
 
-// untilSignal returns a context that ends at SIGINT, SIGTERM, SIGQUIT or SIGABRT, and at SIGHUP except under nohup. Until stop, later
-// signals are ignored, and so is a closed output: each would end this process and leave its child running.
+// untilSignal returns a context that is canceled by SIGINT, SIGTERM, SIGQUIT, SIGABRT or, except
+// under nohup, SIGHUP. Until stop is called, further signals and SIGPIPE are ignored, because they
+// would terminate this process and leave its child running.
 func untilSignal() (ctx context.Context, stop func()) {
 	signals, unread := make(chan os.Signal, 1), make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGABRT)
-	signal.Notify(unread, syscall.SIGPIPE) // the child would inherit signal.Ignore
+	signal.Notify(unread, syscall.SIGPIPE) // not signal.Ignore, which the child would inherit
 	if !signal.Ignored(syscall.SIGHUP) {
 		signal.Notify(signals, syscall.SIGHUP)
 	}
@@ -68,7 +71,7 @@ func untilSignal() (ctx context.Context, stop func()) {
 	return ctx, func() { signal.Stop(signals); signal.Stop(unread); cancel(nil) }
 }
 
-// signalOf returns the signal that has ended ctx, or SIGTERM.
+// signalOf returns the signal that canceled ctx, or SIGTERM if no signal did.
 func signalOf(ctx context.Context) os.Signal {
 	if s, ok := errors.AsType[stopSignal](context.Cause(ctx)); ok {
 		return s.Signal
@@ -76,16 +79,16 @@ func signalOf(ctx context.Context) os.Signal {
 	return syscall.SIGTERM
 }
 
-// consulLock runs a command while it holds a lock or a place in a semaphore.
+// consulLock runs a command while holding a lock or a semaphore slot.
 func consulLock(args []string, std streams) error {
 	set, c := clientFlags("lock")
 	command := childFlags(set, std)
 	var o consulclient.LockOptions
-	set.IntVar(&o.Limit, "n", 1, "the number of holders; all contenders must agree on it")
-	set.StringVar(&o.Name, "name", "", "the name of the session (default: from the command)")
-	set.IntVar(&o.MonitorRetries, "monitor-retry", 3, "server errors in a row before the lock counts as lost")
+	set.IntVar(&o.Limit, "n", 1, "maximum number of lock holders; all contenders must use the same value")
+	set.StringVar(&o.Name, "name", "", "name of the session (default: derived from the command)")
+	set.IntVar(&o.MonitorRetries, "monitor-retry", 3, "number of consecutive server errors to tolerate before the lock is considered lost")
 	timeout := func(text string) (err error) { o.Timeout, err = userfile.ParseDuration(text); return err }
-	set.Func("timeout", "the longest `duration` to wait for the lock (default: no limit)", timeout)
+	set.Func("timeout", "maximum `duration` to wait for the lock (default: no limit)", timeout)
 	set.Func("try", "deprecated: use -timeout `duration`", timeout)
 	childCode := set.Bool("child-exit-code", false, "exit with 2 if the command fails")
 	passStdin := set.Bool("pass-stdin", false, "pass standard input to the command")
@@ -151,7 +154,8 @@ func consulLock(args []string, std streams) error {
 	return nil
 }
 
-// runLocked runs a command until it exits, the lock is lost, or ctx ends. As in Consul, a command that had to be stopped has not failed.
+// runLocked runs a command until it exits, the lock is lost, or ctx is canceled. As in Consul, a
+// command that had to be stopped does not count as failed.
 func runLocked(ctx context.Context, lock *consulclient.Lock, command *consulclient.Command, steps io.Writer, std streams) (failed bool) {
 	fmt.Fprintln(steps, "Starting handler")
 	child, err := command.Start("CONSUL_LOCK_HELD=true")

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
-// consulMember is a member in the answer of agent/members.
+// consulMember is a member in the response of agent/members.
 type consulMember struct {
 	Name, Addr string
 	Port       uint16
@@ -28,15 +28,16 @@ func (m consulMember) status() string {
 	return "unknown"
 }
 
-// consulMembers lists the members of gossip. As in Consul, the exit code is 2 if none matches.
+// consulMembers lists the members of the gossip pool. As in Consul, the exit code is 2 if no member
+// matches.
 func consulMembers(args []string, std streams) error {
 	set, c := clientFlags("members")
 	detailed := set.Bool("detailed", false, "show all tags")
-	wan := set.Bool("wan", false, "on a server: list the servers, as NODE.DATACENTER")
-	pattern := set.String("status", "", "only members whose status matches this regular expression")
+	wan := set.Bool("wan", false, "on a server, list the servers as NODE.DATACENTER")
+	pattern := set.String("status", "", "list only members whose status matches this regular expression")
 	q := url.Values{}
-	queryFlag(set, q, "filter", "a filter `expression`")
-	queryFlag(set, q, "segment", "the network `segment`; there is only one")
+	queryFlag(set, q, "filter", "filter the results with this `expression`")
+	queryFlag(set, q, "segment", "network `segment` to list; Holdfast supports only one")
 	if err := parse(set, args, std, "members [flags]", 0, 0); err != nil {
 		return err
 	}

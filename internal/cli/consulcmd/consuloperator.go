@@ -15,20 +15,20 @@ import (
 
 func consulOperator(args []string, std streams) error {
 	return runGroup("operator", args, std, []consulCommand{
-		{"autopilot", "show the health of the servers, and show or change the Autopilot configuration", consulAutopilot},
+		{"autopilot", "show server health, and manage the Autopilot configuration", consulAutopilot},
 		{"raft", "list and remove servers, and transfer leadership", consulRaft},
 	})
 }
 
 func consulRaft(args []string, std streams) error {
 	return runGroup("operator raft", args, std, []consulCommand{
-		{"list-peers", "list the servers and their votes; -stale works without a leader", consulListPeers},
+		{"list-peers", "list the Raft peers; -stale works without a leader", consulListPeers},
 		{"remove-peer", "remove a server: -address IP:PORT or -id ID", consulRemovePeer},
-		{"transfer-leader", "make another server the leader; -id ID chooses it", consulTransferLeader},
+		{"transfer-leader", "transfer leadership to another server: [-id ID]", consulTransferLeader},
 	})
 }
 
-// raftPeer is a server in the answer of operator/raft/configuration.
+// raftPeer is a server in the response of operator/raft/configuration.
 type raftPeer struct {
 	ID, Node, Address, ProtocolVersion string
 	Leader, Voter                      bool
@@ -45,7 +45,7 @@ func consulListPeers(args []string, std streams) error {
 	if err := c.askFor("/v1/operator/raft/configuration", &raft); err != nil {
 		err = fmt.Errorf("getting peers: %w", err)
 		if status := (*consulclient.StatusError)(nil); errors.As(err, &status) && status.Code == http.StatusInternalServerError && !c.stale {
-			return cmdutil.WithHint(err, "with -stale, a server answers without the leader")
+			return cmdutil.WithHint(err, "use -stale to query a server while the cluster has no leader")
 		}
 		return err
 	}
@@ -64,7 +64,7 @@ func consulListPeers(args []string, std streams) error {
 		if s.Leader {
 			state, trails = "leader", "-"
 		}
-		if c.stale || s.LastIndex == 0 { // only the leader knows
+		if c.stale || s.LastIndex == 0 { // only the leader knows how far a follower trails
 			trails = "-"
 		}
 		fmt.Fprintf(w, "\n%s\t%s\t%s\t%s\t%t\t%s", cmdutil.Printable(s.Node), cmdutil.Printable(s.ID), cmdutil.Printable(s.Address), state, s.Voter, s.ProtocolVersion)
@@ -86,7 +86,7 @@ func consulRemovePeer(args []string, std streams) error {
 	by, name := "address", *address
 	switch {
 	case *address == "" && *id == "":
-		return cmdutil.WithHint(errors.New("an address or id is required for the peer to remove"), "`consul operator raft list-peers` shows both")
+		return cmdutil.WithHint(errors.New("an address or id is required for the peer to remove"), "run `consul operator raft list-peers` to see the addresses and IDs")
 	case *address != "" && *id != "":
 		return errors.New("cannot give both an address and id")
 	case *id != "":
@@ -101,7 +101,7 @@ func consulRemovePeer(args []string, std streams) error {
 
 func consulTransferLeader(args []string, std streams) error {
 	set, c := clientFlags("operator raft transfer-leader")
-	id := set.String("id", "", "the ID of the next leader; default: the most up-to-date follower")
+	id := set.String("id", "", "ID of the new leader (default: the most up-to-date follower)")
 	if err := parse(set, args, std, "operator raft transfer-leader [-id ID]", 0, 0); err != nil {
 		return err
 	}

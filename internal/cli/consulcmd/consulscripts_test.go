@@ -142,7 +142,7 @@ func TestConsulScripts(t *testing.T) {
 		{"kv get|-keys|-separator=", 0, "^k/x\n$"},
 		{"kv get|-keys", 0, "^k/\n$"},
 		{"kv get|k", 1, "no key exists at: k"},
-		{"kv put|-acquire|k", 1, "need -session"},
+		{"kv put|-acquire|k", 1, "require -session"},
 		{"kv put|-release|-session=11111111-2222-3333-4444-555555555555|k/x", 1, "lock not released"},
 		{"kv put|a|1", 0, "Success"},
 		{"watch|-type=key|-key=a|cat; echo $CONSUL_INDEX; exit 3", 1, `^\{"Key":"a",.*"Value":"MQ==","Session":""\}\n\d+\nError executing handler: exit status 3\n$`},

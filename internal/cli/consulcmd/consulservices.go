@@ -39,15 +39,15 @@ func servicesIn(paths []string, std streams) ([]agent.ServiceDefinition, error) 
 func servicesRegister(args []string, std streams) (err error) {
 	set, c := clientFlags("services register")
 	s := agent.ServiceDefinition{Meta: map[string]string{}, TaggedAddresses: map[string]catalog.Address{}}
-	set.StringVar(&s.Name, "name", "", "the name of the service, in place of files")
-	set.StringVar(&s.ID, "id", "", "its ID (default: its name)")
-	set.StringVar(&s.Address, "address", "", "its address (default: the node's)")
-	set.IntVar(&s.Port, "port", 0, "its port")
-	set.StringVar(&s.SocketPath, "socket", "", "its unix socket, in place of address and port")
-	set.StringVar(&s.Kind, "kind", "", "its kind in Consul's service mesh; Holdfast's agents refuse it")
-	set.Func("tag", "a `tag`; may be repeated", func(tag string) error { s.Tags = append(s.Tags, tag); return nil })
+	set.StringVar(&s.Name, "name", "", "service name, instead of files")
+	set.StringVar(&s.ID, "id", "", "service ID (default: the service name)")
+	set.StringVar(&s.Address, "address", "", "service address (default: the node's address)")
+	set.IntVar(&s.Port, "port", 0, "service port")
+	set.StringVar(&s.SocketPath, "socket", "", "Unix socket of the service, instead of an address and port")
+	set.StringVar(&s.Kind, "kind", "", "service kind in Consul's service mesh; Holdfast agents reject it")
+	set.Func("tag", "service `tag`; may be repeated", func(tag string) error { s.Tags = append(s.Tags, tag); return nil })
 	pairFlag(set, "meta", "metadata", func(key, value string) error { s.Meta[key] = value; return nil })
-	pairFlag(set, "tagged-address", "a further HOST[:PORT]", func(key, value string) (err error) {
+	pairFlag(set, "tagged-address", "additional address with the value HOST[:PORT]", func(key, value string) (err error) {
 		at := catalog.Address{Address: value}
 		if host, port, missing := net.SplitHostPort(value); missing == nil {
 			at.Address = host
@@ -69,7 +69,7 @@ func servicesRegister(args []string, std streams) (err error) {
 		return std.fail("Service registration requires arguments or -id, not both.")
 	case set.NArg() > 0:
 		if s.ID+s.Address+s.SocketPath+s.Kind != "" || s.Port != 0 || len(s.Tags)+len(s.Meta)+len(s.TaggedAddresses) > 0 {
-			fmt.Fprintln(std.err, "warning: flags that describe a service have no effect with files")
+			fmt.Fprintln(std.err, "warning: flags that describe a service have no effect when files are given")
 		}
 		if services, err = servicesIn(set.Args(), std); err != nil {
 			return err
@@ -90,7 +90,7 @@ func servicesRegister(args []string, std streams) (err error) {
 
 func servicesDeregister(args []string, std streams) (err error) {
 	set, c := clientFlags("services deregister")
-	id := set.String("id", "", "the ID of the service, in place of files")
+	id := set.String("id", "", "service ID, instead of files")
 	if err := parse(set, args, std, "services deregister [flags] [FILE...]", 0, -1); err != nil {
 		return err
 	}
@@ -118,14 +118,15 @@ func servicesDeregister(args []string, std streams) (err error) {
 	return nil
 }
 
-// consulMaint switches the maintenance mode of the node or of a service, or shows what is in maintenance.
+// consulMaint enables or disables maintenance mode for the node or a service, or lists what is in
+// maintenance mode.
 func consulMaint(args []string, std streams) error {
 	set, c := clientFlags("maint")
 	enable := set.Bool("enable", false, "enable maintenance mode")
 	disable := set.Bool("disable", false, "disable maintenance mode")
-	service := set.String("service", "", "the ID of a service (default: the whole node)")
+	service := set.String("service", "", "service ID (default: the entire node)")
 	q := url.Values{}
-	queryFlag(set, q, "reason", "a `text` that says why, with -enable")
+	queryFlag(set, q, "reason", "`text` that describes the reason, with -enable")
 	if err := parse(set, args, std, "maint [flags]", 0, 0); err != nil {
 		return err
 	}

@@ -24,14 +24,15 @@ import (
 const snapshotUsage = `snapshot save|restore|inspect [flags] FILE`
 
 const snapshotHelp = `
-save     writes pairs, catalog and sessions to FILE, in plain text: whoever reads it has every value
-restore  puts what is in FILE into the running cluster, in place of what is there
-inspect  shows what is in FILE; it needs no agent
+save     Write the KV entries, catalog and sessions to FILE. The file is not
+         encrypted, so anyone who can read it can read every value.
+restore  Replace the data of the running cluster with the content of FILE.
+inspect  Summarize the content of FILE. No agent is needed.
 
-A backup that is encrypted, and becomes a new cluster: holdfast backup
+For an encrypted backup that restores to a new cluster, use holdfast backup.
 `
 
-// consulSnapshot saves, restores and inspects snapshots of Consul.
+// consulSnapshot saves, restores and inspects Consul snapshots.
 func consulSnapshot(args []string, std streams) error {
 	err := runSnapshot(args, std)
 	if errors.Is(err, flag.ErrHelp) {
@@ -64,14 +65,15 @@ func runSnapshot(args []string, std streams) error {
 	}
 }
 
-// saveSnapshot writes a snapshot to a file, which appears only when it is complete and its sums are right.
+// saveSnapshot writes a snapshot to a file. The file gets its final name only after it is complete
+// and its checksums are verified.
 func (c *consulClient) saveSnapshot(name string, std streams) (err error) {
 	answer, err := c.send(http.MethodGet, "/v1/snapshot", nil)
 	if err != nil {
 		return err
 	}
 	defer answer.Body.Close()
-	part, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part") // 0600: it is plain text
+	part, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part") // mode 0600, because the snapshot is not encrypted
 	var failed *fs.PathError
 	if errors.As(err, &failed) {
 		return fmt.Errorf("%s cannot be written: %w", name, failed.Err)
@@ -120,7 +122,8 @@ func (c *consulClient) restoreSnapshot(name string, std streams) error {
 	return nil
 }
 
-// send sends a request whose body or answer may be large. The caller closes the body of the answer.
+// send sends a request whose body or response may be large. The caller must close the response
+// body.
 func (c *consulClient) send(method, path string, body io.Reader) (*http.Response, error) {
 	answer, err := c.request(context.Background(), method, path, nil, body)
 	if err != nil {
@@ -157,11 +160,11 @@ func inspectSnapshot(name string, std streams) error {
 	for _, of := range []struct {
 		verb catalog.Verb
 		name string
-	}{{catalog.NodeSet, "nodes"}, {catalog.ServiceSet, "services"}, {catalog.CheckSet, "checks"}, {catalog.SessionCreate, "sessions"}, {catalog.KVSet, "pairs"}} {
+	}{{catalog.NodeSet, "nodes"}, {catalog.ServiceSet, "services"}, {catalog.CheckSet, "checks"}, {catalog.SessionCreate, "sessions"}, {catalog.KVSet, "keys"}} {
 		fmt.Fprintf(w, "%s\t%d\n", of.name, count[of.verb])
 	}
 	for _, what := range slices.Sorted(maps.Keys(s.LeftOut)) {
-		fmt.Fprintf(w, "%s\t%d, which Holdfast leaves out\n", what, s.LeftOut[what])
+		fmt.Fprintf(w, "%s\t%d (not restored by Holdfast)\n", what, s.LeftOut[what])
 	}
 	return w.Flush()
 }

@@ -13,17 +13,17 @@ import (
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
-// consulWatch prints a view of the data once, or runs a handler at each change of it.
+// consulWatch prints the watched data once, or runs a handler whenever the data changes.
 func consulWatch(args []string, std streams) error {
 	set, c := clientFlags("watch")
 	handler := childFlags(set, std)
 	kind := set.String("type", "", "key, keyprefix, services, nodes, service, checks or event")
 	params := url.Values{}
 	for name, what := range map[string]string{
-		"key": "the key (type key)", "prefix": "the prefix (type keyprefix)", "service": "the service (types service, checks)",
-		"tag": "only instances with this tag; may be repeated (type service)", "passingonly": "true: only healthy instances (type service)",
-		"state": "only checks in this state (type checks)", "name": "only events of this name (type event)",
-		"filter": "a filter expression (types services, nodes, service, checks)",
+		"key": "key to watch (type key)", "prefix": "key prefix to watch (type keyprefix)", "service": "service to watch (types service, checks)",
+		"tag": "watch only instances with this tag; may be repeated (type service)", "passingonly": "if true, watch only healthy instances (type service)",
+		"state": "watch only checks in this state (type checks)", "name": "watch only events with this name (type event)",
+		"filter": "filter the results with this expression (types services, nodes, service, checks)",
 	} {
 		set.Func(name, what, func(text string) error {
 			if name != "tag" {
@@ -96,8 +96,8 @@ func consulEvent(args []string, std streams) error {
 	set, c := clientFlags("event")
 	name := set.String("name", "", "the name of the event")
 	q := url.Values{}
-	for filter, what := range map[string]string{"node": "node names", "service": "service names", "tag": "tags of -service"} {
-		set.Func(filter, "a regular `expression` for the receivers' "+what, func(text string) error {
+	for filter, what := range map[string]string{"node": "node name", "service": "service name", "tag": "tag of -service"} {
+		set.Func(filter, "regular `expression` that selects recipients by "+what, func(text string) error {
 			q.Set(filter, text)
 			_, err := regexp.Compile(text)
 			return err

@@ -11,7 +11,7 @@ const overviewExamples = `  holdfast consul agent -server -config-dir=/etc/consu
   holdfast consul members
   holdfast consul kv put app/color blue`
 
-// example is a command line for the help. Flags have the form -name=value.
+// example is a command line shown in the help. Flags have the form -name=value.
 type example struct{ command, args string }
 
 var examples = []example{
@@ -53,7 +53,7 @@ var examples = []example{
 	{"watch", "-type=key -key=app/color ./reload.sh"},
 }
 
-// printExamples prints the examples of the command that args name, and of the commands below it.
+// printExamples prints the examples of the command that args names, and of its subcommands.
 func printExamples(w io.Writer, args []string) {
 	if i := slices.IndexFunc(args, func(arg string) bool { return arg == "help" || strings.HasPrefix(arg, "-") }); i >= 0 {
 		args = args[:i]

@@ -27,11 +27,16 @@ import (
 func NewAudit() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "audit", Short: "Read and verify the audit log",
-		Long: `Each member keeps its own audit record: what it refused, changes to rights, keys and members, and logins. These commands read the
-records of all members behind the endpoints. Only admins may do that, and it is recorded itself.
+		Long: `Read and verify the audit log. Each member keeps its own audit log of denied
+requests, logins, and changes to permissions, keys and members. These commands
+read the logs of all members at the given endpoints. Only admins may read an
+audit log, and each read is itself recorded.
 
-For a cluster of Consul agents, give the HTTP address of each server: --endpoints http://10.0.0.1:8500,http://10.0.0.2:8500
-For a stopped member there is ` + "`holdfast debug audit`.",
+For a cluster of Consul agents, specify the HTTP address of each server:
+
+  --endpoints http://10.0.0.1:8500,http://10.0.0.2:8500
+
+For a stopped member, use ` + "`holdfast debug audit`.",
 		Example: `  holdfast audit show --since 2h
   holdfast audit verify`,
 	}
@@ -39,23 +44,24 @@ For a stopped member there is ` + "`holdfast debug audit`.",
 	return cmd
 }
 
-// auditMember is a member whose record is read.
+// auditMember is a member whose audit log is being read.
 type auditMember struct {
 	client *adminclient.Client
 	admintypes.AuditReport
 }
 
-// String returns the member's name and id.
+// String returns the member's name and ID.
 func (m auditMember) String() string { return m.Name + " (" + m.Member + ")" }
 
-// findAuditMembers returns the members behind the endpoints, each once. missing has the endpoints that did not answer.
+// findAuditMembers returns the members at the endpoints, without duplicates. missing contains an
+// error for each endpoint that did not respond.
 func findAuditMembers(ctx context.Context, t *cmdutil.Target) (found []auditMember, missing []error, err error) {
 	c, err := t.Resolve()
 	if err != nil {
 		return nil, nil, err
 	}
 	if len(c.Endpoints) == 0 {
-		return nil, nil, cmdutil.UsageError(errors.New("no member to connect to: give a client context or --endpoints"))
+		return nil, nil, cmdutil.UsageError(errors.New("no member to connect to: specify a client context or --endpoints"))
 	}
 	all, errs := make([]auditMember, len(c.Endpoints)), make([]error, len(c.Endpoints))
 	var asking sync.WaitGroup
@@ -86,15 +92,15 @@ func findAuditMembers(ctx context.Context, t *cmdutil.Target) (found []auditMemb
 	return found, missing, nil
 }
 
-// errAuditPart says that the output is not everything. The reasons have been printed.
-var errAuditPart = errors.New("this is not everything: the records above are missing")
+// errAuditPart reports that the output is incomplete. The causes have already been printed.
+var errAuditPart = errors.New("the output is incomplete: the audit logs listed above are missing")
 
 func printMissing(w io.Writer, missing []error) error {
 	if len(missing) == 0 {
 		return nil
 	}
 	for _, err := range missing {
-		fmt.Fprintf(w, "no record from %v\n", err)
+		fmt.Fprintf(w, "no audit log from %v\n", err)
 	}
 	return errAuditPart
 }
@@ -104,12 +110,16 @@ func newAuditShow() *cobra.Command {
 	var since, output string
 	var follow bool
 	cmd := &cobra.Command{
-		Use: "show", Short: "Print the audit records of all members, the oldest event first", Args: cobra.NoArgs,
-		Long: `Print the audit records of all members behind the endpoints, sorted by time: time, member and number of the event, who, action,
-what it was about, and the outcome. "asked" means recorded before it was done.
+		Use: "show", Short: "Print the audit logs of all members, oldest event first", Args: cobra.NoArgs,
+		Long: `Print the audit logs of all members at the given endpoints, sorted by time. Each
+line shows the time, the member and sequence number, the actor, the action, its
+subject and the outcome. The outcome "asked" means that the event was recorded
+before the action was carried out.
 
---output json prints one object a line, signed by the member: ` + "`holdfast audit verify FILE`" + ` proves such a file on any host.
-The exit code is 1 if a member does not answer.`,
+With --output json, each line is a JSON object signed by the member. To verify
+such a file on any host, run ` + "`holdfast audit verify FILE`" + `.
+
+The exit code is 1 if a member does not respond.`,
 		Example: `  # Show the last two hours of all members, oldest first.
   holdfast audit show --since 2h
 
@@ -140,13 +150,13 @@ The exit code is 1 if a member does not answer.`,
 	}
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
-	cmd.Flags().StringVar(&since, "since", "", "only events from here on: a number of the record, a time (2026-01-31 14:00, RFC 3339), or how long ago (2h, 7d)")
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "go on with events as they come; without --since it begins with the last ten")
+	cmd.Flags().StringVar(&since, "since", "", "start at this sequence number, time (2026-01-31 14:00, or RFC 3339) or age (2h, 7d)")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing new events; without --since, start with the last ten")
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
-// parseSince reads --since.
+// parseSince parses the value of --since into q.
 func parseSince(text string, now time.Time, q *admintypes.AuditQuery) error {
 	if text == "" {
 		return nil
@@ -169,14 +179,15 @@ func parseSince(text string, now time.Time, q *admintypes.AuditQuery) error {
 	return nil
 }
 
-// auditEvent is an event as a member has sent it.
+// auditEvent is a parsed audit event, together with the line that the member sent.
 type auditEvent struct {
 	audit.Line
 	text []byte
 }
 
-// mergeAudits reads the records of all members at the same time and calls f with their events in the order of time; with AuditQuery.Follow, in
-// the order in which they come. failed says which records end too early.
+// mergeAudits reads the audit logs of all members concurrently and calls f for each event in time
+// order. With AuditQuery.Follow, it uses arrival order instead. failed contains an error for each
+// log that could not be read to the end.
 func mergeAudits(ctx context.Context, members []auditMember, q admintypes.AuditQuery, f func(auditEvent) error) (failed []error, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -230,13 +241,14 @@ func mergeAudits(ctx context.Context, members []auditMember, q admintypes.AuditQ
 	return failed, err
 }
 
-// read sends the member's events to a channel. With AuditQuery.Follow it goes on where it was when the member comes back.
+// read sends the member's events to a channel. With AuditQuery.Follow, it reconnects after a
+// failure and resumes after the last event received.
 func (m auditMember) read(ctx context.Context, q admintypes.AuditQuery, to chan<- auditEvent) error {
 	for {
 		_, err := m.client.Audit(ctx, q, func(text []byte) error {
 			e := auditEvent{text: slices.Clone(text)}
 			if err := json.Unmarshal(text, &e.Line); err != nil {
-				return fmt.Errorf("the answer of %s: %w", m, err)
+				return fmt.Errorf("invalid response from %s: %w", m, err)
 			}
 			select {
 			case to <- e:
@@ -257,7 +269,9 @@ func (m auditMember) read(ctx context.Context, q admintypes.AuditQuery, to chan<
 	}
 }
 
-// issuerDigest is the digest of an issuer's key before a certificate's serial number. Beside the serial number its first digits are enough for people.
+// issuerDigest matches the digest of the issuer's key that precedes a certificate's serial number.
+// Text output shortens the digest, because its first digits and the serial number are enough to
+// identify the certificate.
 var issuerDigest = regexp.MustCompile(`\b([0-9a-f]{8})[0-9a-f]{56}/`)
 
 // printEvent prints an event as text.

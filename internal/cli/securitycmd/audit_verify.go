@@ -26,18 +26,26 @@ func newAuditVerify() *cobra.Command {
 	var t cmdutil.Target
 	var keys string
 	cmd := &cobra.Command{
-		Use: "verify [FILE]...", Short: "Prove that the records of running members, or the lines in files, are whole",
-		Long: `Without FILE, each member behind the endpoints verifies its whole record: every file authenticates and follows the one before, no
-number is missing, and the end is where the member has written last. The oldest files are removed by rotation, so a record need not
-begin with number 1.
+		Use: "verify [FILE]...", Short: "Verify the integrity of audit logs or exported events",
+		Long: `Verify that audit logs are complete and have not been tampered with.
 
-With FILE (- is standard input), this command verifies lines that members have sent elsewhere: each has the signature of its member,
-between the first and the last number none is missing, and none is there in two versions. Lines may be repeated or in another order, and
-other lines in the files do not matter. What is missing before the first and after the last number, no file can tell: compare the last
-number with that of the member.
+Without FILE, each member at the given endpoints verifies its entire audit log.
+It checks that every file is authentic and continues the previous file, that no
+sequence number is missing, and that the log ends with the last event that the
+member wrote. Log rotation deletes the oldest files, so a log may start at a
+number above 1.
 
-The keys that prove lines come from the members or, with --keys, from a file that ` + "`holdfast audit keys`" + ` has written: then no member is
-needed. The exit code is 1 if something is not whole.`,
+With FILE (- for standard input), the command verifies events that members have
+exported. It checks that each event is signed by its member, that no number is
+missing between the first and the last, and that no number has two different
+events. Events may be repeated or out of order, and unrelated lines are ignored.
+A file cannot reveal events that are missing before its first or after its last
+number, so compare the last number with the member's.
+
+The verification keys are fetched from the members. To verify offline, use
+--keys with a file written by ` + "`holdfast audit keys`" + `.
+
+The exit code is 1 if verification fails.`,
 		Example: `  # Verify the audit logs of the running members.
   holdfast audit verify
 
@@ -48,7 +56,7 @@ needed. The exit code is 1 if something is not whole.`,
 				return verifyLines(cmd, &t, keys, args)
 			}
 			if keys != "" {
-				return cmdutil.UsageError(errors.New("--keys is for lines in files: name a FILE"))
+				return cmdutil.UsageError(errors.New("--keys requires a FILE of exported events"))
 			}
 			members, missing, err := findAuditMembers(cmd.Context(), &t)
 			if err != nil {
@@ -63,7 +71,7 @@ needed. The exit code is 1 if something is not whole.`,
 				}
 				r.Member, r.Name, r.Key = m.Member, m.Name, m.Key
 				verified = append(verified, r)
-				fmt.Fprintf(cmdutil.Notes(cmd), "%s: whole, %d events, numbers %d to %d, from %s to %s\n", m, r.Events, r.First, r.Last, r.Begin.Format(time.RFC3339), r.End.Format(time.RFC3339))
+				fmt.Fprintf(cmdutil.Notes(cmd), "%s: complete, %d events, numbers %d to %d, from %s to %s\n", m, r.Events, r.First, r.Last, r.Begin.Format(time.RFC3339), r.End.Format(time.RFC3339))
 			}
 			result := map[string]any{"complete": len(missing) == 0, "members": verified}
 			return cmp.Or(printMissing(cmd.ErrOrStderr(), missing), cmdutil.PrintIfJSON(cmd, result))
@@ -72,17 +80,20 @@ needed. The exit code is 1 if something is not whole.`,
 	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
-	cmd.Flags().StringVar(&keys, "keys", "", "file with the keys of the members, as \"holdfast audit keys\" prints them (default: ask the members)")
+	cmd.Flags().StringVar(&keys, "keys", "", "file with the members' public keys, as printed by \"holdfast audit keys\" (default: fetch them from the members)")
 	return cmd
 }
 
 func newAuditKeys() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
-		Use: "keys", Short: "Print the keys that prove lines of the audit record elsewhere", Args: cobra.NoArgs,
-		Long: `Print the public key of each member's audit record, with the member's id and name. Keep them where the exported lines are.
+		Use: "keys", Short: "Print the public keys that verify exported audit events", Args: cobra.NoArgs,
+		Long: `Print the public key of each member's audit log, with the member's ID and name.
+Store the keys together with the exported events.
 
-A new member, and one whose record was begun anew, has another key: add it. The exit code is 1 if a member does not answer.`,
+A new member has a new key, and so does a member that has started a new audit
+log. Add these keys to your file. The exit code is 1 if a member does not
+respond.`,
 		Example: `  holdfast audit keys > audit.keys
   holdfast audit verify --keys audit.keys /var/log/holdfast-audit.log`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -105,19 +116,19 @@ A new member, and one whose record was begun anew, has another key: add it. The 
 	return cmd
 }
 
-// auditKeys are the keys of records, by Line.Record.
+// auditKeys holds the public keys of audit logs, indexed by Line.Record.
 type auditKeys map[string]ed25519.PublicKey
 
 func (k auditKeys) add(text string) error {
 	key, err := hex.DecodeString(text)
 	if err != nil || len(key) != ed25519.PublicKeySize {
-		return fmt.Errorf("%.16q is not a key of `holdfast audit keys`", text)
+		return fmt.Errorf("%.16q is not a key printed by `holdfast audit keys`", text)
 	}
 	k[strings.ToLower(text)[:16]] = key
 	return nil
 }
 
-// readAuditKeys reads what `holdfast audit keys` has printed.
+// readAuditKeys parses the output of `holdfast audit keys`.
 func readAuditKeys(data []byte) (auditKeys, error) {
 	keys := auditKeys{}
 	for i, line := range strings.Split(string(data), "\n") {
@@ -130,12 +141,13 @@ func readAuditKeys(data []byte) (auditKeys, error) {
 		}
 	}
 	if len(keys) == 0 {
-		return nil, errors.New("there is no key in it")
+		return nil, errors.New("the file contains no keys")
 	}
 	return keys, nil
 }
 
-// findAuditKeys returns the keys in a file, or those of the members. newest has the members' newest numbers, by key.
+// findAuditKeys reads the keys from file, or fetches them from the members if file is empty. In
+// that case, newest maps each key to its member's latest sequence number.
 func findAuditKeys(ctx context.Context, t *cmdutil.Target, file string) (keys auditKeys, newest map[string]uint64, err error) {
 	if file != "" {
 		data, err := userfile.ReadConfig(file)
@@ -149,7 +161,7 @@ func findAuditKeys(ctx context.Context, t *cmdutil.Target, file string) (keys au
 		}
 		return keys, nil, nil
 	}
-	members, _, err := findAuditMembers(ctx, t) // a key that is missing is noticed
+	members, _, err := findAuditMembers(ctx, t) // a missing key makes verification fail later
 	if err != nil {
 		return nil, nil, err
 	}
@@ -163,8 +175,8 @@ func findAuditKeys(ctx context.Context, t *cmdutil.Target, file string) (keys au
 	return keys, newest, nil
 }
 
-// errNotWhole is returned when everything was printed.
-var errNotWhole = fault.New(fault.Corrupt, "the lines are not whole")
+// errNotWhole reports that verification failed. The details have already been printed.
+var errNotWhole = fault.New(fault.Corrupt, "the exported audit events are incomplete or invalid")
 
 func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []string) error {
 	if keyFile != "" {
@@ -200,22 +212,22 @@ func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []
 		}
 	}
 	if proof.Other > 0 {
-		fmt.Fprintf(out, "%d lines hold no whole event of an audit record\n", proof.Other)
+		fmt.Fprintf(out, "%d lines contain no complete audit event\n", proof.Other)
 	}
 	result := map[string]any{"complete": bad == 0 && len(proven) > 0, "members": provenResults(proven), "rejectedLines": rejected, "otherLines": proof.Other}
 	if err := cmdutil.PrintIfJSON(cmd, result); err != nil {
 		return err
 	}
 	if len(proven) == 0 && bad == 0 {
-		return fault.New(fault.NotFound, "there is no event of an audit record in the files").WithHint("members send them with --audit-to; `holdfast audit show --output json` prints them too")
+		return fault.New(fault.NotFound, "the files contain no audit events").WithHint("export events with the server's --audit-to flag, or with `holdfast audit show --output json`")
 	}
 	if bad > 0 {
-		return errNotWhole.WithHint("\"Proof\" in docs/security/audit-log.md says what each message means")
+		return errNotWhole.WithHint("see \"Verify the audit log\" in docs/security/audit-log.md for the meaning of each message")
 	}
 	return nil
 }
 
-// addLines adds the lines of a file to the proof, and returns how many there are.
+// addLines adds the lines of a file to proof, and returns the number of lines read.
 func addLines(stdin io.Reader, name string, proof *audit.Proof, refused func(number int, err error)) (n int, err error) {
 	in := stdin
 	if name != "-" {
@@ -244,7 +256,7 @@ func addLines(stdin io.Reader, name string, proof *audit.Proof, refused func(num
 	return n, nil
 }
 
-// provenResults returns the JSON form of what the lines prove about each member's audit log.
+// provenResults returns the verification result for each member's audit log, for JSON output.
 func provenResults(proven []audit.Proven) []map[string]any {
 	results := []map[string]any{}
 	for _, p := range proven {
@@ -263,16 +275,16 @@ func provenResults(proven []audit.Proven) []map[string]any {
 
 func printProven(w io.Writer, p audit.Proven, newest map[string]uint64) {
 	name := fmt.Sprintf("%s (%s)", cmdutil.Printable(p.Newest.Name), cmdutil.Printable(p.Newest.Member))
-	state := "whole"
+	state := "complete"
 	if !p.Whole() {
-		state = "NOT WHOLE"
+		state = "INCOMPLETE"
 	}
 	fmt.Fprintf(w, "%s: %s, %d events, numbers %d to %d", name, state, p.Events, p.First, p.Newest.Seq)
 	if p.Repeated > 0 {
 		fmt.Fprintf(w, ", %d lines repeated", p.Repeated)
 	}
 	if n, ok := newest[p.Newest.Record]; ok && n > p.Newest.Seq {
-		fmt.Fprintf(w, "; the member has come to %d", n)
+		fmt.Fprintf(w, "; the member's latest event is %d", n)
 	}
 	fmt.Fprintln(w)
 	for i, s := range p.Missing {

@@ -19,8 +19,11 @@ import (
 func NewDebug() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "debug", Short: "Inspect a data directory, or compare the data of members",
-		Long: `Look into the data directory of a stopped member, or see how running members store data. Output from a data directory is
-decrypted: protect it like the data itself. Secrets that the cluster stores encrypted stay encrypted.`,
+		Long: `Inspect the data directory of a stopped member, or see how running members store
+their data.
+
+Output from a data directory is decrypted, so protect it like the data itself.
+Secrets that the cluster encrypts separately stay encrypted.`,
 		Example: `  holdfast debug scrub --data-dir holdfast.data
   holdfast debug hashes`,
 	}
@@ -28,7 +31,7 @@ decrypted: protect it like the data itself. Secrets that the cluster stores encr
 	return cmd
 }
 
-// withDirectory opens the directory in --data-dir, runs f and closes it.
+// withDirectory opens the data directory named by --data-dir, calls f, and closes the directory.
 func withDirectory(o *offline, cmd *cobra.Command, f func(d *datadir.Dir) error) error {
 	if o.dataDir == "" {
 		return cmdutil.UsageError(errors.New("--data-dir is required"))
@@ -46,18 +49,20 @@ func newDebugRows() *cobra.Command {
 	var limit int
 	var name string
 	cmd := &cobra.Command{
-		Use: "raw-get [HEX-PREFIX]", Short: "Print rows of the state as they are in the storage, in hexadecimal", Args: cobra.MaximumNArgs(1),
-		Long: `Print rows of the state as they are in the storage: key and value in hexadecimal, for all keys that begin with HEX-PREFIX
-(default: all rows). docs/formats describes them. Entries of the log since the last flush are not included.
+		Use: "raw-get [HEX-PREFIX]", Short: "Print raw rows from the storage engine in hexadecimal", Args: cobra.MaximumNArgs(1),
+		Long: `Print raw rows from the storage engine, with keys and values in hexadecimal.
+With HEX-PREFIX, only keys with that prefix are printed. docs/formats describes
+the rows. Raft log entries since the last flush are not included.
 
-With --stored KEY instead of --data-dir, a running member returns how it stores the newest version of that key of the store:
-values that an encryption configuration encrypts are shown as ciphertext.`,
+With --stored KEY instead of --data-dir, the command shows how a running member
+stores the latest version of that key. A value that is encrypted by an
+encryption configuration is shown as ciphertext.`,
 		Example: `  holdfast debug raw-get --data-dir holdfast.data --limit 10
   holdfast debug raw-get --stored /registry/secrets/default/db`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if name != "" {
 				if o.dataDir != "" || len(args) > 0 {
-					return cmdutil.UsageError(errors.New("--stored asks a running member: without --data-dir and HEX-PREFIX"))
+					return cmdutil.UsageError(errors.New("--stored queries a running member and cannot be combined with --data-dir or HEX-PREFIX"))
 				}
 				return printStored(cmd, &t, name)
 			}
@@ -66,7 +71,7 @@ values that an encryption configuration encrypts are shown as ciphertext.`,
 			if len(args) == 1 {
 				prefix, err := hex.DecodeString(args[0])
 				if err != nil {
-					return cmdutil.UsageError(fmt.Errorf("HEX-PREFIX %q: %w; for a key of the store use --stored KEY", args[0], err))
+					return cmdutil.UsageError(fmt.Errorf("HEX-PREFIX %q: %w; to look up an etcd key, use --stored KEY", args[0], err))
 				}
 				span = storage.Span{Start: prefix, End: after(prefix)}
 			}
@@ -90,7 +95,8 @@ values that an encryption configuration encrypts are shown as ciphertext.`,
 	return cmd
 }
 
-// after returns the smallest key above every key with the prefix; nil if there is none.
+// after returns the smallest key that is greater than every key with the given prefix, or nil if
+// there is none.
 func after(prefix []byte) []byte {
 	end := append([]byte(nil), prefix...)
 	for len(end) > 0 {
@@ -105,7 +111,7 @@ func after(prefix []byte) []byte {
 func newDebugAudit() *cobra.Command {
 	var o offline
 	cmd := &cobra.Command{
-		Use: "audit", Short: "Print the audit record, one event a line, as JSON, and verify its chain", Args: cobra.NoArgs,
+		Use: "audit", Short: "Print and verify the audit log of a stopped member", Args: cobra.NoArgs,
 		Example: "  holdfast debug audit --data-dir holdfast.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			enc := cmdutil.JSONLines(cmd.OutOrStdout())
@@ -124,16 +130,19 @@ func newDebugAudit() *cobra.Command {
 }
 
 func printReport(w io.Writer, r audit.Report) error {
-	_, err := fmt.Fprintf(w, "%d events in %d files, numbers %d to %d, the chain verifies\n", r.Events, r.Files, r.First, r.Last)
+	_, err := fmt.Fprintf(w, "%d events in %d files, numbers %d to %d, chain verified\n", r.Events, r.Files, r.First, r.Last)
 	return err
 }
 
 func newDebugScrub() *cobra.Command {
 	var o offline
 	cmd := &cobra.Command{
-		Use: "scrub", Short: "Verify every sealed file", Args: cobra.NoArgs,
-		Long: `Verify every sealed file of the data directory: tables, log, audit record, markers, keyring. Each damaged file is one line:
-path, offset, kind, reason. The exit code is 1 if there is one. Nothing is changed.`,
+		Use: "scrub", Short: "Check a data directory for corrupt files", Args: cobra.NoArgs,
+		Long: `Verify every encrypted file in the data directory: tables, Raft log, audit log,
+markers and keyring. The command changes nothing.
+
+For each corrupt file, it prints one line with the path, offset, kind and
+reason. The exit code is 1 if any file is corrupt.`,
 		Example: "  holdfast debug scrub --data-dir holdfast.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			damaged := []map[string]any{}
@@ -147,7 +156,7 @@ path, offset, kind, reason. The exit code is 1 if there is one. Nothing is chang
 				err = cmdutil.PrintIfJSON(cmd, map[string]any{"damaged": damaged})
 			}
 			if err == nil && len(damaged) > 0 {
-				return fmt.Errorf("%d damaged files", len(damaged))
+				return fmt.Errorf("found %d corrupt files", len(damaged))
 			}
 			return err
 		},

@@ -21,13 +21,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// logLine is one request in the log, or an entry without requests.
+// logLine is a line of output for one request in the Raft log, or for an entry without requests.
 type logLine struct {
 	Index     uint64 `json:"index"`
-	Missing   uint64 `json:"missing,omitempty"` // this line stands for the entries from Index to this one, which are not in the log
+	Missing   uint64 `json:"missing,omitempty"` // if set, the entries from Index to Missing are not in the log
 	Term      uint64 `json:"term,omitempty"`
 	Committed bool   `json:"committed"`
-	Refused   string `json:"refused,omitempty"` // why the batch is not applied
+	Refused   string `json:"refused,omitempty"` // reason why the batch is not applied
 	Time      int64  `json:"unixMilli,omitempty"`
 	Member    string `json:"member,omitempty"` // the member that proposed it
 	Seq       uint64 `json:"seq,omitempty"`
@@ -36,14 +36,14 @@ type logLine struct {
 	Request   any    `json:"request,omitempty"`
 }
 
-// etcdLine is one entry of the log in the format etcd-requests.
+// etcdLine is a line of output for one Raft log entry in the etcd-requests format.
 type etcdLine struct {
 	Index     uint64   `json:"index"`
 	Missing   uint64   `json:"missing,omitempty"`
 	Term      uint64   `json:"term,omitempty"`
 	Committed bool     `json:"committed"`
 	Refused   string   `json:"refused,omitempty"`
-	Requests  [][]byte `json:"requests,omitempty"` // encoded etcdserverpb.InternalRaftRequest, in the order in which they are applied
+	Requests  [][]byte `json:"requests,omitempty"` // encoded etcdserverpb.InternalRaftRequest messages, in apply order
 	Internal  []string `json:"internal,omitempty"` // names of the other requests in the entry
 }
 
@@ -51,20 +51,30 @@ func newDebugLog() *cobra.Command {
 	var o offline
 	var format string
 	cmd := &cobra.Command{
-		Use: "raft-log", Short: "Print the Raft log, one request a line, as JSON", Args: cobra.NoArgs,
-		Long: `Print the Raft log as JSON, in the order in which it is applied. The data directory is not changed, and its member may run at the
-same time: then the output shows the log at one moment during the command.
+		Use: "raft-log", Short: "Print the Raft log as JSON, one request per line", Args: cobra.NoArgs,
+		Long: `Print the Raft log as JSON, in the order in which it is applied. The command
+does not change the data directory. If the member is running, the output shows
+the log as of one moment during the command.
 
---format json (the default) prints one line for each request, also if an entry contains several. Keys and values are base64.
---format etcd-requests prints one line for each entry. "requests" contains what etcd would have in its own log: encoded
-etcdserverpb.InternalRaftRequest messages, base64, in the order in which they are applied. "internal" lists the other requests in
-the entry, which do not concern the store of etcd clients.
+--format json (the default) prints one line per request, even if an entry
+contains several requests. Keys and values are base64-encoded.
 
-A line with "missing" stands for the entries from "index" to that number: they were deleted after a snapshot, or this member has
-received a snapshot instead of them. "committed" is what this log shows; the member may know of more committed entries from its
-leader. "refused" marks requests that are in the log but are not applied: a "duplicate" of an earlier batch, or a proposal of a
-"removed member" after its removal. (The log does not show whether a removal was itself refused because too few members would have
-been left.)`,
+--format etcd-requests prints one line per entry. "requests" contains what etcd
+would store in its own log: base64-encoded etcdserverpb.InternalRaftRequest
+messages, in apply order. "internal" lists the other requests in the entry,
+which do not affect the etcd key space.
+
+Both formats have these fields:
+
+  missing    The entries from "index" to this number are not in the log. They
+             were deleted after a snapshot, or the member received a snapshot
+             instead of them.
+  committed  The entry is committed according to this log. The member may have
+             learned of more committed entries from the leader.
+  refused    The request is in the log but is not applied. It is a "duplicate"
+             of an earlier batch, or a "removed member" proposed it after its
+             removal. The log does not show whether a removal was itself
+             rejected because too few members would have remained.`,
 		Example: "  holdfast debug raft-log --data-dir holdfast.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.dataDir == "" {
@@ -79,7 +89,7 @@ been left.)`,
 			case "etcd-requests":
 				print = p.entry
 			default:
-				return cmdutil.UsageError(fmt.Errorf("--format %q: json or etcd-requests", format))
+				return cmdutil.UsageError(fmt.Errorf("--format %q: expected json or etcd-requests", format))
 			}
 			return errors.Join(o.readLog(cmd.ErrOrStderr(), print), out.Flush())
 		},
@@ -90,7 +100,8 @@ been left.)`,
 	return cmd
 }
 
-// readLog reads the log. Without --made-by both default places of the key are tried.
+// readLog calls f for each entry of the Raft log. Without --made-by, it tries both default
+// locations of the key encryption key (KEK).
 func (o *offline) readLog(stderr io.Writer, f func(replica.Logged) error) error {
 	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})
 	if err != nil {
@@ -111,7 +122,7 @@ func (o *offline) readLog(stderr io.Writer, f func(replica.Logged) error) error 
 		return try(config.Etcd())
 	case "":
 	default:
-		return cmdutil.UsageError(fmt.Errorf("--made-by %q: server or etcd", o.mode))
+		return cmdutil.UsageError(fmt.Errorf("--made-by %q: expected server or etcd", o.mode))
 	}
 	if err = try(config.Server()); err == nil || begun {
 		return err
@@ -123,14 +134,15 @@ func (o *offline) readLog(stderr io.Writer, f func(replica.Logged) error) error 
 	return errors.Join(err, second)
 }
 
-// logPrinter prints a log.
+// logPrinter prints Raft log entries.
 type logPrinter struct {
 	enc     *json.Encoder
 	seen    map[state.Proposal]bool
-	removed map[uint64]bool // members
+	removed map[uint64]bool // IDs of removed members
 }
 
-// refused records a proposal and returns why it is not applied, as far as the log shows that.
+// refused records a proposal and returns the reason why it is not applied, or "" if the log shows
+// no such reason.
 func (p *logPrinter) refused(name state.Proposal) string {
 	if p.removed[name.Member] {
 		return "removed member"
@@ -142,7 +154,7 @@ func (p *logPrinter) refused(name state.Proposal) string {
 	return ""
 }
 
-// membership decodes a change of the membership and records it.
+// membership decodes a membership change and records it.
 func (p *logPrinter) membership(e replica.Logged) (c state.ConfCommand, refused string, err error) {
 	if c, err = state.DecodeConf(e.Conf); err != nil {
 		return c, "", fmt.Errorf("entry %d: %w", e.Index, err)
@@ -153,7 +165,7 @@ func (p *logPrinter) membership(e replica.Logged) (c state.ConfCommand, refused 
 	return c, refused, nil
 }
 
-// requests prints an entry, one line for each request.
+// requests prints an entry as one line per request.
 func (p *logPrinter) requests(e replica.Logged) error {
 	line := logLine{Index: e.Index, Missing: e.Missing, Term: e.Term, Committed: e.Committed, Kind: "empty"}
 	switch {
@@ -191,10 +203,10 @@ func (p *logPrinter) requests(e replica.Logged) error {
 	return nil
 }
 
-// requestName is the name of a request's type.
+// requestName returns the name of a request's type.
 func requestName(r state.Request) string { return strings.TrimPrefix(fmt.Sprintf("%T", r), "*state.") }
 
-// entry prints an entry in the format etcd-requests.
+// entry prints an entry in the etcd-requests format.
 func (p *logPrinter) entry(e replica.Logged) error {
 	line := etcdLine{Index: e.Index, Missing: e.Missing, Term: e.Term, Committed: e.Committed}
 	switch {

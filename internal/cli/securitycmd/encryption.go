@@ -20,10 +20,14 @@ import (
 
 func newEncryption() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "encryption", Short: "The EncryptionConfiguration in force: status, audit, forget",
-		Long: `Everything on disk is always sealed. In addition, an EncryptionConfiguration of Kubernetes (holdfast server
---encryption-provider-config FILE) encrypts values in kube-apiserver's format, so that they are also encrypted in backups, snapshots
-and copies of the store. "holdfast seal reencrypt" encrypts the existing values with it.`,
+		Use: "encryption", Short: "Manage the Kubernetes EncryptionConfiguration",
+		Long: `Manage the Kubernetes EncryptionConfiguration that the cluster applies to stored
+values.
+
+All data on disk is always encrypted at rest. If a member is started with
+--encryption-provider-config FILE, values are additionally encrypted in
+kube-apiserver's format, so they stay encrypted in backups, snapshots and copies
+of the store. To encrypt existing values, run "holdfast seal reencrypt".`,
 		Example: `  holdfast seal encryption status
   holdfast seal encryption audit`,
 	}
@@ -34,7 +38,7 @@ and copies of the store. "holdfast seal reencrypt" encrypts the existing values 
 func newEncryptionStatus() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
-		Use: "status", Short: "Show which encryption configuration is in force", Args: cobra.NoArgs,
+		Use: "status", Short: "Show the active encryption configuration", Args: cobra.NoArgs,
 		Example: "  holdfast seal encryption status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s admintypes.EncryptionStatus
@@ -42,7 +46,7 @@ func newEncryptionStatus() *cobra.Command {
 				return err
 			}
 			if cmdutil.WantsJSON(cmd) {
-				// A configuration that cannot be opened fails the command in both formats.
+				// If the configuration cannot be loaded, the command fails in both output formats.
 				if err := cmdutil.PrintJSON(cmd.OutOrStdout(), s); err != nil || !s.Declared || s.Failure == "" {
 					return err
 				}
@@ -50,13 +54,13 @@ func newEncryptionStatus() *cobra.Command {
 			w := cmd.OutOrStdout()
 			switch {
 			case !s.Declared:
-				fmt.Fprintln(w, "no encryption configuration: values are stored as they are written")
+				fmt.Fprintln(w, "no encryption configuration: values are stored as written")
 			case s.Failure != "":
-				return fmt.Errorf("the configuration that member %s declared cannot be opened: %s", s.Member, s.Failure)
+				return fmt.Errorf("cannot load the encryption configuration declared by member %s: %s", s.Member, s.Failure)
 			case s.InForce == 0:
-				fmt.Fprintln(w, "the encryption configuration was withdrawn: values are stored as they are written, encrypted ones cannot be read")
+				fmt.Fprintln(w, "the encryption configuration was withdrawn: values are stored as written, and encrypted values cannot be read")
 			default:
-				fmt.Fprintf(w, "configuration  %d, declared by member %s\nkeys           %s...\nmembers        %d declare a configuration, %d of them this one\n",
+				fmt.Fprintf(w, "configuration  %d, declared by member %s\nkeys           %s...\nmembers        %d declare a configuration, %d declare this one\n",
 					s.InForce, s.Member, s.Prefix, s.Members, s.Same)
 			}
 			return nil
@@ -71,10 +75,14 @@ func newEncryptionAudit() *cobra.Command {
 	var t cmdutil.Target
 	var output string
 	cmd := &cobra.Command{
-		Use: "audit", Short: "Count how values are stored: by resource, provider and key", Args: cobra.NoArgs,
-		Long: `Count how the newest version of every key is encrypted, at one revision: by resource, provider and encryption key. "stale" values are
-those that a write would encrypt differently now. Values that cannot be read are listed with the reason and one of the keys, and
-the exit code is 1. The command decrypts each value to check it.`,
+		Use: "audit", Short: "Count stored values by resource, provider and key", Args: cobra.NoArgs,
+		Long: `Count the stored values by resource, provider and encryption key. The command
+reads the latest version of every key at a single revision, and decrypts each
+value to check it.
+
+A value is "stale" if writing it now would encrypt it differently. Values that
+cannot be read are listed with the reason and an example key. If there are any,
+the exit code is 1.`,
 		Example: "  holdfast seal encryption audit",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			a, err := auditAll(cmd.Context(), &t)
@@ -101,21 +109,23 @@ func newEncryptionForget() *cobra.Command {
 	var t cmdutil.Target
 	var unknown bool
 	cmd := &cobra.Command{
-		Use: "forget", Short: "Delete the record that there was an encryption configuration", Args: cobra.NoArgs,
-		Long: `Delete the record that there was an encryption configuration. While the record
-exists, the store refuses a value that names one of its keys unless it can
-decrypt the value. The command is refused while a member declares a
-configuration, or while a value that the store has encrypted is left. So first
-put "identity: {}" first in the file, run "holdfast seal reencrypt", and start
-every member without the file.
+		Use: "forget", Short: "Delete the record of a previous encryption configuration", Args: cobra.NoArgs,
+		Long: `Delete the record that the cluster has had an encryption configuration. While
+the record exists, the store rejects any value that names one of the recorded
+keys but cannot be decrypted.
 
-Use --unknown-keys if the store refuses values that kube-apiserver encrypted.
-Every value whose key is not in the configuration in force is then served as it
-is stored; a configuration in force stays in force. No value is changed. If the
+The command fails while a member declares a configuration, or while any value
+encrypted by the store remains. Before you run it, make "identity: {}" the first
+provider in the file, run "holdfast seal reencrypt", and restart every member
+without the file.
+
+Use --unknown-keys if the store rejects values that kube-apiserver encrypted.
+Every value whose key is not in the active configuration is then served as
+stored. The active configuration stays active, and no value is changed. If the
 store did encrypt such a value, start a member with its key to read it again.`,
 		Example: `  holdfast seal encryption forget
 
-  # If the store refuses values that kube-apiserver has encrypted:
+  # If the store rejects values that kube-apiserver has encrypted:
   holdfast seal encryption forget --unknown-keys`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if unknown {
@@ -130,42 +140,42 @@ store did encrypt such a value, start a member with its key to read it again.`,
 			if err := cmdutil.Call(cmd.Context(), &t, "encryption/forget", struct{}{}, &struct{}{}); err != nil {
 				return err
 			}
-			return cmdutil.PrintResult(cmd, map[string]bool{"configurationInForce": false}, "forgotten: values are stored and served as they are written\n")
+			return cmdutil.PrintResult(cmd, map[string]bool{"configurationInForce": false}, "record deleted: values are stored and served as written\n")
 		},
 	}
 	cmdutil.AddResultFlag(cmd)
-	cmd.Flags().BoolVar(&unknown, "unknown-keys", false, "serve values as stored if the configuration in force lacks their key")
+	cmd.Flags().BoolVar(&unknown, "unknown-keys", false, "serve values as stored if their key is not in the active configuration")
 	t.AddFlags(cmd)
 	return cmd
 }
 
-// forgetKeys has the store forget the keys that are not in force, and prints how values are read
-// afterwards. inForce reports whether a configuration is in force.
+// forgetKeys makes the store forget the keys that are not in the active configuration, and then
+// prints an audit of the values. It reports whether a configuration is active.
 func forgetKeys(cmd *cobra.Command, t *cmdutil.Target) (inForce bool, err error) {
 	if err := cmdutil.Call(cmd.Context(), t, "encryption/forget-keys", struct{}{}, &struct{}{}); err != nil {
 		return false, err
 	}
 	a, err := auditAll(cmd.Context(), t)
 	if err != nil {
-		return false, fmt.Errorf("the unknown keys are forgotten, but checking the values failed: %w", err)
+		return false, fmt.Errorf("the unknown keys were forgotten, but checking the values failed: %w", err)
 	}
 	if err := a.print(cmdutil.Notes(cmd)); err != nil {
 		return false, err
 	}
-	fmt.Fprintln(cmd.ErrOrStderr(), `note: values "encrypted by a client" are served as stored; if a key above is the store's, start a member with that key again`)
+	fmt.Fprintln(cmd.ErrOrStderr(), `note: values "encrypted by a client" are served as stored; if a key listed above belongs to the store, start a member with that key again`)
 	if n := a.failed(); n > 0 {
 		return false, cmdutil.WithHint(
-			fmt.Errorf("the unknown keys are forgotten, but %d values still cannot be read", n),
+			fmt.Errorf("the unknown keys were forgotten, but %d values still cannot be read", n),
 			"if kube-apiserver and the store have a key of the same name, rotate the store's key to another name, then run this command again",
 		)
 	}
 	if a.InForce != 0 {
-		fmt.Fprintln(cmdutil.Notes(cmd), "all values can be read; the configuration stays in force")
+		fmt.Fprintln(cmdutil.Notes(cmd), "all values can be read; the configuration stays active")
 	}
 	return a.InForce != 0, nil
 }
 
-// audited is the result of a whole audit.
+// audited is the combined result of all steps of an encryption audit.
 type audited struct {
 	InForce  int64              `json:"inForce"`
 	Revision int64              `json:"revision"`
@@ -198,8 +208,8 @@ func auditAll(ctx context.Context, t *cmdutil.Target) (*audited, error) {
 	}
 }
 
-// errMoved ends an audit if the configuration changes during it.
-var errMoved = fault.New(fault.Conflict, "the encryption configuration has changed during the command").WithHint("run it again")
+// errMoved is returned if the encryption configuration changes during an audit or a rewrite.
+var errMoved = fault.New(fault.Conflict, "the encryption configuration changed while the command was running").WithHint("run the command again")
 
 func (a *audited) add(c admintypes.Count) {
 	for i := range a.Counts {
@@ -240,7 +250,7 @@ func (a *audited) print(w io.Writer) error {
 		}
 		switch {
 		case c.Failure != "":
-			state = fmt.Sprintf("CANNOT BE READ: %s, for instance %s", c.Failure, c.Example)
+			state = fmt.Sprintf("CANNOT BE READ: %s, for example %s", c.Failure, c.Example)
 		case c.Stale:
 			state = "stale"
 		case c.Foreign:
@@ -257,13 +267,17 @@ func (a *audited) print(w io.Writer) error {
 func newReencrypt() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
-		Use: "reencrypt", Short: "Encrypt every value with the encryption configuration in force", Args: cobra.NoArgs,
-		Long: `Encrypt every value again that the encryption configuration in force would encrypt differently: values in plain text, and those
-with another provider or key than the first. A value is not overwritten if a client changes it at the same time. Leases stay.
-Watchers see a modification with the same value. The command may be stopped and run again at any time.
+		Use: "reencrypt", Short: "Re-encrypt values with the active encryption configuration", Args: cobra.NoArgs,
+		Long: `Re-encrypt every value that the active encryption configuration would encrypt
+differently: plaintext values, and values that do not use the first provider and
+its first key. Run this command after a key rotation.
 
-At the end it checks every value again. Only if no value is stale, and all can be read, does it say that former keys may be
-removed from the file.`,
+A value is not overwritten if a client changes it concurrently. Leases are
+preserved, and watchers see a modification with an unchanged value. You can stop
+the command and run it again at any time.
+
+Finally, the command checks every value again. It reports that previous keys can
+be removed from the file only if all values are readable and none is stale.`,
 		Example: "  holdfast seal reencrypt",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return reencrypt(cmd, &t) },
 	}
@@ -272,7 +286,8 @@ removed from the file.`,
 	return cmd
 }
 
-// rewriteRounds limits how often the command goes through all keys. Once is enough, unless the configuration changes at the same time.
+// rewriteRounds limits the number of passes over all keys. One pass is enough unless the
+// configuration changes concurrently.
 const rewriteRounds = 3
 
 func reencrypt(cmd *cobra.Command, t *cmdutil.Target) error {
@@ -283,9 +298,9 @@ func reencrypt(cmd *cobra.Command, t *cmdutil.Target) error {
 	}
 	switch {
 	case !status.Declared:
-		return fault.New(fault.Conflict, "no encryption configuration was ever declared").WithHint("start a member with --encryption-provider-config FILE")
+		return fault.New(fault.Conflict, "no encryption configuration has been declared").WithHint("start a member with --encryption-provider-config FILE")
 	case status.InForce == 0:
-		return fault.New(fault.Conflict, "no encryption configuration is in force").WithHint("start a member with --encryption-provider-config FILE; to store everything in plain text, with `identity: {}` first in it")
+		return fault.New(fault.Conflict, "no encryption configuration is active").WithHint("start a member with --encryption-provider-config FILE; to store all values in plaintext, make `identity: {}` the first provider")
 	}
 	for round := 1; ; round++ {
 		written, err := rewriteAll(cmd, t)
@@ -311,7 +326,7 @@ func rewriteAll(cmd *cobra.Command, t *cmdutil.Target) (written int64, err error
 	for {
 		var s admintypes.Step
 		if err := cmdutil.Call(cmd.Context(), t, "encryption/rewrite", req, &s); err != nil {
-			return written, errors.Join(err, errors.New("what is written is written; run it again to go on"))
+			return written, errors.Join(err, errors.New("the values re-encrypted so far are saved; run the command again to continue"))
 		}
 		if inForce >= 0 && s.InForce != inForce {
 			return written, errMoved
@@ -320,7 +335,7 @@ func rewriteAll(cmd *cobra.Command, t *cmdutil.Target) (written int64, err error
 		if len(s.Next) == 0 {
 			return written, nil
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "%d keys looked at, %d values re-encrypted\n", keys, written)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%d keys scanned, %d values re-encrypted\n", keys, written)
 		req.From = s.Next
 	}
 }
@@ -332,22 +347,22 @@ func concludeRewrite(cmd *cobra.Command, status admintypes.EncryptionStatus, a *
 		return err
 	}
 	if n := a.failed(); n > 0 {
-		return fault.New(fault.Corrupt, fmt.Sprintf("%d values cannot be read: keep every key that the configuration has", n)).
-			WithHint("put the provider that they were stored with into the configuration, or delete them; if kube-apiserver encrypted them: holdfast seal encryption forget --unknown-keys")
+		return fault.New(fault.Corrupt, fmt.Sprintf("%d values cannot be read: do not remove any key from the configuration", n)).
+			WithHint("add the provider that encrypted these values to the configuration, or delete the values; if kube-apiserver encrypted them, run: holdfast seal encryption forget --unknown-keys")
 	}
 	if n := a.stale(); n > 0 {
-		return fault.New(fault.Conflict, fmt.Sprintf("%d values are still stored otherwise: keep every key that the configuration has", n)).WithHint("run it again")
+		return fault.New(fault.Conflict, fmt.Sprintf("%d values are still stale: do not remove any key from the configuration", n)).WithHint("run the command again")
 	}
-	fmt.Fprintf(w, "verified at revision %d: no value is stale, none cannot be read\n", a.Revision)
-	fmt.Fprintln(w, "providers and keys after the first of each resource are not used any more and may be removed from the file")
+	fmt.Fprintf(w, "verified at revision %d: all values are readable and none is stale\n", a.Revision)
+	fmt.Fprintln(w, "for each resource, providers and keys after the first are not used anymore and can be removed from the file")
 	if status.Same < status.Members {
-		fmt.Fprintf(w, "but %d members were started with another file, which comes in force when this one is withdrawn: give them this one first\n", status.Members-status.Same)
+		fmt.Fprintf(w, "however, %d members were started with a different file, which becomes active if this one is withdrawn: give them this file first\n", status.Members-status.Same)
 	}
-	fmt.Fprintf(w, "former versions stay as they were stored until they are compacted: holdfast ctl compact %d\n", a.Revision)
+	fmt.Fprintf(w, "previous versions keep their old encryption until they are compacted: holdfast ctl compact %d\n", a.Revision)
 	return nil
 }
 
-// printStored prints a key of the store with its value as stored.
+// printStored prints an etcd key and its value as stored, without decrypting it.
 func printStored(cmd *cobra.Command, t *cmdutil.Target, key string) error {
 	var s admintypes.Stored
 	if err := cmdutil.Call(cmd.Context(), t, "encryption/stored", admintypes.StoredRequest{Key: []byte(key)}, &s); err != nil {

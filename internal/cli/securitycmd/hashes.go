@@ -21,10 +21,17 @@ import (
 func newDebugHashes() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
-		Use: "hashes", Short: "Compare the data of the members, space by space", Args: cobra.NoArgs,
-		Long: `Get checksums over the whole state from every endpoint and compare them: for each space (etcd, consul-kv, catalog, ca, system) at
-the newest revision that all members have applied, and for everything together, with users, roles and members, if all have applied
-the same entries of the log. The exit code is 1 if members differ. Each member reads all of its data. Only admins may do this.`,
+		Use: "hashes", Short: "Check that all members have the same data", Args: cobra.NoArgs,
+		Long: `Check that all members have the same data, by fetching checksums of the entire
+state from every endpoint and comparing them.
+
+Each key space (etcd, consul-kv, catalog, ca, system) is compared at the latest
+revision that all members have applied. If all members have applied the same
+Raft log entries, the complete state is compared too, including users, roles and
+members.
+
+Each member reads all of its data. Only admins may run this command. The exit
+code is 1 if the members differ.`,
 		Example: "  holdfast debug hashes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			members, err := t.Client()
@@ -95,7 +102,7 @@ func printHashes(w io.Writer, all []admintypes.HashesAnswer) error {
 	}
 	switch {
 	case !same:
-		fmt.Fprintln(w, "everything: not compared, the members have not applied the same entries; try again while nothing is written")
+		fmt.Fprintln(w, "everything: not compared, because the members have applied different entries; try again when there are no writes")
 	case equal:
 		fmt.Fprintf(w, "everything: equal at entry %d\n", all[0].Applied)
 	default:
@@ -103,7 +110,7 @@ func printHashes(w io.Writer, all []admintypes.HashesAnswer) error {
 		differ = append(differ, "everything")
 	}
 	if len(differ) > 0 {
-		return fault.New(fault.Corrupt, "members differ in "+strings.Join(differ, ", ")).WithHint("docs/cluster/troubleshooting.md says how to rejoin a member; keep its directory")
+		return fault.New(fault.Corrupt, "members differ in "+strings.Join(differ, ", ")).WithHint("replace the member that differs as described in docs/cluster/membership.md, and keep its data directory")
 	}
 	return nil
 }

@@ -29,9 +29,11 @@ type kmsFlags struct {
 func NewKMS() *cobra.Command {
 	var f kmsFlags
 	cmd := &cobra.Command{
-		Use: "kms --listen unix:///PATH --identity DIR", Short: "Run the KMS v2 plugin for kube-apiserver, and manage its keys",
-		Long: `Serve Kubernetes' KMS v2 protocol on a unix socket. The keys stay on the members, where they are replicated and sealed; this
-process has none and forwards each request over mutual TLS. kube-apiserver's configuration contains the socket:
+		Use: "kms --listen unix:///PATH --identity DIR", Short: "Run the Kubernetes KMS v2 plugin, and manage its keys",
+		Long: `Run a Kubernetes KMS v2 plugin on a Unix socket. The keys stay on the members,
+where they are replicated and encrypted at rest. The plugin holds none of these
+keys and forwards each request over mutual TLS. Add the socket to the
+EncryptionConfiguration of kube-apiserver:
 
   providers:
     - kms:
@@ -39,19 +41,22 @@ process has none and forwards each request over mutual TLS. kube-apiserver's con
         name: holdfast
         endpoint: unix:///run/holdfast/kms.sock
 
-Before that, create an identity with an admin's client context: a certificate that may only use these keys. The plugin
-renews it, and follows new members, CA rotations and failovers. The package has the unit holdfast-kms.service.
+First, use an admin's client context to create an identity, which is a
+certificate that may only use the KMS keys. The plugin renews the certificate,
+and automatically follows membership changes, CA rotations and failovers. The
+package includes the systemd unit holdfast-kms.service.
 
-Only the socket's owner and root can connect. A socket that another process serves is not replaced. unix:///@NAME is a name in
-Linux' abstract namespace; connections of other users are refused there too.`,
+Only the socket's owner and root can connect. The plugin does not replace a
+socket that another process is serving. unix:///@NAME selects the Linux abstract
+socket namespace, where connections from other users are also rejected.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast kms enroll control-plane-1 --out /etc/holdfast/kms
   holdfast kms --listen unix:///run/holdfast/kms.sock \
       --identity /etc/holdfast/kms`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runKMS(cmd, &f) },
 	}
-	cmd.Flags().StringVar(&f.listen, "listen", "", "unix:///PATH or unix:///@NAME")
-	cmd.Flags().StringVar(&f.identity, "identity", "", "`directory` that \"holdfast kms enroll\" has created (instead of --context, --cert and similar flags)")
+	cmd.Flags().StringVar(&f.listen, "listen", "", "socket to listen on: unix:///PATH or unix:///@NAME")
+	cmd.Flags().StringVar(&f.identity, "identity", "", "identity `directory` created by \"holdfast kms enroll\" (instead of --context, --client-cert and related flags)")
 	f.AddFlags(cmd)
 	cmd.AddCommand(newKMSEnroll(), newKMSRotate(), newKMSStatus())
 	return cmd
@@ -70,7 +75,7 @@ func runKMS(cmd *cobra.Command, f *kmsFlags) error {
 		return err
 	}
 	if len(c.Endpoints) == 0 {
-		return cmdutil.UsageError(errors.New("no member to connect to: give --identity, a client context or --endpoints"))
+		return cmdutil.UsageError(errors.New("no member to connect to: specify --identity, a client context or --endpoints"))
 	}
 	ctx, stop := context.WithCancel(cmd.Context())
 	defer stop()
@@ -93,9 +98,9 @@ func runKMS(cmd *cobra.Command, f *kmsFlags) error {
 	}()
 	log.Info("serving KMS v2", "socket", f.listen, "members", strings.Join(c.Endpoints, ","))
 	if s, err := forward.Status(ctx); err != nil {
-		log.Warn("the cluster does not answer yet; until then Status reports an error", "error", err)
+		log.Warn("the cluster is not responding yet; Status reports an error until it responds", "error", err)
 	} else {
-		log.Info("the present key", "id", s.KeyID)
+		log.Info("using the current key", "id", s.KeyID)
 	}
 	cmdutil.NotifySystemd("READY=1")
 	select {
@@ -110,17 +115,18 @@ func runKMS(cmd *cobra.Command, f *kmsFlags) error {
 	return err
 }
 
-// resolve returns the client context of Target.Resolve, or that of an identity directory.
+// resolve returns the client context for the identity directory, or the result of Target.Resolve if
+// --identity is not set.
 func (f *kmsFlags) resolve() (contexts.Context, error) {
 	if f.identity == "" {
 		return f.Target.Resolve()
 	}
 	if f.Context != "" || f.CAFile != "" || f.CertFile != "" || f.KeyFile != "" {
-		return contexts.Context{}, cmdutil.UsageError(errors.New("--identity contains certificates: leave out --context, --cacert, --cert and --key"))
+		return contexts.Context{}, cmdutil.UsageError(errors.New("--identity cannot be combined with --context, --cacert, --client-cert or --client-key"))
 	}
 	data, err := userfile.ReadConfig(filepath.Join(f.identity, endpointsFile))
 	if err != nil {
-		return contexts.Context{}, cmdutil.WithHint(fmt.Errorf("--identity: %w", err), "make one, as an admin: holdfast kms enroll NAME --out "+f.identity)
+		return contexts.Context{}, cmdutil.WithHint(fmt.Errorf("--identity: %w", err), "to create an identity, run as an admin: holdfast kms enroll NAME --out "+f.identity)
 	}
 	pair := filepath.Join(f.identity, identityFile)
 	c := contexts.Context{Endpoints: strings.Fields(string(data)), CAFile: filepath.Join(f.identity, caFile), CertFile: pair, KeyFile: pair}
@@ -135,8 +141,12 @@ func newKMSEnroll() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
 		Use: "enroll NAME --out DIR", Short: "Create an identity for `holdfast kms`", Args: cobra.ExactArgs(1),
-		Long: `Create a key on this host, get a certificate with the role kms for it, and write identity.pem, ca.pem, endpoints and renew.yaml to
-DIR (mode 0700). The certificate may only use the key management and renew itself. Needs an admin's client context.`,
+		Long: `Create an identity for the KMS plugin. The command generates a private key on
+this host, requests a certificate with the kms role, and writes identity.pem,
+ca.pem, endpoints and renew.yaml to DIR (mode 0700).
+
+The certificate may only use the KMS keys and renew itself. The command requires
+an admin's client context.`,
 		Example: "  holdfast kms enroll control-plane-1 --out /etc/holdfast/kms",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if out == "" {
@@ -158,28 +168,29 @@ DIR (mode 0700). The certificate may only use the key management and renew itsel
 			if err := errors.Join(writeIdentity(out, key, answer), place.Keep()); err != nil {
 				return cmdutil.UnwrittenCertificate(err, "kms", "--name "+args[0])
 			}
-			return cmdutil.PrintResult(cmd, map[string]string{"name": args[0], "directory": out}, "%s may use the keys of this cluster: holdfast kms --listen unix:///PATH --identity %s\n", args[0], out)
+			return cmdutil.PrintResult(cmd, map[string]string{"name": args[0], "directory": out}, "enrolled %s; to start the plugin, run: holdfast kms --listen unix:///PATH --identity %s\n", args[0], out)
 		},
 	}
 	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
-	cmd.Flags().StringVar(&out, "out", "", "directory for the files")
+	cmd.Flags().StringVar(&out, "out", "", "directory to write the identity to")
 	return cmd
 }
 
 func newKMSRotate() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
-		Use: "rotate", Short: "Create a new key and make it the present one", Args: cobra.NoArgs,
-		Long: `Create a new key and make it the present one, on all members at the same moment. API servers notice it within a minute and use it
-for new writes; older values stay readable.`,
+		Use: "rotate", Short: "Rotate the KMS key", Args: cobra.NoArgs,
+		Long: `Rotate the KMS key: create a new key and make it the current key on all members
+at once. API servers detect the new key within a minute and use it for new
+writes. Existing values remain readable.`,
 		Example: "  holdfast kms rotate",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s pkitypes.KeyStatus
 			if err := cmdutil.Call(cmd.Context(), &t, "kms/rotate", struct{}{}, &s); err != nil {
 				return err
 			}
-			return cmdutil.PrintResult(cmd, s, "present key  %s (number %d)\n", s.KeyID, s.Number)
+			return cmdutil.PrintResult(cmd, s, "current key  %s (number %d)\n", s.KeyID, s.Number)
 		},
 	}
 	cmdutil.AddResultFlag(cmd)
@@ -190,14 +201,14 @@ for new writes; older values stay readable.`,
 func newKMSStatus() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
-		Use: "status", Short: "Show the present key", Args: cobra.NoArgs,
+		Use: "status", Short: "Show the current KMS key", Args: cobra.NoArgs,
 		Example: "  holdfast kms status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s pkitypes.KeyStatus
 			if err := cmdutil.Call(cmd.Context(), &t, "kms/status", nil, &s); err != nil {
 				return err
 			}
-			return cmdutil.PrintResult(cmd, s, "present key  %s (number %d)\ncreated      %s\n", s.KeyID, s.Number, s.Created.Local().Format(time.RFC1123))
+			return cmdutil.PrintResult(cmd, s, "current key  %s (number %d)\ncreated      %s\n", s.KeyID, s.Number, s.Created.Local().Format(time.RFC1123))
 		},
 	}
 	cmdutil.AddResultFlag(cmd)

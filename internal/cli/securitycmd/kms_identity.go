@@ -17,23 +17,25 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// The files of an identity directory. Certificate and key are one file, so that a renewal replaces both at once.
+// Names of the files in an identity directory. The certificate and its key share one file, so that
+// a renewal replaces both atomically.
 const (
 	identityFile  = "identity.pem"
 	caFile        = "ca.pem"
 	endpointsFile = "endpoints"
 )
 
-// kmsIdentity is the directory of a KMS plugin. It implements certagent.ClientPort.
+// kmsIdentity manages the identity directory of a KMS plugin. It implements certagent.ClientPort.
 type kmsIdentity struct {
 	*adminclient.KeyClient
 	dir     string
-	fixed   bool     // --endpoints names the members
-	cluster string   // that the endpoints belong to; empty: not known
+	fixed   bool     // the members were set with --endpoints
+	cluster string   // cluster that the endpoints belong to; empty if unknown
 	stored  []string // the content of endpointsFile
 }
 
-// agent returns the agent that renews the certificate, and keeps roots and endpoints current.
+// agent returns the agent that renews the certificate and keeps the root certificates and endpoints
+// up to date.
 func (k *kmsIdentity) agent(log *slog.Logger) *certagent.Agent {
 	pair := filepath.Join(k.dir, identityFile)
 	store := certagent.Store{Cert: pair, Key: pair, CA: filepath.Join(k.dir, caFile), Origin: filepath.Join(k.dir, certagent.OriginFile)}
@@ -61,7 +63,7 @@ func (k *kmsIdentity) Learned(t *pkitypes.Trust) error {
 
 func endpointsText(endpoints []string) []byte { return []byte(strings.Join(endpoints, "\n") + "\n") }
 
-// newRequest creates a key and its signing request.
+// newRequest creates a private key and a CSR for it.
 func newRequest(name string) (key, csr []byte, err error) {
 	signer, err := certs.GenerateKey(rand.Reader)
 	if err != nil {

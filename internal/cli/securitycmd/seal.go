@@ -24,11 +24,12 @@ type offline struct{ dataDir, kek, mode string }
 func (o *offline) flags(cmd *cobra.Command, usage string) {
 	f := cmd.Flags()
 	f.StringVar(&o.dataDir, "data-dir", "", usage)
-	f.StringVar(&o.kek, "seal-kek", "", "place of the sealing key (default: where the member stores it)")
-	f.StringVar(&o.mode, "made-by", "", "the command that created the directory, server or etcd, which determines the default place of the key (default: try both)")
+	f.StringVar(&o.kek, "seal-kek", "", "location of the key encryption key (KEK) (default: the member's default location)")
+	f.StringVar(&o.mode, "made-by", "", "command that created the directory, server or etcd; determines the default KEK location (default: try both)")
 }
 
-// open opens the directory. Without --made-by both default places of the key are tried.
+// open opens the data directory. Without --made-by, it tries both default locations of the key
+// encryption key (KEK).
 func (o *offline) open(stderr io.Writer) (*datadir.Dir, error) {
 	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})
 	if err != nil {
@@ -45,7 +46,7 @@ func (o *offline) open(stderr io.Writer) (*datadir.Dir, error) {
 		return try(config.Etcd())
 	case "":
 	default:
-		return nil, cmdutil.UsageError(fmt.Errorf("--made-by %q: server or etcd", o.mode))
+		return nil, cmdutil.UsageError(fmt.Errorf("--made-by %q: expected server or etcd", o.mode))
 	}
 	d, err := try(config.Server())
 	if err == nil || errors.Is(err, datadir.ErrLocked) {
@@ -62,8 +63,12 @@ func (o *offline) open(stderr io.Writer) (*datadir.Dir, error) {
 func NewSeal() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "seal", Short: "Manage encryption at rest and its recovery codes",
-		Long: `Everything in the data directory is encrypted and authenticated. The key that decrypts its keyring (KEYRING) is outside of the
-directory: in a file, a variable, a pass phrase, a systemd credential, or a recovery code on paper.`,
+		Long: `Manage encryption at rest. Everything in the data directory is encrypted and
+authenticated with keys from its keyring (the file KEYRING).
+
+The keyring is encrypted with a key encryption key (KEK), which is kept outside
+the directory. The KEK can be a file, an environment variable, a passphrase, a
+systemd credential, or a recovery code on paper.`,
 		Example: `  holdfast seal status
   holdfast seal recovery create > code`,
 	}
@@ -75,9 +80,10 @@ func newSealStatus() *cobra.Command {
 	var t cmdutil.Target
 	var o offline
 	cmd := &cobra.Command{
-		Use: "status", Short: "Show which key opens a data directory and what this protects against", Args: cobra.NoArgs,
-		Long: `Show which key opens a data directory and what this protects against. Without --data-dir a running member answers; with it, the
-directory of a stopped member is read.`,
+		Use: "status", Short: "Show how a data directory is encrypted at rest", Args: cobra.NoArgs,
+		Long: `Show which key encryption key (KEK) unlocks a data directory, and which threats
+it protects against. By default, the command queries a running member. With
+--data-dir, it reads the data directory of a stopped member.`,
 		Example: `  holdfast seal status
 
   # For a stopped member:
@@ -114,24 +120,28 @@ directory of a stopped member is read.`,
 	}
 	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
-	o.flags(cmd, "read this data directory instead of calling a running member")
+	o.flags(cmd, "use this data directory instead of connecting to a running member")
 	return cmd
 }
 
 func newSealRecovery() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "recovery", Short: "Recovery codes",
+		Use: "recovery", Short: "Manage the recovery codes of a member's keyring",
 		Example: "  holdfast seal recovery create > code",
 	}
 	var t cmdutil.Target
 	var o offline
 	create := &cobra.Command{
-		Use: "create", Short: "Create a recovery code for a member's keyring, shown once", Args: cobra.NoArgs,
-		Long: `Create a recovery code for a member's keyring. Without --data-dir this is the running member in the client context; with it, a
-stopped one. The code is printed once and not stored. To open a data directory with it, write it to a file and start the member
-with --seal-kek recovery-file:PATH.
+		Use: "create", Short: "Create a recovery code for a member's keyring", Args: cobra.NoArgs,
+		Long: `Create a recovery code for a member's keyring. By default, the command uses the
+running member in the client context. With --data-dir, it uses the data
+directory of a stopped member.
 
-The code takes effect only after it was written. Earlier codes remain valid.`,
+The code is printed once and is not stored. It takes effect only after it has
+been printed successfully. Earlier codes remain valid.
+
+To unlock a data directory with the code, write the code to a file and start the
+member with --seal-kek recovery-file:PATH.`,
 		Example: `  holdfast seal recovery create > code
 
   # If the key is lost, start the member with the code.
@@ -150,18 +160,19 @@ The code takes effect only after it was written. Earlier codes remain valid.`,
 			if err := change.Run(cmd.Context()); err != nil {
 				return err
 			}
-			fmt.Fprintln(cmd.ErrOrStderr(), "the code is in force: write it down and keep it apart from the host; it is shown only this once")
+			fmt.Fprintln(cmd.ErrOrStderr(), "the code is active and will not be shown again: write it down and store it away from the host")
 			return nil
 		},
 	}
 	cmdutil.AddResultFlag(create)
 	t.AddFlags(create)
-	o.flags(create, "read this data directory instead of calling a running member")
+	o.flags(create, "use this data directory instead of connecting to a running member")
 	cmd.AddCommand(create)
 	return cmd
 }
 
-// keyringSteps answers the requests of a CodeChange from the keyring of a stopped member.
+// keyringSteps returns a function that serves the requests of a CodeChange from the keyring of a
+// stopped member.
 func keyringSteps(d *datadir.Dir) func(ctx context.Context, path string, body, into any) error {
 	return func(ctx context.Context, _ string, body, into any) error {
 		if step, _ := body.(admintypes.CodeStep); step.Code != "" {

@@ -26,39 +26,50 @@ func NewBench() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Measure the throughput and latency of an etcd v3 endpoint",
-		Long: `Put load on an endpoint with the etcd v3 API (of Holdfast, or of etcd itself) and measure throughput and latency. If the
-server's processes run on this host, their resource use is measured too.
+		Long: `Benchmark an etcd v3 endpoint of Holdfast or etcd, and report its throughput and
+latency. If the server runs on this host, its resource usage is reported too.
 
-There are two kinds of loops. Without --rate the loop is closed: each of --clients sends a request, waits for the answer, and
-sends the next one. So a server that stalls gets fewer requests, and only a few of them show the stall in their latency. With
---rate the loop is open: requests are due at that rate, and the latency of each counts from the moment it was due. So all
-requests that are due during a stall show it. The output says how many requests started late because all --clients, or this
-host, were busy; requests that could not be started at all count as failed.
+Without --rate, the benchmark is a closed loop: each client sends a request,
+waits for the response, and then sends the next request. A server that stalls
+therefore receives fewer requests, and only a few of them reflect the stall in
+their latency.
 
-Failures are counted by kind, and their latency is shown separately; failed requests are not retried. (gRPC itself retries a
-request that never left this process, or that the server has not processed.) Answers are checked as far as the load knows the
-right ones. The exit code is 1 if an answer was wrong or no request succeeded.
+With --rate, the benchmark is an open loop: requests are scheduled at that rate,
+and latency is measured from the scheduled time. Every request that is scheduled
+during a stall therefore reflects it. The report shows how many requests started
+late because all clients or this host were busy. Requests that could not be
+started at all count as failed.
 
-The figures of the server come from /proc, for the processes that listen on the loopback addresses among the endpoints, or for
---server-pid. Bytes to storage are those that a process has given to the kernel to write; they are 0 on a tmpfs. If the load
-generator runs on the same machine, it uses part of the processors: then CPU per request says more than throughput.
+Failures are counted by kind, and their latency is reported separately. Failed
+requests are not retried, except that gRPC retries a request that never left
+this process or that the server did not process. Responses are validated
+wherever the workload knows the correct result. The exit code is 1 if a response
+was incorrect or no request succeeded.
 
-The keys are --prefix, the name of the load, a slash and digits. They are deleted at the end, unless --keep is given. The writes
-are real, and count against the quota until they are compacted: on a cluster in use, watch its quota and its other clients.`,
+Server statistics are read from /proc, for --server-pid or for the processes
+that listen on the loopback endpoints. Bytes to storage are the bytes that a
+process asked the kernel to write, and are 0 on a tmpfs. A load generator on the
+same machine competes with the server for CPU. In that case, CPU per request is
+more meaningful than throughput.
+
+Each key consists of --prefix, the workload name, a slash and digits. The keys
+are deleted at the end unless --keep is set. The writes are real and count
+against the quota until they are compacted. On a production cluster, monitor the
+quota and the effect on other clients.`,
 		Example: `  # Run 64 clients for 10 seconds against the cluster of the current context.
   holdfast bench put
 
-  # Send 2000 requests per second, whatever becomes of them.
+  # Send 2000 requests per second, regardless of how fast the server responds.
   holdfast bench put --rate 2000
 
   # Measure the latency of a single client.
   holdfast bench range --clients 1 --total 10000
 
-  # Measure any other endpoint, here without TLS.
+  # Measure another endpoint, in this case without TLS.
   holdfast bench put --endpoints http://127.0.0.1:2379`,
 	}
 	lease := &cobra.Command{
-		Use: "lease", Short: "Leases: grant, keep alive, revoke, expire",
+		Use: "lease", Short: "Benchmark lease operations",
 		Example: "  holdfast bench lease expire --leases 10000 --ttl 5",
 	}
 	for _, b := range []benchLoad{benchLeaseGrant, benchLeaseKeepAlive, benchLeaseRevoke, benchLeaseExpire} {
@@ -71,7 +82,7 @@ are real, and count against the quota until they are compacted: on a cluster in 
 	return cmd
 }
 
-// benchRun is one command line.
+// benchRun holds the flags of one benchmark run.
 type benchRun struct {
 	loadgen.Options
 	target   cmdutil.Target
@@ -79,7 +90,7 @@ type benchRun struct {
 	progress bool
 }
 
-// newBenchLoad makes the command of one load.
+// newBenchLoad returns the command for one workload.
 func newBenchLoad(b benchLoad) *cobra.Command {
 	r := &benchRun{Options: loadgen.Options{Load: b.load}}
 	cmd := &cobra.Command{
@@ -89,20 +100,20 @@ func newBenchLoad(b benchLoad) *cobra.Command {
 	}
 	f := cmd.Flags()
 	r.target.AddFlags(cmd)
-	f.IntVar(&r.Clients, "clients", 0, "number of clients at the same time; with --rate, the maximum of running requests (default 64; with --rate 1000)")
-	f.IntVar(&r.Conns, "conns", 0, "number of connections that the clients share (default: one for 8 clients, at most 100)")
-	f.Float64Var(&r.Rate, "rate", 0, "requests a second, in an open loop (default: a closed loop)")
+	f.IntVar(&r.Clients, "clients", 0, "number of concurrent clients; with --rate, the maximum number of requests in flight (default 64, or 1000 with --rate)")
+	f.IntVar(&r.Conns, "conns", 0, "number of connections that the clients share (default: one per 8 clients, at most 100)")
+	f.Float64Var(&r.Rate, "rate", 0, "requests per second, in an open loop (default: a closed loop)")
 	cmdutil.DurationVar(f, &r.Timeout, "timeout", 5*time.Second, "time after which a request counts as failed")
-	f.StringVar(&r.Prefix, "prefix", "holdfast-bench/", "prefix of all keys of a run")
+	f.StringVar(&r.Prefix, "prefix", "holdfast-bench/", "prefix for all keys that the benchmark uses")
 	f.BoolVar(&r.Keep, "keep", false, "do not delete the written keys")
-	f.IntSliceVar(&r.ServerPIDs, "server-pid", nil, "local process whose CPU, memory and writes are shown; may be repeated (default: those that listen on loopback endpoints)")
-	f.Uint64Var(&r.Seed, "seed", 0, "seed for the choice of keys and values (default: a new one each time)")
+	f.IntSliceVar(&r.ServerPIDs, "server-pid", nil, "PID of a local process whose CPU, memory and disk writes are reported; may be repeated (default: the processes that listen on loopback endpoints)")
+	f.Uint64Var(&r.Seed, "seed", 0, "seed for choosing keys and values (default: random)")
 	cmdutil.AddOutputFlag(cmd, &r.output)
-	f.BoolVar(&r.progress, "progress", false, "print a line each second, also if stderr is not a terminal")
+	f.BoolVar(&r.progress, "progress", false, "print progress every second, even if stderr is not a terminal")
 	if !b.once {
 		cmdutil.DurationVar(f, &r.Length, "duration", 10*time.Second, "length of the measurement")
-		f.Int64Var(&r.Total, "total", 0, "number of requests to measure, however long it takes (instead of --duration)")
-		cmdutil.DurationVar(f, &r.WarmUp, "warmup", 2*time.Second, "length of the same load before the measurement, which is not in the figures")
+		f.Int64Var(&r.Total, "total", 0, "number of requests to measure, without a time limit (instead of --duration)")
+		cmdutil.DurationVar(f, &r.WarmUp, "warmup", 2*time.Second, "length of the warm-up phase, which is excluded from the results")
 	}
 	b.flags(f, &r.Options)
 	return cmd
@@ -127,7 +138,7 @@ func (r *benchRun) run(cmd *cobra.Command) error {
 		return err
 	}
 	if report.Failed() {
-		return errors.New("no request succeeded, or an answer was wrong: see the failures above")
+		return errors.New("no request succeeded, or a response was incorrect: see the failures above")
 	}
 	return nil
 }
@@ -185,13 +196,13 @@ func (r *benchRun) fill(f *pflag.FlagSet) error {
 func explainBench(err error) error {
 	text := err.Error()
 	for _, h := range []struct{ part, hint string }{
-		{"connection refused", "nobody listens there: is the member running, and is this its client port (2379 by default)?"},
-		{"first record does not look like a TLS handshake", "the port speaks plain text: give it as http://HOST:PORT"},
-		{"error reading server preface", "the port does not answer in plain text: if it speaks TLS, give it as https://HOST:PORT with --cacert, --cert and --key"},
-		{"certificate required", "the port wants a client certificate: --cert and --key, or the context of an admin"},
-		{"certificate signed by unknown authority", "give the CA of the servers with --cacert"},
+		{"connection refused", "check that the member is running and that this is its client port (2379 by default)"},
+		{"first record does not look like a TLS handshake", "the port does not use TLS: specify it as http://HOST:PORT"},
+		{"error reading server preface", "the port does not accept plaintext: if it uses TLS, specify it as https://HOST:PORT with --cacert, --client-cert and --client-key"},
+		{"certificate required", "the port requires a client certificate: use --client-cert and --client-key, or an admin's client context"},
+		{"certificate signed by unknown authority", "specify the servers' CA with --cacert"},
 		{"database space exceeded", loadgen.QuotaHint},
-		{"permission denied", "an admin's certificate may read and write every key; a client's certificate has only the rights of its user"},
+		{"permission denied", "use an admin certificate, which may read and write every key; a client certificate has only the permissions of its user"},
 	} {
 		if strings.Contains(text, h.part) {
 			return cmdutil.WithHint(err, h.hint)
@@ -200,13 +211,13 @@ func explainBench(err error) error {
 	return err
 }
 
-// benchProgress shows the progress of a run: on a terminal one line that is overwritten, otherwise a line when a phase begins, and with
-// --progress one each second.
+// benchProgress shows the progress of a run. On a terminal, it updates a single line. Otherwise it
+// prints a line at the start of each phase and, with --progress, one line per second.
 type benchProgress struct {
 	w        io.Writer
 	terminal bool
 	each     bool
-	open     bool // the line on the terminal is not finished
+	open     bool // the terminal line has no newline yet
 }
 
 func newBenchProgress(w io.Writer, each bool) *benchProgress {
@@ -230,7 +241,7 @@ func (b *benchProgress) show(p loadgen.Progress) {
 	}
 }
 
-// end finishes the line that is overwritten.
+// end terminates the progress line on a terminal.
 func (b *benchProgress) end() {
 	if b.open {
 		fmt.Fprintln(b.w)
@@ -238,7 +249,7 @@ func (b *benchProgress) end() {
 	}
 }
 
-// short prints a duration in milliseconds.
+// short formats a duration in milliseconds.
 func short(d time.Duration) string { return fmt.Sprintf("%.2f ms", float64(d)/1e6) }
 
 func newBenchFloor() *cobra.Command {
@@ -246,31 +257,33 @@ func newBenchFloor() *cobra.Command {
 	var size int
 	cmd := &cobra.Command{
 		Use:   "floor",
-		Short: "Serve an empty gRPC endpoint, to compare real servers with",
-		Long: `Serve an endpoint that answers puts and ranges of the etcd API but does nothing: it stores no keys, and every range returns
-the same value. Its cost per request is the minimum for any server on grpc-go; what a real server needs above that is the cost
-of the store.
+		Short: "Run a no-op etcd endpoint as a baseline for benchmarks",
+		Long: `Run a no-op endpoint that responds to etcd put and range requests. It stores no
+keys, and every range request returns the same value. Its cost per request is
+the minimum for any server built on grpc-go, so any additional cost of a real
+server is the cost of its store.
 
-It cannot count, list, compare or watch: "bench put", "bench range" and "bench mixed" work, other loads report wrong answers.`,
+The endpoint cannot count, list, compare or watch. "bench put", "bench range"
+and "bench mixed" work, but other workloads report incorrect responses.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast bench floor --listen 127.0.0.1:9999 &
   holdfast bench put --endpoints http://127.0.0.1:9999`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if (cert == "") != (key == "") || ca != "" && cert == "" {
-				return cmdutil.UsageError(errors.New("--cert and --key go together, and --client-ca needs both"))
+				return cmdutil.UsageError(errors.New("--cert and --key must be specified together, and --client-ca requires both"))
 			}
 			if _, _, err := net.SplitHostPort(listen); err != nil || strings.Contains(listen, "/") {
-				return cmdutil.UsageError(fmt.Errorf("--listen %q: give HOST:PORT, such as 127.0.0.1:9999", listen))
+				return cmdutil.UsageError(fmt.Errorf("--listen %q: expected HOST:PORT, such as 127.0.0.1:9999", listen))
 			}
 			return runFloor(cmd, listen, size, func() (string, string, string) { return cert, key, ca })
 		},
 	}
 	f := cmd.Flags()
 	f.StringVar(&listen, "listen", "127.0.0.1:9999", "HOST:PORT")
-	f.StringVar(&cert, "cert", "", "server certificate (default: plain text)")
-	f.StringVar(&key, "key", "", "its key")
-	f.StringVar(&ca, "client-ca", "", "CA that must have issued the client certificates (default: clients need none)")
-	cmdutil.SizeVar(f, &size, "value-size", 256, "bytes of the value that every range returns")
+	f.StringVar(&cert, "cert", "", "server certificate (default: no TLS)")
+	f.StringVar(&key, "key", "", "private key of the server certificate")
+	f.StringVar(&ca, "client-ca", "", "CA for verifying client certificates (default: no client certificate is required)")
+	cmdutil.SizeVar(f, &size, "value-size", 256, "size of the value that every range request returns")
 	return cmd
 }
 
@@ -288,7 +301,7 @@ func runFloor(cmd *cobra.Command, listen string, size int, files func() (cert, k
 		}
 		serve = func(ctx context.Context) error { return loadgen.ServeFloor(ctx, l, config, size) }
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "an empty endpoint on %s; it stores nothing\n", l.Addr())
-	defer gctune.Pace()() // as a member does
+	fmt.Fprintf(cmd.ErrOrStderr(), "serving a no-op endpoint on %s; it stores nothing\n", l.Addr())
+	defer gctune.Pace()() // use the same GC settings as a member
 	return serve(cmd.Context())
 }

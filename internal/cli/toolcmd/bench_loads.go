@@ -7,41 +7,43 @@ import (
 	"holdfast.dev/holdfast/internal/clients/loadgen"
 )
 
-// benchLoad is the command of one load.
+// benchLoad describes the command for one workload.
 type benchLoad struct {
 	load, use, short, long string
 	example                string // the command line after "holdfast bench"
-	once                   bool   // it ends when all leases are used
+	once                   bool   // the workload ends when all leases are used
 	flags                  func(f *pflag.FlagSet, o *loadgen.Options)
 }
 
 func benchKeys(f *pflag.FlagSet, o *loadgen.Options, keys, size int) {
-	f.IntVar(&o.Keys, "keys", keys, "number of keys; each request uses a random one")
-	cmdutil.SizeVar(f, &o.ValueSize, "value-size", size, "bytes of a value; they do not compress")
+	f.IntVar(&o.Keys, "keys", keys, "number of keys; each request picks one at random")
+	cmdutil.SizeVar(f, &o.ValueSize, "value-size", size, "size of each value; values are incompressible")
 }
 
 func benchSerializable(f *pflag.FlagSet, o *loadgen.Options) {
-	f.BoolVar(&o.Serializable, "serializable", false, "read the state of the called member, which may be old (default: linearizable)")
+	f.BoolVar(&o.Serializable, "serializable", false, "use serializable reads, which may return stale data (default: linearizable)")
 }
 
 func benchTTL(f *pflag.FlagSet, o *loadgen.Options, ttl int64) {
-	f.Int64Var(&o.TTL, "ttl", ttl, "of the leases, in seconds")
+	f.Int64Var(&o.TTL, "ttl", ttl, "lease TTL in seconds")
 }
 
 var benchPut = benchLoad{
-	load: loadgen.LoadPut, use: "put", short: "Puts",
+	load: loadgen.LoadPut, use: "put", short: "Benchmark puts",
 	example: "put --rate 2000 --duration 30s",
-	long:    `Puts: each request writes one of --keys with a value of --value-size bytes.`,
+	long: `Benchmark puts. Each request writes a value of --value-size bytes to one of
+--keys keys.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 10_000, 256)
 	},
 }
 
 var benchRange = benchLoad{
-	load: loadgen.LoadRange, use: "range", short: "Reads of single keys",
+	load: loadgen.LoadRange, use: "range", short: "Benchmark single-key reads",
 	example: "range --clients 1 --total 10000",
-	long: `Reads of single keys, linearizable or with --serializable. The keys are written first. A key that is not found, or has a value of
-another size, is a wrong answer.`,
+	long: `Benchmark single-key reads, which are linearizable unless --serializable is set.
+The keys are written first. A missing key, or a value of the wrong size, counts
+as an incorrect response.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 10_000, 256)
 		benchSerializable(f, o)
@@ -49,61 +51,76 @@ another size, is a wrong answer.`,
 }
 
 var benchList = benchLoad{
-	load: loadgen.LoadList, use: "list", short: "Lists in pages, and counts",
+	load: loadgen.LoadList, use: "list", short: "Benchmark paginated lists and counts",
 	example: "list --keys 100000 --limit 500",
-	long: `Lists in pages, as Kubernetes reads them: first a count of all keys, then pages of --limit keys, all at the revision of the
-count, each starting after the last key of the previous one. A page is one request; counts are measured separately. The keys
-are written first. If the pages together do not have as many keys as were counted, that is a wrong answer.`,
+	long: `Benchmark paginated lists, as Kubernetes performs them. A client first counts
+all keys, and then reads pages of --limit keys at the revision of the count.
+Each page starts after the last key of the previous page.
+
+The keys are written first. Each page is one request, and counts are measured
+separately. If the pages do not add up to the count, the list counts as an
+incorrect response.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 10_000, 256)
-		f.IntVar(&o.Limit, "limit", 500, "keys of a page")
+		f.IntVar(&o.Limit, "limit", 500, "number of keys per page")
 		benchSerializable(f, o)
 	},
 }
 
 var benchMixed = benchLoad{
-	load: loadgen.LoadMixed, use: "mixed", short: "Reads and puts of single keys",
+	load: loadgen.LoadMixed, use: "mixed", short: "Benchmark a mix of single-key reads and puts",
 	example: "mixed --read-ratio 0.9",
-	long:    `Reads and puts of single keys, mixed in a ratio and measured separately. The keys are written first.`,
+	long: `Benchmark single-key reads and puts, mixed according to --read-ratio and
+measured separately. The keys are written first.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 10_000, 256)
-		f.Float64Var(&o.ReadRatio, "read-ratio", 0.75, "share of reads, 0 to 1")
+		f.Float64Var(&o.ReadRatio, "read-ratio", 0.75, "fraction of requests that are reads, from 0 to 1")
 		benchSerializable(f, o)
 	},
 }
 
 var benchCAS = benchLoad{
-	load: loadgen.LoadCAS, use: "cas", short: "Contended compare-and-swap",
+	load: loadgen.LoadCAS, use: "cas", short: "Benchmark compare-and-swap under contention",
 	example: "cas --keys 4 --clients 16",
-	long: `Contended compare-and-swap: many clients change a few keys, each with a transaction that writes only if the key has not changed
-since the client last read it. Otherwise the transaction returns the present value, and the client tries again at once. A success
-counts as one request with the latency of all its attempts; the further attempts are also counted separately.`,
+	long: `Benchmark compare-and-swap under contention. Many clients update a few keys,
+each with a transaction that writes only if the key has not changed since the
+client last read it. Otherwise the transaction returns the current value, and
+the client retries immediately.
+
+A successful update counts as one request whose latency includes all attempts.
+Retries are also counted separately.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 4, 256)
 	},
 }
 
 var benchLarge = benchLoad{
-	load: loadgen.LoadLarge, use: "large", short: "Large values, written and read",
+	load: loadgen.LoadLarge, use: "large", short: "Benchmark reads and puts of large values",
 	example: "large --value-size 512KiB --clients 4",
-	long: `Large values: half puts, half reads. etcd and Holdfast refuse requests over 1.5 MiB by default (--max-request-bytes), which then shows
-as failures.`,
+	long: `Benchmark large values, by default with half puts and half reads. Both etcd and
+Holdfast reject requests over 1.5 MiB by default (--max-request-bytes). Such
+requests are reported as failures.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 32, 1<<20)
-		f.Float64Var(&o.ReadRatio, "read-ratio", 0.5, "share of reads, 0 to 1")
+		f.Float64Var(&o.ReadRatio, "read-ratio", 0.5, "fraction of requests that are reads, from 0 to 1")
 		benchSerializable(f, o)
 	},
 }
 
 var benchWatch = benchLoad{
-	load: loadgen.LoadWatch, use: "watch", short: "Watchers that receive writes",
+	load: loadgen.LoadWatch, use: "watch", short: "Benchmark the delivery of watch events",
 	example: "watch --watchers 1000 --rate 200",
-	long: `Watch fan-out: puts, and watchers that receive each of them. The latency of a delivery is the time from sending the put until the
-watcher has the event, so it includes the write. --clients, --conns and --rate apply to the puts; the watchers share one stream
-per connection, as with etcd's own client. With --groups the watchers and the writes are spread over that many prefixes, and each
-write is for the watchers of one prefix.
+	long: `Benchmark watch fan-out: clients put keys, and watchers receive each write.
+Delivery latency is the time from sending the put until the watcher receives the
+event, so it includes the write.
 
-If a watcher receives a write twice, out of order or not at all, that is a wrong answer.`,
+--clients, --conns and --rate apply to the puts. The watchers share one stream
+per connection, as in etcd's client. With --groups, the watchers and writes are
+spread over that many prefixes, and each write goes to the watchers of one
+prefix.
+
+An event that is duplicated, out of order or lost counts as an incorrect
+response.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 1000, 256)
 		f.IntVar(&o.Watchers, "watchers", 100, "total number of watchers")
@@ -112,50 +129,60 @@ If a watcher receives a write twice, out of order or not at all, that is a wrong
 }
 
 var benchConnect = benchLoad{
-	load: loadgen.LoadConnect, use: "connect", short: "Connections: full handshakes and one request",
+	load: loadgen.LoadConnect, use: "connect", short: "Benchmark new connections with full TLS handshakes",
 	example: "connect --clients 8",
-	long: `Connections: each does a full TLS handshake (mutual, if a client certificate is given), reads one key, and ends with a reset, so
-that its port is free again at once. "connect" measures all of that, "handshake" only the TLS handshake. Before the measurement,
---conns connections check whether the endpoints answer.`,
+	long: `Benchmark new connections. Each connection performs a full TLS handshake (mutual
+TLS if a client certificate is given) and reads one key. It then closes with a
+reset, which frees its port immediately.
+
+In the report, "connect" covers all of these steps, and "handshake" covers only
+the TLS handshake. Before the measurement, --conns connections check that the
+endpoints respond.`,
 	flags: func(*pflag.FlagSet, *loadgen.Options) {},
 }
 
 var benchLeaseGrant = benchLoad{
-	load: loadgen.LoadLeaseGrant, use: "grant", short: "Leases are granted",
+	load: loadgen.LoadLeaseGrant, use: "grant", short: "Benchmark lease grants",
 	example: "lease grant --ttl 60",
-	long:    `Leases are granted and expire later.`,
+	long:    `Benchmark lease grants. The leases are left to expire.`,
 	flags:   func(f *pflag.FlagSet, o *loadgen.Options) { benchTTL(f, o, 60) },
 }
 
 var benchLeaseKeepAlive = benchLoad{
-	load: loadgen.LoadLeaseKeepAlive, use: "keepalive", short: "Leases are kept alive",
+	load: loadgen.LoadLeaseKeepAlive, use: "keepalive", short: "Benchmark lease keep-alives",
 	example: "lease keepalive --leases 1000",
-	long: `Leases are kept alive: every client renews one lease after the other on its own stream. A lease that has expired before its
-renewal is a wrong answer.`,
+	long: `Benchmark lease keep-alives. Each client renews one lease after another on its
+own stream. A lease that expires before its renewal counts as an incorrect
+response.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchTTL(f, o, 60)
-		f.IntVar(&o.Leases, "leases", 1000, "leases in all")
+		f.IntVar(&o.Leases, "leases", 1000, "total number of leases")
 	},
 }
 
 var benchLeaseRevoke = benchLoad{
-	load: loadgen.LoadLeaseRevoke, use: "revoke", short: "Leases are revoked", once: true,
+	load: loadgen.LoadLeaseRevoke, use: "revoke", short: "Benchmark lease revocations", once: true,
 	example: "lease revoke --leases 10000",
-	long:    `Leases with one key each are revoked, until none is left. There is no warm-up.`,
+	long: `Benchmark lease revocations. The command revokes leases with one key each until
+none is left. There is no warm-up.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchTTL(f, o, 600)
-		f.IntVar(&o.Leases, "leases", 10_000, "leases in all")
+		f.IntVar(&o.Leases, "leases", 10_000, "total number of leases")
 	},
 }
 
 var benchLeaseExpire = benchLoad{
-	load: loadgen.LoadLeaseExpire, use: "expire", short: "Leases expire", once: true,
+	load: loadgen.LoadLeaseExpire, use: "expire", short: "Measure how promptly leases expire", once: true,
 	example: "lease expire --leases 10000 --ttl 5",
-	long: `Leases expire: each is granted and gets a key, and nobody renews it. "expiry" is the time between the end of the TTL, counted
-from the answer to the grant, and the moment when a watcher receives the deletion of the key. It is a wrong answer if a key is
-deleted before its TTL has passed since the request for the grant, or if it still exists two minutes after the end.`,
+	long: `Measure how promptly leases expire. The command grants each lease, attaches a
+key to it, and never renews it. In the report, "expiry" is the time from the end
+of the TTL, counted from the grant response, until a watcher sees the key
+deleted.
+
+A response counts as incorrect if a key is deleted less than one TTL after the
+grant request, or if it still exists two minutes after the TTL has elapsed.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchTTL(f, o, 5)
-		f.IntVar(&o.Leases, "leases", 10_000, "leases in all")
+		f.IntVar(&o.Leases, "leases", 10_000, "total number of leases")
 	},
 }

@@ -31,12 +31,15 @@ func NewDemo() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Try Holdfast with a temporary cluster",
-		Long: `Start a secured server on an empty temporary directory, put and read a key through it over mutual TLS, print how to connect,
-and stay up until Ctrl-C. The directory and its key are removed at the end; your own client contexts are not touched.
-The usual ports are used if they are free, otherwise others.
+		Long: `Start a secure server in an empty temporary directory, write and read a key over
+mutual TLS, print how to connect, and run until you press Ctrl-C. The directory
+and its encryption key are then deleted. Your own client contexts are not
+changed. The demo uses the default ports if they are free, and other free ports
+otherwise.
 
-With --members 3 it starts a cluster, each member a process of its own, and writes to it all the time. Kill one, and see what becomes
-of the writes; it is started again after ten seconds.`,
+With --members 3, the demo starts a cluster with one process per member and
+writes to it continuously. Kill a member to see how the writes are affected. The
+member is restarted after ten seconds.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast demo
   holdfast demo --members 3`,
@@ -45,13 +48,13 @@ of the writes; it is started again after ten seconds.`,
 			case members == 1:
 				return runDemo(cmd.Context(), cmd.OutOrStdout(), once)
 			case once:
-				return cmdutil.UsageError(errors.New("--once is for one member"))
+				return cmdutil.UsageError(errors.New("--once can only be used with a single member"))
 			}
 			return runDemoMembers(cmd.Context(), cmd.OutOrStdout(), members)
 		},
 	}
-	cmd.Flags().IntVar(&members, "members", members, "how many members")
-	cmd.Flags().BoolVar(&once, "once", false, "stop after the key was read")
+	cmd.Flags().IntVar(&members, "members", members, "number of members")
+	cmd.Flags().BoolVar(&once, "once", false, "exit after reading the key")
 	return cmd
 }
 
@@ -74,7 +77,7 @@ func runDemo(ctx context.Context, out io.Writer, once bool) (err error) {
 	}
 	env := node.System(log.Logger)
 	env.UserConfigDir = filepath.Join(dir, "config")
-	fmt.Fprintf(out, "Starting a secured server on the empty directory %s ...\n\n", c.DataDir)
+	fmt.Fprintf(out, "Starting a secure server in the empty directory %s ...\n\n", c.DataDir)
 	n, err := node.Start(ctx, c, env)
 	if err != nil {
 		return err
@@ -146,7 +149,8 @@ func demoClient(userDir string) (contexts.Context, *clientv3.Client, error) {
 	return c, cl, err
 }
 
-// demoKey puts and reads a key with the client context that the server has written, and prints how other clients can connect.
+// demoKey writes and reads a key using the client context that the server has written, and prints
+// how other clients can connect.
 func demoKey(ctx context.Context, out io.Writer, userDir string) error {
 	c, cl, err := demoClient(userDir)
 	if err != nil {
@@ -164,10 +168,10 @@ func demoKey(ctx context.Context, out io.Writer, userDir string) error {
 		return err
 	}
 	if len(got.Kvs) != 1 {
-		return errors.New("the key that was put is not there")
+		return errors.New("the key that was just written was not found")
 	}
 	fmt.Fprintf(out, `
-Over mutual TLS: put greeting (revision %d), read it back: %q
+Wrote the key greeting over mutual TLS (revision %d) and read it back: %q
 
 Connect from another terminal:
 
@@ -178,7 +182,7 @@ Connect from another terminal:
     --cert %s \
     --key %s get greeting
 
-Everything is gone when you press Ctrl-C.
+Press Ctrl-C to stop the demo and delete its data.
 
 `, put.Header.Revision, got.Kvs[0].Value, userDir, os.Args[0], userDir, os.Args[0], strings.Join(c.Endpoints, ","), c.CAFile, c.CertFile, c.KeyFile)
 	return nil

@@ -21,29 +21,30 @@ import (
 
 const (
 	demoReady   = "ready to serve client requests"
-	demoStart   = time.Minute      // how long a member may take to get ready
-	demoRest    = 10 * time.Second // between the end of a member and its next start
+	demoStart   = time.Minute      // how long a member may take to become ready
+	demoRest    = 10 * time.Second // delay before an exited member is restarted
 	demoWrites  = 100 * time.Millisecond
 	demoMembers = 7
 )
 
-// demoCluster is several members, each a process of its own, and a client that writes all the time. Whoever watches kills members.
+// demoCluster runs several members, each in its own process, and a client that writes continuously.
+// The user kills members to see the effect.
 type demoCluster struct {
 	binary, dir string
 	members     []*demoMember
 	writer      demoWriter
 
-	mu  sync.Mutex // one line of output at a time
+	mu  sync.Mutex // serializes writes to out
 	out io.Writer
 }
 
 type demoMember struct {
 	name, client string
 	args         []string
-	home         string // for its user's client context
+	home         string // XDG_CONFIG_HOME of the member, which holds its client context
 }
 
-// demoProcess is one run of a member.
+// demoProcess is one process of a member, from start to exit.
 type demoProcess struct {
 	cmd   *exec.Cmd
 	log   *demoLog
@@ -52,7 +53,7 @@ type demoProcess struct {
 
 func runDemoMembers(ctx context.Context, out io.Writer, n int) (err error) {
 	if n < 2 || n > demoMembers {
-		return cmdutil.UsageError(fmt.Errorf("--members %d: expected 1 to %d; 3 survive the loss of one", n, demoMembers))
+		return cmdutil.UsageError(fmt.Errorf("--members %d: expected 1 to %d; a cluster of 3 tolerates one failure", n, demoMembers))
 	}
 	binary, err := os.Executable()
 	if err != nil {
@@ -68,7 +69,7 @@ func runDemoMembers(ctx context.Context, out io.Writer, n int) (err error) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	d.say("Starting %d members below %s ...\n", n, dir)
+	d.say("Starting %d members in %s ...\n", n, dir)
 	for i := range n {
 		m, p, err := d.add(ctx, i)
 		if err != nil {
@@ -88,31 +89,34 @@ func runDemoMembers(ctx context.Context, out io.Writer, n int) (err error) {
 	}
 	cl.SetEndpoints(endpoints...)
 	d.say(`
-A client writes ten times a second over mutual TLS. Kill a member, the leader too, and see what becomes of the writes:
+A client writes ten times per second over mutual TLS. Kill any member, even the
+leader, to see how the writes are affected:
 
   kill -9 PID
 
-It is started again after %.0f seconds. From another terminal:
+The member is restarted after %.0f seconds. To check the cluster from another
+terminal, run:
 
   export XDG_CONFIG_HOME=%s
   %s status
   %s ctl --endpoints %s endpoint status -w table
 
-Everything is gone when you press Ctrl-C.
+Press Ctrl-C to stop the demo and delete its data.
 
 `, demoRest.Seconds(), filepath.Join(dir, "m1", "config"), binary, binary, strings.Join(endpoints, ","))
 	d.writer.run(ctx, cl)
 	return nil
 }
 
-// say prints something whole.
+// say prints a message without interleaving it with other output.
 func (d *demoCluster) say(format string, args ...any) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	fmt.Fprintf(d.out, format, args...)
 }
 
-// add starts a further member, which joins the first one.
+// add starts the member with index i. Every member except the first joins the first member's
+// cluster.
 func (d *demoCluster) add(ctx context.Context, i int) (*demoMember, *demoProcess, error) {
 	m := &demoMember{name: fmt.Sprintf("m%d", i+1)}
 	m.home = filepath.Join(d.dir, m.name, "config")
@@ -138,7 +142,7 @@ func (d *demoCluster) add(ctx context.Context, i int) (*demoMember, *demoProcess
 		create.Env = append(os.Environ(), "XDG_CONFIG_HOME="+d.members[0].home)
 		token, err := create.Output()
 		if err != nil {
-			return nil, nil, fmt.Errorf("a token for %s: %w", m.name, err)
+			return nil, nil, fmt.Errorf("creating a join token for %s: %w", m.name, err)
 		}
 		env = append(env, "HOLDFAST_JOIN="+strings.TrimSpace(string(token)))
 	}
@@ -165,13 +169,13 @@ func (d *demoCluster) start(ctx context.Context, m *demoMember, env ...string) (
 	case <-p.log.ready:
 		return p, nil
 	case err := <-p.ended:
-		return nil, fmt.Errorf("%s has ended before it was ready: %w\n%s", m.name, err, p.log.tail())
+		return nil, fmt.Errorf("%s exited before it was ready: %w\n%s", m.name, err, p.log.tail())
 	case <-time.After(demoStart):
 		return nil, errors.Join(fmt.Errorf("%s was not ready after %s\n%s", m.name, demoStart, p.log.tail()), p.cmd.Process.Kill())
 	}
 }
 
-// keep starts a member again each time it was killed.
+// keep restarts a member whenever it exits.
 func (d *demoCluster) keep(ctx context.Context, m *demoMember, p *demoProcess) {
 	for {
 		err := <-p.ended
@@ -179,7 +183,7 @@ func (d *demoCluster) keep(ctx context.Context, m *demoMember, p *demoProcess) {
 			return
 		}
 		d.writer.mark()
-		d.say("%s has ended (%v); it starts again in %.0f seconds\n", m.name, err, demoRest.Seconds())
+		d.say("%s exited (%v); it starts again in %.0f seconds\n", m.name, err, demoRest.Seconds())
 		select {
 		case <-time.After(demoRest):
 		case <-ctx.Done():
@@ -187,7 +191,7 @@ func (d *demoCluster) keep(ctx context.Context, m *demoMember, p *demoProcess) {
 		}
 		if p, err = d.start(ctx, m); err != nil {
 			if ctx.Err() == nil {
-				d.say("%s does not start again: %v\n", m.name, err)
+				d.say("%s failed to restart: %v\n", m.name, err)
 			}
 			return
 		}
@@ -195,7 +199,7 @@ func (d *demoCluster) keep(ctx context.Context, m *demoMember, p *demoProcess) {
 	}
 }
 
-// demoWriter writes all the time, and knows how that went since somebody killed a member.
+// demoWriter writes continuously and collects statistics on the writes since a member last exited.
 type demoWriter struct {
 	mu           sync.Mutex
 	last         time.Time
@@ -234,7 +238,7 @@ func (w *demoWriter) wrote(err error, now time.Time) {
 	w.done, w.last = w.done+1, now
 }
 
-// mark begins to count anew.
+// mark resets the statistics.
 func (w *demoWriter) mark() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -248,10 +252,10 @@ func (w *demoWriter) report() string {
 	if !w.last.IsZero() {
 		pause = max(pause, time.Since(w.last))
 	}
-	return fmt.Sprintf("Meanwhile %d writes were acknowledged, %d had no answer; the longest pause between two was %.1f s", w.done, w.failed, pause.Seconds())
+	return fmt.Sprintf("Meanwhile %d writes were acknowledged and %d got no response; the longest pause between writes was %.1f s", w.done, w.failed, pause.Seconds())
 }
 
-// demoLog keeps the end of a member's log, and notices when it is ready.
+// demoLog keeps the tail of a member's log, and detects when the member is ready.
 type demoLog struct {
 	mu    sync.Mutex
 	text  []byte

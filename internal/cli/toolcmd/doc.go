@@ -1,3 +1,3 @@
-// Package toolcmd implements bench, doctor and demo. The demo builds on package clustercmd to run a
-// member.
+// Package toolcmd implements the commands bench, doctor and demo. The demo uses package clustercmd
+// to run a member.
 package toolcmd

@@ -17,29 +17,33 @@ import (
 func NewDoctor() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check the security of etcd, Consul, Docker, Kubernetes or Holdfast",
-		Long: `Read units, manifests, compose files, scripts, configuration files and
-certificates, and report each weakness: where it is, why it matters, the line
-to change, and how Holdfast does it. Nothing is changed or run.
+		Short: "Audit the security of etcd, Consul, Docker, Kubernetes or Holdfast",
+		Long: `Audit the security configuration of an existing setup. The command reads systemd
+units, manifests, Compose files, scripts, configuration files and certificates.
+For each finding, it reports the location, why it matters, the line to change,
+and how Holdfast handles it. It does not change or execute anything.
 
-Whatever may decide and cannot be read or resolved is reported as not judged.
-Name files that belong together in one command.
+Input that could affect the result but cannot be read or resolved is reported as
+not checked. Pass files that belong together in a single command.
 
-Exit codes: 0 everything was understood and nothing is open, 1 something is
-open, 2 wrong usage, or something was not judged.
-docs/guides/doctor.md has the table of findings.`,
+Exit codes:
+  0  All input was understood, and there are no findings.
+  1  There are findings.
+  2  The command line is invalid, or some input was not checked.
+
+docs/guides/doctor.md lists all findings.`,
 		Example: `  holdfast doctor etcd                          # this host
   holdfast doctor etcd etcd.service etcd.conf   # these files
   holdfast doctor consul /etc/consul.d          # a directory
   holdfast doctor kubernetes --output json *.yaml
-  holdfast doctor etcd --endpoints https://10.0.0.1:2379   # ask a server`,
+  holdfast doctor etcd --endpoints https://10.0.0.1:2379   # a running server`,
 	}
 	what := map[string]string{
-		"etcd":       "units, /etc/default/etcd, /etc/etcd, static pods",
+		"etcd":       "systemd units, /etc/default/etcd, /etc/etcd and static pods",
 		"consul":     "units, /etc/consul.d",
-		"docker":     "docker.service, docker.socket, /etc/docker/daemon.json",
-		"kubernetes": "/etc/kubernetes/manifests and pki, the EncryptionConfiguration that the API server names, etcd",
-		"holdfast":   "units, configuration files, who may read the keys",
+		"docker":     "docker.service, docker.socket and /etc/docker/daemon.json",
+		"kubernetes": "/etc/kubernetes/manifests, /etc/kubernetes/pki, the API server's\n  EncryptionConfiguration, and the etcd configuration",
+		"holdfast":   "systemd units, configuration files and the permissions of key files",
 	}
 	for _, system := range doctor.Systems() {
 		cmd.AddCommand(newDoctorOf(system, what[system]))
@@ -53,20 +57,25 @@ func newDoctorOf(system, places string) *cobra.Command {
 	var etcd cmdutil.Target
 	cmd := &cobra.Command{
 		Use:   system + " [FILE...]",
-		Short: "Say what is open in " + system + ": without a file, on this host",
-		Long: fmt.Sprintf(`Say what is open in %s. Without a file the command looks where this host has it: %s.
+		Short: "Check the security configuration of " + system,
+		Long: fmt.Sprintf(`Check the security configuration of %s.
 
---accept takes the names of findings that are decided: they are listed, but do not count for the exit code.`, system, places),
+Without FILE, the command checks the following on this host:
+
+  %s
+
+Use --accept to name findings whose risk you accept. They are still listed, but
+do not affect the exit code.`, system, places),
 		Example: fmt.Sprintf("  holdfast doctor %s\n  holdfast doctor %[1]s --root /mnt/image -o json", system),
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.Files, o.Now = args, time.Now()
 			o.Endpoints.CAFile, o.Endpoints.CertFile, o.Endpoints.KeyFile = etcd.CAFile, etcd.CertFile, etcd.KeyFile
 			if o.Root != "" && len(args) > 0 {
-				return cmdutil.UsageError(errors.New("--root is for a whole host: leave the files out"))
+				return cmdutil.UsageError(errors.New("--root checks an entire host and cannot be combined with files"))
 			}
 			if len(o.Endpoints.URLs) == 0 && o.Endpoints.CAFile+o.Endpoints.CertFile+o.Endpoints.KeyFile != "" {
-				return cmdutil.UsageError(errors.New("--cacert, --cert and --key are for --endpoints"))
+				return cmdutil.UsageError(errors.New("--cacert, --client-cert and --client-key require --endpoints"))
 			}
 			r, err := doctor.Examine(cmd.Context(), system, o)
 			if err != nil {
@@ -89,19 +98,19 @@ func newDoctorOf(system, places string) *cobra.Command {
 		},
 	}
 	cmdutil.AddOutputFlag(cmd, &output)
-	cmd.Flags().StringSliceVar(&o.Accept, "accept", nil, "names of findings that are decided, separated by commas; may be repeated")
-	cmd.Flags().StringVar(&o.Root, "root", "", "directory with the files of another host, such as a mounted disk or an image")
+	cmd.Flags().StringSliceVar(&o.Accept, "accept", nil, "comma-separated names of findings to accept; may be repeated")
+	cmd.Flags().StringVar(&o.Root, "root", "", "root directory of another host's files, such as a mounted disk or an image")
 	if system != "holdfast" {
-		cmd.Flags().StringSliceVar(&o.Endpoints.URLs, "endpoints", nil, "servers to ask what they answer to strangers; none other is contacted")
+		cmd.Flags().StringSliceVar(&o.Endpoints.URLs, "endpoints", nil, "servers to probe for unauthenticated access; no other server is contacted")
 	}
 	if system == "etcd" || system == "kubernetes" {
 		etcd.AddTLSFlags(cmd)
-		cmd.Flags().Lookup("cacert").Usage = "CA of etcd, to count Secrets in plain text there"
+		cmd.Flags().Lookup("cacert").Usage = "etcd's CA, used to count the Secrets that etcd stores in plaintext"
 	}
 	return cmd
 }
 
-// at returns the place of a finding as text.
+// at formats the location of a finding as FILE or FILE:LINE.
 func at(file string, line int) string {
 	if line > 0 {
 		return fmt.Sprintf("%s:%d", doctor.Plain(file), line)
@@ -112,7 +121,7 @@ func at(file string, line int) string {
 func printFindings(w io.Writer, r *doctor.Report) error {
 	var b strings.Builder
 	if len(r.LookedAt) > 0 {
-		b.WriteString("looked at\n")
+		b.WriteString("checked\n")
 	}
 	for _, name := range r.LookedAt {
 		fmt.Fprintf(&b, "  %s\n", doctor.Plain(name))
@@ -131,7 +140,7 @@ func printFindings(w io.Writer, r *doctor.Report) error {
 		fmt.Fprintf(&b, "  why       %s\n  change    %s\n  holdfast  %s\n", f.Why, f.Change, f.Holdfast)
 	}
 	if r.Unjudged() > 0 {
-		b.WriteString("\nnot judged\n")
+		b.WriteString("\nnot checked\n")
 	}
 	for _, d := range r.Unreadable {
 		if !d.Accepted {
@@ -143,12 +152,12 @@ func printFindings(w io.Writer, r *doctor.Report) error {
 	}
 	switch {
 	case r.Open() > 0:
-		fmt.Fprintf(&b, "\n%d open: %d high, %d medium, %d low. What is decided can be accepted by its name: --accept NAME\n", r.Open(), counts[doctor.High], counts[doctor.Medium], counts[doctor.Low])
+		fmt.Fprintf(&b, "\nfindings: %d (%d high, %d medium, %d low). To accept a finding, use --accept NAME\n", r.Open(), counts[doctor.High], counts[doctor.Medium], counts[doctor.Low])
 	case len(r.Unreadable) == 0:
-		b.WriteString("\nnothing is open\n")
+		b.WriteString("\nno open findings\n")
 	}
 	if len(r.Unreadable) > 0 {
-		fmt.Fprintf(&b, "\n%d not judged (%d of them accepted): what was not judged may be open\n", len(r.Unreadable), len(r.Unreadable)-r.Unjudged())
+		fmt.Fprintf(&b, "\n%d not checked (%d of them accepted): unchecked input may hide further findings\n", len(r.Unreadable), len(r.Unreadable)-r.Unjudged())
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -31,12 +31,12 @@ func TestDoctor(t *testing.T) {
 		says string
 	}{
 		{"etcd " + open, 1, "HIGH  etcd-client-plaintext  " + open + ":2"},
-		{"etcd " + shut, 0, "nothing is open"},
+		{"etcd " + shut, 0, "no open findings"},
 		{"etcd --accept etcd-client-plaintext " + open, 0, "accepted\n  etcd-client-plaintext"},
 		{"etcd --accept client-plaintext " + open, 2, "is etcd-client-plaintext meant?"},
 		{"etcd " + shut + " " + filepath.Join(dir, "none"), 2, "no such file"},
-		{"etcd " + shut + " " + wrapped, 2, "1 not judged (0 of them accepted)"},
-		{"etcd --accept not-understood " + wrapped, 0, "1 not judged (1 of them accepted)"},
+		{"etcd " + shut + " " + wrapped, 2, "1 not checked (0 of them accepted)"},
+		{"etcd --accept not-understood " + wrapped, 0, "1 not checked (1 of them accepted)"},
 		{"etcd -o json " + wrapped, 2, "\"findings\": [\n    {\n      \"name\": \"not-understood\""},
 		{"etcd --output yaml " + shut, 2, "text or json"},
 		{"etcd --root " + dir, 2, "at its usual places"},
@@ -47,7 +47,7 @@ func TestDoctor(t *testing.T) {
 		root.SetArgs(append([]string{"doctor"}, strings.Fields(c.args)...))
 		root.SetOut(&out)
 		if code := cmdutil.Execute(t.Context(), root, &out); code != c.code || !strings.Contains(out.String(), c.says) ||
-			strings.Contains(out.String(), "not judged") && strings.Contains(out.String(), "nothing is open") {
+			strings.Contains(out.String(), "not checked") && strings.Contains(out.String(), "no open findings") {
 			t.Errorf("%s: code %d, expected %d and %q:\n%s", c.args, code, c.code, c.says, out.String())
 		}
 	}
