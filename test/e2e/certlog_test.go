@@ -45,6 +45,6 @@ func TestCertificateLog(t *testing.T) {
 	do("ca log list")
 	s.refused(words("ca log prove lost/cert.pem"), "not in the log")
 	for range 2 { // the first must leave the file as it is
-		s.refused(words("ca log verify late --update"), "does not continue", "restored")
+		s.refused(words("ca log verify late --update"), "not consistent with the checkpoint", "restored")
 	}
 }

@@ -49,14 +49,14 @@ func TestCFSSLClient(t *testing.T) {
 	sh("b.pem: OK", "cfssl sign"+with+"-profile client -hostname a.ci.example,b.ci.example a.csr | cfssljson -bare b && openssl verify -CAfile ca.pem -purpose sslclient -verify_hostname b.ci.example b.pem")
 	sh("BEGIN CERTIFICATE-", "cfssl sign -config two.json -tls-remote-ca root.pem a.csr")
 	sh("*.ci.example", "cfssl sign"+with+"-hostname bank.example a.csr")
-	sh("the auth key is wrong", "cfssl sign -config wrong.json -tls-remote-ca root.pem a.csr")
+	sh("the auth key is invalid", "cfssl sign -config wrong.json -tls-remote-ca root.pem a.csr")
 	sh("holdfast ca grant --cfssl", "cfssl sign -remote "+remote+" -tls-remote-ca root.pem a.csr")
 
 	var info map[string]any
 	check(t, json.Unmarshal(sh("serial_number", "cfssl certinfo -cert a.pem"), &info))
 	write("revoke.json", fmt.Sprintf(`{"serial":%q,"authority_key_id":%q,"reason":"keycompromise"}`, info["serial_number"], info["authority_key_id"]))
 	revoke := "curl -sS --cacert root.pem -d @revoke.json " + remote + "/api/v1/cfssl/revoke"
-	sh("needs the auth key", revoke)
+	sh("requires the grant's auth key", revoke)
 	sh(`"success":true`, revoke+" -u ci:"+key)
 	s.must("ca", "crl", "web", "--out", "list.pem")
 	s.verdict("certificate revoked", "-CAfile", "ca.pem", "-CRLfile", "list.pem", "a.pem")

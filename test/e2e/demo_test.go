@@ -19,7 +19,7 @@ func TestDemoMembers(t *testing.T) {
 	}
 	tmp := t.TempDir()
 	p := spawn(t, []string{"HOME=" + tmp, "TMPDIR=" + tmp}, "demo", "--members", "3")
-	if !p.log.wait("Everything is gone", time.Minute) {
+	if !p.log.wait("Press Ctrl-C to stop the demo", time.Minute) {
 		t.Fatalf("no cluster:\n%s", p.log.String())
 	}
 	m := regexp.MustCompile(`m2 +pid (\d+)`).FindStringSubmatch(p.log.String())
@@ -29,7 +29,7 @@ func TestDemoMembers(t *testing.T) {
 	pid, err := strconv.Atoi(m[1])
 	check(t, err)
 	check(t, syscall.Kill(pid, syscall.SIGKILL))
-	if !p.log.wait("m2 is back", time.Minute) || !p.log.wait(" 0 had no answer", time.Second) {
+	if !p.log.wait("m2 is back", time.Minute) || !p.log.wait(" 0 got no response", time.Second) {
 		t.Errorf("m2 did not come back, or writes failed:\n%s", p.log.String())
 	}
 	check(t, p.stop())

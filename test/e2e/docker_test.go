@@ -182,22 +182,22 @@ func TestDocker(t *testing.T) {
 	}
 	e.says(false, "many", "ann", e.port, "volume", "create", "many")
 	e.says(false, "many", "bob", e.port, "volume", "ls")
-	e.says(true, "the rules of this engine do not let bob do this (POST ", "bob", e.port, "volume", "create", "more")
-	e.says(true, "the rules of this engine do not let eve do this", "eve", e.port, "ps")
+	e.says(true, "this engine's rules do not allow bob to make this request (POST ", "bob", e.port, "volume", "create", "more")
+	e.says(true, "this engine's rules do not allow eve to make this request", "eve", e.port, "ps")
 	e.says(false, "more", "", 0, "volume", "create", "more")
 	if !e.plugin.log.wait(`from="local socket"`, time.Second) {
 		t.Errorf("the plugin has not logged what root did:\n%s", e.plugin.log)
 	}
 	check(t, os.WriteFile(e.path("rules.yaml"), []byte("others: all"), 0o600))
 	e.plugin.signal(syscall.SIGHUP)
-	if !e.plugin.log.wait("the rules were read again", 10*time.Second) {
+	if !e.plugin.log.wait("reloaded the rules", 10*time.Second) {
 		t.Error("SIGHUP does nothing")
 	}
 	e.says(false, "CONTAINER", "eve", e.port, "ps")
 
 	// Several authorities: dockerd trusts all of them, and the plugin those that it follows.
 	e.says(false, "CONTAINER", "team-client", e.port, "ps")
-	e.says(true, "of an authority whose revocations are not followed here", "stray-client", e.port, "ps")
+	e.says(true, "from a CA whose revocations this host does not track", "stray-client", e.port, "ps")
 	e.must("ca", "revoke", "team", "--name", "team-client")
 	within(t, "a client of the second authority is refused", func() bool {
 		out, err := e.docker("team-client", e.port, "ps").CombinedOutput()
@@ -242,7 +242,7 @@ func TestDocker(t *testing.T) {
 	for _, port := range []int{e.port, proxyPort} {
 		within(t, "clients are refused while the cluster is away", func() bool {
 			out, err := e.docker("ann", port, "ps").CombinedOutput()
-			return err != nil && strings.Contains(string(out), "the Holdfast cluster does not answer")
+			return err != nil && strings.Contains(string(out), "the Holdfast cluster is not responding")
 		})
 	}
 	e.says(false, "CONTAINER", "", 0, "ps")

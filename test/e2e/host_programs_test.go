@@ -193,7 +193,7 @@ func followsCluster(t *testing.T, s *secured, programs ...hostProgram) {
 		}
 		within(t, p.name+" refuses a client that the successor has revoked", p.refuses)
 	}
-	s.refused([]string{"ca", "revoke", "kms", "--name", "control-plane"}, "holds only on this cluster")
+	s.refused([]string{"ca", "revoke", "kms", "--name", "control-plane"}, "applies only to this cluster")
 	for _, m := range s.members[s.operator:] {
 		m.kill()
 	}
@@ -258,7 +258,7 @@ func TestHostsBehindAreListed(t *testing.T) {
 		return subjects
 	}
 	for _, p := range append(startAll(), b.process) {
-		if !p.log.wait("reported to the cluster", time.Minute) {
+		if !p.log.wait("reported this host's trusted CAs to the cluster", time.Minute) {
 			t.Fatalf("%v does not check in:\n%s", p.cmd.Args, tail(p.log.String()))
 		}
 		check(t, p.stop())

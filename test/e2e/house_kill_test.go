@@ -57,7 +57,7 @@ func (h *house) killDuringReencryption(round int) {
 		victim = h.leader()
 	}
 	first := h.spawn(h.env(0), "seal", "reencrypt", "--endpoints", strings.Join(h.endpoints(), ","))
-	if !first.log.wait(" keys looked at", 60*time.Second) {
+	if !first.log.wait(" keys scanned", 60*time.Second) {
 		h.t.Fatalf("the re-encryption does not begin:\n%s", first.log)
 	}
 	half := strings.TrimSpace(first.log.String())
@@ -67,7 +67,7 @@ func (h *house) killDuringReencryption(round int) {
 	h.ready(victim)
 	for end := time.Now().Add(60 * time.Second); ; wait(h.t.Context(), 200*time.Millisecond) {
 		out, err := h.runCommand("seal", "reencrypt")
-		if err == nil && strings.Contains(out, "no value is stale, none cannot be read") {
+		if err == nil && strings.Contains(out, "all values are readable and none is stale") {
 			break
 		}
 		if time.Now().After(end) {

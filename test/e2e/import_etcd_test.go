@@ -300,7 +300,7 @@ func TestFromKilledEtcd(t *testing.T) {
 	c.members[0].cmd.Process.Signal(syscall.SIGKILL)
 	<-c.members[0].done
 
-	if out, err := runHoldfast(t, c.importArgs(filepath.Join(c.dir, "new"), c.dataDir(0))...); err == nil || !strings.Contains(out, "write-ahead log holds writes") || !strings.Contains(out, "SIGTERM") {
+	if out, err := runHoldfast(t, c.importArgs(filepath.Join(c.dir, "new"), c.dataDir(0))...); err == nil || !strings.Contains(out, "write-ahead log contains writes") || !strings.Contains(out, "SIGTERM") {
 		t.Fatalf("after a kill: %v\n%s", err, out)
 	}
 	args := c.args(0)
@@ -309,7 +309,7 @@ func TestFromKilledEtcd(t *testing.T) {
 		t.Fatalf("a half filled directory: %v\n%s", err, tail(out))
 	}
 	c.startEtcd() // as the hint says
-	if out, err := runHoldfast(t, c.importArgs(half, c.dataDir(0))...); err == nil || !strings.Contains(out, "etcd still runs") {
+	if out, err := runHoldfast(t, c.importArgs(half, c.dataDir(0))...); err == nil || !strings.Contains(out, "etcd is still running") {
 		t.Fatalf("while it runs: %v\n%s", err, out)
 	}
 	c.stopEtcd()

@@ -83,7 +83,7 @@ func TestDeltaLists(t *testing.T) {
 		t.Errorf("%d delta lists of two keys", n)
 	}
 	s.must("ca", "delta", "web", "--off")
-	s.refused([]string{"ca", "crl", "web", "--delta"}, "no delta list")
+	s.refused([]string{"ca", "crl", "web", "--delta"}, "no delta CRL")
 	s.must("ca", "crl", "web", "--out", "full.pem")
 	if text := s.mustOpenssl("crl", "-in", "full.pem", "-noout", "-text"); strings.Contains(text, "Freshest") {
 		t.Errorf("after --off:\n%s", text)

@@ -77,11 +77,11 @@ func TestMoveInOpenSSL(t *testing.T) {
 	t.Parallel()
 	newSecured(t, 1).typed(byHand + `
 fails --password-file holdfast ca import sub ca/sub
-fails 'password does not open' holdfast ca import sub ca/sub --password-file wrong
-fails 'password does not open' holdfast ca import top ca --password-file wrong
+fails 'password does not decrypt' holdfast ca import sub ca/sub --password-file wrong
+fails 'password does not decrypt' holdfast ca import top ca --password-file wrong
 fails 'CA:TRUE' holdfast ca import sub --cert good.pem --key good.key
 says 'certificates: 3, revocations: 1' holdfast ca import sub ca/sub --password-file word --dry-run
-fails 'no authority of that name' holdfast ca show sub
+fails 'no CA with that name' holdfast ca show sub
 holdfast ca import sub ca/sub --password-file word --chain ca/cert.pem --renewable
 holdfast ca import top ca/openssl.cnf --password-file word
 holdfast ca log checkpoint > checkpoint; holdfast ca log prove bad.pem --checkpoint checkpoint
@@ -122,19 +122,19 @@ func TestMoveInPKCS12(t *testing.T) {
 	newSecured(t, 1).typed(byHand + `
 for form in '' '-keypbe PBE-SHA1-3DES -certpbe PBE-SHA1-3DES -macalg sha1'; do
 openssl pkcs12 -export $form -in chain.pem -inkey ca/sub/key.pem -passin 'pass:open sesame' -passout file:word -out sub.p12
-fails 'password does not open' holdfast ca import sub sub.p12 --password-file wrong
+fails 'password does not decrypt' holdfast ca import sub sub.p12 --password-file wrong
 says 'NOTHING IS REVOKED' holdfast ca import sub sub.p12 --password-file word --dry-run
 done
 holdfast ca import sub sub.p12 --password-file - --crl before.crl --issued good.pem < word
 says 'number 409[7-9], 1 revoked' holdfast ca show sub
 holdfast ca show sub --output renew > renew.yaml
-fails 'not renewed' holdfast ca renew good.pem --key good.key
+fails 'imported as non-renewable' holdfast ca renew good.pem --key good.key
 holdfast ca import top --cert ca/cert.pem --key ca/key.pem --password-file word
 holdfast ca issue top --profile client --name a --out a; openssl verify -CAfile ca/cert.pem a/cert.pem
 holdfast ca issue sub --profile client --name b --out b
 holdfast ca pkcs12 b --out b.p12 --truststore t.p12 --password-file word
 fails --replace holdfast ca pkcs12 b --out b.p12 --password-file word
-fails 'files that are read' holdfast ca pkcs12 b --out b/key.pem --replace --password-file word
+fails 'is also an input file' holdfast ca pkcs12 b --out b/key.pem --replace --password-file word
 says AES-256 openssl pkcs12 -info -in b.p12 -passin file:word -nodes -out b.out
 openssl pkcs12 -in t.p12 -passin file:word -out t.out
 openssl verify -CAfile t.out b.out; openssl verify -CAfile ca/cert.pem -untrusted b.out b.out
@@ -152,10 +152,10 @@ there() { env "$THERE" "$BIN" "$@"; }
 holdfast ca init web
 for n in good bad late; do holdfast ca issue web --profile client --name $n --out $n; done
 holdfast ca crl web --out old.crl; holdfast ca revoke web --name bad
-fails 'nobody could open' holdfast ca export web --out web.age
+fails 'no recovery code or recipient' holdfast ca export web --out web.age
 test ! -e web.age
 holdfast backup recovery create > code; there backup recovery create > other
-fails "cluster's own" holdfast ca export admin --out web.age
+fails 'is a built-in CA' holdfast ca export admin --out web.age
 holdfast ca export web --out web.age
 fails exists holdfast ca export web --out web.age
 says 'authority export*web, recipients' holdfast audit show
@@ -165,8 +165,8 @@ fails damaged there ca import web cut.age --code-file code --as-of-copy
 fails 'does not open' there ca import web web.age --code-file other --as-of-copy
 fails 'holdfast restore' there ca import web all.age --code-file code
 fails 'holdfast ca import' holdfast backup verify web.age --code-file code
-fails 'good again' there ca import web web.age --code-file code
-fails 'good again' there ca import web web.age --code-file code --crl old.crl
+fails 'valid again' there ca import web web.age --code-file code
+fails 'valid again' there ca import web web.age --code-file code --crl old.crl
 there ca import web web.age --code-file code --crl new.crl
 says 'authority import*web ends' there audit show
 there ca issue web --profile client --name new --out new; cmp new/ca.pem good/ca.pem
@@ -237,7 +237,7 @@ openssl req -x509 $ec -nodes -keyout ca.key -out ca.crt -subj /CN=Large
 "$BIN" ca import large . 2>/dev/null &
 until holdfast audit show | grep 'new revocations among' >/dev/null; do kill -0 $!; done
 kill -9 $!
-fails 'import is not finished' holdfast ca crl large
+fails 'import of this CA has not finished' holdfast ca crl large
 cpu() { awk '{print $14+$15}' /proc/$SERVER/stat; }
 before=$(cpu)
 time holdfast ca import large .

@@ -121,7 +121,7 @@ func TestProxy(t *testing.T) {
 	if _, err := say("ann"); err == nil {
 		t.Error("nobody knows what is revoked, and a client is let in")
 	}
-	if !proxy.log.wait("the member has no leader", time.Minute) { // it waits for the two others first
+	if !proxy.log.wait("because it has no leader", time.Minute) { // it waits for the two others first
 		t.Errorf("the proxy does not say why:\n%s", tail(proxy.log.String()))
 	}
 	for _, m := range s.members[1:] {

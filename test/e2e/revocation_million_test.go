@@ -196,7 +196,7 @@ func (l *longList) cutAtProxy() {
 	listen := fmt.Sprintf("127.0.0.1:%d", freePorts(t, 1)[0])
 	proxy := spawn(t, l.env(0), "proxy", l.path("front"), "--listen", listen, "--to", behind.Addr().String())
 	l.timed("the start of the proxy", func() {
-		if !proxy.log.wait("following revocations", 3*time.Minute) || !proxy.log.wait("msg=serving", time.Minute) {
+		if !proxy.log.wait("tracking revocations", 3*time.Minute) || !proxy.log.wait("msg=serving", time.Minute) {
 			t.Fatalf("the proxy does not run:\n%s", proxy.log)
 		}
 	})

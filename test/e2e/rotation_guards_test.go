@@ -16,12 +16,12 @@ func TestRotationGuards(t *testing.T) {
 	s.must("ca", "revoke", "web", "--name", "gone")
 	for _, file := range []string{"web.crl", "web.pem"} {
 		s.must("ca", "crl", "web", "--out", file)
-		s.refused([]string{"ca", "crl", "web", "--delta", "--out", file}, "has a full list")
+		s.refused([]string{"ca", "crl", "web", "--delta", "--out", file}, "contains a full CRL")
 		s.must("ca", "crl", "web", "--delta", "--out", "delta.crl")
 	}
 	s.must("rotate", "ca", "web")
 	s.must("rotate", "ca", "web", "--apply")
-	s.refused([]string{"ca", "crl", "web", "--out", "web.crl"}, "left as it is", "holdfast ca crl web.0")
+	s.refused([]string{"ca", "crl", "web", "--out", "web.crl"}, "was not changed", "holdfast ca crl web.0")
 	s.must("ca", "crl", "web.0", "--out", "web.crl")
 	s.must("rotate", "ca", "web", "--finish")
 	s.must("ca", "crl", "web", "--out", "web.crl")

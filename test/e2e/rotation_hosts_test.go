@@ -114,7 +114,7 @@ http {
 func (h *certHost) boot() {
 	h.s.t.Helper()
 	h.agent = spawn(h.s.t, nil, "cert", "agent", h.file(""), "--reload", h.reload)
-	if !h.agent.log.wait("keeping certificates fresh", time.Minute) {
+	if !h.agent.log.wait("certificate agent started", time.Minute) {
 		h.s.t.Fatalf("the agent of %s:\n%s", h.name, h.agent.log)
 	}
 	h.start()

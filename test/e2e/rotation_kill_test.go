@@ -38,7 +38,7 @@ func TestRotateAll(t *testing.T) {
 		t.Errorf("something has changed:\n%s", after)
 	}
 	s.must("rotate", "--all")
-	within(t, "only backups are left", func() bool { return asks("still count: the key that signs backups") })
+	within(t, "only backups are left", func() bool { return asks("are still valid: the backup signing key") })
 	s.must("ca", "crl", "root")
 	s.must("rotate", "backup", "--code-out", "code")
 	if asks("holdfast rotate --all") {
@@ -94,7 +94,7 @@ func TestRotationKilled(t *testing.T) {
 		if _, err := os.Stat(s.path(code)); err != nil {
 			s.eventually("rotate", "backup", "--code-out", code)
 		}
-		within(t, "all is sealed anew", func() bool { return strings.Contains(s.eventually("rotate", "status"), "nothing in the present state") })
+		within(t, "all is sealed anew", func() bool { return strings.Contains(s.eventually("rotate", "status"), "nothing in the current state") })
 		s.eventually("rotate", "ca", "web", "--apply")
 		s.eventually("rotate", "ca", "web", "--finish")
 		s.eventually("ca", "renew", "host")

@@ -174,14 +174,14 @@ func TestSwarm(t *testing.T) {
 	manager := []string{"--docker", first.socket()}
 	move := append([]string{"swarm", "move", "swarm", "--url", url}, manager...)
 	leave := append([]string{"swarm", "leave", "swarm"}, manager...)
-	s.refused(move, "not a manager", "it is in no swarm")
+	s.refused(move, "not a swarm manager", "not part of a swarm")
 	first.must("swarm", "init", "--advertise-addr", first.address)
 	second.join(first)
 	asked := serve(s, hosts)
 
 	// What cannot work changes nothing.
-	s.refused([]string{"swarm", "move", "swarm", "--url", url, "--docker", second.socket()}, "not a manager")
-	s.refused(append([]string{"swarm", "move", "swarm", "--url", "https://10.77.0.1:1"}, manager...), "the leader of the swarm gets no connection", "connection refused")
+	s.refused([]string{"swarm", "move", "swarm", "--url", url, "--docker", second.socket()}, "not a swarm manager")
+	s.refused(append([]string{"swarm", "move", "swarm", "--url", "https://10.77.0.1:1"}, manager...), "the swarm's leader cannot connect", "connection refused")
 	s.must("ca", "init", "strict", "--mode", "self-signed", "--profiles", "swarm-node,server", "--subject", "/O=Example/CN=strict", "--field", "organizationName=match")
 	s.refused(append([]string{"swarm", "move", "strict", "--url", url}, manager...), "organizationName")
 	s.must("ca", "init", "web", "--mode", "self-signed", "--profiles", "server")

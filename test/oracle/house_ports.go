@@ -89,7 +89,7 @@ func (h *houseRunner) sign(g *gen) (what, difference string) {
 	if err != nil {
 		return what, err.Error()
 	}
-	refused := strings.Contains(got, "only a manager")
+	refused := strings.Contains(got, "only a swarm manager")
 	switch may := who.file == "manager" && cluster == swarm; {
 	case strings.Contains(got, `"success":true`), code != http.StatusOK, !wrong && may == refused:
 		return what, fmt.Sprintf("answered with %d %s, and may be: %t", code, got, may)

@@ -161,7 +161,7 @@ func (s *Server) runAgent() error {
 	if err := agent.spawn([]string{"cert", "agent", "--config", s.path(agentFile)}); err != nil {
 		return err
 	}
-	return errors.Join(agent.awaitLog("the program was told to read its files again"), agent.Stop())
+	return errors.Join(agent.awaitLog(" command="), agent.Stop()) // logged after a successful reload; the message differs between releases
 }
 
 // moment records the current answers. It returns after the clock has passed the moment's time.

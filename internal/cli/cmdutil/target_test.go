@@ -80,8 +80,8 @@ func TestFailedCommandSaysWhatToDo(t *testing.T) {
 	for _, c := range []struct{ endpoints, path, want string }{
 		{noQuorum.URL, "tokens", "`holdfast status`"},
 		{noQuorum.URL + "," + down.URL, "tokens", "`holdfast status`"},
-		{down.URL, "tokens", "nobody listens there"},
-		{down.URL + "," + noQuorum.URL, "status", "nobody listens there"},
+		{down.URL, "tokens", "nothing is listening"},
+		{down.URL + "," + noQuorum.URL, "status", "nothing is listening"},
 		{foreign.URL, "status", "`holdfast context list`"},
 	} {
 		var text strings.Builder

@@ -33,13 +33,13 @@ func TestDoctor(t *testing.T) {
 		{"etcd " + open, 1, "HIGH  etcd-client-plaintext  " + open + ":2"},
 		{"etcd " + shut, 0, "no open findings"},
 		{"etcd --accept etcd-client-plaintext " + open, 0, "accepted\n  etcd-client-plaintext"},
-		{"etcd --accept client-plaintext " + open, 2, "is etcd-client-plaintext meant?"},
+		{"etcd --accept client-plaintext " + open, 2, "did you mean etcd-client-plaintext?"},
 		{"etcd " + shut + " " + filepath.Join(dir, "none"), 2, "no such file"},
 		{"etcd " + shut + " " + wrapped, 2, "1 not checked (0 of them accepted)"},
 		{"etcd --accept not-understood " + wrapped, 0, "1 not checked (1 of them accepted)"},
 		{"etcd -o json " + wrapped, 2, "\"findings\": [\n    {\n      \"name\": \"not-understood\""},
 		{"etcd --output yaml " + shut, 2, "text or json"},
-		{"etcd --root " + dir, 2, "at its usual places"},
+		{"etcd --root " + dir, 2, "in the default locations"},
 		{"nginx", 2, "unknown command"},
 	} {
 		var out bytes.Buffer

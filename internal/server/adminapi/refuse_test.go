@@ -77,8 +77,8 @@ func TestRefusedWithReason(t *testing.T) {
 		{"a list", "/sign", `[]`, 400, "cannot unmarshal array"},
 		{"an unknown field", "/sign", `{"profil":"server","csr":"@CSR@"}`, 400, `unknown field \"profil\"`},
 		{"too long", "/sign", `{"csr":"` + strings.Repeat("x", admintypes.MaxBody) + `"}`, 400, "too large"},
-		{"no request", "/sign", `{"profile":"server"}`, 400, "no signing request in it"},
-		{"a request that was changed on its way", "/sign", `{"profile":"server","csr":"@BROKEN@"}`, 403, "the request was changed"},
+		{"no request", "/sign", `{"profile":"server"}`, 400, "no signing request found"},
+		{"a request that was changed on its way", "/sign", `{"profile":"server","csr":"@BROKEN@"}`, 403, "the CSR was modified"},
 		{"no profile", "/sign", `{"csr":"@CSR@"}`, 403, "--profile"},
 		{"another profile", "/sign", `{"csr":"@CSR@","profile":"root"}`, 403, `no profile \"root\"`},
 		{"a name that is none", "/sign", `{"csr":"@CSR@","profile":"server","hosts":["a..b"]}`, 400, "a..b"},
@@ -87,7 +87,7 @@ func TestRefusedWithReason(t *testing.T) {
 		{"a serial number that is none", "/revoke", `{"serial":"xyz"}`, 400, "xyz"},
 		{"a reason that is none", "/revoke", `{"serial":"12","reason":"mood"}`, 400, "mood"},
 		{"nothing to revoke", "/revoke", `{}`, 400, "serial"},
-		{"a grant without an end", "/grants", `{"to":"ci","limits":{}}`, 400, "a grant lasts between"},
+		{"a grant without an end", "/grants", `{"to":"ci","limits":{}}`, 400, "the lifetime of a grant must be between"},
 		{"a policy without profiles", "/policy", `{"policy":{}}`, 400, "polic"},
 	} {
 		d.refuses(c.what, web+c.path, c.body, c.status, c.reason)
@@ -159,16 +159,16 @@ func TestCFSSLRefused(t *testing.T) {
 	sign, final := cfsslPrefix+"sign", http.StatusOK // a swarm takes such a refusal for final
 	d.refuses("nothing", sign, ``, 400, `"success":false`, "EOF")
 	d.refuses("a list", sign, `[]`, 400, `"success":false`, "cannot unmarshal")
-	d.refuses("no request", sign, strings.Replace(good, "@CSR@", "", 1), final, `"success":false`, "no signing request in it")
+	d.refuses("no request", sign, strings.Replace(good, "@CSR@", "", 1), final, `"success":false`, "no signing request found")
 	d.refuses("a request that was changed on its way", sign, strings.Replace(good, "@CSR@", "@BROKEN@", 1), final, `"success":false`, "signature")
-	d.refuses("a manager whose clock is behind", sign, strings.Replace(good, `"hosts"`, `"NotAfter":"2029-12-31T00:00:00Z","hosts"`, 1), final, `"success":false`, "cannot live for")
+	d.refuses("a manager whose clock is behind", sign, strings.Replace(good, `"hosts"`, `"NotAfter":"2029-12-31T00:00:00Z","hosts"`, 1), final, `"success":false`, "is not a valid certificate lifetime")
 	d.refuses("another path", cfsslPrefix+"authsign", good, 404, "this CA serves")
 	for what, name := range map[string]pkix.Name{
 		"no certificate": {}, "a worker": {Organization: []string{fuzzSwarm}, OrganizationalUnit: []string{swarmWorker}},
 		"a manager of another swarm": {Organization: []string{node}, OrganizationalUnit: []string{swarmManager}},
 	} {
 		shown = name
-		d.refuses(what, sign, good, final, `"success":false`, "only a manager of the swarm")
+		d.refuses(what, sign, good, final, `"success":false`, "only a swarm manager may request")
 	}
 	shown = pkix.Name{Organization: []string{fuzzSwarm}, OrganizationalUnit: []string{swarmManager}}
 	good = strings.Replace(good, "@CSR@", d.words["@CSR@"], 1)

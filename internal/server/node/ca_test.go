@@ -200,7 +200,7 @@ func TestAuthorities(t *testing.T) {
 		t.Errorf("roots: %v, %v, %v", root.Subject, chains["second"][1].Subject, member[1].Subject)
 	}
 	csr, _ := signingRequest(t, "x", "x.example.com")
-	c.refused(http.StatusForbidden, "/member/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "joining")
+	c.refused(http.StatusForbidden, "/member/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "when a member joins")
 	c.refused(http.StatusForbidden, "/admin/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "no profile")
 	c.refused(http.StatusForbidden, "/client/sign", admintypes.SignBody{CSR: csr}, "no alternative names")
 	c.refused(http.StatusNotFound, "/nobody/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "ca list")
@@ -218,7 +218,7 @@ func TestAuthorities(t *testing.T) {
 	check(t, err)
 	signed, err := certs.NewInternal(src, certs.Authority{Certificate: top, Signer: key}, request.PublicKey, certs.DN{{Name: "commonName", Value: "ext"}}, 500*time.Hour, certs.Constraints{})
 	check(t, err)
-	c.refused(http.StatusBadRequest, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(top, signed))}, "another key")
+	c.refused(http.StatusBadRequest, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(top, signed))}, "does not match the key of the CSR")
 	c.refused(http.StatusBadRequest, "/self/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, "not an external")
 	c.must(http.MethodPost, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, &ext)
 	_, leaf := c.certified("ext", "server", "x", "x.example.com")
@@ -230,7 +230,7 @@ func TestAuthorities(t *testing.T) {
 	}
 	renewed, err := certs.NewInternal(src, certs.Authority{Certificate: top, Signer: key}, request.PublicKey, certs.DN{{Name: "commonName", Value: "other"}}, 500*time.Hour, certs.Constraints{})
 	check(t, err)
-	c.refused(http.StatusBadRequest, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(renewed, top))}, "would lose its issuer")
+	c.refused(http.StatusBadRequest, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(renewed, top))}, "would no longer verify")
 
 	// No certificate of a named authority gives access to the cluster, whatever names it contains.
 	for _, name := range []string{"inner", "self", "ext"} {
@@ -343,8 +343,8 @@ func TestRevoke(t *testing.T) {
 	_, foreign := c.certified("other", "client", "f")
 	serial := a.SerialNumber.Text(16)
 	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Serial: "1234"}, "ca certs web")
-	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Serial: foreign.SerialNumber.Text(16)}, "authority other")
-	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(foreign))}, "not by the authority web")
+	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Serial: foreign.SerialNumber.Text(16)}, "belongs to CA other")
+	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(foreign))}, "not by CA web")
 	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{CommonName: "nobody"}, "nobody")
 	c.refused(http.StatusNotFound, "/none/revoke", admintypes.RevokeBody{Serial: serial})
 	c.refused(http.StatusBadRequest, "/web/revoke", admintypes.RevokeBody{})
@@ -427,7 +427,7 @@ func TestRevokeRoles(t *testing.T) {
 	m.start()
 	c := m.authorities()
 	only := leafOf(t, c.conf)
-	c.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, "no admin would be left", "--force")
+	c.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, "the last valid admin certificate", "--force")
 	var page pkitypes.IssuedPage
 	c.must(http.MethodGet, "/member/certs", nil, &page)
 	peer := ""
@@ -436,11 +436,11 @@ func TestRevokeRoles(t *testing.T) {
 			peer = i.Serial
 		}
 	}
-	c.refused(http.StatusConflict, "/member/revoke", admintypes.RevokeBody{Serial: peer}, "too few members", "0 of 1")
+	c.refused(http.StatusConflict, "/member/revoke", admintypes.RevokeBody{Serial: peer}, "would break quorum", "0 of 1")
 	conf, second := c.certified("admin", "", "second")
 	other := caller{m, conf}
 	other.must(http.MethodPost, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, nil)
-	other.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "second"}, "no admin would be left")
+	other.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "second"}, "the last valid admin certificate")
 	if err := alive(timeout(t), c.conf, m.config.Listen.Client[0].Host); err == nil {
 		t.Error("the first admin comes in again")
 	}
@@ -448,7 +448,7 @@ func TestRevokeRoles(t *testing.T) {
 	eventually(t, "the member's own host has a new admin certificate", func() bool { return !leafOf(t, m.clientTLS()).Equal(only) })
 	c = m.authorities()
 	c.must(http.MethodPost, "/admin/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(second))}, nil)
-	c.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "admin"}, "no admin would be left")
+	c.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "admin"}, "the last valid admin certificate")
 	put(t, m.client(), "k", "v")
 }
 
@@ -525,7 +525,7 @@ func TestMemberRevocation(t *testing.T) {
 		return serials
 	}
 	c.must(http.MethodPost, "/member/revoke", admintypes.RevokeBody{Serial: held("three")[0]}, nil)
-	c.refused(http.StatusConflict, "/member/revoke", admintypes.RevokeBody{Serial: held("two")[0]}, "too few members", "1 of 3")
+	c.refused(http.StatusConflict, "/member/revoke", admintypes.RevokeBody{Serial: held("two")[0]}, "would break quorum", "1 of 3")
 	put(t, one.client(), "k", "v")
 	wantKey(t, two.client(), "k", "v")
 	lonely := connect(t, clientv3.Config{Endpoints: three.config.Listen.Client.Strings(), TLS: three.clientTLS()})

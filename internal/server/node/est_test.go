@@ -148,7 +148,7 @@ func TestEST(t *testing.T) {
 	}
 	client, _ := c.certified("client", "", "alice")
 	caller{m, client}.refused(http.StatusForbidden, "/web/est", pkitypes.ESTSettings{On: true})
-	c.refused(http.StatusBadRequest, "/client/est", pkitypes.ESTSettings{On: true}, "the cluster's own")
+	c.refused(http.StatusBadRequest, "/client/est", pkitypes.ESTSettings{On: true}, "is a built-in CA")
 	c.refused(http.StatusBadRequest, "/web/est", pkitypes.ESTSettings{On: true, Profile: "code"}, "no profile")
 	c.refused(http.StatusNotFound, "/nobody/est", pkitypes.ESTSettings{On: true})
 	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
@@ -158,14 +158,14 @@ func TestEST(t *testing.T) {
 	device{m: m, token: "secret"}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "HFR1-")
 	device{m: m, token: "HFR1-" + strings.Repeat("a", 98)}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "unknown")
 	device{m: m, token: m.token()}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "join token")
-	known.refused(http.StatusForbidden, "other/simpleenroll", csr, "it is for the authority web")
+	known.refused(http.StatusForbidden, "other/simpleenroll", csr, "valid only for CA web")
 	foreign, _ := estRequest(t, "a.example", "a.example") // the policy allows it, the grant does not
 	known.refused(http.StatusForbidden, "web/simpleenroll", foreign, "a.example")
 	device{m: m, token: token, kind: "application/json"}.refused(http.StatusUnsupportedMediaType, "web/simpleenroll", csr, "application/pkcs10")
-	known.refused(http.StatusRequestEntityTooLarge, "web/simpleenroll", strings.Repeat("A", 70_000), "bytes are allowed")
-	known.refused(http.StatusBadRequest, "web/simpleenroll", "-----BEGIN CERTIFICATE REQUEST-----", "it is PEM")
+	known.refused(http.StatusRequestEntityTooLarge, "web/simpleenroll", strings.Repeat("A", 70_000), "the limit is 65536 bytes")
+	known.refused(http.StatusBadRequest, "web/simpleenroll", "-----BEGIN CERTIFICATE REQUEST-----", "is in PEM format")
 	known.refused(http.StatusBadRequest, "web/simpleenroll", "MAA=", "openssl req")
-	known.refused(http.StatusNotFound, "web/serverkeygen", csr, "not offered")
+	known.refused(http.StatusNotFound, "web/serverkeygen", csr, "serverkeygen is not supported")
 	known.refused(http.StatusNotFound, "web/a/b", csr, "simpleenroll")
 	known.refused(http.StatusMethodNotAllowed, "web/cacerts", "", "GET")
 	if status, _, _ := known.ask(http.MethodGet, "web/simpleenroll", ""); status != http.StatusMethodNotAllowed {
@@ -202,14 +202,14 @@ func TestEST(t *testing.T) {
 	next, nextKey := estRequest(t, "a.lab.example", "a.lab.example")
 	more, moreKey := estRequest(t, "a.lab.example", "a.lab.example", "b.lab.example")
 	holder.refused(http.StatusForbidden, "web/simplereenroll", more, "b.lab.example")
-	holder.refused(http.StatusForbidden, "other/simplereenroll", next, "renew it there")
+	holder.refused(http.StatusForbidden, "other/simplereenroll", next, "renew it with the CA")
 	holder.refused(http.StatusUnauthorized, "web/simpleenroll", next, "simplereenroll")
 	renewed := holder.gets("web/simplereenroll", next)
 	if renewed.SerialNumber.Cmp(first.SerialNumber) == 0 || !bytes.Equal(renewed.RawSubject, first.RawSubject) || !nextKey.Public().(interface{ Equal(crypto.PublicKey) bool }).Equal(renewed.PublicKey) {
 		t.Errorf("renewed: %v for %v", renewed.SerialNumber, renewed.Subject)
 	}
 	wrong, _ := c.certified("other", "client", "x")
-	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusForbidden, "web/simplereenroll", next, "not issued it")
+	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusForbidden, "web/simplereenroll", next, "was not issued by web")
 	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusNotFound, "simplereenroll", next, "ca est other --on")
 
 	// A client of the cluster needs a grant, and its certificate has to be good.
@@ -234,7 +234,7 @@ func TestEST(t *testing.T) {
 	holder.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
 	device{m: m, own: &tls.Certificate{Certificate: [][]byte{renewed.Raw}, PrivateKey: nextKey}}.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
 	ahead.Store(int64(2 * time.Hour))
-	ended.refused(http.StatusForbidden, "web/simplereenroll", again, "ended")
+	ended.refused(http.StatusForbidden, "web/simplereenroll", again, "does not renew expired certificates")
 
 	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{}, nil)
 	known.refused(http.StatusNotFound, "web/simpleenroll", again, "--on")

@@ -123,7 +123,7 @@ func TestForeignDirectory(t *testing.T) {
 	m := etcdCluster(t, 1)[0]
 	check(t, os.MkdirAll(filepath.Join(m.config.DataDir, "member", "snap"), 0o700))
 	check(t, os.WriteFile(filepath.Join(m.config.DataDir, "member", "snap", "db"), []byte("bbolt"), 0o600))
-	m.refuses("this is not data of etcd")
+	m.refuses("the source is not etcd data")
 	check(t, os.RemoveAll(filepath.Join(m.config.DataDir, "member")))
 	m.refuses("cannot create an empty cluster")
 	m = etcdCluster(t, 1)[0]

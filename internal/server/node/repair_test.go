@@ -180,7 +180,7 @@ func TestDamageOfSoleMember(t *testing.T) {
 	fill(t, []*member{m}, 300)
 	m.stop()
 	flipBit(t, m, "MANIFEST-")
-	m.refuses("damaged")
+	m.refuses("corrupt")
 	flipBit(t, m, "MANIFEST-") // and back
 	flipBit(t, m, ".sst")
 	m.start()

@@ -286,7 +286,7 @@ func TestMoments(t *testing.T) {
 		"a revision before the first state": {Revision: 1}, "too old": {Least: 99}, "another cluster": {Cluster: 5},
 	} {
 		o.From, o.Keys.Code = place, code
-		if _, err := x.restore(o); err == nil || !strings.Contains(err.Error(), "no such backup") {
+		if _, err := x.restore(o); err == nil || !strings.Contains(err.Error(), "no matching backup") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

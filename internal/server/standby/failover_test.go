@@ -244,7 +244,7 @@ func TestForgetSaysWhatThereIs(t *testing.T) {
 		return strings.Contains(fault.From(members.ForgetStandby(t.Context(), "c")).Hint, `standbys: "b"`)
 	})
 	err := members.ForgetStandby(t.Context(), "former")
-	wantText(t, err, "nothing to do")
+	wantText(t, err, "no action is needed")
 	if err.Error() != admintypes.ErrNoFormer.Error() {
 		t.Errorf("the answer is reported as a failure of the cluster: %v", err)
 	}

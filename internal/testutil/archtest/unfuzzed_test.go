@@ -36,7 +36,7 @@ var unfuzzed = map[string]string{
 	"internal/server/auditexport.shown":           commandLine,
 	"cmd/holdfast.memberIDs":                      ownAnswer + ", as etcdctl prints it",
 	"internal/server/adminapi.publicRequest":      ownAnswer + "; the client pins its root by a digest",
-	"(*internal/pki/authority.EnrolAnswer).PEM":   ownAnswer,
+	"(*internal/api/pkitypes.EnrolResponse).PEM":   ownAnswer,
 	"(internal/server/peerapi.Dialer).standing":   "parses a peer URL of the flags or of a list of members; the answer goes to decodeStanding, which has a target",
 	"(*internal/clients/swarm.Manager).call":      localEngine,
 	"(*internal/clients/swarm.Manager).change":    localEngine,
@@ -81,9 +81,9 @@ var unfuzzed = map[string]string{
 	"(internal/server/node.succession).load":      ownRow,
 	"internal/pki/authority.AcceptedIssuers":      ownRow,
 	"(*internal/server/node.encryption).use":      ownRow,
-	"(*internal/pki/authority.revoker).hasPeer":   ownRow,
+	"(*internal/pki/authority.Revoker).hasPeer":   ownRow,
 	"(*internal/etcd/etcdapi.API).serveWebsocket": "cuts the gateway's own answers into lines; what comes from the client goes through messages, which has a target",
-	"(*internal/pki/authority.signing).forget":    ownRow,
+	"(*internal/pki/authority.Signing).pruneRequests":    ownRow,
 	"(*internal/server/datadir.Dir).LoadJSON":     ownRow,
 	"(*internal/server/node.disk).open":           ownRow,
 	"(internal/server/peerapi.Dialer).Dial":       "an address of a member's row; what may get there is core.checkPeerURLs', which has a target",
@@ -93,10 +93,10 @@ var unfuzzed = map[string]string{
 
 	"(*internal/server/adminapi.Renewer).renewAt":     ownAnswer,
 	"(*internal/pki/acme.Server).forgetIdle":          ownRow,
-	"(*internal/pki/authority.endings).EndingSoon":    ownRow,
-	"(*internal/pki/authority.endings).needsSomebody": ownRow,
+	"(*internal/pki/authority.Expirations).ExpiringSoon":    ownRow,
+	"(*internal/pki/authority.Expirations).needsAttention": ownRow,
 	"internal/server/auditexport.happened":            "the time in a line that this member has made itself",
-	"internal/pki/authority.parseEnding":              ownRow,
+	"internal/pki/authority.parseReminder":              ownRow,
 }
 
 // unfuzzedPackages hold no decoder of bytes that strangers send: tests and load generators.

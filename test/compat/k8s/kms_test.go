@@ -118,11 +118,11 @@ func TestKMS(t *testing.T) {
 	socket := filepath.Join(l.dir, "kms.sock")
 	endpoint := "unix://" + socket
 	l.must("kms", "enroll", "control-plane-1", "--out", "identity")
-	plugin := l.start("the present key", "kms", "--listen", endpoint, "--identity", "identity")
+	plugin := l.start("using the current key", "kms", "--listen", endpoint, "--identity", "identity")
 	if info, err := os.Stat(socket); err != nil || info.Mode() != fs.ModeSocket|0o600 {
 		t.Errorf("%v %v", info.Mode(), err)
 	}
-	if out, err := l.call("kms", "--listen", endpoint, "--identity", "identity"); err == nil || !strings.Contains(out, "somebody listens on the socket already") {
+	if out, err := l.call("kms", "--listen", endpoint, "--identity", "identity"); err == nil || !strings.Contains(out, "another process is already listening on the socket") {
 		t.Errorf("a live socket is taken over: %v\n%s", err, out)
 	}
 	a := newAPIServer(t, endpoint, "first")
@@ -147,7 +147,7 @@ func TestKMS(t *testing.T) {
 	// Another API server, which has no seed in memory, after the plugin and the founder were killed.
 	plugin.kill() // leaves its socket file, which nobody listens on
 	one.kill()
-	plugin.run("the present key")
+	plugin.run("using the current key")
 	b := newAPIServer(t, endpoint, "second")
 	until(t, "a status from the two members left", b.poll)
 	b.reads("/registry/secrets/a/1", old, "the first secret", true)
@@ -222,7 +222,7 @@ func wrongRoles(t *testing.T, l *lab) {
 	if out, err := l.call(append([]string{"kms", "status"}, asPlugin...)...); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
-	stranger := l.start("the cluster does not answer yet", append([]string{"kms", "--listen", "unix:///@holdfast-test-" + filepath.Base(l.dir)}, asAlice...)...)
+	stranger := l.start("the cluster is not responding yet", append([]string{"kms", "--listen", "unix:///@holdfast-test-" + filepath.Base(l.dir)}, asAlice...)...)
 	defer stranger.stop()
 	a := newAPIServer(t, "unix:///@holdfast-test-"+filepath.Base(l.dir), "stranger")
 	if err := a.poll(); err == nil || !strings.Contains(err.Error(), "permission denied") {
@@ -277,7 +277,7 @@ func TestStatusWithoutCluster(t *testing.T) {
 	one := l.member("one")
 	l.must("kms", "enroll", "cp", "--out", "identity")
 	endpoint := "unix://" + filepath.Join(l.dir, "kms.sock")
-	l.start("the present key", "kms", "--listen", endpoint, "--identity", "identity")
+	l.start("using the current key", "kms", "--listen", endpoint, "--identity", "identity")
 	a := newAPIServer(t, endpoint, "alone")
 	a.mustPoll()
 	one.kill()
