@@ -26,9 +26,9 @@ type chain struct {
 	retryAt, nextLog time.Time
 	checks           checks
 
-	full      *fullBackup // full backup in progress, or nil
-	nextFull  time.Time   // earliest start of the next full backup
-	fullFails bool        // the last full backup failed
+	full       *fullBackup // full backup in progress, or nil
+	nextFull   time.Time   // earliest start of the next full backup
+	fullFailed bool        // the last full backup failed
 }
 
 const (
@@ -37,41 +37,41 @@ const (
 	stuckAfter     = 10 * time.Minute
 )
 
-// Tend performs the scheduled backup work that is due. It must be called from a single goroutine,
+// RunDue performs the scheduled backup work that is due. It must be called from a single goroutine,
 // about once per second.
-func (s *Service) Tend(ctx context.Context) {
+func (s *Service) RunDue(ctx context.Context) {
 	status := s.o.Replica.Status()
 	if !status.Self {
-		s.forget()
+		s.resetChain()
 		return
 	}
 	schedule, err := s.Scheduled(ctx)
 	if err != nil || schedule == nil {
-		s.forget()
+		s.resetChain()
 		return
 	}
 	c := &s.chain
 	now := s.o.Now()
-	if s.turnTo(schedule) {
+	if s.resetProgressFor(schedule) {
 		c.retryAt = time.Time{}
 	}
 	if waiting(now, c.retryAt, retryAfter) {
 		return
 	}
-	s.asks(now)
-	asking, end := s.whileInForce(ctx, schedule)
-	err = s.prepare(asking, schedule, status.Term)
+	s.setPendingSince(now)
+	stepCtx, end := s.scheduleContext(ctx, schedule)
+	err = s.prepare(stepCtx, schedule, status.Term)
 	if err == nil {
-		err = s.step(ctx, asking, now)
+		err = s.step(ctx, stepCtx, now)
 	}
-	if err != nil && asking.Err() != nil {
-		err = context.Cause(asking)
+	if err != nil && stepCtx.Err() != nil {
+		err = context.Cause(stepCtx)
 	}
 	end()
-	s.asks(time.Time{})
-	if err != nil && ctx.Err() == nil && !errors.Is(err, errOutdated) {
+	s.setPendingSince(time.Time{})
+	if err != nil && ctx.Err() == nil && !errors.Is(err, errScheduleChanged) {
 		c.retryAt = s.o.Now().Add(retryAfter)
-		s.failed(err, now)
+		s.recordFailure(err, now)
 	}
 }
 
@@ -81,23 +81,23 @@ func waiting(now, deadline time.Time, longest time.Duration) bool {
 	return now.Before(deadline) && deadline.Sub(now) <= longest
 }
 
-// forget resets the chain and its progress. It is called when there is no schedule or this member
-// is not the leader.
-func (s *Service) forget() {
+// resetChain resets the chain and its progress. It is called when there is no schedule or this
+// member is not the leader.
+func (s *Service) resetChain() {
 	if s.chain.schedule == nil && s.chain.retryAt.IsZero() {
 		return
 	}
 	s.cancelFull()
 	s.chain = chain{}
-	s.hold(scheduleHolder, 0)
+	s.holdLog(scheduleHolder, 0)
 	s.mu.Lock()
-	s.last, s.lastOf = Progress{}, 0
+	s.last, s.lastRevision = Progress{}, 0
 	s.mu.Unlock()
 }
 
 // prepare reinitializes the chain if the schedule, the term or the recovery code has changed.
 func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) error {
-	code, err := s.code(ctx)
+	code, err := s.recoveryCodeID(ctx)
 	if err != nil {
 		return err
 	}
@@ -116,38 +116,38 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 	}
 	s.cancelFull()
 	*c = chain{schedule: schedule, term: term, keys: keys, store: store}
-	s.report(func(p *Progress) { *p = Progress{Failed: p.Failed, Since: p.Since} })
+	s.updateProgress(func(p *Progress) { *p = Progress{Failed: p.Failed, Since: p.Since} })
 	return nil
 }
 
 // step performs the work that is due now. stepCtx bounds the requests made by step itself, while
 // ctx bounds a full backup, which keeps running after step returns.
-func (s *Service) step(ctx, asking context.Context, now time.Time) error {
+func (s *Service) step(ctx, stepCtx context.Context, now time.Time) error {
 	c := &s.chain
-	s.finishFull(asking, now)
+	s.finishFull(stepCtx, now)
 	due := !waiting(now, c.nextLog, c.schedule.Log)
-	if err := s.check(asking, now, due); err != nil {
+	if err := s.check(stepCtx, now, due); err != nil {
 		return err
 	}
 	// Use the absolute age, because the clock may have been wrong when the base was written.
 	if c.full == nil && !waiting(now, c.nextFull, retryFullAfter) && now.Sub(c.base.Time).Abs() >= c.schedule.Every {
-		s.startFull(ctx, asking)
+		s.startFull(ctx, stepCtx)
 	}
 	if !due || c.at.Index == 0 {
 		return nil
 	}
-	complete, err := s.copyLog(asking)
+	complete, err := s.copyLog(stepCtx)
 	if err != nil || !complete {
 		return err
 	}
 	// Calls to RunDue are subject to jitter. Set the deadline slightly early so that the next
 	// incremental backup is not delayed by a whole tick.
 	c.nextLog = now.Add(c.schedule.Log - 100*time.Millisecond)
-	s.report(func(p *Progress) {
+	s.updateProgress(func(p *Progress) {
 		if c.base.Index != 0 {
 			p.Covered, p.Base, p.Index, p.Broken = now.UTC(), c.base.String(), c.at.Index, time.Time{}
 		}
-		if !c.fullFails {
+		if !c.fullFailed {
 			p.Failed, p.Since = "", time.Time{}
 		}
 	})

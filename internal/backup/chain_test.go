@@ -57,10 +57,10 @@ func TestLostLead(t *testing.T) {
 		return err
 	})
 	l.schedule(nil)
-	l.Tend(t.Context())
+	l.RunDue(t.Context())
 	<-begun
 	l.log.Depose()
-	l.Tend(t.Context())
+	l.RunDue(t.Context())
 	close(lost)
 	if err := <-ended; err == nil {
 		t.Error("the state was written to its end")
@@ -81,7 +81,7 @@ func TestPlaceThatHangs(t *testing.T) {
 	l.append(3)
 	l.pass(time.Second)
 	tended := make(chan struct{})
-	go func() { l.Tend(t.Context()); close(tended) }()
+	go func() { l.RunDue(t.Context()); close(tended) }()
 	<-begun
 	l.pass(2 * time.Minute)
 	if p := l.Progress(); p.Failed == "" || l.clock().Sub(p.Since) < 2*time.Minute {

@@ -68,7 +68,7 @@ func (s *Service) check(ctx context.Context, now time.Time, copying bool) error 
 		}
 		if cluster := plan.Cluster(s.o.Cluster); c.intact(cluster) {
 			k.chain, k.chainCost = now, listingCost(plan)
-			s.report(func(p *Progress) { p.Checked = now.UTC() })
+			s.updateProgress(func(p *Progress) { p.Checked = now.UTC() })
 			return nil
 		}
 	case !copying:
@@ -123,14 +123,14 @@ func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	s.report(func(p *Progress) { p.Missing = missing })
+	s.updateProgress(func(p *Progress) { p.Missing = missing })
 	if c.history == 0 || c.base.Index != 0 && !c.intact(cluster) {
 		if err := s.resume(ctx, cluster, now); err != nil {
 			return err
 		}
 	}
 	k.all, k.chain, k.allCost, k.chainCost = now, now, listingCost(plan), 0
-	s.report(func(p *Progress) {
+	s.updateProgress(func(p *Progress) {
 		if c.base.Index != 0 {
 			p.State, p.Checked = c.base.Time, now.UTC()
 			p.Gap, p.Abandoned = c.losses(cluster)
@@ -170,7 +170,7 @@ func (s *Service) resume(ctx context.Context, cluster *backupplan.Cluster, now t
 		return err
 	}
 	// The progress reported so far is no longer valid.
-	s.report(func(p *Progress) { p.State, p.Covered, p.Checked, p.Base = time.Time{}, time.Time{}, time.Time{}, "" })
+	s.updateProgress(func(p *Progress) { p.State, p.Covered, p.Checked, p.Base = time.Time{}, time.Time{}, time.Time{}, "" })
 	h, err := s.ownHistory(ctx, cluster)
 	if err != nil {
 		return err
@@ -190,14 +190,15 @@ func (s *Service) resume(ctx context.Context, cluster *backupplan.Cluster, now t
 		c.history = h.ID
 		s.continueFiles(h)
 	}
-	s.hold(scheduleHolder, c.at.Index)
+	s.holdLog(scheduleHolder, c.at.Index)
 	if working && c.base.Index == 0 {
 		s.o.Log.Warn("the chain of backup files at the destination is broken; taking a new full backup", "to", c.schedule.To)
-		s.report(func(p *Progress) { p.Broken = now.UTC() })
+		s.updateProgress(func(p *Progress) { p.Broken = now.UTC() })
 		if now.Sub(k.broken).Abs() > 4*longestPause {
 			k.breaks = 0
 		}
-		// The first break is repaired immediately, and the following ones after 1s, 3s, 7s and so on.
+		// The first break is repaired immediately, and the following ones after 1s, 3s, 7s and so
+		// on.
 		pause := wait.Backoff{First: time.Second, Limit: longestPause + time.Second}.Delay(k.breaks) - time.Second
 		c.nextFull, k.broken, k.breaks = now.Add(pause), now, k.breaks+1
 	}
@@ -249,7 +250,7 @@ func (s *Service) continueFiles(h *backupplan.History) {
 	base := span.Full[len(span.Full)-1]
 	if base.Keys == c.keys && !slices.ContainsFunc(h.Chain(base.Index), func(f *backupplan.File) bool { return f.Keys != c.keys }) {
 		c.base = base.Name
-		s.report(func(p *Progress) { p.Covered, p.Base, p.Index = span.Until, base.String(), c.at.Index })
+		s.updateProgress(func(p *Progress) { p.Covered, p.Base, p.Index = span.Until, base.String(), c.at.Index })
 	}
 }
 

@@ -98,7 +98,7 @@ func TestLongChain(t *testing.T) {
 	covered := l.Progress().Covered
 	l.store.clear()
 	l.pass(time.Second)
-	l.Tend(t.Context())
+	l.RunDue(t.Context())
 	if p := l.Progress(); p.Covered.After(covered) || p.Broken.IsZero() {
 		t.Errorf("after an unmount: %+v", p)
 	}
@@ -298,7 +298,7 @@ func TestNewKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	code, err := l.code(t.Context())
+	code, err := l.recoveryCodeID(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -48,10 +48,10 @@ var (
 )
 
 const (
-	followPause = 20 * time.Millisecond // interval between polls for new entries
-	followSure  = time.Second           // interval between confirmations that the standby is up to date
-	followSeen  = time.Minute           // interval between updates of the standby's last-seen time
-	followTurn  = time.Hour             // maximum stream duration; reconnecting rechecks permissions
+	followPollInterval    = 20 * time.Millisecond // interval between polls for new entries
+	followConfirmInterval = time.Second           // interval between confirmations that the standby is up to date
+	followRecordInterval  = time.Minute           // interval between updates of the standby's last-seen time
+	maxFollowDuration     = time.Hour             // maximum stream duration; reconnecting rechecks permissions
 )
 
 // Follow streams the data that a standby is missing to w until ctx is done. The stream is a
@@ -69,16 +69,16 @@ func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequ
 		return err
 	}
 	confirmed := s.o.Now()
-	if err := s.confirm(ctx); err != nil {
+	if err := s.catchUpForStandby(ctx); err != nil {
 		return err
 	}
 	f := &follower{s: s, r: r, by: who, out: wire.NewPartWriter(w), flush: flush, index: r.After.Index, confirmed: confirmed}
-	defer s.hold(f, 0) // holds are per connection, because the standby may already have reconnected
+	defer s.holdLog(f, 0) // holds are per connection, because the standby may already have reconnected
 	if r.After.Index == 0 {
-		if err := f.whole(ctx); err != nil {
+		if err := f.sendFull(ctx); err != nil {
 			return err
 		}
-	} else if err := f.continues(ctx); err != nil {
+	} else if err := f.checkContinuity(ctx); err != nil {
 		return err
 	}
 	s.o.Log.Info("standby connected", "standby", r.Standby, "after-entry", f.index)
@@ -87,31 +87,31 @@ func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequ
 
 // follower serves the stream of one standby.
 type follower struct {
-	s         *Service
-	r         FollowRequest
-	by        policy.Principal
-	out       *wire.PartWriter
-	flush     func() error
-	index     uint64 // index of the newest entry sent
-	confirmed time.Time
-	noted     time.Time
+	s            *Service
+	r            FollowRequest
+	by           policy.Principal
+	out          *wire.PartWriter
+	flush        func() error
+	index        uint64 // index of the newest entry sent
+	confirmed    time.Time
+	lastRecorded time.Time
 }
 
-// whole sends a full backup.
-func (f *follower) whole(ctx context.Context) error {
-	f.s.hold(f, f.s.o.Replica.Status().Applied) // the backup is taken at this index or later
+// sendFull sends a full backup.
+func (f *follower) sendFull(ctx context.Context) error {
+	f.s.holdLog(f, f.s.o.Replica.Status().Applied) // the backup is taken at this index or later
 	info, err := f.s.write(ctx, Request{Recipients: []string{f.r.Recipient}}, f.out, func(backupfile.Info) {})
 	if err == nil {
 		err = f.out.End()
 	}
 	f.index = info.Index
-	f.s.hold(f, f.index)
+	f.s.holdLog(f, f.index)
 	return err
 }
 
-// continues returns an error unless this member's log continues from the standby's position.
-func (f *follower) continues(ctx context.Context) error {
-	f.s.hold(f, f.index)
+// checkContinuity returns an error unless this member's log continues from the standby's position.
+func (f *follower) checkContinuity(ctx context.Context) error {
+	f.s.holdLog(f, f.index)
 	if err := f.s.checkHistory(ctx, f.r.After); err != nil {
 		return err
 	}
@@ -124,27 +124,27 @@ func (f *follower) continues(ctx context.Context) error {
 
 // run streams the log until ctx is done or maxFollowDuration has elapsed.
 func (f *follower) run(ctx context.Context) error {
-	turn := time.NewTimer(followTurn)
+	turn := time.NewTimer(maxFollowDuration)
 	defer turn.Stop()
-	tick := time.NewTicker(followPause)
+	tick := time.NewTicker(followPollInterval)
 	defer tick.Stop()
 	for {
 		now := f.s.o.Now()
-		sure := now.Sub(f.confirmed) >= followSure
-		if sure {
-			if err := f.s.confirm(ctx); err != nil {
+		confirmDue := now.Sub(f.confirmed) >= followConfirmInterval
+		if confirmDue {
+			if err := f.s.catchUpForStandby(ctx); err != nil {
 				return err
 			}
 		}
 		if err := f.drain(ctx); err != nil {
 			return err
 		}
-		if sure {
+		if confirmDue {
 			f.confirmed = now
 			if err := f.send(ctx, nil); err != nil {
 				return err
 			}
-			f.note(ctx, now)
+			f.recordSeen(ctx, now)
 		}
 		select {
 		case <-ctx.Done():
@@ -194,7 +194,7 @@ func (f *follower) send(ctx context.Context, entries []replica.Entry) error {
 		return err
 	}
 	f.index = o.Info.Index
-	f.s.hold(f, f.index)
+	f.s.holdLog(f, f.index)
 	return f.flush()
 }
 
@@ -218,13 +218,13 @@ type Standby struct {
 // maxPublic is the maximum number of public addresses recorded for a standby.
 const maxPublic = 8
 
-// note records the time at which the standby was last seen, so that the status on any member can
-// report a standby that has stopped following.
-func (f *follower) note(ctx context.Context, now time.Time) {
-	if now.Sub(f.noted) < followSeen {
+// recordSeen records the time at which the standby was last seen, so that the status on any member
+// can report a standby that has stopped following.
+func (f *follower) recordSeen(ctx context.Context, now time.Time) {
+	if now.Sub(f.lastRecorded) < followRecordInterval {
 		return
 	}
-	f.noted = now
+	f.lastRecorded = now
 	row := Standby{Name: f.r.Standby, Since: now.UTC().Truncate(time.Second)}
 	_, err := f.s.readJSON(ctx, standbyPrefix+f.r.Standby, true, &row)
 	if err == nil {
@@ -277,8 +277,8 @@ func (s *Service) ForgetStandby(ctx context.Context, who policy.Principal, name 
 	return errNoSuchStandby.WithHint("the cluster has these standbys: %s", strings.Join(names, ", "))
 }
 
-// confirm is like catchUp, but its error carries a hint for the operator of a standby.
-func (s *Service) confirm(ctx context.Context) error {
+// catchUpForStandby is like catchUp, but its error carries a hint for the operator of a standby.
+func (s *Service) catchUpForStandby(ctx context.Context) error {
 	err := s.catchUp(ctx)
 	if errors.Is(err, errNoQuorum) {
 		return errFollowQuorum

@@ -21,10 +21,10 @@ type fullBackup struct {
 
 // startFull starts a full backup, which runs concurrently with the incremental backups and is
 // canceled when ctx is done. It returns once the log position of the backup is known.
-func (s *Service) startFull(ctx, asking context.Context) {
+func (s *Service) startFull(ctx, stepCtx context.Context) {
 	c := &s.chain
 	if c.at.Index == 0 {
-		s.hold(scheduleHolder, s.o.Replica.Status().Applied) // the backup is taken at this index or later
+		s.holdLog(scheduleHolder, s.o.Replica.Status().Applied) // the backup is taken at this index or later
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	f := &fullBackup{cancel: cancel, done: make(chan error, 1)}
@@ -52,9 +52,9 @@ func (s *Service) startFull(ctx, asking context.Context) {
 		}
 		if f.name = fullName(info, r.Recipients); c.at.Index == 0 {
 			c.at = positionOf(info)
-			s.hold(scheduleHolder, info.Index)
+			s.holdLog(scheduleHolder, info.Index)
 		}
-	case <-asking.Done():
+	case <-stepCtx.Done():
 		s.cancelFull()
 	}
 }
@@ -87,13 +87,13 @@ func (s *Service) finishFull(ctx context.Context, now time.Time) {
 		c.nextLog = time.Time{}
 		return
 	}
-	if c.full, c.fullFails = nil, err != nil; err != nil {
+	if c.full, c.fullFailed = nil, err != nil; err != nil {
 		c.nextFull = now.Add(retryFullAfter)
-		s.failed(err, now)
+		s.recordFailure(err, now)
 		return
 	}
 	c.base, c.tip = f.name, f.name
-	s.noteFull(ctx, f.name.String(), f.bytes)
+	s.recordFull(ctx, f.name.String(), f.bytes)
 	c.checks.all, c.nextLog = time.Time{}, time.Time{} // report the backup only after a listing confirms it
 }
 
@@ -102,7 +102,7 @@ func (s *Service) finishFull(ctx context.Context, now time.Time) {
 func (s *Service) writeTo(ctx context.Context, store blobstore.Store, r Request, begun chan<- backupfile.Info, size *int64) (backupfile.Info, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	named := make(chan backupfile.Info, 1)
+	header := make(chan backupfile.Info, 1)
 	out, in := io.Pipe()
 	// The state is pinned while it is being written, which prevents the state machine from being
 	// replaced or closed. A stalled destination must not keep it pinned forever.
@@ -111,14 +111,14 @@ func (s *Service) writeTo(ctx context.Context, store blobstore.Store, r Request,
 	defer stuck.Stop()
 	wrote := make(chan error, 1)
 	go func() {
-		_, err := s.write(ctx, r, moving{in, stuck, size}, func(i backupfile.Info) { named <- i })
+		_, err := s.write(ctx, r, progressWriter{in, stuck, size}, func(i backupfile.Info) { header <- i })
 		in.CloseWithError(err) // a nil error signals EOF
 		wrote <- err
 	}()
 	select {
 	case err := <-wrote:
 		return backupfile.Info{}, err
-	case info := <-named:
+	case info := <-header:
 		begun <- info
 		err := store.Put(ctx, fullName(info, r.Recipients).String(), out)
 		out.CloseWithError(errPutEnded)
@@ -138,15 +138,15 @@ var (
 	errStuck    = errors.New("the backup destination has accepted no data for ten minutes")
 )
 
-// moving is a writer that counts bytes and resets the stall timer on each write.
-type moving struct {
+// progressWriter is a writer that counts bytes and resets the stall timer on each write.
+type progressWriter struct {
 	io.Writer
 	stuck *time.Timer
 	size  *int64
 }
 
 // Write implements io.Writer.
-func (m moving) Write(p []byte) (int, error) {
+func (m progressWriter) Write(p []byte) (int, error) {
 	m.stuck.Reset(stuckAfter)
 	*m.size += int64(len(p))
 	return m.Writer.Write(p)

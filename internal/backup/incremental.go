@@ -31,7 +31,7 @@ func (s *Service) copyLog(ctx context.Context) (complete bool, err error) {
 			s.o.Log.Warn("the log was truncated before it was backed up; taking a new full backup", "after-entry", c.at.Index)
 			s.cancelFull() // the entries that follow it may have been truncated too
 			c.at, c.base = state.Position{}, backupfile.Name{}
-			s.report(func(p *Progress) { p.Broken = begun.UTC() })
+			s.updateProgress(func(p *Progress) { p.Broken = begun.UTC() })
 		}
 		if err != nil || len(entries) == 0 {
 			return false, err
@@ -74,12 +74,12 @@ func (s *Service) writeIncremental(ctx context.Context, o backupfile.Options, en
 	name := backupfile.Name{
 		Kind: i.Kind, Cluster: i.Cluster, Index: i.Index, From: i.From, Time: i.Time, History: c.history, Keys: c.keys, Bytes: uint64(len(content)),
 	}
-	s.asks(s.o.Now())
+	s.setPendingSince(s.o.Now())
 	if err := c.store.Put(ctx, name.String(), bytes.NewReader(content)); err != nil {
 		return err
 	}
 	c.at, c.tip = end, name
-	s.hold(scheduleHolder, end.Index)
+	s.holdLog(scheduleHolder, end.Index)
 	return nil
 }
 

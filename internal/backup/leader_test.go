@@ -103,7 +103,7 @@ func (l *leader) writeCovered() string {
 // restart makes l forget everything about the destination, as a new leader would.
 func (l *leader) restart() {
 	l.log.Depose()
-	l.Tend(l.t.Context())
+	l.RunDue(l.t.Context())
 	l.log.Elect()
 }
 
@@ -134,7 +134,7 @@ func (l *leader) until(what string, ok func() bool) {
 			l.t.Fatalf("%s: not within a minute; %+v", what, l.Progress())
 		}
 		l.pass(time.Second)
-		l.Tend(l.t.Context())
+		l.RunDue(l.t.Context())
 		l.awaitFull()
 	}
 }
@@ -211,7 +211,7 @@ func (m *memStore) Open(_ context.Context, name string) (io.ReadCloser, error) {
 	m.opens++
 	data, ok := m.files[name]
 	if !ok {
-		return nil, blobstore.ErrNotThere
+		return nil, blobstore.ErrNotFound
 	}
 	return io.NopCloser(bytes.NewReader(data)), nil
 }

@@ -17,7 +17,8 @@ var (
 	errUnreadable    = fault.New(fault.Conflict, "the member cannot read the backup destination")
 )
 
-// List returns what can be restored from the destination of the schedule, as this member sees it now.
+// List returns what can be restored from the destination of the schedule, as this member sees it
+// now.
 func (s *Service) List(ctx context.Context, who policy.Principal) (*backupplan.Listing, error) {
 	if err := s.o.Core.Permit(who, policy.StatusRead); err != nil {
 		return nil, err

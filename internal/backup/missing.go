@@ -14,18 +14,18 @@ import (
 // cluster therefore stores the name of its newest full backup and reports a problem if that file
 // disappears.
 
-// newestState is the row that records the newest full backup.
-type newestState struct {
+// newestFullRecord is the row that records the newest full backup.
+type newestFullRecord struct {
 	Schedule int64  `json:"schedule"`          // revision of the schedule row that this row refers to
 	State    string `json:"state,omitempty"`   // file name
 	Bytes    int64  `json:"bytes,omitempty"`   // file size; 0 if unknown
 	Missing  string `json:"missing,omitempty"` // the last file that disappeared
 }
 
-// noteFull records the name and size of the full backup that was just written.
-func (s *Service) noteFull(ctx context.Context, name string, bytes int64) {
-	row := newestState{Schedule: s.chain.schedule.revision}
-	var have newestState
+// recordFull records the name and size of the full backup that was just written.
+func (s *Service) recordFull(ctx context.Context, name string, bytes int64) {
+	row := newestFullRecord{Schedule: s.chain.schedule.revision}
+	var have newestFullRecord
 	ok, err := s.readJSON(ctx, newestRow, true, &have)
 	if ok && have.Schedule == row.Schedule {
 		row.Missing = have.Missing
@@ -41,7 +41,7 @@ func (s *Service) noteFull(ctx context.Context, name string, bytes int64) {
 
 // newestFull returns the recorded name and size of the newest full backup.
 func (s *Service) newestFull(ctx context.Context) (blobstore.Object, error) {
-	var row newestState
+	var row newestFullRecord
 	_, err := s.readJSON(ctx, newestRow, true, &row)
 	return blobstore.Object{Name: row.State, Bytes: row.Bytes}, err
 }
@@ -59,12 +59,12 @@ func (s *Service) readPlan(ctx context.Context, store blobstore.Store, after str
 // findMissing returns the time of a full backup that has disappeared from the destination, or the
 // zero time if there is none. cluster is nil if the destination has no files from this cluster.
 func (s *Service) findMissing(ctx context.Context, cluster *backupplan.Cluster) (time.Time, error) {
-	var have newestState
+	var have newestFullRecord
 	ok, err := s.readJSON(ctx, newestRow, true, &have)
 	if err != nil || !ok {
 		return time.Time{}, err
 	}
-	there := func(file string) bool {
+	exists := func(file string) bool {
 		name, _ := backupfile.ParseName(file)
 		h := cluster.History(name.History)
 		return h != nil && slices.ContainsFunc(h.Files, func(f *backupplan.File) bool { return f.Name == name })
@@ -78,14 +78,14 @@ func (s *Service) findMissing(ctx context.Context, cluster *backupplan.Cluster) 
 	}
 	if revision := s.chain.schedule.revision; have.Schedule != revision {
 		// Setting the schedule acknowledges all losses so far.
-		if now = (newestState{Schedule: revision}); there(have.State) {
+		if now = (newestFullRecord{Schedule: revision}); exists(have.State) {
 			now.State, now.Bytes = have.State, have.Bytes
 		}
 	}
-	if there(now.Missing) {
+	if exists(now.Missing) {
 		now.Missing = ""
 	}
-	if now.State != "" && !there(now.State) {
+	if now.State != "" && !exists(now.State) {
 		now.State, now.Bytes, now.Missing = "", 0, now.State
 	}
 	if now != have {

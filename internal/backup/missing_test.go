@@ -35,7 +35,7 @@ func TestFilesThatAreGone(t *testing.T) {
 		t.Errorf("a state is gone: %+v", p)
 	}
 	l.log.Depose()
-	l.Tend(t.Context())
+	l.RunDue(t.Context())
 	l.log.Elect()
 	l.until("the next leader", covered)
 	if p := l.Progress(); p.Missing.IsZero() {

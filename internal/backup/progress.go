@@ -40,31 +40,31 @@ func (s *Service) Progress() Progress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := s.last
-	if !s.asked.IsZero() && s.o.Now().Sub(s.asked) > slowAfter && p.Failed == "" {
-		p.Failed, p.Since = "the backup destination is not responding", s.asked.UTC().Truncate(time.Second)
+	if !s.pendingSince.IsZero() && s.o.Now().Sub(s.pendingSince) > slowAfter && p.Failed == "" {
+		p.Failed, p.Since = "the backup destination is not responding", s.pendingSince.UTC().Truncate(time.Second)
 	}
 	return p
 }
 
-// report applies change to the progress while holding the lock.
-func (s *Service) report(change func(*Progress)) {
+// updateProgress applies change to the progress while holding the lock.
+func (s *Service) updateProgress(change func(*Progress)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.last)
 }
 
-// asks records the start time of a request to the destination. The zero time means that no request
-// is pending.
-func (s *Service) asks(now time.Time) {
+// setPendingSince records the start time of a request to the destination. The zero time means that
+// no request is pending.
+func (s *Service) setPendingSince(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.asked = now
+	s.pendingSince = now
 }
 
-// failed records a failure of the schedule, and logs it unless it is identical to the previous
-// failure.
-func (s *Service) failed(err error, now time.Time) {
-	s.report(func(p *Progress) {
+// recordFailure records a failure of the schedule, and logs it unless it is identical to the
+// previous failure.
+func (s *Service) recordFailure(err error, now time.Time) {
+	s.updateProgress(func(p *Progress) {
 		if p.Failed == "" {
 			p.Since = now.UTC().Truncate(time.Second)
 		}

@@ -24,8 +24,8 @@ type Recovery struct {
 	By      string    `json:"by"`
 }
 
-// code returns the ID of the cluster's recovery code, or "" if there is none.
-func (s *Service) code(ctx context.Context) (string, error) {
+// recoveryCodeID returns the ID of the cluster's recovery code, or "" if there is none.
+func (s *Service) recoveryCodeID(ctx context.Context) (string, error) {
 	var have Recovery
 	_, err := s.readJSON(ctx, RecoveryRow, true, &have)
 	return have.Code, err
@@ -137,10 +137,10 @@ func (c CodeChange) Withdraw(ctx context.Context, who policy.Principal, _ string
 // CreateRecovery creates and activates a recovery code in a single step. It exists for older
 // clients.
 func (s *Service) CreateRecovery(ctx context.Context, who policy.Principal) (code string, err error) {
-	return CodeChange{Service: s}.atOnce(ctx, who)
+	return CodeChange{Service: s}.createAndCommit(ctx, who)
 }
 
-func (c CodeChange) atOnce(ctx context.Context, who policy.Principal) (code string, err error) {
+func (c CodeChange) createAndCommit(ctx context.Context, who policy.Principal) (code string, err error) {
 	rows, err := c.begin(ctx, who, c.action())
 	if err != nil {
 		return "", err

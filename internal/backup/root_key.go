@@ -61,7 +61,7 @@ func (s *Service) KeepRootKey(ctx context.Context) error {
 }
 
 func (s *Service) keepKey(ctx context.Context, row string, key func() ([]byte, bool, error)) error {
-	code, err := s.code(ctx)
+	code, err := s.recoveryCodeID(ctx)
 	if err != nil || code == "" || key == nil {
 		return err
 	}

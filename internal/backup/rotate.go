@@ -23,7 +23,7 @@ const (
 // returns the new recovery code. It exists for older clients. Existing backups contain their own
 // keys, wrapped with the recovery code that was current when they were taken.
 func (s *Service) Rotate(ctx context.Context, who policy.Principal) (code string, err error) {
-	return CodeChange{Service: s, Rotate: true}.atOnce(ctx, who)
+	return CodeChange{Service: s, Rotate: true}.createAndCommit(ctx, who)
 }
 
 func (s *Service) checkRotationLevel(ctx context.Context) error {
@@ -48,9 +48,9 @@ func (s *Service) nextSigner(ctx context.Context, signer ed25519.PrivateKey, row
 		return nil, err
 	}
 	if s.o.Secrets == nil {
-		rows[openSigner] = next.Seed()
+		rows[plainSignerRow] = next.Seed()
 	} else {
-		rows[sealedSigner], err = s.o.Secrets.Seal(signerPurpose, sealedSigner, next.Seed())
+		rows[sealedSignerRow], err = s.o.Secrets.Seal(signerPurpose, sealedSignerRow, next.Seed())
 	}
 	return next, err
 }

@@ -75,12 +75,12 @@ func (s sandbox) mountOf(dir string) (found mount) {
 	return found
 }
 
-const elsewhere = "choose a directory on a mounted disk or network share, such as /mnt/backups, or s3://BUCKET/PREFIX"
+const chooseDirectoryHint = "choose a directory on a mounted disk or network share, such as /mnt/backups, or s3://BUCKET/PREFIX"
 
 // refusePrivate returns an error if dir exists only for the current run of the service.
 func (s sandbox) refusePrivate(dir string) error {
 	if m := s.mountOf(dir); strings.Contains(m.root, "/systemd-private-") {
-		return errLostAtStop.WithHint("the service has a private %s (PrivateTmp=), which is hidden from other programs and deleted when the service stops; %s", m.point, elsewhere)
+		return errLostAtStop.WithHint("the service has a private %s (PrivateTmp=), which is hidden from other programs and deleted when the service stops; %s", m.point, chooseDirectoryHint)
 	}
 	return nil
 }
@@ -93,9 +93,9 @@ func (s sandbox) refuse(dir string) error {
 	}
 	switch m := s.mountOf(dir); {
 	case strings.Contains(m.root, "/systemd/inaccessible/"):
-		return errSandboxed.WithHint("the unit hides %s from the service (ProtectHome= or InaccessiblePaths=); %s", m.point, elsewhere)
+		return errSandboxed.WithHint("the unit hides %s from the service (ProtectHome= or InaccessiblePaths=); %s", m.point, chooseDirectoryHint)
 	case m.kind == "tmpfs", m.kind == "ramfs", m.kind == "devtmpfs":
-		return errLostAtStop.WithHint("the service sees %s as an in-memory file system; %s", m.point, elsewhere)
+		return errLostAtStop.WithHint("the service sees %s as an in-memory file system; %s", m.point, chooseDirectoryHint)
 	case m.readOnly:
 		return errSandboxed.WithHint("%[1]q is read-only for the service (ProtectSystem=). On every member and standby, create it with `install -d -o holdfast -m 0700 %[1]q`, "+
 			"add ReadWritePaths=%[1]q to [Service] with `systemctl edit holdfast`, and run `systemctl restart holdfast`", dir)
@@ -136,7 +136,7 @@ func refuseInside(dir, dataDir string) error {
 		return err
 	}
 	if below, err := filepath.Rel(withoutLinks(data), dir); err == nil && filepath.IsLocal(below) {
-		return errLostAtStop.WithHint("it is in the member's data directory %q, which is emptied or replaced before a restore; %s", data, elsewhere)
+		return errLostAtStop.WithHint("it is in the member's data directory %q, which is emptied or replaced before a restore; %s", data, chooseDirectoryHint)
 	}
 	return nil
 }

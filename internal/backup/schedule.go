@@ -24,8 +24,8 @@ type Schedule struct {
 	Recipients []string      `json:"recipients,omitempty"` // offline recipients
 	By         string        `json:"by"`
 	Created    time.Time     `json:"created"`
-	// Resolved is To with the endpoint and region that are stored with the credentials, if there are
-	// any. It is for display only.
+	// Resolved is To with the endpoint and region that are stored with the credentials, if there
+	// are any. It is for display only.
 	Resolved string `json:"resolved,omitempty"`
 
 	revision int64 // revision of the schedule row, which changes on every update
@@ -40,7 +40,7 @@ const (
 
 // Minimum intervals of a schedule, and the row that stores its credentials.
 const (
-	leastEvery, leastLog = time.Minute, time.Second
+	minEvery, minLog = time.Minute, time.Second
 
 	credentialsRow     = "secret/backup/credentials"
 	credentialsPurpose = "backup credentials"
@@ -48,9 +48,9 @@ const (
 
 func (s *Schedule) validate() error {
 	switch {
-	case s.Every < leastEvery:
+	case s.Every < minEvery:
 		return fault.New(fault.Invalid, "the full backup interval must be at least 1m").WithHint("set --every to 1m or more; writes between full backups are copied by incremental backups")
-	case s.Log < leastLog:
+	case s.Log < minLog:
 		return fault.New(fault.Invalid, "the incremental backup interval must be at least 1s").WithHint("set --log-every to 1s or more")
 	case s.Keep < s.Every:
 		return fault.New(fault.Invalid, "backups would expire before the next full backup is taken").WithHint("--keep (%s) must be at least --every (%s)", certs.Duration(s.Keep), certs.Duration(s.Every))
@@ -79,7 +79,7 @@ type ScheduleRequest struct {
 func (s *Service) SetSchedule(ctx context.Context, who policy.Principal, r ScheduleRequest) (*Status, error) {
 	var err error
 	if r.To == "" {
-		err = s.endSchedule(ctx, who)
+		err = s.removeSchedule(ctx, who)
 	} else {
 		_, err = s.putSchedule(ctx, who, r.To, r.OverSocket, r.replace)
 	}
@@ -138,12 +138,12 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 	if err := s.allow(who, actionSchedule, subject); err != nil {
 		return nil, err
 	}
-	if _, shown := who.Certificate(); s.o.Secrets == nil && !shown && who.User() == "" && !overSocket {
+	if _, hasCert := who.Certificate(); s.o.Secrets == nil && !hasCert && who.User() == "" && !overSocket {
 		s.o.Core.RecordRefusal(who, actionSchedule, errUnknownCaller)
-		return nil, errUnknownCaller.WithHint("%s. A manual backup with `holdfast backup TO` does not require this", s.o.KnownBy)
+		return nil, errUnknownCaller.WithHint("%s. A manual backup with `holdfast backup TO` does not require this", s.o.AuthHint)
 	}
-	if former, ok := s.o.Core.Outdated(0); ok {
-		return nil, errOutdatedLeader.WithHint("member %x (%s) runs an earlier release, which takes no scheduled backups while it is the leader; upgrade it to this release. Until then, take manual backups with `holdfast backup TO`", former.ID, former.Name)
+	if outdated, ok := s.o.Core.Outdated(0); ok {
+		return nil, errOutdatedLeader.WithHint("member %x (%s) runs an earlier release, which takes no scheduled backups while it is the leader; upgrade it to this release. Until then, take manual backups with `holdfast backup TO`", outdated.ID, outdated.Name)
 	}
 	for range 5 {
 		have, err := s.readSchedule(ctx)
@@ -236,8 +236,8 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 	return err == nil && result.Succeeded, err
 }
 
-// endSchedule removes the schedule. Existing backups are kept.
-func (s *Service) endSchedule(ctx context.Context, who policy.Principal) error {
+// removeSchedule removes the schedule. Existing backups are kept.
+func (s *Service) removeSchedule(ctx context.Context, who policy.Principal) error {
 	if err := s.allow(who, actionSchedule, "none"); err != nil {
 		return err
 	}

@@ -137,8 +137,8 @@ func duration(n int64) time.Duration {
 
 func durationText(seconds int64) string { return certs.Duration(duration(seconds)).String() }
 
-// errPlace is returned for a schedule whose destination the member cannot use.
-var errPlace = fault.New(fault.Invalid, "the member cannot write to the backup destination")
+// errUnwritable is returned for a schedule whose destination the member cannot use.
+var errUnwritable = fault.New(fault.Invalid, "the member cannot write to the backup destination")
 
 // probeName is the name prefix of probe files. Each probe uses a unique name, because a destination
 // with a retention lock does not allow the file to be deleted.
@@ -180,7 +180,7 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*blobstore.Report
 	case err != nil && errors.Is(context.Cause(ctx), blobstore.ErrNoAnswer):
 		return nil, blobstore.ErrNoAnswer.WithHint("no response within %s", probeWait)
 	case err != nil && !errors.As(err, new(*fault.Error)):
-		return nil, errPlace.WithHint("%v. Make the destination writable on every member for the user that the member runs as", err)
+		return nil, errUnwritable.WithHint("%v. Make the destination writable on every member for the user that the member runs as", err)
 	}
 	return report, err
 }

@@ -2,5 +2,5 @@ package backup
 
 // SealedRows returns the rows that are encrypted with the cluster secret, mapped to their purposes.
 func SealedRows() map[string]string {
-	return map[string]string{sealedSigner: signerPurpose, credentialsRow: credentialsPurpose}
+	return map[string]string{sealedSignerRow: signerPurpose, credentialsRow: credentialsPurpose}
 }

@@ -53,9 +53,9 @@ type Options struct {
 	Now     func() time.Time
 	Getenv  func(string) string
 	Log     *slog.Logger
-	// KnownBy is the hint that tells an unauthenticated caller how to authenticate in order to set
+	// AuthHint is the hint that tells an unauthenticated caller how to authenticate in order to set
 	// a schedule. It is used only if Secrets is nil.
-	KnownBy string
+	AuthHint string
 	// Reported returns the progress that the leader last reported to this member, or nil if it is
 	// unknown.
 	Reported func() *Progress
@@ -71,16 +71,16 @@ type Service struct {
 	o    Options
 	open func(place string, getenv func(string) string) (blobstore.Store, error) // openDestination, except in tests
 
-	mu     sync.Mutex
-	chain  chain // state of the scheduled backups
-	last   Progress
-	lastOf int64     // revision of the schedule that last describes
-	asked  time.Time // start of the pending request to the destination; zero if none
+	mu           sync.Mutex
+	chain        chain // state of the scheduled backups
+	last         Progress
+	lastRevision int64     // revision of the schedule that last describes
+	pendingSince time.Time // start of the pending request to the destination; zero if none
 
 	reader chan reader // empty while a request reads the destination
 
-	holdMu sync.Mutex
-	held   map[any]uint64 // newest entry copied by each reader of the log
+	holdMu   sync.Mutex
+	logHolds map[any]uint64 // newest entry copied by each reader of the log
 }
 
 // New returns the backup service of a member.
@@ -99,10 +99,10 @@ const (
 
 // Rows that are private to this package.
 const (
-	scheduleRow  = "backup/schedule"
-	newestRow    = "backup/newest"
-	openSigner   = "backup/signer"        // used if the cluster cannot store secrets
-	sealedSigner = "secret/backup/signer" // used if the cluster can store secrets
+	scheduleRow     = "backup/schedule"
+	newestRow       = "backup/newest"
+	plainSignerRow  = "backup/signer"        // used if the cluster cannot store secrets
+	sealedSignerRow = "secret/backup/signer" // used if the cluster can store secrets
 
 	signerPurpose = "backup signer"
 )
@@ -195,9 +195,9 @@ func (s *Service) putIf(ctx context.Context, conditions []state.Compare, rows ma
 
 // signer returns the key that signs the cluster's backups, generating it on first use.
 func (s *Service) signer(ctx context.Context, local bool) (ed25519.PrivateKey, error) {
-	name := openSigner
+	name := plainSignerRow
 	if s.o.Secrets != nil {
-		name = sealedSigner
+		name = sealedSignerRow
 	}
 	for {
 		kv, err := s.row(ctx, name, local)
@@ -258,7 +258,7 @@ func (s *Service) Write(ctx context.Context, who policy.Principal, r Request, w 
 
 // write is like Write, but skips authorization. It calls named with the file's header before
 // writing any data.
-func (s *Service) write(ctx context.Context, r Request, w io.Writer, named func(backupfile.Info)) (backupfile.Info, error) {
+func (s *Service) write(ctx context.Context, r Request, w io.Writer, onHeader func(backupfile.Info)) (backupfile.Info, error) {
 	if !r.Local {
 		if err := s.catchUp(ctx); err != nil {
 			return backupfile.Info{}, err
@@ -279,7 +279,7 @@ func (s *Service) write(ctx context.Context, r Request, w io.Writer, named func(
 		if o.Recovery != nil {
 			o.Info.Code = o.Recovery.Code
 		}
-		named(o.Info)
+		onHeader(o.Info)
 		var err error
 		file, err = backupfile.NewWriter(w, o)
 		return file, err

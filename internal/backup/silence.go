@@ -12,13 +12,14 @@ import (
 // all traffic to a bucket. The schedule must still resume when the destination recovers, switch
 // when an admin sets another destination, and stop when the member shuts down.
 
-// errOutdated means that the schedule was replaced or that this member is no longer the leader.
-var errOutdated = errors.New("the schedule has changed")
+// errScheduleChanged means that the schedule was replaced or that this member is no longer the
+// leader.
+var errScheduleChanged = errors.New("the schedule has changed")
 
-// whileInForce returns a context for requests to the schedule's destination. The context is
+// scheduleContext returns a context for requests to the schedule's destination. The context is
 // canceled when the schedule changes, when this member loses leadership, or when the destination
 // has not responded for stuckAfter.
-func (s *Service) whileInForce(ctx context.Context, schedule *Schedule) (context.Context, context.CancelFunc) {
+func (s *Service) scheduleContext(ctx context.Context, schedule *Schedule) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
 		tick := time.NewTicker(time.Second)
@@ -29,9 +30,9 @@ func (s *Service) whileInForce(ctx context.Context, schedule *Schedule) (context
 				return
 			case <-tick.C:
 			}
-			if !s.inForce(ctx, schedule) {
-				cancel(errOutdated)
-			} else if s.silent() > stuckAfter {
+			if !s.isCurrent(ctx, schedule) {
+				cancel(errScheduleChanged)
+			} else if s.pendingFor() > stuckAfter {
 				cancel(blobstore.ErrNoAnswer)
 			}
 		}
@@ -39,7 +40,7 @@ func (s *Service) whileInForce(ctx context.Context, schedule *Schedule) (context
 	return ctx, func() { cancel(nil) }
 }
 
-func (s *Service) inForce(ctx context.Context, schedule *Schedule) bool {
+func (s *Service) isCurrent(ctx context.Context, schedule *Schedule) bool {
 	if !s.o.Replica.Status().Self {
 		return false
 	}
@@ -47,24 +48,25 @@ func (s *Service) inForce(ctx context.Context, schedule *Schedule) bool {
 	return err != nil || now != nil && now.revision == schedule.revision
 }
 
-// silent returns how long the current request to the destination has been pending.
-func (s *Service) silent() time.Duration {
+// pendingFor returns how long the current request to the destination has been pending.
+func (s *Service) pendingFor() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.asked.IsZero() {
+	if s.pendingSince.IsZero() {
 		return 0
 	}
-	return s.o.Now().Sub(s.asked)
+	return s.o.Now().Sub(s.pendingSince)
 }
 
-// turnTo resets the progress if it belongs to a different schedule, and reports whether it did so.
-func (s *Service) turnTo(schedule *Schedule) bool {
+// resetProgressFor resets the progress if it belongs to a different schedule, and reports whether
+// it did so.
+func (s *Service) resetProgressFor(schedule *Schedule) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.lastOf == schedule.revision {
+	if s.lastRevision == schedule.revision {
 		return false
 	}
-	s.last, s.lastOf = Progress{}, schedule.revision
+	s.last, s.lastRevision = Progress{}, schedule.revision
 	return true
 }
 
@@ -73,7 +75,7 @@ func (s *Service) progressOf(schedule *Schedule) Progress {
 	p := s.Progress()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.lastOf != schedule.revision {
+	if s.lastRevision != schedule.revision {
 		return Progress{}
 	}
 	return p

@@ -42,7 +42,7 @@ func TestPlaceThatNeverAnswers(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			tended := make(chan struct{})
-			go func() { l.Tend(ctx); close(tended) }()
+			go func() { l.RunDue(ctx); close(tended) }()
 			<-begun
 			test.then(l, stop)
 			<-tended

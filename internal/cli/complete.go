@@ -83,14 +83,14 @@ PowerShell:
 // candidate may be followed by a tab and a description.
 type completer func(ctx context.Context, cmd *cobra.Command, args []string) []string
 
-// completeLimit is the timeout for a completion. It is short because the shell blocks until the
+// completionTimeout is the timeout for a completion. It is short because the shell blocks until the
 // completion returns.
-const completeLimit = 800 * time.Millisecond
+const completionTimeout = 800 * time.Millisecond
 
-// function adapts f to cobra. After an error or a timeout, it returns no completions.
-func (f completer) function() cobra.CompletionFunc {
+// cobraFunc adapts f to cobra. After an error or a timeout, it returns no completions.
+func (f completer) cobraFunc() cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
-		ctx, cancel := context.WithTimeout(context.Background(), completeLimit)
+		ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 		defer cancel()
 		found := make(chan []string, 1)
 		go func() { found <- f(ctx, cmd, args) }()
@@ -103,8 +103,8 @@ func (f completer) function() cobra.CompletionFunc {
 	}
 }
 
-// first returns a completer that applies f only to the first argument.
-func (f completer) first() completer {
+// firstArgOnly returns a completer that applies f only to the first argument.
+func (f completer) firstArgOnly() completer {
 	return func(ctx context.Context, cmd *cobra.Command, args []string) []string {
 		if len(args) > 0 {
 			return nil
@@ -116,27 +116,27 @@ func (f completer) first() completer {
 // addCompletions registers the completers for the arguments and flag values of all commands.
 func addCompletions(root *cobra.Command) {
 	arguments := map[string]completer{
-		"context use": completer(completeContexts).first(), "context remove": completer(completeContexts).first(),
-		"ca show": completer(completeAuthorities).first(), "ca accept": completer(completeAuthorities).first(), "ca issue": completer(completeAuthorities).first(),
-		"rotate ca": completer(completeAuthorities).first(), "rotate status": completer(completeAuthorities).first(),
-		"ca policy": completer(completeAuthorities).first(), "ca end": completer(completeAuthorities).first(),
-		"ca grant": completer(completeAuthorities).first(), "ca acme": completer(completeAuthorities).first(), "ca est": completer(completeAuthorities).first(), "ca grants": completer(completeAuthorities).first(),
-		"ca delta": completer(completeAuthorities).first(),
-		"ca sign":  completer(completeAuthorities).first(), "ca certs": completer(completeAuthorities).first(), "ca crl": completer(completeAuthorities).first(),
-		"ca revoke": completeRevoked, "swarm bootstrap": completer(completeAuthorities).first(),
-		"swarm move": completer(completeAuthorities).first(), "swarm leave": completer(completeAuthorities).first(),
-		"ca export":     completer(completeAuthorities).first(),
-		"member remove": completer(completeMembers).first(),
-		"consul":        completer(completeConsul).first(),
+		"context use": completer(completeContexts).firstArgOnly(), "context remove": completer(completeContexts).firstArgOnly(),
+		"ca show": completer(completeAuthorities).firstArgOnly(), "ca accept": completer(completeAuthorities).firstArgOnly(), "ca issue": completer(completeAuthorities).firstArgOnly(),
+		"rotate ca": completer(completeAuthorities).firstArgOnly(), "rotate status": completer(completeAuthorities).firstArgOnly(),
+		"ca policy": completer(completeAuthorities).firstArgOnly(), "ca end": completer(completeAuthorities).firstArgOnly(),
+		"ca grant": completer(completeAuthorities).firstArgOnly(), "ca acme": completer(completeAuthorities).firstArgOnly(), "ca est": completer(completeAuthorities).firstArgOnly(), "ca grants": completer(completeAuthorities).firstArgOnly(),
+		"ca delta": completer(completeAuthorities).firstArgOnly(),
+		"ca sign":  completer(completeAuthorities).firstArgOnly(), "ca certs": completer(completeAuthorities).firstArgOnly(), "ca crl": completer(completeAuthorities).firstArgOnly(),
+		"ca revoke": completeRevokeArgs, "swarm bootstrap": completer(completeAuthorities).firstArgOnly(),
+		"swarm move": completer(completeAuthorities).firstArgOnly(), "swarm leave": completer(completeAuthorities).firstArgOnly(),
+		"ca export":     completer(completeAuthorities).firstArgOnly(),
+		"member remove": completer(completeMembers).firstArgOnly(),
+		"consul":        completer(completeConsul).firstArgOnly(),
 	}
-	flags := map[string]completer{"context": completeContexts, "profile": completeProfiles, "profiles": completeForms, "accept": completeFindings}
+	flags := map[string]completer{"context": completeContexts, "profile": completeProfiles, "profiles": completeBuiltinProfiles, "accept": completeFindings}
 	var add func(*cobra.Command)
 	add = func(cmd *cobra.Command) {
 		path := strings.TrimPrefix(cmd.CommandPath(), root.Name()+" ")
 		path = cmp.Or(cmdutil.AliasOf(cmd), path)
 		switch f := arguments[path]; {
 		case f != nil:
-			cmd.ValidArgsFunction = f.function()
+			cmd.ValidArgsFunction = f.cobraFunc()
 		case path == "ctl":
 			cmd.ValidArgsFunction = completeCtl
 		case cmd.ValidArgs == nil && !cmd.DisableFlagParsing && cmd.Args != nil && cmd.Args(cmd, []string{"x"}) != nil:
@@ -147,11 +147,11 @@ func addCompletions(root *cobra.Command) {
 			if path == "ca revoke" && flag.Name == "name" {
 				f = completeCommonNames
 			}
-			if words := choices(flag.Usage); f == nil && len(words) > 0 {
+			if words := flagChoices(flag.Usage); f == nil && len(words) > 0 {
 				f = func(context.Context, *cobra.Command, []string) []string { return words }
 			}
 			if f != nil {
-				cmd.RegisterFlagCompletionFunc(flag.Name, f.function()) //nolint:errcheck // the flag exists and has no completion function yet
+				cmd.RegisterFlagCompletionFunc(flag.Name, f.cobraFunc()) //nolint:errcheck // the flag exists and has no completion function yet
 			}
 		})
 		for _, sub := range cmd.Commands() {
@@ -161,9 +161,9 @@ func addCompletions(root *cobra.Command) {
 	add(root)
 }
 
-// choices returns the allowed values of a flag whose usage only lists them, such as "text or json".
-// It returns nil for any other usage.
-func choices(usage string) []string {
+// flagChoices returns the allowed values of a flag whose usage only lists them, such as "text or
+// json". It returns nil for any other usage.
+func flagChoices(usage string) []string {
 	words := strings.Split(strings.ReplaceAll(usage, " or ", ", "), ", ")
 	if len(words) < 2 || slices.ContainsFunc(words, func(w string) bool {
 		return w == "" || strings.ContainsFunc(w, func(r rune) bool { return r != '-' && (r < 'a' || r > 'z') && (r < '0' || r > '9') })
@@ -184,10 +184,10 @@ func completeContexts(context.Context, *cobra.Command, []string) (out []string) 
 	return out
 }
 
-// askForNames requests path from the cluster of the selected client context, and reports whether it
-// succeeded. It sends no request if --endpoints is set, because that flag refers to a different
-// cluster.
-func askForNames(ctx context.Context, cmd *cobra.Command, path string, into any) bool {
+// fetchForCompletion requests path from the cluster of the selected client context, and reports
+// whether it succeeded. It sends no request if --endpoints is set, because that flag refers to a
+// different cluster.
+func fetchForCompletion(ctx context.Context, cmd *cobra.Command, path string, into any) bool {
 	if f := cmd.Flags().Lookup("endpoints"); f != nil && f.Changed {
 		return false
 	}
@@ -203,7 +203,7 @@ func authorities(ctx context.Context, cmd *cobra.Command) []pkitypes.Info {
 	var answer struct {
 		Authorities []pkitypes.Info `json:"authorities"`
 	}
-	if !askForNames(ctx, cmd, "ca/authorities", &answer) {
+	if !fetchForCompletion(ctx, cmd, "ca/authorities", &answer) {
 		return nil
 	}
 	return answer.Authorities
@@ -231,7 +231,7 @@ func completeProfiles(ctx context.Context, cmd *cobra.Command, args []string) []
 // completeMembers returns the names of the members, or the ID of a member that has no name yet.
 func completeMembers(ctx context.Context, cmd *cobra.Command, _ []string) (out []string) {
 	var s node.Status
-	if !askForNames(ctx, cmd, "status", &s) {
+	if !fetchForCompletion(ctx, cmd, "status", &s) {
 		return nil
 	}
 	for _, m := range s.Members {
@@ -242,20 +242,22 @@ func completeMembers(ctx context.Context, cmd *cobra.Command, _ []string) (out [
 
 func completeFindings(context.Context, *cobra.Command, []string) []string { return doctor.Findings() }
 
-func completeForms(context.Context, *cobra.Command, []string) []string { return certs.FormNames() }
+func completeBuiltinProfiles(context.Context, *cobra.Command, []string) []string {
+	return certs.FormNames()
+}
 
 // certificates returns the first page of the certificates that a CA has issued.
 func certificates(ctx context.Context, cmd *cobra.Command, name string) []pkitypes.IssuedInfo {
 	var page pkitypes.IssuedPage
-	if !askForNames(ctx, cmd, cmdutil.AuthorityPath(name, "/certs"), &page) {
+	if !fetchForCompletion(ctx, cmd, cmdutil.AuthorityPath(name, "/certs"), &page) {
 		return nil
 	}
 	return page.Certificates
 }
 
-// completeRevoked completes the arguments of "ca revoke": first the name of a CA, then the serial
-// number of one of its valid certificates.
-func completeRevoked(ctx context.Context, cmd *cobra.Command, args []string) (out []string) {
+// completeRevokeArgs completes the arguments of "ca revoke": first the name of a CA, then the
+// serial number of one of its valid certificates.
+func completeRevokeArgs(ctx context.Context, cmd *cobra.Command, args []string) (out []string) {
 	switch len(args) {
 	case 0:
 		return completeAuthorities(ctx, cmd, args)
@@ -306,12 +308,12 @@ func completeConsul(context.Context, *cobra.Command, []string) []string {
 // completeCtl delegates completion to etcdctl. It also completes member IDs, which etcdctl does
 // not.
 func completeCtl(_ *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
-	ctx, cancel := context.WithTimeout(context.Background(), completeLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 	defer cancel()
 	name := ""
 	switch {
 	case len(args) == 1 && args[0] == "--context":
-		return completer(completeContexts).function()(nil, nil, word)
+		return completer(completeContexts).cobraFunc()(nil, nil, word)
 	case len(args) > 1 && args[0] == "--context":
 		name, args = args[1], args[2:]
 	case len(args) > 0 && strings.HasPrefix(args[0], "--context="):
@@ -320,7 +322,7 @@ func completeCtl(_ *cobra.Command, args []string, word string) ([]string, cobra.
 	if at := memberArgument(args); at >= 0 && !strings.HasPrefix(word, "-") {
 		return completer(func(ctx context.Context, _ *cobra.Command, _ []string) []string {
 			return memberIDs(ctx, name, args[:at])
-		}).function()(nil, nil, word)
+		}).cobraFunc()(nil, nil, word)
 	}
 	out, err := etcdctl(ctx, nil, append(append([]string{cobra.ShellCompRequestCmd}, args...), word)...)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 // TestKeepOutOfDumps tests a new process, so that the test process does not change.
 func TestKeepOutOfDumps(t *testing.T) {
 	if os.Getenv("HOLDFAST_TEST_DUMPS") != "" {
-		keepOutOfDumps()
+		disableCoreDumps()
 		var limit syscall.Rlimit
 		if err := syscall.Getrlimit(syscall.RLIMIT_CORE, &limit); err != nil || limit.Cur != 0 {
 			t.Errorf("core files of %d bytes, %v", limit.Cur, err)

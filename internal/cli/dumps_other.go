@@ -2,6 +2,6 @@
 
 package cli
 
-// keepOutOfDumps does nothing on this platform. docs/SECURITY.md explains how to disable core dumps
-// on the host.
-func keepOutOfDumps() {}
+// disableCoreDumps does nothing on this platform. docs/SECURITY.md explains how to disable core
+// dumps on the host.
+func disableCoreDumps() {}

@@ -40,7 +40,7 @@ func setHelp(root *cobra.Command, groups []commandGroup) {
 func printOverview(w io.Writer, root *cobra.Command, groups []commandGroup) {
 	fmt.Fprintf(w, "%s\n\n", root.Long)
 	for _, g := range groups {
-		fmt.Fprintf(w, "%s: %s\n", g.title, g.about)
+		fmt.Fprintf(w, "%s: %s\n", g.title, g.summary)
 		for _, cmd := range g.commands {
 			fmt.Fprintf(w, "  %s", cmd.Name())
 		}

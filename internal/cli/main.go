@@ -23,7 +23,7 @@ func Main(builtFrom string) int {
 	if args, ok := consulcmd.WrapperArgs(os.Args); ok {
 		return consulcmd.Run(args, revision)
 	}
-	keepOutOfDumps()
+	disableCoreDumps()
 	if len(os.Args) > 1 && slices.Contains([]string{"/usr/local/bin/etcd", "/usr/local/bin/etcdctl"}, os.Args[1]) {
 		os.Args = os.Args[1:] // in a container, a command meant for the etcd image follows our entrypoint
 	}
@@ -32,13 +32,13 @@ func Main(builtFrom string) int {
 		ctlv3.MustStart() // exits the process if it fails
 		return 0
 	case "etcd":
-		keepPrivate()
+		setPrivateUmask()
 		return clustercmd.RunEtcd(os.Args[1:], revision)
 	case "consul":
-		keepPrivate()
+		setPrivateUmask()
 		return consulcmd.Run(os.Args[1:], revision)
 	}
-	keepPrivate()
+	setPrivateUmask()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	return cmdutil.Execute(ctx, newRoot(revision), os.Stderr)

@@ -2,5 +2,5 @@
 
 package cli
 
-// keepPrivate does nothing on systems where files inherit the access rules of their directory.
-func keepPrivate() {}
+// setPrivateUmask does nothing on systems where files inherit the access rules of their directory.
+func setPrivateUmask() {}

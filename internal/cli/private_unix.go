@@ -4,5 +4,5 @@ package cli
 
 import "syscall"
 
-// keepPrivate makes new files and directories of this process accessible only to its user.
-func keepPrivate() { syscall.Umask(0o077) }
+// setPrivateUmask makes new files and directories of this process accessible only to its user.
+func setPrivateUmask() { syscall.Umask(0o077) }

@@ -15,8 +15,8 @@ import (
 
 // commandGroup is one section of `holdfast --help`. Its commands are listed in this order.
 type commandGroup struct {
-	title, about string
-	commands     []*cobra.Command
+	title, summary string
+	commands       []*cobra.Command
 }
 
 func commandGroups(revision string) []commandGroup {

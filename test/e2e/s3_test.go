@@ -74,9 +74,9 @@ func TestS3(t *testing.T) {
 		<-time.After(100 * time.Millisecond)
 	}
 	for want, try := range map[string]func() (string, error){
-		"S3 rejected the credentials":      func() (string, error) { return run(as("someone", "wrong"), "backup", place) },
+		"S3 rejected the credentials":  func() (string, error) { return run(as("someone", "wrong"), "backup", place) },
 		"no S3 credentials were found": func() (string, error) { return run(nil, "backup", place) },
-		"the S3 bucket does not exist":         func() (string, error) { return run(good, "backup", strings.Replace(place, "backups", "nothing", 1)) },
+		"the S3 bucket does not exist": func() (string, error) { return run(good, "backup", strings.Replace(place, "backups", "nothing", 1)) },
 		"S3 rejected the credentials ": func() (string, error) {
 			out, err := run(as("someone", "wrong"), "backup", "schedule", place)
 			return out + " ", err

@@ -80,7 +80,7 @@ func newCluster(t *testing.T) *cluster {
 	check(t, err)
 	rootKey, err = certs.EncodeKey(first.RootKey)
 	check(t, err)
-	check(t, errors.Join(c.own.ClusterIssuers.Establish(t.Context(), first), c.own.ClusterIssuers.Load(t.Context()), c.own.CRLs.ListRoot(t.Context(), first.RootKey)))
+	check(t, errors.Join(c.own.ClusterIssuers.Establish(t.Context(), first), c.own.ClusterIssuers.Load(t.Context()), c.own.CRLs.CreateRootCRL(t.Context(), first.RootKey)))
 	return c
 }
 
@@ -124,7 +124,7 @@ func (c *cluster) certificate(what string, cert *x509.Certificate) {
 
 func (c *cluster) list(name string) {
 	c.t.Helper()
-	l, err := c.own.CRLs.RenewedList(c.t.Context(), name)
+	l, err := c.own.CRLs.GetFresh(c.t.Context(), name)
 	if err != nil {
 		c.t.Fatalf("%s: %v", name, err)
 	}
@@ -287,7 +287,7 @@ func (c *cluster) named(mode pkitypes.Mode, kind string) {
 }
 
 // certified has an external authority certified by a CA that is not of this cluster.
-func (c *cluster) certified(n *authority.Named) *authority.Named {
+func (c *cluster) certified(n *authority.CA) *authority.CA {
 	t := c.t
 	request, err := x509.ParseCertificateRequest(n.Request)
 	check(t, err)

@@ -194,7 +194,7 @@ func (m *member) onCorrupt(dir string) func(error) {
 	if keeper == nil {
 		return nil // it is being made
 	}
-	return func(err error) { keeper.Notice(repair.Damage{Dir: dir, Err: err, Needed: true}) }
+	return func(err error) { keeper.Report(repair.Corruption{Dir: dir, Err: err, Needed: true}) }
 }
 
 // onFatal is called by the storage engine. Whatever the engine still does counts no more: it sees a disk that works again, on
@@ -324,7 +324,7 @@ func (m *member) start() (err error) {
 		Machine: &watched{m, m.core}, Source: m.core, Stamp: core.Stamp(func() time.Time { return time.Now().Add(m.skew) }),
 		Clock: replica.Wall{}, Rand: rand.NewPCG(seed, 78), Logger: w.logger(m), Tick: w.plan.Heartbeat,
 		ElectionTicks: int(w.plan.Election / w.plan.Heartbeat), Dial: m.dial, Identify: identify, OnLeader: m.onLeader,
-		Repairs: true, Damaged: stateless, Compose: m.core.Pins.Compose,
+		Repairs: true, StateCorrupt: stateless, Compose: m.core.Pins.Compose,
 	})
 	if err != nil {
 		m.core.Close()

@@ -13,8 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// errAuditCut is returned if the response ends without a final report.
-var errAuditCut = fault.New(fault.Unavailable, "the member stopped sending its audit log before the end").WithHint("run the command again")
+// errAuditTruncated is returned if the response ends without a final report.
+var errAuditTruncated = fault.New(fault.Unavailable, "the member stopped sending its audit log before the end").WithHint("run the command again")
 
 // Audit reads the audit log of the first member that responds, and calls f for each line. With
 // AuditQuery.Follow, it returns when ctx is done or the member stops.
@@ -25,7 +25,7 @@ func (c *Client) Audit(ctx context.Context, q admintypes.AuditQuery, f func(line
 	case err != nil:
 		return admintypes.AuditReport{}, err
 	case lines.report == nil:
-		return admintypes.AuditReport{}, errAuditCut
+		return admintypes.AuditReport{}, errAuditTruncated
 	}
 	return *lines.report, nil
 }
@@ -62,7 +62,7 @@ func (l *auditLines) Write(p []byte) (int, error) {
 	}
 	l.rest = append(l.rest[:0], l.rest[at:]...)
 	if len(l.rest) > maxAuditLine {
-		return 0, errAuditCut
+		return 0, errAuditTruncated
 	}
 	return len(p), nil
 }
@@ -74,7 +74,7 @@ func (l *auditLines) line(text []byte) error {
 	case bytes.HasPrefix(text, []byte(`{"report":`)):
 		var end admintypes.AuditEnd
 		if err := json.Unmarshal(text, &end); err != nil || end.Report == nil {
-			return fmt.Errorf("cannot parse the last line of the audit log: %w", errors.Join(err, errAuditCut))
+			return fmt.Errorf("cannot parse the last line of the audit log: %w", errors.Join(err, errAuditTruncated))
 		}
 		l.report = end.Report
 		return nil

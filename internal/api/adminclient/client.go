@@ -71,9 +71,9 @@ type Client struct {
 // commandTimeout is the per-member timeout for commands.
 const commandTimeout = 10 * time.Second
 
-// listTimeout is the per-member timeout for a CRL, because the member may first have to sign
+// crlTimeout is the per-member timeout for a CRL, because the member may first have to sign
 // millions of entries.
-const listTimeout = 5 * time.Minute
+const crlTimeout = 5 * time.Minute
 
 // New returns a Client.
 func New(o Options) *Client {
@@ -90,8 +90,8 @@ func (endpointError) Is(target error) bool { return target == ErrEndpoint }
 
 // Response size limits, in bytes.
 const (
-	maxAnswer = 8 << 20
-	maxList   = 1 << 30 // for CRLs, the only non-JSON responses
+	maxResponseBytes = 8 << 20
+	maxCRLBytes      = 1 << 30 // for CRLs, the only non-JSON responses
 )
 
 // Call sends a request for path, which is relative to AdminPrefix. The request is a GET if body is
@@ -115,9 +115,9 @@ func (c *Client) Copy(ctx context.Context, path string, begin func() (io.Writer,
 		if err != nil {
 			return err
 		}
-		silent := time.AfterFunc(silence, func() { cancel(errSilent) })
+		silent := time.AfterFunc(idleTimeout, func() { cancel(errStalled) })
 		defer silent.Stop()
-		_, err = io.Copy(w, reading{body, func() { silent.Reset(silence) }})
+		_, err = io.Copy(w, notifyingReader{body, func() { silent.Reset(idleTimeout) }})
 		if cause := context.Cause(ctx); err != nil && cause != nil {
 			return cause
 		}
@@ -129,21 +129,21 @@ func (c *Client) Copy(ctx context.Context, path string, begin func() (io.Writer,
 	return advise(path, err)
 }
 
-// silence is how long a member may pause while it sends a response.
-const silence = time.Minute
+// idleTimeout is how long a member may pause while it sends a response.
+const idleTimeout = time.Minute
 
-var errSilent = fault.New(fault.Unavailable, "the member stopped sending its response")
+var errStalled = fault.New(fault.Unavailable, "the member stopped sending its response")
 
-// reading is a reader that calls onRead after each read.
-type reading struct {
+// notifyingReader is a reader that calls onRead after each read.
+type notifyingReader struct {
 	io.Reader
-	tell func()
+	onRead func()
 }
 
 // Read implements io.Reader.
-func (r reading) Read(p []byte) (int, error) {
+func (r notifyingReader) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
-	r.tell()
+	r.onRead()
 	return n, err
 }
 
@@ -154,7 +154,7 @@ var errCutOff = errors.New("the member cannot reach the other members")
 // member is connected, it returns the first response.
 func (c *Client) Status(ctx context.Context, into any) error {
 	var answer []byte
-	err := c.call(ctx, clientRequest{path: admintypes.AdminPrefix + admintypes.PathStatus, limit: maxAnswer, take: func(data []byte) error {
+	err := c.call(ctx, clientRequest{path: admintypes.AdminPrefix + admintypes.PathStatus, limit: maxResponseBytes, decode: func(data []byte) error {
 		var s struct {
 			CutOff bool `json:"cutOff"`
 		}
@@ -177,33 +177,33 @@ func (c *Client) Status(ctx context.Context, into any) error {
 
 // clientRequest is one request to a member.
 type clientRequest struct {
-	path  string
-	body  any // nil for a GET request
-	limit int64
-	long  bool                       // allow crlTimeout for the response once connected
-	take  func(answer []byte) error  // decodes the response; on error, the next member is tried
-	copy  func(body io.Reader) error // if set, replaces limit and decode; its error is final
+	path   string
+	body   any // nil for a GET request
+	limit  int64
+	long   bool                       // allow crlTimeout for the response once connected
+	decode func(answer []byte) error  // decodes the response; on error, the next member is tried
+	copy   func(body io.Reader) error // if set, replaces limit and decode; its error is final
 }
 
-// copied wraps an error returned by clientRequest.copy.
-type copied struct{ error }
+// copyError wraps an error returned by clientRequest.copy.
+type copyError struct{ error }
 
-func (c copied) Unwrap() error { return c.error }
+func (c copyError) Unwrap() error { return c.error }
 
 // newClientRequest returns the request for Call.
 func newClientRequest(path string, body, into any) clientRequest {
-	q := clientRequest{path: admintypes.AdminPrefix + path, body: body, limit: maxAnswer}
+	q := clientRequest{path: admintypes.AdminPrefix + path, body: body, limit: maxResponseBytes}
 	if list, ok := into.(*[]byte); ok {
-		q.long, q.limit, q.take = true, maxList, func(answer []byte) error { *list = answer; return nil }
+		q.long, q.limit, q.decode = true, maxCRLBytes, func(answer []byte) error { *list = answer; return nil }
 	} else {
-		q.take = func(answer []byte) error { return json.Unmarshal(answer, into) }
+		q.decode = func(answer []byte) error { return json.Unmarshal(answer, into) }
 	}
 	return q
 }
 
 // publicRequest returns a request to a public port that expects a JSON response.
 func publicRequest(path string, body, into any) clientRequest {
-	return clientRequest{path: path, body: body, limit: admintypes.MaxBody, take: func(answer []byte) error { return json.Unmarshal(answer, into) }}
+	return clientRequest{path: path, body: body, limit: admintypes.MaxBody, decode: func(answer []byte) error { return json.Unmarshal(answer, into) }}
 }
 
 // answered returns the endpoint that responded last, or the first endpoint if none has responded.
@@ -222,7 +222,7 @@ func (c *Client) credentials() authn.Outbound {
 func (c *Client) call(ctx context.Context, q clientRequest) error {
 	for used := c.credentials(); ; {
 		err := c.tryAll(ctx, q)
-		if final, ok := err.(copied); ok {
+		if final, ok := err.(copyError); ok {
 			return final.error
 		}
 		if err == nil || ctx.Err() != nil {
@@ -241,7 +241,7 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 	if len(c.o.Endpoints) == 0 {
 		return endpointError{errors.New("no endpoint is configured")}
 	}
-	var failed unanswered
+	var failed endpointErrors
 	start := int(c.first.Load())
 	for i := range c.o.Endpoints {
 		at := (start + i) % len(c.o.Endpoints)
@@ -250,11 +250,11 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 			c.first.Store(uint32(at))
 			return nil
 		}
-		var final copied
+		var final copyError
 		if errors.As(err, &final) {
 			return final
 		}
-		if decided(err) {
+		if isFinal(err) {
 			return err
 		}
 		failed = append(failed, attempt{c.o.Endpoints[at], err})
@@ -262,9 +262,9 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 	return failed
 }
 
-// decided reports whether err is an error that every member would return. Errors from a learner, an
+// isFinal reports whether err is an error that every member would return. Errors from a learner, an
 // overloaded member or a faulty member are not final.
-func decided(err error) bool {
+func isFinal(err error) bool {
 	var refusal *fault.Error
 	if !errors.As(err, &refusal) || errors.Is(refusal, admintypes.ErrLearner) || errors.Is(refusal, admintypes.ErrTooManyRequests) {
 		return false
@@ -294,7 +294,7 @@ func (c *Client) try(ctx context.Context, endpoint string, q clientRequest) erro
 		connecting := time.AfterFunc(member.Timeout, func() { cancel(context.DeadlineExceeded) })
 		defer connecting.Stop()
 		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connecting.Stop() }})
-		member.Timeout = listTimeout
+		member.Timeout = crlTimeout
 	}
 	status, answer, err := exchange(ctx, member, base+q.path, token, q.body, q.limit)
 	if err != nil {
@@ -306,7 +306,7 @@ func (c *Client) try(ctx context.Context, endpoint string, q clientRequest) erro
 	if status != http.StatusOK {
 		return admintypes.DecodeFault(status, answer)
 	}
-	if err := q.take(answer); err != nil {
+	if err := q.decode(answer); err != nil {
 		return fmt.Errorf("invalid response from %s: %w", base, err)
 	}
 	return nil
@@ -359,7 +359,7 @@ func (c *Client) login(ctx context.Context, member *http.Client, endpoint, base 
 		Name     string `json:"name"`
 		Password string `json:"password"`
 	}{c.o.User, c.o.Password}
-	status, data, err := exchange(ctx, member, base+"/v3/auth/authenticate", "", user, maxAnswer)
+	status, data, err := exchange(ctx, member, base+"/v3/auth/authenticate", "", user, maxResponseBytes)
 	if err != nil {
 		return "", err
 	}
@@ -400,13 +400,13 @@ func copyFrom(ctx context.Context, member *http.Client, from, token string, take
 	switch {
 	case response.StatusCode == http.StatusOK:
 		if err := take(response.Body); err != nil {
-			return copied{err}
+			return copyError{err}
 		}
 		return nil
 	case response.StatusCode >= 300 && response.StatusCode < 400:
 		return errRedirect
 	}
-	answer, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
+	answer, err := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
 	if err != nil {
 		return err
 	}

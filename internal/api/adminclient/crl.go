@@ -14,37 +14,37 @@ import (
 )
 
 const (
-	listDial  = 3 * time.Second // timeout for connecting, and separately for the response headers
-	listWhole = 30 * time.Second
+	crlDialTimeout  = 3 * time.Second // timeout for connecting, and separately for the response headers
+	crlTotalTimeout = 30 * time.Second
 )
 
 var errNotCurrent = fault.New(fault.Unavailable, "the member may not know the latest revocations, because it has no leader, its cluster was replaced in a failover, or it runs an earlier release")
 
-// Lister polls CRLs from the public ports of a cluster over a persistent connection. It needs no
+// CRLClient polls CRLs from the public ports of a cluster over a persistent connection. It needs no
 // client certificate, because CRLs are public and signed. It is not safe for concurrent use.
-type Lister struct {
+type CRLClient struct {
 	public *Renewer
 	web    *http.Client
 	first  int // index of the member that responded last
 }
 
-// ListVersion identifies a version of the CRL served under a given name.
-type ListVersion struct{ Number, Made string }
+// CRLVersion identifies a version of the CRL served under a given name.
+type CRLVersion struct{ Number, Made string }
 
-// NewLister returns a CRLClient. It authenticates members in the same way as NewRenewer.
-func NewLister(env authn.Env, o pkitypes.Origin) *Lister {
-	l := &Lister{public: NewRenewer(env, o)}
+// NewCRLClient returns a CRLClient. It authenticates members in the same way as NewRenewer.
+func NewCRLClient(env authn.Env, o pkitypes.Origin) *CRLClient {
+	l := &CRLClient{public: NewRenewer(env, o)}
 	var any [1]byte // many hosts share the same member list, so start at a random member
 	if _, err := io.ReadFull(env.Rand, any[:]); err == nil && len(o.Members) > 0 {
 		l.first = int(any[0]) % len(o.Members)
 	}
-	l.public.members.timeout = listDial
+	l.public.members.timeout = crlDialTimeout
 	l.web = &http.Client{
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: &http.Transport{
-			MaxIdleConnsPerHost: 1, IdleConnTimeout: 10 * time.Second, ResponseHeaderTimeout: listDial,
+			MaxIdleConnsPerHost: 1, IdleConnTimeout: 10 * time.Second, ResponseHeaderTimeout: crlDialTimeout,
 			DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-				ctx, cancel := context.WithTimeout(ctx, listDial)
+				ctx, cancel := context.WithTimeout(ctx, crlDialTimeout)
 				defer cancel()
 				return authn.DialPinned(ctx, env, address, l.public.members.pins)
 			},
@@ -54,12 +54,12 @@ func NewLister(env authn.Env, o pkitypes.Origin) *Lister {
 }
 
 // Trust returns the CA's certificates and the names of the CRLs that apply to it.
-func (l *Lister) Trust(ctx context.Context) (pkitypes.Trust, error) { return l.public.Trust(ctx) }
+func (l *CRLClient) Trust(ctx context.Context) (pkitypes.Trust, error) { return l.public.Trust(ctx) }
 
 // List returns the DER-encoded CRL from the first member that responds and has a leader. If the
 // CRL's version equals known, der is nil.
-func (l *Lister) List(ctx context.Context, name string, known ListVersion) (der []byte, now ListVersion, err error) {
-	var failed unanswered
+func (l *CRLClient) List(ctx context.Context, name string, known CRLVersion) (der []byte, now CRLVersion, err error) {
+	var failed endpointErrors
 	members := l.public.origin.Members
 	for i := range members {
 		at := (l.first + i) % len(members)
@@ -72,8 +72,8 @@ func (l *Lister) List(ctx context.Context, name string, known ListVersion) (der 
 	return nil, known, l.public.advise(failed)
 }
 
-func (l *Lister) listOf(ctx context.Context, member, name string, known ListVersion) ([]byte, ListVersion, error) {
-	ctx, cancel := context.WithTimeout(ctx, listWhole)
+func (l *CRLClient) listOf(ctx context.Context, member, name string, known CRLVersion) ([]byte, CRLVersion, error) {
+	ctx, cancel := context.WithTimeout(ctx, crlTotalTimeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+member+"/v1/crl/"+name+".crl?"+admintypes.QueryPresent, nil)
 	if err != nil {
@@ -87,8 +87,8 @@ func (l *Lister) listOf(ctx context.Context, member, name string, known ListVers
 		return nil, known, err
 	}
 	defer response.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxList))
-	now := ListVersion{response.Header.Get("ETag"), response.Header.Get("Last-Modified")}
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxCRLBytes))
+	now := CRLVersion{response.Header.Get("ETag"), response.Header.Get("Last-Modified")}
 	switch {
 	case err != nil:
 		return nil, known, err
@@ -99,10 +99,10 @@ func (l *Lister) listOf(ctx context.Context, member, name string, known ListVers
 	case response.StatusCode == http.StatusOK:
 		return body, now, nil
 	case now != known: // a different CA now has this name, and its CRL has the same number
-		return l.listOf(ctx, member, name, ListVersion{})
+		return l.listOf(ctx, member, name, CRLVersion{})
 	}
 	return nil, known, nil
 }
 
 // Close closes the connection.
-func (l *Lister) Close() { l.web.CloseIdleConnections() }
+func (l *CRLClient) Close() { l.web.CloseIdleConnections() }

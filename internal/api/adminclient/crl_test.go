@@ -41,9 +41,9 @@ func TestLister(t *testing.T) {
 	_, alone := serve("")
 	env := testEnv()
 	env.Rand = bytes.NewReader([]byte{2}) // begins with the first
-	l := NewLister(env, pkitypes.Origin{Authority: "docker", Members: []string{alone, first}})
+	l := NewCRLClient(env, pkitypes.Origin{Authority: "docker", Members: []string{alone, first}})
 	l.web = good.Client() // every server of httptest has the same certificate
-	var known ListVersion
+	var known CRLVersion
 	for _, step := range []struct {
 		now  served
 		want string
@@ -61,7 +61,7 @@ func TestLister(t *testing.T) {
 	if _, _, err := l.List(t.Context(), "none", known); !errors.Is(err, pkitypes.ErrNoSuchAuthority) {
 		t.Error(err)
 	}
-	l = NewLister(env, pkitypes.Origin{Authority: "docker", Members: []string{alone}})
+	l = NewCRLClient(env, pkitypes.Origin{Authority: "docker", Members: []string{alone}})
 	l.web = good.Client()
 	if _, _, err := l.List(t.Context(), "docker", known); !errors.Is(err, errNotCurrent) {
 		t.Error(err)

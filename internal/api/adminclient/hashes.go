@@ -17,7 +17,7 @@ func (c *Client) Hashes(ctx context.Context, at url.Values) ([]admintypes.Hashes
 	}
 	for i, e := range c.o.Endpoints {
 		if err := c.try(ctx, e, newClientRequest(path, nil, &all[i])); err != nil {
-			return nil, advise(path, unanswered{{e, adviseRefused(err)}})
+			return nil, advise(path, endpointErrors{{e, adviseRefused(err)}})
 		}
 		if len(all[i].Spaces) != len(all[0].Spaces) {
 			return nil, fmt.Errorf("%s reports different key spaces than %s", e, c.o.Endpoints[0])

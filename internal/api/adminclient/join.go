@@ -16,10 +16,10 @@ const joinTimeout = 30 * time.Second
 
 // Join sends a join request to the endpoints in a token. Like a Client, it tries them in turn, each
 // at most once. A server must present a certificate that chains to the root pinned by the token.
-func Join(ctx context.Context, env authn.Env, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinAnswer, error) {
+func Join(ctx context.Context, env authn.Env, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinResponse, error) {
 	c := New(Options{Endpoints: token.Endpoints, Env: env})
 	c.timeout, c.pins = joinTimeout, token.PinsRoot
-	answer := new(pkitypes.JoinAnswer)
+	answer := new(pkitypes.JoinResponse)
 	err := c.call(ctx, publicRequest(admintypes.PathJoin, r, answer))
 	if err != nil {
 		return nil, err
@@ -37,15 +37,15 @@ func (c *Client) Cluster(ctx context.Context, token certs.Token) (uint64, error)
 	return answer.Cluster, err
 }
 
-// goOverTimeout is the timeout for JoinCluster. The target cluster may first have to wait for other
-// joining members.
-const goOverTimeout = 2 * time.Minute
+// joinClusterTimeout is the timeout for JoinCluster. The target cluster may first have to wait for
+// other joining members.
+const joinClusterTimeout = 2 * time.Minute
 
-// GoOver tells the responding member to join the cluster that issued the token. The member's
+// JoinCluster tells the responding member to join the cluster that issued the token. The member's
 // current cluster must be unused.
-func (c *Client) GoOver(ctx context.Context, token string) (admintypes.JoinedAnswer, error) {
-	c.timeout = goOverTimeout
+func (c *Client) JoinCluster(ctx context.Context, token string) (admintypes.JoinedAnswer, error) {
+	c.timeout = joinClusterTimeout
 	var answer admintypes.JoinedAnswer
-	err := c.Call(ctx, admintypes.PathGoOver, admintypes.GoOverRequest{Token: token}, &answer)
+	err := c.Call(ctx, admintypes.PathJoinCluster, admintypes.JoinClusterRequest{Token: token}, &answer)
 	return answer, err
 }

@@ -64,9 +64,9 @@ const keyTimeout = 1200 * time.Millisecond
 
 func (f *KeyClient) call(ctx context.Context, path string, body, into any) error {
 	err := f.members.Load().call(ctx, newClientRequest(path, body, into))
-	var none unanswered
+	var none endpointErrors
 	if errors.As(err, &none) {
-		return &unreachable{none}
+		return &unreachableError{none}
 	}
 	return adviseRefused(err)
 }
@@ -74,14 +74,14 @@ func (f *KeyClient) call(ctx context.Context, path string, body, into any) error
 // errUnreachable is the fault that every unreachableError wraps.
 var errUnreachable = fault.New(fault.Unavailable, "no member of the cluster answers")
 
-// unreachable is returned if no member responded. It contains the error of each member.
-type unreachable struct{ why error }
+// unreachableError is returned if no member responded. It contains the error of each member.
+type unreachableError struct{ why error }
 
 // Error returns a message that includes the error of each member.
-func (u *unreachable) Error() string { return fmt.Sprintf("%v: %v", errUnreachable, u.why) }
+func (u *unreachableError) Error() string { return fmt.Sprintf("%v: %v", errUnreachable, u.why) }
 
 // Unwrap returns only errUnreachable. The members' errors appear only in the message.
-func (u *unreachable) Unwrap() error { return errUnreachable }
+func (u *unreachableError) Unwrap() error { return errUnreachable }
 
 // Status implements kmsapi.Backend.
 func (f *KeyClient) Status(ctx context.Context) (answer pkitypes.KeyStatus, err error) {
@@ -103,7 +103,7 @@ func (f *KeyClient) Decrypt(ctx context.Context, sealed pkitypes.Sealed) ([]byte
 }
 
 // Renew requests a certificate with the same name for a new key.
-func (f *KeyClient) Renew(ctx context.Context, csr []byte) (answer pkitypes.EnrolAnswer, err error) {
+func (f *KeyClient) Renew(ctx context.Context, csr []byte) (answer pkitypes.EnrolResponse, err error) {
 	err = f.call(ctx, "kms/certificate", pkitypes.EnrolRequest{CSR: csr}, &answer)
 	return answer, err
 }

@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// locateLimit is the per-member timeout for Locate.
-	locateLimit = 3 * time.Second
+	// locateTimeout is the per-member timeout for Locate.
+	locateTimeout = 3 * time.Second
 	// maxFailovers bounds how many failovers one call of Locate follows.
 	maxFailovers = 4
 )
@@ -34,7 +34,7 @@ type located struct {
 func Locate(ctx context.Context, env authn.Env, o pkitypes.Origin) (pkitypes.Trust, pkitypes.Origin, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	standbys := askAll(ctx, env, o, o.Standbys, succeeds(o.Cluster))
+	standbys := askAll(ctx, env, o, o.Standbys, isSuccessorOf(o.Cluster))
 	found, err := askMembers(ctx, env, o)
 	current := err == nil && !found.trust.TakenOver
 	other := <-standbys
@@ -53,7 +53,7 @@ func Locate(ctx context.Context, env authn.Env, o pkitypes.Origin) (pkitypes.Tru
 		if o = Learn(o, &found.trust, found.address); !found.trust.TakenOver {
 			return found.trust, o, nil
 		}
-		if found = <-askAll(ctx, env, o, o.Standbys, succeeds(o.Cluster)); found == nil {
+		if found = <-askAll(ctx, env, o, o.Standbys, isSuccessorOf(o.Cluster)); found == nil {
 			break
 		}
 	}
@@ -96,10 +96,10 @@ func Learn(o pkitypes.Origin, t *pkitypes.Trust, answered string) pkitypes.Origi
 // askMembers returns the response of the first member that has a leader.
 func askMembers(ctx context.Context, env authn.Env, o pkitypes.Origin) (*located, error) {
 	r := NewRenewer(env, o)
-	var failed unanswered
+	var failed endpointErrors
 	for _, address := range o.Members {
 		found, err := r.trustAt(ctx, address)
-		if err == nil || decided(err) {
+		if err == nil || isFinal(err) {
 			return found, err
 		}
 		failed = append(failed, attempt{address, err})
@@ -107,9 +107,9 @@ func askMembers(ctx context.Context, env authn.Env, o pkitypes.Origin) (*located
 	return nil, r.advise(failed)
 }
 
-// succeeds returns a predicate that matches a cluster that replaced the given cluster in a failover
-// and has not failed back.
-func succeeds(cluster string) func(*pkitypes.Trust) bool {
+// isSuccessorOf returns a predicate that matches a cluster that replaced the given cluster in a
+// failover and has not failed back.
+func isSuccessorOf(cluster string) func(*pkitypes.Trust) bool {
 	return func(t *pkitypes.Trust) bool { return slices.Contains(t.Ancestors, cluster) && t.Successor != cluster }
 }
 
@@ -136,7 +136,7 @@ func askAll(ctx context.Context, env authn.Env, o pkitypes.Origin, addresses []s
 }
 
 func (r *Renewer) trustAt(ctx context.Context, address string) (*located, error) {
-	ctx, cancel := context.WithTimeout(ctx, locateLimit)
+	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
 	found := &located{address: address}
 	err := r.members.try(ctx, address, publicRequest(admintypes.PathTrust+r.origin.Authority, nil, &found.trust))

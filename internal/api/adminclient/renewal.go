@@ -52,13 +52,13 @@ func (r *Renewer) Trust(ctx context.Context) (pkitypes.Trust, error) {
 // DER-encoded CSR for the new certificate.
 func (r *Renewer) Renew(ctx context.Context, cert *x509.Certificate, key crypto.Signer, csr []byte) (*admintypes.SignAnswer, error) {
 	answer := new(admintypes.SignAnswer)
-	var failed unanswered
+	var failed endpointErrors
 	for _, member := range r.members.o.Endpoints {
 		err := r.renewAt(ctx, member, cert, key, csr, answer)
 		if err == nil {
 			return answer, nil
 		}
-		if decided(err) {
+		if isFinal(err) {
 			return nil, err
 		}
 		failed = append(failed, attempt{member, err})
@@ -79,7 +79,7 @@ func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certifi
 		return err
 	}
 	body := pkitypes.RenewRequest{Certificate: cert.Raw, CSR: csr, Nonce: n.Nonce, Proof: proof}
-	return r.members.try(ctx, member, clientRequest{path: admintypes.PathRenew, body: body, limit: admintypes.MaxBody, take: func(data []byte) error {
+	return r.members.try(ctx, member, clientRequest{path: admintypes.PathRenew, body: body, limit: admintypes.MaxBody, decode: func(data []byte) error {
 		if err := json.Unmarshal(data, answer); err != nil {
 			return err
 		}
@@ -108,7 +108,7 @@ func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypt
 
 // advise adds a hint to an error.
 func (r *Renewer) advise(err error) error {
-	var none unanswered
+	var none endpointErrors
 	if !errors.As(err, &none) {
 		return err
 	}

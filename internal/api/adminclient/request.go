@@ -30,7 +30,7 @@ func Request(ctx context.Context, env authn.Env, token certs.Token, b admintypes
 	c.pins, b.Token = token.PinsRoot, token.Text()
 	answer := new(admintypes.SignAnswer)
 	err := c.call(ctx, publicRequest(admintypes.PathRequest, b, answer))
-	var none unanswered
+	var none endpointErrors
 	if errors.As(err, &none) {
 		err = fault.Advise(err, errNoAnswer.WithHint("check that a member is running and that this host can reach the public ports listed in the token. If the cluster's root was rotated after the token was created (holdfast rotate ca), ask an admin for a new token"))
 	}

@@ -21,11 +21,11 @@ type attempt struct {
 	why      error
 }
 
-// unanswered is returned when a request failed on every endpoint.
-type unanswered []attempt
+// endpointErrors is returned when a request failed on every endpoint.
+type endpointErrors []attempt
 
 // Error returns one line per endpoint.
-func (u unanswered) Error() string {
+func (u endpointErrors) Error() string {
 	lines := make([]string, len(u))
 	for i, a := range u {
 		lines[i] = fmt.Sprintf("%s: %v", a.endpoint, a.why)
@@ -34,7 +34,7 @@ func (u unanswered) Error() string {
 }
 
 // Unwrap returns the error of each endpoint.
-func (u unanswered) Unwrap() []error {
+func (u endpointErrors) Unwrap() []error {
 	reasons := make([]error, len(u))
 	for i, a := range u {
 		reasons[i] = a.why
@@ -42,9 +42,9 @@ func (u unanswered) Unwrap() []error {
 	return reasons
 }
 
-// distrusted reports whether the member was reachable but either side rejected the other's
+// certificateRejected reports whether the member was reachable but either side rejected the other's
 // certificate.
-func (a attempt) distrusted() bool {
+func (a attempt) certificateRejected() bool {
 	var alert *net.OpError
 	return errors.As(a.why, new(*tls.CertificateVerificationError)) || errors.As(a.why, &alert) && alert.Op == "remote error"
 }
@@ -58,7 +58,7 @@ var (
 
 // advise adds a hint to an error returned by Client.call.
 func advise(path string, err error) error {
-	var none unanswered
+	var none endpointErrors
 	if !errors.As(err, &none) {
 		return adviseRefused(err)
 	}
@@ -74,10 +74,10 @@ func advise(path string, err error) error {
 			hint = a.hint()
 		}
 	}
-	if hint == "" && path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.late) {
+	if hint == "" && path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.timedOut) {
 		hint = "if a member is running at this endpoint, run `holdfast status` to see the cause and the remedy"
 	}
-	if slices.ContainsFunc(none, attempt.distrusted) { // the cluster is reachable, so do not report it as unavailable
+	if slices.ContainsFunc(none, attempt.certificateRejected) { // the cluster is reachable, so do not report it as unavailable
 		return fault.Advise(err, errNoTrust.WithHint("%s", hint))
 	}
 	if hint == "" {
@@ -103,8 +103,8 @@ func (a attempt) unavailable() bool {
 	return errors.As(a.why, &refusal) && refusal.Kind == fault.Unavailable && refusal.Hint == ""
 }
 
-// late reports whether the attempt timed out.
-func (a attempt) late() bool {
+// timedOut reports whether the attempt timed out.
+func (a attempt) timedOut() bool {
 	var timed interface{ Timeout() bool }
 	return errors.As(a.why, &timed) && timed.Timeout()
 }

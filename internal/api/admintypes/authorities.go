@@ -65,9 +65,9 @@ type RotationBody struct {
 
 // SwarmBody is the request for one step of migrating a Docker swarm to or from a CA.
 type SwarmBody struct {
-	Way    pkitypes.SwarmWay `json:"way"`
-	Roots  string            `json:"roots,omitempty"`  // the swarm's current CA in PEM, when migrating to this CA
-	Shared bool              `json:"shared,omitempty"` // migrate away even if other swarms use this CA
+	Way    pkitypes.SwarmMove `json:"way"`
+	Roots  string             `json:"roots,omitempty"`  // the swarm's current CA in PEM, when migrating to this CA
+	Shared bool               `json:"shared,omitempty"` // migrate away even if other swarms use this CA
 }
 
 // SwarmAnswer is the response to a SwarmBody.

@@ -40,8 +40,8 @@ type ClusterAnswer struct {
 	Cluster uint64 `json:"cluster,string"`
 }
 
-// GoOverRequest tells a member to join another cluster.
-type GoOverRequest struct {
+// JoinClusterRequest tells a member to join another cluster.
+type JoinClusterRequest struct {
 	Token string `json:"token"`
 }
 

@@ -16,8 +16,9 @@ const (
 	PathStatus = "status"
 )
 
-// PathGoOver is the path, relative to AdminPrefix, that moves an unused member to another cluster.
-const PathGoOver = "join"
+// PathJoinCluster is the path, relative to AdminPrefix, that moves an unused member to another
+// cluster.
+const PathJoinCluster = "join"
 
 // Prefixes of the paths that KeyAPI serves.
 const (

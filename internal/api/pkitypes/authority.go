@@ -62,9 +62,9 @@ const (
 	ModeExternal   Mode = "external"    // an issuing CA signed by a CA outside the cluster
 )
 
-// Trial is a page of the results of checking a CA's currently valid certificates against a proposed
-// policy.
-type Trial struct {
+// PolicyTrial is a page of the results of checking a CA's currently valid certificates against a
+// proposed policy.
+type PolicyTrial struct {
 	Checked int       `json:"checked"`
 	Refused []Refusal `json:"refused"`
 	Next    string    `json:"next,omitempty"` // start of the next page; empty on the last page

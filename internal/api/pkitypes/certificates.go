@@ -41,8 +41,8 @@ type IssuedPage struct {
 	Next         string       `json:"next,omitempty"`
 }
 
-// Ending is a certificate that expires soon or has expired, and has not been renewed.
-type Ending struct {
+// ExpiringCertificate is a certificate that expires soon or has expired, and has not been renewed.
+type ExpiringCertificate struct {
 	Authority string
 	Over      bool // the CA is disabled, so another CA must issue the replacement
 	IssuedInfo

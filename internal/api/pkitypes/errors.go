@@ -18,13 +18,13 @@ var (
 // ErrKeyCompromised is returned for a request that contains, or is signed with, a compromised key.
 var ErrKeyCompromised = fault.New(fault.Denied, "the key was revoked as compromised")
 
-// ErrNoList is returned for a CA that has not signed a CRL yet.
-var ErrNoList = fault.New(fault.Unavailable, "the CA has no CRL yet")
+// ErrNoCRL is returned for a CA that has not signed a CRL yet.
+var ErrNoCRL = fault.New(fault.Unavailable, "the CA has no CRL yet")
 
 // Errors related to EST.
 var (
-	ErrESTOff   = fault.New(fault.NotFound, "EST is not enabled at this URL")
-	ErrNoHolder = fault.New(fault.Unauthenticated, "the request has neither a request token nor a client certificate")
+	ErrESTOff       = fault.New(fault.NotFound, "EST is not enabled at this URL")
+	ErrNoCredential = fault.New(fault.Unauthenticated, "the request has neither a request token nor a client certificate")
 )
 
 // Errors related to grants.
@@ -44,18 +44,18 @@ var ErrCiphertext = fault.New(fault.Invalid, "the ciphertext cannot be decrypted
 
 // Errors related to named CAs.
 var (
-	ErrNoSuchAuthority = fault.New(fault.NotFound, "there is no CA with that name")
-	ErrAuthorityExists = fault.New(fault.Conflict, "a CA with that name already exists")
-	ErrWaiting         = fault.New(fault.Conflict, "the CA has no certificate yet")
-	ErrMembersOnly     = fault.New(fault.Denied, "member certificates are issued only when a member joins")
-	ErrEnded           = fault.New(fault.Denied, "the CA is disabled and no longer issues certificates")
-	ErrMoved           = fault.New(fault.Unavailable, "the CA was modified concurrently; try again")
-	ErrPolicyMoved     = fault.New(fault.Conflict, "the CA has been modified since it was read")
+	ErrNoSuchAuthority     = fault.New(fault.NotFound, "there is no CA with that name")
+	ErrAuthorityExists     = fault.New(fault.Conflict, "a CA with that name already exists")
+	ErrAwaitingCertificate = fault.New(fault.Conflict, "the CA has no certificate yet")
+	ErrMembersOnly         = fault.New(fault.Denied, "member certificates are issued only when a member joins")
+	ErrDisabled            = fault.New(fault.Denied, "the CA is disabled and no longer issues certificates")
+	ErrConcurrentChange    = fault.New(fault.Unavailable, "the CA was modified concurrently; try again")
+	ErrPolicyConflict      = fault.New(fault.Conflict, "the CA has been modified since it was read")
 )
 
 // Errors related to renewals.
 var (
-	ErrForeign        = fault.New(fault.Denied, "the certificate was not issued by a CA of this cluster")
+	ErrUnknownIssuer  = fault.New(fault.Denied, "the certificate was not issued by a CA of this cluster")
 	ErrRenewRevoked   = fault.New(fault.Denied, "the certificate is revoked, or one that it was renewed from or to")
 	ErrStaleNonce     = fault.New(fault.Denied, "the renewal nonce is invalid or has expired")
 	ErrRenewsTooOften = fault.New(fault.Exhausted, "the certificate has been renewed too many times")
@@ -65,7 +65,7 @@ var (
 var (
 	ErrNoSuchCertificate = fault.New(fault.NotFound, "the CA has not issued this certificate")
 	ErrLastAdmin         = fault.New(fault.Conflict, "cannot revoke the last valid admin certificate")
-	ErrMajority          = fault.New(fault.Conflict, "revoking this certificate would break quorum")
+	ErrQuorum            = fault.New(fault.Conflict, "revoking this certificate would break quorum")
 )
 
 // Errors related to CA rotation. Clients match on the reason of ErrRotating.
@@ -75,9 +75,9 @@ var (
 	ErrNoRootKey   = fault.New(fault.Conflict, "this member does not have the root key")
 )
 
-// ErrSecretMoves is returned while some stored secrets are still encrypted with a previous cluster
-// secret.
-var ErrSecretMoves = fault.New(fault.Conflict, "the cluster secret is being replaced already")
+// ErrSecretRotating is returned while some stored secrets are still encrypted with a previous
+// cluster secret.
+var ErrSecretRotating = fault.New(fault.Conflict, "the cluster secret is being replaced already")
 
 // ErrNotManager is returned to a caller that is not a manager of the Docker swarm.
 var ErrNotManager = fault.New(fault.Denied, "only a swarm manager may request certificates for the swarm's nodes")

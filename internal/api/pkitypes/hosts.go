@@ -8,8 +8,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// CheckInEvery is the interval at which a host checks in when nothing has changed.
-const CheckInEvery = time.Hour
+// CheckInInterval is the interval at which a host checks in when nothing has changed.
+const CheckInInterval = time.Hour
 
 // CheckIn is a host's report of what it trusts. It is authenticated like a renewal, with Trusted in
 // place of the CSR.

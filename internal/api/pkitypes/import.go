@@ -37,9 +37,9 @@ type Import struct {
 
 // Limits of an import.
 const (
-	MaxImport     = 10_000_000 // records per import
-	MaxBatch      = 500        // records per batch
-	MaxListNumber = 1 << 62
+	MaxImport    = 10_000_000 // records per import
+	MaxBatch     = 500        // records per batch
+	MaxCRLNumber = 1 << 62
 )
 
 // PortableRecord records that a CA has issued a serial number, revoked it, or both.

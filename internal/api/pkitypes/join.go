@@ -10,8 +10,8 @@ type JoinRequest struct {
 	ServeCSR []byte   `json:"serveCSR"`
 }
 
-// JoinAnswer is the response to a JoinRequest.
-type JoinAnswer struct {
+// JoinResponse is the response to a JoinRequest.
+type JoinResponse struct {
 	Cluster uint64            `json:"cluster,string"`
 	Member  uint64            `json:"member,string"`
 	Members []JoinMember      `json:"members"`

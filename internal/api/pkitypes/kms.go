@@ -28,8 +28,8 @@ type EnrolRequest struct {
 	CSR  []byte `json:"csr"`
 }
 
-// EnrolAnswer is the response to an EnrolRequest.
-type EnrolAnswer struct {
+// EnrolResponse is the response to an EnrolRequest.
+type EnrolResponse struct {
 	Chain     [][]byte `json:"chain"`            // DER, leaf first
 	Root      []byte   `json:"root"`             // DER: the CA to trust
 	Others    [][]byte `json:"others,omitempty"` // DER: additional roots to trust during a rotation
@@ -38,7 +38,7 @@ type EnrolAnswer struct {
 }
 
 // PEM returns the contents of the holder's certificate file and CA bundle.
-func (a *EnrolAnswer) PEM() (chain, roots []byte, err error) {
+func (a *EnrolResponse) PEM() (chain, roots []byte, err error) {
 	var certificates []*x509.Certificate
 	for _, der := range slices.Concat(a.Chain, [][]byte{a.Root}, a.Others) {
 		cert, err := x509.ParseCertificate(der)

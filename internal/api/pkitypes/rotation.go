@@ -48,23 +48,23 @@ type Rotation struct {
 	Swarms    []string     `json:"swarms,omitempty"`    // Docker swarms that must leave the CA before it is rotated; may be truncated
 }
 
-// ReplaceStep requests one step in the rotation of the CA called Name.
-type ReplaceStep struct {
+// RotationStep requests one step in the rotation of the CA called Name.
+type RotationStep struct {
 	Name   string
 	To     Phase // target phase; Idle stops trusting the previous generation
 	Cancel bool  // with Idle, discard the staged generation instead
 }
 
 // String describes the step for the audit log.
-func (s ReplaceStep) String() string {
+func (s RotationStep) String() string {
 	if s.Cancel {
 		return s.Name + " cancelled"
 	}
 	return s.Name + " " + string(cmp.Or(s.To, "over"))
 }
 
-// Exposure lists the keys that a removed member had access to and that the cluster still uses.
-type Exposure struct {
+// ExposedKeys lists the keys that a removed member had access to and that the cluster still uses.
+type ExposedKeys struct {
 	Member string
 	At     time.Time
 	What   []string

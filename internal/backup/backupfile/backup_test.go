@@ -215,7 +215,7 @@ func TestNoBackup(t *testing.T) {
 		file string
 		want error
 	}{
-		"nothing":             {"", ErrDamaged},
+		"nothing":             {"", ErrCorrupt},
 		"a text":              {"hello, world\n", ErrNoBackup},
 		"a file of age's own": {plain.String(), ErrNoBackup},
 	} {
@@ -245,11 +245,11 @@ func TestEntries(t *testing.T) {
 	if _, err := in.Next(); err != io.EOF { //nolint:errorlint // io.EOF itself is promised
 		t.Errorf("at the end: %v", err)
 	}
-	if _, err := NewEntries(bytes.NewReader(body), 5).Next(); !errors.Is(err, ErrDamaged) {
+	if _, err := NewEntries(bytes.NewReader(body), 5).Next(); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("a gap: %v", err)
 	}
 	for n := 1; n < 4; n++ {
-		if _, err := NewEntries(bytes.NewReader(body[:n]), 4).Next(); !errors.Is(err, ErrDamaged) {
+		if _, err := NewEntries(bytes.NewReader(body[:n]), 4).Next(); !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%d bytes: %v", n, err)
 		}
 	}
@@ -263,9 +263,9 @@ func TestTooManyEntries(t *testing.T) {
 		body = AppendEntry(body, Entry{Index: i + 1, Term: 1, Data: make([]byte, 100)})
 	}
 	in := NewEntries(bytes.NewReader(body), 0)
-	in.size = maxEntries - 2*(100+entryRoom)
+	in.size = maxEntries - 2*(100+entryOverhead)
 	for i := range 3 {
-		if _, err := in.Next(); errors.Is(err, ErrDamaged) != (i == 2) {
+		if _, err := in.Next(); errors.Is(err, ErrCorrupt) != (i == 2) {
 			t.Errorf("entry %d: %v", i, err)
 		}
 	}

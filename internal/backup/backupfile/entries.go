@@ -22,8 +22,8 @@ const entryConf = 1 // flag that marks a membership change
 // the signature has been verified, so maxEntries limits the memory that an untrusted file can
 // consume. entryOverhead is counted for each entry in addition to its data.
 const (
-	maxEntries = limits.SnapshotFrame + 64<<20
-	entryRoom  = 64
+	maxEntries    = limits.SnapshotFrame + 64<<20
+	entryOverhead = 64
 )
 
 // AppendEntry appends the encoding of e to b and returns the extended buffer.
@@ -64,10 +64,10 @@ func (e *Entries) Next() (Entry, error) {
 		}
 	}
 	if flags&^entryConf != 0 || v[0] != e.last+1 || v[2] > limits.SnapshotFrame {
-		return Entry{}, ErrDamaged.WithHint("the log entry after entry %d is malformed", e.last)
+		return Entry{}, ErrCorrupt.WithHint("the log entry after entry %d is malformed", e.last)
 	}
-	if e.size += v[2] + entryRoom; e.size > maxEntries {
-		return Entry{}, ErrDamaged.WithHint("the log entries exceed the size limit of a file")
+	if e.size += v[2] + entryOverhead; e.size > maxEntries {
+		return Entry{}, ErrCorrupt.WithHint("the log entries exceed the size limit of a file")
 	}
 	// Allocate memory as data arrives instead of trusting the declared length.
 	data, err := io.ReadAll(io.LimitReader(e.r, int64(v[2])))
@@ -89,7 +89,7 @@ func (e *Entries) Next() (Entry, error) {
 
 func entryErr(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return ErrDamaged.WithHint("the file is truncated in the middle of a log entry")
+		return ErrCorrupt.WithHint("the file is truncated in the middle of a log entry")
 	}
 	return err
 }

@@ -5,8 +5,9 @@ import "bytes"
 // headBytes is the number of leading bytes needed to detect the type of a file.
 const headBytes = 20
 
-// strangers lists the file types that are commonly mistaken for a backup or that may contain one.
-var strangers = []struct {
+// foreignFormats lists the file types that are commonly mistaken for a backup or that may contain
+// one.
+var foreignFormats = []struct {
 	at    int
 	magic string
 	hint  string
@@ -23,12 +24,12 @@ var strangers = []struct {
 // notAge returns an error that explains why the file has no valid age header.
 func (s *source) notAge() error {
 	if len(s.head) == 0 {
-		return ErrDamaged.WithHint("the file is empty")
+		return ErrCorrupt.WithHint("the file is empty")
 	}
 	if bytes.HasPrefix(s.head, []byte("age-encryption.org/")) {
-		return ErrDamaged.WithHint("the header is truncated or was modified")
+		return ErrCorrupt.WithHint("the header is truncated or was modified")
 	}
-	for _, f := range strangers {
+	for _, f := range foreignFormats {
 		if len(s.head) > f.at && bytes.HasPrefix(s.head[f.at:], []byte(f.magic)) {
 			return ErrNoBackup.WithHint("%s", f.hint)
 		}

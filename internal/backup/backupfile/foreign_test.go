@@ -26,8 +26,8 @@ func TestForeignFiles(t *testing.T) {
 		"gzip":            {zipped.String(), ErrNoBackup, "gunzip -c"},
 		"etcd":            {strings.Repeat("\x00", 16) + "\xed\xda\x0c\xed\x02\x00", ErrNoBackup, "holdfast import etcd"},
 		"something":       {"hello", ErrNoBackup, "does not start with the header"},
-		"empty":           {"", ErrDamaged, "empty"},
-		"half its header": {"age-encryption.org/v1\n-> holdfast.dev/backup 1\nabc", ErrDamaged, "header is truncated"},
+		"empty":           {"", ErrCorrupt, "empty"},
+		"half its header": {"age-encryption.org/v1\n-> holdfast.dev/backup 1\nabc", ErrCorrupt, "header is truncated"},
 	} {
 		_, err := ReadInfo(strings.NewReader(test.content))
 		if !errors.Is(err, test.kind) || !strings.Contains(fault.From(err).Hint, test.hint) {

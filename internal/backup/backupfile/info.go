@@ -36,7 +36,8 @@ type Info struct {
 	Signer   ed25519.PublicKey `json:"signer"`
 	Code     string            `json:"-"` // ID of the recovery code that decrypts the file, if any; set only by ReadInfo
 
-	// Digest and Origin complete the state.Position of the newest entry. They are 0 below feature level 7.
+	// Digest and Origin complete the state.Position of the newest entry. They are 0 below feature
+	// level 7.
 	Digest     uint64   `json:"digest,string,omitempty"`
 	Origin     uint64   `json:"origin,string,omitempty"`
 	History    History  `json:"history,omitempty"`    // scheduled backups only
@@ -80,7 +81,7 @@ func findHeader(stanzas []*age.Stanza) (h header, body []byte, err error) {
 			return h, nil, ErrNoBackup.WithHint("this release does not support format version %q; restore the file with a newer release", s.Args)
 		}
 		if err := json.Unmarshal(s.Body, &h); err != nil || h.Info.Cluster == 0 || len(h.Info.Signer) != ed25519.PublicKeySize {
-			return h, nil, ErrDamaged.WithHint("the header is malformed")
+			return h, nil, ErrCorrupt.WithHint("the header is malformed")
 		}
 		return h, s.Body, nil
 	}
@@ -89,7 +90,7 @@ func findHeader(stanzas []*age.Stanza) (h header, body []byte, err error) {
 
 // ReadInfo reads the header of a file without a key. The result is not authenticated.
 func ReadInfo(r io.Reader) (Info, error) {
-	var seen peek
+	var seen stanzaRecorder
 	src := &source{r: r}
 	_, _ = age.Decrypt(src, &seen) // always fails; only the stanzas are needed
 	if src.err != nil {
@@ -105,11 +106,11 @@ func ReadInfo(r io.Reader) (Info, error) {
 	return h.Info, err
 }
 
-// peek is an age identity that records the stanzas and never decrypts anything.
-type peek struct{ stanzas []*age.Stanza }
+// stanzaRecorder is an age identity that records the stanzas and never decrypts anything.
+type stanzaRecorder struct{ stanzas []*age.Stanza }
 
 // Unwrap implements age.Identity.
-func (p *peek) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+func (p *stanzaRecorder) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
 	p.stanzas = stanzas
 	return nil, age.ErrIncorrectIdentity
 }

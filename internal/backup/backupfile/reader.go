@@ -53,7 +53,7 @@ func Open(r io.Reader, k Keys) (*Reader, error) {
 	case o.head == nil:
 		return nil, src.notAge()
 	case err != nil:
-		return nil, ErrDamaged.WithHint("the header was modified")
+		return nil, ErrCorrupt.WithHint("the header was modified")
 	}
 	if err := o.checkSigner(); err != nil {
 		return nil, err
@@ -71,11 +71,11 @@ func Open(r io.Reader, k Keys) (*Reader, error) {
 // Read implements io.Reader.
 func (r *Reader) Read(p []byte) (int, error) {
 	n, err := r.body.Read(p)
-	if err == nil || err == io.EOF && r.signed.good { //nolint:errorlint // io.Reader's contract
+	if err == nil || err == io.EOF && r.signed.verified { //nolint:errorlint // io.Reader's contract
 		return n, err
 	}
 	if err == io.EOF { //nolint:errorlint // likewise
-		return n, ErrDamaged.WithHint("the file is truncated")
+		return n, ErrCorrupt.WithHint("the file is truncated")
 	}
 	if r.signed.err != nil {
 		err = r.signed.err
@@ -84,7 +84,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 	if errors.As(err, &f) || r.signed.raw.err != nil {
 		return n, err
 	}
-	return n, ErrDamaged.WithHint("decompression failed: %v", err)
+	return n, ErrCorrupt.WithHint("decompression failed: %v", err)
 }
 
 // Finish reads the rest of the file and returns nil if the file is complete and its signature is
@@ -114,7 +114,7 @@ func readSecrets(r io.Reader) (Secrets, error) {
 	_, err := io.ReadFull(r, size[:])
 	n := binary.BigEndian.Uint32(size[:])
 	if err == nil && n > maxSecrets {
-		return s, ErrDamaged.WithHint("the secrets section is too large (%d bytes)", n)
+		return s, ErrCorrupt.WithHint("the secrets section is too large (%d bytes)", n)
 	}
 	data := make([]byte, n)
 	if err == nil {
@@ -126,7 +126,7 @@ func readSecrets(r io.Reader) (Secrets, error) {
 	}
 	var f *fault.Error
 	if err != nil && !errors.As(err, &f) {
-		err = ErrDamaged.WithHint("the secrets section is truncated or malformed")
+		err = ErrCorrupt.WithHint("the secrets section is truncated or malformed")
 	}
 	return s, err
 }
@@ -188,7 +188,7 @@ func (o *opener) unwrap(stanzas []*age.Stanza) ([]byte, error) {
 			return key, nil
 		}
 		if !errors.Is(err, age.ErrIncorrectIdentity) {
-			return nil, ErrDamaged.WithHint("invalid header: %v", err)
+			return nil, ErrCorrupt.WithHint("invalid header: %v", err)
 		}
 	}
 	if len(o.keys.Identities) > 0 {
@@ -207,11 +207,11 @@ func (o *opener) byCode(stanzas []*age.Stanza) ([]byte, error) {
 	}
 	id, err := age.ParseHybridIdentity(v.Identity)
 	if err != nil {
-		return nil, ErrDamaged.WithHint("the key in the header is malformed")
+		return nil, ErrCorrupt.WithHint("the key in the header is malformed")
 	}
 	key, err := id.Unwrap(stanzas)
 	if err != nil {
-		return nil, ErrDamaged.WithHint("invalid header: %v", err)
+		return nil, ErrCorrupt.WithHint("invalid header: %v", err)
 	}
 	o.identity, o.signer = id, v.Signer
 	return key, nil
@@ -253,12 +253,12 @@ func ParseSigner(text string) (ed25519.PublicKey, error) {
 // signedReader returns the data that precedes the trailing signature. It returns io.EOF only if the
 // signature is valid.
 type signedReader struct {
-	src    *bufio.Reader
-	raw    *source
-	digest hash.Hash
-	signer ed25519.PublicKey
-	good   bool
-	err    error
+	src      *bufio.Reader
+	raw      *source
+	digest   hash.Hash
+	signer   ed25519.PublicKey
+	verified bool
+	err      error
 }
 
 // Read implements io.Reader.
@@ -282,10 +282,10 @@ func (s *signedReader) end(signature []byte, err error) error {
 	case s.raw.err != nil:
 		return s.raw.err
 	case err != io.EOF || len(signature) != ed25519.SignatureSize: //nolint:errorlint // io.Reader's contract
-		return ErrDamaged.WithHint("the file was modified or truncated: %v", err)
+		return ErrCorrupt.WithHint("the file was modified or truncated: %v", err)
 	case ed25519.VerifyWithOptions(s.signer, s.digest.Sum(nil), signature, signOptions()) != nil:
 		return errForeign.WithHint("the signature is invalid")
 	}
-	s.good = true
+	s.verified = true
 	return io.EOF
 }

@@ -21,14 +21,16 @@ type Recovery struct {
 	Wrapped   []byte `json:"wrapped"`   // a recoveryKeys value, wrapped with the code
 }
 
-// vault holds the keys that are wrapped with the recovery code.
-type vault struct {
+// recoveryKeys holds the keys that are wrapped with the recovery code.
+type recoveryKeys struct {
 	Identity string            `json:"identity"` // age private key
 	Signer   ed25519.PublicKey `json:"signer"`   // the cluster's signing key; backups signed by other keys are rejected
 }
 
-// vaultPlace returns the associated data that binds the wrapped keys to their recipient.
-func vaultPlace(recipient string) []byte { return []byte("holdfast backup recovery\x00" + recipient) }
+// recoveryKeysAAD returns the associated data that binds the wrapped keys to their recipient.
+func recoveryKeysAAD(recipient string) []byte {
+	return []byte("holdfast backup recovery\x00" + recipient)
+}
 
 // Generate fills r with a new encryption key for the backups signed by signer. code is the key
 // derived from the recovery code.
@@ -37,18 +39,18 @@ func (r *Recovery) Generate(ctx context.Context, signer ed25519.PublicKey, code 
 	if err != nil {
 		return err
 	}
-	plain, err := json.Marshal(vault{Identity: identity.String(), Signer: signer})
+	plain, err := json.Marshal(recoveryKeys{Identity: identity.String(), Signer: signer})
 	if err != nil {
 		return err
 	}
 	defer clear(plain)
 	r.Recipient, r.Code = identity.Recipient().String(), code.ID()
-	r.Wrapped, err = code.Wrap(ctx, plain, vaultPlace(r.Recipient))
+	r.Wrapped, err = code.Wrap(ctx, plain, recoveryKeysAAD(r.Recipient))
 	return err
 }
 
 // openAny unwraps the keys with whichever of the codes matches.
-func (r *Recovery) openAny(codes []seal.Secret) (v vault, err error) {
+func (r *Recovery) openAny(codes []seal.Secret) (v recoveryKeys, err error) {
 	for _, code := range codes {
 		if v, err = r.open(code); !errors.Is(err, ErrWrongCode) {
 			return v, err
@@ -61,8 +63,8 @@ func (r *Recovery) openAny(codes []seal.Secret) (v vault, err error) {
 }
 
 // open unwraps the keys with code.
-func (r *Recovery) open(code seal.Secret) (vault, error) {
-	var v vault
+func (r *Recovery) open(code seal.Secret) (recoveryKeys, error) {
+	var v recoveryKeys
 	kek, err := seal.RecoveryKEK(code)
 	if err != nil {
 		return v, fault.New(fault.Invalid, err.Error())
@@ -70,13 +72,13 @@ func (r *Recovery) open(code seal.Secret) (vault, error) {
 	if kek.ID() != r.Code {
 		return v, ErrWrongCode.WithHint("the backup is encrypted for recovery code %s, but the given code is %s. Use the matching code: each cluster has its own, and backups taken before a code was replaced need the previous code", r.Code, kek.ID())
 	}
-	plain, err := kek.Unwrap(context.Background(), r.Wrapped, vaultPlace(r.Recipient))
+	plain, err := kek.Unwrap(context.Background(), r.Wrapped, recoveryKeysAAD(r.Recipient))
 	if err != nil {
-		return v, ErrDamaged.WithHint("cannot decrypt the key in the header: %v", err)
+		return v, ErrCorrupt.WithHint("cannot decrypt the key in the header: %v", err)
 	}
 	defer clear(plain)
 	if err := json.Unmarshal(plain, &v); err != nil || len(v.Signer) != ed25519.PublicKeySize {
-		return v, ErrDamaged.WithHint("the key in the header is malformed")
+		return v, ErrCorrupt.WithHint("the key in the header is malformed")
 	}
 	return v, nil
 }
@@ -110,7 +112,7 @@ var (
 	ErrNoRecovery = fault.New(fault.Conflict, "cannot back up: no recovery code or recipient is configured").
 			WithHint("create a recovery code once with: holdfast backup recovery create. Alternatively, pass --recipient age1…")
 	ErrWrongCode = fault.New(fault.Denied, "the recovery code does not open this backup")
-	ErrDamaged   = fault.New(fault.Corrupt, "the backup is corrupt")
+	ErrCorrupt   = fault.New(fault.Corrupt, "the backup is corrupt")
 	errForeign   = fault.New(fault.Denied, "the backup was not made by this cluster")
 	ErrNoBackup  = fault.New(fault.Invalid, "the file is not a Holdfast backup")
 )
@@ -125,7 +127,7 @@ func (r *Recovery) Opener(code seal.Secret) (func(sealed []byte) ([]byte, error)
 	}
 	id, err := age.ParseHybridIdentity(v.Identity)
 	if err != nil {
-		return nil, ErrDamaged.WithHint("the key in the header is malformed")
+		return nil, ErrCorrupt.WithHint("the key in the header is malformed")
 	}
 	return (&Reader{identity: id}).Decrypt, nil
 }

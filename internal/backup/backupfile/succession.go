@@ -14,19 +14,19 @@ type successor struct {
 	Signature []byte            `json:"signature"` // made by the previous key
 }
 
-// mostSuccessors limits the size of a header and the work needed to verify it.
-const mostSuccessors = 8
+// maxSuccessors limits the size of a header and the work needed to verify it.
+const maxSuccessors = 8
 
 func successorText(next ed25519.PublicKey) []byte {
 	return append([]byte("holdfast.dev/backup-signer@v1\x00"), next...)
 }
 
 // Add returns the succession that results from rotating the current key to next.
-func (s Succession) Add(present ed25519.PrivateKey, next ed25519.PublicKey) Succession {
-	return append(slices.Clone(s), successor{next, ed25519.Sign(present, successorText(next))}).newest()
+func (s Succession) Add(current ed25519.PrivateKey, next ed25519.PublicKey) Succession {
+	return append(slices.Clone(s), successor{next, ed25519.Sign(current, successorText(next))}).newest()
 }
 
-func (s Succession) newest() Succession { return s[max(0, len(s)-mostSuccessors):] }
+func (s Succession) newest() Succession { return s[max(0, len(s)-maxSuccessors):] }
 
 // last returns the newest signing key that can be verified starting from known.
 func (s Succession) last(known ed25519.PublicKey) ed25519.PublicKey {

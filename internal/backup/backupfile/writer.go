@@ -55,10 +55,10 @@ func NewWriter(w io.Writer, o Options) (*Writer, error) {
 		if err != nil {
 			return nil, err
 		}
-		recipients = append(recipients, anyKind{r})
+		recipients = append(recipients, mixedRecipient{r})
 	}
 	for _, r := range o.Recipients {
-		recipients = append(recipients, anyKind{r})
+		recipients = append(recipients, mixedRecipient{r})
 	}
 	out := &Writer{digest: sha512.New(), signer: o.Signer}
 	if out.sealed, err = age.Encrypt(w, recipients...); err != nil {
@@ -81,9 +81,9 @@ func NewWriter(w io.Writer, o Options) (*Writer, error) {
 // windowBytes is the zstd window size, which bounds the memory needed for decompression.
 const windowBytes = 4 << 20
 
-// anyKind allows classic and post-quantum age recipients to be mixed in one file. An admin who
-// configures a classic recipient has accepted its weaker guarantees.
-type anyKind struct{ age.Recipient }
+// mixedRecipient allows classic and post-quantum age recipients to be mixed in one file. An admin
+// who configures a classic recipient has accepted its weaker guarantees.
+type mixedRecipient struct{ age.Recipient }
 
 // Write implements io.Writer.
 func (w *Writer) Write(p []byte) (int, error) { return w.body.Write(p) }

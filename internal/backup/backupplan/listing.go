@@ -168,7 +168,7 @@ func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []List
 		case r.err == nil && r.info.Kind == backupfile.KindState:
 			manual = append(manual, listed(r.Name, r.Bytes, &r.info))
 		case r.err == nil:
-		case strings.HasSuffix(r.Name, ".backup") || r.Bytes > 0 && errors.Is(r.err, backupfile.ErrDamaged):
+		case strings.HasSuffix(r.Name, ".backup") || r.Bytes > 0 && errors.Is(r.err, backupfile.ErrCorrupt):
 			unusable = append(unusable, UnusableFile{r.Name, Reason(r.err)})
 		}
 	}

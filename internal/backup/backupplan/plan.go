@@ -53,7 +53,7 @@ func (f *File) Full() bool { return f.Kind == backupfile.KindState }
 // Matches returns an error unless the header i is consistent with the file's name.
 func (f *File) Matches(i backupfile.Info) error {
 	if i.Kind != f.Kind || i.Cluster != f.Cluster || i.Index != f.Index || i.From != f.From || i.History != f.History || !i.Time.Equal(f.Time) {
-		return backupfile.ErrDamaged.WithHint("the header does not match the file name")
+		return backupfile.ErrCorrupt.WithHint("the header does not match the file name")
 	}
 	return nil
 }
@@ -128,9 +128,9 @@ func New(list []blobstore.Object, written ...blobstore.Object) *Plan {
 func sizeProblem(size int64, want uint64) error {
 	switch {
 	case size == 0:
-		return backupfile.ErrDamaged.WithHint("the file is empty")
+		return backupfile.ErrCorrupt.WithHint("the file is empty")
 	case want != 0 && uint64(size) != want:
-		return backupfile.ErrDamaged.WithHint("the file has %d bytes instead of %d", size, want)
+		return backupfile.ErrCorrupt.WithHint("the file has %d bytes instead of %d", size, want)
 	}
 	return nil
 }
@@ -218,7 +218,7 @@ func Unavailable(ctx context.Context, err error) bool {
 }
 
 func corruptOrGone(err error) bool {
-	return errors.Is(err, backupfile.ErrDamaged) || errors.Is(err, backupfile.ErrNoBackup) || errors.Is(err, blobstore.ErrNotThere)
+	return errors.Is(err, backupfile.ErrCorrupt) || errors.Is(err, backupfile.ErrNoBackup) || errors.Is(err, blobstore.ErrNotFound)
 }
 
 // ReadHeader reads the header of a backup file. The result is not authenticated.
@@ -239,8 +239,8 @@ func Reason(err error) string {
 	return err.Error()
 }
 
-// requests is the maximum number of concurrent requests to a destination.
-const requests = 16
+// maxConcurrentRequests is the maximum number of concurrent requests to a destination.
+const maxConcurrentRequests = 16
 
 // parallel calls do concurrently for each item. It starts no new calls after the first error.
 func parallel[T any](items []T, do func(T) error) error {
@@ -258,7 +258,7 @@ func parallel[T any](items []T, do func(T) error) error {
 		item, items = items[0], items[1:]
 		return item, true
 	}
-	for range min(requests, len(items)) {
+	for range min(maxConcurrentRequests, len(items)) {
 		workers.Go(func() {
 			for item, ok := next(nil); ok; {
 				item, ok = next(do(item))

@@ -165,10 +165,10 @@ func (p *Plan) Predecessor(c *Cluster) *Cluster {
 		return nil
 	}
 	signers := c.signers()
-	for _, former := range slices.Backward(p.Clusters) {
-		related := slices.ContainsFunc(former.signers(), func(key string) bool { return slices.Contains(signers, key) })
-		if former != c && (p.Successor(former) == c || related && former.firstRevision() < c.firstRevision()) {
-			return former
+	for _, candidate := range slices.Backward(p.Clusters) {
+		related := slices.ContainsFunc(candidate.signers(), func(key string) bool { return slices.Contains(signers, key) })
+		if candidate != c && (p.Successor(candidate) == c || related && candidate.firstRevision() < c.firstRevision()) {
+			return candidate
 		}
 	}
 	return nil

@@ -21,8 +21,8 @@ import (
 )
 
 var (
-	// ErrNotThere means that the file does not exist.
-	ErrNotThere = fault.New(fault.NotFound, "there is no such file")
+	// ErrNotFound means that the file does not exist.
+	ErrNotFound = fault.New(fault.NotFound, "there is no such file")
 	// ErrExists means that a file was not written because its name is already in use.
 	ErrExists = fault.New(fault.Conflict, "a file of that name already exists")
 	// ErrRefused means that the S3 credentials are invalid or lack a permission.
@@ -79,35 +79,35 @@ func RemoveUnfinished(ctx context.Context, s Store, abandoned func(Object) bool)
 }
 
 // IsURL reports whether a destination is a URL rather than a local path.
-func IsURL(place string) bool { return strings.Contains(place, "://") }
+func IsURL(dest string) bool { return strings.Contains(dest, "://") }
 
 // At returns the store for a destination, which is a directory path or s3://BUCKET/PREFIX. getenv
 // is used to look up the standard AWS environment variables.
-func At(place string, getenv func(string) string) (Store, error) {
-	if !IsURL(place) {
-		return directory{place, &calls{}}, nil
+func At(dest string, getenv func(string) string) (Store, error) {
+	if !IsURL(dest) {
+		return directory{dest, &calls{}}, nil
 	}
-	u, err := url.Parse(place)
+	u, err := url.Parse(dest)
 	if err != nil || u.Scheme != "s3" || u.Host == "" {
-		return nil, ErrDestination.WithHint("%s", suggest(place))
+		return nil, ErrDestination.WithHint("%s", suggest(dest))
 	}
 	return newBucket(u, getenv)
 }
 
 // Split splits the path or URL of a file into the location of its store and the file name.
-func Split(place string) (store, name string) {
+func Split(dest string) (store, name string) {
 	query := ""
-	if IsURL(place) {
-		if i := strings.IndexByte(place, '?'); i >= 0 {
-			place, query = place[:i], place[i:]
+	if IsURL(dest) {
+		if i := strings.IndexByte(dest, '?'); i >= 0 {
+			dest, query = dest[:i], dest[i:]
 		}
 	}
-	i := strings.LastIndexByte(place, '/')
+	i := strings.LastIndexByte(dest, '/')
 	switch {
 	case i < 0:
-		return ".", place
+		return ".", dest
 	case i == 0:
-		return "/", place[1:]
+		return "/", dest[1:]
 	}
-	return place[:i] + query, place[i+1:]
+	return dest[:i] + query, dest[i+1:]
 }

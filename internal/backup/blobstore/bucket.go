@@ -41,15 +41,15 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	q := u.Query()
 	for key := range q {
 		if key != "endpoint" && key != "region" && key != "style" {
-			return nil, badPlace("unknown URL parameter %q; use endpoint, region or style", key)
+			return nil, badDestination("unknown URL parameter %q; use endpoint, region or style", key)
 		}
 	}
 	lookup, ok := lookups[q.Get("style")]
 	if !ok {
-		return nil, badPlace("style must be path (HOST/BUCKET) or virtual (BUCKET.HOST), not %q", q.Get("style"))
+		return nil, badDestination("style must be path (HOST/BUCKET) or virtual (BUCKET.HOST), not %q", q.Get("style"))
 	}
 	if u.Host == "" || u.User != nil {
-		return nil, badPlace("use s3://BUCKET/PREFIX, and provide the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in an AWS profile")
+		return nil, badDestination("use s3://BUCKET/PREFIX, and provide the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in an AWS profile")
 	}
 	p, err := readProfile(getenv)
 	if err != nil {
@@ -59,7 +59,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	endpoint := cmp.Or(endpointOf(q, getenv, p), "https://s3."+region+".amazonaws.com")
 	at, err := url.Parse(endpoint)
 	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || strings.Trim(at.Path, "/") != "" {
-		return nil, badPlace("the endpoint %q must have the form https://HOST:PORT", endpoint)
+		return nil, badDestination("the endpoint %q must have the form https://HOST:PORT", endpoint)
 	}
 	creds, err := findCredentials(getenv, p)
 	if err != nil {
@@ -72,7 +72,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	transport.MaxIdleConnsPerHost = 64 // a restore reads many files in parallel
 	client, err := minio.NewCore(at.Host, &minio.Options{Creds: creds, Secure: at.Scheme == "https", Region: region, Transport: transport, BucketLookup: lookup})
 	if err != nil {
-		return nil, badPlace("%v", err)
+		return nil, badDestination("%v", err)
 	}
 	prefix := strings.Trim(u.Path, "/")
 	if prefix != "" {
@@ -81,7 +81,9 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	return &bucket{client: client, name: u.Host, prefix: prefix, partBytes: partBytes}, nil
 }
 
-func badPlace(format string, args ...any) error { return ErrDestination.WithHint(format, args...) }
+func badDestination(format string, args ...any) error {
+	return ErrDestination.WithHint(format, args...)
+}
 
 func newTransport(getenv func(string) string, p profile) (*http.Transport, error) {
 	t, err := minio.DefaultTransport(true)
@@ -105,13 +107,13 @@ func (b *bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, b.explain(err, name)
 	}
-	return &download{body: body, left: info.Size}, nil
+	return &download{body: body, remaining: info.Size}, nil
 }
 
 // download wraps the body of a GET response.
 type download struct {
-	body io.ReadCloser
-	left int64 // bytes remaining; negative if unknown
+	body      io.ReadCloser
+	remaining int64 // bytes remaining; negative if unknown
 }
 
 // These errors tell callers that the failure is not caused by the file.
@@ -123,7 +125,7 @@ var (
 // Read implements io.Reader.
 func (d *download) Read(p []byte) (int, error) {
 	n, err := d.body.Read(p)
-	d.left -= int64(n)
+	d.remaining -= int64(n)
 	switch {
 	case err == nil || err == io.EOF: //nolint:errorlint // io.Reader's contract
 	case errors.Is(err, io.ErrUnexpectedEOF): // a caller would mistake this for a truncated file
@@ -135,12 +137,12 @@ func (d *download) Read(p []byte) (int, error) {
 }
 
 // unread returns how many bytes are left, or a negative number if that is unknown.
-func (d *download) unread() int64 { return d.left }
+func (d *download) unread() int64 { return d.remaining }
 
 // Close implements io.Closer. It drains a short remainder of the body, which is cheaper than
 // opening a new connection.
 func (d *download) Close() error {
-	if 0 <= d.left && d.left <= 64<<10 {
+	if 0 <= d.remaining && d.remaining <= 64<<10 {
 		_, _ = io.Copy(io.Discard, d.body) // after an error the connection is not reused
 	}
 	return d.body.Close()
@@ -211,7 +213,7 @@ func (b *bucket) explain(err error, name string) error {
 	where := b.url(name)
 	switch r.Code {
 	case "NoSuchKey":
-		return ErrNotThere.WithHint("%s", where)
+		return ErrNotFound.WithHint("%s", where)
 	case "NoSuchBucket":
 		return fault.New(fault.NotFound, "the S3 bucket does not exist").WithHint("create the bucket %s first", b.name)
 	case "ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired":

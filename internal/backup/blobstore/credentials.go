@@ -146,12 +146,12 @@ func (s Settings) WithoutKeys() Settings {
 // Pinned returns s with the endpoint fixed to the value that it has for the destination under
 // getenv. This prevents a later change to a member's environment from sending the stored key to
 // another endpoint.
-func (s Settings) Pinned(place string, getenv func(string) string) Settings {
-	if _, q := bucketOf(place); !s.HasKeys() || s.has(endpointGroup) || q.Get("endpoint") != "" {
+func (s Settings) Pinned(dest string, getenv func(string) string) Settings {
+	if _, q := bucketOf(dest); !s.HasKeys() || s.has(endpointGroup) || q.Get("endpoint") != "" {
 		return s
 	}
 	out := maps.Clone(s)
-	if endpoint := s.Endpoint(place, getenv); endpoint != "" {
+	if endpoint := s.Endpoint(dest, getenv); endpoint != "" {
 		out[s3Endpoint] = endpoint
 	} else {
 		out[amazonEndpoint] = "true"
@@ -161,27 +161,27 @@ func (s Settings) Pinned(place string, getenv func(string) string) Settings {
 
 // Endpoint returns the endpoint of a destination without consulting profiles. Empty means Amazon
 // S3.
-func (s Settings) Endpoint(place string, getenv func(string) string) string {
-	_, q := bucketOf(place)
+func (s Settings) Endpoint(dest string, getenv func(string) string) string {
+	_, q := bucketOf(dest)
 	return strings.ToLower(strings.TrimRight(endpointOf(q, s.Over(getenv), profile{}), "/"))
 }
 
 // Resolve returns the destination URL with the endpoint and region of s added to its query, unless
 // the query already sets them. The result identifies the same destination in any environment.
-func (s Settings) Resolve(place string) string {
-	_, q := bucketOf(place)
+func (s Settings) Resolve(dest string) string {
+	_, q := bucketOf(dest)
 	summary := s.Summary()
 	for _, p := range [][2]string{{"endpoint", summary.Endpoint}, {"region", summary.Region}} {
 		if q == nil || q.Has(p[0]) || p[1] == "" {
 			continue
 		}
 		separator := "?"
-		if strings.Contains(place, "?") {
+		if strings.Contains(dest, "?") {
 			separator = "&"
 		}
-		place += separator + p[0] + "=" + strings.NewReplacer("%3A", ":", "%2F", "/").Replace(url.QueryEscape(p[1]))
+		dest += separator + p[0] + "=" + strings.NewReplacer("%3A", ":", "%2F", "/").Replace(url.QueryEscape(p[1]))
 	}
-	return place
+	return dest
 }
 
 // ErrOtherEndpoint means that a stored access key would be sent to an endpoint that it was not
@@ -251,8 +251,8 @@ func (s Settings) SameKeys(other Settings) bool {
 }
 
 // bucketOf returns the bucket and query of an S3 URL, or zero values for any other destination.
-func bucketOf(place string) (string, url.Values) {
-	u, err := url.Parse(place)
+func bucketOf(dest string) (string, url.Values) {
+	u, err := url.Parse(dest)
 	if err != nil || u.Scheme != "s3" {
 		return "", nil
 	}

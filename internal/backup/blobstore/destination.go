@@ -44,7 +44,7 @@ func CheckDestination(text string) error {
 // suggest returns a hint on how to correct text, or "" if text is valid.
 func suggest(text string) string {
 	const forms = "specify a local path or s3://BUCKET/PREFIX"
-	meant := func(place string) string { return "did you mean " + Quote(place) + "?" }
+	meant := func(dest string) string { return "did you mean " + Quote(dest) + "?" }
 	u, err := url.Parse(text)
 	switch {
 	case strings.TrimSpace(text) == "":
@@ -57,8 +57,8 @@ func suggest(text string) string {
 		return "the shell did not expand ~; use the full path"
 	}
 	if m := s3Like.FindStringSubmatch(text); m != nil {
-		if place := "s3://" + m[1]; place != text && m[1] != "" {
-			return meant(place)
+		if dest := "s3://" + m[1]; dest != text && m[1] != "" {
+			return meant(dest)
 		}
 		return fmt.Sprintf("%q does not have the form s3://BUCKET/PREFIX", text)
 	}
@@ -66,11 +66,11 @@ func suggest(text string) string {
 		return "Google Cloud Storage is supported through its S3 API with an HMAC key; " + meant("s3://"+m[1]+"?endpoint=https://storage.googleapis.com")
 	}
 	if m := amazonHost.FindStringSubmatch(text); m != nil && m[1]+m[3] != "" {
-		place := "s3://" + strings.Trim(m[1]+"/"+m[3], "/")
+		dest := "s3://" + strings.Trim(m[1]+"/"+m[3], "/")
 		if m[2] != "" {
-			place += "?region=" + m[2]
+			dest += "?region=" + m[2]
 		}
-		return meant(place)
+		return meant(dest)
 	}
 	switch {
 	case err == nil && u.Scheme == "file" && u.Path != "":
@@ -92,11 +92,11 @@ func Quote(text string) string {
 }
 
 // Join is the inverse of Split.
-func Join(place, name string) string {
-	if !IsURL(place) {
-		return filepath.Join(place, name)
+func Join(dest, name string) string {
+	if !IsURL(dest) {
+		return filepath.Join(dest, name)
 	}
-	head, query, hasQuery := strings.Cut(place, "?")
+	head, query, hasQuery := strings.Cut(dest, "?")
 	file := strings.TrimSuffix(head, "/") + "/" + name
 	if hasQuery {
 		file += "?" + query

@@ -19,9 +19,9 @@ var ErrNoAnswer = fault.New(fault.Unavailable, "the backup destination is not re
 // block forever and cannot be interrupted, even by a signal. Each call therefore runs in its own
 // goroutine, and the caller abandons it when the context is done.
 type calls struct {
-	mu   sync.Mutex
-	left int       // number of abandoned calls that have not returned
-	last time.Time // when a call was last abandoned
+	mu            sync.Mutex
+	abandoned     int       // number of abandoned calls that have not returned
+	lastAbandoned time.Time // when a call was last abandoned
 }
 
 // Each blocked call occupies a thread. New calls are therefore rejected for a period that grows
@@ -34,27 +34,27 @@ const (
 func (c *calls) begin() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.left == 0 {
+	if c.abandoned == 0 {
 		return nil
 	}
-	pause := wait.Backoff{First: firstPause, Limit: longestPause}.Delay(c.left)
-	if time.Since(c.last) > pause {
+	pause := wait.Backoff{First: firstPause, Limit: longestPause}.Delay(c.abandoned)
+	if time.Since(c.lastAbandoned) > pause {
 		return nil
 	}
-	return ErrNoAnswer.WithHint("%d file system calls have not returned; check that the file server is reachable", c.left)
+	return ErrNoAnswer.WithHint("%d file system calls have not returned; check that the file server is reachable", c.abandoned)
 }
 
-// leave counts a call as abandoned until it returns, and then calls after.
-func (c *calls) leave(returned <-chan struct{}, after func()) {
+// abandon counts a call as abandoned until it returns, and then calls after.
+func (c *calls) abandon(returned <-chan struct{}, after func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.left, c.last = c.left+1, time.Now()
+	c.abandoned, c.lastAbandoned = c.abandoned+1, time.Now()
 	go func() {
 		<-returned
 		after()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.left--
+		c.abandoned--
 	}()
 }
 
@@ -81,7 +81,7 @@ func run[T any](ctx context.Context, c *calls, f func() (T, error), drop func(T)
 	case <-returned:
 		return out, err
 	case <-ctx.Done():
-		c.leave(returned, func() {
+		c.abandon(returned, func() {
 			if err == nil {
 				drop(out)
 			}
@@ -96,20 +96,20 @@ type nothing struct{}
 
 func dropNothing(nothing) {}
 
-// loan wraps a reader so that its owner can revoke access once the call that reads from it has been
-// abandoned.
-type loan struct{ from atomic.Pointer[io.Reader] }
+// revocableReader wraps a reader so that its owner can revoke access once the call that reads from
+// it has been abandoned.
+type revocableReader struct{ from atomic.Pointer[io.Reader] }
 
-func lend(r io.Reader) *loan {
-	l := &loan{}
+func newRevocableReader(r io.Reader) *revocableReader {
+	l := &revocableReader{}
 	l.from.Store(&r)
 	return l
 }
 
-func (l *loan) end() { l.from.Store(nil) }
+func (l *revocableReader) revoke() { l.from.Store(nil) }
 
 // Read implements io.Reader.
-func (l *loan) Read(p []byte) (int, error) {
+func (l *revocableReader) Read(p []byte) (int, error) {
 	r := l.from.Load()
 	if r == nil {
 		return 0, context.Canceled
@@ -121,42 +121,42 @@ func (l *loan) Read(p []byte) (int, error) {
 // their header is needed.
 const firstChunk, largestChunk = 16 << 10, 256 << 10
 
-// opened is an open file whose reads can be abandoned when the context is done.
-type opened struct {
-	ctx   context.Context //nolint:containedctx // context of the Open call
-	calls *calls
-	file  *os.File
-	buf   []byte // an abandoned call may still write to buf, so no reads follow one
-	have  []byte // unconsumed data from the last read
-	err   error
+// fileReader is an open file whose reads can be abandoned when the context is done.
+type fileReader struct {
+	ctx     context.Context //nolint:containedctx // context of the Open call
+	calls   *calls
+	file    *os.File
+	buf     []byte // an abandoned call may still write to buf, so no reads follow one
+	pending []byte // unconsumed data from the last read
+	err     error
 
 	filled bool // the last call filled buf
 }
 
 // Read implements io.Reader.
-func (o *opened) Read(p []byte) (int, error) {
-	if len(o.have) == 0 && o.err == nil {
+func (o *fileReader) Read(p []byte) (int, error) {
+	if len(o.pending) == 0 && o.err == nil {
 		if o.buf == nil {
 			o.buf = make([]byte, firstChunk)
 		} else if o.filled && len(o.buf) < largestChunk {
 			o.buf = make([]byte, largestChunk)
 		}
-		o.have, o.err = run(o.ctx, o.calls, func() ([]byte, error) {
+		o.pending, o.err = run(o.ctx, o.calls, func() ([]byte, error) {
 			n, err := o.file.Read(o.buf)
 			return o.buf[:n], err
 		}, func([]byte) {})
-		o.filled = len(o.have) == len(o.buf)
+		o.filled = len(o.pending) == len(o.buf)
 	}
-	if len(o.have) == 0 {
+	if len(o.pending) == 0 {
 		return 0, o.err
 	}
-	n := copy(p, o.have)
-	o.have = o.have[n:]
+	n := copy(p, o.pending)
+	o.pending = o.pending[n:]
 	return n, nil
 }
 
 // unread returns how many bytes are left, or a negative number if that is unknown.
-func (o *opened) unread() int64 {
+func (o *fileReader) unread() int64 {
 	n, err := run(o.ctx, o.calls, func() (int64, error) {
 		info, err := o.file.Stat()
 		if err != nil {
@@ -168,11 +168,11 @@ func (o *opened) unread() int64 {
 	if err != nil {
 		return -1
 	}
-	return n + int64(len(o.have))
+	return n + int64(len(o.pending))
 }
 
 // Close implements io.Closer.
-func (o *opened) Close() error {
+func (o *fileReader) Close() error {
 	_, err := run(o.ctx, o.calls, func() (nothing, error) { return nothing{}, o.file.Close() }, dropNothing)
 	return err
 }

@@ -51,17 +51,17 @@ func TestPlaceThatHangs(t *testing.T) {
 // TestPause: a place that never answers does not take a thread a second.
 func TestPause(t *testing.T) {
 	t.Parallel()
-	c := &calls{left: 1, last: time.Now().Add(-11 * time.Second)}
+	c := &calls{abandoned: 1, lastAbandoned: time.Now().Add(-11 * time.Second)}
 	if err := c.begin(); err != nil {
 		t.Errorf("after 11 s: %v", err)
 	}
-	if c.left = 2; c.begin() == nil {
+	if c.abandoned = 2; c.begin() == nil {
 		t.Error("with two calls the pause is no longer")
 	}
-	if c.left, c.last = 1000, time.Now().Add(-59*time.Minute); c.begin() == nil {
+	if c.abandoned, c.lastAbandoned = 1000, time.Now().Add(-59*time.Minute); c.begin() == nil {
 		t.Error("a thousand calls, and another one within an hour")
 	}
-	if c.last = time.Now().Add(-61 * time.Minute); c.begin() != nil {
+	if c.lastAbandoned = time.Now().Add(-61 * time.Minute); c.begin() != nil {
 		t.Error("never again")
 	}
 }

@@ -25,8 +25,8 @@ func Stat(ctx context.Context, path string) (fs.FileInfo, error) {
 	return run(ctx, &calls{}, func() (fs.FileInfo, error) { return os.Stat(path) }, func(fs.FileInfo) {})
 }
 
-// partial is the suffix of a file that is being written: .NAME.RANDOM.holdfast-part.
-const partial = ".holdfast-part"
+// partialSuffix is the suffix of a file that is being written: .NAME.RANDOM.holdfast-part.
+const partialSuffix = ".holdfast-part"
 
 // cleanupWait is how long a canceled Put waits for its temporary file to be removed. The wait is
 // needed because a command exits as soon as Put returns.
@@ -34,12 +34,12 @@ const cleanupWait = time.Second
 
 // Put implements Store.
 func (d directory) Put(ctx context.Context, name string, content io.Reader) error {
-	lent := lend(content)
-	defer lent.end()
-	patient, giveUp := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer giveUp(nil)
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(cleanupWait, func() { giveUp(context.Cause(ctx)) }) })()
-	_, err := call(patient, d.calls, func() (nothing, error) { return nothing{}, d.put(ctx, name, lent) }, dropNothing)
+	lent := newRevocableReader(content)
+	defer lent.revoke()
+	graceCtx, cancelGrace := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer cancelGrace(nil)
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(cleanupWait, func() { cancelGrace(context.Cause(ctx)) }) })()
+	_, err := call(graceCtx, d.calls, func() (nothing, error) { return nothing{}, d.put(ctx, name, lent) }, dropNothing)
 	return err
 }
 
@@ -51,7 +51,7 @@ func (d directory) put(ctx context.Context, name string, content io.Reader) (err
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(d.path, "."+name+".*"+partial) // mode 0600
+	f, err := os.CreateTemp(d.path, "."+name+".*"+partialSuffix) // mode 0600
 	if err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (d directory) put(ctx context.Context, name string, content io.Reader) (err
 			err = errors.Join(err, left)
 		}
 	}()
-	_, err = io.Copy(f, bound{ctx, content})
+	_, err = io.Copy(f, contextReader{ctx, content})
 	faultinject.KillBefore("the sync of " + name)
 	if err == nil {
 		err = f.Sync()
@@ -98,12 +98,12 @@ func (d directory) Open(ctx context.Context, name string) (io.ReadCloser, error)
 	path := filepath.Join(d.path, name)
 	f, err := call(ctx, d.calls, func() (*os.File, error) { return os.Open(path) }, func(f *os.File) { _ = f.Close() })
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, ErrNotThere.WithHint("%s", path)
+		return nil, ErrNotFound.WithHint("%s", path)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &opened{ctx: ctx, calls: d.calls, file: f}, nil
+	return &fileReader{ctx: ctx, calls: d.calls, file: f}, nil
 }
 
 // List implements Store.
@@ -111,7 +111,7 @@ func (d directory) List(ctx context.Context) ([]Object, error) { return d.listAf
 
 func (d directory) listAfter(ctx context.Context, prefix, after string) ([]Object, error) {
 	return d.list(ctx, func(name string) bool {
-		return name > after && strings.HasPrefix(name, prefix) && !strings.HasSuffix(name, partial)
+		return name > after && strings.HasPrefix(name, prefix) && !strings.HasSuffix(name, partialSuffix)
 	})
 }
 
@@ -142,11 +142,11 @@ func (d directory) list(ctx context.Context, want func(name string) bool) ([]Obj
 }
 
 func (d directory) removeUnfinished(ctx context.Context, abandoned func(Object) bool) (int, error) {
-	files, err := d.list(ctx, func(name string) bool { return name[0] == '.' && strings.HasSuffix(name, partial) })
+	files, err := d.list(ctx, func(name string) bool { return name[0] == '.' && strings.HasSuffix(name, partialSuffix) })
 	removed := 0
 	for _, f := range files {
 		temporary := f.Name
-		f.Name = strings.TrimSuffix(temporary[1:], partial)
+		f.Name = strings.TrimSuffix(temporary[1:], partialSuffix)
 		f.Name = strings.TrimSuffix(f.Name, filepath.Ext(f.Name)) // strip the random part
 		if !abandoned(f) {
 			continue
@@ -172,14 +172,14 @@ func (d directory) Remove(ctx context.Context, name string) error {
 	return err
 }
 
-// bound is a reader that fails once its context is done.
-type bound struct {
+// contextReader is a reader that fails once its context is done.
+type contextReader struct {
 	ctx context.Context //nolint:containedctx // scoped to one call
 	io.Reader
 }
 
 // Read implements io.Reader.
-func (b bound) Read(p []byte) (int, error) {
+func (b contextReader) Read(p []byte) (int, error) {
 	if err := context.Cause(b.ctx); err != nil {
 		return 0, err
 	}

@@ -27,7 +27,7 @@ func TestLeftovers(t *testing.T) {
 	if err := store.Put(t.Context(), "b", strings.NewReader("whole")); err != nil {
 		t.Fatal(err)
 	}
-	for _, name := range []string{".ours.state.1" + partial, ".theirs.state.2" + partial, ".foreign.part"} {
+	for _, name := range []string{".ours.state.1" + partialSuffix, ".theirs.state.2" + partialSuffix, ".foreign.part"} {
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -40,7 +40,7 @@ func TestLeftovers(t *testing.T) {
 		t.Errorf("RemoveUnfinished = %d, %v; want 1", n, err)
 	}
 	left, err := os.ReadDir(dir)
-	if err != nil || len(left) != 3 || left[1].Name() != ".theirs.state.2"+partial {
+	if err != nil || len(left) != 3 || left[1].Name() != ".theirs.state.2"+partialSuffix {
 		t.Errorf("%v, %v", left, err)
 	}
 }

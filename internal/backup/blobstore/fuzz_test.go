@@ -8,26 +8,26 @@ import (
 
 // FuzzAt: what an admin names is a directory, a bucket, or refused, and the names of files come out of places as they went in.
 func FuzzAt(f *testing.F) {
-	for _, place := range []string{
+	for _, dest := range []string{
 		"backups", "/mnt/backups/x", "s3://backups/x?endpoint=http://127.0.0.1:9000&region=eu", "s3://backups", "s3://user@backups/x", "s3://b/x?endpoint=ftp://h",
 		"s3://b/x?acl=public", "http://backups", "s3://%", "s3://b/x?endpoint=%zz",
 	} {
-		f.Add(place)
+		f.Add(dest)
 	}
 	env := map[string]string{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
-	f.Fuzz(func(t *testing.T, place string) {
-		store, err := At(place, func(name string) string { return env[name] })
+	f.Fuzz(func(t *testing.T, dest string) {
+		store, err := At(dest, func(name string) string { return env[name] })
 		if (store == nil) != (err != nil) {
 			t.Fatalf("%v, %v", store, err)
 		}
-		if _, local := store.(directory); err == nil && local == IsURL(place) {
-			t.Errorf("%T for %q", store, place)
+		if _, local := store.(directory); err == nil && local == IsURL(dest) {
+			t.Errorf("%T for %q", store, dest)
 		}
-		if strings.ContainsAny(place, "?") {
+		if strings.ContainsAny(dest, "?") {
 			return
 		}
-		if in, name := Split(strings.TrimSuffix(place, "/") + "/file"); name != "file" || !strings.HasPrefix(place+"/", in) {
-			t.Errorf("%q is %q in %q", place, name, in)
+		if in, name := Split(strings.TrimSuffix(dest, "/") + "/file"); name != "file" || !strings.HasPrefix(dest+"/", in) {
+			t.Errorf("%q is %q in %q", dest, name, in)
 		}
 	})
 }

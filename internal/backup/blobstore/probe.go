@@ -55,10 +55,10 @@ const probeContent = "Holdfast wrote this file to test a backup destination. It 
 // deleted.
 func Probe(ctx context.Context, s Store, name string) (*Report, error) {
 	if err := s.Put(ctx, name, strings.NewReader(probeContent)); err != nil {
-		return nil, needs(err, "s3:PutObject")
+		return nil, withPermissionHint(err, "s3:PutObject")
 	}
 	r := &Report{Delete: Allowed}
-	err := needs(Confirm(ctx, s, name, []byte(probeContent), int64(len(probeContent))), "s3:GetObject")
+	err := withPermissionHint(Confirm(ctx, s, name, []byte(probeContent), int64(len(probeContent))), "s3:GetObject")
 	if b, ok := s.(*bucket); ok && err == nil {
 		r.S3, err = b.probe(ctx, name)
 	} else if err == nil {
@@ -75,8 +75,8 @@ func Probe(ctx context.Context, s Store, name string) (*Report, error) {
 	return r, nil
 }
 
-// needs adds the name of the required permission to the hint of an ErrRefused error.
-func needs(err error, permission string) error {
+// withPermissionHint adds the name of the required permission to the hint of an ErrRefused error.
+func withPermissionHint(err error, permission string) error {
 	if errors.Is(err, ErrRefused) {
 		return ErrRefused.WithHint("%s (this step needs %s)", fault.From(err).Hint, permission)
 	}
@@ -86,11 +86,11 @@ func needs(err error, permission string) error {
 func (b *bucket) probe(ctx context.Context, name string) (*BucketReport, error) {
 	key := b.prefix + name
 	if err := b.probeListing(ctx, key); err != nil {
-		return nil, needs(err, "s3:ListBucket")
+		return nil, withPermissionHint(err, "s3:ListBucket")
 	}
 	info, err := b.client.StatObject(ctx, b.name, key, minio.StatObjectOptions{})
 	if err != nil {
-		return nil, needs(b.explain(err, name), "s3:GetObject")
+		return nil, withPermissionHint(b.explain(err, name), "s3:GetObject")
 	}
 	r := &BucketReport{Versioning: info.VersionID != "" && info.VersionID != "null"}
 	if mode := info.Metadata.Get("X-Amz-Object-Lock-Mode"); minio.RetentionMode(mode).IsValid() {
@@ -111,7 +111,7 @@ func (b *bucket) probe(ctx context.Context, name string) (*BucketReport, error) 
 	key += "-parts" // a retention lock may refuse an upload to an existing key
 	id, err := b.client.NewMultipartUpload(ctx, b.name, key, minio.PutObjectOptions{})
 	if err != nil {
-		return nil, needs(b.explain(err, name), "s3:PutObject for multipart uploads")
+		return nil, withPermissionHint(b.explain(err, name), "s3:PutObject for multipart uploads")
 	}
 	_, err = b.client.ListMultipartUploads(ctx, b.name, key, "", "", "", 1)
 	if aborting := b.client.AbortMultipartUpload(ctx, b.name, key, id); err == nil {

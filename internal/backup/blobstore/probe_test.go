@@ -67,7 +67,7 @@ func TestConfirm(t *testing.T) {
 			name, head string
 			size       int64
 			want       error
-		}{{"file", "con", 7, nil}, {"file", "con", 8, ErrDiffers}, {"file", "bon", 7, ErrDiffers}, {"other", "con", 7, ErrNotThere}} {
+		}{{"file", "con", 7, nil}, {"file", "con", 8, ErrDiffers}, {"file", "bon", 7, ErrDiffers}, {"other", "con", 7, ErrNotFound}} {
 			if err := Confirm(t.Context(), store, c.name, []byte(c.head), c.size); !errors.Is(err, c.want) {
 				t.Errorf("%T, %+v: %v", store, c, err)
 			}

@@ -35,7 +35,7 @@ func linkAndRemove(from, to string) error {
 // reserveAndRename works on file systems without hard links, such as many FUSE mounts. An
 // exclusively created lock file keeps other writers out between the check and the rename.
 func reserveAndRename(from, to string) error {
-	reservation := filepath.Join(filepath.Dir(to), "."+filepath.Base(to)+".reserved"+partial)
+	reservation := filepath.Join(filepath.Dir(to), "."+filepath.Base(to)+".reserved"+partialSuffix)
 	f, err := os.OpenFile(reservation, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err

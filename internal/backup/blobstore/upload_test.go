@@ -150,7 +150,7 @@ func TestOpenAndListAfter(t *testing.T) {
 		for _, name := range []string{"c", "a", "b"} {
 			mustPut(t, store, name, large)
 		}
-		if _, err := store.Open(t.Context(), "d"); !errors.Is(err, ErrNotThere) {
+		if _, err := store.Open(t.Context(), "d"); !errors.Is(err, ErrNotFound) {
 			t.Errorf("%T: Open of a missing file: %v", store, err)
 		}
 		if list, err := ListAfter(t.Context(), store, "b", "a"); err != nil || len(list) != 1 || list[0].Name != "b" {

@@ -20,11 +20,11 @@ type Options struct {
 	Stdin io.Reader
 	Keys  backupfile.Keys
 
-	Cluster  uint64              // 0 selects the only cluster at the destination
-	History  *backupfile.History // nil selects the history that contains the target
-	Time     time.Time           // target time; zero selects the newest state
-	Revision int64               // target etcd revision; 0 if unset
-	Least    int64               // fail if the restored revision is lower than this
+	Cluster     uint64              // 0 selects the only cluster at the destination
+	History     *backupfile.History // nil selects the history that contains the target
+	Time        time.Time           // target time; zero selects the newest state
+	Revision    int64               // target etcd revision; 0 if unset
+	MinRevision int64               // fail if the restored revision is lower than this
 	// StopAtGap allows restoring the newest state before a gap, even though later files exist.
 	StopAtGap bool
 
@@ -123,7 +123,7 @@ func single(ctx context.Context, o Options) (*Source, error) {
 		return nil, ErrNothing.WithHint("%s has no backups", o.From)
 	}
 	f, err := store.Open(ctx, name)
-	if errors.Is(err, blobstore.ErrNotThere) {
+	if errors.Is(err, blobstore.ErrNotFound) {
 		return nil, ErrNothing.WithHint("%s has no backups", o.From)
 	}
 	if err != nil {
@@ -147,12 +147,12 @@ func (s *Source) Mode(ctx context.Context) (string, error) {
 	}
 	var head bytes.Buffer
 	info, err := backupfile.ReadInfo(io.TeeReader(s.single, &head))
-	s.single = again{io.MultiReader(&head, s.single), s.single}
+	s.single = rewoundFile{io.MultiReader(&head, s.single), s.single}
 	return info.Mode, err
 }
 
-// again is a file whose already consumed beginning is replayed from a buffer.
-type again struct {
+// rewoundFile is a file whose already consumed beginning is replayed from a buffer.
+type rewoundFile struct {
 	io.Reader
 	io.Closer
 }

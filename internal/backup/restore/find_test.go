@@ -68,9 +68,9 @@ func TestLoadFromStandardInput(t *testing.T) {
 	}{
 		"not a backup":         {find([]byte("some text\n"), Options{}), backupfile.ErrNoBackup},
 		"incremental backup":   {find(incremental, Options{}), backupfile.ErrNoBackup},
-		"truncated":            {find(full[:len(full)-1], Options{}), backupfile.ErrDamaged},
+		"truncated":            {find(full[:len(full)-1], Options{}), backupfile.ErrCorrupt},
 		"wrong recovery code":  {find(full, Options{Keys: backupfile.Keys{Code: &otherCode}}), backupfile.ErrWrongCode},
-		"below --min-revision": {find(full, Options{Least: a.revision + 1}), ErrNothing},
+		"below --min-revision": {find(full, Options{MinRevision: a.revision + 1}), ErrNothing},
 	} {
 		if _, err := c.source.Load(t.Context(), memoryEngine(t)); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
@@ -81,7 +81,7 @@ func TestLoadFromStandardInput(t *testing.T) {
 	}
 
 	// Mode consumes the header of the stream, which Load must still be able to read.
-	source := find(full, Options{Least: a.revision})
+	source := find(full, Options{MinRevision: a.revision})
 	if mode, err := source.Mode(t.Context()); mode != "etcd" || err != nil {
 		t.Errorf("Mode returned %q, %v", mode, err)
 	}

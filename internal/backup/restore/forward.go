@@ -120,7 +120,7 @@ func (l *Later) replay(e backupfile.Entry, batch state.Batch, calls []state.Call
 	}
 	next := state.Entry{Index: l.shadow.Applied() + 1, Term: e.Term, Conf: e.Conf}
 	if len(calls) > 0 {
-		if fits, err := l.fits(calls); !fits || err != nil {
+		if fits, err := l.matchesShadow(calls); !fits || err != nil {
 			return false, err
 		}
 		var err error
@@ -133,10 +133,11 @@ func (l *Later) replay(e backupfile.Entry, batch state.Batch, calls []state.Call
 	return err == nil, err
 }
 
-// fits reports whether every row version that the conditions of calls refer to has existed in the
-// shadow. If not, the shadow has diverged from the cluster's history and would reject transactions
-// that actually succeeded. This can happen with files from releases without a history digest.
-func (l *Later) fits(calls []state.Call) (bool, error) {
+// matchesShadow reports whether every row version that the conditions of calls refer to has existed
+// in the shadow. If not, the shadow has diverged from the cluster's history and would reject
+// transactions that actually succeeded. This can happen with files from releases without a history
+// digest.
+func (l *Later) matchesShadow(calls []state.Call) (bool, error) {
 	for _, call := range calls {
 		txn, ok := call.Request.(*state.Txn)
 		if !ok || txn.Space != mvcc.SpaceCA {
@@ -242,7 +243,7 @@ func (l *Later) startFrom(e *storage.Engine) error {
 	for _, kind := range rowKinds {
 		if kind.tracked && err == nil {
 			err = scan(m, kind.span(), func(kv *mvcc.KV) error {
-				l.rows[string(kv.Key)] = present(kv.Value)
+				l.rows[string(kv.Key)] = cloneNonNil(kv.Value)
 				return nil
 			})
 		}
@@ -271,12 +272,12 @@ func (l *Later) compare(m *state.Machine) error {
 		switch kind := kindOf(key); {
 		case kind.merge == nil:
 		case kind.tracked:
-			rows[key] = present(kv.Value)
+			rows[key] = cloneNonNil(kv.Value)
 			found.rows = append(found.rows, change{key, l.rows[key], rows[key]})
 		case kv.ModRevision > l.copied:
 			have, err := readRow(restored, l.restored, key)
 			if err == nil && (have == nil || !bytes.Equal(have, kv.Value)) {
-				found.rows = append(found.rows, change{key: key, after: present(kv.Value)})
+				found.rows = append(found.rows, change{key: key, after: cloneNonNil(kv.Value)})
 			}
 			return err
 		}
@@ -332,7 +333,7 @@ func (l *Later) assumeOp(found *changes, op state.Op) {
 	case op.Put != nil:
 		key := string(op.Put.Key)
 		if kindOf(key).merge != nil {
-			found.rows = append(found.rows, change{key, l.rows[key], present(op.Put.Value)})
+			found.rows = append(found.rows, change{key, l.rows[key], cloneNonNil(op.Put.Value)})
 		}
 	case op.Delete != nil && op.Delete.Span.SingleKey(): // no tracked kind is deleted by range
 		key := string(op.Delete.Span.Start)
@@ -346,8 +347,8 @@ func cloneSpan(s storage.Span) storage.Span {
 	return storage.Span{Start: bytes.Clone(s.Start), End: bytes.Clone(s.End)}
 }
 
-// present returns a copy of value that is non-nil even if value is empty.
-func present(value []byte) []byte { return append([]byte{}, value...) }
+// cloneNonNil returns a copy of value that is non-nil even if value is empty.
+func cloneNonNil(value []byte) []byte { return append([]byte{}, value...) }
 
 // readRow returns the value of a row, or nil if the row does not exist.
 func readRow(space *mvcc.Space, e *storage.Engine, key string) ([]byte, error) {
@@ -355,7 +356,7 @@ func readRow(space *mvcc.Space, e *storage.Engine, key string) ([]byte, error) {
 	if err != nil || len(page.KVs) == 0 {
 		return nil, err
 	}
-	return present(page.KVs[0].Value), nil
+	return cloneNonNil(page.KVs[0].Value), nil
 }
 
 // scan calls each for every row of SpaceCA in span, reading one page at a time.
@@ -373,6 +374,6 @@ func scan(m *state.Machine, span storage.Span, each func(*mvcc.KV) error) error 
 		if !page.More || len(page.KVs) == 0 {
 			return nil
 		}
-		span.Start = append(present(page.KVs[len(page.KVs)-1].Key), 0)
+		span.Start = append(cloneNonNil(page.KVs[len(page.KVs)-1].Key), 0)
 	}
 }

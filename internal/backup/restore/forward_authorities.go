@@ -41,7 +41,7 @@ func (c *carry) reportRotation(name, subject, command string, have, after rotati
 	}
 	if to < from {
 		if have.Phase == pkitypes.Staged && to == from-1 {
-			c.undo("ca-rotation", name, "the rotation of "+subject+" was canceled after the restore point, and is staged again", command+" --cancel")
+			c.reportUndone("ca-rotation", name, "the rotation of "+subject+" was canceled after the restore point, and is staged again", command+" --cancel")
 		}
 		return
 	}
@@ -57,7 +57,7 @@ func (c *carry) reportRotation(name, subject, command string, have, after rotati
 	if to > (from+2)/3*3 {
 		text = subject + " was rotated after the restore point, so the previous keys are trusted again. Hosts that trust only the newer keys, or have certificates signed by them, need new certificates"
 	}
-	c.undo("ca-rotation", name, text, commands...)
+	c.reportUndone("ca-rotation", name, text, commands...)
 }
 
 func (c *carry) clusterCARotation(r change) error {
@@ -71,7 +71,7 @@ func (c *carry) clusterCARotation(r change) error {
 func (c *carry) servicesRotation(r change) error {
 	have, after, err := versions[rotation](c, r)
 	if err == nil && after.Generation > have.Generation {
-		c.undo("ca-rotation", "services", "the services root was rotated after the restore point, so the previous key is in use again", "holdfast rotate ca services")
+		c.reportUndone("ca-rotation", "services", "the services root was rotated after the restore point, so the previous key is in use again", "holdfast rotate ca services")
 	}
 	return err
 }
@@ -82,8 +82,8 @@ func (c *carry) namedCA(r change) error {
 	if r.after == nil || strings.Contains(name, ".") { // a previous or the next generation
 		return nil
 	}
-	if c.have(r.key) == nil {
-		c.undo("ca", name, fmt.Sprintf("the CA %q was created after the restore point and no longer exists; import it from an export or create it again", name))
+	if c.currentValue(r.key) == nil {
+		c.reportUndone("ca", name, fmt.Sprintf("the CA %q was created after the restore point and no longer exists; import it from an export or create it again", name))
 		return nil
 	}
 	type record struct {
@@ -108,7 +108,7 @@ func (c *carry) namedCA(r change) error {
 		return maps.EqualFunc(policy(a), policy(b), func(x, y json.RawMessage) bool { return bytes.Equal(x, y) })
 	}
 	if !same(after, before) && !same(after, have) {
-		c.undo("ca-policy", name, fmt.Sprintf("the policy of the CA %q was changed after the restore point and has been reverted", name), "holdfast ca policy "+name)
+		c.reportUndone("ca-policy", name, fmt.Sprintf("the policy of the CA %q was changed after the restore point and has been reverted", name), "holdfast ca policy "+name)
 	}
 	if after.Ended == nil || before.Ended != nil || have.Ended != nil || !c.revoke(topic{"ended-ca", "disabled CAs"}, name) {
 		return nil
@@ -124,7 +124,7 @@ func (c *carry) namedCA(r change) error {
 	if changed["policy"], err = json.Marshal(have.Policy); err != nil {
 		return err
 	}
-	if next := r.key + ".next"; c.have(next) != nil { // otherwise the staged generation could issue once it is applied
+	if next := r.key + ".next"; c.currentValue(next) != nil { // otherwise the staged generation could issue once it is applied
 		err = c.set(next, changed)
 	}
 	return errors.Join(err, c.set(r.key, changed))
@@ -134,9 +134,9 @@ func (c *carry) namedCA(r change) error {
 func (c *carry) enrollmentSettings(r change) error {
 	protocol, _, _ := strings.Cut(r.key, "/")
 	name := r.key[strings.LastIndex(r.key, "/")+1:]
-	if r.after != nil && r.changed() && !bytes.Equal(r.after, c.have(r.key)) && c.have("authority/"+name) != nil {
+	if r.after != nil && r.changed() && !bytes.Equal(r.after, c.currentValue(r.key)) && c.currentValue("authority/"+name) != nil {
 		text := fmt.Sprintf("the %s settings of the CA %q were changed after the restore point and have been reverted", strings.ToUpper(protocol), name)
-		c.undo(protocol+"-settings", name, text, "holdfast ca "+protocol+" "+name)
+		c.reportUndone(protocol+"-settings", name, text, "holdfast ca "+protocol+" "+name)
 	}
 	return nil
 }

@@ -144,7 +144,7 @@ func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocation
 // merge merges one row using how. A failure is added to the report instead of failing the restore.
 func (c *carry) merge(how func(*carry, change) error, r change) {
 	if err := how(c, r); err != nil {
-		c.undo("unreadable-row", r.key, fmt.Sprintf("the row %q was changed after the restore point and could not be carried over: %v", r.key, err))
+		c.reportUndone("unreadable-row", r.key, fmt.Sprintf("the row %q was changed after the restore point and could not be carried over: %v", r.key, err))
 	}
 }
 
@@ -161,7 +161,7 @@ func (c *carry) writeRows() error {
 			revoked = append(revoked, put)
 		}
 	}
-	for _, put := range authority.StaleLists(revoked) {
+	for _, put := range authority.InvalidateCRLs(revoked) {
 		requests = append(requests, put)
 	}
 	return Commit(c.m, c.who, requests...)
@@ -208,9 +208,9 @@ func RowsOf(m *state.Machine) func(storage.Span) ([]mvcc.KV, error) {
 	}
 }
 
-// have returns the value of a row including the changes merged so far, or nil if the row does not
-// exist.
-func (c *carry) have(key string) []byte {
+// currentValue returns the value of a row including the changes merged so far, or nil if the row
+// does not exist.
+func (c *carry) currentValue(key string) []byte {
 	if value, ok := c.rows[key]; ok {
 		return value
 	}
@@ -229,9 +229,9 @@ func (c *carry) revoke(what topic, name string) bool {
 	return true
 }
 
-// undo reports a later change that is not carried over. It replaces any earlier report with the
-// same kind and name.
-func (c *carry) undo(kind, name, text string, commands ...string) {
+// reportUndone reports a later change that is not carried over. It replaces any earlier report with
+// the same kind and name.
+func (c *carry) reportUndone(kind, name, text string, commands ...string) {
 	c.undone[[2]string{kind, name}] = Undone{kind, name, text, commands}
 }
 
@@ -241,7 +241,7 @@ type fields map[string]json.RawMessage
 // set updates fields of an existing row. A nil value removes the field.
 func (c *carry) set(key string, changed fields) error {
 	var row fields
-	if err := json.Unmarshal(c.have(key), &row); err != nil {
+	if err := json.Unmarshal(c.currentValue(key), &row); err != nil {
 		return err
 	}
 	if row == nil {
@@ -262,7 +262,7 @@ func (c *carry) set(key string, changed fields) error {
 // versions decodes the version of a row merged so far and its later version. A missing version
 // decodes as the zero value.
 func versions[T any](c *carry, r change) (have, after T, err error) {
-	err = errors.Join(decode(c.have(r.key), &have), decode(r.after, &after))
+	err = errors.Join(decode(c.currentValue(r.key), &have), decode(r.after, &after))
 	return have, after, err
 }
 
@@ -300,6 +300,6 @@ func (c *carry) standby(r change) error {
 
 func (c *carry) unknownRow(r change) error {
 	kind, _, _ := strings.Cut(r.key, "/")
-	c.undo("unknown-row", kind, fmt.Sprintf("this release does not recognize rows of kind %q written after the restore point, and did not carry them over; restore with the release that wrote the backups", kind))
+	c.reportUndone("unknown-row", kind, fmt.Sprintf("this release does not recognize rows of kind %q written after the restore point, and did not carry them over; restore with the release that wrote the backups", kind))
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 // or its issuer.
 func (c *carry) revocation(r change) error {
 	_, serial, _ := strings.Cut(r.name(1), "/")
-	if c.have(r.key) == nil && c.revoke(topic{"revocation", "certificate revocations"}, shortIssuer(r.name(1))+"/"+serial) {
+	if c.currentValue(r.key) == nil && c.revoke(topic{"revocation", "certificate revocations"}, shortIssuer(r.name(1))+"/"+serial) {
 		c.rows[r.key] = r.after
 	}
 	return nil
@@ -23,7 +23,7 @@ func (c *carry) revocation(r change) error {
 // compromisedKey carries over the record that prevents a compromised key from being certified
 // again.
 func (c *carry) compromisedKey(r change) error {
-	if c.have(r.key) == nil && c.revoke(topic{"compromised-key", "keys that were revoked as compromised"}, shortIssuer(r.name(1))) {
+	if c.currentValue(r.key) == nil && c.revoke(topic{"compromised-key", "keys that were revoked as compromised"}, shortIssuer(r.name(1))) {
 		c.rows[r.key] = r.after
 	}
 	return nil
@@ -80,11 +80,11 @@ func (c *carry) grant(r change) error {
 	if err != nil {
 		return err
 	}
-	if c.have(r.key) == nil {
+	if c.currentValue(r.key) == nil {
 		if key := [2]string{"grant", r.name(1)}; after.Revoked != nil {
 			delete(c.undone, key)
 		} else {
-			c.undo(key[0], key[1], fmt.Sprintf("the grant %s to %q was created after the restore point and no longer exists, so its certificates cannot be renewed", key[1], after.To))
+			c.reportUndone(key[0], key[1], fmt.Sprintf("the grant %s to %q was created after the restore point and no longer exists, so its certificates cannot be renewed", key[1], after.To))
 		}
 		return nil
 	}
@@ -106,7 +106,7 @@ func (c *carry) grant(r change) error {
 func (c *carry) acmeAccount(r change) error {
 	type account struct{ Status, Key json.RawMessage }
 	have, after, err := versions[account](c, r)
-	if err != nil || c.have(r.key) == nil {
+	if err != nil || c.currentValue(r.key) == nil {
 		return err
 	}
 	ended := topic{"acme-account", "deactivated or deleted ACME accounts"}
@@ -141,7 +141,7 @@ func (c *carry) acmeKey(r change) error {
 	if err := decode(r.after, &id); err != nil || r.after == nil || !r.changed() {
 		return err
 	}
-	if name, _, _ := strings.Cut(r.name(2), "/"); c.have("acme/account/"+name+"/"+id) != nil {
+	if name, _, _ := strings.Cut(r.name(2), "/"); c.currentValue("acme/account/"+name+"/"+id) != nil {
 		c.rows[r.key] = r.after
 	}
 	return nil
@@ -150,7 +150,7 @@ func (c *carry) acmeKey(r change) error {
 // acmeExternalKey ensures that a used external account binding (EAB) key cannot be used again.
 func (c *carry) acmeExternalKey(r change) error {
 	have, after, err := versions[struct{ Account json.RawMessage }](c, r)
-	if err != nil || c.have(r.key) == nil || have.Account != nil || after.Account == nil {
+	if err != nil || c.currentValue(r.key) == nil || have.Account != nil || after.Account == nil {
 		return err
 	}
 	c.kept.add(topic{"acme-eab-key", "used ACME EAB keys"}, r.name(2))
@@ -159,7 +159,7 @@ func (c *carry) acmeExternalKey(r change) error {
 
 // swarmMove carries over the withdrawal of a swarm's permission to migrate.
 func (c *carry) swarmMove(r change) error {
-	if r.after == nil && c.have(r.key) != nil && c.revoke(topic{"swarm-move", "withdrawn swarm migration permissions"}, r.name(1)) {
+	if r.after == nil && c.currentValue(r.key) != nil && c.revoke(topic{"swarm-move", "withdrawn swarm migration permissions"}, r.name(1)) {
 		c.rows[r.key] = nil
 	}
 	return nil
@@ -171,7 +171,7 @@ func (c *carry) swarmNode(r change) error {
 	if r.after == nil || !r.changed() {
 		return nil
 	}
-	if have := c.have(r.key); have == nil || c.certain || c.have("revoked/"+string(have)) == nil {
+	if have := c.currentValue(r.key); have == nil || c.certain || c.currentValue("revoked/"+string(have)) == nil {
 		c.rows[r.key] = r.after
 	}
 	return nil
@@ -179,7 +179,7 @@ func (c *carry) swarmNode(r change) error {
 
 // certificate adds the record of a later certificate, if the restored state has its issuer.
 func (c *carry) certificate(r change) error {
-	if issuer, serial, _ := strings.Cut(r.name(1), "/"); c.issuers[issuer] && c.have(r.key) == nil {
+	if issuer, serial, _ := strings.Cut(r.name(1), "/"); c.issuers[issuer] && c.currentValue(r.key) == nil {
 		c.rows[r.key] = r.after
 		c.kept.add(topic{"certificate", "records of certificates issued after the restore point"}, shortIssuer(issuer)+"/"+serial)
 	}
@@ -189,7 +189,7 @@ func (c *carry) certificate(r change) error {
 // certificateIndex carries over an index row whose key ends with ISSUER/SERIAL.
 func (c *carry) certificateIndex(r change) error {
 	parts := strings.Split(r.key, "/")
-	if c.issuers[parts[len(parts)-2]] && c.have(r.key) == nil {
+	if c.issuers[parts[len(parts)-2]] && c.currentValue(r.key) == nil {
 		c.rows[r.key] = r.after
 	}
 	return nil

@@ -43,13 +43,13 @@ func (c *carry) open(key string, sealed []byte) ([]byte, error) {
 
 // kmsKey carries over a KMS key. Key IDs contain random bits, so they cannot collide.
 func (c *carry) kmsKey(r change) error {
-	if c.have(r.key) != nil {
+	if c.currentValue(r.key) != nil {
 		return nil
 	}
 	key, err := c.open(r.key, r.after)
 	clear(key)
 	if id := r.name(2); err != nil {
-		c.undo("kms-key", id, fmt.Sprintf("the KMS key %s is missing, so data encrypted with it cannot be decrypted: %v", id, err), "holdfast kms rotate")
+		c.reportUndone("kms-key", id, fmt.Sprintf("the KMS key %s is missing, so data encrypted with it cannot be decrypted: %v", id, err), "holdfast kms rotate")
 		return nil
 	}
 	delete(c.undone, [2]string{"kms-key", r.name(2)})
@@ -72,7 +72,7 @@ func (c *carry) chooseKMSKey(r change) error {
 		ID     string
 		Number int
 	}](c, r)
-	if err == nil && after.Number > have.Number && c.have("secret/kms/"+after.ID) != nil {
+	if err == nil && after.Number > have.Number && c.currentValue("secret/kms/"+after.ID) != nil {
 		c.rows[r.key] = r.after
 	}
 	return err
@@ -86,7 +86,7 @@ func (c *carry) clusterSecret(r change) error {
 		return err
 	}
 	if c.keys == nil || !c.keys.Use(after.Key) {
-		c.undo("cluster-secret", "", "the cluster secret was rotated after the restore point, and the previous secret is in use again", "holdfast rotate secret")
+		c.reportUndone("cluster-secret", "", "the cluster secret was rotated after the restore point, and the previous secret is in use again", "holdfast rotate secret")
 		return nil
 	}
 	delete(c.undone, [2]string{"cluster-secret", ""})
@@ -101,13 +101,13 @@ func (c *carry) gossipKey(r change) error {
 		return nil
 	}
 	after, err := c.open(r.key, r.after)
-	for _, sealed := range [][]byte{r.before, c.have(r.key)} {
+	for _, sealed := range [][]byte{r.before, c.currentValue(r.key)} {
 		if key, _ := c.open(r.key, sealed); err == nil && bytes.Equal(key, after) {
 			return nil // same key, only re-encrypted
 		}
 	}
 	if err != nil || !c.certain {
-		c.undo("gossip-key", "", "the gossip key was rotated after the restore point, and the previous key is in use again", "holdfast rotate gossip")
+		c.reportUndone("gossip-key", "", "the gossip key was rotated after the restore point, and the previous key is in use again", "holdfast rotate gossip")
 		return nil
 	}
 	delete(c.undone, [2]string{"gossip-key", ""})
@@ -126,7 +126,7 @@ func (c *carry) recoveryCode(r change) error {
 	}](c, r)
 	// Rely on timestamps only across histories, because a clock may be wrong and a code can be
 	// withdrawn.
-	later := r.before != nil && bytes.Equal(r.before, c.have(r.key)) || after.Created.After(have.Created)
+	later := r.before != nil && bytes.Equal(r.before, c.currentValue(r.key)) || after.Created.After(have.Created)
 	if err != nil || r.after == nil || after.Code == have.Code || !later {
 		return err
 	}
@@ -138,7 +138,7 @@ func (c *carry) recoveryCode(r change) error {
 		}
 	}
 	if !usable {
-		c.undo("recovery-code", "", "the recovery code was replaced after the restore point, and the previous code and backup keys are in use again", "holdfast rotate backup")
+		c.reportUndone("recovery-code", "", "the recovery code was replaced after the restore point, and the previous code and backup keys are in use again", "holdfast rotate backup")
 		return nil
 	}
 	delete(c.undone, [2]string{"recovery-code", ""})

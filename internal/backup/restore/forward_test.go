@@ -193,7 +193,7 @@ func (f *former) restore(read reader, skip bool) outcome {
 	check(f.t, err)
 	loaded := &Loaded{Info: backupfile.Info{Index: f.index}, Secrets: backupfile.Secrets{Cluster: f.secrets}}
 	l := newLater(e, loaded)
-	_, err = loaded.Learn(backupfile.Secrets{Cluster: f.keys.Keys()})
+	_, err = loaded.AddSecrets(backupfile.Secrets{Cluster: f.keys.Keys()})
 	check(f.t, err)
 	read(f, l)
 	check(f.t, l.finish())
@@ -374,11 +374,11 @@ func TestKMSKeys(t *testing.T) {
 	check(t, err)
 	previous := f.keys
 	f.keys = next
-	f.put("rotation/secret", fmt.Sprintf(`{"key":%q,"since":"2030-01-01T00:00:00Z","done":true}`, next.Seals()))
+	f.put("rotation/secret", fmt.Sprintf(`{"key":%q,"since":"2030-01-01T00:00:00Z","done":true}`, next.ActiveName()))
 	f.do(f.kmsKey("third", 3))
 	for how, read := range readers() {
 		got := f.restore(read, false)
-		got.want("kms/current", `{"id":"third","number":3}`, "rotation/secret", fmt.Sprintf(`{"key":%q,"since":"2030-01-01T00:00:00Z"}`, next.Seals()))
+		got.want("kms/current", `{"id":"third","number":3}`, "rotation/secret", fmt.Sprintf(`{"key":%q,"since":"2030-01-01T00:00:00Z"}`, next.ActiveName()))
 		if !bytes.Equal(got.loaded.Secrets.Cluster, next.Keys()) || got.commands() != "" {
 			t.Errorf("%s: the later secret does not seal, or the report has %q", how, got.commands())
 		}

@@ -93,7 +93,7 @@ func (c *carry) removes(change *state.AuthChange) (what topic, name string, ok b
 	switch change.Op {
 	case state.AuthEnable:
 		if !v.Enabled() { // do not enable it, because the users that it needs may be missing
-			c.undo("authentication", "", "user authentication was enabled after the restore point, and is disabled again", "holdfast ctl auth enable")
+			c.reportUndone("authentication", "", "user authentication was enabled after the restore point, and is disabled again", "holdfast ctl auth enable")
 		}
 	case state.UserDelete:
 		return topic{"user", "deleted users"}, change.User, isUser && !rootUser

@@ -68,7 +68,7 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 
 // addState passes a later full backup to l.Later.
 func (l *Loaded) addState(r *backupfile.Reader) error {
-	return l.learnIf(r.Secrets, func() error { return l.Later.AddState(r) })
+	return l.withSecrets(r.Secrets, func() error { return l.Later.AddState(r) })
 }
 
 // laterWalk reads the files of one history after the restore point. It prefers incremental backups,
@@ -78,12 +78,12 @@ type laterWalk struct {
 	l    *Loaded
 	keys backupfile.Keys
 
-	at    uint64             // the newest entry that was read
-	full  []*backupplan.File // full backups that the walk has not reached yet
-	first int                // index of this history's first interval in l.Unreadable
-	fresh bool               // no file of this history has been read yet
-	lacks bool               // entries were skipped since the last full backup that was read
-	cause error              // error of the first file that failed after at
+	at         uint64             // the newest entry that was read
+	full       []*backupplan.File // full backups that the walk has not reached yet
+	first      int                // index of this history's first interval in l.Unreadable
+	fresh      bool               // no file of this history has been read yet
+	incomplete bool               // entries were skipped since the last full backup that was read
+	cause      error              // error of the first file that failed after at
 }
 
 func (w *laterWalk) run(ctx context.Context, h *backupplan.History) error {
@@ -99,7 +99,7 @@ func (w *laterWalk) run(ctx context.Context, h *backupplan.History) error {
 	}
 	for f, in := range w.s.increments(ctx, logs, w.keys) {
 		if in.err != nil {
-			if err := blame(ctx, f, in.err); err != nil {
+			if err := recordProblem(ctx, f, in.err); err != nil {
 				return err
 			}
 			w.failed(f)
@@ -126,7 +126,7 @@ func (w *laterWalk) run(ctx context.Context, h *backupplan.History) error {
 }
 
 func (w *laterWalk) add(in increment) error {
-	if _, err := w.l.Learn(in.secrets); err != nil {
+	if _, err := w.l.AddSecrets(in.secrets); err != nil {
 		return err
 	}
 	for _, e := range in.entries {
@@ -156,11 +156,11 @@ func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
 	}
 	passed := w.full[:n]
 	w.full = w.full[n:]
-	if !w.lacks && w.at >= need {
+	if !w.incomplete && w.at >= need {
 		return nil
 	}
 	for _, f := range slices.Backward(passed) {
-		if f.Index < w.at || f.Index == w.at && !w.lacks {
+		if f.Index < w.at || f.Index == w.at && !w.incomplete {
 			break
 		}
 		var info backupfile.Info
@@ -183,7 +183,7 @@ func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
 		for i := w.first; i < len(w.l.Unreadable); i++ {
 			w.l.Unreadable[i].Covered = true
 		}
-		w.lacks = false
+		w.incomplete = false
 		w.reached(info)
 		break
 	}
@@ -203,5 +203,5 @@ func (w *laterWalk) skipped(until time.Time) {
 		reason = backupplan.Reason(w.cause)
 	}
 	w.l.Unreadable = append(w.l.Unreadable, Interval{From: w.l.Known, Until: until, Reason: reason})
-	w.lacks = true
+	w.incomplete = true
 }

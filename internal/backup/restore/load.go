@@ -53,9 +53,9 @@ func (l *Loaded) Keys() (*seal.Boxes, error) {
 	return l.keys, err
 }
 
-// Learn adds the secrets of a later backup file, because the cluster secret may have been rotated
-// since the full backup. It reports whether the secrets changed.
-func (l *Loaded) Learn(s backupfile.Secrets) (changed bool, err error) {
+// AddSecrets adds the secrets of a later backup file, because the cluster secret may have been
+// rotated since the full backup. It reports whether the secrets changed.
+func (l *Loaded) AddSecrets(s backupfile.Secrets) (changed bool, err error) {
 	if len(s.Cluster) == 0 || bytes.Equal(s.Cluster, l.Secrets.Cluster) { // older releases omit secrets from incremental backups
 		return false, nil
 	}
@@ -70,7 +70,7 @@ func (l *Loaded) Learn(s backupfile.Secrets) (changed bool, err error) {
 	if _, err := keys.Add(s.Cluster); err != nil {
 		return false, err
 	}
-	keys.Use(sent.Seals())
+	keys.Use(sent.ActiveName())
 	l.Secrets.Cluster = keys.Keys()
 	return true, nil
 }
@@ -84,12 +84,12 @@ func (l *Loaded) Options() (o state.Options, err error) {
 	return o, err
 }
 
-// learnIf adds secrets that read needs but that are not authenticated until read returns. It
+// withSecrets adds secrets that read needs but that are not authenticated until read returns. It
 // discards them if read fails.
-func (l *Loaded) learnIf(s backupfile.Secrets, read func() error) error {
+func (l *Loaded) withSecrets(s backupfile.Secrets, read func() error) error {
 	secrets, keys := l.Secrets, l.keys
 	l.keys = nil // make AddSecrets work on a copy
-	_, err := l.Learn(s)
+	_, err := l.AddSecrets(s)
 	if err == nil {
 		err = read()
 	}
@@ -180,7 +180,7 @@ func (s *Source) loadBase(ctx context.Context, read func(io.Reader) (state.Snaps
 		}
 		info, err := read(r)
 		if err == nil && (info.Cluster != r.Info.Cluster || info.Index != r.Info.Index) {
-			err = backupfile.ErrDamaged.WithHint("the header does not match the content")
+			err = backupfile.ErrCorrupt.WithHint("the header does not match the content")
 		}
 		l = &Loaded{Info: r.Info, Secrets: r.Secrets, Revision: r.Info.Revision, Known: r.Info.Time, Decrypt: r.Decrypt, Files: 1}
 		return err
@@ -217,10 +217,10 @@ func (s *Source) replay(ctx context.Context, p *player) error {
 		again = false
 		for f, in := range s.increments(ctx, s.history.Chain(p.at.Index), s.o.Keys) {
 			if in.err == nil {
-				in.err = p.continues(in)
+				in.err = p.checkContinuity(in)
 			}
 			if in.err != nil {
-				if err := blame(ctx, f, in.err); err != nil {
+				if err := recordProblem(ctx, f, in.err); err != nil {
 					return err
 				}
 				again = true // another leader may have backed up the same entries

@@ -71,7 +71,7 @@ func (s *scheduled) newCode() {
 func (s *scheduled) cover() {
 	s.elapsed.Add(int64(time.Second))
 	for begun := time.Now(); ; s.elapsed.Add(int64(time.Millisecond)) {
-		s.service.Tend(s.t.Context())
+		s.service.RunDue(s.t.Context())
 		p := s.service.Progress()
 		if p.Index == s.log.Status().Applied && s.now().Sub(p.State) < 24*time.Hour {
 			return
@@ -175,8 +175,8 @@ func TestGap(t *testing.T) {
 		want   error
 	}{
 		"missing": {func(t testing.TB, file string) { check(t, os.Remove(file)) }, ErrGap},
-		"empty":   {func(t testing.TB, file string) { check(t, os.Truncate(file, 0)) }, backupfile.ErrDamaged},
-		"corrupt": {flipBit, backupfile.ErrDamaged},
+		"empty":   {func(t testing.TB, file string) { check(t, os.Truncate(file, 0)) }, backupfile.ErrCorrupt},
+		"corrupt": {flipBit, backupfile.ErrCorrupt},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -189,7 +189,7 @@ func TestGap(t *testing.T) {
 				o.StopAtGap = true
 				s.restores(o, "a")
 			}
-			s.refuses(Options{StopAtGap: true, Least: last.revision}, ErrNothing, "--min-revision")
+			s.refuses(Options{StopAtGap: true, MinRevision: last.revision}, ErrNothing, "--min-revision")
 			s.restores(Options{Time: a.time}, "a")
 			l := s.restores(Options{Revision: a.revision}, "a")
 			if u := l.Unreadable; len(u) != 1 || u[0].Covered || u[0].From.After(b.time) || u[0].Until.Before(b.time) || l.Known.Before(last.time) {
@@ -206,7 +206,7 @@ func TestCorruptFullBackup(t *testing.T) {
 	full := s.nextDay()
 	s.write("b")
 	flipBit(t, full)
-	if l := s.restores(Options{}, "a b"); len(l.Skipped) != 1 || !errors.Is(l.Skipped[0], backupfile.ErrDamaged) {
+	if l := s.restores(Options{}, "a b"); len(l.Skipped) != 1 || !errors.Is(l.Skipped[0], backupfile.ErrCorrupt) {
 		t.Errorf("skipped %v", l.Skipped)
 	}
 }
@@ -307,7 +307,7 @@ func TestFileOfAnotherHistory(t *testing.T) {
 	for from, ok := range map[uint64]bool{1: true, 2: false} {
 		end := state.Position{Index: 5, Term: 2, Digest: from}.Next(state.Entry(entry))
 		in := increment{info: backupfile.Info{From: 5, Index: 6, Digest: end.Digest}, entries: []backupfile.Entry{entry}}
-		if err := p.continues(in); (err == nil) != ok {
+		if err := p.checkContinuity(in); (err == nil) != ok {
 			t.Errorf("a file that follows digest %d: %v", from, err)
 		}
 	}

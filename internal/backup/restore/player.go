@@ -31,8 +31,8 @@ func positionOf(i backupfile.Info) state.Position {
 	return state.Position{Index: i.Index, Term: i.Term, Digest: i.Digest, Origin: i.Origin}
 }
 
-// continues returns an error unless the file in follows on from the entries replayed so far.
-func (p *player) continues(in increment) error {
+// checkContinuity returns an error unless the file in follows on from the entries replayed so far.
+func (p *player) checkContinuity(in increment) error {
 	end := p.at
 	for _, e := range in.entries[p.at.Index-in.info.From:] {
 		end = end.Next(state.Entry(e))
@@ -40,13 +40,13 @@ func (p *player) continues(in increment) error {
 	// A file written from the backlog of an upgrade may have no digest, even though an earlier full
 	// backup has one.
 	if end.Digest != 0 && in.info.Digest != 0 && end.Digest != in.info.Digest {
-		return backupfile.ErrDamaged.WithHint("the file belongs to a different history of the cluster than the preceding files")
+		return backupfile.ErrCorrupt.WithHint("the file belongs to a different history of the cluster than the preceding files")
 	}
 	return nil
 }
 
 func (p *player) playFile(in increment) error {
-	if _, err := p.l.Learn(in.secrets); err != nil {
+	if _, err := p.l.AddSecrets(in.secrets); err != nil {
 		return err
 	}
 	for _, e := range in.entries[p.at.Index-in.info.From:] {
@@ -85,7 +85,7 @@ func (p *player) play(e backupfile.Entry) error {
 		case !p.o.Time.IsZero() && batch.Time > p.o.Time.UnixMilli():
 			p.past = true
 		case p.m != nil && p.o.Revision != 0 && p.revision()+revisions(batch) > p.o.Revision:
-			return p.singly(e, batch)
+			return p.applyUpToRevision(e, batch)
 		default:
 			if batch.Time != 0 {
 				p.l.Time = time.UnixMilli(batch.Time).UTC()
@@ -121,8 +121,8 @@ func (p *player) apply(data, conf []byte, term uint64) error {
 	return err
 }
 
-// singly applies the requests of an entry one at a time, up to the target revision.
-func (p *player) singly(e backupfile.Entry, batch state.Batch) error {
+// applyUpToRevision applies the requests of an entry one at a time, up to the target revision.
+func (p *player) applyUpToRevision(e backupfile.Entry, batch state.Batch) error {
 	for i, c := range batch.Calls {
 		if p.revision() >= p.o.Revision {
 			p.past = true

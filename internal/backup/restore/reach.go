@@ -104,7 +104,7 @@ func (s *Source) checkReached(p *player) error {
 	switch {
 	case gap && !s.o.StopAtGap:
 		return s.gapAfter(span)
-	case l.RevisionUnknown && l.Revision < max(s.o.Least, t.Revision):
+	case l.RevisionUnknown && l.Revision < max(s.o.MinRevision, t.Revision):
 		return fault.New(fault.Unsupported, "the final revision cannot be determined without restoring the backup").
 			WithHint("these files record no revision after %d: restore them into a scratch directory instead", l.Revision)
 	case gap:
@@ -114,10 +114,10 @@ func (s *Source) checkReached(p *player) error {
 		return ErrNothing.WithHint("the backups end at revision %d", l.Revision)
 	case !reached:
 		return ErrNothing.WithHint("the backups end at %s. An idle cluster writes no files, so this may be its newest state; to restore it, %s",
-			backupplan.Moment(span.Until), s.howToGetTheEnd())
+			backupplan.Moment(span.Until), s.latestStateHint())
 	}
-	if l.Revision < s.o.Least {
-		return ErrNothing.WithHint("the backups end at revision %d, but --min-revision requires %d", l.Revision, s.o.Least)
+	if l.Revision < s.o.MinRevision {
+		return ErrNothing.WithHint("the backups end at revision %d, but --min-revision requires %d", l.Revision, s.o.MinRevision)
 	}
 	s.noteClockChange(p)
 	return nil
@@ -139,7 +139,7 @@ func (s *Source) noteClockChange(p *player) {
 	}
 }
 
-func (s *Source) howToGetTheEnd() string {
+func (s *Source) latestStateHint() string {
 	if s.history == s.cluster.Newest() {
 		return "omit --at"
 	}

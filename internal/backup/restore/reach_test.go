@@ -58,7 +58,7 @@ func TestRenamedFile(t *testing.T) {
 	name, _ := backupfile.ParseName(filepath.Base(a.file))
 	name.Time = name.Time.Add(time.Hour)
 	check(t, os.Rename(a.file, filepath.Join(s.dir, name.String())))
-	s.refuses(Options{Time: name.Time}, backupfile.ErrDamaged, "does not match the file name")
+	s.refuses(Options{Time: name.Time}, backupfile.ErrCorrupt, "does not match the file name")
 }
 
 // TestFileWithoutDigest covers a leader that copies a backlog from before state.HistoryLevel. Only
@@ -67,5 +67,5 @@ func TestFileWithoutDigest(t *testing.T) {
 	t.Parallel()
 	p := &player{at: state.Position{Index: 5, Term: 2, Digest: 1}}
 	in := increment{info: backupfile.Info{From: 4, Index: 6}, entries: []backupfile.Entry{{Index: 5, Term: 2}, {Index: 6, Term: 2}}}
-	check(t, p.continues(in))
+	check(t, p.checkContinuity(in))
 }

@@ -15,7 +15,7 @@ import (
 // the file itself are returned as fileErr.
 func (s *Source) readFull(ctx context.Context, file io.ReadCloser, keys backupfile.Keys, load func(*backupfile.Reader) error) (fileErr, err error) {
 	defer file.Close() // read-only, so the error is irrelevant
-	r, err := backupfile.Open(&counted{r: file, ctx: ctx, tell: s.o.Progress}, keys)
+	r, err := backupfile.Open(&countingReader{r: file, ctx: ctx, onRead: s.o.Progress}, keys)
 	if err != nil {
 		return err, nil
 	}
@@ -51,14 +51,14 @@ func (s *Source) readScheduled(ctx context.Context, f *backupplan.File, keys bac
 		fileErr = mismatch
 	}
 	if fileErr != nil {
-		return blame(ctx, f, fileErr)
+		return recordProblem(ctx, f, fileErr)
 	}
 	return err
 }
 
-// blame records err as the Problem of f. It returns an error only if ctx is done or the failure was
-// caused by the destination.
-func blame(ctx context.Context, f *backupplan.File, err error) error {
+// recordProblem records err as the Problem of f. It returns an error only if ctx is done or the
+// failure was caused by the destination.
+func recordProblem(ctx context.Context, f *backupplan.File, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -140,24 +140,25 @@ func (s *Source) readIncrement(ctx context.Context, f *backupplan.File, keys bac
 		into.entries = append(into.entries, e)
 	}
 	if f.From+uint64(len(into.entries)) != f.Index {
-		return backupfile.ErrDamaged.WithHint("the file does not contain the log entries that its header declares")
+		return backupfile.ErrCorrupt.WithHint("the file does not contain the log entries that its header declares")
 	}
 	return nil
 }
 
-// counted is a reader that reports the number of bytes read and fails once its context is done.
-type counted struct {
-	r    io.Reader
-	ctx  context.Context //nolint:containedctx // scoped to one call
-	tell func(int64)
+// countingReader is a reader that reports the number of bytes read and fails once its context is
+// done.
+type countingReader struct {
+	r      io.Reader
+	ctx    context.Context //nolint:containedctx // scoped to one call
+	onRead func(int64)
 }
 
 // Read implements io.Reader.
-func (c *counted) Read(p []byte) (int, error) {
+func (c *countingReader) Read(p []byte) (int, error) {
 	if err := c.ctx.Err(); err != nil {
 		return 0, err
 	}
 	n, err := c.r.Read(p)
-	c.tell(int64(n))
+	c.onRead(int64(n))
 	return n, err
 }

@@ -94,20 +94,20 @@ func (c *Cluster) find(id uint64) (Server, bool) {
 	return c.Servers[i], true
 }
 
-// answers reports whether s currently counts toward the quorum. Unlike health, this does not depend
-// on the Autopilot configuration, so no setting can make a change unsafe.
-func (c *Cluster) answers(s Server) bool {
+// responsive reports whether s currently counts toward the quorum. Unlike health, this does not
+// depend on the Autopilot configuration, so no setting can make a change unsafe.
+func (c *Cluster) responsive(s Server) bool {
 	return s.Leader || s.Answered && s.Silent <= c.Election
 }
 
-// leastDeadTime is the minimum silence before a server is considered dead. It is longer than a
+// minDeadTime is the minimum silence before a server is considered dead. It is longer than a
 // process restart.
-const leastDeadTime = 10 * time.Second
+const minDeadTime = 10 * time.Second
 
 // dead reports whether s has been unresponsive long enough to be replaced. A learner gets more
 // time, because it is added before it starts and its absence does not affect the quorum.
 func (c *Cluster) dead(s Server) bool {
-	limit := max(leastDeadTime, 3*c.Election, c.Config.LastContactThreshold)
+	limit := max(minDeadTime, 3*c.Election, c.Config.LastContactThreshold)
 	if !s.Voter {
 		return !s.Receiving && s.Silent/3 > limit
 	}

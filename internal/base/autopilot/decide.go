@@ -23,8 +23,8 @@ var (
 	errTransfer = fault.New(fault.Conflict, "leadership cannot be transferred")
 )
 
-// smallestSize is the minimum number of voters that can tolerate a failure.
-const smallestSize = 3
+// minFaultTolerantVoters is the minimum number of voters that can tolerate a failure.
+const minFaultTolerantVoters = 3
 
 // Promotion returns the changes that promote a learner to voter, or an error that explains why it
 // must wait. If the learner replaces a dead voter, that voter is removed first, because a promotion
@@ -36,12 +36,12 @@ func (c *Cluster) Promotion(id uint64) ([]Change, error) {
 	}
 	voters := c.voters()
 	switch wait := c.Config.ServerStabilizationTime; {
-	case !c.answers(learner) || !learner.Healthy:
+	case !c.responsive(learner) || !learner.Healthy:
 		return nil, errNotYet.WithHint("the server is not healthy; it must respond to the leader within last_contact_threshold (%s) and be at most max_trailing_logs (%d) entries behind",
 			c.Config.LastContactThreshold, c.Config.MaxTrailingLogs)
 	case c.Now.Sub(learner.StableSince) < wait:
 		return nil, errNotYet.WithHint("no action is needed; the server must first be healthy for server_stabilization_time (%s)", wait)
-	case c.countVoters(c.answers) < quorum(voters):
+	case c.countVoters(c.responsive) < quorum(voters):
 		return nil, errNotYet.WithHint("too few voters are responding to the leader; start the servers that are down")
 	}
 	promote := Change{Server: learner, Promote: true}
@@ -63,7 +63,7 @@ func (c *Cluster) Promotion(id uint64) ([]Change, error) {
 // the same name, which means that the learner is that server after losing its data. Otherwise it
 // picks the voter that has been unresponsive the longest.
 func (c *Cluster) predecessor(learner Server) (Server, bool) {
-	silent := c.silent()
+	silent := c.unresponsive()
 	if i := slices.IndexFunc(silent, func(s Server) bool { return s.Voter && sameName(s, learner) }); i >= 0 {
 		return silent[i], true
 	}
@@ -73,10 +73,10 @@ func (c *Cluster) predecessor(learner Server) (Server, bool) {
 	return Server{}, false
 }
 
-// silent returns the unresponsive servers, starting with the server that has been silent the
+// unresponsive returns the unresponsive servers, starting with the server that has been silent the
 // longest.
-func (c *Cluster) silent() []Server {
-	silent := slices.DeleteFunc(slices.Clone(c.Servers), c.answers)
+func (c *Cluster) unresponsive() []Server {
+	silent := slices.DeleteFunc(slices.Clone(c.Servers), c.responsive)
 	slices.SortStableFunc(silent, func(a, b Server) int { return cmp.Compare(b.Silent, a.Silent) })
 	return silent
 }
@@ -86,10 +86,10 @@ func sameName(a, b Server) bool { return a.ID != b.ID && a.Name != "" && a.Name 
 // Cleanup returns the next removal that does not depend on a learner. It returns false if there is
 // none.
 func (c *Cluster) Cleanup() (change Change, ok bool) {
-	if c.countVoters(c.answers) < quorum(c.voters()) {
+	if c.countVoters(c.responsive) < quorum(c.voters()) {
 		return Change{}, false
 	}
-	for _, s := range c.silent() {
+	for _, s := range c.unresponsive() {
 		if reason := c.whyRemove(s); reason != "" {
 			return Change{Server: s, Reason: reason}, true
 		}
@@ -108,9 +108,9 @@ func (c *Cluster) whyRemove(s Server) string {
 	case !s.Voter && c.Config.CleanupDeadServers:
 		return "the server is a dead non-voter"
 	case !s.Voter || uint64(voters) <= c.Config.MinQuorum:
-	case c.countVoters(func(other Server) bool { return sameName(s, other) && c.answers(other) }) > 0:
+	case c.countVoters(func(other Server) bool { return sameName(s, other) && c.responsive(other) }) > 0:
 		return "the server is dead and another voter has the same name"
-	case c.Config.CleanupDeadServers && voters > max(smallestSize, c.Expect):
+	case c.Config.CleanupDeadServers && voters > max(minFaultTolerantVoters, c.Expect):
 		return "the server is dead and enough voters remain"
 	}
 	return ""
@@ -125,7 +125,7 @@ func (c *Cluster) Removal(id uint64) (Change, error) {
 	}
 	if s.Voter {
 		remaining := c.voters() - 1
-		answering := c.countVoters(func(other Server) bool { return other.ID != id && c.answers(other) })
+		answering := c.countVoters(func(other Server) bool { return other.ID != id && c.responsive(other) })
 		if remaining == 0 {
 			return Change{}, errQuorum.WithHint("the server is the only voter")
 		}
@@ -145,13 +145,13 @@ func (c *Cluster) Successor(id uint64) (Server, error) {
 			return Server{}, ErrUnknownServer
 		case !s.Voter:
 			return Server{}, errTransfer.WithHint("server %q is not a voter yet", s.Name)
-		case !c.answers(s):
+		case !c.responsive(s):
 			return Server{}, errTransfer.WithHint("server %q is not responding to the leader", s.Name)
 		default:
 			return s, nil
 		}
 	}
-	followers := slices.DeleteFunc(slices.Clone(c.Servers), func(s Server) bool { return s.Leader || !s.Voter || !c.answers(s) })
+	followers := slices.DeleteFunc(slices.Clone(c.Servers), func(s Server) bool { return s.Leader || !s.Voter || !c.responsive(s) })
 	if len(followers) == 0 {
 		return Server{}, errTransfer.WithHint("no other voter is responding to the leader")
 	}

@@ -230,7 +230,7 @@ func TestInvariants(t *testing.T) {
 				c.Servers = slices.Delete(c.Servers, i, i+1)
 			}
 			switch {
-			case c.countVoters(c.answers) <= c.voters()/2:
+			case c.countVoters(c.responsive) <= c.voters()/2:
 				t.Fatalf("%s: %s costs the quorum", words, describe(change))
 			case change.Promote:
 			case s.Silent <= time.Second || !s.Left && s.Silent <= 10*time.Second:

@@ -31,36 +31,36 @@ import (
 
 // Default values for Options.
 const (
-	DefaultBytes    = 256 << 20
-	DefaultPace     = 4 << 20
-	DefaultPatience = 10 * time.Second
+	DefaultBytes      = 256 << 20
+	DefaultPace       = 4 << 20
+	DefaultPaceWindow = 10 * time.Second
 )
 
 // Options configures a Budget. Zero fields select the defaults.
 type Options struct {
-	Bytes    int64
-	Pace     int64
-	Patience time.Duration
-	Making   int                                    // responses built concurrently; defaults to the number of processors, at least 2
-	Now      func() time.Time                       // defaults to time.Now
-	After    func(d time.Duration) <-chan time.Time // defaults to time.After
+	Bytes       int64
+	Pace        int64
+	PaceWindow  time.Duration
+	MaxBuilding int                                    // responses built concurrently; defaults to the number of processors, at least 2
+	Now         func() time.Time                       // defaults to time.Now
+	After       func(d time.Duration) <-chan time.Time // defaults to time.After
 }
 
 // Budget is a member's memory budget for large responses. It is safe for concurrent use.
 type Budget struct {
 	o     Options
-	spare spare
+	spare regionPool
 
-	mu      sync.Mutex
-	used    int64
-	last    uint64 // sequence number of the latest response
-	making  []*Answer
-	unread  map[*Answer]bool
-	waiting []*waiter // sorted in grant order
-	looked  time.Time
-	swept   time.Time // time of the last forced garbage collection, or when the first waiter arrived
-	cut     uint64
-	waited  uint64
+	mu          sync.Mutex
+	used        int64
+	last        uint64 // sequence number of the latest response
+	building    []*Answer
+	unread      map[*Answer]bool
+	waiting     []*waiter // sorted in grant order
+	lastCheck   time.Time
+	lastGC      time.Time // time of the last forced garbage collection, or when the first waiter arrived
+	disconnects uint64
+	waited      uint64
 }
 
 // waiter is a response that is waiting for a reservation.
@@ -99,22 +99,22 @@ type Answer struct {
 	reader Reader // nil if the connection cannot be closed
 
 	// Guarded by b.mu.
-	pieces map[*Piece]bool // the pieces counted in reserved
-	held   int64
-	taken  int64 // bytes that the reader has received
-	all    *reading
-	since  time.Time
-	mark   int64 // value of taken at the start of the window
-	allAt  int64 // value of all.taken at the start of the window
-	made   bool
-	slow   bool // the client is too slow and is disconnected if it is still slow after a garbage collection
-	over   bool // the client was disconnected
+	pieces       map[*Piece]bool // the pieces counted in reserved
+	reserved     int64
+	taken        int64 // bytes that the reader has received
+	all          *reading
+	since        time.Time
+	mark         int64 // value of taken at the start of the window
+	allAt        int64 // value of all.taken at the start of the window
+	complete     bool
+	slow         bool // the client is too slow and is disconnected if it is still slow after a garbage collection
+	disconnected bool // the client was disconnected
 }
 
 // New returns an empty budget.
 func New(o Options) *Budget {
 	o.Bytes, o.Pace = cmp.Or(o.Bytes, DefaultBytes), cmp.Or(o.Pace, DefaultPace)
-	o.Patience, o.Making = cmp.Or(o.Patience, DefaultPatience), cmp.Or(o.Making, max(runtime.GOMAXPROCS(0), 2))
+	o.PaceWindow, o.MaxBuilding = cmp.Or(o.PaceWindow, DefaultPaceWindow), cmp.Or(o.MaxBuilding, max(runtime.GOMAXPROCS(0), 2))
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -135,7 +135,7 @@ type Stats struct {
 func (b *Budget) Stats() Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return Stats{Bytes: b.o.Bytes, Used: b.used, Waiting: len(b.waiting), Waited: b.waited, Cut: b.cut}
+	return Stats{Bytes: b.o.Bytes, Used: b.used, Waiting: len(b.waiting), Waited: b.waited, Cut: b.disconnects}
 }
 
 // Begin returns a new Answer with no reservation. The caller must call End, unless it releases
@@ -147,11 +147,11 @@ func (b *Budget) Begin(reader Reader) *Answer {
 	return &Answer{b: b, number: b.last, reader: reader, all: new(reading)}
 }
 
-// Held returns the number of bytes that the response has reserved.
-func (a *Answer) Held() int64 {
+// Reserved returns the number of bytes that the response has reserved.
+func (a *Answer) Reserved() int64 {
 	a.b.mu.Lock()
 	defer a.b.mu.Unlock()
-	return a.held
+	return a.reserved
 }
 
 // TryGrow reserves bytes if that is possible without waiting.
@@ -171,12 +171,12 @@ func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 	b.mu.Lock()
 	if len(b.waiting) == 0 { // clients must keep up the minimum pace from now on
 		now := b.o.Now()
-		b.swept = now
+		b.lastGC = now
 		for x := range b.unread {
 			x.markLocked(now)
 		}
 	}
-	w.begins = !slices.Contains(b.making, a)
+	w.begins = !slices.Contains(b.building, a)
 	i, _ := slices.BinarySearchFunc(b.waiting, w, (*waiter).compare)
 	b.waiting = slices.Insert(b.waiting, i, w)
 	b.waited++
@@ -195,33 +195,33 @@ func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 				return ctx.Err()
 			}
 			return nil
-		case <-b.o.After(b.o.Patience / 10):
-			b.look()
+		case <-b.o.After(b.o.PaceWindow / 10):
+			b.enforcePace()
 		}
 	}
 }
 
 // takeLocked reserves bytes for a if the rules allow it now.
 func (b *Budget) takeLocked(a *Answer, bytes int64) bool {
-	begins := !a.made && !slices.Contains(b.making, a)
-	if begins && len(b.making) >= b.o.Making {
+	begins := !a.complete && !slices.Contains(b.building, a)
+	if begins && len(b.building) >= b.o.MaxBuilding {
 		return false
 	}
 	if b.used+bytes > b.o.Bytes {
-		first := len(b.making) == 0 || !begins && b.making[0] == a
+		first := len(b.building) == 0 || !begins && b.building[0] == a
 		if len(b.unread) > 0 || !first {
 			return false
 		}
 	}
 	if begins {
-		b.making = append(b.making, a)
-		slices.SortFunc(b.making, func(x, y *Answer) int { return cmp.Compare(x.number, y.number) })
+		b.building = append(b.building, a)
+		slices.SortFunc(b.building, func(x, y *Answer) int { return cmp.Compare(x.number, y.number) })
 		for _, w := range b.waiting { // a response may be waiting in several calls
 			w.begins = w.begins && w.Answer != a
 		}
 		slices.SortStableFunc(b.waiting, (*waiter).compare)
 	}
-	a.held += bytes
+	a.reserved += bytes
 	b.used += bytes
 	return true
 }
@@ -237,17 +237,17 @@ func (b *Budget) grantLocked() {
 	}
 }
 
-// Made marks the response as complete. From now on, the client is expected to read it.
-func (a *Answer) Made() {
+// Complete marks the response as complete. From now on, the client is expected to read it.
+func (a *Answer) Complete() {
 	b := a.b
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if a.made {
+	if a.complete {
 		return
 	}
-	a.made = true
-	b.notMakingLocked(a)
-	if a.held > 0 {
+	a.complete = true
+	b.stopBuildingLocked(a)
+	if a.reserved > 0 {
 		for x := range b.unread {
 			if a.reader != nil && x.reader == a.reader {
 				a.all = x.all
@@ -268,12 +268,12 @@ func (a *Answer) markLocked(now time.Time) {
 // responses at a sufficient pace.
 func (a *Answer) behindLocked(now time.Time) bool {
 	taken := a.all.taken - a.allAt
-	return taken/a.b.o.Pace >= int64(now.Sub(a.since)/a.b.o.Patience) && taken < a.b.o.Bytes
+	return taken/a.b.o.Pace >= int64(now.Sub(a.since)/a.b.o.PaceWindow) && taken < a.b.o.Bytes
 }
 
-func (b *Budget) notMakingLocked(a *Answer) {
-	if i := slices.Index(b.making, a); i >= 0 {
-		b.making = slices.Delete(b.making, i, i+1)
+func (b *Budget) stopBuildingLocked(a *Answer) {
+	if i := slices.Index(b.building, a); i >= 0 {
+		b.building = slices.Delete(b.building, i, i+1)
 	}
 }
 
@@ -293,18 +293,18 @@ func (a *Answer) takenLocked(bytes int64) {
 func (a *Answer) Release(bytes int64) {
 	a.b.mu.Lock()
 	defer a.b.mu.Unlock()
-	bytes = min(bytes, a.held)
+	bytes = min(bytes, a.reserved)
 	a.takenLocked(bytes)
 	a.releaseLocked(bytes)
 }
 
 func (a *Answer) releaseLocked(bytes int64) {
 	b := a.b
-	a.held -= bytes
+	a.reserved -= bytes
 	b.used -= bytes
-	if a.held == 0 {
+	if a.reserved == 0 {
 		delete(b.unread, a)
-		b.notMakingLocked(a)
+		b.stopBuildingLocked(a)
 	}
 	b.grantLocked()
 }
@@ -314,43 +314,43 @@ func (a *Answer) End() {
 	b := a.b
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.notMakingLocked(a)
+	b.stopBuildingLocked(a)
 	delete(b.unread, a)
-	a.releaseLocked(a.held)
+	a.releaseLocked(a.reserved)
 }
 
-// look is called periodically by waiting responses. It disconnects clients that are too slow. It
-// also runs the garbage collector to reclaim the memory of leaked responses, which result from a
-// closed connection, a call canceled during sending, or a panic.
-func (b *Budget) look() {
+// enforcePace is called periodically by waiting responses. It disconnects clients that are too
+// slow. It also runs the garbage collector to reclaim the memory of leaked responses, which result
+// from a closed connection, a call canceled during sending, or a panic.
+func (b *Budget) enforcePace() {
 	var slow []*Answer
 	b.mu.Lock()
 	now := b.o.Now()
-	if now.Sub(b.looked) < b.o.Patience/20 { // another waiter has just checked
+	if now.Sub(b.lastCheck) < b.o.PaceWindow/20 { // another waiter has just checked
 		b.mu.Unlock()
 		return
 	}
-	b.looked = now
-	collect := now.Sub(b.swept) >= b.o.Patience
+	b.lastCheck = now
+	collect := now.Sub(b.lastGC) >= b.o.PaceWindow
 	for a := range b.unread {
 		switch {
 		case a.reader == nil:
 		case a.reader.Closed():
 			a.abandonLocked()
 			collect = true
-		case a.over, now.Sub(a.since) < b.o.Patience:
+		case a.disconnected, now.Sub(a.since) < b.o.PaceWindow:
 		case a.taken-a.mark >= b.o.Pace:
 			a.markLocked(now)
 		case !a.slow:
 			a.slow, collect = true, true // gRPC may have dropped the response, in which case the client is not at fault
 		case !a.behindLocked(now):
-			a.over = true
-			b.cut++
+			a.disconnected = true
+			b.disconnects++
 			slow = append(slow, a)
 		}
 	}
 	if collect {
-		b.swept = now
+		b.lastGC = now
 	}
 	b.mu.Unlock()
 	for _, a := range slow {

@@ -23,7 +23,7 @@ const mb = 1 << 20
 
 // run calls f in a bubble, where time passes when everybody waits.
 func run(t *testing.T, f func(t *testing.T, b *Budget)) {
-	synctest.Test(t, func(t *testing.T) { f(t, New(Options{Bytes: 100 * mb, Making: 2})) })
+	synctest.Test(t, func(t *testing.T) { f(t, New(Options{Bytes: 100 * mb, MaxBuilding: 2})) })
 }
 
 // grow asks for room in a goroutine of its own and returns what came of it, nil while it waits.
@@ -56,7 +56,7 @@ func TestRoomIsSharedInOrder(t *testing.T) {
 		if granted(newest) || granted(later) {
 			t.Fatal("more was given than there is")
 		}
-		first.Made()
+		first.Complete()
 		synctest.Wait()
 		if granted(newest) || granted(later) {
 			t.Fatal("who began later was given what the older one waits for")
@@ -86,7 +86,7 @@ func TestAnswerLargerThanTheBudgetIsMadeAlone(t *testing.T) {
 		if !small.TryGrow(mb) {
 			t.Fatal("the first one waits")
 		}
-		small.Made()
+		small.Complete()
 		waits := grow(t.Context(), huge, 500*mb)
 		if granted(waits) {
 			t.Fatal("it is not alone")
@@ -97,7 +97,7 @@ func TestAnswerLargerThanTheBudgetIsMadeAlone(t *testing.T) {
 			t.Fatal("it is alone, and waits")
 		}
 		behind := grow(t.Context(), other, mb)
-		huge.Made()
+		huge.Complete()
 		synctest.Wait()
 		if granted(behind) {
 			t.Fatal("others have to wait until it is read")
@@ -123,7 +123,7 @@ func TestMakersNeverWaitForEachOther(t *testing.T) {
 		if !granted(first) || granted(second) {
 			t.Fatal("the older one may go on, and only it")
 		}
-		one.Made()
+		one.Complete()
 		one.End()
 		synctest.Wait()
 		if !granted(second) {
@@ -167,8 +167,8 @@ func TestWhoDoesNotReadIsCutWhileOthersWait(t *testing.T) {
 		if !a.TryGrow(50*mb) || !s.TryGrow(50*mb) {
 			t.Fatal("no room")
 		}
-		a.Made()
-		s.Made()
+		a.Complete()
+		s.Complete()
 		<-time.After(time.Hour) // nobody waits
 		if still.Closed() {
 			t.Fatal("cut although nobody waited")
@@ -199,7 +199,7 @@ func TestReaderOfManyAnswers(t *testing.T) {
 			if !a.TryGrow(5 * mb) {
 				t.Fatal("no room")
 			}
-			a.Made()
+			a.Complete()
 			answers = append(answers, a)
 		}
 		waits := grow(t.Context(), b.Begin(nil), 60*mb)
@@ -221,7 +221,7 @@ func TestAnswerThatStandsStill(t *testing.T) {
 		if !still.TryGrow(50 * mb) {
 			t.Fatal("no room")
 		}
-		still.Made()
+		still.Complete()
 		var others []*Answer
 		more := func() {
 			others = append(others, b.Begin(picky))
@@ -232,7 +232,7 @@ func TestAnswerThatStandsStill(t *testing.T) {
 		taken := 0
 		for ; !picky.Closed() && taken < 300; taken += 40 {
 			more() // somebody waits all the time
-			others[0].Made()
+			others[0].Complete()
 			<-time.After(5 * time.Second)
 			others[0].Release(40 * mb)
 			others = others[1:]
@@ -253,7 +253,7 @@ func TestWaitEndsWithItsCaller(t *testing.T) {
 		if !a.TryGrow(100 * mb) {
 			t.Fatal("no room")
 		}
-		a.Made()
+		a.Complete()
 		ctx, cancel := context.WithCancel(t.Context())
 		gone := grow(ctx, b.Begin(nil), mb)
 		cancel()
@@ -278,7 +278,7 @@ func TestLostPiecesComeBack(t *testing.T) {
 		lost, _ := a.NewPiece(mb)
 		*lost = append(*lost, 1)
 	}
-	a.Made()
+	a.Complete()
 	for deadline := time.Now().Add(10 * time.Second); b.Stats().Used > mb && time.Now().Before(deadline); {
 		runtime.GC()
 	}
@@ -293,14 +293,14 @@ func TestLostPiecesComeBack(t *testing.T) {
 
 // TestLostAnswerIsNobodysFault: the reader of an answer that was lost on its way has nothing to take, and keeps its connection.
 func TestLostAnswerIsNobodysFault(t *testing.T) {
-	b := New(Options{Bytes: 2 * mb, Patience: time.Second})
+	b := New(Options{Bytes: 2 * mb, PaceWindow: time.Second})
 	reader := &connection{}
 	a := b.Begin(reader)
 	if !a.TryGrow(2 * mb) {
 		t.Fatal("no room")
 	}
 	a.NewPiece(2 * mb)
-	a.Made()
+	a.Complete()
 	next := b.Begin(nil)
 	if err := next.Grow(t.Context(), 2*mb); err != nil || reader.Closed() {
 		t.Errorf("%v, cut: %v", err, reader.Closed())

@@ -6,9 +6,9 @@ import (
 	"sync"
 )
 
-// webPiece is the size of each write of an HTTP response. The data counts as received when the
+// httpChunk is the size of each write of an HTTP response. The data counts as received when the
 // write returns.
-const webPiece = 64 << 10
+const httpChunk = 64 << 10
 
 // request wraps the response to one HTTP request. Its reservation is released when the request
 // ends.
@@ -68,10 +68,10 @@ func (q *request) Write(b []byte) (n int, err error) {
 	if share == nil {
 		return q.ResponseWriter.Write(b)
 	}
-	share.Made()
+	share.Complete()
 	for len(b) > 0 && err == nil {
 		var m int
-		m, err = q.ResponseWriter.Write(b[:min(len(b), webPiece)])
+		m, err = q.ResponseWriter.Write(b[:min(len(b), httpChunk)])
 		share.Taken(int64(m))
 		n, b = n+m, b[m:]
 	}

@@ -8,14 +8,14 @@ import (
 
 // TestClosedReaderHoldsNothing: the memory of an answer whose connection is closed comes back although somebody still points to it, and only once.
 func TestClosedReaderHoldsNothing(t *testing.T) {
-	b := New(Options{Bytes: 2 * mb, Patience: 10 * time.Millisecond})
+	b := New(Options{Bytes: 2 * mb, PaceWindow: 10 * time.Millisecond})
 	a := b.Begin(&connection{})
 	if !a.TryGrow(2 * mb) {
 		t.Fatal("no room")
 	}
 	kept, piece := a.NewPiece(2 * mb)
 	*kept = append(*kept, 1)
-	a.Made()
+	a.Complete()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := b.Begin(nil).Grow(ctx, 2*mb); err != nil {

@@ -26,9 +26,9 @@ type Piece struct {
 // slice is leaked, for example because the connection failed, the garbage collector frees them.
 func (a *Answer) NewPiece(n int) (*[]byte, *Piece) {
 	p := &Piece{answer: a, region: a.b.spare.take(n), bytes: int64(n)}
-	room := p.region
-	if room == nil {
-		room = make([]byte, n)
+	region := p.region
+	if region == nil {
+		region = make([]byte, n)
 	}
 	a.b.mu.Lock()
 	if a.pieces == nil {
@@ -36,7 +36,7 @@ func (a *Answer) NewPiece(n int) (*[]byte, *Piece) {
 	}
 	a.pieces[p] = true
 	a.b.mu.Unlock()
-	b := room[:0:n]
+	b := region[:0:n]
 	p.cleanup = runtime.AddCleanup(&b, (*Piece).release, p)
 	return &b, p
 }
@@ -73,14 +73,14 @@ func (a *Answer) abandonLocked() {
 	for p := range a.pieces {
 		if discard(p.region) {
 			delete(a.pieces, p)
-			a.releaseLocked(min(p.bytes, a.held))
+			a.releaseLocked(min(p.bytes, a.reserved))
 		}
 	}
 }
 
-// spare caches freed regions for a short time, because getting new memory from the operating system
-// costs as much as filling it.
-type spare struct {
+// regionPool caches freed regions for a short time, because getting new memory from the operating
+// system costs as much as filling it.
+type regionPool struct {
 	mu      sync.Mutex
 	regions [][]byte // each of size PieceBytes
 	timer   *time.Timer
@@ -91,7 +91,7 @@ const (
 	spareTime   = 5 * time.Second // idle time after which the cached regions are unmapped
 )
 
-func (s *spare) take(n int) []byte {
+func (s *regionPool) take(n int) []byte {
 	s.mu.Lock()
 	if last := len(s.regions) - 1; n == PieceBytes && last >= 0 {
 		region := s.regions[last]
@@ -104,7 +104,7 @@ func (s *spare) take(n int) []byte {
 	return mapped(n)
 }
 
-func (s *spare) put(region []byte) {
+func (s *regionPool) put(region []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(region) != PieceBytes || len(s.regions) == sparePieces {
@@ -119,7 +119,7 @@ func (s *spare) put(region []byte) {
 	}
 }
 
-func (s *spare) drop() {
+func (s *regionPool) drop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, region := range s.regions {

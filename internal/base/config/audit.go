@@ -33,7 +33,7 @@ type AuditTarget struct {
 
 	CAFile, CertFile, KeyFile string
 	TokenFile                 string // file that contains a bearer token
-	Clear                     bool   // the operator explicitly allowed plaintext to another host
+	Plaintext                 bool   // the operator explicitly allowed plaintext to another host
 }
 
 // AuditKind is the protocol of an audit target.
@@ -76,16 +76,16 @@ func parseAuditTarget(text string) (t AuditTarget, err error) {
 		return t, fmt.Errorf("%s: a user name and password in the URL would appear in status output; store a token in a file and add #token-file=FILE", u.Redacted())
 	}
 	t = AuditTarget{Name: name, Kind: AuditKind(u.Scheme), Address: u.Host, Host: u.Hostname()}
-	if err := t.place(u); err != nil {
+	if err := t.setAddress(u); err != nil {
 		return t, err
 	}
-	insists, err := t.options(options)
+	allowPlaintext, err := t.options(options)
 	if err != nil {
 		return t, err
 	}
 	plain := t.Kind == AuditTCP || t.Kind == AuditUDP || u.Scheme == "http"
 	switch {
-	case plain && !Loopback(*u) && !insists:
+	case plain && !Loopback(*u) && !allowPlaintext:
 		return t, fmt.Errorf("%s: anyone on the network path could read or modify the audit log; use %s, or allow plaintext with %s#insecure-allow-plaintext", name, secured(u.Scheme), name)
 	case (plain || t.Kind == AuditLocal || t.Kind == AuditFile) && t.CAFile+t.CertFile+t.KeyFile != "":
 		return t, fmt.Errorf("%s: the ca, cert and key options require a TLS target", name)
@@ -94,7 +94,7 @@ func parseAuditTarget(text string) (t AuditTarget, err error) {
 	case t.TokenFile != "" && t.Kind != AuditHTTP:
 		return t, fmt.Errorf("%s: the token-file option requires an https target", name)
 	}
-	t.Clear = plain && !Loopback(*u)
+	t.Plaintext = plain && !Loopback(*u)
 	return t, nil
 }
 
@@ -106,8 +106,8 @@ func secured(scheme string) string {
 	return string(AuditTLS)
 }
 
-// place validates u and sets the target's address from it.
-func (t *AuditTarget) place(u *url.URL) error {
+// setAddress validates u and sets the target's address from it.
+func (t *AuditTarget) setAddress(u *url.URL) error {
 	port := "514"
 	switch t.Kind {
 	case AuditLocal:
@@ -147,14 +147,14 @@ func (t *AuditTarget) place(u *url.URL) error {
 }
 
 // options parses the options that follow the #.
-func (t *AuditTarget) options(text string) (insists bool, err error) {
+func (t *AuditTarget) options(text string) (allowPlaintext bool, err error) {
 	for option := range strings.SplitSeq(text, "&") {
 		name, value, _ := strings.Cut(option, "=")
 		to := map[string]*string{"ca": &t.CAFile, "cert": &t.CertFile, "key": &t.KeyFile, "token-file": &t.TokenFile}[name]
 		switch {
 		case option == "":
 		case option == "insecure-allow-plaintext":
-			insists = true
+			allowPlaintext = true
 		case to == nil:
 			return false, fmt.Errorf("%s: unknown option %q; valid options are ca, cert, key, token-file and insecure-allow-plaintext", t.Name, name)
 		case value == "":
@@ -163,5 +163,5 @@ func (t *AuditTarget) options(text string) (insists bool, err error) {
 			*to = value
 		}
 	}
-	return insists, nil
+	return allowPlaintext, nil
 }

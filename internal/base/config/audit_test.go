@@ -14,11 +14,11 @@ func TestAuditTargets(t *testing.T) {
 		"syslog+tls://logs:1#ca=/a%b&cert=/c&key=/k":           {Name: "syslog+tls://logs:1", Kind: AuditTLS, Address: "logs:1", Host: "logs", CAFile: "/a%b", CertFile: "/c", KeyFile: "/k"},
 		"syslog+tcp://127.0.0.1":                               {Name: "syslog+tcp://127.0.0.1", Kind: AuditTCP, Address: "127.0.0.1:514", Host: "127.0.0.1"},
 		"syslog+udp://[::1]:5":                                 {Name: "syslog+udp://[::1]:5", Kind: AuditUDP, Address: "[::1]:5", Host: "::1"},
-		"syslog+udp://logs#insecure-allow-plaintext":           {Name: "syslog+udp://logs", Kind: AuditUDP, Address: "logs:514", Host: "logs", Clear: true},
+		"syslog+udp://logs#insecure-allow-plaintext":           {Name: "syslog+udp://logs", Kind: AuditUDP, Address: "logs:514", Host: "logs", Plaintext: true},
 		"file:///var/log/a":                                    {Name: "file:///var/log/a", Kind: AuditFile, Address: "/var/log/a"},
 		"https://c/x?channel=1#token-file=/t":                  {Name: "https://c/x?channel=1", Kind: AuditHTTP, Address: "https://c/x?channel=1", Host: "c", TokenFile: "/t"},
 		"http://localhost:8/x":                                 {Name: "http://localhost:8/x", Kind: AuditHTTP, Address: "http://localhost:8/x", Host: "localhost"},
-		"http://c/x#insecure-allow-plaintext&token-file=/tick": {Name: "http://c/x", Kind: AuditHTTP, Address: "http://c/x", Host: "c", TokenFile: "/tick", Clear: true},
+		"http://c/x#insecure-allow-plaintext&token-file=/tick": {Name: "http://c/x", Kind: AuditHTTP, Address: "http://c/x", Host: "c", TokenFile: "/tick", Plaintext: true},
 	} {
 		got, err := Audit{To: []string{text}}.Targets()
 		if err != nil || got[0] != want {

@@ -8,7 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/autopilot"
 )
 
-// Consul is the configuration of `holdfast consul agent`. Package consulconf fills it from Consul's own keys and flags.
+// Consul is the configuration of `holdfast consul agent`. Package consulconf fills it from Consul's
+// own keys and flags.
 type Consul struct {
 	// Datacenter is the name of this data center. Default: dc1.
 	Datacenter string
@@ -59,7 +60,8 @@ type Consul struct {
 	GossipSealed bool
 	// RPCFiles and HTTPSFiles configure TLS for RPC and for the HTTP API.
 	RPCFiles, HTTPSFiles ConsulTLS
-	// AllowPlaintext allows gossip, RPC and HTTP without TLS on addresses that other hosts can reach.
+	// AllowPlaintext allows gossip, RPC and HTTP without TLS on addresses that other hosts can
+	// reach.
 	AllowPlaintext bool
 
 	// Scripts allows any registered check to run a program. LocalScripts allows this only for
@@ -91,7 +93,7 @@ type Consul struct {
 	// OmitMetaTXT omits node metadata unless the query asks for it. SOA holds the timers of the SOA
 	// record, in seconds.
 	AddressLimit int
-	WithoutTexts bool
+	OmitMetaTXT  bool
 	SOA          struct{ Refresh, Retry, Expire, MinTTL int }
 
 	// MaxStale is the maximum staleness of a DNS response; 0 means that every query goes to the

@@ -23,7 +23,7 @@ type setting struct {
 	userfile.Entry
 }
 
-func (s setting) place() userfile.Key {
+func (s setting) location() userfile.Key {
 	if s.section == "" {
 		return userfile.Key{Line: s.Key.Line, Path: s.Key.Value}
 	}
@@ -63,7 +63,7 @@ func (c *Config) Read(data []byte) error { return userfile.DecodeYAML(data, c) }
 // warnings returns warnings about values that are valid YAML but probably unintended.
 func (f *file) warnings() (warnings []string) {
 	for _, s := range f.settings {
-		if at := s.place(); at.Path == "data-dir" && s.Value.Value == "~" && s.Value.ShortTag() == "!!null" {
+		if at := s.location(); at.Path == "data-dir" && s.Value.Value == "~" && s.Value.ShortTag() == "!!null" {
 			warnings = append(warnings, fmt.Sprintf("%s: %s: ~ means no value in YAML, so the key has no effect; use a path such as ~/holdfast.data", f.name, at))
 		}
 	}
@@ -92,7 +92,7 @@ func (f *file) locate(err error) error {
 	}
 	for i, s := range f.settings {
 		if !causes(slices.Delete(slices.Clone(f.settings), i, i+1)) {
-			return fmt.Errorf("%s: %s: %w", f.name, s.place(), trimmed{err, s.place().Path + ": "})
+			return fmt.Errorf("%s: %s: %w", f.name, s.location(), trimmed{err, s.location().Path + ": "})
 		}
 	}
 	return err

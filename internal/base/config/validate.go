@@ -195,7 +195,7 @@ func (c *Config) ignoredTLS() (warnings []string) {
 			if side.files.ClientCertAuth {
 				warn("--"+side.prefix+"client-cert-auth is enabled", "client cert auth for this URL")
 			}
-			if names := side.files.judging(side.prefix, side.crl); len(names) > 0 {
+			if names := side.files.restrictingFlags(side.prefix, side.crl); len(names) > 0 {
 				warn(strings.Join(names, ", ")+" is set", "it for this URL, where clients need no certificate")
 			}
 		}
@@ -203,9 +203,9 @@ func (c *Config) ignoredTLS() (warnings []string) {
 	return warnings
 }
 
-// judging returns the names of the flags that are set and that restrict which certificates are
-// accepted.
-func (t TLSFiles) judging(prefix, crl string) (names []string) {
+// restrictingFlags returns the names of the flags that are set and that restrict which certificates
+// are accepted.
+func (t TLSFiles) restrictingFlags(prefix, crl string) (names []string) {
 	cn, hostname := allowFlags(prefix)
 	for _, f := range []struct {
 		name  string

@@ -163,7 +163,8 @@ func Save(dir string, c Context, p Credentials) error {
 	return prune(all, base, filepath.Dir(before.CertFile))
 }
 
-// prune removes all sets of credentials except the newest and the previous one, which a program may still be reading.
+// prune removes all sets of credentials except the newest and the previous one, which a program may
+// still be reading.
 func prune(all string, keep ...string) error {
 	entries, err := os.ReadDir(all)
 	if err != nil {
@@ -195,14 +196,14 @@ func SaveOrigin(dir, name string, text []byte) error {
 	return replace(file, text)
 }
 
-// Touch updates the endpoints of an existing context. Members of one cluster on the same host share the context, so the order in which they
-// start does not matter.
+// Touch updates the endpoints of an existing context. Members of one cluster on the same host share
+// the context, so the order in which they start does not matter.
 func Touch(dir string, c Context) error {
 	f, err := Load(dir)
 	if err != nil {
 		return err
 	}
-	if have, err := f.Get(c.Name); err == nil && !f.yields(c) && len(have.Endpoints) == len(c.Endpoints) &&
+	if have, err := f.Get(c.Name); err == nil && !f.shouldBecomeCurrent(c) && len(have.Endpoints) == len(c.Endpoints) &&
 		!slices.ContainsFunc(c.Endpoints, func(e string) bool { return !slices.Contains(have.Endpoints, e) }) {
 		return nil
 	}
@@ -210,7 +211,7 @@ func Touch(dir string, c Context) error {
 }
 
 func (f File) put(dir string, c Context) error {
-	yields := f.yields(c)
+	yields := f.shouldBecomeCurrent(c)
 	f.Contexts = slices.DeleteFunc(slices.Clone(f.Contexts), func(o Context) bool { return o.Name == c.Name })
 	f.Contexts = append(f.Contexts, c)
 	if yields {
@@ -219,10 +220,10 @@ func (f File) put(dir string, c Context) error {
 	return f.write(dir)
 }
 
-// yields reports whether c should become the current context. It should if there is no current
-// context, or if c has the same address as the current context, whose member must then be gone.
-// Starting a second server on the host does not change the current context.
-func (f File) yields(c Context) bool {
+// shouldBecomeCurrent reports whether c should become the current context. It should if there is no
+// current context, or if c has the same address as the current context, whose member must then be
+// gone. Starting a second server on the host does not change the current context.
+func (f File) shouldBecomeCurrent(c Context) bool {
 	i := slices.IndexFunc(f.Contexts, func(o Context) bool { return o.Name == f.Current })
 	if i < 0 {
 		return true

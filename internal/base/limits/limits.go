@@ -9,22 +9,22 @@ package limits
 // part of the file format, and the other limits must fit within it.
 const SealedFrame = 256 << 20
 
-// room is an upper bound on the overhead added to a request at each stage, such as the caller's
+// overhead is an upper bound on the overhead added to a request at each stage, such as the caller's
 // name, the framing, and the other fields of a row.
-const room = 1 << 20
+const overhead = 1 << 20
 
 const (
 	// MaxRequest is the highest value to which a member's request size limit can be set.
 	MaxRequest = 250 << 20
 	// Entry is the maximum size of a log entry: one request of size MaxRequest, or a batch of
 	// smaller requests.
-	Entry = MaxRequest + room
+	Entry = MaxRequest + overhead
 	// Frame is the maximum size of a peer protocol frame: a message with one entry, possibly
 	// preceded by small messages.
-	Frame = Entry + 2*room
+	Frame = Entry + 2*overhead
 	// SnapshotFrame is the maximum size of a frame in a snapshot stream: a row whose value came
 	// from one request, possibly preceded by small rows.
-	SnapshotFrame = MaxRequest + room
+	SnapshotFrame = MaxRequest + overhead
 
 	// FirstMaxRequest replaces MaxRequest for members that predate state.LargeRequestLevel, which
 	// reject larger entries and rows.
@@ -35,7 +35,7 @@ const (
 // alarm. An import also uses it to warn that the data is near or above the quota.
 const DefaultQuota = 2 << 30
 
-const _ = uint(SealedFrame - Entry - room) // fails to compile if an entry does not fit in a log frame
+const _ = uint(SealedFrame - Entry - overhead) // fails to compile if an entry does not fit in a log frame
 
 // Queue returns the number of bytes of requests that may wait for the log, given the maximum
 // request size. The queue always fits several requests of that size.

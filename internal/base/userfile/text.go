@@ -19,7 +19,7 @@ var errUTF16 = errors.New("the file starts as UTF-16 but is truncated or mixed w
 // Bytes in other encodings, such as Latin-1, are passed through for the parser to handle. The
 // result may alias data.
 func Text(data []byte) ([]byte, error) {
-	if wideOrder(data) != nil {
+	if utf16Order(data) != nil {
 		var b bytes.Buffer
 		if _, err := b.ReadFrom(TextStream(bytes.NewReader(data))); err != nil {
 			return nil, err
@@ -71,9 +71,9 @@ func lineAt(data []byte, offset int) int {
 	return 1 + bytes.Count(data[:max(0, min(offset, len(data)))], []byte("\n"))
 }
 
-// wideOrder returns the byte order of UTF-16 text, or nil if the data is not UTF-16. Without a
+// utf16Order returns the byte order of UTF-16 text, or nil if the data is not UTF-16. Without a
 // byte-order mark, UTF-16 is detected only if the first two characters are ASCII.
-func wideOrder(head []byte) binary.ByteOrder {
+func utf16Order(head []byte) binary.ByteOrder {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		ascii := func(at int) bool { c := order.Uint16(head[at:]); return c >= '\t' && c <= '~' }
 		if len(head) >= 2 && order.Uint16(head) == 0xfeff || len(head) >= 4 && ascii(0) && ascii(2) {
@@ -90,9 +90,9 @@ func TextStream(r io.Reader) io.Reader {
 	in := bufio.NewReader(r)
 	head, err := in.Peek(4)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return &wideReader{err: err}
+		return &utf16Reader{err: err}
 	}
-	order := wideOrder(head)
+	order := utf16Order(head)
 	switch {
 	case order != nil && order.Uint16(head) == 0xfeff:
 		_, _ = in.Discard(2)
@@ -102,18 +102,18 @@ func TextStream(r io.Reader) io.Reader {
 	if order == nil {
 		return in
 	}
-	return &wideReader{in: in, order: order}
+	return &utf16Reader{in: in, order: order}
 }
 
-// wideReader converts UTF-16 to UTF-8.
-type wideReader struct {
+// utf16Reader converts UTF-16 to UTF-8.
+type utf16Reader struct {
 	in      *bufio.Reader
 	order   binary.ByteOrder
 	pending []byte
 	err     error
 }
 
-func (w *wideReader) Read(p []byte) (int, error) {
+func (w *utf16Reader) Read(p []byte) (int, error) {
 	for w.err == nil && len(w.pending) < len(p) {
 		var c rune
 		if c, w.err = w.character(); w.err == nil {
@@ -128,7 +128,7 @@ func (w *wideReader) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (w *wideReader) character() (rune, error) {
+func (w *utf16Reader) character() (rune, error) {
 	c, err := w.unit()
 	if err != nil || !utf16.IsSurrogate(c) {
 		return c, err
@@ -140,7 +140,7 @@ func (w *wideReader) character() (rune, error) {
 	return c, nil
 }
 
-func (w *wideReader) unit() (rune, error) {
+func (w *utf16Reader) unit() (rune, error) {
 	b, err := w.in.Peek(2)
 	switch {
 	case len(b) == 1 && b[0] == '\n' && errors.Is(err, io.EOF): // appended by a Unix tool

@@ -155,11 +155,11 @@ func unknownKey(key *yaml.Node, path string, fields []field) error {
 	if i := strings.IndexAny(key.Value, ":="); i > 0 { // the rest is a value, which may be a secret
 		return Key{key.Line, below(path, key.Value[:i])}.errorf("separate the key and its value with a colon and a space")
 	}
-	return fmt.Errorf("line %d: field %s %w: %s", key.Line, below(path, key.Value), ErrUnknownKey, meant(key.Value, fields))
+	return fmt.Errorf("line %d: field %s %w: %s", key.Line, below(path, key.Value), ErrUnknownKey, suggestKey(key.Value, fields))
 }
 
-// meant suggests a replacement for an unknown key.
-func meant(key string, fields []field) string {
+// suggestKey suggests a replacement for an unknown key.
+func suggestKey(key string, fields []field) string {
 	plain := func(s string) string {
 		return strings.ToLower(strings.NewReplacer("-", "", "_", "", ".", "").Replace(s))
 	}

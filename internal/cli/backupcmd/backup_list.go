@@ -126,7 +126,7 @@ func printListing(out io.Writer, l *backupplan.Listing) error {
 		fmt.Fprintln(w, "\nmanual backups")
 	}
 	for _, f := range l.Manual {
-		fmt.Fprintf(w, "  %s\tcluster %s\t%s\trevision %d\t%s\t%s\n", cmdutil.Printable(f.File), f.Cluster, cmdutil.FormatTime(f.Time), f.Revision, cmdutil.FormatSize(f.Bytes), openedBy(f.Code, f.Recipients))
+		fmt.Fprintf(w, "  %s\tcluster %s\t%s\trevision %d\t%s\t%s\n", cmdutil.Printable(f.File), f.Cluster, cmdutil.FormatTime(f.Time), f.Revision, cmdutil.FormatSize(f.Bytes), describeKeys(f.Code, f.Recipients))
 	}
 	if len(l.Unusable) > 0 {
 		fmt.Fprintln(w, "\nUNUSABLE files")
@@ -151,7 +151,7 @@ func printHistory(w io.Writer, h backupplan.ListedHistory) {
 	}
 	for _, r := range h.Ranges {
 		printGaps(r.FromIndex)
-		fmt.Fprintf(w, "    restorable from %s until %s\n      encrypted for %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), openedBy(r.Code, r.Recipients))
+		fmt.Fprintf(w, "    restorable from %s until %s\n      encrypted for %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), describeKeys(r.Code, r.Recipients))
 		for _, f := range r.Full {
 			fmt.Fprintf(w, "      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, cmdutil.FormatSize(f.Bytes))
 		}
@@ -167,7 +167,7 @@ func incrementals(n int) string {
 	return fmt.Sprintf("%d incremental backups", n)
 }
 
-func openedBy(code string, recipients []string) string {
+func describeKeys(code string, recipients []string) string {
 	var keys []string
 	if code != "" {
 		keys = append(keys, "recovery code "+cmdutil.Printable(code))

@@ -16,8 +16,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// pruning holds the flags of `holdfast backup prune`.
-type pruning struct {
+// pruneFlags holds the flags of `holdfast backup prune`.
+type pruneFlags struct {
 	selection
 	t          cmdutil.Target
 	yes, force bool
@@ -25,7 +25,7 @@ type pruning struct {
 }
 
 func newBackupPrune() *cobra.Command {
-	var p pruning
+	var p pruneFlags
 	cmd := &cobra.Command{
 		Use: "prune FROM --cluster ID", Short: "Delete the scheduled backups of a previous cluster", Args: cobra.ExactArgs(1),
 		Long: `Delete the scheduled backups that a previous cluster left at a destination. A
@@ -50,7 +50,7 @@ context. Manual backups are never deleted.`,
 	return cmd
 }
 
-func (p *pruning) run(cmd *cobra.Command, destination string) error {
+func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 	ctx := cmd.Context()
 	id, history, err := p.parse()
 	if err != nil {
@@ -110,17 +110,17 @@ func (p *pruning) run(cmd *cobra.Command, destination string) error {
 
 // refuseNeeded returns an error if the histories to delete are the ones that a restore is most
 // likely to need.
-func (p *pruning) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cluster *backupplan.Cluster, doomed []*backupplan.History) error {
+func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cluster *backupplan.Cluster, toDelete []*backupplan.History) error {
 	const hint = "nothing was deleted. If you are sure that the files are not needed, add --force"
 	newest := plan.Clusters[len(plan.Clusters)-1].Newest()
 	switch {
-	case slices.Contains(doomed, newest):
+	case slices.Contains(toDelete, newest):
 		return cmdutil.WithHint(errors.New("these are the newest backups at the destination"), hint)
 	case len(newest.Full()) == 0:
 		return cmdutil.WithHint(errors.New("the newest backups at the destination have no usable full backup yet"), hint)
-	case !slices.Contains(doomed, cluster.Newest()) && len(cluster.Newest().Full()) == 0:
+	case !slices.Contains(toDelete, cluster.Newest()) && len(cluster.Newest().Full()) == 0:
 		return cmdutil.WithHint(errors.New("the newest history of that cluster has no usable full backup yet"), hint)
-	case !slices.Contains(doomed, cluster.Newest()):
+	case !slices.Contains(toDelete, cluster.Newest()):
 		return nil
 	}
 	if former := plan.Predecessor(cluster); former != nil {
@@ -137,7 +137,7 @@ func (p *pruning) refuseNeeded(ctx context.Context, plan *backupplan.Plan, clust
 }
 
 // remove deletes the files, and then lists the destination again to confirm that they are gone.
-func (p *pruning) remove(cmd *cobra.Command, store blobstore.Store, files []*backupplan.File, what string) error {
+func (p *pruneFlags) remove(cmd *cobra.Command, store blobstore.Store, files []*backupplan.File, what string) error {
 	progress := cmdutil.NewProgress(cmd.ErrOrStderr(), "deleted")
 	progress.Unit = "files"
 	_, err := backupplan.Remove(cmd.Context(), store, files, func(*backupplan.File) { progress.Add(1) })
@@ -149,11 +149,11 @@ func (p *pruning) remove(cmd *cobra.Command, store blobstore.Store, files []*bac
 	if err != nil {
 		return cmdutil.WithHint(fmt.Errorf("%d of %d files were deleted: %w", progress.Count, len(files), err), "run the command again to delete the remaining files")
 	}
-	there := map[string]bool{}
+	exists := map[string]bool{}
 	for _, o := range list {
-		there[o.Name] = true
+		exists[o.Name] = true
 	}
-	if left := len(slices.DeleteFunc(slices.Clone(files), func(f *backupplan.File) bool { return !there[f.String()] })); left > 0 {
+	if left := len(slices.DeleteFunc(slices.Clone(files), func(f *backupplan.File) bool { return !exists[f.String()] })); left > 0 {
 		return cmdutil.WithHint(
 			fmt.Errorf("%d of %d files still exist", left, len(files)),
 			"check whether the files are under a retention lock, whether these credentials are allowed to delete them, and whether the cluster is still writing them",

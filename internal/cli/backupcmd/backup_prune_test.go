@@ -36,7 +36,7 @@ func TestPruneRefusesNeededFiles(t *testing.T) {
 		"a former clock was ahead":          {[]blobstore.Object{file(full, 2, 1, 1, 9999), file(full, 2, 1, 2, 5)}, "the newest backups"},
 	} {
 		plan := backupplan.New(append(c.files, file(full, 1, 1, 10, 10)))
-		err := new(pruning).refuseNeeded(t.Context(), plan, plan.Cluster(1), plan.Cluster(1).Histories[:1])
+		err := new(pruneFlags).refuseNeeded(t.Context(), plan, plan.Cluster(1), plan.Cluster(1).Histories[:1])
 		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 func newBackupVerify() *cobra.Command {
-	var o opening
+	var o sourceFlags
 	var output string
 	cmd := &cobra.Command{
 		Use: "verify FROM", Short: "Check that a backup can be restored, without restoring it", Args: cobra.ExactArgs(1),
@@ -42,7 +42,7 @@ and the incremental backups that follow. To find gaps at other times, use
 			if err != nil {
 				return err
 			}
-			if len(l.Skipped) > 0 && (errors.Is(l.Skipped[0], backupfile.ErrDamaged) || !o.stopAtGap) {
+			if len(l.Skipped) > 0 && (errors.Is(l.Skipped[0], backupfile.ErrCorrupt) || !o.stopAtGap) {
 				return cmdutil.WithHint(fmt.Errorf("a full backup cannot be used: %v", l.Skipped[0]), "you can still restore from an earlier full backup. If the file is corrupt, move it out of the destination")
 			}
 			return printVerified(cmd, l, options, output)

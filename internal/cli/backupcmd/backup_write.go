@@ -84,7 +84,7 @@ func WriteBackup(ctx context.Context, to string, stdout io.Writer, copyTo copier
 		return nil, err
 	}
 	if !blobstore.IsURL(place) {
-		removeKilledBackups(ctx, store, f.Path)
+		removeAbandonedBackups(ctx, store, f.Path)
 	}
 	return f, nil
 }
@@ -147,13 +147,13 @@ func (f *writtenBackup) confirm(ctx context.Context, store blobstore.Store, name
 		return errInterruptedBackup
 	}
 	// The file may exist even if put was interrupted, so the check must outlive ctx.
-	look, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	checkCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(confirmWait, cancel) })()
-	err := blobstore.Confirm(look, store, name, f.head, f.bytes)
+	err := blobstore.Confirm(checkCtx, store, name, f.head, f.bytes)
 	f.checked = err == nil
 	switch {
-	case putErr != nil && errors.Is(err, blobstore.ErrNotThere):
+	case putErr != nil && errors.Is(err, blobstore.ErrNotFound):
 		return fmt.Errorf("interrupted: %s was not written", f.Path)
 	case putErr != nil:
 		return cmdutil.WithHint(fmt.Errorf("interrupted while %s was being completed", f.Path), "the file may exist. To check it: holdfast backup verify "+cmdutil.ShellQuote(f.Path))
@@ -163,10 +163,10 @@ func (f *writtenBackup) confirm(ctx context.Context, store blobstore.Store, name
 	return nil
 }
 
-// removeKilledBackups removes temporary files from manual backups that have not been modified for a
-// day. The file at path was just written, so its modification time serves as the file server's
-// current time.
-func removeKilledBackups(ctx context.Context, store blobstore.Store, path string) {
+// removeAbandonedBackups removes temporary files from manual backups that have not been modified
+// for a day. The file at path was just written, so its modification time serves as the file
+// server's current time.
+func removeAbandonedBackups(ctx context.Context, store blobstore.Store, path string) {
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
 	newest, err := blobstore.Stat(ctx, path)

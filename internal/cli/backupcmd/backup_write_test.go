@@ -125,7 +125,7 @@ func TestBackupIsReadBack(t *testing.T) {
 		t.Errorf("credentials that may only write: %v", err)
 	}
 	forgetful := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { new(s3test.S3).ServeHTTP(w, r) })
-	if _, err := write(forgetful); !errors.Is(err, blobstore.ErrNotThere) || !strings.Contains(err.Error(), "reading it back failed") {
+	if _, err := write(forgetful); !errors.Is(err, blobstore.ErrNotFound) || !strings.Contains(err.Error(), "reading it back failed") {
 		t.Errorf("a store that drops the file: %v", err)
 	}
 }

@@ -160,7 +160,7 @@ func runImport(cmd *cobra.Command, c *config.Config, source string, load func(co
 // reportImport prints the result of an import. With JSON output, the next steps are written to
 // standard error.
 func reportImport(cmd *cobra.Command, c *config.Config, cluster uint64, r *etcdimport.Imported) error {
-	if err := sayImported(cmdutil.Notes(cmd), c, cluster, r); err != nil {
+	if err := printImported(cmdutil.Notes(cmd), c, cluster, r); err != nil {
 		return err
 	}
 	return cmdutil.PrintIfJSON(cmd, map[string]any{
@@ -169,7 +169,7 @@ func reportImport(cmd *cobra.Command, c *config.Config, cluster uint64, r *etcdi
 	})
 }
 
-func sayImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.Imported) error {
+func printImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.Imported) error {
 	fmt.Fprintf(w, "imported %d keys, %d leases, %d users and %d roles, at revision %d\n", r.Keys, r.Leases, r.Users, r.Roles, r.Revision)
 	if r.Compacted > 0 {
 		fmt.Fprintf(w, "history begins at revision %d, where etcd last compacted it\n", r.Compacted)
@@ -182,7 +182,7 @@ func sayImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.Im
 	}
 	fmt.Fprintf(w, "created cluster %s in %s\n", node.HexID(cluster), c.DataDir)
 	fmt.Fprintln(w, "the cluster has one member: import on this host only, and let other members join with empty directories")
-	if err := sayKey(w, c); err != nil {
+	if err := printKeyLocation(w, c); err != nil {
 		return err
 	}
 	if r.Bytes > limits.DefaultQuota/10*9 {

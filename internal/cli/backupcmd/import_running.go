@@ -30,12 +30,12 @@ func importRunning(cmd *cobra.Command, c *config.Config, old *cmdutil.Target, id
 	defer cl.Close()
 	ctx, cancel := context.WithCancelCause(cmd.Context())
 	defer cancel(nil)
-	read, follow := cmdutil.NewProgress(cmd.ErrOrStderr(), "read"), newFollowing(cmd.ErrOrStderr(), idle)
-	m := etcdimport.Mirror{Client: cl, Idle: idle, Read: read.Add, Tell: func(l etcdimport.Lag) {
+	read, follow := cmdutil.NewProgress(cmd.ErrOrStderr(), "read"), newLagDisplay(cmd.ErrOrStderr(), idle)
+	m := etcdimport.Mirror{Client: cl, Idle: idle, OnRead: read.Add, OnLag: func(l etcdimport.Lag) {
 		read.End()
-		follow.tell(l)
+		follow.update(l)
 	}}
-	var asked time.Time
+	var cutOverStart time.Time
 	if idle == 0 {
 		enter := make(chan struct{})
 		m.CutOver = enter
@@ -44,7 +44,7 @@ func importRunning(cmd *cobra.Command, c *config.Config, old *cmdutil.Target, id
 				cancel(err)
 				return
 			}
-			asked = time.Now()
+			cutOverStart = time.Now()
 			close(enter)
 		}()
 	}
@@ -57,15 +57,15 @@ func importRunning(cmd *cobra.Command, c *config.Config, old *cmdutil.Target, id
 		}
 		return err
 	}
-	if !asked.IsZero() {
-		fmt.Fprintf(cmdutil.Notes(cmd), "cut over in %s: all keys match etcd at revision %d\n", time.Since(asked).Round(time.Millisecond), r.Revision)
+	if !cutOverStart.IsZero() {
+		fmt.Fprintf(cmdutil.Notes(cmd), "cut over in %s: all keys match etcd at revision %d\n", time.Since(cutOverStart).Round(time.Millisecond), r.Revision)
 	}
-	said := reportImport(cmd, c, cluster, r)
+	reportErr := reportImport(cmd, c, cluster, r)
 	since, err := m.WrittenSince(ctx, r.Revision)
 	if err == nil && since {
 		return cmdutil.WithHint(errors.New("etcd was written to after the cut-over"), "those writes exist only in etcd. Stop the writers, remove "+c.DataDir+" and import again")
 	}
-	return said
+	return reportErr
 }
 
 func dialEtcd(old *cmdutil.Target) (*clientv3.Client, error) {
@@ -102,23 +102,23 @@ func awaitLine(r io.Reader) error {
 	return nil
 }
 
-// following displays the replication lag of an import.
-type following struct {
-	w        io.Writer
-	terminal bool
-	idle     time.Duration
-	said     time.Time
-	open     bool
-	compared bool // last reported value of Lag.Compared
+// lagDisplay displays the replication lag of an import.
+type lagDisplay struct {
+	w           io.Writer
+	terminal    bool
+	idle        time.Duration
+	lastPrinted time.Time
+	lineOpen    bool
+	compared    bool // last reported value of Lag.Compared
 }
 
-func newFollowing(w io.Writer, idle time.Duration) *following {
+func newLagDisplay(w io.Writer, idle time.Duration) *lagDisplay {
 	f, ok := cmdutil.OutputFile(w)
-	return &following{w: w, terminal: ok && cmdutil.IsTerminal(f), idle: idle}
+	return &lagDisplay{w: w, terminal: ok && cmdutil.IsTerminal(f), idle: idle}
 }
 
-func (f *following) tell(l etcdimport.Lag) {
-	if !f.terminal && time.Since(f.said) < 10*time.Second && !l.Cutting && l.Compared == f.compared {
+func (f *lagDisplay) update(l etcdimport.Lag) {
+	if !f.terminal && time.Since(f.lastPrinted) < 10*time.Second && !l.Cutting && l.Compared == f.compared {
 		return
 	}
 	f.compared = l.Compared
@@ -132,16 +132,16 @@ func (f *following) tell(l etcdimport.Lag) {
 		next = fmt.Sprintf("will cut over after %s without writes", f.idle)
 	}
 	line := fmt.Sprintf("revision %d, %d behind, %s: %s", l.Revision, l.Behind, l.Since.Round(time.Second/10), next)
-	if f.said = time.Now(); f.terminal {
+	if f.lastPrinted = time.Now(); f.terminal {
 		fmt.Fprintf(f.w, "\r%-100s", line)
-		f.open = true
+		f.lineOpen = true
 		return
 	}
 	fmt.Fprintln(f.w, line)
 }
 
-func (f *following) end() {
-	if f.open {
+func (f *lagDisplay) end() {
+	if f.lineOpen {
 		fmt.Fprintln(f.w)
 	}
 }

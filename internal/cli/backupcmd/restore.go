@@ -27,7 +27,7 @@ var errRestoreInterrupted = cmdutil.WithHint(
 
 // NewRestore returns the command `holdfast restore`.
 func NewRestore() *cobra.Command {
-	var o opening
+	var o sourceFlags
 	var m restoredMember
 	var how restoreFlags
 	var forService, replace bool
@@ -64,7 +64,7 @@ func NewRestore() *cobra.Command {
 		if s != nil {
 			return s.finish(cmd, r, how)
 		}
-		return how.report(cmd, c, r, m.sayStart)
+		return how.report(cmd, c, r, m.printStart)
 	}
 	cmd := &cobra.Command{
 		Use: "restore FROM", Short: "Restore a backup or a point in time as a new cluster", Args: cobra.ExactArgs(1),
@@ -189,9 +189,9 @@ func (m *restoredMember) config(mode config.Mode, s *serviceRestore) (*config.Co
 	return c, nil
 }
 
-// sayStart prints the location of the member's KEK and the command that starts the member.
-func (m *restoredMember) sayStart(w io.Writer, c *config.Config) error {
-	if err := sayKey(w, c); err != nil {
+// printStart prints the location of the member's KEK and the command that starts the member.
+func (m *restoredMember) printStart(w io.Writer, c *config.Config) error {
+	if err := printKeyLocation(w, c); err != nil {
 		return err
 	}
 	switch c.Mode {

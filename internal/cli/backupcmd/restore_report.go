@@ -87,7 +87,7 @@ func newRestoreReport(c *config.Config, r *node.Restored) restoreReport {
 
 // report prints the result of a restore, and then calls printNext to print the next steps. With
 // JSON output, the next steps are written to standard error.
-func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Restored, sayStart func(io.Writer, *config.Config) error) error {
+func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Restored, printNext func(io.Writer, *config.Config) error) error {
 	w := cmd.OutOrStdout()
 	if f.output == "json" {
 		if err := cmdutil.PrintJSON(w, newRestoreReport(c, r)); err != nil {
@@ -95,17 +95,17 @@ func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Rest
 		}
 		w = cmd.ErrOrStderr()
 	} else {
-		sayRestored(w, c, r)
+		printRestored(w, c, r)
 		fmt.Fprintln(w)
 	}
-	return sayStart(w, c)
+	return printNext(w, c)
 }
 
-func sayRestored(w io.Writer, c *config.Config, r *node.Restored) {
+func printRestored(w io.Writer, c *config.Config, r *node.Restored) {
 	fmt.Fprintf(w, "restored cluster %s as of %s, revision %d\n", node.HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)
 	fmt.Fprintf(w, "created cluster %s in %s\n", node.HexID(r.Cluster), c.DataDir)
-	sayTallies(w, "carried over from after the restore point:", r.Carried.Kept)
-	sayTallies(w, "NOT carried over because of --skip-later-revocations (repeat any that were intended):", r.Carried.Skipped)
+	printTallies(w, "carried over from after the restore point:", r.Carried.Kept)
+	printTallies(w, "NOT carried over because of --skip-later-revocations (repeat any that were intended):", r.Carried.Skipped)
 	if r.FromCRLs > 0 {
 		fmt.Fprintf(w, "\ncertificates revoked because of --crl: %d\n", r.FromCRLs)
 	}
@@ -118,15 +118,15 @@ func sayRestored(w io.Writer, c *config.Config, r *node.Restored) {
 			fmt.Fprintf(w, "      %s\n", command)
 		}
 	}
-	sayUnknown(w, c, r)
-	sayDifferences(w, c, r)
+	printUnknownPeriods(w, c, r)
+	printDifferences(w, c, r)
 }
 
 // namesShown is the maximum number of names of each kind in the text output. The JSON output lists
 // more.
 const namesShown = 5
 
-func sayTallies(w io.Writer, title string, list []restore.Tally) {
+func printTallies(w io.Writer, title string, list []restore.Tally) {
 	if len(list) > 0 {
 		fmt.Fprintf(w, "\n%s\n", title)
 	}
@@ -147,8 +147,9 @@ func quoteAll(names []string) string {
 	return strings.Join(quoted, ", ")
 }
 
-// sayUnknown prints the time ranges from which revocations and keys could not be carried over.
-func sayUnknown(w io.Writer, c *config.Config, r *node.Restored) {
+// printUnknownPeriods prints the time ranges from which revocations and keys could not be carried
+// over.
+func printUnknownPeriods(w io.Writer, c *config.Config, r *node.Restored) {
 	at := func(t time.Time, otherwise string) string {
 		if t.IsZero() {
 			return otherwise
@@ -178,36 +179,36 @@ func sayUnknown(w io.Writer, c *config.Config, r *node.Restored) {
 	}
 }
 
-func sayDifferences(w io.Writer, c *config.Config, r *node.Restored) {
+func printDifferences(w io.Writer, c *config.Config, r *node.Restored) {
 	fmt.Fprintln(w, "\nother effects of the restore:")
-	say := func(format string, args ...any) { fmt.Fprintf(w, "  - "+format+"\n", args...) }
+	item := func(format string, args ...any) { fmt.Fprintf(w, "  - "+format+"\n", args...) }
 	if r.WasReadOnly {
-		say("the previous cluster was read-only at the restore point, but this cluster accepts writes: make sure that no successor from a failover is still in use")
+		item("the previous cluster was read-only at the restore point, but this cluster accepts writes: make sure that no successor from a failover is still in use")
 	}
 	if c.Mode == config.ModeServer {
-		say(cmdutil.TokensInvalid)
+		item(cmdutil.TokensInvalid)
 		if !r.RootKey {
-			say("the root CA key was not in the backup")
+			item("the root CA key was not in the backup")
 		}
 	}
 	if len(r.Standbys) > 0 {
-		say("no standby follows this cluster; set up the previous cluster's standbys again: %s", quoteAll(r.Standbys))
+		item("no standby follows this cluster; set up the previous cluster's standbys again: %s", quoteAll(r.Standbys))
 	}
 	if r.Recovery == nil {
-		say("the cluster has no recovery code")
+		item("the cluster has no recovery code")
 	} else {
-		say("new backups will need the recovery code with the ID %s, created at %s", r.Recovery.Code, r.Recovery.Created.UTC().Format(time.RFC3339))
+		item("new backups will need the recovery code with the ID %s, created at %s", r.Recovery.Code, r.Recovery.Created.UTC().Format(time.RFC3339))
 		if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered }) {
-			say("if that code was rotated during the period of the unreadable backups, rotate it again: holdfast rotate backup")
+			item("if that code was rotated during the period of the unreadable backups, rotate it again: holdfast rotate backup")
 		}
 	}
 	if r.ScheduleCommand == "" {
-		say("the cluster has no backup schedule")
+		item("the cluster has no backup schedule")
 		return
 	}
 	command := r.ScheduleCommand
 	if c.Mode == config.ModeConsul {
 		command += " --endpoints unix://PATH (a socket in addresses.http)"
 	}
-	say("the cluster has no backup schedule, in case this restore is a test. To use the previous cluster's schedule: %s", command)
+	item("the cluster has no backup schedule, in case this restore is a test. To use the previous cluster's schedule: %s", command)
 }

@@ -32,10 +32,10 @@ func (s *serviceRestore) finish(cmd *cobra.Command, r *node.Restored, how restor
 	if err != nil {
 		return err
 	}
-	return how.report(cmd, s.unit.Config, r, s.sayStarted)
+	return how.report(cmd, s.unit.Config, r, s.printStarted)
 }
 
-func (s *serviceRestore) sayStarted(w io.Writer, _ *config.Config) error {
+func (s *serviceRestore) printStarted(w io.Writer, _ *config.Config) error {
 	fmt.Fprintf(w, "\n%s is running the restored cluster\n", service.Name)
 	s.PrintPrevious(w)
 	_, err := fmt.Fprint(w, clustercmd.AddMembersHint)

@@ -118,30 +118,30 @@ func (s *selection) parse() (cluster uint64, history *backupfile.History, err er
 	return cluster, history, nil
 }
 
-// opening contains the flags for finding and decrypting a backup.
-type opening struct {
+// sourceFlags contains the flags for finding and decrypting a backup.
+type sourceFlags struct {
 	KeyFlags
 	selection
-	at        string
-	least     int64
-	stopAtGap bool
+	at          string
+	minRevision int64
+	stopAtGap   bool
 }
 
-func (o *opening) flags(cmd *cobra.Command) {
+func (o *sourceFlags) flags(cmd *cobra.Command) {
 	o.KeyFlags.AddFlags(cmd)
 	f := cmd.Flags()
 	f.StringVar(&o.at, "at", "", `point in time to restore: a revision, or a time such as "5m ago", "2026-12-22 14:00" (local) or 2026-12-22T14:00:00Z (default: the newest state)`)
 	f.StringVar(&o.cluster, "cluster", "", "ID of the cluster, if the destination contains backups of several clusters")
 	f.StringVar(&o.history, "history", "", "ID of a history, as shown by \"holdfast backup list\" (default: the history that contains the point in time)")
 	f.BoolVar(&o.stopAtGap, "stop-at-gap", false, "if a file is missing or corrupt, accept the newest state before it")
-	f.Int64Var(&o.least, "min-revision", 0, "reject a backup that ends before this revision")
+	f.Int64Var(&o.minRevision, "min-revision", 0, "reject a backup that ends before this revision")
 }
 
 // options builds the restore options from the flags, and reads the keys that they specify. Progress
 // is reported to p.
-func (o *opening) options(cmd *cobra.Command, from string, p *cmdutil.Progress) (out restore.Options, err error) {
+func (o *sourceFlags) options(cmd *cobra.Command, from string, p *cmdutil.Progress) (out restore.Options, err error) {
 	out = restore.Options{
-		From: from, Stdin: cmd.InOrStdin(), Getenv: os.Getenv, Least: o.least, StopAtGap: o.stopAtGap || faultinject.IgnoreGap.Planted(),
+		From: from, Stdin: cmd.InOrStdin(), Getenv: os.Getenv, MinRevision: o.minRevision, StopAtGap: o.stopAtGap || faultinject.IgnoreGap.Planted(),
 		Progress: p.Add, Files: p.Files, Note: p.Note,
 	}
 	if _, err := os.Stat(from); err != nil { // an earlier release may have written to a mistyped URL

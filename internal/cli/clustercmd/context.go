@@ -63,7 +63,7 @@ func newContextList() *cobra.Command {
 			}
 			list := []contextInfo{}
 			for _, c := range f.Contexts {
-				list = append(list, contextInfo{Name: c.Name, Current: c.Name == f.Current, Endpoints: c.Endpoints, Until: endOf(c.CertFile)})
+				list = append(list, contextInfo{Name: c.Name, Current: c.Name == f.Current, Endpoints: c.Endpoints, Until: certificateExpiry(c.CertFile)})
 			}
 			return printContexts(cmd.OutOrStdout(), list, output)
 		},
@@ -95,9 +95,9 @@ func printContexts(w io.Writer, list []contextInfo, output string) error {
 	return tw.Flush()
 }
 
-// endOf returns the expiry time of the first certificate in file, or the zero time if no
-// certificate can be read.
-func endOf(file string) (end time.Time) {
+// certificateExpiry returns the expiry time of the first certificate in file, or the zero time if
+// no certificate can be read.
+func certificateExpiry(file string) (end time.Time) {
 	data, err := userfile.ReadFile(file, pemfile.MaxSize)
 	if err != nil {
 		return end

@@ -76,10 +76,10 @@ func etcdctlArgs(args []string) []string {
 // env leave unset. The context's certificates are used only for the context's own cluster. Other
 // endpoints behave as in etcdctl: an endpoint without a scheme does not use TLS.
 func CtlEnv(name string, args, env []string) ([]string, error) {
-	_, endpointsGiven := given("endpoints", args, env)
+	_, endpointsGiven := etcdctlSetting("endpoints", args, env)
 	certs := false
 	for _, flag := range []string{"cacert", "cert", "key", "insecure-skip-tls-verify"} {
-		_, is := given(flag, args, env)
+		_, is := etcdctlSetting(flag, args, env)
 		certs = certs || is
 	}
 	c, err := cmdutil.CurrentContext(name)
@@ -89,9 +89,9 @@ func CtlEnv(name string, args, env []string) ([]string, error) {
 		}
 		return nil, err
 	}
-	if endpoints, is := given("endpoints", args, env); !is {
+	if endpoints, is := etcdctlSetting("endpoints", args, env); !is {
 		env = append(env, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints, ","))
-	} else if !certs && needsServer(args) && !ofContext(c, strings.Split(endpoints, ",")) {
+	} else if !certs && needsServer(args) && !belongsToContext(c, strings.Split(endpoints, ",")) {
 		return env, nil
 	}
 	if !certs {
@@ -100,8 +100,8 @@ func CtlEnv(name string, args, env []string) ([]string, error) {
 	return env, nil
 }
 
-// given returns the value of an etcdctl flag or of the corresponding environment variable.
-func given(flag string, args, env []string) (value string, ok bool) {
+// etcdctlSetting returns the value of an etcdctl flag or of the corresponding environment variable.
+func etcdctlSetting(flag string, args, env []string) (value string, ok bool) {
 	for i, a := range args {
 		if v, is := strings.CutPrefix(a, "--"+flag+"="); is {
 			value, ok = v, true
@@ -119,11 +119,11 @@ func given(flag string, args, env []string) (value string, ok bool) {
 	return value, ok
 }
 
-// ofContext reports whether the endpoints belong to the context's cluster. They do if the context
-// lists one of them, or if the first reachable server presents a certificate from that cluster. The
-// client certificate is never sent to any other server. If no server is reachable, ofContext
-// returns true and leaves it to etcdctl to report the error.
-func ofContext(own contexts.Context, endpoints []string) bool {
+// belongsToContext reports whether the endpoints belong to the context's cluster. They do if the
+// context lists one of them, or if the first reachable server presents a certificate from that
+// cluster. The client certificate is never sent to any other server. If no server is reachable,
+// belongsToContext returns true and leaves it to etcdctl to report the error.
+func belongsToContext(own contexts.Context, endpoints []string) bool {
 	host := func(endpoint string) string {
 		_, rest, ok := strings.Cut(endpoint, "://")
 		if !ok {
@@ -136,7 +136,7 @@ func ofContext(own contexts.Context, endpoints []string) bool {
 	}) {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), probeLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
 	for _, e := range endpoints {
 		if strings.HasPrefix(e, "unix") {
@@ -144,15 +144,15 @@ func ofContext(own contexts.Context, endpoints []string) bool {
 		}
 		if c, err := (&net.Dialer{}).DialContext(ctx, "tcp", host(e)); err == nil {
 			defer c.Close()
-			return provesOwn(ctx, own, c, host(e))
+			return hasClusterCertificate(ctx, own, c, host(e))
 		}
 	}
 	return true
 }
 
-// provesOwn reports whether the server at the other end of c presents a certificate from the
-// context's cluster.
-func provesOwn(ctx context.Context, own contexts.Context, c net.Conn, address string) bool {
+// hasClusterCertificate reports whether the server at the other end of c presents a certificate
+// from the context's cluster.
+func hasClusterCertificate(ctx context.Context, own contexts.Context, c net.Conn, address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return false
@@ -164,8 +164,8 @@ func provesOwn(ctx context.Context, own contexts.Context, c net.Conn, address st
 	return err == nil || errors.As(err, &name) // etcdctl will report the host name mismatch
 }
 
-// probeLimit is the timeout for determining which cluster an endpoint belongs to.
-const probeLimit = 2 * time.Second
+// probeTimeout is the timeout for determining which cluster an endpoint belongs to.
+const probeTimeout = 2 * time.Second
 
 // needsServer reports whether an etcdctl command line connects to a server at all.
 func needsServer(args []string) bool {

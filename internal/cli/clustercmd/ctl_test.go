@@ -23,14 +23,14 @@ func TestGiven(t *testing.T) {
 	t.Parallel()
 	env := []string{"ETCDCTL_ENDPOINTS=v:1", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY=true", "HOME=/"}
 	for args, want := range map[string]string{"get a": "v:1", "--endpoints f:1 get a": "f:1", "get a --endpoints=f:2": "f:2"} {
-		if got, ok := given("endpoints", strings.Fields(args), env); !ok || got != want {
+		if got, ok := etcdctlSetting("endpoints", strings.Fields(args), env); !ok || got != want {
 			t.Errorf("%s: %q %t, want %q", args, got, ok, want)
 		}
 	}
-	if _, ok := given("insecure-skip-tls-verify", nil, env); !ok {
+	if _, ok := etcdctlSetting("insecure-skip-tls-verify", nil, env); !ok {
 		t.Error("a variable with underscores is not seen")
 	}
-	if _, ok := given("cacert", []string{"--cacertx=1"}, env); ok {
+	if _, ok := etcdctlSetting("cacert", []string{"--cacertx=1"}, env); ok {
 		t.Error("another flag was taken for it")
 	}
 }

@@ -77,7 +77,7 @@ func RunEtcd(args []string, revision string) int {
 		log.LogAttrs(ctx, slog.LevelWarn, "failed to verify flags", slog.Any("error", err))
 	}
 	if err != nil {
-		logEnd(ctx, log.Logger, err)
+		logFatal(ctx, log.Logger, err)
 	}
 	if closeErr := log.Close(); err == nil {
 		err = closeErr
@@ -88,8 +88,8 @@ func RunEtcd(args []string, revision string) int {
 	return 0
 }
 
-// logEnd logs the fatal error that makes the process exit, including its hint.
-func logEnd(ctx context.Context, log *slog.Logger, err error) {
+// logFatal logs the fatal error that makes the process exit, including its hint.
+func logFatal(ctx context.Context, log *slog.Logger, err error) {
 	attrs := []slog.Attr{slog.Any("error", err)}
 	var shadowed *etcdflags.ShadowedError
 	if errors.As(err, &shadowed) {

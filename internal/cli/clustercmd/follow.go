@@ -84,31 +84,31 @@ func hideStartFlags(cmd *cobra.Command) {
 }
 
 func runFollow(cmd *cobra.Command, c *config.Config, f *serverFlags, t *standbyFlags) error {
-	final, log, err := f.begin(cmd, c)
+	final, log, err := f.prepare(cmd, c)
 	if err != nil || log == nil {
 		return err
 	}
-	from, unknown := followedCluster(&t.Target)
-	if errors.Is(unknown, cmdutil.ErrUsage) {
-		return errors.Join(unknown, log.Close())
+	from, targetErr := followedCluster(&t.Target)
+	if errors.Is(targetErr, cmdutil.ErrUsage) {
+		return errors.Join(targetErr, log.Close())
 	}
 	if t.Endpoints == "" && t.Context == "" && t.CertFile == "" {
-		if held, _ := node.HoldsStandby(final.DataDir); held {
+		if isStandby, _ := node.HoldsStandby(final.DataDir); isStandby {
 			from = nil // the current context may belong to a different cluster
 		}
-	} else if unknown != nil {
-		log.Warn("the connection flags are incomplete; an existing standby continues to follow the same cluster", "error", unknown)
+	} else if targetErr != nil {
+		log.Warn("the connection flags are incomplete; an existing standby continues to follow the same cluster", "error", targetErr)
 	}
 	err = runStandby(cmd.Context(), final, log, from, t.replace)
-	if errors.Is(err, node.ErrNoStandby) && unknown != nil {
-		err = unknown
+	if errors.Is(err, node.ErrNoStandby) && targetErr != nil {
+		err = targetErr
 	}
 	return errors.Join(err, log.Close())
 }
 
 // runStandby runs the standby in the data directory. If the standby becomes a member, runStandby
 // then runs that member.
-func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *node.Former, replace bool) error {
+func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *node.RemoteCluster, replace bool) error {
 	env := node.System(log.Logger)
 	m, err := standby.Run(ctx, standby.Options{Config: c, Env: env, From: from, Replace: replace}, func() { cmdutil.NotifySystemd("READY=1") })
 	if err != nil || m == nil {
@@ -131,7 +131,7 @@ var errNoCluster = cmdutil.WithHint(errors.New("a standby requires the cluster's
 	"run `holdfast ca issue admin --name standby --out standby` on a member's host, and copy the three files to this host")
 
 // followedCluster returns the cluster that the flags and the client context select.
-func followedCluster(t *cmdutil.Target) (*node.Former, error) {
+func followedCluster(t *cmdutil.Target) (*node.RemoteCluster, error) {
 	c, err := t.Resolve()
 	switch {
 	case errors.Is(err, cmdutil.ErrUsage), err != nil && t.Context != "":
@@ -139,7 +139,7 @@ func followedCluster(t *cmdutil.Target) (*node.Former, error) {
 	case err != nil, len(c.Endpoints) == 0, c.CertFile == "":
 		return nil, errNoCluster
 	}
-	from := &node.Former{Endpoints: c.Endpoints}
+	from := &node.RemoteCluster{Endpoints: c.Endpoints}
 	for _, file := range []struct {
 		to   *string
 		from string

@@ -44,7 +44,7 @@ func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
 }
 
 // follow copies the cluster described by from, and then starts the service as its standby.
-func (p *Service) follow(cmd *cobra.Command, r *Replacement, from *node.Former) error {
+func (p *Service) follow(cmd *cobra.Command, r *Replacement, from *node.RemoteCluster) error {
 	ctx := cmd.Context()
 	log, err := logs.Open(config.Log{Level: "error", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
 	if err != nil {
@@ -90,7 +90,7 @@ func (p *Service) follow(cmd *cobra.Command, r *Replacement, from *node.Former) 
 }
 
 // resolve determines which cluster the standby should follow when it replaces the service's member.
-func (p *Service) resolve(ctx context.Context, env node.Env, from *node.Former) (*node.Former, error) {
+func (p *Service) resolve(ctx context.Context, env node.Env, from *node.RemoteCluster) (*node.RemoteCluster, error) {
 	var cluster string
 	var siblings []string
 	if s, err := p.status(ctx); err == nil {
@@ -151,7 +151,7 @@ func copyCluster(ctx context.Context, o standby.Options, progress io.Writer) (er
 
 // credentialFiles returns pointers to the paths in from, keyed by the file name of the service's
 // copy.
-func credentialFiles(from *node.Former) map[string]*string {
+func credentialFiles(from *node.RemoteCluster) map[string]*string {
 	files := map[string]*string{"ca.pem": &from.CAFile, "cert.pem": &from.CertFile, "key.pem": &from.KeyFile}
 	maps.DeleteFunc(files, func(_ string, path *string) bool { return *path == "" })
 	return files
@@ -159,7 +159,7 @@ func credentialFiles(from *node.Former) map[string]*string {
 
 // copyCredentials copies the credential files in from to dir, and updates from to refer to the
 // copies.
-func copyCredentials(from *node.Former, dir string) error {
+func copyCredentials(from *node.RemoteCluster, dir string) error {
 	for name, path := range credentialFiles(from) {
 		content, err := userfile.ReadFile(*path, pemfile.MaxSize)
 		if err != nil {

@@ -41,7 +41,7 @@ func (l *localFlags) config(cmd *cobra.Command) (*config.Config, error) {
 	if defaultsToService(cmd) {
 		l.server.file = packagedConfig
 	}
-	return l.server.finish(cmd, l.given)
+	return l.server.loadWithEnv(cmd, l.given)
 }
 
 func newFollowStatus() *cobra.Command {

@@ -60,7 +60,7 @@ with a token from the new cluster.`,
 			if l.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), taken)
 			}
-			return sayTakenOver(cmd.OutOrStdout(), taken, c.DataDir, runs)
+			return printTakenOver(cmd.OutOrStdout(), taken, c.DataDir, runs)
 		},
 	}
 	l.define(cmd)
@@ -71,10 +71,10 @@ with a token from the new cluster.`,
 
 // askStandby sends a request to the running standby. If the standby is stopped, askStandby runs it
 // for the duration of call instead.
-func askStandby[T any](cmd *cobra.Command, c *config.Config, path string, body any, call func(*standby.Follower) (*T, error)) (answer *T, runs bool, err error) {
+func askStandby[T any](cmd *cobra.Command, c *config.Config, path string, body any, call func(*standby.Follower) (*T, error)) (answer *T, running bool, err error) {
 	answer = new(T)
 	err = askLocal(cmd.Context(), c.DataDir, path, body, answer)
-	if runs = !errors.Is(err, standby.ErrNotRunning); !runs {
+	if running = !errors.Is(err, standby.ErrNotRunning); !running {
 		err = runStopped(cmd, c, func(s *standby.Follower) (err error) {
 			answer, err = call(s)
 			return err
@@ -83,7 +83,7 @@ func askStandby[T any](cmd *cobra.Command, c *config.Config, path string, body a
 	if f := fault.From(err); err != nil && f.Hint != "" {
 		err = fault.Advise(err, f.WithHint("%s", withDataDir(f.Hint, c.DataDir)))
 	}
-	return answer, runs, err
+	return answer, running, err
 }
 
 // runStopped runs a stopped standby until call returns. If no server flags are set, the standby
@@ -119,7 +119,7 @@ func runStopped(cmd *cobra.Command, c *config.Config, call func(*standby.Followe
 	return err
 }
 
-func sayTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, runs bool) error {
+func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running bool) error {
 	fmt.Fprintf(w, "took over from cluster %s at revision %d; this is cluster %s now\n", t.Former, t.Revision, t.Cluster)
 	switch {
 	case t.Complete:
@@ -137,7 +137,7 @@ func sayTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, runs bool) 
 	if !t.RootKey {
 		fmt.Fprintln(w, "the root CA's key was not recovered. Only `holdfast rotate ca --issuers` needs it, and `holdfast rotate ca` creates a new root")
 	}
-	if !runs {
+	if !running {
 		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", cmdutil.ShellQuote(dataDir))
 	}
 	_, err := fmt.Fprintln(w, "to add more members: holdfast token create")
@@ -226,7 +226,7 @@ By default, the peer and public listeners use free loopback ports.`,
 			if err := useFreePorts(cmd, "listen-peer", "listen-public"); err != nil {
 				return err
 			}
-			final, log, err := f.begin(cmd, c)
+			final, log, err := f.prepare(cmd, c)
 			if err != nil || log == nil {
 				return err
 			}

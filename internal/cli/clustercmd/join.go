@@ -51,7 +51,7 @@ client context switches to the new cluster.`,
 			if err != nil {
 				return err
 			}
-			joined, err := members.GoOver(cmd.Context(), token)
+			joined, err := members.JoinCluster(cmd.Context(), token)
 			if err != nil {
 				return err
 			}
@@ -100,13 +100,13 @@ func joinToken(file string, args []string, stdin io.Reader) (string, error) {
 	return text, nil
 }
 
-// joinedLimit is how long to wait for a member to become ready in its new cluster. The member
+// joinTimeout is how long to wait for a member to become ready in its new cluster. The member
 // itself gives up after a minute if no other member can reach it.
-const joinedLimit = 90 * time.Second
+const joinTimeout = 90 * time.Second
 
 // awaitJoined waits until the member is ready in its new cluster.
 func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAnswer) error {
-	ctx, cancel := context.WithTimeout(ctx, joinedLimit)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	var last error
 	for {

@@ -91,8 +91,8 @@ and prints every key and its value in the same format.`,
 	return cmd
 }
 
-// keysOfEtcdFlags maps etcd's tuning flags to the corresponding keys in the configuration file.
-var keysOfEtcdFlags = map[string]string{
+// etcdFlagConfigKeys maps etcd's tuning flags to the corresponding keys in the configuration file.
+var etcdFlagConfigKeys = map[string]string{
 	"auto-compaction-mode": "compaction.mode", "auto-compaction-retention": "compaction.retention",
 	"compaction-batch-limit": "compaction.batch-limit", "compaction-sleep-interval": "compaction.sleep-interval",
 	"quota-backend-bytes": "limits.quota-bytes", "disk-reserve-bytes": "limits.reserve-bytes", "max-request-bytes": "limits.max-request-bytes",
@@ -107,7 +107,7 @@ var keysOfEtcdFlags = map[string]string{
 func serverFlagError(_ *cobra.Command, err error) error {
 	var unknown *pflag.NotExistError
 	if errors.As(err, &unknown) {
-		if section, key, ok := strings.Cut(keysOfEtcdFlags[unknown.GetSpecifiedName()], "."); ok {
+		if section, key, ok := strings.Cut(etcdFlagConfigKeys[unknown.GetSpecifiedName()], "."); ok {
 			err = fmt.Errorf("%w: this is a flag of `holdfast etcd`; set `%s: {%s: VALUE}` in the --config file instead", err, section, key)
 		}
 	}
@@ -148,7 +148,7 @@ func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 }
 
 func runServer(cmd *cobra.Command, c *config.Config, f *serverFlags, orStandby bool) error {
-	final, log, err := f.begin(cmd, c)
+	final, log, err := f.prepare(cmd, c)
 	if err != nil || log == nil {
 		return err
 	}
@@ -162,10 +162,10 @@ func runServer(cmd *cobra.Command, c *config.Config, f *serverFlags, orStandby b
 	return errors.Join(serve(cmd.Context(), final, env), log.Close())
 }
 
-// begin validates the configuration and opens the log for a member that is about to start. With
+// prepare validates the configuration and opens the log for a member that is about to start. With
 // --print-config, it prints the configuration and returns a nil log.
-func (f *serverFlags) begin(cmd *cobra.Command, c *config.Config) (*config.Config, *logs.Log, error) {
-	final, err := f.finish(cmd, c)
+func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Config, *logs.Log, error) {
+	final, err := f.loadWithEnv(cmd, c)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -198,8 +198,8 @@ func (f *serverFlags) begin(cmd *cobra.Command, c *config.Config) (*config.Confi
 	return final, log, nil
 }
 
-// finish is like load, but also applies this process's environment.
-func (f *serverFlags) finish(cmd *cobra.Command, flags *config.Config) (*config.Config, error) {
+// loadWithEnv is like load, but also applies this process's environment.
+func (f *serverFlags) loadWithEnv(cmd *cobra.Command, flags *config.Config) (*config.Config, error) {
 	c, err := f.load(cmd, flags)
 	if err != nil {
 		return nil, err
@@ -207,11 +207,11 @@ func (f *serverFlags) finish(cmd *cobra.Command, flags *config.Config) (*config.
 	if err := cmdutil.ExpandConfig(cmd, c); err != nil {
 		return nil, cmdutil.UsageError(err)
 	}
-	variable, there := os.LookupEnv("HOLDFAST_JOIN")
+	variable, isSet := os.LookupEnv("HOLDFAST_JOIN")
 	if c.Join == "" && c.JoinFile == "" {
 		c.Join = variable
 	}
-	c.MustJoin = c.MustJoin || there
+	c.MustJoin = c.MustJoin || isSet
 	return c, nil
 }
 
@@ -318,7 +318,7 @@ func AwaitMember(ctx context.Context, n *node.Node, log *slog.Logger) error {
 			ready = nil
 			cmdutil.NotifySystemd("READY=1")
 		case <-n.Ending():
-			return ended(n, log)
+			return awaitShutdown(n, log)
 		case <-ctx.Done():
 			cmdutil.NotifySystemd("STOPPING=1")
 			stop, cancel := node.StopContext()
@@ -328,9 +328,9 @@ func AwaitMember(ctx context.Context, n *node.Node, log *slog.Logger) error {
 	}
 }
 
-// ended waits for a member that is shutting down on its own. The wait has a timeout, so that an
-// unresponsive disk cannot keep the process alive.
-func ended(n *node.Node, log *slog.Logger) error {
+// awaitShutdown waits for a member that is shutting down on its own. The wait has a timeout, so
+// that an unresponsive disk cannot keep the process alive.
+func awaitShutdown(n *node.Node, log *slog.Logger) error {
 	select {
 	case <-n.Done():
 	case <-time.After(10 * time.Second):

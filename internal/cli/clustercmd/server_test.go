@@ -34,7 +34,7 @@ func TestServerFlags(t *testing.T) {
 		if err := cmd.ParseFlags(args); err != nil {
 			t.Fatal(err)
 		}
-		out, err := f.finish(cmd, c)
+		out, err := f.loadWithEnv(cmd, c)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +70,7 @@ func TestStopDuringTheStart(t *testing.T) {
 
 // TestKeysOfEtcdFlags: the keys that the error names are in the configuration file.
 func TestKeysOfEtcdFlags(t *testing.T) {
-	for flag, path := range keysOfEtcdFlags {
+	for flag, path := range etcdFlagConfigKeys {
 		section, key, _ := strings.Cut(path, ".")
 		if err := config.Server().Read(fmt.Appendf(nil, "%s: {%s: null}", section, key)); err != nil {
 			t.Errorf("--%s: %v", flag, err)

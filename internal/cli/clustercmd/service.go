@@ -122,9 +122,9 @@ func (p *Service) status(ctx context.Context) (*node.Status, error) {
 	return s, adminclient.New(cmdutil.ClientOptions(c)).Status(ctx, s)
 }
 
-// content describes the contents of the service's data directory. It returns "" if the directory is
-// empty or does not exist.
-func (p *Service) content(ctx context.Context) string {
+// describeData describes the contents of the service's data directory. It returns "" if the
+// directory is empty or does not exist.
+func (p *Service) describeData(ctx context.Context) string {
 	if names, err := os.ReadDir(p.Config.DataDir); len(names) == 0 && (err == nil || errors.Is(err, os.ErrNotExist)) {
 		return ""
 	}
@@ -138,12 +138,13 @@ func (p *Service) content(ctx context.Context) string {
 	return fmt.Sprintf("a running member of cluster %s (members: %d, revision: %d)", s.Cluster, len(s.Members), s.Revision)
 }
 
-// agree returns nil if the service has no data, or if the operator agrees to move the data aside.
-func (p *Service) agree(cmd *cobra.Command, replace bool) error {
+// confirmReplace returns nil if the service has no data, or if the operator agrees to move the data
+// aside.
+func (p *Service) confirmReplace(cmd *cobra.Command, replace bool) error {
 	if replace {
 		return nil
 	}
-	content, dir := p.content(cmd.Context()), p.Config.DataDir
+	content, dir := p.describeData(cmd.Context()), p.Config.DataDir
 	if content == "" {
 		return nil
 	}
@@ -169,7 +170,7 @@ func (p *Service) Replace(cmd *cobra.Command, agreed bool, f func(*Replacement) 
 	if err := p.useKey(cmd.Context()); err != nil {
 		return err
 	}
-	if err := p.agree(cmd, agreed); err != nil {
+	if err := p.confirmReplace(cmd, agreed); err != nil {
 		return err
 	}
 	stage, err := p.Stage(p.Config.DataDir)
@@ -223,7 +224,7 @@ func (r *Replacement) Commit(ctx context.Context, once service.Once, observe fun
 // awaitService calls observe until it succeeds. If joinTimeout elapses first, it returns the last
 // error.
 func awaitService(ctx context.Context, observe func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, joinedLimit)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	for {
 		err := observe(ctx)

@@ -35,16 +35,16 @@ func TestServiceDataNeedsAgreement(t *testing.T) {
 	cmd := &cobra.Command{}
 	cmd.SetContext(t.Context())
 	cmd.SetIn(strings.NewReader("y\n"))
-	if err := p.agree(cmd, false); err != nil {
+	if err := p.confirmReplace(cmd, false); err != nil {
 		t.Errorf("an empty directory: %v", err)
 	}
 	if err := os.WriteFile(filepath.Join(p.Config.DataDir, "KEYRING"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.agree(cmd, false); !strings.Contains(cmdutil.HintOf(err), "--replace") {
+	if err := p.confirmReplace(cmd, false); !strings.Contains(cmdutil.HintOf(err), "--replace") {
 		t.Errorf("without a terminal: %v", err)
 	}
-	if err := p.agree(cmd, true); err != nil {
+	if err := p.confirmReplace(cmd, true); err != nil {
 		t.Errorf("with --replace: %v", err)
 	}
 }

@@ -54,7 +54,7 @@ the full status with stable field names.`,
 			case output == "json":
 				err = cmdutil.PrintJSON(cmd.OutOrStdout(), s)
 			case check:
-				err = printNeeds(cmd.OutOrStdout(), &s)
+				err = printProblems(cmd.OutOrStdout(), &s)
 			default:
 				err = printStatus(cmd.OutOrStdout(), &s, time.Now())
 			}
@@ -71,8 +71,8 @@ the full status with stable field names.`,
 	return cmd
 }
 
-// printNeeds prints the problems that require operator action.
-func printNeeds(w io.Writer, s *node.Status) error {
+// printProblems prints the problems that require operator action.
+func printProblems(w io.Writer, s *node.Status) error {
 	switch {
 	case s.Quorum.Voters == 0:
 		_, err := fmt.Fprintln(w, "the queried member runs an earlier release that does not report problems; upgrade it")
@@ -92,7 +92,7 @@ func printNeeds(w io.Writer, s *node.Status) error {
 
 // printStatus prints s as text.
 func printStatus(w io.Writer, s *node.Status, now time.Time) error {
-	if err := printNeeds(w, s); err != nil {
+	if err := printProblems(w, s); err != nil {
 		return err
 	}
 	for _, a := range s.Advice {
@@ -113,7 +113,7 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 	}
 	line("member", "%s %s, %s", s.Member, s.Name, role)
 	line("revision", "%d (term %d, index %d, applied %d)", s.Revision, s.Term, s.RaftIndex, s.AppliedIndex)
-	line("size", "%s in use, %s on disk, quota %s", bytesOf(s.SizeInUse), bytesOf(s.Size), bytesOf(s.Quota))
+	line("size", "%s in use, %s on disk, quota %s", formatBytes(s.SizeInUse), formatBytes(s.Size), formatBytes(s.Quota))
 	line("connections", "%d", s.Connections)
 	line("encryption", "key %s, generation %d, unlocked by %s", s.Sealing.Fingerprint, s.Sealing.Generation, s.Sealing.Key)
 	line("", "%s", s.Sealing.Protects)
@@ -161,7 +161,7 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 		if name == "" {
 			name = "(not started)"
 		}
-		fmt.Fprintf(tw, "  %s %s\t%s%s\tpeers %s\tclients %s\t%s\n", mark, m.ID, name, kind, strings.Join(m.PeerURLs, ","), strings.Join(m.ClientURLs, ","), heard(s, m))
+		fmt.Fprintf(tw, "  %s %s\t%s%s\tpeers %s\tclients %s\t%s\n", mark, m.ID, name, kind, strings.Join(m.PeerURLs, ","), strings.Join(m.ClientURLs, ","), reachability(s, m))
 	}
 	if err := tw.Flush(); err != nil {
 		return err
@@ -180,8 +180,8 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 	return nil
 }
 
-// heard describes whether m is reachable.
-func heard(s *node.Status, m node.StatusMember) string {
+// reachability describes whether m is reachable.
+func reachability(s *node.Status, m node.StatusMember) string {
 	switch {
 	case s.Quorum.Voters == 0: // earlier releases do not report reachability
 		return ""
@@ -216,8 +216,8 @@ func printCertificates(tw *tabwriter.Writer, s *node.Status, now time.Time) {
 	}
 }
 
-// bytesOf formats a size in binary units. It returns "none" for a negative size.
-func bytesOf(n int64) string {
+// formatBytes formats a size in binary units. It returns "none" for a negative size.
+func formatBytes(n int64) string {
 	if n < 0 {
 		return "none"
 	}

@@ -64,7 +64,7 @@ member. A member's name is its host name, unless --name overrides it.`,
 				return err
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "the token admits one member until %s\nsave it to a file on the new host and run: holdfast server --join-file FILE\nif that host already runs an unused member: holdfast join --token-file FILE\n", answer.Expires.Local().Format(time.RFC1123))
-			if token, err := certs.ParseToken(answer.Token); err == nil && onlyHere(token.Endpoints) {
+			if token, err := certs.ParseToken(answer.Token); err == nil && allLoopback(token.Endpoints) {
 				fmt.Fprintf(cmd.ErrOrStderr(), "the token points to %s, which other hosts cannot reach. To add other hosts, restart this member with --advertise-host NAME and create a new token\n", strings.Join(token.Endpoints, ", "))
 			}
 			for _, id := range slices.Sorted(maps.Keys(answer.Silent)) {
@@ -82,9 +82,9 @@ member. A member's name is its host name, unless --name overrides it.`,
 	return cmd
 }
 
-// onlyHere reports whether all endpoints are loopback addresses. Each endpoint has the form
+// allLoopback reports whether all endpoints are loopback addresses. Each endpoint has the form
 // HOST:PORT.
-func onlyHere(endpoints []string) bool {
+func allLoopback(endpoints []string) bool {
 	return !slices.ContainsFunc(endpoints, func(e string) bool {
 		host, _, err := net.SplitHostPort(e)
 		return err != nil || host != "localhost" && !net.ParseIP(host).IsLoopback()

@@ -13,7 +13,7 @@ func TestOnlyHere(t *testing.T) {
 		{[]string{"127.0.0.1:2378", "10.0.0.1:2378"}, false},
 		{[]string{"a.example.com:2378"}, false},
 	} {
-		if got := onlyHere(c.endpoints); got != c.want {
+		if got := allLoopback(c.endpoints); got != c.want {
 			t.Errorf("%q: %v", c.endpoints, got)
 		}
 	}

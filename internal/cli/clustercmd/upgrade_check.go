@@ -32,7 +32,7 @@ too.`,
 			if err != nil {
 				return err
 			}
-			err = awaitSpare(cmd.Context(), wait, time.Second, func(ctx context.Context) (node.Status, error) {
+			err = awaitSafeRestart(cmd.Context(), wait, time.Second, func(ctx context.Context) (node.Status, error) {
 				var s node.Status
 				return s, members.Status(ctx, &s)
 			})
@@ -50,14 +50,14 @@ too.`,
 	return cmd
 }
 
-// awaitSpare polls the status at intervals of pause until the cluster can tolerate the loss of one
-// member. If limit elapses first, it returns the last error.
-func awaitSpare(ctx context.Context, limit, pause time.Duration, ask func(context.Context) (node.Status, error)) error {
+// awaitSafeRestart polls the status at intervals of pause until the cluster can tolerate the loss
+// of one member. If limit elapses first, it returns the last error.
+func awaitSafeRestart(ctx context.Context, limit, pause time.Duration, ask func(context.Context) (node.Status, error)) error {
 	end := time.After(limit)
 	for {
 		s, err := ask(ctx)
 		if err == nil {
-			err = spare(&s)
+			err = checkSafeRestart(&s)
 		}
 		if err == nil {
 			return nil
@@ -72,9 +72,9 @@ func awaitSpare(ctx context.Context, limit, pause time.Duration, ask func(contex
 	}
 }
 
-// spare returns an error if restarting one member would break quorum only because other members are
-// unreachable.
-func spare(s *node.Status) error {
+// checkSafeRestart returns an error if restarting one member would break quorum only because other
+// members are unreachable.
+func checkSafeRestart(s *node.Status) error {
 	q := s.Quorum
 	if s.Learner || q.Answer == q.Voters || q.Answer != q.Needed {
 		return nil // this includes a cluster that has already lost quorum

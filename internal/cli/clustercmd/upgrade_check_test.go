@@ -29,7 +29,7 @@ func TestSpare(t *testing.T) {
 		{"a member of a release that does not count", 0, 0, 0, false, true},
 	} {
 		s := node.Status{Learner: c.learner, Quorum: node.StatusQuorum{Voters: c.voters, Answer: c.answer, Needed: c.needed}}
-		if err := spare(&s); (err == nil) != c.ok {
+		if err := checkSafeRestart(&s); (err == nil) != c.ok {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
@@ -41,7 +41,7 @@ func TestAwaitSpare(t *testing.T) {
 	silent := node.Status{Quorum: node.StatusQuorum{Voters: 3, Answer: 2, Needed: 2}}
 	whole := node.Status{Quorum: node.StatusQuorum{Voters: 3, Answer: 3, Needed: 2}}
 	asked := 0
-	err := awaitSpare(t.Context(), time.Hour, time.Microsecond, func(context.Context) (node.Status, error) {
+	err := awaitSafeRestart(t.Context(), time.Hour, time.Microsecond, func(context.Context) (node.Status, error) {
 		switch asked++; asked {
 		case 1:
 			return node.Status{}, errors.New("no member answers")
@@ -53,7 +53,7 @@ func TestAwaitSpare(t *testing.T) {
 	if err != nil || asked != 3 {
 		t.Errorf("after %d answers: %v", asked, err)
 	}
-	err = awaitSpare(t.Context(), 0, time.Hour, func(context.Context) (node.Status, error) { return silent, nil })
+	err = awaitSafeRestart(t.Context(), 0, time.Hour, func(context.Context) (node.Status, error) { return silent, nil })
 	if err == nil || !strings.Contains(err.Error(), "2 of 3") {
 		t.Errorf("without waiting: %v", err)
 	}

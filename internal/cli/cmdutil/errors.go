@@ -8,16 +8,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// hinted is an error with a hint.
-type hinted struct {
+// hintedError is an error with a hint.
+type hintedError struct {
 	error
 	hint string
 }
 
-func (h *hinted) Unwrap() error { return h.error }
+func (h *hintedError) Unwrap() error { return h.error }
 
 // WithHint returns err with a hint that tells the user what to do about it.
-func WithHint(err error, hint string) error { return &hinted{err, hint} }
+func WithHint(err error, hint string) error { return &hintedError{err, hint} }
 
 // ExitCode is an error that only sets the exit code. A command returns it after it has printed its
 // own messages.
@@ -47,7 +47,7 @@ func PrintError(w io.Writer, err error) {
 // HintOf returns the hint of an error, or "" if it has none.
 func HintOf(err error) string {
 	var f *fault.Error
-	var h *hinted
+	var h *hintedError
 	switch {
 	case errors.As(err, &f) && f.Hint != "":
 		return f.Hint

@@ -111,7 +111,8 @@ func CheckWritableDir(dir string) error {
 	return errors.Join(f.Close(), os.Remove(f.Name()))
 }
 
-// UnwrittenCertificate returns the error for a certificate that was issued but could not be written.
+// UnwrittenCertificate returns the error for a certificate that was issued but could not be
+// written.
 func UnwrittenCertificate(err error, authority, which string) error {
 	return WithHint(err, fmt.Sprintf("the certificate was still issued; to revoke it, run: holdfast ca revoke %s %s", authority, which))
 }

@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readerWait is the timeout of awaitReader. It is needed because some programs read a command's
-// output only after the command has exited.
-const readerWait = 2 * time.Second
+// pipeReadTimeout is the timeout of awaitReader. It is needed because some programs read a
+// command's output only after the command has exited.
+const pipeReadTimeout = 2 * time.Second
 
 // awaitReader waits until the pipe is empty. It fails if the reader closes the pipe before that.
 func awaitReader(pipe *os.File) error {
 	fd := int(pipe.Fd())
 	state := []unix.PollFd{{Fd: int32(fd)}} // POLLERR is reported without being requested
-	for end := time.Now().Add(readerWait); time.Now().Before(end); {
+	for end := time.Now().Add(pipeReadTimeout); time.Now().Before(end); {
 		switch unread, err := unix.IoctlGetInt(fd, unix.TIOCINQ); {
 		case err != nil || unread == 0:
 			return err

@@ -14,17 +14,17 @@ type Progress struct {
 	Unit        string // unit of Count; empty for bytes
 	terminal    bool
 	Count       int64
-	begun       time.Time
-	said        time.Time
+	started     time.Time
+	lastPrinted time.Time
 	done, total int  // number of files, if files are counted
-	open        bool // the terminal line has no newline yet
+	lineOpen    bool // the terminal line has no newline yet
 }
 
 // NewProgress returns a Progress that writes to w. verb describes the work, such as "read".
 func NewProgress(w io.Writer, verb string) *Progress {
 	f, ok := OutputFile(w)
 	now := time.Now()
-	return &Progress{w: w, verb: verb, terminal: ok && IsTerminal(f), begun: now, said: now}
+	return &Progress{w: w, verb: verb, terminal: ok && IsTerminal(f), started: now, lastPrinted: now}
 }
 
 // Add adds n to the count, and prints the progress if the update interval has passed.
@@ -35,21 +35,21 @@ func (p *Progress) Add(n int64) {
 		pause = 200 * time.Millisecond
 	}
 	now := time.Now()
-	if now.Sub(p.said) < pause {
+	if now.Sub(p.lastPrinted) < pause {
 		return
 	}
-	p.said = now
+	p.lastPrinted = now
 	amount := FormatSize
 	if p.Unit != "" {
 		amount = func(n int64) string { return fmt.Sprint(n, " ", p.Unit) }
 	}
-	line := fmt.Sprintf("%s %s, %s per second", p.verb, amount(p.Count), amount(int64(float64(p.Count)/now.Sub(p.begun).Seconds())))
+	line := fmt.Sprintf("%s %s, %s per second", p.verb, amount(p.Count), amount(int64(float64(p.Count)/now.Sub(p.started).Seconds())))
 	if p.total > 0 {
 		line += fmt.Sprintf(", file %d of %d", p.done, p.total)
 	}
 	if p.terminal {
 		fmt.Fprintf(p.w, "\r%-60s", line)
-		p.open = true
+		p.lineOpen = true
 		return
 	}
 	fmt.Fprintln(p.w, line)
@@ -72,8 +72,8 @@ func (p *Progress) Write(b []byte) (int, error) {
 
 // End terminates the progress line on a terminal.
 func (p *Progress) End() {
-	if p.open {
+	if p.lineOpen {
 		fmt.Fprintln(p.w)
-		p.open = false
+		p.lineOpen = false
 	}
 }

@@ -44,8 +44,8 @@ type CodeChange struct {
 	FileName string
 	AsJSON   bool // print the code as {"code": …}
 
-	before  admintypes.CodeState
-	earlier bool // the member runs an older release that creates a code in one step
+	before admintypes.CodeState
+	legacy bool // the member runs an older release that creates a code in one step
 }
 
 // NewCodeChange returns a CodeChange that calls the members of t.
@@ -72,8 +72,8 @@ func (c *CodeChange) Run(ctx context.Context) error {
 // nothing.
 func (c *CodeChange) Prepare(ctx context.Context) error {
 	err := c.Call(ctx, c.path+"/prepare", admintypes.CodeStep{}, &c.before)
-	if c.earlier = errors.Is(err, admintypes.ErrNoRoute); c.earlier {
-		err = c.prepareEarlier(ctx)
+	if c.legacy = errors.Is(err, admintypes.ErrNoRoute); c.legacy {
+		err = c.prepareLegacy(ctx)
 	}
 	if ctx.Err() != nil {
 		return errors.New("interrupted: no recovery code was created, and nothing was changed")
@@ -82,7 +82,7 @@ func (c *CodeChange) Prepare(ctx context.Context) error {
 		return err
 	}
 	replaces := c.path != PathKeyringCode && len(c.before.InForce) > 0
-	if c.File == nil && discards(c.cmd.OutOrStdout()) {
+	if c.File == nil && isNullDevice(c.cmd.OutOrStdout()) {
 		if replaces && !c.yes {
 			return WithHint(
 				errors.New("the new recovery code would be discarded, so the current code stays active"),
@@ -97,8 +97,8 @@ func (c *CodeChange) Prepare(ctx context.Context) error {
 	return Confirm(c.cmd, fmt.Sprintf("The recovery code %s will not decrypt future backups. Replace it?", c.before.InForce[0]))
 }
 
-// prepareEarlier replaces the prepare step for an older member that does not support it.
-func (c *CodeChange) prepareEarlier(ctx context.Context) error {
+// prepareLegacy replaces the prepare step for an older member that does not support it.
+func (c *CodeChange) prepareLegacy(ctx context.Context) error {
 	if c.path == PathKeyringCode {
 		return nil
 	}
@@ -112,8 +112,8 @@ func (c *CodeChange) prepareEarlier(ctx context.Context) error {
 
 // Apply writes a new code out and then activates it.
 func (c *CodeChange) Apply(ctx context.Context) error {
-	if c.earlier {
-		return c.applyEarlier(ctx)
+	if c.legacy {
+		return c.applyLegacy(ctx)
 	}
 	secret, key, err := seal.NewRecoveryCode()
 	if err != nil {
@@ -134,19 +134,19 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 	case err == nil && slices.Contains(after.InForce, key.ID()):
 		return nil
 	case err == nil:
-		return c.notInForce(errors.New("another recovery code replaced it immediately"))
+		return c.notActiveError(errors.New("another recovery code replaced it immediately"))
 	case ctx.Err() != nil:
 		err = ErrInterrupted
 	}
 	if !connected.Load() {
-		return c.notInForce(err)
+		return c.notActiveError(err)
 	}
-	return c.settle(ctx, key.ID(), err)
+	return c.resolveCommit(ctx, key.ID(), err)
 }
 
-// settle determines whether a commit that failed with cause took effect. If it did not, settle
-// ensures that it cannot take effect later.
-func (c *CodeChange) settle(ctx context.Context, id string, cause error) error {
+// resolveCommit determines whether a commit that failed with cause took effect. If it did not,
+// settle ensures that it cannot take effect later.
+func (c *CodeChange) resolveCommit(ctx context.Context, id string, cause error) error {
 	fmt.Fprintln(c.cmd.ErrOrStderr(), "the change was not confirmed; checking which recovery code is active")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), WithdrawTimeout)
 	defer cancel()
@@ -164,11 +164,11 @@ func (c *CodeChange) settle(ctx context.Context, id string, cause error) error {
 	if slices.Contains(after.InForce, id) {
 		return nil
 	}
-	return c.notInForce(cause)
+	return c.notActiveError(cause)
 }
 
-// notInForce returns the error for a code that was written but will never take effect.
-func (c *CodeChange) notInForce(cause error) error {
+// notActiveError returns the error for a code that was written but will never take effect.
+func (c *CodeChange) notActiveError(cause error) error {
 	hint := "discard the printed code and keep the previous one; run the command again"
 	if c.File != nil {
 		hint = "keep the previous code, and run the command again"
@@ -179,9 +179,9 @@ func (c *CodeChange) notInForce(cause error) error {
 	return WithHint(fmt.Errorf("the new recovery code is NOT active: %v", cause), hint)
 }
 
-// applyEarlier asks a member that runs an older release to create the code. The code takes effect
+// applyLegacy asks a member that runs an older release to create the code. The code takes effect
 // immediately.
-func (c *CodeChange) applyEarlier(ctx context.Context) error {
+func (c *CodeChange) applyLegacy(ctx context.Context) error {
 	const again = "run the command again now: the member runs an older release, which activates a code before it is written"
 	var answer admintypes.RecoveryAnswer
 	if err := c.Call(ctx, c.path, struct{}{}, &answer); err != nil {

@@ -55,9 +55,9 @@ func flush(f *os.File) error {
 	return nil
 }
 
-// discards reports whether w is the null device. The Go runtime also opens that device in place of
-// a closed standard output.
-func discards(w io.Writer) bool {
+// isNullDevice reports whether w is the null device. The Go runtime also opens that device in place
+// of a closed standard output.
+func isNullDevice(w io.Writer) bool {
 	f, ok := OutputFile(w)
 	if !ok {
 		return false

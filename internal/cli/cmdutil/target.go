@@ -27,7 +27,7 @@ type Target struct {
 	CAFile, CertFile, KeyFile string
 	user                      string // etcd user, as NAME:PASSWORD
 
-	asked *adminclient.Client // cached result of Client
+	client *adminclient.Client // cached result of Client
 }
 
 // AddFlags defines the connection flags. Call it after the command's own flags are defined: see
@@ -117,8 +117,8 @@ func (t *Target) Login() (name, password string, err error) {
 // requests of a command share this client, so the command waits only once for an unresponsive
 // member.
 func (t *Target) Client() (*adminclient.Client, error) {
-	if t.asked != nil {
-		return t.asked, nil
+	if t.client != nil {
+		return t.client, nil
 	}
 	c, err := t.Resolve()
 	if err != nil {
@@ -127,8 +127,8 @@ func (t *Target) Client() (*adminclient.Client, error) {
 	if len(c.Endpoints) == 0 {
 		return nil, UsageError(errors.New("no member to connect to: specify a client context or --endpoints"))
 	}
-	t.asked, err = t.ClientFor(c)
-	return t.asked, err
+	t.client, err = t.ClientFor(c)
+	return t.client, err
 }
 
 // ClientFor returns a client for the members in c. It authenticates as --user if that flag is set.

@@ -42,5 +42,6 @@ func FormatSize(n int64) string {
 	return fmt.Sprintf("%.1f %s", v, units[u])
 }
 
-// TokensInvalid is printed after a restore and after a failover, both of which create a new cluster.
+// TokensInvalid is printed after a restore and after a failover, both of which create a new
+// cluster.
 const TokensInvalid = "join tokens, request tokens and cfssl auth keys of the previous cluster are invalid"

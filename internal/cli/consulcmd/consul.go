@@ -48,8 +48,8 @@ func NewConsul(revision string) *cobra.Command {
 
 // consulCommand is a subcommand of `holdfast consul`.
 type consulCommand struct {
-	name, what string
-	run        func(args []string, std streams) error
+	name, summary string
+	run           func(args []string, std streams) error
 }
 
 // streams holds the standard input, output and error of a command.
@@ -102,7 +102,7 @@ func consulCommands(revision string) []consulCommand {
 // each name from its description.
 func Completions() (out []string) {
 	for _, c := range consulCommands("") {
-		out = append(out, c.name+"\t"+c.what)
+		out = append(out, c.name+"\t"+c.summary)
 	}
 	return out
 }
@@ -111,7 +111,7 @@ func consulHelp() string {
 	var b strings.Builder
 	b.WriteString("Usage: holdfast consul COMMAND [flags] [arguments]\n\nRun in place of Consul, with its commands and configuration. When the binary is\ninvoked as \"consul\", it behaves like \"holdfast consul\".\n\nCommands:\n")
 	for _, c := range consulCommands("") {
-		fmt.Fprintf(&b, "  %-12s %s\n", c.name, c.what)
+		fmt.Fprintf(&b, "  %-12s %s\n", c.name, c.summary)
 	}
 	b.WriteString("\nCommands that connect to an agent accept -http-addr, -ca-file, -client-cert and\n-client-key. They also read CONSUL_HTTP_ADDR, CONSUL_HTTP_SSL, CONSUL_CACERT,\n" +
 		"CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY. The default address is\nhttp://127.0.0.1:8500.\n")
@@ -151,7 +151,7 @@ func Run(args []string, revision string) (status int) {
 		cmdutil.PrintError(std.err, err)
 		return 1
 	}
-	fmt.Fprintf(std.err, "error: %q is not a supported command\nhint: %s\n", args[0], insteadOf(args[0]))
+	fmt.Fprintf(std.err, "error: %q is not a supported command\nhint: %s\n", args[0], unsupportedCommandHint(args[0]))
 	return 127
 }
 
@@ -168,7 +168,7 @@ func runGroup(group string, args []string, std streams, commands []consulCommand
 	}
 	fmt.Fprintf(std.err, "Usage: holdfast consul %s COMMAND [flags]\n\nCommands:\n", group)
 	for _, c := range commands {
-		fmt.Fprintf(std.err, "  %-16s %s\n", c.name, c.what)
+		fmt.Fprintf(std.err, "  %-16s %s\n", c.name, c.summary)
 	}
 	if len(args) == 0 {
 		return cmdutil.ExitCode(1)
@@ -176,8 +176,8 @@ func runGroup(group string, args []string, std streams, commands []consulCommand
 	return flag.ErrHelp
 }
 
-// insteadOf returns the hint for a Consul command that Holdfast does not support.
-func insteadOf(command string) string {
+// unsupportedCommandHint returns the hint for a Consul command that Holdfast does not support.
+func unsupportedCommandHint(command string) string {
 	if command == "tls" {
 		return "create certificates with openssl or `holdfast ca`"
 	}
@@ -244,9 +244,9 @@ func consulAgent(args []string, std streams) error {
 	return nil
 }
 
-// consulStopLimit is the timeout for stopping an agent. Consul's users and its test suite wait at
+// consulStopTimeout is the timeout for stopping an agent. Consul's users and its test suite wait at
 // most 10 seconds.
-const consulStopLimit = 8 * time.Second
+const consulStopTimeout = 8 * time.Second
 
 // awaitConsul waits until the agent has stopped. Meanwhile, it handles the signals that stop the
 // agent or reload its configuration.
@@ -268,7 +268,7 @@ func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signa
 			}
 			cmdutil.NotifySystemd("STOPPING=1")
 			log.Info("caught a signal", "signal", s.String())
-			stop, cancel := context.WithTimeout(context.Background(), consulStopLimit)
+			stop, cancel := context.WithTimeout(context.Background(), consulStopTimeout)
 			defer cancel()
 			leave := c.LeaveOnInt
 			if s == syscall.SIGTERM {
@@ -285,13 +285,13 @@ func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signa
 // ignores SIGHUP and any signal that immediately follows the first, because timeout(1) and many
 // supervisors signal both the process and its group, and closing a terminal also sends SIGHUP.
 func awaitStop(stop context.Context, done <-chan error, signals <-chan os.Signal) error {
-	asked := time.Now()
+	start := time.Now()
 	for {
 		select {
 		case err := <-done:
 			return err
 		case s := <-signals:
-			if s != syscall.SIGHUP && time.Since(asked) >= time.Second {
+			if s != syscall.SIGHUP && time.Since(start) >= time.Second {
 				return errors.New("a second signal interrupted the graceful shutdown")
 			}
 		case <-stop.Done():

@@ -35,7 +35,7 @@ func TestCommandsOfConsulThatAreNotHere(t *testing.T) {
 	for command, want := range map[string]string{
 		"tls": "holdfast ca", "acl": "-help", "agnet": "-help",
 	} {
-		if hint := insteadOf(command); !strings.Contains(hint, want) {
+		if hint := unsupportedCommandHint(command); !strings.Contains(hint, want) {
 			t.Errorf("%s: %s", command, hint)
 		}
 		for _, c := range consulCommands("") {

@@ -45,7 +45,7 @@ func consulGetAutopilot(args []string, std streams) error {
 		return err
 	}
 	var a autopilotConfig
-	if err := c.askFor(autopilotPath+"configuration", &a); err != nil {
+	if err := c.getJSON(autopilotPath+"configuration", &a); err != nil {
 		return fmt.Errorf("querying the Autopilot configuration: %w", err)
 	}
 	fmt.Fprintf(std.out, "CleanupDeadServers = %t\nLastContactThreshold = %s\nMaxTrailingLogs = %d\nMinQuorum = %d\nServerStabilizationTime = %s\n",
@@ -73,7 +73,7 @@ func consulSetAutopilot(args []string, std streams) error {
 		return err
 	}
 	c.stale = false // the update must start from the current configuration
-	if err := c.askFor(autopilotPath+"configuration", &a); err != nil {
+	if err := c.getJSON(autopilotPath+"configuration", &a); err != nil {
 		return fmt.Errorf("querying the Autopilot configuration: %w", err)
 	}
 	for _, change := range changes {
@@ -83,7 +83,7 @@ func consulSetAutopilot(args []string, std streams) error {
 	if err != nil {
 		return err
 	}
-	answer, err := c.ask(http.MethodPut, autopilotPath+"configuration", url.Values{"cas": {strconv.FormatUint(a.ModifyIndex, 10)}}, body)
+	answer, err := c.call(http.MethodPut, autopilotPath+"configuration", url.Values{"cas": {strconv.FormatUint(a.ModifyIndex, 10)}}, body)
 	if err != nil {
 		return fmt.Errorf("setting the Autopilot configuration: %w", err)
 	}
@@ -142,9 +142,9 @@ type autopilotServer struct {
 	Meta                                     map[string]string
 }
 
-// askAutopilot implements the common part of the state and health commands. It decodes the response
-// into into. With -format=json, it also prints the response and returns false for pretty.
-func askAutopilot(name string, args []string, std streams, into any) (pretty bool, err error) {
+// queryAutopilot implements the common part of the state and health commands. It decodes the
+// response into into. With -format=json, it also prints the response and returns false for pretty.
+func queryAutopilot(name string, args []string, std streams, into any) (pretty bool, err error) {
 	set, c := clientFlags("operator autopilot " + name)
 	format := set.String("format", "pretty", "pretty or json")
 	if err := parse(set, args, std, "operator autopilot "+name+" [flags]", 0, 0); err != nil {
@@ -153,7 +153,7 @@ func askAutopilot(name string, args []string, std streams, into any) (pretty boo
 	if *format != "pretty" && *format != "json" {
 		return false, fmt.Errorf("-format %q: expected pretty or json", *format)
 	}
-	data, err := c.ask(http.MethodGet, autopilotPath+name, nil, nil)
+	data, err := c.call(http.MethodGet, autopilotPath+name, nil, nil)
 	if status := (*consulclient.StatusError)(nil); errors.As(err, &status) && status.Code == http.StatusTooManyRequests && json.Valid([]byte(status.Text)) {
 		data, err = []byte(status.Text), nil // status 429 means that a server is unhealthy
 	}
@@ -177,7 +177,7 @@ func consulAutopilotState(args []string, std streams) error {
 		Voters                                       []string
 		Servers                                      map[string]autopilotServer
 	}
-	if pretty, err := askAutopilot("state", args, std, &state); !pretty {
+	if pretty, err := queryAutopilot("state", args, std, &state); !pretty {
 		return err
 	}
 	fmt.Fprintf(std.out, "%-30s%t\n%-30s%d\n%-30s%d\n%-30s%s\nVoters:\n", "Healthy:", state.Healthy, "Failure Tolerance:", state.FailureTolerance,
@@ -214,7 +214,7 @@ func consulAutopilotHealth(args []string, std streams) error {
 		FailureTolerance int
 		Servers          []autopilotServer
 	}
-	pretty, err := askAutopilot("health", args, std, &health)
+	pretty, err := queryAutopilot("health", args, std, &health)
 	if pretty {
 		fmt.Fprintf(std.out, "Healthy: %t\nFailureTolerance: %d\n\n", health.Healthy, health.FailureTolerance)
 		w := tabwriter.NewWriter(std.out, 0, 0, 2, ' ', 0)

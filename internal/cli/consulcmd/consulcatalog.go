@@ -29,7 +29,7 @@ func catalogDatacenters(args []string, std streams) error {
 	if err := parse(set, args, std, "catalog datacenters [flags]", 0, 0); err != nil {
 		return err
 	}
-	names, err := askJSON[[]string](c, http.MethodGet, "/v1/catalog/datacenters", nil, nil)
+	names, err := callJSON[[]string](c, http.MethodGet, "/v1/catalog/datacenters", nil, nil)
 	if err != nil {
 		return std.failWith("Error listing datacenters", err)
 	}
@@ -81,7 +81,7 @@ func catalogNodes(args []string, std streams) error {
 	if *service != "" {
 		path = "/v1/catalog/service/" + url.PathEscape(*service)
 	}
-	nodes, err := askJSON[[]struct {
+	nodes, err := callJSON[[]struct {
 		ID, Node, Address, Datacenter   string
 		TaggedAddresses, Meta, NodeMeta map[string]string // service instances have NodeMeta instead of Meta
 	}](c, http.MethodGet, path, q, nil)
@@ -138,9 +138,9 @@ func catalogServices(args []string, std streams) error {
 // the services on that node.
 func (c *consulClient) serviceTags(node string, q url.Values) (map[string][]string, error) {
 	if node == "" {
-		return askJSON[map[string][]string](c, http.MethodGet, "/v1/catalog/services", q, nil)
+		return callJSON[map[string][]string](c, http.MethodGet, "/v1/catalog/services", q, nil)
 	}
-	found, err := askJSON[struct {
+	found, err := callJSON[struct {
 		Services map[string]struct {
 			Service string
 			Tags    []string

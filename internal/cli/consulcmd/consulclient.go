@@ -40,7 +40,7 @@ import (
 type consulClient struct {
 	address, caFile, certFile, keyFile, serverName, datacenter string
 	caPath, token, tokenFile, namespace, partition             string
-	tls, skip, stale                                           bool
+	tls, skipVerify, stale                                     bool
 	client                                                     *http.Client
 }
 
@@ -52,7 +52,7 @@ func clientFlags(name string) (*flag.FlagSet, *consulClient) {
 	}
 	c.tls, _ = strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL")) // an invalid value means false, as in Consul
 	if v, err := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL_VERIFY")); err == nil {
-		c.skip = !v
+		c.skipVerify = !v
 	}
 	set := flag.NewFlagSet("consul "+name, flag.ContinueOnError)
 	set.StringVar(&c.address, "http-addr", c.address, "the agent's address: HOST:PORT, http://…, https://… or unix://PATH")
@@ -72,7 +72,7 @@ func clientFlags(name string) (*flag.FlagSet, *consulClient) {
 
 // parse parses the flags of a command and checks that the number of arguments is between minArgs
 // and maxArgs. A negative maxArgs means no upper limit. usage is the synopsis after "consul".
-func parse(set *flag.FlagSet, args []string, std streams, usage string, least, most int) error {
+func parse(set *flag.FlagSet, args []string, std streams, usage string, minArgs, maxArgs int) error {
 	set.SetOutput(io.Discard) // the caller prints the error
 	set.Usage = func() {}
 	err := set.Parse(args)
@@ -81,7 +81,7 @@ func parse(set *flag.FlagSet, args []string, std streams, usage string, least, m
 		fmt.Fprintf(std.err, "Usage: holdfast consul %s\n\n", usage)
 		set.SetOutput(std.err)
 		set.PrintDefaults()
-	case err == nil && (n < least || most >= 0 && n > most):
+	case err == nil && (n < minArgs || maxArgs >= 0 && n > maxArgs):
 		err = fmt.Errorf("wrong number of arguments (%d): holdfast consul %s", n, usage)
 	}
 	if err != nil && !errors.Is(err, flag.ErrHelp) {
@@ -119,7 +119,7 @@ func (c *consulClient) open() error {
 		c.address = scheme + c.address
 	}
 	if strings.HasPrefix(c.address, "https://") {
-		config, err := authn.OutboundConfig(authn.Outbound{CAFile: c.caFile, CertFile: c.certFile, KeyFile: c.keyFile, SkipVerify: c.skip}, authn.Env{Now: time.Now})
+		config, err := authn.OutboundConfig(authn.Outbound{CAFile: c.caFile, CertFile: c.certFile, KeyFile: c.keyFile, SkipVerify: c.skipVerify}, authn.Env{Now: time.Now})
 		if err != nil {
 			return err
 		}
@@ -171,7 +171,7 @@ func (c *consulClient) request(ctx context.Context, method, path string, query u
 	}
 	answer, err := c.client.Do(r)
 	if err != nil {
-		return nil, c.explain(err)
+		return nil, c.addHint(err)
 	}
 	return answer, nil
 }
@@ -190,8 +190,8 @@ func (c *consulClient) Do(ctx context.Context, method, path string, query url.Va
 	return a, err
 }
 
-// ask sends one request and returns the response body.
-func (c *consulClient) ask(method, path string, query url.Values, body []byte) ([]byte, error) {
+// call sends one request and returns the response body.
+func (c *consulClient) call(method, path string, query url.Values, body []byte) ([]byte, error) {
 	a, err := c.Do(context.Background(), method, path, query, body)
 	if err == nil && a.Status != http.StatusOK {
 		err = &consulclient.StatusError{Code: a.Status, Text: string(a.Body)}
@@ -199,26 +199,26 @@ func (c *consulClient) ask(method, path string, query url.Values, body []byte) (
 	return a.Body, err
 }
 
-// askJSON sends one request and decodes the JSON response.
-func askJSON[T any](c *consulClient, method, path string, query url.Values, body []byte) (v T, err error) {
-	data, err := c.ask(method, path, query, body)
+// callJSON sends one request and decodes the JSON response.
+func callJSON[T any](c *consulClient, method, path string, query url.Values, body []byte) (v T, err error) {
+	data, err := c.call(method, path, query, body)
 	if err != nil {
 		return v, err
 	}
 	return consulclient.Decode[T](data)
 }
 
-// reach returns an error if the agent does not respond. Commands that would otherwise keep waiting
-// call it first.
-func (c *consulClient) reach(std streams) error {
-	if _, err := c.ask(http.MethodGet, "/v1/agent/self", nil, nil); err != nil {
+// checkReachable returns an error if the agent does not respond. Commands that would otherwise keep
+// waiting call it first.
+func (c *consulClient) checkReachable(std streams) error {
+	if _, err := c.call(http.MethodGet, "/v1/agent/self", nil, nil); err != nil {
 		return std.failWith("Error querying Consul agent", err)
 	}
 	return nil
 }
 
-// explain adds a hint to the error of a request.
-func (c *consulClient) explain(err error) error {
+// addHint adds a hint to the error of a request.
+func (c *consulClient) addHint(err error) error {
 	what := fmt.Errorf("querying the agent: %w", err)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -233,34 +233,34 @@ func (c *consulClient) explain(err error) error {
 	return what
 }
 
-// askFor sends a GET request for path and decodes the JSON response.
-func (c *consulClient) askFor(path string, into any) error {
-	data, err := c.ask(http.MethodGet, path, nil, nil)
+// getJSON sends a GET request for path and decodes the JSON response.
+func (c *consulClient) getJSON(path string, into any) error {
+	data, err := c.call(http.MethodGet, path, nil, nil)
 	if err != nil {
 		return err
 	}
 	return json.Unmarshal(data, into)
 }
 
-// simple parses the command line of a command that has only the connection flags.
-func simple(usage string, args []string, std streams, least, most int) (*consulClient, []string, error) {
+// parseClientArgs parses the command line of a command that has only the connection flags.
+func parseClientArgs(usage string, args []string, std streams, minArgs, maxArgs int) (*consulClient, []string, error) {
 	name, _, _ := strings.Cut(usage, " ")
 	set, c := clientFlags(name)
-	if err := parse(set, args, std, usage, least, most); err != nil {
+	if err := parse(set, args, std, usage, minArgs, maxArgs); err != nil {
 		return nil, nil, err
 	}
 	return c, set.Args(), nil
 }
 
 func consulJoin(args []string, std streams) error {
-	c, addresses, err := simple("join [flags] ADDRESS...", args, std, 1, -1)
+	c, addresses, err := parseClientArgs("join [flags] ADDRESS...", args, std, 1, -1)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	joined := 0
 	for _, a := range addresses {
-		if _, err := c.ask(http.MethodPut, "/v1/agent/join/"+url.PathEscape(a), nil, nil); err != nil {
+		if _, err := c.call(http.MethodPut, "/v1/agent/join/"+url.PathEscape(a), nil, nil); err != nil {
 			errs = append(errs, fmt.Errorf("joining %s: %w", a, err))
 			continue
 		}
@@ -273,11 +273,11 @@ func consulJoin(args []string, std streams) error {
 }
 
 func consulLeave(args []string, std streams) error {
-	c, _, err := simple("leave [flags]", args, std, 0, 0)
+	c, _, err := parseClientArgs("leave [flags]", args, std, 0, 0)
 	if err != nil {
 		return err
 	}
-	if _, err := c.ask(http.MethodPut, "/v1/agent/leave", nil, nil); err != nil {
+	if _, err := c.call(http.MethodPut, "/v1/agent/leave", nil, nil); err != nil {
 		return err
 	}
 	fmt.Fprintln(std.out, "Graceful leave complete")
@@ -294,16 +294,16 @@ func consulForceLeave(args []string, std streams) error {
 	if *prune {
 		q.Set("prune", "1")
 	}
-	_, err := c.ask(http.MethodPut, "/v1/agent/force-leave/"+url.PathEscape(set.Arg(0)), q, nil)
+	_, err := c.call(http.MethodPut, "/v1/agent/force-leave/"+url.PathEscape(set.Arg(0)), q, nil)
 	return err
 }
 
 func consulReload(args []string, std streams) error {
-	c, _, err := simple("reload [flags]", args, std, 0, 0)
+	c, _, err := parseClientArgs("reload [flags]", args, std, 0, 0)
 	if err != nil {
 		return err
 	}
-	if _, err := c.ask(http.MethodPut, "/v1/agent/reload", nil, nil); err != nil {
+	if _, err := c.call(http.MethodPut, "/v1/agent/reload", nil, nil); err != nil {
 		return err
 	}
 	fmt.Fprintln(std.out, "Configuration reload triggered")
@@ -311,12 +311,12 @@ func consulReload(args []string, std streams) error {
 }
 
 func consulInfo(args []string, std streams) error {
-	c, _, err := simple("info [flags]", args, std, 0, 0)
+	c, _, err := parseClientArgs("info [flags]", args, std, 0, 0)
 	if err != nil {
 		return err
 	}
 	var self struct{ Stats map[string]map[string]string }
-	if err := c.askFor("/v1/agent/self", &self); err != nil {
+	if err := c.getJSON("/v1/agent/self", &self); err != nil {
 		return err
 	}
 	for _, group := range slices.Sorted(maps.Keys(self.Stats)) {

@@ -9,8 +9,8 @@ import (
 	"slices"
 )
 
-// consulRing is one keyring in the response of operator/keyring.
-type consulRing struct {
+// keyringResponse is one keyring in the response of operator/keyring.
+type keyringResponse struct {
 	WAN               bool
 	Datacenter        string
 	Messages          map[string]string
@@ -43,7 +43,7 @@ func consulKeyring(args []string, std streams) error {
 		fmt.Fprintln(std.out, "==> "+what)
 		body, err := json.Marshal(struct{ Key string }{key})
 		if err == nil {
-			_, err = c.ask(method, "/v1/operator/keyring", nil, body)
+			_, err = c.call(method, "/v1/operator/keyring", nil, body)
 		}
 		return err
 	}
@@ -56,8 +56,8 @@ func consulKeyring(args []string, std streams) error {
 		return change(http.MethodDelete, "Removing gossip encryption key...", *remove)
 	}
 	fmt.Fprintln(std.out, "==> Gathering installed encryption keys...")
-	var rings []consulRing
-	if err := c.askFor("/v1/operator/keyring", &rings); err != nil {
+	var rings []keyringResponse
+	if err := c.getJSON("/v1/operator/keyring", &rings); err != nil {
 		return err
 	}
 	for _, r := range rings {

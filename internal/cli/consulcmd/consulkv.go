@@ -68,11 +68,11 @@ func consulKV(args []string, std streams) error {
 	cas := set.Bool("cas", false, "succeed only if the key has not changed since -modify-index (put, delete)")
 	index := set.Uint64("modify-index", 0, "expected modify index for -cas; 0 means that the key must not exist")
 	prefix := set.String("prefix", "", "prefix to add to each key (import)")
-	most := 1
+	maxArgs := 1
 	if args[0] == "put" {
-		most = 2
+		maxArgs = 2
 	}
-	if err := parse(set, args[1:], std, usage[args[0]], 0, most); err != nil {
+	if err := parse(set, args[1:], std, usage[args[0]], 0, maxArgs); err != nil {
 		return err
 	}
 	switch args[0] {
@@ -99,7 +99,7 @@ func consulKV(args []string, std streams) error {
 		if o.recurse {
 			q.Set("recurse", "")
 		}
-		data, err := c.ask(http.MethodDelete, path, q, nil)
+		data, err := c.call(http.MethodDelete, path, q, nil)
 		if err == nil && strings.TrimSpace(string(data)) != "true" {
 			err = errors.New("not deleted: the key was changed")
 		}
@@ -121,7 +121,7 @@ func (c *consulClient) kvGet(path, key string, o kvOptions, out io.Writer) error
 	case o.recurse:
 		q.Set("recurse", "")
 	}
-	data, err := c.ask(http.MethodGet, path, q, nil)
+	data, err := c.call(http.MethodGet, path, q, nil)
 	if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code == http.StatusNotFound {
 		if o.keys || o.recurse {
 			return nil
@@ -160,9 +160,9 @@ func (c *consulClient) kvGet(path, key string, o kvOptions, out io.Writer) error
 	return err
 }
 
-// givenData returns the data for an argument of `consul kv`: standard input for -, the content of
+// readDataArg returns the data for an argument of `consul kv`: standard input for -, the content of
 // the file for @FILE, and otherwise the argument itself.
-func givenData(arg string, in io.Reader) ([]byte, error) {
+func readDataArg(arg string, in io.Reader) ([]byte, error) {
 	if arg == "-" {
 		return userfile.Read(in, cmdutil.StandardInput, userfile.MaxData)
 	}
@@ -179,7 +179,7 @@ func (c *consulClient) kvPut(path string, q url.Values, o kvOptions, args []stri
 	var value []byte
 	var err error
 	if len(args) == 2 {
-		value, err = givenData(args[1], std.in)
+		value, err = readDataArg(args[1], std.in)
 	}
 	if err != nil {
 		return err
@@ -201,7 +201,7 @@ func (c *consulClient) kvPut(path string, q url.Values, o kvOptions, args []stri
 		q.Set("release", o.session)
 		done, refused = "Lock released on", "lock not released: the session does not hold it"
 	}
-	data, err := c.ask(http.MethodPut, path, q, value)
+	data, err := c.call(http.MethodPut, path, q, value)
 	if err == nil && strings.TrimSpace(string(data)) != "true" {
 		err = errors.New(refused)
 	}

@@ -15,9 +15,9 @@ import (
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
-// filedPair is a KV entry in the format of `consul kv export`. Namespace and Partition are set by
-// Consul Enterprise.
-type filedPair struct {
+// exportedEntry is a KV entry in the format of `consul kv export`. Namespace and Partition are set
+// by Consul Enterprise.
+type exportedEntry struct {
 	Key       string `json:"key"`
 	Flags     uint64 `json:"flags"`
 	Value     []byte `json:"value"`
@@ -27,7 +27,7 @@ type filedPair struct {
 
 // kvExport prints all entries with a prefix, as `consul kv export` does.
 func (c *consulClient) kvExport(prefix string, out io.Writer) error {
-	data, err := c.ask(http.MethodGet, "/v1/kv/"+(&url.URL{Path: prefix}).EscapedPath(), url.Values{"recurse": {""}}, nil)
+	data, err := c.call(http.MethodGet, "/v1/kv/"+(&url.URL{Path: prefix}).EscapedPath(), url.Values{"recurse": {""}}, nil)
 	var status *consulclient.StatusError
 	if errors.As(err, &status) && status.Code == http.StatusNotFound {
 		data, err = []byte("[]"), nil
@@ -43,9 +43,9 @@ func (c *consulClient) kvExport(prefix string, out io.Writer) error {
 	if err := json.Unmarshal(data, &have); err != nil {
 		return err
 	}
-	pairs := make([]filedPair, len(have))
+	pairs := make([]exportedEntry, len(have))
 	for i, p := range have {
-		pairs[i] = filedPair{Key: p.Key, Flags: p.Flags, Value: p.Value}
+		pairs[i] = exportedEntry{Key: p.Key, Flags: p.Flags, Value: p.Value}
 		if p.Value == nil {
 			pairs[i].Value = []byte{}
 		}
@@ -58,8 +58,8 @@ func (c *consulClient) kvExport(prefix string, out io.Writer) error {
 
 // Limits for one import transaction: the number of operations and the body size in bytes.
 const (
-	importOps   = 64
-	importBytes = 400 << 10
+	maxImportOps   = 64
+	maxImportBytes = 400 << 10
 )
 
 // kvImport writes the entries from the output of `consul kv export`, and prepends prefix to each
@@ -68,11 +68,11 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 	if from == "" {
 		from = "-"
 	}
-	text, err := givenData(from, std.in)
+	text, err := readDataArg(from, std.in)
 	if err != nil {
 		return err
 	}
-	var pairs []filedPair
+	var pairs []exportedEntry
 	name := "the argument"
 	if file, ok := strings.CutPrefix(from, "@"); ok {
 		name = file
@@ -96,11 +96,11 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 	}
 	for len(pairs) > 0 {
 		n, bytes := 0, 0
-		for n < len(pairs) && n < importOps && (n == 0 || bytes+len(pairs[n].Value)*4/3+len(pairs[n].Key) < importBytes) {
+		for n < len(pairs) && n < maxImportOps && (n == 0 || bytes+len(pairs[n].Value)*4/3+len(pairs[n].Key) < maxImportBytes) {
 			bytes += len(pairs[n].Value)*4/3 + len(pairs[n].Key)
 			n++
 		}
-		if err := c.write(pairs[:n], prefix); err != nil {
+		if err := c.writeEntries(pairs[:n], prefix); err != nil {
 			return fmt.Errorf("%s and all later entries were not written: %w", prefix+pairs[0].Key, err)
 		}
 		for _, p := range pairs[:n] {
@@ -111,11 +111,11 @@ func (c *consulClient) kvImport(from, prefix string, std streams) error {
 	return nil
 }
 
-// write writes a batch of entries atomically.
-func (c *consulClient) write(pairs []filedPair, prefix string) error {
+// writeEntries writes a batch of entries atomically.
+func (c *consulClient) writeEntries(pairs []exportedEntry, prefix string) error {
 	if len(pairs) == 1 {
 		q := url.Values{"flags": {strconv.FormatUint(pairs[0].Flags, 10)}}
-		data, err := c.ask(http.MethodPut, "/v1/kv/"+(&url.URL{Path: prefix + pairs[0].Key}).EscapedPath(), q, pairs[0].Value)
+		data, err := c.call(http.MethodPut, "/v1/kv/"+(&url.URL{Path: prefix + pairs[0].Key}).EscapedPath(), q, pairs[0].Value)
 		if err == nil && strings.TrimSpace(string(data)) != "true" {
 			err = errors.New("the agent rejected the write")
 		}
@@ -135,6 +135,6 @@ func (c *consulClient) write(pairs []filedPair, prefix string) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.ask(http.MethodPut, "/v1/txn", nil, body)
+	_, err = c.call(http.MethodPut, "/v1/txn", nil, body)
 	return err
 }

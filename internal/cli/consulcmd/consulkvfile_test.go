@@ -16,7 +16,7 @@ import (
 // pairs is an agent that knows pairs and transactions that set them.
 type pairs struct {
 	mu     sync.Mutex
-	have   map[string]filedPair
+	have   map[string]exportedEntry
 	bodies []int // of transactions
 }
 
@@ -31,7 +31,7 @@ func (p *pairs) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch key := strings.TrimPrefix(r.URL.Path, "/v1/kv/"); {
 	case r.URL.Path == "/v1/txn":
 		p.bodies = append(p.bodies, len(body))
-		var ops []struct{ KV filedPair }
+		var ops []struct{ KV exportedEntry }
 		if err := json.Unmarshal(body, &ops); err != nil || len(ops) > 64 || len(body) > 512<<10 {
 			http.Error(w, "too large, or malformed", http.StatusRequestEntityTooLarge)
 			return
@@ -40,7 +40,7 @@ func (p *pairs) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			p.have[op.KV.Key] = op.KV
 		}
 	case r.Method == http.MethodPut:
-		one := filedPair{Key: key, Value: body}
+		one := exportedEntry{Key: key, Value: body}
 		fmt.Sscan(r.URL.Query().Get("flags"), &one.Flags)
 		p.have[key] = one
 		fmt.Fprint(w, "true")
@@ -70,17 +70,17 @@ func TestPairsMove(t *testing.T) {
 		err := consulKV(append([]string{args[0], "-http-addr", server.URL}, args[1:]...), streams{in: strings.NewReader(input), out: &out, err: io.Discard})
 		return out.String(), err
 	}
-	old := &pairs{have: map[string]filedPair{}}
+	old := &pairs{have: map[string]exportedEntry{}}
 	for i := range 300 {
 		key := fmt.Sprintf("app/%03d ü%%/x", i)
-		old.have[key] = filedPair{Key: key, Flags: uint64(i), Value: bytes.Repeat([]byte{byte(i)}, i*i)}
+		old.have[key] = exportedEntry{Key: key, Flags: uint64(i), Value: bytes.Repeat([]byte{byte(i)}, i*i)}
 	}
-	old.have["other"] = filedPair{Key: "other"}
+	old.have["other"] = exportedEntry{Key: "other"}
 	file, err := run(old, "", "export", "app/")
 	if err != nil {
 		t.Fatal(err)
 	}
-	fresh := &pairs{have: map[string]filedPair{}}
+	fresh := &pairs{have: map[string]exportedEntry{}}
 	if out, err := run(fresh, file, "import", "-prefix", "new/", "-"); err != nil || strings.Count(out, "Imported: new/app/") != 300 {
 		t.Fatalf("%v: %.200s", err, out)
 	}
@@ -96,7 +96,7 @@ func TestPairsMove(t *testing.T) {
 		t.Errorf("nothing to export: %q, %v", out, err)
 	}
 	for _, text := range []string{`{"key":"a"}`, `[{"key":""}]`, `[{"key":"a"},{"key":"b","namespace":"team"}]`, `x`} {
-		empty := &pairs{have: map[string]filedPair{}}
+		empty := &pairs{have: map[string]exportedEntry{}}
 		if _, err := run(empty, text, "import", "-"); err == nil || len(empty.have) != 0 {
 			t.Errorf("%s: %v, %d pairs written", text, err, len(empty.have))
 		}

@@ -118,7 +118,7 @@ func consulLock(args []string, std streams) error {
 		steps = std.out
 	}
 	c.stale = false // only the leader can confirm a lock
-	if err := c.reach(std); err != nil {
+	if err := c.checkReachable(std); err != nil {
 		return err
 	}
 	if o.Limit == 1 {

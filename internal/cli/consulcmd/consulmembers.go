@@ -48,7 +48,7 @@ func consulMembers(args []string, std streams) error {
 	if *wan {
 		q.Set("wan", "1")
 	}
-	members, err := askJSON[[]consulMember](c, http.MethodGet, "/v1/agent/members", q, nil)
+	members, err := callJSON[[]consulMember](c, http.MethodGet, "/v1/agent/members", q, nil)
 	if err != nil {
 		return err
 	}

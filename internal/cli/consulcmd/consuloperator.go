@@ -42,7 +42,7 @@ func consulListPeers(args []string, std streams) error {
 		return err
 	}
 	var raft struct{ Servers []raftPeer }
-	if err := c.askFor("/v1/operator/raft/configuration", &raft); err != nil {
+	if err := c.getJSON("/v1/operator/raft/configuration", &raft); err != nil {
 		err = fmt.Errorf("getting peers: %w", err)
 		if status := (*consulclient.StatusError)(nil); errors.As(err, &status) && status.Code == http.StatusInternalServerError && !c.stale {
 			return cmdutil.WithHint(err, "use -stale to query a server while the cluster has no leader")
@@ -92,7 +92,7 @@ func consulRemovePeer(args []string, std streams) error {
 	case *id != "":
 		by, name = "id", *id
 	}
-	if _, err := c.ask(http.MethodDelete, "/v1/operator/raft/peer", url.Values{by: {name}}, nil); err != nil {
+	if _, err := c.call(http.MethodDelete, "/v1/operator/raft/peer", url.Values{by: {name}}, nil); err != nil {
 		return fmt.Errorf("removing peer: %w", err)
 	}
 	fmt.Fprintf(std.out, "Removed peer with %s %q\n", by, name)
@@ -109,7 +109,7 @@ func consulTransferLeader(args []string, std streams) error {
 	if *id != "" {
 		query.Set("id", *id)
 	}
-	if _, err := c.ask(http.MethodPost, "/v1/operator/raft/transfer-leader", query, nil); err != nil {
+	if _, err := c.call(http.MethodPost, "/v1/operator/raft/transfer-leader", query, nil); err != nil {
 		return fmt.Errorf("transferring leadership: %w", err)
 	}
 	fmt.Fprintln(std.out, "Success")

@@ -27,8 +27,8 @@ func consulServices(args []string, std streams) error {
 	})
 }
 
-// servicesIn returns the services that configuration files define.
-func servicesIn(paths []string, std streams) ([]agent.ServiceDefinition, error) {
+// loadServices returns the services that configuration files define.
+func loadServices(paths []string, std streams) ([]agent.ServiceDefinition, error) {
 	services, warnings, err := consulconf.Services(paths, consulconf.System())
 	for _, w := range warnings {
 		fmt.Fprintf(std.err, "warning: %s\n", w)
@@ -71,14 +71,14 @@ func servicesRegister(args []string, std streams) (err error) {
 		if s.ID+s.Address+s.SocketPath+s.Kind != "" || s.Port != 0 || len(s.Tags)+len(s.Meta)+len(s.TaggedAddresses) > 0 {
 			fmt.Fprintln(std.err, "warning: flags that describe a service have no effect when files are given")
 		}
-		if services, err = servicesIn(set.Args(), std); err != nil {
+		if services, err = loadServices(set.Args(), std); err != nil {
 			return err
 		}
 	}
 	for _, s := range services {
 		body, err := json.Marshal(s)
 		if err == nil {
-			_, err = c.ask(http.MethodPut, "/v1/agent/service/register", nil, body)
+			_, err = c.call(http.MethodPut, "/v1/agent/service/register", nil, body)
 		}
 		if err != nil {
 			return std.failWith(fmt.Sprintf("Error registering service %q", s.Name), err)
@@ -101,13 +101,13 @@ func servicesDeregister(args []string, std streams) (err error) {
 	case set.NArg() > 0 && *id != "":
 		return std.fail("Service deregistration requires arguments or -id, not both.")
 	case set.NArg() > 0:
-		if services, err = servicesIn(set.Args(), std); err != nil {
+		if services, err = loadServices(set.Args(), std); err != nil {
 			return err
 		}
 	}
 	for _, s := range services {
 		id := cmp.Or(s.ID, s.Name)
-		_, err := c.ask(http.MethodPut, "/v1/agent/service/deregister/"+url.PathEscape(id), nil, nil)
+		_, err := c.call(http.MethodPut, "/v1/agent/service/deregister/"+url.PathEscape(id), nil, nil)
 		if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code == http.StatusNotFound && strings.Contains(status.Text, "Unknown service") {
 			fmt.Fprintf(std.err, "warning: the agent had no service with the ID %q\n", id)
 		} else if err != nil {
@@ -149,7 +149,7 @@ func consulMaint(args []string, std streams) error {
 		what, path, done = "service", "/v1/agent/service/maintenance/"+url.PathEscape(*service), fmt.Sprintf("Service maintenance is now %sed for %q", verb, *service)
 	}
 	q.Set("enable", strconv.FormatBool(*enable))
-	if _, err := c.ask(http.MethodPut, path, q, nil); err != nil {
+	if _, err := c.call(http.MethodPut, path, q, nil); err != nil {
 		return std.failWith(fmt.Sprintf("Error %sing %s maintenance", verb, what), err)
 	}
 	fmt.Fprintln(std.out, done)
@@ -157,7 +157,7 @@ func consulMaint(args []string, std streams) error {
 }
 
 func (c *consulClient) showMaintenance(std streams) error {
-	checks, err := askJSON[map[string]struct{ Node, ServiceID, Notes string }](c, http.MethodGet, "/v1/agent/checks", nil, nil)
+	checks, err := callJSON[map[string]struct{ Node, ServiceID, Notes string }](c, http.MethodGet, "/v1/agent/checks", nil, nil)
 	if err != nil {
 		return std.failWith("Error getting checks", err)
 	}

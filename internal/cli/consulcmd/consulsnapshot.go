@@ -86,7 +86,7 @@ func (c *consulClient) saveSnapshot(name string, std streams) (err error) {
 	if err = errors.Join(err, part.Sync(), part.Close()); err != nil {
 		return fmt.Errorf("receiving the snapshot: %w", err)
 	}
-	s, err := snapshotIn(part.Name())
+	s, err := readSnapshot(part.Name())
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (c *consulClient) send(method, path string, body io.Reader) (*http.Response
 	return answer, nil
 }
 
-func snapshotIn(name string) (*consulfile.Snapshot, error) {
+func readSnapshot(name string) (*consulfile.Snapshot, error) {
 	f, err := userfile.Open(name)
 	if err != nil {
 		return nil, err
@@ -147,7 +147,7 @@ func snapshotIn(name string) (*consulfile.Snapshot, error) {
 }
 
 func inspectSnapshot(name string, std streams) error {
-	s, err := snapshotIn(name)
+	s, err := readSnapshot(name)
 	if err != nil {
 		return err
 	}
@@ -163,8 +163,8 @@ func inspectSnapshot(name string, std streams) error {
 	}{{catalog.NodeSet, "nodes"}, {catalog.ServiceSet, "services"}, {catalog.CheckSet, "checks"}, {catalog.SessionCreate, "sessions"}, {catalog.KVSet, "keys"}} {
 		fmt.Fprintf(w, "%s\t%d\n", of.name, count[of.verb])
 	}
-	for _, what := range slices.Sorted(maps.Keys(s.LeftOut)) {
-		fmt.Fprintf(w, "%s\t%d (not restored by Holdfast)\n", what, s.LeftOut[what])
+	for _, what := range slices.Sorted(maps.Keys(s.Skipped)) {
+		fmt.Fprintf(w, "%s\t%d (not restored by Holdfast)\n", what, s.Skipped[what])
 	}
 	return w.Flush()
 }

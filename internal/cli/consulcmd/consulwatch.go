@@ -45,7 +45,7 @@ func consulWatch(args []string, std streams) error {
 	if err != nil {
 		return std.fail(err.Error())
 	}
-	if err := c.reach(std); err != nil {
+	if err := c.checkReachable(std); err != nil {
 		return err
 	}
 	ctx, stop := untilSignal()
@@ -112,7 +112,7 @@ func consulEvent(args []string, std streams) error {
 	case q.Get("tag") != "" && q.Get("service") == "":
 		return std.fail("Cannot provide tag filter without service filter.")
 	}
-	event, err := askJSON[struct{ ID string }](c, http.MethodPut, "/v1/event/fire/"+url.PathEscape(*name), q, []byte(set.Arg(0)))
+	event, err := callJSON[struct{ ID string }](c, http.MethodPut, "/v1/event/fire/"+url.PathEscape(*name), q, []byte(set.Arg(0)))
 	if err != nil {
 		return std.failWith("Error firing event", err)
 	}

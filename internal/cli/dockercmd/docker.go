@@ -95,16 +95,16 @@ func (f *followFlags) readRules() (*dockerauthz.Rules, error) {
 	return r, nil
 }
 
-// keepRules reloads the --rules file on each SIGHUP and passes the rules to set.
-func (f *followFlags) keepRules(ctx context.Context, log *slog.Logger, set func(*dockerauthz.Rules)) {
-	again := make(chan os.Signal, 1)
-	signal.Notify(again, syscall.SIGHUP)
-	defer signal.Stop(again)
+// reloadRulesOnSIGHUP reloads the --rules file on each SIGHUP and passes the rules to set.
+func (f *followFlags) reloadRulesOnSIGHUP(ctx context.Context, log *slog.Logger, set func(*dockerauthz.Rules)) {
+	hangup := make(chan os.Signal, 1)
+	signal.Notify(hangup, syscall.SIGHUP)
+	defer signal.Stop(hangup)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-again:
+		case <-hangup:
 			r, err := f.readRules()
 			if err != nil {
 				log.Error("cannot reload the rules; keeping the previous rules", "error", err)
@@ -118,18 +118,18 @@ func (f *followFlags) keepRules(ctx context.Context, log *slog.Logger, set func(
 
 // follower returns a Follower for the CRLs of the given CAs. Each path is a directory written by
 // `holdfast ca issue`, or a file that contains the output of `holdfast ca show --output renew`.
-func (f *followFlags) follower(places []string, log *slog.Logger, changed func()) (*crlwatch.Follower, error) {
+func (f *followFlags) follower(paths []string, log *slog.Logger, changed func()) (*crlwatch.Follower, error) {
 	o := crlwatch.Options{
 		Limit: f.grace, Now: time.Now, Log: log, Changed: changed,
-		Open: func(o pkitypes.Origin) crlwatch.Source { return adminclient.NewLister(cmdutil.HostEnv(), o) },
+		Open: func(o pkitypes.Origin) crlwatch.Source { return adminclient.NewCRLClient(cmdutil.HostEnv(), o) },
 	}
-	for _, place := range places {
-		if info, err := os.Stat(place); err != nil {
+	for _, path := range paths {
+		if info, err := os.Stat(path); err != nil {
 			return nil, err
 		} else if info.IsDir() {
-			place = filepath.Join(place, certagent.OriginFile)
+			path = filepath.Join(path, certagent.OriginFile)
 		}
-		tracker := certagent.NewTracker(cmdutil.HostEnv(), place)
+		tracker := certagent.NewTracker(cmdutil.HostEnv(), path)
 		if _, err := tracker.Origin(); err != nil {
 			return nil, err
 		}
@@ -138,8 +138,8 @@ func (f *followFlags) follower(places []string, log *slog.Logger, changed func()
 	return crlwatch.New(o), nil
 }
 
-// firstAnswer is how long to wait for the cluster's first response before serving.
-const firstAnswer = 3 * time.Second
+// firstResponseTimeout is how long to wait for the cluster's first response before serving.
+const firstResponseTimeout = 3 * time.Second
 
 // runFollower starts following CRLs in the background until ctx is done. It returns after the
 // cluster's first response, or after firstResponseTimeout.
@@ -149,7 +149,7 @@ func (f *followFlags) runFollower(ctx context.Context, work *sync.WaitGroup, fol
 	}
 	ready := make(chan struct{})
 	work.Go(func() { follower.Run(ctx, func() { close(ready) }) })
-	timer := time.NewTimer(firstAnswer)
+	timer := time.NewTimer(firstResponseTimeout)
 	defer timer.Stop()
 	select {
 	case <-ready:
@@ -201,7 +201,7 @@ clients from building.
 	return cmd
 }
 
-func runDockerAuthz(cmd *cobra.Command, f *followFlags, listen string, places []string) error {
+func runDockerAuthz(cmd *cobra.Command, f *followFlags, listen string, paths []string) error {
 	address, err := kmsapi.ParseSocket(listen)
 	if err != nil || strings.HasPrefix(address, "@") {
 		return cmdutil.UsageError(fmt.Errorf("--listen %q: expected unix:///PATH", listen))
@@ -214,15 +214,15 @@ func runDockerAuthz(cmd *cobra.Command, f *followFlags, listen string, places []
 	if err != nil {
 		return err
 	}
-	follower, err := f.follower(places, log, nil)
+	follower, err := f.follower(paths, log, nil)
 	if err != nil {
 		return err
 	}
-	asked := make(chan struct{})
+	ready := make(chan struct{})
 	check := func(leaf *x509.Certificate) error {
-		// After a restart, dockerd sends its queued requests before the CRLs are loaded, so wait for
-		// them. Requests on the local socket skip this check.
-		<-asked
+		// After a restart, dockerd sends its queued requests before the CRLs are loaded, so wait
+		// for them. Requests on the local socket skip this check.
+		<-ready
 		return follower.CheckLeaf(leaf)
 	}
 	plugin := dockerauthz.New(dockerauthz.Options{Revoked: check, Now: time.Now, Log: log})
@@ -238,9 +238,9 @@ func runDockerAuthz(cmd *cobra.Command, f *followFlags, listen string, places []
 	server := &http.Server{Handler: plugin.Handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug)}
 	served := make(chan error, 1)
 	work.Go(func() { served <- server.Serve(l) })
-	work.Go(func() { f.keepRules(ctx, log, plugin.SetRules) })
+	work.Go(func() { f.reloadRulesOnSIGHUP(ctx, log, plugin.SetRules) })
 	f.runFollower(ctx, &work, follower, log)
-	close(asked)
+	close(ready)
 	log.Info("serving dockerd", "socket", listen, "rules", f.rules)
 	log.Warn("current Docker engines pass BuildKit's gRPC requests to the builder without consulting any plugin, so a revoked client can still build",
 		"hint", "to prevent this, use `holdfast proxy` instead of dockerd's TLS port")

@@ -129,7 +129,7 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 	defer work.Wait()
 	defer stop()
 	f.runFollower(ctx, &work, follower, log)
-	work.Go(func() { f.keepRules(ctx, log, func(r *dockerauthz.Rules) { rules.Store(r) }) })
+	work.Go(func() { f.reloadRulesOnSIGHUP(ctx, log, func(r *dockerauthz.Rules) { rules.Store(r) }) })
 	work.Go(func() {
 		tick := time.NewTicker(time.Second)
 		defer tick.Stop()
@@ -167,7 +167,7 @@ func (f *proxyFlags) identity(dir string, o proxy.Options, follower *crlwatch.Fo
 		switch err := follower.Check(c); {
 		case errors.Is(err, crlwatch.ErrRevoked):
 			return true, nil
-		case errors.Is(err, crlwatch.ErrSilent): // accept the handshake so that the proxy can report the reason
+		case errors.Is(err, crlwatch.ErrClusterUnreachable): // accept the handshake so that the proxy can report the reason
 			return false, nil
 		default:
 			return false, err

@@ -139,8 +139,8 @@ func (m *mover) root(ctx context.Context) (pem string, digest string, err error)
 	return answer.Root, certs.KeyDigest(certificates[0]), nil
 }
 
-// allow reports the swarm's migration state to the cluster.
-func (m *mover) allow(ctx context.Context, s *swarm.Swarm, b admintypes.SwarmBody) error {
+// reportState reports the swarm's migration state to the cluster.
+func (m *mover) reportState(ctx context.Context, s *swarm.Swarm, b admintypes.SwarmBody) error {
 	for {
 		var answer admintypes.SwarmAnswer
 		err := cmdutil.Call(ctx, &m.Target, cmdutil.AuthorityPath(m.name, "/swarms/"+s.ID), b, &answer)
@@ -152,7 +152,7 @@ func (m *mover) allow(ctx context.Context, s *swarm.Swarm, b admintypes.SwarmBod
 
 func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
 	ctx, out := cmd.Context(), cmdutil.Notes(cmd)
-	s, err := m.manager.Look(ctx)
+	s, err := m.manager.Inspect(ctx)
 	if err != nil {
 		return err
 	}
@@ -160,37 +160,37 @@ func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
 	if err != nil {
 		return err
 	}
-	here := certs.KeyDigest(s.Root) == key
+	usesCA := certs.KeyDigest(s.Root) == key
 	switch {
-	case here && s.Rotating:
+	case usesCA && s.Rotating:
 		return swarm.ErrRefused.WithHint("the swarm is migrating to its own CA; run `holdfast swarm leave %s` to wait until it finishes", m.name)
-	case here && slices.Equal(urls, s.URLs):
-	case here:
-		if err := m.refused(ctx, m.manager.UseAuthority(ctx, s, s.RootPEM, urls), urls, s.RootPEM); err != nil {
+	case usesCA && slices.Equal(urls, s.URLs):
+	case usesCA:
+		if err := m.explainRejection(ctx, m.manager.UseAuthority(ctx, s, s.RootPEM, urls), urls, s.RootPEM); err != nil {
 			return err
 		}
 		cmdutil.PrintChanges(out, "the swarm "+s.ID, cmdutil.SettingChanges([]cmdutil.Setting{{Name: "URLs", Value: strings.Join(s.URLs, ", ")}}, []cmdutil.Setting{{Name: "URLs", Value: strings.Join(urls, ", ")}}))
 	case s.Rotating && (s.Next == nil || certs.KeyDigest(s.Next) != key):
 		return swarm.ErrRefused.WithHint("the swarm is already migrating to another CA; wait until `docker info` no longer shows a root rotation")
 	default:
-		if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmIn, Roots: s.RootPEM}); err != nil {
+		if err := m.reportState(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmIn, Roots: s.RootPEM}); err != nil {
 			return err
 		}
 		if s.Rotating {
 			break // an earlier command started the migration
 		}
-		if err := m.refused(ctx, m.manager.UseAuthority(ctx, s, root, urls), urls, root); err != nil {
-			return errors.Join(err, m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}))
+		if err := m.explainRejection(ctx, m.manager.UseAuthority(ctx, s, root, urls), urls, root); err != nil {
+			return errors.Join(err, m.reportState(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}))
 		}
 	}
 	if s, err = m.wait(ctx, func(root *x509.Certificate) bool { return certs.KeyDigest(root) == key }); err != nil {
 		return err
 	}
-	if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}); err != nil {
+	if err := m.reportState(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "swarm %s uses CA %s: %d nodes have certificates from it\n", s.ID, m.name, len(s.Nodes))
-	if !here {
+	if !usesCA {
 		fmt.Fprintln(out, "its join tokens have changed; run: docker swarm join-token worker")
 	}
 	return cmdutil.PrintIfJSON(cmd, map[string]any{"swarm": s.ID, "authority": m.name, "nodes": len(s.Nodes), "urls": urls})
@@ -198,7 +198,7 @@ func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
 
 func (m *mover) moveAway(cmd *cobra.Command, shared bool) error {
 	ctx := cmd.Context()
-	s, err := m.manager.Look(ctx)
+	s, err := m.manager.Inspect(ctx)
 	if err != nil {
 		return err
 	}
@@ -211,22 +211,22 @@ func (m *mover) moveAway(cmd *cobra.Command, shared bool) error {
 		if s.Root.MaxPathLen == 0 && s.Root.MaxPathLenZero {
 			return swarm.ErrRefused.WithHint("the swarm's root was created by an earlier release of Holdfast and cannot cross-sign another CA. Create a new swarm (docker swarm leave)")
 		}
-		if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmAway, Shared: shared}); err != nil {
+		if err := m.reportState(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmAway, Shared: shared}); err != nil {
 			return err
 		}
-		if err := m.refused(ctx, m.manager.UseOwn(ctx, s), s.URLs, s.RootPEM); err != nil {
-			return errors.Join(err, m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}))
+		if err := m.explainRejection(ctx, m.manager.UseOwn(ctx, s), s.URLs, s.RootPEM); err != nil {
+			return errors.Join(err, m.reportState(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}))
 		}
 	}
 	if s, err = m.wait(ctx, own); err != nil {
 		return err
 	}
 	if len(s.URLs) > 0 {
-		if err := m.manager.ForgetURLs(ctx, s); err != nil {
+		if err := m.manager.RemoveExternalCAs(ctx, s); err != nil {
 			return err
 		}
 	}
-	if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmGone}); err != nil {
+	if err := m.reportState(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmGone}); err != nil {
 		return err
 	}
 	result := map[string]any{"swarm": s.ID, "nodes": len(s.Nodes)}
@@ -235,21 +235,21 @@ func (m *mover) moveAway(cmd *cobra.Command, shared bool) error {
 
 // wait blocks until every node has a certificate from a root that satisfies isTarget. It prints the
 // progress while it waits.
-func (m *mover) wait(ctx context.Context, there func(root *x509.Certificate) bool) (*swarm.Swarm, error) {
+func (m *mover) wait(ctx context.Context, isTarget func(root *x509.Certificate) bool) (*swarm.Swarm, error) {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
-	said, failed := "", 0
+	printed, failed := "", 0
 	for {
-		s, err := m.manager.Look(ctx)
+		s, err := m.manager.Inspect(ctx)
 		switch {
-		case err == nil && !s.Rotating && there(s.Root):
+		case err == nil && !s.Rotating && isTarget(s.Root):
 			return s, nil
 		case err == nil && !s.Rotating:
 			return nil, swarm.ErrRefused.WithHint("the swarm's CA rotation was aborted, by the swarm or by another user; check the dockerd log")
 		case err == nil:
 			failed = 0
-			if text := waitsFor(s); text != said {
-				said = text
+			if text := migrationProgress(s); text != printed {
+				printed = text
 				fmt.Fprintln(m.progress, text)
 			}
 		case ctx.Err() != nil || failed > 60: // errors are retried, because a new leader may be elected
@@ -265,13 +265,13 @@ func (m *mover) wait(ctx context.Context, there func(root *x509.Certificate) boo
 	}
 }
 
-// waitsFor describes the progress of the migration, and names the nodes that delay it because they
-// are not ready.
-func waitsFor(s *swarm.Swarm) string {
-	former, count := certs.KeyDigest(s.Root), 0
+// migrationProgress describes the progress of the migration, and names the nodes that delay it
+// because they are not ready.
+func migrationProgress(s *swarm.Swarm) string {
+	previous, count := certs.KeyDigest(s.Root), 0
 	var down []string
 	for _, n := range s.Nodes {
-		if n.Issuer != former {
+		if n.Issuer != previous {
 			continue
 		}
 		count++
@@ -286,9 +286,9 @@ func waitsFor(s *swarm.Swarm) string {
 	return text
 }
 
-// refused adds a diagnosis to err if Docker rejected the external CA. For an unreachable CA, it
-// includes the result of connecting to each URL from this host.
-func (m *mover) refused(ctx context.Context, err error, urls []string, root string) error {
+// explainRejection adds a diagnosis to err if Docker rejected the external CA. For an unreachable
+// CA, it includes the result of connecting to each URL from this host.
+func (m *mover) explainRejection(ctx context.Context, err error, urls []string, root string) error {
 	switch {
 	case swarm.RefusedAs(err, "from one external CA to a different"):
 		return swarm.ErrRefused.WithHint("the swarm uses another external CA; return it to its built-in CA first. If that CA is in this cluster, run: holdfast swarm leave NAME")
@@ -300,7 +300,7 @@ func (m *mover) refused(ctx context.Context, err error, urls []string, root stri
 	var seen []string
 	for _, u := range urls {
 		text := "reachable from this host"
-		if err := reach(ctx, u, root); err != nil {
+		if err := probeCA(ctx, u, root); err != nil {
 			text = err.Error()
 		}
 		seen = append(seen, strings.TrimSuffix(u, cfsslSign)+": "+text)
@@ -308,8 +308,8 @@ func (m *mover) refused(ctx context.Context, err error, urls []string, root stri
 	return swarm.ErrRefused.WithHint("the swarm's leader cannot connect to the CA. %s. Check that a member serves it (holdfast server --listen-cfssl %s=URL)", strings.Join(seen, "; "), m.name)
 }
 
-// reach connects to an external CA as a swarm manager would, trusting only root.
-func reach(ctx context.Context, address, root string) error {
+// probeCA connects to an external CA as a swarm manager would, trusting only root.
+func probeCA(ctx context.Context, address, root string) error {
 	u, err := url.Parse(address)
 	if err != nil {
 		return err

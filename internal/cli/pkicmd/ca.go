@@ -66,7 +66,8 @@ type authorityTarget struct {
 func (t *authorityTarget) flags(cmd *cobra.Command, outputs ...string) {
 	t.Target.AddFlags(cmd)
 	cmdutil.AddOutputFlag(cmd, &t.output, outputs...)
-	// With "--cert FILE --key FILE", a command that has its own --key would misread the second file.
+	// With "--cert FILE --key FILE", a command that has its own --key would misread the second
+	// file.
 	cmd.PreRunE = func(*cobra.Command, []string) error { return t.CheckKeyPair() }
 }
 
@@ -150,10 +151,10 @@ func newCAInit() *cobra.Command {
 				return err
 			}
 			b.Policy = policy
-			if b.Life, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), "ttl"), life); err != nil {
+			if b.Life, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), "ttl"), life); err != nil {
 				return err
 			}
-			if b.CRLLife, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), "crl-ttl"), crlLife); err != nil {
+			if b.CRLLife, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), "crl-ttl"), crlLife); err != nil {
 				return err
 			}
 			if pkiURL != "" {
@@ -197,7 +198,7 @@ func newCAInit() *cobra.Command {
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), i)
 			}
-			if err := printFounded(cmd, &i, csrOut); err != nil || !serveACME {
+			if err := printCreated(cmd, &i, csrOut); err != nil || !serveACME {
 				return err
 			}
 			return printACME(cmd, i.Name, &served, rootOut)
@@ -241,7 +242,7 @@ func indent(text string) string {
 	return b.String()
 }
 
-func printFounded(cmd *cobra.Command, i *pkitypes.Info, csrOut string) error {
+func printCreated(cmd *cobra.Command, i *pkitypes.Info, csrOut string) error {
 	w := cmd.OutOrStdout()
 	if !i.Waiting {
 		fmt.Fprintf(w, "created CA %s (%s): %s, valid until %s\n", i.Name, i.Mode, i.Subject, i.NotAfter.UTC().Format("2006-01-02"))
@@ -497,7 +498,7 @@ func printConstraints(line func(key, format string, args ...any), names certs.Co
 	if len(names.Excluded) > 0 {
 		line("excludes", "%s", strings.Join(names.Excluded, ", "))
 	}
-	if free := names.Free(); free != nil {
+	if free := names.UnconstrainedKinds(); free != nil {
 		line("unconstrained", "%s", strings.Join(free, ", "))
 	}
 }
@@ -509,9 +510,9 @@ func orNone(s string) string {
 	return s
 }
 
-// parseLife parses a positive duration, which may be given in days. It returns 0 for an empty
+// parseTTL parses a positive duration, which may be given in days. It returns 0 for an empty
 // string.
-func parseLife(flag, text string) (certs.Duration, error) {
+func parseTTL(flag, text string) (certs.Duration, error) {
 	var d certs.Duration
 	if text == "" {
 		return 0, nil

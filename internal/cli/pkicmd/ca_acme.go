@@ -149,13 +149,13 @@ func acmeSettings(s acme.Settings) []cmdutil.Setting {
 
 // newACMEKey creates and prints a key for external account binding.
 func newACMEKey(cmd *cobra.Command, t *authorityTarget, path string) (err error) {
-	var made acme.ExternalKey
-	if err := cmdutil.Call(cmd.Context(), &t.Target, path+"/keys", struct{}{}, &made); err != nil {
+	var key acme.ExternalKey
+	if err := cmdutil.Call(cmd.Context(), &t.Target, path+"/keys", struct{}{}, &key); err != nil {
 		return err
 	}
-	text := fmt.Sprintf("key id   %s\nHMAC key %s\n", made.ID, made.Key)
+	text := fmt.Sprintf("key id   %s\nHMAC key %s\n", key.ID, key.Key)
 	if t.output == "json" {
-		if text, err = cmdutil.JSONText(made); err != nil {
+		if text, err = cmdutil.JSONText(key); err != nil {
 			return err
 		}
 	}

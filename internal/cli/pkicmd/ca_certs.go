@@ -24,7 +24,7 @@ type certSearch struct{ within, name, by string }
 
 func (s *certSearch) values() (url.Values, error) {
 	query := url.Values{}
-	within, err := parseLife("--expiring", s.within)
+	within, err := parseTTL("--expiring", s.within)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ index.txt.attr that contains the line "unique_subject = no".`,
 				path = "/certs/search"
 			}
 			if t.output != "openssl-index" { // an OpenSSL index covers a single CA key
-				if names, err = searched(cmd, &t.Target, args); err != nil {
+				if names, err = authoritiesToSearch(cmd, &t.Target, args); err != nil {
 					return err
 				}
 			}
@@ -88,7 +88,7 @@ index.txt.attr that contains the line "unique_subject = no".`,
 			}
 			var live *admintypes.Connected
 			if connected {
-				if live, err = askConnected(cmd, &t.Target); err != nil {
+				if live, err = fetchConnections(cmd, &t.Target); err != nil {
 					return err
 				}
 				if len(args) == 0 {
@@ -99,7 +99,7 @@ index.txt.attr that contains the line "unique_subject = no".`,
 			for _, name := range names {
 				each := func(page []pkitypes.IssuedInfo) error {
 					if connected {
-						page = inUse(page, live.Certificates[name])
+						page = filterConnected(page, live.Certificates[name])
 					}
 					return out.print(name, page)
 				}
@@ -107,7 +107,7 @@ index.txt.attr that contains the line "unique_subject = no".`,
 					return err
 				}
 			}
-			return out.end()
+			return out.flush()
 		},
 	}
 	f := cmd.Flags()
@@ -119,9 +119,9 @@ index.txt.attr that contains the line "unique_subject = no".`,
 	return cmd
 }
 
-// askConnected returns the open connections of all members. It prints a warning for each member
+// fetchConnections returns the open connections of all members. It prints a warning for each member
 // that did not report its connections.
-func askConnected(cmd *cobra.Command, t *cmdutil.Target) (*admintypes.Connected, error) {
+func fetchConnections(cmd *cobra.Command, t *cmdutil.Target) (*admintypes.Connected, error) {
 	var live admintypes.Connected
 	if err := cmdutil.Call(cmd.Context(), t, "connections", nil, &live); err != nil {
 		return nil, err
@@ -132,8 +132,9 @@ func askConnected(cmd *cobra.Command, t *cmdutil.Target) (*admintypes.Connected,
 	return &live, nil
 }
 
-// inUse returns the certificates in page that have open connections, with Connections filled in.
-func inUse(page []pkitypes.IssuedInfo, bySerial map[string][]pkitypes.Connections) (used []pkitypes.IssuedInfo) {
+// filterConnected returns the certificates in page that have open connections, with Connections
+// filled in.
+func filterConnected(page []pkitypes.IssuedInfo, bySerial map[string][]pkitypes.Connections) (used []pkitypes.IssuedInfo) {
 	for _, c := range page {
 		if c.Connections = bySerial[c.Serial]; c.Connections != nil {
 			used = append(used, c)
@@ -142,9 +143,9 @@ func inUse(page []pkitypes.IssuedInfo, bySerial map[string][]pkitypes.Connection
 	return used
 }
 
-// searched returns the names of the CAs to search: the CA named in args and its other generations,
-// or all CAs if args is empty.
-func searched(cmd *cobra.Command, t *cmdutil.Target, args []string) (names []string, err error) {
+// authoritiesToSearch returns the names of the CAs to search: the CA named in args and its other
+// generations, or all CAs if args is empty.
+func authoritiesToSearch(cmd *cobra.Command, t *cmdutil.Target, args []string) (names []string, err error) {
 	var all struct {
 		Authorities []pkitypes.Info `json:"authorities"`
 	}
@@ -159,8 +160,8 @@ func searched(cmd *cobra.Command, t *cmdutil.Target, args []string) (names []str
 	for _, i := range all.Authorities {
 		if len(args) == 0 || i.Name == args[0] || strings.HasPrefix(i.Name, args[0]+".") {
 			add(i.Name)
-			for former := range i.Generation {
-				add(fmt.Sprint(i.Name, ".", former))
+			for previous := range i.Generation {
+				add(fmt.Sprint(i.Name, ".", previous))
 			}
 		}
 	}
@@ -191,7 +192,7 @@ type certPrinter struct {
 	w      io.Writer
 	table  *tabwriter.Writer
 	output string
-	names  bool // whether to print the name of each certificate's CA
+	showCA bool // whether to print the name of each certificate's CA
 	count  int  // JSON array elements printed, or table rows buffered
 }
 
@@ -199,7 +200,7 @@ type certPrinter struct {
 const tableLines = 500
 
 func newCertPrinter(w io.Writer, output string, names, connections bool) *certPrinter {
-	p := &certPrinter{w: w, table: tabwriter.NewWriter(w, 0, 4, 2, ' ', 0), output: output, names: names}
+	p := &certPrinter{w: w, table: tabwriter.NewWriter(w, 0, 4, 2, ' ', 0), output: output, showCA: names}
 	if output == "text" {
 		if names {
 			fmt.Fprint(p.table, "CA\t")
@@ -219,7 +220,7 @@ func (p *certPrinter) print(name string, page []pkitypes.IssuedInfo) error {
 		return printIndex(p.w, page)
 	case "json":
 		for _, c := range page {
-			if p.names {
+			if p.showCA {
 				c.Authority = name
 			}
 			if err := p.element(c); err != nil {
@@ -228,7 +229,7 @@ func (p *certPrinter) print(name string, page []pkitypes.IssuedInfo) error {
 		}
 		return nil
 	}
-	if p.names {
+	if p.showCA {
 		name += "\t"
 	} else {
 		name = ""
@@ -257,7 +258,7 @@ func (p *certPrinter) element(c pkitypes.IssuedInfo) error {
 	return err
 }
 
-func (p *certPrinter) end() error {
+func (p *certPrinter) flush() error {
 	if p.output != "json" {
 		return p.table.Flush()
 	}

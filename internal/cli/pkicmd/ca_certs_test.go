@@ -23,7 +23,7 @@ func TestCertsJSON(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := p.end(); err != nil || single.String() != whole.String() {
+		if err := p.flush(); err != nil || single.String() != whole.String() {
 			t.Errorf("%d certificates: %v\n%s\nwant\n%s", n, err, &single, &whole)
 		}
 	}

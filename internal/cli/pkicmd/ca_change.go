@@ -56,7 +56,7 @@ defaults of a new CA. Each change is recorded in the audit log.`,
 			case next == nil:
 				return printPolicy(cmd.OutOrStdout(), t.output, &i)
 			case dry:
-				return tryPolicy(cmd, &t, args[0], next)
+				return dryRunPolicy(cmd, &t, args[0], next)
 			}
 			changes, err := i.Policy.Changes(next)
 			if err != nil {
@@ -76,19 +76,19 @@ defaults of a new CA. Each change is recorded in the audit log.`,
 	f := cmd.Flags()
 	f.StringVar(&set, "set", "", "YAML or JSON file with the new policy, or - for standard input")
 	f.BoolVar(&dry, "dry-run", false, "list the valid certificates that the new policy would reject, without changing it")
-	p.values(cmd)
+	p.valueFlags(cmd)
 	t.flags(cmd)
 	return cmd
 }
 
 // next returns the new policy that the flags specify, or nil if they specify no change.
-func (p *policyFlags) next(cmd *cobra.Command, file string, present certs.Policy) (*certs.Policy, error) {
+func (p *policyFlags) next(cmd *cobra.Command, file string, current certs.Policy) (*certs.Policy, error) {
 	var own policyFlags
 	single := &cobra.Command{}
-	own.values(single)
-	asked := file != ""
-	single.Flags().VisitAll(func(f *pflag.Flag) { asked = asked || cmd.Flags().Changed(f.Name) })
-	if !asked {
+	own.valueFlags(single)
+	changed := file != ""
+	single.Flags().VisitAll(func(f *pflag.Flag) { changed = changed || cmd.Flags().Changed(f.Name) })
+	if !changed {
 		return nil, nil
 	}
 	if file != "" {
@@ -99,11 +99,11 @@ func (p *policyFlags) next(cmd *cobra.Command, file string, present certs.Policy
 		if strings.TrimSpace(string(data)) == "" { // probably the output of a failed command
 			return nil, cmdutil.UsageError(fmt.Errorf("--set %s is empty, so nothing was changed; to reset the policy to the defaults, use a file that contains {}", file))
 		}
-		if present, err = readPolicy(data); err != nil {
+		if current, err = readPolicy(data); err != nil {
 			return nil, fmt.Errorf("--set %s: %w", file, err)
 		}
 	}
-	return p.apply(cmd, present)
+	return p.apply(cmd, current)
 }
 
 func printPolicy(w io.Writer, output string, i *pkitypes.Info) error {
@@ -120,14 +120,14 @@ func printPolicy(w io.Writer, output string, i *pkitypes.Info) error {
 	return err
 }
 
-// tryPolicy prints the valid certificates that the policy next would reject, one page at a time.
-func tryPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *certs.Policy) error {
+// dryRunPolicy prints the valid certificates that the policy next would reject, one page at a time.
+func dryRunPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *certs.Policy) error {
 	w := cmd.OutOrStdout()
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	all := pkitypes.Trial{Refused: []pkitypes.Refusal{}}
+	all := pkitypes.PolicyTrial{Refused: []pkitypes.Refusal{}}
 	refused := 0
 	for from := ""; ; {
-		var page pkitypes.Trial
+		var page pkitypes.PolicyTrial
 		if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(name, "/policy/try"), admintypes.PolicyBody{Policy: *next, From: from}, &page); err != nil {
 			return err
 		}

@@ -47,7 +47,7 @@ as DER if its name ends in .crl or .der.`,
 				return cmdutil.UsageError(errors.New("--out requires the format pem or der; json only describes the CRL"))
 			}
 			if !cmd.Flags().Changed("output") && out != "" {
-				t.output = listForm(out)
+				t.output = defaultCRLFormat(out)
 			}
 			kind := ""
 			if delta {
@@ -57,11 +57,11 @@ as DER if its name ends in .crl or .der.`,
 			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0]+kind, "/crl"), nil, &list); err != nil {
 				return err
 			}
-			if delta && holdsFullList(out) {
+			if delta && containsFullCRL(out) {
 				return fmt.Errorf("%s contains a full CRL, and overwriting it would drop revocations; write the delta CRL to another file", out)
 			}
 			if t.output == "der" && !delta {
-				if err := checkOneList(cmd, &t.Target, args[0], out); err != nil {
+				if err := checkSingleCRL(cmd, &t.Target, args[0], out); err != nil {
 					return err
 				}
 			}
@@ -77,13 +77,13 @@ as DER if its name ends in .crl or .der.`,
 					return cmdutil.PrintJSON(cmd.OutOrStdout(), i.CRL)
 				}
 				list = pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: list})
-				var former pkitypes.Info // the previous CA may be under a previous services root
+				var previous pkitypes.Info // the previous CA may be under a previous services root
 				if i.Former != "" && i.Mode == pkitypes.ModeInternal && !delta {
-					if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(i.Former, ""), nil, &former); err != nil {
+					if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(i.Former, ""), nil, &previous); err != nil {
 						return err
 					}
 				}
-				for _, name := range slices.Compact([]string{i.Former, i.Above, former.Above}) {
+				for _, name := range slices.Compact([]string{i.Former, i.Above, previous.Above}) {
 					if name == "" {
 						continue
 					}
@@ -107,29 +107,29 @@ as DER if its name ends in .crl or .der.`,
 	return cmd
 }
 
-// checkOneList returns an error if overwriting out would drop the revocations of the CA's previous
-// key, because a DER file holds only one CRL. If out is missing or empty, it prints a warning
-// instead.
-func checkOneList(cmd *cobra.Command, t *cmdutil.Target, name, out string) error {
-	var i, former pkitypes.Info
+// checkSingleCRL returns an error if overwriting out would drop the revocations of the CA's
+// previous key, because a DER file holds only one CRL. If out is missing or empty, it prints a
+// warning instead.
+func checkSingleCRL(cmd *cobra.Command, t *cmdutil.Target, name, out string) error {
+	var i, previous pkitypes.Info
 	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(name, ""), nil, &i); err != nil || i.Former == "" {
 		return err
 	}
-	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(i.Former, ""), nil, &former); err != nil || former.CRL == nil || former.CRL.Revoked == 0 {
+	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(i.Former, ""), nil, &previous); err != nil || previous.CRL == nil || previous.CRL.Revoked == 0 {
 		return err
 	}
 	problem := fmt.Sprintf("DER holds only one CRL, and the CRL of %[1]s omits the revocations (%[3]d) of its previous key, whose certificates are still accepted. "+
-		"Use --output pem to get both CRLs, or use `holdfast ca crl %[2]s` until the rotation is finished", name, i.Former, former.CRL.Revoked)
-	if len(contentOf(out)) > 0 {
+		"Use --output pem to get both CRLs, or use `holdfast ca crl %[2]s` until the rotation is finished", name, i.Former, previous.CRL.Revoked)
+	if len(existingContent(out)) > 0 {
 		return fmt.Errorf("%s was not changed. %s", out, problem)
 	}
 	_, err := fmt.Fprintln(cmd.ErrOrStderr(), "warning:", problem)
 	return err
 }
 
-// holdsFullList reports whether the first CRL in file is a full CRL rather than a delta CRL.
-func holdsFullList(file string) bool {
-	blocks, err := pemfile.Find(contentOf(file), pemfile.RevocationList, pemfile.Known)
+// containsFullCRL reports whether the first CRL in file is a full CRL rather than a delta CRL.
+func containsFullCRL(file string) bool {
+	blocks, err := pemfile.Find(existingContent(file), pemfile.RevocationList, pemfile.Known)
 	if err != nil {
 		return false
 	}
@@ -137,9 +137,9 @@ func holdsFullList(file string) bool {
 	return err == nil && !slices.ContainsFunc(list.Extensions, func(e pkix.Extension) bool { return e.Id.String() == "2.5.29.27" })
 }
 
-// contentOf returns the content of a file that is about to be replaced. It returns nil for a pipe,
-// a device or an unreadable file.
-func contentOf(file string) []byte {
+// existingContent returns the content of a file that is about to be replaced. It returns nil for a
+// pipe, a device or an unreadable file.
+func existingContent(file string) []byte {
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
@@ -147,13 +147,13 @@ func contentOf(file string) []byte {
 	return data
 }
 
-// listForm returns the default CRL format for file. An existing file keeps its format, because
-// other programs depend on it.
-func listForm(file string) string {
-	switch there := contentOf(file); {
-	case bytes.Contains(there, []byte("-----BEGIN")):
+// defaultCRLFormat returns the default CRL format for file. An existing file keeps its format,
+// because other programs depend on it.
+func defaultCRLFormat(file string) string {
+	switch content := existingContent(file); {
+	case bytes.Contains(content, []byte("-----BEGIN")):
 		return "pem"
-	case bytes.HasPrefix(there, []byte{0x30}):
+	case bytes.HasPrefix(content, []byte{0x30}):
 		return "der"
 	}
 	if ext := strings.ToLower(filepath.Ext(file)); ext == ".crl" || ext == ".der" {

@@ -21,7 +21,7 @@ func TestListForm(t *testing.T) {
 	for name, want := range map[string]string{
 		"was-pem.crl": "pem", "was-der.pem": "der", "empty.crl": "der", "new.crl": "der", "new.CRL": "der", "new.der": "der", "new.pem": "pem", "new": "pem", "new.crl.pem": "pem",
 	} {
-		if got := listForm(filepath.Join(dir, name)); got != want {
+		if got := defaultCRLFormat(filepath.Join(dir, name)); got != want {
 			t.Errorf("%s: %s", name, got)
 		}
 	}
@@ -47,7 +47,7 @@ func TestReplaceFile(t *testing.T) {
 	}
 	defer out.Close()
 	pipe := fmt.Sprintf("/dev/fd/%d", in.Fd())
-	if form := listForm(pipe); form != "pem" {
+	if form := defaultCRLFormat(pipe); form != "pem" {
 		t.Errorf("a pipe gets %s", form)
 	}
 	if err := errors.Join(replaceFile(pipe, []byte("new")), in.Close()); err != nil {

@@ -64,7 +64,7 @@ it can sign as the CA. The audit log records the requester and the recipients.`,
 			if anchors, err := certs.ParseCertificates([]byte(i.CA)); err == nil && len(anchors) > 1 {
 				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s is being rotated, and the export contains only the current signing key. Export the other key by the name shown in: holdfast ca list\n", i.Name)
 			}
-			return sayExported(cmd.OutOrStdout(), t.output, i.Name, file.Path, recipients)
+			return printExported(cmd.OutOrStdout(), t.output, i.Name, file.Path, recipients)
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "new file to write the export to")
@@ -73,7 +73,7 @@ it can sign as the CA. The audit log records the requester and the recipients.`,
 	return cmd
 }
 
-func sayExported(w io.Writer, output, name, file string, recipients []string) error {
+func printExported(w io.Writer, output, name, file string, recipients []string) error {
 	f, err := userfile.Open(file)
 	if err != nil {
 		return err

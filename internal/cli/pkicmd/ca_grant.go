@@ -78,10 +78,10 @@ default lifetime, holders cannot renew and must request new certificates.`,
 				return cmdutil.UsageError(errors.New("--to WHO is required: specify a name for the holder, such as ci"))
 			}
 			var err error
-			if b.Life, err = parseLife("--ttl", life); err != nil {
+			if b.Life, err = parseTTL("--ttl", life); err != nil {
 				return err
 			}
-			if b.Limits.MaxLife, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), "max-ttl"), maxLife); err != nil {
+			if b.Limits.MaxLife, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), "max-ttl"), maxLife); err != nil {
 				return err
 			}
 			if b.OIDC, err = oidc.read(); err != nil {
@@ -94,7 +94,7 @@ default lifetime, holders cannot renew and must request new certificates.`,
 			if err := printGrant(cmd, &t, &g); err != nil || t.output == "json" {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.ErrOrStderr(), "grant %s: until %s, %s may request %s\n", g.ID, g.Expires.Local().Format(time.RFC1123), g.To, allowed(&g.Grant))
+			_, err = fmt.Fprintf(cmd.ErrOrStderr(), "grant %s: until %s, %s may request %s\n", g.ID, g.Expires.Local().Format(time.RFC1123), g.To, describeGrant(&g.Grant))
 			return err
 		},
 	}
@@ -157,8 +157,8 @@ func cfsslConfig(g *adminapi.GrantAnswer) any {
 	}
 }
 
-// allowed returns a description of what a grant allows.
-func allowed(g *authority.Grant) string {
+// describeGrant returns a description of what a grant allows.
+func describeGrant(g *authority.Grant) string {
 	number := "certificates"
 	if g.Uses > 0 {
 		number = fmt.Sprintf("%d of %d certificates", g.Uses-g.Used, g.Uses)
@@ -177,7 +177,7 @@ func allowed(g *authority.Grant) string {
 
 func newCAGrants() *cobra.Command {
 	var t authorityTarget
-	var every bool
+	var includeInactive bool
 	cmd := &cobra.Command{
 		Use: "grants [NAME]", Short: "List the grants to request certificates", Args: cobra.MaximumNArgs(1),
 		Example: `  holdfast ca grants web
@@ -202,7 +202,7 @@ func newCAGrants() *cobra.Command {
 					if g.Revoked != nil {
 						until = "revoked"
 					}
-					if over := g.Revoked != nil || now.After(g.Expires) || g.Uses > 0 && g.Used >= g.Uses; over && !every {
+					if inactive := g.Revoked != nil || now.After(g.Expires) || g.Uses > 0 && g.Used >= g.Uses; inactive && !includeInactive {
 						continue
 					}
 					if t.output == "json" {
@@ -216,7 +216,7 @@ func newCAGrants() *cobra.Command {
 					if g.Client {
 						to += " (client certificate)"
 					}
-					fmt.Fprintf(tw, "%s\t%s\t%s\t%s\n", g.ID, to, until, allowed(&g))
+					fmt.Fprintf(tw, "%s\t%s\t%s\t%s\n", g.ID, to, until, describeGrant(&g))
 				}
 				if err := tw.Flush(); err != nil {
 					return err
@@ -232,7 +232,7 @@ func newCAGrants() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&every, "all", false, "include revoked, expired and exhausted grants")
+	cmd.Flags().BoolVar(&includeInactive, "all", false, "include revoked, expired and exhausted grants")
 	t.flags(cmd)
 	return cmd
 }

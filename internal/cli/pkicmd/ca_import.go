@@ -155,7 +155,7 @@ func (c *caImport) open(cmd *cobra.Command) (*caimport.Source, error) {
 	defer p.End()
 	p.Unit = "records"
 	o.Env, o.Now, o.Progress = os.LookupEnv, cmdutil.Now(), func() { p.Add(1) }
-	o.Password = func(file string) (string, error) { return password(cmd, c.passwordFile, "password for "+file) }
+	o.Password = func(file string) (string, error) { return readPassword(cmd, c.passwordFile, "password for "+file) }
 	o.Keys = func() (backupfile.Keys, error) { return c.keys.Keys(cmd, false) }
 	s, err := caimport.Open(cmd.Context(), o)
 	if err == nil && s.Copied.IsZero() && (c.asOfCopy || c.keys.Given()) {
@@ -188,7 +188,7 @@ func (c *caImport) override(cmd *cobra.Command, name string, p *pkitypes.Portabl
 		}
 	}
 	if c.crlLife != "" {
-		p.CRLLife, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), "crl-ttl"), c.crlLife)
+		p.CRLLife, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), "crl-ttl"), c.crlLife)
 	}
 	return err
 }

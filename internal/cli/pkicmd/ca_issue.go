@@ -43,15 +43,15 @@ func profileHelp() string {
 	return b.String()
 }
 
-// order holds the flags shared by `holdfast ca issue` and `holdfast ca sign`.
-type order struct {
+// issueFlags holds the flags shared by `holdfast ca issue` and `holdfast ca sign`.
+type issueFlags struct {
 	authorityTarget
 	profile, subject, life   string
 	hosts                    []string
 	token, oidcToken, origin string // file names
 }
 
-func (o *order) flags(cmd *cobra.Command) {
+func (o *issueFlags) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&o.profile, "profile", "", "certificate profile; not needed for the cluster's built-in issuers, which have only one each")
 	f.StringVar(&o.subject, "subject", "", "subject of the certificate, such as /O=Example/CN=name")
@@ -65,7 +65,7 @@ func (o *order) flags(cmd *cobra.Command) {
 }
 
 func newCAIssue() *cobra.Command {
-	var o order
+	var o issueFlags
 	var name, kind, out string
 	cmd := &cobra.Command{
 		Use: "issue NAME --profile PROFILE --name COMMON-NAME", Short: "Generate a key locally and issue a certificate for it", Args: cobra.ExactArgs(1),
@@ -141,7 +141,7 @@ The profiles are:
 }
 
 // issue generates a key and requests a certificate for it.
-func (o *order) issue(cmd *cobra.Command, authority, kind string) (*admintypes.SignAnswer, []byte, error) {
+func (o *issueFlags) issue(cmd *cobra.Command, authority, kind string) (*admintypes.SignAnswer, []byte, error) {
 	var subject certs.DN
 	var err error
 	if o.subject != "" {
@@ -172,8 +172,8 @@ func (o *order) issue(cmd *cobra.Command, authority, kind string) (*admintypes.S
 }
 
 // sign submits a CSR to the CA.
-func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b admintypes.SignBody) (*admintypes.SignAnswer, error) {
-	life, err := parseLife(cmdutil.TypedFlag(cmd.Flags(), "ttl"), o.life)
+func (o *issueFlags) sign(cmd *cobra.Command, authority string, csr []byte, b admintypes.SignBody) (*admintypes.SignAnswer, error) {
+	life, err := parseTTL(cmdutil.TypedFlag(cmd.Flags(), "ttl"), o.life)
 	if err != nil {
 		return nil, err
 	}
@@ -214,7 +214,7 @@ func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminty
 
 // report prints a summary of the issued certificate. If where is empty, it prints the certificate
 // itself.
-func (o *order) report(cmd *cobra.Command, a *admintypes.SignAnswer, where string) error {
+func (o *issueFlags) report(cmd *cobra.Command, a *admintypes.SignAnswer, where string) error {
 	for _, n := range a.Notes {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: "+n)
 	}
@@ -234,7 +234,7 @@ func (o *order) report(cmd *cobra.Command, a *admintypes.SignAnswer, where strin
 }
 
 func newCASign() *cobra.Command {
-	var o order
+	var o issueFlags
 	var file, out string
 	cmd := &cobra.Command{
 		Use: "sign NAME --csr FILE --profile PROFILE", Short: "Issue a certificate for an existing CSR", Args: cobra.ExactArgs(1),
@@ -262,16 +262,16 @@ same certificate. The profiles are:
 			if err != nil {
 				return fmt.Errorf("--csr %s contains no usable CSR: %w", file, err)
 			}
-			place, err := cmdutil.CreateFile(out, 0o644)
+			certFile, err := cmdutil.CreateFile(out, 0o644)
 			if err != nil {
 				return err
 			}
-			defer place.Discard()
+			defer certFile.Discard()
 			answer, err := o.sign(cmd, args[0], csr.Text(), admintypes.SignBody{Subject: o.subject, Hosts: o.hosts})
 			if err != nil {
 				return err
 			}
-			if err := place.Write([]byte(answer.Certificate)); err != nil {
+			if err := certFile.Write([]byte(answer.Certificate)); err != nil {
 				return cmdutil.UnwrittenCertificate(err, args[0], answer.Serial)
 			}
 			return o.report(cmd, answer, out)

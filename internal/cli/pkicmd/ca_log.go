@@ -33,7 +33,7 @@ that it covers. These commands verify all proofs locally.`,
 	return cmd
 }
 
-func keptCheckpoint(file string) (certlog.Checkpoint, error) {
+func readCheckpoint(file string) (certlog.Checkpoint, error) {
 	text, err := userfile.ReadText(file, userfile.MaxSecret)
 	if err != nil {
 		return certlog.Checkpoint{}, cmdutil.WithHint(err, "create the first checkpoint with: holdfast ca log checkpoint > FILE")
@@ -47,8 +47,8 @@ func keptCheckpoint(file string) (certlog.Checkpoint, error) {
 
 // logView is the current state of the log, verified to be consistent with a saved checkpoint.
 type logView struct {
-	members   *adminclient.Client
-	kept, now certlog.Checkpoint
+	members        *adminclient.Client
+	saved, current certlog.Checkpoint
 }
 
 // viewLog fetches the current checkpoint. If given is true, it verifies the log against the
@@ -56,19 +56,19 @@ type logView struct {
 // unset shell variable, does not disable the check.
 func viewLog(cmd *cobra.Command, t *authorityTarget, file string, given bool) (v logView, err error) {
 	if given {
-		if v.kept, err = keptCheckpoint(file); err != nil {
+		if v.saved, err = readCheckpoint(file); err != nil {
 			return v, err
 		}
 	}
 	if v.members, err = t.Client(); err == nil {
-		v.now, err = certlog.FetchCheckpoint(cmd.Context(), v.members, v.kept)
+		v.current, err = certlog.FetchCheckpoint(cmd.Context(), v.members, v.saved)
 	}
 	return v, err
 }
 
 // update replaces the saved checkpoint with the current checkpoint.
 func (v *logView) update(file string) error {
-	if err := replaceFile(file, []byte(v.now.Text)); err != nil {
+	if err := replaceFile(file, []byte(v.current.Text)); err != nil {
 		return cmdutil.WithHint(err, "the log was verified, but "+file+" still contains the previous checkpoint")
 	}
 	return nil
@@ -85,12 +85,12 @@ func newCALogCheckpoint() *cobra.Command {
 				return err
 			}
 			if t.output == "json" {
-				return cmdutil.PrintJSON(cmd.OutOrStdout(), v.now)
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), v.current)
 			}
-			if _, err := io.WriteString(cmd.OutOrStdout(), v.now.Text); err != nil {
+			if _, err := io.WriteString(cmd.OutOrStdout(), v.current.Text); err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "the log has %d entries; save this checkpoint to a file, and later run: holdfast ca log verify FILE\n", v.now.Size)
+			fmt.Fprintf(cmd.ErrOrStderr(), "the log has %d entries; save this checkpoint to a file, and later run: holdfast ca log verify FILE\n", v.current.Size)
 			return nil
 		},
 	}
@@ -113,9 +113,9 @@ func newCALogVerify() *cobra.Command {
 				return err
 			}
 			if t.output == "json" {
-				return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]any{"kept": v.kept, "now": v.now, "updated": update})
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]any{"kept": v.saved, "now": v.current, "updated": update})
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "the log is consistent with the checkpoint: %d entries unchanged, %d new\n", v.kept.Size, v.now.Size-v.kept.Size)
+			fmt.Fprintf(cmd.OutOrStdout(), "the log is consistent with the checkpoint: %d entries unchanged, %d new\n", v.saved.Size, v.current.Size-v.saved.Size)
 			if update {
 				fmt.Fprintf(cmd.OutOrStdout(), "wrote the new checkpoint to %s\n", args[0])
 			}
@@ -146,7 +146,7 @@ cannot omit an entry without being detected.`,
 			if err != nil {
 				return err
 			}
-			err = certlog.FetchEntries(cmd.Context(), v.members, v.now, v.kept.Size, func(e certlog.Entry) error {
+			err = certlog.FetchEntries(cmd.Context(), v.members, v.current, v.saved.Size, func(e certlog.Entry) error {
 				if t.output == "json" {
 					return cmdutil.JSONLines(cmd.OutOrStdout()).Encode(describeEntry(e))
 				}
@@ -156,7 +156,7 @@ cannot omit an entry without being detected.`,
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.ErrOrStderr(), "listed and verified %d of %d entries\n", v.now.Size-v.kept.Size, v.now.Size)
+			fmt.Fprintf(cmd.ErrOrStderr(), "listed and verified %d of %d entries\n", v.current.Size-v.saved.Size, v.current.Size)
 			if update {
 				return v.update(since)
 			}
@@ -250,17 +250,17 @@ can verify the proof later, without access to the cluster.`,
 			var e certlog.Entry
 			if cmd.Flags().Changed("proof") {
 				cmdutil.WarnUnused(cmd, "with --proof")
-				v.now, e, err = savedProof(saved, kept, chain[0])
+				v.current, e, err = verifySavedProof(saved, kept, chain[0])
 			} else if v, err = viewLog(cmd, &t, kept, cmd.Flags().Changed("checkpoint")); err == nil {
-				e, err = certlog.FetchEntry(cmd.Context(), v.members, v.now, chain[0])
+				e, err = certlog.FetchEntry(cmd.Context(), v.members, v.current, chain[0])
 			}
 			if err != nil {
 				return err
 			}
 			if t.output == "json" {
-				return cmdutil.PrintJSON(cmd.OutOrStdout(), logProof{e, v.now.Text})
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), logProof{e, v.current.Text})
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "certificate %x is entry %d in the log of %d entries\n", chain[0].SerialNumber, e.Index, v.now.Size)
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "certificate %x is entry %d in the log of %d entries\n", chain[0].SerialNumber, e.Index, v.current.Size)
 			return err
 		},
 	}
@@ -270,12 +270,12 @@ can verify the proof later, without access to the cluster.`,
 	return cmd
 }
 
-// savedProof verifies the inclusion proof in file.
-func savedProof(file, keptFile string, cert *x509.Certificate) (in certlog.Checkpoint, e certlog.Entry, err error) {
+// verifySavedProof verifies the inclusion proof in file.
+func verifySavedProof(file, keptFile string, cert *x509.Certificate) (in certlog.Checkpoint, e certlog.Entry, err error) {
 	if keptFile == "" {
 		return in, e, cmdutil.UsageError(errors.New("--proof requires --checkpoint FILE to identify the trusted log, because anyone can create a log"))
 	}
-	kept, err := keptCheckpoint(keptFile)
+	kept, err := readCheckpoint(keptFile)
 	if err != nil {
 		return in, e, err
 	}

@@ -16,9 +16,9 @@ import (
 	"holdfast.dev/holdfast/internal/clients/certagent"
 )
 
-// password returns the first line of file, or reads a password from the terminal. It shows each
+// readPassword returns the first line of file, or reads a password from the terminal. It shows each
 // prompt in turn, and all answers must match.
-func password(cmd *cobra.Command, file string, prompts ...string) (string, error) {
+func readPassword(cmd *cobra.Command, file string, prompts ...string) (string, error) {
 	switch {
 	case file != "" && (file != "-" || !term.IsTerminal(int(os.Stdin.Fd()))):
 		text, err := cmdutil.ReadText(cmd.InOrStdin(), file, userfile.MaxSecret)
@@ -78,7 +78,7 @@ certificate agent performs both steps automatically.`,
 			if err := checkPKCS12Files(files, []string{s.Cert, s.Key, s.CA, s.Origin, passwordFile}, replace); err != nil {
 				return err
 			}
-			if p.Password, err = password(cmd, passwordFile, "new password", "repeat the password"); err != nil {
+			if p.Password, err = readPassword(cmd, passwordFile, "new password", "repeat the password"); err != nil {
 				return err
 			}
 			if err = s.WritePKCS12(p); errors.Is(err, certagent.ErrNoKey) && s.Key == s.Cert {
@@ -118,7 +118,7 @@ func checkPKCS12Files(files, inputs []string, replace bool) error {
 		return cmdutil.UsageError(errors.New("specify --out FILE, --truststore FILE, or both with different files"))
 	}
 	for _, name := range files {
-		there, err := os.Stat(name)
+		existing, err := os.Stat(name)
 		if err != nil {
 			if err := cmdutil.CheckWritableDir(filepath.Dir(name)); err != nil {
 				return err
@@ -126,7 +126,7 @@ func checkPKCS12Files(files, inputs []string, replace bool) error {
 			continue
 		}
 		for _, input := range inputs {
-			if info, err := os.Stat(input); err == nil && os.SameFile(info, there) {
+			if info, err := os.Stat(input); err == nil && os.SameFile(info, existing) {
 				return fmt.Errorf("%s is also an input file; choose another name", name)
 			}
 		}

@@ -36,23 +36,23 @@ profiles: [server, client, peer, agent, docker-engine, docker-client,
 
 // policyFlags holds the flags that define a policy, with or without a file.
 type policyFlags struct {
-	file             string
-	fields, sans     []string
-	keys, profiles   []string
-	wildcards        bool
-	minRSABits       int
-	minHash          string
-	usual, atTheMost string
-	grace            string
+	file            string
+	fields, sans    []string
+	keys, profiles  []string
+	wildcards       bool
+	minRSABits      int
+	minHash         string
+	certTTL, maxTTL string
+	grace           string
 }
 
 func (p *policyFlags) flags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&p.file, "policy", "", "YAML or JSON file with the policy")
-	p.values(cmd)
+	p.valueFlags(cmd)
 }
 
-// values defines the flags that set individual policy values.
-func (p *policyFlags) values(cmd *cobra.Command) {
+// valueFlags defines the flags that set individual policy values.
+func (p *policyFlags) valueFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringArrayVar(&p.fields, "field", nil, "rule for a subject field, such as stateOrProvinceName=supplied (repeatable; other fields keep their rules; FIELD=none removes a rule)")
 	f.StringArrayVar(&p.sans, "san", nil, "pattern of names that are allowed in certificates (repeatable; replaces the list; none clears it)")
@@ -60,9 +60,9 @@ func (p *policyFlags) values(cmd *cobra.Command) {
 	f.StringSliceVar(&p.keys, "allow-key", nil, "allowed key types: rsa, p256, p384, p521, ed25519 (replaces the list)")
 	f.IntVar(&p.minRSABits, "min-rsa-bits", 0, "minimum size of RSA keys, at least 2048")
 	f.StringVar(&p.minHash, "min-hash", "", "weakest allowed signature hash: sha256, sha384 or sha512")
-	f.StringVar(&p.usual, "cert-ttl", "", "default lifetime of a certificate, such as 90d")
+	f.StringVar(&p.certTTL, "cert-ttl", "", "default lifetime of a certificate, such as 90d")
 	cmdutil.AddFlagAlias(f, "life", "cert-ttl")
-	f.StringVar(&p.atTheMost, "max-ttl", "", "maximum lifetime of a certificate")
+	f.StringVar(&p.maxTTL, "max-ttl", "", "maximum lifetime of a certificate")
 	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
 	f.StringVar(&p.grace, "renew-grace", "", "how long after expiry the holder can still renew a certificate; 0 disables this (default: 400d)")
 	f.StringSliceVar(&p.profiles, "profiles", nil, "allowed profiles (replaces the list): "+strings.Join(certs.FormNames(), ", "))
@@ -124,7 +124,7 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy certs.Policy) (*certs.Pol
 			continue
 		}
 		var err error
-		if *to, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), flag), cmd.Flags().Lookup(flag).Value.String()); err != nil {
+		if *to, err = parseTTL(cmdutil.TypedFlag(cmd.Flags(), flag), cmd.Flags().Lookup(flag).Value.String()); err != nil {
 			return nil, err
 		}
 	}
@@ -143,18 +143,18 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy certs.Policy) (*certs.Pol
 // readPolicy parses a policy file. Missing keys take their values from certs.DefaultPolicy, and
 // unknown keys are errors.
 func readPolicy(data []byte) (certs.Policy, error) {
-	var said certs.Policy // only the values that the file sets
-	if err := userfile.DecodeYAML(data, &said); err != nil {
-		return said, err
+	var explicit certs.Policy // only the values that the file sets
+	if err := userfile.DecodeYAML(data, &explicit); err != nil {
+		return explicit, err
 	}
 	policy := certs.DefaultPolicy()
-	if said.Subject != nil {
+	if explicit.Subject != nil {
 		policy.Subject = nil // the file's rules replace the default rules
 	}
 	if err := userfile.DecodeYAML(data, &policy); err != nil {
 		return policy, err
 	}
-	if said.Profiles == nil && policy.Profiles != nil {
+	if explicit.Profiles == nil && policy.Profiles != nil {
 		policy.Profiles = append(policy.Profiles, slices.Sorted(maps.Keys(policy.OwnProfiles))...)
 	}
 	if policy.Subject == nil {

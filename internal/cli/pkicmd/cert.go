@@ -44,7 +44,7 @@ agent. To manage the CAs that issue them, use "holdfast ca".`,
 // agentFlags holds the flags of `holdfast cert agent`.
 type agentFlags struct {
 	file                string
-	one                 certagent.Certificate
+	cert                certagent.Certificate
 	copies              []string
 	reload, renewBefore string
 	metrics             string
@@ -77,14 +77,14 @@ has these keys:
 	s := cmd.Flags()
 	s.StringVar(&f.file, "config", "", "YAML file that lists the certificates to manage, instead of DIR")
 	s.StringArrayVar(&f.copies, "copy", nil, "additional file to write, as `KIND=FILE`, where KIND is cert, key, ca, combined, pkcs12 or truststore (repeatable)")
-	s.StringVar(&f.one.PasswordFile, "password-file", "", "file whose first line is the password for the pkcs12 and truststore copies")
-	s.BoolVar(&f.one.Legacy, "legacy", false, "use 3DES and SHA-1, for programs that do not support AES in PKCS #12")
-	s.StringVar(&f.one.Owner, "owner", "", "owner of the files that the program reads (default: unchanged)")
-	s.StringVar(&f.one.Group, "group", "", "group of the files that the program reads")
-	s.StringVar(&f.one.Mode, "mode", "", "mode of the files that the program reads, such as 0640")
+	s.StringVar(&f.cert.PasswordFile, "password-file", "", "file whose first line is the password for the pkcs12 and truststore copies")
+	s.BoolVar(&f.cert.Legacy, "legacy", false, "use 3DES and SHA-1, for programs that do not support AES in PKCS #12")
+	s.StringVar(&f.cert.Owner, "owner", "", "owner of the files that the program reads (default: unchanged)")
+	s.StringVar(&f.cert.Group, "group", "", "group of the files that the program reads")
+	s.StringVar(&f.cert.Mode, "mode", "", "mode of the files that the program reads, such as 0640")
 	s.StringVar(&f.reload, "reload", "", "command to run after a change; it is split at spaces and run without a shell")
-	s.StringVar(&f.one.ReloadShell, "reload-shell", "", "command to run with /bin/sh -c after a change")
-	s.BoolVar(&f.one.NewKey, "new-key", false, "generate a new key for each renewal")
+	s.StringVar(&f.cert.ReloadShell, "reload-shell", "", "command to run with /bin/sh -c after a change")
+	s.BoolVar(&f.cert.NewKey, "new-key", false, "generate a new key for each renewal")
 	s.StringVar(&f.renewBefore, "renew-before", "", "renew when this much lifetime remains, such as 30d, if that is earlier than the default")
 	s.StringVar(&f.metrics, "metrics", "", "loopback HOST:PORT on which to serve /metrics (default: off)")
 	return cmd
@@ -132,7 +132,7 @@ func (f *agentFlags) config(cmd *cobra.Command, args []string) (*certagent.Confi
 	if len(args) == 0 {
 		return nil, cmdutil.UsageError(errors.New("specify a certificate directory or --config FILE"))
 	}
-	one := f.one
+	one := f.cert
 	one.Dir = args[0]
 	for _, text := range f.copies {
 		kind, name, _ := strings.Cut(text, "=")
@@ -147,7 +147,7 @@ func (f *agentFlags) config(cmd *cobra.Command, args []string) (*certagent.Confi
 	}
 	one.Reload = strings.Fields(f.reload)
 	var err error
-	if one.RenewBefore, err = parseLife("--renew-before", f.renewBefore); err != nil {
+	if one.RenewBefore, err = parseTTL("--renew-before", f.renewBefore); err != nil {
 		return nil, err
 	}
 	c := &certagent.Config{Metrics: f.metrics, Certificates: []certagent.Certificate{one}}
@@ -163,11 +163,11 @@ func runCertAgent(cmd *cobra.Command, f *agentFlags, args []string) error {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
-	again := make(chan os.Signal, 1)
-	signal.Notify(again, syscall.SIGHUP)
-	defer signal.Stop(again)
+	hangup := make(chan os.Signal, 1)
+	signal.Notify(hangup, syscall.SIGHUP)
+	defer signal.Stop(hangup)
 	for {
-		next, err := runAgentOnce(cmd.Context(), c, log, again, func() (*certagent.Config, error) { return f.config(cmd, args) })
+		next, err := runAgentOnce(cmd.Context(), c, log, hangup, func() (*certagent.Config, error) { return f.config(cmd, args) })
 		if err != nil || next == nil {
 			cmdutil.NotifySystemd("STOPPING=1")
 			return err
@@ -178,7 +178,7 @@ func runCertAgent(cmd *cobra.Command, f *agentFlags, args []string) error {
 
 // runAgentOnce runs an agent until ctx is done, or until a signal arrives and the configuration is
 // reloaded successfully. In the second case, it returns the new configuration.
-func runAgentOnce(ctx context.Context, c *certagent.Config, log *slog.Logger, again <-chan os.Signal, read func() (*certagent.Config, error)) (*certagent.Config, error) {
+func runAgentOnce(ctx context.Context, c *certagent.Config, log *slog.Logger, hangup <-chan os.Signal, read func() (*certagent.Config, error)) (*certagent.Config, error) {
 	a, err := certagent.New(c, cmdutil.HostEnv(), log)
 	if err != nil {
 		return nil, err
@@ -208,7 +208,7 @@ func runAgentOnce(ctx context.Context, c *certagent.Config, log *slog.Logger, ag
 		select {
 		case <-ctx.Done():
 			return nil, nil
-		case <-again:
+		case <-hangup:
 			next, err := read()
 			if err == nil {
 				log.Info("reloaded the configuration")

@@ -33,11 +33,11 @@ func FuzzPolicyFile(f *testing.F) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			again, err := readPolicy(out)
+			hangup, err := readPolicy(out)
 			if err != nil {
 				t.Fatalf("%s: %v", out, err)
 			}
-			if two, err := yaml.Marshal(again); err != nil || string(two) != string(out) {
+			if two, err := yaml.Marshal(hangup); err != nil || string(two) != string(out) {
 				t.Errorf("%s became %s (%v)", out, two, err)
 			}
 		})
@@ -50,7 +50,7 @@ func FuzzWords(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if d, err := parseLife("--life", text); err == nil && d < 0 || err == nil && d == 0 && text != "" {
+		if d, err := parseTTL("--life", text); err == nil && d < 0 || err == nil && d == 0 && text != "" {
 			t.Errorf("%q is a life of %s", text, d)
 		}
 	})

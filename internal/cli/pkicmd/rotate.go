@@ -56,9 +56,9 @@ external CAs require manual steps, which the command lists.`,
 	return cmd
 }
 
-// pathRotation returns the API path for rotating the CA named in args, or the cluster CA if args is
+// rotationPath returns the API path for rotating the CA named in args, or the cluster CA if args is
 // empty.
-func pathRotation(args []string) string {
+func rotationPath(args []string) string {
 	if len(args) == 0 {
 		return "ca/rotation"
 	}
@@ -89,7 +89,7 @@ NAME, or the cluster CA by default.`,
   holdfast rotate status web --holders`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var r pkitypes.Rotation
-			path := pathRotation(args)
+			path := rotationPath(args)
 			if holders {
 				path += withHolders
 			}
@@ -105,7 +105,7 @@ NAME, or the cluster CA by default.`,
 			if holders || len(args) > 0 {
 				return nil
 			}
-			if err := printOthers(cmd.Context(), &t.Target, cmd.OutOrStdout()); err != nil {
+			if err := printOtherRotations(cmd.Context(), &t.Target, cmd.OutOrStdout()); err != nil {
 				return err
 			}
 			return printSecretStatus(cmd.Context(), &t.Target, cmd.OutOrStdout())
@@ -136,21 +136,21 @@ func printHolders(w io.Writer, r *pkitypes.Rotation, args []string) {
 	}
 }
 
-// printOthers prints the progress of every rotation other than that of the cluster CA.
-func printOthers(ctx context.Context, t *cmdutil.Target, w io.Writer) error {
+// printOtherRotations prints the progress of every rotation other than that of the cluster CA.
+func printOtherRotations(ctx context.Context, t *cmdutil.Target, w io.Writer) error {
 	var all struct {
 		Authorities []pkitypes.Info `json:"authorities"`
 	}
 	if err := cmdutil.Call(ctx, t, "ca/authorities", nil, &all); err != nil {
 		return err
 	}
-	names := beingReplaced(all.Authorities)
+	names := rotatingAuthorities(all.Authorities)
 	if hasInternal(all.Authorities) {
 		names = append(names, servicesRoot)
 	}
 	for _, name := range names {
 		var r pkitypes.Rotation
-		if err := cmdutil.Call(ctx, t, pathRotation([]string{name}), nil, &r); err != nil {
+		if err := cmdutil.Call(ctx, t, rotationPath([]string{name}), nil, &r); err != nil {
 			return err
 		}
 		if r.Phase == pkitypes.Idle {
@@ -164,9 +164,9 @@ func printOthers(ctx context.Context, t *cmdutil.Target, w io.Writer) error {
 	return nil
 }
 
-// beingReplaced returns the names of the CAs that have a staged or previous generation. It omits
-// the cluster's built-in issuers.
-func beingReplaced(all []pkitypes.Info) (names []string) {
+// rotatingAuthorities returns the names of the CAs that have a staged or previous generation. It
+// omits the cluster's built-in issuers.
+func rotatingAuthorities(all []pkitypes.Info) (names []string) {
 	for _, i := range all {
 		if name, _, other := strings.Cut(i.Name, "."); other && i.Mode != pkitypes.ModeRole {
 			names = append(names, name)
@@ -236,11 +236,11 @@ key, which is the member that bootstrapped the cluster or last rotated the root.
 			}
 			var before, r pkitypes.Rotation
 			if apply || finish {
-				if err := awaitAdoption(cmd.Context(), &t.Target, pathRotation(args), &before); err != nil {
+				if err := awaitAdoption(cmd.Context(), &t.Target, rotationPath(args), &before); err != nil {
 					return err
 				}
 			}
-			if err := cmdutil.Call(cmd.Context(), &t.Target, pathRotation(args), b, &r); err != nil {
+			if err := cmdutil.Call(cmd.Context(), &t.Target, rotationPath(args), b, &r); err != nil {
 				return err
 			}
 			if finish && len(before.Clients) > 0 && (before.PreviousServed || before.NewRoot) {
@@ -248,7 +248,7 @@ key, which is the member that bootstrapped the cluster or last rotated the root.
 					strings.Join(before.Clients, "; "))
 			}
 			r.Hosts, r.HostsBehind = before.Hosts, before.HostsBehind
-			settle(cmd.Context(), &t.Target, &r, pathRotation(args), cmd.ErrOrStderr())
+			settle(cmd.Context(), &t.Target, &r, rotationPath(args), cmd.ErrOrStderr())
 			return printRotation(cmd.OutOrStdout(), &r, args, t.output)
 		},
 	}
@@ -267,19 +267,19 @@ key, which is the member that bootstrapped the cluster or last rotated the root.
 func awaitAdoption(ctx context.Context, t *cmdutil.Target, path string, last *pkitypes.Rotation) error {
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
-	begun, late := time.Now(), time.After(settleTime)
+	start, deadline := time.Now(), time.After(settleTime)
 	for {
 		var r pkitypes.Rotation
 		if err := cmdutil.Call(ctx, t, path, nil, &r); err != nil {
 			return err
 		}
-		if *last = r; len(r.Waiting) == 0 && (!hostsRun(&r) || time.Since(begun) > hostWait) {
+		if *last = r; len(r.Waiting) == 0 && (!hasLiveLaggingHost(&r) || time.Since(start) > hostWait) {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-late:
+		case <-deadline:
 			return nil
 		case <-tick.C:
 		}
@@ -296,10 +296,10 @@ func settle(ctx context.Context, t *cmdutil.Target, r *pkitypes.Rotation, path s
 	defer tick.Stop()
 	ctx, cancel := context.WithTimeout(ctx, settleTime)
 	defer cancel()
-	said := pkitypes.Phase("-")
+	printed := pkitypes.Phase("-")
 	for r.Phase != pkitypes.Idle && len(r.Below) == 0 && (len(r.Waiting) > 0 || r.Until == nil || !time.Now().Before(*r.Until)) {
-		if r.Phase != said {
-			said = r.Phase
+		if r.Phase != printed {
+			printed = r.Phase
 			fmt.Fprintf(progress, "%s; waiting for all members to catch up\n", r.Phase)
 		}
 		select {
@@ -326,20 +326,20 @@ func printRotation(w io.Writer, r *pkitypes.Rotation, args []string, output stri
 
 func printPhase(w io.Writer, r *pkitypes.Rotation, args []string) {
 	date := func(t *time.Time) string { return t.Local().Format("2006-01-02 15:04") }
-	what, command, whole := "the issuers", "holdfast rotate ca", "the cluster's own authority"
+	what, command, subject := "the issuers", "holdfast rotate ca", "the cluster's own authority"
 	if r.NewRoot {
 		what = "the root and the issuers"
 	}
 	if len(args) > 0 {
-		what, command, whole = args[0], command+" "+args[0], args[0]
+		what, command, subject = args[0], command+" "+args[0], args[0]
 	}
 	switch r.Phase {
 	case pkitypes.Idle:
 		if r.Since == nil {
-			fmt.Fprintf(w, "%s has never been rotated; to rotate it, run `%s`\n", whole, command)
+			fmt.Fprintf(w, "%s has never been rotated; to rotate it, run `%s`\n", subject, command)
 			return
 		}
-		fmt.Fprintf(w, "%s is not being replaced; certificates of the previous CA have been rejected since %s\n", whole, date(r.Since))
+		fmt.Fprintf(w, "%s is not being replaced; certificates of the previous CA have been rejected since %s\n", subject, date(r.Since))
 		return
 	case pkitypes.Staged:
 		fmt.Fprintf(w, "staged since %s: new keys for %s exist, but do not sign yet\n", date(r.Since), what)
@@ -414,7 +414,7 @@ prints. For a cluster that runs "holdfast consul agent", use
 func rotateGossip(ctx context.Context, t *cmdutil.Target, finish bool, answer *admintypes.GossipRotation) error {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
-	late := time.After(settleTime)
+	deadline := time.After(settleTime)
 	for {
 		err := cmdutil.Call(ctx, t, "gossip-key", map[string]bool{"finish": finish}, answer)
 		if !errors.Is(err, admintypes.ErrGossipIncomplete) {
@@ -423,7 +423,7 @@ func rotateGossip(ctx context.Context, t *cmdutil.Target, finish bool, answer *a
 		select {
 		case <-ctx.Done():
 			return err
-		case <-late:
+		case <-deadline:
 			return err
 		case <-tick.C:
 		}

@@ -17,13 +17,13 @@ import (
 
 // The possible outcomes for a secret in `holdfast rotate --all`.
 const (
-	outcomePlanned  = "planned"
-	outcomeReplaced = "replaced"
-	outcomeBegun    = "begun"
-	outcomeUnderWay = "under-way"
-	outcomeYours    = "your-turn"
-	outcomeUnused   = "unused"
-	outcomeFailed   = "failed"
+	outcomePlanned    = "planned"
+	outcomeReplaced   = "replaced"
+	outcomeStarted    = "begun"
+	outcomeInProgress = "under-way"
+	outcomeManual     = "your-turn"
+	outcomeUnused     = "unused"
+	outcomeFailed     = "failed"
 )
 
 // rotationItem describes the rotation of one of the cluster's secrets.
@@ -103,8 +103,8 @@ func (i *rotationItem) perform(ctx context.Context) {
 
 func (i *rotationItem) set(outcome, text string, err error) {
 	switch {
-	case errors.Is(err, pkitypes.ErrRotating), errors.Is(err, pkitypes.ErrSecretMoves):
-		outcome, text = outcomeUnderWay, "is already being rotated"
+	case errors.Is(err, pkitypes.ErrRotating), errors.Is(err, pkitypes.ErrSecretRotating):
+		outcome, text = outcomeInProgress, "is already being rotated"
 	case err != nil:
 		outcome, text = outcomeFailed, "NOT ROTATED: "+err.Error()
 		if hint := cmdutil.HintOf(err); hint != "" {
@@ -114,16 +114,16 @@ func (i *rotationItem) set(outcome, text string, err error) {
 	i.Outcome, i.Text = outcome, text
 }
 
-// will adds a step that the command performs.
-func (p *rotationPlan) will(what, text string, do func(context.Context) (string, string, error)) {
+// addStep adds a step that the command performs.
+func (p *rotationPlan) addStep(what, text string, do func(context.Context) (string, string, error)) {
 	p.items = append(p.items, rotationItem{what, outcomePlanned, text, do})
 }
 
-// leave adds a step that the command does not perform, because it needs manual action or because
-// err prevents it.
-func (p *rotationPlan) leave(what, text string, err error) {
+// addManualStep adds a step that the command does not perform, because it needs manual action or
+// because err prevents it.
+func (p *rotationPlan) addManualStep(what, text string, err error) {
 	i := rotationItem{What: what}
-	i.set(outcomeYours, text, err)
+	i.set(outcomeManual, text, err)
 	p.items = append(p.items, i)
 }
 
@@ -135,23 +135,23 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	if err := cmdutil.Call(ctx, p.t, "ca/authorities", nil, &all); err != nil {
 		return err
 	}
-	p.will("the cluster secret", "would be rotated", p.secret) // first, because it encrypts the new keys
-	if hasInternal(all.Authorities) {                          // before the CAs that it signs
-		p.will("the services root", "would be rotated, unless CAs remain under a previous root", p.stage(servicesRoot))
+	p.addStep("the cluster secret", "would be rotated", p.secret) // first, because it encrypts the new keys
+	if hasInternal(all.Authorities) {                             // before the CAs that it signs
+		p.addStep("the services root", "would be rotated, unless CAs remain under a previous root", p.stage(servicesRoot))
 	}
 	for _, i := range all.Authorities {
 		switch what := "authority " + i.Name; {
 		case i.Mode == pkitypes.ModeRole || i.Ended != nil || strings.Contains(i.Name, "."):
 		case i.Mode == pkitypes.ModeExternal:
-			p.leave(what, "is signed by your CA: run `holdfast ca init NEW --mode external --csr-out FILE`, sign the CSR, run `holdfast ca accept NEW`, reissue the certificates from NEW, and run `holdfast ca end "+i.Name+"`", nil)
+			p.addManualStep(what, "is signed by your CA: run `holdfast ca init NEW --mode external --csr-out FILE`, sign the CSR, run `holdfast ca accept NEW`, reissue the certificates from NEW, and run `holdfast ca end "+i.Name+"`", nil)
 		default:
 			p.planAuthority(ctx, what, i.Name)
 		}
 	}
-	p.will("keys for API servers", "a new key would be used; previous keys would still decrypt", func(ctx context.Context) (string, string, error) {
+	p.addStep("keys for API servers", "a new key would be used; previous keys would still decrypt", func(ctx context.Context) (string, string, error) {
 		return outcomeReplaced, "a new key is in use; previous keys still decrypt", cmdutil.Call(ctx, p.t, "kms/rotate", struct{}{}, new(pkitypes.KeyStatus))
 	})
-	p.will("gossip key", "would be rotated if this member uses gossip", p.gossip)
+	p.addStep("gossip key", "would be rotated if this member uses gossip", p.gossip)
 	if err := p.planBackups(ctx); err != nil {
 		return err
 	}
@@ -162,20 +162,20 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 
 func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...string) {
 	var r pkitypes.Rotation
-	err := cmdutil.Call(ctx, p.t, pathRotation(args), nil, &r)
+	err := cmdutil.Call(ctx, p.t, rotationPath(args), nil, &r)
 	if p.planPinning(&r); err == nil && r.Phase != pkitypes.Idle {
 		err = pkitypes.ErrRotating
 	}
 	if err == nil && len(args) > 0 {
-		err = cmdutil.Call(ctx, p.t, pathRotation(args)+withHolders, nil, &r)
+		err = cmdutil.Call(ctx, p.t, rotationPath(args)+withHolders, nil, &r)
 	}
 	switch {
 	case err != nil:
-		p.leave(what, "", err)
+		p.addManualStep(what, "", err)
 	case len(r.Swarms) > 0:
-		p.leave(what, swarmSteps(args[0], r.Swarms), nil)
+		p.addManualStep(what, swarmSteps(args[0], r.Swarms), nil)
 	default:
-		p.will(what, "would be staged: the new key is trusted immediately and signs once no client would lose access", p.stage(args...))
+		p.addStep(what, "would be staged: the new key is trusted immediately and signs once no client would lose access", p.stage(args...))
 	}
 }
 
@@ -189,32 +189,32 @@ func swarmSteps(name string, swarms []string) string {
 func (p *rotationPlan) planBackups(ctx context.Context) error {
 	const what = "keys of backups"
 	var s backup.Status
-	unread := cmdutil.Call(ctx, p.t, "backup/schedule", nil, &s)
+	statusErr := cmdutil.Call(ctx, p.t, "backup/schedule", nil, &s)
 	if s.Schedule != nil && strings.HasPrefix(s.Schedule.To, "s3:") {
-		p.leave("backup destination", "has an access key that every member knows: create a new key at the provider, run `holdfast backup schedule` with it, and delete the previous key", nil)
+		p.addManualStep("backup destination", "has an access key that every member knows: create a new key at the provider, run `holdfast backup schedule` with it, and delete the previous key", nil)
 	}
 	if p.codeOut != "" {
 		switch err := p.code.Prepare(ctx); {
 		case errors.Is(err, cmdutil.ErrDeclined):
 			return err
 		case err != nil:
-			p.leave(what, "", err)
+			p.addManualStep(what, "", err)
 			return nil
 		}
-		p.will(what, "would be rotated, with a new recovery code in "+p.codeOut, func(ctx context.Context) (string, string, error) {
-			return outcomeReplaced, "were rotated, with a new recovery code in " + p.codeOut + ": " + keepCodes, p.code.Apply(ctx)
+		p.addStep(what, "would be rotated, with a new recovery code in "+p.codeOut, func(ctx context.Context) (string, string, error) {
+			return outcomeReplaced, "were rotated, with a new recovery code in " + p.codeOut + ": " + recoveryCodeAdvice, p.code.Apply(ctx)
 		})
 		return nil
 	}
-	if unread != nil || s.Recovery.Code != "" || s.Schedule != nil {
-		p.leave(what, "need a new recovery code, which you must save: run `holdfast rotate backup`, or add --code-out FILE", unread)
+	if statusErr != nil || s.Recovery.Code != "" || s.Schedule != nil {
+		p.addManualStep(what, "need a new recovery code, which you must save: run `holdfast rotate backup`, or add --code-out FILE", statusErr)
 	}
 	return nil
 }
 
 func (p *rotationPlan) stage(args ...string) func(context.Context) (string, string, error) {
 	return func(ctx context.Context) (string, string, error) {
-		return outcomeBegun, "started", cmdutil.Call(ctx, p.t, pathRotation(args), admintypes.RotationBody{Step: "stage"}, new(pkitypes.Rotation))
+		return outcomeStarted, "started", cmdutil.Call(ctx, p.t, rotationPath(args), admintypes.RotationBody{Step: "stage"}, new(pkitypes.Rotation))
 	}
 }
 
@@ -224,7 +224,7 @@ func (p *rotationPlan) secret(ctx context.Context) (outcome, text string, err er
 		err = settleSecret(ctx, p.t, &s)
 	}
 	if !s.Done {
-		return outcomeBegun, "started; the leader's log shows what the rotation is waiting for", err
+		return outcomeStarted, "started; the leader's log shows what the rotation is waiting for", err
 	}
 	return outcomeReplaced, "was rotated", err
 }
@@ -237,7 +237,7 @@ func (p *rotationPlan) gossip(ctx context.Context) (outcome, text string, err er
 	}
 	text = fmt.Sprintf("%d agents use the new key", g.Agents)
 	if g.Former > 0 {
-		return outcomeBegun, text + "; the previous key is kept for " + strings.Join(g.Away, ", ") + " until you run `holdfast rotate gossip --finish`", err
+		return outcomeStarted, text + "; the previous key is kept for " + strings.Join(g.Away, ", ") + " until you run `holdfast rotate gossip --finish`", err
 	}
 	return outcomeReplaced, text, err
 }

@@ -46,7 +46,7 @@ command asks for confirmation before it replaces a code.`,
 			case out != "":
 				fmt.Fprintln(cmd.OutOrStdout(), "the new recovery code is in", out)
 			}
-			fmt.Fprintln(cmd.ErrOrStderr(), "rotated the backup keys; "+keepCodes)
+			fmt.Fprintln(cmd.ErrOrStderr(), "rotated the backup keys; "+recoveryCodeAdvice)
 			return nil
 		},
 	}
@@ -57,4 +57,4 @@ command asks for confirmation before it replaces a code.`,
 	return cmd
 }
 
-const keepCodes = "store the new code separately from the backups, and keep the previous code for older backups"
+const recoveryCodeAdvice = "store the new code separately from the backups, and keep the previous code for older backups"

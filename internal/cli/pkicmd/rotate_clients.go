@@ -18,10 +18,10 @@ import (
 // every five seconds.
 const hostWait = 15 * time.Second
 
-// hostsRun reports whether any lagging host has checked in recently enough to be considered
-// running.
-func hostsRun(r *pkitypes.Rotation) bool {
-	return slices.ContainsFunc(r.Hosts, func(h pkitypes.Host) bool { return time.Since(h.Seen) < pkitypes.CheckInEvery+time.Minute })
+// hasLiveLaggingHost reports whether any lagging host has checked in recently enough to be
+// considered running.
+func hasLiveLaggingHost(r *pkitypes.Rotation) bool {
+	return slices.ContainsFunc(r.Hosts, func(h pkitypes.Host) bool { return time.Since(h.Seen) < pkitypes.CheckInInterval+time.Minute })
 }
 
 func printHosts(w io.Writer, r *pkitypes.Rotation) {
@@ -37,9 +37,9 @@ func printHosts(w io.Writer, r *pkitypes.Rotation) {
 	}
 }
 
-// rootExchange returns the instructions for updating clients that keep the cluster's root in a
+// rootUpdateSteps returns the instructions for updating clients that keep the cluster's root in a
 // file.
-func rootExchange(applied bool) string {
+func rootUpdateSteps(applied bool) string {
 	const give = "give them the output of `holdfast ca show root --output public`, and then run "
 	if applied {
 		return give + "`holdfast rotate ca --finish`"
@@ -59,13 +59,13 @@ func printPinning(w io.Writer, r *pkitypes.Rotation) {
 	if len(r.Clients) == 0 {
 		fmt.Fprintln(w, "  none are currently configured")
 	}
-	fmt.Fprintln(w, rootExchange(r.Phase != pkitypes.Staged))
+	fmt.Fprintln(w, rootUpdateSteps(r.Phase != pkitypes.Staged))
 }
 
 // planPinning adds a manual step for the clients to which an admin must distribute the new root.
 func (p *rotationPlan) planPinning(r *pkitypes.Rotation) {
 	if len(r.Clients) > 0 {
-		p.leave("the root in client files", strings.Join(r.Clients, "; ")+" keep the previous root for now: "+rootExchange(r.Phase == pkitypes.Applied), nil)
+		p.addManualStep("the root in client files", strings.Join(r.Clients, "; ")+" keep the previous root for now: "+rootUpdateSteps(r.Phase == pkitypes.Applied), nil)
 	}
 }
 
@@ -74,13 +74,13 @@ func (p *rotationPlan) planPinning(r *pkitypes.Rotation) {
 func (p *rotationPlan) planShared(ctx context.Context) {
 	list, err := listCredentials(ctx, p.t, url.Values{"shared": {""}})
 	if err != nil {
-		p.leave("cfssl and ACME keys", "could not be listed and were not rotated; see `holdfast ca grants`", nil)
+		p.addManualStep("cfssl and ACME keys", "could not be listed and were not rotated; see `holdfast ca grants`", nil)
 	}
 	for _, c := range list {
 		what, create := "ACME account key", "a new key (`holdfast ca acme "+c.Authority+" --new-key`)"
 		if c.Kind == "cfssl-key" {
 			what, create = "cfssl key of "+cell(c.Subject), "a new cfssl grant with the same limits (`holdfast ca grants "+c.Authority+"` shows them)"
 		}
-		p.leave(what, fmt.Sprintf("is known to every member: give its holder %s, and then run `holdfast credential revoke %s`", create, c.ID), nil)
+		p.addManualStep(what, fmt.Sprintf("is known to every member: give its holder %s, and then run `holdfast credential revoke %s`", create, c.ID), nil)
 	}
 }

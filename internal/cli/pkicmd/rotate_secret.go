@@ -54,12 +54,12 @@ access to the keys that it encrypts, so rotate those keys too, with
 func settleSecret(ctx context.Context, t *cmdutil.Target, s *admintypes.SecretRotation) error {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
-	late := time.After(settleTime)
+	deadline := time.After(settleTime)
 	for !s.Done {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-late:
+		case <-deadline:
 			return nil
 		case <-tick.C:
 		}

@@ -64,7 +64,7 @@ func findAuditMembers(ctx context.Context, t *cmdutil.Target) (found []auditMemb
 		return nil, nil, cmdutil.UsageError(errors.New("no member to connect to: specify a client context or --endpoints"))
 	}
 	all, errs := make([]auditMember, len(c.Endpoints)), make([]error, len(c.Endpoints))
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for i, endpoint := range c.Endpoints {
 		one := c
 		one.Endpoints = []string{endpoint}
@@ -72,12 +72,12 @@ func findAuditMembers(ctx context.Context, t *cmdutil.Target) (found []auditMemb
 		if err != nil {
 			return nil, nil, err
 		}
-		asking.Go(func() {
+		wg.Go(func() {
 			all[i].client = client
 			all[i].AuditReport, errs[i] = client.AuditKey(ctx)
 		})
 	}
-	asking.Wait()
+	wg.Wait()
 	for i, m := range all {
 		switch {
 		case errs[i] != nil:
@@ -92,8 +92,8 @@ func findAuditMembers(ctx context.Context, t *cmdutil.Target) (found []auditMemb
 	return found, missing, nil
 }
 
-// errAuditPart reports that the output is incomplete. The causes have already been printed.
-var errAuditPart = errors.New("the output is incomplete: the audit logs listed above are missing")
+// errAuditIncomplete reports that the output is incomplete. The causes have already been printed.
+var errAuditIncomplete = errors.New("the output is incomplete: the audit logs listed above are missing")
 
 func printMissing(w io.Writer, missing []error) error {
 	if len(missing) == 0 {
@@ -102,7 +102,7 @@ func printMissing(w io.Writer, missing []error) error {
 	for _, err := range missing {
 		fmt.Fprintf(w, "no audit log from %v\n", err)
 	}
-	return errAuditPart
+	return errAuditIncomplete
 }
 
 func newAuditShow() *cobra.Command {

@@ -28,7 +28,7 @@ func TestPrintEvent(t *testing.T) {
 func TestPrintProven(t *testing.T) {
 	t.Parallel()
 	var b strings.Builder
-	printProven(&b, audit.Proven{Missing: []audit.Span{{First: 5, Last: 5}, {First: 7, Last: 9}}}, nil)
+	printVerification(&b, audit.Proven{Missing: []audit.Span{{First: 5, Last: 5}, {First: 7, Last: 9}}}, nil)
 	if !strings.HasSuffix(b.String(), "\n  missing: 5\n  missing: 7 to 9\n") {
 		t.Errorf("%q", b.String())
 	}

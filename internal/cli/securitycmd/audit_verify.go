@@ -175,8 +175,8 @@ func findAuditKeys(ctx context.Context, t *cmdutil.Target, file string) (keys au
 	return keys, newest, nil
 }
 
-// errNotWhole reports that verification failed. The details have already been printed.
-var errNotWhole = fault.New(fault.Corrupt, "the exported audit events are incomplete or invalid")
+// errVerificationFailed reports that verification failed. The details have already been printed.
+var errVerificationFailed = fault.New(fault.Corrupt, "the exported audit events are incomplete or invalid")
 
 func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []string) error {
 	if keyFile != "" {
@@ -206,15 +206,15 @@ func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []
 	}
 	proven, rejected := proof.Proven(), bad
 	for _, p := range proven {
-		printProven(out, p, newest)
-		if !p.Whole() {
+		printVerification(out, p, newest)
+		if !p.Complete() {
 			bad++
 		}
 	}
 	if proof.Other > 0 {
 		fmt.Fprintf(out, "%d lines contain no complete audit event\n", proof.Other)
 	}
-	result := map[string]any{"complete": bad == 0 && len(proven) > 0, "members": provenResults(proven), "rejectedLines": rejected, "otherLines": proof.Other}
+	result := map[string]any{"complete": bad == 0 && len(proven) > 0, "members": verificationResults(proven), "rejectedLines": rejected, "otherLines": proof.Other}
 	if err := cmdutil.PrintIfJSON(cmd, result); err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []
 		return fault.New(fault.NotFound, "the files contain no audit events").WithHint("export events with the server's --audit-to flag, or with `holdfast audit show --output json`")
 	}
 	if bad > 0 {
-		return errNotWhole.WithHint("see \"Verify the audit log\" in docs/security/audit-log.md for the meaning of each message")
+		return errVerificationFailed.WithHint("see \"Verify the audit log\" in docs/security/audit-log.md for the meaning of each message")
 	}
 	return nil
 }
@@ -256,8 +256,8 @@ func addLines(stdin io.Reader, name string, proof *audit.Proof, refused func(num
 	return n, nil
 }
 
-// provenResults returns the verification result for each member's audit log, for JSON output.
-func provenResults(proven []audit.Proven) []map[string]any {
+// verificationResults returns the verification result for each member's audit log, for JSON output.
+func verificationResults(proven []audit.Proven) []map[string]any {
 	results := []map[string]any{}
 	for _, p := range proven {
 		missing := []map[string]uint64{}
@@ -265,7 +265,7 @@ func provenResults(proven []audit.Proven) []map[string]any {
 			missing = append(missing, map[string]uint64{"first": s.First, "last": s.Last})
 		}
 		results = append(results, map[string]any{
-			"member": p.Newest.Member, "name": p.Newest.Name, "complete": p.Whole(),
+			"member": p.Newest.Member, "name": p.Newest.Name, "complete": p.Complete(),
 			"events": p.Events, "first": p.First, "last": p.Newest.Seq, "repeated": p.Repeated,
 			"missing": missing, "conflicting": append([]uint64{}, p.Differ...),
 		})
@@ -273,10 +273,10 @@ func provenResults(proven []audit.Proven) []map[string]any {
 	return results
 }
 
-func printProven(w io.Writer, p audit.Proven, newest map[string]uint64) {
+func printVerification(w io.Writer, p audit.Proven, newest map[string]uint64) {
 	name := fmt.Sprintf("%s (%s)", cmdutil.Printable(p.Newest.Name), cmdutil.Printable(p.Newest.Member))
 	state := "complete"
-	if !p.Whole() {
+	if !p.Complete() {
 		state = "INCOMPLETE"
 	}
 	fmt.Fprintf(w, "%s: %s, %d events, numbers %d to %d", name, state, p.Events, p.First, p.Newest.Seq)

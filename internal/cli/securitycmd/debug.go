@@ -32,7 +32,7 @@ Secrets that the cluster encrypts separately stay encrypted.`,
 }
 
 // withDirectory opens the data directory named by --data-dir, calls f, and closes the directory.
-func withDirectory(o *offline, cmd *cobra.Command, f func(d *datadir.Dir) error) error {
+func withDirectory(o *offlineFlags, cmd *cobra.Command, f func(d *datadir.Dir) error) error {
 	if o.dataDir == "" {
 		return cmdutil.UsageError(errors.New("--data-dir is required"))
 	}
@@ -44,7 +44,7 @@ func withDirectory(o *offline, cmd *cobra.Command, f func(d *datadir.Dir) error)
 }
 
 func newDebugRows() *cobra.Command {
-	var o offline
+	var o offlineFlags
 	var t cmdutil.Target
 	var limit int
 	var name string
@@ -73,7 +73,7 @@ encryption configuration is shown as ciphertext.`,
 				if err != nil {
 					return cmdutil.UsageError(fmt.Errorf("HEX-PREFIX %q: %w; to look up an etcd key, use --stored KEY", args[0], err))
 				}
-				span = storage.Span{Start: prefix, End: after(prefix)}
+				span = storage.Span{Start: prefix, End: prefixEnd(prefix)}
 			}
 			return withDirectory(&o, cmd, func(d *datadir.Dir) error {
 				return d.Rows(cmd.Context(), span, limit, func(key, value []byte) error {
@@ -95,9 +95,9 @@ encryption configuration is shown as ciphertext.`,
 	return cmd
 }
 
-// after returns the smallest key that is greater than every key with the given prefix, or nil if
-// there is none.
-func after(prefix []byte) []byte {
+// prefixEnd returns the smallest key that is greater than every key with the given prefix, or nil
+// if there is none.
+func prefixEnd(prefix []byte) []byte {
 	end := append([]byte(nil), prefix...)
 	for len(end) > 0 {
 		if end[len(end)-1]++; end[len(end)-1] != 0 {
@@ -109,7 +109,7 @@ func after(prefix []byte) []byte {
 }
 
 func newDebugAudit() *cobra.Command {
-	var o offline
+	var o offlineFlags
 	cmd := &cobra.Command{
 		Use: "audit", Short: "Print and verify the audit log of a stopped member", Args: cobra.NoArgs,
 		Example: "  holdfast debug audit --data-dir holdfast.data",
@@ -135,7 +135,7 @@ func printReport(w io.Writer, r audit.Report) error {
 }
 
 func newDebugScrub() *cobra.Command {
-	var o offline
+	var o offlineFlags
 	cmd := &cobra.Command{
 		Use: "scrub", Short: "Check a data directory for corrupt files", Args: cobra.NoArgs,
 		Long: `Verify every encrypted file in the data directory: tables, Raft log, audit log,

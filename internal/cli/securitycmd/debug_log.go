@@ -48,7 +48,7 @@ type etcdLine struct {
 }
 
 func newDebugLog() *cobra.Command {
-	var o offline
+	var o offlineFlags
 	var format string
 	cmd := &cobra.Command{
 		Use: "raft-log", Short: "Print the Raft log as JSON, one request per line", Args: cobra.NoArgs,
@@ -102,7 +102,7 @@ Both formats have these fields:
 
 // readLog calls f for each entry of the Raft log. Without --made-by, it tries both default
 // locations of the key encryption key (KEK).
-func (o *offline) readLog(stderr io.Writer, f func(replica.Logged) error) error {
+func (o *offlineFlags) readLog(stderr io.Writer, f func(replica.Logged) error) error {
 	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})
 	if err != nil {
 		return err

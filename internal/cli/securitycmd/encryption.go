@@ -175,16 +175,16 @@ func forgetKeys(cmd *cobra.Command, t *cmdutil.Target) (inForce bool, err error)
 	return a.InForce != 0, nil
 }
 
-// audited is the combined result of all steps of an encryption audit.
-type audited struct {
+// encryptionAudit is the combined result of all steps of an encryption audit.
+type encryptionAudit struct {
 	InForce  int64              `json:"inForce"`
 	Revision int64              `json:"revision"`
 	Keys     int64              `json:"keys"`
 	Counts   []admintypes.Count `json:"counts"`
 }
 
-func auditAll(ctx context.Context, t *cmdutil.Target) (*audited, error) {
-	a := &audited{Counts: []admintypes.Count{}}
+func auditAll(ctx context.Context, t *cmdutil.Target) (*encryptionAudit, error) {
+	a := &encryptionAudit{Counts: []admintypes.Count{}}
 	var req admintypes.StepRequest
 	for {
 		var s admintypes.Step
@@ -192,7 +192,7 @@ func auditAll(ctx context.Context, t *cmdutil.Target) (*audited, error) {
 			return nil, err
 		}
 		if a.Revision != 0 && s.InForce != a.InForce {
-			return nil, errMoved
+			return nil, errConfigChanged
 		}
 		a.InForce, a.Revision, a.Keys = s.InForce, s.Revision, a.Keys+s.Keys
 		for _, c := range s.Counts {
@@ -208,10 +208,11 @@ func auditAll(ctx context.Context, t *cmdutil.Target) (*audited, error) {
 	}
 }
 
-// errMoved is returned if the encryption configuration changes during an audit or a rewrite.
-var errMoved = fault.New(fault.Conflict, "the encryption configuration changed while the command was running").WithHint("run the command again")
+// errConfigChanged is returned if the encryption configuration changes during an audit or a
+// rewrite.
+var errConfigChanged = fault.New(fault.Conflict, "the encryption configuration changed while the command was running").WithHint("run the command again")
 
-func (a *audited) add(c admintypes.Count) {
+func (a *encryptionAudit) add(c admintypes.Count) {
 	for i := range a.Counts {
 		have := &a.Counts[i]
 		if have.Resource == c.Resource && have.Stored == c.Stored && have.Stale == c.Stale && have.Foreign == c.Foreign && have.Failure == c.Failure {
@@ -222,7 +223,7 @@ func (a *audited) add(c admintypes.Count) {
 	a.Counts = append(a.Counts, c)
 }
 
-func (a *audited) stale() (n int64) {
+func (a *encryptionAudit) stale() (n int64) {
 	for _, c := range a.Counts {
 		if c.Stale {
 			n += c.Keys
@@ -231,7 +232,7 @@ func (a *audited) stale() (n int64) {
 	return n
 }
 
-func (a *audited) failed() (n int64) {
+func (a *encryptionAudit) failed() (n int64) {
 	for _, c := range a.Counts {
 		if c.Failure != "" {
 			n += c.Keys
@@ -240,7 +241,7 @@ func (a *audited) failed() (n int64) {
 	return n
 }
 
-func (a *audited) print(w io.Writer) error {
+func (a *encryptionAudit) print(w io.Writer) error {
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	fmt.Fprintln(tw, "RESOURCE\tSTORED AS\tVALUES\tSTATE")
 	for _, c := range a.Counts {
@@ -286,9 +287,9 @@ be removed from the file only if all values are readable and none is stale.`,
 	return cmd
 }
 
-// rewriteRounds limits the number of passes over all keys. One pass is enough unless the
+// maxRewriteRounds limits the number of passes over all keys. One pass is enough unless the
 // configuration changes concurrently.
-const rewriteRounds = 3
+const maxRewriteRounds = 3
 
 func reencrypt(cmd *cobra.Command, t *cmdutil.Target) error {
 	ctx := cmd.Context()
@@ -311,10 +312,10 @@ func reencrypt(cmd *cobra.Command, t *cmdutil.Target) error {
 		if err != nil {
 			return err
 		}
-		if a.stale() > 0 && round < rewriteRounds {
+		if a.stale() > 0 && round < maxRewriteRounds {
 			continue
 		}
-		err = concludeRewrite(cmd, status, a, written)
+		err = reportRewrite(cmd, status, a, written)
 		return cmp.Or(err, cmdutil.PrintIfJSON(cmd, map[string]any{"reencrypted": written, "complete": err == nil, "audit": a}))
 	}
 }
@@ -329,7 +330,7 @@ func rewriteAll(cmd *cobra.Command, t *cmdutil.Target) (written int64, err error
 			return written, errors.Join(err, errors.New("the values re-encrypted so far are saved; run the command again to continue"))
 		}
 		if inForce >= 0 && s.InForce != inForce {
-			return written, errMoved
+			return written, errConfigChanged
 		}
 		inForce, keys, written = s.InForce, keys+s.Keys, written+s.Written
 		if len(s.Next) == 0 {
@@ -340,7 +341,7 @@ func rewriteAll(cmd *cobra.Command, t *cmdutil.Target) (written int64, err error
 	}
 }
 
-func concludeRewrite(cmd *cobra.Command, status admintypes.EncryptionStatus, a *audited, written int64) error {
+func reportRewrite(cmd *cobra.Command, status admintypes.EncryptionStatus, a *encryptionAudit, written int64) error {
 	w := cmdutil.Notes(cmd)
 	fmt.Fprintf(w, "re-encrypted %d of %d values\n", written, a.Keys)
 	if err := a.print(w); err != nil {

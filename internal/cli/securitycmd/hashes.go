@@ -52,7 +52,8 @@ code is 1 if the members differ.`,
 	return cmd
 }
 
-// compareHashes calls each member twice: first for its revisions, then for the checksums at the lowest revision of all members.
+// compareHashes calls each member twice: first for its revisions, then for the checksums at the
+// lowest revision of all members.
 func compareHashes(ctx context.Context, members *adminclient.Client) ([]admintypes.HashesAnswer, error) {
 	first, err := members.Hashes(ctx, nil)
 	if err != nil {

@@ -128,8 +128,8 @@ func (f *kmsFlags) resolve() (contexts.Context, error) {
 	if err != nil {
 		return contexts.Context{}, cmdutil.WithHint(fmt.Errorf("--identity: %w", err), "to create an identity, run as an admin: holdfast kms enroll NAME --out "+f.identity)
 	}
-	pair := filepath.Join(f.identity, identityFile)
-	c := contexts.Context{Endpoints: strings.Fields(string(data)), CAFile: filepath.Join(f.identity, caFile), CertFile: pair, KeyFile: pair}
+	certAndKey := filepath.Join(f.identity, identityFile)
+	c := contexts.Context{Endpoints: strings.Fields(string(data)), CAFile: filepath.Join(f.identity, caFile), CertFile: certAndKey, KeyFile: certAndKey}
 	if f.Endpoints != "" {
 		c.Endpoints = strings.Split(f.Endpoints, ",")
 	}
@@ -152,20 +152,20 @@ an admin's client context.`,
 			if out == "" {
 				return cmdutil.UsageError(errors.New("--out is required"))
 			}
-			place, err := cmdutil.CreateFiles(out, true, 0o600, identityFile)
+			pending, err := cmdutil.CreateFiles(out, true, 0o600, identityFile)
 			if err != nil {
 				return err
 			}
-			defer place.Discard()
-			key, csr, err := newRequest(args[0])
+			defer pending.Discard()
+			key, csr, err := newKeyAndCSR(args[0])
 			if err != nil {
 				return err
 			}
-			var answer pkitypes.EnrolAnswer
+			var answer pkitypes.EnrolResponse
 			if err := cmdutil.Call(cmd.Context(), &t, "kms/certificate", pkitypes.EnrolRequest{Name: args[0], CSR: csr}, &answer); err != nil {
 				return err
 			}
-			if err := errors.Join(writeIdentity(out, key, answer), place.Keep()); err != nil {
+			if err := errors.Join(writeIdentity(out, key, answer), pending.Keep()); err != nil {
 				return cmdutil.UnwrittenCertificate(err, "kms", "--name "+args[0])
 			}
 			return cmdutil.PrintResult(cmd, map[string]string{"name": args[0], "directory": out}, "enrolled %s; to start the plugin, run: holdfast kms --listen unix:///PATH --identity %s\n", args[0], out)

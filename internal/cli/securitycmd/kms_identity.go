@@ -37,8 +37,8 @@ type kmsIdentity struct {
 // agent returns the agent that renews the certificate and keeps the root certificates and endpoints
 // up to date.
 func (k *kmsIdentity) agent(log *slog.Logger) *certagent.Agent {
-	pair := filepath.Join(k.dir, identityFile)
-	store := certagent.Store{Cert: pair, Key: pair, CA: filepath.Join(k.dir, caFile), Origin: filepath.Join(k.dir, certagent.OriginFile)}
+	certAndKey := filepath.Join(k.dir, identityFile)
+	store := certagent.Store{Cert: certAndKey, Key: certAndKey, CA: filepath.Join(k.dir, caFile), Origin: filepath.Join(k.dir, certagent.OriginFile)}
 	if o, err := certagent.ReadOrigin(store.Origin); err == nil {
 		k.cluster = o.Cluster
 	}
@@ -63,8 +63,8 @@ func (k *kmsIdentity) Learned(t *pkitypes.Trust) error {
 
 func endpointsText(endpoints []string) []byte { return []byte(strings.Join(endpoints, "\n") + "\n") }
 
-// newRequest creates a private key and a CSR for it.
-func newRequest(name string) (key, csr []byte, err error) {
+// newKeyAndCSR creates a private key and a CSR for it.
+func newKeyAndCSR(name string) (key, csr []byte, err error) {
 	signer, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, nil, err
@@ -77,7 +77,7 @@ func newRequest(name string) (key, csr []byte, err error) {
 }
 
 // writeIdentity writes the files of a new identity.
-func writeIdentity(dir string, key []byte, answer pkitypes.EnrolAnswer) error {
+func writeIdentity(dir string, key []byte, answer pkitypes.EnrolResponse) error {
 	chain, roots, err := answer.PEM()
 	if err != nil {
 		return err

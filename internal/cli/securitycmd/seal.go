@@ -18,10 +18,10 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// offline contains the flags for opening the data directory of a stopped member.
-type offline struct{ dataDir, kek, mode string }
+// offlineFlags contains the flags for opening the data directory of a stopped member.
+type offlineFlags struct{ dataDir, kek, mode string }
 
-func (o *offline) flags(cmd *cobra.Command, usage string) {
+func (o *offlineFlags) flags(cmd *cobra.Command, usage string) {
 	f := cmd.Flags()
 	f.StringVar(&o.dataDir, "data-dir", "", usage)
 	f.StringVar(&o.kek, "seal-kek", "", "location of the key encryption key (KEK) (default: the member's default location)")
@@ -30,7 +30,7 @@ func (o *offline) flags(cmd *cobra.Command, usage string) {
 
 // open opens the data directory. Without --made-by, it tries both default locations of the key
 // encryption key (KEK).
-func (o *offline) open(stderr io.Writer) (*datadir.Dir, error) {
+func (o *offlineFlags) open(stderr io.Writer) (*datadir.Dir, error) {
 	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ systemd credential, or a recovery code on paper.`,
 
 func newSealStatus() *cobra.Command {
 	var t cmdutil.Target
-	var o offline
+	var o offlineFlags
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show how a data directory is encrypted at rest", Args: cobra.NoArgs,
 		Long: `Show which key encryption key (KEK) unlocks a data directory, and which threats
@@ -130,7 +130,7 @@ func newSealRecovery() *cobra.Command {
 		Example: "  holdfast seal recovery create > code",
 	}
 	var t cmdutil.Target
-	var o offline
+	var o offlineFlags
 	create := &cobra.Command{
 		Use: "create", Short: "Create a recovery code for a member's keyring", Args: cobra.NoArgs,
 		Long: `Create a recovery code for a member's keyring. By default, the command uses the

@@ -120,7 +120,7 @@ func newBenchLoad(b benchLoad) *cobra.Command {
 }
 
 func (r *benchRun) run(cmd *cobra.Command) error {
-	if err := r.fill(cmd.Flags()); err != nil {
+	if err := r.applyDefaults(cmd.Flags()); err != nil {
 		return err
 	}
 	out, progress := cmd.OutOrStdout(), newBenchProgress(cmd.ErrOrStderr(), r.progress)
@@ -143,8 +143,8 @@ func (r *benchRun) run(cmd *cobra.Command) error {
 	return nil
 }
 
-// fill sets the defaults that depend on other flags or on the endpoints.
-func (r *benchRun) fill(f *pflag.FlagSet) error {
+// applyDefaults sets the defaults that depend on other flags or on the endpoints.
+func (r *benchRun) applyDefaults(f *pflag.FlagSet) error {
 	c, err := r.target.Resolve()
 	if err != nil {
 		return err
@@ -214,15 +214,15 @@ func explainBench(err error) error {
 // benchProgress shows the progress of a run. On a terminal, it updates a single line. Otherwise it
 // prints a line at the start of each phase and, with --progress, one line per second.
 type benchProgress struct {
-	w        io.Writer
-	terminal bool
-	each     bool
-	open     bool // the terminal line has no newline yet
+	w           io.Writer
+	terminal    bool
+	everySecond bool
+	lineOpen    bool // the terminal line has no newline yet
 }
 
 func newBenchProgress(w io.Writer, each bool) *benchProgress {
 	f, ok := cmdutil.OutputFile(w)
-	return &benchProgress{w: w, terminal: ok && cmdutil.IsTerminal(f), each: each}
+	return &benchProgress{w: w, terminal: ok && cmdutil.IsTerminal(f), everySecond: each}
 }
 
 func (b *benchProgress) show(p loadgen.Progress) {
@@ -231,26 +231,26 @@ func (b *benchProgress) show(p loadgen.Progress) {
 		fmt.Fprintf(b.w, "%s\n", p.Phase)
 		return
 	}
-	line := fmt.Sprintf("%s %4.0f s  %9.0f/s  p50 %s  p99 %s  failed %d", p.Phase, p.Elapsed.Seconds(), p.PerSecond, short(p.P50), short(p.P99), p.Failed)
+	line := fmt.Sprintf("%s %4.0f s  %9.0f/s  p50 %s  p99 %s  failed %d", p.Phase, p.Elapsed.Seconds(), p.PerSecond, formatMillis(p.P50), formatMillis(p.P99), p.Failed)
 	switch {
 	case b.terminal:
 		fmt.Fprintf(b.w, "\r%-78s", line)
-		b.open = true
-	case b.each:
+		b.lineOpen = true
+	case b.everySecond:
 		fmt.Fprintln(b.w, line)
 	}
 }
 
 // end terminates the progress line on a terminal.
 func (b *benchProgress) end() {
-	if b.open {
+	if b.lineOpen {
 		fmt.Fprintln(b.w)
-		b.open = false
+		b.lineOpen = false
 	}
 }
 
-// short formats a duration in milliseconds.
-func short(d time.Duration) string { return fmt.Sprintf("%.2f ms", float64(d)/1e6) }
+// formatMillis formats a duration in milliseconds.
+func formatMillis(d time.Duration) string { return fmt.Sprintf("%.2f ms", float64(d)/1e6) }
 
 func newBenchFloor() *cobra.Command {
 	var listen, cert, key, ca string

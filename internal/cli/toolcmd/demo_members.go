@@ -20,11 +20,11 @@ import (
 )
 
 const (
-	demoReady   = "ready to serve client requests"
-	demoStart   = time.Minute      // how long a member may take to become ready
-	demoRest    = 10 * time.Second // delay before an exited member is restarted
-	demoWrites  = 100 * time.Millisecond
-	demoMembers = 7
+	demoReady         = "ready to serve client requests"
+	demoStartTimeout  = time.Minute      // how long a member may take to become ready
+	demoRestartDelay  = 10 * time.Second // delay before an exited member is restarted
+	demoWriteInterval = 100 * time.Millisecond
+	maxDemoMembers    = 7
 )
 
 // demoCluster runs several members, each in its own process, and a client that writes continuously.
@@ -46,14 +46,14 @@ type demoMember struct {
 
 // demoProcess is one process of a member, from start to exit.
 type demoProcess struct {
-	cmd   *exec.Cmd
-	log   *demoLog
-	ended chan error
+	cmd    *exec.Cmd
+	log    *demoLog
+	exited chan error
 }
 
 func runDemoMembers(ctx context.Context, out io.Writer, n int) (err error) {
-	if n < 2 || n > demoMembers {
-		return cmdutil.UsageError(fmt.Errorf("--members %d: expected 1 to %d; a cluster of 3 tolerates one failure", n, demoMembers))
+	if n < 2 || n > maxDemoMembers {
+		return cmdutil.UsageError(fmt.Errorf("--members %d: expected 1 to %d; a cluster of 3 tolerates one failure", n, maxDemoMembers))
 	}
 	binary, err := os.Executable()
 	if err != nil {
@@ -69,14 +69,14 @@ func runDemoMembers(ctx context.Context, out io.Writer, n int) (err error) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	d.say("Starting %d members in %s ...\n", n, dir)
+	d.printf("Starting %d members in %s ...\n", n, dir)
 	for i := range n {
 		m, p, err := d.add(ctx, i)
 		if err != nil {
 			return err
 		}
-		d.say("  %s  pid %-8d %s\n", m.name, p.cmd.Process.Pid, m.client)
-		running.Go(func() { d.keep(ctx, m, p) })
+		d.printf("  %s  pid %-8d %s\n", m.name, p.cmd.Process.Pid, m.client)
+		running.Go(func() { d.supervise(ctx, m, p) })
 	}
 	_, cl, err := demoClient(filepath.Join(dir, "m1", "config"))
 	if err != nil {
@@ -88,7 +88,7 @@ func runDemoMembers(ctx context.Context, out io.Writer, n int) (err error) {
 		endpoints = append(endpoints, m.client)
 	}
 	cl.SetEndpoints(endpoints...)
-	d.say(`
+	d.printf(`
 A client writes ten times per second over mutual TLS. Kill any member, even the
 leader, to see how the writes are affected:
 
@@ -103,13 +103,13 @@ terminal, run:
 
 Press Ctrl-C to stop the demo and delete its data.
 
-`, demoRest.Seconds(), filepath.Join(dir, "m1", "config"), binary, binary, strings.Join(endpoints, ","))
+`, demoRestartDelay.Seconds(), filepath.Join(dir, "m1", "config"), binary, binary, strings.Join(endpoints, ","))
 	d.writer.run(ctx, cl)
 	return nil
 }
 
-// say prints a message without interleaving it with other output.
-func (d *demoCluster) say(format string, args ...any) {
+// printf prints a message without interleaving it with other output.
+func (d *demoCluster) printf(format string, args ...any) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	fmt.Fprintf(d.out, format, args...)
@@ -121,11 +121,11 @@ func (d *demoCluster) add(ctx context.Context, i int) (*demoMember, *demoProcess
 	m := &demoMember{name: fmt.Sprintf("m%d", i+1)}
 	m.home = filepath.Join(d.dir, m.name, "config")
 	var ports [3]string
-	for k, usual := range []string{"2379", "2380", "2378"} {
+	for k, preferred := range []string{"2379", "2380", "2378"} {
 		if i > 0 {
-			usual = "0"
+			preferred = "0"
 		}
-		port, err := demoPort(ctx, usual)
+		port, err := demoPort(ctx, preferred)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -156,7 +156,7 @@ func (d *demoCluster) add(ctx context.Context, i int) (*demoMember, *demoProcess
 
 // start starts a member and waits until it is ready.
 func (d *demoCluster) start(ctx context.Context, m *demoMember, env ...string) (*demoProcess, error) {
-	p := &demoProcess{cmd: exec.CommandContext(ctx, d.binary, m.args...), log: &demoLog{ready: make(chan struct{})}, ended: make(chan error, 1)}
+	p := &demoProcess{cmd: exec.CommandContext(ctx, d.binary, m.args...), log: &demoLog{ready: make(chan struct{})}, exited: make(chan error, 1)}
 	p.cmd.Env = append(append(os.Environ(), "XDG_CONFIG_HOME="+m.home), env...)
 	p.cmd.Stdout, p.cmd.Stderr = p.log, p.log
 	p.cmd.Cancel = func() error { return p.cmd.Process.Signal(syscall.SIGTERM) }
@@ -164,38 +164,38 @@ func (d *demoCluster) start(ctx context.Context, m *demoMember, env ...string) (
 	if err := p.cmd.Start(); err != nil {
 		return nil, err
 	}
-	go func() { p.ended <- p.cmd.Wait() }()
+	go func() { p.exited <- p.cmd.Wait() }()
 	select {
 	case <-p.log.ready:
 		return p, nil
-	case err := <-p.ended:
+	case err := <-p.exited:
 		return nil, fmt.Errorf("%s exited before it was ready: %w\n%s", m.name, err, p.log.tail())
-	case <-time.After(demoStart):
-		return nil, errors.Join(fmt.Errorf("%s was not ready after %s\n%s", m.name, demoStart, p.log.tail()), p.cmd.Process.Kill())
+	case <-time.After(demoStartTimeout):
+		return nil, errors.Join(fmt.Errorf("%s was not ready after %s\n%s", m.name, demoStartTimeout, p.log.tail()), p.cmd.Process.Kill())
 	}
 }
 
-// keep restarts a member whenever it exits.
-func (d *demoCluster) keep(ctx context.Context, m *demoMember, p *demoProcess) {
+// supervise restarts a member whenever it exits.
+func (d *demoCluster) supervise(ctx context.Context, m *demoMember, p *demoProcess) {
 	for {
-		err := <-p.ended
+		err := <-p.exited
 		if ctx.Err() != nil {
 			return
 		}
-		d.writer.mark()
-		d.say("%s exited (%v); it starts again in %.0f seconds\n", m.name, err, demoRest.Seconds())
+		d.writer.reset()
+		d.printf("%s exited (%v); it starts again in %.0f seconds\n", m.name, err, demoRestartDelay.Seconds())
 		select {
-		case <-time.After(demoRest):
+		case <-time.After(demoRestartDelay):
 		case <-ctx.Done():
 			return
 		}
 		if p, err = d.start(ctx, m); err != nil {
 			if ctx.Err() == nil {
-				d.say("%s failed to restart: %v\n", m.name, err)
+				d.printf("%s failed to restart: %v\n", m.name, err)
 			}
 			return
 		}
-		d.say("%s is back, pid %d. %s\n", m.name, p.cmd.Process.Pid, d.writer.report())
+		d.printf("%s is back, pid %d. %s\n", m.name, p.cmd.Process.Pid, d.writer.report())
 	}
 }
 
@@ -208,7 +208,7 @@ type demoWriter struct {
 }
 
 func (w *demoWriter) run(ctx context.Context, cl *clientv3.Client) {
-	tick := time.NewTicker(demoWrites)
+	tick := time.NewTicker(demoWriteInterval)
 	defer tick.Stop()
 	for i := 0; ; i++ {
 		select {
@@ -220,12 +220,12 @@ func (w *demoWriter) run(ctx context.Context, cl *clientv3.Client) {
 		_, err := cl.Put(one, "counter", fmt.Sprint(i))
 		cancel()
 		if ctx.Err() == nil {
-			w.wrote(err, time.Now())
+			w.record(err, time.Now())
 		}
 	}
 }
 
-func (w *demoWriter) wrote(err error, now time.Time) {
+func (w *demoWriter) record(err error, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
@@ -238,8 +238,8 @@ func (w *demoWriter) wrote(err error, now time.Time) {
 	w.done, w.last = w.done+1, now
 }
 
-// mark resets the statistics.
-func (w *demoWriter) mark() {
+// reset resets the statistics.
+func (w *demoWriter) reset() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.done, w.failed, w.longest = 0, 0, 0
@@ -257,10 +257,10 @@ func (w *demoWriter) report() string {
 
 // demoLog keeps the tail of a member's log, and detects when the member is ready.
 type demoLog struct {
-	mu    sync.Mutex
-	text  []byte
-	ready chan struct{}
-	was   bool
+	mu       sync.Mutex
+	text     []byte
+	ready    chan struct{}
+	sawReady bool
 }
 
 // Write implements io.Writer.
@@ -268,8 +268,8 @@ func (l *demoLog) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.text = append(l.text, b...)
-	if !l.was && bytes.Contains(l.text, []byte(demoReady)) {
-		l.was = true
+	if !l.sawReady && bytes.Contains(l.text, []byte(demoReady)) {
+		l.sawReady = true
 		close(l.ready)
 	}
 	if over := len(l.text) - 8<<10; over > 0 {

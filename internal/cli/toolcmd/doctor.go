@@ -51,7 +51,7 @@ docs/guides/doctor.md lists all findings.`,
 	return cmd
 }
 
-func newDoctorOf(system, places string) *cobra.Command {
+func newDoctorOf(system, locations string) *cobra.Command {
 	var o doctor.Options
 	var output string
 	var etcd cmdutil.Target
@@ -65,7 +65,7 @@ Without FILE, the command checks the following on this host:
   %s
 
 Use --accept to name findings whose risk you accept. They are still listed, but
-do not affect the exit code.`, system, places),
+do not affect the exit code.`, system, locations),
 		Example: fmt.Sprintf("  holdfast doctor %s\n  holdfast doctor %[1]s --root /mnt/image -o json", system),
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -89,9 +89,9 @@ do not affect the exit code.`, system, places),
 			switch {
 			case err != nil:
 				return err
-			case r.Unjudged() > 0:
+			case r.UnevaluatedCount() > 0:
 				return cmdutil.ExitCode(2)
-			case r.Open() > 0:
+			case r.OpenCount() > 0:
 				return cmdutil.ExitCode(1)
 			}
 			return nil
@@ -110,8 +110,8 @@ do not affect the exit code.`, system, places),
 	return cmd
 }
 
-// at formats the location of a finding as FILE or FILE:LINE.
-func at(file string, line int) string {
+// formatLocation formats the location of a finding as FILE or FILE:LINE.
+func formatLocation(file string, line int) string {
 	if line > 0 {
 		return fmt.Sprintf("%s:%d", doctor.Plain(file), line)
 	}
@@ -129,35 +129,35 @@ func printFindings(w io.Writer, r *doctor.Report) error {
 	counts, accepted := map[doctor.Severity]int{}, []string{}
 	for _, f := range r.Findings {
 		if f.Accepted {
-			accepted = append(accepted, fmt.Sprintf("  %s  %s", f.Name, at(f.File, f.Line)))
+			accepted = append(accepted, fmt.Sprintf("  %s  %s", f.Name, formatLocation(f.File, f.Line)))
 			continue
 		}
-		if f.IsDoubt() {
+		if f.IsUnevaluated() {
 			continue
 		}
 		counts[f.Severity]++
-		fmt.Fprintf(&b, "\n%s  %s  %s\n  %s\n", strings.ToUpper(string(f.Severity)), f.Name, at(f.File, f.Line), f.What)
+		fmt.Fprintf(&b, "\n%s  %s  %s\n  %s\n", strings.ToUpper(string(f.Severity)), f.Name, formatLocation(f.File, f.Line), f.What)
 		fmt.Fprintf(&b, "  why       %s\n  change    %s\n  holdfast  %s\n", f.Why, f.Change, f.Holdfast)
 	}
-	if r.Unjudged() > 0 {
+	if r.UnevaluatedCount() > 0 {
 		b.WriteString("\nnot checked\n")
 	}
 	for _, d := range r.Unreadable {
 		if !d.Accepted {
-			fmt.Fprintf(&b, "  %s (%s)\n", strings.TrimPrefix(at(d.File, d.Line)+": "+d.Text, ": "), d.Name)
+			fmt.Fprintf(&b, "  %s (%s)\n", strings.TrimPrefix(formatLocation(d.File, d.Line)+": "+d.Text, ": "), d.Name)
 		}
 	}
 	if len(accepted) > 0 {
 		fmt.Fprintf(&b, "\naccepted\n%s\n", strings.Join(accepted, "\n"))
 	}
 	switch {
-	case r.Open() > 0:
-		fmt.Fprintf(&b, "\nfindings: %d (%d high, %d medium, %d low). To accept a finding, use --accept NAME\n", r.Open(), counts[doctor.High], counts[doctor.Medium], counts[doctor.Low])
+	case r.OpenCount() > 0:
+		fmt.Fprintf(&b, "\nfindings: %d (%d high, %d medium, %d low). To accept a finding, use --accept NAME\n", r.OpenCount(), counts[doctor.High], counts[doctor.Medium], counts[doctor.Low])
 	case len(r.Unreadable) == 0:
 		b.WriteString("\nno open findings\n")
 	}
 	if len(r.Unreadable) > 0 {
-		fmt.Fprintf(&b, "\n%d not checked (%d of them accepted): unchecked input may hide further findings\n", len(r.Unreadable), len(r.Unreadable)-r.Unjudged())
+		fmt.Fprintf(&b, "\n%d not checked (%d of them accepted): unchecked input may hide further findings\n", len(r.Unreadable), len(r.Unreadable)-r.UnevaluatedCount())
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -169,7 +169,7 @@ func FuzzConfig(f *testing.F) {
 		c := newConfig(func(string) (string, bool) { return "1", true })
 		c.include = func(string) error { return nil }
 		s := &Source{Authority: pkitypes.Portable{Policy: certs.DefaultPolicy()}}
-		if c.parse("f", text) == nil && s.takeSettings(&section{c: c, name: "own"}) == nil {
+		if c.parse("f", text) == nil && s.importSettings(&section{c: c, name: "own"}) == nil {
 			must(0, s.Authority.Policy.Check())
 		}
 	})
@@ -207,11 +207,11 @@ func FuzzFiles(f *testing.F) {
 		if key, _, err := parseKey(data, func() (string, error) { return "x", nil }); err == nil && key == nil {
 			t.Error("neither a key nor an error")
 		}
-		if l, _ := parseList(data, other.Certificate); l != nil {
+		if l, _ := parseCRL(data, other.Certificate); l != nil {
 			t.Error("a list of another key is taken")
 		}
 		records := 0
-		err := decodeCopy(strings.NewReader(string(data)), new(pkitypes.Portable), func(pkitypes.PortableRecord) error { records++; return nil })
+		err := decodeExport(strings.NewReader(string(data)), new(pkitypes.Portable), func(pkitypes.PortableRecord) error { records++; return nil })
 		if err == nil && records != strings.Count(strings.TrimSuffix(string(data), "\n"), "\n") {
 			t.Errorf("lines of a copy are lost: %d records", records)
 		}

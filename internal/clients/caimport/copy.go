@@ -16,9 +16,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// listsSince returns a generous estimate of the number of CRLs that a CA has issued since it was
+// maxCRLsSince returns a generous estimate of the number of CRLs that a CA has issued since it was
 // exported.
-func listsSince(copied, now time.Time) int64 {
+func maxCRLsSince(copied, now time.Time) int64 {
 	return 1_000_000 + max(0, int64(now.Sub(copied)/time.Second))
 }
 
@@ -34,9 +34,9 @@ func isAge(name string) bool {
 	return err == nil && string(head) == begin
 }
 
-// openCopy reads a file written by `holdfast ca export`. It reads the entire file, because the
+// openExport reads a file written by `holdfast ca export`. It reads the entire file, because the
 // contents cannot be trusted until the signature is verified.
-func (s *Source) openCopy(name string) error {
+func (s *Source) openExport(name string) error {
 	if s.o.Cert != "" || s.o.Key != "" || s.o.Chain != "" || s.o.Renewable && len(s.o.Issued) == 0 {
 		return fmt.Errorf("%s is a self-contained CA export; omit --cert, --key, --chain and --renewable", name)
 	}
@@ -61,7 +61,7 @@ func (s *Source) openCopy(name string) error {
 		if s.Copied = cmp.Or(s.Copied, r.Info.Time); !s.Copied.Equal(r.Info.Time) {
 			return fmt.Errorf("%s changed during the import", name)
 		}
-		return decodeCopy(r, head, each)
+		return decodeExport(r, head, each)
 	}
 	s.Authority = pkitypes.Portable{}
 	if err := pass(&s.Authority, nil); err != nil {
@@ -71,13 +71,13 @@ func (s *Source) openCopy(name string) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	s.Certificate, s.Known, s.copiedList, s.Files = chain[0], s.Copied, s.Authority.ListNumber, []string{name}
+	s.Certificate, s.Known, s.exportedCRLNumber, s.Files = chain[0], s.Copied, s.Authority.ListNumber, []string{name}
 	s.records = append(s.records, func(each func(pkitypes.PortableRecord) error) error { return pass(new(pkitypes.Portable), each) })
 	return nil
 }
 
-// decodeCopy decodes the lines of a CA export. If each is nil, it skips the records.
-func decodeCopy(r io.Reader, head *pkitypes.Portable, each func(pkitypes.PortableRecord) error) error {
+// decodeExport decodes the lines of a CA export. If each is nil, it skips the records.
+func decodeExport(r io.Reader, head *pkitypes.Portable, each func(pkitypes.PortableRecord) error) error {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, maxFile)
 	take := func(into any) error {

@@ -16,7 +16,7 @@ func TestDecodeCopy(t *testing.T) {
 	t.Parallel()
 	const valid = `{"chain":"c"}` + "\n" + `{"serial":"1"}` + "\n" + `{"serial":"2"}` + "\n"
 	decode := func(r io.Reader) (serials []string, err error) {
-		err = decodeCopy(r, new(pkitypes.Portable), func(r pkitypes.PortableRecord) error {
+		err = decodeExport(r, new(pkitypes.Portable), func(r pkitypes.PortableRecord) error {
 			serials = append(serials, r.Serial)
 			return nil
 		})
@@ -33,8 +33,8 @@ func TestDecodeCopy(t *testing.T) {
 		}
 	}
 	// The signature is verified at the end of the stream, after all records have been decoded.
-	unverified := io.MultiReader(strings.NewReader(valid), iotest.ErrReader(backupfile.ErrDamaged))
-	if _, err := decode(unverified); !errors.Is(err, backupfile.ErrDamaged) {
+	unverified := io.MultiReader(strings.NewReader(valid), iotest.ErrReader(backupfile.ErrCorrupt))
+	if _, err := decode(unverified); !errors.Is(err, backupfile.ErrCorrupt) {
 		t.Errorf("invalid signature: got %v", err)
 	}
 	if serials, err := decode(strings.NewReader(valid)); err != nil || !slices.Equal(serials, []string{"1", "2"}) {

@@ -30,7 +30,7 @@ func (t *tally) add(serial string) { t.count, t.example = t.count+1, serial }
 
 // findings holds the observations about the records that are reported to the user.
 type findings struct {
-	good, missing, unreadable, foreign, held, dated, authorities, bound, unfit tally
+	good, missing, unreadable, foreign, onHold, withCompromiseTime, subordinateCAs, issuerSerialBound, noProfile tally
 
 	unindexed int64             // certificate files that are not in the index
 	newest    *x509.Certificate // newest certificate that contains CRL, OCSP or issuer URLs
@@ -42,14 +42,14 @@ func (s *Source) openDatabase(l layout) error {
 		if name == "" {
 			continue
 		}
-		if err := s.addLists(name, false); err != nil {
+		if err := s.addCRLFile(name, false); err != nil {
 			return err
 		}
 	}
 	if l.crlNumber != "" {
 		next, err := s.loadNumber(l.crlNumber)
 		if err == nil {
-			err = s.listAbove(l.crlNumber, next.Sub(next, big.NewInt(1)))
+			err = s.raiseCRLNumber(l.crlNumber, next.Sub(next, big.NewInt(1)))
 		}
 		if err != nil {
 			return err
@@ -129,11 +129,11 @@ func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error)
 	}
 	sum := sha256.New()
 	err = scanIndex(l.index, io.TeeReader(f, sum), func(e entry) error {
-		if e.held {
-			s.found.held.add(e.file)
+		if e.onHold {
+			s.found.onHold.add(e.file)
 		}
-		if e.dated {
-			s.found.dated.add(e.file)
+		if e.hasCompromiseTime {
+			s.found.withCompromiseTime.add(e.file)
 		}
 		certificates, err := loadCertificates(filepath.Join(l.newCerts, e.file+".pem"))
 		if !errors.Is(err, os.ErrNotExist) {
@@ -159,8 +159,8 @@ func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error)
 	return sum.Sum(nil), err
 }
 
-// eachLoose calls each for every certificate that the user specified individually.
-func (s *Source) eachLoose(each func(pkitypes.PortableRecord) error) error {
+// eachIndividual calls each for every certificate that the user specified individually.
+func (s *Source) eachIndividual(each func(pkitypes.PortableRecord) error) error {
 	for _, name := range s.o.Issued {
 		certificates, err := loadCertificates(name)
 		if err != nil {
@@ -196,12 +196,12 @@ func (s *Source) attach(r *pkitypes.PortableRecord, c *x509.Certificate) {
 		f.newest = c
 	}
 	if c.IsCA {
-		f.authorities.add(r.Serial)
+		f.subordinateCAs.add(r.Serial)
 	} else if profile, _ := certs.Classify(c); profile == "" && s.o.Renewable {
-		f.unfit.add(r.Serial)
+		f.noProfile.add(r.Serial)
 	}
 	if !bytes.Equal(s.Certificate.RawSubject, s.Certificate.RawIssuer) && !certs.FitsAnchor(c, s.Certificate) {
-		f.bound.add(r.Serial)
+		f.issuerSerialBound.add(r.Serial)
 	}
 }
 
@@ -218,11 +218,11 @@ func (s *Source) report() error {
 		{f.missing, "certificates without a file", "They are recorded using the data in the index"},
 		{f.unreadable, "certificates whose file cannot be read or verified", "They are recorded using the data in the index"},
 		{f.foreign, "certificates whose file has a different issuer or serial number", "They are recorded using the data in the index"},
-		{f.held, "certificates on hold", "They are revoked permanently, without a reason code"},
-		{f.dated, "revocations that include a time of compromise", "Only the revocation time and reason are kept"},
-		{f.authorities, "subordinate CA certificates", "They remain valid and can be revoked, but Holdfast does not issue such certificates. Keep the CA key to renew them"},
-		{f.bound, "certificates that reference their issuer's serial number", "OpenSSL cannot verify them with the ca.pem from holdfast ca issue. Keep your existing CA file, which also verifies new certificates"},
-		{f.unfit, "certificates whose extended key usages match no profile", "They cannot be renewed; issue new certificates instead"},
+		{f.onHold, "certificates on hold", "They are revoked permanently, without a reason code"},
+		{f.withCompromiseTime, "revocations that include a time of compromise", "Only the revocation time and reason are kept"},
+		{f.subordinateCAs, "subordinate CA certificates", "They remain valid and can be revoked, but Holdfast does not issue such certificates. Keep the CA key to renew them"},
+		{f.issuerSerialBound, "certificates that reference their issuer's serial number", "OpenSSL cannot verify them with the ca.pem from holdfast ca issue. Keep your existing CA file, which also verifies new certificates"},
+		{f.noProfile, "certificates whose extended key usages match no profile", "They cannot be renewed; issue new certificates instead"},
 	} {
 		if n.count > 0 {
 			s.note("%s: %d, such as %s. %s", n.what, n.count, strings.ToUpper(n.example), n.then)
@@ -232,7 +232,7 @@ func (s *Source) report() error {
 		s.note("certificate files that are not in the index: %d. If index entries were lost, their revocations were lost too. Use --issued FILE to record these certificates", f.unindexed)
 	}
 	if c := f.newest; c != nil && s.Copied.IsZero() { // tutorials often put the URLs in sections that are selected only on the command line
-		s.takeURLs(c.CRLDistributionPoints, c.IssuingCertificateURL, c.OCSPServer)
+		s.importURLs(c.CRLDistributionPoints, c.IssuingCertificateURL, c.OCSPServer)
 	}
 	return nil
 }

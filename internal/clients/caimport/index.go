@@ -21,9 +21,9 @@ const maxLine = 16 << 10
 // entry is a line of index.txt.
 type entry struct {
 	pkitypes.PortableRecord
-	file  string // serial number as it appears in file names
-	held  bool   // whether the certificate is on hold rather than permanently revoked
-	dated bool   // whether the revocation includes a time of compromise
+	file              string // serial number as it appears in file names
+	onHold            bool   // whether the certificate is on hold rather than permanently revoked
+	hasCompromiseTime bool   // whether the revocation includes a time of compromise
 }
 
 // scanIndex calls each for every entry in an index.
@@ -100,12 +100,12 @@ func (e *entry) parseRevocation(text string) (err error) {
 	case "", "unspecified":
 		return nil
 	case "certificatehold", "holdinstruction", "removefromcrl":
-		e.held = true
+		e.onHold = true
 		return nil
 	case "keytime":
-		word, e.dated = "keyCompromise", true
+		word, e.hasCompromiseTime = "keyCompromise", true
 	case "cakeytime":
-		word, e.dated = "CACompromise", true
+		word, e.hasCompromiseTime = "CACompromise", true
 	}
 	for number, known := range certs.Reasons() {
 		if strings.EqualFold(word, known) {

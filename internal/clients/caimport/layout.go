@@ -76,7 +76,7 @@ func (s *Source) findLayout(dir string) (layout, error) {
 	if own.get("database") == "" {
 		return layout{}, cmp.Or(own.err, fmt.Errorf("%s: section %q has no database setting; select the CA's section with --section, as with openssl ca -name", name, own.name))
 	}
-	if err := s.takeSettings(own); err != nil {
+	if err := s.importSettings(own); err != nil {
 		return layout{}, cmp.Or(own.err, fmt.Errorf("%s: %w", name, err))
 	}
 	place := relocation(dir, own.get("database"), own.get("certificate"))

@@ -14,16 +14,16 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// list holds the parts of a CRL that the import needs.
-type list struct {
-	number  *big.Int // nil if the CRL has no number
-	this    time.Time
-	partial bool // whether this is a delta CRL or a partitioned CRL
-	lines   []certs.Revocation
+// parsedCRL holds the parts of a CRL that the import needs.
+type parsedCRL struct {
+	number     *big.Int // nil if the CRL has no number
+	thisUpdate time.Time
+	partial    bool // whether this is a delta CRL or a partitioned CRL
+	entries    []certs.Revocation
 }
 
-// parseList parses a CRL. It returns nil if the CRL was not signed by own.
-func parseList(der []byte, own *x509.Certificate) (*list, error) {
+// parseCRL parses a CRL. It returns nil if the CRL was not signed by own.
+func parseCRL(der []byte, own *x509.Certificate) (*parsedCRL, error) {
 	//lint:ignore SA1019 its successor refuses version 1, which openssl ca writes without crlnumber
 	crl, err := x509.ParseDERCRL(der)
 	if err != nil {
@@ -33,7 +33,7 @@ func parseList(der []byte, own *x509.Certificate) (*list, error) {
 	if own.CheckCRLSignature(crl) != nil {
 		return nil, nil
 	}
-	l := &list{this: crl.TBSCertList.ThisUpdate}
+	l := &parsedCRL{thisUpdate: crl.TBSCertList.ThisUpdate}
 	for _, e := range crl.TBSCertList.Extensions {
 		switch e.Id.String() {
 		case "2.5.29.20":
@@ -59,14 +59,14 @@ func parseList(der []byte, own *x509.Certificate) (*list, error) {
 		if line.SerialNumber.Sign() < 0 || line.SerialNumber.BitLen() > 160 {
 			return nil, errors.New("the CRL contains a serial number that is negative or longer than 20 bytes")
 		}
-		l.lines = append(l.lines, certs.Revocation{Serial: line.SerialNumber, At: line.RevocationTime, Reason: int(reason)})
+		l.entries = append(l.entries, certs.Revocation{Serial: line.SerialNumber, At: line.RevocationTime, Reason: int(reason)})
 	}
 	return l, nil
 }
 
-// addLists reads the CA's CRLs from a file, which may also contain CRLs of parent CAs. A file that
-// the user specified must contain at least one CRL from this CA.
-func (s *Source) addLists(name string, named bool) error {
+// addCRLFile reads the CA's CRLs from a file, which may also contain CRLs of parent CAs. A file
+// that the user specified must contain at least one CRL from this CA.
+func (s *Source) addCRLFile(name string, named bool) error {
 	text, err := userfile.ReadFile(name, pemfile.MaxSize)
 	if err != nil || len(text) == 0 && !named {
 		return err
@@ -77,14 +77,14 @@ func (s *Source) addLists(name string, named bool) error {
 	}
 	before := len(s.lists)
 	for _, b := range blocks {
-		l, err := parseList(b.Bytes, s.Certificate)
+		l, err := parseCRL(b.Bytes, s.Certificate)
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
 		if l == nil {
 			continue
 		}
-		if err := s.addList(name, l); err != nil {
+		if err := s.addCRL(name, l); err != nil {
 			return err
 		}
 	}
@@ -99,13 +99,13 @@ func (s *Source) addLists(name string, named bool) error {
 	return nil
 }
 
-func (s *Source) addList(name string, l *list) error {
-	s.lists, s.Listed = append(s.lists, l), s.Listed+int64(len(l.lines))
-	s.listAfter(l.this)
+func (s *Source) addCRL(name string, l *parsedCRL) error {
+	s.lists, s.Listed = append(s.lists, l), s.Listed+int64(len(l.entries))
+	s.raiseCRLDate(l.thisUpdate)
 	reasons, held := certs.Reasons(), 0
-	for i := range l.lines {
-		if reasons[l.lines[i].Reason] == "" {
-			l.lines[i].Reason = 0
+	for i := range l.entries {
+		if reasons[l.entries[i].Reason] == "" {
+			l.entries[i].Reason = 0
 			held++
 		}
 	}
@@ -115,18 +115,18 @@ func (s *Source) addList(name string, l *list) error {
 	if l.number == nil {
 		return nil
 	}
-	if !s.Copied.IsZero() && !l.partial && l.number.Cmp(big.NewInt(s.copiedList)) >= 0 {
-		if s.CaughtUp = true; l.this.After(s.Known) {
-			s.Known = l.this
+	if !s.Copied.IsZero() && !l.partial && l.number.Cmp(big.NewInt(s.exportedCRLNumber)) >= 0 {
+		if s.CaughtUp = true; l.thisUpdate.After(s.Known) {
+			s.Known = l.thisUpdate
 		}
 	}
-	return s.listAbove(name, l.number)
+	return s.raiseCRLNumber(name, l.number)
 }
 
-// listAbove ensures that the next CRL number is greater than number, which was read from file.
-func (s *Source) listAbove(file string, number *big.Int) error {
+// raiseCRLNumber ensures that the next CRL number is greater than number, which was read from file.
+func (s *Source) raiseCRLNumber(file string, number *big.Int) error {
 	switch {
-	case number.IsInt64() && number.Int64() < pkitypes.MaxListNumber:
+	case number.IsInt64() && number.Int64() < pkitypes.MaxCRLNumber:
 		s.Authority.ListNumber = max(s.Authority.ListNumber, number.Int64())
 	case s.o.NextList == 0:
 		return fmt.Errorf("%s: the CRL number exceeds the supported maximum of 2^62; restart the numbering with --crl-number 1, and clear the previous CRL from clients that compare CRL numbers", file)
@@ -134,16 +134,16 @@ func (s *Source) listAbove(file string, number *big.Int) error {
 	return nil
 }
 
-// listAfter ensures that the next CRL is dated later than t.
-func (s *Source) listAfter(t time.Time) {
+// raiseCRLDate ensures that the next CRL is dated later than t.
+func (s *Source) raiseCRLDate(t time.Time) {
 	if t.After(s.Authority.ListDate) {
 		s.Authority.ListDate = t
 	}
 }
 
-func (s *Source) eachListed(each func(pkitypes.PortableRecord) error) error {
+func (s *Source) eachCRLEntry(each func(pkitypes.PortableRecord) error) error {
 	for _, l := range s.lists {
-		for _, line := range l.lines {
+		for _, line := range l.entries {
 			if err := each(pkitypes.PortableRecord{Serial: line.Serial.Text(16), RevokedAt: line.At, Reason: line.Reason}); err != nil {
 				return err
 			}

@@ -31,13 +31,13 @@ func TestParseCRL(t *testing.T) {
 		"negative serial": sign(x509.RevocationListEntry{SerialNumber: big.NewInt(-5)}),
 		"21-byte serial":  sign(x509.RevocationListEntry{SerialNumber: new(big.Int).Lsh(big.NewInt(1), 160)}),
 	} {
-		if l, err := parseList(der, a.Certificate); l != nil || err == nil {
+		if l, err := parseCRL(der, a.Certificate); l != nil || err == nil {
 			t.Errorf("%s: got %+v, %v; want an error", name, l, err)
 		}
 	}
 	for partial, der := range map[bool][]byte{false: full, true: sign(entry, deltaIndicator)} {
-		l := must(parseList(der, a.Certificate))
-		if l.partial != partial || l.number.Int64() != 7 || len(l.lines) != 1 || l.lines[0].Serial.Int64() != 5 || l.lines[0].Reason != 1 {
+		l := must(parseCRL(der, a.Certificate))
+		if l.partial != partial || l.number.Int64() != 7 || len(l.entries) != 1 || l.entries[0].Serial.Int64() != 5 || l.entries[0].Reason != 1 {
 			t.Errorf("got %+v, want CRL 7 with partial=%v and serial 5 revoked for reason 1", l, partial)
 		}
 	}

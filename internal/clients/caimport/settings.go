@@ -11,8 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// takeSettings imports the policy, lifetimes and URLs from a CA section.
-func (s *Source) takeSettings(own *section) error {
+// importSettings imports the policy, lifetimes and URLs from a CA section.
+func (s *Source) importSettings(own *section) error {
 	p := &s.Authority.Policy
 	var life certs.Duration
 	for _, d := range []struct {
@@ -31,7 +31,7 @@ func (s *Source) takeSettings(own *section) error {
 	if life > 0 {
 		p.Life, p.MaxLife = life, max(life, p.MaxLife)
 	}
-	if err := s.takePolicy(own); err != nil {
+	if err := s.importPolicy(own); err != nil {
 		return err
 	}
 	if md := strings.ToLower(own.get("default_md")); md != "" && md != "default" && md != "sha256" {
@@ -43,12 +43,12 @@ func (s *Source) takeSettings(own *section) error {
 	if name := own.get("x509_extensions"); name != "" {
 		s.note("the extensions in %.64q are replaced by profiles; run holdfast ca issue --help to list the profiles", name)
 		access := own.items(own.in(name, "authorityInfoAccess"))
-		s.takeURLs(urlsIn(own.items(own.in(name, "crlDistributionPoints")), "URI"), urlsIn(access, "caIssuers;URI"), urlsIn(access, "OCSP;URI"))
+		s.importURLs(urlsIn(own.items(own.in(name, "crlDistributionPoints")), "URI"), urlsIn(access, "caIssuers;URI"), urlsIn(access, "OCSP;URI"))
 	}
 	return nil
 }
 
-func (s *Source) takePolicy(own *section) error {
+func (s *Source) importPolicy(own *section) error {
 	name := own.get("policy")
 	if len(own.c.sections[name]) == 0 {
 		s.note("the configuration has no subject policy (policy = %.64q), so a common name is required and other fields are optional", name)
@@ -96,8 +96,8 @@ func urlsIn(items []string, kind string) (urls []string) {
 	return urls
 }
 
-// takeURLs sets the CRL, issuer and OCSP URLs for new certificates, unless they are already set.
-func (s *Source) takeURLs(lists, issuers, ocsp []string) {
+// importURLs sets the CRL, issuer and OCSP URLs for new certificates, unless they are already set.
+func (s *Source) importURLs(lists, issuers, ocsp []string) {
 	take := func(to *[]string, urls []string) {
 		if len(*to) > 0 {
 			return

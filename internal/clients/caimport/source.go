@@ -51,11 +51,11 @@ type Source struct {
 	Known    time.Time // time up to which revocations are known
 	CaughtUp bool      // whether a supplied CRL is at least as recent as the export
 
-	o          Options
-	lists      []*list
-	copiedList int64 // current CRL number at the time of the export
-	records    []func(each func(pkitypes.PortableRecord) error) error
-	found      findings
+	o                 Options
+	lists             []*parsedCRL
+	exportedCRLNumber int64 // current CRL number at the time of the export
+	records           []func(each func(pkitypes.PortableRecord) error) error
+	found             findings
 }
 
 const maxFile = 1 << 20 // size limit for key and certificate files
@@ -83,16 +83,16 @@ func Open(ctx context.Context, o Options) (*Source, error) {
 		return nil, err
 	}
 	for _, name := range o.Lists {
-		if err := s.addLists(name, true); err != nil {
+		if err := s.addCRLFile(name, true); err != nil {
 			return nil, err
 		}
 	}
-	s.records = append(s.records, s.eachLoose)
+	s.records = append(s.records, s.eachIndividual)
 	if err := s.survey(ctx); err != nil {
 		return nil, err
 	}
 	if !s.Copied.IsZero() {
-		s.Authority.ListNumber += listsSince(s.Copied, o.Now)
+		s.Authority.ListNumber += maxCRLsSince(s.Copied, o.Now)
 	}
 	if o.NextList != 0 {
 		s.Authority.ListNumber = o.NextList - 1
@@ -123,7 +123,7 @@ func (s *Source) open() error {
 	case s.o.Config != "" || s.o.Section != "":
 		err = fmt.Errorf("--config and --section require a directory, but %s is a file", from)
 	case info.Mode().IsRegular() && isAge(from):
-		return s.openCopy(from)
+		return s.openExport(from)
 	}
 	if err != nil {
 		return err
@@ -131,14 +131,14 @@ func (s *Source) open() error {
 	if l.cert, l.key = cmp.Or(s.o.Cert, l.cert), cmp.Or(s.o.Key, l.key); l.cert == "" || l.key == "" {
 		return fmt.Errorf("%s contains no CA certificate and key under the usual names; specify --config FILE, or --cert FILE and --key FILE", from)
 	}
-	if err := s.openPair(l); err != nil {
+	if err := s.openKeyAndChain(l); err != nil {
 		return err
 	}
 	return s.openDatabase(l)
 }
 
-// openPair reads the CA's key, certificate and chain.
-func (s *Source) openPair(l layout) error {
+// openKeyAndChain reads the CA's key, certificate and chain.
+func (s *Source) openKeyAndChain(l layout) error {
 	data, err := userfile.ReadFile(l.key, maxFile)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("%w; specify the CA key with --key FILE", err)
@@ -162,7 +162,7 @@ func (s *Source) openPair(l layout) error {
 	}
 	s.Files = slices.Compact(append(s.Files, l.cert, l.key))
 	certificates = s.validFirst(certificates)
-	at := slices.IndexFunc(certificates, func(c *x509.Certificate) bool { return certs.Fits(key, c) })
+	at := slices.IndexFunc(certificates, func(c *x509.Certificate) bool { return certs.KeyMatches(key, c) })
 	if at < 0 {
 		return fmt.Errorf("%s is not the key for any certificate in %s; specify a matching certificate and key with --cert and --key", l.key, l.cert)
 	}
@@ -171,7 +171,7 @@ func (s *Source) openPair(l layout) error {
 	if err != nil {
 		return err
 	}
-	if err := certs.CheckAdopted(s.o.Now, chain, key.Public()); err != nil {
+	if err := certs.CheckImported(s.o.Now, chain, key.Public()); err != nil {
 		return err
 	}
 	for _, f := range certs.StrictFaults(chain) {
@@ -234,7 +234,7 @@ func (s *Source) Each(each func(pkitypes.PortableRecord) error) error {
 	if err := s.eachKept(each); err != nil {
 		return err
 	}
-	return s.eachListed(each)
+	return s.eachCRLEntry(each)
 }
 
 func (s *Source) eachKept(each func(pkitypes.PortableRecord) error) error {
@@ -258,7 +258,7 @@ func (s *Source) survey(ctx context.Context) error {
 		}
 		if !r.RevokedAt.IsZero() {
 			s.Revoked++
-			s.listAfter(r.RevokedAt) // a CRL must not predate any of its entries
+			s.raiseCRLDate(r.RevokedAt) // a CRL must not predate any of its entries
 		}
 		s.o.Progress()
 		return ctx.Err()

@@ -26,14 +26,14 @@ import (
 )
 
 const (
-	// maxRest is the maximum interval between checks of a certificate's files while the cluster
-	// reports no changes.
-	maxRest = 5 * time.Minute
+	// maxCheckInterval is the maximum interval between checks of a certificate's files while the
+	// cluster reports no changes.
+	maxCheckInterval = 5 * time.Minute
 	// loadedFile stores the digest of the files as of the last successful reload.
-	loadedFile = ".loaded"
-	reloadRest = 20 * time.Second // retry delay after a failed reload
-	askLimit   = 30 * time.Second
-	maxOutput  = 2 << 10 // maximum bytes of reload command output to log
+	loadedFile       = ".loaded"
+	reloadRetryDelay = 20 * time.Second // retry delay after a failed reload
+	requestTimeout   = 30 * time.Second
+	maxOutput        = 2 << 10 // maximum bytes of reload command output to log
 )
 
 // Agent renews certificates automatically.
@@ -61,7 +61,7 @@ func New(c *Config, env authn.Env, log *slog.Logger) (*Agent, error) {
 }
 
 func (a *Agent) newKeeper(c Certificate, s Store) *keeper {
-	k := &keeper{Certificate: c, store: s, tracker: NewTracker(a.env, s.Origin), agent: a, log: a.log.With("certificate", c.Dir), told: map[string]complaint{}}
+	k := &keeper{Certificate: c, store: s, tracker: NewTracker(a.env, s.Origin), agent: a, log: a.log.With("certificate", c.Dir), lastLogged: map[string]loggedError{}}
 	a.keepers = append(a.keepers, k)
 	return k
 }
@@ -97,13 +97,13 @@ type keeper struct {
 
 	adopted *pkitypes.Trust // trust data in the files; nil if the last update failed
 
-	refused string // serial number of a certificate that the cluster refused to renew
-	again   time.Time
-	told    map[string]complaint // last logged error for each step
+	refusedSerial string // serial number of a certificate that the cluster refused to renew
+	again         time.Time
+	lastLogged    map[string]loggedError // last logged error for each step
 }
 
-// complaint records an error that has been logged.
-type complaint struct {
+// loggedError records an error that has been logged.
+type loggedError struct {
 	text string
 	at   time.Time
 }
@@ -120,11 +120,11 @@ const (
 func (k *keeper) keep(ctx context.Context, looked func()) {
 	defer looked()
 	for {
-		rest := k.look(ctx)
+		rest := k.reconcile(ctx)
 		looked()
 		err := k.reload(ctx)
 		if k.report(ctx, stepReload, err); err != nil {
-			rest = min(rest, reloadRest)
+			rest = min(rest, reloadRetryDelay)
 		}
 		if !k.pause(ctx, rest, err == nil) {
 			return
@@ -137,7 +137,7 @@ func (k *keeper) keep(ctx context.Context, looked func()) {
 // ctx is done.
 func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
 	for end := time.Now().Add(rest); ; {
-		if loaded && k.adopted != nil && k.told[stepWrite].text == "" {
+		if loaded && k.adopted != nil && k.lastLogged[stepWrite].text == "" {
 			k.tracker.CheckIn(ctx, k.store, k.log)
 		}
 		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) {
@@ -159,7 +159,7 @@ func (k *keeper) learned(t *pkitypes.Trust) error {
 }
 
 // refresh fetches and stores the cluster's current trust data.
-func (k *keeper) refresh(ctx context.Context, h *held) error {
+func (k *keeper) refresh(ctx context.Context, h *keyPair) error {
 	k.adopted = nil
 	t, err := k.trust(ctx)
 	if err != nil {
@@ -171,38 +171,38 @@ func (k *keeper) refresh(ctx context.Context, h *held) error {
 	return errors.Join(err, k.learned(&t))
 }
 
-// look renews the certificate if it is due, refreshes the trust data, and writes the copies. It
-// returns the time until the next check.
-func (k *keeper) look(ctx context.Context) time.Duration {
+// reconcile renews the certificate if it is due, refreshes the trust data, and writes the copies.
+// It returns the time until the next check.
+func (k *keeper) reconcile(ctx context.Context) time.Duration {
 	h, err := k.store.load()
 	if err == nil && k.port == nil {
 		_, err = k.tracker.Origin()
 	}
 	k.report(ctx, stepRead, err)
 	if err != nil {
-		return maxRest / 10
+		return maxCheckInterval / 10
 	}
 	k.report(ctx, stepRefresh, k.refresh(ctx, h)) // refresh first, so that a renewal is sent to the current cluster
 	renewed, err := k.renewIfDue(ctx, h)
 	k.report(ctx, stepRenew, err)
-	if err != nil && h.replaced && !final(err) {
+	if err != nil && h.replaced && !isRefusal(err) {
 		k.adopted = nil // retry after the next response from the cluster
 	}
 	if renewed {
 		if h, err = k.store.load(); err != nil {
 			k.report(ctx, stepRead, err)
-			return maxRest / 10
+			return maxCheckInterval / 10
 		}
 	}
 	k.agent.metrics.expiry.WithLabelValues(k.Dir).Set(float64(h.leaf().NotAfter.Unix()))
 	k.report(ctx, stepWrite, k.copy(h))
-	return k.rest(h)
+	return k.nextInterval(h)
 }
 
-// rest returns the time until the next check, which is shorter for short-lived certificates. It
-// adds jitter so that agents that started together do not stay synchronized.
-func (k *keeper) rest(h *held) time.Duration {
-	rest := min(max(h.leaf().NotAfter.Sub(h.issued)/30, time.Second), maxRest)
+// nextInterval returns the time until the next check, which is shorter for short-lived
+// certificates. It adds jitter so that agents that started together do not stay synchronized.
+func (k *keeper) nextInterval(h *keyPair) time.Duration {
+	rest := min(max(h.leaf().NotAfter.Sub(h.issued)/30, time.Second), maxCheckInterval)
 	var b [1]byte
 	if _, err := k.agent.env.Rand.Read(b[:]); err != nil {
 		return rest
@@ -212,7 +212,7 @@ func (k *keeper) rest(h *held) time.Duration {
 
 // due returns the renewal time, which is at or slightly before two thirds of the lifetime. The
 // jitter keeps certificates that were issued together from being renewed at the same moment.
-func (k *keeper) due(h *held) time.Time {
+func (k *keeper) due(h *keyPair) time.Time {
 	leaf := h.leaf()
 	life := leaf.NotAfter.Sub(h.issued)
 	serial := append([]byte{0}, leaf.SerialNumber.Bytes()...) // an imported certificate can have serial number 0
@@ -226,15 +226,15 @@ func (k *keeper) due(h *held) time.Time {
 	return at
 }
 
-func (k *keeper) renewIfDue(ctx context.Context, h *held) (bool, error) {
+func (k *keeper) renewIfDue(ctx context.Context, h *keyPair) (bool, error) {
 	now, serial := k.agent.env.Now(), h.leaf().SerialNumber.Text(16)
-	if now.Before(k.due(h)) && !h.replaced || k.refused == serial && now.Before(k.again) {
+	if now.Before(k.due(h)) && !h.replaced || k.refusedSerial == serial && now.Before(k.again) {
 		return false, nil
 	}
 	answer, err := k.renew(ctx, h)
 	if err != nil {
-		if final(err) { // if the certificate file is replaced, renewal is retried immediately
-			k.refused, k.again = serial, now.Add(min(time.Hour, h.leaf().NotAfter.Sub(h.issued)/10))
+		if isRefusal(err) { // if the certificate file is replaced, renewal is retried immediately
+			k.refusedSerial, k.again = serial, now.Add(min(time.Hour, h.leaf().NotAfter.Sub(h.issued)/10))
 		}
 		return false, err
 	}
@@ -242,15 +242,15 @@ func (k *keeper) renewIfDue(ctx context.Context, h *held) (bool, error) {
 	return true, nil
 }
 
-// final reports whether err means that the cluster refuses to renew the certificate.
-func final(err error) bool {
+// isRefusal reports whether err means that the cluster refuses to renew the certificate.
+func isRefusal(err error) bool {
 	var refusal *fault.Error
 	return errors.As(err, &refusal) && (refusal.Kind == fault.Denied || refusal.Kind == fault.NotFound || refusal.Kind == fault.Exhausted)
 }
 
 // copy updates the copies from the store. It writes the key before the certificate. If the key is
 // unchanged, the two files match at all times.
-func (k *keeper) copy(h *held) error {
+func (k *keeper) copy(h *keyPair) error {
 	chain, err := userfile.ReadFile(k.store.Cert, pemfile.MaxSize)
 	if err != nil {
 		return err
@@ -299,7 +299,7 @@ func (k *keeper) reload(ctx context.Context) error {
 	if k.ReloadShell != "" {
 		command = []string{"/bin/sh", "-c", k.ReloadShell}
 	}
-	if len(command) == 0 || k.told[stepRead].text != "" || k.told[stepWrite].text != "" {
+	if len(command) == 0 || k.lastLogged[stepRead].text != "" || k.lastLogged[stepWrite].text != "" {
 		return nil
 	}
 	now, err := k.digest()
@@ -313,7 +313,7 @@ func (k *keeper) reload(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, k.reloadLimit())
 	defer cancel()
 	c := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // the operator's own command
-	ownGroup(c)
+	useProcessGroup(c)
 	c.WaitDelay = time.Second
 	output, err := c.CombinedOutput()
 	if err != nil {
@@ -334,20 +334,20 @@ func (k *keeper) report(ctx context.Context, step string, err error) {
 	if ctx.Err() != nil {
 		return
 	}
-	now, last := k.agent.env.Now(), k.told[step]
+	now, last := k.agent.env.Now(), k.lastLogged[step]
 	if err == nil {
 		k.agent.metrics.success.WithLabelValues(k.Dir, step).Set(float64(now.Unix()))
 		if last.text != "" {
 			k.log.Info("certificate maintenance recovered", "step", step)
 		}
-		delete(k.told, step)
+		delete(k.lastLogged, step)
 		return
 	}
 	k.agent.metrics.failures.WithLabelValues(k.Dir, step).Inc()
 	if err.Error() == last.text && now.Sub(last.at) < time.Hour {
 		return
 	}
-	k.told[step] = complaint{err.Error(), now}
+	k.lastLogged[step] = loggedError{err.Error(), now}
 	args := []any{"step", step, "error", err}
 	if hint := fault.From(err).Hint; hint != "" {
 		args = append(args, "hint", hint)

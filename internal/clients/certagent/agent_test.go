@@ -155,27 +155,27 @@ func TestAgentRenews(t *testing.T) {
 		}
 	}
 	first := read(t, dir, CertFile)
-	k.look(t.Context())
+	k.reconcile(t.Context())
 	told(1)
 	if got := read(t, site); got != first+read(t, dir, KeyFile) || read(t, place, "ca.crt") != read(t, dir, CAFile) {
 		t.Errorf("the copy has %s", got)
 	}
 	c.pass(53 * 24 * time.Hour)
-	k.look(t.Context())
+	k.reconcile(t.Context())
 	told(1)
 	if read(t, dir, CertFile) != first {
 		t.Error("renewed too early")
 	}
 	c.pass(8 * 24 * time.Hour)
 	c.away.Store(true)
-	k.look(t.Context())
+	k.reconcile(t.Context())
 	told(1)
 	if read(t, dir, CertFile) != first || !strings.Contains(log.String(), "step=renew") {
 		t.Errorf("without a cluster: %s", log)
 	}
 	c.away.Store(false)
 	check(t, os.WriteFile(broken, nil, 0o600))
-	k.look(t.Context())
+	k.reconcile(t.Context())
 	told(1)
 	second := read(t, dir, CertFile)
 	if second == first || read(t, site) != second+read(t, dir, KeyFile) {
@@ -183,10 +183,10 @@ func TestAgentRenews(t *testing.T) {
 	}
 	check(t, os.Remove(broken))
 	k, log = c.keeper(k.Certificate) // the agent was started again: it still knows that the program was not told
-	k.look(t.Context())
+	k.reconcile(t.Context())
 	told(2)
 	c.pass(365 * 24 * time.Hour)
-	k.look(t.Context())
+	k.reconcile(t.Context())
 	told(3)
 	if h, err := k.store.load(); err != nil || !h.leaf().NotAfter.After(c.clock()) {
 		t.Errorf("after a year off: %v\n%s", err, log)
@@ -204,8 +204,8 @@ func TestAgentRefused(t *testing.T) {
 	_, err = c.own.Revoker.Revoke(t.Context(), admin(), authority.RevokeRequest{Authority: "web", Certificate: h.leaf()})
 	check(t, err)
 	c.pass(65 * 24 * time.Hour)
-	k.look(t.Context())
-	if !strings.Contains(log.String(), "revoked") || k.refused == "" {
+	k.reconcile(t.Context())
+	if !strings.Contains(log.String(), "revoked") || k.refusedSerial == "" {
 		t.Errorf("%s", log)
 	}
 	if again, err := k.renewIfDue(t.Context(), h); again || err != nil {
@@ -216,7 +216,7 @@ func TestAgentRefused(t *testing.T) {
 		check(t, os.Rename(filepath.Join(other, name), filepath.Join(dir, name)))
 	}
 	c.pass(55 * time.Minute)
-	k.look(t.Context())
+	k.reconcile(t.Context())
 	if h, err = k.store.load(); err != nil || h.leaf().NotAfter.Sub(c.clock()) < 55*time.Minute {
 		t.Errorf("the new one was not renewed: %v\n%s", err, log)
 	}
@@ -231,7 +231,7 @@ func TestTrustChanges(t *testing.T) {
 	now := read(t, dir, CAFile)
 	other := newCluster(t).issue("short")
 	check(t, os.Rename(filepath.Join(other, CAFile), filepath.Join(dir, CAFile))) // as if the host had an old bundle
-	k.look(t.Context())
+	k.reconcile(t.Context())
 	if read(t, dir, CAFile) != now {
 		t.Errorf("the bundle is the old one: %s", log)
 	}

@@ -97,8 +97,8 @@ func syncDir(name string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// mustTake returns an error if dir is not writable.
-func mustTake(dir string) error {
+// checkDirWritable returns an error if dir is not writable.
+func checkDirWritable(dir string) error {
 	f, err := os.CreateTemp(dir, ".try-")
 	if err != nil {
 		return err

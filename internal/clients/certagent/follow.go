@@ -31,7 +31,7 @@ func (s Store) CheckWritable() error {
 		if name == "" {
 			continue
 		}
-		if err := mustTake(filepath.Dir(name)); err != nil {
+		if err := checkDirWritable(filepath.Dir(name)); err != nil {
 			return err
 		}
 	}
@@ -57,7 +57,7 @@ func (s Store) Put(chain []byte) error {
 	if _, err := parse(chain, h.keyText); err != nil {
 		return fmt.Errorf("invalid response from the member: %w", err)
 	}
-	return s.keep(chain, h.keyText)
+	return s.install(chain, h.keyText)
 }
 
 // Refresh stores the members and roots that the cluster's public ports report. It also reports
@@ -68,7 +68,7 @@ func (s Store) Refresh(ctx context.Context, env authn.Env) (replaced bool, err e
 		return false, err
 	}
 	tracker := NewTracker(env, s.Origin)
-	t, err := tracker.Look(ctx)
+	t, err := tracker.Poll(ctx)
 	if err == nil {
 		err = errors.Join(s.adopt(&t, h), tracker.Unsaved())
 	}
@@ -77,7 +77,7 @@ func (s Store) Refresh(ctx context.Context, env authn.Env) (replaced bool, err e
 
 // adopt stores the CA bundle from a response, and records in h whether the certificate's issuer has
 // been rotated.
-func (s Store) adopt(t *pkitypes.Trust, h *held) error {
+func (s Store) adopt(t *pkitypes.Trust, h *keyPair) error {
 	if t.Replaced != "" {
 		former, err := certs.ParseCertificates([]byte(t.Replaced))
 		if err != nil {

@@ -20,7 +20,7 @@ type ClientPort interface {
 	// Trust returns the same trust data as the public ports.
 	Trust(ctx context.Context) (pkitypes.Trust, error)
 	// Renew returns a certificate for a DER-encoded CSR.
-	Renew(ctx context.Context, csr []byte) (pkitypes.EnrolAnswer, error)
+	Renew(ctx context.Context, csr []byte) (pkitypes.EnrolResponse, error)
 	// Learned is called with each up-to-date response from the cluster.
 	Learned(t *pkitypes.Trust) error
 }
@@ -36,7 +36,7 @@ func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Lo
 
 // trust fetches trust data from the public ports, and falls back to the client port.
 func (k *keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
-	t, err := k.tracker.Look(ctx)
+	t, err := k.tracker.Poll(ctx)
 	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrTakenOver) {
 		return t, err
 	}
@@ -50,15 +50,15 @@ func (k *keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
 		k.tracker.keep(o)
 	}
 	if t.TakenOver {
-		return k.tracker.Look(ctx)
+		return k.tracker.Poll(ctx)
 	}
 	return t, nil
 }
 
 // renew renews the certificate through the public ports or the client port. The client port can
 // also renew a valid certificate whose record was lost in a restore.
-func (k *keeper) renew(ctx context.Context, h *held) (*admintypes.SignAnswer, error) {
-	public, cancel := context.WithTimeout(ctx, askLimit)
+func (k *keeper) renew(ctx context.Context, h *keyPair) (*admintypes.SignAnswer, error) {
+	public, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	answer, err := k.store.renew(public, k.tracker, h, k.NewKey)
 	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrKeyCompromised) || errors.Is(err, pkitypes.ErrTakenOver) {
@@ -68,7 +68,7 @@ func (k *keeper) renew(ctx context.Context, h *held) (*admintypes.SignAnswer, er
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel = context.WithTimeout(ctx, askLimit)
+	ctx, cancel = context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	enrolled, err := k.port.Renew(ctx, csr)
 	if err != nil {
@@ -90,5 +90,5 @@ func (k *keeper) renew(ctx context.Context, h *held) (*admintypes.SignAnswer, er
 		return nil, err
 	}
 	answer = &admintypes.SignAnswer{Subject: subject.String(), Serial: renewed.leaf().SerialNumber.Text(16), NotAfter: renewed.leaf().NotAfter}
-	return answer, k.store.keep(chain, keyText)
+	return answer, k.store.install(chain, keyText)
 }

@@ -29,22 +29,22 @@ func (p *clientPort) Trust(context.Context) (pkitypes.Trust, error) {
 }
 func (p *clientPort) Learned(*pkitypes.Trust) error { return nil }
 
-func (p *clientPort) Renew(_ context.Context, csr []byte) (pkitypes.EnrolAnswer, error) {
+func (p *clientPort) Renew(_ context.Context, csr []byte) (pkitypes.EnrolResponse, error) {
 	if p.away {
-		return pkitypes.EnrolAnswer{}, errAway
+		return pkitypes.EnrolResponse{}, errAway
 	}
 	p.renewals++
 	return p.c.enroll(csr), nil
 }
 
 // enroll issues the certificate of a KMS plugin.
-func (c *cluster) enroll(csr []byte) pkitypes.EnrolAnswer {
+func (c *cluster) enroll(csr []byte) pkitypes.EnrolResponse {
 	c.t.Helper()
 	request, err := certs.ParseRequest(csr)
 	check(c.t, err)
 	chain, err := c.own.MemberCertificates.Issue(c.t.Context(), admin(), certs.Request{Profile: certs.KMSProfile, CommonName: "cp", Key: request.PublicKey})
 	check(c.t, err)
-	return pkitypes.EnrolAnswer{Chain: [][]byte{chain[0].Raw, chain[1].Raw}, Root: c.own.ClusterIssuers.Root().Raw}
+	return pkitypes.EnrolResponse{Chain: [][]byte{chain[0].Raw, chain[1].Raw}, Root: c.own.ClusterIssuers.Root().Raw}
 }
 
 // identity writes the directory of a KMS plugin, and returns its keeper.
@@ -102,12 +102,12 @@ func TestOwnCertificateIsRenewed(t *testing.T) {
 			if c.pass(test.after); test.mishap != nil {
 				test.mishap(c, k, port)
 			}
-			k.look(t.Context())
+			k.reconcile(t.Context())
 			after, err := k.store.loadPair()
 			check(t, err)
 			newKey := certs.KeyDigest(after.leaf()) != certs.KeyDigest(before.leaf())
 			if renewed := !after.leaf().Equal(before.leaf()); renewed != test.renewed || newKey != test.renewed || port.renewals != test.atClientPort {
-				t.Errorf("renewed %t, new key %t, %d renewals at the client port; %v", renewed, newKey, port.renewals, k.told)
+				t.Errorf("renewed %t, new key %t, %d renewals at the client port; %v", renewed, newKey, port.renewals, k.lastLogged)
 			}
 			if info, err := os.Stat(k.store.Key); err != nil || info.Mode().Perm() != 0o600 {
 				t.Errorf("the key's file: %v, %v", info, err)

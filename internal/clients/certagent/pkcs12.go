@@ -42,7 +42,7 @@ func (s Store) WritePKCS12(p PKCS12) error {
 	return p.write(h, s.CA, Attributes{})
 }
 
-func (p PKCS12) write(h *held, caFile string, a Attributes) error {
+func (p PKCS12) write(h *keyPair, caFile string, a Attributes) error {
 	if p.Password == "" {
 		return errors.New("the PKCS #12 password must not be empty, because programs handle empty passwords inconsistently")
 	}
@@ -65,7 +65,7 @@ func (p PKCS12) write(h *held, caFile string, a Attributes) error {
 	return err
 }
 
-func (p PKCS12) trusted(h *held, caFile string) ([]byte, error) {
+func (p PKCS12) trusted(h *keyPair, caFile string) ([]byte, error) {
 	text, err := userfile.ReadFile(caFile, pemfile.MaxSize)
 	if err != nil {
 		return nil, err
@@ -85,7 +85,7 @@ func (p PKCS12) trusted(h *held, caFile string) ([]byte, error) {
 // encoder returns an encoder whose salts are derived from the private key and the file's contents.
 // The salts are unpredictable but deterministic, so a file is rewritten and its program reloaded
 // only when the contents change.
-func (p PKCS12) encoder(h *held, content []byte) *pkcs12.Encoder {
+func (p PKCS12) encoder(h *keyPair, content []byte) *pkcs12.Encoder {
 	salts := sha3.NewSHAKE256()
 	fmt.Fprintf(salts, "holdfast pkcs12 salts %t %q %q %q", p.Legacy, h.keyText, p.Password, content)
 	if p.Legacy {
@@ -95,7 +95,7 @@ func (p PKCS12) encoder(h *held, content []byte) *pkcs12.Encoder {
 }
 
 // copyPKCS12 writes the PKCS #12 copies.
-func (k *keeper) copyPKCS12(h *held) error {
+func (k *keeper) copyPKCS12(h *keyPair) error {
 	if k.PasswordFile == "" {
 		return nil
 	}

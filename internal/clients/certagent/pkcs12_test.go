@@ -29,7 +29,7 @@ func TestPKCS12Follows(t *testing.T) {
 	}{{0, "first", 1}, {1, "first", 1}, {70, "first", 2}, {0, " second", 3}} {
 		check(t, os.WriteFile(word, []byte("\ufeff"+step.password+"\r\n"), 0o600))
 		c.pass(step.days * 24 * time.Hour)
-		k.look(t.Context())
+		k.reconcile(t.Context())
 		check(t, k.reload(t.Context()))
 		h, err := In(dir).load()
 		check(t, err)

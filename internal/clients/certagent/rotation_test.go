@@ -16,7 +16,7 @@ func TestAgentFollowsRotation(t *testing.T) {
 		t.Helper()
 		before := read(t, dir, CertFile)
 		k, log := c.keeper(Certificate{Dir: dir})
-		k.look(t.Context())
+		k.reconcile(t.Context())
 		anchors, err := certs.ParseCertificates([]byte(read(t, dir, CAFile)))
 		check(t, err)
 		if got := read(t, dir, CertFile) != before; got != renewed || len(anchors) != trusted {
@@ -25,7 +25,7 @@ func TestAgentFollowsRotation(t *testing.T) {
 	}
 	step := func(to pkitypes.Phase) {
 		t.Helper()
-		_, err := c.own.NamedRotation.Replace(t.Context(), admin(), pkitypes.ReplaceStep{Name: "web", To: to})
+		_, err := c.own.NamedRotation.Rotate(t.Context(), admin(), pkitypes.RotationStep{Name: "web", To: to})
 		check(t, err)
 	}
 	step(pkitypes.Staged)

@@ -50,8 +50,8 @@ func In(dir string) Store {
 	return Store{Cert: filepath.Join(dir, CertFile), Key: filepath.Join(dir, KeyFile), CA: filepath.Join(dir, CAFile), Origin: filepath.Join(dir, OriginFile)}
 }
 
-// held is the certificate chain and key loaded from a Store.
-type held struct {
+// keyPair is the certificate chain and key loaded from a Store.
+type keyPair struct {
 	chain   []*x509.Certificate
 	key     crypto.Signer
 	keyText []byte    // PEM
@@ -60,10 +60,10 @@ type held struct {
 	replaced bool // the issuer was rotated, so peers reject the certificate or soon will
 }
 
-func (h *held) leaf() *x509.Certificate { return h.chain[0] }
+func (h *keyPair) leaf() *x509.Certificate { return h.chain[0] }
 
 // loadPair reads the certificate and key, after completing any update that a crash interrupted.
-func (s Store) loadPair() (*held, error) {
+func (s Store) loadPair() (*keyPair, error) {
 	if err := s.finish(); err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func (s Store) loadPair() (*held, error) {
 }
 
 // load reads a store.
-func (s Store) load() (*held, error) {
+func (s Store) load() (*keyPair, error) {
 	h, err := s.loadPair()
 	if err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (s Store) load() (*held, error) {
 }
 
 // parse reads certificates and their key.
-func parse(text, keyText []byte) (*held, error) {
+func parse(text, keyText []byte) (*keyPair, error) {
 	chain, err := pemfile.Certificates(text, pemfile.Known)
 	if err != nil {
 		return nil, err
@@ -116,7 +116,7 @@ func parse(text, keyText []byte) (*held, error) {
 	if !ok {
 		return nil, errors.New("the key cannot sign")
 	}
-	return &held{chain: chain, key: key, keyText: block.Text()}, nil
+	return &keyPair{chain: chain, key: key, keyText: block.Text()}, nil
 }
 
 // issuedAt estimates when a certificate was issued. NotBefore is backdated by up to an hour, which
@@ -164,11 +164,11 @@ func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintyp
 	}
 	t := NewTracker(env, s.Origin)
 	answer, err := s.renew(ctx, t, h, newKey)
-	if err == nil || final(err) {
+	if err == nil || isRefusal(err) {
 		return answer, err
 	}
 	before, _ := t.Origin()
-	if _, other := t.Look(ctx); other != nil { // there may have been a failover
+	if _, other := t.Poll(ctx); other != nil { // there may have been a failover
 		return nil, err
 	}
 	if now, _ := t.Origin(); sameOrigin(before, now) {
@@ -178,16 +178,16 @@ func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintyp
 }
 
 // request returns the PEM-encoded key and the CSR for a renewal.
-func (s Store) request(env authn.Env, h *held, newKey bool) (keyText, csr []byte, err error) {
+func (s Store) request(env authn.Env, h *keyPair, newKey bool) (keyText, csr []byte, err error) {
 	for _, name := range []string{s.Cert, s.Key, s.Origin} { // check first, to avoid issuing a certificate that cannot be written
-		if err := mustTake(filepath.Dir(name)); err != nil {
+		if err := checkDirWritable(filepath.Dir(name)); err != nil {
 			return nil, nil, err
 		}
 	}
 	src := certs.Source{Now: env.Now(), Rand: env.Rand}
 	key, keyText := h.key, h.keyText
 	if newKey {
-		if key, err = another(src, h.key); err != nil {
+		if key, err = newKeyLike(src, h.key); err != nil {
 			return nil, nil, err
 		}
 		if keyText, err = certs.EncodeKey(key); err != nil {
@@ -198,7 +198,7 @@ func (s Store) request(env authn.Env, h *held, newKey bool) (keyText, csr []byte
 	return keyText, csr, err
 }
 
-func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*admintypes.SignAnswer, error) {
+func (s Store) renew(ctx context.Context, t *Tracker, h *keyPair, newKey bool) (*admintypes.SignAnswer, error) {
 	origin, err := t.Origin()
 	if err != nil {
 		return nil, err
@@ -227,11 +227,11 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*ad
 	if err := s.keepCA([]byte(answer.CA)); err != nil {
 		return nil, err
 	}
-	return answer, s.keep([]byte(answer.Certificate), keyText)
+	return answer, s.install([]byte(answer.Certificate), keyText)
 }
 
-// another generates a new key of the same type as key.
-func another(src certs.Source, key crypto.Signer) (crypto.Signer, error) {
+// newKeyLike generates a new key of the same type as key.
+func newKeyLike(src certs.Source, key crypto.Signer) (crypto.Signer, error) {
 	switch k := key.Public().(type) {
 	case ed25519.PublicKey:
 		_, next, err := ed25519.GenerateKey(src.Rand)
@@ -263,9 +263,9 @@ func (s Store) keepCA(text []byte) error {
 // installed.
 func (s Store) pending() string { return s.Cert + ".renewed" }
 
-// keep installs a certificate and key. If the key changes and a crash occurs between the two
+// install installs a certificate and key. If the key changes and a crash occurs between the two
 // writes, finish completes the update.
-func (s Store) keep(chain, key []byte) error {
+func (s Store) install(chain, key []byte) error {
 	if s.Key == s.Cert {
 		_, err := replace(s.Cert, slices.Concat(chain, key), s.Attributes, 0o600)
 		return err

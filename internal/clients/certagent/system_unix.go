@@ -16,8 +16,9 @@ func ownerOf(info fs.FileInfo) (uid, gid int, ok bool) {
 	return int(s.Uid), int(s.Gid), true
 }
 
-// ownGroup runs a command in its own process group, so that canceling it also kills its children.
-func ownGroup(c *exec.Cmd) {
+// useProcessGroup runs a command in its own process group, so that canceling it also kills its
+// children.
+func useProcessGroup(c *exec.Cmd) {
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
 }

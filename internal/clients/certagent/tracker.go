@@ -63,8 +63,8 @@ func sameOrigin(a, b pkitypes.Origin) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// Look fetches the cluster's trust data and updates the cluster's location.
-func (t *Tracker) Look(ctx context.Context) (pkitypes.Trust, error) {
+// Poll fetches the cluster's trust data and updates the cluster's location.
+func (t *Tracker) Poll(ctx context.Context) (pkitypes.Trust, error) {
 	before, err := t.Origin()
 	if err != nil {
 		return pkitypes.Trust{}, err
@@ -113,7 +113,7 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	digest := (&pkitypes.Trust{Roots: t.stored.Roots, CA: string(bundle)}).Digest()
 	t.mu.Unlock()
 	state, now := h.leaf().SerialNumber.Text(16)+string(digest), t.env.Now()
-	if state == t.reported && now.Sub(t.reportedAt).Abs() < pkitypes.CheckInEvery {
+	if state == t.reported && now.Sub(t.reportedAt).Abs() < pkitypes.CheckInInterval {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, trackEvery)
@@ -123,8 +123,8 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	switch err := adminclient.NewRenewer(t.env, origin).CheckIn(ctx, h.leaf(), h.key, digest); {
 	case err == nil && changed:
 		log.Info("reported this host's trusted CAs to the cluster")
-	case err != nil && !final(err) && !errors.Is(err, admintypes.ErrNoRoute):
-		t.reportedAt = now.Add(reloadRest - pkitypes.CheckInEvery) // retry soon
+	case err != nil && !isRefusal(err) && !errors.Is(err, admintypes.ErrNoRoute):
+		t.reportedAt = now.Add(reloadRetryDelay - pkitypes.CheckInInterval) // retry soon
 		log.Debug("failed to report this host's trusted CAs to the cluster", "error", err)
 	}
 }
@@ -135,7 +135,7 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 func (t *Tracker) Run(ctx context.Context, log *slog.Logger) {
 	warned := false
 	for again := true; again; again = wait.For(ctx, trackEvery) {
-		if _, err := t.Look(ctx); err != nil {
+		if _, err := t.Poll(ctx); err != nil {
 			log.Debug("cannot locate the cluster", "file", t.file, "error", err)
 		} else if own := In(filepath.Dir(t.file)); own.Origin == t.file {
 			t.CheckIn(ctx, own, log)

@@ -158,7 +158,7 @@ func FuzzAnswers(f *testing.F) {
 			_, _ = (&Watch{kind: kind}).view(body)
 		}
 		entries, _ := Decode[[]Pair](body)
-		if held, _, _ := (semaphore{&Lock{o: LockOptions{Limit: 2}, session: "s"}}).held(entries); held && len(entries) == 0 {
+		if held, _, _ := (semaphore{&Lock{o: LockOptions{Limit: 2}, session: "s"}}).state(entries); held && len(entries) == 0 {
 			t.Error("a semaphore without entries is held")
 		}
 	})

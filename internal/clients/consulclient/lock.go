@@ -25,7 +25,7 @@ const (
 // available.
 var ErrNotAcquired = errors.New("the lock was not acquired")
 
-var errTaken = errors.New("the session no longer holds the lock")
+var errLockLost = errors.New("the session no longer holds the lock")
 
 // LockOptions describes a lock.
 type LockOptions struct {
@@ -42,13 +42,13 @@ func (o LockOptions) Key() string { return path.Join(strings.Trim(o.Prefix, "/")
 // protocol abstracts the differences between a mutex and a semaphore. Its methods operate on the
 // lock's KV entries, which the caller has read.
 type protocol interface {
-	// held reports whether this session holds the lock and whether a slot is free. It returns an
+	// state reports whether this session holds the lock and whether a slot is free. It returns an
 	// error if the entries belong to a different kind of lock.
-	held(entries []Pair) (held, free bool, err error)
-	// take makes one attempt to acquire the lock.
-	take(ctx context.Context, entries []Pair) (bool, error)
-	// give releases this session's slot, if it holds one.
-	give(ctx context.Context) error
+	state(entries []Pair) (held, free bool, err error)
+	// tryAcquire makes one attempt to acquire the lock.
+	tryAcquire(ctx context.Context, entries []Pair) (bool, error)
+	// giveUp releases this session's slot, if it holds one.
+	giveUp(ctx context.Context) error
 	// unused reports whether the lock has no holder.
 	unused(entries []Pair) bool
 }
@@ -104,9 +104,9 @@ func (l *Lock) await(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		held, free, err := l.kind.held(entries)
+		held, free, err := l.kind.state(entries)
 		if err == nil && !held && free {
-			held, err = l.kind.take(ctx, entries)
+			held, err = l.kind.tryAcquire(ctx, entries)
 		}
 		if err != nil || held {
 			return err
@@ -137,8 +137,8 @@ func (l *Lock) monitor(ctx context.Context) error {
 			index = 0
 			continue
 		}
-		if held, _, _ := l.kind.held(entries); !held {
-			return errTaken
+		if held, _, _ := l.kind.state(entries); !held {
+			return errLockLost
 		}
 		index, failures = next, 0
 	}
@@ -183,7 +183,7 @@ func (l *Lock) Release(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	l.lose(nil)
 	l.owned.Wait()
-	err := l.kind.give(ctx) // release first: destroying a session that holds a lock triggers the lock-delay
+	err := l.kind.giveUp(ctx) // release first: destroying a session that holds a lock triggers the lock-delay
 	_, ended := write[bool](ctx, l.agent, http.MethodPut, "/v1/session/destroy/"+url.PathEscape(l.session), nil, nil)
 	if err != nil {
 		return err
@@ -207,7 +207,7 @@ func (l *Lock) Remove(ctx context.Context) (bool, error) {
 // mutex is a lock with one holder: the session that has acquired the main entry.
 type mutex struct{ *Lock }
 
-func (m mutex) held(entries []Pair) (held, free bool, err error) {
+func (m mutex) state(entries []Pair) (held, free bool, err error) {
 	main := m.main(entries)
 	if main.ModifyIndex != 0 && main.Flags != mutexFlags && main.Session != m.session {
 		//lint:ignore ST1005 Consul's text
@@ -216,16 +216,16 @@ func (m mutex) held(entries []Pair) (held, free bool, err error) {
 	return main.Session == m.session, main.Session == "", nil
 }
 
-func (m mutex) take(ctx context.Context, _ []Pair) (bool, error) {
+func (m mutex) tryAcquire(ctx context.Context, _ []Pair) (bool, error) {
 	return m.put(ctx, m.o.Key(), mutexFlags, "acquire", m.session, nil)
 }
 
-func (m mutex) give(ctx context.Context) error {
+func (m mutex) giveUp(ctx context.Context) error {
 	_, err := m.put(ctx, m.o.Key(), mutexFlags, "release", m.session, nil)
 	return err
 }
 
 func (m mutex) unused(entries []Pair) bool {
-	_, free, _ := m.held(entries)
+	_, free, _ := m.state(entries)
 	return free
 }

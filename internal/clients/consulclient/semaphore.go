@@ -59,12 +59,12 @@ func (s semaphore) store(ctx context.Context, entries []Pair, h holders) (bool, 
 	return s.put(ctx, s.o.Key(), semaphoreFlags, "cas", strconv.FormatUint(s.main(entries).ModifyIndex, 10), value)
 }
 
-func (s semaphore) held(entries []Pair) (held, free bool, err error) {
+func (s semaphore) state(entries []Pair) (held, free bool, err error) {
 	h, err := s.holders(entries)
 	return err == nil && h.Holders[s.session], err == nil && len(h.Holders) < h.Limit, err
 }
 
-func (s semaphore) take(ctx context.Context, entries []Pair) (bool, error) {
+func (s semaphore) tryAcquire(ctx context.Context, entries []Pair) (bool, error) {
 	if ok, err := s.put(ctx, s.contender(), semaphoreFlags, "acquire", s.session, nil); !ok {
 		return false, err
 	}
@@ -83,7 +83,7 @@ func (s semaphore) take(ctx context.Context, entries []Pair) (bool, error) {
 	}
 }
 
-func (s semaphore) give(ctx context.Context) error {
+func (s semaphore) giveUp(ctx context.Context) error {
 	for done := false; !done; {
 		entries, _, err := s.entries(ctx, 0, 0)
 		if err != nil {

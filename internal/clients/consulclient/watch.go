@@ -17,7 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
-const longestPause = 30 * time.Second
+const maxBackoff = 30 * time.Second
 
 // Watch monitors one view of an agent's data. It is not safe for concurrent use.
 type Watch struct {
@@ -53,19 +53,19 @@ func NewWatch(kind string, params url.Values) (*Watch, error) {
 	case "event":
 		optional, w.path = []string{"name"}, "/v1/event/list"
 	default:
-		return nil, consulText("Unsupported watch type: " + kind)
+		return nil, consulError("Unsupported watch type: " + kind)
 	}
 	invalid := slices.DeleteFunc(slices.Sorted(maps.Keys(params)), func(name string) bool { return name == required || slices.Contains(optional, name) })
 	passing, err := strconv.ParseBool(cmp.Or(params.Get("passingonly"), "false"))
 	switch {
 	case err != nil:
-		return nil, consulText("Failed to parse passingonly flag: expected true or false")
+		return nil, consulError("Failed to parse passingonly flag: expected true or false")
 	case required != "" && !params.Has(required):
-		return nil, consulText("Must specify a single " + required + " to watch")
+		return nil, consulError("Must specify a single " + required + " to watch")
 	case len(invalid) > 0:
-		return nil, consulText(fmt.Sprintf("Invalid parameters: %v", invalid))
+		return nil, consulError(fmt.Sprintf("Invalid parameters: %v", invalid))
 	case params.Has("service") && params.Has("state"):
-		return nil, consulText("Cannot specify service and state")
+		return nil, consulError("Cannot specify service and state")
 	case passing:
 		w.query.Set("passing", "1")
 	}
@@ -77,16 +77,16 @@ func NewWatch(kind string, params url.Values) (*Watch, error) {
 	return w, nil
 }
 
-// consulText is an error whose message matches Consul's.
-type consulText string
+// consulError is an error whose message matches Consul's.
+type consulError string
 
-func (t consulText) Error() string { return string(t) }
+func (t consulError) Error() string { return string(t) }
 
 // Next returns the view as compact JSON, along with its index. The first call returns immediately,
 // and later calls block until the view changes. On a temporary error, Next calls retrying and tries
 // again.
 func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, after time.Duration)) (view []byte, index uint64, err error) {
-	backoff := wait.Backoff{First: retryPause, Limit: longestPause}
+	backoff := wait.Backoff{First: retryPause, Limit: maxBackoff}
 	for failures := 0; ; {
 		a, err := get(ctx, agent, w.path, w.query, w.index, longWait)
 		if status, ok := errors.AsType[*StatusError](err); ok && status.Code < http.StatusInternalServerError && status.Code != http.StatusTooManyRequests {

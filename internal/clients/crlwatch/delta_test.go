@@ -43,7 +43,7 @@ func TestFollowDeltas(t *testing.T) {
 		}
 		first := d.delta(6, 5, 2)
 		serve(d.list(4), first) // too old for it
-		wants(t, f, d.leaf(1), ErrSilent)
+		wants(t, f, d.leaf(1), ErrClusterUnreachable)
 		serve(d.list(5, 1), first)
 		wants(t, f, d.leaf(1), ErrRevoked)
 		wants(t, f, d.leaf(2), ErrRevoked)
@@ -61,7 +61,7 @@ func TestFollowDeltas(t *testing.T) {
 		for _, wrong := range [][2][]byte{{full, first}, {full, full}, {full, newIssuing(t, "docker").delta(8, 5)}, {full, d.delta(9, 8)}, {d.delta(9, 8), d.delta(9, 8)}} {
 			serve(wrong[0], wrong[1])
 			wants(t, f, d.leaf(3), ErrRevoked)
-			wants(t, f, d.leaf(4), ErrSilent)
+			wants(t, f, d.leaf(4), ErrClusterUnreachable)
 		}
 		serve(d.list(8, 1, 2, 3, 4), d.delta(10, 8))
 		wants(t, f, d.leaf(4), ErrRevoked)

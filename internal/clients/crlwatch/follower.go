@@ -22,10 +22,11 @@ import (
 // Errors returned for a rejected certificate.
 var (
 	ErrRevoked = fault.New(fault.Denied, "the certificate is revoked")
-	// ErrForeign is returned for a certificate from an issuer whose CRLs are not tracked.
-	ErrForeign = fault.New(fault.Denied, "the certificate is from a CA whose revocations this host does not track")
-	// ErrSilent is returned while the cluster has been unreachable for longer than the limit.
-	ErrSilent = fault.New(fault.Unavailable, "the Holdfast cluster is not responding, so the revocation status of the certificate is unknown")
+	// ErrUnknownIssuer is returned for a certificate from an issuer whose CRLs are not tracked.
+	ErrUnknownIssuer = fault.New(fault.Denied, "the certificate is from a CA whose revocations this host does not track")
+	// ErrClusterUnreachable is returned while the cluster has been unreachable for longer than the
+	// limit.
+	ErrClusterUnreachable = fault.New(fault.Unavailable, "the Holdfast cluster is not responding, so the revocation status of the certificate is unknown")
 )
 
 const (
@@ -34,13 +35,13 @@ const (
 
 	pollEvery  = 400 * time.Millisecond // CRL polling interval; most responses are "not modified"
 	trustEvery = time.Minute            // refresh interval for a CA's names and certificates
-	pauseAfter = time.Second            // retry delay after a failure
+	retryDelay = time.Second            // retry delay after a failure
 )
 
 // Source fetches the CRLs of one CA. It is implemented by *adminclient.Lister.
 type Source interface {
 	Trust(ctx context.Context) (pkitypes.Trust, error)
-	List(ctx context.Context, name string, known adminclient.ListVersion) (der []byte, now adminclient.ListVersion, err error)
+	List(ctx context.Context, name string, known adminclient.CRLVersion) (der []byte, now adminclient.CRLVersion, err error)
 	Close()
 }
 
@@ -68,11 +69,11 @@ type Follower struct {
 
 // issuer holds the revocation state of one issuing certificate.
 type issuer struct {
-	*list           // full CRL
-	delta *list     // nil if no delta CRL has been read
-	later serials   // serial numbers that appear only in delta CRLs
-	from  int       // index into Origins
-	heard time.Time // when a member last confirmed that the CRLs are current
+	*list                 // full CRL
+	delta       *list     // nil if no delta CRL has been read
+	deltaOnly   serials   // serial numbers that appear only in delta CRLs
+	from        int       // index into Origins
+	confirmedAt time.Time // when a member last confirmed that the CRLs are current
 }
 
 // New returns a Follower. Call Run to start it.
@@ -110,25 +111,26 @@ func (f *Follower) Check(c policy.Certificate) error {
 	i := f.issuers[c.Issuer]
 	if i == nil {
 		if slices.ContainsFunc(f.reasons, func(why error) bool { return why != nil }) { // the issuer may belong to a CA that has not been reached yet
-			return silent(now.Sub(f.started))
+			return unreachableError(now.Sub(f.started))
 		}
-		return ErrForeign
+		return ErrUnknownIssuer
 	}
-	if i.serials.has(c.Serial) || i.later.has(c.Serial) {
+	if i.serials.has(c.Serial) || i.deltaOnly.has(c.Serial) {
 		return ErrRevoked
 	}
-	if i.heard.IsZero() {
-		return silent(now.Sub(f.started))
+	if i.confirmedAt.IsZero() {
+		return unreachableError(now.Sub(f.started))
 	}
-	if since := now.Sub(i.heard); since > f.o.Limit {
-		return silent(since)
+	if since := now.Sub(i.confirmedAt); since > f.o.Limit {
+		return unreachableError(since)
 	}
 	return nil
 }
 
-// silent returns ErrClusterUnreachable. Clients see this error, so the cause is only logged.
-func silent(since time.Duration) error {
-	return ErrSilent.WithHint("no response for %s", since.Round(time.Second))
+// unreachableError returns ErrClusterUnreachable. Clients see this error, so the cause is only
+// logged.
+func unreachableError(since time.Duration) error {
+	return ErrClusterUnreachable.WithHint("no response for %s", since.Round(time.Second))
 }
 
 // CheckLeaf is like Check, but identifies the issuer by verifying the certificate's signature.
@@ -149,30 +151,30 @@ func (f *Follower) CheckLeaf(cert *x509.Certificate) error {
 	return f.Check(policy.Certificate{}) // unknown issuer
 }
 
-// link holds the polling state for one CA.
-type link struct {
+// caState holds the polling state for one CA.
+type caState struct {
 	at     int // index into Origins
 	origin pkitypes.Origin
 	source Source
-	lists  map[string]known // by name
+	lists  map[string]crlVersion // by name
 }
 
-// known identifies the CRL that was last served under a name.
-type known struct {
-	version adminclient.ListVersion
+// crlVersion identifies the CRL that was last served under a name.
+type crlVersion struct {
+	version adminclient.CRLVersion
 	signer  string // certs.KeyDigest of the signer
-	delta   adminclient.ListVersion
+	delta   adminclient.CRLVersion
 	base    string // base of the last delta CRL
 }
 
 // follow polls the CRLs of one CA.
 func (f *Follower) follow(ctx context.Context, at int, looked func()) {
-	l := &link{at: at, lists: map[string]known{}}
+	l := &caState{at: at, lists: map[string]crlVersion{}}
 	for ctx.Err() == nil {
 		if err := f.session(ctx, l, looked); err != nil {
 			f.report(ctx, at, err)
 			looked()
-			wait.For(ctx, pauseAfter)
+			wait.For(ctx, retryDelay)
 		}
 	}
 	looked()
@@ -199,7 +201,7 @@ func (f *Follower) report(ctx context.Context, at int, err error) {
 }
 
 // session polls a CA until trustEvery has elapsed or an error occurs.
-func (f *Follower) session(ctx context.Context, l *link, looked func()) error {
+func (f *Follower) session(ctx context.Context, l *caState, looked func()) error {
 	origin, err := f.o.Origins[l.at]()
 	if err != nil {
 		return err
@@ -215,7 +217,7 @@ func (f *Follower) session(ctx context.Context, l *link, looked func()) error {
 		return err
 	}
 	if len(trust.Lists) == 0 {
-		return errEarlier
+		return errOldRelease
 	}
 	certificates, err := certs.ParseCertificates([]byte(trust.CA))
 	if err != nil {
@@ -245,7 +247,7 @@ func (f *Follower) session(ctx context.Context, l *link, looked func()) error {
 
 // update fetches any changes to the named CRL. If delta CRLs are enabled, it fetches the full CRL
 // only when their base changes.
-func (f *Follower) update(ctx context.Context, l *link, name string, deltas bool, certificates []*x509.Certificate) error {
+func (f *Follower) update(ctx context.Context, l *caState, name string, deltas bool, certificates []*x509.Certificate) error {
 	now := l.lists[name]
 	defer func() { l.lists[name] = now }()
 	if !deltas {
@@ -260,14 +262,14 @@ func (f *Follower) update(ctx context.Context, l *link, name string, deltas bool
 		return err
 	}
 	if der != nil {
-		delta, err := parseList(der, certificates)
+		delta, err := parseCRL(der, certificates)
 		if err != nil {
 			return err
 		}
 		if delta.base == nil {
 			return errKind
 		}
-		complete, err := f.add(delta) // apply immediately, because fetching the full CRL may take seconds
+		complete, err := f.applyDelta(delta) // apply immediately, because fetching the full CRL may take seconds
 		if err != nil {
 			return err
 		}
@@ -277,7 +279,7 @@ func (f *Follower) update(ctx context.Context, l *link, name string, deltas bool
 			if err := f.updateFull(ctx, l, name, &now, certificates); err != nil {
 				return err
 			}
-			if complete, err = f.add(delta); !complete || now.signer != certs.KeyDigest(delta.cert) {
+			if complete, err = f.applyDelta(delta); !complete || now.signer != certs.KeyDigest(delta.cert) {
 				return cmp.Or(err, error(errBase))
 			}
 		}
@@ -288,29 +290,29 @@ func (f *Follower) update(ctx context.Context, l *link, name string, deltas bool
 }
 
 // updateFull fetches the named full CRL if it has changed.
-func (f *Follower) updateFull(ctx context.Context, l *link, name string, now *known, certs []*x509.Certificate) error {
+func (f *Follower) updateFull(ctx context.Context, l *caState, name string, now *crlVersion, certs []*x509.Certificate) error {
 	der, version, err := l.source.List(ctx, name, now.version)
 	if err != nil || der == nil {
 		return err
 	}
-	signer, err := f.take(l.at, der, certs)
+	signer, err := f.applyFull(l.at, der, certs)
 	if err == nil {
-		*now = known{version: version, signer: signer}
+		*now = crlVersion{version: version, signer: signer}
 	}
 	return err
 }
 
 var (
-	errEarlier = fault.New(fault.Unsupported, "the member runs an older release that does not advertise its CRLs").WithHint("upgrade the cluster first")
-	errSigner  = fault.New(fault.Unavailable, "the CRL is not signed by a named CA")
-	errOlder   = fault.New(fault.Unavailable, "the member served an older CRL than the one already loaded")
-	errKind    = fault.New(fault.Unavailable, "received a delta CRL instead of a full CRL, or vice versa")
-	errBase    = fault.New(fault.Unavailable, "the delta CRL does not match the full CRL")
+	errOldRelease = fault.New(fault.Unsupported, "the member runs an older release that does not advertise its CRLs").WithHint("upgrade the cluster first")
+	errSigner     = fault.New(fault.Unavailable, "the CRL is not signed by a named CA")
+	errOlder      = fault.New(fault.Unavailable, "the member served an older CRL than the one already loaded")
+	errKind       = fault.New(fault.Unavailable, "received a delta CRL instead of a full CRL, or vice versa")
+	errBase       = fault.New(fault.Unavailable, "the delta CRL does not match the full CRL")
 )
 
-// take applies a full CRL and returns the key digest of its issuer.
-func (f *Follower) take(at int, der []byte, certificates []*x509.Certificate) (string, error) {
-	full, err := parseList(der, certificates)
+// applyFull applies a full CRL and returns the key digest of its issuer.
+func (f *Follower) applyFull(at int, der []byte, certificates []*x509.Certificate) (string, error) {
+	full, err := parseCRL(der, certificates)
 	if err != nil {
 		return "", err
 	}
@@ -321,7 +323,7 @@ func (f *Follower) take(at int, der []byte, certificates []*x509.Certificate) (s
 	f.mu.Lock()
 	i := f.issuers[digest]
 	if i == nil { // certificates are rejected until confirm is called
-		i = &issuer{later: serials{}}
+		i = &issuer{deltaOnly: serials{}}
 		f.issuers[digest] = i
 	}
 	before := i.list
@@ -330,9 +332,9 @@ func (f *Follower) take(at int, der []byte, certificates []*x509.Certificate) (s
 		return "", errOlder
 	}
 	i.list, i.from = full, at
-	for s := range i.later {
+	for s := range i.deltaOnly {
 		if _, listed := full.serials[s]; listed {
-			delete(i.later, s)
+			delete(i.deltaOnly, s)
 		}
 	}
 	f.mu.Unlock()
@@ -342,9 +344,9 @@ func (f *Follower) take(at int, der []byte, certificates []*x509.Certificate) (s
 	return digest, nil
 }
 
-// add applies the revocations in a delta CRL, and reports whether the loaded full CRL is a valid
-// base for it.
-func (f *Follower) add(delta *list) (complete bool, err error) {
+// applyDelta applies the revocations in a delta CRL, and reports whether the loaded full CRL is a
+// valid base for it.
+func (f *Follower) applyDelta(delta *list) (complete bool, err error) {
 	f.mu.Lock()
 	i := f.issuers[certs.KeyDigest(delta.cert)]
 	changed := false
@@ -353,13 +355,13 @@ func (f *Follower) add(delta *list) (complete bool, err error) {
 	case i.delta != nil && delta.olderThan(i.delta):
 		err = errOlder
 	default:
-		before := len(i.later)
+		before := len(i.deltaOnly)
 		for s := range delta.serials {
 			if _, listed := i.serials[s]; !listed {
-				i.later[s] = struct{}{}
+				i.deltaOnly[s] = struct{}{}
 			}
 		}
-		i.delta, changed, complete = delta, len(i.later) > before, delta.base.Cmp(i.number) <= 0
+		i.delta, changed, complete = delta, len(i.deltaOnly) > before, delta.base.Cmp(i.number) <= 0
 	}
 	f.mu.Unlock()
 	if changed && f.o.Changed != nil {
@@ -373,7 +375,7 @@ func (f *Follower) confirm(digest string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if i := f.issuers[digest]; i != nil {
-		i.heard = f.o.Now()
+		i.confirmedAt = f.o.Now()
 	}
 }
 

@@ -95,14 +95,14 @@ func (m *members) Trust(context.Context) (pkitypes.Trust, error) {
 	return m.trust, m.down
 }
 
-func (m *members) List(_ context.Context, name string, known adminclient.ListVersion) ([]byte, adminclient.ListVersion, error) {
+func (m *members) List(_ context.Context, name string, known adminclient.CRLVersion) ([]byte, adminclient.CRLVersion, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	list, ok := m.lists[name]
 	if m.down != nil || !ok {
 		return nil, known, errors.Join(m.down, errNone)
 	}
-	now := adminclient.ListVersion{Number: string(list)}
+	now := adminclient.CRLVersion{Number: string(list)}
 	if now == known {
 		return nil, known, nil
 	}
@@ -148,12 +148,12 @@ func TestFollow(t *testing.T) {
 		docker, other := newIssuing(t, "docker"), newIssuing(t, "docker") // of the same name
 		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(docker.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
 		f, changes := follow(t, m)
-		wants(t, f, docker.leaf(8), ErrSilent) // nothing is known yet
+		wants(t, f, docker.leaf(8), ErrClusterUnreachable) // nothing is known yet
 		run(t, f)
 		wait.For(t.Context(), time.Second)
 		wants(t, f, docker.leaf(8), nil)
 		wants(t, f, docker.leaf(7), ErrRevoked)
-		wants(t, f, other.leaf(8), ErrForeign)
+		wants(t, f, other.leaf(8), ErrUnknownIssuer)
 		if err := f.Check(policy.Certificate{Issuer: certs.KeyDigest(docker.cert), Serial: "7"}); !errors.Is(err, ErrRevoked) {
 			t.Error(err)
 		}
@@ -176,7 +176,7 @@ func TestFollow(t *testing.T) {
 		wait.For(t.Context(), Limit-time.Second)
 		wants(t, f, docker.leaf(9), nil)
 		wait.For(t.Context(), 2*time.Second)
-		wants(t, f, docker.leaf(9), ErrSilent)
+		wants(t, f, docker.leaf(9), ErrClusterUnreachable)
 		wants(t, f, docker.leaf(7), ErrRevoked)
 		m.set(func() { m.down = nil })
 		wait.For(t.Context(), 2*time.Second)
@@ -201,7 +201,7 @@ func TestLists(t *testing.T) {
 			if err := f.CheckLeaf(docker.leaf(7)); !errors.Is(err, ErrRevoked) {
 				t.Errorf("%s: %v", what, err)
 			}
-			if err := f.CheckLeaf(docker.leaf(8)); !errors.Is(err, ErrSilent) {
+			if err := f.CheckLeaf(docker.leaf(8)); !errors.Is(err, ErrClusterUnreachable) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
@@ -238,7 +238,7 @@ func TestReplaced(t *testing.T) {
 			delete(m.lists, "docker.0")
 		})
 		wait.For(t.Context(), 5*time.Second)
-		wants(t, f, former.leaf(9), ErrForeign)
+		wants(t, f, former.leaf(9), ErrUnknownIssuer)
 		wants(t, f, next.leaf(9), nil)
 	})
 }
@@ -253,7 +253,7 @@ func FuzzList(f *testing.F) {
 	f.Fuzz(func(t *testing.T, der []byte) {
 		fuzztest.Bounded(t, len(der), func() {
 			follower, _ := follow(t, &members{})
-			_, err := follower.take(0, der, []*x509.Certificate{docker.cert})
+			_, err := follower.applyFull(0, der, []*x509.Certificate{docker.cert})
 			if (err == nil) != bytes.Equal(der, good) && !bytes.Contains(der, good[:len(good)/2]) { // a signature has more than one encoding
 				t.Errorf("%x: %v", der, err)
 			}

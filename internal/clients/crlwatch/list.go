@@ -31,23 +31,23 @@ func (s serials) has(serial string) bool {
 
 // list is a CRL whose signature has been verified.
 type list struct {
-	cert    *x509.Certificate // issuer certificate
-	number  *big.Int
-	base    *big.Int // for a delta CRL, the number of the oldest full CRL that it applies to
-	made    time.Time
-	serials serials
+	cert       *x509.Certificate // issuer certificate
+	number     *big.Int
+	base       *big.Int // for a delta CRL, the number of the oldest full CRL that it applies to
+	thisUpdate time.Time
+	serials    serials
 }
 
 // olderThan reports whether l is older than other by both number and date. After a restore from
 // backup, a newer CRL may have a lower number, but it has a later date.
 func (l *list) olderThan(other *list) bool {
-	number, date := l.number.Cmp(other.number), l.made.Compare(other.made)
+	number, date := l.number.Cmp(other.number), l.thisUpdate.Compare(other.thisUpdate)
 	return number <= 0 && date <= 0 && (number < 0 || date < 0)
 }
 
-// parseList parses a CRL and verifies that one of certs signed it.
-func parseList(der []byte, certs []*x509.Certificate) (*list, error) {
-	head, lines, err := splitList(der)
+// parseCRL parses a CRL and verifies that one of certs signed it.
+func parseCRL(der []byte, certs []*x509.Certificate) (*list, error) {
+	head, lines, err := splitCRL(der)
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +55,7 @@ func parseList(der []byte, certs []*x509.Certificate) (*list, error) {
 	if k < 0 {
 		return nil, errSigner.WithHint("the cluster's built-in CAs are not supported; use a CA created with `holdfast ca init`")
 	}
-	l := &list{cert: certs[k], number: head.Number, made: head.ThisUpdate, serials: serials{}}
+	l := &list{cert: certs[k], number: head.Number, thisUpdate: head.ThisUpdate, serials: serials{}}
 	for _, e := range head.Extensions {
 		if value := cryptobyte.String(e.Value); e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 27}) {
 			if l.base = new(big.Int); !value.ReadASN1Integer(l.base) {
@@ -76,9 +76,9 @@ func parseList(der []byte, certs []*x509.Certificate) (*list, error) {
 	return l, nil
 }
 
-// splitList separates the entries from a CRL and parses only the remainder with crypto/x509, which
+// splitCRL separates the entries from a CRL and parses only the remainder with crypto/x509, which
 // would allocate hundreds of bytes per entry.
-func splitList(der cryptobyte.String) (head *x509.RevocationList, lines cryptobyte.String, err error) {
+func splitCRL(der cryptobyte.String) (head *x509.RevocationList, lines cryptobyte.String, err error) {
 	var outer, signed, body cryptobyte.String
 	if !der.ReadASN1(&outer, tags.SEQUENCE) || !outer.ReadASN1Element(&signed, tags.SEQUENCE) {
 		return nil, nil, errMalformed

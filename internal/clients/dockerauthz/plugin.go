@@ -44,16 +44,16 @@ type request struct {
 	RequestPeerCertificates [][]byte // PEM, leaf first
 }
 
-type answer struct {
+type response struct {
 	Allow bool
 	Msg   string `json:",omitempty"`
 }
 
 const (
 	mediaType = "application/vnd.docker.plugins.v1.2+json"
-	// maxQuestion limits the size of an authorization request. dockerd includes base64-encoded
+	// maxRequestSize limits the size of an authorization request. dockerd includes base64-encoded
 	// request bodies of up to 1 MiB.
-	maxQuestion = 8 << 20
+	maxRequestSize = 8 << 20
 )
 
 // Handler serves dockerd's protocol for authorization plugins.
@@ -64,16 +64,16 @@ func (p *Plugin) Handler() http.Handler {
 	})
 	mux.HandleFunc("POST /AuthZPlugin.AuthZReq", func(w http.ResponseWriter, r *http.Request) {
 		var q request
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxQuestion)).Decode(&q); err != nil {
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestSize)).Decode(&q); err != nil {
 			p.o.Log.Error("the authorization request from dockerd cannot be read", "error", err)
-			reply(w, answer{Msg: "the authorization request from dockerd cannot be read: " + err.Error()})
+			reply(w, response{Msg: "the authorization request from dockerd cannot be read: " + err.Error()})
 			return
 		}
 		reply(w, p.decide(q))
 	})
 	mux.HandleFunc("POST /AuthZPlugin.AuthZRes", func(w http.ResponseWriter, r *http.Request) { // the request has already been authorized
 		io.Copy(io.Discard, r.Body) //nolint:errcheck // dockerd waits for its question to be read
-		reply(w, answer{Allow: true})
+		reply(w, response{Allow: true})
 	})
 	return mux
 }
@@ -85,15 +85,15 @@ func reply(w http.ResponseWriter, v any) {
 
 // decide authorizes one request. It logs the decision, except for allowed read-only requests from
 // authenticated users.
-func (p *Plugin) decide(q request) answer {
-	log := p.o.Log.With("method", q.RequestMethod, "uri", cut(q.RequestURI))
-	at, _ := routed(q.RequestURI)
+func (p *Plugin) decide(q request) response {
+	log := p.o.Log.With("method", q.RequestMethod, "uri", redactURI(q.RequestURI))
+	at, _ := routedPath(q.RequestURI)
 	ping := at == "/_ping" // the Docker client sends several pings before each command
 	if len(q.RequestPeerCertificates) == 0 && q.User == "" && q.UserAuthNMethod == "" {
 		if !ping {
 			log.Info("allowed", "from", "local socket")
 		}
-		return answer{Allow: true}
+		return response{Allow: true}
 	}
 	leaf, err := leafOf(q)
 	if err == nil {
@@ -106,7 +106,7 @@ func (p *Plugin) decide(q request) answer {
 	}
 	log = log.With("user", who)
 	if err == nil && !p.rules.Load().Allow(who, q.RequestMethod, q.RequestURI) {
-		err = fmt.Errorf("this engine's rules do not allow %s to make this request (%s %s)", cmp.Or(who, "a client without a common name"), q.RequestMethod, cut(q.RequestURI))
+		err = fmt.Errorf("this engine's rules do not allow %s to make this request (%s %s)", cmp.Or(who, "a client without a common name"), q.RequestMethod, redactURI(q.RequestURI))
 	}
 	if err != nil {
 		text := err.Error()
@@ -116,17 +116,17 @@ func (p *Plugin) decide(q request) answer {
 		if !ping {
 			log.Warn("refused", "error", text)
 		}
-		return answer{Msg: text}
+		return response{Msg: text}
 	}
 	if q.RequestMethod != http.MethodGet && q.RequestMethod != http.MethodHead {
 		log.Info("allowed")
 	}
-	return answer{Allow: true}
+	return response{Allow: true}
 }
 
-// cut truncates a client-supplied URI and removes its query string, which may contain secrets such
-// as build arguments.
-func cut(uri string) string {
+// redactURI truncates a client-supplied URI and removes its query string, which may contain secrets
+// such as build arguments.
+func redactURI(uri string) string {
 	uri, _, _ = strings.Cut(uri, "?")
 	const most = 200
 	if len(uri) > most {

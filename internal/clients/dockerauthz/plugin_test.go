@@ -157,7 +157,7 @@ func TestDecide(t *testing.T) {
 			}
 			w := httptest.NewRecorder()
 			newPlugin(t, &log).Handler().ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/AuthZPlugin.AuthZReq", bytes.NewReader(body)))
-			var a answer
+			var a response
 			if err := json.Unmarshal(w.Body.Bytes(), &a); err != nil || w.Code != http.StatusOK {
 				t.Fatalf("%d %s: %v", w.Code, w.Body, err)
 			}
@@ -202,7 +202,7 @@ func FuzzQuestion(f *testing.F) {
 		fuzztest.Bounded(t, len(body), func() {
 			w := httptest.NewRecorder()
 			h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/AuthZPlugin.AuthZReq", bytes.NewReader(body)))
-			var a answer
+			var a response
 			if err := json.Unmarshal(w.Body.Bytes(), &a); err != nil || a.Allow == (a.Msg != "") {
 				t.Fatalf("%s: %s (%v)", body, w.Body, err)
 			}
@@ -228,7 +228,7 @@ func FuzzRules(f *testing.F) {
 			if !named {
 				rule = r.Others
 			}
-			if at, ok := routed(uri); r.Allow(user, method, uri) && !rule.all && (!ok || strings.Contains(at, "//") || strings.Contains(at+"/", "/../")) {
+			if at, ok := routedPath(uri); r.Allow(user, method, uri) && !rule.all && (!ok || strings.Contains(at, "//") || strings.Contains(at+"/", "/../")) {
 				t.Errorf("%q is allowed", uri)
 			}
 		})

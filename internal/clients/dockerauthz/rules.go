@@ -137,7 +137,7 @@ func (r *Rules) Allow(user, method, uri string) bool {
 	if rule.all {
 		return true
 	}
-	at, ok := routed(uri)
+	at, ok := routedPath(uri)
 	if !ok || len(rule.calls) == 0 {
 		return false
 	}
@@ -148,9 +148,9 @@ func (r *Rules) Allow(user, method, uri string) bool {
 	return slices.ContainsFunc(rule.calls, func(c call) bool { return (c.method == "" || c.method == method) && match(c.path, parts) })
 }
 
-// routed returns the request path as dockerd's router sees it, without the API version. It returns
-// false for paths that the router would rewrite.
-func routed(uri string) (string, bool) {
+// routedPath returns the request path as dockerd's router sees it, without the API version. It
+// returns false for paths that the router would rewrite.
+func routedPath(uri string) (string, bool) {
 	u, err := url.ParseRequestURI(uri)
 	if err != nil || !strings.HasPrefix(u.Path, "/") || path.Clean(u.Path) != u.Path {
 		return "", false

@@ -14,22 +14,22 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// use is the purpose of a certificate.
-type use uint8
+// certUsage is the purpose of a certificate.
+type certUsage uint8
 
 const (
-	forServer use = iota // clients verify its names
+	forServer certUsage = iota // clients verify its names
 	forClient
-	forTrust  // CA bundle
-	forItself // passed on the command line; the purpose is inferred from the certificate
+	forTrust    // CA bundle
+	forInferred // passed on the command line; the purpose is inferred from the certificate
 )
 
 func isDER(data []byte) bool { return len(data) > 4 && data[0] == 0x30 && data[1] >= 0x80 }
 
 func isPEM(data []byte) bool { return bytes.Contains(data, []byte("-----BEGIN ")) || isDER(data) }
 
-// pair checks the certificate and key that a process uses.
-func (x *exam) pair(p *process, cert, key word, u use) {
+// checkKeyPair checks the certificate and key that a process uses.
+func (x *audit) checkKeyPair(p *process, cert, key word, u certUsage) {
 	if name, ok := x.locate(p, cert); ok {
 		if data, ok := x.open(name); ok && !unresolved(string(data[:min(len(data), 16)])) {
 			x.certificates(name, data, u)
@@ -39,19 +39,19 @@ func (x *exam) pair(p *process, cert, key word, u use) {
 }
 
 // secret checks the permissions of a file that contains a secret.
-func (x *exam) secret(p *process, file word, what string) {
+func (x *audit) secret(p *process, file word, what string) {
 	if name, ok := x.locate(p, file); ok {
-		x.readable(place{file: name}, what)
+		x.readable(location{file: name}, what)
 	}
 }
 
 // readable reports a finding for a world-readable file. It skips relative paths, because file modes
 // in a working copy may differ from those on a host.
-func (x *exam) readable(at place, what string) {
-	if _, inside := x.embedded[at.file]; inside || !filepath.IsAbs(at.file) || x.judged["mode of "+at.file] {
+func (x *audit) readable(at location, what string) {
+	if _, inside := x.embedded[at.file]; inside || !filepath.IsAbs(at.file) || x.checked["mode of "+at.file] {
 		return
 	}
-	x.judged["mode of "+at.file] = true
+	x.checked["mode of "+at.file] = true
 	info, err := x.stat(at.file)
 	if err != nil || info.Mode().Perm()&0o004 == 0 {
 		return
@@ -70,27 +70,27 @@ func (x *exam) readable(at place, what string) {
 
 // certificates checks the certificates in a file. The first certificate is the leaf, unless the
 // file is a CA bundle.
-func (x *exam) certificates(name string, data []byte, u use) {
-	if x.judged[name] {
+func (x *audit) certificates(name string, data []byte, u certUsage) {
+	if x.checked[name] {
 		return
 	}
-	x.judged[name] = true
+	x.checked[name] = true
 	x.outcomes++
 	certs, err := pemfile.Certificates(data, pemfile.Known)
 	if err != nil {
-		x.doubt(notRead, place{file: name}, err.Error())
+		x.addUnevaluated(notRead, location{file: name}, err.Error())
 		return
 	}
 	lines := linesOfCertificates(data)
 	for i, c := range certs {
-		at := place{file: name}
+		at := location{file: name}
 		if i < len(lines) {
 			at.line = lines[i]
 		}
 		x.strength(at, c)
 		x.lifetime(at, c)
 		if i == 0 && u != forTrust && !c.IsCA {
-			x.names(at, c, u == forServer || u == forItself && slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth))
+			x.names(at, c, u == forServer || u == forInferred && slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth))
 		}
 	}
 }
@@ -118,7 +118,7 @@ func subject(c *x509.Certificate) string {
 	return c.Subject.String()
 }
 
-func (x *exam) strength(at place, c *x509.Certificate) {
+func (x *audit) strength(at location, c *x509.Certificate) {
 	switch c.SignatureAlgorithm {
 	case x509.MD2WithRSA, x509.MD5WithRSA, x509.SHA1WithRSA, x509.DSAWithSHA1, x509.ECDSAWithSHA1:
 		if !bytes.Equal(c.RawSubject, c.RawIssuer) { // the self-signature of a root is never verified
@@ -140,7 +140,7 @@ func (x *exam) strength(at place, c *x509.Certificate) {
 // lifetime reports a certificate that has expired or expires within 30 days. Short-lived
 // certificates are usually renewed automatically, so they are reported only when less than 10% of
 // their lifetime remains.
-func (x *exam) lifetime(at place, c *x509.Certificate) {
+func (x *audit) lifetime(at location, c *x509.Certificate) {
 	left := c.NotAfter.Sub(x.o.Now)
 	day := 24 * time.Hour
 	date := c.NotAfter.UTC().Format("2006-01-02")
@@ -152,7 +152,7 @@ func (x *exam) lifetime(at place, c *x509.Certificate) {
 	}
 }
 
-func (x *exam) names(at place, c *x509.Certificate, server bool) {
+func (x *audit) names(at location, c *x509.Certificate, server bool) {
 	if server && len(c.DNSNames)+len(c.IPAddresses)+len(c.URIs)+len(c.EmailAddresses) == 0 {
 		x.add("certificate-without-names", at, fmt.Sprintf("the server certificate for %s has no subject alternative name", subject(c)))
 	}

@@ -57,14 +57,14 @@ func servicesOf(doc *yaml.Node) *yaml.Node {
 
 // project is a Compose file together with the variables from its .env file.
 type project struct {
-	x      *exam
+	x      *audit
 	file   composeFile
 	values *process // nil if the file format does not support interpolation
 }
 
 // compose checks the services in a Compose file, after applying its override file.
-func (x *exam) compose(f composeFile) {
-	j := project{x, f, x.hostProcess(place{f.name, 1})}
+func (x *audit) compose(f composeFile) {
+	j := project{x, f, x.hostProcess(location{f.name, 1})}
 	if dotEnv := filepath.Join(filepath.Dir(x.onDisk(j.values.at).file), ".env"); x.regular(dotEnv) {
 		j.readVariables(j.values, word{".env", j.values.at})
 		x.sourced = nil // the .env file is shared by all services
@@ -80,12 +80,12 @@ func (x *exam) compose(f composeFile) {
 	}
 	for _, item := range listOf(in(f.node, "include")) {
 		if in(item, "env_file") != nil || len(listOf(in(item, "path"))) > 1 {
-			x.doubt(notUnderstood, place{f.name, item.Line}, "an include with several files or its own variables is not supported; pass the output of `docker compose config` instead")
+			x.addUnevaluated(notUnderstood, location{f.name, item.Line}, "an include with several files or its own variables is not supported; pass the output of `docker compose config` instead")
 		}
 		for _, ref := range listOf(cmp.Or(in(item, "path"), item)) {
 			if other, ok := j.load(j.word(f.name, ref)); ok {
 				x.parents[other.name] = f.name
-				if x.give(other.name) {
+				if x.addInput(other.name) {
 					x.file(other.name, x.contents[other.name], false)
 				}
 			}
@@ -126,7 +126,7 @@ func (j project) withBase(name string, layers []composeFile) []composeFile {
 func (j project) load(ref word) (composeFile, bool) {
 	name, ok := j.x.locate(j.x.hostProcess(ref.at), ref)
 	if !ok {
-		j.x.doubt(notRead, ref.at, "some services are defined in "+ref.text+"; pass that file as an argument too")
+		j.x.addUnevaluated(notRead, ref.at, "some services are defined in "+ref.text+"; pass that file as an argument too")
 		return composeFile{}, false
 	}
 	if data, ok := j.x.open(name); ok {
@@ -150,11 +150,11 @@ func (j project) layers(service, file composeFile, depth int) []composeFile {
 	base := in(servicesOf(file.node), j.word(service.name, cmp.Or(in(extends, "service"), extends)).text)
 	if base == nil || depth > maxDepth {
 		if ok {
-			j.x.doubt(notRead, place{service.name, extends.Line}, "the extended service does not exist, or extends itself")
+			j.x.addUnevaluated(notRead, location{service.name, extends.Line}, "the extended service does not exist, or extends itself")
 		}
 		return []composeFile{service}
 	}
-	j.x.credit(file.name)
+	j.x.markContributed(file.name)
 	return append(j.layers(composeFile{file.name, base}, file, depth+1), service)
 }
 
@@ -179,8 +179,8 @@ func (j project) word(file string, n *yaml.Node) word {
 func (j project) readVariables(p *process, ref word) {
 	probe := j.x.hostProcess(ref.at)
 	all := j.x.definitions(probe, ref)
-	for _, source := range probe.hidden {
-		p.hide(source)
+	for _, source := range probe.unknownEnvSources {
+		p.addUnknownEnvSource(source)
 	}
 	for _, d := range all {
 		if d.bare {
@@ -215,7 +215,7 @@ func (j project) pass(p *process, name word) {
 // list of objects with name and value fields.
 func (j project) variables(p *process, file string, n *yaml.Node) {
 	for k, v := range pairs(n) {
-		if at := (place{file, k.Line}); isNull(v) {
+		if at := (location{file, k.Line}); isNull(v) {
 			j.pass(p, word{k.Value, at})
 		} else {
 			p.set(k.Value, word{j.word(file, cmp.Or(in(v, "value"), v)).text, at})
@@ -230,7 +230,7 @@ func (j project) variables(p *process, file string, n *yaml.Node) {
 		case in(item, "name") != nil:
 			p.set(textOf(in(item, "name")), word{supplied(textOf(in(item, "name"))), w.at})
 		case item.Kind != yaml.ScalarNode || unresolved(name):
-			p.hide(fmt.Sprintf("the variable on line %d", item.Line))
+			p.addUnknownEnvSource(fmt.Sprintf("the variable on line %d", item.Line))
 		case hasValue:
 			p.assign(w)
 		default:
@@ -238,13 +238,13 @@ func (j project) variables(p *process, file string, n *yaml.Node) {
 		}
 	}
 	if textOf(n) != "" {
-		p.hide(fmt.Sprintf("the variables on line %d", n.Line))
+		p.addUnknownEnvSource(fmt.Sprintf("the variables on line %d", n.Line))
 	}
 }
 
 // commandOf splits a command that is written as a single string.
 func commandOf(text word) []word {
-	p := &passage{}
+	p := &joinedText{}
 	if strings.ContainsAny(text.text, `"'`) { // preserve newlines in a quoted script
 		p.add(strings.ReplaceAll(text.text, "\\\n", ""), text.at)
 		return p.words()
@@ -290,7 +290,7 @@ func values(layers []composeFile, keys ...string) (all []composeFile) {
 // service checks the container of a service. Later layers override earlier layers.
 func (j project) service(name string, layers []composeFile) {
 	top := layers[len(layers)-1]
-	p := newProcess(place{top.name, top.node.Line}, &view{inside: true})
+	p := newProcess(location{top.name, top.node.Line}, &view{inside: true})
 	var c container
 	for _, v := range values(layers, "image") {
 		c.image = j.word(v.name, v.node).text
@@ -322,13 +322,13 @@ func (j project) service(name string, layers []composeFile) {
 	j.mounts(p, layers)
 	if j.values != nil {
 		for _, g := range j.values.missing {
-			p.lacks(g.finding, g.text)
+			p.addGap(g.finding, g.text)
 		}
 	}
 	before := j.x.outcomes
 	if j.x.startContainer(p, c); p.related || j.x.outcomes > before {
 		for _, v := range values(layers, "post_start") {
-			j.x.doubt(notUnderstood, place{v.name, v.node.Line}, "this post_start hook may start or reconfigure "+j.x.report.System+"; check the running server with --endpoints")
+			j.x.addUnevaluated(notUnderstood, location{v.name, v.node.Line}, "this post_start hook may start or reconfigure "+j.x.report.System+"; check the running server with --endpoints")
 		}
 	}
 	for _, l := range layers {
@@ -349,7 +349,7 @@ const serviceKeys = `image name build extends env_file environment env variables
 func (j project) built(p *process, build composeFile) container {
 	context := j.word(build.name, cmp.Or(in(build.node, "context"), build.node))
 	file := word{cmp.Or(j.word(build.name, in(build.node, "dockerfile")).text, "Dockerfile"), context.at}
-	name := j.x.outside(path.Join(context.text, file.text), context.at)
+	name := j.x.resolveHostPath(path.Join(context.text, file.text), context.at)
 	if inline := in(build.node, "dockerfile_inline"); inline != nil {
 		name = j.x.embed("Dockerfile", j.word(build.name, inline))
 	}
@@ -360,7 +360,7 @@ func (j project) built(p *process, build composeFile) container {
 	j.x.used[name] = true
 	arguments := newProcess(p.at, p.view)
 	j.variables(arguments, build.name, in(build.node, "args"))
-	c, _ := j.x.build(p, name, data, j.x.outside(context.text, context.at), arguments.env)
+	c, _ := j.x.build(p, name, data, j.x.resolveHostPath(context.text, context.at), arguments.env)
 	return c
 }
 
@@ -404,17 +404,17 @@ func (j project) mounts(p *process, layers []composeFile) {
 
 // looseContainer checks a mapping that has an image or a command in a format other than Compose,
 // such as a workflow service or an Ansible task.
-func (x *exam) looseContainer(file, key string, n *yaml.Node) {
+func (x *audit) looseContainer(file, key string, n *yaml.Node) {
 	j := project{x: x, file: composeFile{name: file}}
 	if options := j.word(file, in(n, "options")); strings.Contains(options.text, "--entrypoint") && x.mentions(textOf(in(n, "image"))) {
-		x.doubt(notUnderstood, options.at, "doctor does not evaluate the options of this container")
+		x.addUnevaluated(notUnderstood, options.at, "doctor does not evaluate the options of this container")
 	}
 	j.service(key, []composeFile{{file, n}})
 }
 
 // ciService checks a GitLab CI service, which inherits the global variables and the job's
 // variables.
-func (x *exam) ciService(file string, service *yaml.Node, variables ...*yaml.Node) {
+func (x *audit) ciService(file string, service *yaml.Node, variables ...*yaml.Node) {
 	var layers []composeFile
 	with := func(key string, value *yaml.Node) {
 		if value != nil {

@@ -26,35 +26,35 @@ var consulSigns = signs{
 
 func (consul) signs() signs { return consulSigns }
 
-func (c consul) host(x *exam) {
+func (c consul) host(x *audit) {
 	before := x.outcomes
 	x.hostUnits()
 	if len(x.entriesIn(x.onHost("/etc/consul.d"))) > 0 && x.outcomes == before {
-		p := x.hostProcess(place{x.onHost("/etc/consul.d"), 0})
+		p := x.hostProcess(location{x.onHost("/etc/consul.d"), 0})
 		p.args, p.partial = wordsAt(p.at, "agent", "-config-dir=/etc/consul.d"), true
-		c.judge(x, p)
+		c.evaluate(x, p)
 	}
 }
 
-func (c consul) variables(x *exam, p *process) {
+func (c consul) variables(x *audit, p *process) {
 	if options := p.options(); x.signs.setting.MatchString("agent " + joined(options)) {
 		p.args, p.partial = options, true
-		p.lacks(notRead, "the unit or container that uses these variables")
-		c.judge(x, p)
+		p.addGap(notRead, "the unit or container that uses these variables")
+		c.evaluate(x, p)
 	}
 }
 
-func (consul) owns(*exam, string, *yaml.Node) (func(), bool) { return nil, false }
+func (consul) owns(*audit, string, *yaml.Node) (func(), bool) { return nil, false }
 
 // agent is the configuration of one agent.
 type agent struct {
-	x        *exam
+	x        *audit
 	p        *process
 	settings map[string]consulconf.Setting
-	whole    bool // the configuration is complete, so missing keys have their default values
+	complete bool // the configuration is complete, so missing keys have their default values
 }
 
-func (c consul) judge(x *exam, p *process) {
+func (c consul) evaluate(x *audit, p *process) {
 	if len(p.args) > 0 && p.args[0].text == "agent" {
 		p.args = p.args[1:]
 	} else if p.program != "" && (len(p.args) == 0 || !unresolved(p.args[0].text)) {
@@ -62,7 +62,7 @@ func (c consul) judge(x *exam, p *process) {
 	}
 	p.resolveArguments()
 	settings, ok := c.settings(x, p)
-	if ok && p.partial && len(p.missing) == 0 && foreign(settings) == "" && !slices.ContainsFunc(sortedKeys(settings), decisiveKey.MatchString) {
+	if ok && p.partial && len(p.missing) == 0 && unknownKey(settings) == "" && !slices.ContainsFunc(sortedKeys(settings), decisiveKey.MatchString) {
 		return // only definitions such as services and checks
 	}
 	x.outcomes++
@@ -70,27 +70,27 @@ func (c consul) judge(x *exam, p *process) {
 	if !ok {
 		return
 	}
-	if key := foreign(settings); key != "" {
+	if key := unknownKey(settings); key != "" {
 		s := settings[key]
-		x.doubt(notUnderstood, place{cmp.Or(s.File, p.at.file), s.Line}, "unknown Consul configuration key "+key+"; this file may belong to another program")
+		x.addUnevaluated(notUnderstood, location{cmp.Or(s.File, p.at.file), s.Line}, "unknown Consul configuration key "+key+"; this file may belong to another program")
 		return
 	}
 	a := &agent{x: x, p: p, settings: settings}
 	if p.partial && len(p.missing) == 0 && !a.has("data_dir") && !(a.has("server") && (a.has("retry_join") || a.has("bootstrap_expect") || a.has("start_join"))) {
-		p.lacks(notRead, "its other files or its command line (this file has no data_dir)")
+		p.addGap(notRead, "its other files or its command line (this file has no data_dir)")
 	}
-	a.whole = len(p.missing) == 0
+	a.complete = len(p.missing) == 0
 	for _, key := range sortedKeys(settings) {
-		value := word{a.text(key), a.place(key)}
+		value := word{a.text(key), a.locationOf(key)}
 		if switchKey.MatchString(key) {
 			_, err := strconv.ParseBool(value.text)
-			a.whole = x.decided(err == nil, key, value) && a.whole
+			a.complete = x.requireKnown(err == nil, key, value) && a.complete
 		} else if among(key, "encrypt acl.default_policy acl_default_policy acl_datacenter") {
-			a.whole = x.decided(!mayBeEmpty(value.text), key, value) && a.whole
+			a.complete = x.requireKnown(!mayBeEmpty(value.text), key, value) && a.complete
 		}
 	}
 	if nested, flat := a.text("acl.default_policy"), a.text("acl_default_policy"); nested == "deny" && flat != "" && flat != nested {
-		x.doubt(notUnderstood, a.place("acl_default_policy"), "acl_default_policy conflicts with acl.default_policy and may override it; remove acl_default_policy")
+		x.addUnevaluated(notUnderstood, a.locationOf("acl_default_policy"), "acl_default_policy conflicts with acl.default_policy and may override it; remove acl_default_policy")
 	}
 	a.gossip()
 	a.rpc()
@@ -127,14 +127,14 @@ func (a *agent) on(keys ...string) bool {
 	return b
 }
 
-// place returns the location of the first key that is set, or else the location of the agent's
+// locationOf returns the location of the first key that is set, or else the location of the agent's
 // configuration.
-func (a *agent) place(keys ...string) place {
+func (a *agent) locationOf(keys ...string) location {
 	for _, key := range keys {
 		switch s, ok := a.settings[key]; {
 		case !ok:
 		case s.File != "" && s.File != "-hcl":
-			return place{s.File, s.Line}
+			return location{s.File, s.Line}
 		default:
 			return a.p.at
 		}
@@ -142,9 +142,9 @@ func (a *agent) place(keys ...string) place {
 	return a.p.at
 }
 
-// write suggests a fix that sets the given keys, in the format of the agent's files. TLS keys
+// suggestFix suggests a fix that sets the given keys, in the format of the agent's files. TLS keys
 // follow the agent's existing style: either blocks, or the flat keys used before Consul 1.12.
-func (a *agent) write(pairs ...string) func(*Finding) {
+func (a *agent) suggestFix(pairs ...string) func(*Finding) {
 	blocks := true
 	for _, key := range []string{"ca_file", "cert_file", "verify_incoming", "verify_outgoing"} {
 		blocks = blocks && !a.has(key)
@@ -197,25 +197,25 @@ var publishedKeys = []string{"cg8StVXbQJ0gPvMd9o7yrg==", "X4SYOinf2pTAcAHRhpj7dA
 func (a *agent) gossip() {
 	key := a.text("encrypt")
 	if key == "" {
-		if a.whole && a.reachable() && !a.keyring() {
-			a.x.add("consul-gossip-plaintext", a.p.at, "gossip is not encrypted (encrypt is not set)", a.write("encrypt", `"KEY"`))
+		if a.complete && a.reachable() && !a.keyring() {
+			a.x.add("consul-gossip-plaintext", a.p.at, "gossip is not encrypted (encrypt is not set)", a.suggestFix("encrypt", `"KEY"`))
 		}
 		return
 	}
 	if slices.Contains(publishedKeys, key) {
-		a.x.add("known-key", a.place("encrypt"), "the gossip key is an example from public documentation")
-	} else if typed(key) {
-		a.x.add("known-key", a.place("encrypt"), "the gossip key is base64-encoded text instead of random bytes")
+		a.x.add("known-key", a.locationOf("encrypt"), "the gossip key is an example from public documentation")
+	} else if looksLikeText(key) {
+		a.x.add("known-key", a.locationOf("encrypt"), "the gossip key is base64-encoded text instead of random bytes")
 	}
 	for _, k := range []string{"encrypt_verify_incoming", "encrypt_verify_outgoing"} {
 		if a.has(k) && !a.on(k) {
-			a.x.add("consul-gossip-verify-off", a.place(k), k+" is false, so plaintext gossip is still possible", a.write(k, "true"))
+			a.x.add("consul-gossip-verify-off", a.locationOf(k), k+" is false, so plaintext gossip is still possible", a.suggestFix(k, "true"))
 		}
 	}
 	if s := a.settings["encrypt"]; s.File == "" && !a.p.view.inside || s.File == "" && !unresolved(key) {
-		a.x.add("secret-in-arguments", a.p.at, "the gossip key is passed on the command line", a.write("encrypt", `"KEY"`))
+		a.x.add("secret-in-arguments", a.p.at, "the gossip key is passed on the command line", a.suggestFix("encrypt", `"KEY"`))
 	} else if s.File != "" && s.File != "-hcl" {
-		a.x.readable(place{s.File, s.Line}, "the gossip key")
+		a.x.readable(location{s.File, s.Line}, "the gossip key")
 	}
 }
 
@@ -226,9 +226,9 @@ func (a *agent) keyring() bool {
 	return ok && a.has("data_dir") && !a.on("disable_keyring_file") && a.x.installed(a.x.onDisk(a.p.at).file) && a.x.regular(name)
 }
 
-// typed reports whether a base64-encoded key decodes to human-typed text. The false positive rate
-// for random 16-byte keys is one in ten million.
-func typed(key string) bool {
+// looksLikeText reports whether a base64-encoded key decodes to human-typed text. The false
+// positive rate for random 16-byte keys is one in ten million.
+func looksLikeText(key string) bool {
 	data, err := base64.StdEncoding.DecodeString(strings.TrimSpace(key))
 	return err == nil && len(data) >= 16 && !slices.ContainsFunc(data, func(b byte) bool { return (b < ' ' || b > '~') && b != '\n' && b != '\r' })
 }
@@ -242,7 +242,7 @@ func rpcKeys(name string) []string {
 // is false.
 func (a *agent) incomingKeys(block, flat string) []string {
 	keys := []string{"tls." + block + ".verify_incoming", flat, "tls.defaults.verify_incoming", "verify_incoming"}
-	if a.x.own && !a.on(flat) {
+	if a.x.isDropIn && !a.on(flat) {
 		return slices.Delete(keys, 1, 2)
 	}
 	return keys
@@ -253,7 +253,7 @@ func (a *agent) requireCertificates(keys []string) func(*Finding) {
 	if i := slices.IndexFunc(keys, a.has); i >= 0 && a.on(keys[i+1:]...) {
 		return change("remove " + keys[i] + ", which overrides verify_incoming")
 	}
-	return a.write("verify_incoming", "true")
+	return a.suggestFix("verify_incoming", "true")
 }
 
 func (a *agent) rpc() {
@@ -266,21 +266,21 @@ func (a *agent) rpc() {
 	automatic := !a.on("server") && (a.on("auto_encrypt.tls") || a.on("auto_config.enabled"))
 	outgoing := a.on(rpcKeys("verify_outgoing")...) || byName || automatic
 	given := a.text(append(rpcKeys("ca_file"), rpcKeys("ca_path")...)...) != "" || a.text(rpcKeys("cert_file")...) != ""
-	off := func(name string) bool { return a.whole || a.text(rpcKeys(name)...) == "false" }
+	off := func(name string) bool { return a.complete || a.text(rpcKeys(name)...) == "false" }
 	if !given && !automatic && !incoming && !outgoing {
-		if a.whole {
+		if a.complete {
 			a.x.add("consul-rpc-plaintext", a.p.at, "RPC between agents and servers does not use TLS",
-				a.write("ca_file", `"CA.crt"`, "cert_file", `"AGENT.crt"`, "key_file", `"AGENT.key"`, "verify_incoming", "true", "verify_outgoing", "true", "verify_server_hostname", "true"))
+				a.suggestFix("ca_file", `"CA.crt"`, "cert_file", `"AGENT.crt"`, "key_file", `"AGENT.key"`, "verify_incoming", "true", "verify_outgoing", "true", "verify_server_hostname", "true"))
 		}
 		return
 	}
 	if a.on("server") && !incoming && off("verify_incoming") {
-		a.x.add("consul-verify-incoming-off", a.place(verify...), "this server accepts RPC without a client certificate (verify_incoming is off)", a.requireCertificates(verify))
+		a.x.add("consul-verify-incoming-off", a.locationOf(verify...), "this server accepts RPC without a client certificate (verify_incoming is off)", a.requireCertificates(verify))
 	}
 	if !outgoing && off("verify_outgoing") {
-		a.x.add("consul-verify-outgoing-off", a.place(rpcKeys("verify_outgoing")...), "this agent connects to servers without TLS (verify_outgoing is off)", a.write("verify_outgoing", "true"))
+		a.x.add("consul-verify-outgoing-off", a.locationOf(rpcKeys("verify_outgoing")...), "this agent connects to servers without TLS (verify_outgoing is off)", a.suggestFix("verify_outgoing", "true"))
 	} else if outgoing && !byName && off("verify_server_hostname") {
-		a.x.add("consul-verify-hostname-off", a.place(append(rpcKeys("verify_server_hostname"), rpcKeys("verify_outgoing")...)...), "any certificate from the CA is accepted as a server certificate (verify_server_hostname is off)", a.write("verify_server_hostname", "true"))
+		a.x.add("consul-verify-hostname-off", a.locationOf(append(rpcKeys("verify_server_hostname"), rpcKeys("verify_outgoing")...)...), "any certificate from the CA is accepted as a server certificate (verify_server_hostname is off)", a.suggestFix("verify_server_hostname", "true"))
 	}
 }
 
@@ -315,8 +315,8 @@ func (a *agent) served(name, port string) (address, bool) {
 
 func (a *agent) api() {
 	plain, reached := a.served("http", "8500")
-	at := a.place("addresses.http", "client_addr")
-	if reached && a.whole {
+	at := a.locationOf("addresses.http", "client_addr")
+	if reached && a.complete {
 		if a.open() {
 			a.x.add("consul-api-plaintext", at, fmt.Sprintf("the HTTP API is served in plaintext at %s and does not require a token", plain))
 		} else {
@@ -324,22 +324,22 @@ func (a *agent) api() {
 		}
 	}
 	https := a.incomingKeys("https", "verify_incoming_https")
-	if tls, ok := a.served("https", "-1"); ok && a.whole && a.open() && !a.on(https...) {
-		a.x.add("consul-api-no-auth", a.place("addresses.https", "ports.https"), fmt.Sprintf("the HTTPS API at %s requires neither a client certificate nor a token", tls), a.requireCertificates(https))
+	if tls, ok := a.served("https", "-1"); ok && a.complete && a.open() && !a.on(https...) {
+		a.x.add("consul-api-no-auth", a.locationOf("addresses.https", "ports.https"), fmt.Sprintf("the HTTPS API at %s requires neither a client certificate nor a token", tls), a.requireCertificates(https))
 	}
-	if a.whole && a.on("server") && a.open() && a.reachable() {
+	if a.complete && a.on("server") && a.open() && a.reachable() {
 		what := "ACLs are disabled"
 		if a.on("acl.enabled") {
 			what = "ACLs allow all requests by default (default_policy)"
 		}
-		a.x.add("consul-acl-off", a.place("acl.default_policy", "acl.enabled"), what)
+		a.x.add("consul-acl-off", a.locationOf("acl.default_policy", "acl.enabled"), what)
 	}
-	if policy := []string{"acl.default_policy", "acl_default_policy"}; a.whole && a.open() && a.text(policy...) == "deny" && !a.x.own {
-		a.x.add("setting-ignored", a.place(policy...), "the default policy deny has no effect, because ACLs are not enabled", change("acl { enabled = true }"))
+	if policy := []string{"acl.default_policy", "acl_default_policy"}; a.complete && a.open() && a.text(policy...) == "deny" && !a.x.isDropIn {
+		a.x.add("setting-ignored", a.locationOf(policy...), "the default policy deny has no effect, because ACLs are not enabled", change("acl { enabled = true }"))
 	}
 	implicit := []string{"acl.tokens.default", "acl_token"}
 	if token := a.text(implicit...); token != "" && !a.open() && token == a.text("acl.tokens.initial_management", "acl.tokens.master", "acl_master_token") {
-		a.x.add("consul-acl-off", a.place(implicit...), "the default token is the management token, so requests without a token have full access", change("use a default token with minimal permissions, or remove it"))
+		a.x.add("consul-acl-off", a.locationOf(implicit...), "the default token is the management token, so requests without a token have full access", change("use a default token with minimal permissions, or remove it"))
 	}
 	writers := a.text("http_config.allow_write_http_from")
 	if a.on("enable_script_checks") && a.open() && (writers == "" || strings.Contains(writers, "/0")) {
@@ -347,7 +347,7 @@ func (a *agent) api() {
 		if reached {
 			s = High
 		}
-		a.x.add("consul-script-checks", a.place("enable_script_checks"), "anyone who can reach the HTTP API can make this agent run arbitrary programs", severity(s))
+		a.x.add("consul-script-checks", a.locationOf("enable_script_checks"), "anyone who can reach the HTTP API can make this agent run arbitrary programs", severity(s))
 	}
 }
 
@@ -357,8 +357,8 @@ func (a *agent) files() {
 		u = forServer
 	}
 	for _, prefix := range []string{"", "tls.defaults.", "tls.internal_rpc.", "tls.https.", "tls.grpc."} {
-		file := func(name string) word { return word{a.text(prefix + name), a.place(prefix + name)} }
-		a.x.pair(a.p, file("cert_file"), file("key_file"), u)
-		a.x.pair(a.p, file("ca_file"), word{}, forTrust)
+		file := func(name string) word { return word{a.text(prefix + name), a.locationOf(prefix + name)} }
+		a.x.checkKeyPair(a.p, file("cert_file"), file("key_file"), u)
+		a.x.checkKeyPair(a.p, file("ca_file"), word{}, forTrust)
 	}
 }

@@ -26,7 +26,7 @@ func inspect(args []string, read func(string) ([]byte, error)) (map[string]consu
 
 // isSettings reports whether a file is an agent configuration file. When scanning a directory, a
 // file with unknown keys and no security-relevant key is assumed to belong to another program.
-func (c consul) isSettings(x *exam, name string, data []byte, asked bool) bool {
+func (c consul) isSettings(x *audit, name string, data []byte, asked bool) bool {
 	ext := strings.ToLower(filepath.Ext(name))
 	_, inside := x.embedded[name]
 	if ext != ".hcl" && ext != ".json" && !(inside && ext == "") || ext == ".json" && isManifest(data) {
@@ -36,7 +36,7 @@ func (c consul) isSettings(x *exam, name string, data []byte, asked bool) bool {
 	if err != nil {
 		return ext != "" && (asked || !inside && !bytes.HasPrefix(bytes.TrimSpace(data), []byte("[")) || x.settingLine(data) > 0)
 	}
-	return asked || foreign(s) == "" && len(s)+len(ext) > 0 || slices.ContainsFunc(sortedKeys(s), decisiveKey.MatchString)
+	return asked || unknownKey(s) == "" && len(s)+len(ext) > 0 || slices.ContainsFunc(sortedKeys(s), decisiveKey.MatchString)
 }
 
 func namesAgent(s map[string]consulconf.Setting) bool {
@@ -46,7 +46,7 @@ func namesAgent(s map[string]consulconf.Setting) bool {
 // agents groups configuration files by agent. All files belong to one agent unless several of them
 // set a node name or data directory. In that case the files are grouped by directory, and if a
 // directory is still ambiguous, each of its files is a separate agent.
-func (c consul) agents(x *exam, names []string) (groups [][]string) {
+func (c consul) agents(x *audit, names []string) (groups [][]string) {
 	count := func(names []string) (n int) {
 		for _, name := range names {
 			if s, err := c.settingsOf(name, x.contents[name]); err == nil && namesAgent(s) {
@@ -72,15 +72,15 @@ func (c consul) agents(x *exam, names []string) (groups [][]string) {
 	return groups
 }
 
-// together checks the configuration files that no known command uses.
-func (c consul) together(x *exam) {
-	names := slices.DeleteFunc(x.loose, func(name string) bool { return x.used[name] })
-	x.loose = nil
+// checkUnreferenced checks the configuration files that no known command uses.
+func (c consul) checkUnreferenced(x *audit) {
+	names := slices.DeleteFunc(x.consulFiles, func(name string) bool { return x.used[name] })
+	x.consulFiles = nil
 	if len(names) == 0 {
 		return
 	}
 	for _, group := range c.agents(x, names) {
-		p := newProcess(place{group[len(group)-1], 1}, &view{})
+		p := newProcess(location{group[len(group)-1], 1}, &view{})
 		p.partial = true
 		if len(names) == 1 {
 			c.siblings(x, p, names[0])
@@ -88,13 +88,13 @@ func (c consul) together(x *exam) {
 		for i, name := range group {
 			inside := "/settings/" + strconv.Itoa(i)
 			p.view.add(mount{inside: inside, outside: name})
-			p.args = append(p.args, word{"-config-file=" + inside, place{name, 1}})
+			p.args = append(p.args, word{"-config-file=" + inside, location{name, 1}})
 		}
 		before := x.outcomes
-		c.judge(x, p)
+		c.evaluate(x, p)
 		for _, name := range group { // a file that defines only services produces no result
 			if x.outcomes > before {
-				x.credit(name)
+				x.markContributed(name)
 			}
 		}
 	}
@@ -102,7 +102,7 @@ func (c consul) together(x *exam) {
 
 // siblings records a gap if the user passed only one file and its directory contains another file
 // for the same agent. An agent reads its entire configuration directory.
-func (c consul) siblings(x *exam, p *process, name string) {
+func (c consul) siblings(x *audit, p *process, name string) {
 	this, _ := c.settingsOf(name, x.contents[name])
 	entries, _ := x.list(filepath.Dir(name)) // an embedded file has no directory
 	for _, f := range entries {
@@ -112,11 +112,11 @@ func (c consul) siblings(x *exam, p *process, name string) {
 		}
 		data, err := x.read(other)
 		s, _ := c.settingsOf(other, data)
-		if foreign(s) != "" || namesAgent(this) && namesAgent(s) {
+		if unknownKey(s) != "" || namesAgent(this) && namesAgent(s) {
 			continue
 		}
 		if err != nil || slices.ContainsFunc(sortedKeys(s), decisiveKey.MatchString) {
-			p.lacks(notRead, "other files in the same directory, such as "+f.Name())
+			p.addGap(notRead, "other files in the same directory, such as "+f.Name())
 			return
 		}
 	}
@@ -125,9 +125,9 @@ func (c consul) siblings(x *exam, p *process, name string) {
 // decisiveKey matches the keys that affect the findings for an agent.
 var decisiveKey = regexp.MustCompile(`^(data_dir|server|encrypt.*|ca_file|verify_.*|tls\..*|acl\.(enabled|default_policy)|acl_(datacenter|default_policy)|client_addr|bind_addr|serf_lan|(ports|addresses)\.https?|enable_script_checks)$`)
 
-// foreign returns a key that is unknown to Consul. Such a key suggests that the file belongs to a
-// program with a similar format, such as Nomad.
-func foreign(s map[string]consulconf.Setting) string {
+// unknownKey returns a key that is unknown to Consul. Such a key suggests that the file belongs to
+// a program with a similar format, such as Nomad.
+func unknownKey(s map[string]consulconf.Setting) string {
 	for _, key := range sortedKeys(s) {
 		if s[key].Unknown {
 			return key
@@ -144,10 +144,10 @@ func isManifest(data []byte) bool {
 func has(s map[string]consulconf.Setting, key string) bool { _, ok := s[key]; return ok }
 
 // configuration returns the files that a -config-file or -config-dir argument refers to.
-func (c consul) configuration(x *exam, p *process, ref word, anyName bool) (names []string) {
+func (c consul) configuration(x *audit, p *process, ref word, anyName bool) (names []string) {
 	files, complete := x.filesIn(p, ref)
 	if name, ok := x.locate(p, ref); ok && !complete && len(files) == 0 {
-		if _, _, ok := x.needed(p, ref); ok {
+		if _, _, ok := x.readRequired(p, ref); ok {
 			return []string{name}
 		}
 		return nil
@@ -156,7 +156,7 @@ func (c consul) configuration(x *exam, p *process, ref word, anyName bool) (name
 		switch name := files[base]; {
 		case !among(path.Ext(base), ".json .hcl") && !anyName:
 		case name == "":
-			p.lacks(notRead, path.Join(ref.text, base))
+			p.addGap(notRead, path.Join(ref.text, base))
 		default:
 			x.use(p, name, ref)
 			names = append(names, name)
@@ -167,9 +167,9 @@ func (c consul) configuration(x *exam, p *process, ref word, anyName bool) (name
 	}
 	// If the directory is unavailable, substitute the agent's files that the user passed as
 	// arguments.
-	named := slices.DeleteFunc(slices.Clone(x.loose), func(name string) bool { return !slices.Contains(x.o.Files, name) || slices.Contains(names, name) })
+	named := slices.DeleteFunc(slices.Clone(x.consulFiles), func(name string) bool { return !slices.Contains(x.o.Files, name) || slices.Contains(names, name) })
 	if len(named) == 0 || among(path.Ext(ref.text), ".json .hcl") || len(c.agents(x, named)) > 1 {
-		p.lacks(notRead, ref.text)
+		p.addGap(notRead, ref.text)
 		return names
 	}
 	for _, name := range named {
@@ -179,7 +179,7 @@ func (c consul) configuration(x *exam, p *process, ref word, anyName bool) (name
 }
 
 // settings returns the settings of an agent, or reports why they cannot be read.
-func (c consul) settings(x *exam, p *process) (map[string]consulconf.Setting, bool) {
+func (c consul) settings(x *audit, p *process) (map[string]consulconf.Setting, bool) {
 	var args []string
 	anyName := strings.Contains(joined(p.args), "-config-format")
 	for i := 0; i < len(p.args); i++ {
@@ -204,12 +204,12 @@ func (c consul) settings(x *exam, p *process) (map[string]consulconf.Setting, bo
 	settings, err := inspect(args, x.content)
 	marked := func(arg string) bool {
 		text := arg + string(x.contents[strings.TrimPrefix(arg, "-config-file=")])
-		return shown(text) != text
+		return forDisplay(text) != text
 	}
 	if err != nil && slices.ContainsFunc(args, marked) {
-		x.doubt(notResolved, p.at, "this agent's configuration is invalid without the values of variables that no input file defines")
+		x.addUnevaluated(notResolved, p.at, "this agent's configuration is invalid without the values of variables that no input file defines")
 	} else if err != nil {
-		x.doubt(notRead, p.at, embeddedName.ReplaceAllString(err.Error(), ": "))
+		x.addUnevaluated(notRead, p.at, embeddedName.ReplaceAllString(err.Error(), ": "))
 	}
 	return settings, err == nil
 }

@@ -27,23 +27,23 @@ func (docker) signs() signs { return dockerSigns }
 
 // engine is the configuration of one Docker Engine, from its command line and daemon.json.
 type engine struct {
-	x       *exam
-	p       *process
-	hosts   []word
-	options map[string]word // keyed by the name shared by the flag and the daemon.json key
-	fromAll bool            // both the command line and daemon.json are known
-	inFile  bool            // the engine is configured in daemon.json
+	x        *audit
+	p        *process
+	hosts    []word
+	options  map[string]word // keyed by the name shared by the flag and the daemon.json key
+	complete bool            // both the command line and daemon.json are known
+	inFile   bool            // the engine is configured in daemon.json
 }
 
-func (docker) host(x *exam) {
+func (docker) host(x *audit) {
 	x.hostUnits()
 	x.hostFile(daemonFile)
 }
 
 const daemonFile = "/etc/docker/daemon.json"
 
-// judge checks an engine, including its daemon.json if available.
-func (docker) judge(x *exam, p *process) {
+// evaluate checks an engine, including its daemon.json if available.
+func (docker) evaluate(x *audit, p *process) {
 	if len(p.args) > 0 && among(p.args[0].text, "--version -v --help --validate") {
 		return
 	}
@@ -58,26 +58,26 @@ func (docker) judge(x *exam, p *process) {
 	}
 	name, found := x.locate(p, ref)
 	m, _, covered := p.view.covering(ref.text)
-	e.fromAll = p.view.inside || x.absent(p, ref)
-	if named || found && !x.borrowed(name, p.at) || covered && m.state != emptied {
-		if name, data, ok := x.needed(p, ref); ok {
-			e.fromAll = e.settings(name, data)
+	e.complete = p.view.inside || x.absent(p, ref)
+	if named || found && !x.maybeOtherHost(name, p.at) || covered && m.state != emptied {
+		if name, data, ok := x.readRequired(p, ref); ok {
+			e.complete = e.settings(name, data)
 		}
 	}
-	e.judge()
+	e.evaluate()
 }
 
 // variables checks options stored in environment variables, as in /etc/default/docker.
-func (d docker) variables(x *exam, p *process) {
+func (d docker) variables(x *audit, p *process) {
 	known := slices.ContainsFunc(sortedKeys(p.env), func(name string) bool { return strings.HasPrefix(name, "DOCKER_") })
 	if p.args = p.options(); len(p.args) > 0 && (known || strings.Contains(p.at.file, "docker") || strings.Contains(joined(p.args), "tcp://")) {
-		d.judge(x, p)
+		d.evaluate(x, p)
 	}
 }
 
 // owns recognizes daemon.json by its name or its keys. The hosts key alone is not enough, because
 // cfssl CSR files have it too.
-func (docker) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
+func (docker) owns(x *audit, name string, doc *yaml.Node) (func(), bool) {
 	own := strings.HasPrefix(filepath.Base(name), "daemon.json")
 	for key, value := range pairs(doc) {
 		own = own || among(key.Value, "tlsverify tlscacert insecure-registries registry-mirrors storage-driver data-root exec-opts log-driver log-opts live-restore") ||
@@ -85,15 +85,15 @@ func (docker) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
 	}
 	return func() {
 		x.outcomes++
-		e := &engine{x: x, p: x.hostProcess(place{name, 1}), options: map[string]word{}, inFile: true}
+		e := &engine{x: x, p: x.hostProcess(location{name, 1}), options: map[string]word{}, inFile: true}
 		if e.settings(name, x.contents[name]) {
-			e.judge()
+			e.evaluate()
 		}
 	}, own && in(doc, "kind") == nil
 }
 
 // socket checks the ports that systemd opens for the engine. These ports do not use TLS.
-func (docker) socket(x *exam, name string, ports []entry) {
+func (docker) socket(x *audit, name string, ports []entry) {
 	if len(x.o.Files) == 0 && !strings.Contains(filepath.Base(name), "docker") {
 		return
 	}
@@ -164,22 +164,22 @@ func (e *engine) settings(name string, data []byte) bool {
 		return true
 	}
 	if _, err := userfile.CheckJSON(data); err != nil {
-		e.x.doubt(notRead, place{file: name}, err.Error()+"; dockerd cannot start with this file")
+		e.x.addUnevaluated(notRead, location{file: name}, err.Error()+"; dockerd cannot start with this file")
 		return false
 	}
 	docs, err := documents(data) // parse the JSON as YAML to get line numbers
 	if err != nil || len(docs) == 0 || docs[0].Kind != yaml.MappingNode {
-		e.x.doubt(notRead, place{file: name}, "expected a JSON object")
+		e.x.addUnevaluated(notRead, location{file: name}, "expected a JSON object")
 		return false
 	}
 	for i := 0; i+1 < len(docs[0].Content); i += 2 {
 		key, value := docs[0].Content[i], docs[0].Content[i+1]
 		if value.Kind == yaml.ScalarNode {
-			e.set(key.Value, word{value.Value, place{name, key.Line}})
+			e.set(key.Value, word{value.Value, location{name, key.Line}})
 		}
 		for _, v := range itemsOf(value) {
 			if v.Kind == yaml.ScalarNode {
-				e.set(key.Value, word{v.Value, place{name, v.Line}})
+				e.set(key.Value, word{v.Value, location{name, v.Line}})
 			}
 		}
 	}
@@ -194,11 +194,11 @@ func (e *engine) registry(w word) {
 	e.x.add("docker-insecure-registry", w.at, "images from "+addressOf(w.text).String()+" are pulled without TLS or without verifying the server")
 }
 
-func (e *engine) judge() {
+func (e *engine) evaluate() {
 	on := func(name string) (value, set bool) {
 		w, ok := e.options[name]
 		b, err := strconv.ParseBool(w.text)
-		return b, ok && e.x.decided(err == nil, name, w)
+		return b, ok && e.x.requireKnown(err == nil, name, w)
 	}
 	verify, decided := on("tlsverify")
 	tls, _ := on("tls")
@@ -210,7 +210,7 @@ func (e *engine) judge() {
 	plugin := cmp.Or(e.options["authorization-plugins"], e.options["authorization-plugin"])
 	for _, h := range e.hosts {
 		a := addressOf(h.text)
-		if !verify && !e.x.decided(!unresolved(a.scheme) && (a.scheme != "" || !mayBeEmpty(h.text)), "--host", h) {
+		if !verify && !e.x.requireKnown(!unresolved(a.scheme) && (a.scheme != "" || !mayBeEmpty(h.text)), "--host", h) {
 			continue
 		}
 		if a.scheme == "" {
@@ -235,14 +235,14 @@ func (e *engine) judge() {
 		case tls:
 			e.x.add("docker-no-auth", h.at, "the engine listens on "+a.String()+" with TLS but does not require client certificates", change(fix))
 		case len(e.p.missing) > 0:
-		case !e.fromAll && !e.inFile && a.port == "2376":
-			e.x.doubt(notRead, h.at, "whether "+a.String()+" uses TLS depends on daemon.json or another file; pass that file as an argument too")
+		case !e.complete && !e.inFile && a.port == "2376":
+			e.x.addUnevaluated(notRead, h.at, "whether "+a.String()+" uses TLS depends on daemon.json or another file; pass that file as an argument too")
 		case "--host="+h.text == dindPlainHost && e.p.image.entrypoint != nil && e.p.env["DOCKER_TLS_CERTDIR"].text == "":
 			e.x.add("docker-open", h.at, "DOCKER_TLS_CERTDIR is empty, so the engine accepts unauthenticated plaintext connections on port 2375", change("DOCKER_TLS_CERTDIR=/certs"))
 		default:
 			e.x.add("docker-open", h.at, "the engine listens without TLS on "+a.String(), change(fix))
 		}
 	}
-	e.x.pair(e.p, e.options["tlscert"], e.options["tlskey"], forServer)
-	e.x.pair(e.p, e.options["tlscacert"], word{}, forTrust)
+	e.x.checkKeyPair(e.p, e.options["tlscert"], e.options["tlskey"], forServer)
+	e.x.checkKeyPair(e.p, e.options["tlscacert"], word{}, forTrust)
 }

@@ -8,8 +8,8 @@ import (
 )
 
 // dockerfile checks the container defined by a Dockerfile that no other input file builds.
-func (x *exam) dockerfile(name string, data []byte) {
-	p := newProcess(place{name, 1}, &view{inside: true})
+func (x *audit) dockerfile(name string, data []byte) {
+	p := newProcess(location{name, 1}, &view{inside: true})
 	if c, ok := x.build(p, name, data, filepath.Dir(name), nil); ok {
 		x.startContainer(p, c)
 	}
@@ -19,7 +19,7 @@ func (x *exam) dockerfile(name string, data []byte) {
 func instructionsOf(name string, data []byte) (all []entry) {
 	open := false
 	for i, line := range strings.Split(string(data), "\n") {
-		text, at := strings.TrimSpace(line), place{name, i + 1}
+		text, at := strings.TrimSpace(line), location{name, i + 1}
 		if text == "" || text[0] == '#' {
 			continue
 		}
@@ -36,7 +36,7 @@ func instructionsOf(name string, data []byte) (all []entry) {
 
 // build applies the last stage of a Dockerfile to a process, and returns the resulting container.
 // context is the build context directory, and arguments overrides the ARG defaults.
-func (x *exam) build(p *process, name string, data []byte, context string, arguments map[string]word) (c container, ok bool) {
+func (x *audit) build(p *process, name string, data []byte, context string, arguments map[string]word) (c container, ok bool) {
 	if x.signs.name.Match(data) && !x.rendered(name, data) {
 		return c, false
 	}
@@ -66,7 +66,7 @@ func (x *exam) build(p *process, name string, data []byte, context string, argum
 					p.view.add(mount{inside: dir, state: emptied})
 				}
 			} else if words[0].text != c.name {
-				p.lacks(notUnderstood, "an earlier stage of the Dockerfile")
+				p.addGap(notUnderstood, "an earlier stage of the Dockerfile")
 			}
 			c.name = last(words).text
 			stages[c.name] = len(words) > 1
@@ -112,7 +112,7 @@ func execForm(e entry) []word {
 	return wordsAt(e.at, list...)
 }
 
-func (x *exam) copyIntoImage(p *process, e entry, words []word, context string) {
+func (x *audit) copyIntoImage(p *process, e entry, words []word, context string) {
 	var list []string
 	if json.Unmarshal(e.value.text, &list) == nil && len(list) > 0 {
 		words = wordsAt(e.at, list...)

@@ -59,9 +59,9 @@ type Finding struct {
 	Accepted bool     `json:"accepted,omitempty"`
 }
 
-// Doubt describes input that could not be evaluated. The report also lists it as a Finding with the
-// same name.
-type Doubt struct {
+// Unevaluated describes input that could not be evaluated. The report also lists it as a Finding
+// with the same name.
+type Unevaluated struct {
 	Name     string `json:"name"`
 	File     string `json:"file"`
 	Line     int    `json:"line,omitempty"`
@@ -69,31 +69,31 @@ type Doubt struct {
 	Accepted bool   `json:"accepted,omitempty"`
 }
 
-// IsDoubt reports whether the finding is about input that could not be evaluated.
-func (f Finding) IsDoubt() bool {
+// IsUnevaluated reports whether the finding is about input that could not be evaluated.
+func (f Finding) IsUnevaluated() bool {
 	return slices.Contains([]string{notRead, notResolved, notUnderstood, nothingFound}, f.Name)
 }
 
 // Report is the result of an audit.
 type Report struct {
-	System     string    `json:"system"`
-	LookedAt   []string  `json:"looked_at"`
-	Findings   []Finding `json:"findings"`
-	Unreadable []Doubt   `json:"unreadable"`
+	System     string        `json:"system"`
+	LookedAt   []string      `json:"looked_at"`
+	Findings   []Finding     `json:"findings"`
+	Unreadable []Unevaluated `json:"unreadable"`
 }
 
-// Open returns the number of security findings that are not accepted.
-func (r *Report) Open() (n int) {
+// OpenCount returns the number of security findings that are not accepted.
+func (r *Report) OpenCount() (n int) {
 	for _, f := range r.Findings {
-		if !f.Accepted && !f.IsDoubt() {
+		if !f.Accepted && !f.IsUnevaluated() {
 			n++
 		}
 	}
 	return n
 }
 
-// Unjudged returns the number of unevaluated inputs that are not accepted.
-func (r *Report) Unjudged() (n int) {
+// UnevaluatedCount returns the number of unevaluated inputs that are not accepted.
+func (r *Report) UnevaluatedCount() (n int) {
 	for _, d := range r.Unreadable {
 		if !d.Accepted {
 			n++
@@ -112,14 +112,14 @@ type Options struct {
 	Endpoints Endpoints // servers to probe; no other server is contacted
 }
 
-// place identifies a line in a file.
-type place struct {
+// location identifies a line in a file.
+type location struct {
 	file string
 	line int
 }
 
-// exam holds the state of one audit.
-type exam struct {
+// audit holds the state of one audit.
+type audit struct {
 	o        Options
 	report   *Report
 	system   system
@@ -129,48 +129,48 @@ type exam struct {
 	stat     func(string) (fs.FileInfo, error)
 	dial     func(ctx context.Context, network, address string) (net.Conn, error)
 	reported map[Finding]bool
-	judged   map[string]bool // certificates and keys that have been checked
-	own      bool            // the program is Holdfast acting as a drop-in replacement
+	checked  map[string]bool // certificates and keys that have been checked
+	isDropIn bool            // the program is Holdfast acting as a drop-in replacement
 
-	given    map[string][]string // Options.Files, keyed by base name
-	contents map[string][]byte   // contents of files that have been read, including embedded files
-	parsed   map[string][]*yaml.Node
-	embedded map[string]place  // location of the first line of each embedded file
-	parents  map[string]string // the file that contains each embedded file
-	fruitful map[string]bool   // files that produced a result or were used, at least in part
-	views    map[string]*view  // host file system as seen by the commands in each file
-	used     map[string]bool   // files that are evaluated as part of the input that references them
-	waiting  [ranks][]func()
-	objects  map[string][]object // ConfigMaps and Secrets by kind and name
-	composed []composeFile
-	loose    []string // Consul configuration files
+	argsByBaseName map[string][]string // Options.Files, keyed by base name
+	contents       map[string][]byte   // contents of files that have been read, including embedded files
+	parsed         map[string][]*yaml.Node
+	embedded       map[string]location // location of the first line of each embedded file
+	parents        map[string]string   // the file that contains each embedded file
+	contributed    map[string]bool     // files that produced a result or were used, at least in part
+	views          map[string]*view    // host file system as seen by the commands in each file
+	used           map[string]bool     // files that are evaluated as part of the input that references them
+	queued         [ranks][]func()
+	objects        map[string][]object // ConfigMaps and Secrets by kind and name
+	composed       []composeFile
+	consulFiles    []string // Consul configuration files
 
-	outcomes  int // number of programs, configurations and certificates evaluated, plus unevaluated inputs
-	steps     int
-	following map[string]bool // scripts that are currently being traced
-	watching  int             // nesting depth of traceWith calls
-	sourced   []string        // environment files that the current container or unit has read
-	suspects  []word          // unknown commands in the current container or unit
+	outcomes        int // number of programs, configurations and certificates evaluated, plus unevaluated inputs
+	steps           int
+	tracing         map[string]bool // scripts that are currently being traced
+	traceDepth      int             // nesting depth of traceWith calls
+	sourced         []string        // environment files that the current container or unit has read
+	unknownCommands []word          // unknown commands in the current container or unit
 }
 
 // Examine audits the files and endpoints of one system.
 func Examine(ctx context.Context, system string, o Options) (*Report, error) {
-	return newExam(system, o).run(ctx)
+	return newAudit(system, o).run(ctx)
 }
 
-func newExam(system string, o Options) *exam {
-	return &exam{
-		o: o, report: &Report{System: system, LookedAt: []string{}, Findings: []Finding{}, Unreadable: []Doubt{}},
+func newAudit(system string, o Options) *audit {
+	return &audit{
+		o: o, report: &Report{System: system, LookedAt: []string{}, Findings: []Finding{}, Unreadable: []Unevaluated{}},
 		read: func(name string) ([]byte, error) { return userfile.ReadFile(name, userfile.MaxConfig) },
 		list: os.ReadDir, stat: os.Stat, dial: new(net.Dialer).DialContext,
-		reported: map[Finding]bool{}, judged: map[string]bool{}, given: map[string][]string{},
-		contents: map[string][]byte{}, parsed: map[string][]*yaml.Node{}, embedded: map[string]place{},
-		parents: map[string]string{}, fruitful: map[string]bool{},
-		views: map[string]*view{}, used: map[string]bool{}, objects: map[string][]object{}, following: map[string]bool{},
+		reported: map[Finding]bool{}, checked: map[string]bool{}, argsByBaseName: map[string][]string{},
+		contents: map[string][]byte{}, parsed: map[string][]*yaml.Node{}, embedded: map[string]location{},
+		parents: map[string]string{}, contributed: map[string]bool{},
+		views: map[string]*view{}, used: map[string]bool{}, objects: map[string][]object{}, tracing: map[string]bool{},
 	}
 }
 
-func (x *exam) run(ctx context.Context) (*Report, error) {
+func (x *audit) run(ctx context.Context) (*Report, error) {
 	systems := map[string]system{"etcd": etcd{}, "consul": consul{}, "docker": docker{}, "kubernetes": kubernetes{}, "holdfast": holdfast{}}
 	s, ok := systems[x.report.System]
 	if !ok {
@@ -187,13 +187,13 @@ func (x *exam) run(ctx context.Context) (*Report, error) {
 	case len(x.o.Files) > 0:
 		x.files()
 		if x.outcomes == before {
-			x.doubt(nothingFound, place{file: x.o.Files[0]}, "found no "+x.report.System+" configuration in this input")
+			x.addUnevaluated(nothingFound, location{file: x.o.Files[0]}, "found no "+x.report.System+" configuration in this input")
 		}
 	case len(x.o.Endpoints.URLs) == 0:
 		s.host(x)
 		x.finish()
 		if x.outcomes == before {
-			x.doubt(nothingFound, place{}, "found no "+x.report.System+" configuration in the default locations on this host; pass a unit, manifest or configuration file")
+			x.addUnevaluated(nothingFound, location{}, "found no "+x.report.System+" configuration in the default locations on this host; pass a unit, manifest or configuration file")
 		}
 	}
 	r := x.report
@@ -212,15 +212,15 @@ func (x *exam) run(ctx context.Context) (*Report, error) {
 type system interface {
 	signs() signs
 	// host checks the system's default locations.
-	host(x *exam)
-	// judge checks a process that runs one of the system's programs.
-	judge(x *exam, p *process)
+	host(x *audit)
+	// evaluate checks a process that runs one of the system's programs.
+	evaluate(x *audit, p *process)
 	// variables checks a process for which only environment variables are known, if they belong to
 	// the system.
-	variables(x *exam, p *process)
+	variables(x *audit, p *process)
 	// owns reports whether a document uses one of the system's own formats. If so, it also returns
 	// a function that checks the document.
-	owns(x *exam, name string, doc *yaml.Node) (examine func(), ok bool)
+	owns(x *audit, name string, doc *yaml.Node) (examine func(), ok bool)
 }
 
 // signs holds the patterns that identify a system.
@@ -231,12 +231,12 @@ type signs struct {
 }
 
 // add reports a finding. The finding's rule provides the default texts and severity.
-func (x *exam) add(name string, at place, what string, more ...func(*Finding)) {
+func (x *audit) add(name string, at location, what string, more ...func(*Finding)) {
 	r, ok := ruleOf(name)
 	if !ok {
 		panic("unknown rule " + name)
 	}
-	if x.own && slices.Contains(notInHoldfast, name) {
+	if x.isDropIn && slices.Contains(notInHoldfast, name) {
 		return
 	}
 	at = x.onDisk(at)
@@ -244,14 +244,14 @@ func (x *exam) add(name string, at place, what string, more ...func(*Finding)) {
 	for _, m := range more {
 		m(&f)
 	}
-	f.What, f.Change, f.Accepted = Plain(shown(f.What)), Plain(shown(f.Change)), slices.Contains(x.o.Accept, name)
+	f.What, f.Change, f.Accepted = Plain(forDisplay(f.What)), Plain(forDisplay(f.Change)), slices.Contains(x.o.Accept, name)
 	if x.reported[f] {
 		return
 	}
 	x.reported[f] = true
 	x.report.Findings = append(x.report.Findings, f)
-	if f.IsDoubt() {
-		x.report.Unreadable = append(x.report.Unreadable, Doubt{Name: name, File: f.File, Line: f.Line, Text: f.What, Accepted: f.Accepted})
+	if f.IsUnevaluated() {
+		x.report.Unreadable = append(x.report.Unreadable, Unevaluated{Name: name, File: f.File, Line: f.Line, Text: f.What, Accepted: f.Accepted})
 	}
 }
 
@@ -259,8 +259,8 @@ func severity(s Severity) func(*Finding) { return func(f *Finding) { f.Severity 
 
 func change(text string) func(*Finding) { return func(f *Finding) { f.Change = text } }
 
-// doubt reports input that could not be evaluated.
-func (x *exam) doubt(name string, at place, text string) {
+// addUnevaluated reports input that could not be evaluated.
+func (x *audit) addUnevaluated(name string, at location, text string) {
 	x.outcomes++
 	x.add(name, at, text)
 }
@@ -270,13 +270,13 @@ func (x *exam) doubt(name string, at place, text string) {
 const maxSteps = 4_000_000
 
 // spend adds steps to the work done so far, and reports whether the total is within maxSteps.
-func (x *exam) spend(steps int, at place) bool {
+func (x *audit) spend(steps int, at location) bool {
 	if x.steps > maxSteps {
 		x.outcomes++ // the limit has been reported
 		return false
 	}
 	if x.steps += steps; x.steps > maxSteps {
-		x.doubt(notRead, at, "too many commands: the rest of this file and all later files were not evaluated; pass fewer files at a time")
+		x.addUnevaluated(notRead, at, "too many commands: the rest of this file and all later files were not evaluated; pass fewer files at a time")
 	}
 	return x.steps <= maxSteps
 }

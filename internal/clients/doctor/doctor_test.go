@@ -13,8 +13,8 @@ import (
 var now = time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC)
 
 // hostOf returns an examination that sees only the files of disk.
-func hostOf(system string, disk fstest.MapFS, files ...string) *exam {
-	x := newExam(system, Options{Files: files, Now: now})
+func hostOf(system string, disk fstest.MapFS, files ...string) *audit {
+	x := newAudit(system, Options{Files: files, Now: now})
 	at := func(name string) string {
 		if name = strings.TrimPrefix(name, "/"); name == "" {
 			return "."
@@ -28,7 +28,7 @@ func hostOf(system string, disk fstest.MapFS, files ...string) *exam {
 }
 
 // found lists findings as NAME FILE:LINE, and doubts as "? FILE:LINE".
-func found(t *testing.T, x *exam) []string {
+func found(t *testing.T, x *audit) []string {
 	t.Helper()
 	r, err := x.run(t.Context())
 	if err != nil {
@@ -36,7 +36,7 @@ func found(t *testing.T, x *exam) []string {
 	}
 	var out []string
 	for _, f := range r.Findings {
-		if !f.IsDoubt() {
+		if !f.IsUnevaluated() {
 			out = append(out, fmt.Sprintf("%s %s:%d", f.Name, f.File, f.Line))
 		}
 		if f.What == "" || f.Why == "" || f.Change == "" || f.Holdfast == "" || f.Severity == "" {

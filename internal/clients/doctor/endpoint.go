@@ -31,7 +31,7 @@ const (
 
 // endpoints probes each endpoint as an unauthenticated client. For etcd, it also checks how
 // Kubernetes Secrets are stored.
-func (x *exam) endpoints(ctx context.Context) {
+func (x *audit) endpoints(ctx context.Context) {
 	for _, text := range x.o.Endpoints.URLs {
 		a := addressOf(text)
 		if a.scheme == "tcp" || a.scheme == "" {
@@ -41,12 +41,12 @@ func (x *exam) endpoints(ctx context.Context) {
 			}
 		}
 		if a.scheme != "http" && a.scheme != "https" || a.host == "" {
-			x.doubt(notRead, place{file: a.String()}, "expected http://HOST:PORT or https://HOST:PORT")
+			x.addUnevaluated(notRead, location{file: a.String()}, "expected http://HOST:PORT or https://HOST:PORT")
 			continue
 		}
-		e := &endpoint{x: x, address: a, at: place{file: a.String()}}
+		e := &endpoint{x: x, address: a, at: location{file: a.String()}}
 		x.report.LookedAt = append(x.report.LookedAt, a.String())
-		e.strangers(ctx)
+		e.probeUnauthenticated(ctx)
 		if x.report.System == "kubernetes" || x.report.System == "etcd" {
 			e.secrets(ctx)
 		}
@@ -55,9 +55,9 @@ func (x *exam) endpoints(ctx context.Context) {
 
 // endpoint is a server to probe.
 type endpoint struct {
-	x       *exam
+	x       *audit
 	address address
-	at      place
+	at      location
 }
 
 // client returns an HTTP client that contacts only this server. It does not use proxies or follow
@@ -93,8 +93,8 @@ func (e *endpoint) call(ctx context.Context, c *http.Client, method, path string
 	return answer.StatusCode, data, err
 }
 
-// strangers checks how the server responds to a client without a certificate or token.
-func (e *endpoint) strangers(ctx context.Context) {
+// probeUnauthenticated checks how the server responds to a client without a certificate or token.
+func (e *endpoint) probeUnauthenticated(ctx context.Context) {
 	probes := map[string]struct{ path, sign, plain, tls string }{ // sign is a substring that identifies the system's responses
 		"etcd":       {"/version", "etcdserver", "etcd-client-plaintext", "etcd-client-no-auth"},
 		"kubernetes": {"/version", "etcdserver", "etcd-client-plaintext", "etcd-client-no-auth"},
@@ -103,7 +103,7 @@ func (e *endpoint) strangers(ctx context.Context) {
 	}
 	probe, ok := probes[e.x.report.System]
 	if !ok {
-		e.x.doubt(notRead, e.at, "to check a running Holdfast member, use `holdfast status`")
+		e.x.addUnevaluated(notRead, e.at, "to check a running Holdfast member, use `holdfast status`")
 		return
 	}
 	c, err := e.client(authn.Outbound{SkipVerify: true}, func(raw [][]byte) {
@@ -112,7 +112,7 @@ func (e *endpoint) strangers(ctx context.Context) {
 		}
 	})
 	if err != nil {
-		e.x.doubt(notRead, e.at, err.Error())
+		e.x.addUnevaluated(notRead, e.at, err.Error())
 		return
 	}
 	status, data, err := e.call(ctx, c, http.MethodGet, probe.path, nil)
@@ -120,13 +120,13 @@ func (e *endpoint) strangers(ctx context.Context) {
 	case err != nil && e.address.scheme == "https" && strings.Contains(err.Error(), "remote error: tls: "):
 		return // the server requires a client certificate
 	case err != nil:
-		e.x.doubt(notRead, e.at, "no response: "+err.Error())
+		e.x.addUnevaluated(notRead, e.at, "no response: "+err.Error())
 	case status == http.StatusForbidden && bytes.Contains(data, []byte("Permission denied")): // denied by Consul ACLs
 		if e.address.scheme == "http" && !e.address.local() {
 			e.x.add(probe.plain, e.at, "the server responds in plaintext, so tokens can be intercepted", severity(Medium))
 		}
 	case status != http.StatusOK || !bytes.Contains(data, []byte(probe.sign)):
-		e.x.doubt(notRead, e.at, fmt.Sprintf("unexpected response with status %d from %s; this may be a different kind of server", status, probe.path))
+		e.x.addUnevaluated(notRead, e.at, fmt.Sprintf("unexpected response with status %d from %s; this may be a different kind of server", status, probe.path))
 	case e.address.scheme == "https":
 		e.x.add(probe.tls, e.at, "the server accepts clients without a certificate")
 	case e.address.local() && probe.plain == "docker-open":
@@ -142,7 +142,7 @@ func (e *endpoint) secrets(ctx context.Context) {
 	o := e.x.o.Endpoints
 	c, err := e.client(authn.Outbound{CertFile: o.CertFile, KeyFile: o.KeyFile, CAFile: o.CAFile}, func([][]byte) {})
 	if err != nil {
-		e.x.doubt(notRead, e.at, err.Error())
+		e.x.addUnevaluated(notRead, e.at, err.Error())
 		return
 	}
 	const first, end = "/registry/secrets/", "/registry/secrets0"
@@ -159,7 +159,7 @@ func (e *endpoint) secrets(ctx context.Context) {
 		}
 		if err != nil {
 			if o.CertFile != "" || e.x.report.System == "kubernetes" && len(e.x.report.Unreadable) == 0 {
-				e.x.doubt(notRead, e.at, "cannot read Secrets: "+err.Error()+"; specify etcd client credentials with --cacert, --client-cert and --client-key")
+				e.x.addUnevaluated(notRead, e.at, "cannot read Secrets: "+err.Error()+"; specify etcd client credentials with --cacert, --client-cert and --client-key")
 			}
 			return
 		}

@@ -27,7 +27,7 @@ var (
 
 func (etcd) signs() signs { return etcdSigns }
 
-func (etcd) host(x *exam) {
+func (etcd) host(x *audit) {
 	before := x.outcomes
 	x.hostUnits()
 	x.hostDirectory("/etc/kubernetes/manifests")
@@ -39,35 +39,35 @@ func (etcd) host(x *exam) {
 	}
 }
 
-func (e etcd) variables(x *exam, p *process) {
+func (e etcd) variables(x *audit, p *process) {
 	if options := p.options(); strings.Contains(joined(options), "-urls") {
 		p.args = options
 	} else if !slices.ContainsFunc(sortedKeys(p.env), memberVariable.MatchString) {
 		return
 	}
 	p.partial = true
-	e.judge(x, p)
+	e.evaluate(x, p)
 }
 
 // owns recognizes etcd configuration files and the etcd section of a kubeadm configuration.
-func (e etcd) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
+func (e etcd) owns(x *audit, name string, doc *yaml.Node) (func(), bool) {
 	if extra := in(doc, "etcd", "local", "extraArgs"); extra != nil {
 		own := []string{"--listen-client-urls=https://0.0.0.0:2379", "--listen-peer-urls=https://0.0.0.0:2380"}
 		for _, prefix := range []string{"--", "--peer-"} {
 			own = append(own, prefix+"client-cert-auth", prefix+"trusted-ca-file="+supplied("kubeadm"), prefix+"cert-file="+supplied("kubeadm"))
 		}
-		return func() { e.judge(x, x.flagsProcess(name, extra, own...)) }, true
+		return func() { e.evaluate(x, x.flagsProcess(name, extra, own...)) }, true
 	}
 	for key := range pairs(doc) {
 		if among(strings.ToLower(key.Value), "listen-client-urls listen-client-http-urls listen-peer-urls advertise-client-urls client-transport-security peer-transport-security initial-cluster initial-advertise-peer-urls") {
 			return func() {
 				if x.parsed[name][0] != doc {
-					x.doubt(notUnderstood, place{name, doc.Line}, "etcd reads only the first document of its configuration file")
+					x.addUnevaluated(notUnderstood, location{name, doc.Line}, "etcd reads only the first document of its configuration file")
 					return
 				}
-				p := newProcess(place{name, 1}, &view{mounts: []mount{{inside: "/etcd.yaml", outside: name}}})
+				p := newProcess(location{name, 1}, &view{mounts: []mount{{inside: "/etcd.yaml", outside: name}}})
 				p.args = wordsAt(p.at, "--config-file=/etcd.yaml")
-				e.judge(x, p)
+				e.evaluate(x, p)
 			}, true
 		}
 	}
@@ -76,7 +76,7 @@ func (e etcd) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
 
 // member is the configuration of one etcd member.
 type member struct {
-	x        *exam
+	x        *audit
 	p        *process
 	settings *etcdflags.Settings
 	file     string // configuration file
@@ -86,11 +86,11 @@ type member struct {
 // ignored is a setting that appears to add security but has no effect.
 type ignored struct {
 	name string // flag name
-	at   place
+	at   location
 	why  string
 }
 
-func (e etcd) judge(x *exam, p *process) {
+func (e etcd) evaluate(x *audit, p *process) {
 	if len(p.args) > 0 && among(p.args[0].text, "--version -version --help -help -h") {
 		return
 	}
@@ -103,7 +103,7 @@ func (e etcd) judge(x *exam, p *process) {
 	}
 	for i, w := range p.args {
 		if !strings.HasPrefix(w.text, "-") && !isValue(p.args, i) && len(p.missing) == 0 {
-			x.doubt(notUnderstood, w.at, "etcd rejects arguments that are not flags; use the form --flag=true, and fill in any placeholders")
+			x.addUnevaluated(notUnderstood, w.at, "etcd rejects arguments that are not flags; use the form --flag=true, and fill in any placeholders")
 		}
 	}
 	m := &member{x: x, p: p}
@@ -112,22 +112,22 @@ func (e etcd) judge(x *exam, p *process) {
 	}
 	for _, name := range []string{"addr", "bind-addr", "peer-addr", "peer-bind-addr"} {
 		if w, set := m.get(name); set {
-			x.doubt(notUnderstood, w.at, "--"+name+" is a flag from etcd 2.0 or earlier, which doctor does not support")
+			x.addUnevaluated(notUnderstood, w.at, "--"+name+" is a flag from etcd 2.0 or earlier, which doctor does not support")
 		}
 	}
 	if _, set := m.get("listen-client-urls"); !set && m.settings.File == "" && p.guessed {
-		p.lacks(notUnderstood, "the image's defaults (set --listen-client-urls)")
+		p.addGap(notUnderstood, "the image's defaults (set --listen-client-urls)")
 	} else if !set && m.settings.File == "" && p.partial && len(p.missing) == 0 && !x.installed(p.at.file) {
-		p.lacks(notRead, "the unit or container that uses these variables")
+		p.addGap(notRead, "the unit or container that uses these variables")
 	}
-	m.side("", "client", "client traffic is served", "SERVER", "listen-client-urls", "listen-client-http-urls")
-	m.side("peer-", "peer", "peer traffic is served", "PEER", "listen-peer-urls")
+	m.checkPort("", "client", "client traffic is served", "SERVER", "listen-client-urls", "listen-client-http-urls")
+	m.checkPort("peer-", "peer", "peer traffic is served", "PEER", "listen-peer-urls")
 	m.files()
 }
 
 // proxy checks `etcd grpc-proxy`, which authenticates its clients' requests with its own
 // certificate. A gateway needs no check, because it only forwards connections.
-func (etcd) proxy(x *exam, p *process) {
+func (etcd) proxy(x *audit, p *process) {
 	flags := flagsOf(p.args)
 	listen := last(flags["listen-addr"])
 	switch a := addressOf(listen.text); {
@@ -145,7 +145,7 @@ func (m *member) read() bool {
 	var data []byte
 	read := func(ref string) (_ []byte, err error) {
 		var ok bool
-		if m.file, data, ok = x.needed(p, word{ref, p.at}); !ok {
+		if m.file, data, ok = x.readRequired(p, word{ref, p.at}); !ok {
 			return nil, fs.ErrNotExist
 		}
 		return data, nil
@@ -158,7 +158,7 @@ func (m *member) read() bool {
 	if m.settings.File == "" {
 		for _, name := range sortedKeys(p.env) {
 			if strings.HasPrefix(name, "ETCD_") && isTemplate(p.env[name].text) {
-				p.lacks(notResolved, "a template")
+				p.addGap(notResolved, "a template")
 			}
 		}
 		return true
@@ -168,7 +168,7 @@ func (m *member) read() bool {
 	}
 	docs, ok := x.documentsOf(m.file, data)
 	if ok && err != nil {
-		x.doubt(notRead, place{file: m.file}, strings.TrimPrefix(err.Error(), m.settings.File+": "))
+		x.addUnevaluated(notRead, location{file: m.file}, strings.TrimPrefix(err.Error(), m.settings.File+": "))
 	}
 	if !ok || err != nil {
 		return false
@@ -189,14 +189,14 @@ func (m *member) sections(doc *yaml.Node) {
 		for k, v := range pairs(doc) {
 			name := strings.ToLower(k.Value)
 			if key, ok := strings.CutPrefix(name, prefix); ok && among(key, keys) {
-				m.ignored = append(m.ignored, ignored{name, place{m.file, k.Line}, "etcd reads " + key + " only under " + section})
+				m.ignored = append(m.ignored, ignored{name, location{m.file, k.Line}, "etcd reads " + key + " only under " + section})
 			}
 			for k, v := range pairs(v) {
 				key := strings.ToLower(k.Value)
 				if name == section && among(key, keys) {
 					m.settings.Set[prefix+key] = etcdflags.Setting{Value: textOf(v), Line: k.Line}
 				} else if name == section && among(strings.TrimPrefix(strings.ReplaceAll(key, "_", "-"), "peer-"), keys) {
-					m.ignored = append(m.ignored, ignored{prefix + strings.TrimPrefix(key, "peer-"), place{m.file, k.Line}, "etcd does not recognize the key " + key + " under " + section})
+					m.ignored = append(m.ignored, ignored{prefix + strings.TrimPrefix(key, "peer-"), location{m.file, k.Line}, "etcd does not recognize the key " + key + " under " + section})
 				}
 			}
 		}
@@ -219,7 +219,7 @@ func (m *member) get(name string) (w word, set bool) {
 	case !ok || s.Value == "":
 		return word{"", m.p.at}, false
 	case s.Line > 0:
-		return word{s.Value, place{m.file, s.Line}}, true
+		return word{s.Value, location{m.file, s.Line}}, true
 	case s.Variable != "":
 		return word{s.Value, m.p.env[s.Variable].at}, true
 	}
@@ -233,12 +233,12 @@ func (m *member) on(name string) (on, known bool) {
 		return among(text, "yes y on"), true
 	}
 	on, err := strconv.ParseBool(w.text)
-	return on, m.x.decided(!set || err == nil, "--"+name, w)
+	return on, m.x.requireKnown(!set || err == nil, "--"+name, w)
 }
 
-// write suggests a fix that sets the given flags, in the same style as the member's existing
+// suggestFix suggests a fix that sets the given flags, in the same style as the member's existing
 // configuration.
-func (m *member) write(pairs ...string) func(*Finding) {
+func (m *member) suggestFix(pairs ...string) func(*Finding) {
 	var out []string
 	for i := 0; i+1 < len(pairs); i += 2 {
 		name, value := pairs[i], pairs[i+1]
@@ -295,7 +295,7 @@ func withTLS(list string) string {
 func (m *member) exposed(flag string, urls word) (plain []string, tls bool) {
 	for _, a := range addressesOf(urls.text) {
 		switch {
-		case !m.x.decided(among(a.scheme, "http https unix unixs"), "--"+flag, urls):
+		case !m.x.requireKnown(among(a.scheme, "http https unix unixs"), "--"+flag, urls):
 		case a.local():
 		case a.scheme == "http":
 			plain = append(plain, a.String())
@@ -306,28 +306,28 @@ func (m *member) exposed(flag string, urls word) (plain []string, tls bool) {
 	return plain, tls
 }
 
-// side checks either the client port or the peer port.
-func (m *member) side(prefix, side, who, file string, flags ...string) {
-	open, secured := false, place{}
+// checkPort checks either the client port or the peer port.
+func (m *member) checkPort(prefix, side, who, file string, flags ...string) {
+	open, secured := false, location{}
 	for _, flag := range flags {
 		urls, _ := m.get(flag)
 		plain, tls := m.exposed(flag, urls)
 		if len(plain) > 0 {
 			open = true
 			m.x.add("etcd-"+side+"-plaintext", urls.at, who+" in plaintext at "+strings.Join(plain, " and "),
-				m.write(flag, withTLS(urls.text), prefix+"cert-file", file+".crt", prefix+"key-file", file+".key", prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt"))
+				m.suggestFix(flag, withTLS(urls.text), prefix+"cert-file", file+".crt", prefix+"key-file", file+".key", prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt"))
 		}
 		if tls {
 			secured = urls.at
 		}
 	}
-	if cert, set := m.get("cert-file"); set && side == "client" && secured != (place{}) {
+	if cert, set := m.get("cert-file"); set && side == "client" && secured != (location{}) {
 		secured = cert.at
 	}
-	if secured != (place{}) && !m.authenticated(prefix, side, secured) || open {
+	if secured != (location{}) && !m.authenticated(prefix, side, secured) || open {
 		for _, s := range m.ignored {
 			if strings.HasPrefix(s.name, "peer-") == (prefix != "") {
-				m.x.add("setting-ignored", s.at, s.why, m.write(prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt"))
+				m.x.add("setting-ignored", s.at, s.why, m.suggestFix(prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt"))
 			}
 		}
 	}
@@ -335,42 +335,42 @@ func (m *member) side(prefix, side, who, file string, flags ...string) {
 
 // authenticated checks client authentication on a TLS port, and reports whether it is configured
 // correctly.
-func (m *member) authenticated(prefix, side string, at place) bool {
+func (m *member) authenticated(prefix, side string, at location) bool {
 	trusted, ca := m.get(prefix + "trusted-ca-file")
 	removed, oldCA := m.get(prefix + "ca-file")
 	_, cert := m.get(prefix + "cert-file")
 	auto, autoKnown := m.on(prefix + "auto-tls")
 	auth, authKnown := m.on(prefix + "client-cert-auth")
-	set := m.write(prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt")
+	set := m.suggestFix(prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt")
 	oldRelease := m.p.program == "etcd2" || m.p.image.known && m.p.image.before(3, 4)
 	if oldCA && !oldRelease {
 		m.ignored = append(m.ignored, ignored{prefix + "ca-file", removed.at, prefix + "ca-file was removed in etcd 3.4: etcd ignores it in a variable or file, and fails to start if it is passed as a flag"})
 	}
 	switch {
-	case !authKnown || !cert && !autoKnown || !m.x.decided(!mayBeEmpty(trusted.text), "--"+prefix+"trusted-ca-file", trusted):
+	case !authKnown || !cert && !autoKnown || !m.x.requireKnown(!mayBeEmpty(trusted.text), "--"+prefix+"trusted-ca-file", trusted):
 	case !cert && !auto: // etcd cannot start like this, so the certificate must be configured elsewhere
 		if len(m.p.missing) == 0 {
-			m.p.lacks(notRead, "another file (--"+prefix+"cert-file is not set here)")
+			m.p.addGap(notRead, "another file (--"+prefix+"cert-file is not set here)")
 		}
-	case auth && ca && (cert || m.x.own), cert && oldCA && oldRelease:
+	case auth && ca && (cert || m.x.isDropIn), cert && oldCA && oldRelease:
 		return true
 	case len(m.p.missing) > 0:
 	case !cert:
 		if auth {
-			m.ignored = append(m.ignored, ignored{prefix + "client-cert-auth", m.place(prefix + "client-cert-auth"), "with --" + prefix + "auto-tls, etcd ignores --" + prefix + "client-cert-auth and the CA"})
+			m.ignored = append(m.ignored, ignored{prefix + "client-cert-auth", m.locationOf(prefix + "client-cert-auth"), "with --" + prefix + "auto-tls, etcd ignores --" + prefix + "client-cert-auth and the CA"})
 		}
-		m.x.add("etcd-"+side+"-auto-tls", m.place(prefix+"auto-tls"), "--"+prefix+"auto-tls uses a certificate that cannot be verified, and accepts all clients")
+		m.x.add("etcd-"+side+"-auto-tls", m.locationOf(prefix+"auto-tls"), "--"+prefix+"auto-tls uses a certificate that cannot be verified, and accepts all clients")
 	case auth:
-		m.x.add("etcd-auth-public-cas", m.place(prefix+"client-cert-auth"), "--"+prefix+"client-cert-auth is set without --"+prefix+"trusted-ca-file", m.write(prefix+"trusted-ca-file", "CA.crt"))
+		m.x.add("etcd-auth-public-cas", m.locationOf(prefix+"client-cert-auth"), "--"+prefix+"client-cert-auth is set without --"+prefix+"trusted-ca-file", m.suggestFix(prefix+"trusted-ca-file", "CA.crt"))
 	case ca:
-		m.x.add("etcd-auth-implied", trusted.at, "--"+prefix+"trusted-ca-file is set without --"+prefix+"client-cert-auth", m.write(prefix+"client-cert-auth", "true"))
+		m.x.add("etcd-auth-implied", trusted.at, "--"+prefix+"trusted-ca-file is set without --"+prefix+"client-cert-auth", m.suggestFix(prefix+"client-cert-auth", "true"))
 	default:
 		m.x.add("etcd-"+side+"-no-auth", at, "the "+side+" port uses TLS but does not require client certificates", set)
 	}
 	return false
 }
 
-func (m *member) place(name string) place {
+func (m *member) locationOf(name string) location {
 	w, _ := m.get(name)
 	return w.at
 }
@@ -380,8 +380,8 @@ func (m *member) files() {
 	for _, prefix := range []string{"", "peer-"} {
 		cert, _ := m.get(prefix + "cert-file")
 		key, _ := m.get(prefix + "key-file")
-		m.x.pair(m.p, cert, key, forServer)
+		m.x.checkKeyPair(m.p, cert, key, forServer)
 		bundle, _ := m.get(prefix + "trusted-ca-file")
-		m.x.pair(m.p, bundle, word{}, forTrust)
+		m.x.checkKeyPair(m.p, bundle, word{}, forTrust)
 	}
 }

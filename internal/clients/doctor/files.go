@@ -28,10 +28,10 @@ const (
 	ranks
 )
 
-// later queues a file to be checked at the given rank. The file is skipped if another input has
+// enqueue queues a file to be checked at the given rank. The file is skipped if another input has
 // used it by then.
-func (x *exam) later(r rank, name string, examine func()) {
-	x.waiting[r] = append(x.waiting[r], func() {
+func (x *audit) enqueue(r rank, name string, examine func()) {
+	x.queued[r] = append(x.queued[r], func() {
 		if !x.used[name] {
 			examine()
 		}
@@ -39,11 +39,11 @@ func (x *exam) later(r rank, name string, examine func()) {
 }
 
 // finish runs the queued checks, including any that they add to the queue.
-func (x *exam) finish() {
+func (x *audit) finish() {
 	for r := rank(0); r < ranks; r++ {
-		if len(x.waiting[r]) > 0 {
-			next := x.waiting[r][0]
-			x.waiting[r] = x.waiting[r][1:]
+		if len(x.queued[r]) > 0 {
+			next := x.queued[r][0]
+			x.queued[r] = x.queued[r][1:]
 			next()
 			r = -1
 		}
@@ -54,7 +54,7 @@ func (x *exam) finish() {
 const maxFiles = 20_000
 
 // files checks the input files, and all files in the input directories recursively.
-func (x *exam) files() {
+func (x *audit) files() {
 	var all []string
 	asked, left := map[string]bool{}, maxFiles
 	for _, name := range x.o.Files {
@@ -65,17 +65,17 @@ func (x *exam) files() {
 		}
 		found := x.filesBelow(name, &left)
 		if len(found) == 0 {
-			x.doubt(nothingFound, place{file: name}, "this directory contains no files")
+			x.addUnevaluated(nothingFound, location{file: name}, "this directory contains no files")
 		}
 		all = append(all, found...)
-		x.give(name)
+		x.addInput(name)
 	}
-	all = slices.DeleteFunc(all, func(name string) bool { return !x.give(name) })
+	all = slices.DeleteFunc(all, func(name string) bool { return !x.addInput(name) })
 	for _, name := range all {
 		read := x.optional
 		if asked[name] {
 			read = x.open
-		} else if x.passedOver(name) {
+		} else if x.skipByName(name) {
 			continue
 		}
 		if data, ok := read(name); ok {
@@ -85,24 +85,24 @@ func (x *exam) files() {
 	x.finish()
 }
 
-// give registers a file as a command-line input, and reports whether it is new.
-func (x *exam) give(name string) bool {
+// addInput registers a file as a command-line input, and reports whether it is new.
+func (x *audit) addInput(name string) bool {
 	base := filepath.Base(name)
-	if slices.Contains(x.given[base], name) {
+	if slices.Contains(x.argsByBaseName[base], name) {
 		return false
 	}
-	x.given[base] = append(x.given[base], name)
+	x.argsByBaseName[base] = append(x.argsByBaseName[base], name)
 	return true
 }
 
 // filesBelow returns the regular files in a directory tree, and reports a finding for anything that
 // it skips.
-func (x *exam) filesBelow(dir string, left *int) (names []string) {
+func (x *audit) filesBelow(dir string, left *int) (names []string) {
 	for _, e := range x.entriesIn(dir) {
 		name := filepath.Join(dir, e.Name())
 		if *left--; *left < 0 {
 			if *left == -1 {
-				x.doubt(notRead, place{file: name}, fmt.Sprintf("more than %d files: this file and all later files were skipped; pass smaller directories", maxFiles))
+				x.addUnevaluated(notRead, location{file: name}, fmt.Sprintf("more than %d files: this file and all later files were skipped; pass smaller directories", maxFiles))
 			}
 			return names
 		}
@@ -110,79 +110,79 @@ func (x *exam) filesBelow(dir string, left *int) (names []string) {
 		switch {
 		case among(e.Name(), ".git .hg .svn"):
 		case err != nil:
-			x.doubt(notRead, place{file: name}, reason(name, err))
+			x.addUnevaluated(notRead, location{file: name}, reason(name, err))
 		case e.IsDir():
 			names = append(names, x.filesBelow(name, left)...)
 		case info.IsDir():
-			x.doubt(notRead, place{file: name}, "symbolic links to directories are not followed; pass the directory as an argument")
+			x.addUnevaluated(notRead, location{file: name}, "symbolic links to directories are not followed; pass the directory as an argument")
 		case info.Mode().IsRegular():
 			names = append(names, name)
 		case info.Mode()&fs.ModeNamedPipe != 0:
-			x.doubt(notRead, place{file: name}, "named pipes in directories are not read; pass the pipe as an argument")
+			x.addUnevaluated(notRead, location{file: name}, "named pipes in directories are not read; pass the pipe as an argument")
 		}
 	}
 	return names
 }
 
-// passedOver reports whether a file in a directory is skipped because of its name. Documentation
+// skipByName reports whether a file in a directory is skipped because of its name. Documentation
 // and images are skipped silently. An archive may contain configuration, so it produces a finding.
-func (x *exam) passedOver(name string) bool {
+func (x *audit) skipByName(name string) bool {
 	ext := strings.ToLower(filepath.Ext(name))
 	if among(filepath.Base(name), "README LICENSE NOTICE CHANGELOG") {
 		return true
 	}
 	if among(ext, ".tgz .gz .tar .zip .xz .bz2 .zst") {
-		x.doubt(notRead, place{file: name}, "archives are not read; extract the files first")
+		x.addUnevaluated(notRead, location{file: name}, "archives are not read; extract the files first")
 		return true
 	}
 	return among(ext, ".md .rst .adoc .html .pdf .png .jpg .jpeg .gif .svg .ico .webp .woff .woff2 .ttf .css .p12 .jks")
 }
 
 // entriesIn lists a directory if it exists, and reports any other error.
-func (x *exam) entriesIn(dir string) []fs.DirEntry {
+func (x *audit) entriesIn(dir string) []fs.DirEntry {
 	entries, err := x.list(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		x.doubt(notRead, place{file: dir}, reason(dir, err))
+		x.addUnevaluated(notRead, location{file: dir}, reason(dir, err))
 	}
 	return entries
 }
 
 // file queues a file to be checked. If the check produces no result, it reports a finding for a
 // file that the user passed explicitly or that contains one of the system's settings.
-func (x *exam) file(name string, data []byte, asked bool) {
+func (x *audit) file(name string, data []byte, asked bool) {
 	r, examine := x.readerOf(name, data, asked)
-	x.later(r, name, func() {
+	x.enqueue(r, name, func() {
 		before := x.outcomes
 		examine()
 		if x.outcomes > before {
-			x.credit(name)
+			x.markContributed(name)
 		}
-		x.later(rankLast, name, func() {
-			if x.fruitful[name] {
+		x.enqueue(rankLast, name, func() {
+			if x.contributed[name] {
 				return
 			}
 			if line := x.settingLine(data); line > 0 && x.parsed[name] == nil {
-				x.doubt(notUnderstood, place{name, line}, x.straySetting())
+				x.addUnevaluated(notUnderstood, location{name, line}, x.straySetting())
 			} else if asked && !x.isKubernetes(name) {
-				x.doubt(nothingFound, place{file: name}, "found no "+x.report.System+" configuration in this file; expected a unit, manifest, script, configuration file or certificate")
+				x.addUnevaluated(nothingFound, location{file: name}, "found no "+x.report.System+" configuration in this file; expected a unit, manifest, script, configuration file or certificate")
 			}
 		})
 	})
 }
 
-func (x *exam) straySetting() string {
+func (x *audit) straySetting() string {
 	return "this looks like a setting for " + x.report.System + ", but doctor found no command that uses it"
 }
 
 // isKubernetes reports whether a file contains Kubernetes manifests. Users typically pass all
 // manifests of a cluster, even if only some concern the system.
-func (x *exam) isKubernetes(name string) bool {
+func (x *audit) isKubernetes(name string) bool {
 	return slices.ContainsFunc(x.parsed[name], func(doc *yaml.Node) bool { return in(doc, "kind") != nil })
 }
 
 // settingLine returns the number of the first non-comment line that contains one of the system's
 // settings, or 0 if there is none.
-func (x *exam) settingLine(data []byte) int {
+func (x *audit) settingLine(data []byte) int {
 	number := 0
 	for line := range bytes.Lines(data) {
 		number++
@@ -216,7 +216,7 @@ var (
 
 // readerOf selects a parser for a file based on its content, or on its name if the content is
 // ambiguous.
-func (x *exam) readerOf(name string, data []byte, asked bool) (rank, func()) {
+func (x *audit) readerOf(name string, data []byte, asked bool) (rank, func()) {
 	ext, first := strings.ToLower(filepath.Ext(name)), firstLine(data)
 	_, inside := x.embedded[name]
 	structured := among(ext, ".yaml .yml .json")
@@ -226,7 +226,7 @@ func (x *exam) readerOf(name string, data []byte, asked bool) (rank, func()) {
 		(strings.HasPrefix(first, "-----BEGIN ") || !structured && pemStart.Match(data)):
 		return rankSettings, func() {
 			if asked || !inside && isCertificate(data) {
-				x.certificates(name, data, forItself)
+				x.certificates(name, data, forInferred)
 			}
 		}
 	case isUnit(data) && ext == ".conf":
@@ -236,8 +236,8 @@ func (x *exam) readerOf(name string, data []byte, asked bool) (rank, func()) {
 	case fromLine.MatchString(first):
 		return rankDockerfile, func() { x.dockerfile(name, data) }
 	case isConsul && !script && c.isSettings(x, name, data, asked):
-		x.loose = append(x.loose, name)
-		return rankSettings, func() { c.together(x) }
+		x.consulFiles = append(x.consulFiles, name)
+		return rankSettings, func() { c.checkUnreferenced(x) }
 	case !shebang.Match(data) && isVariables(data):
 		return rankSettings, func() { x.variablesFile(name, data) }
 	case script:
@@ -266,11 +266,11 @@ func isVariables(data []byte) bool {
 }
 
 // variablesFile checks an environment file that no other input references.
-func (x *exam) variablesFile(name string, data []byte) {
+func (x *audit) variablesFile(name string, data []byte) {
 	if x.settingLine(data) > 0 && !x.rendered(name, data) {
 		return
 	}
-	p := x.hostProcess(place{name, 1})
+	p := x.hostProcess(location{name, 1})
 	all, _ := definitionsOf(name, data)
 	for _, d := range all {
 		p.set(d.name, word{interpolate(d.value.text, true, p.lookup), d.value.at})
@@ -279,21 +279,21 @@ func (x *exam) variablesFile(name string, data []byte) {
 }
 
 // open reads a file that must exist and must not be empty.
-func (x *exam) open(name string) ([]byte, bool) {
+func (x *audit) open(name string) ([]byte, bool) {
 	data, err := x.content(name)
 	if err != nil {
-		x.doubt(notRead, place{file: name}, reason(name, err))
+		x.addUnevaluated(notRead, location{file: name}, reason(name, err))
 		return nil, false
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
-		x.later(rankLast, name, func() { x.doubt(notRead, place{file: name}, "the file is empty") })
+		x.enqueue(rankLast, name, func() { x.addUnevaluated(notRead, location{file: name}, "the file is empty") })
 		return nil, false
 	}
 	return data, true
 }
 
 // optional reads a file if it exists and contains text. A masked unit is a link to /dev/null.
-func (x *exam) optional(name string) ([]byte, bool) {
+func (x *audit) optional(name string) ([]byte, bool) {
 	_, read := x.contents[name]
 	if info, err := x.stat(name); !read && (errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode()&fs.ModeDevice != 0) {
 		return nil, false
@@ -303,13 +303,13 @@ func (x *exam) optional(name string) ([]byte, bool) {
 		return nil, false
 	}
 	if err != nil {
-		x.doubt(notRead, place{file: name}, reason(name, err))
+		x.addUnevaluated(notRead, location{file: name}, reason(name, err))
 	}
 	return data, err == nil && len(bytes.TrimSpace(data)) > 0
 }
 
 // hostFile checks a file on the host, if it exists.
-func (x *exam) hostFile(path string) {
+func (x *audit) hostFile(path string) {
 	name := x.onHost(path)
 	if x.used[name] {
 		return
@@ -321,7 +321,7 @@ func (x *exam) hostFile(path string) {
 
 // hostDirectory checks the files in a host directory, selecting them as the kubelet selects static
 // pod manifests.
-func (x *exam) hostDirectory(dir string) {
+func (x *audit) hostDirectory(dir string) {
 	for _, f := range x.entriesIn(x.onHost(dir)) {
 		if !f.IsDir() && !strings.HasPrefix(f.Name(), ".") {
 			x.hostFile(filepath.Join(dir, f.Name()))
@@ -343,14 +343,14 @@ type notText struct {
 	foreign bool // neither the name nor the content suggests a configuration file
 }
 
-func (x *exam) regular(name string) bool {
+func (x *audit) regular(name string) bool {
 	info, err := x.stat(name)
 	return err == nil && info.Mode().IsRegular()
 }
 
 // content reads a file as text, unless it is a DER certificate. Only files passed on the command
 // line may be pipes, because opening a pipe that another file references could block forever.
-func (x *exam) content(name string) ([]byte, error) {
+func (x *audit) content(name string) ([]byte, error) {
 	if data, ok := x.contents[name]; ok {
 		return data, nil
 	}
@@ -374,12 +374,12 @@ func (x *exam) content(name string) ([]byte, error) {
 	return data, nil
 }
 
-// inner queues an embedded file to be checked, if it is relevant to the system.
-func (x *exam) inner(name string) {
+// enqueueEmbedded queues an embedded file to be checked, if it is relevant to the system.
+func (x *audit) enqueueEmbedded(name string) {
 	data := x.contents[name]
 	if x.signs.setting.Match(data) || x.signs.name.Match(data) || x.mentions(filepath.Base(name)) {
-		x.later(rankEmbedded, name, func() {
-			if x.spend(len(data), place{name, 1}) {
+		x.enqueue(rankEmbedded, name, func() {
+			if x.spend(len(data), location{name, 1}) {
 				x.file(name, data, false)
 			}
 		})

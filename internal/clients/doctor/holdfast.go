@@ -23,20 +23,20 @@ var holdfastSigns = signs{
 
 func (holdfast) signs() signs { return holdfastSigns }
 
-func (holdfast) variables(*exam, *process) {}
+func (holdfast) variables(*audit, *process) {}
 
 // owns recognizes the configuration file of `holdfast server`, either by its name or because the
 // user passed it explicitly and it matches no other format.
-func (h holdfast) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
+func (h holdfast) owns(x *audit, name string, doc *yaml.Node) (func(), bool) {
 	own := (slices.Contains(x.o.Files, name) || strings.HasPrefix(filepath.Base(name), "holdfast.")) && in(doc, "kind") == nil && !isCompose(doc)
-	return func() { h.settings(x, x.hostProcess(place{name, 1}), name, x.contents[name]) }, own
+	return func() { h.settings(x, x.hostProcess(location{name, 1}), name, x.contents[name]) }, own
 }
 
-func (h holdfast) host(x *exam) {
+func (h holdfast) host(x *audit) {
 	x.hostUnits()
 	if name := x.onHost("/etc/holdfast/holdfast.yaml"); !x.used[name] {
 		if data, ok := x.optional(name); ok {
-			h.settings(x, x.hostProcess(place{name, 1}), name, data)
+			h.settings(x, x.hostProcess(location{name, 1}), name, data)
 		}
 	}
 	dirs := []string{x.onHost("/etc/holdfast"), x.onHost("/root/.config/holdfast"), x.onHost("/var/lib/holdfast/.config/holdfast")}
@@ -49,7 +49,7 @@ func (h holdfast) host(x *exam) {
 }
 
 // keysBelow checks the permissions of the key files in a directory tree.
-func (x *exam) keysBelow(dir string, depth int) {
+func (x *audit) keysBelow(dir string, depth int) {
 	if depth == 0 {
 		return
 	}
@@ -62,9 +62,9 @@ func (x *exam) keysBelow(dir string, depth int) {
 		case f.IsDir():
 			x.keysBelow(name, depth-1)
 		case strings.HasSuffix(name, ".kek") || f.Name() == "sealing.key": // the second name is used by the OS packages
-			x.readable(place{file: name}, "the key encryption key (KEK) for the data directory")
+			x.readable(location{file: name}, "the key encryption key (KEK) for the data directory")
 		case strings.Contains(f.Name(), "key"):
-			x.readable(place{file: name}, "a client's private key")
+			x.readable(location{file: name}, "a client's private key")
 		}
 	}
 }
@@ -73,23 +73,23 @@ func (x *exam) keysBelow(dir string, depth int) {
 // compensates for the setting.
 var notInHoldfast = []string{"consul-acl-off", "consul-gossip-verify-off", "consul-verify-outgoing-off", "etcd-auth-implied", "etcd-auth-public-cas"}
 
-// judge checks a holdfast command.
-func (h holdfast) judge(x *exam, p *process) {
-	x.own = true
-	defer func() { x.own = false }()
+// evaluate checks a holdfast command.
+func (h holdfast) evaluate(x *audit, p *process) {
+	x.isDropIn = true
+	defer func() { x.isDropIn = false }()
 	if len(p.args) == 0 {
 		return
 	}
 	command, reported := p.args[0].text, 0
 	switch p.program, p.args = command, p.args[1:]; {
 	case command == "etcd":
-		etcd{}.judge(x, p)
+		etcd{}.evaluate(x, p)
 		reported = len(p.missing)
 	case command == "consul":
-		consul{}.judge(x, p)
+		consul{}.evaluate(x, p)
 		reported = len(p.missing)
 	case unresolved(command):
-		p.lacks(notResolved, variableName(command))
+		p.addGap(notResolved, variableName(command))
 		fallthrough
 	default:
 		x.outcomes++
@@ -123,7 +123,7 @@ func (h holdfast) judge(x *exam, p *process) {
 			if command != "server" {
 				continue
 			}
-			if file, data, ok := x.needed(p, word{value, w.at}); ok {
+			if file, data, ok := x.readRequired(p, word{value, w.at}); ok {
 				h.settings(x, p, file, data)
 			}
 		}
@@ -134,7 +134,7 @@ func (h holdfast) judge(x *exam, p *process) {
 }
 
 // sealingKey checks where the key encryption key (KEK) is stored.
-func (h holdfast) sealingKey(x *exam, p *process, w word) {
+func (h holdfast) sealingKey(x *audit, p *process, w word) {
 	kind, at, _ := strings.Cut(w.text, ":")
 	switch kind {
 	case "file", "passphrase-file", "recovery-file":
@@ -150,20 +150,20 @@ func (h holdfast) sealingKey(x *exam, p *process, w word) {
 var quotedValue = regexp.MustCompile("`[^`]*`")
 
 // settings checks the configuration file of `holdfast server`.
-func (h holdfast) settings(x *exam, p *process, name string, data []byte) {
+func (h holdfast) settings(x *audit, p *process, name string, data []byte) {
 	x.outcomes++
 	c := config.Server()
 	if err := c.Read(data); err != nil {
-		x.doubt(notRead, place{file: name}, quotedValue.ReplaceAllString(err.Error(), "a value"))
+		x.addUnevaluated(notRead, location{file: name}, quotedValue.ReplaceAllString(err.Error(), "a value"))
 		return
 	}
 	if _, err := c.Validate(); err != nil {
-		x.doubt(notRead, place{file: name}, err.Error()+"; `holdfast server` cannot start with this file")
+		x.addUnevaluated(notRead, location{file: name}, err.Error()+"; `holdfast server` cannot start with this file")
 	}
 	if c.Join != "" {
-		x.readable(place{file: name}, "the join token")
+		x.readable(location{file: name}, "the join token")
 	}
 	if c.Seal.KEK != "" {
-		h.sealingKey(x, p, word{c.Seal.KEK, place{file: name}})
+		h.sealingKey(x, p, word{c.Seal.KEK, location{file: name}})
 	}
 }

@@ -18,7 +18,7 @@ type image struct {
 	empty      string // a configuration directory that is empty in the image
 	known      bool   // the fields above come from the publisher and are not guessed from the name
 	// script traces a command if it is one of the image's own scripts.
-	script func(x *exam, p *process, words []word) bool
+	script func(x *audit, p *process, words []word) bool
 }
 
 var (
@@ -51,7 +51,7 @@ func imageOf(ref string, env map[string]word) image {
 	case consulImage.MatchString(repository):
 		m.entrypoint, m.command = []string{"docker-entrypoint.sh"}, []string{"agent", "-dev", "-client", "0.0.0.0"}
 		m.script, m.empty, m.known = officialConsul, "/consul/config", true
-	case m.name == "docker" && strings.Contains(tag, "dind"), m.name == "dind", m.name == "docker" && env["DOCKER_TLS_CERTDIR"].at != place{} && !strings.Contains(tag, "cli") && !m.before(23, 0):
+	case m.name == "docker" && strings.Contains(tag, "dind"), m.name == "dind", m.name == "docker" && env["DOCKER_TLS_CERTDIR"].at != location{} && !strings.Contains(tag, "cli") && !m.before(23, 0):
 		m.entrypoint, m.script, m.known = []string{"dockerd-entrypoint.sh"}, dockerInDocker, m.name == "docker"
 		if m.env = map[string]string{"DOCKER_TLS_CERTDIR": "/certs"}; m.before(19, 3) {
 			m.env["DOCKER_TLS_CERTDIR"] = ""
@@ -84,7 +84,7 @@ type container struct {
 
 // startContainer traces a container to the program that it runs. p holds the container's
 // environment and mounts.
-func (x *exam) startContainer(p *process, c container) {
+func (x *audit) startContainer(p *process, c container) {
 	m := imageOf(c.image, p.env)
 	p.image = m
 	for name, value := range m.env {
@@ -98,7 +98,7 @@ func (x *exam) startContainer(p *process, c container) {
 	unnamed := c.image == "" || !m.known && m.entrypoint == nil && (unresolved(m.name) || x.mentions(m.name))
 	p.related = x.mentions(m.name) || x.configures(p) || unresolved(m.name) && len(c.entrypoint)+len(c.command) == 0 ||
 		x.mentions(c.name) && !tool.MatchString(m.name) && (unnamed || x.signs.program.MatchString(c.name))
-	x.watch(p, func() {
+	x.traceWith(p, func() {
 		switch {
 		case c.replaced:
 			x.launch(p, slices.Concat(c.entrypoint, c.command))
@@ -114,16 +114,16 @@ func (x *exam) startContainer(p *process, c container) {
 
 // unknownImage traces a container whose entry point is unknown. Its command may be either a
 // complete command or arguments for the entry point.
-func (x *exam) unknownImage(p *process, c container) {
+func (x *audit) unknownImage(p *process, c container) {
 	entry := word{"the entry point of the image " + c.image, p.at}
 	if c.image == "" {
 		entry.text = "the entry point of this container's image"
 	}
 	switch {
 	case len(c.command) == 0:
-		x.suspects = append(x.suspects, entry)
+		x.unknownCommands = append(x.unknownCommands, entry)
 	case c.command[0].text == "agent" && x.signs.program.MatchString("consul") && (p.related || x.signs.setting.MatchString(joined(c.command))):
-		p.lacks(notUnderstood, entry.text)
+		p.addGap(notUnderstood, entry.text)
 		x.launch(p, slices.Concat(wordsAt(p.at, "consul"), c.command))
 	case strings.HasPrefix(c.command[0].text, "-"):
 		x.opaque(p, slices.Concat([]word{entry}, c.command))
@@ -137,8 +137,8 @@ func (x *exam) unknownImage(p *process, c container) {
 // command.
 const imageProgram = "the image's program"
 
-func programScript(program string) func(*exam, *process, []word) bool {
-	return func(x *exam, p *process, words []word) bool {
+func programScript(program string) func(*audit, *process, []word) bool {
+	return func(x *audit, p *process, words []word) bool {
 		if words[0].text != imageProgram {
 			return false
 		}
@@ -168,21 +168,21 @@ func imageScript(p *process, command word) string {
 
 // bitnamiVariables applies the NAME_FILE convention, which Bitnami images use to read a variable
 // from a file.
-func bitnamiVariables(x *exam, p *process, names string) {
+func bitnamiVariables(x *audit, p *process, names string) {
 	p.readsEnvironment()
 	for name := range strings.FieldsSeq(names) {
 		if ref := p.env[name+"_FILE"]; ref.text != "" {
 			p.set(name, word{supplied(name), ref.at})
 			if file, ok := x.locate(p, ref); ok {
 				if data, ok := x.open(file); ok {
-					p.set(name, word{strings.TrimSpace(string(data)), place{file, 1}})
+					p.set(name, word{strings.TrimSpace(string(data)), location{file, 1}})
 				}
 			}
 		}
 	}
 }
 
-func bitnamiEtcd(x *exam, p *process, words []word) bool {
+func bitnamiEtcd(x *audit, p *process, words []word) bool {
 	script := imageScript(p, words[0])
 	if !among(script, "entrypoint.sh run.sh") {
 		return false
@@ -198,29 +198,29 @@ func bitnamiEtcd(x *exam, p *process, words []word) bool {
 	command := wordsAt(p.at, "etcd")
 	files, complete := x.filesIn(p, word{"/opt/bitnami/etcd/conf", p.at})
 	if _, _, covered := p.view.covering("/opt/bitnami/etcd/conf"); covered && !complete {
-		p.lacks(notRead, "/opt/bitnami/etcd/conf")
+		p.addGap(notRead, "/opt/bitnami/etcd/conf")
 	}
 	if _, ok := files["etcd.yaml"]; ok {
 		command = append(command, word{"--config-file=/opt/bitnami/etcd/conf/etcd.yaml", p.at})
 	} else if _, ok := files["etcd.conf.yml"]; ok && p.env["ETCD_CONFIG_FILE"].text == "" {
-		p.lacks(notUnderstood, "etcd.conf.yml (only some releases of the image use it; set ETCD_CONFIG_FILE)")
+		p.addGap(notUnderstood, "etcd.conf.yml (only some releases of the image use it; set ETCD_CONFIG_FILE)")
 	}
 	x.launch(p, append(command, words[1:]...))
 	return true
 }
 
 // localConfig writes CONSUL_LOCAL_CONFIG into a configuration directory, as the images do.
-func localConfig(x *exam, p *process, dir string) {
+func localConfig(x *audit, p *process, dir string) {
 	p.readsEnvironment()
 	switch local := p.env["CONSUL_LOCAL_CONFIG"]; {
 	case unresolved(local.text) && !strings.HasPrefix(strings.TrimSpace(local.text), "{"):
-		p.lacks(notResolved, "CONSUL_LOCAL_CONFIG")
+		p.addGap(notResolved, "CONSUL_LOCAL_CONFIG")
 	case local.text != "":
 		p.view.add(mount{inside: dir + "/local.json", outside: x.embed("local.json", local)})
 	}
 }
 
-func officialConsul(x *exam, p *process, words []word) bool {
+func officialConsul(x *audit, p *process, words []word) bool {
 	if imageScript(p, words[0]) != "docker-entrypoint.sh" {
 		return false
 	}
@@ -245,7 +245,7 @@ func officialConsul(x *exam, p *process, words []word) bool {
 
 const bitnamiConsulDir = "/opt/bitnami/consul/conf"
 
-func bitnamiConsul(x *exam, p *process, words []word) bool {
+func bitnamiConsul(x *audit, p *process, words []word) bool {
 	switch imageScript(p, words[0]) {
 	case "entrypoint.sh":
 		x.launch(p, words[1:])
@@ -277,7 +277,7 @@ func bitnamiConsul(x *exam, p *process, words []word) bool {
 
 // dockerInDocker adds a TCP port unless the command names dockerd itself. The port has TLS only if
 // DOCKER_TLS_CERTDIR is not empty.
-func dockerInDocker(x *exam, p *process, words []word) bool {
+func dockerInDocker(x *audit, p *process, words []word) bool {
 	if imageScript(p, words[0]) != "dockerd-entrypoint.sh" {
 		return false
 	}
@@ -287,12 +287,12 @@ func dockerInDocker(x *exam, p *process, words []word) bool {
 		return true
 	}
 	if !p.image.known {
-		p.lacks(notUnderstood, "the image's entry point")
+		p.addGap(notUnderstood, "the image's entry point")
 	}
 	certs, _ := p.lookup("DOCKER_TLS_CERTDIR")
 	command := wordsAt(certs.at, "dockerd", "--host=tcp://0.0.0.0:2376", "--tlsverify")
 	if mayBeEmpty(certs.text) {
-		p.lacks(notResolved, "DOCKER_TLS_CERTDIR")
+		p.addGap(notResolved, "DOCKER_TLS_CERTDIR")
 	} else if certs.text == "" {
 		command = wordsAt(certs.at, "dockerd", dindPlainHost)
 	}

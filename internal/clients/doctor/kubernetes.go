@@ -24,7 +24,7 @@ var kubernetesSigns = signs{
 
 func (kubernetes) signs() signs { return kubernetesSigns }
 
-func (k kubernetes) host(x *exam) {
+func (k kubernetes) host(x *audit) {
 	x.hostDirectory("/etc/kubernetes/manifests")
 	x.hostUnits()
 	x.hostFile("/var/lib/kubelet/config.yaml")
@@ -35,16 +35,16 @@ func (k kubernetes) host(x *exam) {
 			switch filepath.Ext(path) {
 			case ".crt", ".pem":
 				if data, ok := x.optional(x.onHost(path)); ok && isPEM(data) {
-					x.certificates(x.onHost(path), data, forItself)
+					x.certificates(x.onHost(path), data, forInferred)
 				}
 			case ".key":
-				x.readable(place{file: x.onHost(path)}, "the private key")
+				x.readable(location{file: x.onHost(path)}, "the private key")
 			}
 		}
 	}
 }
 
-func (k kubernetes) judge(x *exam, p *process) {
+func (k kubernetes) evaluate(x *audit, p *process) {
 	switch args := joined(p.args); {
 	case among(args, "--version --help -h"):
 	case strings.HasPrefix(p.program, "kubelet"):
@@ -52,12 +52,12 @@ func (k kubernetes) judge(x *exam, p *process) {
 	case strings.HasSuffix(p.program, "apiserver") || p.program == "" && strings.Contains(args, "--etcd-servers"):
 		k.apiServer(x, p)
 	default:
-		etcd{}.judge(x, p)
+		etcd{}.evaluate(x, p)
 	}
 }
 
-func (k kubernetes) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
-	examine, ok := map[string]func(*exam, string, *yaml.Node){
+func (k kubernetes) owns(x *audit, name string, doc *yaml.Node) (func(), bool) {
+	examine, ok := map[string]func(*audit, string, *yaml.Node){
 		"EncryptionConfiguration": k.encryption, "EncryptionConfig": k.encryption, "KubeletConfiguration": k.kubelet,
 		"ClusterConfiguration": k.kubeadm, "InitConfiguration": k.joining, "JoinConfiguration": k.joining,
 	}[textOf(in(doc, "kind"))]
@@ -71,14 +71,14 @@ func (k kubernetes) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
 }
 
 // kubeadm checks the cluster that kubeadm would create from a configuration.
-func (k kubernetes) kubeadm(x *exam, name string, doc *yaml.Node) {
+func (k kubernetes) kubeadm(x *audit, name string, doc *yaml.Node) {
 	extra := cmp.Or(in(doc, "apiServer", "extraArgs"), in(doc, "apiServerExtraArgs"), &yaml.Node{Line: doc.Line})
 	p := x.flagsProcess(name, extra)
 	if flags := flagsOf(p.args); flags["authorization-mode"] == nil && flags["authorization-config"] == nil {
 		p.args = append(p.args, word{"--authorization-mode=Node,RBAC", p.at})
 	}
 	for _, e := range itemsOf(in(doc, "etcd", "external", "endpoints")) {
-		p.args = append(p.args, word{"--etcd-servers=" + textOf(e), place{name, e.Line}})
+		p.args = append(p.args, word{"--etcd-servers=" + textOf(e), location{name, e.Line}})
 	}
 	k.apiServer(x, p)
 	if examine, ok := (etcd{}).owns(x, name, doc); ok {
@@ -87,24 +87,24 @@ func (k kubernetes) kubeadm(x *exam, name string, doc *yaml.Node) {
 }
 
 // joining checks how nodes join a kubeadm cluster.
-func (k kubernetes) joining(x *exam, name string, doc *yaml.Node) {
+func (k kubernetes) joining(x *audit, name string, doc *yaml.Node) {
 	tokens := []*yaml.Node{in(doc, "discovery", "bootstrapToken", "token"), in(doc, "discovery", "tlsBootstrapToken")}
 	for _, t := range itemsOf(in(doc, "bootstrapTokens")) {
 		tokens = append(tokens, in(t, "token"))
 	}
 	for _, t := range tokens {
 		if textOf(t) == "abcdef.0123456789abcdef" {
-			x.add("known-key", place{name, t.Line}, "the bootstrap token is the example from the documentation, so anyone who can reach the API server can join as a node", change("kubeadm token create"))
+			x.add("known-key", location{name, t.Line}, "the bootstrap token is the example from the documentation, so anyone who can reach the API server can join as a node", change("kubeadm token create"))
 		}
 	}
 	if skip := in(doc, "discovery", "bootstrapToken", "unsafeSkipCAVerification"); textOf(skip) == "true" {
-		x.add("kube-join-unverified", place{name, skip.Line}, "this node joins without verifying the control plane")
+		x.add("kube-join-unverified", location{name, skip.Line}, "this node joins without verifying the control plane")
 	}
 }
 
 // variables checks options stored in environment variables, as in the configuration files of some
 // distributions.
-func (k kubernetes) variables(x *exam, p *process) {
+func (k kubernetes) variables(x *audit, p *process) {
 	if options := p.options(); flagsOf(options)["etcd-servers"] != nil {
 		p.args = options
 		k.apiServer(x, p)
@@ -114,21 +114,21 @@ func (k kubernetes) variables(x *exam, p *process) {
 }
 
 // referenced returns the first document in a file that a process references.
-func (x *exam) referenced(p *process, ref word) (name string, doc *yaml.Node) {
-	name, data, ok := x.needed(p, ref)
+func (x *audit) referenced(p *process, ref word) (name string, doc *yaml.Node) {
+	name, data, ok := x.readRequired(p, ref)
 	if !ok || !x.rendered(name, data) {
 		return "", nil
 	}
 	docs, ok := x.documentsOf(name, data)
 	if ok && len(docs) == 0 {
-		x.doubt(notRead, place{file: name}, "the file is empty")
+		x.addUnevaluated(notRead, location{file: name}, "the file is empty")
 	}
 	return name, cmp.Or(append(docs, nil)...)
 }
 
 // apiServer checks the options of a kube-apiserver. For a repeated flag, the last value applies,
 // except that lists are concatenated.
-func (k kubernetes) apiServer(x *exam, p *process) {
+func (k kubernetes) apiServer(x *audit, p *process) {
 	x.outcomes++
 	defer x.reportGaps(p, "this API server")
 	p.resolveArguments()
@@ -145,7 +145,7 @@ func (k kubernetes) apiServer(x *exam, p *process) {
 	}
 	for _, modes := range flags["authorization-mode"] {
 		for mode := range strings.SplitSeq(modes.text, ",") {
-			if x.decided(among(mode, "AlwaysAllow AlwaysDeny ABAC Webhook RBAC Node"), "--authorization-mode", modes) && mode == "AlwaysAllow" {
+			if x.requireKnown(among(mode, "AlwaysAllow AlwaysDeny ABAC Webhook RBAC Node"), "--authorization-mode", modes) && mode == "AlwaysAllow" {
 				x.add("kube-always-allow", modes.at, "--authorization-mode includes AlwaysAllow")
 			}
 		}
@@ -154,7 +154,7 @@ func (k kubernetes) apiServer(x *exam, p *process) {
 		name, doc := x.referenced(p, config)
 		for _, authorizer := range itemsOf(in(doc, "authorizers")) {
 			if textOf(in(authorizer, "type")) == "AlwaysAllow" {
-				x.add("kube-always-allow", place{name, authorizer.Line}, "an authorizer has the type AlwaysAllow", change("remove this authorizer"))
+				x.add("kube-always-allow", location{name, authorizer.Line}, "an authorizer has the type AlwaysAllow", change("remove this authorizer"))
 			}
 		}
 	} else if flags["authorization-mode"] == nil && complete {
@@ -165,22 +165,22 @@ func (k kubernetes) apiServer(x *exam, p *process) {
 	}
 	for _, servers := range flags["etcd-servers"] {
 		for _, a := range addressesOf(servers.text) {
-			if x.decided(among(a.scheme, "http https unix unixs"), "--etcd-servers", servers) && a.scheme == "http" && !a.local() {
+			if x.requireKnown(among(a.scheme, "http https unix unixs"), "--etcd-servers", servers) && a.scheme == "http" && !a.local() {
 				x.add("kube-etcd-plaintext", servers.at, "the API server connects to etcd in plaintext at "+a.String(),
 					change("--etcd-servers="+withTLS(servers.text)+"  --etcd-cafile=CA.crt  --etcd-certfile=CLIENT.crt  --etcd-keyfile=CLIENT.key"))
 				break
 			}
 		}
 	}
-	x.pair(p, set["tls-cert-file"], set["tls-private-key-file"], forServer)
-	x.pair(p, set["etcd-certfile"], set["etcd-keyfile"], forClient)
-	x.pair(p, set["kubelet-client-certificate"], set["kubelet-client-key"], forClient)
-	x.pair(p, set["client-ca-file"], word{}, forTrust)
+	x.checkKeyPair(p, set["tls-cert-file"], set["tls-private-key-file"], forServer)
+	x.checkKeyPair(p, set["etcd-certfile"], set["etcd-keyfile"], forClient)
+	x.checkKeyPair(p, set["kubelet-client-certificate"], set["kubelet-client-key"], forClient)
+	x.checkKeyPair(p, set["client-ca-file"], word{}, forTrust)
 	x.secret(p, set["service-account-signing-key-file"], "the service account signing key")
 }
 
 // encryption checks an EncryptionConfiguration.
-func (k kubernetes) encryption(x *exam, name string, doc *yaml.Node) {
+func (k kubernetes) encryption(x *audit, name string, doc *yaml.Node) {
 	data := x.contents[name]
 	alone := len(x.parsed[name]) == 1 && x.parsed[name][0] == doc
 	keys, open := false, false
@@ -191,7 +191,7 @@ func (k kubernetes) encryption(x *exam, name string, doc *yaml.Node) {
 			continue
 		}
 		for _, r := range itemsOf(in(rule, "resources")) {
-			if _, there := covered[textOf(r)]; !there && x.decided(!unresolved(textOf(r)), "resources", wordOf(name, r)) {
+			if _, there := covered[textOf(r)]; !there && x.requireKnown(!unresolved(textOf(r)), "resources", wordOf(name, r)) {
 				covered[textOf(r)] = providers[0]
 			}
 		}
@@ -201,8 +201,8 @@ func (k kubernetes) encryption(x *exam, name string, doc *yaml.Node) {
 					keys = true
 					secret := in(key, "secret")
 					open = open || k.placeholder(textOf(secret))
-					if secret != nil && typed(textOf(secret)) {
-						x.add("known-key", place{name, secret.Line}, fmt.Sprintf("the key %s is base64-encoded text instead of random bytes", textOf(in(key, "name"))))
+					if secret != nil && looksLikeText(textOf(secret)) {
+						x.add("known-key", location{name, secret.Line}, fmt.Sprintf("the key %s is base64-encoded text instead of random bytes", textOf(in(key, "name"))))
 					}
 				}
 			}
@@ -210,12 +210,12 @@ func (k kubernetes) encryption(x *exam, name string, doc *yaml.Node) {
 	}
 	k.secretsIn(x, name, doc, covered)
 	if keys {
-		x.readable(place{file: name}, "the keys that encrypt Secrets")
+		x.readable(location{file: name}, "the keys that encrypt Secrets")
 	}
 	if alone && !open { // also report a file that kube-apiserver would reject
 		if _, err := k8sencrypt.Parse(data); err != nil && !errors.Is(err, k8sencrypt.ErrKMS) {
 			text := regexp.MustCompile(`field (\S+) not found in type \S+`).ReplaceAllString(err.Error(), "unknown field $1")
-			x.doubt(notRead, place{file: name}, "kube-apiserver would reject this file: "+text)
+			x.addUnevaluated(notRead, location{file: name}, "kube-apiserver would reject this file: "+text)
 		}
 	}
 }
@@ -226,8 +226,8 @@ func (k kubernetes) placeholder(secret string) bool {
 }
 
 // secretsIn checks how Secrets are stored.
-func (k kubernetes) secretsIn(x *exam, name string, doc *yaml.Node, covered map[string]*yaml.Node) {
-	at := place{name, doc.Line}
+func (k kubernetes) secretsIn(x *audit, name string, doc *yaml.Node, covered map[string]*yaml.Node) {
+	at := location{name, doc.Line}
 	var first *yaml.Node
 	for _, resource := range []string{"secrets", "*.", "*.*"} {
 		if first == nil {
@@ -238,14 +238,14 @@ func (k kubernetes) secretsIn(x *exam, name string, doc *yaml.Node, covered map[
 	case first == nil:
 		x.add("kube-secrets-not-covered", at, "no rule covers secrets, so they are stored in plaintext")
 	case in(first, "identity") != nil:
-		x.add("kube-identity-first", place{name, first.Line}, "identity is the first provider for secrets, so new Secrets are stored in plaintext")
+		x.add("kube-identity-first", location{name, first.Line}, "identity is the first provider for secrets, so new Secrets are stored in plaintext")
 	case in(first, "aescbc") != nil:
-		x.add("kube-aescbc", place{name, first.Line}, "secrets are encrypted with aescbc, which does not detect tampering")
+		x.add("kube-aescbc", location{name, first.Line}, "secrets are encrypted with aescbc, which does not detect tampering")
 	}
 }
 
 // kubelet checks a standalone KubeletConfiguration.
-func (k kubernetes) kubelet(x *exam, name string, doc *yaml.Node) {
+func (k kubernetes) kubelet(x *audit, name string, doc *yaml.Node) {
 	k.kubeletSettings(x, kubeletFile(name, doc))
 }
 
@@ -260,7 +260,7 @@ func kubeletFile(name string, doc *yaml.Node) map[string]word {
 
 // kubeletCommand checks a kubelet command line. Without --config, the kubelet's defaults are
 // insecure.
-func (k kubernetes) kubeletCommand(x *exam, p *process) {
+func (k kubernetes) kubeletCommand(x *audit, p *process) {
 	x.outcomes++
 	defer x.reportGaps(p, "this kubelet")
 	p.resolveArguments()
@@ -271,7 +271,7 @@ func (k kubernetes) kubeletCommand(x *exam, p *process) {
 		set = map[string]word{"anonymous-auth": {"true", p.at}, "authorization-mode": {"AlwaysAllow", p.at}, "read-only-port": {"10255", p.at}}
 	}
 	if dir := last(flags["config-dir"]); dir.text != "" {
-		p.lacks(notUnderstood, "the drop-ins in "+dir.text)
+		p.addGap(notUnderstood, "the drop-ins in "+dir.text)
 	}
 	for name, values := range flags {
 		set[name] = last(values)
@@ -279,9 +279,9 @@ func (k kubernetes) kubeletCommand(x *exam, p *process) {
 	k.kubeletSettings(x, set)
 }
 
-func (k kubernetes) kubeletSettings(x *exam, set map[string]word) {
+func (k kubernetes) kubeletSettings(x *audit, set map[string]word) {
 	for _, name := range []string{"anonymous-auth", "authorization-mode", "read-only-port"} {
-		if !x.decided(!unresolved(set[name].text), name, set[name]) {
+		if !x.requireKnown(!unresolved(set[name].text), name, set[name]) {
 			delete(set, name)
 		}
 	}

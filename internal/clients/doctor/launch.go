@@ -43,48 +43,48 @@ var wrappers = map[string]wrapper{
 var tool = regexp.MustCompile(`(?i)etcd(ctl|utl|keeper|adm)|envconsul|exporter|operator|backup|restore|snapshot|defrag|browser|viewer|workbench|manage\b|[-_]ui\b|consul[-_](template|k8s|dataplane|envoy|esm|alerts|registrator|replicate|terraform)|registrator|cert-agent`)
 
 // mentions reports whether a name suggests one of the system's programs.
-func (x *exam) mentions(name string) bool {
+func (x *audit) mentions(name string) bool {
 	return x.signs.name.MatchString(name) && !tool.MatchString(name)
 }
 
 // configures reports whether a process has an environment variable that configures the system.
-func (x *exam) configures(p *process) bool {
+func (x *audit) configures(p *process) bool {
 	return slices.ContainsFunc(p.environ(), x.signs.setting.MatchString)
 }
 
 // start traces the command of a unit, container or script. If the command appears to start one of
 // the system's programs but none is found, start reports the first unknown command.
-func (x *exam) start(p *process, words []word) {
-	x.watch(p, func() { x.launch(p, words) })
+func (x *audit) start(p *process, words []word) {
+	x.traceWith(p, func() { x.launch(p, words) })
 }
 
-// watch is like start, but calls follow to trace the commands.
-func (x *exam) watch(p *process, follow func()) {
-	outer, before := x.suspects, x.outcomes
-	x.suspects = nil
-	x.watching++
+// traceWith is like start, but calls follow to trace the commands.
+func (x *audit) traceWith(p *process, follow func()) {
+	outer, before := x.unknownCommands, x.outcomes
+	x.unknownCommands = nil
+	x.traceDepth++
 	follow()
-	if p.related && x.outcomes == before && len(x.suspects) > 0 {
-		x.unknownCommand(p, x.suspects[0])
-		p.lacks(notUnderstood, commandName(x.suspects[0]))
+	if p.related && x.outcomes == before && len(x.unknownCommands) > 0 {
+		x.unknownCommand(p, x.unknownCommands[0])
+		p.addGap(notUnderstood, commandName(x.unknownCommands[0]))
 		p.reported = true
 		x.system.variables(x, p)
 	}
-	x.suspects = outer
-	if x.watching--; x.watching > 0 {
+	x.unknownCommands = outer
+	if x.traceDepth--; x.traceDepth > 0 {
 		return
 	}
 	for _, name := range x.sourced { // environment files that only other programs used are checked separately
-		x.judged["variables in "+name] = x.judged["variables in "+name] || x.outcomes > before
-		if !x.judged["variables in "+name] && x.settingLine(x.contents[name]) > 0 {
-			x.used[name], x.fruitful[name] = false, false
+		x.checked["variables in "+name] = x.checked["variables in "+name] || x.outcomes > before
+		if !x.checked["variables in "+name] && x.settingLine(x.contents[name]) > 0 {
+			x.used[name], x.contributed[name] = false, false
 		}
 	}
 	x.sourced = nil
 }
 
-func (x *exam) unknownCommand(p *process, command word) {
-	x.doubt(notUnderstood, cmp.Or(command.at, p.at), commandName(command)+" may start "+x.report.System+", but doctor cannot analyze it; pass the script as an argument too, or check the running server with --endpoints")
+func (x *audit) unknownCommand(p *process, command word) {
+	x.addUnevaluated(notUnderstood, cmp.Or(command.at, p.at), commandName(command)+" may start "+x.report.System+", but doctor cannot analyze it; pass the script as an argument too, or check the running server with --endpoints")
 }
 
 // commandName returns a command's name for use in a report, omitting anything that may be an
@@ -99,7 +99,7 @@ func commandName(command word) string {
 }
 
 // launch traces a command to the program that it starts. It may modify p.
-func (x *exam) launch(p *process, words []word) {
+func (x *audit) launch(p *process, words []word) {
 	if len(words) == 0 || !x.spend(len(words)+len(p.env), p.at) || !x.descend(p) {
 		return
 	}
@@ -116,13 +116,13 @@ func (x *exam) launch(p *process, words []word) {
 	case x.script(p, words):
 	case x.signs.program.MatchString(name):
 		p.program, p.args = name, args
-		x.system.judge(x, p)
+		x.system.evaluate(x, p)
 	case name == "holdfast" && len(args) > 0 && x.signs.program.MatchString(args[0].text):
 		x.launch(p, args)
 	case among(name, "docker podman nerdctl docker-compose podman-compose"):
 		x.runtime(p, name, args)
 	case name == "helm" && x.installsChart(args):
-		x.doubt(notResolved, words[0].at, notRenderedChart)
+		x.addUnevaluated(notResolved, words[0].at, notRenderedChart)
 	case among(name, "su") && slices.Contains(textsOf(args[:max(len(args)-1, 0)]), "-c"):
 		x.shell(p, args[slices.Index(textsOf(args), "-c")+1], nil)
 	default:
@@ -130,9 +130,9 @@ func (x *exam) launch(p *process, words []word) {
 	}
 }
 
-func (x *exam) descend(p *process) bool {
+func (x *audit) descend(p *process) bool {
 	if p.depth++; p.depth > maxDepth {
-		x.doubt(notRead, p.at, "commands are nested too deeply here and were not evaluated")
+		x.addUnevaluated(notRead, p.at, "commands are nested too deeply here and were not evaluated")
 	}
 	return p.depth <= maxDepth
 }
@@ -150,7 +150,7 @@ func (w wrapper) command(p *process, name string, args []word) []word {
 			name == "hyperkube" && among(strings.TrimPrefix(text, "kube-"), "proxy scheduler controller-manager"):
 			return nil
 		case name == "env" && among(text, "-i - --ignore-environment"):
-			p.env, p.hidden = map[string]word{}, nil
+			p.env, p.unknownEnvSources = map[string]word{}, nil
 		case name == "env" && strings.HasPrefix(text, "--unset="):
 			delete(p.env, strings.TrimPrefix(text, "--unset="))
 		case name == "env" && splitOption.MatchString(text):
@@ -183,7 +183,7 @@ func splitString(p *process, args []word) []word {
 		line, rest = rest[0], rest[1:]
 	}
 	if strings.ContainsAny(line.text, `\#`) { // env has its own escapes and comments
-		p.lacks(notUnderstood, "the argument of env -S")
+		p.addGap(notUnderstood, "the argument of env -S")
 	}
 	command := wordsAt(line.at, "env")
 	if strings.Contains(m[1], "i") {
@@ -194,7 +194,7 @@ func splitString(p *process, args []word) []word {
 
 // installsChart reports whether a helm command installs or renders a chart that may deploy the
 // system.
-func (x *exam) installsChart(args []word) bool {
+func (x *audit) installsChart(args []word) bool {
 	verb := slices.IndexFunc(args, func(w word) bool { return among(w.text, "install upgrade template") })
 	for i := verb + 1; verb >= 0 && i < len(args); i++ {
 		if x.signs.name.MatchString(path.Base(args[i].text)) || mayBeEmpty(args[i].text) && !isValue(args, i) {
@@ -206,12 +206,12 @@ func (x *exam) installsChart(args []word) bool {
 
 // opaque handles an unknown command. If the arguments contain one of the system's programs or
 // settings, they are still evaluated, although the command may add further settings.
-func (x *exam) opaque(p *process, words []word) {
+func (x *audit) opaque(p *process, words []word) {
 	name := commandName(words[0])
 	for i, w := range words[1:] {
 		if x.looksStarted(w.text, words[i+2:]) {
 			before := x.outcomes
-			p.lacks(notUnderstood, name)
+			p.addGap(notUnderstood, name)
 			if x.launch(p, words[i+1:]); x.outcomes > before {
 				return
 			}
@@ -223,19 +223,19 @@ func (x *exam) opaque(p *process, words []word) {
 		x.unknownCommand(p, words[0])
 	case x.signs.setting.MatchString(joined(words)):
 		x.unknownCommand(p, words[0])
-		p.lacks(notUnderstood, name)
+		p.addGap(notUnderstood, name)
 		p.args, p.reported = words[1:], true
-		x.system.judge(x, p)
+		x.system.evaluate(x, p)
 	case x.mentions(base), isTemplate(words[0].text) && p.related:
 		x.unknownCommand(p, words[0])
 	case !tool.MatchString(base):
-		x.suspects = append(x.suspects, words[0])
+		x.unknownCommands = append(x.unknownCommands, words[0])
 	}
 }
 
 // looksStarted reports whether an argument of an unknown command is likely the start of a nested
 // command, rather than a user or package name.
-func (x *exam) looksStarted(program string, args []word) bool {
+func (x *audit) looksStarted(program string, args []word) bool {
 	base := path.Base(program)
 	if len(args) == 0 || !x.signs.program.MatchString(base) {
 		return among(base, shells) && len(args) > 1 && args[0].text == "-c"
@@ -246,7 +246,7 @@ func (x *exam) looksStarted(program string, args []word) bool {
 }
 
 // shellCommand traces `sh -c SCRIPT`, `sh FILE`, or a shell that reads from standard input.
-func (x *exam) shellCommand(p *process, words []word) {
+func (x *audit) shellCommand(p *process, words []word) {
 	args, inline := words[1:], false
 	for len(args) > 0 && len(args[0].text) > 1 && strings.ContainsAny(args[0].text[:1], "-+") && !strings.ContainsAny(args[0].text, " \n") {
 		flags := args[0].text
@@ -269,19 +269,19 @@ func (x *exam) shellCommand(p *process, words []word) {
 			x.opaque(p, args)
 		}
 	case p.input != "" && x.follow(p, p.input, words):
-	case p.fed:
-		x.suspects = append(x.suspects, words[0])
+	case p.stdinRedirected:
+		x.unknownCommands = append(x.unknownCommands, words[0])
 	}
 }
 
 // script traces a command if it is a shell script that is available.
-func (x *exam) script(p *process, words []word) bool {
+func (x *audit) script(p *process, words []word) bool {
 	base := path.Base(words[0].text)
 	if among(base, "etcd-wrapper dockerd-rootless.sh") || !strings.Contains(words[0].text, "/") && path.Ext(base) != ".sh" {
 		return false
 	}
 	name, ok := x.locate(p, words[0])
-	if !ok || x.borrowed(name, words[0].at) {
+	if !ok || x.maybeOtherHost(name, words[0].at) {
 		return false
 	}
 	data, known := x.contents[name]
@@ -292,20 +292,20 @@ func (x *exam) script(p *process, words []word) bool {
 }
 
 // follow traces the script in a file, unless that script is already being traced.
-func (x *exam) follow(p *process, name string, words []word) bool {
+func (x *audit) follow(p *process, name string, words []word) bool {
 	data, err := x.content(name)
-	if err != nil || x.following[name] {
+	if err != nil || x.tracing[name] {
 		return false
 	}
 	x.use(p, name, words[0])
-	x.following[name] = true
-	defer delete(x.following, name)
-	x.shell(p, word{string(data), place{name, 1}}, words[1:])
+	x.tracing[name] = true
+	defer delete(x.tracing, name)
+	x.shell(p, word{string(data), location{name, 1}}, words[1:])
 	return true
 }
 
 // effects records the files that a harmless command writes.
-func (x *exam) effects(p *process, words []word) {
+func (x *audit) effects(p *process, words []word) {
 	var operands []word
 	inPlace := false
 	for _, w := range words[1:] {
@@ -331,12 +331,12 @@ func (x *exam) effects(p *process, words []word) {
 		}
 	}
 	if among(path.Base(words[0].text), "sed yq kubectl systemctl trap") && x.signs.setting.MatchString(joined(words)) {
-		x.doubt(notUnderstood, words[0].at, commandName(words[0])+" writes a setting for "+x.report.System+"; pass the resulting file as an argument")
+		x.addUnevaluated(notUnderstood, words[0].at, commandName(words[0])+" writes a setting for "+x.report.System+"; pass the resulting file as an argument")
 	}
 }
 
 // copy records a file copy. The target may be a file or a directory, so both cases are recorded.
-func (x *exam) copy(p *process, sources []word, target word) {
+func (x *audit) copy(p *process, sources []word, target word) {
 	for _, source := range sources {
 		m := mount{state: generated}
 		if name, ok := x.locate(p, source); ok {
@@ -352,7 +352,7 @@ func (x *exam) copy(p *process, sources []word, target word) {
 
 // write records that a command writes to a path. content is the name of an embedded file, or is
 // empty if the written text is unknown.
-func (x *exam) write(p *process, target word, content string, appends bool) {
+func (x *audit) write(p *process, target word, content string, appends bool) {
 	if strings.HasPrefix(target.text, "/dev/") {
 		return
 	}
@@ -361,8 +361,8 @@ func (x *exam) write(p *process, target word, content string, appends bool) {
 		m.outside, m.state = content, mounted // a copy of a file
 	} else if inside {
 		x.used[content] = true // the file is checked under the target's name
-		name := x.embed(target.text, word{string(x.contents[content]), place{content, 1}})
-		if x.inner(name); !appends && !mayBeEmpty(string(x.contents[name])) {
+		name := x.embed(target.text, word{string(x.contents[content]), location{content, 1}})
+		if x.enqueueEmbedded(name); !appends && !mayBeEmpty(string(x.contents[name])) {
 			m.outside, m.state = name, mounted
 		}
 	}

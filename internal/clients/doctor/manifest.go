@@ -16,17 +16,17 @@ import (
 )
 
 var (
-	// leftover matches unrendered template syntax.
-	leftover = regexp.MustCompile(`\{\{|\{%|<%|%\{`)
-	// ownTemplate matches templates that programs expand at run time: Consul address templates and
-	// Docker output and log formats.
-	ownTemplate = regexp.MustCompile(`\{\{-? *\(?Get(Private|Public|Interface|All|Default)\w*[^}]*\}\}|(--format|inspect.* -f|tag)[= ]*\\?["']?[^{]{0,20}(\{\{[^}]*\}\}[^{ ]*)+`)
-	// beside matches the Exec lines in a unit that do not start the program.
-	beside = regexp.MustCompile(`^Exec(Stop|StopPost|Reload|Condition)[ \t]*=`)
+	// templateSyntax matches unrendered template syntax.
+	templateSyntax = regexp.MustCompile(`\{\{|\{%|<%|%\{`)
+	// runtimeTemplate matches templates that programs expand at run time: Consul address templates
+	// and Docker output and log formats.
+	runtimeTemplate = regexp.MustCompile(`\{\{-? *\(?Get(Private|Public|Interface|All|Default)\w*[^}]*\}\}|(--format|inspect.* -f|tag)[= ]*\\?["']?[^{]{0,20}(\{\{[^}]*\}\}[^{ ]*)+`)
+	// nonStartExecLine matches the Exec lines in a unit that do not start the program.
+	nonStartExecLine = regexp.MustCompile(`^Exec(Stop|StopPost|Reload|Condition)[ \t]*=`)
 )
 
 func isTemplate(text string) bool {
-	return leftover.MatchString(text) && leftover.MatchString(ownTemplate.ReplaceAllString(text, ""))
+	return templateSyntax.MatchString(text) && templateSyntax.MatchString(runtimeTemplate.ReplaceAllString(text, ""))
 }
 
 // template returns the number of the first line that contains template syntax, or 0 if there is
@@ -35,7 +35,7 @@ func template(data []byte) int {
 	number := 0
 	for line := range bytes.Lines(data) {
 		number++
-		if line = bytes.TrimSpace(line); !isComment(line) && !beside.Match(line) && !bytes.Contains(line, []byte("curl ")) && isTemplate(string(line)) {
+		if line = bytes.TrimSpace(line); !isComment(line) && !nonStartExecLine.Match(line) && !bytes.Contains(line, []byte("curl ")) && isTemplate(string(line)) {
 			return number
 		}
 	}
@@ -44,10 +44,10 @@ func template(data []byte) int {
 
 // rendered reports whether a file is free of template syntax. If it is not, rendered adds a finding
 // for the first such line.
-func (x *exam) rendered(name string, data []byte) bool {
+func (x *audit) rendered(name string, data []byte) bool {
 	line := template(data)
 	if line > 0 {
-		x.doubt(notResolved, place{name, line}, notRendered)
+		x.addUnevaluated(notResolved, location{name, line}, notRendered)
 	}
 	return line == 0
 }
@@ -89,7 +89,7 @@ func documents(data []byte) ([]*yaml.Node, error) {
 }
 
 // documentsOf returns the documents in a file, or adds a finding if the file cannot be parsed.
-func (x *exam) documentsOf(name string, data []byte) ([]*yaml.Node, bool) {
+func (x *audit) documentsOf(name string, data []byte) ([]*yaml.Node, bool) {
 	if docs, ok := x.parsed[name]; ok {
 		return docs, true
 	}
@@ -104,7 +104,7 @@ func (x *exam) documentsOf(name string, data []byte) ([]*yaml.Node, bool) {
 		if bytes.Contains(data, []byte("```")) {
 			text = "remove the ``` code fence lines: " + text
 		}
-		x.doubt(notRead, place{file: name}, text)
+		x.addUnevaluated(notRead, location{file: name}, text)
 	}
 	return docs, err == nil
 }
@@ -145,7 +145,7 @@ func wordOf(name string, n *yaml.Node) word {
 	if n == nil {
 		return word{}
 	}
-	w := word{textOf(n), place{name, n.Line}}
+	w := word{textOf(n), location{name, n.Line}}
 	if n.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0 {
 		w.at.line++
 	}
@@ -169,7 +169,7 @@ func listOf(n *yaml.Node) []*yaml.Node {
 
 // yamlFile returns a function that checks a YAML or JSON file. It immediately registers any objects
 // that other files may reference. Parse errors are reported only if must is true.
-func (x *exam) yamlFile(name string, data []byte, must bool) (rank, func()) {
+func (x *audit) yamlFile(name string, data []byte, must bool) (rank, func()) {
 	docs, err := documents(data)
 	if err != nil && !must {
 		return rankLast, func() {}
@@ -202,7 +202,7 @@ func (x *exam) yamlFile(name string, data []byte, must bool) (rank, func()) {
 // walker finds the programs that the documents in a file start. Every value is either evaluated as
 // part of a known construct or searched for the system's settings, so that no setting is missed.
 type walker struct {
-	x         *exam
+	x         *audit
 	name      string
 	namespace string
 	variables *yaml.Node // global variables in a GitLab CI file
@@ -217,7 +217,7 @@ func (w *walker) document(doc *yaml.Node) {
 	if textOf(in(doc, "kind")) == "Kustomization" || strings.HasPrefix(filepath.Base(w.name), "kustomization.") {
 		for key := range pairs(doc) {
 			if strings.HasPrefix(key.Value, "patches") || strings.HasSuffix(key.Value, "Generator") || among(key.Value, "images replacements helmCharts components") {
-				w.x.doubt(notResolved, place{w.name, key.Line}, "kustomize modifies the manifests; pass the output of `kubectl kustomize` instead")
+				w.x.addUnevaluated(notResolved, location{w.name, key.Line}, "kustomize modifies the manifests; pass the output of `kubectl kustomize` instead")
 				return
 			}
 		}
@@ -239,9 +239,9 @@ func (w *walker) node(key string, n *yaml.Node) {
 	case !w.mapping(key, n):
 		for k, v := range pairs(n) {
 			if v.Kind == yaml.ScalarNode && !w.x.signs.setting.MatchString(v.Value) && w.x.signs.setting.MatchString(k.Value+"="+v.Value) && key != "variables" {
-				w.x.doubt(notUnderstood, place{w.name, k.Line}, w.x.straySetting())
+				w.x.addUnevaluated(notUnderstood, location{w.name, k.Line}, w.x.straySetting())
 			} else if among(k.Value, "dind etcd consul") && w.x.mentions(k.Value) && !isNull(in(v, "enabled")) && textOf(in(v, "enabled")) != "false" {
-				w.x.doubt(notResolved, place{w.name, k.Line}, notRenderedChart)
+				w.x.addUnevaluated(notResolved, location{w.name, k.Line}, notRenderedChart)
 			}
 			w.node(k.Value, v)
 		}
@@ -253,13 +253,13 @@ const notRenderedChart = "a chart or operator generates the manifests for this p
 func (w *walker) scalar(key string, n *yaml.Node) {
 	switch text := wordOf(w.name, n); {
 	case among(key, "kind chart repository") && w.x.mentions(path.Base(text.text)):
-		w.x.doubt(notResolved, text.at, notRenderedChart)
+		w.x.addUnevaluated(notResolved, text.at, notRenderedChart)
 	case strings.Contains(strings.TrimSpace(text.text), "\n"):
 		if w.x.signs.setting.MatchString(text.text) || isUnit([]byte(text.text)) || shebang.MatchString(text.text) {
-			w.x.inner(w.x.embed(key, text))
+			w.x.enqueueEmbedded(w.x.embed(key, text))
 		}
 	case w.x.signs.setting.MatchString(text.text):
-		w.x.inner(w.x.embed("text", text))
+		w.x.enqueueEmbedded(w.x.embed("text", text))
 	}
 }
 
@@ -277,7 +277,7 @@ func (w *walker) script(n *yaml.Node) bool {
 		}
 		lines = append(lines, workflowExpression.ReplaceAllString(line, unknown("…")))
 	}
-	w.x.inner(w.x.embed("script.sh", word{strings.Join(lines, "\n"), wordOf(w.name, n).at}))
+	w.x.enqueueEmbedded(w.x.embed("script.sh", word{strings.Join(lines, "\n"), wordOf(w.name, n).at}))
 	return true
 }
 
@@ -301,7 +301,7 @@ func (w *walker) mapping(key string, n *yaml.Node) bool {
 	case itemsOf(in(n, "containers")) != nil || itemsOf(in(n, "initContainers")) != nil:
 		x.pod(w.name, w.namespace, n)
 	case among(key, "etcd2 etcd") && x.signs.program.MatchString("etcd") && (in(n, "listen-client-urls") != nil || in(n, "listen_client_urls") != nil || in(n, "addr") != nil):
-		etcd{}.judge(x, x.flagsProcess(w.name, n)) // Container Linux Config
+		etcd{}.evaluate(x, x.flagsProcess(w.name, n)) // Container Linux Config
 	case textOf(content) != "" && textOf(cmp.Or(in(n, "path"), in(n, "dest"), in(n, "name"))) != "":
 		w.file(n, content)
 		if dropIns := cmp.Or(in(n, "dropins"), in(n, "drop-ins")); dropIns != nil {
@@ -331,7 +331,7 @@ func (w *walker) file(n, content *yaml.Node) {
 	if encoding := textOf(in(n, "encoding")); encoding != "" && encoding != "text/plain" {
 		data, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(text.text), ""))
 		if text.text = string(data); err != nil || !among(encoding, "b64 base64") {
-			w.x.doubt(notRead, text.at, "this file was not read because it is compressed or is not valid base64")
+			w.x.addUnevaluated(notRead, text.at, "this file was not read because it is compressed or is not valid base64")
 			return
 		}
 	}
@@ -340,14 +340,14 @@ func (w *walker) file(n, content *yaml.Node) {
 
 // flagsProcess returns a process whose flags come from a mapping or a list of name-value objects,
 // as in kubeadm's extraArgs. The arguments in own precede those flags.
-func (x *exam) flagsProcess(name string, flags *yaml.Node, own ...string) *process {
-	p := newProcess(place{name, flags.Line}, &view{})
+func (x *audit) flagsProcess(name string, flags *yaml.Node, own ...string) *process {
+	p := newProcess(location{name, flags.Line}, &view{})
 	p.args = wordsAt(p.at, own...)
 	for k, v := range pairs(flags) {
-		p.args = append(p.args, word{"--" + strings.ReplaceAll(k.Value, "_", "-") + "=" + textOf(v), place{name, k.Line}})
+		p.args = append(p.args, word{"--" + strings.ReplaceAll(k.Value, "_", "-") + "=" + textOf(v), location{name, k.Line}})
 	}
 	for _, e := range itemsOf(flags) {
-		p.args = append(p.args, word{"--" + textOf(in(e, "name")) + "=" + textOf(in(e, "value")), place{name, e.Line}})
+		p.args = append(p.args, word{"--" + textOf(in(e, "name")) + "=" + textOf(in(e, "value")), location{name, e.Line}})
 	}
 	return p
 }

@@ -29,7 +29,7 @@ func objectKey(n *yaml.Node) string {
 }
 
 // register makes the ConfigMaps and Secrets in a document available to the pods in all files.
-func (x *exam) register(name string, doc *yaml.Node) {
+func (x *audit) register(name string, doc *yaml.Node) {
 	for _, item := range itemsOf(cmp.Or(in(doc, "items"), in(doc, "objects"))) {
 		x.register(name, item)
 	}
@@ -53,7 +53,7 @@ func (x *exam) register(name string, doc *yaml.Node) {
 }
 
 // unusedData checks the values of a ConfigMap or Secret that no pod in the input uses.
-func (x *exam) unusedData(name string, n *yaml.Node) {
+func (x *audit) unusedData(name string, n *yaml.Node) {
 	all := x.objects[objectKey(n)]
 	i := slices.IndexFunc(all, func(o object) bool { return o.node == n })
 	if i < 0 { // the object is nested in a resource of another kind
@@ -64,16 +64,16 @@ func (x *exam) unusedData(name string, n *yaml.Node) {
 		file := all[i].keys[key]
 		switch text := string(x.contents[file]); {
 		case x.signs.setting.MatchString(text) || shebang.MatchString(text):
-			x.inner(file)
+			x.enqueueEmbedded(file)
 		case x.signs.setting.MatchString(key + "=" + text):
-			x.later(rankLast, file, func() { x.doubt(notUnderstood, place{file, 1}, x.straySetting()) })
+			x.enqueue(rankLast, file, func() { x.addUnevaluated(notUnderstood, location{file, 1}, x.straySetting()) })
 		}
 	}
 }
 
 // pod is a pod specification.
 type pod struct {
-	x               *exam
+	x               *audit
 	file, namespace string
 	spec            *yaml.Node
 }
@@ -97,10 +97,10 @@ func (d pod) object(kind string, name *yaml.Node) (keys map[string]string, ok bo
 }
 
 // pod checks the containers in a pod.
-func (x *exam) pod(name, namespace string, spec *yaml.Node) {
+func (x *audit) pod(name, namespace string, spec *yaml.Node) {
 	d := pod{x, name, namespace, spec}
 	for _, n := range slices.Concat(itemsOf(in(spec, "initContainers")), itemsOf(in(spec, "containers")), itemsOf(in(spec, "ephemeralContainers"))) {
-		p := newProcess(place{name, n.Line}, &view{inside: true})
+		p := newProcess(location{name, n.Line}, &view{inside: true})
 		p.dir = textOf(in(n, "workingDir"))
 		taken := d.variables(p, n)
 		d.mounts(p, n)
@@ -129,7 +129,7 @@ func (d pod) postStart(p *process, command *yaml.Node) {
 		return
 	}
 	if p.at = words[0].at; p.related {
-		d.x.doubt(notUnderstood, p.at, "this postStart hook may start or reconfigure "+d.x.report.System+"; check the running server with --endpoints")
+		d.x.addUnevaluated(notUnderstood, p.at, "this postStart hook may start or reconfigure "+d.x.report.System+"; check the running server with --endpoints")
 	}
 	d.x.launch(p, words)
 }
@@ -175,7 +175,7 @@ func (d pod) words(p *process, n *yaml.Node) (out []word) {
 // from.
 func (d pod) variables(p *process, n *yaml.Node) (taken []string) {
 	take := func(name, file string) {
-		p.set(name, word{string(d.x.contents[file]), place{file, 1}})
+		p.set(name, word{string(d.x.contents[file]), location{file, 1}})
 		taken = append(taken, file)
 	}
 	for _, source := range itemsOf(in(n, "envFrom")) {
@@ -185,7 +185,7 @@ func (d pod) variables(p *process, n *yaml.Node) (taken []string) {
 		}
 		keys, ok := d.object(kind, name)
 		if !ok || !d.x.spend(len(keys), p.at) {
-			p.hide("the " + kind + " " + textOf(name))
+			p.addUnknownEnvSource("the " + kind + " " + textOf(name))
 			continue
 		}
 		for key, file := range keys {
@@ -194,7 +194,7 @@ func (d pod) variables(p *process, n *yaml.Node) (taken []string) {
 	}
 	for _, e := range itemsOf(in(n, "env")) {
 		name, from := textOf(in(e, "name")), in(e, "valueFrom")
-		at := place{d.file, e.Line}
+		at := location{d.file, e.Line}
 		if isNull(from) {
 			p.set(name, word{d.expand(p, wordOf(d.file, in(e, "value"))).text, at})
 			continue
@@ -261,7 +261,7 @@ func (d pod) projected(volume *yaml.Node) (files map[string]string, complete boo
 			kind, ref = "Secret", in(source, "secret")
 		}
 		keys, ok := d.object(kind, cmp.Or(in(ref, "secretName"), in(ref, "name")))
-		if !ok || !d.x.spend(len(keys), place{d.file, d.spec.Line}) {
+		if !ok || !d.x.spend(len(keys), location{d.file, d.spec.Line}) {
 			complete = false
 			continue
 		}

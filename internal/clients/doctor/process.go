@@ -10,35 +10,35 @@ import (
 
 // process describes an invocation of a program.
 type process struct {
-	at       place
-	program  string
-	args     []word
-	env      map[string]word
-	hidden   []string        // unavailable sources of environment variables
-	firm     map[string]bool // variables that no unavailable source can override
-	missing  []gap           // unavailable inputs that may change the arguments or settings
-	view     *view
-	dir      string // working directory; empty means the directory of the file, or the image's default
-	input    string // embedded file connected to standard input
-	fed      bool   // standard input is a pipe or a file
-	image    image
-	related  bool // a name or variable suggests that the process starts one of the system's programs
-	partial  bool // only a configuration file is known, not the command line
-	guessed  bool // the program is inferred from the name of an image, which may have different defaults
-	reported bool // the unknown command that starts the process has been reported
-	depth    int  // number of enclosing shells, wrappers and containers
+	at                location
+	program           string
+	args              []word
+	env               map[string]word
+	unknownEnvSources []string        // unavailable sources of environment variables
+	certain           map[string]bool // variables that no unavailable source can override
+	missing           []gap           // unavailable inputs that may change the arguments or settings
+	view              *view
+	dir               string // working directory; empty means the directory of the file, or the image's default
+	input             string // embedded file connected to standard input
+	stdinRedirected   bool   // standard input is a pipe or a file
+	image             image
+	related           bool // a name or variable suggests that the process starts one of the system's programs
+	partial           bool // only a configuration file is known, not the command line
+	guessed           bool // the program is inferred from the name of an image, which may have different defaults
+	reported          bool // the unknown command that starts the process has been reported
+	depth             int  // number of enclosing shells, wrappers and containers
 }
 
 // gap describes missing information about a process.
 type gap struct{ finding, text string }
 
-func newProcess(at place, v *view) *process {
-	return &process{at: at, env: map[string]word{}, firm: map[string]bool{}, view: v}
+func newProcess(at location, v *view) *process {
+	return &process{at: at, env: map[string]word{}, certain: map[string]bool{}, view: v}
 }
 
 // hostProcess returns a process that runs outside any container. It sees the files written by other
 // commands in the same input file.
-func (x *exam) hostProcess(at place) *process {
+func (x *audit) hostProcess(at location) *process {
 	file := x.onDisk(at).file
 	if x.views[file] == nil {
 		x.views[file] = &view{}
@@ -49,12 +49,12 @@ func (x *exam) hostProcess(at place) *process {
 // child returns a copy of p that shares only the file system view.
 func (p *process) child() *process {
 	c := *p
-	c.env, c.firm = maps.Clone(p.env), maps.Clone(p.firm)
-	c.hidden, c.missing = slices.Clip(p.hidden), slices.Clip(p.missing)
+	c.env, c.certain = maps.Clone(p.env), maps.Clone(p.certain)
+	c.unknownEnvSources, c.missing = slices.Clip(p.unknownEnvSources), slices.Clip(p.missing)
 	return &c
 }
 
-func (p *process) set(name string, value word) { p.env[name], p.firm[name] = value, true }
+func (p *process) set(name string, value word) { p.env[name], p.certain[name] = value, true }
 
 // assign sets a variable from NAME=value.
 func (p *process) assign(w word) {
@@ -66,18 +66,18 @@ func (p *process) assign(w word) {
 // maxGaps is the maximum number of gaps reported for one process.
 const maxGaps = 8
 
-// hide records an unavailable source of environment variables, which may override any variable set
-// earlier.
-func (p *process) hide(source string) {
-	if !slices.Contains(p.hidden, source) && len(p.hidden) < maxGaps {
-		p.hidden = append(p.hidden, source)
+// addUnknownEnvSource records an unavailable source of environment variables, which may override
+// any variable set earlier.
+func (p *process) addUnknownEnvSource(source string) {
+	if !slices.Contains(p.unknownEnvSources, source) && len(p.unknownEnvSources) < maxGaps {
+		p.unknownEnvSources = append(p.unknownEnvSources, source)
 	}
-	p.firm = map[string]bool{}
+	p.certain = map[string]bool{}
 }
 
 // lookup returns a variable on which the command line depends.
 func (p *process) lookup(name string) (word, bool) {
-	if !p.firm[name] {
+	if !p.certain[name] {
 		p.readsEnvironment()
 	}
 	w, ok := p.env[name]
@@ -86,12 +86,12 @@ func (p *process) lookup(name string) (word, bool) {
 
 // readsEnvironment records that any variable may change the settings of the process.
 func (p *process) readsEnvironment() {
-	for _, source := range p.hidden {
-		p.lacks(notRead, source)
+	for _, source := range p.unknownEnvSources {
+		p.addGap(notRead, source)
 	}
 }
 
-func (p *process) lacks(finding, text string) {
+func (p *process) addGap(finding, text string) {
 	if g := (gap{finding, text}); !slices.Contains(p.missing, g) && len(p.missing) < maxGaps {
 		p.missing = append(p.missing, g)
 	}
@@ -141,9 +141,9 @@ func (p *process) resolveArguments() {
 		found := placeholder.FindString(name)
 		switch {
 		case isTemplate(w.text):
-			p.lacks(notResolved, "a template")
+			p.addGap(notResolved, "a template")
 		case found != "" && (!isValue(p.args, i) || found == w.text && holdsOptions.MatchString(found)):
-			p.lacks(notResolved, variableName(found))
+			p.addGap(notResolved, variableName(found))
 			continue
 		}
 		known = append(known, w)
@@ -156,7 +156,7 @@ var plainPlaceholder = regexp.MustCompile(`^\$[{(]?[\w@]+[})]?$`)
 // variableName describes the first placeholder in text for use in a report. It omits default values
 // and commands, which may contain secrets.
 func variableName(text string) string {
-	if name := shown(placeholder.FindString(text)); plainPlaceholder.MatchString(name) {
+	if name := forDisplay(placeholder.FindString(text)); plainPlaceholder.MatchString(name) {
 		return name
 	}
 	if isTemplate(text) {
@@ -167,7 +167,7 @@ func variableName(text string) string {
 
 // reportGaps reports the missing information about a process. what is a noun phrase that identifies
 // the process in messages.
-func (x *exam) reportGaps(p *process, what string) {
+func (x *audit) reportGaps(p *process, what string) {
 	for _, kind := range [][3]string{
 		{notRead, "some settings for %s are in %s", "; pass that file as an argument too"},
 		{notResolved, "some settings for %s come from %s", ", whose value is not defined in any input file"},
@@ -180,20 +180,20 @@ func (x *exam) reportGaps(p *process, what string) {
 			}
 		}
 		if len(texts) > 0 {
-			x.doubt(kind[0], p.at, fmt.Sprintf(kind[1], what, strings.Join(texts, ", "))+kind[2])
+			x.addUnevaluated(kind[0], p.at, fmt.Sprintf(kind[1], what, strings.Join(texts, ", "))+kind[2])
 		}
 	}
 }
 
-// decided returns known. If known is false, it also reports that the setting could not be
+// requireKnown returns known. If known is false, it also reports that the setting could not be
 // evaluated.
-func (x *exam) decided(known bool, setting string, value word) bool {
+func (x *audit) requireKnown(known bool, setting string, value word) bool {
 	switch {
 	case known:
 	case unresolved(value.text):
-		x.doubt(notResolved, value.at, "the value of "+setting+" comes from "+variableName(value.text)+", whose value is not defined in any input file")
+		x.addUnevaluated(notResolved, value.at, "the value of "+setting+" comes from "+variableName(value.text)+", whose value is not defined in any input file")
 	default:
-		x.doubt(notUnderstood, value.at, "the value of "+setting+" is invalid; if it is a placeholder, fill it in first")
+		x.addUnevaluated(notUnderstood, value.at, "the value of "+setting+" is invalid; if it is a placeholder, fill it in first")
 	}
 	return known
 }

@@ -11,7 +11,7 @@ const runSwitches = `--rm --detach --interactive --tty --privileged --init --rea
 	--oom-kill-disable --sig-proxy --disable-content-trust --replace --rmi --no-hosts --read-only-tmpfs --http-proxy --tls-verify --env-host`
 
 // runtime traces a docker, podman or nerdctl command.
-func (x *exam) runtime(p *process, name string, args []word) {
+func (x *audit) runtime(p *process, name string, args []word) {
 	whole := slices.Concat(wordsAt(p.at, name), args)
 	if len(args) > 0 && name == "docker" && among(args[0].text, "daemon -d --daemon") { // legacy syntax that predates dockerd
 		x.launch(p, slices.Concat(wordsAt(args[0].at, "dockerd"), args[1:]))
@@ -34,7 +34,7 @@ func (x *exam) runtime(p *process, name string, args []word) {
 	case args[0].text == "compose":
 		x.composeCommand(p, whole[0], args[1:])
 	case args[0].text == "start":
-		x.suspects = append(x.suspects, word{"the container that " + name + " starts", args[0].at})
+		x.unknownCommands = append(x.unknownCommands, word{"the container that " + name + " starts", args[0].at})
 	case among(args[0].text, "service exec") || unresolved(args[0].text):
 		if x.signs.setting.MatchString(joined(args)) {
 			x.opaque(p, whole)
@@ -43,7 +43,7 @@ func (x *exam) runtime(p *process, name string, args []word) {
 }
 
 // composeCommand checks the files that `docker compose up` uses.
-func (x *exam) composeCommand(p *process, command word, args []word) {
+func (x *audit) composeCommand(p *process, command word, args []word) {
 	if !slices.ContainsFunc(args, func(w word) bool { return among(w.text, "up start run") }) {
 		return
 	}
@@ -61,18 +61,18 @@ func (x *exam) composeCommand(p *process, command word, args []word) {
 			break
 		}
 		name, ok := x.locate(p, ref)
-		if found = found || ok; ok && x.give(name) {
+		if found = found || ok; ok && x.addInput(name) {
 			x.parents[name] = command.at.file
 			if data, ok := x.open(name); ok {
 				x.file(name, data, false)
 			}
 		}
 		if !ok && slices.Contains(files, ref) {
-			x.suspects = append(x.suspects, word{"the Compose file " + ref.text, ref.at})
+			x.unknownCommands = append(x.unknownCommands, word{"the Compose file " + ref.text, ref.at})
 		}
 	}
 	if !found && len(files) == 0 {
-		x.suspects = append(x.suspects, word{"the Compose file used by " + command.text, command.at})
+		x.unknownCommands = append(x.unknownCommands, word{"the Compose file used by " + command.text, command.at})
 	}
 }
 
@@ -96,14 +96,14 @@ func runOption(args []word) (option string, value word, rest []word) {
 }
 
 // runContainer traces `docker run`.
-func (x *exam) runContainer(host *process, whole, args []word) {
+func (x *audit) runContainer(host *process, whole, args []word) {
 	p := newProcess(host.at, &view{inside: true})
 	p.depth = host.depth
 	var c container
 	var variables []word // these override environment files, regardless of argument order
 	for len(args) > 0 {
 		if text := args[0].text; mayBeEmpty(text) && len(args) > 1 && (holdsOptions.MatchString(text) || among(args[1].text, "-e -v -p -d --env --name --rm") || x.hasImage(args[1:])) {
-			p.lacks(notResolved, variableName(text))
+			p.addGap(notResolved, variableName(text))
 			args = args[1:]
 			continue
 		} else if !strings.HasPrefix(text, "-") {
@@ -116,10 +116,10 @@ func (x *exam) runContainer(host *process, whole, args []word) {
 			variables = append(variables, value)
 		case "--env-file":
 			probe := host.child()
-			probe.hidden = nil
+			probe.unknownEnvSources = nil
 			all := x.definitions(probe, value)
-			for _, source := range probe.hidden {
-				p.hide(source)
+			for _, source := range probe.unknownEnvSources {
+				p.addUnknownEnvSource(source)
 			}
 			for _, d := range all {
 				if p.set(d.name, d.value); d.bare {
@@ -127,7 +127,7 @@ func (x *exam) runContainer(host *process, whole, args []word) {
 				}
 			}
 		case "--env-host", "--secret":
-			p.hide(option)
+			p.addUnknownEnvSource(option)
 		case "-v", "--volume":
 			x.volume(p.view, host, value)
 		case "--mount":
@@ -153,13 +153,13 @@ func (x *exam) runContainer(host *process, whole, args []word) {
 	}
 	for _, w := range variables {
 		if name, _, ok := strings.Cut(w.text, "="); unresolved(name) {
-			p.hide(variableName(name))
+			p.addUnknownEnvSource(variableName(name))
 		} else if p.assign(w); !ok {
 			passVariable(p, host, w)
 		}
 	}
 	for _, g := range host.missing {
-		p.lacks(g.finding, g.text)
+		p.addGap(g.finding, g.text)
 	}
 	before := x.outcomes
 	if len(args) > 0 {
@@ -173,7 +173,7 @@ func (x *exam) runContainer(host *process, whole, args []word) {
 
 // hasImage reports whether args contains a known image of the system, qualified by a registry or
 // tag.
-func (x *exam) hasImage(args []word) bool {
+func (x *audit) hasImage(args []word) bool {
 	return slices.ContainsFunc(args, func(w word) bool {
 		m := imageOf(w.text, nil)
 		return m.known && strings.ContainsAny(w.text, ":/") && !strings.HasPrefix(w.text, "/") && !strings.Contains(w.text, "://") && x.mentions(m.name+":"+m.tag)
@@ -191,7 +191,7 @@ func passVariable(p, host *process, name word) {
 
 // volume adds a SOURCE:TARGET:OPTIONS mount to a view. The contents of named volumes are
 // unavailable.
-func (x *exam) volume(into *view, host *process, spec word) {
+func (x *audit) volume(into *view, host *process, spec word) {
 	parts := strings.Split(spec.text, ":")
 	if len(parts) > 2 && len(parts[0]) == 1 && parts[0] != "." { // Windows drive letter
 		parts = append([]string{unknown("drive")}, parts[2:]...)

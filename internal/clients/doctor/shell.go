@@ -17,31 +17,31 @@ const maxScript = 256 << 10
 // shell traces a script without executing it. If a condition cannot be evaluated, it follows every
 // branch, and variables that differ between the branches become unknown.
 type shell struct {
-	x         *exam
+	x         *audit
 	p         *process        // its env also includes unexported variables
 	local     map[string]bool // unexported variables
 	functions map[string]*function
 	jumps     *[]*shell // the state at each break and continue of the current loop
-	origin    place     // location of the script's first line
+	origin    location  // location of the script's first line
 	exportAll bool      // set -a
 	ended     bool      // terminated by exit, exec or return
 }
 
 type function struct {
 	body   *syntax.Stmt
-	origin place
+	origin location
 	called bool
 }
 
 // scriptFile checks a script that no other input runs.
-func (x *exam) scriptFile(name string, data []byte, asked bool) {
+func (x *audit) scriptFile(name string, data []byte, asked bool) {
 	if !asked && !x.signs.name.Match(data) && !x.signs.setting.Match(data) {
 		return
 	}
-	p := x.hostProcess(place{name, 1})
-	x.following[name] = true
-	defer delete(x.following, name)
-	x.watch(p, func() {
+	p := x.hostProcess(location{name, 1})
+	x.tracing[name] = true
+	defer delete(x.tracing, name)
+	x.traceWith(p, func() {
 		before := x.outcomes
 		s := x.shell(p, word{string(data), p.at}, wordsAt(p.at, unknown("@")))
 		if x.outcomes == before && isVariablesOnly(data) {
@@ -57,7 +57,7 @@ func isVariablesOnly(data []byte) bool {
 }
 
 // shell traces a script with the given arguments.
-func (x *exam) shell(p *process, script word, args []word) *shell {
+func (x *audit) shell(p *process, script word, args []word) *shell {
 	s := &shell{x: x, p: p, local: map[string]bool{}, functions: map[string]*function{}}
 	s.setArguments(args, script.at)
 	s.source(script)
@@ -79,12 +79,12 @@ func (s *shell) source(script word) {
 	}
 	if len(script.text) > maxScript {
 		if relevant() {
-			s.x.doubt(notRead, script.at, "this script is too long and was not evaluated")
+			s.x.addUnevaluated(notRead, script.at, "this script is too long and was not evaluated")
 		}
 		return
 	}
 	if line := template([]byte(script.text)); line > 0 && relevant() {
-		s.x.doubt(notResolved, place{script.at.file, script.at.line + line - 1}, notRendered)
+		s.x.addUnevaluated(notResolved, location{script.at.file, script.at.line + line - 1}, notRendered)
 		return
 	}
 	file, err := parseScript(script.text)
@@ -93,7 +93,7 @@ func (s *shell) source(script word) {
 			if e, ok := errors.AsType[syntax.ParseError](err); ok {
 				at.line += int(e.Pos.Line()) - 1
 			}
-			s.x.doubt(notRead, at, "invalid shell syntax, or the script is nested too deeply")
+			s.x.addUnevaluated(notRead, at, "invalid shell syntax, or the script is nested too deeply")
 		}
 		return
 	}
@@ -107,7 +107,7 @@ func (s *shell) source(script word) {
 // The parser continues a command after a comment that ends with a backslash, whereas a shell ends
 // the command there and drops its remaining flags.
 func parseScript(text string) (*syntax.File, error) {
-	file, err := syntax.NewParser(syntax.KeepComments(true)).Parse(shallow{strings.NewReader(text)}, "")
+	file, err := syntax.NewParser(syntax.KeepComments(true)).Parse(depthLimitReader{strings.NewReader(text)}, "")
 	if err != nil {
 		return nil, err
 	}
@@ -124,15 +124,15 @@ func parseScript(text string) (*syntax.File, error) {
 	if string(plain) == text {
 		return file, nil
 	}
-	return syntax.NewParser().Parse(shallow{strings.NewReader(string(plain))}, "")
+	return syntax.NewParser().Parse(depthLimitReader{strings.NewReader(string(plain))}, "")
 }
 
-// shallow is a reader that fails when the call stack is too deep. The parser is recursive and has
-// no nesting limit, but it reads its input in small chunks as it descends, so the reader can
-// enforce a limit.
-type shallow struct{ io.Reader }
+// depthLimitReader is a reader that fails when the call stack is too deep. The parser is recursive
+// and has no nesting limit, but it reads its input in small chunks as it descends, so the reader
+// can enforce a limit.
+type depthLimitReader struct{ io.Reader }
 
-func (r shallow) Read(p []byte) (int, error) {
+func (r depthLimitReader) Read(p []byte) (int, error) {
 	const maxFrames = 2000
 	if runtime.Callers(maxFrames, make([]uintptr, 1)) > 0 {
 		return 0, errors.New("nested too deeply")
@@ -140,8 +140,8 @@ func (r shallow) Read(p []byte) (int, error) {
 	return r.Reader.Read(p[:min(len(p), 1024)])
 }
 
-func (s *shell) place(n syntax.Node) place {
-	return place{s.origin.file, s.origin.line + max(int(n.Pos().Line()), 1) - 1}
+func (s *shell) locationOf(n syntax.Node) location {
+	return location{s.origin.file, s.origin.line + max(int(n.Pos().Line()), 1) - 1}
 }
 
 func (s *shell) fork() *shell {
@@ -151,9 +151,9 @@ func (s *shell) fork() *shell {
 	return &c
 }
 
-// either traces alternative branches, and continues with the state common to the branches that do
-// not terminate.
-func (s *shell) either(alternatives ...func(*shell)) {
+// traceBranches traces alternative branches, and continues with the state common to the branches
+// that do not terminate.
+func (s *shell) traceBranches(alternatives ...func(*shell)) {
 	var result *shell
 	for _, follow := range alternatives {
 		if s.x.steps > maxSteps {
@@ -181,7 +181,7 @@ func (s *shell) loop(body []*syntax.Stmt) {
 	for s.x.steps <= maxSteps {
 		before := s.fork()
 		var jumps []*shell
-		s.either(skip, func(s *shell) {
+		s.traceBranches(skip, func(s *shell) {
 			s.jumps = &jumps
 			s.list(body)
 		})
@@ -189,20 +189,20 @@ func (s *shell) loop(body []*syntax.Stmt) {
 			s.merge(other)
 		}
 		sameValues := maps.EqualFunc(s.p.env, before.p.env, func(a, b word) bool { return a.text == b.text })
-		if sameValues && maps.Equal(s.local, before.local) && s.p.dir == before.p.dir && len(s.p.hidden) == len(before.p.hidden) {
+		if sameValues && maps.Equal(s.local, before.local) && s.p.dir == before.p.dir && len(s.p.unknownEnvSources) == len(before.p.unknownEnvSources) {
 			return
 		}
 	}
 }
 
 func (s *shell) merge(other *shell) {
-	for _, source := range other.p.hidden {
-		if !slices.Contains(s.p.hidden, source) {
-			s.p.hide(source)
+	for _, source := range other.p.unknownEnvSources {
+		if !slices.Contains(s.p.unknownEnvSources, source) {
+			s.p.addUnknownEnvSource(source)
 		}
 	}
 	for _, g := range other.p.missing {
-		s.p.lacks(g.finding, g.text)
+		s.p.addGap(g.finding, g.text)
 	}
 	if s.p.dir != other.p.dir {
 		s.p.dir = unknown("PWD")
@@ -261,9 +261,9 @@ func (s *shell) list(statements []*syntax.Stmt) {
 // statement traces one statement. If piped is true, it returns the embedded file that holds the
 // statement's output.
 func (s *shell) statement(st *syntax.Stmt, piped bool) (output string) {
-	depth, input, fed := s.p.depth, s.p.input, s.p.fed
-	defer func() { s.p.depth, s.p.input, s.p.fed = depth, input, fed }()
-	if !s.x.spend(1, s.place(st)) || !s.x.descend(s.p) {
+	depth, input, fed := s.p.depth, s.p.input, s.p.stdinRedirected
+	defer func() { s.p.depth, s.p.input, s.p.stdinRedirected = depth, input, fed }()
+	if !s.x.spend(1, s.locationOf(st)) || !s.x.descend(s.p) {
 		return ""
 	}
 	var targets []*syntax.Redirect
@@ -271,10 +271,10 @@ func (s *shell) statement(st *syntax.Stmt, piped bool) (output string) {
 		switch r.Op {
 		case syntax.Hdoc, syntax.DashHdoc, syntax.WordHdoc:
 			s.p.input = s.x.embed("input", s.hereDocument(r))
-			s.x.inner(s.p.input)
+			s.x.enqueueEmbedded(s.p.input)
 		case syntax.RdrIn:
 			s.p.input, _ = s.x.locate(s.p, s.text(r.Word))
-			s.p.fed = true
+			s.p.stdinRedirected = true
 		case syntax.RdrOut, syntax.AppOut, syntax.RdrAll, syntax.AppAll, syntax.RdrClob:
 			targets = append(targets, r)
 		}
@@ -310,7 +310,7 @@ func (s *shell) compound(command syntax.Command) {
 		s.loop(slices.Concat(c.Do, c.Cond))
 	case *syntax.ForClause:
 		if loop, ok := c.Loop.(*syntax.WordIter); ok {
-			s.assign(loop.Name.Value, word{supplied(loop.Name.Value), s.place(loop)})
+			s.assign(loop.Name.Value, word{supplied(loop.Name.Value), s.locationOf(loop)})
 		}
 		s.loop(c.Do)
 	case *syntax.CaseClause:
@@ -321,7 +321,7 @@ func (s *shell) compound(command syntax.Command) {
 			}
 			alternatives = append(alternatives, func(s *shell) { s.list(item.Stmts) })
 		}
-		s.either(alternatives...)
+		s.traceBranches(alternatives...)
 	case *syntax.FuncDecl:
 		if c.Name != nil {
 			s.functions[c.Name.Value] = &function{body: c.Body, origin: s.origin}
@@ -357,13 +357,13 @@ func (s *shell) binary(c *syntax.BinaryCmd) {
 		input := s.p.input
 		for _, st := range all {
 			part := s.fork()
-			part.p.input, part.p.fed = input, part.p.fed || st != all[0]
+			part.p.input, part.p.stdinRedirected = input, part.p.stdinRedirected || st != all[0]
 			input = part.statement(st, true)
 		}
 		return
 	}
 	for len(all) > 1 {
-		holds, known := s.truth(all[0])
+		holds, known := s.evalTest(all[0])
 		if !known {
 			break
 		}
@@ -373,14 +373,14 @@ func (s *shell) binary(c *syntax.BinaryCmd) {
 		all = all[1:]
 	}
 	if s.statement(all[0], false); len(all) > 1 && !s.ended {
-		s.either(skip, func(s *shell) { s.list(all[1:]) })
+		s.traceBranches(skip, func(s *shell) { s.list(all[1:]) })
 	}
 }
 
 func (s *shell) conditional(c *syntax.IfClause) {
 	holds, known := len(c.Cond) == 0, len(c.Cond) == 0 // an else branch has no condition
 	if len(c.Cond) == 1 {
-		holds, known = s.truth(c.Cond[0])
+		holds, known = s.evalTest(c.Cond[0])
 	}
 	then := func(s *shell) { s.list(c.Then) }
 	otherwise := func(s *shell) {
@@ -391,7 +391,7 @@ func (s *shell) conditional(c *syntax.IfClause) {
 	switch {
 	case !known:
 		s.list(c.Cond)
-		s.either(then, otherwise)
+		s.traceBranches(then, otherwise)
 	case holds:
 		then(s)
 	default:
@@ -399,9 +399,9 @@ func (s *shell) conditional(c *syntax.IfClause) {
 	}
 }
 
-// truth evaluates the tests that typically guard an optional file or option: -f FILE, -n TEXT and
-// -z TEXT.
-func (s *shell) truth(st *syntax.Stmt) (holds, known bool) {
+// evalTest evaluates the tests that typically guard an optional file or option: -f FILE, -n TEXT
+// and -z TEXT.
+func (s *shell) evalTest(st *syntax.Stmt) (holds, known bool) {
 	var operator string
 	var operand *syntax.Word
 	switch c := st.Cmd.(type) {
@@ -423,5 +423,5 @@ func (s *shell) truth(st *syntax.Stmt) (holds, known bool) {
 		return (operator == "-n") != st.Negated, value.text != "" && !mayBeEmpty(value.text)
 	}
 	name, found := s.x.locate(s.p, value)
-	return !st.Negated, found && (s.x.contents[name] != nil || s.x.regular(name) && !s.x.borrowed(name, value.at))
+	return !st.Negated, found && (s.x.contents[name] != nil || s.x.regular(name) && !s.x.maybeOtherHost(name, value.at))
 }

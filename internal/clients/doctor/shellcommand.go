@@ -23,14 +23,14 @@ func (s *shell) simple(c *syntax.CallExpr, wanted bool) (output string) {
 	name := path.Base(words[0].text)
 	f := s.functions[words[0].text]
 	switch {
-	case f != nil && !s.x.following["function "+words[0].text]:
+	case f != nil && !s.x.tracing["function "+words[0].text]:
 		for _, a := range c.Assigns {
 			s.assignment(a)
 			delete(s.local, a.Name.Value)
 		}
-		s.x.following["function "+words[0].text] = true
+		s.x.tracing["function "+words[0].text] = true
 		s.call(f, words[1:])
-		delete(s.x.following, "function "+words[0].text)
+		delete(s.x.tracing, "function "+words[0].text)
 		return ""
 	case s.builtin(words):
 		return ""
@@ -38,10 +38,10 @@ func (s *shell) simple(c *syntax.CallExpr, wanted bool) (output string) {
 		return s.p.input
 	case name == "echo" && wanted && len(words) > 1 && !strings.HasPrefix(words[1].text, "-"):
 		output = s.x.embed("output", word{joined(words[1:]) + "\n", words[1].at})
-		s.x.inner(output)
+		s.x.enqueueEmbedded(output)
 		return output
 	case name == "printf" && wanted && s.x.signs.setting.MatchString(joined(words)):
-		s.x.doubt(notUnderstood, words[0].at, "the command printf writes a setting for "+s.x.report.System+"; pass the resulting file as an argument")
+		s.x.addUnevaluated(notUnderstood, words[0].at, "the command printf writes a setting for "+s.x.report.System+"; pass the resulting file as an argument")
 	}
 	child := s.fork()
 	for _, a := range c.Assigns {
@@ -49,7 +49,7 @@ func (s *shell) simple(c *syntax.CallExpr, wanted bool) (output string) {
 		delete(child.local, a.Name.Value)
 	}
 	maps.DeleteFunc(child.p.env, func(name string, _ word) bool { return child.local[name] })
-	child.p.at = s.place(c)
+	child.p.at = s.locationOf(c)
 	s.x.launch(child.p, words)
 	s.ended = words[0].text == "exec" && len(words) > 1
 	return ""
@@ -114,8 +114,8 @@ func (s *shell) builtin(words []word) bool {
 		s.assign(args[1].text, word{unknown(args[1].text), args[1].at})
 	case "eval":
 		if text := joined(args); mayBeEmpty(text) {
-			s.p.hide("the code that eval runs")
-			s.x.suspects = append(s.x.suspects, words[0])
+			s.p.addUnknownEnvSource("the code that eval runs")
+			s.x.unknownCommands = append(s.x.unknownCommands, words[0])
 		} else {
 			s.source(word{text, words[0].at})
 		}
@@ -132,14 +132,14 @@ func (s *shell) builtin(words []word) bool {
 // include traces a sourced file in the current shell. An unavailable file may set any variable.
 func (s *shell) include(ref word) {
 	probe := &process{view: s.p.view, dir: s.p.dir}
-	name, data, ok := s.x.needed(probe, ref)
+	name, data, ok := s.x.readRequired(probe, ref)
 	for _, g := range probe.missing {
-		s.p.hide(g.text)
+		s.p.addUnknownEnvSource(g.text)
 	}
 	if !ok {
-		s.x.suspects = append(s.x.suspects, ref)
+		s.x.unknownCommands = append(s.x.unknownCommands, ref)
 		return
 	}
 	s.x.sourced = append(s.x.sourced, name)
-	s.source(word{string(data), place{name, 1}})
+	s.source(word{string(data), location{name, 1}})
 }

@@ -13,7 +13,7 @@ import (
 // arguments are stored as the array "@".
 const separator = "\x1f"
 
-func (s *shell) setArguments(args []word, at place) {
+func (s *shell) setArguments(args []word, at location) {
 	if len(args) > 0 {
 		at = args[0].at
 	}
@@ -34,7 +34,7 @@ func (s *shell) assign(name string, value word) {
 
 func (s *shell) assignment(a *syntax.Assign) {
 	name := a.Name.Value
-	value, between := word{"", s.place(a)}, ""
+	value, between := word{"", s.locationOf(a)}, ""
 	switch {
 	case a.Index != nil:
 		value.text = unknown(name)
@@ -73,7 +73,7 @@ func (s *shell) declare(c *syntax.DeclClause) {
 				case strings.HasPrefix(name, "-"):
 					exports, unexports = exports || strings.Contains(name, "x"), exports && name == "-n"
 				case unresolved(name):
-					s.p.hide("the variables that " + c.Variant.Value + " sets on line " + strconv.Itoa(s.x.onDisk(w.at).line))
+					s.p.addUnknownEnvSource("the variables that " + c.Variant.Value + " sets on line " + strconv.Itoa(s.x.onDisk(w.at).line))
 				case hasValue:
 					s.assign(name, word{value, w.at})
 					fallthrough
@@ -84,7 +84,7 @@ func (s *shell) declare(c *syntax.DeclClause) {
 		}
 		for _, name := range names {
 			if _, set := s.p.env[name]; exports && !set {
-				s.p.env[name] = word{unknown(name), s.place(a)}
+				s.p.env[name] = word{unknown(name), s.locationOf(a)}
 			}
 			if exports {
 				s.local[name] = unexports
@@ -98,7 +98,7 @@ type splitter struct {
 	fields []word
 	text   []byte
 	open   bool // a field, possibly empty, has been started
-	at     place
+	at     location
 }
 
 func (f *splitter) add(text string) { f.text, f.open = append(f.text, text...), true }
@@ -130,7 +130,7 @@ func (f *splitter) split(text, between string) {
 func (s *shell) fields(words ...*syntax.Word) []word {
 	var f splitter
 	for _, w := range words {
-		f.at = s.place(w)
+		f.at = s.locationOf(w)
 		s.expand(&f, w.Parts, unquoted)
 		f.end()
 	}
@@ -142,17 +142,17 @@ func (s *shell) text(w *syntax.Word) word {
 	if w == nil {
 		return word{}
 	}
-	f := splitter{at: s.place(w)}
+	f := splitter{at: s.locationOf(w)}
 	s.expand(&f, w.Parts, unsplit)
 	f.end()
-	return word{joined(f.fields), s.place(w)}
+	return word{joined(f.fields), s.locationOf(w)}
 }
 
 func (s *shell) hereDocument(r *syntax.Redirect) word {
 	if r.Op == syntax.WordHdoc {
 		return s.text(r.Word)
 	}
-	at := s.place(r)
+	at := s.locationOf(r)
 	if at.line++; r.Hdoc == nil {
 		return word{"", at}
 	}
@@ -271,7 +271,7 @@ func (s *shell) parameter(e *syntax.ParamExp) word {
 	}
 	value.text = choose(name, value.text, set, operator, other)
 	if strings.HasSuffix(operator, "=") {
-		s.assign(name, word{value.text, s.place(e)})
+		s.assign(name, word{value.text, s.locationOf(e)})
 	}
 	return value
 }

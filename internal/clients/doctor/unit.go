@@ -12,8 +12,8 @@ import (
 // entry is one setting in a systemd unit.
 type entry struct {
 	section, key string
-	value        passage
-	at           place
+	value        joinedText
+	at           location
 }
 
 var (
@@ -34,7 +34,7 @@ func entriesOf(name string, data []byte) []entry {
 	var out []entry
 	section, open := "Service", false // a unit fragment may lack a section header
 	for i, line := range strings.Split(string(data), "\n") {
-		at := place{name, i + 1}
+		at := location{name, i + 1}
 		text := strings.TrimSpace(line)
 		if text == "" && !open || text != "" && (text[0] == '#' || text[0] == ';') {
 			continue
@@ -61,7 +61,7 @@ func entriesOf(name string, data []byte) []entry {
 }
 
 // unitEntries reads a unit with its drop-ins.
-func (x *exam) unitEntries(name string, data []byte) []entry {
+func (x *audit) unitEntries(name string, data []byte) []entry {
 	directories := []string{filepath.Dir(name)}
 	if path, err := filepath.Abs(name); err == nil && slices.Contains(x.unitDirectories(), filepath.Dir(path)) || len(x.o.Files) == 0 {
 		directories = x.unitDirectories()
@@ -72,7 +72,7 @@ func (x *exam) unitEntries(name string, data []byte) []entry {
 		instances, _ := x.list(dir)
 		for _, d := range instances {
 			if before, _, ok := strings.Cut(base, "@."); ok && strings.HasPrefix(d.Name(), before+"@") && strings.HasSuffix(d.Name(), ".d") && d.Name() != base+".d" {
-				x.doubt(notRead, place{file: filepath.Join(dir, d.Name())}, "drop-ins for a single instance of a template unit are not evaluated; pass the output of `systemctl cat` for that instance")
+				x.addUnevaluated(notRead, location{file: filepath.Join(dir, d.Name())}, "drop-ins for a single instance of a template unit are not evaluated; pass the output of `systemctl cat` for that instance")
 			}
 		}
 		dir = filepath.Join(dir, base+".d")
@@ -94,18 +94,18 @@ func (x *exam) unitEntries(name string, data []byte) []entry {
 
 // unit is a systemd service or Podman container unit, with its drop-ins applied.
 type unit struct {
-	x       *exam
+	x       *audit
 	name    string
-	at      place
+	at      location
 	entries map[string][]entry // by section and key
 }
 
 // unit checks the commands in a unit.
-func (x *exam) unit(name string, data []byte) {
+func (x *audit) unit(name string, data []byte) {
 	if !x.rendered(name, data) {
 		return
 	}
-	u := &unit{x: x, name: name, at: place{name, 1}, entries: map[string][]entry{}}
+	u := &unit{x: x, name: name, at: location{name, 1}, entries: map[string][]entry{}}
 	for _, e := range x.unitEntries(name, data) {
 		key := e.section + "." + e.key
 		if len(u.entries) == 0 {
@@ -134,14 +134,14 @@ func (x *exam) unit(name string, data []byte) {
 		x.start(p, u.quadlet(p, image[len(image)-1]))
 	}
 	if p := u.process(u.at); x.outcomes == before && len(u.entries["Service.ExecStart"]) == 0 {
-		p.lacks(notRead, "the unit that this fragment belongs to")
+		p.addGap(notRead, "the unit that this fragment belongs to")
 		x.system.variables(x, p)
 	}
 }
 
 // process returns a process with the unit's environment. Environment files override Environment=.
 // They are reread for each command, because an earlier command may write them.
-func (u *unit) process(at place) *process {
+func (u *unit) process(at location) *process {
 	p := u.x.hostProcess(at)
 	for _, e := range u.entries["Service.WorkingDirectory"] {
 		p.dir = strings.TrimPrefix(e.value.String(), "-")
@@ -218,7 +218,7 @@ func (u *unit) command(p *process, words []word) []word {
 	}
 	words[0].text = program
 	// If the unit's environment is fully known, an unset variable expands to an empty string.
-	complete := len(p.hidden) == 0 && (len(u.x.o.Files) == 0 || len(u.entries["Service.EnvironmentFile"]) > 0)
+	complete := len(p.unknownEnvSources) == 0 && (len(u.x.o.Files) == 0 || len(u.entries["Service.EnvironmentFile"]) > 0)
 	var out []word
 	for _, w := range words {
 		m := wholeVariable.FindStringSubmatch(w.text)
@@ -260,7 +260,7 @@ func (u *unit) quadlet(p *process, image entry) []word {
 }
 
 // unitDirectories returns the host's unit directories in order of precedence.
-func (x *exam) unitDirectories() (dirs []string) {
+func (x *audit) unitDirectories() (dirs []string) {
 	for _, d := range []string{"/etc/systemd/system", "/run/systemd/system", "/etc/containers/systemd", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"} {
 		dirs = append(dirs, x.onHost(d))
 	}
@@ -268,7 +268,7 @@ func (x *exam) unitDirectories() (dirs []string) {
 }
 
 // hostUnits checks each unit on the host whose name or command refers to the system.
-func (x *exam) hostUnits() {
+func (x *audit) hostUnits() {
 	seen := map[string]bool{}
 	for _, dir := range x.unitDirectories() {
 		for _, f := range x.entriesIn(dir) {
@@ -289,7 +289,7 @@ func (x *exam) hostUnits() {
 
 // commandMentions reports whether a unit's command refers to one of the system's programs or
 // images.
-func (x *exam) commandMentions(name string) bool {
+func (x *audit) commandMentions(name string) bool {
 	if !x.regular(name) {
 		return false
 	}

@@ -66,7 +66,7 @@ func (p *process) path(ref string) string {
 
 // locate returns the local name of a file or directory that a process references, if it is
 // available.
-func (x *exam) locate(p *process, ref word) (name string, ok bool) {
+func (x *audit) locate(p *process, ref word) (name string, ok bool) {
 	if ref.text == "" || !x.spend(len(p.view.mounts), ref.at) {
 		return "", false
 	}
@@ -78,15 +78,15 @@ func (x *exam) locate(p *process, ref word) (name string, ok bool) {
 	case covered && m.outside != "":
 		name = filepath.Join(m.outside, rest)
 	case covered || p.view.inside || unresolved(target):
-		return x.named(target, ref.at)
+		return x.matchArgument(target, ref.at)
 	default:
-		name = x.outside(target, ref.at)
+		name = x.resolveHostPath(target, ref.at)
 	}
 	if _, inside := x.embedded[name]; inside {
 		return name, true
 	}
-	other, isNamed := x.named(name, ref.at)
-	if isNamed && x.borrowed(name, ref.at) {
+	other, isNamed := x.matchArgument(name, ref.at)
+	if isNamed && x.maybeOtherHost(name, ref.at) {
 		return other, true
 	}
 	if _, err := x.stat(name); !errors.Is(err, fs.ErrNotExist) {
@@ -95,9 +95,9 @@ func (x *exam) locate(p *process, ref word) (name string, ok bool) {
 	return other, isNamed
 }
 
-// outside returns the local name of a host path. A relative path is resolved against the directory
-// of the file that contains it.
-func (x *exam) outside(ref string, from place) string {
+// resolveHostPath returns the local name of a host path. A relative path is resolved against the
+// directory of the file that contains it.
+func (x *audit) resolveHostPath(ref string, from location) string {
 	if filepath.IsAbs(ref) {
 		return x.onHost(ref)
 	}
@@ -105,19 +105,19 @@ func (x *exam) outside(ref string, from place) string {
 }
 
 // onHost returns the local name of a host file, taking Options.Root into account.
-func (x *exam) onHost(path string) string {
+func (x *audit) onHost(path string) string {
 	if x.o.Root == "" {
 		return path
 	}
 	return filepath.Join(x.o.Root, path)
 }
 
-// named returns the command-line argument that corresponds to a path. The argument must be the only
-// one with the same base name, or the only such argument that also has the same parent directory
-// name or is in the same directory as from.
-func (x *exam) named(ref string, from place) (string, bool) {
+// matchArgument returns the command-line argument that corresponds to a path. The argument must be
+// the only one with the same base name, or the only such argument that also has the same parent
+// directory name or is in the same directory as from.
+func (x *audit) matchArgument(ref string, from location) (string, bool) {
 	file := x.onDisk(from).file
-	all := slices.DeleteFunc(slices.Clone(x.given[filepath.Base(ref)]), func(name string) bool { return name == file })
+	all := slices.DeleteFunc(slices.Clone(x.argsByBaseName[filepath.Base(ref)]), func(name string) bool { return name == file })
 	for _, fits := range []func(string) bool{
 		func(string) bool { return true },
 		func(name string) bool { return filepath.Base(filepath.Dir(name)) == filepath.Base(filepath.Dir(ref)) },
@@ -131,7 +131,7 @@ func (x *exam) named(ref string, from place) (string, bool) {
 }
 
 // installed reports whether a file is part of this host's configuration rather than a working copy.
-func (x *exam) installed(name string) bool {
+func (x *audit) installed(name string) bool {
 	name, err := filepath.Abs(name)
 	return len(x.o.Files) == 0 || err == nil && slices.ContainsFunc([]string{"/etc", "/run", "/lib", "/usr/lib", "/usr/local/lib", "/usr/local/etc", "/usr/bin", "/usr/local/bin"}, func(dir string) bool {
 		_, ok := below(name, dir)
@@ -139,31 +139,31 @@ func (x *exam) installed(name string) bool {
 	})
 }
 
-// borrowed reports whether a file on this host is referenced by a file that may be intended for
-// another host.
-func (x *exam) borrowed(name string, from place) bool {
-	return filepath.IsAbs(name) && x.installed(name) && !x.installed(x.onDisk(from).file) && !slices.Contains(x.given[filepath.Base(name)], name)
+// maybeOtherHost reports whether a file on this host is referenced by a file that may be intended
+// for another host.
+func (x *audit) maybeOtherHost(name string, from location) bool {
+	return filepath.IsAbs(name) && x.installed(name) && !x.installed(x.onDisk(from).file) && !slices.Contains(x.argsByBaseName[filepath.Base(name)], name)
 }
 
 // absent reports whether a file is known not to exist. This cannot be determined from a working
 // copy.
-func (x *exam) absent(p *process, ref word) bool {
+func (x *audit) absent(p *process, ref word) bool {
 	_, _, covered := p.view.covering(p.path(ref.text))
 	_, found := x.locate(p, ref)
 	return !found && !covered && !p.view.inside && !unresolved(ref.text) && !strings.Contains(ref.text, "*") && x.installed(x.onDisk(ref.at).file)
 }
 
-// needed returns a configuration file that a process requires. If the file is unavailable, it
+// readRequired returns a configuration file that a process requires. If the file is unavailable, it
 // records a gap for the process.
-func (x *exam) needed(p *process, ref word) (name string, data []byte, ok bool) {
+func (x *audit) readRequired(p *process, ref word) (name string, data []byte, ok bool) {
 	name, ok = x.locate(p, ref)
 	if !ok {
-		p.lacks(notRead, ref.text)
+		p.addGap(notRead, ref.text)
 		return "", nil, false
 	}
 	data, err := x.content(name)
 	if err != nil {
-		p.lacks(notRead, ref.text+" ("+reason(name, err)+")")
+		p.addGap(notRead, ref.text+" ("+reason(name, err)+")")
 		return "", nil, false
 	}
 	x.use(p, name, ref)
@@ -171,28 +171,28 @@ func (x *exam) needed(p *process, ref word) (name string, data []byte, ok bool) 
 }
 
 // use records that a file is evaluated as part of a process.
-func (x *exam) use(p *process, name string, ref word) {
+func (x *audit) use(p *process, name string, ref word) {
 	x.used[name] = true
-	x.credit(name)
-	if x.borrowed(name, ref.at) {
-		p.lacks(notRead, ref.text+" (read from this host, which may not be the target host)")
+	x.markContributed(name)
+	if x.maybeOtherHost(name, ref.at) {
+		p.addGap(notRead, ref.text+" (read from this host, which may not be the target host)")
 	}
 }
 
-// credit records that a file and the files that embed it contributed to the report.
-func (x *exam) credit(name string) {
-	for ; name != "" && !x.fruitful[name]; name = x.parents[name] {
-		x.fruitful[name] = true
+// markContributed records that a file and the files that embed it contributed to the report.
+func (x *audit) markContributed(name string) {
+	for ; name != "" && !x.contributed[name]; name = x.parents[name] {
+		x.contributed[name] = true
 	}
 }
 
 // definitions returns the variables in an environment file. If the file is unavailable, it is
 // recorded as an unknown source for the process.
-func (x *exam) definitions(p *process, ref word) []definition {
+func (x *audit) definitions(p *process, ref word) []definition {
 	probe := &process{view: p.view, dir: p.dir}
-	name, data, ok := x.needed(probe, ref)
+	name, data, ok := x.readRequired(probe, ref)
 	for _, g := range probe.missing {
-		p.hide(g.text)
+		p.addUnknownEnvSource(g.text)
 	}
 	if !ok || !x.spend(len(data)/8, ref.at) {
 		return nil
@@ -200,22 +200,22 @@ func (x *exam) definitions(p *process, ref word) []definition {
 	x.sourced = append(x.sourced, name)
 	all, other := definitionsOf(name, data)
 	if other = cmp.Or(template(data), other); other > 0 {
-		at := x.onDisk(place{name, other})
-		p.hide(fmt.Sprintf("%s (line %d is not NAME=value)", at.file, at.line))
+		at := x.onDisk(location{name, other})
+		p.addUnknownEnvSource(fmt.Sprintf("%s (line %d is not NAME=value)", at.file, at.line))
 	}
 	return all
 }
 
 // bind mounts a path from the view of a process into the view of a container that the process
 // starts.
-func (x *exam) bind(into *view, p *process, source word, inside string) {
+func (x *audit) bind(into *view, p *process, source word, inside string) {
 	from := p.path(source.text)
 	m, rest, covered := p.view.covering(from)
 	switch {
 	case covered && m.outside != "":
 		m.outside = filepath.Join(m.outside, rest)
 	case !covered && !p.view.inside && !unresolved(from):
-		m.outside = x.outside(from, source.at)
+		m.outside = x.resolveHostPath(from, source.at)
 	}
 	into.add(mount{inside, m.outside, m.state})
 	for _, m := range p.view.mounts {
@@ -228,7 +228,7 @@ func (x *exam) bind(into *view, p *process, source word, inside string) {
 // filesIn returns the files that a process sees in a directory, as a map from base name to local
 // name. The local name is empty if the file is unavailable. complete reports whether the directory
 // is known to contain no other files.
-func (x *exam) filesIn(p *process, dir word) (files map[string]string, complete bool) {
+func (x *audit) filesIn(p *process, dir word) (files map[string]string, complete bool) {
 	files = map[string]string{}
 	target := p.path(dir.text)
 	m, _, _ := p.view.covering(target)
@@ -251,7 +251,7 @@ func (x *exam) filesIn(p *process, dir word) (files map[string]string, complete 
 }
 
 // embed registers text that is embedded in another file, and returns a synthetic file name for it.
-func (x *exam) embed(base string, text word) string {
+func (x *audit) embed(base string, text word) string {
 	at := x.onDisk(text.at)
 	name := filepath.Join(fmt.Sprintf("%s#%d", at.file, len(x.embedded)+1), path.Base("/"+base))
 	x.embedded[name], x.contents[name] = at, []byte(text.text)
@@ -265,9 +265,9 @@ func (x *exam) embed(base string, text word) string {
 var embeddedName = regexp.MustCompile(`#\d+/`)
 
 // onDisk maps a location, which may be in an embedded file, to the corresponding location on disk.
-func (x *exam) onDisk(at place) place {
+func (x *audit) onDisk(at location) location {
 	if first, ok := x.embedded[at.file]; ok {
-		return place{first.file, first.line + max(at.line-1, 0)}
+		return location{first.file, first.line + max(at.line-1, 0)}
 	}
 	return at
 }

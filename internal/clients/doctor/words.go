@@ -12,21 +12,21 @@ import (
 // word is a command-line word or variable value, together with its location.
 type word struct {
 	text string
-	at   place
+	at   location
 }
 
-// passage is text that was joined from several lines. It records the location of each part.
-type passage struct {
+// joinedText is text that was joined from several lines. It records the location of each part.
+type joinedText struct {
 	text  []byte
 	parts []part
 }
 
 type part struct {
 	from int // offset in the text
-	at   place
+	at   location
 }
 
-func (p *passage) add(text string, at place) {
+func (p *joinedText) add(text string, at location) {
 	if len(p.parts) > 0 {
 		p.text = append(p.text, ' ')
 	}
@@ -34,16 +34,16 @@ func (p *passage) add(text string, at place) {
 	p.text = append(p.text, text...)
 }
 
-func (p *passage) String() string { return string(p.text) }
+func (p *joinedText) String() string { return string(p.text) }
 
-// place returns the location of an offset in the text.
-func (p *passage) place(offset int) place {
+// locationAt returns the location of an offset in the text.
+func (p *joinedText) locationAt(offset int) location {
 	return p.parts[sort.Search(len(p.parts), func(i int) bool { return p.parts[i].from > offset })-1].at
 }
 
 // words splits a command line at whitespace, honoring quotes and backslashes as systemd and shells
 // do.
-func (p *passage) words() []word {
+func (p *joinedText) words() []word {
 	var out []word
 	var b strings.Builder
 	open, quote, start := false, byte(0), 0
@@ -51,7 +51,7 @@ func (p *passage) words() []word {
 		c := p.text[i]
 		if quote == 0 && (c == ' ' || c == '\t' || c == '\n') {
 			if open {
-				out = append(out, word{b.String(), p.place(start)})
+				out = append(out, word{b.String(), p.locationAt(start)})
 				b.Reset()
 			}
 			open = false
@@ -75,13 +75,13 @@ func (p *passage) words() []word {
 		}
 	}
 	if open {
-		out = append(out, word{b.String(), p.place(start)})
+		out = append(out, word{b.String(), p.locationAt(start)})
 	}
 	return out
 }
 
-func wordsOf(text string, at place) []word {
-	p := &passage{}
+func wordsOf(text string, at location) []word {
+	p := &joinedText{}
 	p.add(text, at)
 	return p.words()
 }
@@ -100,8 +100,8 @@ func supplied(name string) string { return suppliedMark + name + endMark }
 
 var marks = strings.NewReplacer(unknownMark, "${", suppliedMark, "${", endMark, "}")
 
-// shown formats text for display, with ${NAME} for each unknown value.
-func shown(text string) string { return marks.Replace(text) }
+// forDisplay formats text for display, with ${NAME} for each unknown value.
+func forDisplay(text string) string { return marks.Replace(text) }
 
 var (
 	// placeholder matches a marked value, or a variable that a tool such as envsubst would expand.
@@ -206,7 +206,7 @@ var definitionLine = regexp.MustCompile(`^(export[ \t]+)?([A-Za-z_][\w.-]*)[ \t]
 func definitionsOf(name string, data []byte) (all []definition, other int) {
 	lines := strings.Split(string(data), "\n")
 	for i := 0; i < len(lines); i++ {
-		line, at := strings.TrimSpace(lines[i]), place{name, i + 1}
+		line, at := strings.TrimSpace(lines[i]), location{name, i + 1}
 		if line == "" || line[0] == '#' || line[0] == ';' || sectionLine.MatchString(line) {
 			continue
 		}
@@ -264,7 +264,7 @@ func textsOf(words []word) []string {
 func joined(words []word) string { return strings.Join(textsOf(words), " ") }
 
 // wordsAt converts strings to words that all have the same location.
-func wordsAt(at place, texts ...string) []word {
+func wordsAt(at location, texts ...string) []word {
 	out := make([]word, len(texts))
 	for i, text := range texts {
 		out[i] = word{text, at}

@@ -38,8 +38,8 @@ func fuzzKeys(t testing.TB) *kmskeys.Keys {
 	return kmskeys.New(kmskeys.Options{
 		Core: onemember.Start(t), Secrets: plainSecrets{}, System: policy.NewSystem("kms"), Cluster: onemember.Cluster, Now: onemember.Now, Rand: rand.Reader,
 		Log: slog.New(slog.DiscardHandler),
-		Certify: func(context.Context, policy.Principal, pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error) {
-			return pkitypes.EnrolAnswer{}, nil
+		Certify: func(context.Context, policy.Principal, pkitypes.EnrolRequest) (pkitypes.EnrolResponse, error) {
+			return pkitypes.EnrolResponse{}, nil
 		},
 	})
 }

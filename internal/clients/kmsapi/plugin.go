@@ -44,7 +44,7 @@ const protocolVersion = "v2"
 func (p *plugin) Status(ctx context.Context, _ *kms.StatusRequest) (*kms.StatusResponse, error) {
 	s, err := p.backend.Status(ctx)
 	if err != nil {
-		return nil, p.outward("status", "", err)
+		return nil, p.toStatus("status", "", err)
 	}
 	return &kms.StatusResponse{Version: protocolVersion, Healthz: "ok", KeyId: s.KeyID}, nil
 }
@@ -53,7 +53,7 @@ func (p *plugin) Status(ctx context.Context, _ *kms.StatusRequest) (*kms.StatusR
 func (p *plugin) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.EncryptResponse, error) {
 	sealed, err := p.backend.Encrypt(ctx, r.GetPlaintext())
 	if err != nil {
-		return nil, p.outward("encrypt", r.GetUid(), err)
+		return nil, p.toStatus("encrypt", r.GetUid(), err)
 	}
 	return &kms.EncryptResponse{Ciphertext: sealed.Ciphertext, KeyId: sealed.KeyID}, nil
 }
@@ -61,17 +61,17 @@ func (p *plugin) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.Encry
 // Decrypt decrypts with the current key or any previous key.
 func (p *plugin) Decrypt(ctx context.Context, r *kms.DecryptRequest) (*kms.DecryptResponse, error) {
 	if len(r.GetAnnotations()) > 0 {
-		return nil, p.outward("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("the request has annotations, but this cluster never adds any"))
+		return nil, p.toStatus("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("the request has annotations, but this cluster never adds any"))
 	}
 	plain, err := p.backend.Decrypt(ctx, pkitypes.Sealed{KeyID: r.GetKeyId(), Ciphertext: r.GetCiphertext()})
 	if err != nil {
-		return nil, p.outward("decrypt", r.GetUid(), err)
+		return nil, p.toStatus("decrypt", r.GetUid(), err)
 	}
 	return &kms.DecryptResponse{Plaintext: plain}, nil
 }
 
-// outward logs an error with the UID of the Kubernetes request, and converts it to a gRPC status.
-func (p *plugin) outward(what, uid string, err error) error {
+// toStatus logs an error with the UID of the Kubernetes request, and converts it to a gRPC status.
+func (p *plugin) toStatus(what, uid string, err error) error {
 	f := fault.From(err)
 	p.log.Warn("KMS request from the API server failed", "request", what, "uid", uid, "error", err)
 	text := err.Error()

@@ -45,7 +45,7 @@ func Listen(ctx context.Context, address string) (net.Listener, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", address, inUse(err))
 		}
-		return &ownListener{Listener: l}, nil
+		return &sameUserListener{Listener: l}, nil
 	}
 	if err := os.MkdirAll(filepath.Dir(address), 0o755); err != nil { // /run is empty after a reboot
 		return nil, fmt.Errorf("cannot create a socket in %s: %w", filepath.Dir(address), rootCause(err))
@@ -53,7 +53,8 @@ func Listen(ctx context.Context, address string) (net.Listener, error) {
 	if err := clearStale(ctx, address); err != nil {
 		return nil, err
 	}
-	// Create the socket under another name, restrict its permissions, and then rename it, so that other users can never connect.
+	// Create the socket under another name, restrict its permissions, and then rename it, so that
+	// other users can never connect.
 	own := fmt.Sprintf("%s.%d", address, os.Getpid())
 	if err := os.Remove(own); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -110,7 +111,8 @@ func clearStale(ctx context.Context, path string) error {
 	return nil // the rename will replace the stale socket
 }
 
-// pathListener removes its socket file when it is closed, unless another process has replaced the file.
+// pathListener removes its socket file when it is closed, unless another process has replaced the
+// file.
 type pathListener struct {
 	net.Listener
 	path string
@@ -131,11 +133,11 @@ func (l *pathListener) Close() error {
 	return err
 }
 
-// ownListener accepts only connections from root and from the user of this process.
-type ownListener struct{ net.Listener }
+// sameUserListener accepts only connections from root and from the user of this process.
+type sameUserListener struct{ net.Listener }
 
 // Accept implements net.Listener.
-func (l *ownListener) Accept() (net.Conn, error) {
+func (l *sameUserListener) Accept() (net.Conn, error) {
 	for {
 		conn, err := l.Listener.Accept()
 		if err != nil {

@@ -49,7 +49,7 @@ func (l *connectLoad) worker(i int) (worker, error) {
 		err = cc.Invoke(ctx, pb.KV_Range_FullMethodName, req, resp, s.call...)
 		cc.Close()
 		if err == nil && resumed {
-			err = wrongAnswer("expected a full TLS handshake, but a session was resumed")
+			err = incorrectResponse("expected a full TLS handshake, but a session was resumed")
 		}
 		return seriesConnect, err
 	}, nil

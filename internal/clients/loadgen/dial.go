@@ -64,14 +64,14 @@ func (d *dialer) connect(ctx context.Context, i int, prefix string) (*grpc.Clien
 	return cc, nil
 }
 
-// firstAnswer is the minimum timeout for the initial request. It keeps a short --timeout from
-// failing a run that opens a thousand connections at once.
-const firstAnswer = 10 * time.Second
+// firstResponseTimeout is the minimum timeout for the initial request. It keeps a short --timeout
+// from failing a run that opens a thousand connections at once.
+const firstResponseTimeout = 10 * time.Second
 
 // connectAll opens the connections that the clients share.
 func (d *dialer) connectAll(ctx context.Context, o *Options) (conns []*grpc.ClientConn, err error) {
 	for i := range o.Conns {
-		each, cancel := context.WithTimeout(ctx, max(o.Timeout, firstAnswer))
+		each, cancel := context.WithTimeout(ctx, max(o.Timeout, firstResponseTimeout))
 		cc, err := d.connect(each, i, o.Prefix)
 		cancel()
 		if err != nil {

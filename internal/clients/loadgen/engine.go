@@ -38,7 +38,7 @@ type session struct {
 	conns []*grpc.ClientConn
 	// call holds the options for every request.
 	call []grpc.CallOption
-	rec  holder
+	rec  recorderRef
 	// origin is the reference point for the timestamps embedded in values.
 	origin  time.Time
 	observe func(Progress)
@@ -65,7 +65,7 @@ func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error
 	}
 	s := &session{Options: o, dial: dialer{endpoints: o.Endpoints, tls: o.TLS}, call: []grpc.CallOption{grpc.StaticMethod()}, origin: time.Now(), observe: observe}
 	l := s.load()
-	s.tell("connecting")
+	s.notify("connecting")
 	conns, err := s.dial.connectAll(ctx, &s.Options)
 	if err != nil {
 		return nil, err
@@ -75,9 +75,9 @@ func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error
 	report := &Report{Load: o.Load, Description: s.describe(), Started: time.Now().UTC(), Endpoints: o.Endpoints, Clients: o.Clients, Conns: o.Conns, WarmUp: o.WarmUp.Seconds()}
 	m := s.meter(report)
 	err = s.measure(ctx, l, m, report)
-	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishWithin)
+	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	s.tell("finishing")
+	s.notify("finishing")
 	if ferr := l.finish(end); ferr != nil {
 		if err == nil {
 			report.Notes = append(report.Notes, fmt.Sprintf("failed to delete the benchmark data under %q: %v", s.prefix(), ferr))
@@ -90,10 +90,11 @@ func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error
 	return report, nil
 }
 
-// finishWithin is the timeout for deleting the benchmark data.
-const finishWithin = time.Minute
+// cleanupTimeout is the timeout for deleting the benchmark data.
+const cleanupTimeout = time.Minute
 
-// meter finds the server processes to measure. It adds a note for each endpoint whose process was not found.
+// meter finds the server processes to measure. It adds a note for each endpoint whose process was
+// not found.
 func (s *session) meter(r *Report) *meter {
 	m := &meter{pids: s.ServerPIDs}
 	if _, err := sample(selfPID()); err != nil {
@@ -112,7 +113,7 @@ func (s *session) meter(r *Report) *meter {
 
 // measure runs the warm-up and the measurement.
 func (s *session) measure(ctx context.Context, l load, m *meter, r *Report) error {
-	s.tell("preparing")
+	s.notify("preparing")
 	s.rec.set(newRecorder(l.kinds(), false)) // streams opened by prepare may record results immediately
 	done, err := l.prepare(ctx)
 	if err != nil {
@@ -152,7 +153,7 @@ func (s *session) measure(ctx context.Context, l load, m *meter, r *Report) erro
 		r.Notes = append(r.Notes, how.unsettled.Error())
 	}
 	for _, one := range rec.series {
-		took := how.asked
+		took := how.lastResponse
 		if !one.request {
 			took = how.elapsed
 		}
@@ -161,7 +162,7 @@ func (s *session) measure(ctx context.Context, l load, m *meter, r *Report) erro
 	return nil
 }
 
-func (s *session) tell(phase string) {
+func (s *session) notify(phase string) {
 	if s.observe != nil {
 		s.observe(Progress{Phase: phase})
 	}
@@ -176,20 +177,20 @@ type budget struct {
 
 // outcome holds the timing of a completed phase.
 type outcome struct {
-	asked       time.Duration // time until the last response
-	elapsed     time.Duration // time until settle returned
-	open        *Open
-	interrupted bool
-	unsettled   error
+	lastResponse time.Duration // time until the last response
+	elapsed      time.Duration // time until settle returned
+	open         *Open
+	interrupted  bool
+	unsettled    error
 }
 
 // phase runs all clients until the budget is used up, and then calls settle.
 func (s *session) phase(ctx context.Context, l load, clients []*client, b budget) (*recorder, outcome, error) {
 	rec := newRecorder(l.kinds(), s.observe != nil)
 	s.rec.set(rec)
-	p := &phase{s: s, rec: rec, begin: time.Now(), left: math.MaxInt64, end: math.MaxInt64}
+	p := &phase{s: s, rec: rec, begin: time.Now(), maxRequests: math.MaxInt64, end: math.MaxInt64}
 	if b.total > 0 {
-		p.left = b.total
+		p.maxRequests = b.total
 	}
 	if b.length > 0 {
 		p.end = b.length
@@ -204,9 +205,9 @@ func (s *session) phase(ctx context.Context, l load, clients []*client, b budget
 	} else {
 		p.closedLoop(ctx, clients)
 	}
-	out := outcome{asked: time.Since(p.begin), open: open, interrupted: ctx.Err() != nil}
+	out := outcome{lastResponse: time.Since(p.begin), open: open, interrupted: ctx.Err() != nil}
 	if !out.interrupted {
-		settling, cancel := context.WithTimeout(ctx, settleWithin(&s.Options))
+		settling, cancel := context.WithTimeout(ctx, settleTimeout(&s.Options))
 		out.unsettled = l.settle(settling)
 		cancel()
 	}
@@ -219,16 +220,16 @@ func (s *session) phase(ctx context.Context, l load, clients []*client, b budget
 	return rec, out, nil
 }
 
-// settleWithin returns how long to wait for watch events or lease expirations after the last
+// settleTimeout returns how long to wait for watch events or lease expirations after the last
 // request.
-func settleWithin(o *Options) time.Duration {
+func settleTimeout(o *Options) time.Duration {
 	if o.settle > 0 {
 		return o.settle
 	}
 	if o.Load == LoadLeaseExpire {
 		return time.Duration(o.TTL)*time.Second + 2*time.Minute
 	}
-	return max(o.Timeout, firstAnswer)
+	return max(o.Timeout, firstResponseTimeout)
 }
 
 // report calls the observer once per second.
@@ -236,7 +237,7 @@ func (s *session) report(ctx context.Context, p *phase, name string) {
 	if s.observe == nil {
 		return
 	}
-	s.tell(name)
+	s.notify(name)
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	last := p.begin
@@ -255,12 +256,12 @@ func (s *session) report(ctx context.Context, p *phase, name string) {
 
 // phase holds the state of a running warm-up or measurement. Times are relative to begin.
 type phase struct {
-	s     *session
-	rec   *recorder
-	begin time.Time
-	end   time.Duration // no request starts after this time
-	total atomic.Int64  // requests started
-	left  int64         // maximum number of requests to start
+	s           *session
+	rec         *recorder
+	begin       time.Time
+	end         time.Duration // no request starts after this time
+	total       atomic.Int64  // requests started
+	maxRequests int64         // maximum number of requests to start
 }
 
 func (p *phase) now() time.Duration { return time.Since(p.begin) }
@@ -278,10 +279,10 @@ type client struct {
 	expired bool          // whether the watchdog canceled the request
 }
 
-// ask sends one request, subject to the timeout. A per-request context deadline would cost more
+// send sends one request, subject to the timeout. A per-request context deadline would cost more
 // than the rest of the client's work, and would also be sent to the server. Instead, many requests
 // share one context, which the watchdog cancels when a request takes too long.
-func (c *client) ask(ctx context.Context, p *phase, at time.Duration) (int, error) {
+func (c *client) send(ctx context.Context, p *phase, at time.Duration) (int, error) {
 	c.mu.Lock()
 	if c.ctx == nil || c.expired {
 		c.ctx, c.cancel = context.WithCancel(ctx)
@@ -333,9 +334,9 @@ func (p *phase) watchdog(ctx context.Context, clients []*client) {
 	}
 }
 
-// pause is how long a closed-loop client waits after a failure. Without it, the client would send
-// 100,000 requests per second to a server that is down.
-const pause = 10 * time.Millisecond
+// failureBackoff is how long a closed-loop client waits after a failure. Without it, the client
+// would send 100,000 requests per second to a server that is down.
+const failureBackoff = 10 * time.Millisecond
 
 // closedLoop runs the clients in a closed loop: each client waits for a response before it sends
 // the next request.
@@ -346,16 +347,16 @@ func (p *phase) closedLoop(ctx context.Context, clients []*client) {
 			defer c.release()
 			for ctx.Err() == nil {
 				at := p.now()
-				if at >= p.end || p.total.Add(1) > p.left {
+				if at >= p.end || p.total.Add(1) > p.maxRequests {
 					return
 				}
-				k, err := c.ask(ctx, p, at)
+				k, err := c.send(ctx, p, at)
 				if ctx.Err() != nil {
 					return
 				}
 				p.rec.record(k, c.index, p.now()-at, err)
 				if err != nil {
-					wait(ctx, pause)
+					wait(ctx, failureBackoff)
 				}
 			}
 		})

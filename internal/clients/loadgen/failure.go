@@ -11,10 +11,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// wrongAnswer is the error for an incorrect response. Its text is used as the failure kind.
-type wrongAnswer string
+// incorrectResponse is the error for an incorrect response. Its text is used as the failure kind.
+type incorrectResponse string
 
-func (w wrongAnswer) Error() string { return "incorrect response: " + string(w) }
+func (w incorrectResponse) Error() string { return "incorrect response: " + string(w) }
 
 // errTimeout indicates that a request took longer than Options.Timeout.
 var errTimeout = errors.New("timeout")
@@ -22,15 +22,15 @@ var errTimeout = errors.New("timeout")
 // errNotStarted indicates that an open-loop request could not start before the run ended.
 var errNotStarted = errors.New("not started: all clients were busy")
 
-// transportWords are the substrings that classify transport errors. The full messages are
+// transportErrorSubstrings are the substrings that classify transport errors. The full messages are
 // unsuitable because they contain addresses.
-var transportWords = []string{"connection refused", "connection reset", "broken pipe", "EOF", "handshake", "certificate", "first record does not look like a TLS handshake",
+var transportErrorSubstrings = []string{"connection refused", "connection reset", "broken pipe", "EOF", "handshake", "certificate", "first record does not look like a TLS handshake",
 	"cannot assign requested address", "too many open files", "i/o timeout", "GOAWAY", "error reading server preface", "received message larger than max"}
 
 // failureKind returns a short name for err. It omits addresses and keys to keep the number of
 // distinct names small.
 func failureKind(err error) string {
-	var wrong wrongAnswer
+	var wrong incorrectResponse
 	if errors.As(err, &wrong) || errors.Is(err, errTimeout) || errors.Is(err, errNotStarted) {
 		return err.Error()
 	}
@@ -45,7 +45,7 @@ func failureKind(err error) string {
 	if strings.HasPrefix(text, "etcdserver: ") {
 		return fmt.Sprintf("%v: %s", st.Code(), text)
 	}
-	for _, w := range transportWords {
+	for _, w := range transportErrorSubstrings {
 		if strings.Contains(text, w) {
 			return fmt.Sprintf("%v: %s", st.Code(), w)
 		}

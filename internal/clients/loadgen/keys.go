@@ -119,7 +119,7 @@ func (s *session) writeKeys(ctx context.Context, n int) (string, error) {
 			fill(value, r)
 			txn.Success = append(txn.Success, putOp(k.key(i), value, 0))
 		}
-		ctx, cancel := context.WithTimeout(ctx, max(s.Timeout, firstAnswer))
+		ctx, cancel := context.WithTimeout(ctx, max(s.Timeout, firstResponseTimeout))
 		defer cancel()
 		return s.conn(from/batch).Invoke(ctx, pb.KV_Txn_FullMethodName, txn, &pb.TxnResponse{}, s.call...)
 	})

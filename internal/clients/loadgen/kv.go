@@ -74,7 +74,7 @@ func (l *keyLoad) get(i int, r *rand.Rand) func(context.Context) error {
 			return err
 		}
 		if len(resp.Kvs) != 1 || len(resp.Kvs[0].Value) != s.ValueSize {
-			return wrongAnswer("a written key is missing or its value has the wrong size")
+			return incorrectResponse("a written key is missing or its value has the wrong size")
 		}
 		return nil
 	}
@@ -148,7 +148,7 @@ func (l *listLoad) count(w *walk, k keySpace, ask func() error) error {
 		return err
 	}
 	if w.resp.Count < int64(l.s.Keys) {
-		return wrongAnswer("the key count is lower than the number of keys written")
+		return incorrectResponse("the key count is lower than the number of keys written")
 	}
 	w.revision, w.counted, w.walked, w.next = w.resp.Header.Revision, w.resp.Count, 0, append(w.next, k.prefix...)
 	return nil
@@ -162,11 +162,11 @@ func (l *listLoad) page(w *walk, ask func() error) error {
 	switch {
 	case err != nil:
 	case resp.Count != w.counted-w.walked:
-		err = wrongAnswer("a page's count does not match the number of remaining keys")
+		err = incorrectResponse("a page's count does not match the number of remaining keys")
 	case len(resp.Kvs) == 0 || len(resp.Kvs) > l.s.Limit:
-		err = wrongAnswer("a page is empty or exceeds its limit")
+		err = incorrectResponse("a page is empty or exceeds its limit")
 	case !resp.More && w.walked+int64(len(resp.Kvs)) != w.counted:
-		err = wrongAnswer("the total number of keys in all pages does not match the count")
+		err = incorrectResponse("the total number of keys in all pages does not match the count")
 	}
 	if err != nil || !resp.More {
 		w.next = nil
@@ -213,11 +213,11 @@ func (l *casLoad) worker(i int) (worker, error) {
 				return 0, nil
 			}
 			if len(resp.Responses) != 1 || len(resp.Responses[0].GetResponseRange().GetKvs()) != 1 {
-				return 0, wrongAnswer("a failed transaction did not return the current value")
+				return 0, incorrectResponse("a failed transaction did not return the current value")
 			}
 			now := resp.Responses[0].GetResponseRange().Kvs[0].ModRevision
 			if now == seen.ModRevision {
-				return 0, wrongAnswer("a transaction failed although its condition was true")
+				return 0, incorrectResponse("a transaction failed although its condition was true")
 			}
 			known[n] = now
 		}

@@ -33,7 +33,7 @@ func (s *session) grant(ctx context.Context, i int) (int64, error) {
 		return 0, err
 	}
 	if resp.ID == 0 || resp.TTL < s.TTL {
-		return 0, wrongAnswer("a granted lease has no ID or a shorter TTL than requested")
+		return 0, incorrectResponse("a granted lease has no ID or a shorter TTL than requested")
 	}
 	return resp.ID, nil
 }
@@ -49,7 +49,7 @@ func (s *session) grantAll(ctx context.Context, n int, keys bool) (ids []int64, 
 	value := make([]byte, minValue)
 	k := s.keySpace()
 	err = eachBatch(ctx, n, 1, func(ctx context.Context, i, _ int) error {
-		ctx, cancel := context.WithTimeout(ctx, max(s.Timeout, firstAnswer))
+		ctx, cancel := context.WithTimeout(ctx, max(s.Timeout, firstResponseTimeout))
 		defer cancel()
 		id, err := s.grant(ctx, i)
 		if err != nil {
@@ -115,7 +115,7 @@ func (l *keepAliveLoad) worker(i int) (worker, error) {
 			return 0, err
 		}
 		if resp.ID != req.ID || resp.TTL <= 0 {
-			return 0, wrongAnswer("a lease expired although it was renewed in time")
+			return 0, incorrectResponse("a lease expired although it was renewed in time")
 		}
 		return 0, nil
 	}, nil
@@ -168,7 +168,7 @@ type expireLoad struct {
 }
 
 // granted holds the request and response times of a lease grant, relative to the session's origin.
-type granted struct{ asked, answered time.Duration }
+type granted struct{ requestedAt, respondedAt time.Duration }
 
 // Series indexes for expireLoad.
 const seriesGrant, seriesExpiry = 0, 1
@@ -227,10 +227,10 @@ func (l *expireLoad) expired(resp *pb.WatchResponse) {
 		}
 		delete(l.leases, string(e.Kv.GetKey()))
 		var err error
-		if now < g.asked+ttl {
-			err = wrongAnswer("a lease expired before its TTL elapsed")
+		if now < g.requestedAt+ttl {
+			err = incorrectResponse("a lease expired before its TTL elapsed")
 		}
-		l.s.rec.get().record(seriesExpiry, 0, max(0, now-g.answered-ttl), err)
+		l.s.rec.get().record(seriesExpiry, 0, max(0, now-g.respondedAt-ttl), err)
 	}
 }
 
@@ -238,12 +238,12 @@ func (l *expireLoad) worker(i int) (worker, error) {
 	value := make([]byte, minValue)
 	return func(ctx context.Context) (int, error) {
 		key := l.s.keySpace().key(int(l.next.Add(1) - 1))
-		g := granted{asked: time.Since(l.s.origin)}
+		g := granted{requestedAt: time.Since(l.s.origin)}
 		id, err := l.s.grant(ctx, i)
 		if err != nil {
 			return seriesGrant, err
 		}
-		g.answered = time.Since(l.s.origin)
+		g.respondedAt = time.Since(l.s.origin)
 		l.mu.Lock()
 		l.leases[string(key)] = g // register before the put, so that expired can find the lease
 		l.mu.Unlock()
@@ -273,7 +273,7 @@ func (l *expireLoad) settle(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			for range left {
-				l.s.rec.get().record(seriesExpiry, 0, longest, wrongAnswer("a lease still exists two minutes after its TTL elapsed"))
+				l.s.rec.get().record(seriesExpiry, 0, maxLatency, incorrectResponse("a lease still exists two minutes after its TTL elapsed"))
 			}
 			return fmt.Errorf("%d leases have not expired", left)
 		case <-tick.C:

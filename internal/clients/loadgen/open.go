@@ -33,7 +33,7 @@ func (p *phase) openLoop(ctx context.Context, clients []*client) *Open {
 					late.Add(1)
 					raise(&latest, int64(behind))
 				}
-				k, err := c.ask(ctx, p, start)
+				k, err := c.send(ctx, p, start)
 				if ctx.Err() != nil {
 					continue
 				}
@@ -59,7 +59,7 @@ func (p *phase) schedule() int64 {
 	if p.end != forever {
 		return max(1, int64(p.s.Rate*p.end.Seconds()))
 	}
-	return p.left
+	return p.maxRequests
 }
 
 const forever = time.Duration(1<<63 - 1)

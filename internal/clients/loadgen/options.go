@@ -89,7 +89,7 @@ func (o *Options) Validate() error {
 		{o.Length == 0 && o.Total == 0, "specify --duration or --total"},
 		{o.Length > 0 && o.Total > 0, "specify --duration or --total, not both"},
 		{o.Timeout <= 0, "--timeout must be positive"},
-		{o.Timeout > longest, fmt.Sprintf("--timeout must not exceed %v, the longest latency that can be recorded", longest)},
+		{o.Timeout > maxLatency, fmt.Sprintf("--timeout must not exceed %v, the longest latency that can be recorded", maxLatency)},
 	}
 	for _, l := range loops {
 		if l.wrong {

@@ -35,8 +35,8 @@ type Usage struct {
 	exact bool
 }
 
-// words formats u as one line of text.
-func (u *Usage) words(seconds float64) string {
+// format formats u as one line of text.
+func (u *Usage) format(seconds float64) string {
 	peak := "peak"
 	if !u.PeakOfRun {
 		peak = "peak since process start"
@@ -49,7 +49,8 @@ func (u *Usage) words(seconds float64) string {
 	return text
 }
 
-// ticks is the number of ticks per second in /proc/PID/stat. USER_HZ is 100 on all Linux systems that Go supports.
+// ticks is the number of ticks per second in /proc/PID/stat. USER_HZ is 100 on all Linux systems
+// that Go supports.
 const ticks = 100
 
 // sample reads the cumulative resource usage of a process.
@@ -158,8 +159,9 @@ func (m *meter) stop() ([]Usage, error) {
 	return out, nil
 }
 
-// listeners finds the processes that listen on loopback endpoints. missing lists the loopback endpoints whose process was not found, because there
-// is no /proc or the process belongs to another user.
+// listeners finds the processes that listen on loopback endpoints. missing lists the loopback
+// endpoints whose process was not found, because there is no /proc or the process belongs to
+// another user.
 func listeners(endpoints []string) (pids []int, missing []string) {
 	inodes := map[string]string{} // socket inode -> endpoint
 	for _, e := range endpoints {

@@ -8,15 +8,15 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// longest is the largest latency that a histogram can hold. Higher latencies are clamped to this
+// maxLatency is the largest latency that a histogram can hold. Higher latencies are clamped to this
 // value.
-const longest = 10 * time.Minute
+const maxLatency = 10 * time.Minute
 
-// finest is the resolution of a histogram. Larger values have three significant digits.
-const finest = 128 * time.Nanosecond
+// latencyResolution is the resolution of a histogram. Larger values have three significant digits.
+const latencyResolution = 128 * time.Nanosecond
 
 func newHistogram() *hdrhistogram.Histogram {
-	return hdrhistogram.New(int64(finest), int64(longest), 3)
+	return hdrhistogram.New(int64(latencyResolution), int64(maxLatency), 3)
 }
 
 // shards is the number of histograms that the clients share for each series. At 200 KiB each, one
@@ -67,7 +67,7 @@ func newRecorder(kinds []kind, live bool) *recorder {
 
 // record records one result for a client.
 func (r *recorder) record(kind, client int, d time.Duration, err error) {
-	v := int64(min(max(d, 0), longest))
+	v := int64(min(max(d, 0), maxLatency))
 	s := &r.series[kind].shards[client%shards]
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,9 +166,9 @@ func latencyOf(h *hdrhistogram.Histogram) *Latency {
 		P999: ms(h.ValueAtQuantile(99.9)), Max: ms(h.Max()), Mean: h.Mean() / 1e6}
 }
 
-// holder points to the recorder of the current phase. Watch streams need it because they run
+// recorderRef points to the recorder of the current phase. Watch streams need it because they run
 // independently of the clients.
-type holder struct{ p atomic.Pointer[recorder] }
+type recorderRef struct{ p atomic.Pointer[recorder] }
 
-func (h *holder) set(r *recorder) { h.p.Store(r) }
-func (h *holder) get() *recorder  { return h.p.Load() }
+func (h *recorderRef) set(r *recorder) { h.p.Store(r) }
+func (h *recorderRef) get() *recorder  { return h.p.Load() }

@@ -100,7 +100,7 @@ func (r *Report) Failed() bool {
 	answered, _, _ := r.requests()
 	for _, s := range r.Series {
 		for _, f := range s.Failures {
-			if strings.HasPrefix(f.Kind, wrongAnswer("").Error()) {
+			if strings.HasPrefix(f.Kind, incorrectResponse("").Error()) {
 				return true
 			}
 		}
@@ -219,7 +219,7 @@ func (r *Report) failures(w io.Writer) {
 func (r *Report) usage(w io.Writer) {
 	fmt.Fprintln(w)
 	for _, s := range r.Servers {
-		fmt.Fprintf(w, "server %s\n", s.words(r.Seconds))
+		fmt.Fprintf(w, "server %s\n", s.format(r.Seconds))
 	}
 	if c := r.Cost; c != nil {
 		fmt.Fprintf(w, "cost: %.1f us of server CPU per request", c.CPUPerRequest)

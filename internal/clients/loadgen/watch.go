@@ -76,7 +76,7 @@ func (l *watchLoad) prepare(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
-	limit, stop := context.WithTimeout(ctx, max(s.Timeout, firstAnswer))
+	limit, stop := context.WithTimeout(ctx, max(s.Timeout, firstResponseTimeout))
 	defer stop()
 	for _, st := range l.streams {
 		select {
@@ -123,7 +123,7 @@ func (l *watchLoad) receive(st *watchStream, recv func() (*pb.WatchResponse, err
 		w := int(resp.WatchId) - 1
 		switch {
 		case w < 0 || w >= len(st.groupOf):
-			return wrongAnswer("received a watch response for an unknown watcher")
+			return incorrectResponse("received a watch response for an unknown watcher")
 		case resp.Canceled:
 			return fmt.Errorf("a watch was canceled: %s", resp.CancelReason)
 		case resp.Created:
@@ -144,10 +144,10 @@ func (l *watchLoad) deliver(st *watchStream, w int, resp *pb.WatchResponse) {
 		if e.Kv != nil && len(e.Kv.Value) >= minValue {
 			sent = time.Duration(binary.LittleEndian.Uint64(e.Kv.Value))
 		} else {
-			err = wrongAnswer("an event does not contain the written value")
+			err = incorrectResponse("an event does not contain the written value")
 		}
 		if e.Kv != nil && e.Kv.ModRevision <= st.last[w] {
-			err = wrongAnswer("an event was duplicated or delivered out of order")
+			err = incorrectResponse("an event was duplicated or delivered out of order")
 		} else if e.Kv != nil {
 			st.last[w] = e.Kv.ModRevision
 		}
@@ -200,7 +200,7 @@ func (l *watchLoad) settle(ctx context.Context) error {
 		for _, st := range l.streams {
 			select {
 			case <-st.finished:
-				l.s.rec.get().record(seriesDelivery, st.index, 0, wrongAnswer("a watch stream closed: "+failureKind(st.err)))
+				l.s.rec.get().record(seriesDelivery, st.index, 0, incorrectResponse("a watch stream closed: "+failureKind(st.err)))
 				return fmt.Errorf("a watch stream closed: %w", st.err)
 			default:
 			}
@@ -208,7 +208,7 @@ func (l *watchLoad) settle(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			for range missing {
-				l.s.rec.get().record(seriesDelivery, 0, longest, wrongAnswer("a write was never delivered"))
+				l.s.rec.get().record(seriesDelivery, 0, maxLatency, incorrectResponse("a write was never delivered"))
 			}
 			return fmt.Errorf("%d deliveries are missing", missing)
 		case <-tick.C:
@@ -216,8 +216,8 @@ func (l *watchLoad) settle(ctx context.Context) error {
 	}
 }
 
-// missing returns how many deliveries of acknowledged writes are missing. If writes have failed, it is a lower bound, because deliveries of writes
-// with an unknown outcome are counted too.
+// missing returns how many deliveries of acknowledged writes are missing. If writes have failed, it
+// is a lower bound, because deliveries of writes with an unknown outcome are counted too.
 func (l *watchLoad) missing() (n int64) {
 	for _, st := range l.streams {
 		for w, g := range st.groupOf {

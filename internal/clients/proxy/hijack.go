@@ -27,20 +27,20 @@ func hijacks(r *http.Request) bool {
 	return r.Method == http.MethodPost && r.Header.Get("Upgrade") == "" && hijacking.MatchString(r.URL.Path)
 }
 
-// passHijacking forwards a hijacking request on a dedicated connection. Further client data is
+// forwardHijacking forwards a hijacking request on a dedicated connection. Further client data is
 // forwarded only if the engine has actually hijacked the connection. Otherwise the engine would
 // parse that data as additional requests, bypassing the rules.
-func (p *Proxy) passHijacking(w http.ResponseWriter, r *http.Request) {
+func (p *Proxy) forwardHijacking(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxHijackBody))
 	if err != nil {
-		say(w, http.StatusBadRequest, err)
+		writeError(w, http.StatusBadRequest, err)
 		return
 	}
 	// net/http cancels the request when the client closes its write side, but the client still
 	// expects output.
 	service, err := (&net.Dialer{Timeout: dialLimit}).DialContext(context.WithoutCancel(r.Context()), p.o.Network, p.o.Address)
 	if err != nil {
-		say(w, http.StatusBadGateway, errService)
+		writeError(w, http.StatusBadGateway, errService)
 		return
 	}
 	defer service.Close()
@@ -57,12 +57,12 @@ func (p *Proxy) passHijacking(w http.ResponseWriter, r *http.Request) {
 		answer, err = http.ReadResponse(bufio.NewReader(io.TeeReader(io.LimitReader(service, maxAnswerHead), &received)), out)
 	}
 	if err != nil {
-		say(w, http.StatusBadGateway, errService)
+		writeError(w, http.StatusBadGateway, errService)
 		return
 	}
 	client, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		say(w, http.StatusBadGateway, errService)
+		writeError(w, http.StatusBadGateway, errService)
 		return
 	}
 	defer client.Close()

@@ -152,7 +152,7 @@ func (e engine) exchange(r *http.Request, input, answer string) (w *httptest.Res
 		after <- string(all)
 	}()
 	w = httptest.NewRecorder()
-	New(Options{Network: "unix", Address: e.Addr().String()}).passHijacking(finished{ResponseRecorder: w, input: strings.NewReader(input)}, r)
+	New(Options{Network: "unix", Address: e.Addr().String()}).forwardHijacking(finished{ResponseRecorder: w, input: strings.NewReader(input)}, r)
 	if w.Code != http.StatusOK && r.Context().Err() != nil { // it may not have connected
 		return w, ""
 	}

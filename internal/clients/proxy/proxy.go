@@ -38,11 +38,11 @@ func New(o Options) *Proxy { return &Proxy{o: o, web: make(chan net.Conn)} }
 
 const (
 	dialLimit = 10 * time.Second
-	// afterEnd is how long the client may keep sending after the service has closed its side. There
-	// is no such limit in the other direction, because `docker exec -i` closes its input long
-	// before the output ends.
-	afterEnd   = time.Minute
-	checkEvery = time.Second
+	// halfCloseTimeout is how long the client may keep sending after the service has closed its
+	// side. There is no such limit in the other direction, because `docker exec -i` closes its
+	// input long before the output ends.
+	halfCloseTimeout = time.Minute
+	checkEvery       = time.Second
 )
 
 // Serve forwards connections until ctx is done, and then closes the remaining connections.
@@ -52,7 +52,7 @@ func (p *Proxy) Serve(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
 	web := p.newWebServer()
-	work.Go(func() { web.Serve(handed{p.web, ctx, p.o.Gate.Addr()}) }) //nolint:errcheck // it ends with ctx
+	work.Go(func() { web.Serve(connListener{p.web, ctx, p.o.Gate.Addr()}) }) //nolint:errcheck // it ends with ctx
 	work.Go(func() {
 		<-ctx.Done()
 		p.o.Gate.Close() //nolint:errcheck // it is over
@@ -66,7 +66,7 @@ func (p *Proxy) Serve(ctx context.Context) error {
 			if err != nil {
 				return
 			}
-			work.Go(func() { p.pass(ctx, c) })
+			work.Go(func() { p.forward(ctx, c) })
 		}
 	})
 	return p.o.Gate.Serve()
@@ -90,7 +90,7 @@ func (p *Proxy) watch(ctx context.Context) {
 // Recheck closes the open connections whose certificates are no longer valid.
 func (p *Proxy) Recheck() {
 	p.o.Registry.CutAll(func(l authn.Live) bool {
-		err := p.good(l)
+		err := p.checkCertificate(l)
 		if err != nil {
 			p.o.Log.Warn("closing an established connection", "user", l.Subject.CommonName, "remote-addr", l.Remote.String(), "error", err)
 		}
@@ -100,7 +100,7 @@ func (p *Proxy) Recheck() {
 
 var errExpired = fault.New(fault.Denied, "the certificate has expired")
 
-func (p *Proxy) good(l authn.Live) error {
+func (p *Proxy) checkCertificate(l authn.Live) error {
 	if p.o.Now().After(l.Until) {
 		return errExpired
 	}
@@ -112,17 +112,17 @@ func (p *Proxy) good(l authn.Live) error {
 	return nil
 }
 
-// pass connects a client to the service.
-func (p *Proxy) pass(ctx context.Context, client net.Conn) {
+// forward connects a client to the service.
+func (p *Proxy) forward(ctx context.Context, client net.Conn) {
 	live, ok := authn.Inspect(client)
 	if !ok {
 		client.Close()
 		return
 	}
 	log := p.o.Log.With("user", live.Subject.CommonName, "remote-addr", live.Remote.String())
-	err := p.good(live)
+	err := p.checkCertificate(live)
 	if err == nil && p.o.Allow != nil {
-		p.handOver(ctx, client)
+		p.serveAsHTTP(ctx, client)
 		return
 	}
 	var service net.Conn
@@ -134,7 +134,7 @@ func (p *Proxy) pass(ctx context.Context, client net.Conn) {
 	}
 	if err != nil {
 		log.Warn("rejected a connection", "error", err)
-		p.handOver(ctx, client)
+		p.serveAsHTTP(ctx, client)
 		return
 	}
 	log.Info("connected")
@@ -162,7 +162,7 @@ func splice(client, service net.Conn) (in, out int64) {
 		client.Close()
 	} else {
 		closeWrite(client)
-		client.SetReadDeadline(time.Now().Add(afterEnd)) //nolint:errcheck // then the client is gone
+		client.SetReadDeadline(time.Now().Add(halfCloseTimeout)) //nolint:errcheck // then the client is gone
 	}
 	other.Wait()
 	return in, out

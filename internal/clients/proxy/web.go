@@ -17,11 +17,11 @@ import (
 	"holdfast.dev/holdfast/internal/security/listeners"
 )
 
-// handOver passes a connection to the HTTP server, either to tell the client why it is rejected or
-// to authorize each request. Clients that negotiated a protocol other than HTTP/1.1 are simply
+// serveAsHTTP passes a connection to the HTTP server, either to tell the client why it is rejected
+// or to authorize each request. Clients that negotiated a protocol other than HTTP/1.1 are simply
 // disconnected, because there is no common way to send them an error. The Docker client does not
 // negotiate a protocol.
-func (p *Proxy) handOver(ctx context.Context, c net.Conn) {
+func (p *Proxy) serveAsHTTP(ctx context.Context, c net.Conn) {
 	if t, ok := c.(*tls.Conn); ok && slices.Contains([]string{"http/1.1", ""}, t.ConnectionState().NegotiatedProtocol) {
 		select {
 		case p.web <- c:
@@ -45,16 +45,16 @@ func (p *Proxy) newWebServer() *http.Server {
 		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: "localhost"}) },
 		Transport:     transport,
 		FlushInterval: -1, // stream events and logs without buffering
-		ErrorLog:      listeners.Quiet(p.o.Log),
+		ErrorLog:      listeners.DebugLogger(p.o.Log),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			if r.Context().Err() == nil {
 				p.o.Log.Warn("the service behind the proxy is not responding", "error", err)
 			}
-			say(w, http.StatusBadGateway, errService)
+			writeError(w, http.StatusBadGateway, errService)
 		},
 	}
 	return &http.Server{
-		ErrorLog: listeners.Quiet(p.o.Log), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
+		ErrorLog: listeners.DebugLogger(p.o.Log), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			user, ok := p.admit(w, r)
@@ -65,7 +65,7 @@ func (p *Proxy) newWebServer() *http.Server {
 				p.o.Log.Info("allowed", "user", user, "method", r.Method, "uri", r.URL.EscapedPath())
 			}
 			if hijacks(r) {
-				p.passHijacking(w, r)
+				p.forwardHijacking(w, r)
 			} else {
 				service.ServeHTTP(w, r)
 			}
@@ -83,28 +83,28 @@ func (p *Proxy) admit(w http.ResponseWriter, r *http.Request) (user string, ok b
 	c, _ := r.Context().Value(connKey{}).(net.Conn)
 	live, ok := authn.Inspect(c)
 	if !ok {
-		say(w, http.StatusForbidden, errRules)
+		writeError(w, http.StatusForbidden, errRules)
 		return "", false
 	}
 	user = live.Subject.CommonName
-	if err := p.good(live); err != nil {
-		say(w, http.StatusServiceUnavailable, err)
+	if err := p.checkCertificate(live); err != nil {
+		writeError(w, http.StatusServiceUnavailable, err)
 		return user, false
 	}
 	if p.o.Allow == nil { // the connection was rejected for a reason that no longer applies
-		say(w, http.StatusServiceUnavailable, errService.WithHint("try again"))
+		writeError(w, http.StatusServiceUnavailable, errService.WithHint("try again"))
 		return user, false
 	}
 	if !p.o.Allow(user, r.Method, r.RequestURI) {
 		p.o.Log.Warn("denied a request", "user", user, "method", r.Method, "uri", r.URL.EscapedPath())
-		say(w, http.StatusForbidden, errRules.WithHint("%s, %s %s", user, r.Method, r.URL.EscapedPath()))
+		writeError(w, http.StatusForbidden, errRules.WithHint("%s, %s %s", user, r.Method, r.URL.EscapedPath()))
 		return user, false
 	}
 	return user, true
 }
 
-// say writes an error response in the JSON format that the Docker client displays.
-func say(w http.ResponseWriter, status int, err error) {
+// writeError writes an error response in the JSON format that the Docker client displays.
+func writeError(w http.ResponseWriter, status int, err error) {
 	reason := err.Error()
 	if hint := fault.From(err).Hint; hint != "" {
 		reason = fmt.Sprintf("%s (%s)", reason, hint)
@@ -115,15 +115,15 @@ func say(w http.ResponseWriter, status int, err error) {
 	json.NewEncoder(w).Encode(map[string]string{"message": "holdfast proxy: " + reason}) //nolint:errcheck // the client is gone
 }
 
-// handed is a net.Listener that yields connections that have already been accepted.
-type handed struct {
+// connListener is a net.Listener that yields connections that have already been accepted.
+type connListener struct {
 	conns chan net.Conn
 	ctx   context.Context //nolint:containedctx // ends with Serve
 	addr  net.Addr
 }
 
 // Accept implements net.Listener.
-func (h handed) Accept() (net.Conn, error) {
+func (h connListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-h.conns:
 		return c, nil
@@ -133,7 +133,7 @@ func (h handed) Accept() (net.Conn, error) {
 }
 
 // Close implements net.Listener.
-func (h handed) Close() error { return nil }
+func (h connListener) Close() error { return nil }
 
 // Addr implements net.Listener.
-func (h handed) Addr() net.Addr { return h.addr }
+func (h connListener) Addr() net.Addr { return h.addr }

@@ -29,9 +29,9 @@ var (
 const Socket = "unix:///run/docker.sock"
 
 const (
-	maxAnswer = 64 << 20
-	patience  = 30 * time.Second // a manager connects to each external CA before it responds
-	readiness = 10 * time.Second // how long to retry an update while the external CA is not ready
+	maxAnswer      = 64 << 20
+	requestTimeout = 30 * time.Second // a manager connects to each external CA before it responds
+	caReadyTimeout = 10 * time.Second // how long to retry an update while the external CA is not ready
 )
 
 // Substrings of the errors that Docker returns when it rejects an update.
@@ -82,7 +82,7 @@ func NewManager(socket string) (*Manager, error) {
 	if !ok || !strings.HasPrefix(path, "/") {
 		return nil, fault.New(fault.Invalid, "invalid Docker socket address").WithHint("%q: expected unix:///PATH. For a remote engine, run ssh -L /tmp/manager.sock:/run/docker.sock HOST and use unix:///tmp/manager.sock", socket)
 	}
-	return &Manager{retry: readiness, http: &http.Client{Timeout: patience, Transport: &http.Transport{
+	return &Manager{retry: caReadyTimeout, http: &http.Client{Timeout: requestTimeout, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", path)
 		},
@@ -132,8 +132,8 @@ func (m *Manager) call(ctx context.Context, method, path string, body, into any)
 	return nil
 }
 
-// Look returns the current state of the manager's swarm.
-func (m *Manager) Look(ctx context.Context) (*Swarm, error) {
+// Inspect returns the current state of the manager's swarm.
+func (m *Manager) Inspect(ctx context.Context) (*Swarm, error) {
 	var info struct {
 		Swarm struct {
 			LocalNodeState   string
@@ -234,8 +234,8 @@ func (m *Manager) UseOwn(ctx context.Context, s *Swarm) error {
 	return m.change(ctx, s, external(s.RootPEM, s.URLs), "", true)
 }
 
-// ForgetURLs removes the external CAs from a swarm that uses its own CA.
-func (m *Manager) ForgetURLs(ctx context.Context, s *Swarm) error {
+// RemoveExternalCAs removes the external CAs from a swarm that uses its own CA.
+func (m *Manager) RemoveExternalCAs(ctx context.Context, s *Swarm) error {
 	return m.change(ctx, s, nil, "", false)
 }
 

@@ -36,13 +36,13 @@ type Agent struct {
 		changed      chan struct{}   // closed and replaced on every change
 		running      context.Context // non-nil only while Run is running
 		left         bool            // set by Leave; stops all catalog writes
-		persistLog   complaint       // logs failures to persist check results
+		persistLog   failureLog      // logs failures to persist check results
 	}
 	runners sync.WaitGroup // check goroutines; added to only under mu and while running is set
 
-	random sync.Mutex // guards o.Rand
+	randMu sync.Mutex // guards o.Rand
 
-	dormant index    // stored definitions that were skipped at startup; written only by New
+	skipped index    // stored definitions that were skipped at startup; written only by New
 	orphans []string // stored checks whose service does not exist; guarded by mu once New has returned
 
 	gossip *gossip // nil if gossip is disabled
@@ -52,11 +52,11 @@ type Agent struct {
 // service is a locally registered service. An update replaces the whole value; only synced,
 // tagsChanged and the tags are modified in place, under mu.
 type service struct {
-	def    ServiceDefinition // without checks
-	s      catalog.Service
-	local  bool // defined in the configuration
-	synced bool
-	tagged bool // tags were changed locally and are not synced yet; takes precedence over EnableTagOverride
+	def         ServiceDefinition // without checks
+	s           catalog.Service
+	local       bool // defined in the configuration
+	synced      bool
+	tagsChanged bool // tags were changed locally and are not synced yet; takes precedence over EnableTagOverride
 }
 
 // New returns a new agent. It loads the definitions from the Store and the configuration, and opens
@@ -114,7 +114,7 @@ func (a *Agent) Run(parent context.Context) error {
 		a.startLocked(c)
 	}
 	a.mu.Unlock()
-	group.Go(func() { a.keepSynced(ctx) })
+	group.Go(func() { a.syncLoop(ctx) })
 	group.Go(func() { a.reapCritical(ctx) })
 	if a.gossip != nil {
 		group.Go(func() {
@@ -132,7 +132,7 @@ func (a *Agent) Run(parent context.Context) error {
 	a.mu.Unlock()
 	a.runners.Wait()
 	group.Wait()
-	a.keepAllSeen()
+	a.persistAllResults()
 	if parent.Err() != nil {
 		return nil
 	}
@@ -180,7 +180,7 @@ func (a *Agent) Checks() []CheckState {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	states := make([]CheckState, 0, len(a.mu.checks))
-	for _, id := range known(a.mu.checks) {
+	for _, id := range sortedKeys(a.mu.checks) {
 		c := a.mu.checks[id]
 		states = append(states, CheckState{Check: c.c})
 	}
@@ -212,13 +212,13 @@ func (a *Agent) stagger(d time.Duration) time.Duration {
 	if d <= 0 {
 		return 0
 	}
-	return time.Duration(binary.BigEndian.Uint64(a.draw(8)) % uint64(d))
+	return time.Duration(binary.BigEndian.Uint64(a.randomBytes(8)) % uint64(d))
 }
 
-// draw returns n random bytes. It panics if the source of randomness fails.
-func (a *Agent) draw(n int) []byte {
-	a.random.Lock()
-	defer a.random.Unlock()
+// randomBytes returns n random bytes. It panics if the source of randomness fails.
+func (a *Agent) randomBytes(n int) []byte {
+	a.randMu.Lock()
+	defer a.randMu.Unlock()
 	b := make([]byte, n)
 	if _, err := io.ReadFull(a.o.Rand, b); err != nil {
 		panic(fmt.Sprintf("agent: cannot read random bytes: %v", err))

@@ -16,18 +16,18 @@ type check struct {
 	local bool // defined in the configuration
 	c     catalog.Check
 
-	seen      bool        // the status is an actual result, not the initial status
-	kept      observation // last persisted result
-	dead      time.Time   // start of the current run of critical results since registration or startup; zero if none
-	lateUntil time.Time   // deadline for syncing a deferred output change; zero if none
-	expires   time.Time   // expiry time of a TTL check
-	synced    bool
-	rev       uint64 // incremented on every change to c, so that a write can detect that it is stale
+	hasResult     bool        // the status is an actual result, not the initial status
+	stored        observation // last persisted result
+	criticalSince time.Time   // start of the current run of critical results since registration or startup; zero if none
+	deferUntil    time.Time   // deadline for syncing a deferred output change; zero if none
+	expires       time.Time   // expiry time of a TTL check
+	synced        bool
+	rev           uint64 // incremented on every change to c, so that a write can detect that it is stale
 
 	successes, failures int // consecutive results
 
-	cancel context.CancelFunc // stops the check's goroutine; nil if it is not running
-	beat   chan struct{}      // signals a TTL update; capacity 1
+	cancel    context.CancelFunc // stops the check's goroutine; nil if it is not running
+	heartbeat chan struct{}      // signals a TTL update; capacity 1
 }
 
 func (c *check) touch() {
@@ -47,7 +47,7 @@ func (a *Agent) startLocked(c *check) {
 	c.cancel = cancel
 	switch c.c.Type {
 	case typeTTL:
-		c.beat = make(chan struct{}, 1)
+		c.heartbeat = make(chan struct{}, 1)
 		if c.expires.IsZero() {
 			c.expires = a.o.Now().Add(time.Duration(c.def.TTL))
 		}
@@ -83,14 +83,14 @@ func (a *Agent) runProbe(ctx context.Context, c *check, p probe) {
 		if ctx.Err() != nil {
 			return
 		}
-		a.judge(c, status, output)
+		a.applyThresholds(c, status, output)
 		t.Reset(interval)
 	}
 }
 
-// judge counts a result and changes the status once the threshold of consecutive successes or
-// failures is reached.
-func (a *Agent) judge(c *check, status, output string) {
+// applyThresholds counts a result and changes the status once the threshold of consecutive
+// successes or failures is reached.
+func (a *Agent) applyThresholds(c *check, status, output string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	enough := true
@@ -124,18 +124,18 @@ func (a *Agent) reportLocked(c *check, status, output string, enough bool) {
 	if a.mu.checks[c.def.ID] != c {
 		return
 	}
-	if a.noteLocked(c, status, cut(output, c.def.OutputMaxSize)) {
+	if a.setResultLocked(c, status, truncateOutput(output, c.def.OutputMaxSize)) {
 		a.wake()
 	}
 	if enough {
-		a.seeLocked(c)
-		a.mu.persistLog.say(a.o.Log, a.keepSeen(c, false), true, "failed to persist check results; checks will start with stale results after a restart",
+		a.markResultLocked(c)
+		a.mu.persistLog.report(a.o.Log, a.persistResult(c, false), true, "failed to persist check results; checks will start with stale results after a restart",
 			"resumed persisting check results")
 	}
 }
 
-// noteLocked stores the result in c and reports whether the sync loop has something to write.
-func (a *Agent) noteLocked(c *check, status, output string) bool {
+// setResultLocked stores the result in c and reports whether the sync loop has something to write.
+func (a *Agent) setResultLocked(c *check, status, output string) bool {
 	if c.c.Status == status && c.c.Output == output {
 		return false
 	}
@@ -145,21 +145,22 @@ func (a *Agent) noteLocked(c *check, status, output string) bool {
 	c.rev++
 	a.changedLocked()
 	if same {
-		if a.o.UpdateInterval == 0 || !c.seen && status != Passing { // immediately publish why a new service is unhealthy
+		if a.o.UpdateInterval == 0 || !c.hasResult && status != Passing { // immediately publish why a new service is unhealthy
 			c.synced = false
-		} else if c.synced && c.lateUntil.IsZero() {
-			c.lateUntil = now.Add(a.o.UpdateInterval/2 + a.stagger(a.o.UpdateInterval))
+		} else if c.synced && c.deferUntil.IsZero() {
+			c.deferUntil = now.Add(a.o.UpdateInterval/2 + a.stagger(a.o.UpdateInterval))
 		}
 		return true
 	}
-	c.lateUntil, c.synced = time.Time{}, false
+	c.deferUntil, c.synced = time.Time{}, false
 	a.o.Log.Info("check status changed", "check", c.def.ID, "service", c.def.ServiceID, "status", status)
 	return true
 }
 
-// cut truncates output that exceeds the size limit and appends a note with its original size.
-func cut(output string, size int) string {
-	size = keptOutput(size)
+// truncateOutput truncates output that exceeds the size limit and appends a note with its original
+// size.
+func truncateOutput(output string, size int) string {
+	size = outputLimit(size)
 	if len(output) <= size {
 		return output
 	}
@@ -183,14 +184,14 @@ func (a *Agent) UpdateTTL(ctx context.Context, id, status, output string) error 
 		return &Error{Kind: fault.NotFound, Text: fmt.Sprintf("CheckID %q does not have associated TTL", id)}
 	}
 	before := c.c.Status
-	a.noteLocked(c, status, cut(output, c.def.OutputMaxSize))
+	a.setResultLocked(c, status, truncateOutput(output, c.def.OutputMaxSize))
 	c.expires = a.o.Now().Add(time.Duration(c.def.TTL))
 	select {
-	case c.beat <- struct{}{}:
+	case c.heartbeat <- struct{}{}:
 	default:
 	}
-	a.seeLocked(c)
-	err := a.keepSeen(c, false)
+	a.markResultLocked(c)
+	err := a.persistResult(c, false)
 	a.mu.Unlock()
 	if err != nil {
 		a.wake() // sync the result even though it was not persisted
@@ -215,7 +216,7 @@ func (a *Agent) runTTL(ctx context.Context, c *check) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-c.beat:
+		case <-c.heartbeat:
 		case <-t.C:
 		}
 		a.mu.Lock()
@@ -225,10 +226,10 @@ func (a *Agent) runTTL(ctx context.Context, c *check) {
 			c.expires = a.o.Now().Add(time.Duration(c.def.TTL)) // keeps the timer from firing again immediately
 			left = time.Duration(c.def.TTL)
 			if c.c.Status != Critical {
-				a.noteLocked(c, Critical, cut(ttlExpired(output), c.def.OutputMaxSize))
+				a.setResultLocked(c, Critical, truncateOutput(ttlExpired(output), c.def.OutputMaxSize))
 				a.wake()
 			}
-			a.seeLocked(c) // no need to persist: the stored expiry time has the same effect after a restart
+			a.markResultLocked(c) // no need to persist: the stored expiry time has the same effect after a restart
 		}
 		a.mu.Unlock()
 		t.Reset(max(left, 0))
@@ -255,19 +256,19 @@ func (a *Agent) reapCritical(ctx context.Context) {
 		case <-t.C:
 		}
 		a.mu.Lock()
-		doomed := map[string]string{}
+		expired := map[string]string{}
 		for id, c := range a.mu.checks {
 			after := max(time.Duration(c.def.DeregisterCriticalServiceAfter), minDeregisterAfter)
-			if c.def.DeregisterCriticalServiceAfter != 0 && c.def.ServiceID != "" && !c.dead.IsZero() && a.o.Now().Sub(c.dead) > after {
-				doomed[c.def.ServiceID] = id
+			if c.def.DeregisterCriticalServiceAfter != 0 && c.def.ServiceID != "" && !c.criticalSince.IsZero() && a.o.Now().Sub(c.criticalSince) > after {
+				expired[c.def.ServiceID] = id
 			}
 		}
-		for id, check := range doomed {
+		for id, check := range expired {
 			err := a.dropServiceLocked(id)
 			a.o.Log.Info("deregistered service because its check stayed critical", "service", id, "check", check, "error", err)
 		}
 		a.mu.Unlock()
-		if len(doomed) > 0 {
+		if len(expired) > 0 {
 			a.wake()
 		}
 	}

@@ -21,9 +21,9 @@ func TestTTL(t *testing.T) {
 		expect := func(when, status, output string) {
 			t.Helper()
 			synctest.Wait()
-			here, there := local(t, a, "service:web"), d.check("node-01", "service:web")
-			if here.Status != status || here.Output != output || there.Status != status {
-				t.Errorf("%s: here %s %q, in the catalog %s; want %s %q", when, here.Status, here.Output, there.Status, status, output)
+			here, existing := local(t, a, "service:web"), d.check("node-01", "service:web")
+			if here.Status != status || here.Output != output || existing.Status != status {
+				t.Errorf("%s: here %s %q, in the catalog %s; want %s %q", when, here.Status, here.Output, existing.Status, status, output)
 			}
 		}
 		expect("to begin with", Critical, "")
@@ -154,7 +154,7 @@ func TestThresholds(t *testing.T) {
 		var got strings.Builder
 		names := map[byte]string{'p': Passing, 'w': Warning, 'f': Critical}
 		for i := range len(c.results) {
-			a.judge(a.mu.checks["c"], names[c.results[i]], "")
+			a.applyThresholds(a.mu.checks["c"], names[c.results[i]], "")
 			for letter, status := range names {
 				if local(t, a, "c").Status == status {
 					got.WriteByte(letter)
@@ -221,17 +221,17 @@ func TestCriticalServicesAreReaped(t *testing.T) {
 		if err := a.RegisterCheck(t.Context(), checkOf(t, `{"Name":"node's","TTL":"10s","DeregisterCriticalServiceAfter":"1m"}`)); err != nil {
 			t.Fatal(err)
 		}
-		there := func(name string) bool { synctest.Wait(); return d.service("node-01", name) != nil }
+		existing := func(name string) bool { synctest.Wait(); return d.service("node-01", name) != nil }
 		pass(65 * time.Second) // critical for 55 s
-		if !there("doomed") || !there("hasty") {
+		if !existing("doomed") || !existing("hasty") {
 			t.Error("a service was removed before its time; a minute is the least")
 		}
 		pass(40 * time.Second) // 95 s
-		if !there("doomed") || there("hasty") {
+		if !existing("doomed") || existing("hasty") {
 			t.Error("after a minute and a half: the hasty one should be gone, the other not")
 		}
 		pass(65 * time.Second) // 160 s
-		if there("doomed") || !there("kept") {
+		if existing("doomed") || !existing("kept") {
 			t.Error("after two and a half minutes: the doomed one should be gone, the one without a limit not")
 		}
 		local(t, a, "node's")

@@ -6,18 +6,18 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// complaint logs the failures of a recurring task, suppressing repeats of the same error. It also
+// failureLog logs the failures of a recurring task, suppressing repeats of the same error. It also
 // logs when the task recovers.
-type complaint struct {
+type failureLog struct {
 	cause string // last error logged; empty if none
 }
 
-// say logs the result of an attempt. Recovery is logged only if full is set, because a partial
+// report logs the result of an attempt. Recovery is logged only if full is set, because a partial
 // attempt may succeed merely by having nothing to do.
-func (c *complaint) say(log *slog.Logger, err error, whole bool, failing, over string) {
+func (c *failureLog) report(log *slog.Logger, err error, full bool, failing, recovered string) {
 	switch {
-	case err == nil && whole && c.cause != "":
-		log.Info(over)
+	case err == nil && full && c.cause != "":
+		log.Info(recovered)
 		c.cause = ""
 	case err != nil && err.Error() != c.cause:
 		args := []any{"error", err}

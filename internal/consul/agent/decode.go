@@ -46,18 +46,18 @@ func (d Duration) text() string {
 // UnmarshalJSON parses a Consul service registration.
 func (s *ServiceDefinition) UnmarshalJSON(data []byte) error {
 	type plain ServiceDefinition
-	return strictly(data, (*plain)(s))
+	return decodeStrict(data, (*plain)(s))
 }
 
 // UnmarshalJSON parses a Consul check registration from the API or a configuration file.
 func (c *CheckDefinition) UnmarshalJSON(data []byte) error {
 	type plain CheckDefinition
-	return strictly(data, (*plain)(c))
+	return decodeStrict(data, (*plain)(c))
 }
 
-// strictly decodes a JSON object into a pointer to a struct. Key matching ignores case and
+// decodeStrict decodes a JSON object into a pointer to a struct. Key matching ignores case and
 // underscores. An unknown key produces the same error text as in encoding/json.
-func strictly(data []byte, into any) error {
+func decodeStrict(data []byte, into any) error {
 	if string(bytes.TrimSpace(data)) == "null" {
 		return nil
 	}
@@ -67,11 +67,11 @@ func strictly(data []byte, into any) error {
 	}
 	fields := map[string]string{}
 	for f := range reflect.TypeOf(into).Elem().Fields() {
-		fields[bare(f.Name)] = f.Name
+		fields[normalizeKey(f.Name)] = f.Name
 	}
 	named := make(map[string]json.RawMessage, len(given))
 	for key, value := range given {
-		name, ok := fields[bare(key)]
+		name, ok := fields[normalizeKey(key)]
 		if !ok {
 			return fmt.Errorf("json: unknown field %q", key)
 		}
@@ -89,7 +89,7 @@ func strictly(data []byte, into any) error {
 	return d.Decode(into)
 }
 
-func bare(key string) string { return strings.ToLower(strings.ReplaceAll(key, "_", "")) }
+func normalizeKey(key string) string { return strings.ToLower(strings.ReplaceAll(key, "_", "")) }
 
 // isZeroJSON reports whether a JSON value has no effect: null, false, 0, "", an empty array, or an
 // object that contains only such values. A nested object counts as zero only if nested is set,

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	eventsKept   = 256
+	maxEvents    = 256
 	eventVersion = 1
 )
 
@@ -32,7 +32,7 @@ func (r *ring) add(e Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.events = append(r.events, e)
-	if over := len(r.events) - eventsKept; over > 0 {
+	if over := len(r.events) - maxEvents; over > 0 {
 		r.events = slices.Delete(r.events, 0, over)
 	}
 	close(r.changed)
@@ -52,7 +52,8 @@ func (r *ring) list(name string) (events []Event, index uint64, changed <-chan s
 	return events, index, r.changed
 }
 
-// eventIndex returns the index that Consul's clients compute from an event's ID: the XOR of the two halves of the UUID.
+// eventIndex returns the index that Consul's clients compute from an event's ID: the XOR of the two
+// halves of the UUID.
 func eventIndex(id string) uint64 {
 	digits := strings.ReplaceAll(id, "-", "")
 	if len(digits) != 32 {
@@ -83,7 +84,7 @@ func (a *Agent) FireEvent(e Event) (Event, error) {
 			return Event{}, invalid("Invalid %s filter: %v", f.what, err)
 		}
 	}
-	id := a.draw(16)
+	id := a.randomBytes(16)
 	text := hex.EncodeToString(id)
 	e.ID = strings.Join([]string{text[:8], text[8:12], text[12:16], text[16:20], text[20:]}, "-")
 	e.Version, e.LTime = eventVersion, 0
@@ -125,7 +126,8 @@ func (a *Agent) receive(name string, ltime uint64, data []byte) {
 	}
 }
 
-// matches reports whether an event's filters match this agent. A filter that does not compile matches no agent.
+// matches reports whether an event's filters match this agent. A filter that does not compile
+// matches no agent.
 func (a *Agent) matches(e Event) bool {
 	match := func(filter, text string) bool {
 		re, err := regexp.Compile(filter)

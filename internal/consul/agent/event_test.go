@@ -111,7 +111,7 @@ func sorted(list []string) []string {
 	for _, s := range list {
 		seen[s] = true
 	}
-	return known(seen)
+	return sortedKeys(seen)
 }
 
 func TestRefusedEvents(t *testing.T) {

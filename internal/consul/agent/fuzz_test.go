@@ -51,7 +51,7 @@ func FuzzKept(f *testing.F) {
 		fuzztest.Bounded(t, len(data), func() {
 			a := &Agent{o: Options{Store: kept(data)}}
 			var i, again index
-			if ok, err := a.restored("index", &i); err != nil {
+			if ok, err := a.loadDocument("index", &i); err != nil {
 				if ok {
 					t.Fatal("both restored and an error")
 				}
@@ -62,7 +62,7 @@ func FuzzKept(f *testing.F) {
 				t.Fatal(err)
 			}
 			a.o.Store = kept(out)
-			if _, err := a.restored("index", &again); err != nil || !reflect.DeepEqual(i, again) {
+			if _, err := a.loadDocument("index", &again); err != nil || !reflect.DeepEqual(i, again) {
 				t.Errorf("%+v became %+v (%v)", i, again, err)
 			}
 		})

@@ -26,34 +26,34 @@ const (
 	membersName = "agent-gossip-members"
 	keysName    = "agent-gossip-keys"
 
-	keepEvery      = 5 * time.Second // how often changed members and keys are persisted
-	maxEventSize   = 1024            // maximum encoded size of a user event, including name, filters and payload
-	eventPrefix    = "event:"        // prefix of user event names in serf
-	reconnectLimit = 72 * time.Hour  // how long the agent tries to reach a failed member
+	persistInterval = 5 * time.Second // how often changed members and keys are persisted
+	maxEventSize    = 1024            // maximum encoded size of a user event, including name, filters and payload
+	eventPrefix     = "event:"        // prefix of user event names in serf
+	reconnectLimit  = 72 * time.Hour  // how long the agent tries to reach a failed member
 )
 
 // gossip manages this agent's membership in the gossip pool. serf starts its own goroutines, and
 // run shuts them down.
 type gossip struct {
-	a      *Agent
-	o      GossipOptions
-	serf   *serf.Serf
-	ring   *memberlist.Keyring // nil if gossip is unencrypted
-	log    *serfLog
-	events chan serf.Event
-	moved  chan []string // names of members that changed, for reconcile
-	taken  atomic.Bool   // another agent uses the same node name; cleared when the catalog accepts this agent
+	a              *Agent
+	o              GossipOptions
+	serf           *serf.Serf
+	ring           *memberlist.Keyring // nil if gossip is unencrypted
+	log            *serfLog
+	events         chan serf.Event
+	changedMembers chan []string // names of members that changed, for reconcile
+	nameConflict   atomic.Bool   // another agent uses the same node name; cleared when the catalog accepts this agent
 
-	configured  string // hash of the key configured at this or an earlier startup
-	keptMembers []string
+	configured    string // hash of the key configured at this or an earlier startup
+	storedMembers []string
 
-	keysMu   sync.Mutex
-	keptKeys [][]byte // most recently persisted keys
-	unkept   bool     // the last attempt to persist the keys failed
+	keysMu        sync.Mutex
+	storedKeys    [][]byte // most recently persisted keys
+	persistFailed bool     // the last attempt to persist the keys failed
 }
 
-// keptKeyring is the persisted form of the keyring.
-type keptKeyring struct {
+// storedKeyring is the persisted form of the keyring.
+type storedKeyring struct {
 	Configured string   // hex SHA-256 of the configured key at the time the keyring was saved
 	Keys       [][]byte // primary key first
 }
@@ -76,7 +76,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	if o.Port == 0 && o.Advertise != "" && o.AdvertisePort == 0 && o.Advertise != o.Bind {
 		return nil, errors.New("cannot advertise a different address when gossip listens on a random port")
 	}
-	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), moved: make(chan []string, 512)}
+	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), changedMembers: make(chan []string, 512)}
 	if o.RetryInterval == 0 {
 		g.o.RetryInterval = defaultRetryInterval
 	}
@@ -113,7 +113,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 		return nil, err
 	}
 	m.Keyring = g.ring
-	err := listenGossip(m, g.keepKeys)
+	err := listenGossip(m, g.persistKeys)
 	if err == nil {
 		if g.serf, err = serf.Create(config); err != nil {
 			err = errors.Join(err, m.Transport.Shutdown())
@@ -122,7 +122,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip on %s: %w", net.JoinHostPort(o.Bind, strconv.Itoa(o.Port)), err)
 	}
-	g.keepKeys() // persist now, because the key may not be configured at the next startup
+	g.persistKeys() // persist now, because the key may not be configured at the next startup
 	return g, nil
 }
 
@@ -143,8 +143,8 @@ var errNoKey = fault.New(fault.Invalid, "gossip has no key")
 // used if the configured key is unchanged or no longer set, so a key needs to be configured only
 // once. A different configured key replaces the stored keyring.
 func (g *gossip) openKeyring() error {
-	var kept keptKeyring
-	ok, err := g.a.restored(keysName, &kept)
+	var kept storedKeyring
+	ok, err := g.a.loadDocument(keysName, &kept)
 	if err != nil {
 		return fmt.Errorf("loading the gossip keyring: %w", err)
 	}
@@ -205,8 +205,8 @@ func (g *gossip) run(ctx context.Context) error {
 }
 
 func (g *gossip) serve(ctx context.Context, joined <-chan error) error {
-	defer g.keep()
-	t := time.NewTicker(keepEvery)
+	defer g.persistState()
+	t := time.NewTicker(persistInterval)
 	defer t.Stop()
 	for {
 		select {
@@ -221,14 +221,14 @@ func (g *gossip) serve(ctx context.Context, joined <-chan error) error {
 			}
 			joined = nil
 		case e := <-g.events:
-			g.take(e)
+			g.handleEvent(e)
 		case <-t.C:
-			g.keep()
+			g.persistState()
 		}
 	}
 }
 
-func (g *gossip) take(e serf.Event) {
+func (g *gossip) handleEvent(e serf.Event) {
 	switch e := e.(type) {
 	case serf.UserEvent:
 		g.a.receive(e.Name, uint64(e.LTime), e.Payload)
@@ -240,11 +240,11 @@ func (g *gossip) take(e serf.Event) {
 		if e.Type == serf.EventMemberJoin { // the new member may be the first reachable server
 			g.a.wake()
 			if slices.ContainsFunc(e.Members, func(m serf.Member) bool { return m.Tags["role"] == "consul" }) {
-				g.keep() // the agent may crash or leave before the next tick
+				g.persistState() // the agent may crash or leave before the next tick
 			}
 		}
 		select {
-		case g.moved <- names:
+		case g.changedMembers <- names:
 		default: // the periodic reconcile picks up these members
 		}
 	}
@@ -270,8 +270,8 @@ func (g *gossip) join(ctx context.Context) error {
 		if first && joined == 0 && len(g.o.StartJoin) == 0 {
 			g.rejoin(ctx)
 		}
-		if first && g.o.Contacted != nil {
-			g.o.Contacted()
+		if first && g.o.OnFirstJoinAttempt != nil {
+			g.o.OnFirstJoinAttempt()
 		}
 		if joined > 0 || len(g.o.RetryJoin) == 0 {
 			return nil
@@ -289,7 +289,7 @@ func (g *gossip) join(ctx context.Context) error {
 // rejoin contacts the members known from the previous run until one of them responds.
 func (g *gossip) rejoin(ctx context.Context) {
 	var before []string
-	if _, err := g.a.restored(membersName, &before); err != nil {
+	if _, err := g.a.loadDocument(membersName, &before); err != nil {
 		g.a.o.Log.Warn("failed to load the gossip members of the previous run", "error", err)
 	}
 	for _, address := range before {
@@ -302,29 +302,29 @@ func (g *gossip) rejoin(ctx context.Context) {
 	}
 }
 
-// keepKeys persists the keyring if it has changed.
-func (g *gossip) keepKeys() {
+// persistKeys persists the keyring if it has changed.
+func (g *gossip) persistKeys() {
 	if g.ring == nil {
 		return
 	}
 	g.keysMu.Lock()
 	defer g.keysMu.Unlock()
 	keys := g.ring.GetKeys()
-	if slices.EqualFunc(keys, g.keptKeys, bytes.Equal) {
+	if slices.EqualFunc(keys, g.storedKeys, bytes.Equal) {
 		return
 	}
-	err := g.a.save(keysName, keptKeyring{Configured: g.configured, Keys: keys})
+	err := g.a.save(keysName, storedKeyring{Configured: g.configured, Keys: keys})
 	if err == nil {
-		g.keptKeys = slices.Clone(keys)
-	} else if !g.unkept { // log only once, because every packet triggers a retry
+		g.storedKeys = slices.Clone(keys)
+	} else if !g.persistFailed { // log only once, because every packet triggers a retry
 		g.a.o.Log.Error("failed to persist the gossip keyring; this agent may lack the current key after a restart", "error", err)
 	}
-	g.unkept = err != nil
+	g.persistFailed = err != nil
 }
 
-// keep persists the keys and members if they have changed.
-func (g *gossip) keep() {
-	g.keepKeys()
+// persistState persists the keys and members if they have changed.
+func (g *gossip) persistState() {
+	g.persistKeys()
 	if g.serf.State() != serf.SerfAlive {
 		return
 	}
@@ -335,14 +335,14 @@ func (g *gossip) keep() {
 		}
 	}
 	slices.Sort(addresses)
-	if len(addresses) == 0 || slices.Equal(addresses, g.keptMembers) {
+	if len(addresses) == 0 || slices.Equal(addresses, g.storedMembers) {
 		return // with no other live members, keep the previous list, as they may return
 	}
 	if err := g.a.save(membersName, addresses); err != nil {
 		g.a.o.Log.Error("failed to persist the gossip members", "error", err)
 		return
 	}
-	g.keptMembers = addresses
+	g.storedMembers = addresses
 }
 
 // NotifyMerge rejects members that do not belong to this cluster. serf calls it before accepting
@@ -361,9 +361,9 @@ func (g *gossip) NotifyMerge(members []*serf.Member) error {
 			return fmt.Errorf("Member '%s' has conflicting node ID '%s' with this agent's ID", m.Name, id)
 		}
 	}
-	if g.o.Heard != nil {
+	if g.o.OnMember != nil {
 		for _, m := range members {
-			g.o.Heard(toMember(*m))
+			g.o.OnMember(toMember(*m))
 		}
 	}
 	if len(members) == 1 { // a single member is alive, whereas the list from a join also includes failed members
@@ -376,7 +376,7 @@ func (g *gossip) NotifyMerge(members []*serf.Member) error {
 // when two agents on one host use the default name.
 func (g *gossip) reportNameConflict(m *serf.Member) {
 	id := g.o.Tags["id"]
-	if m.Name != g.a.o.Node.Name || id == "" || m.Tags["id"] == "" || m.Tags["id"] == id || m.Status == serf.StatusLeft || g.taken.Swap(true) {
+	if m.Name != g.a.o.Node.Name || id == "" || m.Tags["id"] == "" || m.Tags["id"] == id || m.Status == serf.StatusLeft || g.nameConflict.Swap(true) {
 		return
 	}
 	g.a.o.Log.Error("node name conflict with another agent; the agent that joined first keeps the name", "name", m.Name, "other", net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))),
@@ -387,7 +387,7 @@ func (g *gossip) reportNameConflict(m *serf.Member) {
 // has the same name. Members are identified by name, so the announcement would remove that agent's
 // node, services and sessions from the catalog.
 func (g *gossip) leave() error {
-	if g.taken.Load() {
+	if g.nameConflict.Load() {
 		return nil
 	}
 	return g.serf.Leave()

@@ -229,8 +229,8 @@ func TestNamesakeLeaves(t *testing.T) {
 	if _, err := second.Join([]string{a.gossipAddress()}); err != nil {
 		t.Fatal(err)
 	}
-	if !second.gossip.taken.Load() || b.gossip.taken.Load() {
-		t.Errorf("the name is taken for the second: %t, for the first: %t", second.gossip.taken.Load(), b.gossip.taken.Load())
+	if !second.gossip.nameConflict.Load() || b.gossip.nameConflict.Load() {
+		t.Errorf("the name is taken for the second: %t, for the first: %t", second.gossip.nameConflict.Load(), b.gossip.nameConflict.Load())
 	}
 	if err := second.Leave(t.Context()); err != nil {
 		t.Fatal(err)
@@ -247,8 +247,8 @@ func TestNamesakeLeaves(t *testing.T) {
 func TestRegistrationsFollowTheFirstServer(t *testing.T) {
 	t.Parallel()
 	a := build(t, options(t, openDirectory(t), "node-01"))
-	g := &gossip{a: a, moved: make(chan []string, 1)}
-	g.take(serf.MemberEvent{Type: serf.EventMemberJoin, Members: []serf.Member{{Name: "node-02"}}})
+	g := &gossip{a: a, changedMembers: make(chan []string, 1)}
+	g.handleEvent(serf.MemberEvent{Type: serf.EventMemberJoin, Members: []serf.Member{{Name: "node-02"}}})
 	select {
 	case <-a.kick:
 	default:
@@ -399,8 +399,8 @@ func TestKeyring(t *testing.T) {
 	answer, err = b.RemoveKey(text1)
 	step("remove", answer, err)
 	for _, agent := range []*Agent{a, b} { // a crash may come right after the answer
-		var kept keptKeyring
-		if _, err := agent.restored(keysName, &kept); err != nil || len(kept.Keys) != 1 || !bytes.Equal(kept.Keys[0], k2) {
+		var kept storedKeyring
+		if _, err := agent.loadDocument(keysName, &kept); err != nil || len(kept.Keys) != 1 || !bytes.Equal(kept.Keys[0], k2) {
 			t.Errorf("%s has confirmed the rotation, and stored %d keys: %v", agent.o.Node.Name, len(kept.Keys), err)
 		}
 	}

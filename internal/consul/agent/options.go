@@ -12,7 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Directory gives an agent access to the replicated catalog, in this process or on a server over RPC. It is safe for concurrent use.
+// Directory gives an agent access to the replicated catalog, in this process or on a server over
+// RPC. It is safe for concurrent use.
 type Directory interface {
 	// Discover proposes operations atomically. If they are not applied, the outcome lists the
 	// operations that failed.
@@ -94,9 +95,9 @@ type GossipOptions struct {
 	quick         bool              // for tests: detect failures in fractions of a second
 
 	// The following functions may be nil.
-	Contacted func()                // called once after the first join attempt, whether or not it succeeded
-	Heard     func(Member)          // called for every member announcement, even if gossip keeps another address for the name; must not block
-	Leaving   func(context.Context) // called by Leave before the other agents are notified
+	OnFirstJoinAttempt func()                // called once after the first join attempt, whether or not it succeeded
+	OnMember           func(Member)          // called for every member announcement, even if gossip keeps another address for the name; must not block
+	OnLeave            func(context.Context) // called by Leave before the other agents are notified
 }
 
 const (

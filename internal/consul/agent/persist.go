@@ -21,7 +21,7 @@ type index struct {
 
 const indexName = "agent-index"
 
-func keptName(kind, id string) string {
+func documentName(kind, id string) string {
 	sum := sha256.Sum256([]byte(id))
 	return "agent-" + kind + "-" + hex.EncodeToString(sum[:16])
 }
@@ -32,18 +32,18 @@ func (a *Agent) save(name string, v any) error {
 		err = a.o.Store.Save(name, data)
 	}
 	if err != nil {
-		return notKept(err)
+		return persistError(err)
 	}
 	return nil
 }
 
-func notKept(err error) error {
+func persistError(err error) error {
 	return fmt.Errorf("storing the registration: %w", errors.Join(err, fault.New(fault.Unavailable, "the agent cannot store registrations").
 		WithHint("check the agent's log and its data directory")))
 }
 
-// restored loads and decodes a document; ok is false if the document does not exist.
-func (a *Agent) restored(name string, into any) (ok bool, err error) {
+// loadDocument loads and decodes a document; ok is false if the document does not exist.
+func (a *Agent) loadDocument(name string, into any) (ok bool, err error) {
 	data, ok, err := a.o.Store.Load(name)
 	if err != nil || !ok {
 		return false, err
@@ -54,10 +54,10 @@ func (a *Agent) restored(name string, into any) (ok bool, err error) {
 	return true, nil
 }
 
-// keepService persists a service definition. It is called before the registration takes effect.
-func (a *Agent) keepService(s *service) error {
+// persistService persists a service definition. It is called before the registration takes effect.
+func (a *Agent) persistService(s *service) error {
 	old := a.mu.services[s.s.ID]
-	if err := a.save(keptName("service", s.s.ID), s.def); err != nil {
+	if err := a.save(documentName("service", s.s.ID), s.def); err != nil {
 		return err
 	}
 	if old != nil && !old.local {
@@ -66,9 +66,9 @@ func (a *Agent) keepService(s *service) error {
 	return a.saveIndex(func(i *index) { i.Services = append(i.Services, s.s.ID) })
 }
 
-func (a *Agent) keepCheck(c *check) error {
+func (a *Agent) persistCheck(c *check) error {
 	old := a.mu.checks[c.def.ID]
-	if err := a.save(keptName("check", c.def.ID), c.def); err != nil {
+	if err := a.save(documentName("check", c.def.ID), c.def); err != nil {
 		return err
 	}
 	if old != nil && !old.local {
@@ -92,8 +92,8 @@ func (a *Agent) saveIndex(change func(*index)) error {
 			i.Checks = append(i.Checks, id)
 		}
 	}
-	i.Services = append(i.Services, a.dormant.Services...)
-	i.Checks = slices.Concat(i.Checks, a.dormant.Checks, a.orphans)
+	i.Services = append(i.Services, a.skipped.Services...)
+	i.Checks = slices.Concat(i.Checks, a.skipped.Checks, a.orphans)
 	change(&i)
 	for _, list := range []*[]string{&i.Services, &i.Checks, &i.Configured} {
 		slices.Sort(*list)
@@ -118,7 +118,7 @@ func (a *Agent) forgetCheck(id string) error {
 	if err := a.forgetDefinition(id); err != nil {
 		return err
 	}
-	return a.forget(seenKind, id)
+	return a.forget(resultKind, id)
 }
 
 // forgetDefinition removes the stored definition of a check, but not its result.
@@ -133,8 +133,8 @@ func (a *Agent) forgetDefinition(id string) error {
 }
 
 func (a *Agent) forget(kind, id string) error {
-	if err := a.o.Store.Delete(keptName(kind, id)); err != nil {
-		return notKept(err)
+	if err := a.o.Store.Delete(documentName(kind, id)); err != nil {
+		return persistError(err)
 	}
 	return nil
 }
@@ -143,7 +143,7 @@ func (a *Agent) forget(kind, id string) error {
 // and then the definitions from the configuration.
 func (a *Agent) restoreAll() error {
 	var before index
-	if _, err := a.restored(indexName, &before); err != nil {
+	if _, err := a.loadDocument(indexName, &before); err != nil {
 		return fmt.Errorf("loading the registrations of this agent: %w", err)
 	}
 	if err := a.load(before); err != nil {
@@ -159,7 +159,7 @@ func (a *Agent) restoreAll() error {
 	for _, id := range before.Configured {
 		if a.mu.checks[id] == nil {
 			changed = true
-			if err := a.forget(seenKind, id); err != nil {
+			if err := a.forget(resultKind, id); err != nil {
 				return err
 			}
 		}
@@ -179,7 +179,7 @@ func (a *Agent) restoreAll() error {
 func (a *Agent) load(i index) error {
 	for _, id := range i.Services {
 		var def ServiceDefinition
-		ok, err := a.restored(keptName("service", id), &def)
+		ok, err := a.loadDocument(documentName("service", id), &def)
 		if err != nil {
 			return fmt.Errorf("loading the registrations of this agent: %w", err)
 		}
@@ -189,7 +189,7 @@ func (a *Agent) load(i index) error {
 		s, _, err := a.service(def, false)
 		if err != nil {
 			a.o.Log.Warn("skipping persisted service", "service", id, "error", err)
-			a.dormant.Services = append(a.dormant.Services, id)
+			a.skipped.Services = append(a.skipped.Services, id)
 			continue
 		}
 		a.mu.services[id] = &service{def: def, s: *s}
@@ -206,13 +206,13 @@ func (a *Agent) load(i index) error {
 // is skipped but remains stored.
 func (a *Agent) loadCheck(id string) error {
 	var def CheckDefinition
-	if ok, err := a.restored(keptName("check", id), &def); err != nil || !ok {
+	if ok, err := a.loadDocument(documentName("check", id), &def); err != nil || !ok {
 		return err
 	}
 	if def.kind() != "" {
 		if err := a.check(&def, false); err != nil {
 			a.o.Log.Warn("skipping persisted check", "check", id, "error", err)
-			a.dormant.Checks = append(a.dormant.Checks, id)
+			a.skipped.Checks = append(a.skipped.Checks, id)
 			return nil
 		}
 	}
@@ -221,7 +221,7 @@ func (a *Agent) loadCheck(id string) error {
 		return nil
 	}
 	c := a.newCheck(&def, false)
-	if c.kept.Status == "" {
+	if c.stored.Status == "" {
 		c.c.Status = Critical // the initial status applies only at registration time
 	}
 	a.mu.checks[id] = c
@@ -252,5 +252,5 @@ func (a *Agent) adoptLocked() error {
 	return nil
 }
 
-// known returns the sorted keys of a map.
-func known[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+// sortedKeys returns the sorted keys of a map.
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -69,7 +69,7 @@ func (a *Agent) Leave(ctx context.Context) error {
 	if a.gossip == nil {
 		return nil
 	}
-	if leaving := a.gossip.o.Leaving; leaving != nil {
+	if leaving := a.gossip.o.OnLeave; leaving != nil {
 		leaving(ctx)
 	}
 	err := a.gossip.leave()
@@ -79,7 +79,8 @@ func (a *Agent) Leave(ctx context.Context) error {
 	return err
 }
 
-// ForceLeave changes the state of a failed member to left. With prune, gossip also removes it from the list of members.
+// ForceLeave changes the state of a failed member to left. With prune, gossip also removes it from
+// the list of members.
 func (a *Agent) ForceLeave(node string, prune bool) error {
 	if a.gossip == nil {
 		return noGossip()
@@ -95,22 +96,22 @@ func (a *Agent) ForceLeave(node string, prune bool) error {
 
 // ListKeys returns the gossip keys of every member.
 func (a *Agent) ListKeys() (KeyringAnswer, error) {
-	return a.keys(func(k *serf.KeyManager) (*serf.KeyResponse, error) { return k.ListKeys() })
+	return a.keyringOp(func(k *serf.KeyManager) (*serf.KeyResponse, error) { return k.ListKeys() })
 }
 
 // InstallKey installs a key (base64) on every member, for decryption.
 func (a *Agent) InstallKey(key string) (KeyringAnswer, error) {
-	return a.keyed(key, (*serf.KeyManager).InstallKey)
+	return a.keyringOpWithKey(key, (*serf.KeyManager).InstallKey)
 }
 
 // UseKey makes every member encrypt with an installed key.
 func (a *Agent) UseKey(key string) (KeyringAnswer, error) {
-	return a.keyed(key, (*serf.KeyManager).UseKey)
+	return a.keyringOpWithKey(key, (*serf.KeyManager).UseKey)
 }
 
 // RemoveKey removes a non-primary key from every member.
 func (a *Agent) RemoveKey(key string) (KeyringAnswer, error) {
-	return a.keyed(key, (*serf.KeyManager).RemoveKey)
+	return a.keyringOpWithKey(key, (*serf.KeyManager).RemoveKey)
 }
 
 // AdoptKey makes key the primary key of this agent only. It is used when the agent has missed a
@@ -122,16 +123,16 @@ func (a *Agent) AdoptKey(key []byte) error {
 	return errors.Join(a.gossip.ring.AddKey(key), a.gossip.ring.UseKey(key))
 }
 
-func (a *Agent) keyed(key string, do func(*serf.KeyManager, string) (*serf.KeyResponse, error)) (KeyringAnswer, error) {
+func (a *Agent) keyringOpWithKey(key string, do func(*serf.KeyManager, string) (*serf.KeyResponse, error)) (KeyringAnswer, error) {
 	if _, err := ParseGossipKey(key); err != nil {
 		return KeyringAnswer{}, err
 	}
-	return a.keys(func(k *serf.KeyManager) (*serf.KeyResponse, error) { return do(k, key) })
+	return a.keyringOp(func(k *serf.KeyManager) (*serf.KeyResponse, error) { return do(k, key) })
 }
 
-// keys runs a keyring operation on all members. If the operation fails on some members, it returns
-// both the responses and an error.
-func (a *Agent) keys(do func(*serf.KeyManager) (*serf.KeyResponse, error)) (KeyringAnswer, error) {
+// keyringOp runs a keyring operation on all members. If the operation fails on some members, it
+// returns both the responses and an error.
+func (a *Agent) keyringOp(do func(*serf.KeyManager) (*serf.KeyResponse, error)) (KeyringAnswer, error) {
 	if a.gossip == nil {
 		return KeyringAnswer{}, noGossip()
 	}

@@ -56,17 +56,17 @@ func (a *Agent) probe(def *CheckDefinition) probe {
 
 // outputSize returns the size limit for a check's output. As in Consul, a definition can lower the
 // agent's limit but not raise it, because the output may come from an untrusted server.
-func outputSize(def *CheckDefinition) int { return keptOutput(def.OutputMaxSize) }
+func outputSize(def *CheckDefinition) int { return outputLimit(def.OutputMaxSize) }
 
-func keptOutput(asked int) int {
+func outputLimit(asked int) int {
 	if asked > 0 {
 		return min(asked, defaultOutputSize)
 	}
 	return defaultOutputSize
 }
 
-// secure returns the dialer for TLS checks.
-func (a *Agent) secure(def *CheckDefinition, protocols ...string) func(ctx context.Context, network, address string) (net.Conn, error) {
+// tlsDialer returns the dialer for TLS checks.
+func (a *Agent) tlsDialer(def *CheckDefinition, protocols ...string) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		var d net.Dialer
 		c, err := d.DialContext(ctx, network, address)
@@ -88,7 +88,7 @@ func (a *Agent) secure(def *CheckDefinition, protocols ...string) func(ctx conte
 // probeHTTP requests a URL: 2xx is passing, 429 is warning, everything else is critical.
 func (a *Agent) probeHTTP(def *CheckDefinition) probe {
 	client := &http.Client{Transport: &http.Transport{
-		DisableKeepAlives: true, DialContext: (&net.Dialer{}).DialContext, DialTLSContext: a.secure(def, "http/1.1"),
+		DisableKeepAlives: true, DialContext: (&net.Dialer{}).DialContext, DialTLSContext: a.tlsDialer(def, "http/1.1"),
 	}}
 	if def.DisableRedirects {
 		client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -142,7 +142,7 @@ func (a *Agent) probeHTTP(def *CheckDefinition) probe {
 func (a *Agent) probeTCP(ctx context.Context, def *CheckDefinition) (string, string) {
 	dial, what := (&net.Dialer{}).DialContext, "TCP connect"
 	if def.TCPUseTLS {
-		dial, what = a.secure(def), "TCP+TLS connect"
+		dial, what = a.tlsDialer(def), "TCP+TLS connect"
 	}
 	c, err := dial(ctx, "tcp", def.TCP)
 	if err != nil {
@@ -172,12 +172,13 @@ func probeUDP(ctx context.Context, address string) (string, string) {
 	return Passing, fmt.Sprintf("UDP connect %s: Success", address)
 }
 
-// probeGRPC calls the standard health service. The part of the address after a slash is the name of the service.
+// probeGRPC calls the standard health service. The part of the address after a slash is the name of
+// the service.
 func (a *Agent) probeGRPC(ctx context.Context, def *CheckDefinition) (string, string) {
 	address, service, _ := strings.Cut(def.GRPC, "/")
 	dial := (&net.Dialer{}).DialContext
 	if def.GRPCUseTLS {
-		dial = a.secure(def, "h2")
+		dial = a.tlsDialer(def, "h2")
 	}
 	// The dialer performs the TLS handshake, so gRPC is given insecure credentials.
 	c, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -200,7 +201,7 @@ func (a *Agent) probeGRPC(ctx context.Context, def *CheckDefinition) (string, st
 // probeScript runs a command: exit status 0 is passing, 1 is warning, and anything else is
 // critical. The command runs in its own process group, and the whole group is killed on timeout.
 func probeScript(ctx context.Context, def *CheckDefinition, timeout time.Duration) (string, string) {
-	out := &tail{room: outputSize(def)}
+	out := &tail{limit: outputSize(def)}
 	cmd := exec.CommandContext(ctx, def.Args[0], def.Args[1:]...)
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -228,22 +229,22 @@ func probeScript(ctx context.Context, def *CheckDefinition, timeout time.Duratio
 // its output.
 type tail struct {
 	buf   bytes.Buffer
-	room  int
+	limit int
 	total int
 }
 
 func (t *tail) Write(p []byte) (int, error) {
 	t.total += len(p)
 	t.buf.Write(p)
-	if over := t.buf.Len() - t.room; over > 0 {
+	if over := t.buf.Len() - t.limit; over > 0 {
 		t.buf.Next(over)
 	}
 	return len(p), nil
 }
 
 func (t *tail) String() string {
-	if t.total > t.room {
-		return fmt.Sprintf("Captured %d of %d bytes\n...\n%s", t.room, t.total, t.buf.String())
+	if t.total > t.limit {
+		return fmt.Sprintf("Captured %d of %d bytes\n...\n%s", t.limit, t.total, t.buf.String())
 	}
 	return t.buf.String()
 }

@@ -105,7 +105,7 @@ func TestHTTPProbe(t *testing.T) {
 		t.Errorf("%s: the password in the URL is shown: %s", status, output)
 	}
 	_, output = probe(fmt.Sprintf(`{"HTTP":%q,"Interval":"1s"}`, plain.URL+"/big"))
-	if kept := cut(output, 0); len(kept) > 4096+64 || !strings.Contains(kept, "captured 4096 of 10") {
+	if kept := truncateOutput(output, 0); len(kept) > 4096+64 || !strings.Contains(kept, "captured 4096 of 10") {
 		t.Errorf("%d bytes of output, ending in %q", len(kept), kept[len(kept)-60:])
 	}
 }

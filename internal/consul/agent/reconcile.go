@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	reconcileEvery  = time.Minute            // time between full passes while the local server is the leader
-	reconcileRetry  = 5 * time.Second        // retry delay after a failure
-	leadershipEvery = 250 * time.Millisecond // how often the agent polls for leadership
-	strayDoubt      = time.Minute            // how long a node may be missing from gossip before it becomes critical
-	strayGrace      = 10 * time.Minute       // how long a node may be missing before it is deregistered
-	reconcileBatch  = 32                     // members per proposal
+	reconcileEvery       = time.Minute            // time between full passes while the local server is the leader
+	reconcileRetry       = 5 * time.Second        // retry delay after a failure
+	leadershipEvery      = 250 * time.Millisecond // how often the agent polls for leadership
+	strayCriticalAfter   = time.Minute            // how long a node may be missing from gossip before it becomes critical
+	strayDeregisterAfter = 10 * time.Minute       // how long a node may be missing before it is deregistered
+	reconcileBatch       = 32                     // members per proposal
 
 	outputAlive  = "Agent alive and reachable"
 	outputFailed = "Agent not live or unreachable"
@@ -29,10 +29,10 @@ const (
 // reconciler writes the state of gossip members to the catalog. It is active only while the local
 // server is the leader.
 type reconciler struct {
-	g      *gossip
-	strays map[string]time.Time // when each node with a serfHealth check was first found missing from gossip
-	behind complaint            // logs catalog write failures
-	soon   bool                 // gossip and Raft disagree about a server, so the next pass runs early
+	g        *gossip
+	strays   map[string]time.Time // when each node with a serfHealth check was first found missing from gossip
+	failures failureLog           // logs catalog write failures
+	recheck  bool                 // gossip and Raft disagree about a server, so the next pass runs early
 }
 
 // reconcile runs until ctx is done. It reconciles changed members immediately, and all members when
@@ -51,8 +51,8 @@ func (g *gossip) reconcile(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case moved = <-g.moved:
-			moved = g.moreMoved(moved)
+		case moved = <-g.changedMembers:
+			moved = g.collectChanged(moved)
 		case <-leads.C:
 		}
 		if !g.a.o.IsLeader() {
@@ -60,25 +60,25 @@ func (g *gossip) reconcile(ctx context.Context) {
 			continue
 		}
 		now := g.a.o.Now()
-		whole := due.IsZero() || !now.Before(due)
+		fullPass := due.IsZero() || !now.Before(due)
 		var err error
 		switch {
-		case whole:
+		case fullPass:
 			r.begin()
-			r.soon = false
-			err = r.all(ctx)
+			r.recheck = false
+			err = r.reconcileAll(ctx)
 			due = now.Add(reconcileEvery)
 		case moved != nil:
-			err = r.some(ctx, moved)
+			err = r.reconcileNamed(ctx, moved)
 		}
-		if r.soon && due.Sub(now) > reconcileRetry {
+		if r.recheck && due.Sub(now) > reconcileRetry {
 			due = now.Add(reconcileRetry)
 		}
 		if err != nil {
 			due = now.Add(reconcileRetry)
 		}
 		if ctx.Err() == nil {
-			r.behind.say(g.a.o.Log, err, whole, "failed to reconcile gossip members with the catalog; retrying", "resumed reconciling gossip members with the catalog")
+			r.failures.report(g.a.o.Log, err, fullPass, "failed to reconcile gossip members with the catalog; retrying", "resumed reconciling gossip members with the catalog")
 		}
 	}
 }
@@ -88,17 +88,17 @@ func (g *gossip) drain(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-g.moved:
+		case <-g.changedMembers:
 		}
 	}
 }
 
-// moreMoved appends the names that are already queued, so that a burst of changes needs only one
-// pass.
-func (g *gossip) moreMoved(names []string) []string {
+// collectChanged appends the names that are already queued, so that a burst of changes needs only
+// one pass.
+func (g *gossip) collectChanged(names []string) []string {
 	for {
 		select {
-		case more := <-g.moved:
+		case more := <-g.changedMembers:
 			names = append(names, more...)
 		default:
 			slices.Sort(names)
@@ -113,8 +113,8 @@ func (r *reconciler) begin() {
 	}
 }
 
-// some reconciles the named members.
-func (r *reconciler) some(ctx context.Context, names []string) error {
+// reconcileNamed reconciles the named members.
+func (r *reconciler) reconcileNamed(ctx context.Context, names []string) error {
 	servers, err := r.servers(ctx)
 	if err != nil {
 		return err
@@ -128,8 +128,8 @@ func (r *reconciler) some(ctx context.Context, names []string) error {
 	return r.members(ctx, members, servers)
 }
 
-// all reconciles every member, as well as nodes that are no longer members.
-func (r *reconciler) all(ctx context.Context) error {
+// reconcileAll reconciles every member, as well as nodes that are no longer members.
+func (r *reconciler) reconcileAll(ctx context.Context) error {
 	servers, err := r.servers(ctx)
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 		var all []catalog.Op
 		for _, m := range batch {
 			if m.Tags["role"] == "consul" && (m.Status == serf.StatusAlive && !servers[m.Name] || m.Status == serf.StatusLeft && servers[m.Name]) {
-				r.soon = true
+				r.recheck = true
 			}
 			ops, err := r.ops(ctx, m, servers[m.Name])
 			if err != nil {
@@ -200,45 +200,45 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 	return nil
 }
 
-func (r *reconciler) look(ctx context.Context, kind catalog.Kind, name string) (core.Answer, error) {
+func (r *reconciler) lookup(ctx context.Context, kind catalog.Kind, name string) (core.Answer, error) {
 	return r.g.a.o.Directory.Lookup(ctx, r.g.a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: kind, Name: name}})
 }
 
 // ops returns the operations that make the catalog agree with gossip about one member.
 func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]catalog.Op, error) {
-	found, err := r.look(ctx, catalog.QueryNode, m.Name)
+	found, err := r.lookup(ctx, catalog.QueryNode, m.Name)
 	if err != nil {
 		return nil, err
 	}
-	checks, err := r.look(ctx, catalog.QueryNodeChecks, m.Name)
+	checks, err := r.lookup(ctx, catalog.QueryNodeChecks, m.Name)
 	if err != nil {
 		return nil, err
 	}
-	there := len(found.Nodes) > 0
+	existing := len(found.Nodes) > 0
 	switch m.Status {
 	case serf.StatusAlive:
 		var ops []catalog.Op
-		vouched := checks.Checks
+		currentChecks := checks.Checks
 		set := catalog.Op{Verb: catalog.NodeSet, Node: &catalog.Node{ID: m.Tags["id"], Name: m.Name, Address: m.Addr.String(), Datacenter: m.Tags["dc"]}}
 		switch {
-		case !there:
+		case !existing:
 			set.SkipNodeUpdate = true // if the node has just registered itself, keep its more complete data
 			ops = append(ops, set)
-		case succeeds(set.Node, &found.Nodes[0], vouched):
+		case mayReplace(set.Node, &found.Nodes[0], currentChecks):
 			// Mark the check critical first, which frees the name and invalidates the previous
 			// node's sessions.
-			ops = append(health(m.Name, Critical, outputFailed, vouched), set)
-			vouched = nil
+			ops = append(health(m.Name, Critical, outputFailed, currentChecks), set)
+			currentChecks = nil
 		}
 		ops = append(ops, consulService(m, server, found.Services)...)
-		return append(ops, health(m.Name, Passing, outputAlive, vouched)...), nil
+		return append(ops, health(m.Name, Passing, outputAlive, currentChecks)...), nil
 	case serf.StatusFailed:
-		if !there {
+		if !existing {
 			return nil, nil
 		}
 		return health(m.Name, Critical, outputFailed, checks.Checks), nil
 	case serf.StatusLeft:
-		if !there {
+		if !existing {
 			return nil, nil
 		}
 		if server {
@@ -251,10 +251,10 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 	return nil, nil
 }
 
-// succeeds reports whether member may replace node, which has the same name but a different ID.
+// mayReplace reports whether member may replace node, which has the same name but a different ID.
 // This happens when an agent loses its data directory and returns with a new ID. The member may
 // replace the node if the node has failed or if both have the same address.
-func succeeds(member, node *catalog.Node, checks []catalog.Check) bool {
+func mayReplace(member, node *catalog.Node, checks []catalog.Check) bool {
 	if member.ID == "" || node.ID == "" || strings.EqualFold(member.ID, node.ID) {
 		return false
 	}
@@ -262,12 +262,13 @@ func succeeds(member, node *catalog.Node, checks []catalog.Check) bool {
 		slices.ContainsFunc(checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.Status == Critical })
 }
 
-// consulService returns the operations for the service "consul", which every server has. Raft decides who is a server, not the gossip tag.
-func consulService(m serf.Member, server bool, there []catalog.Service) []catalog.Op {
-	i := slices.IndexFunc(there, func(s catalog.Service) bool { return s.ID == ConsulService })
+// consulService returns the operations for the service "consul", which every server has. Raft
+// decides who is a server, not the gossip tag.
+func consulService(m serf.Member, server bool, existing []catalog.Service) []catalog.Op {
+	i := slices.IndexFunc(existing, func(s catalog.Service) bool { return s.ID == ConsulService })
 	port, err := strconv.Atoi(m.Tags["port"])
 	if !server || m.Tags["role"] != "consul" || err != nil || port < 1 || port > 65535 {
-		if i < 0 || there[i].Name != ConsulService {
+		if i < 0 || existing[i].Name != ConsulService {
 			return nil
 		}
 		return []catalog.Op{{Verb: catalog.ServiceDelete, Service: &catalog.Service{Node: m.Name, ID: ConsulService}}}
@@ -280,7 +281,7 @@ func consulService(m serf.Member, server bool, there []catalog.Service) []catalo
 			"serf_protocol_min": fmt.Sprint(m.ProtocolMin), "serf_protocol_max": fmt.Sprint(m.ProtocolMax),
 		},
 	}
-	if i >= 0 && sameService(s, &there[i]) {
+	if i >= 0 && sameService(s, &existing[i]) {
 		return nil
 	}
 	return []catalog.Op{{Verb: catalog.ServiceSet, Service: s}}
@@ -288,8 +289,8 @@ func consulService(m serf.Member, server bool, there []catalog.Service) []catalo
 
 // health returns the operations that set a node's serfHealth check, or nil if the catalog is
 // already up to date.
-func health(node, status, output string, there []catalog.Check) []catalog.Op {
-	for _, c := range there {
+func health(node, status, output string, existing []catalog.Check) []catalog.Op {
+	for _, c := range existing {
 		if c.ID == SerfHealth && c.Status == status && c.Output == output {
 			return nil
 		}
@@ -306,7 +307,7 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 	for _, m := range members {
 		member[m.Name] = true
 	}
-	nodes, err := r.look(ctx, catalog.QueryNodes, "")
+	nodes, err := r.lookup(ctx, catalog.QueryNodes, "")
 	if err != nil {
 		return err
 	}
@@ -316,7 +317,7 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 		if member[n.Name] {
 			continue
 		}
-		checks, err := r.look(ctx, catalog.QueryNodeChecks, n.Name)
+		checks, err := r.lookup(ctx, catalog.QueryNodeChecks, n.Name)
 		if err != nil {
 			return err
 		}
@@ -329,10 +330,10 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 		switch {
 		case !ok:
 			r.strays[n.Name] = now
-		case now.Sub(since) >= strayGrace && !servers[n.Name]:
+		case now.Sub(since) >= strayDeregisterAfter && !servers[n.Name]:
 			r.g.a.o.Log.Info("deregistering node that is no longer a gossip member", "node", n.Name)
 			ops = []catalog.Op{{Verb: catalog.NodeDelete, Node: &catalog.Node{Name: n.Name}}}
-		case now.Sub(since) >= strayDoubt:
+		case now.Sub(since) >= strayCriticalAfter:
 			ops = health(n.Name, Critical, outputFailed, checks.Checks)
 		}
 		if len(ops) > 0 {

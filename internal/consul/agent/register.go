@@ -10,9 +10,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// syncPatience is how long a registration waits for the catalog write before leaving it to
+// syncTimeout is how long a registration waits for the catalog write before leaving it to
 // anti-entropy.
-const syncPatience = 10 * time.Second
+const syncTimeout = 10 * time.Second
 
 // RegisterService adds or replaces a service and its checks. If replaceChecks is set, the service's
 // other checks are removed. The service is in the catalog when RegisterService returns, unless the
@@ -39,21 +39,21 @@ func (a *Agent) addService(def ServiceDefinition, s *catalog.Service, checks []*
 		return invalid("Invalid service: the ID %q is reserved for the service that the leader registers for each server", s.ID)
 	}
 	for _, c := range checks {
-		if there, ok := a.mu.checks[c.ID]; ok && there.c.ServiceID != s.ID {
+		if existing, ok := a.mu.checks[c.ID]; ok && existing.c.ServiceID != s.ID {
 			return invalid("Invalid check: the ID %q is already used by a check of another service or of the node", c.ID)
 		}
 	}
 	entry := &service{def: def, s: *s, local: local}
 	if old, ok := a.mu.services[s.ID]; ok {
 		if old.s.EnableTagOverride && s.EnableTagOverride && slices.Equal(old.def.Tags, def.Tags) {
-			entry.s.Tags, entry.tagged = old.s.Tags, old.tagged // keep the tags from the catalog
+			entry.s.Tags, entry.tagsChanged = old.s.Tags, old.tagsChanged // keep the tags from the catalog
 		} else {
-			entry.tagged = true
+			entry.tagsChanged = true
 		}
 		entry.synced = old.synced && sameService(&old.s, &entry.s)
 	}
 	if !local {
-		if err := a.keepService(entry); err != nil {
+		if err := a.persistService(entry); err != nil {
 			return err
 		}
 	} else if err := a.forgetService(s.ID); err != nil { // a definition in the configuration replaces an API registration
@@ -71,7 +71,7 @@ func (a *Agent) addService(def ServiceDefinition, s *catalog.Service, checks []*
 			return err
 		}
 	}
-	for _, id := range known(a.mu.checks) {
+	for _, id := range sortedKeys(a.mu.checks) {
 		c := a.mu.checks[id]
 		if c.c.ServiceID != s.ID {
 			continue
@@ -118,7 +118,7 @@ func (a *Agent) dropServiceLocked(id string) error {
 	if err := a.forgetService(id); err != nil {
 		return err
 	}
-	for _, check := range known(a.mu.checks) {
+	for _, check := range sortedKeys(a.mu.checks) {
 		if a.mu.checks[check].c.ServiceID == id {
 			if err := a.dropCheckLocked(check); err != nil {
 				return err
@@ -179,14 +179,14 @@ func (a *Agent) addCheckLocked(def *CheckDefinition, local bool) error {
 	if old, ok := a.mu.checks[def.ID]; ok {
 		a.stopLocked(old)
 		if old.c.ServiceID == c.c.ServiceID {
-			c.c.Status, c.c.Output, c.seen, c.kept, c.lateUntil = old.c.Status, old.c.Output, old.seen, old.kept, old.lateUntil
+			c.c.Status, c.c.Output, c.hasResult, c.stored, c.deferUntil = old.c.Status, old.c.Output, old.hasResult, old.stored, old.deferUntil
 			c.synced = old.synced && sameCheck(&old.c, &c.c, true)
-		} else if err := a.forget(seenKind, def.ID); err != nil { // the stored result belongs to another service
+		} else if err := a.forget(resultKind, def.ID); err != nil { // the stored result belongs to another service
 			return err
 		}
 	}
 	if !local {
-		if err := a.keepCheck(c); err != nil {
+		if err := a.persistCheck(c); err != nil {
 			return err
 		}
 	} else if err := a.forgetDefinition(def.ID); err != nil {
@@ -210,7 +210,7 @@ func (a *Agent) newCheck(def *CheckDefinition, local bool) *check {
 	if s := a.mu.services[def.ServiceID]; s != nil {
 		c.c.ServiceName, c.c.ServiceTags = s.s.Name, s.s.Tags
 	}
-	if _, there := a.mu.checks[def.ID]; c.c.Type != typeMaintenance && !there {
+	if _, existing := a.mu.checks[def.ID]; c.c.Type != typeMaintenance && !existing {
 		c.restore(a)
 	}
 	return c
@@ -273,8 +273,8 @@ func (a *Agent) NodeMaintenance(ctx context.Context, on bool, reason string) err
 
 // maintainLocked adds or removes a maintenance check, which is always critical and has no probe.
 func (a *Agent) maintainLocked(def *CheckDefinition, on bool) error {
-	_, there := a.mu.checks[def.ID]
-	if there == on {
+	_, existing := a.mu.checks[def.ID]
+	if existing == on {
 		return nil
 	}
 	defer a.changedLocked()
@@ -327,7 +327,7 @@ func (a *Agent) Reload(ctx context.Context, services []ServiceDefinition, checks
 			return fmt.Errorf("check %q in the configuration: %w", def.Name, err)
 		}
 	}
-	if err := a.dropUnnamed(named, namedChecks); err != nil {
+	if err := a.dropUnconfigured(named, namedChecks); err != nil {
 		return err
 	}
 	if err := a.configure(services, checks); err != nil {
@@ -343,18 +343,18 @@ func (a *Agent) Reload(ctx context.Context, services []ServiceDefinition, checks
 	return nil
 }
 
-// dropUnnamed removes the services and checks that the configuration no longer defines.
-func (a *Agent) dropUnnamed(services, checks map[string]bool) error {
+// dropUnconfigured removes the services and checks that the configuration no longer defines.
+func (a *Agent) dropUnconfigured(services, checks map[string]bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, id := range known(a.mu.services) {
+	for _, id := range sortedKeys(a.mu.services) {
 		if a.mu.services[id].local && !services[id] {
 			if err := a.dropServiceLocked(id); err != nil {
 				return err
 			}
 		}
 	}
-	for _, id := range known(a.mu.checks) {
+	for _, id := range sortedKeys(a.mu.checks) {
 		if a.mu.checks[id].local && !checks[id] {
 			if err := a.dropCheckLocked(id); err != nil {
 				return err

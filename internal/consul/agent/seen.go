@@ -2,9 +2,9 @@ package agent
 
 import "time"
 
-// seenKind is the document kind for check results. It is "ttl" because older versions stored
+// resultKind is the document kind for check results. It is "ttl" because older versions stored
 // results only for TTL checks.
-const seenKind = "ttl"
+const resultKind = "ttl"
 
 // observation is the last result of a check. It restores the check's status after a restart.
 type observation struct {
@@ -15,41 +15,41 @@ type observation struct {
 	Service *string   // service ID; empty for a node-level check, nil if written by an older version
 }
 
-// seeLocked records that the status in c.c is an actual check result.
-func (a *Agent) seeLocked(c *check) {
+// markResultLocked records that the status in c.c is an actual check result.
+func (a *Agent) markResultLocked(c *check) {
 	switch {
 	case c.c.Status != Critical:
-		c.dead = time.Time{}
-	case c.dead.IsZero():
-		c.dead = a.o.Now()
+		c.criticalSince = time.Time{}
+	case c.criticalSince.IsZero():
+		c.criticalSince = a.o.Now()
 	}
-	c.seen = true
+	c.hasResult = true
 }
 
-// keepSeen persists the result of a check if its status differs from the stored status. For a TTL
-// check it also persists the expiry time once it has advanced by a quarter of the TTL, so after a
-// restart the check may expire up to that much early. If all is set, a changed output is persisted
-// too.
-func (a *Agent) keepSeen(c *check, all bool) error {
+// persistResult persists the result of a check if its status differs from the stored status. For a
+// TTL check it also persists the expiry time once it has advanced by a quarter of the TTL, so after
+// a restart the check may expire up to that much early. If all is set, a changed output is
+// persisted too.
+func (a *Agent) persistResult(c *check, all bool) error {
 	now := observation{Status: c.c.Status, Output: c.c.Output, Since: a.o.Now(), Expires: c.expires, Service: &c.def.ServiceID}
-	later := now.Expires.Sub(c.kept.Expires)
+	later := now.Expires.Sub(c.stored.Expires)
 	late := c.def.TTL > 0 && (later >= time.Duration(c.def.TTL)/4 || later < 0)
-	if !c.seen || now.Status == c.kept.Status && !late && !(all && now.Output != c.kept.Output) {
+	if !c.hasResult || now.Status == c.stored.Status && !late && !(all && now.Output != c.stored.Output) {
 		return nil
 	}
-	if err := a.save(keptName(seenKind, c.def.ID), now); err != nil {
+	if err := a.save(documentName(resultKind, c.def.ID), now); err != nil {
 		return err
 	}
-	c.kept = now
+	c.stored = now
 	return nil
 }
 
-// keepAllSeen persists the latest check results when the agent stops.
-func (a *Agent) keepAllSeen() {
+// persistAllResults persists the latest check results when the agent stops.
+func (a *Agent) persistAllResults() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, id := range known(a.mu.checks) {
-		if err := a.keepSeen(a.mu.checks[id], true); err != nil {
+	for _, id := range sortedKeys(a.mu.checks) {
+		if err := a.persistResult(a.mu.checks[id], true); err != nil {
 			a.o.Log.Error("failed to persist the latest check results", "error", err)
 			return
 		}
@@ -60,14 +60,14 @@ func (a *Agent) keepAllSeen() {
 // critical.
 func (c *check) restore(a *Agent) {
 	var kept observation
-	ok, err := a.restored(keptName(seenKind, c.def.ID), &kept)
+	ok, err := a.loadDocument(documentName(resultKind, c.def.ID), &kept)
 	if err != nil {
 		a.o.Log.Warn("failed to load the stored check result; using the initial status", "check", c.def.ID, "error", err)
 	}
 	if !ok || !validStatus(kept.Status) || kept.Service != nil && *kept.Service != c.def.ServiceID {
 		return
 	}
-	c.seen, c.kept, c.c.Status, c.c.Output = true, kept, kept.Status, kept.Output
+	c.hasResult, c.stored, c.c.Status, c.c.Output = true, kept, kept.Status, kept.Output
 	if c.def.TTL == 0 || kept.Expires.IsZero() { // any TTL starts now
 		return
 	}
@@ -76,6 +76,6 @@ func (c *check) restore(a *Agent) {
 		c.expires = longest
 	}
 	if !kept.Expires.After(a.o.Now()) && kept.Status != Critical {
-		c.c.Status, c.c.Output = Critical, cut(ttlExpired(kept.Output), c.def.OutputMaxSize)
+		c.c.Status, c.c.Output = Critical, truncateOutput(ttlExpired(kept.Output), c.def.OutputMaxSize)
 	}
 }

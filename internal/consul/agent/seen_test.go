@@ -19,7 +19,7 @@ func found(t *testing.T, a *Agent, id, status, output string) {
 	if c == nil {
 		t.Fatalf("no check %q here", id)
 	}
-	a.judge(c, status, output)
+	a.applyThresholds(c, status, output)
 }
 
 // statuses are those of all checks by id.
@@ -204,12 +204,12 @@ func TestOnlyServicesThatWereFoundDeadAreReaped(t *testing.T) {
 		const slow = `{"Name":"slow","Check":{"TCP":"127.0.0.1:1","Interval":"1000h","DeregisterCriticalServiceAfter":"1m"}}`
 		registered(t, a, slow)
 		registered(t, a, `{"Name":"silent","Check":{"TTL":"10s","DeregisterCriticalServiceAfter":"1m"}}`)
-		there := func(name string) bool { synctest.Wait(); return d.service("node-01", name) != nil }
+		existing := func(name string) bool { synctest.Wait(); return d.service("node-01", name) != nil }
 		pass(5 * time.Minute)
-		if !there("slow") {
+		if !existing("slow") {
 			t.Fatal("a service was deregistered before its first check")
 		}
-		if there("silent") {
+		if existing("silent") {
 			t.Error("a service that never gave a sign of life is still there")
 		}
 
@@ -221,7 +221,7 @@ func TestOnlyServicesThatWereFoundDeadAreReaped(t *testing.T) {
 		stop = start(t, a)
 		defer stop()
 		pass(5 * time.Minute)
-		if !there("slow") {
+		if !existing("slow") {
 			t.Fatal("a service was deregistered after a restart before it was looked at")
 		}
 
@@ -229,12 +229,12 @@ func TestOnlyServicesThatWereFoundDeadAreReaped(t *testing.T) {
 		pass(50 * time.Second)
 		registered(t, a, slow) // it has just started again
 		pass(time.Minute)
-		if !there("slow") {
+		if !existing("slow") {
 			t.Fatal("a service was deregistered before the first check of its new registration")
 		}
 		found(t, a, "service:slow", Critical, "refused")
 		pass(2 * time.Minute)
-		if there("slow") {
+		if existing("slow") {
 			t.Error("a service that was found dead for two minutes is still there")
 		}
 	})
@@ -257,7 +257,7 @@ func TestMaintenanceOfAServiceOfTheConfiguration(t *testing.T) {
 	all := []string{"_service_maintenance:web", "extra", "own"}
 	expect := func(when string, want []string) {
 		t.Helper()
-		if got := known(statuses(a)); !slices.Equal(got, want) {
+		if got := sortedKeys(statuses(a)); !slices.Equal(got, want) {
 			t.Errorf("%s: %v, want %v", when, got, want)
 		}
 	}

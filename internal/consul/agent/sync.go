@@ -29,29 +29,29 @@ type unit struct {
 	follows bool   // must be in the same proposal as the previous unit
 }
 
-// keepSynced runs the anti-entropy loop. It writes changes immediately, runs a full sync
+// syncLoop runs the anti-entropy loop. It writes changes immediately, runs a full sync
 // periodically, and retries failures with backoff.
-func (a *Agent) keepSynced(ctx context.Context) {
+func (a *Agent) syncLoop(ctx context.Context) {
 	full := time.NewTimer(0)
 	defer full.Stop()
 	late := time.NewTimer(time.Hour)
 	defer late.Stop()
 	failed := 0 // consecutive failures
-	var behind complaint
+	var failures failureLog
 	for {
 		var err error
-		whole := false
+		fullSync := false
 		select {
 		case <-ctx.Done():
 			return
 		case <-full.C:
-			whole = true
+			fullSync = true
 			err = a.syncFull(ctx)
 			if err == nil {
 				if a.gossip != nil {
-					a.gossip.taken.Store(false)
+					a.gossip.nameConflict.Store(false)
 				}
-				d := a.o.SyncInterval * time.Duration(stretch(len(a.Members())))
+				d := a.o.SyncInterval * time.Duration(intervalScale(len(a.Members())))
 				full.Reset(d + a.stagger(d/16))
 			}
 		case <-a.kick:
@@ -60,7 +60,7 @@ func (a *Agent) keepSynced(ctx context.Context) {
 			err = a.syncChanges(ctx)
 		}
 		if ctx.Err() == nil {
-			behind.say(a.o.Log, err, whole, "the catalog does not know this agent's current state because the sync failed; retrying", "the catalog is in sync with this agent again")
+			failures.report(a.o.Log, err, fullSync, "the catalog does not know this agent's current state because the sync failed; retrying", "the catalog is in sync with this agent again")
 		}
 		if err != nil && ctx.Err() == nil {
 			d := wait.Backoff{First: syncSoon, Limit: syncRetry}.Delay(failed)
@@ -69,27 +69,27 @@ func (a *Agent) keepSynced(ctx context.Context) {
 		} else {
 			failed = 0
 		}
-		late.Reset(a.nextLate())
+		late.Reset(a.nextDeferred())
 	}
 }
 
-// stretch returns the sync interval multiplier for a cluster of the given size. It grows by one
-// each time the size doubles above 128.
-func stretch(nodes int) int {
+// intervalScale returns the sync interval multiplier for a cluster of the given size. It grows by
+// one each time the size doubles above 128.
+func intervalScale(nodes int) int {
 	if nodes <= scaleAbove {
 		return 1
 	}
 	return 1 + bits.Len(uint((nodes-1)/scaleAbove))
 }
 
-// nextLate returns the time until the next deferred output change is due.
-func (a *Agent) nextLate() time.Duration {
+// nextDeferred returns the time until the next deferred output change is due.
+func (a *Agent) nextDeferred() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	next := time.Hour
 	for _, c := range a.mu.checks {
-		if !c.lateUntil.IsZero() {
-			next = min(next, c.lateUntil.Sub(a.o.Now()))
+		if !c.deferUntil.IsZero() {
+			next = min(next, c.deferUntil.Sub(a.o.Now()))
 		}
 	}
 	return max(next, 0)
@@ -98,7 +98,7 @@ func (a *Agent) nextLate() time.Duration {
 // syncNow writes pending changes before a registration returns. If the write fails, the sync loop
 // retries it.
 func (a *Agent) syncNow(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, syncPatience)
+	ctx, cancel := context.WithTimeout(ctx, syncTimeout)
 	defer cancel()
 	if err := a.syncChanges(ctx); err != nil {
 		a.o.Log.Warn("failed to sync a registration to the catalog; will retry", "error", err)
@@ -141,27 +141,27 @@ func (a *Agent) units() []unit {
 	}
 	var units []unit
 	node := a.o.Node.Name
-	for _, id := range known(a.mu.goneServices) {
+	for _, id := range sortedKeys(a.mu.goneServices) {
 		units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceDelete, Service: &catalog.Service{Node: node, ID: id}},
 			written: func() { delete(a.mu.goneServices, id) }})
 	}
-	for _, id := range known(a.mu.goneChecks) {
+	for _, id := range sortedKeys(a.mu.goneChecks) {
 		units = append(units, unit{what: "check " + id, op: catalog.Op{Verb: catalog.CheckDelete, Check: &catalog.Check{Node: node, ID: id}},
 			written: func() { delete(a.mu.goneChecks, id) }})
 	}
 	now := a.o.Now()
 	late := map[string][]unit{} // checks by service
-	for _, id := range known(a.mu.checks) {
-		if c := a.mu.checks[id]; !c.synced || !c.lateUntil.IsZero() && !c.lateUntil.After(now) {
+	for _, id := range sortedKeys(a.mu.checks) {
+		if c := a.mu.checks[id]; !c.synced || !c.deferUntil.IsZero() && !c.deferUntil.After(now) {
 			late[c.c.ServiceID] = append(late[c.c.ServiceID], a.checkUnit(c))
 		}
 	}
 	units = append(units, late[""]...)
-	for _, id := range known(a.mu.services) {
+	for _, id := range sortedKeys(a.mu.services) {
 		first := len(units)
 		if s := a.mu.services[id]; !s.synced {
 			copied := s.s
-			units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceSet, Service: &copied}, written: func() { s.synced, s.tagged = true, false }})
+			units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceSet, Service: &copied}, written: func() { s.synced, s.tagsChanged = true, false }})
 		}
 		units = append(units, late[id]...)
 		for i := first + 1; i < len(units); i++ {
@@ -176,9 +176,9 @@ func (a *Agent) checkUnit(c *check) unit {
 	copied, rev := c.c, c.rev
 	return unit{what: "check " + c.def.ID, op: catalog.Op{Verb: catalog.CheckSet, Check: &copied}, written: func() {
 		c.synced = c.rev == rev || sameCheck(&c.c, &copied, true)
-		c.lateUntil = time.Time{}
+		c.deferUntil = time.Time{}
 		if c.synced && c.c.Output != copied.Output { // the output changed while the write was in flight
-			c.lateUntil = a.o.Now().Add(a.o.UpdateInterval)
+			c.deferUntil = a.o.Now().Add(a.o.UpdateInterval)
 		}
 	}}
 }
@@ -206,10 +206,10 @@ func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
 		batch := units[:n]
 		units = units[n:]
 		err := a.propose(ctx, batch)
-		if refused, ok := err.(*refusal); ok && len(batch) > 1 && !refused.node {
+		if refused, ok := err.(*rejectedError); ok && len(batch) > 1 && !refused.node {
 			err = a.writeEach(ctx, batch)
 		}
-		if _, ok := err.(*refusal); err != nil && !ok {
+		if _, ok := err.(*rejectedError); err != nil && !ok {
 			return err
 		}
 		if first == nil {
@@ -224,7 +224,7 @@ func (a *Agent) writeEach(ctx context.Context, batch []unit) error {
 	var first error
 	for _, u := range batch {
 		err := a.propose(ctx, []unit{u})
-		if _, ok := err.(*refusal); err != nil && !ok {
+		if _, ok := err.(*rejectedError); err != nil && !ok {
 			return err
 		}
 		if first == nil {
@@ -234,14 +234,16 @@ func (a *Agent) writeEach(ctx context.Context, batch []unit) error {
 	return first
 }
 
-// refusal is the error returned when the catalog rejects a batch.
-type refusal struct {
+// rejectedError is the error returned when the catalog rejects a batch.
+type rejectedError struct {
 	what string // the rejected service, check or node
 	text string // the catalog's reason
 	node bool   // the node itself was rejected, so its services need not be tried
 }
 
-func (r *refusal) Error() string { return fmt.Sprintf("the catalog rejected %s: %s", r.what, r.text) }
+func (r *rejectedError) Error() string {
+	return fmt.Sprintf("the catalog rejected %s: %s", r.what, r.text)
+}
 
 func (a *Agent) propose(ctx context.Context, batch []unit) error {
 	node := a.o.Node
@@ -264,7 +266,7 @@ func (a *Agent) propose(ctx context.Context, batch []unit) error {
 	}
 	if len(outcome.Failures) > 0 {
 		f := outcome.Failures[0]
-		r := &refusal{what: "node " + node.Name, text: f.What, node: f.Op == 0}
+		r := &rejectedError{what: "node " + node.Name, text: f.What, node: f.Op == 0}
 		if f.Op > 0 && f.Op <= len(batch) {
 			r.what = batch[f.Op-1].what
 		}
@@ -328,15 +330,15 @@ func (a *Agent) compareAndWrite(ctx context.Context) error {
 	return a.write(ctx, a.units(), wrong)
 }
 
-func (a *Agent) compareServicesLocked(there []catalog.Service) {
+func (a *Agent) compareServicesLocked(existing []catalog.Service) {
 	seen := map[string]bool{}
-	for i := range there {
-		remote := &there[i]
+	for i := range existing {
+		remote := &existing[i]
 		seen[remote.ID] = true
 		local, ok := a.mu.services[remote.ID]
 		switch {
 		case ok:
-			if local.s.EnableTagOverride && !local.tagged && !slices.Equal(local.s.Tags, remote.Tags) {
+			if local.s.EnableTagOverride && !local.tagsChanged && !slices.Equal(local.s.Tags, remote.Tags) {
 				local.s.Tags = slices.Clone(remote.Tags)
 				for _, c := range a.mu.checks {
 					if c.c.ServiceID == remote.ID {
@@ -362,13 +364,13 @@ func (a *Agent) compareServicesLocked(there []catalog.Service) {
 	}
 }
 
-func (a *Agent) compareChecksLocked(there []catalog.Check) {
+func (a *Agent) compareChecksLocked(existing []catalog.Check) {
 	seen := map[string]bool{}
-	for i := range there {
-		remote := &there[i]
+	for i := range existing {
+		remote := &existing[i]
 		seen[remote.ID] = true
 		if local, ok := a.mu.checks[remote.ID]; ok {
-			local.synced = sameCheck(&local.c, remote, !local.lateUntil.IsZero())
+			local.synced = sameCheck(&local.c, remote, !local.deferUntil.IsZero())
 		} else if remote.ID != SerfHealth && remote.ServiceID != ConsulService {
 			a.mu.goneChecks[remote.ID] = true
 		}

@@ -313,7 +313,7 @@ func TestLocalityIsKeptForReaders(t *testing.T) {
 func TestStretch(t *testing.T) {
 	t.Parallel()
 	for nodes, want := range map[int]int{1: 1, 128: 1, 129: 2, 256: 2, 257: 3, 512: 3, 513: 4, 1024: 4} {
-		if got := stretch(nodes); got != want {
+		if got := intervalScale(nodes); got != want {
 			t.Errorf("%d nodes: %d, want %d", nodes, got, want)
 		}
 	}
@@ -347,7 +347,7 @@ func TestReload(t *testing.T) {
 	if !slices.Equal(names, []string{"dynamic", "new", "stays"}) || len(a.Checks()) != 1 || local(t, a, "service:stays").Output != "fine" {
 		t.Errorf("services %v checks %+v", names, a.Checks())
 	}
-	if names := o.Store.(*shelf).names(); slices.Contains(names, keptName("service", "stays")) {
+	if names := o.Store.(*shelf).names(); slices.Contains(names, documentName("service", "stays")) {
 		t.Errorf("a service of the configuration was kept: %v", names)
 	}
 }

@@ -54,9 +54,9 @@ func unsupported(format string, args ...any) *Error {
 	return &Error{Kind: fault.Unsupported, Text: fmt.Sprintf(format, args...)}
 }
 
-// scriptsRefused returns the error for a script check whose source (API or configuration) may not
+// scriptsDisabled returns the error for a script check whose source (API or configuration) may not
 // run scripts.
-func scriptsRefused(local bool) *Error {
+func scriptsDisabled(local bool) *Error {
 	text := "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true"
 	if local {
 		text = "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' or 'enable_local_script_checks' to true"
@@ -67,7 +67,7 @@ func scriptsRefused(local bool) *Error {
 // service validates a definition and converts it to a catalog service and its checks. Errors use
 // Consul's messages.
 func (a *Agent) service(def ServiceDefinition, local bool) (*catalog.Service, []*CheckDefinition, error) {
-	if err := refuseService(def); err != nil {
+	if err := validateService(def); err != nil {
 		return nil, nil, err
 	}
 	if def.ID == "" {
@@ -126,8 +126,8 @@ func prefixed(words string, err *Error) *Error {
 	return &Error{Kind: err.Kind, Text: words + err.Text, Hint: err.Hint}
 }
 
-func refuseService(def ServiceDefinition) error {
-	if err := refuseForeign("service", def.Namespace, def.Partition, def.Token); err != nil {
+func validateService(def ServiceDefinition) error {
+	if err := validateTenancy("service", def.Namespace, def.Partition, def.Token); err != nil {
 		return err
 	}
 	switch {
@@ -165,10 +165,10 @@ func refuseService(def ServiceDefinition) error {
 			return invalid("Invalid Weights: DNS Weight must be between 0 and 65535")
 		}
 	}
-	return refuseMeta(def.Meta)
+	return validateMeta(def.Meta)
 }
 
-func refuseForeign(what, namespace, partition, token string) error {
+func validateTenancy(what, namespace, partition, token string) error {
 	switch {
 	case namespace != "" && namespace != "default":
 		return invalid("Invalid %s: namespaces are a feature of Consul Enterprise; only \"default\" is supported", what)
@@ -180,7 +180,7 @@ func refuseForeign(what, namespace, partition, token string) error {
 	return nil
 }
 
-func refuseMeta(meta map[string]string) error {
+func validateMeta(meta map[string]string) error {
 	if len(meta) > maxMetaPairs {
 		return invalid("Invalid Service Meta: Node metadata cannot contain more than %d key/value pairs", maxMetaPairs)
 	}
@@ -230,7 +230,7 @@ func (c *CheckDefinition) id() string {
 // empty reports whether the definition has no fields set, as in "Check": {}.
 func (c *CheckDefinition) empty() bool { return reflect.ValueOf(*c).IsZero() }
 
-func (c *CheckDefinition) refusedKind() string {
+func (c *CheckDefinition) unsupportedKind() string {
 	switch {
 	case c.DockerContainerID != "":
 		return "Docker checks"
@@ -266,10 +266,10 @@ func (c *CheckDefinition) kind() string {
 
 // check validates a definition whose ID and Name are set, and fills in its defaults.
 func (a *Agent) check(c *CheckDefinition, local bool) *Error {
-	if err := refuseForeign("check", c.Namespace, c.Partition, c.Token); err != nil {
+	if err := validateTenancy("check", c.Namespace, c.Partition, c.Token); err != nil {
 		return err.(*Error)
 	}
-	if kind := c.refusedKind(); kind != "" {
+	if kind := c.unsupportedKind(); kind != "" {
 		err := unsupported("%s are not supported", kind)
 		if c.Script != "" {
 			err.Hint = `specify the program and its arguments in args, such as ["/bin/sh", "-c", "…"]`
@@ -280,13 +280,13 @@ func (a *Agent) check(c *CheckDefinition, local bool) *Error {
 		return invalid("Interval and TTL cannot both be specified")
 	}
 	kind := c.kind()
-	if err := c.refuseNumbers(kind); err != nil {
+	if err := c.validateTypeAndLimits(kind); err != nil {
 		return err
 	}
 	switch kind {
 	case typeScript:
 		if !a.o.Scripts && !(local && a.o.LocalScripts) {
-			return scriptsRefused(local)
+			return scriptsDisabled(local)
 		}
 		if len(c.Args) == 0 {
 			c.Args, c.ScriptArgs = c.ScriptArgs, nil
@@ -300,7 +300,7 @@ func (a *Agent) check(c *CheckDefinition, local bool) *Error {
 			return unsupported("TLS checks are not configured on this agent")
 		}
 	}
-	if err := c.refuseTarget(kind); err != nil {
+	if err := c.validateTarget(kind); err != nil {
 		if !local {
 			return err
 		}
@@ -315,8 +315,8 @@ func (a *Agent) check(c *CheckDefinition, local bool) *Error {
 	return nil
 }
 
-// refuseTarget returns an error if the probe of a check could never connect.
-func (c *CheckDefinition) refuseTarget(kind string) *Error {
+// validateTarget returns an error if the probe of a check could never connect.
+func (c *CheckDefinition) validateTarget(kind string) *Error {
 	switch kind {
 	case typeHTTP:
 		if u, err := url.Parse(c.HTTP); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
@@ -331,7 +331,7 @@ func (c *CheckDefinition) refuseTarget(kind string) *Error {
 	return nil
 }
 
-func (c *CheckDefinition) refuseNumbers(kind string) *Error {
+func (c *CheckDefinition) validateTypeAndLimits(kind string) *Error {
 	several := 0
 	for _, is := range []bool{c.TTL != 0, c.HTTP != "", c.TCP != "", c.UDP != "", c.GRPC != "", len(c.Args)+len(c.ScriptArgs) > 0, c.AliasNode != "" || c.AliasService != ""} {
 		if is {

@@ -83,8 +83,8 @@ func (c *choice) order(known []string) []string {
 	return slices.SortedStableFunc(slices.Values(known), func(a, b string) int { return rank(a) - rank(b) })
 }
 
-// well records that a server responded.
-func (c *choice) well(address string) {
+// succeeded records that a server responded.
+func (c *choice) succeeded(address string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.servers, address)

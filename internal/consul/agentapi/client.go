@@ -24,10 +24,10 @@ import (
 
 // Client timeouts.
 const (
-	dialTime    = 5 * time.Second
-	attemptTime = callTime + 2*time.Second // per attempt, in addition to the wait time of a blocking query
-	holdTime    = 7 * time.Second          // how long failed calls are retried before the error is returned
-	pingTime    = 5 * time.Second          // idle time before a ping is sent, and timeout for the reply
+	dialTime     = 5 * time.Second
+	attemptTime  = callTime + 2*time.Second // per attempt, in addition to the wait time of a blocking query
+	retryTimeout = 7 * time.Second          // how long failed calls are retried before the error is returned
+	pingTime     = 5 * time.Second          // idle time before a ping is sent, and timeout for the reply
 )
 
 // ClientOptions configure a Client. Servers, Dial, Intn, Now and After are required.
@@ -95,10 +95,10 @@ func (c *Client) Close() {
 // Discover applies operations atomically on a server. Once a server may have received the call, it
 // is not retried, and a failure is reported as ErrUnknownOutcome.
 func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
-	if err := may(who); err != nil {
+	if err := requireFullAccess(who); err != nil {
 		return catalog.Outcome{}, err
 	}
-	body, err := c.ask(ctx, question{path: pathDiscover, body: catalog.AppendOps(nil, ops), write: true})
+	body, err := c.invoke(ctx, rpcRequest{path: pathDiscover, body: catalog.AppendOps(nil, ops), write: true})
 	if err != nil {
 		return catalog.Outcome{}, err
 	}
@@ -111,21 +111,21 @@ func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catal
 
 // Lookup queries the catalog or the KV store.
 func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (found core.Answer, err error) {
-	if err := may(who); err != nil {
+	if err := requireFullAccess(who); err != nil {
 		return core.Answer{}, err
 	}
 	r.Wait = min(max(r.Wait, 0), maxWait)
 	until := c.o.Now().Add(r.Wait)
-	_, err = c.ask(ctx, question{
+	_, err = c.invoke(ctx, rpcRequest{
 		path: pathLookup, until: until,
-		compose: func() ([]byte, time.Duration) { // a retried blocking query waits only for the remaining time
+		buildBody: func() ([]byte, time.Duration) { // a retried blocking query waits only for the remaining time
 			q := r
 			if r.Wait > 0 {
 				q.Wait = max(until.Sub(c.o.Now()), time.Millisecond)
 			}
 			return appendLookup(nil, q), q.Wait
 		},
-		take: func(body []byte) (err error) { found, err = decodeFound(body); return err },
+		decode: func(body []byte) (err error) { found, err = decodeFound(body); return err },
 	})
 	return found, err
 }
@@ -133,10 +133,10 @@ func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 // RenewSession renews a session. Renewal is idempotent, so the call is retried on another server
 // like a query.
 func (c *Client) RenewSession(ctx context.Context, who policy.Principal, id string) (s catalog.Session, err error) {
-	if err := may(who); err != nil {
+	if err := requireFullAccess(who); err != nil {
 		return catalog.Session{}, err
 	}
-	_, err = c.ask(ctx, question{path: pathRenew, body: appendText(nil, id), take: func(body []byte) error {
+	_, err = c.invoke(ctx, rpcRequest{path: pathRenew, body: appendText(nil, id), decode: func(body []byte) error {
 		a, err := catalog.DecodeAnswer(body)
 		if err != nil || len(a.Sessions) != 1 {
 			return ErrBadAnswer
@@ -149,10 +149,10 @@ func (c *Client) RenewSession(ctx context.Context, who policy.Principal, id stri
 
 // Servers returns the members of the cluster.
 func (c *Client) Servers(ctx context.Context, who policy.Principal) (servers []core.Server, err error) {
-	if err := may(who); err != nil {
+	if err := requireFullAccess(who); err != nil {
 		return nil, err
 	}
-	_, err = c.ask(ctx, question{path: pathServers, take: func(body []byte) (err error) {
+	_, err = c.invoke(ctx, rpcRequest{path: pathServers, decode: func(body []byte) (err error) {
 		servers, err = decodeServers(body)
 		return err
 	}})
@@ -162,7 +162,7 @@ func (c *Client) Servers(ctx context.Context, who policy.Principal) (servers []c
 // Join requests cluster membership. It is not retried once a server may have received it. The
 // caller may retry safely, because a second request with the same node ID has no effect.
 func (c *Client) Join(ctx context.Context, j JoinRequest) (JoinAnswer, error) {
-	body, err := c.ask(ctx, question{path: pathJoin, body: appendJoin(nil, j), write: true})
+	body, err := c.invoke(ctx, rpcRequest{path: pathJoin, body: appendJoin(nil, j), write: true})
 	if err != nil {
 		return JoinAnswer{}, err
 	}
@@ -176,43 +176,43 @@ func (c *Client) Join(ctx context.Context, j JoinRequest) (JoinAnswer, error) {
 // Free reports whether the server at address is not yet part of a cluster. It returns an error if
 // the server does not respond.
 func (c *Client) Free(ctx context.Context, address string) (bool, error) {
-	_, err := c.attempt(ctx, address, question{path: pathServers})
+	_, err := c.attempt(ctx, address, rpcRequest{path: pathServers})
 	if errors.Is(err, ErrNotMember) {
 		return true, nil
 	}
 	return false, err
 }
 
-// may returns an error unless the principal has full permissions, because servers authorize only
-// the agent and not its callers.
-func may(who policy.Principal) error {
+// requireFullAccess returns an error unless the principal has full permissions, because servers
+// authorize only the agent and not its callers.
+func requireFullAccess(who policy.Principal) error {
 	if who.Kind() == policy.System || who.OpenWhenAuthOff() {
 		return nil
 	}
 	return ErrNotAllowed.WithHint("the servers authorize only the agent, not its callers; send the request to a server")
 }
 
-// question describes one call and its retry policy.
-type question struct {
-	path    string
-	body    []byte
-	compose func() (body []byte, wait time.Duration) // if not nil, builds the body for every attempt
-	until   time.Time                                // deadline of a blocking query
-	write   bool                                     // do not retry once a server may have received the call
-	take    func([]byte) error                       // decodes the response; an error fails the attempt
+// rpcRequest describes one call and its retry policy.
+type rpcRequest struct {
+	path      string
+	body      []byte
+	buildBody func() (body []byte, wait time.Duration) // if not nil, builds the body for every attempt
+	until     time.Time                                // deadline of a blocking query
+	write     bool                                     // do not retry once a server may have received the call
+	decode    func([]byte) error                       // decodes the response; an error fails the attempt
 
 	// These fields are for streaming calls; see snapshot.go.
-	file    *sentFile                 // the request body
-	receive func(*bufio.Reader) error // consumes the streamed result
-	spent   func() bool               // reports whether the call can no longer be retried
+	file         *sentFile                 // the request body
+	receive      func(*bufio.Reader) error // consumes the streamed result
+	nonRetryable func() bool               // reports whether the call can no longer be retried
 }
 
-// ask tries the servers in turn until one responds.
-func (c *Client) ask(ctx context.Context, q question) ([]byte, error) {
+// invoke tries the servers in turn until one responds.
+func (c *Client) invoke(ctx context.Context, q rpcRequest) ([]byte, error) {
 	var hold <-chan time.Time // starts at the first of a run of consecutive failures
 	last := error(ErrNoAnswer)
 	var tried []string
-	var held error // error from a server that has already waited for a leader
+	var noLeaderErr error // error from a server that has already waited for a leader
 	for {
 		servers := c.o.Servers()
 		if len(servers) == 0 {
@@ -223,32 +223,32 @@ func (c *Client) ask(ctx context.Context, q question) ([]byte, error) {
 			begun := c.o.Now()
 			body, err := c.attempt(ctx, address, q)
 			if err == nil {
-				c.choice.well(address)
+				c.choice.succeeded(address)
 				return body, nil
 			}
-			if !repeatable(err, q.write) || ctx.Err() != nil || q.spent != nil && q.spent() {
-				return nil, passOn(ctx, err)
+			if !retryable(err, q.write) || ctx.Err() != nil || q.nonRetryable != nil && q.nonRetryable() {
+				return nil, callerError(ctx, err)
 			}
 			last, tried = err, append(tried, address)
 			c.choice.failed(address)
 			c.o.Log.Debug("agent RPC to server failed", "server", address, "call", q.path, "error", err)
-			if now := c.o.Now(); now.Sub(begun) > holdTime && now.Before(q.until) {
+			if now := c.o.Now(); now.Sub(begun) > retryTimeout && now.Before(q.until) {
 				hold = nil // the server held the blocking query for a while, so it was healthy until now
-			} else if now.Sub(begun) > holdTime/2 && errors.Is(err, core.ErrNoLeader) && (hold != nil || !now.Before(q.until)) {
-				held = err
+			} else if now.Sub(begun) > retryTimeout/2 && errors.Is(err, core.ErrNoLeader) && (hold != nil || !now.Before(q.until)) {
+				noLeaderErr = err
 			}
-			if held != nil && !slices.ContainsFunc(servers, func(s string) bool { return !slices.Contains(tried, s) }) {
-				return nil, passOn(ctx, held)
+			if noLeaderErr != nil && !slices.ContainsFunc(servers, func(s string) bool { return !slices.Contains(tried, s) }) {
+				return nil, callerError(ctx, noLeaderErr)
 			}
 		}
 		if hold == nil {
-			hold = c.o.After(holdTime)
+			hold = c.o.After(retryTimeout)
 		}
 		select {
 		case <-ctx.Done():
-			return nil, passOn(ctx, last)
+			return nil, callerError(ctx, last)
 		case <-hold:
-			return nil, passOn(ctx, last)
+			return nil, callerError(ctx, last)
 		case <-c.o.After(pause):
 		}
 	}
@@ -256,28 +256,28 @@ func (c *Client) ask(ctx context.Context, q question) ([]byte, error) {
 
 // failure is the error of a failed attempt.
 type failure struct {
-	err    error
-	unseen bool // no server has started processing the call
+	err        error
+	notStarted bool // no server has started processing the call
 }
 
 func (f *failure) Error() string { return f.err.Error() }
 func (f *failure) Unwrap() error { return f.err }
 
-// repeatable reports whether a failed call may be retried on another server.
-func repeatable(err error, write bool) bool {
+// retryable reports whether a failed call may be retried on another server.
+func retryable(err error, write bool) bool {
 	var f *failure
 	if !errors.As(err, &f) {
 		return false
 	}
 	kind := fault.From(f.err).Kind
-	if f.unseen {
+	if f.notStarted {
 		return kind == fault.Unavailable || kind == fault.Exhausted
 	}
 	return !write && kind == fault.Unavailable
 }
 
-// passOn converts the error of an attempt to the error that the caller sees.
-func passOn(ctx context.Context, err error) error {
+// callerError converts the error of an attempt to the error that the caller sees.
+func callerError(ctx context.Context, err error) error {
 	var f *failure
 	if errors.As(err, &f) {
 		err = f.err
@@ -289,12 +289,12 @@ func passOn(ctx context.Context, err error) error {
 }
 
 // attempt calls one server. Every error is either a *failure or a fault returned by the server.
-func (c *Client) attempt(ctx context.Context, address string, q question) ([]byte, error) {
+func (c *Client) attempt(ctx context.Context, address string, q rpcRequest) ([]byte, error) {
 	body, wait := q.body, time.Duration(0)
-	if q.compose != nil {
-		body, wait = q.compose()
+	if q.buildBody != nil {
+		body, wait = q.buildBody()
 	}
-	if q.spent == nil {
+	if q.nonRetryable == nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, attemptTime+wait)
 		defer cancel()
@@ -313,12 +313,12 @@ func (c *Client) attempt(ctx context.Context, address string, q question) ([]byt
 	}
 	r.Header.Set("Content-Type", contentType)
 	answer, err := c.exchange(r, q.receive)
-	if errors.Is(err, errNoCall) {
-		return nil, &failure{err: err, unseen: true}
+	if errors.Is(err, errUnknownCall) {
+		return nil, &failure{err: err, notStarted: true}
 	}
 	if err != nil {
 		c.o.Log.Debug("agent RPC transport error", "server", address, "error", err)
-		lost := &failure{err: c.cause(address, err), unseen: !sent.Load()}
+		lost := &failure{err: c.cause(address, err), notStarted: !sent.Load()}
 		if errors.Is(err, ErrBadAnswer) || errors.Is(err, ErrTooLarge) {
 			lost.err = err
 		}
@@ -328,7 +328,7 @@ func (c *Client) attempt(ctx context.Context, address string, q question) ([]byt
 		return nil, lost
 	}
 	c.conns.accepted(address)
-	return c.judge(q, answer)
+	return c.decodeResponse(q, answer)
 }
 
 // cause returns an error that explains why a server could not be called.
@@ -343,7 +343,7 @@ func (c *Client) cause(address string, err error) error {
 		other   x509.HostnameError
 	)
 	if errors.As(err, &unknown) || errors.As(err, &invalid) || errors.As(err, &other) {
-		return ErrDistrust.WithHint("%s: %s; check tls.defaults.ca_file", address, plain(err))
+		return ErrUntrustedServer.WithHint("%s: %s; check tls.defaults.ca_file", address, plain(err))
 	}
 	if c.o.Plain && !errors.As(err, &d) {
 		return ErrNoAnswer.WithHint("%s: %s. This agent does not use TLS; if the servers do, set tls.defaults.ca_file, cert_file and key_file", address, plain(err))
@@ -375,7 +375,7 @@ func (c *Client) exchange(r *http.Request, receive func(*bufio.Reader) error) ([
 	}
 	defer response.Body.Close()
 	if response.StatusCode == http.StatusNotFound {
-		return nil, errNoCall
+		return nil, errUnknownCall
 	}
 	if response.StatusCode != http.StatusOK || response.Header.Get("Content-Type") != contentType {
 		return nil, ErrBadAnswer.WithHint("the server responded with HTTP status %d", response.StatusCode)
@@ -397,8 +397,8 @@ func (c *Client) exchange(r *http.Request, receive func(*bufio.Reader) error) ([
 	return answer, nil
 }
 
-// judge decodes a response into a result or a failure.
-func (c *Client) judge(q question, answer []byte) ([]byte, error) {
+// decodeResponse decodes a response into a result or a failure.
+func (c *Client) decodeResponse(q rpcRequest, answer []byte) ([]byte, error) {
 	r := reader{wire.Reader{B: answer}}
 	switch head := r.Byte(); {
 	case r.Bad || head > answerRefused:
@@ -409,15 +409,15 @@ func (c *Client) judge(q question, answer []byte) ([]byte, error) {
 	case head != answerDone:
 		f, err := decodeFault(r.B)
 		if err == nil {
-			return nil, &failure{err: f, unseen: head == answerRefused}
+			return nil, &failure{err: f, notStarted: head == answerRefused}
 		}
 		if q.write {
 			err = ErrUnknownOutcome
 		}
 		return nil, &failure{err: err}
 	}
-	if q.take != nil {
-		if err := q.take(r.B); err != nil {
+	if q.decode != nil {
+		if err := q.decode(r.B); err != nil {
 			return nil, &failure{err: err}
 		}
 	}

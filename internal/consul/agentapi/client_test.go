@@ -150,7 +150,7 @@ func TestWriteGoesElsewhere(t *testing.T) {
 	}
 	// What a server has decided is not asked again.
 	for name, answer := range map[string]string{
-		"refused":           "\x02" + string(appendFault(nil, ErrNobody)),
+		"refused":           "\x02" + string(appendFault(nil, ErrUnauthenticated)),
 		"a conflict":        "\x01" + string(appendFault(nil, fault.New(fault.Conflict, "conflict"))),
 		"unsure, it says":   "\x01" + string(appendFault(nil, core.ErrTimeout)),
 		"too many, it says": "\x01" + string(appendFault(nil, core.ErrTooManyRequests)),
@@ -280,13 +280,13 @@ func TestChoice(t *testing.T) {
 		c.failed("a")
 	}
 	now = now.Add(maxBackoff/2 - 1)
-	c.well("c")
+	c.succeeded("c")
 	pick("c", false, "a", "c")
 	now = now.Add(maxBackoff)
 	pick("c", false, "a", "c")
 	c.failed("c")
 	pick("a", false, "a", "c")
-	c.well("a")
+	c.succeeded("a")
 	if c.servers["a"] != nil {
 		t.Error("a server that answers is remembered as failed")
 	}
@@ -361,7 +361,7 @@ func TestCertificateTrouble(t *testing.T) {
 		return nil, fmt.Errorf("TLS: %w", x509.UnknownAuthorityError{})
 	}
 	_, err = client(t, o).Lookup(t.Context(), anybody, question1())
-	if f := fault.From(err); !errors.Is(err, ErrDistrust) || !strings.Contains(f.Hint, "unknown authority") {
+	if f := fault.From(err); !errors.Is(err, ErrUntrustedServer) || !strings.Contains(f.Hint, "unknown authority") {
 		t.Errorf("%v (%s)", err, f.Hint)
 	}
 	o.Plain = true

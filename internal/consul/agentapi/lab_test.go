@@ -115,7 +115,7 @@ func inOrder(o ClientOptions) ClientOptions {
 // impatient has the hold time end at once: whatever fails is passed on after one round.
 func impatient(o ClientOptions) ClientOptions {
 	o.After = func(d time.Duration) <-chan time.Time {
-		if d == holdTime {
+		if d == retryTimeout {
 			return time.After(50 * time.Millisecond)
 		}
 		return time.After(d)

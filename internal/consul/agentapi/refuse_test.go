@@ -240,14 +240,14 @@ func TestNobodyIsRefused(t *testing.T) {
 		address, _ := serve(t, listen(t), ServerOptions{Directory: d, Principal: principal})
 		c := client(t, options(address))
 		_, err := c.Lookup(t.Context(), anybody, question1())
-		mustFail(t, name, err, ErrNobody)
+		mustFail(t, name, err, ErrUnauthenticated)
 		_, err = c.Discover(t.Context(), anybody, set())
-		mustFail(t, name, err, ErrNobody)
+		mustFail(t, name, err, ErrUnauthenticated)
 		_, err = c.Join(t.Context(), JoinRequest{Name: "x"})
-		mustFail(t, name, err, ErrNobody)
+		mustFail(t, name, err, ErrUnauthenticated)
 		// It is answered although its body never comes.
 		for _, path := range []string{pathLookup, pathSave, pathRestore} {
-			refused(t, name, post(t, address, path, &never{closed: make(chan struct{})}), ErrNobody)
+			refused(t, name, post(t, address, path, &never{closed: make(chan struct{})}), ErrUnauthenticated)
 		}
 		if d.calls.Load() != 0 {
 			t.Errorf("%s: the directory was asked", name)

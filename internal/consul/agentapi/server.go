@@ -28,14 +28,14 @@ type Directory interface {
 
 // Server timeouts and limits.
 const (
-	bodyTime     = 15 * time.Second // for reading a request body
-	answerTime   = time.Minute      // for writing a response
-	callTime     = 30 * time.Second // for a call, in addition to the wait time of a blocking query
-	drainTime    = 2 * time.Second  // for in-flight calls at shutdown
-	idleTime     = 10 * time.Minute // before an idle connection is closed
-	silenceTime  = 30 * time.Second // before a silent connection is pinged
-	verdictTime  = 15 * time.Second // for the reply to a ping
-	streamsLimit = 1 << 10          // concurrent calls per connection
+	bodyTime        = 15 * time.Second // for reading a request body
+	responseTimeout = time.Minute      // for writing a response
+	callTime        = 30 * time.Second // for a call, in addition to the wait time of a blocking query
+	drainTime       = 2 * time.Second  // for in-flight calls at shutdown
+	idleTime        = 10 * time.Minute // before an idle connection is closed
+	pingInterval    = 30 * time.Second // before a silent connection is pinged
+	pingTimeout     = 15 * time.Second // for the reply to a ping
+	streamsLimit    = 1 << 10          // concurrent calls per connection
 
 	// Bodies are read before authorization. Any number of bodies up to smallBody bytes may be read
 	// concurrently, but at most largeBodies larger ones. This keeps a client from exhausting memory
@@ -149,7 +149,7 @@ func (s *Server) httpServer() *http.Server {
 		MaxHeaderBytes:    16 << 10,
 		Protocols:         &protocols,
 		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: streamsLimit, SendPingTimeout: silenceTime, PingTimeout: verdictTime, WriteByteTimeout: answerTime,
+			MaxConcurrentStreams: streamsLimit, SendPingTimeout: pingInterval, PingTimeout: pingTimeout, WriteByteTimeout: responseTimeout,
 		},
 		ErrorLog: slog.NewLogLogger(s.o.Log.Handler(), slog.LevelDebug),
 	}
@@ -197,7 +197,7 @@ func (r refusal) Unwrap() error { return r.err }
 func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 	from, _ := r.Context().Value(callerKey{}).(caller)
 	if from.who.Kind() == policy.Nobody {
-		s.answer(w, nil, refusal{ErrNobody})
+		s.answer(w, nil, refusal{ErrUnauthenticated})
 		return
 	}
 	body, err := s.admit(w, r)
@@ -302,7 +302,7 @@ func (s *Server) answer(w http.ResponseWriter, result []byte, err error) {
 	}
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Content-Length", strconv.Itoa(len(head)+len(result)))
-	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(answerTime)); err != nil {
+	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return
 	}
 	if _, err := w.Write(head); err != nil {

@@ -25,18 +25,18 @@ type Snapshots interface {
 
 var (
 	errNoSnapshots = fault.New(fault.Denied, "an agent is not allowed to save or restore snapshots").WithHint("use a server's HTTP API as an admin")
-	// errNoCall means that the server runs an earlier version that lacks the call.
-	errNoCall = fault.New(fault.Unavailable, "the server runs an earlier version that does not support this request from an agent").WithHint("send the request directly to the server, or upgrade the server")
+	// errUnknownCall means that the server runs an earlier version that lacks the call.
+	errUnknownCall = fault.New(fault.Unavailable, "the server runs an earlier version that does not support this request from an agent").WithHint("send the request directly to the server, or upgrade the server")
 )
 
 // SaveSnapshot streams a snapshot from a server to the writer that begin returns.
 func (c *Client) SaveSnapshot(ctx context.Context, who policy.Principal, stale bool, begin func(index uint64) io.Writer) error {
-	if err := may(who); err != nil {
+	if err := requireFullAccess(who); err != nil {
 		return err
 	}
 	begun := false
-	_, err := c.ask(ctx, question{
-		path: pathSave, body: []byte{flagByte(stale)}, spent: func() bool { return begun },
+	_, err := c.invoke(ctx, rpcRequest{
+		path: pathSave, body: []byte{flagByte(stale)}, nonRetryable: func() bool { return begun },
 		receive: func(b *bufio.Reader) error {
 			index, err := binary.ReadUvarint(b)
 			if err != nil {
@@ -51,22 +51,22 @@ func (c *Client) SaveSnapshot(ctx context.Context, who policy.Principal, stale b
 }
 
 // RestoreSnapshot uploads a snapshot to a server, which replaces the Consul state with it.
-func (c *Client) RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (leftOut string, err error) {
-	if err := may(who); err != nil {
+func (c *Client) RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (skipped string, err error) {
+	if err := requireFullAccess(who); err != nil {
 		return "", err
 	}
 	f := &sentFile{ReadCloser: file}
 	defer f.Close()
-	body, err := c.ask(ctx, question{path: pathRestore, file: f, spent: f.begun.Load, write: true})
+	body, err := c.invoke(ctx, rpcRequest{path: pathRestore, file: f, nonRetryable: f.begun.Load, write: true})
 	return string(body), err
 }
 
-// longCall admits a call with a streamed request or response.
-func (s *Server) longCall(r *http.Request) (from caller, release func(), err error) {
+// admitStream admits a call with a streamed request or response.
+func (s *Server) admitStream(r *http.Request) (from caller, release func(), err error) {
 	from, _ = r.Context().Value(callerKey{}).(caller)
 	switch {
 	case from.who.Kind() == policy.Nobody:
-		return from, nil, refusal{ErrNobody}
+		return from, nil, refusal{ErrUnauthenticated}
 	case from.stopping.Err() != nil:
 		return from, nil, refusal{ErrStopping}
 	case s.o.Snapshots == nil:
@@ -77,7 +77,7 @@ func (s *Server) longCall(r *http.Request) (from caller, release func(), err err
 }
 
 func (s *Server) saveSnapshot(w http.ResponseWriter, r *http.Request) {
-	from, release, err := s.longCall(r)
+	from, release, err := s.admitStream(r)
 	if err != nil {
 		s.answer(w, nil, err)
 		return
@@ -93,7 +93,7 @@ func (s *Server) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 		s.answer(w, nil, refusal{err})
 		return
 	}
-	out := &longAnswer{w: w, control: http.NewResponseController(w)}
+	out := &streamResponse{w: w, control: http.NewResponseController(w)}
 	err = s.o.Snapshots.SaveSnapshot(r.Context(), from.who, stale, func(index uint64) io.Writer {
 		out.head = binary.AppendUvarint([]byte{answerDone}, index)
 		return out
@@ -110,7 +110,7 @@ func (s *Server) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
-	from, release, err := s.longCall(r)
+	from, release, err := s.admitStream(r)
 	if err == nil && r.Header.Get("Content-Type") != contentType {
 		release()
 		err = refusal{ErrMalformed}
@@ -120,13 +120,13 @@ func (s *Server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer release()
-	left, err := s.o.Snapshots.RestoreSnapshot(r.Context(), from.who, &longRequest{r.Body, http.NewResponseController(w)})
+	left, err := s.o.Snapshots.RestoreSnapshot(r.Context(), from.who, &streamRequest{r.Body, http.NewResponseController(w)})
 	s.answer(w, []byte(left), err)
 }
 
-// longAnswer is a streamed response whose header is sent with the first byte of the result. Each
-// write must complete within responseTimeout.
-type longAnswer struct {
+// streamResponse is a streamed response whose header is sent with the first byte of the result.
+// Each write must complete within responseTimeout.
+type streamResponse struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
 	head    []byte
@@ -134,8 +134,8 @@ type longAnswer struct {
 }
 
 // Write implements io.Writer.
-func (a *longAnswer) Write(b []byte) (int, error) {
-	if err := a.control.SetWriteDeadline(time.Now().Add(answerTime)); err != nil {
+func (a *streamResponse) Write(b []byte) (int, error) {
+	if err := a.control.SetWriteDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return 0, err
 	}
 	if !a.begun {
@@ -148,15 +148,15 @@ func (a *longAnswer) Write(b []byte) (int, error) {
 	return a.w.Write(b)
 }
 
-// longRequest is a streamed request body. Each read must complete within responseTimeout.
-type longRequest struct {
+// streamRequest is a streamed request body. Each read must complete within responseTimeout.
+type streamRequest struct {
 	body    io.Reader
 	control *http.ResponseController
 }
 
 // Read implements io.Reader.
-func (r *longRequest) Read(b []byte) (int, error) {
-	if err := r.control.SetReadDeadline(time.Now().Add(answerTime)); err != nil {
+func (r *streamRequest) Read(b []byte) (int, error) {
+	if err := r.control.SetReadDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return 0, err
 	}
 	return r.body.Read(b)
@@ -164,7 +164,7 @@ func (r *longRequest) Read(b []byte) (int, error) {
 
 // Close implements io.Closer. It clears the read deadline, because processing the body may take
 // longer than a single read.
-func (r *longRequest) Close() error { return r.control.SetReadDeadline(time.Time{}) }
+func (r *streamRequest) Close() error { return r.control.SetReadDeadline(time.Time{}) }
 
 // sentFile is a file that can be sent only once. The transport may still try to read it after the
 // call has returned.
@@ -182,7 +182,8 @@ func (f *sentFile) Read(b []byte) (int, error) {
 	return f.ReadCloser.Read(b)
 }
 
-// Close implements io.Closer. The transport also closes the file after an attempt that sent nothing.
+// Close implements io.Closer. The transport also closes the file after an attempt that sent
+// nothing.
 func (f *sentFile) Close() error {
 	if !f.begun.Load() || f.over.Swap(true) {
 		return nil

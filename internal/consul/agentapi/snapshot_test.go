@@ -87,7 +87,7 @@ func TestSnapshots(t *testing.T) {
 
 	only := client(t, impatient(options(l.Addr().String())))
 	_, err := only.RestoreSnapshot(t.Context(), anybody, &closing{Reader: strings.NewReader("x")})
-	mustFail(t, "a server of an earlier version", err, errNoCall)
+	mustFail(t, "a server of an earlier version", err, errUnknownCall)
 	closed, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open})
 	mustFail(t, "a server that does not do it", client(t, options(closed)).SaveSnapshot(t.Context(), anybody, false, nil), errNoSnapshots)
 }

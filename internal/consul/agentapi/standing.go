@@ -14,8 +14,8 @@ import (
 const (
 	pathStanding = "/agent/1/standing"
 
-	// quickTime is the per-server timeout for these calls.
-	quickTime = 3 * time.Second
+	// quickCallTimeout is the per-server timeout for these calls.
+	quickCallTimeout = 3 * time.Second
 )
 
 func (s *Server) standing(ctx context.Context, from caller, body []byte) (result []byte, err error) {
@@ -29,10 +29,10 @@ func (s *Server) standing(ctx context.Context, from caller, body []byte) (result
 // Standing sends body to ServerOptions.Standing on the server at address. known is false if the
 // server responds but runs a version that lacks this call.
 func (c *Client) Standing(ctx context.Context, address string, body []byte) (answer []byte, known bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, quickTime)
+	ctx, cancel := context.WithTimeout(ctx, quickCallTimeout)
 	defer cancel()
-	answer, err = c.attempt(ctx, address, question{path: pathStanding, body: body})
-	if errors.Is(err, errNoCall) {
+	answer, err = c.attempt(ctx, address, rpcRequest{path: pathStanding, body: body})
+	if errors.Is(err, errUnknownCall) {
 		return nil, false, nil
 	}
 	return answer, err == nil, err
@@ -40,9 +40,9 @@ func (c *Client) Standing(ctx context.Context, address string, body []byte) (ans
 
 // ServersAt returns the cluster members known to the server at address, or ErrNotMember.
 func (c *Client) ServersAt(ctx context.Context, address string) ([]core.Server, error) {
-	ctx, cancel := context.WithTimeout(ctx, quickTime)
+	ctx, cancel := context.WithTimeout(ctx, quickCallTimeout)
 	defer cancel()
-	body, err := c.attempt(ctx, address, question{path: pathServers})
+	body, err := c.attempt(ctx, address, rpcRequest{path: pathServers})
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +63,7 @@ func (c *Client) ServersNow(ctx context.Context) ([]core.Server, error) {
 		case errors.Is(err, ErrNotMember), errors.Is(err, core.ErrNoLeader):
 			answered = true
 		default:
-			last = passOn(ctx, err)
+			last = callerError(ctx, err)
 			c.choice.failed(address)
 		}
 	}

@@ -106,7 +106,7 @@ func (c *call) agentMembers() error {
 		}
 		out = append(out, wireMember(m))
 	}
-	out, err = kept(c.query.Get("filter"), out)
+	out, err = applyFilter(c.query.Get("filter"), out)
 	if err != nil {
 		return err
 	}
@@ -223,7 +223,7 @@ func (c *call) agentServices() error {
 	out := map[string]agentService{}
 	for _, s := range c.api.o.Agent.Services() {
 		w := c.api.wireOwnService(&s.Service)
-		ok, err := f.keeps(w)
+		ok, err := f.matches(w)
 		if err != nil {
 			return err
 		}
@@ -298,8 +298,8 @@ func (c *call) agentServiceDeregister() error {
 	return c.done()
 }
 
-// ownChecks returns the agent's checks, sorted by ID.
-func (c *call) ownChecks() []check {
+// localChecks returns the agent's checks, sorted by ID.
+func (c *call) localChecks() []check {
 	var out []check
 	for _, k := range c.api.o.Agent.Checks() {
 		out = append(out, wireCheck(&k.Check))
@@ -308,7 +308,7 @@ func (c *call) ownChecks() []check {
 }
 
 func (c *call) agentChecks() error {
-	checks, err := kept(c.query.Get("filter"), c.ownChecks())
+	checks, err := applyFilter(c.query.Get("filter"), c.localChecks())
 	if err != nil {
 		return err
 	}

@@ -5,24 +5,24 @@ import (
 	"strings"
 )
 
-// ownHealth is the health of one local service.
-type ownHealth struct {
+// localHealth is the health of one local service.
+type localHealth struct {
 	AggregatedStatus string
 	Service          agentService
 	Checks           []check
 }
 
-// ownHealths returns the health of the matching local services, sorted by ID. Node-level checks
+// localHealths returns the health of the matching local services, sorted by ID. Node-level checks
 // apply to every service.
-func (c *call) ownHealths(match func(s *agentService) bool) []ownHealth {
-	checks := c.ownChecks()
-	out := []ownHealth{}
+func (c *call) localHealths(match func(s *agentService) bool) []localHealth {
+	checks := c.localChecks()
+	out := []localHealth{}
 	for _, s := range c.api.o.Agent.Services() {
 		w := c.api.wireOwnService(&s.Service)
 		if !match(&w) {
 			continue
 		}
-		h := ownHealth{Service: w, Checks: []check{}}
+		h := localHealth{Service: w, Checks: []check{}}
 		for _, k := range checks {
 			if k.ServiceID == "" || k.ServiceID == w.ID {
 				h.Checks = append(h.Checks, k)
@@ -45,8 +45,8 @@ func healthCode(status string) int {
 	return http.StatusServiceUnavailable
 }
 
-// answerHealth writes a health status as JSON with details, or as a single word with ?format=text.
-func (c *call) answerHealth(code int, reason, word string, v any) error {
+// writeHealth writes a health status as JSON with details, or as a single word with ?format=text.
+func (c *call) writeHealth(code int, reason, word string, v any) error {
 	c.w.Header().Set("X-Consul-Reason", reason)
 	text := c.query.Get("format") == "text"
 	switch c.query.Get("format") {
@@ -61,7 +61,7 @@ func (c *call) answerHealth(code int, reason, word string, v any) error {
 		c.w.Header().Set("Content-Type", "text/plain")
 		c.w.WriteHeader(code)
 		_, err := c.w.Write([]byte(word))
-		return ignoreGone(err)
+		return ignoreWriteError(err)
 	}
 	return c.json(code, v)
 }
@@ -70,22 +70,22 @@ func (c *call) agentHealthByID() error {
 	if err := c.needName("Missing serviceID"); err != nil {
 		return err
 	}
-	found := c.ownHealths(func(s *agentService) bool { return s.ID == c.name })
+	found := c.localHealths(func(s *agentService) bool { return s.ID == c.name })
 	if len(found) == 0 {
-		return c.answerHealth(http.StatusNotFound, headerText("ServiceId "+c.name+" not found"), "ServiceId "+c.name+" not found", nil)
+		return c.writeHealth(http.StatusNotFound, headerText("ServiceId "+c.name+" not found"), "ServiceId "+c.name+" not found", nil)
 	}
 	status := found[0].AggregatedStatus
-	return c.answerHealth(healthCode(status), status, status, found[0])
+	return c.writeHealth(healthCode(status), status, status, found[0])
 }
 
 func (c *call) agentHealthByName() error {
 	if err := c.needName("Missing service Name"); err != nil {
 		return err
 	}
-	found := c.ownHealths(func(s *agentService) bool { return s.Service == c.name })
+	found := c.localHealths(func(s *agentService) bool { return s.Service == c.name })
 	if len(found) == 0 {
 		reason := "ServiceName " + c.name + " Not Found"
-		return c.answerHealth(http.StatusNotFound, headerText(reason), reason, found)
+		return c.writeHealth(http.StatusNotFound, headerText(reason), reason, found)
 	}
 	status := "passing"
 	for _, h := range found {
@@ -93,7 +93,7 @@ func (c *call) agentHealthByName() error {
 			status = h.AggregatedStatus
 		}
 	}
-	return c.answerHealth(healthCode(status), status, status, found)
+	return c.writeHealth(healthCode(status), status, status, found)
 }
 
 func healthRank(status string) int {

@@ -42,7 +42,7 @@ func (c *call) encoded(status int, data []byte) error {
 	c.w.Header().Set("Content-Length", strconv.Itoa(len(data)))
 	c.w.WriteHeader(status)
 	_, err := c.w.Write(data)
-	return ignoreGone(err)
+	return ignoreWriteError(err)
 }
 
 // ok writes v as JSON with status 200.
@@ -55,8 +55,8 @@ func (c *call) done() error {
 	return nil
 }
 
-// ignoreGone discards the error from writing to a client that has disconnected.
-func ignoreGone(error) error { return nil }
+// ignoreWriteError discards the error from writing to a client that has disconnected.
+func ignoreWriteError(error) error { return nil }
 
 // meta sets the query metadata headers of a read response.
 func (c *call) meta(f core.Answer) {
@@ -70,8 +70,9 @@ func (c *call) metaOf(index uint64, known bool, contact time.Duration) {
 	h.Set("X-Consul-Lastcontact", strconv.FormatInt(contact.Milliseconds(), 10))
 }
 
-// effective sets the header that reports the effective consistency mode of a catalog read.
-func (c *call) effective() {
+// setEffectiveConsistency sets the header that reports the effective consistency mode of a catalog
+// read.
+func (c *call) setEffectiveConsistency() {
 	level := "leader"
 	switch {
 	case c.read.stale:

@@ -100,25 +100,25 @@ type Roots struct {
 
 // Protocol limits. The values are Consul's defaults.
 const (
-	maxValue   = 512 << 10 // size of a value or a transaction body, in bytes
-	maxBody    = 1 << 20   // size of any other body, in bytes
-	smallBody  = 64 << 10  // size from which bodies are subject to the largeBodies limit
-	maxOps     = 128       // operations per transaction
-	maxFilter  = 16 << 10  // size of a filter expression, in bytes
-	maxWait    = 10 * time.Minute
-	waitUnsaid = 5 * time.Minute
+	maxValue    = 512 << 10 // size of a value or a transaction body, in bytes
+	maxBody     = 1 << 20   // size of any other body, in bytes
+	smallBody   = 64 << 10  // size from which bodies are subject to the largeBodies limit
+	maxOps      = 128       // operations per transaction
+	maxFilter   = 16 << 10  // size of a filter expression, in bytes
+	maxWait     = 10 * time.Minute
+	defaultWait = 5 * time.Minute
 
 	largeBodies = 64               // large bodies that may be read concurrently
-	bodyTime    = 15 * time.Second // timeout for a large body to get a slot, and again for reading it
+	bodyTimeout = 15 * time.Second // timeout for a large body to get a slot, and again for reading it
 )
 
 // API serves Consul's HTTP API.
 type API struct {
-	o       Options
-	exact   map[string]*endpoint
-	below   []*endpoint // longest path first
-	waiters waiters
-	large   chan struct{} // semaphore for large bodies that are being read
+	o        Options
+	exact    map[string]*endpoint
+	prefixes []*endpoint // longest path first
+	waiters  waiters
+	large    chan struct{} // semaphore for large bodies that are being read
 }
 
 // New returns an API with the options o.
@@ -130,7 +130,7 @@ func New(o Options) *API {
 		o.MaxWaitingAll = 65536
 	}
 	a := &API{o: o, exact: map[string]*endpoint{}, large: make(chan struct{}, largeBodies)}
-	a.waiters.held = map[string]int{}
+	a.waiters.byClient = map[string]int{}
 	a.routes()
 	return a
 }

@@ -25,11 +25,11 @@ type call struct {
 	name     string // the rest of the path, unescaped
 	query    url.Values
 	who      policy.Principal
-	read     reading // set by parseReading
+	read     queryOptions // set by parseReading
 }
 
-// reading holds the query options of a read.
-type reading struct {
+// queryOptions holds the query options of a read.
+type queryOptions struct {
 	stale, consistent bool
 	maxStale          time.Duration // staleness limit for stale reads; 0 means no limit
 	index             uint64        // 0 for a non-blocking query
@@ -60,8 +60,8 @@ func (c *call) open() error {
 		return err
 	}
 	for _, p := range [...]struct{ param, header string }{{"ns", "X-Consul-Namespace"}, {"partition", "X-Consul-Partition"}} {
-		for _, said := range []string{c.query.Get(p.param), c.r.Header.Get(p.header)} {
-			if said != "" && said != "default" {
+		for _, value := range []string{c.query.Get(p.param), c.r.Header.Get(p.header)} {
+			if value != "" && value != "default" {
 				return refuse(http.StatusBadRequest, "Invalid query parameter: %q - namespaces and partitions are an Enterprise feature; only \"default\" is supported", p.param)
 			}
 		}
@@ -183,7 +183,7 @@ func (c *call) parseWaiting() error {
 		r.index = index
 	}
 	if r.wait == 0 {
-		r.wait = waitUnsaid
+		r.wait = defaultWait
 	}
 	r.wait = min(r.wait, maxWait)
 	return nil
@@ -219,18 +219,18 @@ var errBusy = refuse(http.StatusTooManyRequests, "Too many large requests at onc
 // of concurrent reads and their duration. Bodies are read before authorization, so a client could
 // otherwise exhaust memory by sending many of them slowly.
 func (c *call) longBody(begun []byte, rest io.Reader) ([]byte, error) {
-	patience := time.NewTimer(bodyTime)
-	defer patience.Stop()
+	timeout := time.NewTimer(bodyTimeout)
+	defer timeout.Stop()
 	select {
 	case c.api.large <- struct{}{}:
-	case <-patience.C:
+	case <-timeout.C:
 		return nil, errBusy
 	case <-c.r.Context().Done():
 		return nil, c.r.Context().Err()
 	}
 	defer func() { <-c.api.large }()
 	control := http.NewResponseController(c.w)
-	if err := control.SetReadDeadline(time.Now().Add(bodyTime)); err != nil {
+	if err := control.SetReadDeadline(time.Now().Add(bodyTimeout)); err != nil {
 		return nil, err
 	}
 	more, err := io.ReadAll(rest)

@@ -33,21 +33,21 @@ func nearest[T any](c *call, all []T, node func(of *T) string) {
 		return
 	}
 	slices.SortStableFunc(all, func(x, y T) int {
-		there, here := strings.EqualFold(node(&y), c.read.near), strings.EqualFold(node(&x), c.read.near)
+		yIsNear, xIsNear := strings.EqualFold(node(&y), c.read.near), strings.EqualFold(node(&x), c.read.near)
 		switch {
-		case here && !there:
+		case xIsNear && !yIsNear:
 			return -1
-		case there && !here:
+		case yIsNear && !xIsNear:
 			return 1
 		}
 		return 0
 	})
 }
 
-// answerCatalog writes the response to a catalog read.
-func (c *call) answerCatalog(found core.Answer, v any) error {
+// writeCatalog writes the response to a catalog read.
+func (c *call) writeCatalog(found core.Answer, v any) error {
 	c.meta(found)
-	c.effective()
+	c.setEffectiveConsistency()
 	return c.ok(v)
 }
 
@@ -65,11 +65,11 @@ func (c *call) catalogNodes() error {
 			out = append(out, c.api.wireNode(&found.Nodes[i]))
 		}
 	}
-	if out, err = kept(c.read.filter, out); err != nil {
+	if out, err = applyFilter(c.read.filter, out); err != nil {
 		return err
 	}
 	nearest(c, out, func(n *node) string { return n.Node })
-	return c.answerCatalog(found, out)
+	return c.writeCatalog(found, out)
 }
 
 func (c *call) catalogServices() error {
@@ -86,9 +86,9 @@ func (c *call) catalogServices() error {
 		for name, tags := range found.Names {
 			out[name] = list(tags)
 		}
-		return c.answerCatalog(found, out)
+		return c.writeCatalog(found, out)
 	}
-	found, nodes, err := c.together(q)
+	found, nodes, err := c.lookupWithNodes(q)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (c *call) catalogServices() error {
 			all = append(all, c.api.wireServiceNode(n, s))
 		}
 	}
-	if all, err = kept(c.read.filter, all); err != nil {
+	if all, err = applyFilter(c.read.filter, all); err != nil {
 		return err
 	}
 	out := map[string][]string{}
@@ -112,28 +112,28 @@ func (c *call) catalogServices() error {
 		}
 		out[all[i].ServiceName] = tags
 	}
-	return c.answerCatalog(found, out)
+	return c.writeCatalog(found, out)
 }
 
-// maxForm is the maximum length of the cache key for an encoded response. Responses with longer
+// maxCacheKey is the maximum length of the cache key for an encoded response. Responses with longer
 // keys are not cached.
-const maxForm = 1 << 10
+const maxCacheKey = 1 << 10
 
-// answerInstances responds with the instances of the requested service, filtered by tags, node
+// writeInstances responds with the instances of the requested service, filtered by tags, node
 // metadata and ?filter. All endpoints use the same order. wire converts the instances to response
 // entries. form identifies that conversion in the cache key, so that identical requests share one
 // encoded response.
-func answerInstances[T any](c *call, form string, wire func([]catalog.Instance) []T) error {
+func writeInstances[T any](c *call, form string, wire func([]catalog.Instance) []T) error {
 	found, err := c.lookup(catalog.Query{Kind: catalog.QueryInstances, Name: c.name})
 	if err != nil {
 		return err
 	}
 	encode := func() ([]byte, error) {
 		all := slices.DeleteFunc(found.Instances, func(i catalog.Instance) bool {
-			return !c.hasMeta(&i.Node) || !tagged(i.Service.Tags, c.query["tag"])
+			return !c.hasMeta(&i.Node) || !hasTags(i.Service.Tags, c.query["tag"])
 		})
 		nearest(c, all, func(i *catalog.Instance) string { return i.Node.Name })
-		out, err := kept(c.read.filter, wire(all))
+		out, err := applyFilter(c.read.filter, wire(all))
 		if err != nil {
 			return nil, err
 		}
@@ -144,7 +144,7 @@ func answerInstances[T any](c *call, form string, wire func([]catalog.Instance) 
 		delete(asked, without)
 	}
 	var data []byte
-	if form += "?" + asked.Encode(); len(form) <= maxForm {
+	if form += "?" + asked.Encode(); len(form) <= maxCacheKey {
 		data, err = found.Encoded(form, encode)
 	} else {
 		data, err = encode()
@@ -153,7 +153,7 @@ func answerInstances[T any](c *call, form string, wire func([]catalog.Instance) 
 		return err
 	}
 	c.meta(found)
-	c.effective()
+	c.setEffectiveConsistency()
 	return c.encoded(http.StatusOK, data)
 }
 
@@ -164,7 +164,7 @@ func (c *call) catalogService() error {
 	if err := c.parseReading(); err != nil {
 		return err
 	}
-	return answerInstances(c, "catalog", func(all []catalog.Instance) []serviceNode {
+	return writeInstances(c, "catalog", func(all []catalog.Instance) []serviceNode {
 		out := make([]serviceNode, len(all))
 		for i := range all {
 			out[i] = c.api.wireServiceNode(&all[i].Node, &all[i].Service)
@@ -192,7 +192,7 @@ func (c *call) nodeAndServices() (found core.Answer, at *node, services []nodeSe
 			services = append(services, wireService(&found.Services[i]))
 		}
 	}
-	services, err = kept(c.read.filter, services)
+	services, err = applyFilter(c.read.filter, services)
 	return found, at, services, err
 }
 
@@ -202,13 +202,13 @@ func (c *call) catalogNode() error {
 		return err
 	}
 	if at == nil {
-		return c.answerCatalog(found, nil)
+		return c.writeCatalog(found, nil)
 	}
 	byID := make(map[string]nodeService, len(services))
 	for _, s := range services {
 		byID[s.ID] = s
 	}
-	return c.answerCatalog(found, struct {
+	return c.writeCatalog(found, struct {
 		Node     *node
 		Services map[string]nodeService
 	}{at, byID})
@@ -219,7 +219,7 @@ func (c *call) catalogNodeServices() error {
 	if err != nil {
 		return err
 	}
-	return c.answerCatalog(found, struct {
+	return c.writeCatalog(found, struct {
 		Node     *node
 		Services []nodeService
 	}{at, services})
@@ -249,7 +249,7 @@ func (c *call) checksOf(kind catalog.Kind, missing string) error {
 	var nodes map[string]*catalog.Node
 	var err error
 	if len(c.read.nodeMeta) > 0 {
-		found, nodes, err = c.together(q)
+		found, nodes, err = c.lookupWithNodes(q)
 	} else {
 		found, err = c.lookup(q)
 	}
@@ -259,12 +259,12 @@ func (c *call) checksOf(kind catalog.Kind, missing string) error {
 	if nodes != nil {
 		found.Checks = slices.DeleteFunc(found.Checks, func(k catalog.Check) bool { return !c.hasMeta(nodes[strings.ToLower(k.Node)]) })
 	}
-	out, err := kept(c.read.filter, wireChecks(found.Checks))
+	out, err := applyFilter(c.read.filter, wireChecks(found.Checks))
 	if err != nil {
 		return err
 	}
 	nearest(c, out, func(k *check) string { return k.Node })
-	return c.answerCatalog(found, out)
+	return c.writeCatalog(found, out)
 }
 
 func (c *call) healthService() error {
@@ -278,7 +278,7 @@ func (c *call) healthService() error {
 	if err != nil {
 		return err
 	}
-	return answerInstances(c, "health", func(all []catalog.Instance) []instance {
+	return writeInstances(c, "health", func(all []catalog.Instance) []instance {
 		out := []instance{}
 		for i := range all {
 			in := &all[i]

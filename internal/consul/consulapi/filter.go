@@ -25,9 +25,9 @@ func compile(expression string, like any) (*filter, error) {
 	}
 	tree, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxExpressions))
 	if err == nil {
-		s := speller{in: reflect.TypeOf(like)}
+		s := rewriter{in: reflect.TypeOf(like)}
 		spelled := ""
-		if spelled, err = s.spell(tree.(grammar.Expression), nil); s.names > 0 {
+		if spelled, err = s.format(tree.(grammar.Expression), nil); s.names > 0 {
 			expression = spelled
 		}
 	}
@@ -45,8 +45,8 @@ func compile(expression string, like any) (*filter, error) {
 // the work. Six levels are always within the limit.
 const maxExpressions = 2_000_000
 
-// keeps reports whether v matches the filter.
-func (f *filter) keeps(v any) (bool, error) {
+// matches reports whether v matches the filter.
+func (f *filter) matches(v any) (bool, error) {
 	if f == nil {
 		return true, nil
 	}
@@ -57,8 +57,8 @@ func (f *filter) keeps(v any) (bool, error) {
 	return ok, nil
 }
 
-// kept returns the elements of all that match the filter expression.
-func kept[T any](expression string, all []T) ([]T, error) {
+// applyFilter returns the elements of all that match the filter expression.
+func applyFilter[T any](expression string, all []T) ([]T, error) {
 	var like T
 	f, err := compile(expression, like)
 	if err != nil || f == nil {
@@ -66,7 +66,7 @@ func kept[T any](expression string, all []T) ([]T, error) {
 	}
 	out := all[:0]
 	for _, v := range all {
-		ok, err := f.keeps(v)
+		ok, err := f.matches(v)
 		if err != nil {
 			return nil, err
 		}

@@ -11,23 +11,23 @@ import (
 	"github.com/hashicorp/go-bexpr/grammar"
 )
 
-// speller rewrites a filter expression to add two features of Consul's filters that the library
+// rewriter rewrites a filter expression to add two features of Consul's filters that the library
 // lacks. First, a selector that names an unknown field is an error even if there is no data.
 // Second, a selector that passes through a list of structs ("Checks.Status == critical") matches if
 // any element matches.
-type speller struct {
+type rewriter struct {
 	in    reflect.Type
 	names int // number of variables introduced; 0 if the expression needs no rewriting
 }
 
 // invalidSelector returns Consul's error for an invalid selector.
 func invalidSelector(s grammar.Selector) error {
-	return wrong("Selector %q is not valid", s.String())
+	return invalidBody("Selector %q is not valid", s.String())
 }
 
-// rank returns the precedence of an expression. It is used to omit unnecessary parentheses, because
-// each pair makes the library's parser backtrack four times.
-func rank(e grammar.Expression) int {
+// precedence returns the precedence of an expression. It is used to omit unnecessary parentheses,
+// because each pair makes the library's parser backtrack four times.
+func precedence(e grammar.Expression) int {
 	switch e := e.(type) {
 	case *grammar.BinaryExpression:
 		if e.Operator == grammar.BinaryOpOr {
@@ -40,31 +40,31 @@ func rank(e grammar.Expression) int {
 	return 3
 }
 
-// within formats e as an operand, adding parentheses if its precedence is below least.
-func (s *speller) within(e grammar.Expression, least int, bound []string) (string, error) {
-	text, err := s.spell(e, bound)
-	if rank(e) < least {
+// formatOperand formats e as an operand, adding parentheses if its precedence is below least.
+func (s *rewriter) formatOperand(e grammar.Expression, least int, bound []string) (string, error) {
+	text, err := s.format(e, bound)
+	if precedence(e) < least {
 		text = "(" + text + ")"
 	}
 	return text, err
 }
 
-// spell formats e as text. bound lists the names bound by enclosing collection expressions.
-func (s *speller) spell(e grammar.Expression, bound []string) (string, error) {
+// format formats e as text. bound lists the names bound by enclosing collection expressions.
+func (s *rewriter) format(e grammar.Expression, bound []string) (string, error) {
 	switch e := e.(type) {
 	case *grammar.UnaryExpression:
-		inner, err := s.within(e.Operand, 2, bound)
+		inner, err := s.formatOperand(e.Operand, 2, bound)
 		return "not " + inner, err
 	case *grammar.BinaryExpression:
-		own, word := rank(e), " and "
+		own, word := precedence(e), " and "
 		if e.Operator == grammar.BinaryOpOr {
 			word = " or "
 		}
-		left, err := s.within(e.Left, own+1, bound)
+		left, err := s.formatOperand(e.Left, own+1, bound)
 		if err != nil {
 			return "", err
 		}
-		right, err := s.within(e.Right, own, bound)
+		right, err := s.formatOperand(e.Right, own, bound)
 		return left + word + right, err
 	case *grammar.CollectionExpression:
 		return s.collection(e, bound)
@@ -74,8 +74,8 @@ func (s *speller) spell(e grammar.Expression, bound []string) (string, error) {
 	return "", fmt.Errorf("unknown expression %T", e)
 }
 
-func (s *speller) collection(e *grammar.CollectionExpression, bound []string) (string, error) {
-	if _, err := s.through(e.Selector, bound); err != nil {
+func (s *rewriter) collection(e *grammar.CollectionExpression, bound []string) (string, error) {
+	if _, err := s.resolveSelector(e.Selector, bound); err != nil {
 		return "", err
 	}
 	b := e.NameBinding
@@ -88,24 +88,25 @@ func (s *speller) collection(e *grammar.CollectionExpression, bound []string) (s
 	case grammar.CollectionBindValue:
 		names = "_, " + b.Value
 	}
-	inner, err := s.spell(e.Inner, append(slices.Clone(bound), b.Default, b.Index, b.Value))
-	return fmt.Sprintf("(%s %s as %s { %s })", strings.ToLower(string(e.Op)), spelled(e.Selector.Path), names, inner), err
+	inner, err := s.format(e.Inner, append(slices.Clone(bound), b.Default, b.Index, b.Value))
+	return fmt.Sprintf("(%s %s as %s { %s })", strings.ToLower(string(e.Op)), formatSelector(e.Selector.Path), names, inner), err
 }
 
-func (s *speller) match(e *grammar.MatchExpression, bound []string) (string, error) {
-	at, err := s.through(e.Selector, bound)
+func (s *rewriter) match(e *grammar.MatchExpression, bound []string) (string, error) {
+	at, err := s.resolveSelector(e.Selector, bound)
 	if err != nil || at == 0 {
-		return relation(e, spelled(e.Selector.Path)), err
+		return formatComparison(e, formatSelector(e.Selector.Path)), err
 	}
 	s.names++
 	each := "each" + strconv.Itoa(s.names)
-	inner := relation(e, spelled(append([]string{each}, e.Selector.Path[at:]...)))
-	return fmt.Sprintf("(any %s as %s { %s })", spelled(e.Selector.Path[:at]), each, inner), nil
+	inner := formatComparison(e, formatSelector(append([]string{each}, e.Selector.Path[at:]...)))
+	return fmt.Sprintf("(any %s as %s { %s })", formatSelector(e.Selector.Path[:at]), each, inner), nil
 }
 
-// through validates a selector against the struct fields. If the selector passes through a list of
-// structs without indexing it, the result is the length of the selector prefix that names the list.
-func (s *speller) through(sel grammar.Selector, bound []string) (int, error) {
+// resolveSelector validates a selector against the struct fields. If the selector passes through a
+// list of structs without indexing it, the result is the length of the selector prefix that names
+// the list.
+func (s *rewriter) resolveSelector(sel grammar.Selector, bound []string) (int, error) {
 	if len(sel.Path) == 0 || slices.Contains(bound, sel.Path[0]) {
 		return 0, nil
 	}
@@ -144,8 +145,8 @@ func (s *speller) through(sel grammar.Selector, bound []string) (int, error) {
 	return list, nil
 }
 
-// relation formats one comparison on the selector sel.
-func relation(e *grammar.MatchExpression, sel string) string {
+// formatComparison formats one comparison on the selector sel.
+func formatComparison(e *grammar.MatchExpression, sel string) string {
 	value := ""
 	if e.Value != nil {
 		value = literal(e.Value.Raw)
@@ -184,8 +185,8 @@ var (
 	position   = regexp.MustCompile(`^[0-9]+$`)
 )
 
-// spelled formats a selector as text.
-func spelled(parts []string) string {
+// formatSelector formats a selector as text.
+func formatSelector(parts []string) string {
 	var b strings.Builder
 	for i, p := range parts {
 		switch {

@@ -168,7 +168,7 @@ func TestSpelling(t *testing.T) {
 			t.Errorf("%s: %v", expression, err)
 			continue
 		}
-		if got, err := f.keeps(v); err != nil || got != want {
+		if got, err := f.matches(v); err != nil || got != want {
 			t.Errorf("%s: %v %v; spelled %s", expression, got, err, f.by.Expression())
 		}
 	}
@@ -195,8 +195,8 @@ func FuzzFilter(f *testing.F) {
 				}
 				return
 			}
-			one, err1 := c.keeps(v)
-			two, err2 := c.keeps(v)
+			one, err1 := c.matches(v)
+			two, err2 := c.matches(v)
 			if one != two || (err1 == nil) != (err2 == nil) {
 				t.Errorf("%q keeps it or not, as it likes", expression)
 			}

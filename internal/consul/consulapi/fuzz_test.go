@@ -41,7 +41,7 @@ func FuzzBodies(f *testing.F) {
 			t.Errorf("lock delay %d", s.LockDelay)
 		}
 		var ids checkIDs
-		if json.Unmarshal(body, &ids) == nil && !ids.said {
+		if json.Unmarshal(body, &ids) == nil && !ids.present {
 			t.Errorf("%s names no checks, and is said to be no field", body)
 		}
 		for i := range ops {

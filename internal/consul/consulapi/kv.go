@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// pair is the JSON representation of a KV entry.
-type pair struct {
+// kvEntry is the JSON representation of a KV entry.
+type kvEntry struct {
 	LockIndex   uint64
 	Key         string
 	Flags       uint64
@@ -19,8 +19,8 @@ type pair struct {
 	ModifyIndex uint64
 }
 
-func wirePair(p *catalog.Pair) pair {
-	out := pair{LockIndex: p.LockIndex, Key: p.Key, Flags: p.Flags, Session: p.Session, CreateIndex: p.CreateIndex, ModifyIndex: p.ModifyIndex}
+func wireKVEntry(p *catalog.Pair) kvEntry {
+	out := kvEntry{LockIndex: p.LockIndex, Key: p.Key, Flags: p.Flags, Session: p.Session, CreateIndex: p.CreateIndex, ModifyIndex: p.ModifyIndex}
 	if len(p.Value) > 0 { // an empty value is null, as in Consul
 		out.Value = p.Value
 	}
@@ -54,9 +54,9 @@ func (c *call) kvGet() error {
 	case c.has("raw") && q.Kind == catalog.QueryPair:
 		return c.rawValue(found.Pairs[0].Value)
 	}
-	out := make([]pair, len(found.Pairs))
+	out := make([]kvEntry, len(found.Pairs))
 	for i := range found.Pairs {
-		out[i] = wirePair(&found.Pairs[i])
+		out[i] = wireKVEntry(&found.Pairs[i])
 	}
 	return c.ok(out)
 }
@@ -70,7 +70,7 @@ func (c *call) rawValue(value []byte) error {
 	h.Set("Content-Security-Policy", "sandbox")
 	h.Set("Content-Length", strconv.Itoa(len(value)))
 	_, err := c.w.Write(value)
-	return ignoreGone(err)
+	return ignoreWriteError(err)
 }
 
 // exclusive returns an error if more than one of the parameters is present.

@@ -138,7 +138,7 @@ func TestIndexOfKeyIsItsOwn(t *testing.T) {
 		l.ok("PUT", fmt.Sprintf("/v1/kv/other%d", i), "x")
 	}
 	a := l.get("/v1/kv/mine")
-	var got []pair
+	var got []kvEntry
 	a.into(t, &got)
 	if a.index(t) != index || got[0].ModifyIndex != index {
 		t.Fatalf("index %d, ModifyIndex %d, want %d", a.index(t), got[0].ModifyIndex, index)
@@ -338,7 +338,7 @@ func (l *lab) waiting(n int) {
 func TestWaitIsLimited(t *testing.T) {
 	t.Parallel()
 	l := start(t, nil)
-	for said, want := range map[string]time.Duration{"": waitUnsaid, "24h": maxWait, "0s": waitUnsaid, "100000ms": 100 * time.Second} {
+	for said, want := range map[string]time.Duration{"": defaultWait, "24h": maxWait, "0s": defaultWait, "100000ms": 100 * time.Second} {
 		c := &call{api: l.api, query: map[string][]string{"wait": {said}, "index": {"7"}}}
 		if err := c.parseWaiting(); err != nil || c.read.wait != want {
 			t.Errorf("wait=%s: %v %v", said, c.read.wait, err)

@@ -23,10 +23,10 @@ func (a *API) operatorRoutes() {
 	}
 	const raft, pilot = "/v1/operator/raft/", "/v1/operator/autopilot/"
 	a.on(http.MethodGet, raft+"configuration", reads((*call).raftConfiguration))
-	a.on(http.MethodDelete, raft+"peer", changesAll((*call).raftRemovePeer))
-	a.on(http.MethodPost, raft+"transfer-leader", changesAll((*call).raftTransferLeader))
+	a.on(http.MethodDelete, raft+"peer", requireFullAccess((*call).raftRemovePeer))
+	a.on(http.MethodPost, raft+"transfer-leader", requireFullAccess((*call).raftTransferLeader))
 	a.on(http.MethodGet, pilot+"configuration", reads((*call).autopilotGet))
-	a.on(http.MethodPut, pilot+"configuration", changesAll((*call).autopilotSet))
+	a.on(http.MethodPut, pilot+"configuration", requireFullAccess((*call).autopilotSet))
 	a.on(http.MethodGet, pilot+"health", reads((*call).autopilotHealth))
 	a.on(http.MethodGet, pilot+"state", reads((*call).autopilotState))
 }

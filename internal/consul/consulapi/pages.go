@@ -14,7 +14,7 @@ import (
 // site and this port as the same origin. Other clients may use any name.
 func RefusePages(h http.Handler, names ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if fromPage(r.Header) && !ownHost(r.Host, names) {
+		if fromBrowser(r.Header) && !ownHost(r.Host, names) {
 			writeText(w, http.StatusForbidden, "Permission denied: a browser request used the host name "+quoteHost(r.Host)+", which does not belong to this host: use the host's IP address or localhost")
 			return
 		}
@@ -22,8 +22,8 @@ func RefusePages(h http.Handler, names ...string) http.Handler {
 	})
 }
 
-// fromPage reports whether the request headers appear to come from a browser.
-func fromPage(h http.Header) bool {
+// fromBrowser reports whether the request headers appear to come from a browser.
+func fromBrowser(h http.Header) bool {
 	for name := range h {
 		if name == "Origin" || name == "Referer" || strings.HasPrefix(name, "Sec-") {
 			return true

@@ -10,27 +10,27 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// refusal is an error with an HTTP status code and a Consul-compatible message.
-type refusal struct {
+// httpError is an error with an HTTP status code and a Consul-compatible message.
+type httpError struct {
 	status int
 	text   string
 }
 
 // Error returns the message.
-func (r *refusal) Error() string { return r.text }
+func (r *httpError) Error() string { return r.text }
 
 // refuse returns an error that is sent to the client with the given status and message.
 func refuse(status int, format string, args ...any) error {
 	if len(args) == 0 {
-		return &refusal{status, format}
+		return &httpError{status, format}
 	}
-	return &refusal{status, fmt.Sprintf(format, args...)}
+	return &httpError{status, fmt.Sprintf(format, args...)}
 }
 
 // fail writes an error response. Consul clients retry after status 500, so temporary faults use
 // that status. Other faults use the status for their kind.
 func (c *call) fail(err error) {
-	var r *refusal
+	var r *httpError
 	if errors.As(err, &r) {
 		writeText(c.w, r.status, r.text)
 		return

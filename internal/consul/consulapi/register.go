@@ -168,9 +168,9 @@ func (d *definition) pack() (data []byte, kind string, err error) {
 	return data, kind, err
 }
 
-// said decodes a pass-through field, which is stored and returned but not interpreted. It returns
-// nil for null, {} and objects that contain only zero values.
-func said(raw json.RawMessage) (any, error) {
+// decodePassThrough decodes a pass-through field, which is stored and returned but not interpreted.
+// It returns nil for null, {} and objects that contain only zero values.
+func decodePassThrough(raw json.RawMessage) (any, error) {
 	if len(raw) == 0 {
 		return nil, nil
 	}
@@ -178,19 +178,19 @@ func said(raw json.RawMessage) (any, error) {
 	if err := json.Unmarshal(raw, &v); err != nil {
 		return nil, err
 	}
-	if saysNothing(v) {
+	if isEmptyValue(v) {
 		return nil, nil
 	}
 	return v, nil
 }
 
-func saysNothing(v any) bool {
+func isEmptyValue(v any) bool {
 	switch v := v.(type) {
 	case nil:
 		return true
 	case map[string]any:
 		for _, e := range v {
-			if !saysNothing(e) {
+			if !isEmptyValue(e) {
 				return false
 			}
 		}
@@ -214,15 +214,15 @@ func isUnspecified(address string) bool {
 func (a *API) service(of string, b *serviceBody) (*catalog.Service, error) {
 	switch {
 	case b.Service == "" && b.ID != "":
-		return nil, wrong("Must provide service name with ID")
+		return nil, invalidBody("Must provide service name with ID")
 	case b.Service == "":
-		return nil, wrong("Must provide service name")
+		return nil, invalidBody("Must provide service name")
 	case b.PeerName != "":
-		return nil, wrong("cluster peering is not supported")
+		return nil, invalidBody("cluster peering is not supported")
 	case b.Port < 0 || b.Port > 65535:
-		return nil, wrong("Invalid port %d", b.Port)
+		return nil, invalidBody("Invalid port %d", b.Port)
 	case isUnspecified(b.Address):
-		return nil, wrong(unspecifiedAddress, b.Address)
+		return nil, invalidBody(unspecifiedAddress, b.Address)
 	}
 	if err := onlyDefault(b.Namespace, b.Partition); err != nil {
 		return nil, err
@@ -235,26 +235,26 @@ func (a *API) service(of string, b *serviceBody) (*catalog.Service, error) {
 	}
 	if w := b.Weights; w != nil && *w != (catalog.Weights{}) {
 		if w.Passing < 1 || w.Warning < 0 || w.Passing > 65535 || w.Warning > 65535 {
-			return nil, wrong("Invalid weights: Passing must be from 1 to 65535, Warning from 0 to 65535")
+			return nil, invalidBody("Invalid weights: Passing must be from 1 to 65535, Warning from 0 to 65535")
 		}
 		s.Weights = *w
 	}
-	e, err := readerFields(map[string]json.RawMessage{"Connect": b.Connect, "Proxy": b.Proxy, "Ports": b.Ports, "Locality": b.Locality})
+	e, err := passThroughFields(map[string]json.RawMessage{"Connect": b.Connect, "Proxy": b.Proxy, "Ports": b.Ports, "Locality": b.Locality})
 	if err != nil {
 		return nil, err
 	}
-	if connect, ok := e.Connect.(map[string]any); ok && !saysNothing(connect["SidecarService"]) {
-		return nil, wrong("Connect.SidecarService requires the service mesh, which Holdfast does not support")
+	if connect, ok := e.Connect.(map[string]any); ok && !isEmptyValue(connect["SidecarService"]) {
+		return nil, invalidBody("Connect.SidecarService requires the service mesh, which Holdfast does not support")
 	}
 	s.Extra, err = packExtra(e)
 	return s, err
 }
 
-// readerFields decodes the pass-through fields.
-func readerFields(raw map[string]json.RawMessage) (e extra, err error) {
+// passThroughFields decodes the pass-through fields.
+func passThroughFields(raw map[string]json.RawMessage) (e extra, err error) {
 	for name, into := range map[string]*any{"Connect": &e.Connect, "Proxy": &e.Proxy, "Ports": &e.Ports, "Locality": &e.Locality} {
-		if *into, err = said(raw[name]); err != nil {
-			return extra{}, wrong("Invalid %s: %v", name, err)
+		if *into, err = decodePassThrough(raw[name]); err != nil {
+			return extra{}, invalidBody("Invalid %s: %v", name, err)
 		}
 	}
 	return e, nil
@@ -267,11 +267,11 @@ func (a *API) check(of string, b *checkBody) (*catalog.Check, error) {
 	}
 	switch {
 	case b.Node != "" && b.Node != of:
-		return nil, wrong("check node %q does not match node %q", b.Node, of)
+		return nil, invalidBody("check node %q does not match node %q", b.Node, of)
 	case b.CheckID == "":
-		return nil, wrong("Must provide check ID or name")
+		return nil, invalidBody("Must provide check ID or name")
 	case b.PeerName != "":
-		return nil, wrong("cluster peering is not supported")
+		return nil, invalidBody("cluster peering is not supported")
 	}
 	if err := onlyDefault(b.Namespace, b.Partition); err != nil {
 		return nil, err
@@ -281,7 +281,7 @@ func (a *API) check(of string, b *checkBody) (*catalog.Check, error) {
 		b.Status = "critical"
 	case "passing", "warning", "critical":
 	default:
-		return nil, wrong("Invalid check status %q: must be passing, warning or critical", b.Status)
+		return nil, invalidBody("Invalid check status %q: must be passing, warning or critical", b.Status)
 	}
 	def, kind, err := b.Definition.pack()
 	if err != nil {
@@ -299,14 +299,14 @@ var uuidForm = regexp.MustCompile(`^[0-9a-fA-F]{8}-[0-9a-fA-F]{4}-[0-9a-fA-F]{4}
 // checkNodeID returns an error if an ID is not a UUID.
 func checkNodeID(id string) error {
 	if id != "" && !uuidForm.MatchString(id) {
-		return wrong("Bad node ID: %q is not a UUID", id)
+		return invalidBody("Bad node ID: %q is not a UUID", id)
 	}
 	return nil
 }
 
-// wrong returns an error for an invalid request body. As on Consul servers, the status is 500. In a
-// transaction, the error appears in the list of errors instead.
-func wrong(format string, args ...any) error {
+// invalidBody returns an error for an invalid request body. As on Consul servers, the status is 500.
+// In a transaction, the error appears in the list of errors instead.
+func invalidBody(format string, args ...any) error {
 	return refuse(http.StatusInternalServerError, format, args...)
 }
 
@@ -314,15 +314,15 @@ func wrong(format string, args ...any) error {
 func (a *API) ops(reg *registration) ([]catalog.Op, error) {
 	switch {
 	case reg.Node == "":
-		return nil, wrong("Must provide node")
+		return nil, invalidBody("Must provide node")
 	case reg.Address == "" && !reg.SkipNodeUpdate:
-		return nil, wrong("Must provide address if SkipNodeUpdate is not set")
+		return nil, invalidBody("Must provide address if SkipNodeUpdate is not set")
 	}
 	if err := checkNodeID(reg.ID); err != nil {
 		return nil, err
 	}
 	n := &catalog.Node{ID: reg.ID, Name: reg.Node, Address: reg.Address, Datacenter: a.o.Datacenter, TaggedAddresses: reg.TaggedAddresses, Meta: reg.NodeMeta}
-	e, err := readerFields(map[string]json.RawMessage{"Locality": reg.Locality})
+	e, err := passThroughFields(map[string]json.RawMessage{"Locality": reg.Locality})
 	if err != nil {
 		return nil, err
 	}

@@ -15,8 +15,8 @@ import (
 // catalog.
 func reads(do handler) handler {
 	return func(c *call) error {
-		if !everything(c.who) && !(c.who.Kind() == policy.Holder && c.who.Role() == policy.RoleAgent) {
-			if _, err := c.api.o.Directory.Servers(c.r.Context(), c.who); refused(err) {
+		if !hasFullAccess(c.who) && !(c.who.Kind() == policy.Holder && c.who.Role() == policy.RoleAgent) {
+			if _, err := c.api.o.Directory.Servers(c.r.Context(), c.who); isDenied(err) {
 				return err
 			}
 		}
@@ -24,12 +24,12 @@ func reads(do handler) handler {
 	}
 }
 
-// changesOwn wraps an endpoint that modifies this agent. The caller needs permission to modify this
-// agent's node.
-func changesOwn(do handler) handler {
+// requireNodeWrite wraps an endpoint that modifies this agent. The caller needs permission to
+// modify this agent's node.
+func requireNodeWrite(do handler) handler {
 	return func(c *call) error {
 		own := c.who.Kind() == policy.Holder && c.who.Role() == policy.RoleAgent && c.who.Name() == c.api.o.Node
-		if !everything(c.who) && !own {
+		if !hasFullAccess(c.who) && !own {
 			n := c.api.o.Agent.Node()
 			if _, err := c.discover(catalog.Op{Verb: catalog.NodeSet, Node: &n, SkipNodeUpdate: true}); err != nil {
 				return err
@@ -39,10 +39,10 @@ func changesOwn(do handler) handler {
 	}
 }
 
-// changesAll wraps an endpoint that affects other agents. The caller needs full permissions.
-func changesAll(do handler) handler {
+// requireFullAccess wraps an endpoint that affects other agents. The caller needs full permissions.
+func requireFullAccess(do handler) handler {
 	return func(c *call) error {
-		if !everything(c.who) {
+		if !hasFullAccess(c.who) {
 			if _, err := c.discover(catalog.Op{Verb: catalog.KVGetOrEmpty, Pair: &catalog.Pair{Key: "rights"}}); err != nil {
 				return err
 			}
@@ -51,11 +51,11 @@ func changesAll(do handler) handler {
 	}
 }
 
-// everything reports whether the principal has full permissions.
-func everything(who policy.Principal) bool { return who.IsAdmin() || who.OpenWhenAuthOff() }
+// hasFullAccess reports whether the principal has full permissions.
+func hasFullAccess(who policy.Principal) bool { return who.IsAdmin() || who.OpenWhenAuthOff() }
 
-// refused reports whether err is an authentication or authorization failure.
-func refused(err error) bool {
+// isDenied reports whether err is an authentication or authorization failure.
+func isDenied(err error) bool {
 	f := fault.From(err)
 	return f != nil && (f.Kind == fault.Denied || f.Kind == fault.Unauthenticated)
 }

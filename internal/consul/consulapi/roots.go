@@ -79,7 +79,7 @@ func (c *call) roots() error {
 	if asPEM {
 		c.w.Header().Set("Content-Type", "application/pem-certificate-chain")
 		_, err := c.w.Write(all.Bytes())
-		return ignoreGone(err)
+		return ignoreWriteError(err)
 	}
 	return c.ok(out)
 }

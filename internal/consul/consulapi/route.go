@@ -30,8 +30,8 @@ func (a *API) on(method, at string, h handler) {
 		e = &endpoint{path: at, by: map[string]handler{}}
 		a.exact[at] = e
 		if strings.HasSuffix(at, "/") {
-			a.below = append(a.below, e)
-			slices.SortStableFunc(a.below, func(x, y *endpoint) int { return len(y.path) - len(x.path) })
+			a.prefixes = append(a.prefixes, e)
+			slices.SortStableFunc(a.prefixes, func(x, y *endpoint) int { return len(y.path) - len(x.path) })
 		}
 	}
 	e.methods = append(e.methods, method)
@@ -44,7 +44,7 @@ func (a *API) find(at string) (e *endpoint, name string) {
 	if e := a.exact[at]; e != nil {
 		return e, ""
 	}
-	for _, e := range a.below {
+	for _, e := range a.prefixes {
 		if name, ok := strings.CutPrefix(at, e.path); ok {
 			return e, name
 		}
@@ -52,8 +52,8 @@ func (a *API) find(at string) (e *endpoint, name string) {
 	return nil, ""
 }
 
-// cleaned returns an escaped path without double slashes and dot elements. It keeps a trailing slash. Percent-encoded characters are part of a
-// name and stay unchanged.
+// cleaned returns an escaped path without double slashes and dot elements. It keeps a trailing
+// slash. Percent-encoded characters are part of a name and stay unchanged.
 func cleaned(at string) string {
 	clean := path.Clean("/" + at)
 	if strings.HasSuffix(at, "/") && clean != "/" {

@@ -107,9 +107,9 @@ func (d *lockDelay) UnmarshalJSON(data []byte) error {
 }
 
 const (
-	leastTTL         = 10 * time.Second
-	mostTTL          = 24 * time.Hour
-	lockDelayUnsaid  = 15 * time.Second
+	minSessionTTL    = 10 * time.Second
+	maxSessionTTL    = 24 * time.Hour
+	defaultLockDelay = 15 * time.Second
 	serfHealth       = "serfHealth"
 	behaviorReleases = "release"
 	behaviorDeletes  = "delete"
@@ -124,7 +124,7 @@ func checkTTL(text string) error {
 	if err != nil {
 		return refuse(http.StatusInternalServerError, "Session TTL '%s' invalid: %v", text, err)
 	}
-	if ttl != 0 && (ttl < leastTTL || ttl > mostTTL) {
+	if ttl != 0 && (ttl < minSessionTTL || ttl > maxSessionTTL) {
 		return refuse(http.StatusInternalServerError, "Invalid Session TTL '%d', must be between [10s=24h0m0s]", int64(ttl))
 	}
 	return nil
@@ -133,13 +133,13 @@ func checkTTL(text string) error {
 // checkIDs is a list of check IDs that records whether its field was present. Null and an empty
 // list both mean no checks, which differs from omitting the field.
 type checkIDs struct {
-	said bool
-	ids  []string
+	present bool
+	ids     []string
 }
 
 // UnmarshalJSON accepts a list or null.
 func (c *checkIDs) UnmarshalJSON(data []byte) error {
-	c.said = true
+	c.present = true
 	return json.Unmarshal(data, &c.ids)
 }
 
@@ -148,7 +148,7 @@ func (c *checkIDs) UnmarshalJSON(data []byte) error {
 // NodeChecks is set without it or if Checks is explicitly empty.
 func (r *sessionRequest) nodeChecks() []string {
 	ids := slices.Clone(r.NodeChecks.ids)
-	if !r.NodeChecks.said && (!r.Checks.said || len(r.Checks.ids) > 0) {
+	if !r.NodeChecks.present && (!r.Checks.present || len(r.Checks.ids) > 0) {
 		ids = []string{serfHealth}
 	}
 	for _, id := range r.Checks.ids {
@@ -160,7 +160,7 @@ func (r *sessionRequest) nodeChecks() []string {
 }
 
 func (c *call) sessionCreate() error {
-	req := sessionRequest{LockDelay: lockDelay(lockDelayUnsaid)}
+	req := sessionRequest{LockDelay: lockDelay(defaultLockDelay)}
 	if err := c.decode(&req, true); err != nil {
 		return err
 	}

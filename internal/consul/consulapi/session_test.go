@@ -52,7 +52,7 @@ func TestSession(t *testing.T) {
 		{"PUT", "/v1/kv/lock?acquire=" + id, "l1", 200, "true"},
 		{"PUT", "/v1/kv/lock?acquire=" + id, "l2", 200, "true"},
 	})
-	var held []pair
+	var held []kvEntry
 	l.get("/v1/kv/lock").into(t, &held)
 	if held[0].Session != id || held[0].LockIndex != 1 || string(held[0].Value) != "l2" {
 		t.Errorf("held: %+v", held[0])

@@ -24,8 +24,8 @@ type Snapshots interface {
 	RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (leftOut string, err error)
 }
 
-// stuckAfter is how long a client may stall while downloading or uploading a snapshot.
-const stuckAfter = time.Minute
+// stallTimeout is how long a client may stall while downloading or uploading a snapshot.
+const stallTimeout = time.Minute
 
 // snapshotSave streams a snapshot of the Consul state. If an error occurs after the first bytes
 // were sent, it aborts the connection, so that the client cannot mistake a partial snapshot for a
@@ -58,7 +58,7 @@ type snapshotWriter struct {
 // Write implements io.Writer.
 func (s *snapshotWriter) Write(b []byte) (int, error) {
 	s.begun = true
-	if err := s.control.SetWriteDeadline(time.Now().Add(stuckAfter)); err != nil {
+	if err := s.control.SetWriteDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return 0, err
 	}
 	return s.w.Write(b)
@@ -72,7 +72,7 @@ type snapshotReader struct {
 
 // Read implements io.Reader.
 func (s *snapshotReader) Read(b []byte) (int, error) {
-	if err := s.control.SetReadDeadline(time.Now().Add(stuckAfter)); err != nil {
+	if err := s.control.SetReadDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return 0, err
 	}
 	return s.r.Read(b)

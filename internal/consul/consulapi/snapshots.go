@@ -61,7 +61,7 @@ func (l *LocalSnapshots) SaveSnapshot(ctx context.Context, who policy.Principal,
 }
 
 // RestoreSnapshot implements Snapshots.
-func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (leftOut string, err error) {
+func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (skipped string, err error) {
 	into, err := l.store()
 	if err != nil {
 		return "", err
@@ -86,10 +86,10 @@ func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Princip
 		return "", err
 	}
 	var left []string
-	for _, what := range slices.Sorted(maps.Keys(s.LeftOut)) {
-		left = append(left, fmt.Sprintf("%s (%d)", what, s.LeftOut[what]))
+	for _, what := range slices.Sorted(maps.Keys(s.Skipped)) {
+		left = append(left, fmt.Sprintf("%s (%d)", what, s.Skipped[what]))
 	}
-	leftOut = strings.Join(left, ", ")
-	l.log.Info("restored a Consul snapshot", "id", s.Meta.ID, "entries", len(s.Ops), "left-out", leftOut)
-	return leftOut, nil
+	skipped = strings.Join(left, ", ")
+	l.log.Info("restored a Consul snapshot", "id", s.Meta.ID, "entries", len(s.Ops), "left-out", skipped)
+	return skipped, nil
 }

@@ -9,15 +9,16 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// leaderTime is how long agent/self waits for the leader lookup. The rest of the response is local.
-const leaderTime = time.Second
+// leaderTimeout is how long agent/self waits for the leader lookup. The rest of the response is
+// local.
+const leaderTimeout = time.Second
 
 // stats returns the Stats of agent/self, which `consul info` prints.
 func (c *call) stats() map[string]map[string]string {
 	o := &c.api.o
 	consul := map[string]string{"server": strconv.FormatBool(o.Server), "leader_addr": ""}
 	leads := false
-	ctx, cancel := context.WithTimeout(c.r.Context(), leaderTime)
+	ctx, cancel := context.WithTimeout(c.r.Context(), leaderTimeout)
 	defer cancel()
 	servers, _ := o.Directory.Servers(ctx, c.who) // on error, report that no leader is known
 	for _, s := range servers {

@@ -52,7 +52,7 @@ type nodeBody struct {
 
 // txnResult is the result of one operation. One of the four fields is set.
 type txnResult struct {
-	KV      *pair        `json:",omitempty"`
+	KV      *kvEntry     `json:",omitempty"`
 	Node    *node        `json:",omitempty"`
 	Service *nodeService `json:",omitempty"`
 	Check   *check       `json:",omitempty"`
@@ -69,9 +69,9 @@ type txnAnswer struct {
 	Errors  []txnError
 }
 
-// txnReading is the response to a read-only transaction. It also reports the consistency of the
-// read.
-type txnReading struct {
+// txnReadResponse is the response to a read-only transaction. It also reports the consistency of
+// the read.
+type txnReadResponse struct {
 	txnAnswer
 	Index                 uint64
 	LastContact           int64
@@ -108,21 +108,21 @@ func (a *API) op(o *txnOp) (op catalog.Op, err error) {
 		tree := op.Verb == catalog.KVGetTree || op.Verb == catalog.KVDeleteTree
 		switch {
 		case !known:
-			return op, wrong("unknown KV operation: %s", o.KV.Verb)
+			return op, invalidBody("unknown KV operation: %s", o.KV.Verb)
 		case o.KV.Key == "" && !tree:
-			return op, wrong("Must provide key")
+			return op, invalidBody("Must provide key")
 		}
 		op.Pair = &catalog.Pair{Key: o.KV.Key, Value: o.KV.Value, Flags: o.KV.Flags, ModifyIndex: o.KV.Index, Session: o.KV.Session}
 		return op, onlyDefault(o.KV.Namespace, o.KV.Partition)
 	case o.Node != nil:
 		if op.Verb, known = entryVerb(o.Node.Verb, catalog.NodeSet); !known {
-			return op, wrong("unknown Node operation: %s", o.Node.Verb)
+			return op, invalidBody("unknown Node operation: %s", o.Node.Verb)
 		}
 		op.Node, err = a.txnNode(&o.Node.Node)
 		return op, err
 	case o.Service != nil:
 		if op.Verb, known = entryVerb(o.Service.Verb, catalog.ServiceSet); !known {
-			return op, wrong("unknown Service operation: %s", o.Service.Verb)
+			return op, invalidBody("unknown Service operation: %s", o.Service.Verb)
 		}
 		b := &o.Service.Service
 		if op.Verb == catalog.ServiceSet || op.Verb == catalog.ServiceCAS {
@@ -133,7 +133,7 @@ func (a *API) op(o *txnOp) (op catalog.Op, err error) {
 		return op, onlyDefault(b.Namespace, b.Partition)
 	case o.Check != nil:
 		if op.Verb, known = entryVerb(o.Check.Verb, catalog.CheckSet); !known {
-			return op, wrong("unknown Check operation: %s", o.Check.Verb)
+			return op, invalidBody("unknown Check operation: %s", o.Check.Verb)
 		}
 		b := &o.Check.Check
 		if op.Verb == catalog.CheckSet || op.Verb == catalog.CheckCAS {
@@ -143,12 +143,12 @@ func (a *API) op(o *txnOp) (op catalog.Op, err error) {
 		op.Check = &catalog.Check{Node: b.Node, ID: b.CheckID, ModifyIndex: b.ModifyIndex}
 		return op, onlyDefault(b.Namespace, b.Partition)
 	}
-	return op, wrong("unknown operation type: one of KV, Node, Service and Check must be set")
+	return op, invalidBody("unknown operation type: one of KV, Node, Service and Check must be set")
 }
 
 func (a *API) txnNode(b *nodeBody) (*catalog.Node, error) {
 	if b.PeerName != "" {
-		return nil, wrong("cluster peering is not supported")
+		return nil, invalidBody("cluster peering is not supported")
 	}
 	if err := onlyDefault(b.Partition); err != nil {
 		return nil, err
@@ -159,7 +159,7 @@ func (a *API) txnNode(b *nodeBody) (*catalog.Node, error) {
 	if err := checkNodeID(b.ID); err != nil {
 		return nil, err
 	}
-	e, err := readerFields(map[string]json.RawMessage{"Locality": b.Locality})
+	e, err := passThroughFields(map[string]json.RawMessage{"Locality": b.Locality})
 	if err != nil {
 		return nil, err
 	}
@@ -234,5 +234,5 @@ func (c *call) txn() error {
 	}
 	// A transaction goes through the Raft log, so its reads are always linearizable.
 	c.metaOf(out.Index, true, 0)
-	return c.json(status, txnReading{txnAnswer: answer, Index: max(out.Index, 1), KnownLeader: true})
+	return c.json(status, txnReadResponse{txnAnswer: answer, Index: max(out.Index, 1), KnownLeader: true})
 }

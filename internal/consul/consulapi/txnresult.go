@@ -2,14 +2,15 @@ package consulapi
 
 import "holdfast.dev/holdfast/internal/store/catalog"
 
-// txnResults returns the results of a transaction in the order of its operations. Deletes have no result; get-tree has one for each key.
+// txnResults returns the results of a transaction in the order of its operations. Deletes have no
+// result; get-tree has one for each key.
 func (a *API) txnResults(of []catalog.Result) []txnResult {
 	var out []txnResult
 	for i := range of {
 		r := &of[i]
 		switch {
 		case r.Pair != nil:
-			p := wirePair(r.Pair)
+			p := wireKVEntry(r.Pair)
 			out = append(out, txnResult{KV: &p})
 		case r.Node != nil:
 			n := a.wireNode(r.Node)
@@ -25,7 +26,7 @@ func (a *API) txnResults(of []catalog.Result) []txnResult {
 			out = append(out, txnResult{Check: &k})
 		}
 		for j := range r.Pairs {
-			p := wirePair(&r.Pairs[j])
+			p := wireKVEntry(&r.Pairs[j])
 			out = append(out, txnResult{KV: &p})
 		}
 	}

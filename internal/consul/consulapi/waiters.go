@@ -11,9 +11,9 @@ import (
 
 // waiters counts the active blocking queries, per client and in total.
 type waiters struct {
-	mu   sync.Mutex
-	held map[string]int
-	all  int
+	mu       sync.Mutex
+	byClient map[string]int
+	all      int
 }
 
 // enter registers a blocking query for client, and release unregisters it. It returns an error if a
@@ -21,17 +21,17 @@ type waiters struct {
 func (w *waiters) enter(client string, each, all int) (release func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.held[client] >= each || w.all >= all {
+	if w.byClient[client] >= each || w.all >= all {
 		return nil, refuse(http.StatusTooManyRequests, "Too many blocking queries at once: this agent allows %d per client and %d in total", each, all)
 	}
-	w.held[client]++
+	w.byClient[client]++
 	w.all++
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.all--
-		if w.held[client]--; w.held[client] == 0 {
-			delete(w.held, client)
+		if w.byClient[client]--; w.byClient[client] == 0 {
+			delete(w.byClient, client)
 		}
 	}, nil
 }

@@ -156,8 +156,8 @@ func list(s []string) []string {
 	return s
 }
 
-// pairs converts an empty map to nil, because Consul encodes an empty catalog map as null.
-func pairs(m map[string]string) map[string]string {
+// nilIfEmpty converts an empty map to nil, because Consul encodes an empty catalog map as null.
+func nilIfEmpty(m map[string]string) map[string]string {
 	if len(m) == 0 {
 		return nil
 	}
@@ -176,7 +176,7 @@ func addresses(m map[string]catalog.Address) map[string]address {
 }
 
 func (a *API) wireNode(n *catalog.Node) node {
-	out := node{ID: n.ID, Node: n.Name, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: pairs(n.TaggedAddresses), Meta: pairs(n.Meta), CreateIndex: n.CreateIndex, ModifyIndex: n.ModifyIndex}
+	out := node{ID: n.ID, Node: n.Name, Address: n.Address, Datacenter: n.Datacenter, TaggedAddresses: nilIfEmpty(n.TaggedAddresses), Meta: nilIfEmpty(n.Meta), CreateIndex: n.CreateIndex, ModifyIndex: n.ModifyIndex}
 	if out.Datacenter == "" {
 		out.Datacenter = a.o.Datacenter
 	}
@@ -189,7 +189,7 @@ func (a *API) wireNode(n *catalog.Node) node {
 func wireService(s *catalog.Service) nodeService {
 	e := readExtra(s.Extra)
 	return nodeService{Kind: s.Kind, ID: s.ID, Service: s.Name, Tags: list(s.Tags), Address: s.Address, TaggedAddresses: addresses(s.TaggedAddresses),
-		Meta: pairs(s.Meta), Port: s.Port, Ports: e.Ports, SocketPath: s.SocketPath, Weights: weights(s.Weights), EnableTagOverride: s.EnableTagOverride,
+		Meta: nilIfEmpty(s.Meta), Port: s.Port, Ports: e.Ports, SocketPath: s.SocketPath, Weights: weights(s.Weights), EnableTagOverride: s.EnableTagOverride,
 		Proxy: e.Proxy, Connect: e.Connect, Locality: e.Locality, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex}
 }
 
@@ -198,7 +198,7 @@ func (a *API) wireServiceNode(n *catalog.Node, s *catalog.Service) serviceNode {
 	at := a.wireNode(n)
 	return serviceNode{ID: at.ID, Node: at.Node, Address: at.Address, Datacenter: at.Datacenter, TaggedAddresses: at.TaggedAddresses, NodeMeta: at.Meta,
 		ServiceKind: s.Kind, ServiceID: s.ID, ServiceName: s.Name, ServiceTags: list(s.Tags), ServiceAddress: s.Address,
-		ServiceTaggedAddresses: addresses(s.TaggedAddresses), ServiceWeights: weights(s.Weights), ServiceMeta: pairs(s.Meta), ServicePort: s.Port,
+		ServiceTaggedAddresses: addresses(s.TaggedAddresses), ServiceWeights: weights(s.Weights), ServiceMeta: nilIfEmpty(s.Meta), ServicePort: s.Port,
 		ServicePorts: e.Ports, ServiceSocketPath: s.SocketPath, ServiceEnableTagOverride: s.EnableTagOverride,
 		ServiceProxy: e.Proxy, ServiceConnect: e.Connect, ServiceLocality: e.Locality, CreateIndex: s.CreateIndex, ModifyIndex: s.ModifyIndex}
 }
@@ -221,9 +221,9 @@ func wireChecks(of []catalog.Check) []check {
 	return out
 }
 
-// tagged reports whether a service has all of the given tags. As in Consul, the comparison ignores
+// hasTags reports whether a service has all of the given tags. As in Consul, the comparison ignores
 // case.
-func tagged(has, tags []string) bool {
+func hasTags(has, tags []string) bool {
 	for _, t := range tags {
 		found := false
 		for _, h := range has {

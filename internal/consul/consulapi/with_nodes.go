@@ -8,17 +8,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// pairing is a query result combined with the node list from the same point in time.
-type pairing struct {
+// resultWithNodes is a query result combined with the node list from the same point in time.
+type resultWithNodes struct {
 	core.Answer                          // Index is the higher of the two indexes
 	nodes       map[string]*catalog.Node // keyed by lowercase name
 	own         [2]uint64                // the individual indexes of the result and the node list
 }
 
-// together runs q and lists the nodes. It serves results that are filtered by node metadata and
-// therefore depend on both. A blocking query waits until either changes.
-func (c *call) together(q catalog.Query) (core.Answer, map[string]*catalog.Node, error) {
-	p, err := c.pairUp(q)
+// lookupWithNodes runs q and lists the nodes. It serves results that are filtered by node metadata
+// and therefore depend on both. A blocking query waits until either changes.
+func (c *call) lookupWithNodes(q catalog.Query) (core.Answer, map[string]*catalog.Node, error) {
+	p, err := c.readWithNodes(q)
 	if err != nil || c.read.index == 0 || p.Index > c.read.index {
 		return p.Answer, p.nodes, err
 	}
@@ -31,14 +31,14 @@ func (c *call) together(q catalog.Query) (core.Answer, map[string]*catalog.Node,
 	if p.Index < c.read.index {
 		from = [2]uint64{c.read.index, c.read.index}
 	}
-	if err := c.eitherChanges(q, from); err != nil {
+	if err := c.waitForEither(q, from); err != nil {
 		return core.Answer{}, nil, err
 	}
-	p, err = c.pairUp(q)
+	p, err = c.readWithNodes(q)
 	return p.Answer, p.nodes, err
 }
 
-func (c *call) pairUp(q catalog.Query) (pairing, error) {
+func (c *call) readWithNodes(q catalog.Query) (resultWithNodes, error) {
 	now := func(q catalog.Query) (core.Answer, error) {
 		return c.api.o.Directory.Lookup(c.r.Context(), c.who, core.LookupRequest{Query: q, Serializable: c.read.stale})
 	}
@@ -59,7 +59,7 @@ func (c *call) pairUp(q catalog.Query) (pairing, error) {
 			found = again
 			continue
 		}
-		p := pairing{Answer: found, nodes: make(map[string]*catalog.Node, len(nodes.Nodes)), own: [2]uint64{found.Index, nodes.Index}}
+		p := resultWithNodes{Answer: found, nodes: make(map[string]*catalog.Node, len(nodes.Nodes)), own: [2]uint64{found.Index, nodes.Index}}
 		for i := range nodes.Nodes {
 			p.nodes[strings.ToLower(nodes.Nodes[i].Name)] = &nodes.Nodes[i]
 		}
@@ -68,12 +68,12 @@ func (c *call) pairUp(q catalog.Query) (pairing, error) {
 		}
 		return p, nil
 	}
-	return pairing{}, err
+	return resultWithNodes{}, err
 }
 
-// eitherChanges waits until the result of q or the node list is newer than its index in from, or
+// waitForEither waits until the result of q or the node list is newer than its index in from, or
 // until the request's wait time has passed.
-func (c *call) eitherChanges(q catalog.Query, from [2]uint64) error {
+func (c *call) waitForEither(q catalog.Query, from [2]uint64) error {
 	release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
 	if err != nil {
 		return err

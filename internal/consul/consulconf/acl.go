@@ -25,9 +25,9 @@ type aclSettings struct {
 	policy, oldPolicy string
 }
 
-// request returns the key that enables ACLs or restricts access, or "" if there is none. It does
-// not take acl.enabled = false into account.
-func (a aclSettings) request() string {
+// enablingKey returns the key that enables ACLs or restricts access, or "" if there is none. It
+// does not take acl.enabled = false into account.
+func (a aclSettings) enablingKey() string {
 	switch policy := cmp.Or(a.policy, a.oldPolicy); {
 	case value(a.enabled):
 		return "acl.enabled"
@@ -45,21 +45,21 @@ func (a aclSettings) request() string {
 // except acl_datacenter, because Consul releases disagree about which of the two takes precedence.
 func (a aclSettings) off() bool { return a.enabled != nil && !*a.enabled && a.datacenter == nil }
 
-// unread records whether a source that the agent ignores requires ACLs. The read function parses
-// that source.
-func (r *reader) unread(source string, read func(*reader) error) {
+// checkIgnoredSource records whether a source that the agent ignores requires ACLs. The read
+// function parses that source.
+func (r *reader) checkIgnoredSource(source string, read func(*reader) error) {
 	other := newReader()
 	_ = read(other) // an error in one key must not hide the other keys
-	if a := other.settings.acl; !a.off() && a.request() != "" {
-		r.unreadACL = a.request() + " in " + source
+	if a := other.settings.acl; !a.off() && a.enablingKey() != "" {
+		r.ignoredACL = a.enablingKey() + " in " + source
 	}
 }
 
-// hidden handles a hidden file in a configuration directory. Consul reads such files, but Holdfast
-// skips them because editors and archivers leave them behind.
-func (r *reader) hidden(name string, o Options) {
+// skipHidden handles a hidden file in a configuration directory. Consul reads such files, but
+// Holdfast skips them because editors and archivers leave them behind.
+func (r *reader) skipHidden(name string, o Options) {
 	r.warn("", fmt.Sprintf("%s is skipped because it is hidden: to use it, remove the leading dot from its name", name))
-	r.unread(name, func(other *reader) error { return other.read(name, o) })
+	r.checkIgnoredSource(name, func(other *reader) error { return other.read(name, o) })
 }
 
 // replacedACL records an ACL key that occurs twice in a JSON file. The later value replaces the
@@ -68,7 +68,7 @@ func (r *reader) replacedACL(name string, data []byte) {
 	repeated, _ := userfile.CheckJSON(data) // the caller has checked the syntax
 	for _, key := range repeated {
 		if strings.HasPrefix(strings.ToLower(key.Path), "acl") && !strings.Contains(key.Path, "token") {
-			r.unreadACL = fmt.Sprintf("%s, repeated on line %d of %s,", key.Path, key.Line, name)
+			r.ignoredACL = fmt.Sprintf("%s, repeated on line %d of %s,", key.Path, key.Line, name)
 		}
 	}
 }
@@ -77,15 +77,15 @@ func (r *reader) replacedACL(name string, data []byte) {
 func (r *reader) refuseACLs(o Options) error {
 	a := r.settings.acl
 	if a.off() {
-		if key := a.request(); key != "" {
+		if key := a.enablingKey(); key != "" {
 			r.warn(key, key+" has no effect: acl.enabled is false, so every request is allowed")
 		}
 		return nil
 	}
 	if o.Getenv != nil && o.Getenv(localConfig) != "" {
-		r.unread(localConfig, func(other *reader) error { return other.file(localConfig, "json", []byte(o.Getenv(localConfig))) })
+		r.checkIgnoredSource(localConfig, func(other *reader) error { return other.file(localConfig, "json", []byte(o.Getenv(localConfig))) })
 	}
-	key := cmp.Or(a.request(), r.unreadACL)
+	key := cmp.Or(a.enablingKey(), r.ignoredACL)
 	if key == "" {
 		return nil
 	}

@@ -104,7 +104,7 @@ func (r *reader) addresses(s *settings, c *config.Config, o Options) error {
 	for _, u := range dns {
 		a.DNS = append(a.DNS, strings.TrimPrefix(u, "dns://"))
 	}
-	if err := collide(a); err != nil {
+	if err := checkPortConflicts(a); err != nil {
 		return err
 	}
 	a.Rules = config.HTTPRules{Headers: s.headers, Blocked: s.blocked}
@@ -119,8 +119,8 @@ func (r *reader) addresses(s *settings, c *config.Config, o Options) error {
 	return err
 }
 
-// collide returns an error if two listeners have the same address and port.
-func collide(a *config.Consul) error {
+// checkPortConflicts returns an error if two listeners have the same address and port.
+func checkPortConflicts(a *config.Consul) error {
 	var taken []netip.AddrPort
 	for _, l := range slices.Concat([]string{a.Gossip, a.RPC}, a.HTTP, a.HTTPS, a.DNS) {
 		if _, at, ok := strings.Cut(l, "://"); ok {

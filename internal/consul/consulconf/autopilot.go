@@ -23,12 +23,12 @@ func autopilotDefaults() autopilotSettings {
 func autopilotKeys() []key {
 	const initial = ". Initial value only; change it with `consul operator autopilot set-config`"
 	return []key{
-		{name: "autopilot.cleanup_dead_servers", class: obeyed, what: "remove a dead server when a replacement joins; default true" + initial, bind: func(s *settings) any { return &s.autopilot.cleanup }},
-		{name: "autopilot.last_contact_threshold", class: obeyed, what: "how long a server may miss heartbeats and still be healthy; default 200ms" + initial, bind: func(s *settings) any { return &s.autopilot.contact }},
-		{name: "autopilot.max_trailing_logs", class: obeyed, what: "how many log entries a server may lag behind and still be healthy; default 250" + initial, bind: func(s *settings) any { return &s.autopilot.trailing }},
-		{name: "autopilot.min_quorum", class: obeyed, what: "the minimum number of voters to keep when removing dead servers; default 0" + initial, bind: func(s *settings) any { return &s.autopilot.minQuorum }},
-		{name: "autopilot.server_stabilization_time", class: obeyed, what: "how long a new server must be healthy before it becomes a voter; default 10s" + initial, bind: func(s *settings) any { return &s.autopilot.stabilization }},
-		{name: "autopilot.*", class: idle, what: "redundancy zones and upgrade migrations are features of Consul Enterprise"},
+		{name: "autopilot.cleanup_dead_servers", class: supported, what: "remove a dead server when a replacement joins; default true" + initial, bind: func(s *settings) any { return &s.autopilot.cleanup }},
+		{name: "autopilot.last_contact_threshold", class: supported, what: "how long a server may miss heartbeats and still be healthy; default 200ms" + initial, bind: func(s *settings) any { return &s.autopilot.contact }},
+		{name: "autopilot.max_trailing_logs", class: supported, what: "how many log entries a server may lag behind and still be healthy; default 250" + initial, bind: func(s *settings) any { return &s.autopilot.trailing }},
+		{name: "autopilot.min_quorum", class: supported, what: "the minimum number of voters to keep when removing dead servers; default 0" + initial, bind: func(s *settings) any { return &s.autopilot.minQuorum }},
+		{name: "autopilot.server_stabilization_time", class: supported, what: "how long a new server must be healthy before it becomes a voter; default 10s" + initial, bind: func(s *settings) any { return &s.autopilot.stabilization }},
+		{name: "autopilot.*", class: ignored, what: "redundancy zones and upgrade migrations are features of Consul Enterprise"},
 	}
 }
 

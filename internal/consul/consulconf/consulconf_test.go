@@ -280,7 +280,7 @@ func TestTable(t *testing.T) {
 			t.Errorf("%s stands twice in the table", k.name)
 		}
 		seen[k.name] = true
-		if k.what == "" || k.class == 0 || (k.bind != nil) != (k.class == obeyed || k.class == renamed || k.class == judged) || len(k.only) > 0 && k.class != refused && k.class != idle {
+		if k.what == "" || k.class == 0 || (k.bind != nil) != (k.class == supported || k.class == renamed || k.class == conditional) || len(k.only) > 0 && k.class != refused && k.class != ignored {
 			t.Errorf("%s: %+v", k.name, k)
 		}
 		if k.bind == nil {
@@ -361,7 +361,7 @@ func writeKeys(b *strings.Builder, keys []key) {
 				vs = append(vs, "`"+string(v)+"`")
 			}
 			word := "accepted"
-			if k.class == idle {
+			if k.class == ignored {
 				word = "no warning for"
 			}
 			text += " (" + word + ": " + strings.Join(vs, ", ") + ")"
@@ -414,11 +414,11 @@ This page describes how ` + "`holdfast consul agent`" + ` handles each Consul co
 		class         class
 		title, column string
 	}{
-		{obeyed, "Supported keys", "Description"},
+		{supported, "Supported keys", "Description"},
 		{renamed, "Deprecated keys that work with a warning", "Replacement"},
 		{silent, "Keys that are accepted without a warning", "Behavior in Holdfast"},
-		{idle, "Keys that are ignored with a warning", "Reason"},
-		{judged, "Keys that prevent startup if the configuration relies on them", "Condition"},
+		{ignored, "Keys that are ignored with a warning", "Reason"},
+		{conditional, "Keys that prevent startup if the configuration relies on them", "Condition"},
 		{refused, "Keys that prevent startup", "Reason and accepted values"},
 	} {
 		fmt.Fprintf(&b, "\n## %s\n\n| Key | %s |\n|---|---|\n", s.title, s.column)

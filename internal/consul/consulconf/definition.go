@@ -24,7 +24,7 @@ import (
 // definitions decodes the services and checks, and validates them with a throwaway agent.
 func (r *reader) definitions(s *settings, c *config.Config, _ Options) error {
 	all := agent.Options{
-		Directory: struct{ agent.Directory }{}, Store: forgetful{}, Log: slog.New(slog.DiscardHandler), Now: time.Now, Rand: rand.Reader,
+		Directory: struct{ agent.Directory }{}, Store: discardStore{}, Log: slog.New(slog.DiscardHandler), Now: time.Now, Rand: rand.Reader,
 		Scripts: s.scripts, LocalScripts: s.scripts || s.localScripts,
 		Secure: func(context.Context, net.Conn, agent.TLSTarget) (net.Conn, error) {
 			return nil, errors.New("checks do not run during validation")
@@ -44,8 +44,8 @@ func (r *reader) definitions(s *settings, c *config.Config, _ Options) error {
 	}
 	for i, m := range s.checks {
 		var def agent.CheckDefinition
-		if err := define(m, &def); err != nil {
-			return fmt.Errorf("check %s: %w", whichOf(i, m), err)
+		if err := decodeDefinition(m, &def); err != nil {
+			return fmt.Errorf("check %s: %w", describeDefinition(i, m), err)
 		}
 		id := cmp.Or(def.ID, def.CheckID, def.Name)
 		if slices.ContainsFunc(all.Checks, func(d agent.CheckDefinition) bool { return cmp.Or(d.ID, d.CheckID, d.Name) == id }) {
@@ -60,9 +60,9 @@ func (r *reader) definitions(s *settings, c *config.Config, _ Options) error {
 	return err
 }
 
-// whichOf identifies a definition in an error message by its position across all files and by its
-// name, if any.
-func whichOf(i int, m map[string]any) string {
+// describeDefinition identifies a definition in an error message by its position across all files
+// and by its name, if any.
+func describeDefinition(i int, m map[string]any) string {
 	for key, value := range m {
 		if name, ok := value.(string); ok && strings.EqualFold(key, "name") {
 			return fmt.Sprintf("%d (%q)", i+1, name)
@@ -71,15 +71,15 @@ func whichOf(i int, m map[string]any) string {
 	return strconv.Itoa(i + 1)
 }
 
-// forgetful is an agent.Store that discards all data.
-type forgetful struct{}
+// discardStore is an agent.Store that discards all data.
+type discardStore struct{}
 
-func (forgetful) Load(string) ([]byte, bool, error) { return nil, false, nil }
-func (forgetful) Save(string, []byte) error         { return nil }
-func (forgetful) Delete(string) error               { return nil }
+func (discardStore) Load(string) ([]byte, bool, error) { return nil, false, nil }
+func (discardStore) Save(string, []byte) error         { return nil }
+func (discardStore) Delete(string) error               { return nil }
 
-func define(m map[string]any, into any) error {
-	data, err := json.Marshal(fit(m, reflect.TypeOf(into).Elem()))
+func decodeDefinition(m map[string]any, into any) error {
+	data, err := json.Marshal(coerce(m, reflect.TypeOf(into).Elem()))
 	if err == nil {
 		err = json.Unmarshal(data, into)
 	}
@@ -105,9 +105,9 @@ func completeWeights(service map[string]any) {
 	}
 }
 
-// fit converts between a single value and a one-element list to match the type t. The two look the
-// same in HCL, and tools that convert HCL to JSON write each block as a list.
-func fit(v any, t reflect.Type) any {
+// coerce converts between a single value and a one-element list to match the type t. The two look
+// the same in HCL, and tools that convert HCL to JSON write each block as a list.
+func coerce(v any, t reflect.Type) any {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
@@ -123,7 +123,7 @@ func fit(v any, t reflect.Type) any {
 		}
 		out := make(map[string]any, len(m))
 		for k, e := range m {
-			out[k] = fit(e, place(t, k))
+			out[k] = coerce(e, fieldType(t, k))
 		}
 		return out
 	case reflect.Slice:
@@ -135,16 +135,16 @@ func fit(v any, t reflect.Type) any {
 		}
 		out := make([]any, 0, len(list))
 		for _, e := range list {
-			out = append(out, fit(e, t.Elem()))
+			out = append(out, coerce(e, t.Elem()))
 		}
 		return out
 	}
 	return v
 }
 
-// place returns the type of the field or map element that key selects in t, or the empty interface
-// type if the key is unknown.
-func place(t reflect.Type, key string) reflect.Type {
+// fieldType returns the type of the field or map element that key selects in t, or the empty
+// interface type if the key is unknown.
+func fieldType(t reflect.Type, key string) reflect.Type {
 	if t.Kind() == reflect.Map {
 		return t.Elem()
 	}

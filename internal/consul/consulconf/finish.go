@@ -36,7 +36,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 	scratch := ""
 	if s.dev {
 		scratch = o.Scratch
-		r.develop(s, scratch)
+		r.applyDevMode(s, scratch)
 	}
 	c := config.ConsulAgent()
 	c.Name = cmp.Or(s.nodeName, c.Name)
@@ -53,7 +53,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 		return nil, fmt.Errorf("dns_config.udp_answer_limit must be > 0, not %d", s.udpAnswers)
 	}
 	for _, step := range []func(*settings, *config.Config, Options) error{
-		r.names, r.formation, r.addresses, r.federation, r.join, r.tls, r.logging, r.raft, r.autopilot, r.definitions, r.plaintext, r.telemetry, r.idleAlone,
+		r.names, r.bootstrapMode, r.addresses, r.federation, r.join, r.tls, r.logging, r.raft, r.autopilot, r.definitions, r.plaintext, r.telemetry, r.warnMissingPrerequisites,
 	} {
 		if err := step(s, c, o); err != nil {
 			return nil, err
@@ -61,7 +61,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 	}
 	a.Scripts, a.LocalScripts, a.ChecksWithTLS = s.scripts, s.scripts || s.localScripts, s.checksWithTLS
 	a.PidFile, a.OnlyPassing, a.NodeTTL, a.ServiceTTL = s.pidFile, s.onlyPassing, s.nodeTTL, s.serviceTTL
-	a.RecursorTime, a.AddressLimit, a.WithoutTexts, a.SOA = s.recursorTime, s.addressLimit, !s.nodeTexts, s.soa
+	a.RecursorTime, a.AddressLimit, a.OmitMetaTXT, a.SOA = s.recursorTime, s.addressLimit, !s.nodeTexts, s.soa
 	a.UDPAnswers, a.TaggedAddresses = s.udpAnswers, s.taggedAddresses
 	a.MaxStale, a.Truncate, a.UpdateInterval, a.Connect, a.ConnectID = s.maxStale, s.truncate, s.updateInterval, s.connect, s.connectID
 	a.LeaveOnTerm, a.LeaveOnInt, a.Rejoin = !s.server, !s.server, s.rejoin
@@ -74,8 +74,8 @@ func (r *reader) finish(o Options) (*Result, error) {
 	return &Result{Config: c, Warnings: r.warnings, Scratch: scratch}, nil
 }
 
-// develop applies the settings for a development server (-dev).
-func (r *reader) develop(s *settings, scratch string) {
+// applyDevMode applies the settings for a development server (-dev).
+func (r *reader) applyDevMode(s *settings, scratch string) {
 	if s.dataDir != "" {
 		r.warn("", "data_dir has no effect with -dev: all data is removed when the agent exits")
 	}
@@ -86,8 +86,9 @@ func (r *reader) develop(s *settings, scratch string) {
 	}
 }
 
-// idleAlone warns about keys that have no effect because a key that they depend on is missing.
-func (r *reader) idleAlone(s *settings, c *config.Config, _ Options) error {
+// warnMissingPrerequisites warns about keys that have no effect because a key that they depend on
+// is missing.
+func (r *reader) warnMissingPrerequisites(s *settings, c *config.Config, _ Options) error {
 	for _, k := range []struct {
 		name, needs string
 		has         bool
@@ -155,7 +156,7 @@ func (r *reader) names(s *settings, c *config.Config, _ Options) error {
 	return nil
 }
 
-func (r *reader) formation(s *settings, c *config.Config, _ Options) error {
+func (r *reader) bootstrapMode(s *settings, c *config.Config, _ Options) error {
 	switch {
 	case s.bootstrap && !s.server:
 		return errors.New("bootstrap requires server mode")
@@ -252,7 +253,7 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 	gossip, _, _ := net.SplitHostPort(a.Gossip)
 	if reachable(a.Bind) || reachable(a.Host) || reachable(gossip) {
 		a.GossipSealed = true
-		if a.GossipKey == "" && !lived(s.dataDir, o) {
+		if a.GossipKey == "" && !hasKeyring(s.dataDir, o) {
 			clear = append(clear, "gossip on "+a.Gossip+" (set encrypt to a key from `holdfast consul keygen`)")
 		}
 		if !a.RPCFiles.Given() || a.Server && a.RPCFiles.CertFile == "" {
@@ -272,9 +273,9 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 	return ErrPlaintext.WithHint("enable encryption for %s. Alternatively, bind all listeners to 127.0.0.1, or pass -insecure-allow-plaintext", strings.Join(clear, "; "))
 }
 
-// lived reports whether an agent has run in the data directory before. If so, the directory may
-// contain a gossip key, which only the agent can decrypt.
-func lived(dataDir string, o Options) bool {
+// hasKeyring reports whether an agent has run in the data directory before. If so, the directory
+// may contain a gossip key, which only the agent can decrypt.
+func hasKeyring(dataDir string, o Options) bool {
 	entries, err := o.ReadDir(dataDir)
 	return err == nil && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "KEYRING" })
 }

@@ -166,7 +166,7 @@ func ownFlags() []flagSpec {
 
 // flag sets the key of a flag as if the key appeared in a final configuration file.
 func (r *reader) flag(name, key string, v any) error {
-	if err := errors.Join(r.take(key, v)...); err != nil {
+	if err := errors.Join(r.applyKey(key, v)...); err != nil {
 		return fmt.Errorf("-%s: %w", name, err)
 	}
 	return nil

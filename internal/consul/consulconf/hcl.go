@@ -106,7 +106,7 @@ func hclObject(list *ast.ObjectList, notes *[]string) (map[string]any, error) {
 			continue
 		}
 		object[key] = v
-		*notes = append(*notes, writtenTwice(item.Pos().Line, key))
+		*notes = append(*notes, duplicateKeyWarning(item.Pos().Line, key))
 	}
 	return object, nil
 }

@@ -149,7 +149,7 @@ func hclLines(prefix string, n ast.Node, lines map[string]int) {
 			hclLines(name, item.Val, lines)
 		}
 	case *ast.ObjectType:
-		noteObject(lines, prefix, n.Pos().Line)
+		recordObjectLine(lines, prefix, n.Pos().Line)
 		hclLines(prefix, n.List, lines)
 	case *ast.ListType:
 		for _, e := range n.List {
@@ -181,7 +181,7 @@ func jsonLines(dec *json.Decoder, count *lineCounter, prefix string, lines map[s
 		return
 	}
 	if open == '{' {
-		noteObject(lines, prefix, count.at(dec.InputOffset()))
+		recordObjectLine(lines, prefix, count.at(dec.InputOffset()))
 	}
 	for dec.More() {
 		name := prefix

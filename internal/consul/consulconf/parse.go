@@ -56,7 +56,8 @@ func System() Options {
 	}
 }
 
-// Parse parses the arguments of `consul agent`. It reads the named files in order, then the values of -hcl, and then the other flags.
+// Parse parses the arguments of `consul agent`. It reads the named files in order, then the values
+// of -hcl, and then the other flags.
 func Parse(args []string, o Options) (*Result, error) {
 	r := newReader()
 	var paths, fragments []string
@@ -165,7 +166,7 @@ func (r *reader) paths(names []string, o Options) error {
 				continue
 			}
 			if strings.HasPrefix(e.Name(), ".") {
-				r.hidden(filepath.Join(name, e.Name()), o)
+				r.skipHidden(filepath.Join(name, e.Name()), o)
 				continue
 			}
 			if err := r.read(filepath.Join(name, e.Name()), o); err != nil {
@@ -215,7 +216,7 @@ func describedFlags() []flagSpec {
 		}
 		if f.what == "" {
 			all[i].what = k.what
-			if k.class == idle || k.class == refused {
+			if k.class == ignored || k.class == refused {
 				all[i].what = k.class.word() + ": " + k.what
 			}
 		}

@@ -23,8 +23,8 @@ type reader struct {
 	source   *source            // the file being read; nil for flags
 	sources  map[string]*source // the file that last set each key
 
-	unreadACL string   // a key that requires ACLs in an ignored source
-	skipped   []string // files in configuration directories that were skipped because of their extension
+	ignoredACL string   // a key that requires ACLs in an ignored source
+	skipped    []string // files in configuration directories that were skipped because of their extension
 
 	inspected map[string]Setting // if non-nil, values are collected here instead of being applied
 }
@@ -37,17 +37,18 @@ func newReader() *reader {
 	return r
 }
 
-// each applies every key of object under the key prefix. As in Consul, keys are case-insensitive.
-func (r *reader) each(prefix string, object map[string]any) (errs []error) {
-	spelt := map[string]string{}
+// applyObject applies every key of object under the key prefix. As in Consul, keys are
+// case-insensitive.
+func (r *reader) applyObject(prefix string, object map[string]any) (errs []error) {
+	spellings := map[string]string{}
 	for _, k := range slices.Sorted(maps.Keys(object)) {
 		name := prefix + strings.ToLower(k)
-		if other, twice := spelt[name]; twice {
+		if other, twice := spellings[name]; twice {
 			errs = append(errs, r.source.at(name, fmt.Errorf("%s is set twice: as %s and as %s", name, other, k)))
 			continue
 		}
-		spelt[name] = k
-		for _, err := range r.take(name, object[k]) {
+		spellings[name] = k
+		for _, err := range r.applyKey(name, object[k]) {
 			errs = append(errs, r.source.at(name, err))
 		}
 	}
@@ -72,8 +73,8 @@ func objects(v any) ([]map[string]any, bool) {
 	return out, true
 }
 
-// take applies the value of a key. If the value is a group of keys, it applies each of them.
-func (r *reader) take(name string, v any) []error {
+// applyKey applies the value of a key. If the value is a group of keys, it applies each of them.
+func (r *reader) applyKey(name string, v any) []error {
 	k, ok := r.keys[name]
 	if ok {
 		if err := r.apply(k, name, v); err != nil {
@@ -84,7 +85,7 @@ func (r *reader) take(name string, v any) []error {
 	if blocks, ok := objects(v); ok && r.isGroup(name) {
 		var errs []error
 		for _, b := range blocks {
-			errs = append(errs, r.each(name+".", b)...)
+			errs = append(errs, r.applyObject(name+".", b)...)
 		}
 		return errs
 	}
@@ -104,12 +105,12 @@ func (r *reader) take(name string, v any) []error {
 	if r.isGroup(name) {
 		return []error{fmt.Errorf("%s: expected an object", name)}
 	}
-	return []error{fmt.Errorf("invalid config key %s%s", name, r.meant(name))}
+	return []error{fmt.Errorf("invalid config key %s%s", name, r.suggestKey(name))}
 }
 
-// meant suggests the correct key when a file uses a flag name, or a hyphen instead of an
+// suggestKey suggests the correct key when a file uses a flag name, or a hyphen instead of an
 // underscore.
-func (r *reader) meant(name string) string {
+func (r *reader) suggestKey(name string) string {
 	low := strings.ReplaceAll(name, "-", "_")
 	for _, f := range flags() {
 		if f.key != "" && strings.ReplaceAll(f.name, "-", "_") == low {
@@ -137,11 +138,11 @@ func (r *reader) apply(k key, name string, v any) error {
 	if v == nil { // null is equivalent to a missing key
 		return nil
 	}
-	nothing := asksNothing(v) || slices.ContainsFunc(k.only, func(o any) bool { return o == v })
+	nothing := isEmptyCollection(v) || slices.ContainsFunc(k.only, func(o any) bool { return o == v })
 	switch k.class {
 	case silent:
 		return nil
-	case idle:
+	case ignored:
 		if !nothing {
 			r.warn(name, fmt.Sprintf("%s has no effect: %s", name, k.what))
 		}
@@ -153,7 +154,7 @@ func (r *reader) apply(k key, name string, v any) error {
 		return fmt.Errorf("%s is refused: %s", name, k.what)
 	case renamed:
 		r.warn(name, fmt.Sprintf("the key %q is deprecated: %s", name, k.what))
-	case obeyed, judged:
+	case supported, conditional:
 	}
 	if text, ok := v.(string); ok && strings.HasSuffix(name, "_bytes") {
 		size, err := userfile.ParseSize(text)
@@ -169,8 +170,8 @@ func (r *reader) apply(k key, name string, v any) error {
 	return nil
 }
 
-// asksNothing reports whether a value is an empty list or object, which has no effect.
-func asksNothing(v any) bool {
+// isEmptyCollection reports whether a value is an empty list or object, which has no effect.
+func isEmptyCollection(v any) bool {
 	switch v := v.(type) {
 	case []any:
 		return len(v) == 0

@@ -37,10 +37,10 @@ func Services(paths []string, o Options) (services []agent.ServiceDefinition, wa
 
 // serviceOf decodes the service definition at index i.
 func serviceOf(i int, m map[string]any) (def agent.ServiceDefinition, err error) {
-	m, _ = fit(m, reflect.TypeOf(def)).(map[string]any)
+	m, _ = coerce(m, reflect.TypeOf(def)).(map[string]any)
 	completeWeights(m)
-	if err := define(m, &def); err != nil {
-		return def, fmt.Errorf("service %s: %w", whichOf(i, m), err)
+	if err := decodeDefinition(m, &def); err != nil {
+		return def, fmt.Errorf("service %s: %w", describeDefinition(i, m), err)
 	}
 	return def, nil
 }

@@ -23,20 +23,20 @@ type source struct {
 	lines func() map[string]int // line number of each key, from linesOf
 }
 
-// placedError is an error that already includes its file and line.
-type placedError struct{ error }
+// locatedError is an error that already includes its file and line.
+type locatedError struct{ error }
 
-func (e placedError) Unwrap() error { return e.error }
+func (e locatedError) Unwrap() error { return e.error }
 
 // at adds the file and line of a key to err, unless err already has them or s is nil.
 func (s *source) at(key string, err error) error {
-	if _, placed := errors.AsType[placedError](err); placed || s == nil {
+	if _, placed := errors.AsType[locatedError](err); placed || s == nil {
 		return err
 	}
 	if line := s.lines()[key]; line > 0 {
-		return placedError{fmt.Errorf("%s: line %d: %w", s.name, line, err)}
+		return locatedError{fmt.Errorf("%s: line %d: %w", s.name, line, err)}
 	}
-	return placedError{fmt.Errorf("%s: %w", s.name, err)}
+	return locatedError{fmt.Errorf("%s: %w", s.name, err)}
 }
 
 // locate adds the file and line to an error about the merged settings if the message starts with a
@@ -79,12 +79,12 @@ func (r *reader) file(name, format string, data []byte) error {
 	}
 	r.source = &source{name, sync.OnceValue(func() map[string]int { return linesOf(format, data) })}
 	defer func() { r.source = nil }()
-	return errors.Join(slices.Concat(r.checkDefinitions(top), r.each("", top))...)
+	return errors.Join(slices.Concat(r.checkDefinitions(top), r.applyObject("", top))...)
 }
 
 const maxNotes = 100
 
-func writtenTwice(line int, key string) string {
+func duplicateKeyWarning(line int, key string) string {
 	return fmt.Sprintf("line %d: the key %s is set twice: the last value is used", line, key)
 }
 
@@ -108,7 +108,7 @@ func fromJSON(data []byte) (top map[string]any, notes []string, err error) {
 		return nil, nil, err
 	}
 	for _, key := range repeated {
-		notes = append(notes, writtenTwice(key.Line, key.Path))
+		notes = append(notes, duplicateKeyWarning(key.Line, key.Path))
 	}
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.UseNumber()
@@ -131,10 +131,10 @@ func (r *reader) checkDefinitions(top map[string]any) (errs []error) {
 		for i, m := range blocks {
 			_, err := r.durations(m, t, "")
 			if err == nil {
-				err = define(m, reflect.New(t).Interface())
+				err = decodeDefinition(m, reflect.New(t).Interface())
 			}
 			if err != nil {
-				errs = append(errs, r.source.at(nthObject(name+".", i), fmt.Errorf("%s %s: %w", strings.TrimSuffix(name, "s"), whichOf(i, m), err)))
+				errs = append(errs, r.source.at(nthObject(name+".", i), fmt.Errorf("%s %s: %w", strings.TrimSuffix(name, "s"), describeDefinition(i, m), err)))
 			}
 		}
 	}
@@ -145,8 +145,8 @@ func (r *reader) checkDefinitions(top map[string]any) (errs []error) {
 // 0) with the given prefix.
 func nthObject(prefix string, n int) string { return fmt.Sprintf("%s#%d", prefix, n) }
 
-// noteObject records the line on which an object starts.
-func noteObject(lines map[string]int, prefix string, line int) {
+// recordObjectLine records the line on which an object starts.
+func recordObjectLine(lines map[string]int, prefix string, line int) {
 	count := prefix + "#"
 	lines[nthObject(prefix, lines[count])] = line
 	lines[count]++
@@ -167,7 +167,7 @@ func (r *reader) durations(v any, t reflect.Type, key string) (_ any, err error)
 	case map[string]any:
 		for _, k := range slices.Sorted(maps.Keys(v)) {
 			if t.Kind() == reflect.Struct && err == nil {
-				v[k], err = r.durations(v[k], place(t, k), k)
+				v[k], err = r.durations(v[k], fieldType(t, k), k)
 			}
 		}
 	case string:

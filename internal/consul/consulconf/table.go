@@ -11,17 +11,17 @@ import (
 type class uint8
 
 const (
-	obeyed  class = iota + 1
-	renamed       // honored, with a warning that names the new key
-	silent        // accepted silently: the behavior is always on, or Holdfast lacks the feature
-	idle          // accepted with a warning that it has no effect
-	refused       // an error, unless the value is listed in key.only
-	judged        // an error if the merged configuration relies on a feature that Holdfast does not have
+	supported   class = iota + 1
+	renamed           // honored, with a warning that names the new key
+	silent            // accepted silently: the behavior is always on, or Holdfast lacks the feature
+	ignored           // accepted with a warning that it has no effect
+	refused           // an error, unless the value is listed in key.only
+	conditional       // an error if the merged configuration relies on a feature that Holdfast does not have
 )
 
 // word returns the name of the class for use in documentation.
 func (c class) word() string {
-	return map[class]string{obeyed: "obeyed", renamed: "renamed", silent: "silent", idle: "no effect", refused: "refused", judged: "judged"}[c]
+	return map[class]string{supported: "obeyed", renamed: "renamed", silent: "silent", ignored: "no effect", refused: "refused", conditional: "judged"}[c]
 }
 
 // key is one row of the table. Nested keys are written with dots.
@@ -120,28 +120,28 @@ func table() []key {
 
 func agentKeys() []key {
 	return []key{
-		{name: "node_name", class: obeyed, what: "the node name of this agent; default: the host name", bind: func(s *settings) any { return &s.nodeName }},
-		{name: "node_id", class: obeyed, what: "the node's UUID; default: generated once and stored in the data directory", bind: func(s *settings) any { return &s.nodeID }},
-		{name: "node_meta", class: obeyed, what: "node metadata for the catalog", bind: func(s *settings) any { return &s.nodeMeta }},
-		{name: "tagged_addresses", class: obeyed, what: "additional node addresses for the catalog", bind: func(s *settings) any { return &s.taggedAddresses }},
+		{name: "node_name", class: supported, what: "the node name of this agent; default: the host name", bind: func(s *settings) any { return &s.nodeName }},
+		{name: "node_id", class: supported, what: "the node's UUID; default: generated once and stored in the data directory", bind: func(s *settings) any { return &s.nodeID }},
+		{name: "node_meta", class: supported, what: "node metadata for the catalog", bind: func(s *settings) any { return &s.nodeMeta }},
+		{name: "tagged_addresses", class: supported, what: "additional node addresses for the catalog", bind: func(s *settings) any { return &s.taggedAddresses }},
 		{name: "disable_host_node_id", class: silent, what: "the node ID is always random and never derived from the host's hardware"},
-		{name: "datacenter", class: obeyed, what: "the datacenter name; default dc1", bind: func(s *settings) any { return &s.datacenter }},
-		{name: "primary_datacenter", class: obeyed, what: "a value other than the local datacenter is ignored with a warning, because WAN federation is not supported in this build", bind: func(s *settings) any { return &s.primaryDatacenter }},
-		{name: "data_dir", class: obeyed, what: "the data directory, which is encrypted at rest; the key encryption key (KEK) is the file DATA_DIR.kek unless -seal-kek is set", bind: func(s *settings) any { return &s.dataDir }},
-		{name: "server", class: obeyed, what: "run as a server, which holds a replica of the cluster state", bind: func(s *settings) any { return &s.server }},
-		{name: "bootstrap", class: obeyed, what: "if this server has no data, bootstrap a single-server cluster that other servers can join", bind: func(s *settings) any { return &s.bootstrap }},
-		{name: "bootstrap_expect", class: obeyed, what: "the number of servers to wait for before bootstrapping the cluster with them as its initial voters; setting it on one server is enough", bind: func(s *settings) any { return &s.bootstrapExpect }},
-		{name: "pid_file", class: obeyed, what: "the file to write the process ID to at startup; removed on exit", bind: func(s *settings) any { return &s.pidFile }},
-		{name: "leave_on_terminate", class: obeyed, what: "leave the cluster on SIGTERM; default: false for servers, true for clients", bind: func(s *settings) any { return &s.leaveOnTerm }},
-		{name: "skip_leave_on_interrupt", class: obeyed, what: "do not leave the cluster on SIGINT; default: true for servers, false for clients", bind: func(s *settings) any { return &s.skipLeaveOnInt }},
+		{name: "datacenter", class: supported, what: "the datacenter name; default dc1", bind: func(s *settings) any { return &s.datacenter }},
+		{name: "primary_datacenter", class: supported, what: "a value other than the local datacenter is ignored with a warning, because WAN federation is not supported in this build", bind: func(s *settings) any { return &s.primaryDatacenter }},
+		{name: "data_dir", class: supported, what: "the data directory, which is encrypted at rest; the key encryption key (KEK) is the file DATA_DIR.kek unless -seal-kek is set", bind: func(s *settings) any { return &s.dataDir }},
+		{name: "server", class: supported, what: "run as a server, which holds a replica of the cluster state", bind: func(s *settings) any { return &s.server }},
+		{name: "bootstrap", class: supported, what: "if this server has no data, bootstrap a single-server cluster that other servers can join", bind: func(s *settings) any { return &s.bootstrap }},
+		{name: "bootstrap_expect", class: supported, what: "the number of servers to wait for before bootstrapping the cluster with them as its initial voters; setting it on one server is enough", bind: func(s *settings) any { return &s.bootstrapExpect }},
+		{name: "pid_file", class: supported, what: "the file to write the process ID to at startup; removed on exit", bind: func(s *settings) any { return &s.pidFile }},
+		{name: "leave_on_terminate", class: supported, what: "leave the cluster on SIGTERM; default: false for servers, true for clients", bind: func(s *settings) any { return &s.leaveOnTerm }},
+		{name: "skip_leave_on_interrupt", class: supported, what: "do not leave the cluster on SIGINT; default: true for servers, false for clients", bind: func(s *settings) any { return &s.skipLeaveOnInt }},
 		{name: "partition", class: refused, only: []any{"", "default"}, what: "admin partitions are not supported in this build; remove the key"},
-		{name: "locality", class: idle, what: "locality-aware routing is not supported"},
+		{name: "locality", class: ignored, what: "locality-aware routing is not supported"},
 		{name: "version", class: silent, what: "the agent always reports the version of the binary"},
 		{name: "disable_update_check", class: silent, what: "Holdfast never checks for updates"},
 		{name: "disable_anonymous_signature", class: silent, what: "Holdfast never checks for updates"},
-		{name: "experiments", class: idle, what: "Consul's experimental features are not supported in this build"},
-		{name: "enable_debug", class: idle, only: []any{false}, what: "the agent does not serve profiling endpoints"},
-		{name: "auto_reload_config", class: idle, only: []any{false}, what: "configuration files are reloaded by `holdfast consul reload` or SIGHUP; renewed certificates are picked up automatically"},
+		{name: "experiments", class: ignored, what: "Consul's experimental features are not supported in this build"},
+		{name: "enable_debug", class: ignored, only: []any{false}, what: "the agent does not serve profiling endpoints"},
+		{name: "auto_reload_config", class: ignored, only: []any{false}, what: "configuration files are reloaded by `holdfast consul reload` or SIGHUP; renewed certificates are picked up automatically"},
 		{name: "reap", class: silent, what: "the agent always reaps the processes that it starts"},
 		{name: "reporting.*", class: silent, what: "Holdfast sends no reports"},
 		{name: "disable_coordinates", class: silent, what: "agents do not compute network coordinates"},
@@ -151,19 +151,19 @@ func agentKeys() []key {
 
 func addressKeys() []key {
 	return []key{
-		{name: "bind_addr", class: obeyed, what: "the IP address to bind for gossip and RPC, or a template that resolves to an address; default 0.0.0.0", bind: func(s *settings) any { return &s.bind }},
-		{name: "advertise_addr", class: obeyed, what: "the IP address to advertise to other agents; default: bind_addr, or the address on the default route", bind: func(s *settings) any { return &s.advertise }},
-		{name: "client_addr", class: obeyed, what: "space-separated addresses to bind for HTTP, HTTPS and DNS; default 127.0.0.1", bind: func(s *settings) any { return &s.client }},
-		{name: "addresses.http", class: obeyed, what: "space-separated addresses to bind for the HTTP API; use unix://PATH for a unix socket; default: client_addr", bind: func(s *settings) any { return &s.addrHTTP }},
-		{name: "addresses.https", class: obeyed, what: "space-separated addresses to bind for the HTTPS API; default: client_addr", bind: func(s *settings) any { return &s.addrHTTPS }},
-		{name: "addresses.dns", class: obeyed, what: "space-separated addresses to bind for DNS; default: client_addr", bind: func(s *settings) any { return &s.addrDNS }},
-		{name: "addresses.grpc", class: idle, what: "there is no gRPC port, because the service mesh is not supported in this build"},
-		{name: "addresses.grpc_tls", class: idle, what: "there is no gRPC port, because the service mesh is not supported in this build"},
-		{name: "ports.http", class: obeyed, what: "the HTTP API port, or -1 to disable it; default 8500", bind: func(s *settings) any { return &s.portHTTP }},
-		{name: "ports.https", class: obeyed, what: "the HTTPS API port; default -1 (disabled). Without a certificate, the port stays closed and the agent logs a warning", bind: func(s *settings) any { return &s.portHTTPS }},
-		{name: "ports.dns", class: obeyed, what: "the DNS port (UDP and TCP), or -1 to disable it; default 8600", bind: func(s *settings) any { return &s.portDNS }},
-		{name: "ports.serf_lan", class: obeyed, what: "the gossip port; default 8301", bind: func(s *settings) any { return &s.portSerf }},
-		{name: "ports.server", class: obeyed, what: "the RPC and replication port; default 8300", bind: func(s *settings) any { return &s.portServer }},
+		{name: "bind_addr", class: supported, what: "the IP address to bind for gossip and RPC, or a template that resolves to an address; default 0.0.0.0", bind: func(s *settings) any { return &s.bind }},
+		{name: "advertise_addr", class: supported, what: "the IP address to advertise to other agents; default: bind_addr, or the address on the default route", bind: func(s *settings) any { return &s.advertise }},
+		{name: "client_addr", class: supported, what: "space-separated addresses to bind for HTTP, HTTPS and DNS; default 127.0.0.1", bind: func(s *settings) any { return &s.client }},
+		{name: "addresses.http", class: supported, what: "space-separated addresses to bind for the HTTP API; use unix://PATH for a unix socket; default: client_addr", bind: func(s *settings) any { return &s.addrHTTP }},
+		{name: "addresses.https", class: supported, what: "space-separated addresses to bind for the HTTPS API; default: client_addr", bind: func(s *settings) any { return &s.addrHTTPS }},
+		{name: "addresses.dns", class: supported, what: "space-separated addresses to bind for DNS; default: client_addr", bind: func(s *settings) any { return &s.addrDNS }},
+		{name: "addresses.grpc", class: ignored, what: "there is no gRPC port, because the service mesh is not supported in this build"},
+		{name: "addresses.grpc_tls", class: ignored, what: "there is no gRPC port, because the service mesh is not supported in this build"},
+		{name: "ports.http", class: supported, what: "the HTTP API port, or -1 to disable it; default 8500", bind: func(s *settings) any { return &s.portHTTP }},
+		{name: "ports.https", class: supported, what: "the HTTPS API port; default -1 (disabled). Without a certificate, the port stays closed and the agent logs a warning", bind: func(s *settings) any { return &s.portHTTPS }},
+		{name: "ports.dns", class: supported, what: "the DNS port (UDP and TCP), or -1 to disable it; default 8600", bind: func(s *settings) any { return &s.portDNS }},
+		{name: "ports.serf_lan", class: supported, what: "the gossip port; default 8301", bind: func(s *settings) any { return &s.portSerf }},
+		{name: "ports.server", class: supported, what: "the RPC and replication port; default 8300", bind: func(s *settings) any { return &s.portServer }},
 		{name: "ports.serf_wan", class: silent, what: "the port is not opened, because there is no WAN gossip pool or federation"},
 		{name: "ports.grpc", class: silent, what: "the port is not opened, because the service mesh is not supported in this build"},
 		{name: "ports.grpc_tls", class: silent, what: "the port is not opened, because the service mesh is not supported in this build"},
@@ -173,20 +173,20 @@ func addressKeys() []key {
 		{name: "ports.sidecar_max_port", class: silent, what: "proxy ports are used only by the service mesh"},
 		{name: "ports.expose_min_port", class: silent, what: "proxy ports are used only by the service mesh"},
 		{name: "ports.expose_max_port", class: silent, what: "proxy ports are used only by the service mesh"},
-		{name: "unix_sockets.user", class: obeyed, what: "the owner of unix sockets, as a name or numeric ID", bind: func(s *settings) any { return &s.sockets.user }},
-		{name: "unix_sockets.group", class: obeyed, what: "the group of unix sockets, as a name or numeric ID", bind: func(s *settings) any { return &s.sockets.group }},
-		{name: "unix_sockets.mode", class: obeyed, what: "the file mode of unix sockets, in octal", bind: func(s *settings) any { return &s.sockets.mode }},
-		{name: "serf_lan", class: obeyed, what: "the IP address that gossip listens on; default: bind_addr", bind: func(s *settings) any { return &s.serfLAN }},
+		{name: "unix_sockets.user", class: supported, what: "the owner of unix sockets, as a name or numeric ID", bind: func(s *settings) any { return &s.sockets.user }},
+		{name: "unix_sockets.group", class: supported, what: "the group of unix sockets, as a name or numeric ID", bind: func(s *settings) any { return &s.sockets.group }},
+		{name: "unix_sockets.mode", class: supported, what: "the file mode of unix sockets, in octal", bind: func(s *settings) any { return &s.sockets.mode }},
+		{name: "serf_lan", class: supported, what: "the IP address that gossip listens on; default: bind_addr", bind: func(s *settings) any { return &s.serfLAN }},
 		{name: "serf_lan_allowed_cidrs", class: refused, what: "access to gossip is controlled by the gossip key; use a firewall to restrict addresses"},
 		{name: "serf_wan", class: silent, what: "there is no WAN gossip pool"},
 		{name: "serf_wan_allowed_cidrs", class: silent, what: "there is no WAN gossip pool"},
-		{name: "advertise_addr_wan", class: obeyed, what: "the node's tagged address wan", bind: func(s *settings) any { return &s.advertiseMore.wan }},
-		{name: "advertise_addr_ipv4", class: obeyed, what: "the node's tagged address lan_ipv4, which DNS returns for A queries", bind: func(s *settings) any { return &s.advertiseMore.v4 }},
-		{name: "advertise_addr_ipv6", class: obeyed, what: "the node's tagged address lan_ipv6, which DNS returns for AAAA queries", bind: func(s *settings) any { return &s.advertiseMore.v6 }},
-		{name: "advertise_addr_wan_ipv4", class: obeyed, what: "the node's tagged address wan_ipv4", bind: func(s *settings) any { return &s.advertiseMore.wanV4 }},
-		{name: "advertise_addr_wan_ipv6", class: obeyed, what: "the node's tagged address wan_ipv6", bind: func(s *settings) any { return &s.advertiseMore.wanV6 }},
-		{name: "advertise_reconnect_timeout", class: idle, what: "a failed agent is always removed from the member list after 72h"},
-		{name: "translate_wan_addrs", class: idle, only: []any{false}, what: "it applies only to WAN federation, which is not supported in this build"},
+		{name: "advertise_addr_wan", class: supported, what: "the node's tagged address wan", bind: func(s *settings) any { return &s.advertiseMore.wan }},
+		{name: "advertise_addr_ipv4", class: supported, what: "the node's tagged address lan_ipv4, which DNS returns for A queries", bind: func(s *settings) any { return &s.advertiseMore.v4 }},
+		{name: "advertise_addr_ipv6", class: supported, what: "the node's tagged address lan_ipv6, which DNS returns for AAAA queries", bind: func(s *settings) any { return &s.advertiseMore.v6 }},
+		{name: "advertise_addr_wan_ipv4", class: supported, what: "the node's tagged address wan_ipv4", bind: func(s *settings) any { return &s.advertiseMore.wanV4 }},
+		{name: "advertise_addr_wan_ipv6", class: supported, what: "the node's tagged address wan_ipv6", bind: func(s *settings) any { return &s.advertiseMore.wanV6 }},
+		{name: "advertise_reconnect_timeout", class: ignored, what: "a failed agent is always removed from the member list after 72h"},
+		{name: "translate_wan_addrs", class: ignored, only: []any{false}, what: "it applies only to WAN federation, which is not supported in this build"},
 		{name: "use_streaming_backend", class: silent, what: "blocking queries already wake up only when their result changes"},
 	}
 }
@@ -195,40 +195,40 @@ func joinKeys() []key {
 	const wan = "WAN federation is not supported in this build: refused on a server, unless the addresses are also in retry_join"
 	return []key{
 		{name: "start_join", class: renamed, what: "use retry_join", bind: func(s *settings) any { return &s.retryJoin }},
-		{name: "retry_join", class: obeyed, what: "the agents to join, retried until one responds; each is HOST, HOST:PORT or a template", bind: func(s *settings) any { return &s.retryJoin }},
-		{name: "retry_interval", class: obeyed, what: "the time between join attempts; default 30s", bind: func(s *settings) any { return &s.retryInterval }},
-		{name: "retry_max", class: idle, only: []any{json.Number("0")}, what: "the agent retries until it has joined"},
+		{name: "retry_join", class: supported, what: "the agents to join, retried until one responds; each is HOST, HOST:PORT or a template", bind: func(s *settings) any { return &s.retryJoin }},
+		{name: "retry_interval", class: supported, what: "the time between join attempts; default 30s", bind: func(s *settings) any { return &s.retryInterval }},
+		{name: "retry_max", class: ignored, only: []any{json.Number("0")}, what: "the agent retries until it has joined"},
 		{name: "retry_interval_wan", class: silent, what: "there is no WAN gossip pool"},
 		{name: "retry_max_wan", class: silent, what: "there is no WAN gossip pool"},
 		{name: "primary_gateways", class: refused, what: "WAN federation is not supported in this build"},
 		{name: "primary_gateways_interval", class: silent, what: "WAN federation is not supported in this build"},
-		{name: "start_join_wan", class: judged, what: wan, bind: func(s *settings) any { return &s.startJoinWAN }},
-		{name: "retry_join_wan", class: judged, what: wan, bind: func(s *settings) any { return &s.retryJoinWAN }},
-		{name: "rejoin_after_leave", class: obeyed, what: "after leaving, rejoin previously known members in addition to retry_join; servers always do so", bind: func(s *settings) any { return &s.rejoin }},
-		{name: "encrypt", class: obeyed, what: "the gossip key: 16, 24 or 32 bytes in base64 (`holdfast consul keygen` generates a key)", bind: func(s *settings) any { return &s.encrypt }},
-		{name: "encrypt_verify_incoming", class: idle, only: []any{true}, what: "an agent with a gossip key accepts only encrypted gossip; configure the key on every agent"},
-		{name: "encrypt_verify_outgoing", class: idle, only: []any{true}, what: "an agent with a gossip key sends only encrypted gossip; configure the key on every agent"},
-		{name: "disable_keyring_file", class: idle, only: []any{false}, what: "the gossip keyring is always stored in the data directory, encrypted at rest"},
+		{name: "start_join_wan", class: conditional, what: wan, bind: func(s *settings) any { return &s.startJoinWAN }},
+		{name: "retry_join_wan", class: conditional, what: wan, bind: func(s *settings) any { return &s.retryJoinWAN }},
+		{name: "rejoin_after_leave", class: supported, what: "after leaving, rejoin previously known members in addition to retry_join; servers always do so", bind: func(s *settings) any { return &s.rejoin }},
+		{name: "encrypt", class: supported, what: "the gossip key: 16, 24 or 32 bytes in base64 (`holdfast consul keygen` generates a key)", bind: func(s *settings) any { return &s.encrypt }},
+		{name: "encrypt_verify_incoming", class: ignored, only: []any{true}, what: "an agent with a gossip key accepts only encrypted gossip; configure the key on every agent"},
+		{name: "encrypt_verify_outgoing", class: ignored, only: []any{true}, what: "an agent with a gossip key sends only encrypted gossip; configure the key on every agent"},
+		{name: "disable_keyring_file", class: ignored, only: []any{false}, what: "the gossip keyring is always stored in the data directory, encrypted at rest"},
 	}
 }
 
 func logKeys() []key {
 	return []key{
-		{name: "log_level", class: obeyed, what: "trace (same as debug), debug, info, warn, err or error; default info; can be changed by a reload", bind: func(s *settings) any { return &s.logLevel }},
-		{name: "log_json", class: obeyed, what: "log one JSON object per line", bind: func(s *settings) any { return &s.logJSON }},
-		{name: "log_file", class: obeyed, what: "also log to this file; if the name ends with /, holdfast.log is appended", bind: func(s *settings) any { return &s.logFile }},
-		{name: "log_rotate_bytes", class: obeyed, what: "the size at which log_file is rotated, rounded up to whole MiB", bind: func(s *settings) any { return &s.logRotateBytes }},
-		{name: "log_rotate_max_files", class: obeyed, what: "the number of rotated files to keep; 0 keeps all", bind: func(s *settings) any { return &s.logRotateMax }},
-		{name: "log_rotate_duration", class: idle, what: "log_file is rotated only by size (log_rotate_bytes)"},
-		{name: "enable_syslog", class: obeyed, what: "also log to the local syslog", bind: func(s *settings) any { return &s.syslog }},
-		{name: "syslog_facility", class: obeyed, what: "the syslog facility, such as LOCAL0 (default) to LOCAL7, DAEMON, USER or AUTH", bind: func(s *settings) any { return &s.syslogFacility }},
-		{name: "telemetry.prometheus_retention_time", class: obeyed, what: "how long /v1/agent/metrics?format=prometheus retains a metric that is no longer updated; with the default of 0s, the endpoint returns 415", bind: func(s *settings) any { return &s.metrics.retention }},
-		{name: "telemetry.disable_hostname", class: obeyed, what: "omit the host name from gauge names, so that all agents use the same names; default false", bind: func(s *settings) any { return &s.metrics.disableHostname }},
-		{name: "telemetry.metrics_prefix", class: obeyed, what: "the prefix of every metric name; default consul", bind: func(s *settings) any { return &s.metrics.prefix }},
-		{name: "telemetry.prefix_filter", class: obeyed, what: "metric name prefixes to allow (+consul.raft) or block (-consul.http); the longest match applies", bind: func(s *settings) any { return &s.metrics.filter }},
-		{name: "telemetry.filter_default", class: obeyed, what: "whether to allow metrics that prefix_filter does not match; default true", bind: func(s *settings) any { return &s.metrics.others }},
-		{name: "telemetry.*", class: idle, what: "the agent does not push metrics; scrape /v1/agent/metrics instead"},
+		{name: "log_level", class: supported, what: "trace (same as debug), debug, info, warn, err or error; default info; can be changed by a reload", bind: func(s *settings) any { return &s.logLevel }},
+		{name: "log_json", class: supported, what: "log one JSON object per line", bind: func(s *settings) any { return &s.logJSON }},
+		{name: "log_file", class: supported, what: "also log to this file; if the name ends with /, holdfast.log is appended", bind: func(s *settings) any { return &s.logFile }},
+		{name: "log_rotate_bytes", class: supported, what: "the size at which log_file is rotated, rounded up to whole MiB", bind: func(s *settings) any { return &s.logRotateBytes }},
+		{name: "log_rotate_max_files", class: supported, what: "the number of rotated files to keep; 0 keeps all", bind: func(s *settings) any { return &s.logRotateMax }},
+		{name: "log_rotate_duration", class: ignored, what: "log_file is rotated only by size (log_rotate_bytes)"},
+		{name: "enable_syslog", class: supported, what: "also log to the local syslog", bind: func(s *settings) any { return &s.syslog }},
+		{name: "syslog_facility", class: supported, what: "the syslog facility, such as LOCAL0 (default) to LOCAL7, DAEMON, USER or AUTH", bind: func(s *settings) any { return &s.syslogFacility }},
+		{name: "telemetry.prometheus_retention_time", class: supported, what: "how long /v1/agent/metrics?format=prometheus retains a metric that is no longer updated; with the default of 0s, the endpoint returns 415", bind: func(s *settings) any { return &s.metrics.retention }},
+		{name: "telemetry.disable_hostname", class: supported, what: "omit the host name from gauge names, so that all agents use the same names; default false", bind: func(s *settings) any { return &s.metrics.disableHostname }},
+		{name: "telemetry.metrics_prefix", class: supported, what: "the prefix of every metric name; default consul", bind: func(s *settings) any { return &s.metrics.prefix }},
+		{name: "telemetry.prefix_filter", class: supported, what: "metric name prefixes to allow (+consul.raft) or block (-consul.http); the longest match applies", bind: func(s *settings) any { return &s.metrics.filter }},
+		{name: "telemetry.filter_default", class: supported, what: "whether to allow metrics that prefix_filter does not match; default true", bind: func(s *settings) any { return &s.metrics.others }},
+		{name: "telemetry.*", class: ignored, what: "the agent does not push metrics; scrape /v1/agent/metrics instead"},
 		{name: "audit.enabled", class: silent, what: "the audit log is always written to the data directory, encrypted at rest"},
-		{name: "audit.*", class: idle, what: "the audit log is always written to the data directory, encrypted at rest; use -audit-to to forward it"},
+		{name: "audit.*", class: ignored, what: "the audit log is always written to the data directory, encrypted at rest; use -audit-to to forward it"},
 	}
 }

@@ -14,14 +14,14 @@ func tlsKeys() []key {
 		{name: "tls_cipher_suites", class: renamed, what: "use tls.defaults.tls_cipher_suites", bind: func(s *settings) any { return &s.flat.suites }},
 		{name: "tls_prefer_server_cipher_suites", class: silent, what: "Go's TLS library determines the cipher suite order"},
 		{name: "ca_path", class: renamed, what: "use tls.defaults.ca_path", bind: func(s *settings) any { return &s.flat.caPath }},
-		{name: "server_name", class: idle, what: "certificates are presented unchanged, with the names that they contain"},
-		{name: "enable_agent_tls_for_checks", class: obeyed, what: "use the tls.https certificate for HTTP checks", bind: func(s *settings) any { return &s.checksWithTLS }},
-		{name: "auto_encrypt.allow_tls", class: idle, only: []any{false}, what: "automatic agent certificates are not supported in this build; create certificates with openssl or `holdfast ca`, or use `holdfast server`"},
+		{name: "server_name", class: ignored, what: "certificates are presented unchanged, with the names that they contain"},
+		{name: "enable_agent_tls_for_checks", class: supported, what: "use the tls.https certificate for HTTP checks", bind: func(s *settings) any { return &s.checksWithTLS }},
+		{name: "auto_encrypt.allow_tls", class: ignored, only: []any{false}, what: "automatic agent certificates are not supported in this build; create certificates with openssl or `holdfast ca`, or use `holdfast server`"},
 		{name: "auto_encrypt.tls", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build; create certificates with openssl or `holdfast ca`, or use `holdfast server`"},
-		{name: "auto_encrypt.*", class: idle, what: "automatic agent certificates are not supported in this build"},
+		{name: "auto_encrypt.*", class: ignored, what: "automatic agent certificates are not supported in this build"},
 		{name: "auto_config.enabled", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build"},
 		{name: "auto_config.authorization.enabled", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build"},
-		{name: "auto_config.*", class: idle, what: "automatic agent certificates are not supported in this build"},
+		{name: "auto_config.*", class: ignored, what: "automatic agent certificates are not supported in this build"},
 	}
 	for _, b := range []struct {
 		name string
@@ -34,21 +34,21 @@ func tlsKeys() []key {
 	} {
 		at, p := b.at, "tls."+b.name+"."
 		keys = append(keys,
-			key{name: p + "ca_file", class: obeyed, what: "the PEM file with the CA certificates that verify peers", bind: func(s *settings) any { return &at(s).caFile }},
-			key{name: p + "cert_file", class: obeyed, what: "the PEM file with this agent's certificate", bind: func(s *settings) any { return &at(s).certFile }},
-			key{name: p + "key_file", class: obeyed, what: "the PEM file with this agent's private key", bind: func(s *settings) any { return &at(s).keyFile }},
-			key{name: p + "verify_incoming", class: obeyed, what: "require clients to present a certificate from a CA in ca_file", bind: func(s *settings) any { return &at(s).verifyIncoming }},
-			key{name: p + "tls_min_version", class: obeyed, what: "TLSv1_2 (default) or TLSv1_3; older versions are raised to TLSv1_2, with a warning", bind: func(s *settings) any { return &at(s).minVersion }},
-			key{name: p + "tls_cipher_suites", class: obeyed, what: "comma-separated TLS 1.2 cipher suites, using Go's names; insecure suites are ignored with a warning", bind: func(s *settings) any { return &at(s).suites }},
-			key{name: p + "ca_path", class: obeyed, what: "a directory of PEM files, used if ca_file is not set; hidden files and subdirectories are skipped", bind: func(s *settings) any { return &at(s).caPath }},
-			key{name: p + "verify_outgoing", class: obeyed, what: "require servers to present a certificate from a CA in ca_file. If ca_file is set, this is enforced even when the value is false, because Holdfast never falls back to plaintext", bind: func(s *settings) any { return &at(s).verifyOutgoing }},
+			key{name: p + "ca_file", class: supported, what: "the PEM file with the CA certificates that verify peers", bind: func(s *settings) any { return &at(s).caFile }},
+			key{name: p + "cert_file", class: supported, what: "the PEM file with this agent's certificate", bind: func(s *settings) any { return &at(s).certFile }},
+			key{name: p + "key_file", class: supported, what: "the PEM file with this agent's private key", bind: func(s *settings) any { return &at(s).keyFile }},
+			key{name: p + "verify_incoming", class: supported, what: "require clients to present a certificate from a CA in ca_file", bind: func(s *settings) any { return &at(s).verifyIncoming }},
+			key{name: p + "tls_min_version", class: supported, what: "TLSv1_2 (default) or TLSv1_3; older versions are raised to TLSv1_2, with a warning", bind: func(s *settings) any { return &at(s).minVersion }},
+			key{name: p + "tls_cipher_suites", class: supported, what: "comma-separated TLS 1.2 cipher suites, using Go's names; insecure suites are ignored with a warning", bind: func(s *settings) any { return &at(s).suites }},
+			key{name: p + "ca_path", class: supported, what: "a directory of PEM files, used if ca_file is not set; hidden files and subdirectories are skipped", bind: func(s *settings) any { return &at(s).caPath }},
+			key{name: p + "verify_outgoing", class: supported, what: "require servers to present a certificate from a CA in ca_file. If ca_file is set, this is enforced even when the value is false, because Holdfast never falls back to plaintext", bind: func(s *settings) any { return &at(s).verifyOutgoing }},
 		)
 		if b.rpc {
-			keys = append(keys, key{name: p + "verify_server_hostname", class: obeyed, what: "require servers to present a certificate for server.DATACENTER.DOMAIN, both to clients and to each other", bind: func(s *settings) any { return &at(s).verifyName }})
+			keys = append(keys, key{name: p + "verify_server_hostname", class: supported, what: "require servers to present a certificate for server.DATACENTER.DOMAIN, both to clients and to each other", bind: func(s *settings) any { return &at(s).verifyName }})
 		}
 	}
 	return append(keys,
-		key{name: "tls.grpc.*", class: idle, what: "there is no gRPC port, because the service mesh is not supported in this build"})
+		key{name: "tls.grpc.*", class: ignored, what: "there is no gRPC port, because the service mesh is not supported in this build"})
 }
 
 func aclKeys() []key {
@@ -57,37 +57,37 @@ func aclKeys() []key {
 		deny = "ACLs are not yet supported in this build: any value other than allow is refused, unless acl.enabled is false"
 	)
 	return []key{
-		{name: "acl.enabled", class: judged, what: "ACLs are not yet supported in this build: true is refused; false overrides all other ACL keys except acl_datacenter", bind: func(s *settings) any { return &s.acl.enabled }},
-		{name: "acl.default_policy", class: judged, what: deny, bind: func(s *settings) any { return &s.acl.policy }},
-		{name: "acl.down_policy", class: idle, what: off},
-		{name: "acl.policy_ttl", class: idle, what: off},
-		{name: "acl.token_ttl", class: idle, what: off},
-		{name: "acl.role_ttl", class: idle, what: off},
-		{name: "acl.disabled_ttl", class: idle, what: off},
-		{name: "acl.enable_key_list_policy", class: idle, what: off},
-		{name: "acl.enable_token_replication", class: idle, what: off},
-		{name: "acl.enable_token_persistence", class: idle, what: off},
-		{name: "acl.tokens.*", class: idle, what: off},
-		{name: "acl.msp_disable_bootstrap", class: idle, what: off},
-		{name: "acl_default_policy", class: judged, what: deny, bind: func(s *settings) any { return &s.acl.oldPolicy }},
-		{name: "acl_disabled_ttl", class: idle, what: off},
-		{name: "acl_enable_key_list_policy", class: idle, what: off},
-		{name: "acl_down_policy", class: idle, what: off},
-		{name: "acl_ttl", class: idle, what: off},
-		{name: "acl_token", class: idle, what: off},
-		{name: "acl_agent_token", class: idle, what: off},
-		{name: "acl_agent_master_token", class: idle, what: off},
-		{name: "acl_master_token", class: idle, what: off},
-		{name: "acl_replication_token", class: idle, what: off},
-		{name: "acl_enforce_version_8", class: idle, what: off},
-		{name: "enable_acl_replication", class: idle, what: off},
-		{name: "acl_datacenter", class: judged, what: "refused, because it enables ACLs, which are not yet supported in this build", bind: func(s *settings) any { return &s.acl.datacenter }},
-		{name: "http_config.block_endpoints", class: obeyed, what: "HTTP API path prefixes that are refused with 403", bind: func(s *settings) any { return &s.blocked }},
-		{name: "http_config.allow_write_http_from", class: obeyed, what: "the networks (CIDR) from which the HTTP API accepts writes; default: all", bind: func(s *settings) any { return &s.writesFrom }},
-		{name: "http_config.response_headers", class: obeyed, what: "headers to add to every HTTP API response", bind: func(s *settings) any { return &s.headers }},
-		{name: "http_config.*", class: idle, what: "it configures Consul features that Holdfast does not have"},
-		{name: "limits.*", class: idle, what: "Holdfast has its own limits, which cannot be changed"},
-		{name: "disable_http_unprintable_char_filter", class: idle, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
-		{name: "disable_kv_key_validation", class: idle, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
+		{name: "acl.enabled", class: conditional, what: "ACLs are not yet supported in this build: true is refused; false overrides all other ACL keys except acl_datacenter", bind: func(s *settings) any { return &s.acl.enabled }},
+		{name: "acl.default_policy", class: conditional, what: deny, bind: func(s *settings) any { return &s.acl.policy }},
+		{name: "acl.down_policy", class: ignored, what: off},
+		{name: "acl.policy_ttl", class: ignored, what: off},
+		{name: "acl.token_ttl", class: ignored, what: off},
+		{name: "acl.role_ttl", class: ignored, what: off},
+		{name: "acl.disabled_ttl", class: ignored, what: off},
+		{name: "acl.enable_key_list_policy", class: ignored, what: off},
+		{name: "acl.enable_token_replication", class: ignored, what: off},
+		{name: "acl.enable_token_persistence", class: ignored, what: off},
+		{name: "acl.tokens.*", class: ignored, what: off},
+		{name: "acl.msp_disable_bootstrap", class: ignored, what: off},
+		{name: "acl_default_policy", class: conditional, what: deny, bind: func(s *settings) any { return &s.acl.oldPolicy }},
+		{name: "acl_disabled_ttl", class: ignored, what: off},
+		{name: "acl_enable_key_list_policy", class: ignored, what: off},
+		{name: "acl_down_policy", class: ignored, what: off},
+		{name: "acl_ttl", class: ignored, what: off},
+		{name: "acl_token", class: ignored, what: off},
+		{name: "acl_agent_token", class: ignored, what: off},
+		{name: "acl_agent_master_token", class: ignored, what: off},
+		{name: "acl_master_token", class: ignored, what: off},
+		{name: "acl_replication_token", class: ignored, what: off},
+		{name: "acl_enforce_version_8", class: ignored, what: off},
+		{name: "enable_acl_replication", class: ignored, what: off},
+		{name: "acl_datacenter", class: conditional, what: "refused, because it enables ACLs, which are not yet supported in this build", bind: func(s *settings) any { return &s.acl.datacenter }},
+		{name: "http_config.block_endpoints", class: supported, what: "HTTP API path prefixes that are refused with 403", bind: func(s *settings) any { return &s.blocked }},
+		{name: "http_config.allow_write_http_from", class: supported, what: "the networks (CIDR) from which the HTTP API accepts writes; default: all", bind: func(s *settings) any { return &s.writesFrom }},
+		{name: "http_config.response_headers", class: supported, what: "headers to add to every HTTP API response", bind: func(s *settings) any { return &s.headers }},
+		{name: "http_config.*", class: ignored, what: "it configures Consul features that Holdfast does not have"},
+		{name: "limits.*", class: ignored, what: "Holdfast has its own limits, which cannot be changed"},
+		{name: "disable_http_unprintable_char_filter", class: ignored, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
+		{name: "disable_kv_key_validation", class: ignored, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
 	}
 }

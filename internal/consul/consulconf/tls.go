@@ -11,8 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// block merges blocks of TLS keys. Earlier blocks take precedence.
-func block(blocks ...tlsBlock) (out tlsBlock) {
+// mergeTLSBlocks merges blocks of TLS keys. Earlier blocks take precedence.
+func mergeTLSBlocks(blocks ...tlsBlock) (out tlsBlock) {
 	for _, b := range blocks {
 		out.caFile = cmp.Or(out.caFile, b.caFile)
 		out.caPath = cmp.Or(out.caPath, b.caPath)
@@ -47,7 +47,7 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 		name string
 		b    tlsBlock
 		to   *config.ConsulTLS
-	}{{"tls.internal_rpc", block(rpc, s.defaults, s.flat), &a.RPCFiles}, {"tls.https", block(https, s.defaults, s.flat), &a.HTTPSFiles}} {
+	}{{"tls.internal_rpc", mergeTLSBlocks(rpc, s.defaults, s.flat), &a.RPCFiles}, {"tls.https", mergeTLSBlocks(https, s.defaults, s.flat), &a.HTTPSFiles}} {
 		t := config.ConsulTLS{
 			CAFile: value(side.b.caFile), CertFile: value(side.b.certFile), KeyFile: value(side.b.keyFile),
 			VerifyIncoming: value(side.b.verifyIncoming), VerifyOutgoing: value(side.b.verifyOutgoing), MinVersion: "TLS1.2",

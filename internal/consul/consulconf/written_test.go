@@ -66,7 +66,7 @@ func TestDocumentedKeys(t *testing.T) {
 		for i := len(parts) - 1; i > 0; i-- {
 			v = map[string]any{parts[i]: v}
 		}
-		for _, err := range newReader().each("", map[string]any{parts[0]: v}) {
+		for _, err := range newReader().applyObject("", map[string]any{parts[0]: v}) {
 			if strings.Contains(err.Error(), "invalid config key") {
 				t.Error(err)
 			}

@@ -31,7 +31,7 @@ var (
 	ErrLarge  = fault.New(fault.Exhausted, "the snapshot is too large")
 )
 
-func damaged(format string, args ...any) error { return ErrFormat.WithHint(format, args...) }
+func formatError(format string, args ...any) error { return ErrFormat.WithHint(format, args...) }
 
 // Meta is the metadata of a snapshot.
 type Meta struct {
@@ -123,9 +123,9 @@ func (s Source) state(w io.Writer) (size int64, err error) {
 type Snapshot struct {
 	Meta Meta
 	Ops  []catalog.Op // in the form that Replace in package catalog expects
-	// LeftOut counts the records that were skipped because Holdfast does not support them, by
+	// Skipped counts the records that were skipped because Holdfast does not support them, by
 	// description.
-	LeftOut map[string]int
+	Skipped map[string]int
 }
 
 // Size limits for the metadata and checksum files, and for the state file including skipped
@@ -142,66 +142,66 @@ const backupMagic = "age-encryption.org/"
 func Read(from io.Reader, limit int64) (*Snapshot, error) {
 	buffered := bufio.NewReader(from)
 	if head, _ := buffered.Peek(len(backupMagic)); string(head) == backupMagic {
-		return nil, damaged("the file was written by `holdfast backup`; use `holdfast restore` to create a new cluster from it")
+		return nil, formatError("the file was written by `holdfast backup`; use `holdfast restore` to create a new cluster from it")
 	}
 	zip, err := gzip.NewReader(buffered)
 	if err != nil {
-		return nil, damaged("gzip: %v", err)
+		return nil, formatError("gzip: %v", err)
 	}
 	zip.Multistream(false)
 	archive := tar.NewReader(zip)
-	c := &collector{leftOut: map[string]int{}, left: limit}
+	c := &collector{skipped: map[string]int{}, left: limit}
 	out := &Snapshot{}
-	sums, said := map[string]hash.Hash{}, []byte(nil)
+	sums, sumsFile := map[string]hash.Hash{}, []byte(nil)
 	for {
 		h, err := archive.Next()
 		if err == io.EOF {
 			break
 		}
 		if err != nil {
-			return nil, damaged("tar: %v", err)
+			return nil, formatError("tar: %v", err)
 		}
 		sum := sha256.New()
 		body := io.TeeReader(archive, sum)
-		if sums[h.Name] != nil || h.Name == sumsName && said != nil {
-			return nil, damaged("the archive contains %s twice", h.Name)
+		if sums[h.Name] != nil || h.Name == sumsName && sumsFile != nil {
+			return nil, formatError("the archive contains %s twice", h.Name)
 		}
 		switch h.Name {
 		case metaName:
 			var data []byte
-			if data, err = small(body); err == nil {
+			if data, err = readSmallFile(body); err == nil {
 				err = json.Unmarshal(data, &out.Meta)
 			}
 		case stateName:
 			err = c.read(io.LimitReader(body, maxState))
 		case sumsName:
-			if said, err = small(body); err != nil {
-				return nil, damaged("%s: %v", h.Name, err)
+			if sumsFile, err = readSmallFile(body); err != nil {
+				return nil, formatError("%s: %v", h.Name, err)
 			}
 			continue
 		default:
-			return nil, damaged("the archive contains the unexpected file %q", h.Name)
+			return nil, formatError("the archive contains the unexpected file %q", h.Name)
 		}
 		if errors.Is(err, ErrLarge) {
 			return nil, ErrLarge
 		}
 		if err != nil {
-			return nil, damaged("%s: %v", h.Name, err)
+			return nil, formatError("%s: %v", h.Name, err)
 		}
 		sums[h.Name] = sum
 	}
 	// Read the rest of the stream to verify the gzip checksum.
 	if _, err := io.Copy(io.Discard, io.LimitReader(zip, maxSmall)); err != nil {
-		return nil, damaged("gzip: %v", err)
+		return nil, formatError("gzip: %v", err)
 	}
-	if err := checkSums(sums, said); err != nil {
+	if err := checkSums(sums, sumsFile); err != nil {
 		return nil, err
 	}
-	out.Ops, out.LeftOut = c.ops, c.leftOut
+	out.Ops, out.Skipped = c.ops, c.skipped
 	return out, nil
 }
 
-func small(r io.Reader) ([]byte, error) {
+func readSmallFile(r io.Reader) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, maxSmall+1))
 	if err == nil && len(data) > maxSmall {
 		err = errors.New("the file is too large")
@@ -210,9 +210,9 @@ func small(r io.Reader) ([]byte, error) {
 }
 
 // checkSums verifies the checksums of the files against SHA256SUMS.
-func checkSums(sums map[string]hash.Hash, said []byte) error {
+func checkSums(sums map[string]hash.Hash, sumsFile []byte) error {
 	want := map[string]string{}
-	for line := range strings.Lines(string(said)) {
+	for line := range strings.Lines(string(sumsFile)) {
 		if sum, name, ok := strings.Cut(strings.TrimSpace(line), "  "); ok {
 			want[name] = sum
 		}
@@ -220,9 +220,9 @@ func checkSums(sums map[string]hash.Hash, said []byte) error {
 	for _, name := range []string{metaName, stateName} {
 		switch {
 		case sums[name] == nil:
-			return damaged("the archive does not contain %s", name)
+			return formatError("the archive does not contain %s", name)
 		case want[name] != fmt.Sprintf("%x", sums[name].Sum(nil)):
-			return damaged("checksum mismatch for %s", name)
+			return formatError("checksum mismatch for %s", name)
 		}
 	}
 	return nil
@@ -243,7 +243,7 @@ func (c *collector) read(from io.Reader) error {
 		if err != nil {
 			return err
 		}
-		ours := table == tableRegister || table == tablePairs || table == tableSessions
+		ours := table == tableRegister || table == tableKV || table == tableSessions
 		if r.left = maxRecord; !ours {
 			r.left = math.MaxInt64
 		}
@@ -255,7 +255,7 @@ func (c *collector) read(from io.Reader) error {
 			return err
 		}
 		if !ours {
-			if name := leftOut[table]; name != "" {
+			if name := unsupportedTables[table]; name != "" {
 				c.skip(name)
 			}
 			continue

@@ -90,8 +90,8 @@ func TestRoundTrip(t *testing.T) {
 			t.Errorf("operation %d is\n%s, want\n%s", i, got, wanted)
 		}
 	}
-	if s.Meta.Index != 70 || s.Meta.Term != 3 || s.Meta.ID != "3-70-1000000000000" || len(s.LeftOut) != 0 {
-		t.Errorf("%+v, left out %v", s.Meta, s.LeftOut)
+	if s.Meta.Index != 70 || s.Meta.Term != 3 || s.Meta.ID != "3-70-1000000000000" || len(s.Skipped) != 0 {
+		t.Errorf("%+v, left out %v", s.Meta, s.Skipped)
 	}
 }
 
@@ -129,7 +129,7 @@ pair lock=held 0 held true 1`
 	if strings.Join(got, "\n") != want {
 		t.Errorf("there is\n%s\nwant\n%s", strings.Join(got, "\n"), want)
 	}
-	if left := fmt.Sprint(s.LeftOut); left != "map[mesh service checks:1 mesh service sessions:1 mesh services:1 prepared queries:1]" {
+	if left := fmt.Sprint(s.Skipped); left != "map[mesh service checks:1 mesh service sessions:1 mesh services:1 prepared queries:1]" {
 		t.Errorf("left out %s", left)
 	}
 }
@@ -145,8 +145,8 @@ func TestNewerForeign(t *testing.T) {
 		count[s.Ops[i].Verb]++
 	}
 	want := map[catalog.Verb]int{catalog.NodeSet: 2, catalog.ServiceSet: 3, catalog.CheckSet: 3, catalog.SessionCreate: 1, catalog.KVSet: 2}
-	if !reflect.DeepEqual(count, want) || len(s.LeftOut) != 0 {
-		t.Errorf("%v, want %v; left out %v", count, want, s.LeftOut)
+	if !reflect.DeepEqual(count, want) || len(s.Skipped) != 0 {
+		t.Errorf("%v, want %v; left out %v", count, want, s.Skipped)
 	}
 }
 
@@ -262,7 +262,7 @@ func FuzzState(f *testing.F) {
 	f.Add(state(f, foreign(f)))
 	f.Add(state(f, written(f, everything()[:6])))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		c := &collector{leftOut: map[string]int{}, left: room}
+		c := &collector{skipped: map[string]int{}, left: room}
 		var err error
 		fuzztest.Bounded(t, len(data), func() { err = c.read(bytes.NewReader(data)) })
 		if err == nil {
@@ -282,7 +282,7 @@ func again(t *testing.T, ops []catalog.Op) {
 	var out bytes.Buffer
 	_, err := source(ops).state(&out)
 	check(t, err)
-	c := &collector{leftOut: map[string]int{}, left: 16 * room}
+	c := &collector{skipped: map[string]int{}, left: 16 * room}
 	check(t, c.read(&out))
 	if got, want := catalog.AppendOps(nil, c.ops), catalog.AppendOps(nil, ops); !bytes.Equal(got, want) {
 		t.Fatalf("written and read again it is\n%q\nwas\n%q", got, want)

@@ -13,13 +13,13 @@ import (
 // Table identifiers, stored in the byte before each record.
 const (
 	tableRegister = 0
-	tablePairs    = 2
+	tableKV       = 2
 	tableSessions = 3
 )
 
-// leftOut describes the tables that Holdfast does not support. Tables that are not listed hold
-// Consul's internal bookkeeping.
-var leftOut = map[byte]string{
+// unsupportedTables describes the tables that Holdfast does not support. Tables that are not listed
+// hold Consul's internal bookkeeping.
+var unsupportedTables = map[byte]string{
 	4: "ACLs", 11: "ACLs", 17: "ACLs", 19: "ACLs", 23: "ACLs", 25: "ACLs", 27: "ACLs",
 	6: "network coordinates", 7: "prepared queries", 12: "service mesh", 13: "service mesh", 14: "service mesh", 15: "service mesh",
 	22: "configuration entries", 35: "cluster peering", 38: "cluster peering", 40: "cluster peering",
@@ -94,7 +94,7 @@ func (r *records) append(b []byte, op *catalog.Op) []byte {
 		return appendSession(append(b, tableSessions), op.Session)
 	case catalog.KVSet:
 		p := op.Pair
-		b = appendMap(append(b, tablePairs), 7)
+		b = appendMap(append(b, tableKV), 7)
 		b = appendRaw(appendRaw(b, "Key"), p.Key)
 		b = appendRaw(appendRaw(b, "Value"), p.Value)
 		b = appendUint(appendRaw(b, "Flags"), p.Flags)
@@ -292,12 +292,12 @@ type collector struct {
 	filter
 	last    string // node of the previous record
 	ops     []catalog.Op
-	leftOut map[string]int
+	skipped map[string]int
 	left    int64 // remaining memory budget for ops
 }
 
 // skip counts a skipped record.
-func (c *collector) skip(what string) { c.leftOut[what]++ }
+func (c *collector) skip(what string) { c.skipped[what]++ }
 
 func (c *collector) add(op catalog.Op, what string) error {
 	if !c.keeps(&op) {

@@ -38,7 +38,7 @@ func (s *Server) answer(ctx context.Context, m, r *dns.Msg, network string) {
 	if ours {
 		found, err = s.resolve(ctx, p, q.Name, q.Qtype, 0)
 	} else {
-		found, err = s.reversed(ctx, q)
+		found, err = s.reverseLookup(ctx, q)
 		if err == nil && len(found.answer) == 0 {
 			if len(s.o.Recursors) > 0 && (m.RecursionDesired || len(found.ns) == 0) {
 				s.forward(ctx, m, r, network)
@@ -83,22 +83,22 @@ func seconds(d time.Duration) uint32 {
 }
 
 // resolve answers a query for a name in our domain. owner is the name as spelled in the query.
-func (s *Server) resolve(ctx context.Context, p place, owner string, qtype uint16, depth int) (sections, error) {
+func (s *Server) resolve(ctx context.Context, p queryName, owner string, qtype uint16, depth int) (sections, error) {
 	if p.datacenter != "" && p.datacenter != lower(s.o.Datacenter) {
-		p.about = aboutNothing
+		p.kind = kindUnknown
 	}
-	switch p.about {
-	case aboutApex:
+	switch p.kind {
+	case kindApex:
 		return s.apex(ctx, p, owner, qtype)
-	case aboutAbove: // resolvers that use QNAME minimization continue only if this name exists (RFC 9156)
+	case kindNonTerminal: // resolvers that use QNAME minimization continue only if this name exists (RFC 9156)
 		return sections{soa: true}, nil
-	case aboutNode:
+	case kindNode:
 		return s.node(ctx, p, owner, qtype, depth)
-	case aboutService:
+	case kindService:
 		return s.service(ctx, p, owner, qtype, depth)
-	case aboutAddress:
+	case kindAddress:
 		return orNoData(sections{answer: addressRecords(owner, p.address.String(), qtype, seconds(s.o.NodeTTL))}), nil
-	case aboutNothing:
+	case kindUnknown:
 	}
 	return unknown(false), nil
 }
@@ -135,7 +135,7 @@ func (s *Server) lookup(ctx context.Context, kind catalog.Kind, name string) (co
 }
 
 // apex answers queries for the domain itself.
-func (s *Server) apex(ctx context.Context, p place, owner string, qtype uint16) (sections, error) {
+func (s *Server) apex(ctx context.Context, p queryName, owner string, qtype uint16) (sections, error) {
 	if qtype != dns.TypeSOA && qtype != dns.TypeNS && qtype != dns.TypeANY {
 		return sections{soa: true}, nil
 	}
@@ -154,7 +154,7 @@ func (s *Server) apex(ctx context.Context, p place, owner string, qtype uint16) 
 
 // nameServers returns NS records for up to three servers, chosen from the healthy instances of the
 // "consul" service.
-func (s *Server) nameServers(ctx context.Context, p place, owner string) (ns, extra []dns.RR, err error) {
+func (s *Server) nameServers(ctx context.Context, p queryName, owner string) (ns, extra []dns.RR, err error) {
 	found, err := s.lookup(ctx, catalog.QueryInstances, "consul")
 	if err != nil {
 		return nil, nil, err
@@ -183,7 +183,7 @@ func (s *Server) nodeName(n *catalog.Node, domain string) string {
 }
 
 // node answers a node lookup with the node's address and metadata.
-func (s *Server) node(ctx context.Context, p place, owner string, qtype uint16, depth int) (sections, error) {
+func (s *Server) node(ctx context.Context, p queryName, owner string, qtype uint16, depth int) (sections, error) {
 	found, err := s.lookup(ctx, catalog.QueryNode, p.name)
 	if err != nil {
 		return sections{}, err
@@ -206,8 +206,9 @@ func (s *Server) node(ctx context.Context, p place, owner string, qtype uint16, 
 	return orNoData(f), nil
 }
 
-// addressRecords returns the record for an address, if the address matches the type. A host name becomes a CNAME. An unspecified address, such
-// as 0.0.0.0, has no record, because no client can connect to it.
+// addressRecords returns the record for an address, if the address matches the type. A host name
+// becomes a CNAME. An unspecified address, such as 0.0.0.0, has no record, because no client can
+// connect to it.
 func addressRecords(owner, address string, qtype uint16, ttl uint32) []dns.RR {
 	ip, ok := parseAddress(address)
 	if !ok {
@@ -247,7 +248,7 @@ func (s *Server) follow(ctx context.Context, records []dns.RR, qtype uint16, dep
 }
 
 // service answers a service lookup with the healthy instances.
-func (s *Server) service(ctx context.Context, p place, owner string, qtype uint16, depth int) (sections, error) {
+func (s *Server) service(ctx context.Context, p queryName, owner string, qtype uint16, depth int) (sections, error) {
 	found, err := s.lookup(ctx, catalog.QueryInstances, p.name)
 	if err != nil {
 		return sections{}, err
@@ -414,7 +415,8 @@ func (s *Server) targets(ctx context.Context, instances []catalog.Instance, doma
 	return f
 }
 
-// addressesOf returns the address records of a host name, with its CNAMEs, from the catalog or from a recursor.
+// addressesOf returns the address records of a host name, with its CNAMEs, from the catalog or from
+// a recursor.
 func (s *Server) addressesOf(ctx context.Context, host string) []dns.RR {
 	for _, qtype := range []uint16{dns.TypeA, dns.TypeAAAA} {
 		var f sections

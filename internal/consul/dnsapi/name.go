@@ -8,21 +8,21 @@ import (
 	"github.com/miekg/dns"
 )
 
-// subject is the type of lookup that a name in our domain represents.
-type subject uint8
+// lookupKind is the type of lookup that a name in our domain represents.
+type lookupKind uint8
 
 const (
-	aboutNothing subject = iota // no such name
-	aboutApex                   // the domain itself
-	aboutAbove                  // an empty non-terminal: no records, but possibly names below it
-	aboutNode
-	aboutService
-	aboutAddress
+	kindUnknown     lookupKind = iota // no such name
+	kindApex                          // the domain itself
+	kindNonTerminal                   // an empty non-terminal: no records, but possibly names below it
+	kindNode
+	kindService
+	kindAddress
 )
 
-// place is a parsed query name.
-type place struct {
-	about      subject
+// queryName is a parsed query name.
+type queryName struct {
+	kind       lookupKind
 	domain     string // the served domain that contains the name
 	name       string // node or service name, in lowercase
 	tag        string // service tag in lowercase; empty matches any tag
@@ -42,28 +42,29 @@ func below(name, domain string) (labels int, ok bool) {
 
 // parseName parses a fully qualified name. It returns false if the name is not in any of the
 // domains.
-func parseName(name string, domains []string) (place, bool) {
+func parseName(name string, domains []string) (queryName, bool) {
 	for _, d := range domains {
 		n, ok := below(name, d)
 		if !ok {
 			continue
 		}
 		labels := dns.SplitDomainName(name)
-		p := place{domain: d}
+		p := queryName{domain: d}
 		labels = labels[:n]
 		for i, l := range labels {
 			labels[i] = lower(plainLabel(l))
 		}
-		p.read(labels)
+		p.parse(labels)
 		return p, true
 	}
-	return place{}, false
+	return queryName{}, false
 }
 
-// read parses the labels before the domain: WHAT.KIND[.DATACENTER[.dc]]. After _NAME._TAG the kind may be omitted.
-func (p *place) read(labels []string) {
+// parse parses the labels before the domain: WHAT.KIND[.DATACENTER[.dc]]. After _NAME._TAG the kind
+// may be omitted.
+func (p *queryName) parse(labels []string) {
 	if len(labels) == 0 {
-		p.about = aboutApex
+		p.kind = kindApex
 		return
 	}
 	at := len(labels) - 1
@@ -78,15 +79,15 @@ func (p *place) read(labels []string) {
 	case at < 0 && isRFC2782(labels):
 		what, where = labels[:2], labels[2:]
 	default:
-		p.above(labels)
+		p.parseNonTerminal(labels)
 		return
 	}
-	if !p.in(where) {
+	if !p.parseDatacenter(where) {
 		return
 	}
 	switch kind {
 	case "node":
-		p.about, p.name = aboutNode, strings.Join(what, ".")
+		p.kind, p.name = kindNode, strings.Join(what, ".")
 	case "service":
 		p.service(what)
 	case "addr":
@@ -94,8 +95,8 @@ func (p *place) read(labels []string) {
 	}
 }
 
-// in parses the labels after the kind, which are either absent or name a datacenter.
-func (p *place) in(where []string) bool {
+// parseDatacenter parses the labels after the kind, which are either absent or name a datacenter.
+func (p *queryName) parseDatacenter(where []string) bool {
 	switch {
 	case len(where) == 0:
 	case len(where) == 1, len(where) == 2 && where[1] == "dc":
@@ -106,13 +107,13 @@ func (p *place) in(where []string) bool {
 	return true
 }
 
-// above parses an empty non-terminal: [KIND.|_PROTOCOL.][DATACENTER[.dc]].
-func (p *place) above(labels []string) {
+// parseNonTerminal parses an empty non-terminal: [KIND.|_PROTOCOL.][DATACENTER[.dc]].
+func (p *queryName) parseNonTerminal(labels []string) {
 	if isKind(labels[0]) || strings.HasPrefix(labels[0], "_") {
 		labels = labels[1:]
 	}
-	if len(labels) == 1 && labels[0] == "dc" || p.in(labels) {
-		p.about = aboutAbove
+	if len(labels) == 1 && labels[0] == "dc" || p.parseDatacenter(labels) {
+		p.kind = kindNonTerminal
 	}
 }
 
@@ -125,7 +126,7 @@ func isKind(label string) bool { return label == "node" || label == "service" ||
 
 // service parses [TAG.]NAME or _NAME._TAG. In the first form, the tag may contain dots. In the
 // second, _tcp matches any tag.
-func (p *place) service(what []string) {
+func (p *queryName) service(what []string) {
 	last := what[len(what)-1]
 	if len(what) == 2 && isRFC2782(what) {
 		p.name = what[0][1:]
@@ -136,13 +137,13 @@ func (p *place) service(what []string) {
 		p.name, p.tag = last, strings.Join(what[:len(what)-1], ".")
 	}
 	if p.name != "" {
-		p.about = aboutService
+		p.kind = kindService
 	}
 }
 
 // hexAddress parses a hex-encoded address. Responses use such names for instances that have no
 // other name.
-func (p *place) hexAddress(what []string) {
+func (p *queryName) hexAddress(what []string) {
 	if len(what) != 1 {
 		return
 	}
@@ -151,7 +152,7 @@ func (p *place) hexAddress(what []string) {
 		return
 	}
 	if a, ok := netip.AddrFromSlice(b); ok {
-		p.about, p.address = aboutAddress, a
+		p.kind, p.address = kindAddress, a
 	}
 }
 

@@ -10,37 +10,37 @@ import (
 
 func TestParseName(t *testing.T) {
 	domains := []string{"consul.", "corp.example."}
-	for name, want := range map[string]place{
-		"consul.":                         {about: aboutApex},
-		"CONSUL.":                         {about: aboutApex},
-		"web.service.consul.":             {about: aboutService, name: "web"},
-		"Web.SERVICE.dc1.Consul.":         {about: aboutService, name: "web", datacenter: "dc1"},
-		"v1.2.web.service.dc1.dc.consul.": {about: aboutService, name: "web", tag: "v1.2", datacenter: "dc1"},
-		"_web._tcp.service.consul.":       {about: aboutService, name: "web"},
-		"_web._Prod.service.consul.":      {about: aboutService, name: "web", tag: "prod"},
-		"_web._tcp.consul.":               {about: aboutService, name: "web"},
-		"_Web._V1.consul.":                {about: aboutService, name: "web", tag: "v1"},
-		"_web._tcp.dc1.consul.":           {about: aboutService, name: "web", datacenter: "dc1"},
-		"_web._tcp.dc1.dc.consul.":        {about: aboutService, name: "web", datacenter: "dc1"},
+	for name, want := range map[string]queryName{
+		"consul.":                         {kind: kindApex},
+		"CONSUL.":                         {kind: kindApex},
+		"web.service.consul.":             {kind: kindService, name: "web"},
+		"Web.SERVICE.dc1.Consul.":         {kind: kindService, name: "web", datacenter: "dc1"},
+		"v1.2.web.service.dc1.dc.consul.": {kind: kindService, name: "web", tag: "v1.2", datacenter: "dc1"},
+		"_web._tcp.service.consul.":       {kind: kindService, name: "web"},
+		"_web._Prod.service.consul.":      {kind: kindService, name: "web", tag: "prod"},
+		"_web._tcp.consul.":               {kind: kindService, name: "web"},
+		"_Web._V1.consul.":                {kind: kindService, name: "web", tag: "v1"},
+		"_web._tcp.dc1.consul.":           {kind: kindService, name: "web", datacenter: "dc1"},
+		"_web._tcp.dc1.dc.consul.":        {kind: kindService, name: "web", datacenter: "dc1"},
 		"_web._tcp.a.b.consul.":           {},
-		"_web.consul.":                    {about: aboutAbove},
-		"_tcp.dc1.consul.":                {about: aboutAbove, datacenter: "dc1"},
-		"_web.tcp.consul.":                {about: aboutAbove, datacenter: "tcp"},
-		"_web.service.consul.":            {about: aboutService, name: "_web"},
-		"node.service.consul.":            {about: aboutService, name: "node"},
-		"service.node.consul.":            {about: aboutNode, name: "service"},
-		"a.b.node.dc1.consul.":            {about: aboutNode, name: "a.b", datacenter: "dc1"},
-		`a\.b.node.consul.`:               {about: aboutNode, name: "a.b"},
-		`a\032B\200.node.consul.`:         {about: aboutNode, name: "a b\xc8"},
-		"0a000001.addr.dc1.consul.":       {about: aboutAddress, datacenter: "dc1", address: netip.MustParseAddr("10.0.0.1")},
-		"x.service.dc1.corp.example.":     {about: aboutService, name: "x", datacenter: "dc1"},
-		"service.consul.":                 {about: aboutAbove},
-		"node.consul.":                    {about: aboutAbove},
-		"service.dc1.dc.consul.":          {about: aboutAbove, datacenter: "dc1"},
+		"_web.consul.":                    {kind: kindNonTerminal},
+		"_tcp.dc1.consul.":                {kind: kindNonTerminal, datacenter: "dc1"},
+		"_web.tcp.consul.":                {kind: kindNonTerminal, datacenter: "tcp"},
+		"_web.service.consul.":            {kind: kindService, name: "_web"},
+		"node.service.consul.":            {kind: kindService, name: "node"},
+		"service.node.consul.":            {kind: kindNode, name: "service"},
+		"a.b.node.dc1.consul.":            {kind: kindNode, name: "a.b", datacenter: "dc1"},
+		`a\.b.node.consul.`:               {kind: kindNode, name: "a.b"},
+		`a\032B\200.node.consul.`:         {kind: kindNode, name: "a b\xc8"},
+		"0a000001.addr.dc1.consul.":       {kind: kindAddress, datacenter: "dc1", address: netip.MustParseAddr("10.0.0.1")},
+		"x.service.dc1.corp.example.":     {kind: kindService, name: "x", datacenter: "dc1"},
+		"service.consul.":                 {kind: kindNonTerminal},
+		"node.consul.":                    {kind: kindNonTerminal},
+		"service.dc1.dc.consul.":          {kind: kindNonTerminal, datacenter: "dc1"},
 		"service.a.b.consul.":             {},
-		"foo.consul.":                     {about: aboutAbove, datacenter: "foo"},
-		"dc1.dc.consul.":                  {about: aboutAbove, datacenter: "dc1"},
-		"dc.consul.":                      {about: aboutAbove},
+		"foo.consul.":                     {kind: kindNonTerminal, datacenter: "foo"},
+		"dc1.dc.consul.":                  {kind: kindNonTerminal, datacenter: "dc1"},
+		"dc.consul.":                      {kind: kindNonTerminal},
 		"foo.bar.consul.":                 {},
 		"x.service.a.b.consul.":           {datacenter: ""},
 		"x.service.a.b.c.consul.":         {},
@@ -103,7 +103,7 @@ func FuzzName(f *testing.F) {
 			if again, ok := parseName(strings.ToUpper(q), s.domains); !ok || again != p {
 				t.Errorf("%q is %+v, in capitals %+v", q, p, again)
 			}
-			if n := dns.CountLabel(q); (p.about == aboutApex) != (n == 1) {
+			if n := dns.CountLabel(q); (p.kind == kindApex) != (n == 1) {
 				t.Errorf("%q of %d labels is %+v", q, n, p)
 			}
 		}

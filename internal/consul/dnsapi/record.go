@@ -15,7 +15,8 @@ import (
 
 func hexName(ip netip.Addr) string { return hex.EncodeToString(ip.AsSlice()) }
 
-// metaRecords returns the metadata of a node as TXT records: KEY=VALUE as in RFC 1464, or only the value if the key begins with rfc1035-.
+// metaRecords returns the metadata of a node as TXT records: KEY=VALUE as in RFC 1464, or only the
+// value if the key begins with rfc1035-.
 func metaRecords(owner string, meta map[string]string, ttl uint32) []dns.RR {
 	var records []dns.RR
 	for _, k := range slices.Sorted(maps.Keys(meta)) {
@@ -33,7 +34,8 @@ func quoteKey(k string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(k, "`", "``"), "=", "`=")
 }
 
-// chunks splits a text into the strings of a TXT record, of at most 255 bytes each, escaped for miekg/dns.
+// chunks splits a text into the strings of a TXT record, of at most 255 bytes each, escaped for
+// miekg/dns.
 func chunks(text string) []string {
 	var parts []string
 	for len(text) > 255 {
@@ -46,9 +48,9 @@ func chunks(text string) []string {
 // escape escapes backslashes. miekg/dns escapes quotation marks itself.
 func escape(text string) string { return strings.ReplaceAll(text, `\`, `\\`) }
 
-// reversed answers queries for reverse names and their ancestors. For any other name, the result is
-// empty and has no SOA.
-func (s *Server) reversed(ctx context.Context, q dns.Question) (sections, error) {
+// reverseLookup answers queries for reverse names and their ancestors. For any other name, the
+// result is empty and has no SOA.
+func (s *Server) reverseLookup(ctx context.Context, q dns.Question) (sections, error) {
 	no := func(rcode int, zone string) sections {
 		return sections{rcode: rcode, ns: []dns.RR{s.soa(zone, s.domains[0])}}
 	}

@@ -30,7 +30,7 @@ func (s *Server) forward(ctx context.Context, m, r *dns.Msg, network string) {
 	question.RecursionDesired, question.CheckingDisabled, question.AuthenticatedData = m.RecursionDesired, m.CheckingDisabled, m.AuthenticatedData
 	asked := m.IsEdns0()
 	question.SetEdns0(maxUDP, asked != nil && asked.Do())
-	question.IsEdns0().Option = passedOn(asked, dns.EDNS0SUBNET)
+	question.IsEdns0().Option = forwardedOptions(asked, dns.EDNS0SUBNET)
 	answer := s.exchange(ctx, question, network)
 	if answer == nil {
 		r.Rcode = dns.RcodeServerFailure
@@ -41,13 +41,13 @@ func (s *Server) forward(ctx context.Context, m, r *dns.Msg, network string) {
 	r.Extra = slices.DeleteFunc(slices.Clone(answer.Extra), isOPT)
 	if asked != nil {
 		r.SetEdns0(maxUDP, asked.Do())
-		r.IsEdns0().Option = passedOn(answer.IsEdns0(), dns.EDNS0SUBNET, dns.EDNS0EDE)
+		r.IsEdns0().Option = forwardedOptions(answer.IsEdns0(), dns.EDNS0SUBNET, dns.EDNS0EDE)
 	}
 }
 
-// passedOn returns the options of an OPT record whose code is in codes. All other options are
-// hop-by-hop.
-func passedOn(opt *dns.OPT, codes ...uint16) []dns.EDNS0 {
+// forwardedOptions returns the options of an OPT record whose code is in codes. All other options
+// are hop-by-hop.
+func forwardedOptions(opt *dns.OPT, codes ...uint16) []dns.EDNS0 {
 	if opt == nil {
 		return nil
 	}

@@ -87,7 +87,7 @@ const AnyAge = 10 * 365 * 24 * time.Hour
 type Server struct {
 	o       Options
 	domains []string
-	room    chan struct{} // semaphore for running queries
+	slots   chan struct{} // semaphore for running queries
 }
 
 // ErrOptions is returned by New for invalid options.
@@ -95,7 +95,7 @@ var ErrOptions = fault.New(fault.Invalid, "invalid DNS configuration")
 
 // New returns a server. Call Serve to run it.
 func New(o Options) (*Server, error) {
-	s := &Server{o: o, room: make(chan struct{}, maxQueries)}
+	s := &Server{o: o, slots: make(chan struct{}, maxQueries)}
 	if o.Directory == nil || o.Intn == nil || o.Now == nil {
 		return nil, fmt.Errorf("dnsapi: Directory, Intn and Now are required: %w", ErrOptions)
 	}
@@ -154,7 +154,7 @@ func (s *Server) Serve(ctx context.Context, udp net.PacketConn, tcp net.Listener
 	servers := []*dns.Server{
 		{PacketConn: udp, UDPSize: maxUDP, Handler: handle("udp"), ReadTimeout: readTime},
 		{
-			Listener: &bounded{Listener: tcp, room: make(chan struct{}, maxConns)}, Handler: handle("tcp"), ReadTimeout: readTime,
+			Listener: &bounded{Listener: tcp, slots: make(chan struct{}, maxConns)}, Handler: handle("tcp"), ReadTimeout: readTime,
 			WriteTimeout: readTime, MaxTCPQueries: maxPerConn, IdleTimeout: func() time.Duration { return idleTime },
 		},
 	}
@@ -185,8 +185,8 @@ func (s *Server) Serve(ctx context.Context, udp net.PacketConn, tcp net.Listener
 // handle answers one query.
 func (s *Server) handle(ctx context.Context, w dns.ResponseWriter, m *dns.Msg, network string) {
 	select {
-	case s.room <- struct{}{}:
-		defer func() { <-s.room }()
+	case s.slots <- struct{}{}:
+		defer func() { <-s.slots }()
 	default:
 		if network == "tcp" {
 			_ = w.Close() // signals to the client that no response will come
@@ -195,17 +195,17 @@ func (s *Server) handle(ctx context.Context, w dns.ResponseWriter, m *dns.Msg, n
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(queryTime, 2*s.o.RecursorTime))
 	defer cancel()
-	room := maxAnswer
+	maxSize := maxAnswer
 	if a, ok := w.RemoteAddr().(*net.UDPAddr); ok && a.IP.IsLoopback() {
-		room = maxLocal
+		maxSize = maxLocal
 	}
-	if err := w.WriteMsg(s.reply(ctx, m, network, room)); err != nil {
+	if err := w.WriteMsg(s.reply(ctx, m, network, maxSize)); err != nil {
 		s.o.Log.Debug("failed to send DNS response", "network", network, "error", err)
 	}
 }
 
 // reply builds the response to a query. A UDP response is at most maxSize bytes.
-func (s *Server) reply(ctx context.Context, m *dns.Msg, network string, room int) *dns.Msg {
+func (s *Server) reply(ctx context.Context, m *dns.Msg, network string, maxSize int) *dns.Msg {
 	r := new(dns.Msg).SetReply(m)
 	r.Compress = true
 	r.RecursionAvailable = len(s.o.Recursors) > 0
@@ -227,7 +227,7 @@ func (s *Server) reply(ctx context.Context, m *dns.Msg, network string, room int
 	if opt != nil && r.IsEdns0() == nil {
 		r.SetEdns0(maxUDP, opt.Do()) // RFC 3225 requires the DO bit to be copied to the response
 	}
-	s.fit(r, opt, network, room)
+	s.fit(r, opt, network, maxSize)
 	return r
 }
 
@@ -235,7 +235,7 @@ func (s *Server) reply(ctx context.Context, m *dns.Msg, network string, room int
 // the limit.
 type bounded struct {
 	net.Listener
-	room chan struct{}
+	slots chan struct{}
 }
 
 // Accept returns the next connection within the limit.
@@ -246,8 +246,8 @@ func (b *bounded) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		select {
-		case b.room <- struct{}{}:
-			return &boundedConn{Conn: c, leave: sync.OnceFunc(func() { <-b.room })}, nil
+		case b.slots <- struct{}{}:
+			return &boundedConn{Conn: c, leave: sync.OnceFunc(func() { <-b.slots })}, nil
 		default:
 			_ = c.Close() // the client may retry
 		}

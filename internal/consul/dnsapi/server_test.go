@@ -375,7 +375,7 @@ func TestBounds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.room = make(chan struct{}, 1)
+	s.slots = make(chan struct{}, 1)
 	udp, tcpl := sockets(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -409,7 +409,7 @@ func TestConnectionsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &bounded{Listener: l, room: make(chan struct{}, 1)}
+	b := &bounded{Listener: l, slots: make(chan struct{}, 1)}
 	accepted := make(chan net.Conn, 4)
 	var running sync.WaitGroup
 	running.Go(func() {

@@ -12,14 +12,14 @@ const minRecord = 11
 
 // fit truncates a response to the size that the client accepts. A UDP response is at most maxSize
 // bytes.
-func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, room int) {
+func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, maxSize int) {
 	size := dns.MaxMsgSize - 1
 	if network == "udp" {
 		size = dns.MinMsgSize
 		if opt != nil {
-			size = min(max(int(opt.UDPSize()), dns.MinMsgSize), room)
-		} else if r.Authoritative && len(r.Answer) > s.o.UDPAnswers && !slices.ContainsFunc(r.Answer, isWhole) {
-			*r = *first(r, s.o.UDPAnswers)
+			size = min(max(int(opt.UDPSize()), dns.MinMsgSize), maxSize)
+		} else if r.Authoritative && len(r.Answer) > s.o.UDPAnswers && !slices.ContainsFunc(r.Answer, needsAllRecords) {
+			*r = *firstAnswers(r, s.o.UDPAnswers)
 			r.Truncated = r.Truncated || s.o.Truncate
 		}
 	}
@@ -34,7 +34,7 @@ func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, room int) {
 		bare.Extra = []dns.RR{opt}
 	}
 	if bare.Len() <= size {
-		help(&bare, r.Extra, size)
+		addExtra(&bare, r.Extra, size)
 		*r = bare
 		return
 	}
@@ -42,9 +42,9 @@ func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, room int) {
 	// because load balancers use them and would need a separate query for each missing address.
 	r.Extra = slices.DeleteFunc(slices.Clone(r.Extra), func(rr dns.RR) bool { return !isAddress(rr) && !isOPT(rr) })
 	all := r.Answer
-	*r = *first(r, min(len(all), size/minRecord)) // apply a cheap upper bound first, because there may be thousands of records
-	n := most(len(r.Answer), func(n int) bool { return first(r, n).Len() <= size })
-	*r = *first(r, n)
+	*r = *firstAnswers(r, min(len(all), size/minRecord)) // apply a cheap upper bound first, because there may be thousands of records
+	n := largestFitting(len(r.Answer), func(n int) bool { return firstAnswers(r, n).Len() <= size })
+	*r = *firstAnswers(r, n)
 	// A client can use any subset of a service's addresses, and HAProxy ignores an address response
 	// with TC set. For addresses, TC is therefore set only when Consul would set it.
 	someAddresses := r.Authoritative && 0 < n && n < len(all) && isAddress(all[n-1]) && isAddress(all[n])
@@ -54,25 +54,26 @@ func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, room int) {
 	}
 }
 
-// help adds as many additional records to m as fit alongside its OPT record. It does not set TC if
-// some do not fit.
-func help(m *dns.Msg, records []dns.RR, size int) {
+// addExtra adds as many additional records to m as fit alongside its OPT record. It does not set TC
+// if some do not fit.
+func addExtra(m *dns.Msg, records []dns.RR, size int) {
 	opt, all := m.Extra, slices.DeleteFunc(slices.Clone(records), isOPT)
-	n := most(len(all), func(n int) bool {
+	n := largestFitting(len(all), func(n int) bool {
 		m.Extra = slices.Concat(all[:n], opt)
 		return m.Len() <= size
 	})
 	m.Extra = slices.Concat(all[:n], opt)
 }
 
-// most returns the largest number up to n for which fits returns true. fits must be monotonic: if a
-// number fits, so do all smaller numbers. Zero always fits.
-func most(n int, fits func(int) bool) int {
+// largestFitting returns the largest number up to n for which fits returns true. fits must be
+// monotonic: if a number fits, so do all smaller numbers. Zero always fits.
+func largestFitting(n int, fits func(int) bool) int {
 	return sort.Search(n, func(i int) bool { return !fits(i + 1) })
 }
 
-// first returns a copy of r with only the first n answers and the additional records for them.
-func first(r *dns.Msg, n int) *dns.Msg {
+// firstAnswers returns a copy of r with only the first n answers and the additional records for
+// them.
+func firstAnswers(r *dns.Msg, n int) *dns.Msg {
 	m := *r
 	m.Answer = r.Answer[:n]
 	named := map[string]bool{}
@@ -97,8 +98,8 @@ func isAddress(rr dns.RR) bool {
 	return rr.Header().Rrtype == dns.TypeA || rr.Header().Rrtype == dns.TypeAAAA
 }
 
-// isWhole reports whether a client needs all records of this type, not just some of them.
-func isWhole(rr dns.RR) bool {
+// needsAllRecords reports whether a client needs all records of this type, not just some of them.
+func needsAllRecords(rr dns.RR) bool {
 	return rr.Header().Rrtype == dns.TypeTXT || rr.Header().Rrtype == dns.TypePTR
 }
 

@@ -34,7 +34,7 @@ type Metrics struct {
 // metrics to serve alongside Consul's in the Prometheus format.
 func New(c config.Telemetry, now func() time.Time, others func() []prometheus.Gatherer) (*Metrics, error) {
 	m := &Metrics{memory: metrics.NewInmemSink(interval, kept), now: now}
-	sinks := metrics.FanoutSink{numbers{m.memory}}
+	sinks := metrics.FanoutSink{nanFilter{m.memory}}
 	if c.Retention > 0 {
 		registry := prometheus.NewRegistry()
 		s, err := sink.NewPrometheusSinkFrom(sink.PrometheusOpts{Expiration: c.Retention, Registerer: registry})
@@ -99,12 +99,13 @@ func pairs(labels []string) (out []metrics.Label) {
 	return out
 }
 
-// numbers is a sink that drops NaN gauges, which JSON cannot represent. In the Prometheus format,
+// nanFilter is a sink that drops NaN gauges, which JSON cannot represent. In the Prometheus format,
 // NaN means that the value is unknown.
-type numbers struct{ *metrics.InmemSink }
+type nanFilter struct{ *metrics.InmemSink }
 
-// SetPrecisionGaugeWithLabels implements metrics.PrecisionGaugeMetricSink. It keeps all gauges in one list, as Consul's clients expect.
-func (s numbers) SetPrecisionGaugeWithLabels(key []string, v float64, labels []metrics.Label) {
+// SetPrecisionGaugeWithLabels implements metrics.PrecisionGaugeMetricSink. It keeps all gauges in
+// one list, as Consul's clients expect.
+func (s nanFilter) SetPrecisionGaugeWithLabels(key []string, v float64, labels []metrics.Label) {
 	if !math.IsNaN(v) {
 		s.SetGaugeWithLabels(key, float32(v), labels)
 	}

@@ -45,7 +45,8 @@ const maxHeaderBytes = 64 << 10
 // the zero value selects etcd's default.
 type Options struct {
 	Core *core.Core
-	// Principal returns the principal of the connection that a call's context belongs to (authn.PrincipalFromContext).
+	// Principal returns the principal of the connection that a call's context belongs to
+	// (authn.PrincipalFromContext).
 	Principal func(context.Context) policy.Principal
 	// Report returns the member's status without checking permissions. It is used for metrics and
 	// health checks.
@@ -77,10 +78,10 @@ type Options struct {
 	// stay open.
 	Reader func(context.Context) budget.Reader
 
-	// SnapshotPatience is how long a client may stop reading a snapshot before the stream is
+	// SnapshotStallTimeout is how long a client may stop reading a snapshot before the stream is
 	// aborted. The limit is needed because obsolete files stay on disk while a snapshot is open.
 	// The default is one minute.
-	SnapshotPatience time.Duration
+	SnapshotStallTimeout time.Duration
 
 	// NotServingOnDefrag makes the gRPC health service report NOT_SERVING while Defragment runs
 	// (etcd's feature gate StopGRPCServiceOnDefrag).
@@ -156,8 +157,8 @@ func (o *Options) setDefaults() {
 	if o.Budget == nil {
 		o.Budget = budget.New(budget.Options{})
 	}
-	if o.SnapshotPatience <= 0 {
-		o.SnapshotPatience = time.Minute
+	if o.SnapshotStallTimeout <= 0 {
+		o.SnapshotStallTimeout = time.Minute
 	}
 	if o.MaxTxnOps <= 0 {
 		o.MaxTxnOps = DefaultMaxTxnOps
@@ -179,7 +180,8 @@ func (o *Options) setDefaults() {
 	}
 }
 
-// NewGRPCServer returns a gRPC server with every service registered. extra contains the transport credentials.
+// NewGRPCServer returns a gRPC server with every service registered. extra contains the transport
+// credentials.
 func (a *API) NewGRPCServer(extra ...grpc.ServerOption) *grpc.Server {
 	opts := []grpc.ServerOption{
 		grpc.ForceServerCodecV2(a.codec()),

@@ -11,8 +11,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// codec is the gRPC codec of the server. The messages of frequent calls have hand-written encodings; the protobuf library handles all
-// others. The bytes on the wire are the same.
+// codec is the gRPC codec of the server. The messages of frequent calls have hand-written
+// encodings; the protobuf library handles all others. The bytes on the wire are the same.
 type codec struct {
 	received, sent *atomic.Uint64 // total message bytes
 	// panicked converts the result of recover to an error. The codec needs its own panic recovery
@@ -37,7 +37,7 @@ func (c codec) Marshal(v any) (out mem.BufferSlice, err error) {
 	switch m := v.(type) {
 	case *watchResponse:
 		out = marshalWatch(m)
-	case *largeAnswer:
+	case *largeResponse:
 		out = m.take()
 	case *pageResponse:
 		out = marshalWire(m)
@@ -59,19 +59,19 @@ func marshalWire(m wireMessage) mem.BufferSlice {
 	return fill(n, m.appendWire)
 }
 
-// answers is the buffer pool for large responses. gRPC's default pool has no size classes between
-// 32 KiB and 1 MiB and zeroes the whole buffer on each use. With that pool, each page of a list
-// would zero a megabyte and hold it until the client had read the page.
-var answers = mem.NewTieredBufferPool(4<<10, 8<<10, 16<<10, 32<<10, 64<<10, 96<<10, 128<<10, 192<<10, 256<<10, 384<<10, 512<<10, 768<<10, 1<<20)
+// responsePool is the buffer pool for large responses. gRPC's default pool has no size classes
+// between 32 KiB and 1 MiB and zeroes the whole buffer on each use. With that pool, each page of a
+// list would zero a megabyte and hold it until the client had read the page.
+var responsePool = mem.NewTieredBufferPool(4<<10, 8<<10, 16<<10, 32<<10, 64<<10, 96<<10, 128<<10, 192<<10, 256<<10, 384<<10, 512<<10, 768<<10, 1<<20)
 
 // fill returns the n bytes produced by write, using a pooled buffer if n is large.
 func fill(n int, write func([]byte) []byte) mem.BufferSlice {
 	if mem.IsBelowBufferPoolingThreshold(n) {
 		return mem.BufferSlice{mem.SliceBuffer(write(make([]byte, 0, n)))}
 	}
-	buf := answers.Get(n)
+	buf := responsePool.Get(n)
 	*buf = write((*buf)[:0])
-	return mem.BufferSlice{mem.NewBuffer(buf, answers)}
+	return mem.BufferSlice{mem.NewBuffer(buf, responsePool)}
 }
 
 // marshalWatch joins the head of a response with its encoded events. It does not copy large events.
@@ -197,7 +197,7 @@ func (c *rangeCall) decode(b []byte) error {
 		c.rangeRequest.fromProto(&p)
 		return nil
 	}
-	c.key, c.end = ownPair(c.key, c.end)
+	c.key, c.end = clonePair(c.key, c.end)
 	return nil
 }
 
@@ -211,7 +211,7 @@ func (c *putCall) decode(b []byte) error {
 		c.putRequest.fromProto(&p)
 		return nil
 	}
-	c.key, c.value = ownPair(c.key, c.value)
+	c.key, c.value = clonePair(c.key, c.value)
 	return nil
 }
 
@@ -225,7 +225,7 @@ func (c *deleteCall) decode(b []byte) error {
 		c.deleteRequest.fromProto(&p)
 		return nil
 	}
-	c.key, c.end = ownPair(c.key, c.end)
+	c.key, c.end = clonePair(c.key, c.end)
 	return nil
 }
 
@@ -242,9 +242,9 @@ func (c *txnCall) decode(b []byte) error {
 	return nil
 }
 
-// ownPair copies a and b into a single allocation. If b is empty, a is followed by a zero byte
+// clonePair copies a and b into a single allocation. If b is empty, a is followed by a zero byte
 // within its capacity, which spanOf uses to form the end of a single-key span.
-func ownPair(a, b []byte) ([]byte, []byte) {
+func clonePair(a, b []byte) ([]byte, []byte) {
 	if len(b) == 0 {
 		own := make([]byte, len(a)+1)
 		copy(own, a)

@@ -58,8 +58,9 @@ func prefixEnd(prefix []byte) []byte {
 	return end
 }
 
-// place returns the caller's key in the queue. It grants a lease if the caller did not provide one.
-func (q queue) place(ctx context.Context, lease int64) (key []byte, id int64, err error) {
+// callerKey returns the caller's key in the queue. It grants a lease if the caller did not provide
+// one.
+func (q queue) callerKey(ctx context.Context, lease int64) (key []byte, id int64, err error) {
 	if lease == 0 {
 		if lease, _, err = q.a.core.Leases.LeaseGrant(ctx, q.who, 0, sessionTTL); err != nil {
 			return nil, 0, err
@@ -171,7 +172,7 @@ func (s electionServer) Campaign(ctx context.Context, r *lockpb.CampaignRequest)
 	if err != nil {
 		return nil, err
 	}
-	key, lease, err := q.place(ctx, r.Lease)
+	key, lease, err := q.callerKey(ctx, r.Lease)
 	if err != nil {
 		return nil, err
 	}

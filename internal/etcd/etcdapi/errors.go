@@ -174,14 +174,14 @@ func clusterByReason(reason string) error {
 	case "corrupt cluster":
 		return rpctypes.ErrGRPCCorrupt
 	case storage.ErrCorrupt.Reason:
-		return errDamaged
+		return errMemberCorrupt
 	}
 	return nil
 }
 
-// errDamaged makes clients retry on another member. Only this member's copy of the data is corrupt,
-// and the member will replace it.
-var errDamaged = status.Error(codes.Unavailable, "etcdserver: this member's copy of the data is corrupt")
+// errMemberCorrupt makes clients retry on another member. Only this member's copy of the data is
+// corrupt, and the member will replace it.
+var errMemberCorrupt = status.Error(codes.Unavailable, "etcdserver: this member's copy of the data is corrupt")
 
 // unknown returns err with the code Unknown. etcd returns two of its errors this way because it
 // uses their client-side form, which has no code.

@@ -24,7 +24,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// This file handles what all calls have in common: metadata, the caller's identity, counters, panics and errors.
+// This file handles what all calls have in common: metadata, the caller's identity, counters,
+// panics and errors.
 
 // firstValue returns the first value for key in the call's incoming metadata.
 func firstValue(ctx context.Context, key string) (string, bool) {
@@ -35,7 +36,8 @@ func firstValue(ctx context.Context, key string) (string, bool) {
 	return v[0], true
 }
 
-// identify returns the caller: the connection's principal, with the user from its token or certificate.
+// identify returns the caller: the connection's principal, with the user from its token or
+// certificate.
 func (a *API) identify(ctx context.Context) (policy.Principal, error) {
 	token, ok := firstValue(ctx, rpctypes.TokenFieldNameGRPC)
 	if !ok {
@@ -90,8 +92,8 @@ func (a *API) waitOpen(ctx context.Context) error {
 	}
 }
 
-// serves reports whether the member is ready to serve.
-func (a *API) serves() bool {
+// isReady reports whether the member is ready to serve.
+func (a *API) isReady() bool {
 	select {
 	case <-a.o.Opened:
 		return true
@@ -107,8 +109,9 @@ const (
 	snapshotMethod = "/etcdserverpb.Maintenance/Snapshot"
 )
 
-// learnerRefuses returns etcd's error if this member is a learner and the method is only for voting members.
-func (a *API) learnerRefuses(method string) error {
+// checkLearnerMethod returns etcd's error if this member is a learner and the method is only for
+// voting members.
+func (a *API) checkLearnerMethod(method string) error {
 	if !a.core.Learner() || method == rangeMethod || method == statusMethod || method == snapshotMethod {
 		return nil
 	}
@@ -141,7 +144,7 @@ func (a *API) serve(ctx context.Context, m *method, req any, h grpc.UnaryHandler
 		}
 		a.finish(ctx, m, start, err)
 	}()
-	if err = a.learnerRefuses(m.name); err != nil {
+	if err = a.checkLearnerMethod(m.name); err != nil {
 		return nil, err
 	}
 	if err = a.admit(ctx, false); err != nil {
@@ -226,7 +229,7 @@ func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamSe
 		}
 		a.finish(ss.Context(), m, start, err)
 	}()
-	if err := a.learnerRefuses(m.name); err != nil {
+	if err := a.checkLearnerMethod(m.name); err != nil {
 		return err
 	}
 	if err := a.admit(ss.Context(), true); err != nil {

@@ -22,18 +22,18 @@ import (
 // timeouts. If there is no leader, the check fails immediately.
 const healthTimeout = 3 * time.Second
 
-// errNotOpen is reported by health checks while the member is starting, even if it can already
+// errNotReady is reported by health checks while the member is starting, even if it can already
 // serve reads.
-var errNotOpen = fault.New(fault.Unavailable, "the member is not ready to serve")
+var errNotReady = fault.New(fault.Unavailable, "the member is not ready to serve")
 
 // check runs one health check. It returns as soon as ctx is done, even if core is still waiting for
 // the Raft log.
 func (a *API) check(ctx context.Context, c core.HealthCheck) error {
-	if c == core.HealthLinearizable && !a.serves() {
+	if c == core.HealthLinearizable && !a.isReady() {
 		if _, lost := a.core.NoLeaderSince(); lost {
 			return core.ErrNoLeader
 		}
-		return errNotOpen
+		return errNotReady
 	}
 	done := make(chan error, 1)
 	a.goroutines.Go(func() { done <- a.core.Health(ctx, c) })
@@ -45,7 +45,8 @@ func (a *API) check(ctx context.Context, c core.HealthCheck) error {
 	}
 }
 
-// NewMetricsHandler returns the handler of a separate metrics listener: /metrics, /health, /livez, /readyz.
+// NewMetricsHandler returns the handler of a separate metrics listener: /metrics, /health, /livez,
+// /readyz.
 func (a *API) NewMetricsHandler() http.Handler {
 	mux := http.NewServeMux()
 	a.handleMetrics(mux)
@@ -88,8 +89,8 @@ func querySet(r *http.Request, name string) map[string]bool {
 	return set
 }
 
-// serveHealth serves /health: it checks alarms, then whether there is a leader, then a read. With ?serializable=true it checks only this
-// member; ?exclude=NOSPACE ignores an alarm.
+// serveHealth serves /health: it checks alarms, then whether there is a leader, then a read. With
+// ?serializable=true it checks only this member; ?exclude=NOSPACE ignores an alarm.
 func (a *API) serveHealth(w http.ResponseWriter, r *http.Request) {
 	reason := a.unhealthy(r.Context(), querySet(r, "exclude"), r.URL.Query().Get("serializable") == "true")
 	body, err := json.Marshal(struct {
@@ -130,13 +131,13 @@ func (a *API) unhealthy(ctx context.Context, exclude map[string]bool, serializab
 		check = core.HealthLinearizable
 	}
 	if err := a.check(ctx, check); err != nil {
-		return "RANGE ERROR:" + plain(err)
+		return "RANGE ERROR:" + clientErrorText(err)
 	}
 	return ""
 }
 
-// plain returns the text of err that a client may see.
-func plain(err error) string {
+// clientErrorText returns the text of err that a client may see.
+func clientErrorText(err error) string {
 	text := grpcError(err).Error()
 	if _, desc, ok := strings.Cut(text, " desc = "); ok {
 		return desc
@@ -152,7 +153,7 @@ func failure(c core.HealthCheck, err error) string {
 	case c == core.HealthNonLearner && errors.Is(err, core.ErrLearner):
 		return "not supported for learner"
 	}
-	return plain(err)
+	return clientErrorText(err)
 }
 
 // handleChecks registers /kind, which runs all checks except those listed in ?exclude=, and

@@ -16,10 +16,12 @@ import (
 	"holdfast.dev/holdfast/internal/base/limits"
 )
 
-// loopback is a gRPC connection to the API inside the process. The gateway uses it, so that a JSON request goes through the same handlers,
-// interceptors, limits and codec as a gRPC request, with the principal of its own connection.
+// loopback is a gRPC connection to the API inside the process. The gateway uses it, so that a JSON
+// request goes through the same handlers, interceptors, limits and codec as a gRPC request, with
+// the principal of its own connection.
 //
-// It uses no network. The handler gets the caller's context, with the outgoing metadata turned into incoming metadata.
+// It uses no network. The handler gets the caller's context, with the outgoing metadata turned into
+// incoming metadata.
 type loopback struct {
 	a       *API
 	unary   map[string]unaryTarget
@@ -51,7 +53,8 @@ func newLoopback(a *API) *loopback {
 	return l
 }
 
-// incoming turns a client's context into a server's: outgoing metadata becomes incoming metadata. Older incoming metadata is dropped.
+// incoming turns a client's context into a server's: outgoing metadata becomes incoming metadata.
+// Older incoming metadata is dropped.
 func incoming(ctx context.Context) context.Context {
 	md, _ := metadata.FromOutgoingContext(ctx)
 	return metadata.NewIncomingContext(ctx, md)
@@ -99,7 +102,7 @@ func transcode(from, to any) error {
 	}
 	var b []byte
 	switch f := from.(type) {
-	case *largeAnswer:
+	case *largeResponse:
 		var err error
 		if b, err = f.forJSON(); err != nil {
 			return status.FromContextError(err).Err()
@@ -166,7 +169,7 @@ func (c clientEnd) Context() context.Context     { return c.ctx }
 
 func (c clientEnd) CloseSend() error {
 	close(c.upEnd)
-	abandoned(c.ctx)
+	cancelAbandonedStream(c.ctx)
 	return nil
 }
 

@@ -15,7 +15,8 @@ import (
 
 const kvService = "etcdserverpb.KV"
 
-// kvServiceDesc describes the KV service with handlers that take and return the messages of the hand-written codec.
+// kvServiceDesc describes the KV service with handlers that take and return the messages of the
+// hand-written codec.
 func (a *API) kvServiceDesc() *grpc.ServiceDesc {
 	return &grpc.ServiceDesc{
 		ServiceName: kvService,
@@ -99,8 +100,8 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 	return a.core.RangeStream(ctx, who, req, int64(min(a.o.MaxRequestBytes, DefaultMaxRequestBytes)), send)
 }
 
-// fits returns an error if a request exceeds the maximum size of a Raft log entry.
-func (a *API) fits(size int) error {
+// checkRequestSize returns an error if a request exceeds the maximum size of a Raft log entry.
+func (a *API) checkRequestSize(size int) error {
 	if size > a.o.MaxRequestBytes {
 		return rpctypes.ErrGRPCRequestTooLarge
 	}
@@ -115,7 +116,7 @@ func (a *API) put(ctx context.Context, c *putCall) (*putResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.fits(c.size); err != nil {
+	if err := a.checkRequestSize(c.size); err != nil {
 		return nil, err
 	}
 	res, err := a.core.Put(ctx, who, c.putRequest.put())
@@ -133,7 +134,7 @@ func (a *API) deleteRange(ctx context.Context, c *deleteCall) (wireMessage, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := a.fits(c.size); err != nil {
+	if err := a.checkRequestSize(c.size); err != nil {
 		return nil, err
 	}
 	d := c.deleteRequest.delete()
@@ -143,7 +144,7 @@ func (a *API) deleteRange(ctx context.Context, c *deleteCall) (wireMessage, erro
 	}
 	res, err := a.core.Delete(ctx, who, d)
 	if err != nil {
-		return nil, l.refused(err)
+		return nil, l.abort(err)
 	}
 	return a.encoded(l, &deleteResponse{header: a.headerAt(res.Revision), deleted: res.Deleted, prev: res.Prev})
 }
@@ -161,7 +162,7 @@ func (a *API) txn(ctx context.Context, c *txnCall) (wireMessage, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := a.fits(c.size); err != nil {
+	if err := a.checkRequestSize(c.size); err != nil {
 		return nil, err
 	}
 	t, serializable := c.txnRequest.txn()
@@ -171,7 +172,7 @@ func (a *API) txn(ctx context.Context, c *txnCall) (wireMessage, error) {
 	}
 	res, err := a.core.Txn(ctx, who, t, serializable)
 	if err != nil {
-		return nil, l.refused(err)
+		return nil, l.abort(err)
 	}
 	return a.encoded(l, newTxnResponse(a.headerAt(res.Revision), res))
 }

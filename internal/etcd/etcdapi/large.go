@@ -17,19 +17,19 @@ import (
 // largeBytes is the threshold for a large response, and also the size of its pieces.
 const largeBytes = budget.PieceBytes
 
-// largeAnswer is a large response that is already encoded.
-type largeAnswer struct {
-	ctx    context.Context //nolint:containedctx // the call's context, needed because encoding may wait for memory
-	share  *budget.Answer
-	credit int64 // bytes reserved for future pieces
-	pieces mem.BufferSlice
-	open   *[]byte // the piece that is being filled
-	piece  *budget.Piece
-	size   int
-	lost   runtime.Cleanup // releases the memory if the call panics
+// largeResponse is a large response that is already encoded.
+type largeResponse struct {
+	ctx     context.Context //nolint:containedctx // the call's context, needed because encoding may wait for memory
+	share   *budget.Answer
+	credit  int64 // bytes reserved for future pieces
+	pieces  mem.BufferSlice
+	open    *[]byte // the piece that is being filled
+	piece   *budget.Piece
+	size    int
+	cleanup runtime.Cleanup // releases the memory if the call panics
 }
 
-func (a *API) newLarge(ctx context.Context) *largeAnswer {
+func (a *API) newLarge(ctx context.Context) *largeResponse {
 	share := budget.OfRequest(ctx) // non-nil if the call came through the gateway
 	if share == nil {
 		var reader budget.Reader
@@ -38,13 +38,13 @@ func (a *API) newLarge(ctx context.Context) *largeAnswer {
 		}
 		share = a.o.Budget.Begin(reader)
 	}
-	l := &largeAnswer{ctx: ctx, share: share}
-	l.lost = runtime.AddCleanup(l, (*budget.Answer).End, share)
+	l := &largeResponse{ctx: ctx, share: share}
+	l.cleanup = runtime.AddCleanup(l, (*budget.Answer).End, share)
 	return l
 }
 
-// room returns a buffer with capacity for n more bytes.
-func (l *largeAnswer) room(n int) (*[]byte, error) {
+// ensureCapacity returns a buffer with capacity for n more bytes.
+func (l *largeResponse) ensureCapacity(n int) (*[]byte, error) {
 	if l.open != nil && cap(*l.open)-len(*l.open) >= n {
 		return l.open, nil
 	}
@@ -60,7 +60,7 @@ func (l *largeAnswer) room(n int) (*[]byte, error) {
 }
 
 // finish closes the current piece and appends it to l.pieces.
-func (l *largeAnswer) finish() {
+func (l *largeResponse) finish() {
 	if l.open != nil {
 		l.size += len(*l.open)
 		l.pieces = append(l.pieces, mem.NewBuffer(l.open, l.piece)) // pieces are never small, which matters because NewBuffer ignores the pool for small buffers
@@ -69,20 +69,20 @@ func (l *largeAnswer) finish() {
 }
 
 // take returns the buffers to be sent.
-func (l *largeAnswer) take() mem.BufferSlice {
-	l.lost.Stop()
+func (l *largeResponse) take() mem.BufferSlice {
+	l.cleanup.Stop()
 	l.finish()
 	pieces := l.pieces
 	l.pieces = nil
 	l.share.Release(l.credit)
 	l.credit = 0
-	l.share.Made()
+	l.share.Complete()
 	return pieces
 }
 
 // drop releases all memory of a response that will not be sent.
-func (l *largeAnswer) drop() {
-	l.lost.Stop()
+func (l *largeResponse) drop() {
+	l.cleanup.Stop()
 	l.finish()
 	l.pieces.Free()
 	l.pieces = nil
@@ -96,8 +96,8 @@ const jsonFactor = 5
 
 // forJSON returns the complete response for the gateway and reserves memory for converting it to
 // JSON. The gateway releases the memory when its request completes.
-func (l *largeAnswer) forJSON() ([]byte, error) {
-	l.lost.Stop()
+func (l *largeResponse) forJSON() ([]byte, error) {
+	l.cleanup.Stop()
 	l.finish()
 	defer func() {
 		l.pieces.Free()
@@ -114,20 +114,20 @@ func (l *largeAnswer) forJSON() ([]byte, error) {
 	return l.appendWire(make([]byte, 0, l.size)), nil
 }
 
-// refused releases the memory that was reserved for a failed call, and returns err.
-func (l *largeAnswer) refused(err error) error {
+// abort releases the memory that was reserved for a failed call, and returns err.
+func (l *largeResponse) abort(err error) error {
 	if l != nil {
 		l.drop()
 	}
 	return err
 }
 
-func (l *largeAnswer) wireSize() int {
+func (l *largeResponse) wireSize() int {
 	l.finish()
 	return l.size
 }
 
-func (l *largeAnswer) appendWire(b []byte) []byte {
+func (l *largeResponse) appendWire(b []byte) []byte {
 	l.finish()
 	for _, p := range l.pieces {
 		b = append(b, p.ReadOnlyData()...)
@@ -136,20 +136,20 @@ func (l *largeAnswer) appendWire(b []byte) []byte {
 }
 
 // raw appends the n bytes produced by write.
-func (l *largeAnswer) raw(n int, write func([]byte) []byte) error {
+func (l *largeResponse) raw(n int, write func([]byte) []byte) error {
 	if n == 0 {
 		return nil
 	}
-	b, err := l.room(n)
+	b, err := l.ensureCapacity(n)
 	if err == nil {
 		*b = write(*b)
 	}
 	return err
 }
 
-func (l *largeAnswer) kvs(field byte, kvs []mvcc.KV) error {
+func (l *largeResponse) kvs(field byte, kvs []mvcc.KV) error {
 	for i := range kvs {
-		b, err := l.room(sizeMessage(sizeKV(&kvs[i])))
+		b, err := l.ensureCapacity(sizeMessage(sizeKV(&kvs[i])))
 		if err != nil {
 			return err
 		}
@@ -159,7 +159,7 @@ func (l *largeAnswer) kvs(field byte, kvs []mvcc.KV) error {
 }
 
 // add appends the encoding of m. It produces the same bytes as m.appendWire.
-func (l *largeAnswer) add(m wireMessage) error {
+func (l *largeResponse) add(m wireMessage) error {
 	switch m := m.(type) {
 	case *rangeResponse:
 		return l.addRange(m)
@@ -190,7 +190,7 @@ func (l *largeAnswer) add(m wireMessage) error {
 	return l.raw(m.wireSize(), m.appendWire)
 }
 
-func (l *largeAnswer) addRange(m *rangeResponse) error {
+func (l *largeResponse) addRange(m *rangeResponse) error {
 	if !m.noHeader {
 		n := m.header.size()
 		if err := l.raw(sizeMessage(n), func(b []byte) []byte { return m.header.appendField(b, n) }); err != nil {
@@ -204,7 +204,7 @@ func (l *largeAnswer) addRange(m *rangeResponse) error {
 	return l.raw(tail.wireSize(), tail.appendWire)
 }
 
-func (l *largeAnswer) addOp(w *wireOp) error {
+func (l *largeResponse) addOp(w *wireOp) error {
 	n := w.messageSize()
 	head := appendMessageHead(make([]byte, 0, 16), 3, n)
 	if w.field != 0 {

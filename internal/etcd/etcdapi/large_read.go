@@ -14,14 +14,14 @@ import (
 // This file reads the data for large responses. A call that is waiting for the memory budget holds
 // at most one piece of that data.
 
-// restarts limits how many times a response is restarted because its revision was compacted while
-// it was being built.
-const restarts = 5
+// maxRestarts limits how many times a response is restarted because its revision was compacted
+// while it was being built.
+const maxRestarts = 5
 
 // wholeRange returns the result of a range request as a single message.
 func (a *API) wholeRange(ctx context.Context, who policy.Principal, r core.RangeRequest) (wireMessage, error) {
-	pieces, limit := r.InPieces(), r.Query.Limit
-	if !pieces && !r.Query.CountOnly && !r.Query.Span.SingleKey() && (limit <= 0 || limit > fewKeys) {
+	pieces, limit := r.Chunkable(), r.Query.Limit
+	if !pieces && !r.Query.CountOnly && !r.Query.Span.SingleKey() && (limit <= 0 || limit > maxUnmeasuredLimit) {
 		return a.sorted(ctx, who, r, func(page mvcc.Page) wireMessage {
 			return &rangeResponse{header: a.headerAt(page.Revision), kvs: page.KVs, more: page.More, count: page.Count}
 		})
@@ -49,9 +49,9 @@ type pageResponse struct {
 	page mvcc.Page
 }
 
-// fewKeys is the largest query limit for which a sorted response is built without being measured
-// first. This benefits locks and elections, which read a single key.
-const fewKeys = 64
+// maxUnmeasuredLimit is the largest query limit for which a sorted response is built without being
+// measured first. This benefits locks and elections, which read a single key.
+const maxUnmeasuredLimit = 64
 
 // largeValues reports whether kvs make up a large response. If bounded is set, reading stopped at
 // largeBytes, so only the last value can make the response large.
@@ -95,7 +95,7 @@ func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.Range
 		if r.Query.Revision > 0 || !errors.Is(err, mvcc.ErrCompacted) {
 			return nil, err
 		}
-		if begun == restarts {
+		if begun == maxRestarts {
 			return nil, core.ErrTimeout
 		}
 		// The client asked for the latest revision, not a specific one, so it must not receive a
@@ -109,7 +109,7 @@ func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.Range
 }
 
 // fillRange encodes the page and the rest of the range.
-func (a *API) fillRange(ctx context.Context, who policy.Principal, r core.RangeRequest, page mvcc.Page, l *largeAnswer) error {
+func (a *API) fillRange(ctx context.Context, who policy.Principal, r core.RangeRequest, page mvcc.Page, l *largeResponse) error {
 	count, n := page.Count, int64(len(page.KVs))
 	head := &rangeResponse{header: a.headerAt(page.Revision), kvs: page.KVs}
 	q := r.Query
@@ -147,7 +147,7 @@ func (a *API) sorted(ctx context.Context, who policy.Principal, r core.RangeRequ
 		switch {
 		case r.Query.Revision > 0 || !errors.Is(err, mvcc.ErrCompacted):
 			return nil, err
-		case begun == restarts:
+		case begun == maxRestarts:
 			return nil, core.ErrTimeout
 		}
 		bytes, err = a.measure(ctx, who, r, []*mvcc.Query{&r.Query})
@@ -159,7 +159,7 @@ func (a *API) sorted(ctx context.Context, who policy.Principal, r core.RangeRequ
 	r.Serializable = true // measure has already caught up; never wait for a quorum while holding reserved memory
 	page, err := a.core.Range(ctx, who, r)
 	if err != nil {
-		return nil, l.refused(err)
+		return nil, l.abort(err)
 	}
 	return a.encoded(l, respond(page))
 }
@@ -195,7 +195,7 @@ func (a *API) measure(ctx context.Context, who policy.Principal, r core.RangeReq
 
 // reserve reserves memory for a response of the given size, covering both the data read and its
 // encoding. It returns nil for a small response.
-func (a *API) reserve(ctx context.Context, bytes int64) (*largeAnswer, error) {
+func (a *API) reserve(ctx context.Context, bytes int64) (*largeResponse, error) {
 	if bytes <= largeBytes {
 		return nil, nil
 	}
@@ -209,7 +209,7 @@ func (a *API) reserve(ctx context.Context, bytes int64) (*largeAnswer, error) {
 }
 
 // encoded encodes m into the reserved memory. If none was reserved, it returns m itself.
-func (a *API) encoded(l *largeAnswer, m wireMessage) (wireMessage, error) {
+func (a *API) encoded(l *largeResponse, m wireMessage) (wireMessage, error) {
 	if l == nil {
 		return m, nil
 	}
@@ -220,8 +220,9 @@ func (a *API) encoded(l *largeAnswer, m wireMessage) (wireMessage, error) {
 	return l, nil
 }
 
-// answering returns queries for everything that a transaction may return: its ranges, and the previous versions of puts and deletes.
-func answering(t *state.Txn, into []*mvcc.Query) []*mvcc.Query {
+// responseQueries returns queries for everything that a transaction may return: its ranges, and the
+// previous versions of puts and deletes.
+func responseQueries(t *state.Txn, into []*mvcc.Query) []*mvcc.Query {
 	for _, ops := range [...][]state.Op{t.Success, t.Failure} {
 		for i := range ops {
 			switch op := &ops[i]; {
@@ -232,7 +233,7 @@ func answering(t *state.Txn, into []*mvcc.Query) []*mvcc.Query {
 			case op.Put != nil && op.Put.PrevKV:
 				into = append(into, &mvcc.Query{Span: storage.KeySpan(op.Put.Key)})
 			case op.Txn != nil:
-				into = answering(op.Txn, into)
+				into = responseQueries(op.Txn, into)
 			}
 		}
 	}
@@ -241,15 +242,15 @@ func answering(t *state.Txn, into []*mvcc.Query) []*mvcc.Query {
 
 // reserveTxn reserves memory for the response to a transaction. A response with only a few
 // individual keys is considered small.
-func (a *API) reserveTxn(ctx context.Context, who policy.Principal, t *state.Txn) (*largeAnswer, error) {
-	queries := answering(t, nil)
+func (a *API) reserveTxn(ctx context.Context, who policy.Principal, t *state.Txn) (*largeResponse, error) {
+	queries := responseQueries(t, nil)
 	spans := 0
 	for _, q := range queries {
 		if !q.Span.SingleKey() {
 			spans++
 		}
 	}
-	if spans == 0 && len(queries) <= fewAnswers {
+	if spans == 0 && len(queries) <= maxUnmeasuredKeys {
 		return nil, nil
 	}
 	bytes, err := a.measure(ctx, who, core.RangeRequest{Space: t.Space, Serializable: true}, queries)
@@ -259,5 +260,6 @@ func (a *API) reserveTxn(ctx context.Context, who policy.Principal, t *state.Txn
 	return a.reserve(ctx, bytes)
 }
 
-// fewAnswers is the number of individual keys that a transaction may return without being measured.
-const fewAnswers = 8
+// maxUnmeasuredKeys is the number of individual keys that a transaction may return without being
+// measured.
+const maxUnmeasuredKeys = 8

@@ -61,7 +61,7 @@ func TestLargeAnswersMatchSmall(t *testing.T) {
 
 // TestLargeAnswers requests more than one piece with every kind of read, and compares the answers with the store.
 func TestLargeAnswers(t *testing.T) {
-	small := budget.New(budget.Options{Bytes: 3 << 20, Making: 2}) // every answer is larger than that
+	small := budget.New(budget.Options{Bytes: 3 << 20, MaxBuilding: 2}) // every answer is larger than that
 	m := startMember(t, memberOptions{api: func(o *Options) { o.Budget = small }})
 	c, ctx := m.client(), short(t)
 	const n = 50
@@ -151,7 +151,7 @@ func TestQuorumWaitHoldsNoMemory(t *testing.T) {
 	var held, rounds atomic.Int64
 	var look func()
 	look = func() {
-		held.Store(max(held.Load(), b.Stats().Used-other.Held()))
+		held.Store(max(held.Load(), b.Stats().Used-other.Reserved()))
 		rounds.Add(1)
 		m.log.behind.Store(&look)
 	}
@@ -182,7 +182,7 @@ func TestQuorumWaitHoldsNoMemory(t *testing.T) {
 
 // TestLostAnswerReleasesMemory: the memory of a call that panicked is released, and waiting calls get it.
 func TestLostAnswerReleasesMemory(t *testing.T) {
-	a := &API{o: Options{Budget: budget.New(budget.Options{Making: 2, Patience: 100 * time.Millisecond})}}
+	a := &API{o: Options{Budget: budget.New(budget.Options{MaxBuilding: 2, PaceWindow: 100 * time.Millisecond})}}
 	for range 2 {
 		l, err := a.reserve(t.Context(), 3<<20)
 		must(t, err)
@@ -228,7 +228,7 @@ func (s *stalled) Closed() bool { return s.closed.Load() }
 func TestSlowReaderIsCut(t *testing.T) {
 	slow := &stalled{ended: make(chan struct{})}
 	var calls atomic.Int64
-	b := budget.New(budget.Options{Bytes: 4 << 20, Patience: 200 * time.Millisecond})
+	b := budget.New(budget.Options{Bytes: 4 << 20, PaceWindow: 200 * time.Millisecond})
 	m := startMember(t, memberOptions{api: func(o *Options) {
 		o.Budget = b
 		o.Reader = func(context.Context) budget.Reader {

@@ -24,7 +24,7 @@ func (s lockServer) Lock(ctx context.Context, r *lockpb.LockRequest) (*lockpb.Lo
 	if err != nil {
 		return nil, err
 	}
-	key, lease, err := q.place(ctx, r.Lease)
+	key, lease, err := q.callerKey(ctx, r.Lease)
 	if err != nil {
 		return nil, err
 	}

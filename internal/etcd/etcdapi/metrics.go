@@ -38,7 +38,8 @@ func (a *API) addMethod(service, short, kind string) {
 	a.methods[m.name] = m
 }
 
-// maxClientVersions limits how many client versions are counted separately, because clients can send any text.
+// maxClientVersions limits how many client versions are counted separately, because clients can
+// send any text.
 const maxClientVersions = 64
 
 // clientCounts counts calls by the version that the client sends.

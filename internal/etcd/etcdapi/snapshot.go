@@ -16,7 +16,7 @@ import (
 // blobBytes is the number of file bytes in each snapshot message, as in etcd.
 const blobBytes = 32 << 10
 
-var errSnapshotUnread = fault.New(fault.Unavailable, "timed out waiting for the client to read the snapshot")
+var errSnapshotStalled = fault.New(fault.Unavailable, "timed out waiting for the client to read the snapshot")
 
 // Snapshot streams the store as an etcd database file, followed by the file's SHA-256 digest.
 func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_SnapshotServer) error {
@@ -32,7 +32,7 @@ func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_Sna
 	ended := s.receive(snapshotMethod, func() error {
 		defer close(messages)
 		return s.core.Copies.CopyStore(ctx, who, func(ctx context.Context, store *state.StoreCopy) error {
-			w := &blobWriter{ctx: ctx, out: messages, patience: s.o.SnapshotPatience, digest: sha256.New()}
+			w := &blobWriter{ctx: ctx, out: messages, stallTimeout: s.o.SnapshotStallTimeout, digest: sha256.New()}
 			return s.writeStore(ctx, store, w)
 		})
 	})
@@ -63,12 +63,12 @@ func (s maintenanceServer) writeStore(ctx context.Context, store *state.StoreCop
 
 // blobWriter splits the file into messages.
 type blobWriter struct {
-	ctx      context.Context //nolint:containedctx // scoped to one call
-	out      chan<- *pb.SnapshotResponse
-	patience time.Duration
-	digest   hash.Hash
-	left     int64 // file bytes not yet sent
-	blob     []byte
+	ctx          context.Context //nolint:containedctx // scoped to one call
+	out          chan<- *pb.SnapshotResponse
+	stallTimeout time.Duration
+	digest       hash.Hash
+	left         int64 // file bytes not yet sent
+	blob         []byte
 }
 
 // Write implements io.Writer.
@@ -95,7 +95,7 @@ func (w *blobWriter) Write(p []byte) (int, error) {
 func (w *blobWriter) finish() error { return w.send(w.digest.Sum(nil)) }
 
 func (w *blobWriter) send(blob []byte) error {
-	unread := time.NewTimer(w.patience)
+	unread := time.NewTimer(w.stallTimeout)
 	defer unread.Stop()
 	select {
 	case w.out <- &pb.SnapshotResponse{RemainingBytes: uint64(w.left), Blob: blob, Version: StorageVersion}:
@@ -103,6 +103,6 @@ func (w *blobWriter) send(blob []byte) error {
 	case <-w.ctx.Done():
 		return context.Cause(w.ctx)
 	case <-unread.C:
-		return errSnapshotUnread
+		return errSnapshotStalled
 	}
 }

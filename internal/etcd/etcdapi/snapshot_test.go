@@ -366,7 +366,7 @@ func (e *events) list() []string {
 
 // idleReaders starts as many snapshots as there may be at a time, and reads the first message of each.
 func idleReaders(ctx context.Context, t *testing.T, patience time.Duration) (*member, []pb.Maintenance_SnapshotClient) {
-	m := startMember(t, memberOptions{api: func(o *Options) { o.SnapshotPatience = patience }})
+	m := startMember(t, memberOptions{api: func(o *Options) { o.SnapshotStallTimeout = patience }})
 	c, conn := m.client(), m.maintenance()
 	for i := range 20 { // more than a connection takes without a reader
 		_, err := c.Put(t.Context(), fmt.Sprint(i), strings.Repeat("v", 1<<20))

@@ -84,8 +84,9 @@ func (r *rangeRequest) checkStream() error {
 // feature level 2.
 const noLimit = 1 << 40
 
-// query translates r, which must have been checked. As in etcd, a sort target other than the key sorts even without an order. But the limit
-// then applies to the sorted range, whereas etcd sorts only the first keys.
+// query translates r, which must have been checked. As in etcd, a sort target other than the key
+// sorts even without an order. But the limit then applies to the sorted range, whereas etcd sorts
+// only the first keys.
 func (r *rangeRequest) query() mvcc.Query {
 	q := mvcc.Query{
 		Span: spanOf(r.key, r.end), Revision: r.revision, Limit: r.limit, KeysOnly: r.keysOnly, CountOnly: r.countOnly,

@@ -19,9 +19,9 @@ import (
 
 const watchService = "etcdserverpb.Watch"
 
-// everyWatch is the watch ID in responses that do not refer to a specific watch: a rejected create
+// noWatchID is the watch ID in responses that do not refer to a specific watch: a rejected create
 // request, or a progress notification for the whole stream.
-const everyWatch = -1
+const noWatchID = -1
 
 // Reasons for rejecting a watch, which etcd sends as plain text.
 const (
@@ -163,7 +163,7 @@ func (s *watchSession) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	h := s.a.header()
 	w, reason := s.startLocked(ctx, r, key, h.revision)
 	if reason != "" {
-		return s.ss.SendMsg(&watchResponse{header: h, id: everyWatch, created: true, canceled: true, cancelReason: reason})
+		return s.ss.SendMsg(&watchResponse{header: h, id: noWatchID, created: true, canceled: true, cancelReason: reason})
 	}
 	return s.ss.SendMsg(&watchResponse{header: h, id: w.id, created: true})
 }
@@ -298,18 +298,20 @@ func (s *watchSession) events(ctx context.Context, stream *watch.Stream) (err er
 	}
 }
 
-// deliver writes one message of stream, unless another stream has replaced it. created is the number of watches when the message was
-// received. A progress message does not cover watches that were created later. But the client would apply it to all watches, and after
-// reconnecting it would miss events of the new ones. So in this case deliver drops the message and requests progress again.
+// deliver writes one message of stream, unless another stream has replaced it. created is the
+// number of watches when the message was received. A progress message does not cover watches that
+// were created later. But the client would apply it to all watches, and after reconnecting it would
+// miss events of the new ones. So in this case deliver drops the message and requests progress
+// again.
 func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created int64) error {
 	// Encode before locking for the write, because encoding may read a previous version from disk.
 	s.mu.Lock()
 	w := s.byInner[m.ID]
 	s.mu.Unlock()
-	if w == nil && m.ID != everyWatch {
+	if w == nil && m.ID != noWatchID {
 		return nil // the watch was canceled
 	}
-	resp := &watchResponse{header: s.a.headerAt(m.Revision), id: everyWatch}
+	resp := &watchResponse{header: s.a.headerAt(m.Revision), id: noWatchID}
 	if w != nil {
 		resp.id = w.id
 		var err error
@@ -322,7 +324,7 @@ func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created i
 	if s.stream != stream || w != nil && s.byInner[m.ID] != w {
 		return nil
 	}
-	if m.Kind == watch.Progress && m.ID == everyWatch && s.nextInner != created {
+	if m.Kind == watch.Progress && m.ID == noWatchID && s.nextInner != created {
 		stream.RequestProgress()
 		return nil
 	}
@@ -357,7 +359,8 @@ func encodeEvents(events []*watch.Event, prevKV bool) ([][]byte, error) {
 
 func encodeShared(e *watch.Event, prev *mvcc.KV) []byte { return encodeEvent(&e.Event, prev) }
 
-// sendFragments sends resp in parts smaller than limit, unless a single event is larger. All parts but the last are marked as fragments.
+// sendFragments sends resp in parts smaller than limit, unless a single event is larger. All parts
+// but the last are marked as fragments.
 func sendFragments(ss grpc.ServerStream, resp *watchResponse, limit int) error {
 	events := resp.events
 	if len(events) < 2 || resp.wireSize() < limit {

@@ -50,7 +50,7 @@ func TestProgressBesideACreation(t *testing.T) {
 		t.Fatalf("%d responses, want only that of the creation: the progress of before it speaks for the new watch", len(out.sent))
 	}
 	must(t, s.deliver(stream, progress(), s.nextInner)) // progress was requested again
-	if len(out.sent) != 2 || out.sent[1].id != everyWatch {
+	if len(out.sent) != 2 || out.sent[1].id != noWatchID {
 		t.Errorf("the client asked for progress and is not told: %d responses", len(out.sent))
 	}
 }

@@ -33,8 +33,8 @@ type WebOptions struct {
 	Pprof               bool // serve /debug/pprof to every client
 }
 
-// NewWebHandler returns the HTTP handler of a client port: the JSON gateway, health checks, metrics and version. The http.Server must put
-// the principal into the context with ConnContext.
+// NewWebHandler returns the HTTP handler of a client port: the JSON gateway, health checks, metrics
+// and version. The http.Server must put the principal into the context with ConnContext.
 func (a *API) NewWebHandler(o WebOptions) (http.Handler, error) {
 	mux := http.NewServeMux()
 	a.handleMetrics(mux)
@@ -217,5 +217,5 @@ func (a *API) gateway() (http.Handler, error) {
 			return nil, err
 		}
 	}
-	return a.websockets(a.bounded(mux)), nil
+	return a.websockets(a.limitBody(mux)), nil
 }

@@ -17,7 +17,8 @@ import (
 // This file serves the gateway's streams over websockets, as etcd does. Each message from the
 // client is one JSON request, and each line of the response is sent as one message.
 
-// tokenCookie is the cookie that replaces the Authorization header, which a page cannot set for a websocket.
+// tokenCookie is the cookie that replaces the Authorization header, which a page cannot set for a
+// websocket.
 const tokenCookie = "token"
 
 // websockets adapts websocket requests for next, and passes all other requests to next unchanged.
@@ -61,7 +62,7 @@ func (a *API) serveWebsocket(conn *websocket.Conn, r *http.Request, next http.Ha
 				a.clientError(r.URL.Path, a.panicked(r.URL.Path, p)) //nolint:errcheck // already logged; the client sees the stream close
 			}
 		}()
-		next.ServeHTTP(&streamAnswer{body: answer}, req)
+		next.ServeHTTP(&streamResponseWriter{body: answer}, req)
 	})
 	a.goroutines.Go(func() {
 		defer cancel()
@@ -94,7 +95,8 @@ func (a *API) serveWebsocket(conn *websocket.Conn, r *http.Request, next http.Ha
 	}
 }
 
-// streamRequest returns the HTTP request for the stream behind a websocket. Websockets are opened with GET, but these streams use POST.
+// streamRequest returns the HTTP request for the stream behind a websocket. Websockets are opened
+// with GET, but these streams use POST.
 func streamRequest(ctx context.Context, r *http.Request, body io.Reader) *http.Request {
 	req := r.Clone(ctx)
 	req.Method, req.Body, req.ContentLength, req.Header = http.MethodPost, io.NopCloser(body), -1, http.Header{}
@@ -117,34 +119,35 @@ func streamRequest(ctx context.Context, r *http.Request, body io.Reader) *http.R
 	return req
 }
 
-// streamAnswer is the http.ResponseWriter for a streamRequest. Only the handler uses it.
-type streamAnswer struct {
+// streamResponseWriter is the http.ResponseWriter for a streamRequest. Only the handler uses it.
+type streamResponseWriter struct {
 	body   io.Writer
 	header http.Header
 }
 
-func (s *streamAnswer) Header() http.Header {
+func (s *streamResponseWriter) Header() http.Header {
 	if s.header == nil {
 		s.header = http.Header{}
 	}
 	return s.header
 }
 
-func (s *streamAnswer) Write(b []byte) (int, error) { return s.body.Write(b) }
-func (s *streamAnswer) WriteHeader(int)             {}
-func (s *streamAnswer) Flush()                      {}
+func (s *streamResponseWriter) Write(b []byte) (int, error) { return s.body.Write(b) }
+func (s *streamResponseWriter) WriteHeader(int)             {}
+func (s *streamResponseWriter) Flush()                      {}
 
-// bodyLimit is the maximum size of a JSON request. Base64 and escapes make it larger than the same gRPC message.
+// bodyLimit is the maximum size of a JSON request. Base64 and escapes make it larger than the same
+// gRPC message.
 func (a *API) bodyLimit() int64 { return 2 * int64(limits.Message(a.o.MaxRequestBytes)) }
 
-// bounded limits the size of a request's body or, for streams, of each message.
-func (a *API) bounded(h http.Handler) http.Handler {
+// limitBody limits the size of a request's body or, for streams, of each message.
+func (a *API) limitBody(h http.Handler) http.Handler {
 	limit, whole := a.bodyLimit(), a.o.Budget.Handler(a.o.Reader, h)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/v3/watch") || strings.HasPrefix(r.URL.Path, "/v3/lease/keepalive") {
 			ctx, cancel := context.WithCancel(r.Context())
 			defer cancel()
-			body := &messages{body: r.Body, limit: limit, giveUp: cancel}
+			body := &messages{body: r.Body, limit: limit, cancel: cancel}
 			r = r.WithContext(context.WithValue(ctx, messagesKey{}, body))
 			r.Body = body
 		} else {
@@ -163,7 +166,7 @@ var errMessageTooLarge = errors.New("stream message is too large")
 type messages struct {
 	body   io.ReadCloser
 	limit  int64
-	giveUp func() // cancels the stream
+	cancel func() // cancels the stream
 	ended  bool   // the client has sent its last message
 
 	size            int64 // bytes read since the end of the last object
@@ -201,12 +204,12 @@ func (m *messages) Read(b []byte) (int, error) {
 // messagesKey is the context key for a stream's messages.
 type messagesKey struct{}
 
-// abandoned cancels the stream of ctx when the gateway has stopped reading it because of an invalid
-// message, and the client may still send more. Otherwise the server would not notice when the
-// client disconnects.
-func abandoned(ctx context.Context) {
+// cancelAbandonedStream cancels the stream of ctx when the gateway has stopped reading it because
+// of an invalid message, and the client may still send more. Otherwise the server would not notice
+// when the client disconnects.
+func cancelAbandonedStream(ctx context.Context) {
 	if m, ok := ctx.Value(messagesKey{}).(*messages); ok && !m.ended {
-		m.giveUp()
+		m.cancel()
 	}
 }
 

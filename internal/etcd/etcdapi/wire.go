@@ -6,8 +6,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// This file computes sizes and appends single fields in protobuf's wire format, for the hand-written encodings. As in proto3, a field with
-// its zero value takes no bytes.
+// This file computes sizes and appends single fields in protobuf's wire format, for the
+// hand-written encodings. As in proto3, a field with its zero value takes no bytes.
 
 // A wire tag is field number << 3 | wire type. Field numbers above 15 would need two bytes, but
 // these messages have no such fields.

@@ -6,9 +6,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// This file decodes the most frequent requests from protobuf's wire format. The readers handle only the common cases. In all others (an
-// error, a message in a oneof that occurs twice and has to be merged, deep nesting) they return false, and the codec uses proto.Unmarshal
-// instead. If a reader accepts a request, the result is exactly that of proto.Unmarshal (FuzzRequests).
+// This file decodes the most frequent requests from protobuf's wire format. The readers handle only
+// the common cases. In all others (an error, a message in a oneof that occurs twice and has to be
+// merged, deep nesting) they return false, and the codec uses proto.Unmarshal instead. If a reader
+// accepts a request, the result is exactly that of proto.Unmarshal (FuzzRequests).
 //
 // The byte slices of a request point into the buffer it was read from.
 

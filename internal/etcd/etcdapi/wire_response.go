@@ -5,8 +5,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// A wireMessage is a response with a hand-written encoding. Its bytes are the same as those of proto.Marshal for the matching etcdserverpb
-// message (TestResponsesMatchProto, FuzzResponses).
+// A wireMessage is a response with a hand-written encoding. Its bytes are the same as those of
+// proto.Marshal for the matching etcdserverpb message (TestResponsesMatchProto, FuzzResponses).
 type wireMessage interface {
 	wireSize() int
 	appendWire(b []byte) []byte
@@ -98,8 +98,8 @@ func (r *deleteResponse) appendWire(b []byte) []byte {
 	return b
 }
 
-// txnResponse is etcdserverpb.TxnResponse. As in etcd, the headers inside a transaction contain only the revision, and the header of a
-// nested transaction is empty.
+// txnResponse is etcdserverpb.TxnResponse. As in etcd, the headers inside a transaction contain
+// only the revision, and the header of a nested transaction is empty.
 type txnResponse struct {
 	header    header
 	succeeded bool
@@ -171,8 +171,8 @@ func (r *txnResponse) appendWire(b []byte) []byte {
 	return b
 }
 
-// watchResponse is etcdserverpb.WatchResponse. Each of its events is already encoded as a whole field (see encodeEvent), and shared by all
-// watchers that receive it.
+// watchResponse is etcdserverpb.WatchResponse. Each of its events is already encoded as a whole
+// field (see encodeEvent), and shared by all watchers that receive it.
 type watchResponse struct {
 	header          header
 	id              int64
@@ -216,7 +216,8 @@ func (r *watchResponse) appendWire(b []byte) []byte {
 	return b
 }
 
-// encodeEvent returns e as the repeated field "events" of a WatchResponse: tag, length and mvccpb.Event.
+// encodeEvent returns e as the repeated field "events" of a WatchResponse: tag, length and
+// mvccpb.Event.
 func encodeEvent(e *mvcc.Event, prev *mvcc.KV) []byte {
 	n := sizeUint(uint64(e.Type)) + sizeMessage(sizeKV(&e.KV))
 	if prev != nil {

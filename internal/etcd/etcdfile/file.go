@@ -66,7 +66,7 @@ type File struct {
 func New(buckets []Bucket) (*File, error) {
 	f := &File{buckets: buckets}
 	var err error
-	f.root, f.pages, err = f.lay(nil)
+	f.root, f.pages, err = f.layOut(nil)
 	return f, err
 }
 
@@ -80,16 +80,16 @@ func (f *File) Write(w io.Writer) error {
 			return err
 		}
 	}
-	root, pages, err := f.lay(w)
+	root, pages, err := f.layOut(w)
 	if err == nil && (root != f.root || pages != f.pages) {
 		err = ErrChanged
 	}
 	return err
 }
 
-// lay lays out the pages of all buckets and writes them to w. If w is nil, it only counts the
+// layOut lays out the pages of all buckets and writes them to w. If w is nil, it only counts the
 // pages.
-func (f *File) lay(w io.Writer) (root, pages uint64, err error) {
+func (f *File) layOut(w io.Writer) (root, pages uint64, err error) {
 	p := &pager{out: w, next: 2, end: f.pages}
 	if _, err := p.write(flagFreelist, nil, nil, 0); err != nil {
 		return 0, 0, err

@@ -36,8 +36,8 @@ func (p *parser) fromEnv(env map[string]string) error {
 	shadowed := ""
 	for _, name := range slices.Sorted(maps.Keys(p.specs)) {
 		key := variable(name)
-		value, there := env[key]
-		if !there || used[key] || p.specs[name].class == refused {
+		value, isSet := env[key]
+		if !isSet || used[key] || p.specs[name].class == refused {
 			continue
 		}
 		used[key] = true
@@ -65,7 +65,7 @@ func (p *parser) fromEnv(env map[string]string) error {
 			used[key] = true
 		}
 	}
-	p.nameUnused(env, used)
+	p.warnUnknownVariables(env, used)
 	return nil
 }
 
@@ -83,9 +83,9 @@ func (p *parser) setVariable(name, key, value string) error {
 	return nil
 }
 
-// nameUnused logs the names of ETCD_* variables that etcd does not recognize either. Their values
-// are not logged, because they may be secrets.
-func (p *parser) nameUnused(env map[string]string, used map[string]bool) {
+// warnUnknownVariables logs the names of ETCD_* variables that etcd does not recognize either.
+// Their values are not logged, because they may be secrets.
+func (p *parser) warnUnknownVariables(env map[string]string, used map[string]bool) {
 	gone := map[string]string{}
 	for name, why := range removed() {
 		gone[variable(name)] = why

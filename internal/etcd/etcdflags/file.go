@@ -14,7 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// fromFile resets all settings to their defaults and reads the configuration file, which replaces flags and variables.
+// fromFile resets all settings to their defaults and reads the configuration file, which replaces
+// flags and variables.
 func (p *parser) fromFile() error {
 	file, running := p.file, p.messages[:1]
 	p.reset()
@@ -56,7 +57,8 @@ func (p *parser) readFile(data []byte) error {
 	return p.eachKey(first, p.fileKey)
 }
 
-// eachKey calls visit for each key of a mapping, in lower case, because etcd ignores the case of keys.
+// eachKey calls visit for each key of a mapping, in lower case, because etcd ignores the case of
+// keys.
 func (p *parser) eachKey(n *yaml.Node, visit func(key string, value *yaml.Node) error) error {
 	if n.Kind != yaml.MappingNode {
 		if isNull(n) {
@@ -85,24 +87,24 @@ func (p *parser) eachKey(n *yaml.Node, visit func(key string, value *yaml.Node) 
 			continue
 		}
 		if err := visit(name, e.Value); err != nil {
-			var placed *placedError
+			var placed *lineError
 			if errors.As(err, &placed) {
 				return err // already has a line number from a nested mapping
 			}
-			return &placedError{line: e.Key.Line, err: err}
+			return &lineError{line: e.Key.Line, err: err}
 		}
 	}
 	return nil
 }
 
-// placedError is an error annotated with a line number in the configuration file.
-type placedError struct {
+// lineError is an error annotated with a line number in the configuration file.
+type lineError struct {
 	line int
 	err  error
 }
 
-func (e *placedError) Error() string { return fmt.Sprintf("line %d: %v", e.line, e.err) }
-func (e *placedError) Unwrap() error { return e.err }
+func (e *lineError) Error() string { return fmt.Sprintf("line %d: %v", e.line, e.err) }
+func (e *lineError) Unwrap() error { return e.err }
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }
 
@@ -137,7 +139,7 @@ func (p *parser) fileKey(key string, value *yaml.Node) error {
 	}
 	for _, a := range aliases() {
 		if a.old == key {
-			if s, err := scalar(value); !isNull(value) && !p.explicit[a.name] && (err != nil || (&aliasValue{p: p, alias: a}).Set(p.bare(a.name, s)) != nil) {
+			if s, err := scalar(value); !isNull(value) && !p.explicit[a.name] && (err != nil || (&aliasValue{p: p, alias: a}).Set(p.defaultToNanoseconds(a.name, s)) != nil) {
 				p.note(slog.LevelWarn, fmt.Sprintf("%s in the configuration file has no effect: it was removed in etcd 3.7, and its value is invalid", key))
 			}
 			return nil
@@ -180,7 +182,7 @@ func (p *parser) setKey(name string, n *yaml.Node) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	s = p.bare(name, s)
+	s = p.defaultToNanoseconds(name, s)
 	b := p.bindings[name]
 	if u, ok := b.(*unbound); ok && s == "" && u.check != nil {
 		return nil // an empty string for a number or a choice means the default
@@ -189,14 +191,14 @@ func (p *parser) setKey(name string, n *yaml.Node) error {
 		return nil
 	}
 	if p.inspected != nil {
-		if other, ok := otherWords(n); ok && isBool(s) != nil {
+		if other, ok := normalizeYAMLScalar(n); ok && isBool(s) != nil {
 			s = other
 		}
 		p.inspected[name] = Setting{Value: s, Arg: -1, Line: n.Line}
 		return nil
 	}
 	if err := b.Set(s); err != nil {
-		if other, ok := otherWords(n); !ok || b.Set(other) != nil {
+		if other, ok := normalizeYAMLScalar(n); !ok || b.Set(other) != nil {
 			return fmt.Errorf("invalid value %q for %s: %s", redact(name, s), name, redact(name, err.Error()))
 		}
 	}
@@ -233,8 +235,9 @@ func scalar(n *yaml.Node) (string, error) {
 	return "", errors.New("expected a plain value or a list of plain values")
 }
 
-// bare interprets a duration without a unit as nanoseconds, as etcd does in its configuration file.
-func (p *parser) bare(name, s string) string {
+// defaultToNanoseconds interprets a duration without a unit as nanoseconds, as etcd does in its
+// configuration file.
+func (p *parser) defaultToNanoseconds(name, s string) string {
 	d, isField := p.bindings[name].(interface{ bareUnit() time.Duration })
 	isDuration := isField && d.bareUnit() != 0
 	switch name {

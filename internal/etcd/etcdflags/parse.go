@@ -27,8 +27,8 @@ type Options struct {
 	Stderr  io.Writer // receives usage errors
 	// ReadFile reads the configuration file.
 	ReadFile func(path string) ([]byte, error)
-	// DefaultHost returns this host's address on its default route. It is used for advertise URLs when the listen URL is a
-	// wildcard. ok is false if there is none.
+	// DefaultHost returns this host's address on its default route. It is used for advertise URLs
+	// when the listen URL is a wildcard. ok is false if there is none.
 	DefaultHost func() (host string, ok bool)
 	// Build is the source revision printed by --version, or empty if it is unknown.
 	Build string
@@ -157,7 +157,7 @@ func (p *parser) run(args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := p.judge(); err != nil {
+	if err := p.checkExplicitFlags(); err != nil {
 		return err
 	}
 	p.tolerate()
@@ -187,8 +187,9 @@ func (p *parser) note(level slog.Level, text string, attrs ...slog.Attr) {
 	p.messages = append(p.messages, Message{level, text, attrs})
 }
 
-// judge returns an error for refused flags that are set, and logs messages about ignored ones.
-func (p *parser) judge() error {
+// checkExplicitFlags returns an error for refused flags that are set, and logs messages about
+// ignored ones.
+func (p *parser) checkExplicitFlags() error {
 	for _, name := range slices.Sorted(maps.Keys(p.explicit)) {
 		s, ok := p.specs[name]
 		if !ok {

@@ -96,7 +96,8 @@ func legacyFlags() []flagSpec {
 	return flags
 }
 
-// alias is the old name of a flag that etcd has renamed. Its value is used for the new name, with a warning.
+// alias is the old name of a flag that etcd has renamed. Its value is used for the new name, with a
+// warning.
 type alias struct{ old, name, gate string }
 
 // aliases returns the experimental flags that etcd 3.7 removed but that existing systemd units may

@@ -58,9 +58,9 @@ func (p *parser) tolerate() {
 	}
 }
 
-// otherWords converts YAML 1.1 spellings, which etcd's configuration file accepts, to flag syntax.
-// For example, yes and on mean true, no and off mean false, and 8e9 is an integer.
-func otherWords(n *yaml.Node) (string, bool) {
+// normalizeYAMLScalar converts YAML 1.1 spellings, which etcd's configuration file accepts, to flag
+// syntax. For example, yes and on mean true, no and off mean false, and 8e9 is an integer.
+func normalizeYAMLScalar(n *yaml.Node) (string, bool) {
 	switch strings.ToLower(n.Value) {
 	case "yes", "on", "y":
 		return "true", true

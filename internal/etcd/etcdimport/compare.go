@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	compareBytes = 4 << 20 // maximum size of the keys and values in one request
-	compareKeys  = 10_000
-	nearby       = 20_000 // keys are compared only while the copy lags by fewer revisions than this
-	compareOps   = 100    // reads per transaction; etcd allows 128
+	compareBytes  = 4 << 20 // maximum size of the keys and values in one request
+	compareKeys   = 10_000
+	maxCompareLag = 20_000 // keys are compared only while the copy lags by fewer revisions than this
+	compareOps    = 100    // reads per transaction; etcd allows 128
 )
 
 // compare checks the copy against etcd at the latest copied revision. The first call compares every
@@ -50,7 +50,7 @@ func (m *Mirror) compareCount(ctx context.Context, rev int64) error {
 		return fmt.Errorf("counting etcd's keys: %w", err)
 	}
 	if n := m.f.l.Space().Keys(); got.Count != n {
-		return ErrDifferent.WithHint("the copy has %d keys at revision %d, but etcd has %d; %s", n, rev, got.Count, again)
+		return ErrDifferent.WithHint("the copy has %d keys at revision %d, but etcd has %d; %s", n, rev, got.Count, hintStartOver)
 	}
 	return nil
 }
@@ -71,7 +71,7 @@ func (m *Mirror) compareAll(ctx context.Context, rev int64) error {
 			return fmt.Errorf("comparing with etcd: %w", err)
 		}
 		if len(got.Kvs) != len(page.KVs) {
-			return ErrDifferent.WithHint("etcd has a different number of keys at revision %d; %s", rev, again)
+			return ErrDifferent.WithHint("etcd has a different number of keys at revision %d; %s", rev, hintStartOver)
 		}
 		for i := range page.KVs {
 			if !same(&page.KVs[i], got.Kvs[i]) {
@@ -91,7 +91,7 @@ func same(kv *mvcc.KV, other *mvccpb.KeyValue) bool {
 }
 
 func different(kv *mvcc.KV, rev int64) error {
-	return ErrDifferent.WithHint("the key written at revision %d does not match etcd's at revision %d; %s", kv.ModRevision, rev, again)
+	return ErrDifferent.WithHint("the key written at revision %d does not match etcd's at revision %d; %s", kv.ModRevision, rev, hintStartOver)
 }
 
 // compareChanged compares the keys that have changed since the last comparison. It runs repeatedly,
@@ -139,15 +139,15 @@ func (m *Mirror) compareChanged(ctx context.Context, rev int64) error {
 	return ask()
 }
 
-func (m *Mirror) compareKey(key string, there []*mvccpb.KeyValue, rev int64) error {
+func (m *Mirror) compareKey(key string, remote []*mvccpb.KeyValue, rev int64) error {
 	page, err := m.f.l.Space().Read(m.f.e, mvcc.Query{Span: storage.KeySpan([]byte(key)), Revision: rev})
 	if err != nil {
 		return err
 	}
 	switch {
-	case len(page.KVs) != len(there):
-		return ErrDifferent.WithHint("a key exists on only one side at revision %d; %s", rev, again)
-	case len(there) == 1 && !same(&page.KVs[0], there[0]):
+	case len(page.KVs) != len(remote):
+		return ErrDifferent.WithHint("a key exists on only one side at revision %d; %s", rev, hintStartOver)
+	case len(remote) == 1 && !same(&page.KVs[0], remote[0]):
 		return different(&page.KVs[0], rev)
 	}
 	return nil

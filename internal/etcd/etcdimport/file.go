@@ -20,7 +20,7 @@ import (
 // Errors returned when a file cannot be imported.
 var (
 	ErrNotEtcd = fault.New(fault.Invalid, "the source is not etcd data")
-	ErrDamaged = fault.New(fault.Corrupt, "the etcd data is corrupt")
+	ErrCorrupt = fault.New(fault.Corrupt, "the etcd data is corrupt")
 	ErrRunning = fault.New(fault.Conflict, "etcd is still running on this data directory")
 	ErrOldAPI  = fault.New(fault.Invalid, "this directory does not contain an etcd v3 store")
 )
@@ -99,7 +99,7 @@ func (d *Database) open() error {
 	if err := checkSum(d.f, info.Size()); err != nil {
 		return err
 	}
-	stranger := strangerIn(d.f) // must come first: bolt closes the file if Open fails
+	formatHint := detectOtherFormat(d.f) // must come first: bolt closes the file if Open fails
 	d.db, err = bolt.Open(name, 0o400, &bolt.Options{
 		ReadOnly: true, Timeout: time.Second, OpenFile: func(string, int, os.FileMode) (*os.File, error) { return d.f, nil },
 	})
@@ -107,13 +107,13 @@ func (d *Database) open() error {
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return ErrRunning.WithHint("stop etcd first, run `etcdctl snapshot save` and import the snapshot, or import from the running cluster with --from")
 	case errors.Is(err, bolterrors.ErrChecksum):
-		return ErrDamaged.WithHint("%s: both meta pages are corrupt", name)
+		return ErrCorrupt.WithHint("%s: both meta pages are corrupt", name)
 	case err != nil:
-		return ErrNotEtcd.WithHint("%s: %s", name, cmp.Or(stranger, err.Error()))
+		return ErrNotEtcd.WithHint("%s: %s", name, cmp.Or(formatHint, err.Error()))
 	}
 	return d.view(func(tx *bolt.Tx) error {
 		if tx.Size() > info.Size() {
-			return ErrDamaged.WithHint("%s is truncated (%d of %d bytes): copy it again", name, info.Size(), tx.Size())
+			return ErrCorrupt.WithHint("%s is truncated (%d of %d bytes): copy it again", name, info.Size(), tx.Size())
 		}
 		if tx.Bucket(bucketKeys) == nil || tx.Bucket(bucketMeta) == nil {
 			return ErrNotEtcd.WithHint("%s is a bbolt database of another program", name)
@@ -122,9 +122,9 @@ func (d *Database) open() error {
 	})
 }
 
-// strangerIn returns a hint if f has a known format other than etcd's, or "" if the format is not
-// recognized.
-func strangerIn(f *os.File) string {
+// detectOtherFormat returns a hint if f has a known format other than etcd's, or "" if the format
+// is not recognized.
+func detectOtherFormat(f *os.File) string {
 	head := make([]byte, 32)
 	_, _ = f.ReadAt(head, 0) // a read error is reported when the database is opened
 	switch {
@@ -152,7 +152,7 @@ func checkSum(f *os.File, size int64) error {
 		return err
 	}
 	if !bytes.Equal(h.Sum(nil), want) {
-		return ErrDamaged.WithHint("%s does not match its trailing digest: copy it again, or take another snapshot", f.Name())
+		return ErrCorrupt.WithHint("%s does not match its trailing digest: copy it again, or take another snapshot", f.Name())
 	}
 	return nil
 }

@@ -260,12 +260,12 @@ func TestRefused(t *testing.T) {
 		{file("own.backup", []byte("age-encryption.org/v1\n"+strings.Repeat("text ", 5000))), ErrNotEtcd, "holdfast restore"},
 		{file("snapshot.db.gz", []byte("\x1f\x8b"+strings.Repeat("text ", 5000))), ErrNotEtcd, "decompress it"},
 		{foreign.write(t, filepath.Join(dir, "foreign.db")), ErrNotEtcd, "another program"},
-		{file("cut.db", good[:len(good)/8192*4096]), ErrDamaged, "copy it again"},
-		{file("digest.db", digest), ErrDamaged, "digest"},
+		{file("cut.db", good[:len(good)/8192*4096]), ErrCorrupt, "copy it again"},
+		{file("digest.db", digest), ErrCorrupt, "digest"},
 		{filepath.Join(dir, "v2"), ErrOldAPI, "etcdctl migrate"},
 		{filepath.Join(dir, "empty"), ErrNotEtcd, "member/snap"},
-		{holes.write(t, filepath.Join(dir, "holes.db")), ErrDamaged, "revision 10.0 after 8.0"},
-		{bad.write(t, filepath.Join(dir, "bad.db")), ErrDamaged, "bucket key"},
+		{holes.write(t, filepath.Join(dir, "holes.db")), ErrCorrupt, "revision 10.0 after 8.0"},
+		{bad.write(t, filepath.Join(dir, "bad.db")), ErrCorrupt, "bucket key"},
 		{rootless.write(t, filepath.Join(dir, "rootless.db")), state.ErrRootRoleNotExist, ""},
 	} {
 		_, err := load(t, c.name, fresh(t))

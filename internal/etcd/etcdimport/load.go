@@ -45,7 +45,7 @@ func guard(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if r := recover(); r != nil {
-			err = ErrDamaged.WithHint("%v", r)
+			err = ErrCorrupt.WithHint("%v", r)
 		}
 	}()
 	return f()
@@ -68,7 +68,7 @@ func rows(tx *bolt.Tx, name []byte, decode func(k, v []byte) error, f func() err
 				return nil
 			}
 			if err := decode(k, v); err != nil {
-				return ErrDamaged.WithHint("bucket %s: %v", name, err)
+				return ErrCorrupt.WithHint("bucket %s: %v", name, err)
 			}
 			return nil
 		})
@@ -124,14 +124,14 @@ func (d *Database) Load(ctx context.Context, e *storage.Engine, progress func(in
 			return rows(tx, bucketMembers, func(_, _ []byte) error { return nil }, func() error { f.Members++; return nil })
 		})
 		if err != nil {
-			return nil, errors.Join(err, f.abandon())
+			return nil, errors.Join(err, f.abort())
 		}
 	}
 	return f.finish()
 }
 
-// filling is an import in progress.
-type filling struct {
+// importer is an import in progress.
+type importer struct {
 	e *storage.Engine
 	l *mvcc.Loader
 	Imported
@@ -139,7 +139,7 @@ type filling struct {
 }
 
 // finish completes the import and returns its summary.
-func (f *filling) finish() (*Imported, error) {
+func (f *importer) finish() (*Imported, error) {
 	if err := f.l.Close(); err != nil {
 		return nil, err
 	}
@@ -151,8 +151,8 @@ func (f *filling) finish() (*Imported, error) {
 
 // begin imports the database into e and leaves the key loader open so that more revisions can be
 // added.
-func (d *Database) begin(ctx context.Context, e *storage.Engine, progress func(int64)) (*filling, error) {
-	f := &filling{e: e}
+func (d *Database) begin(ctx context.Context, e *storage.Engine, progress func(int64)) (*importer, error) {
+	f := &importer{e: e}
 	err := d.db.View(func(tx *bolt.Tx) error {
 		if err := f.users(tx); err != nil {
 			return err
@@ -182,23 +182,23 @@ func (d *Database) begin(ctx context.Context, e *storage.Engine, progress func(i
 		return f.keys(ctx, tx, compacted, progress)
 	})
 	if errors.Is(err, mvcc.ErrHistory) {
-		err = ErrDamaged.WithHint("%v", err)
+		err = ErrCorrupt.WithHint("%v", err)
 	}
 	if err != nil {
-		return nil, errors.Join(err, f.abandon())
+		return nil, errors.Join(err, f.abort())
 	}
 	return f, nil
 }
 
-// abandon aborts the import after an error.
-func (f *filling) abandon() error {
+// abort aborts the import after an error.
+func (f *importer) abort() error {
 	if f.l == nil {
 		return nil
 	}
 	return f.l.Abandon()
 }
 
-func (f *filling) keys(ctx context.Context, tx *bolt.Tx, compacted int64, progress func(int64)) error {
+func (f *importer) keys(ctx context.Context, tx *bolt.Tx, compacted int64, progress func(int64)) error {
 	var v mvcc.Version
 	return rows(tx, bucketKeys, func(k, value []byte) (err error) {
 		v, err = decodeVersion(k, value)
@@ -212,7 +212,7 @@ func (f *filling) keys(ctx context.Context, tx *bolt.Tx, compacted int64, progre
 	})
 }
 
-func (f *filling) users(tx *bolt.Tx) error {
+func (f *importer) users(tx *bolt.Tx) error {
 	s := state.UserStore{Roles: map[string][]state.Permission{}}
 	err := guard(func() error {
 		if b := tx.Bucket(bucketAuth); b != nil {

@@ -100,7 +100,7 @@ func (d *Database) members(t *tail, configured []uint64) (members []state.Member
 		for _, a := range t.added {
 			m, err := decodeMember(a.member)
 			if err != nil {
-				return nil, ErrDamaged.WithHint("invalid member in the write-ahead log: %v", err)
+				return nil, ErrCorrupt.WithHint("invalid member in the write-ahead log: %v", err)
 			}
 			members = append(members, m)
 		}

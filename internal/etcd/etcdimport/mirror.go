@@ -24,20 +24,20 @@ type Mirror struct {
 	Client  *clientv3.Client
 	CutOver <-chan struct{}   // signals that the writers have been stopped
 	Idle    time.Duration     // cut over automatically after this long without writes; 0 disables
-	Read    func(bytes int64) // called with the number of bytes read
-	Tell    func(Lag)         // called every second with the current lag
+	OnRead  func(bytes int64) // called with the number of bytes read
+	OnLag   func(Lag)         // called every second with the current lag
 
-	f          *filling
-	changes    clientv3.WatchChan
-	sub        uint32    // sub-revision of the latest change
-	current    int64     // etcd's revision at the last poll
-	asked      time.Time // time of the last poll
-	equal      time.Time // time of the last poll whose revision has been copied
-	last       time.Time // time at which the last change arrived
-	compared   int64     // last revision at which all keys matched; 0 before the first comparison
-	usersAsked time.Time
-	rest       time.Time // earliest time of the next comparison, so that copying has priority
-	cutting    bool
+	f              *importer
+	changes        clientv3.WatchChan
+	sub            uint32    // sub-revision of the latest change
+	current        int64     // etcd's revision at the last poll
+	polledAt       time.Time // time of the last poll
+	caughtUpAt     time.Time // time of the last poll whose revision has been copied
+	lastChangeAt   time.Time // time at which the last change arrived
+	compared       int64     // last revision at which all keys matched; 0 before the first comparison
+	usersCheckedAt time.Time
+	nextCompareAt  time.Time // earliest time of the next comparison, so that copying has priority
+	cutting        bool
 }
 
 // Lag describes how far a Mirror is behind etcd.
@@ -56,7 +56,7 @@ var (
 	ErrDifferent    = fault.New(fault.Conflict, "the copy differs from etcd")
 )
 
-const again = "run the same command again to start over. etcd was not modified"
+const hintStartOver = "run the same command again to start over. etcd was not modified"
 
 // Load copies etcd's data into e, whose state must have just been created by state.Bootstrap. It
 // returns after the cutover.
@@ -66,10 +66,10 @@ func (m *Mirror) Load(ctx context.Context, e *storage.Engine) (*Imported, error)
 	if err := m.copySnapshot(ctx, e); err != nil {
 		return nil, err
 	}
-	m.asked, m.equal, m.last = time.Now(), time.Now(), time.Now()
+	m.polledAt, m.caughtUpAt, m.lastChangeAt = time.Now(), time.Now(), time.Now()
 	m.changes = m.Client.Watch(clientv3.WithRequireLeader(ctx), "", clientv3.WithPrefix(), clientv3.WithRev(m.f.l.Revision()+1), clientv3.WithFragment())
 	if err := m.follow(ctx); err != nil {
-		return nil, errors.Join(err, m.f.abandon())
+		return nil, errors.Join(err, m.f.abort())
 	}
 	return m.f.finish()
 }
@@ -86,7 +86,7 @@ func (m *Mirror) copySnapshot(ctx context.Context, e *storage.Engine) error {
 	}
 	stream, err := m.Client.Snapshot(ctx)
 	if err == nil {
-		_, err = io.Copy(file, &counted{stream, m.Read})
+		_, err = io.Copy(file, &countingReader{stream, m.OnRead})
 		err = errors.Join(err, stream.Close())
 	}
 	if err != nil {
@@ -103,15 +103,15 @@ func (m *Mirror) copySnapshot(ctx context.Context, e *storage.Engine) error {
 	return errors.Join(err, db.Close())
 }
 
-type counted struct {
-	r    io.Reader
-	tell func(int64)
+type countingReader struct {
+	r      io.Reader
+	onRead func(int64)
 }
 
 // Read implements io.Reader.
-func (c *counted) Read(p []byte) (int, error) {
+func (c *countingReader) Read(p []byte) (int, error) {
 	n, err := c.r.Read(p)
-	c.tell(int64(n))
+	c.onRead(int64(n))
 	return n, err
 }
 
@@ -128,13 +128,13 @@ func (m *Mirror) follow(ctx context.Context) error {
 			if !ok {
 				return errors.Join(ctx.Err(), errors.New("etcd closed the watch"))
 			}
-			if err := m.take(&resp); err != nil {
+			if err := m.applyEvents(&resp); err != nil {
 				return err
 			}
 		case <-m.CutOver:
 			m.cutting, m.CutOver = true, nil
 		case <-tick.C:
-			if err := m.look(ctx); err != nil {
+			if err := m.poll(ctx); err != nil {
 				return err
 			}
 		}
@@ -146,10 +146,11 @@ func (m *Mirror) follow(ctx context.Context) error {
 	}
 }
 
-// take adds the changes of one watch response. A response may end in the middle of a revision.
-func (m *Mirror) take(resp *clientv3.WatchResponse) error {
+// applyEvents adds the changes of one watch response. A response may end in the middle of a
+// revision.
+func (m *Mirror) applyEvents(resp *clientv3.WatchResponse) error {
 	if resp.CompactRevision != 0 {
-		return ErrFellBehind.WithHint("%s. If this happens again, increase etcd's --auto-compaction-retention during the import", again)
+		return ErrFellBehind.WithHint("%s. If this happens again, increase etcd's --auto-compaction-retention during the import", hintStartOver)
 	}
 	if err := resp.Err(); err != nil {
 		return fmt.Errorf("watching etcd: %w", err)
@@ -165,56 +166,56 @@ func (m *Mirror) take(resp *clientv3.WatchResponse) error {
 		if err := m.f.l.Add(v); err != nil {
 			return fmt.Errorf("copying a change from etcd: %w", err)
 		}
-		m.last = time.Now()
+		m.lastChangeAt = time.Now()
 	}
 	return m.f.l.Flush()
 }
 
-// look polls etcd's revision, compares the changed keys and reports progress.
-func (m *Mirror) look(ctx context.Context) error {
+// poll polls etcd's revision, compares the changed keys and reports progress.
+func (m *Mirror) poll(ctx context.Context) error {
 	rev := m.f.l.Revision()
 	if m.current <= rev {
-		m.equal = m.asked
+		m.caughtUpAt = m.polledAt
 	}
-	if err := m.ask(ctx); err != nil {
+	if err := m.fetchRevision(ctx); err != nil {
 		return err
 	}
 	if m.current <= rev {
-		m.equal = m.asked
+		m.caughtUpAt = m.polledAt
 	}
-	if time.Since(m.usersAsked) > 30*time.Second {
-		if err := m.users(ctx); err != nil {
+	if time.Since(m.usersCheckedAt) > 30*time.Second {
+		if err := m.checkUsers(ctx); err != nil {
 			return err
 		}
 	}
-	if m.current-rev < nearby && rev > m.compared && time.Now().After(m.rest) {
+	if m.current-rev < maxCompareLag && rev > m.compared && time.Now().After(m.nextCompareAt) {
 		first, began := m.compared == 0, time.Now()
 		if _, err := m.compare(ctx); err != nil {
 			return err
 		}
 		if !first {
-			m.rest = time.Now().Add(3 * time.Since(began))
+			m.nextCompareAt = time.Now().Add(3 * time.Since(began))
 		}
 	}
-	m.cutting = m.cutting || m.Idle > 0 && time.Since(m.last) >= m.Idle && m.current <= rev
-	m.Tell(Lag{Revision: rev, Behind: max(m.current-rev, 0), Since: m.asked.Sub(m.equal), Compared: m.compared > 0, Cutting: m.cutting})
+	m.cutting = m.cutting || m.Idle > 0 && time.Since(m.lastChangeAt) >= m.Idle && m.current <= rev
+	m.OnLag(Lag{Revision: rev, Behind: max(m.current-rev, 0), Since: m.polledAt.Sub(m.caughtUpAt), Compared: m.compared > 0, Cutting: m.cutting})
 	return nil
 }
 
-// ask reads etcd's current revision.
-func (m *Mirror) ask(ctx context.Context) error {
+// fetchRevision reads etcd's current revision.
+func (m *Mirror) fetchRevision(ctx context.Context) error {
 	got, err := m.Client.Get(ctx, "\x00", clientv3.WithCountOnly())
 	if err != nil {
 		return fmt.Errorf("reading etcd's revision: %w", err)
 	}
-	m.current, m.asked = got.Header.Revision, time.Now()
+	m.current, m.polledAt = got.Header.Revision, time.Now()
 	return nil
 }
 
-// users returns an error if etcd's users or roles have changed, which watches do not report. Each
-// check adds an entry to etcd's Raft log, so it is called infrequently.
-func (m *Mirror) users(ctx context.Context) error {
-	m.usersAsked = time.Now()
+// checkUsers returns an error if etcd's users or roles have changed, which watches do not report.
+// Each check adds an entry to etcd's Raft log, so it is called infrequently.
+func (m *Mirror) checkUsers(ctx context.Context) error {
+	m.usersCheckedAt = time.Now()
 	auth, err := m.Client.AuthStatus(ctx)
 	if status.Code(err) == codes.Unimplemented { // etcd 3.4 does not implement AuthStatus
 		return nil
@@ -223,7 +224,7 @@ func (m *Mirror) users(ctx context.Context) error {
 		return fmt.Errorf("reading etcd's auth revision: %w", err)
 	}
 	if auth.AuthRevision != m.f.authRevision {
-		return ErrUsersChanged.WithHint("%s", again)
+		return ErrUsersChanged.WithHint("%s", hintStartOver)
 	}
 	return nil
 }
@@ -232,22 +233,22 @@ func (m *Mirror) users(ctx context.Context) error {
 // in etcd after their clients have stopped also change the revision, so the cutover is retried
 // after each expiration.
 func (m *Mirror) cutOver(ctx context.Context) (done bool, err error) {
-	if err := m.ask(ctx); err != nil || m.current > m.f.l.Revision() {
+	if err := m.fetchRevision(ctx); err != nil || m.current > m.f.l.Revision() {
 		return false, err
 	}
 	if same, err := m.compare(ctx); !same || err != nil {
 		return false, err
 	}
-	if err := errors.Join(m.leases(ctx), m.users(ctx)); err != nil {
+	if err := errors.Join(m.syncLeases(ctx), m.checkUsers(ctx)); err != nil {
 		return false, err
 	}
-	err = m.ask(ctx)
+	err = m.fetchRevision(ctx)
 	return err == nil && m.current == m.f.l.Revision(), err
 }
 
-// leases synchronizes the set of leases with etcd. Their TTLs restart, as they do after a leader
-// change in etcd.
-func (m *Mirror) leases(ctx context.Context) error {
+// syncLeases synchronizes the set of leases with etcd. Their TTLs restart, as they do after a
+// leader change in etcd.
+func (m *Mirror) syncLeases(ctx context.Context) error {
 	list, err := m.Client.Leases(ctx)
 	if err != nil {
 		return fmt.Errorf("etcd's leases: %w", err)
@@ -282,7 +283,7 @@ func (m *Mirror) leases(ctx context.Context) error {
 // WrittenSince reports whether etcd has accepted writes after revision, at which the copy ended.
 // Such writes exist only in etcd.
 func (m *Mirror) WrittenSince(ctx context.Context, revision int64) (bool, error) {
-	if err := m.ask(ctx); err != nil || m.current == revision {
+	if err := m.fetchRevision(ctx); err != nil || m.current == revision {
 		return false, err
 	}
 	got, err := m.Client.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithMinModRev(revision+1), clientv3.WithLimit(1))

@@ -95,16 +95,16 @@ func (s *Server) newAccount(c *call, _ string) error {
 	if err := c.decode(&req); err != nil {
 		return err
 	}
-	byKey, there, err := s.accountOf(c, c.key)
+	byKey, existing, err := s.accountOf(c, c.key)
 	if err != nil {
 		return err
 	}
-	if there != nil {
-		c.show(there)
-		if there.Status != statusValid {
-			return refusal(http.StatusUnauthorized, "unauthorized", "the account for this key is "+there.Status+": use another key")
+	if existing != nil {
+		c.auditAccount(existing)
+		if existing.Status != statusValid {
+			return refusal(http.StatusUnauthorized, "unauthorized", "the account for this key is "+existing.Status+": use another key")
 		}
-		return s.answerAccount(c, http.StatusOK, there.id, there)
+		return s.answerAccount(c, http.StatusOK, existing.id, existing)
 	}
 	if req.Existing {
 		return refusal(http.StatusBadRequest, "accountDoesNotExist", "no account exists for this key")
@@ -151,7 +151,7 @@ func (s *Server) bind(c *call, text json.RawMessage, a *account, id string) (cha
 	if m.header.URL != c.message.header.URL || m.header.Nonce != "" || !validID(m.header.KID) {
 		return bad("the JWS must have the same url as the request, a key ID of this CA as kid, and no nonce")
 	}
-	authority.Show(c.ctx, "ACME external account key "+m.header.KID, false)
+	authority.NoteCredential(c.ctx, "ACME external account key "+m.header.KID, false)
 	var e external
 	r, err := s.read(c.ctx, externalRows+c.name+"/"+m.header.KID, &e)
 	if err != nil {
@@ -174,13 +174,15 @@ func (s *Server) bind(c *call, text json.RawMessage, a *account, id string) (cha
 	return change{r, e}, nil
 }
 
-// show records the account that signed the request for the audit log. The account counts as
+// auditAccount records the account that signed the request for the audit log. The account counts as
 // authenticated only if it has an external account binding, because otherwise anyone could have
 // created it.
-func (c *call) show(a *account) { authority.Show(c.ctx, authority.ACMEAccount+a.id, a.External != "") }
+func (c *call) auditAccount(a *account) {
+	authority.NoteCredential(c.ctx, authority.ACMEAccount+a.id, a.External != "")
+}
 
-// own returns an error unless id is the account that signed the request.
-func (c *call) own(id string) error {
+// checkOwner returns an error unless id is the account that signed the request.
+func (c *call) checkOwner(id string) error {
 	if c.account == nil || c.account.id != id {
 		return refusal(http.StatusForbidden, "unauthorized", "the resource belongs to another account")
 	}
@@ -188,10 +190,10 @@ func (c *call) own(id string) error {
 }
 
 func (s *Server) serveAccount(c *call, id string) error {
-	if err := c.own(id); err != nil {
+	if err := c.checkOwner(id); err != nil {
 		return err
 	}
-	if c.read() {
+	if c.isPostAsGet() {
 		return s.answerAccount(c, http.StatusOK, id, c.account)
 	}
 	var req struct {
@@ -249,13 +251,13 @@ func (s *Server) changeKey(c *call, _ string) error {
 	if u, err := url.Parse(req.Account); err != nil || u.Path != Prefix+c.name+"/account/"+c.account.id {
 		return malformed("the inner JWS refers to a different account")
 	}
-	taken, there, err := s.accountOf(c, next)
+	taken, existing, err := s.accountOf(c, next)
 	if err != nil {
 		return err
 	}
-	if there != nil {
+	if existing != nil {
 		p := refusal(http.StatusConflict, "malformed", "the new key already has an account")
-		p.location = c.url("account/" + there.id)
+		p.location = c.url("account/" + existing.id)
 		return p
 	}
 	c.account.Key = json.RawMessage(next.text)

@@ -243,7 +243,7 @@ func TestWhole(t *testing.T) {
 	check(t, other.RevokeCert(ctx, key, chain[0], client.CRLReasonKeyCompromise))
 	n, err := h.own.Directory.Lookup(ctx, "web")
 	check(t, err)
-	if s, err := h.own.Responder.Standing(ctx, n, leaf.SerialNumber); err != nil || s.RevokedAt.IsZero() || s.Reason != 1 {
+	if s, err := h.own.Responder.Status(ctx, n, leaf.SerialNumber); err != nil || s.RevokedAt.IsZero() || s.Reason != 1 {
 		t.Errorf("after the revocation: %+v %v", s, err)
 	}
 	c = h.client(next)
@@ -301,7 +301,7 @@ func (s *sender) sign(path, payload string, changes map[string]any) string {
 
 // post sends a body to a member, and returns the answer and the kind of the problem in it.
 func (s *sender) post(member int, path, body string) (*httptest.ResponseRecorder, string) {
-	r := httptest.NewRequestWithContext(authority.PublicRequest(context.Background()), http.MethodPost, "https://m/acme/web/"+path, strings.NewReader(body))
+	r := httptest.NewRequestWithContext(authority.WithPublicRequest(context.Background()), http.MethodPost, "https://m/acme/web/"+path, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/jose+json")
 	w := httptest.NewRecorder()
 	s.h.members[member].ServeHTTP(w, r)
@@ -370,7 +370,7 @@ func TestMessages(t *testing.T) {
 			t.Errorf("%s: %d %s, want %s", c.name, w.Code, w.Body, c.want)
 		}
 	}
-	if h.ahead.Store(int64(2 * nonceLife)); true {
+	if h.ahead.Store(int64(2 * nonceTTL)); true {
 		if _, kind := s.post(0, "new-order", stale); kind != "badNonce" {
 			t.Errorf("a nonce of two hours ago: %q", kind)
 		}
@@ -488,7 +488,7 @@ func TestNeverConnects(t *testing.T) {
 	}
 	_, path, _ := s.begin("127.0.0.1")
 	w, _ := s.post(0, path, s.sign(path, "{}", nil))
-	if !strings.Contains(w.Body.String(), errNever.Error()) || touched.Load() != 0 {
+	if !strings.Contains(w.Body.String(), errBlockedAddress.Error()) || touched.Load() != 0 {
 		t.Errorf("%s, after %d requests to the member's own host", w.Body, touched.Load())
 	}
 	for _, m := range h.members {
@@ -496,7 +496,7 @@ func TestNeverConnects(t *testing.T) {
 	}
 	check(t, h.members[0].Change(t.Context(), h.admin, "web", Settings{On: true, Networks: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}))
 	_, path, _ = s.begin("127.0.0.1")
-	if w, _ := s.post(0, path, s.sign(path, "{}", nil)); !strings.Contains(w.Body.String(), errNever.Error()) || touched.Load() != 0 {
+	if w, _ := s.post(0, path, s.sign(path, "{}", nil)); !strings.Contains(w.Body.String(), errBlockedAddress.Error()) || touched.Load() != 0 {
 		t.Errorf("%s, after %d requests outside the networks of the settings", w.Body, touched.Load())
 	}
 	for text, want := range map[string]bool{
@@ -627,13 +627,13 @@ func TestClean(t *testing.T) {
 	if count(orderRows) != 1 || count(nonceRows) != 3 {
 		t.Errorf("%d orders, %d nonces", count(orderRows), count(nonceRows))
 	}
-	h.ahead.Store(int64(orderLife + time.Minute))
+	h.ahead.Store(int64(orderTTL + time.Minute))
 	check(t, h.members[0].Clean(t.Context()))
 	if count(orderRows) != 0 || count(nonceRows) != 0 || count(accountRows) != 1 {
 		t.Errorf("a day later: %d orders, %d nonces, %d accounts", count(orderRows), count(nonceRows), count(accountRows))
 	}
 	idle := newSender(h)
-	h.ahead.Store(int64(idleLife + 2*orderLife))
+	h.ahead.Store(int64(idleAccountTTL + 2*orderTTL))
 	check(t, h.members[0].Clean(t.Context()))
 	if count(accountRows) != 1 || count(keyRows) != 1 {
 		t.Errorf("a month later: %d accounts, %d keys; only the one that has ordered stays", count(accountRows), count(keyRows))
@@ -670,14 +670,14 @@ func TestTLSProof(t *testing.T) {
 	d.resolver = &net.Resolver{}
 	conn, err := d.secure(t.Context(), "127.0.0.1", "a.example", protocolACME)
 	check(t, err)
-	leaf, protocol := authn.Shown(conn)
+	leaf, protocol := authn.ServerCertificate(conn)
 	conn.Close()
 	sum := sha256.Sum256([]byte("token." + k.thumbprint()))
 	digest := append([]byte{4, 32}, sum[:]...)
-	if err := checkShown(leaf, "a.example", digest); err != nil || protocol != protocolACME {
+	if err := checkChallengeCert(leaf, "a.example", digest); err != nil || protocol != protocolACME {
 		t.Errorf("the certificate of the Go project's client: %v, %q", err, protocol)
 	}
-	if checkShown(leaf, "b.example", digest) == nil || checkShown(leaf, "127.0.0.1", digest) == nil || checkShown(leaf, "a.example", digest[:33]) == nil {
+	if checkChallengeCert(leaf, "b.example", digest) == nil || checkChallengeCert(leaf, "127.0.0.1", digest) == nil || checkChallengeCert(leaf, "a.example", digest[:33]) == nil {
 		t.Error("a certificate for something else is a proof")
 	}
 	if got := reverse(netip.MustParseAddr("2001:db8::1")); got != "1.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.8.b.d.0.1.0.0.2.ip6.arpa" {

@@ -58,9 +58,9 @@ func readExternal(_ context.Context, name string, value []byte) (*pkitypes.Crede
 	return &pkitypes.Credential{ID: kindKey + "/" + name, Kind: kindKey, Authority: served, Created: e.Created, By: e.By, Parent: e.Parent, Shared: true}, nil
 }
 
-// change reads a row into v, calls edit and writes the row back, retrying on conflicts. It returns
-// missing if the row does not exist.
-func (s *Server) change(ctx context.Context, key string, v any, missing error, edit func() error) error {
+// updateRow reads a row into v, calls edit and writes the row back, retrying on conflicts. It
+// returns missing if the row does not exist.
+func (s *Server) updateRow(ctx context.Context, key string, v any, missing error, edit func() error) error {
 	for range 20 {
 		r, err := s.read(ctx, key, v)
 		if err == nil && r.revision == 0 {
@@ -72,11 +72,11 @@ func (s *Server) change(ctx context.Context, key string, v any, missing error, e
 		if err == nil {
 			err = s.write(ctx, change{r, v})
 		}
-		if !errors.Is(err, errMeanwhile) {
+		if !errors.Is(err, errConcurrentUpdate) {
 			return err
 		}
 	}
-	return errMeanwhile
+	return errConcurrentUpdate
 }
 
 // RevokeKey revokes an external account key that has not been used.
@@ -85,7 +85,7 @@ func (s *Server) RevokeKey(ctx context.Context, who policy.Principal, name, id s
 		return err
 	}
 	var e external
-	return s.change(ctx, externalRows+name+"/"+id, &e, errNoKey, func() error {
+	return s.updateRow(ctx, externalRows+name+"/"+id, &e, errNoKey, func() error {
 		if e.Account != "" && e.Account != statusRevoked {
 			return errKeyUsed.WithHint("revoke the account instead: holdfast credential revoke %s/%s/%s", kindAccount, name, e.Account)
 		}
@@ -101,7 +101,7 @@ func (s *Server) RevokeAccount(ctx context.Context, who policy.Principal, name, 
 		return err
 	}
 	var a account
-	return s.change(ctx, accountRows+name+"/"+id, &a, errNoAccount, func() error {
+	return s.updateRow(ctx, accountRows+name+"/"+id, &a, errNoAccount, func() error {
 		a.Status = statusRevoked
 		return nil
 	})
@@ -121,7 +121,7 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 		return nil, err
 	}
 	rest := span(issuedRows)
-	rest.Start = []byte(issuedRows + max(from, moment(s.o.Now())))
+	rest.Start = []byte(issuedRows + max(from, timeKey(s.o.Now())))
 	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Query: mvcc.Query{Span: rest, Limit: searchedPage, NoCount: true}})
 	if err != nil {
 		return nil, err
@@ -133,7 +133,7 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 			return out, nil
 		}
 		out.Next = key + "\x00"
-		var o ordered
+		var o issuedRecord
 		if err := json.Unmarshal(kv.Value, &o); err != nil {
 			return nil, fmt.Errorf("cannot decode row %s: %w", kv.Key, err)
 		}

@@ -134,7 +134,7 @@ func TestRevokeOrdered(t *testing.T) {
 	n, err := h.own.Directory.Lookup(ctx, "web")
 	check(t, err)
 	for leaf, want := range revoked {
-		if standing, err := h.own.Responder.Standing(ctx, n, leaf.SerialNumber); err != nil || standing.RevokedAt.IsZero() == want {
+		if standing, err := h.own.Responder.Status(ctx, n, leaf.SerialNumber); err != nil || standing.RevokedAt.IsZero() == want {
 			t.Errorf("%+v, %v; want revoked: %t", standing, err, want)
 		}
 	}
@@ -163,7 +163,7 @@ func TestRefusalsAudited(t *testing.T) {
 
 	s.order(orderOf("a.example.com", ""))
 	want("rejectedIdentifier", account, true)
-	c, _ := s.challenge(s.order(orderOf("127.0.0.1", "")).path, proofHTTP)
+	c, _ := s.challenge(s.order(orderOf("127.0.0.1", "")).path, challengeHTTP)
 	s.accept(c)
 	want("http-01 failed", account, true)
 	(&sender{t: t, h: h, key: newKey(t), kid: s.kid}).send("new-order", "{}")

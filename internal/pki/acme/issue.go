@@ -19,14 +19,14 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// ordered records which account ordered a certificate.
-type ordered struct {
+// issuedRecord records which account ordered a certificate.
+type issuedRecord struct {
 	Account  string `json:"account"`
 	Replaced bool   `json:"replaced,omitempty"` // another order has replaced the certificate
 }
 
-func issuedKey(cert *x509.Certificate, n *authority.Named) string {
-	return issuedRows + moment(cert.NotAfter) + "/" + certs.KeyDigest(n.Certificate()) + "/" + cert.SerialNumber.Text(16)
+func issuedKey(cert *x509.Certificate, n *authority.CA) string {
+	return issuedRows + timeKey(cert.NotAfter) + "/" + certs.KeyDigest(n.Certificate()) + "/" + cert.SerialNumber.Text(16)
 }
 
 func badCSR(detail string) error { return refusal(http.StatusBadRequest, "badCSR", detail) }
@@ -67,7 +67,7 @@ func (s *Server) finalize(c *call, o *order) error {
 		return err
 	}
 	if n.Certificate() == nil {
-		return pkitypes.ErrWaiting
+		return pkitypes.ErrAwaitingCertificate
 	}
 	dn, err := n.Policy.ProvenSubject(n.Certificate(), names)
 	if err != nil {
@@ -78,7 +78,7 @@ func (s *Server) finalize(c *call, o *order) error {
 		return refusal(http.StatusBadRequest, "invalidProfile", "the order's profile is no longer offered")
 	}
 	out, err := s.o.Authority.Signing.Enrol(c.ctx, s.o.Account(c.account.id), authority.SignRequest{
-		Authority: c.name, Profile: profile, CSR: der, Subject: dn, Hosts: names, Life: o.life(s.o.Now()),
+		Authority: c.name, Profile: profile, CSR: der, Subject: dn, Hosts: names, Life: o.lifetime(s.o.Now()),
 	})
 	if err != nil {
 		return problemOf(err, "badCSR")
@@ -90,13 +90,13 @@ func (s *Server) finalize(c *call, o *order) error {
 	o.Chain = string(certs.EncodeCertificates(chain...))
 	made := row{key: issuedKey(chain[0], out.Named)}
 	changes := []change{{o.row, o}}
-	if there, err := s.read(c.ctx, made.key, new(ordered)); err != nil {
+	if existing, err := s.read(c.ctx, made.key, new(issuedRecord)); err != nil {
 		return err
-	} else if there.revision == 0 { // a repeated request gets the same certificate
-		changes = append(changes, change{made, ordered{Account: c.account.id}})
+	} else if existing.revision == 0 { // a repeated request gets the same certificate
+		changes = append(changes, change{made, issuedRecord{Account: c.account.id}})
 	}
 	if o.Replaces != "" {
-		was := new(ordered)
+		was := new(issuedRecord)
 		r, err := s.read(c.ctx, o.Replaces, was)
 		if err != nil {
 			return err
@@ -105,9 +105,9 @@ func (s *Server) finalize(c *call, o *order) error {
 			changes = append(changes, change{r, was})
 		}
 	}
-	if err := s.write(c.ctx, changes...); errors.Is(err, errMeanwhile) { // the client sent the request twice
+	if err := s.write(c.ctx, changes...); errors.Is(err, errConcurrentUpdate) { // the client sent the request twice
 		if o, err = s.findOrder(c, o.id); err != nil || o.Chain == "" {
-			return errors.Join(err, errMeanwhile)
+			return errors.Join(err, errConcurrentUpdate)
 		}
 	} else if err != nil {
 		return err
@@ -143,7 +143,7 @@ func (s *Server) serveCertificate(c *call, id string) error {
 	if err != nil {
 		return err
 	}
-	if o.Chain == "" || !c.read() {
+	if o.Chain == "" || !c.isPostAsGet() {
 		return refusal(http.StatusNotFound, "malformed", "the order has no certificate yet")
 	}
 	c.w.Header().Set("Content-Type", "application/pem-certificate-chain")
@@ -177,15 +177,15 @@ func (s *Server) revoke(c *call, _ string) error {
 	if err != nil {
 		return err
 	}
-	there, err := s.o.Authority.Responder.IssuedCertificate(c.ctx, n, cert.SerialNumber)
+	issued, err := s.o.Authority.Responder.IssuedCertificate(c.ctx, n, cert.SerialNumber)
 	if err != nil {
 		return err
 	}
-	if there == nil || !there.Equal(cert) {
+	if issued == nil || !issued.Equal(cert) {
 		return refusal(http.StatusNotFound, "malformed", "the certificate was not issued by this CA")
 	}
 	if c.account != nil {
-		by := new(ordered)
+		by := new(issuedRecord)
 		if _, err := s.read(c.ctx, issuedKey(cert, n), by); err != nil {
 			return err
 		}
@@ -211,7 +211,7 @@ func (s *Server) revoke(c *call, _ string) error {
 }
 
 // issuerOf returns the generation of the CA that has the given key identifier.
-func (s *Server) issuerOf(c *call, id []byte) (*authority.Named, error) {
+func (s *Server) issuerOf(c *call, id []byte) (*authority.CA, error) {
 	all, err := s.o.Authority.Directory.AllApplied(c.ctx)
 	if err != nil {
 		return nil, err
@@ -225,9 +225,9 @@ func (s *Server) issuerOf(c *call, id []byte) (*authority.Named, error) {
 	return nil, refusal(http.StatusNotFound, "malformed", "the certificate was issued by a different CA")
 }
 
-// identified looks up a certificate by its RFC 9773 identifier, which consists of the issuer's key
-// identifier and the serial number.
-func (s *Server) identified(c *call, id string) (*authority.Named, *x509.Certificate, error) {
+// certificateByID looks up a certificate by its RFC 9773 identifier, which consists of the issuer's
+// key identifier and the serial number.
+func (s *Server) certificateByID(c *call, id string) (*authority.CA, *x509.Certificate, error) {
 	issuer, serial, ok := strings.Cut(id, ".")
 	keyID, err := encoding.DecodeString(issuer)
 	number, err2 := encoding.DecodeString(serial)
@@ -245,17 +245,17 @@ func (s *Server) identified(c *call, id string) (*authority.Named, *x509.Certifi
 	return n, cert, err
 }
 
-// renewalLook is the maximum Retry-After value in renewal information.
-const renewalLook = 6 * time.Hour
+// maxRenewalRetryAfter is the maximum Retry-After value in renewal information.
+const maxRenewalRetryAfter = 6 * time.Hour
 
 // serveRenewalInfo serves the suggested renewal window of a certificate. The window is in the last
 // third of the lifetime, or in the past if the certificate is revoked or its CA has been rotated.
 func (s *Server) serveRenewalInfo(c *call, id string) error {
-	n, cert, err := s.identified(c, id)
+	n, cert, err := s.certificateByID(c, id)
 	if err != nil {
 		return err
 	}
-	standing, err := s.o.Authority.Responder.Standing(c.ctx, n, cert.SerialNumber)
+	standing, err := s.o.Authority.Responder.Status(c.ctx, n, cert.SerialNumber)
 	if err != nil {
 		return err
 	}
@@ -265,7 +265,7 @@ func (s *Server) serveRenewalInfo(c *call, id string) error {
 		end = s.o.Now().Add(-time.Hour)
 		start = end.Add(-time.Hour)
 	}
-	c.w.Header().Set("Retry-After", strconv.Itoa(int(min(renewalLook, max(life/12, time.Minute))/time.Second)))
+	c.w.Header().Set("Retry-After", strconv.Itoa(int(min(maxRenewalRetryAfter, max(life/12, time.Minute))/time.Second)))
 	return c.answer(http.StatusOK, map[string]any{"suggestedWindow": map[string]time.Time{"start": start.UTC().Truncate(time.Second), "end": end.UTC().Truncate(time.Second)}})
 }
 
@@ -274,14 +274,14 @@ func (s *Server) serveRenewalInfo(c *call, id string) error {
 // passes a new challenge can always order, even if its certificate has expired, predates a
 // rotation, or came from another CA.
 func (s *Server) replaceable(c *call, id string) (string, error) {
-	n, cert, err := s.identified(c, id)
+	n, cert, err := s.certificateByID(c, id)
 	if errors.As(err, new(*problem)) {
 		return "", nil
 	}
 	if err != nil {
 		return "", err
 	}
-	by := new(ordered)
+	by := new(issuedRecord)
 	r, err := s.read(c.ctx, issuedKey(cert, n), by)
 	switch {
 	case err != nil || r.revision == 0 || by.Account != c.account.id:

@@ -64,13 +64,14 @@ func (s *Server) allow(c *call) error {
 }
 
 const (
-	idleLook = time.Hour
-	// idleLife is how long an account that has never created an order is kept.
-	idleLife = 30 * 24 * time.Hour
+	idleScanInterval = time.Hour
+	// idleAccountTTL is how long an account that has never created an order is kept.
+	idleAccountTTL = 30 * 24 * time.Hour
 )
 
-// forgetIdle deletes accounts that are older than idleAccountTTL and have never created an order.
-func (s *Server) forgetIdle(ctx context.Context) error {
+// deleteIdleAccounts deletes accounts that are older than idleAccountTTL and have never created an
+// order.
+func (s *Server) deleteIdleAccounts(ctx context.Context) error {
 	for all := span(accountRows); ; {
 		page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: all, Limit: 500, NoCount: true}})
 		if err != nil {
@@ -81,7 +82,7 @@ func (s *Server) forgetIdle(ctx context.Context) error {
 			if err := json.Unmarshal(kv.Value, &a); err != nil {
 				return err
 			}
-			if a.Day != "" || s.o.Now().Sub(a.Created) < idleLife {
+			if a.Day != "" || s.o.Now().Sub(a.Created) < idleAccountTTL {
 				continue
 			}
 			k, err := parseKey(a.Key)

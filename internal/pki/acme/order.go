@@ -16,38 +16,38 @@ import (
 )
 
 const (
-	orderLife = 24 * time.Hour
-	maxNames  = 100
-	// maxLive is the maximum number of stored orders across all CAs.
-	maxLive = 50_000
+	orderTTL = 24 * time.Hour
+	maxNames = 100
+	// maxStoredOrders is the maximum number of stored orders across all CAs.
+	maxStoredOrders = 50_000
 )
 
 // Challenge types.
 const (
-	proofHTTP = "http-01"
-	proofDNS  = "dns-01"
-	proofTLS  = "tls-alpn-01"
+	challengeHTTP = "http-01"
+	challengeDNS  = "dns-01"
+	challengeTLS  = "tls-alpn-01"
 )
 
 // order is the stored form of an order. It includes the authorizations, so that a single write
 // updates everything atomically.
 type order struct {
-	Authority string    `json:"authority"`
-	Account   string    `json:"account"`
-	Expires   time.Time `json:"expires"`
-	Names     []*proven `json:"names"`
-	Replaces  string    `json:"replaces,omitempty"` // row key of the certificate being replaced
-	Profile   string    `json:"profile,omitempty"`  // empty means "server"
-	NotAfter  time.Time `json:"notAfter,omitzero"`  // requested expiry; if zero, the policy decides
-	Replaced  string    `json:"replaced,omitempty"` // the replaces identifier as the client sent it
-	Chain     string    `json:"chain,omitempty"`    // PEM certificate chain, once issued
+	Authority string           `json:"authority"`
+	Account   string           `json:"account"`
+	Expires   time.Time        `json:"expires"`
+	Names     []*authorization `json:"names"`
+	Replaces  string           `json:"replaces,omitempty"` // row key of the certificate being replaced
+	Profile   string           `json:"profile,omitempty"`  // empty means "server"
+	NotAfter  time.Time        `json:"notAfter,omitzero"`  // requested expiry; if zero, the policy decides
+	Replaced  string           `json:"replaced,omitempty"` // the replaces identifier as the client sent it
+	Chain     string           `json:"chain,omitempty"`    // PEM certificate chain, once issued
 
 	id  string
 	row row
 }
 
-// proven is the authorization for one identifier of an order.
-type proven struct {
+// authorization is the authorization for one identifier of an order.
+type authorization struct {
 	Kind     string    `json:"type"`  // dns or ip
 	Value    string    `json:"value"` // without the "*." prefix
 	Wildcard bool      `json:"wildcard,omitempty"`
@@ -64,22 +64,22 @@ type identifier struct {
 }
 
 // name returns the name as it appears in the certificate.
-func (p *proven) name() string {
+func (p *authorization) name() string {
 	if p.Wildcard {
 		return "*." + p.Value
 	}
 	return p.Value
 }
 
-// proofs returns the challenge types that can validate the identifier.
-func (p *proven) proofs() []string {
+// challengeTypes returns the challenge types that can validate the identifier.
+func (p *authorization) challengeTypes() []string {
 	switch {
 	case p.Wildcard:
-		return []string{proofDNS}
+		return []string{challengeDNS}
 	case p.Kind == "ip":
-		return []string{proofHTTP, proofTLS}
+		return []string{challengeHTTP, challengeTLS}
 	}
-	return []string{proofHTTP, proofDNS, proofTLS}
+	return []string{challengeHTTP, challengeDNS, challengeTLS}
 }
 
 func (o *order) names() (out []string) {
@@ -91,7 +91,7 @@ func (o *order) names() (out []string) {
 
 func (o *order) status() string {
 	has := func(status string) bool {
-		return slices.ContainsFunc(o.Names, func(p *proven) bool { return p.Status == status })
+		return slices.ContainsFunc(o.Names, func(p *authorization) bool { return p.Status == status })
 	}
 	switch {
 	case o.Chain != "":
@@ -106,8 +106,8 @@ func (o *order) status() string {
 
 // parseIdentifier validates an identifier and returns a pending authorization for its canonical
 // form.
-func parseIdentifier(i identifier) (*proven, error) {
-	p := &proven{Kind: i.Type, Status: statusPending}
+func parseIdentifier(i identifier) (*authorization, error) {
+	p := &authorization{Kind: i.Type, Status: statusPending}
 	switch i.Type {
 	case "dns":
 		p.Value, p.Wildcard = strings.CutPrefix(strings.ToLower(i.Value), "*.")
@@ -144,9 +144,9 @@ func (s *Server) newOrder(c *call, _ string) error {
 	case req.Profile != "" && !slices.Contains(offered, req.Profile):
 		return refusal(http.StatusBadRequest, "invalidProfile", "the available profiles are "+strings.Join(offered, ", ")+"; an admin can offer more (holdfast ca acme NAME --profile)")
 	}
-	o := &order{Authority: c.name, Account: c.account.id, Expires: s.o.Now().Add(orderLife).UTC().Truncate(time.Second), Profile: cmp.Or(req.Profile, offered[0])}
+	o := &order{Authority: c.name, Account: c.account.id, Expires: s.o.Now().Add(orderTTL).UTC().Truncate(time.Second), Profile: cmp.Or(req.Profile, offered[0])}
 	var err error
-	if o.NotAfter, err = requestedEnd(req.NotBefore, req.NotAfter, s.o.Now()); err != nil {
+	if o.NotAfter, err = requestedNotAfter(req.NotBefore, req.NotAfter, s.o.Now()); err != nil {
 		return err
 	}
 	for _, i := range req.Identifiers {
@@ -179,19 +179,19 @@ func (s *Server) newOrder(c *call, _ string) error {
 	if err != nil {
 		return err
 	}
-	if c.account.Orders++; c.account.Orders > maxOrders || live >= maxLive {
+	if c.account.Orders++; c.account.Orders > maxOrders || live >= maxStoredOrders {
 		return refusal(http.StatusTooManyRequests, "rateLimited", "too many orders per day; check whether a client is ordering in a loop")
 	}
 	random, err := s.newID()
 	if err != nil {
 		return err
 	}
-	o.id = moment(o.Expires) + "-" + random
+	o.id = timeKey(o.Expires) + "-" + random
 	o.row = row{key: orderRows + o.id}
 	// Concurrent orders from one account conflict on the account's row. The loser rereads the count
 	// and retries.
 	for range 20 {
-		if err = s.write(c.ctx, change{o.row, o}, change{c.row, c.account}); !errors.Is(err, errMeanwhile) {
+		if err = s.write(c.ctx, change{o.row, o}, change{c.row, c.account}); !errors.Is(err, errConcurrentUpdate) {
 			break
 		}
 		now := new(account)
@@ -205,7 +205,7 @@ func (s *Server) newOrder(c *call, _ string) error {
 			now.Day, now.Orders = day, 0
 		}
 		now.Orders, now.id = now.Orders+1, c.account.id
-		c.account, err = now, errMeanwhile
+		c.account, err = now, errConcurrentUpdate
 	}
 	if err != nil {
 		return err
@@ -216,9 +216,9 @@ func (s *Server) newOrder(c *call, _ string) error {
 // clockSkew is the tolerated error of a client's clock when it requests a notBefore.
 const clockSkew = 5 * time.Minute
 
-// requestedEnd validates the requested validity period and returns its notAfter, or the zero time
-// if none was requested. The step CLI sends the zero time for an unset date.
-func requestedEnd(notBefore, notAfter string, now time.Time) (time.Time, error) {
+// requestedNotAfter validates the requested validity period and returns its notAfter, or the zero
+// time if none was requested. The step CLI sends the zero time for an unset date.
+func requestedNotAfter(notBefore, notAfter string, now time.Time) (time.Time, error) {
 	var dates [2]time.Time
 	for i, text := range []string{notBefore, notAfter} {
 		if err := dates[i].UnmarshalText([]byte(text)); err != nil && text != "" {
@@ -234,9 +234,9 @@ func requestedEnd(notBefore, notAfter string, now time.Time) (time.Time, error) 
 	return dates[1].UTC().Truncate(time.Second), nil
 }
 
-// life returns the lifetime to request if the order is finalized at now. Zero means that the policy
-// decides.
-func (o *order) life(now time.Time) time.Duration {
+// lifetime returns the lifetime to request if the order is finalized at now. Zero means that the
+// policy decides.
+func (o *order) lifetime(now time.Time) time.Duration {
 	if o.NotAfter.IsZero() {
 		return 0
 	}
@@ -252,7 +252,7 @@ func (s *Server) mayOrder(c *call, o *order) error {
 		return err
 	}
 	if n.Ended != nil {
-		return pkitypes.ErrEnded
+		return pkitypes.ErrDisabled
 	}
 	if err = certs.WithName(n.Policy.AllowHosts(o.names()), n.Name); err == nil {
 		err = certs.AllowNames(n.Chain, o.names())
@@ -264,7 +264,7 @@ func (s *Server) mayOrder(c *call, o *order) error {
 		return nil
 	}
 	now := s.o.Now().UTC().Truncate(time.Second)
-	o.NotAfter, err = n.Policy.Expiry(now, n.Certificate(), o.Profile, o.life(now))
+	o.NotAfter, err = n.Policy.Expiry(now, n.Certificate(), o.Profile, o.lifetime(now))
 	return certs.WithName(err, n.Name)
 }
 
@@ -311,7 +311,7 @@ func (s *Server) findOrder(c *call, id string) (*order, error) {
 		return nil, missing
 	}
 	o.id, o.row = id, r
-	return o, c.own(o.Account)
+	return o, c.checkOwner(o.Account)
 }
 
 func (s *Server) serveOrder(c *call, path string) error {
@@ -322,14 +322,14 @@ func (s *Server) serveOrder(c *call, path string) error {
 		return err
 	case rest == "finalize":
 		return s.finalize(c, o)
-	case rest != "" || !c.read():
+	case rest != "" || !c.isPostAsGet():
 		return malformed("an order can only be read or finalized")
 	}
 	return s.answerOrder(c, http.StatusOK, o)
 }
 
-// findName looks up an authorization by its path, ORDER/NUMBER.
-func (s *Server) findName(c *call, path string) (*order, int, error) {
+// findAuthorization looks up an authorization by its path, ORDER/NUMBER.
+func (s *Server) findAuthorization(c *call, path string) (*order, int, error) {
 	id, number, _ := strings.Cut(path, "/")
 	o, err := s.findOrder(c, id)
 	if err != nil {
@@ -363,12 +363,12 @@ func (c *call) challenge(o *order, i int, kind string) challenge {
 }
 
 func (s *Server) serveAuthorization(c *call, path string) error {
-	o, i, err := s.findName(c, path)
+	o, i, err := s.findAuthorization(c, path)
 	if err != nil {
 		return err
 	}
 	p := o.Names[i]
-	if !c.read() {
+	if !c.isPostAsGet() {
 		var req struct {
 			Status string `json:"status"`
 		}
@@ -390,7 +390,7 @@ func (s *Server) serveAuthorization(c *call, path string) error {
 		Challenges []challenge `json:"challenges"`
 		Wildcard   bool        `json:"wildcard,omitempty"`
 	}{Identifier: identifier{p.Kind, p.Value}, Status: p.Status, Expires: o.Expires, Wildcard: p.Wildcard}
-	for _, kind := range p.proofs() {
+	for _, kind := range p.challengeTypes() {
 		if p.Proof == "" || p.Proof == kind {
 			out.Challenges = append(out.Challenges, c.challenge(o, i, kind))
 		}
@@ -405,19 +405,19 @@ func (s *Server) serveChallenge(c *call, path string) error {
 	if at < 0 {
 		return malformed("the path does not identify a challenge")
 	}
-	o, i, err := s.findName(c, path[:at])
+	o, i, err := s.findAuthorization(c, path[:at])
 	if err != nil {
 		return err
 	}
 	kind, p := path[at+1:], o.Names[i]
-	if !slices.Contains(p.proofs(), kind) {
+	if !slices.Contains(p.challengeTypes(), kind) {
 		return refusal(http.StatusNotFound, "malformed", "this challenge type is not available for the identifier")
 	}
-	if !c.read() && p.Status == statusPending {
+	if !c.isPostAsGet() && p.Status == statusPending {
 		if !json.Valid(c.message.payload) {
 			return malformed("the payload is not valid JSON")
 		}
-		failed, err := s.prove(c, p, kind)
+		failed, err := s.validate(c, p, kind)
 		if err != nil {
 			return err
 		}
@@ -427,7 +427,7 @@ func (s *Server) serveChallenge(c *call, path string) error {
 			s.o.Log.Info("ACME challenge validation failed", "authority", c.name, "account", c.account.id, "proof", kind, "reason", failed.Detail)
 			s.audit(c, kind+" failed")
 		}
-		if err := s.keepProof(c, o, i); err != nil {
+		if err := s.saveAuthorization(c, o, i); err != nil {
 			return err
 		}
 	}
@@ -435,13 +435,13 @@ func (s *Server) serveChallenge(c *call, path string) error {
 	return c.answer(http.StatusOK, c.challenge(o, i, kind))
 }
 
-// keepProof stores the result of one authorization. It retries on conflicts, because clients
-// validate an order's names concurrently and each result updates the same row.
-func (s *Server) keepProof(c *call, o *order, i int) error {
+// saveAuthorization stores the result of one authorization. It retries on conflicts, because
+// clients validate an order's names concurrently and each result updates the same row.
+func (s *Server) saveAuthorization(c *call, o *order, i int) error {
 	result := o.Names[i]
 	for range 2 * maxNames {
 		err := s.write(c.ctx, change{o.row, o})
-		if !errors.Is(err, errMeanwhile) {
+		if !errors.Is(err, errConcurrentUpdate) {
 			return err
 		}
 		now, err := s.findOrder(c, o.id)
@@ -455,5 +455,5 @@ func (s *Server) keepProof(c *call, o *order, i int) error {
 		now.Names[i] = result
 		*o = *now
 	}
-	return errMeanwhile
+	return errConcurrentUpdate
 }

@@ -27,7 +27,7 @@ func TestFullyQualified(t *testing.T) {
 	h := newHouse(t)
 	s, asked := newSender(h), h.resolve("a.example")
 	known := s.order(orderOf("a.example", ""))
-	alpn, _ := s.challenge(known.path, proofTLS)
+	alpn, _ := s.challenge(known.path, challengeTLS)
 	cert, err := (&client.Client{Key: s.key}).TLSALPN01ChallengeCert(alpn.Token, "a.example")
 	check(t, err)
 	web := httptest.NewUnstartedServer(nil)
@@ -39,7 +39,7 @@ func TestFullyQualified(t *testing.T) {
 	settings, err := h.members[0].Settings(t.Context(), h.admin, "web")
 	check(t, err)
 	d := h.members[0].dial.with(settings)
-	for kind, err := range map[string]error{proofHTTP: d.proveHTTP(t.Context(), "b.example", "x", "x"), proofTLS: d.proveTLS(t.Context(), "b.example", "x")} {
+	for kind, err := range map[string]error{challengeHTTP: d.validateHTTP(t.Context(), "b.example", "x", "x"), challengeTLS: d.validateTLS(t.Context(), "b.example", "x")} {
 		if unknown := new(net.DNSError); !errors.As(err, &unknown) || unknown.Name != "b.example." {
 			t.Errorf("%s: %v", kind, err)
 		}
@@ -71,7 +71,7 @@ func TestRedirectPorts(t *testing.T) {
 		{"https://b.example:443", statusInvalid}, {"https://user@a.example:443", statusInvalid},
 		{"https://a.example:443", statusValid}, {"https://A.Example", statusValid}, {"http://a.example:80", statusValid},
 	} {
-		one, text := s.challenge(s.order(orderOf("a.example", "")).path, proofHTTP)
+		one, text := s.challenge(s.order(orderOf("a.example", "")).path, challengeHTTP)
 		h.serve(wellKnown+one.Token, "-> "+c.to+wellKnown+"moved?text="+text)
 		if h.serve(wellKnown+"moved", ""); strings.HasPrefix(c.to, "http:") {
 			h.serve(wellKnown+"moved", text)

@@ -21,50 +21,50 @@ import (
 )
 
 const (
-	maxProofs  = 32
-	proofLimit = 10 * time.Second // the client waits for the response during this time
-	wellKnown  = "/.well-known/acme-challenge/"
-	maxHops    = 5
+	maxValidations    = 32
+	validationTimeout = 10 * time.Second // the client waits for the response during this time
+	wellKnown         = "/.well-known/acme-challenge/"
+	maxHops           = 5
 )
 
-// prove validates a challenge. failed is the reason why validation failed. err is set if the result
-// could not be determined.
-func (s *Server) prove(c *call, p *proven, kind string) (failed *problem, err error) {
+// validate validates a challenge. failed is the reason why validation failed. err is set if the
+// result could not be determined.
+func (s *Server) validate(c *call, p *authorization, kind string) (failed *problem, err error) {
 	select {
-	case s.proofs <- struct{}{}:
-		defer func() { <-s.proofs }()
+	case s.validationSlots <- struct{}{}:
+		defer func() { <-s.validationSlots }()
 	default:
 		return nil, refusal(http.StatusServiceUnavailable, "rateLimited", "too many challenge validations are in progress")
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, proofLimit)
+	ctx, cancel := context.WithTimeout(c.ctx, validationTimeout)
 	defer cancel()
 	d := s.dial.with(c.settings)
 	want := p.Token + "." + c.key.thumbprint()
 	switch kind {
-	case proofHTTP:
-		err = d.proveHTTP(ctx, p.Value, p.Token, want)
-	case proofDNS:
-		err = d.proveDNS(ctx, p.Value, want)
+	case challengeHTTP:
+		err = d.validateHTTP(ctx, p.Value, p.Token, want)
+	case challengeDNS:
+		err = d.validateDNS(ctx, p.Value, want)
 	default:
-		err = d.proveTLS(ctx, p.Value, want)
+		err = d.validateTLS(ctx, p.Value, want)
 	}
 	if err == nil || c.ctx.Err() != nil {
 		return nil, c.ctx.Err()
 	}
 	var f *problem
 	if !errors.As(err, &f) {
-		f = refusal(http.StatusBadRequest, "connection", kind+": "+plain(err))
+		f = refusal(http.StatusBadRequest, "connection", kind+": "+describeNetError(err))
 	}
 	return f, nil
 }
 
-// plain describes a network error without including any data that the remote host sent.
-func plain(err error) string {
+// describeNetError describes a network error without including any data that the remote host sent.
+func describeNetError(err error) string {
 	var dns *net.DNSError
 	var op *net.OpError
 	switch {
-	case errors.Is(err, errNever):
-		return errNever.Error()
+	case errors.Is(err, errBlockedAddress):
+		return errBlockedAddress.Error()
 	case errors.Is(err, context.DeadlineExceeded):
 		return "no response within 10 seconds"
 	case errors.As(err, &dns) && dns.IsNotFound:
@@ -77,7 +77,7 @@ func plain(err error) string {
 	return "the host sent an invalid response"
 }
 
-func wrong(kind, detail string) error { return refusal(http.StatusForbidden, kind, detail) }
+func validationFailure(kind, detail string) error { return refusal(http.StatusForbidden, kind, detail) }
 
 // dialer connects to the hosts being validated.
 type dialer struct {
@@ -98,7 +98,7 @@ func (d dialer) with(s *Settings) dialer {
 	return d
 }
 
-var errNever = errors.New("the name resolves to an address that is not allowed for validation")
+var errBlockedAddress = errors.New("the name resolves to an address that is not allowed for validation")
 
 // connect dials a host. The address is checked after name resolution, just before the socket
 // connects, which defeats DNS rebinding.
@@ -110,7 +110,7 @@ func (d dialer) connect(ctx context.Context, host, port string) (net.Conn, error
 		}
 		to := at.Addr().Unmap()
 		if !d.allowed(to) || len(d.networks) > 0 && !slices.ContainsFunc(d.networks, func(p netip.Prefix) bool { return p.Contains(to) }) {
-			return errNever
+			return errBlockedAddress
 		}
 		return nil
 	}}
@@ -125,7 +125,7 @@ func (d dialer) connect(ctx context.Context, host, port string) (net.Conn, error
 // cloud metadata addresses are not, because their services trust any connection from the member's
 // host.
 func reachable(to netip.Addr) bool {
-	for _, p := range never() {
+	for _, p := range blockedNetworks() {
 		if p.Contains(to) {
 			return false
 		}
@@ -133,9 +133,9 @@ func reachable(to netip.Addr) bool {
 	return to.IsGlobalUnicast()
 }
 
-// never returns the networks that are blocked in addition to all addresses that are not global
-// unicast (loopback, link-local including 169.254.169.254, and multicast).
-func never() []netip.Prefix {
+// blockedNetworks returns the networks that are blocked in addition to all addresses that are not
+// global unicast (loopback, link-local including 169.254.169.254, and multicast).
+func blockedNetworks() []netip.Prefix {
 	var out []netip.Prefix
 	for _, text := range []string{
 		"0.0.0.0/8", "240.0.0.0/4", // this host; reserved
@@ -147,7 +147,7 @@ func never() []netip.Prefix {
 	return out
 }
 
-func (d dialer) proveHTTP(ctx context.Context, host, token, want string) error {
+func (d dialer) validateHTTP(ctx context.Context, host, token, want string) error {
 	client := &http.Client{
 		Transport: &http.Transport{
 			DisableKeepAlives: true, MaxResponseHeaderBytes: 16 << 10, DisableCompression: true,
@@ -160,7 +160,7 @@ func (d dialer) proveHTTP(ctx context.Context, host, token, want string) error {
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			usual := r.URL.Port() == "" || r.URL.Port() == map[string]string{"http": "80", "https": "443"}[r.URL.Scheme]
 			if !strings.EqualFold(r.URL.Hostname(), via[0].URL.Hostname()) || !usual || !strings.HasPrefix(r.URL.Path, wellKnown) || len(via) > maxHops || r.URL.User != nil {
-				return wrong("unauthorized", "http-01: the host sent a disallowed redirect; only redirects to the same host, on port 80 or 443 and under "+wellKnown+" are followed")
+				return validationFailure("unauthorized", "http-01: the host sent a disallowed redirect; only redirects to the same host, on port 80 or 443 and under "+wellKnown+" are followed")
 			}
 			return nil
 		},
@@ -180,36 +180,38 @@ func (d dialer) proveHTTP(ctx context.Context, host, token, want string) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return wrong("unauthorized", fmt.Sprintf("http-01: the host responded with status %d on port 80, path %s…", resp.StatusCode, wellKnown))
+		return validationFailure("unauthorized", fmt.Sprintf("http-01: the host responded with status %d on port 80, path %s…", resp.StatusCode, wellKnown))
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
 	if err != nil {
 		return err
 	}
-	if !same(strings.TrimRight(string(body), " \t\r\n"), want) {
-		return wrong("unauthorized", "http-01: the response does not match the key authorization (the token and the account key's thumbprint)")
+	if !equalConstantTime(strings.TrimRight(string(body), " \t\r\n"), want) {
+		return validationFailure("unauthorized", "http-01: the response does not match the key authorization (the token and the account key's thumbprint)")
 	}
 	return nil
 }
 
-func same(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
+func equalConstantTime(a, b string) bool {
+	return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1
+}
 
-func (d dialer) proveDNS(ctx context.Context, host, want string) error {
+func (d dialer) validateDNS(ctx context.Context, host, want string) error {
 	texts, err := d.resolver.LookupTXT(ctx, "_acme-challenge."+host+".")
 	if err != nil {
-		return refusal(http.StatusBadRequest, "dns", "dns-01: cannot look up the _acme-challenge TXT records: "+plain(err))
+		return refusal(http.StatusBadRequest, "dns", "dns-01: cannot look up the _acme-challenge TXT records: "+describeNetError(err))
 	}
 	sum := sha256.Sum256([]byte(want))
-	if !slices.ContainsFunc(texts, func(t string) bool { return same(t, encoding.EncodeToString(sum[:])) }) {
-		return wrong("unauthorized", fmt.Sprintf("dns-01: none of the %d _acme-challenge TXT records has the expected value", len(texts)))
+	if !slices.ContainsFunc(texts, func(t string) bool { return equalConstantTime(t, encoding.EncodeToString(sum[:])) }) {
+		return validationFailure("unauthorized", fmt.Sprintf("dns-01: none of the %d _acme-challenge TXT records has the expected value", len(texts)))
 	}
 	return nil
 }
 
 const protocolACME = "acme-tls/1"
 
-// proveTLS validates a tls-alpn-01 challenge (RFC 8737).
-func (d dialer) proveTLS(ctx context.Context, host, want string) error {
+// validateTLS validates a tls-alpn-01 challenge (RFC 8737).
+func (d dialer) validateTLS(ctx context.Context, host, want string) error {
 	name := host
 	if at, err := netip.ParseAddr(host); err == nil {
 		name = reverse(at)
@@ -219,33 +221,33 @@ func (d dialer) proveTLS(ctx context.Context, host, want string) error {
 		return err
 	}
 	defer c.Close()
-	leaf, protocol := authn.Shown(c)
+	leaf, protocol := authn.ServerCertificate(c)
 	if leaf == nil || protocol != protocolACME {
-		return wrong("unauthorized", "tls-alpn-01: the server on port 443 did not negotiate acme-tls/1")
+		return validationFailure("unauthorized", "tls-alpn-01: the server on port 443 did not negotiate acme-tls/1")
 	}
 	sum := sha256.Sum256([]byte(want))
 	digest, err := asn1.Marshal(sum[:])
 	if err != nil {
 		return err
 	}
-	return checkShown(leaf, host, digest)
+	return checkChallengeCert(leaf, host, digest)
 }
 
-// checkShown verifies the certificate presented for a tls-alpn-01 challenge. digest is the expected
-// value of its acmeIdentifier extension.
-func checkShown(leaf *x509.Certificate, host string, digest []byte) error {
+// checkChallengeCert verifies the certificate presented for a tls-alpn-01 challenge. digest is the
+// expected value of its acmeIdentifier extension.
+func checkChallengeCert(leaf *x509.Certificate, host string, digest []byte) error {
 	names := len(leaf.DNSNames) + len(leaf.IPAddresses)
 	at, isIP := netip.ParseAddr(host)
 	if isIP == nil && (names != 1 || len(leaf.IPAddresses) != 1 || !leaf.IPAddresses[0].Equal(at.AsSlice())) ||
 		isIP != nil && (names != 1 || len(leaf.DNSNames) != 1 || !strings.EqualFold(leaf.DNSNames[0], host)) {
-		return wrong("unauthorized", "tls-alpn-01: the certificate must contain only the name being validated")
+		return validationFailure("unauthorized", "tls-alpn-01: the certificate must contain only the name being validated")
 	}
 	for _, e := range leaf.Extensions {
-		if e.Critical && e.Id.Equal(asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 1, 31}) && same(string(e.Value), string(digest)) {
+		if e.Critical && e.Id.Equal(asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 1, 31}) && equalConstantTime(string(e.Value), string(digest)) {
 			return nil
 		}
 	}
-	return wrong("unauthorized", "tls-alpn-01: the certificate lacks the expected acmeIdentifier extension")
+	return validationFailure("unauthorized", "tls-alpn-01: the certificate lacks the expected acmeIdentifier extension")
 }
 
 // reverse returns the reverse DNS name of an address, which is used as its SNI value (RFC 8738).

@@ -82,7 +82,7 @@ func (s *sender) accept(c challenge) (out challenge) {
 // prove proves the only name of an order by http-01.
 func (s *sender) prove(order string) {
 	s.t.Helper()
-	c, text := s.challenge(order, proofHTTP)
+	c, text := s.challenge(order, challengeHTTP)
 	s.h.serve(wellKnown+c.Token, text)
 	if out := s.accept(c); out.Status != statusValid {
 		s.t.Fatalf("the challenge is %s: %v", out.Status, out.Error)

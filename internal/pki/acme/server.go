@@ -36,18 +36,18 @@ type Options struct {
 
 // Server is the ACME server of one member. It is safe for concurrent use.
 type Server struct {
-	o      Options
-	proofs chan struct{} // semaphore that limits concurrent validations
-	dial   dialer
+	o               Options
+	validationSlots chan struct{} // semaphore that limits concurrent validations
+	dial            dialer
 
-	rates   rates
-	cleaned atomic.Int64 // Unix time of the last Clean
-	looked  atomic.Int64 // Unix time of the last scan for idle accounts
+	rates        rates
+	lastClean    atomic.Int64 // Unix time of the last Clean
+	lastIdleScan atomic.Int64 // Unix time of the last scan for idle accounts
 }
 
 // New returns an ACME server.
 func New(o Options) *Server {
-	return &Server{o: o, proofs: make(chan struct{}, maxProofs), dial: dialer{env: o.Env, http: "80", https: "443", allowed: reachable}}
+	return &Server{o: o, validationSlots: make(chan struct{}, maxValidations), dial: dialer{env: o.Env, http: "80", https: "443", allowed: reachable}}
 }
 
 // Now returns the current time according to the member's clock.
@@ -58,8 +58,8 @@ func (o *Options) Now() time.Time { return o.Env.Now() }
 const Prefix = "/acme/"
 
 const (
-	maxBody   = 64 << 10
-	nonceLife = 15 * time.Minute
+	maxBody  = 64 << 10
+	nonceTTL = 15 * time.Minute
 	// nonceAhead is how far ahead the clock of the member that issued a nonce may be.
 	nonceAhead   = 5 * time.Minute
 	noncePurpose = "acme nonce"
@@ -84,8 +84,8 @@ type call struct {
 // url returns the URL of a resource on the host that the request was sent to.
 func (c *call) url(path string) string { return "https://" + c.r.Host + Prefix + c.name + "/" + path }
 
-// read reports whether the request is a POST-as-GET.
-func (c *call) read() bool { return len(c.message.payload) == 0 }
+// isPostAsGet reports whether the request is a POST-as-GET.
+func (c *call) isPostAsGet() bool { return len(c.message.payload) == 0 }
 
 // decode unmarshals the payload into v. Unknown fields are ignored, as RFC 8555 requires.
 func (c *call) decode(v any) error {
@@ -129,7 +129,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // audit writes a rejected request to the audit log. kind is the problem type.
 func (s *Server) audit(c *call, kind string) {
-	s.o.Authority.Refuse(c.ctx, "acme request", c.r.RemoteAddr, fault.New(fault.Denied, kind))
+	s.o.Authority.AuditPublicRefusal(c.ctx, "acme request", c.r.RemoteAddr, fault.New(fault.Denied, kind))
 }
 
 var errOff = refusal(http.StatusNotFound, "malformed", "ACME is not enabled at this URL; ask an admin to enable it for the CA (holdfast ca acme NAME --on)")
@@ -219,16 +219,16 @@ func (s *Server) openNonce(text string) (row, error) {
 		return row{}, badNonce("the nonce was not issued by this server")
 	}
 	made := time.Unix(int64(binary.BigEndian.Uint64(at)), 0)
-	if age := s.o.Now().Sub(made); age > nonceLife || age < -nonceAhead {
+	if age := s.o.Now().Sub(made); age > nonceTTL || age < -nonceAhead {
 		return row{}, badNonce("the nonce has expired")
 	}
 	sum := sha256.Sum256(nonce)
-	return row{key: nonceRows + moment(made) + "/" + hex.EncodeToString(sum[:16])}, nil
+	return row{key: nonceRows + timeKey(made) + "/" + hex.EncodeToString(sum[:16])}, nil
 }
 
 // authenticate parses the request's JWS, verifies its signature and consumes its nonce. A
 // new-account request must embed its key as a JWK, and a revocation request may do so.
-func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
+func (s *Server) authenticate(c *call, requireJWK, allowJWK bool) error {
 	if kind, _, _ := strings.Cut(c.r.Header.Get("Content-Type"), ";"); strings.TrimSpace(kind) != "application/jose+json" {
 		return refusal(http.StatusUnsupportedMediaType, "malformed", "Content-Type must be application/jose+json")
 	}
@@ -248,15 +248,15 @@ func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 		return err
 	}
 	switch {
-	case h.JWK != nil && !showsKey && !mayShowKey:
+	case h.JWK != nil && !requireJWK && !allowJWK:
 		return malformed("this request must identify its account with kid instead of jwk")
-	case h.JWK == nil && showsKey:
+	case h.JWK == nil && requireJWK:
 		return malformed("a new-account request must include its key as jwk")
 	case h.JWK != nil:
 		if c.key, err = parseKey(h.JWK); err != nil {
 			return badKey(err)
 		}
-		authority.Show(c.ctx, "ACME key "+c.key.thumbprint(), false)
+		authority.NoteCredential(c.ctx, "ACME key "+c.key.thumbprint(), false)
 	default:
 		if err := s.findAccount(c, h.KID); err != nil {
 			return err
@@ -270,7 +270,7 @@ func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 		return malformed(err.Error())
 	}
 	if a := c.account; a != nil {
-		if c.show(a); a.Status != statusValid {
+		if c.auditAccount(a); a.Status != statusValid {
 			return refusal(http.StatusUnauthorized, "unauthorized", "the account is "+a.Status)
 		}
 		if a.Day != "" { // an account without orders is deleted later and must not leave a usage row behind
@@ -280,7 +280,7 @@ func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 	if err := s.allow(c); err != nil {
 		return err
 	}
-	if err := s.write(c.ctx, change{nonce, true}); errors.Is(err, errMeanwhile) {
+	if err := s.write(c.ctx, change{nonce, true}); errors.Is(err, errConcurrentUpdate) {
 		return badNonce("the nonce has already been used")
 	} else if err != nil {
 		return err
@@ -308,7 +308,7 @@ func (s *Server) findAccount(c *call, kid string) error {
 	if !ok || !validID(id) {
 		return missing
 	}
-	authority.Show(c.ctx, authority.ACMEAccount+id, false)
+	authority.NoteCredential(c.ctx, authority.ACMEAccount+id, false)
 	a := new(account)
 	if c.row, err = s.read(c.ctx, accountRows+c.name+"/"+id, a); err != nil {
 		return err

@@ -25,7 +25,7 @@ const (
 	issuedRows   = "acme/issued/"   // TIME/ISSUER/SERIAL: ordering account, by certificate expiry
 )
 
-func moment(t time.Time) string { return fmt.Sprintf("%010x", max(t.Unix(), 0)) }
+func timeKey(t time.Time) string { return fmt.Sprintf("%010x", max(t.Unix(), 0)) }
 
 func span(prefix string) storage.Span {
 	return storage.Span{Start: []byte(prefix), End: append([]byte(prefix[:len(prefix)-1]), prefix[len(prefix)-1]+1)}
@@ -63,7 +63,7 @@ type change struct {
 	value any // nil only checks that the row is unchanged
 }
 
-var errMeanwhile = fault.New(fault.Unavailable, "the resource was modified concurrently; try again")
+var errConcurrentUpdate = fault.New(fault.Unavailable, "the resource was modified concurrently; try again")
 
 // write applies the changes atomically, provided that none of the rows has changed since it was
 // read.
@@ -86,7 +86,7 @@ func (s *Server) write(ctx context.Context, changes ...change) error {
 	}
 	res, err := s.o.Core.Txn(ctx, s.o.System, txn, false)
 	if err == nil && !res.Succeeded {
-		err = errMeanwhile
+		err = errConcurrentUpdate
 	}
 	return err
 }
@@ -105,18 +105,18 @@ func (s *Server) remove(ctx context.Context, gone storage.Span) error {
 // minute.
 func (s *Server) Clean(ctx context.Context) error {
 	now := s.o.Now()
-	if last := s.cleaned.Load(); now.Unix()-last < 60 && now.Unix() >= last {
+	if last := s.lastClean.Load(); now.Unix()-last < 60 && now.Unix() >= last {
 		return nil
 	}
-	s.cleaned.Store(now.Unix())
-	for prefix, until := range map[string]time.Time{orderRows: now, issuedRows: now, nonceRows: now.Add(-nonceLife - nonceAhead)} {
-		if err := s.remove(ctx, storage.Span{Start: []byte(prefix), End: []byte(prefix + moment(until))}); err != nil {
+	s.lastClean.Store(now.Unix())
+	for prefix, until := range map[string]time.Time{orderRows: now, issuedRows: now, nonceRows: now.Add(-nonceTTL - nonceAhead)} {
+		if err := s.remove(ctx, storage.Span{Start: []byte(prefix), End: []byte(prefix + timeKey(until))}); err != nil {
 			return err
 		}
 	}
-	if last := s.looked.Load(); now.Unix()-last < int64(idleLook/time.Second) && now.Unix() >= last {
+	if last := s.lastIdleScan.Load(); now.Unix()-last < int64(idleScanInterval/time.Second) && now.Unix() >= last {
 		return nil
 	}
-	s.looked.Store(now.Unix())
-	return s.forgetIdle(ctx)
+	s.lastIdleScan.Store(now.Unix())
+	return s.deleteIdleAccounts(ctx)
 }

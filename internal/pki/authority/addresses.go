@@ -15,18 +15,18 @@ import (
 // even during a rotation. The next key therefore gets its own URLs, and the previous key keeps its
 // URLs for as long as it signs CRLs.
 
-// keyMark separates the name of a CA from the digest prefix of one of its keys.
-const keyMark = ".key-"
+// keySeparator separates the name of a CA from the digest prefix of one of its keys.
+const keySeparator = ".key-"
 
 // keyedName returns a name that identifies the key of n in every phase of a rotation.
-func (n *Named) keyedName() string {
-	return n.successor() + keyMark + certs.KeyDigest(n.Certificate())[:12]
+func (n *CA) keyedName() string {
+	return n.baseName() + keySeparator + certs.KeyDigest(n.Certificate())[:12]
 }
 
-// served is like lookup, but also accepts the names that keyedName returns. CRLs and CA
+// lookupServed is like lookup, but also accepts the names that keyedName returns. CRLs and CA
 // certificates are served under these names.
-func (d *Directory) served(ctx context.Context, name string, serializable bool) (*Named, error) {
-	base, _, keyed := strings.Cut(name, keyMark)
+func (d *Directory) lookupServed(ctx context.Context, name string, serializable bool) (*CA, error) {
+	base, _, keyed := strings.Cut(name, keySeparator)
 	n, err := d.lookup(ctx, base, serializable)
 	if err != nil || !keyed {
 		return n, err
@@ -61,36 +61,36 @@ func (d *Directory) NameAt(ctx context.Context, name, at string) string {
 	return name
 }
 
-func (n *Named) hasAddress(at string) bool {
+func (n *CA) hasAddress(at string) bool {
 	return slices.ContainsFunc(slices.Concat(n.CRLURLs, n.IssuerURLs), func(u string) bool { return strings.HasSuffix(u, at) })
 }
 
-// ownDirectory returns the directory part of a URL, and reports whether the URL has the form under
-// which members serve the CRL or certificate of the given CA.
-func ownDirectory(address, name string) (string, bool) {
+// memberServedDirectory returns the directory part of a URL, and reports whether the URL has the
+// form under which members serve the CRL or certificate of the given CA.
+func memberServedDirectory(address, name string) (string, bool) {
 	dir, file := path.Split(address)
 	ext := path.Ext(file)
-	base, _, _ := strings.Cut(strings.TrimSuffix(file, ext), keyMark)
+	base, _, _ := strings.Cut(strings.TrimSuffix(file, ext), keySeparator)
 	return dir, base == name && (ext == ".crl" && strings.HasSuffix(dir, "/crl/") || ext == ".crt" && strings.HasSuffix(dir, "/ca/"))
 }
 
 // nextAddresses returns the CRL and issuer URLs for certificates that the staged key of n will
 // sign. URLs that are not served by members are returned unchanged.
-func (d *Directory) nextAddresses(ctx context.Context, n *Named) (lists, issuers []string, err error) {
+func (d *Directory) nextAddresses(ctx context.Context, n *CA) (lists, issuers []string, err error) {
 	s, err := d.o.Core.Status(ctx, d.o.System)
 	if err != nil || s.FeatureLevel < keyedLevel {
 		return n.CRLURLs, n.IssuerURLs, err
 	}
 	next, err := d.Lookup(ctx, n.Name+nextSuffix)
 	if errors.Is(err, pkitypes.ErrNoSuchAuthority) {
-		err = pkitypes.ErrMoved
+		err = pkitypes.ErrConcurrentChange
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	keyed := func(addresses []string) (out []string) {
 		for _, u := range addresses {
-			if dir, own := ownDirectory(u, n.Name); own {
+			if dir, own := memberServedDirectory(u, n.Name); own {
 				u = dir + next.keyedName() + path.Ext(u)
 			}
 			out = append(out, u)
@@ -101,16 +101,16 @@ func (d *Directory) nextAddresses(ctx context.Context, n *Named) (lists, issuers
 }
 
 // newAddresses returns the URLs that the new key introduces during a rotation of n.
-func (d *Directory) newAddresses(ctx context.Context, n *Named) (_ []string, err error) {
+func (d *Directory) newAddresses(ctx context.Context, n *CA) (_ []string, err error) {
 	var lists, issuers []string
 	switch n.rotation.Phase {
 	case pkitypes.Idle:
 	case pkitypes.Staged:
-		if lists, issuers, err = d.nextAddresses(ctx, n); errors.Is(err, pkitypes.ErrMoved) {
+		if lists, issuers, err = d.nextAddresses(ctx, n); errors.Is(err, pkitypes.ErrConcurrentChange) {
 			return nil, nil // the leader has just advanced the rotation
 		}
 	case pkitypes.Applied:
 		lists, issuers = n.CRLURLs, n.IssuerURLs
 	}
-	return slices.DeleteFunc(slices.Concat(lists, issuers), func(u string) bool { return !strings.Contains(u, n.Name+keyMark) }), err
+	return slices.DeleteFunc(slices.Concat(lists, issuers), func(u string) bool { return !strings.Contains(u, n.Name+keySeparator) }), err
 }

@@ -14,9 +14,9 @@ import (
 // this level, hosts would rewrite ca.pem whenever a different member responds.
 const anchorLevel = state.RotationLevel
 
-// trusted returns the certificate that relying parties of n should trust. It is self-signed so that
-// all TLS libraries accept it as a trust anchor.
-func (n *Named) trusted() *x509.Certificate {
+// trustAnchor returns the certificate that relying parties of n should trust. It is self-signed so
+// that all TLS libraries accept it as a trust anchor.
+func (n *CA) trustAnchor() *x509.Certificate {
 	if n.anchor != nil {
 		return n.anchor
 	}
@@ -25,7 +25,7 @@ func (n *Named) trusted() *x509.Certificate {
 
 // readAnchor parses the trust anchor stored in a CA's row. It ignores an anchor that was created
 // for an earlier certificate of the CA.
-func (n *Named) readAnchor(der []byte) error {
+func (n *CA) readAnchor(der []byte) error {
 	if der == nil || len(n.Chain) == 0 {
 		return nil
 	}
@@ -33,15 +33,15 @@ func (n *Named) readAnchor(der []byte) error {
 	if err != nil {
 		return fmt.Errorf("parse the trust anchor of CA %s: %w", n.Name, err)
 	}
-	if certs.AnchorFits(anchor, n.Chain[0]) {
+	if certs.AnchorMatches(anchor, n.Chain[0]) {
 		n.anchor = anchor
 	}
 	return nil
 }
 
-// keepAnchor creates the trust anchor of an intermediate CA if it does not have one. If the CA is
+// ensureAnchor creates the trust anchor of an intermediate CA if it does not have one. If the CA is
 // modified concurrently, Maintain creates the anchor later.
-func (l *Lifecycle) keepAnchor(ctx context.Context, n *Named) error {
+func (l *Lifecycle) ensureAnchor(ctx context.Context, n *CA) error {
 	own := n.Certificate()
 	if own == nil || n.anchor != nil || n.keyless || n.Mode != pkitypes.ModeInternal && n.Mode != pkitypes.ModeExternal || certs.IsRoot(own) || !l.o.Now().Before(own.NotAfter) {
 		return nil
@@ -68,12 +68,12 @@ func (l *Lifecycle) keepAnchor(ctx context.Context, n *Named) error {
 	return err
 }
 
-// anchored looks up a CA and ensures that it has a trust anchor before it issues its first
+// lookupWithAnchor looks up a CA and ensures that it has a trust anchor before it issues its first
 // certificate.
-func (l *Lifecycle) anchored(ctx context.Context, name string) (*Named, error) {
+func (l *Lifecycle) lookupWithAnchor(ctx context.Context, name string) (*CA, error) {
 	n, err := l.directory.Lookup(ctx, name)
 	if err == nil {
-		err = l.keepAnchor(ctx, n)
+		err = l.ensureAnchor(ctx, n)
 	}
 	if err != nil {
 		return nil, err

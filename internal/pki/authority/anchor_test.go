@@ -24,7 +24,7 @@ func TestAnchor(t *testing.T) {
 	src := certs.Source{Now: h.now, Rand: rand.Reader}
 	house, err := certs.NewServicesRoot(src, above, 7, 1000*time.Hour)
 	h.check(err)
-	accept := func(name string, life time.Duration) *Named {
+	accept := func(name string, life time.Duration) *CA {
 		t.Helper()
 		n, err := h.Directory.Lookup(t.Context(), name)
 		h.check(err)
@@ -38,7 +38,7 @@ func TestAnchor(t *testing.T) {
 	}
 	for _, mode := range []pkitypes.Mode{pkitypes.ModeInternal, pkitypes.ModeExternal} {
 		var leaves [2]*x509.Certificate
-		var all [2]*Named
+		var all [2]*CA
 		for i, name := range []string{"one-" + string(mode), "two-" + string(mode)} {
 			n, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: mode})
 			h.check(err)
@@ -47,7 +47,7 @@ func TestAnchor(t *testing.T) {
 			}
 			all[i], leaves[i] = n, h.sign(name, "a.example")
 		}
-		trusted := func(n *Named) *x509.Certificate {
+		trusted := func(n *CA) *x509.Certificate {
 			t.Helper()
 			anchors, err := h.Directory.Anchors(t.Context(), n)
 			h.check(err)

@@ -25,9 +25,9 @@ type PublicRefusal struct {
 
 type attemptKey struct{}
 
-// PublicRequest returns the context for a single request on the public port. The context is not
+// WithPublicRequest returns the context for a single request on the public port. The context is not
 // safe for concurrent use.
-func PublicRequest(ctx context.Context) context.Context {
+func WithPublicRequest(ctx context.Context) context.Context {
 	return context.WithValue(ctx, attemptKey{}, new(PublicRefusal))
 }
 
@@ -36,30 +36,31 @@ func attemptOf(ctx context.Context) *PublicRefusal {
 	return r
 }
 
-// Show records the credential presented by a request on the public port. A later call overrides an
-// earlier call.
-func Show(ctx context.Context, credential string, proven bool) {
+// NoteCredential records the credential presented by a request on the public port. A later call
+// overrides an earlier call.
+func NoteCredential(ctx context.Context, credential string, proven bool) {
 	if r := attemptOf(ctx); r != nil {
 		*r = PublicRefusal{Credential: credential, Proven: proven}
 	}
 }
 
-// showCertificate is like NoteCredential for a certificate. name is zero until the certificate's
+// noteCertificate is like NoteCredential for a certificate. name is zero until the certificate's
 // issuer and the caller's possession of the key have been verified.
-func showCertificate(ctx context.Context, cert *x509.Certificate, name policy.Certificate) {
-	Show(ctx, fmt.Sprintf("certificate %.40s of %.64q", cert.SerialNumber.Text(16), cert.Subject.CommonName), name.Serial != "")
+func noteCertificate(ctx context.Context, cert *x509.Certificate, name policy.Certificate) {
+	NoteCredential(ctx, fmt.Sprintf("certificate %.40s of %.64q", cert.SerialNumber.Text(16), cert.Subject.CommonName), name.Serial != "")
 	if r := attemptOf(ctx); r != nil && r.Proven {
 		r.Certificate = nameText(name)
 	}
 }
 
-func showGrant(ctx context.Context, g *Grant) {
-	Show(ctx, fmt.Sprintf("grant %s to %q", g.ID, g.To), true)
+func noteGrant(ctx context.Context, g *Grant) {
+	NoteCredential(ctx, fmt.Sprintf("grant %s to %q", g.ID, g.To), true)
 }
 
-// Refuse writes a rejected request on the public port to the audit log, if the request presented a
-// credential. Internal, availability and corruption errors are not logged as rejections.
-func (b *base) Refuse(ctx context.Context, action, remote string, err error) {
+// AuditPublicRefusal writes a rejected request on the public port to the audit log, if the request
+// presented a credential. Internal, availability and corruption errors are not logged as
+// rejections.
+func (b *base) AuditPublicRefusal(ctx context.Context, action, remote string, err error) {
 	r, f := attemptOf(ctx), fault.From(err)
 	if r == nil || r.Credential == "" || f == nil || b.o.Refused == nil || f.Kind == fault.Internal || f.Kind == fault.Unavailable || f.Kind == fault.Corrupt {
 		return
@@ -68,19 +69,19 @@ func (b *base) Refuse(ctx context.Context, action, remote string, err error) {
 	b.o.Refused(*r)
 }
 
-// refused writes a rejection to the audit log, unless the request came from the public port, whose
-// handler calls AuditPublicRefusal instead.
-func (b *base) refused(ctx context.Context, who policy.Principal, action string, err error) {
+// auditRefusal writes a rejection to the audit log, unless the request came from the public port,
+// whose handler calls AuditPublicRefusal instead.
+func (b *base) auditRefusal(ctx context.Context, who policy.Principal, action string, err error) {
 	if attemptOf(ctx) == nil {
 		b.o.Core.RecordRefusal(who, action, err)
 	}
 }
 
-// servesHolders returns an error for a request on the public port after a failover. This cluster
-// does not learn what its successor revokes, and the successor would have no record of a new
-// certificate.
-func (b *base) servesHolders(ctx context.Context) error {
-	if attemptOf(ctx) != nil && b.o.Core.TakenOver() {
+// checkNotFailedOver returns an error for a request on the public port after a failover. This
+// cluster does not learn what its successor revokes, and the successor would have no record of a
+// new certificate.
+func (b *base) checkNotFailedOver(ctx context.Context) error {
+	if attemptOf(ctx) != nil && b.o.Core.FailedOver() {
 		return pkitypes.ErrTakenOver.WithHint("send the request to the cluster that has taken over")
 	}
 	return nil

@@ -26,10 +26,10 @@ const issuerKeyPurpose = "issuer key"
 
 // Lifetimes of certificates and tokens.
 const (
-	LeafLife   = 30 * 24 * time.Hour       // member and admin certificates, which their holders renew
-	IssuerLife = 5 * 365 * 24 * time.Hour  // built-in issuers
-	RootLife   = 15 * 365 * 24 * time.Hour // cluster root
-	TokenLife  = time.Hour                 // default for join tokens
+	LeafLifetime   = 30 * 24 * time.Hour       // member and admin certificates, which their holders renew
+	IssuerLifetime = 5 * 365 * 24 * time.Hour  // built-in issuers
+	RootLifetime   = 15 * 365 * 24 * time.Hour // cluster root
+	TokenLifetime  = time.Hour                 // default for join tokens
 )
 
 // Secrets encrypts secrets for storage in replicated rows, using a key that every voting member
@@ -124,28 +124,28 @@ func New(o Options) *Authority {
 	// Each part receives only parts that were created before it, which rules out cycles.
 	a.ClusterIssuers = &ClusterIssuers{base: b}
 	a.Directory = &Directory{base: b, own: a.ClusterIssuers}
-	a.signers = &signers{base: b, own: a.ClusterIssuers, opened: map[string]heldKey{}}
+	a.signers = &signers{base: b, own: a.ClusterIssuers, opened: map[string]cachedKey{}}
 	a.records = &records{base: b}
 	a.Usage = &Usage{base: b}
 	a.Inventory = &Inventory{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, uses: a.Usage}
 	a.CRLs = &CRLs{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers}
 	a.Responder = &Responder{base: b, directory: a.Directory, signers: a.signers, records: a.records}
 	a.Lifecycle = &Lifecycle{
-		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, lists: a.CRLs,
+		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, crls: a.CRLs,
 	}
 	a.Grants = &Grants{base: b, own: a.ClusterIssuers, directory: a.Directory}
 	a.Signing = &Signing{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, grants: a.Grants, uses: a.Usage}
 	a.Renewals = &Renewals{
 		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, grants: a.Grants, signing: a.Signing,
 	}
-	a.Revoker = &Revoker{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, lists: a.CRLs, grants: a.Grants}
+	a.Revoker = &Revoker{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, crls: a.CRLs, grants: a.Grants}
 	a.Removals = &Removals{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, revoker: a.Revoker, inventory: a.Inventory}
 	a.MemberCertificates = &MemberCertificates{base: b, own: a.ClusterIssuers, records: a.records}
 	a.Joining = &Joining{base: b, own: a.ClusterIssuers, members: a.MemberCertificates}
 	a.Swarms = &Swarms{base: b, directory: a.Directory, signers: a.signers, records: a.records, signing: a.Signing, revoker: a.Revoker}
 	a.EST = &EST{base: b, own: a.ClusterIssuers, directory: a.Directory, grants: a.Grants, signing: a.Signing, renewals: a.Renewals}
 	a.ClusterRotation = &ClusterRotation{base: b, own: a.ClusterIssuers, records: a.records, removals: a.Removals, grants: a.Grants, est: a.EST}
-	services := &servicesRotation{base: b, directory: a.Directory, signers: a.signers, lists: a.CRLs}
+	services := &servicesRotation{base: b, directory: a.Directory, signers: a.signers, crls: a.CRLs}
 	a.NamedRotation = &NamedRotation{
 		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, swarms: a.Swarms,
 		ownRotation: a.ClusterRotation, services: services,
@@ -153,10 +153,10 @@ func New(o Options) *Authority {
 	a.SharedSecrets = &SharedSecrets{base: b, removals: a.Removals}
 	a.Expirations = &Expirations{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records}
 	a.CertificateLog = &CertificateLog{base: b, own: a.ClusterIssuers, issuedLog: certlog.New(o.Core, o.System, o.Secrets, o.Rand)}
-	a.Describer = &Describer{base: b, own: a.ClusterIssuers, directory: a.Directory, lists: a.CRLs}
+	a.Describer = &Describer{base: b, own: a.ClusterIssuers, directory: a.Directory, crls: a.CRLs}
 	a.Hosts = &Hosts{base: b, directory: a.Directory, records: a.records, renewals: a.Renewals, describer: a.Describer, uses: a.Usage}
 	a.mover = Mover{
-		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, lists: a.CRLs, lifecycle: a.Lifecycle,
+		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, crls: a.CRLs, lifecycle: a.Lifecycle,
 	}
 	return a
 }
@@ -184,7 +184,7 @@ func NewBootstrap(src certs.Source, cluster uint64) (Bootstrap, error) {
 		return s, err
 	}
 	s.RootKey = key
-	if s.Root, err = certs.NewRoot(src, key, cluster, RootLife); err != nil {
+	if s.Root, err = certs.NewRoot(src, key, cluster, RootLifetime); err != nil {
 		return s, err
 	}
 	return s, s.newIssuers(src)
@@ -198,7 +198,7 @@ func (s *Bootstrap) newIssuers(src certs.Source) error {
 		if err != nil {
 			return err
 		}
-		cert, err := certs.NewIssuer(src, root, role, key.Public(), IssuerLife)
+		cert, err := certs.NewIssuer(src, root, role, key.Public(), IssuerLifetime)
 		if err != nil {
 			return err
 		}
@@ -237,18 +237,18 @@ func (a *Authority) Maintain(ctx context.Context) error {
 	if a.ClusterIssuers.Root() == nil {
 		return nil
 	}
-	errs := []error{a.Removals.revokeRemoved(ctx), a.Removals.endRemovedAdmins(ctx)}
+	errs := []error{a.Removals.revokeRemoved(ctx), a.Removals.revokeRemovedAdmins(ctx)}
 	all, err := a.Directory.all(ctx, true)
 	errs = append(errs, err)
 	for _, n := range all {
-		if err := a.CRLs.renewShort(ctx, n); err != nil {
+		if err := a.CRLs.renewSmall(ctx, n); err != nil {
 			errs = append(errs, fmt.Errorf("renew the CRL of %s: %w", n.Name, err))
 		}
 	}
 	for _, n := range all { // runs after the CRL renewals, because a rotation step may retire a CA
-		errs = append(errs, a.Lifecycle.keepAnchor(ctx, n), a.NamedRotation.advanceNamed(ctx, n))
+		errs = append(errs, a.Lifecycle.ensureAnchor(ctx, n), a.NamedRotation.advanceNamed(ctx, n))
 	}
-	return errors.Join(append(errs, a.Signing.forget(ctx), a.Revoker.noteCompromised(ctx), a.Expirations.tendEnding(ctx), a.ClusterRotation.advance(ctx))...)
+	return errors.Join(append(errs, a.Signing.pruneRequests(ctx), a.Revoker.backfillCompromised(ctx), a.Expirations.pruneReminders(ctx), a.ClusterRotation.advance(ctx))...)
 }
 
 // Mover returns the part that imports and exports CAs.

@@ -66,7 +66,7 @@ func (h *house) requestFor(name string, hosts []string) []byte {
 	return der
 }
 
-func (h *house) create(name string) *Named {
+func (h *house) create(name string) *CA {
 	h.t.Helper()
 	n, err := h.Lifecycle.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: pkitypes.ModeSelfSigned})
 	h.check(err)
@@ -81,9 +81,9 @@ func (h *house) sign(authority, name string) *x509.Certificate {
 }
 
 // revoked are the serial numbers on an authority's list, which has to be signed by it and good now.
-func (h *house) revoked(n *Named) (number int64, serials []string) {
+func (h *house) revoked(n *CA) (number int64, serials []string) {
 	h.t.Helper()
-	l, err := h.CRLs.RenewedList(h.t.Context(), n.Name)
+	l, err := h.CRLs.GetFresh(h.t.Context(), n.Name)
 	h.check(err)
 	list, err := x509.ParseRevocationList(l.Whole)
 	h.check(err)
@@ -175,7 +175,7 @@ func TestRevocation(t *testing.T) {
 	if number <= before || len(serials) != 1 || serials[0] != bad.SerialNumber.Text(16) {
 		t.Errorf("list %d after %d has %v", number, before, serials)
 	}
-	l, err := h.CRLs.List(t.Context(), "web")
+	l, err := h.CRLs.Get(t.Context(), "web")
 	h.check(err)
 	var written bytes.Buffer
 	h.check(l.Write(t.Context(), &written))
@@ -223,7 +223,7 @@ func TestRevokeUnrecorded(t *testing.T) {
 func TestTokenAdmitsOneKey(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	join := func(token certs.Token, peer []byte) (*pkitypes.JoinAnswer, error) {
+	join := func(token certs.Token, peer []byte) (*pkitypes.JoinResponse, error) {
 		return h.Joining.Admit(t.Context(), pkitypes.JoinRequest{
 			Token: token.Text(), Name: "m2", PeerURLs: []string{"https://127.0.0.2:2380"}, Hosts: []string{"m2.example"}, PeerCSR: peer, ServeCSR: h.request("m2.example"),
 		})

@@ -30,11 +30,11 @@ func (b *base) row(ctx context.Context, key []byte) ([]byte, error) {
 }
 
 func (b *base) kv(ctx context.Context, key []byte) (*mvcc.KV, error) {
-	return b.look(ctx, key, false)
+	return b.getKV(ctx, key, false)
 }
 
-// look returns a row, or nil if it does not exist.
-func (b *base) look(ctx context.Context, key []byte, serializable bool) (*mvcc.KV, error) {
+// getKV returns a row, or nil if it does not exist.
+func (b *base) getKV(ctx context.Context, key []byte, serializable bool) (*mvcc.KV, error) {
 	page, err := b.page(ctx, key, serializable)
 	if err != nil || len(page.KVs) == 0 {
 		return nil, err
@@ -93,7 +93,7 @@ func (b *base) commit(ctx context.Context, who policy.Principal, conditions []st
 			return false, err
 		}
 		if gone != nil {
-			b.refused(ctx, who, actionIssue, state.ErrRevoked)
+			b.auditRefusal(ctx, who, actionIssue, state.ErrRevoked)
 			return false, state.ErrRevoked
 		}
 	}
@@ -150,7 +150,7 @@ func decodeRecord(kv *mvcc.KV, r any) error {
 // SecretRow returns the row that describes the cluster secret and its revision, or nil if the row
 // does not exist. A serializable read uses this member's local state.
 func (b *base) SecretRow(ctx context.Context, serializable bool) (*SecretRow, int64, error) {
-	kv, err := b.look(ctx, []byte(secretRowName), serializable)
+	kv, err := b.getKV(ctx, []byte(secretRowName), serializable)
 	if err != nil || kv == nil {
 		return nil, 0, err
 	}
@@ -164,7 +164,7 @@ func (b *base) SecretRow(ctx context.Context, serializable bool) (*SecretRow, in
 // Cluster returns the cluster ID.
 func (b *base) Cluster() uint64 { return b.o.Cluster }
 
-func (b *base) needLevel(ctx context.Context, level uint32) error {
+func (b *base) requireLevel(ctx context.Context, level uint32) error {
 	s, err := b.o.Core.Status(ctx, b.o.System)
 	if err == nil && s.FeatureLevel < level {
 		err = state.ErrFeatureLevel.WithHint("upgrade all members to this release and finish the upgrade; see: holdfast upgrade status")
@@ -175,7 +175,7 @@ func (b *base) needLevel(ctx context.Context, level uint32) error {
 // Actions in the audit log.
 const (
 	actionIssue = "certificate issue"
-	actionLook  = "authority read"
+	actionRead  = "authority read"
 	actionToken = "join token create"
 	actionAdmit = "join token use"
 )
@@ -199,4 +199,4 @@ func (b *base) mayAdminister(who policy.Principal, action string) error {
 }
 
 // MayRead returns an error unless who may read CAs and the certificates that they have issued.
-func (b *base) MayRead(who policy.Principal) error { return b.mayAdminister(who, actionLook) }
+func (b *base) MayRead(who policy.Principal) error { return b.mayAdminister(who, actionRead) }

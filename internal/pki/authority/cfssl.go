@@ -69,7 +69,7 @@ func (gs *Grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) 
 	valid := 0
 	err := gs.eachAuthKey(ctx, func(kv *mvcc.KV, r authKeyRecord) error {
 		other, err := gs.FindGrant(ctx, r.Grant)
-		if err == nil && other.good(gs.o.Now()) != nil {
+		if err == nil && other.checkActive(gs.o.Now()) != nil {
 			return gs.remove(ctx, []*mvcc.KV{kv})
 		}
 		valid++
@@ -95,7 +95,7 @@ func (gs *Grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) 
 // GrantOfKey returns the cfssl grant that authenticates a request. proven reports whether the
 // request proves possession of the given key.
 func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) (g *Grant, err error) {
-	Show(ctx, "unknown cfssl auth key", false)
+	NoteCredential(ctx, "unknown cfssl auth key", false)
 	err = gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
 		key, err := gs.o.Secrets.Open(authKeyPurpose, authKeyPrefix+r.Grant, r.Sealed)
 		if err == nil && proven(key) {
@@ -107,9 +107,9 @@ func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) 
 		return nil, err
 	}
 	if g != nil {
-		showGrant(ctx, g)
+		noteGrant(ctx, g)
 	}
-	if g == nil || g.good(gs.o.Now()) != nil {
+	if g == nil || g.checkActive(gs.o.Now()) != nil {
 		return nil, errAuthKey
 	}
 	return g, nil
@@ -117,7 +117,7 @@ func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) 
 
 // ServedByCFSSL returns the CA with the given name if it has auth keys. If name is empty, it
 // returns the only CA that has auth keys.
-func (gs *Grants) ServedByCFSSL(ctx context.Context, name string) (*Named, error) {
+func (gs *Grants) ServedByCFSSL(ctx context.Context, name string) (*CA, error) {
 	found := ""
 	err := gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
 		if name != "" && name != r.Authority {

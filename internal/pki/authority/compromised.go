@@ -30,23 +30,23 @@ func compromisedKey(cert *x509.Certificate) []byte {
 // refuseCompromised returns an error if the key of cert is compromised. It reads this member's
 // local state, so the caller's commit must also check the row.
 func (rs *records) refuseCompromised(ctx context.Context, cert *x509.Certificate) error {
-	kv, err := rs.look(ctx, compromisedKey(cert), true)
+	kv, err := rs.getKV(ctx, compromisedKey(cert), true)
 	if err == nil && kv != nil {
 		err = pkitypes.ErrKeyCompromised.WithHint("create a new key, and request a new certificate for it")
 	}
 	return err
 }
 
-// compromise returns the rows that mark the keys of the given DER certificates as compromised. It
-// skips keys that are already marked.
-func (rs *records) compromise(ctx context.Context, certs ...[]byte) (rows []*state.Put, err error) {
+// compromisedKeyRows returns the rows that mark the keys of the given DER certificates as
+// compromised. It skips keys that are already marked.
+func (rs *records) compromisedKeyRows(ctx context.Context, certs ...[]byte) (rows []*state.Put, err error) {
 	for _, der := range certs {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil { // old and imported records may not contain the certificate
 			continue
 		}
 		key := compromisedKey(cert)
-		kv, err := rs.look(ctx, key, true)
+		kv, err := rs.getKV(ctx, key, true)
 		if err != nil {
 			return nil, err
 		}
@@ -57,31 +57,31 @@ func (rs *records) compromise(ctx context.Context, certs ...[]byte) (rows []*sta
 	return rows, nil
 }
 
-// catchUp tracks the progress of backfillCompromised.
-type catchUp struct {
+// backfillState tracks the progress of backfillCompromised.
+type backfillState struct {
 	next []byte
 	done bool
 }
 
-// catchUpPage is the maximum number of revocations that one call of backfillCompromised reads.
-const catchUpPage = 5_000
+// backfillPage is the maximum number of revocations that one call of backfillCompromised reads.
+const backfillPage = 5_000
 
-// noteCompromised marks the compromised keys of certificates that an earlier release revoked. Each
-// leader scans all revocations once, reading one page per call.
-func (rv *Revoker) noteCompromised(ctx context.Context) error {
-	if rv.earlier.done || rv.needLevel(ctx, credentialLevel) != nil {
+// backfillCompromised marks the compromised keys of certificates that an earlier release revoked.
+// Each leader scans all revocations once, reading one page per call.
+func (rv *Revoker) backfillCompromised(ctx context.Context) error {
+	if rv.backfill.done || rv.requireLevel(ctx, credentialLevel) != nil {
 		return nil // a member running an earlier release may still revoke certificates
 	}
 	const prefix = "revoked/"
 	span := storage.Span{Start: []byte(prefix), End: []byte("revoked0")}
-	if rv.earlier.next != nil {
-		span.Start = rv.earlier.next
+	if rv.backfill.next != nil {
+		span.Start = rv.backfill.next
 	}
 	var certs [][]byte
 	var next []byte
 	seen := 0
 	err := rv.scan(ctx, span, false, func(kv *mvcc.KV) error {
-		if seen++; seen > catchUpPage || len(certs) == scanPage {
+		if seen++; seen > backfillPage || len(certs) == scanPage {
 			next = slices.Clone(kv.Key)
 			return errStop
 		}
@@ -100,12 +100,12 @@ func (rv *Revoker) noteCompromised(ctx context.Context) error {
 	if err != nil && !errors.Is(err, errStop) {
 		return err
 	}
-	rows, err := rv.records.compromise(ctx, certs...)
+	rows, err := rv.records.compromisedKeyRows(ctx, certs...)
 	if err == nil && len(rows) > 0 {
 		_, err = rv.commit(ctx, rv.o.System, nil, rows...)
 	}
 	if err == nil {
-		rv.earlier = catchUp{next: next, done: next == nil}
+		rv.backfill = backfillState{next: next, done: next == nil}
 	}
 	return err
 }

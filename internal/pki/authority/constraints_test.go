@@ -38,7 +38,7 @@ func TestNameConstraints(t *testing.T) {
 			t.Errorf("%s: another domain: %v", name, err)
 		}
 		for _, to := range []pkitypes.Phase{pkitypes.Staged, pkitypes.Applied} {
-			_, err := h.NamedRotation.Replace(t.Context(), h.admin, pkitypes.ReplaceStep{Name: name, To: to})
+			_, err := h.NamedRotation.Rotate(t.Context(), h.admin, pkitypes.RotationStep{Name: name, To: to})
 			h.check(err)
 			h.check(h.Maintain(t.Context()))
 			n, err = h.Directory.Lookup(t.Context(), name)
@@ -83,7 +83,7 @@ func TestRequestedConstraints(t *testing.T) {
 	}
 	n, err = h.Lifecycle.Accept(t.Context(), h.admin, "ext", signed(limits))
 	h.check(err)
-	if got, err := certs.ConstraintsOf(n.trusted()); err != nil || !reflect.DeepEqual(got, limits) {
+	if got, err := certs.ConstraintsOf(n.trustAnchor()); err != nil || !reflect.DeepEqual(got, limits) {
 		t.Errorf("its anchor has %v (%v)", got, err)
 	}
 }

@@ -18,8 +18,8 @@ import (
 
 // Default lifetimes of the certificates of named CAs.
 const (
-	InternalLife   = 5 * 365 * 24 * time.Hour
-	SelfSignedLife = 10 * 365 * 24 * time.Hour
+	InternalLifetime   = 5 * 365 * 24 * time.Hour
+	SelfSignedLifetime = 10 * 365 * 24 * time.Hour
 )
 
 const (
@@ -84,12 +84,12 @@ type Lifecycle struct {
 	directory *Directory
 	signers   *signers
 	records   *records
-	lists     *CRLs
+	crls      *CRLs
 }
 
 // Create creates a named CA. It generates the key and encrypts it with the cluster secret. The key
 // leaves the cluster only in encrypted form, for example in a backup.
-func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
+func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRequest) (*CA, error) {
 	if err := l.own.ready(); err != nil {
 		return nil, err
 	}
@@ -115,7 +115,7 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 	if r.CRLLife == 0 {
 		r.CRLLife = defaultCRLLife
 	}
-	if there, err := l.row(ctx, authorityKey(r.Name)); err != nil || there != nil {
+	if existing, err := l.row(ctx, authorityKey(r.Name)); err != nil || existing != nil {
 		if err == nil {
 			err = pkitypes.ErrAuthorityExists.WithHint("see: holdfast ca show %s", r.Name)
 		}
@@ -127,7 +127,7 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 	return l.create(ctx, who, r)
 }
 
-func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
+func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRequest) (*CA, error) {
 	src := certs.Source{Now: l.o.Now(), Rand: l.o.Rand}
 	key, err := certs.GenerateKeyOf(src, r.KeyKind)
 	if err != nil {
@@ -141,7 +141,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 			return nil, err
 		}
 	case pkitypes.ModeSelfSigned:
-		cert, err := certs.NewSelfSigned(src, key, r.Subject, orLife(r.Life, SelfSignedLife), r.Names)
+		cert, err := certs.NewSelfSigned(src, key, r.Subject, lifetimeOrDefault(r.Life, SelfSignedLifetime), r.Names)
 		if err != nil {
 			return nil, err
 		}
@@ -151,7 +151,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		if err != nil {
 			return nil, err
 		}
-		cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, orLife(r.Life, InternalLife), r.Names)
+		cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, lifetimeOrDefault(r.Life, InternalLifetime), r.Names)
 		if err != nil {
 			return nil, err
 		}
@@ -174,28 +174,28 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		return nil, pkitypes.ErrAuthorityExists
 	}
 	l.o.Log.Info("created a CA", "name", r.Name, "mode", string(r.Mode), "by", who.String())
-	n, err := l.anchored(ctx, r.Name)
+	n, err := l.lookupWithAnchor(ctx, r.Name)
 	if err != nil {
 		return nil, err
 	}
-	l.lists.tryRenewCRL(ctx, n)
+	l.crls.tryRenewCRL(ctx, n)
 	if r.Mode == pkitypes.ModeInternal {
-		l.lists.tryRenewCRL(ctx, rootNamed(servicesName, chain[1]))
+		l.crls.tryRenewCRL(ctx, rootCA(servicesName, chain[1]))
 	}
 	return n, nil
 }
 
-func orLife(asked, usual time.Duration) time.Duration {
-	if asked == 0 {
-		return usual
+func lifetimeOrDefault(requested, fallback time.Duration) time.Duration {
+	if requested == 0 {
+		return fallback
 	}
-	return asked
+	return requested
 }
 
 // Accept installs the certificate that a parent CA has issued for an external CA. chain starts with
 // that certificate, followed by its issuers. A later call can replace the certificate with another
 // certificate for the same key and subject.
-func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name string, chain []*x509.Certificate) (*Named, error) {
+func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name string, chain []*x509.Certificate) (*CA, error) {
 	if err := l.own.ready(); err != nil {
 		return nil, err
 	}
@@ -216,13 +216,13 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 	if err := certs.CheckChain(l.o.Now(), chain, request.PublicKey); err != nil {
 		return nil, err
 	}
-	if err := keepsConstraints(request, chain); err != nil {
+	if err := checkConstraintsKept(request, chain); err != nil {
 		return nil, err
 	}
 	if own := n.Certificate(); own != nil && string(own.RawSubject) != string(chain[0].RawSubject) {
 		return nil, certs.ErrBadChain.WithHint("the new certificate's subject %q differs from the current subject %q, so existing certificates would no longer verify", chain[0].Subject, own.Subject)
 	}
-	if err := l.keepIssued(ctx, n, chain); err != nil {
+	if err := l.checkIssuedStayValid(ctx, n, chain); err != nil {
 		return nil, err
 	}
 	if err := l.o.Core.RecordControl(who, actionAccept, fmt.Sprintf("%s, issued by %v, until %s", name, chain[0].Issuer, chain[0].NotAfter.UTC().Format(time.RFC3339))); err != nil {
@@ -240,21 +240,21 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 		return nil, err
 	}
 	if !done {
-		return nil, pkitypes.ErrMoved
+		return nil, pkitypes.ErrConcurrentChange
 	}
 	l.o.Log.Info("installed a CA certificate", "name", name, "issuer", chain[0].Issuer.String(), "by", who.String())
-	if n, err = l.anchored(ctx, name); err != nil {
+	if n, err = l.lookupWithAnchor(ctx, name); err != nil {
 		return nil, err
 	}
-	l.lists.tryRenewCRL(ctx, n)
+	l.crls.tryRenewCRL(ctx, n)
 	return n, nil
 }
 
-// keepsConstraints returns an error if the CSR of a CA requests name constraints but no certificate
-// in the chain has any.
-func keepsConstraints(request *x509.CertificateRequest, chain []*x509.Certificate) error {
-	asked, err := certs.RequestedConstraints(request)
-	if err != nil || asked.Empty() {
+// checkConstraintsKept returns an error if the CSR of a CA requests name constraints but no
+// certificate in the chain has any.
+func checkConstraintsKept(request *x509.CertificateRequest, chain []*x509.Certificate) error {
+	requested, err := certs.RequestedConstraints(request)
+	if err != nil || requested.Empty() {
 		return err
 	}
 	for _, c := range chain {
@@ -262,12 +262,12 @@ func keepsConstraints(request *x509.CertificateRequest, chain []*x509.Certificat
 			return err
 		}
 	}
-	return certs.ErrBadChain.WithHint("the CSR requests name constraints, but the certificate has none; sign the CSR again with nameConstraints=critical,%s", asked.OpenSSL())
+	return certs.ErrBadChain.WithHint("the CSR requests name constraints, but the certificate has none; sign the CSR again with nameConstraints=critical,%s", requested.OpenSSL())
 }
 
-// keepIssued returns an error if a currently valid certificate would not verify against the new
-// chain.
-func (l *Lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Certificate) error {
+// checkIssuedStayValid returns an error if a currently valid certificate would not verify against
+// the new chain.
+func (l *Lifecycle) checkIssuedStayValid(ctx context.Context, n *CA, chain []*x509.Certificate) error {
 	if n.Certificate() == nil {
 		return nil
 	}
@@ -280,17 +280,17 @@ func (l *Lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Cert
 		if err != nil {
 			return false, fmt.Errorf("decode the record of certificate %s: %w", serial, err)
 		}
-		lost := certs.CheckPath(now, leaf, chain)
-		if lost == nil || certs.CheckPath(now, leaf, n.Chain) != nil {
+		pathErr := certs.CheckPath(now, leaf, chain)
+		if pathErr == nil || certs.CheckPath(now, leaf, n.Chain) != nil {
 			return true, nil
 		}
 		if old, err := l.records.revocation(ctx, issuer, serial); err != nil || old != nil {
 			return true, err
 		}
-		way := "sign the CSR with the same settings as before, or revoke the certificates that are no longer needed"
+		remedy := "sign the CSR with the same settings as before, or revoke the certificates that are no longer needed"
 		if id := n.Certificate().SubjectKeyId; !bytes.Equal(id, chain[0].SubjectKeyId) {
-			way = fmt.Sprintf("sign the CSR with the key identifier of the current certificate (openssl: subjectKeyIdentifier=%X)", id)
+			remedy = fmt.Sprintf("sign the CSR with the key identifier of the current certificate (openssl: subjectKeyIdentifier=%X)", id)
 		}
-		return false, certs.ErrBadChain.WithHint("clients would reject existing certificates, such as %s with serial number %s (%v); %s", r.DN, serial, lost, way)
+		return false, certs.ErrBadChain.WithHint("clients would reject existing certificates, such as %s with serial number %s (%v); %s", r.DN, serial, pathErr, remedy)
 	})
 }

@@ -102,9 +102,9 @@ func (i *issuance) add(conditions []state.Compare, puts ...*state.Put) {
 	i.conditions, i.puts = append(i.conditions, conditions...), append(i.puts, puts...)
 }
 
-// join adds a new certificate to the renewal line of an earlier certificate, so that revoking
+// addToLine adds a new certificate to the renewal line of an earlier certificate, so that revoking
 // either of them revokes both.
-func (rs *records) join(ctx context.Context, i *issuance, previous policy.Certificate, record *issuedRecord) error {
+func (rs *records) addToLine(ctx context.Context, i *issuance, previous policy.Certificate, record *issuedRecord) error {
 	line, err := rs.line(ctx, lineOf(previous, record), false)
 	if err != nil {
 		return err
@@ -112,7 +112,7 @@ func (rs *records) join(ctx context.Context, i *issuance, previous policy.Certif
 	if line.Ended {
 		return pkitypes.ErrRenewRevoked
 	}
-	if line.forget(rs.o.Now()); len(line.Live) >= maxLive {
+	if line.dropExpired(rs.o.Now()); len(line.Live) >= maxLive {
 		return pkitypes.ErrRenewsTooOften.WithHint("%d renewals of the same certificate are currently valid; check whether a client is renewing in a loop", len(line.Live))
 	}
 	line.Live = append(line.Live, liveCertificate{i.name.Issuer, i.name.Serial, i.leaf.NotAfter})
@@ -125,9 +125,9 @@ func (rs *records) join(ctx context.Context, i *issuance, previous policy.Certif
 	return nil
 }
 
-// succeed marks a new certificate as the renewal of an earlier certificate, which must not be
+// recordRenewal marks a new certificate as the renewal of an earlier certificate, which must not be
 // revoked.
-func (rs *records) succeed(ctx context.Context, i *issuance, previous policy.Certificate, record *issuedRecord) error {
+func (rs *records) recordRenewal(ctx context.Context, i *issuance, previous policy.Certificate, record *issuedRecord) error {
 	revoked, err := rs.row(ctx, state.RevokedKey(previous))
 	if err != nil {
 		return err
@@ -135,7 +135,7 @@ func (rs *records) succeed(ctx context.Context, i *issuance, previous policy.Cer
 	if revoked != nil {
 		return pkitypes.ErrRenewRevoked
 	}
-	if err := rs.join(ctx, i, previous, record); err != nil {
+	if err := rs.addToLine(ctx, i, previous, record); err != nil {
 		return err
 	}
 	i.record.By, i.record.Via, i.record.Parent, i.record.Grant = record.By, record.via(), record.Parent, record.Grant
@@ -146,10 +146,10 @@ func (rs *records) succeed(ctx context.Context, i *issuance, previous policy.Cer
 	return nil
 }
 
-// succeedCaller marks a new certificate as the renewal of the caller's certificate, if matches
-// accepts the record of the caller's certificate. It does nothing if there is no record, which can
-// happen after a restore.
-func (rs *records) succeedCaller(ctx context.Context, i *issuance, who policy.Principal, matches func(*issuedRecord) bool) error {
+// recordCallerRenewal marks a new certificate as the renewal of the caller's certificate, if
+// matches accepts the record of the caller's certificate. It does nothing if there is no record,
+// which can happen after a restore.
+func (rs *records) recordCallerRenewal(ctx context.Context, i *issuance, who policy.Principal, matches func(*issuedRecord) bool) error {
 	previous, ok := who.Certificate()
 	if !ok {
 		return nil
@@ -161,7 +161,7 @@ func (rs *records) succeedCaller(ctx context.Context, i *issuance, who policy.Pr
 	if err != nil {
 		return err
 	}
-	return rs.succeed(ctx, i, previous, record)
+	return rs.recordRenewal(ctx, i, previous, record)
 }
 
 // keep writes an audit event with the given action and subject, and then commits the record of a
@@ -176,7 +176,7 @@ func (rs *records) keep(ctx context.Context, who policy.Principal, i *issuance, 
 	}
 	var reminder []*state.Put
 	if i.authority != "" {
-		if reminder, err = remind(i.authority, i.name, &i.record); err != nil {
+		if reminder, err = reminderRows(i.authority, i.name, &i.record); err != nil {
 			return false, err
 		}
 	}

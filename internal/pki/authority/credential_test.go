@@ -199,7 +199,7 @@ func renewalPaths() map[string]renewalPath {
 		"EST": {"web", server, func(h *house, old held) (held, error) {
 			h.check(h.EST.ChangeEST(h.t.Context(), h.admin, "web", pkitypes.ESTSettings{On: true}))
 			key := h.key()
-			s, err := h.EST.RenewShown(h.t.Context(), "web", old.Certificate, h.csr(key, ""))
+			s, err := h.EST.RenewPresented(h.t.Context(), "web", old.Certificate, h.csr(key, ""))
 			return heldOf(s, key), err
 		}, pkitypes.ErrRenewRevoked},
 		"KMS plugin": {"kms", must(func(h *house) (held, error) { return kms(h, h.admin) }), func(h *house, old held) (held, error) {
@@ -298,7 +298,7 @@ func TestRenewalNeedsNewProof(t *testing.T) {
 	for what, c := range all {
 		h.refuses(what, h.renewal(c, c.key), certs.ErrPolicy)
 		imported.refuses(what+", imported", imported.renewal(c, c.key), certs.ErrPolicy)
-		_, err := h.EST.RenewShown(t.Context(), "web", c.Certificate, h.csr(c.key, ""))
+		_, err := h.EST.RenewPresented(t.Context(), "web", c.Certificate, h.csr(c.key, ""))
 		h.wantError(what+", by EST", err, certs.ErrPolicy)
 	}
 	h.now = ordered.NotAfter.Add(time.Hour)
@@ -428,7 +428,7 @@ func TestCompromisedKeysOfEarlierReleases(t *testing.T) {
 	_, err := h.o.Core.Delete(ctx, h.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(compromisedKey(bad.Certificate))})
 	h.check(err)
 	var rows []*state.Put
-	for i := range catchUpPage { // they sort first, and have no record
+	for i := range backfillPage { // they sort first, and have no record
 		rows = append(rows, put(state.RevokedKey(policy.Certificate{Issuer: "00", Serial: fmt.Sprintf("%x", i)}), fmt.Appendf(nil, `{"reason":%d}`, i%2)))
 	}
 	for some := range slices.Chunk(rows, scanPage) {
@@ -436,7 +436,7 @@ func TestCompromisedKeysOfEarlierReleases(t *testing.T) {
 		h.check(err)
 	}
 	for _, done := range []bool{false, true} {
-		if h.check(h.Maintain(ctx)); h.Revoker.earlier.done != done {
+		if h.check(h.Maintain(ctx)); h.Revoker.backfill.done != done {
 			t.Fatalf("done is %v", !done)
 		}
 	}
@@ -496,7 +496,7 @@ func TestLastAdminIsSpared(t *testing.T) {
 	h.removeMember(func(id uint64) { last, member = h.hostAdmin(id), id })
 	want := func(count int) {
 		t.Helper()
-		h.now = h.now.Add(sparedRest)
+		h.now = h.now.Add(sparedCheckInterval)
 		h.follow()
 		list, err := h.Removals.SparedAdmins(t.Context())
 		if err != nil || len(list) != count || count == 1 && list[0].Member != memberName(member) {

@@ -21,26 +21,26 @@ import (
 // A client that downloads a CRL slowly must not delay other clients. Up to maxCachedCRLs CRLs of at
 // most maxCachedCRLBytes each are therefore cached in memory and shared by all clients.
 const (
-	listKept  = 256 << 10
-	listsKept = 16
+	maxCachedCRLBytes = 256 << 10
+	maxCachedCRLs     = 16
 )
 
-// List is the current certificate revocation list (CRL) of a CA.
-type List struct {
+// CRL is the current certificate revocation list (CRL) of a CA.
+type CRL struct {
 	Authority string
 	Number    int64
 	Made      time.Time
 	Size      int64
 	Whole     []byte // the encoded CRL; nil for a large CRL, which Write streams instead
 
-	lists *CRLs
-	n     *Named
-	r     *listRecord
+	crls *CRLs
+	n    *CA
+	r    *crlRecord
 }
 
 // Write writes the CRL to w using a bounded amount of memory.
-func (l *List) Write(ctx context.Context, w io.Writer) error {
-	return l.lists.writeList(ctx, l.n, l.r, w)
+func (l *CRL) Write(ctx context.Context, w io.Writer) error {
+	return l.crls.writeCRL(ctx, l.n, l.r, w)
 }
 
 // CRLs signs, renews and serves full and delta CRLs.
@@ -50,32 +50,32 @@ type CRLs struct {
 	directory *Directory
 	signers   *signers
 
-	kept struct {
+	cache struct {
 		sync.Mutex
-		lists map[string]keptList // keyed by issuer
+		lists map[string]cachedCRL // keyed by issuer
 	}
 }
 
-// List returns the current CRL from this member's local state. It never creates a CRL, because
+// Get returns the current CRL from this member's local state. It never creates a CRL, because
 // unauthenticated clients can call it. If name ends with DeltaSuffix, it returns the delta CRL.
-func (rl *CRLs) List(ctx context.Context, name string) (*List, error) {
+func (rl *CRLs) Get(ctx context.Context, name string) (*CRL, error) {
 	name, delta := strings.CutSuffix(name, pkitypes.DeltaSuffix)
-	n, err := rl.directory.served(ctx, name, true)
+	n, err := rl.directory.lookupServed(ctx, name, true)
 	if err != nil {
 		return nil, err
 	}
-	return rl.openList(ctx, n, delta)
+	return rl.openCRL(ctx, n, delta)
 }
 
-// RenewedList is like Get, but first renews the CRL if it is due.
-func (rl *CRLs) RenewedList(ctx context.Context, name string) (*List, error) {
+// GetFresh is like Get, but first renews the CRL if it is due.
+func (rl *CRLs) GetFresh(ctx context.Context, name string) (*CRL, error) {
 	name, delta := strings.CutSuffix(name, pkitypes.DeltaSuffix)
-	n, err := rl.directory.served(ctx, name, false)
+	n, err := rl.directory.lookupServed(ctx, name, false)
 	if err != nil {
 		return nil, err
 	}
 	if n.Certificate() == nil {
-		return nil, pkitypes.ErrWaiting
+		return nil, pkitypes.ErrAwaitingCertificate
 	}
 	// After a linearizable read, this member has applied every committed revocation.
 	if _, err := rl.kv(ctx, changedKey(certs.KeyDigest(n.Certificate()))); err != nil {
@@ -87,21 +87,21 @@ func (rl *CRLs) RenewedList(ctx context.Context, name string) (*List, error) {
 			return nil, err
 		}
 		if r != nil { // nil means that a full CRL must be signed first
-			return rl.openList(ctx, n, delta)
+			return rl.openCRL(ctx, n, delta)
 		}
 	}
 	if err := rl.renewCRL(ctx, n); err != nil {
 		return nil, err
 	}
-	return rl.openList(ctx, n, delta)
+	return rl.openCRL(ctx, n, delta)
 }
 
-func (rl *CRLs) openList(ctx context.Context, n *Named, delta bool) (*List, error) {
+func (rl *CRLs) openCRL(ctx context.Context, n *CA, delta bool) (*CRL, error) {
 	if n.Certificate() == nil {
-		return nil, pkitypes.ErrWaiting
+		return nil, pkitypes.ErrAwaitingCertificate
 	}
-	r, _, err := rl.list(ctx, certs.KeyDigest(n.Certificate()), true)
-	none := pkitypes.ErrNoList
+	r, _, err := rl.readRecord(ctx, certs.KeyDigest(n.Certificate()), true)
+	none := pkitypes.ErrNoCRL
 	if delta {
 		r, err = rl.deltas(n).served(ctx)
 		none = errNoDelta
@@ -112,45 +112,45 @@ func (rl *CRLs) openList(ctx context.Context, n *Named, delta bool) (*List, erro
 	if r == nil {
 		return nil, none
 	}
-	l := &List{Authority: n.Name, Number: r.Number, Made: r.made(), lists: rl, n: n, r: r}
-	if l.Size, err = r.list(n).Size(r.Signature); err == nil && l.Size <= listKept {
-		l.Whole, err = rl.wholeList(ctx, n, r)
+	l := &CRL{Authority: n.Name, Number: r.Number, Made: r.createdAt(), crls: rl, n: n, r: r}
+	if l.Size, err = r.template(n).Size(r.Signature); err == nil && l.Size <= maxCachedCRLBytes {
+		l.Whole, err = rl.cachedDER(ctx, n, r)
 	}
 	return l, err
 }
 
-// keptList is an encoded CRL that is cached in memory.
-type keptList struct {
-	record listRecord
+// cachedCRL is an encoded CRL that is cached in memory.
+type cachedCRL struct {
+	record crlRecord
 	der    []byte
 }
 
-// wholeList returns the DER encoding of a CRL of at most maxCachedCRLBytes.
-func (rl *CRLs) wholeList(ctx context.Context, n *Named, r *listRecord) ([]byte, error) {
+// cachedDER returns the DER encoding of a CRL of at most maxCachedCRLBytes.
+func (rl *CRLs) cachedDER(ctx context.Context, n *CA, r *crlRecord) ([]byte, error) {
 	issuer := certs.KeyDigest(n.Certificate())
 	if r.Base != nil {
 		issuer += pkitypes.DeltaSuffix
 	}
-	rl.kept.Lock()
-	defer rl.kept.Unlock()
-	if k, ok := rl.kept.lists[issuer]; ok && k.record.Number == r.Number && k.record.Revision == r.Revision && k.record.This.Equal(r.This) {
+	rl.cache.Lock()
+	defer rl.cache.Unlock()
+	if k, ok := rl.cache.lists[issuer]; ok && k.record.Number == r.Number && k.record.Revision == r.Revision && k.record.This.Equal(r.This) {
 		return k.der, nil
 	}
 	var b bytes.Buffer
-	if err := rl.writeList(ctx, n, r, &b); err != nil {
+	if err := rl.writeCRL(ctx, n, r, &b); err != nil {
 		return nil, err
 	}
-	if rl.kept.lists == nil || len(rl.kept.lists) >= listsKept {
-		rl.kept.lists = map[string]keptList{}
+	if rl.cache.lists == nil || len(rl.cache.lists) >= maxCachedCRLs {
+		rl.cache.lists = map[string]cachedCRL{}
 	}
-	rl.kept.lists[issuer] = keptList{*r, b.Bytes()}
+	rl.cache.lists[issuer] = cachedCRL{*r, b.Bytes()}
 	return b.Bytes(), nil
 }
 
-// listRecord is the row that describes the current CRL. The entries of the CRL are the revocations
+// crlRecord is the row that describes the current CRL. The entries of the CRL are the revocations
 // up to Revision. Every member can reproduce the same CRL from those revocations and the signature,
 // so the CRL itself is not stored.
-type listRecord struct {
+type crlRecord struct {
 	Number    int64           `json:"number"`
 	Made      time.Time       `json:"made,omitzero"` // zero in rows of older releases, which were created at This
 	This      time.Time       `json:"thisUpdate"`
@@ -162,16 +162,16 @@ type listRecord struct {
 	Anonymous bool            `json:"anonymous,omitempty"` // the CRL has no authority key identifier
 	Signature certs.Signature `json:"signature"`
 
-	Changes  int64     `json:"changes,omitempty"`  // version of the changedKey row at Revision
-	Freshest []string  `json:"freshest,omitempty"` // full CRL only: URLs of the delta CRL
-	Base     *listMark `json:"base,omitempty"`     // delta CRL only: its entries are the journal from Base to Changes
-	NextBase *listMark `json:"nextBase,omitempty"`
+	Changes  int64    `json:"changes,omitempty"`  // version of the changedKey row at Revision
+	Freshest []string `json:"freshest,omitempty"` // full CRL only: URLs of the delta CRL
+	Base     *crlRef  `json:"base,omitempty"`     // delta CRL only: its entries are the journal from Base to Changes
+	NextBase *crlRef  `json:"nextBase,omitempty"`
 }
 
-// anonymousLevel is the feature level from which all members can write a CRL without an authority
+// omitKeyIDLevel is the feature level from which all members can write a CRL without an authority
 // key identifier. Below this level, the CRL of an issuer without a key identifier contains an empty
 // identifier, which prevents OpenSSL from finding the issuer's certificate.
-const anonymousLevel = 3
+const omitKeyIDLevel = 3
 
 // cappedLevel is the feature level from which all members can cap the dates of CRL entries at the
 // date of the CRL.
@@ -184,26 +184,26 @@ const (
 	keyedLevel = state.SecretLevel
 )
 
-func listKey(issuer string) []byte { return []byte("crl/" + issuer) }
+func crlKey(issuer string) []byte { return []byte("crl/" + issuer) }
 
-// list returns the row of the current CRL, or nil if there is none.
-func (rl *CRLs) list(ctx context.Context, issuer string, serializable bool) (*listRecord, *mvcc.KV, error) {
-	return rl.listAt(ctx, listKey(issuer), serializable)
+// readRecord returns the row of the current CRL, or nil if there is none.
+func (rl *CRLs) readRecord(ctx context.Context, issuer string, serializable bool) (*crlRecord, *mvcc.KV, error) {
+	return rl.readRecordAt(ctx, crlKey(issuer), serializable)
 }
 
-func (rl *CRLs) listAt(ctx context.Context, key []byte, serializable bool) (*listRecord, *mvcc.KV, error) {
-	kv, err := rl.look(ctx, key, serializable)
+func (rl *CRLs) readRecordAt(ctx context.Context, key []byte, serializable bool) (*crlRecord, *mvcc.KV, error) {
+	kv, err := rl.getKV(ctx, key, serializable)
 	if err != nil || kv == nil {
 		return nil, nil, err
 	}
-	var r listRecord
+	var r crlRecord
 	if err := json.Unmarshal(kv.Value, &r); err != nil {
 		return nil, nil, fmt.Errorf("decode the row of a CRL: %w", err)
 	}
 	return &r, kv, nil
 }
 
-func (r *listRecord) list(n *Named) *certs.List {
+func (r *crlRecord) template(n *CA) *certs.List {
 	l := &certs.List{Issuer: n.Certificate(), Number: big.NewInt(r.Number), This: r.This, Next: r.Next, Capped: r.Capped, Anonymous: r.Anonymous, Hash: r.Hash, Freshest: r.Freshest}
 	if r.Base != nil {
 		l.Base = big.NewInt(r.Base.Number)
@@ -211,9 +211,9 @@ func (r *listRecord) list(n *Named) *certs.List {
 	return l
 }
 
-// lines iterates over the revocations of an issuer up to revision. It reads this member's local
+// entries iterates over the revocations of an issuer up to revision. It reads this member's local
 // state one page at a time.
-func (rl *CRLs) lines(ctx context.Context, issuer string, revision int64) certs.Lines {
+func (rl *CRLs) entries(ctx context.Context, issuer string, revision int64) certs.Entries {
 	prefix := string(revokedSpan(issuer, "").Start)
 	return func(each func(certs.Revocation) error) error {
 		return rl.scan(ctx, revokedSpan(issuer, ""), true, func(kv *mvcc.KV) error {
@@ -230,48 +230,48 @@ func (rl *CRLs) lines(ctx context.Context, issuer string, revision int64) certs.
 	}
 }
 
-// made returns the time at which the CRL was created. Its thisUpdate field is an hour earlier.
-func (r *listRecord) made() time.Time {
+// createdAt returns the time at which the CRL was created. Its thisUpdate field is an hour earlier.
+func (r *crlRecord) createdAt() time.Time {
 	if r.Made.IsZero() {
 		return r.This
 	}
 	return r.Made
 }
 
-// due returns the time at which the CRL must be renewed, which is halfway through its lifetime.
-func (r *listRecord) due() time.Time {
-	return r.made().Add(r.Next.Sub(r.made()) / 2)
+// renewAt returns the time at which the CRL must be renewed, which is halfway through its lifetime.
+func (r *crlRecord) renewAt() time.Time {
+	return r.createdAt().Add(r.Next.Sub(r.createdAt()) / 2)
 }
 
-// ListRoot creates the only CRL of the cluster root, because some programs require a CRL for every
-// CA in a chain. Only the member that bootstrapped the cluster has the root key, so the CRL is
-// valid until the root expires.
-func (rl *CRLs) ListRoot(ctx context.Context, key crypto.Signer) error {
-	n := rootNamed(rootName, rl.own.Root())
+// CreateRootCRL creates the only CRL of the cluster root, because some programs require a CRL for
+// every CA in a chain. Only the member that bootstrapped the cluster has the root key, so the CRL
+// is valid until the root expires.
+func (rl *CRLs) CreateRootCRL(ctx context.Context, key crypto.Signer) error {
+	n := rootCA(rootName, rl.own.Root())
 	issuer := certs.KeyDigest(n.Certificate())
-	there, _, err := rl.list(ctx, issuer, false)
-	if err != nil || there != nil {
+	existing, _, err := rl.readRecord(ctx, issuer, false)
+	if err != nil || existing != nil {
 		return err
 	}
-	r := listRecord{Number: 1, Made: rl.o.Now().UTC().Truncate(time.Second), Next: n.Certificate().NotAfter.UTC()}
+	r := crlRecord{Number: 1, Made: rl.o.Now().UTC().Truncate(time.Second), Next: n.Certificate().NotAfter.UTC()}
 	r.This = certs.ListDate(r.Made, time.Time{})
-	if r.Signature, err = r.list(n).Sign(rl.o.Rand, key, rl.lines(ctx, issuer, r.Revision)); err != nil {
+	if r.Signature, err = r.template(n).Sign(rl.o.Rand, key, rl.entries(ctx, issuer, r.Revision)); err != nil {
 		return err
 	}
-	row, err := putJSON(listKey(issuer), r)
+	row, err := putJSON(crlKey(issuer), r)
 	if err == nil {
 		_, err = rl.commit(ctx, rl.o.System, []state.Compare{absent(row.Key)}, row)
 	}
 	return err
 }
 
-// listedAbove returns the name of the CA in this cluster that signed n, if that CA has a CRL.
-func (rl *CRLs) listedAbove(ctx context.Context, n *Named) (string, error) {
+// parentWithCRL returns the name of the CA in this cluster that signed n, if that CA has a CRL.
+func (rl *CRLs) parentWithCRL(ctx context.Context, n *CA) (string, error) {
 	switch n.Mode {
 	case pkitypes.ModeInternal:
-		return rl.directory.servicesAbove(ctx, n)
+		return rl.directory.parentServicesRoot(ctx, n)
 	case pkitypes.ModeRole:
-		if list, _, err := rl.list(ctx, certs.KeyDigest(n.Chain[len(n.Chain)-1]), false); err != nil || list != nil {
+		if list, _, err := rl.readRecord(ctx, certs.KeyDigest(n.Chain[len(n.Chain)-1]), false); err != nil || list != nil {
 			return rootName, err
 		}
 	case pkitypes.ModeRoot, pkitypes.ModeSelfSigned, pkitypes.ModeExternal:
@@ -279,13 +279,13 @@ func (rl *CRLs) listedAbove(ctx context.Context, n *Named) (string, error) {
 	return "", nil
 }
 
-func (rl *CRLs) writeList(ctx context.Context, n *Named, r *listRecord, w io.Writer) error {
+func (rl *CRLs) writeCRL(ctx context.Context, n *CA, r *crlRecord, w io.Writer) error {
 	if r.Base != nil {
 		lines, err := rl.deltas(n).read(ctx, r)
 		if err != nil {
 			return err
 		}
-		return r.list(n).Write(w, r.Signature, certs.LinesOf(lines))
+		return r.template(n).Write(w, r.Signature, certs.EntriesOf(lines))
 	}
-	return r.list(n).Write(w, r.Signature, rl.lines(ctx, certs.KeyDigest(n.Certificate()), r.Revision))
+	return r.template(n).Write(w, r.Signature, rl.entries(ctx, certs.KeyDigest(n.Certificate()), r.Revision))
 }

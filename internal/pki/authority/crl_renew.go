@@ -14,34 +14,34 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// promptLines is the maximum size of a full CRL, in entries, that is renewed immediately after a
-// revocation. RenewLargeCRLs renews larger CRLs.
-const promptLines = 10_000
+// maxSmallCRLEntries is the maximum size of a full CRL, in entries, that is renewed immediately
+// after a revocation. RenewLargeCRLs renews larger CRLs.
+const maxSmallCRLEntries = 10_000
 
-// long reports whether the next full CRL of n will have more than maxSmallCRLEntries entries. It
+// isLarge reports whether the next full CRL of n will have more than maxSmallCRLEntries entries. It
 // counts the revocations, because the current CRL may be incomplete after a restore or an import.
-func (rl *CRLs) long(ctx context.Context, n *Named) (bool, error) {
+func (rl *CRLs) isLarge(ctx context.Context, n *CA) (bool, error) {
 	page, err := rl.o.Core.Range(ctx, rl.o.System, core.RangeRequest{
 		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: revokedSpan(certs.KeyDigest(n.Certificate()), ""), CountOnly: true},
 	})
-	return page.Count > promptLines, err
+	return page.Count > maxSmallCRLEntries, err
 }
 
 // tryRenewCRL renews the CRLs after a revocation has been committed. If it fails, Maintain retries
 // later.
-func (rl *CRLs) tryRenewCRL(ctx context.Context, n *Named) {
-	if err := rl.renewShort(ctx, n); err != nil {
+func (rl *CRLs) tryRenewCRL(ctx context.Context, n *CA) {
+	if err := rl.renewSmall(ctx, n); err != nil {
 		rl.o.Log.Warn("failed to renew the CRL; retrying in a second", "authority", n.Name, "error", err)
 	}
 }
 
-// renewShort renews the CRLs that are due and cheap to sign: the delta CRL, and the full CRL unless
+// renewSmall renews the CRLs that are due and cheap to sign: the delta CRL, and the full CRL unless
 // it is large.
-func (rl *CRLs) renewShort(ctx context.Context, n *Named) error {
+func (rl *CRLs) renewSmall(ctx context.Context, n *CA) error {
 	if n.Certificate() == nil || n.keyless {
 		return nil
 	}
-	long, err := rl.long(ctx, n)
+	long, err := rl.isLarge(ctx, n)
 	switch {
 	case err != nil:
 	case long:
@@ -52,9 +52,9 @@ func (rl *CRLs) renewShort(ctx context.Context, n *Named) error {
 	return err
 }
 
-// RenewLongLists renews the large full CRLs that Maintain skips. Each takes seconds to sign, so the
+// RenewLargeCRLs renews the large full CRLs that Maintain skips. Each takes seconds to sign, so the
 // leader calls it concurrently with Maintain.
-func (rl *CRLs) RenewLongLists(ctx context.Context) error {
+func (rl *CRLs) RenewLargeCRLs(ctx context.Context) error {
 	if rl.own.Root() == nil {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (rl *CRLs) RenewLongLists(ctx context.Context) error {
 		if n.Certificate() == nil {
 			continue
 		}
-		long, err := rl.long(ctx, n)
+		long, err := rl.isLarge(ctx, n)
 		if long {
 			err = rl.renewCRL(ctx, n)
 		}
@@ -77,7 +77,7 @@ func (rl *CRLs) RenewLongLists(ctx context.Context) error {
 
 // renewCRL signs new CRLs if the current CRLs are due or are missing a revocation that this member
 // has applied. It does not repeat the work for revocations that arrive while it runs.
-func (rl *CRLs) renewCRL(ctx context.Context, n *Named) error {
+func (rl *CRLs) renewCRL(ctx context.Context, n *CA) error {
 	if n.Certificate() == nil || n.Name == rootName {
 		return nil
 	}
@@ -95,23 +95,23 @@ func (rl *CRLs) renewCRL(ctx context.Context, n *Named) error {
 			return err
 		}
 	}
-	return pkitypes.ErrMoved
+	return pkitypes.ErrConcurrentChange
 }
 
 // outdated reports whether half of the CRL's lifetime has passed, or whether the CRL is dated in
 // the future because a clock was ahead. Clients reject a future CRL, and therefore reject every
 // certificate of the CA.
-func (r *listRecord) outdated(now time.Time) bool { return now.After(r.due()) || r.This.After(now) }
+func (r *crlRecord) outdated(now time.Time) bool { return now.After(r.renewAt()) || r.This.After(now) }
 
 // renewOnce signs and commits the next full CRL, unless the current CRL is up to date and includes
 // the revocations up to the revision needed. It returns false if another member committed a CRL
 // first.
-func (rl *CRLs) renewOnce(ctx context.Context, n *Named, needed int64) (bool, error) {
+func (rl *CRLs) renewOnce(ctx context.Context, n *CA, needed int64) (bool, error) {
 	d, now := rl.deltas(n), rl.o.Now()
 	if !now.Before(n.Certificate().NotAfter) {
 		return true, nil // the CA certificate has expired, so the CRL is no longer needed
 	}
-	l, err := d.present(ctx, true)
+	l, err := d.readState(ctx, true)
 	if err != nil {
 		return false, err
 	}
@@ -128,22 +128,22 @@ func (rl *CRLs) renewOnce(ctx context.Context, n *Named, needed int64) (bool, er
 	}
 	r, conditions := l.next(now), []state.Compare{l.fullRow, l.deltaRow}
 	if delta != nil { // newer delta CRLs may be committed in the meantime
-		r = &listRecord{Number: delta.Number, Made: delta.Made, This: delta.This, Revision: delta.Revision, Changes: delta.Changes}
+		r = &crlRecord{Number: delta.Number, Made: delta.Made, This: delta.This, Revision: delta.Revision, Changes: delta.Changes}
 		conditions = []state.Compare{l.fullRow}
 	}
 	r.Freshest = freshest
-	if err := rl.signList(ctx, n, r, n.CRLLife, rl.lines(ctx, d.issuer, r.Revision)); err != nil {
+	if err := rl.signCRL(ctx, n, r, n.CRLLife, rl.entries(ctx, d.issuer, r.Revision)); err != nil {
 		return false, err
 	}
-	row, err := putJSON(listKey(d.issuer), r)
+	row, err := putJSON(crlKey(d.issuer), r)
 	if err != nil {
 		return false, err
 	}
 	return rl.commit(ctx, rl.o.System, conditions, row)
 }
 
-// signList completes and signs a CRL record whose number and issue date are already set.
-func (rl *CRLs) signList(ctx context.Context, n *Named, r *listRecord, life time.Duration, lines certs.Lines) error {
+// signCRL completes and signs a CRL record whose number and issue date are already set.
+func (rl *CRLs) signCRL(ctx context.Context, n *CA, r *crlRecord, life time.Duration, lines certs.Entries) error {
 	key, err := rl.signers.signer(ctx, n)
 	if err != nil {
 		return err
@@ -156,8 +156,8 @@ func (rl *CRLs) signList(ctx context.Context, n *Named, r *listRecord, life time
 		r.Next = n.Certificate().NotAfter.UTC()
 	}
 	r.Hash = n.Policy.MinHash
-	r.Capped, r.Anonymous = s.FeatureLevel >= cappedLevel, s.FeatureLevel >= anonymousLevel && len(n.Certificate().SubjectKeyId) == 0
-	r.Signature, err = r.list(n).Sign(rl.o.Rand, key, func(each func(certs.Revocation) error) error {
+	r.Capped, r.Anonymous = s.FeatureLevel >= cappedLevel, s.FeatureLevel >= omitKeyIDLevel && len(n.Certificate().SubjectKeyId) == 0
+	r.Signature, err = r.template(n).Sign(rl.o.Rand, key, func(each func(certs.Revocation) error) error {
 		r.Count = 0
 		return lines(func(line certs.Revocation) error { r.Count++; return each(line) })
 	})
@@ -165,7 +165,7 @@ func (rl *CRLs) signList(ctx context.Context, n *Named, r *listRecord, life time
 }
 
 // LastRevocation returns a number that changes whenever this member applies a revocation by n.
-func (rl *CRLs) LastRevocation(ctx context.Context, n *Named) (int64, error) {
-	kv, err := rl.look(ctx, changedKey(certs.KeyDigest(n.Certificate())), true)
+func (rl *CRLs) LastRevocation(ctx context.Context, n *CA) (int64, error) {
+	kv, err := rl.getKV(ctx, changedKey(certs.KeyDigest(n.Certificate())), true)
 	return revisionOf(kv), err
 }

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	deltaLife  = 24 * time.Hour
-	deltaLines = 5000 // above this, a newer full CRL becomes the base, since each revocation re-signs all entries
+	maxDeltaLifetime = 24 * time.Hour
+	maxDeltaEntries  = 5000 // above this, a newer full CRL becomes the base, since each revocation re-signs all entries
 )
 
 var (
@@ -35,19 +35,19 @@ var (
 // waits while a full CRL is being signed.
 type deltas struct {
 	*base
-	lists  *CRLs // reads the rows of full CRLs and signs both kinds of CRL
-	n      *Named
+	crls   *CRLs // reads the rows of full CRLs and signs both kinds of CRL
+	n      *CA
 	issuer string
 }
 
-func (rl *CRLs) deltas(n *Named) deltas {
+func (rl *CRLs) deltas(n *CA) deltas {
 	return deltas{rl.base, rl, n, certs.KeyDigest(n.Certificate())}
 }
 
 func deltaKey(issuer string) []byte { return []byte("delta/" + issuer) }
 
-// listMark identifies a full CRL.
-type listMark struct {
+// crlRef identifies a full CRL.
+type crlRef struct {
 	Number  int64     `json:"number"`
 	Changes int64     `json:"changes"` // see crlRecord.Changes
 	Seen    time.Time `json:"seen"`    // a time at which this CRL was current
@@ -76,7 +76,7 @@ func versionOf(kv *mvcc.KV) int64 {
 // noteChange returns the condition and the rows that must be committed together with revocations of
 // an issuer.
 func (rl *CRLs) noteChange(ctx context.Context, issuer string, r journalRecord) (state.Compare, []*state.Put, error) {
-	kv, err := rl.look(ctx, changedKey(issuer), true)
+	kv, err := rl.getKV(ctx, changedKey(issuer), true)
 	if err != nil {
 		return state.Compare{}, nil, err
 	}
@@ -86,7 +86,7 @@ func (rl *CRLs) noteChange(ctx context.Context, issuer string, r journalRecord) 
 
 // read returns the entries of a delta CRL. It returns errJournal if the journal is incomplete or
 // too long.
-func (d deltas) read(ctx context.Context, r *listRecord) (lines []certs.Revocation, err error) {
+func (d deltas) read(ctx context.Context, r *crlRecord) (lines []certs.Revocation, err error) {
 	missing := r.Changes - r.Base.Changes
 	if missing == 0 {
 		return nil, nil
@@ -99,7 +99,7 @@ func (d deltas) read(ctx context.Context, r *listRecord) (lines []certs.Revocati
 		}
 		for _, text := range j.Serials {
 			serial, ok := new(big.Int).SetString(text, 16)
-			if !ok || len(lines) == deltaLines {
+			if !ok || len(lines) == maxDeltaEntries {
 				return errJournal
 			}
 			lines = append(lines, certs.Revocation{Serial: serial, At: j.At, Reason: j.Reason})
@@ -113,19 +113,19 @@ func (d deltas) read(ctx context.Context, r *listRecord) (lines []certs.Revocati
 	return lines, err
 }
 
-// lists holds the rows that determine the next CRL of an issuer.
-type lists struct {
-	full, delta        *listRecord // nil if the CRL does not exist
+// crlState holds the rows that determine the next CRL of an issuer.
+type crlState struct {
+	full, delta        *crlRecord // nil if the CRL does not exist
 	fullRow, deltaRow  state.Compare
 	changes, revision  int64 // version of the changedKey row, and the revision at which it was read
-	imported, restored listFloor
+	imported, restored crlFloor
 }
 
-// present reads the CRL state of the issuer. After a linearizable read, the revision in the result
-// covers every previously committed revocation.
-func (d deltas) present(ctx context.Context, serializable bool) (l lists, err error) {
+// readState reads the CRL state of the issuer. After a linearizable read, the revision in the
+// result covers every previously committed revocation.
+func (d deltas) readState(ctx context.Context, serializable bool) (l crlState, err error) {
 	l.imported = d.n.record.Lists
-	floor, err := d.look(ctx, listFloorKey(d.issuer), true)
+	floor, err := d.getKV(ctx, crlFloorKey(d.issuer), true)
 	if err == nil && floor != nil {
 		err = decodeRecord(floor, &l.restored)
 	}
@@ -133,13 +133,13 @@ func (d deltas) present(ctx context.Context, serializable bool) (l lists, err er
 		return l, err
 	}
 	var full, delta *mvcc.KV
-	if l.full, full, err = d.lists.list(ctx, d.issuer, serializable); err != nil {
+	if l.full, full, err = d.crls.readRecord(ctx, d.issuer, serializable); err != nil {
 		return l, err
 	}
-	if l.delta, delta, err = d.lists.listAt(ctx, deltaKey(d.issuer), true); err != nil {
+	if l.delta, delta, err = d.crls.readRecordAt(ctx, deltaKey(d.issuer), true); err != nil {
 		return l, err
 	}
-	l.fullRow, l.deltaRow = unchanged(listKey(d.issuer), revisionOf(full)), unchanged(deltaKey(d.issuer), revisionOf(delta))
+	l.fullRow, l.deltaRow = unchanged(crlKey(d.issuer), revisionOf(full)), unchanged(deltaKey(d.issuer), revisionOf(delta))
 	page, err := d.page(ctx, changedKey(d.issuer), true) // read last, so that neither CRL is newer than this row
 	if l.revision = page.Revision; len(page.KVs) > 0 {
 		l.changes, l.revision = page.KVs[0].Version, max(page.Revision, page.KVs[0].ModRevision)
@@ -148,27 +148,27 @@ func (d deltas) present(ctx context.Context, serializable bool) (l lists, err er
 }
 
 // next returns an unsigned record for the CRL that follows the current full and delta CRLs.
-func (l *lists) next(now time.Time) *listRecord {
-	last := &listRecord{}
-	for _, r := range []*listRecord{l.full, l.delta} {
+func (l *crlState) next(now time.Time) *crlRecord {
+	last := &crlRecord{}
+	for _, r := range []*crlRecord{l.full, l.delta} {
 		if r != nil && r.Number > last.Number {
 			last = r
 		}
 	}
 	after := l.imported.raise(max(last.Number, l.restored.Number), last.This)
-	return &listRecord{Number: after.Number + 1, Made: now.UTC().Truncate(time.Second), This: certs.ListDate(now, after.This), Revision: l.revision, Changes: l.changes}
+	return &crlRecord{Number: after.Number + 1, Made: now.UTC().Truncate(time.Second), This: certs.ListDate(now, after.This), Revision: l.revision, Changes: l.changes}
 }
 
-// wanted reports whether the issuer publishes delta CRLs. An admin must enable them, because
+// enabled reports whether the issuer publishes delta CRLs. An admin must enable them, because
 // OpenSSL can be tricked into accepting a delta CRL as the full CRL.
-func (d deltas) wanted(l lists) bool {
+func (d deltas) enabled(l crlState) bool {
 	return l.full != nil && len(l.full.Freshest) > 0 && !d.n.keyless && d.o.Now().Before(d.n.Certificate().NotAfter)
 }
 
 // served returns the current delta CRL, or nil if there is none or delta CRLs are disabled.
-func (d deltas) served(ctx context.Context) (*listRecord, error) {
-	l, err := d.present(ctx, true)
-	if err != nil || !d.wanted(l) || l.delta == nil {
+func (d deltas) served(ctx context.Context) (*crlRecord, error) {
+	l, err := d.readState(ctx, true)
+	if err != nil || !d.enabled(l) || l.delta == nil {
 		return nil, err
 	}
 	// A delta CRL that is older than the full CRL is about to be replaced. Until then, it must not
@@ -182,14 +182,14 @@ func (d deltas) served(ctx context.Context) (*listRecord, error) {
 // renew returns a delta CRL that includes every revocation that this member has applied, signing a
 // new one if necessary. It returns nil if delta CRLs are disabled or a full CRL must be signed
 // first. If forFull is true, the next full CRL can reuse the number and date of the result.
-func (d deltas) renew(ctx context.Context, forFull bool) (*listRecord, error) {
-	l, err := d.present(ctx, true)
+func (d deltas) renew(ctx context.Context, forFull bool) (*crlRecord, error) {
+	l, err := d.readState(ctx, true)
 	if err != nil {
 		return nil, err
 	}
 	needed := l.changes
 	for range 10 {
-		if !d.wanted(l) {
+		if !d.enabled(l) {
 			return nil, nil
 		}
 		r, now := l.delta, d.o.Now()
@@ -211,18 +211,18 @@ func (d deltas) renew(ctx context.Context, forFull bool) (*listRecord, error) {
 		if done, err := d.commit(ctx, d.o.System, []state.Compare{l.fullRow, l.deltaRow}, row); err != nil || done {
 			return r, err
 		}
-		if l, err = d.present(ctx, false); err != nil {
+		if l, err = d.readState(ctx, false); err != nil {
 			return nil, err
 		}
 	}
-	return nil, pkitypes.ErrMoved
+	return nil, pkitypes.ErrConcurrentChange
 }
 
 // sign signs the next delta CRL. The base advances only after all full CRLs older than the next
 // base have expired, so the delta CRL applies to every full CRL that is still valid.
-func (d deltas) sign(ctx context.Context, l lists) (*listRecord, error) {
+func (d deltas) sign(ctx context.Context, l crlState) (*crlRecord, error) {
 	r := l.next(d.o.Now())
-	newest := &listMark{Number: l.full.Number, Changes: l.full.Changes, Seen: r.Made}
+	newest := &crlRef{Number: l.full.Number, Changes: l.full.Changes, Seen: r.Made}
 	switch last := l.delta; {
 	case last == nil:
 		r.Base, r.NextBase = newest, newest
@@ -239,5 +239,5 @@ func (d deltas) sign(ctx context.Context, l lists) (*listRecord, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r, d.lists.signList(ctx, d.n, r, min(d.n.CRLLife, deltaLife), certs.LinesOf(lines))
+	return r, d.crls.signCRL(ctx, d.n, r, min(d.n.CRLLife, maxDeltaLifetime), certs.EntriesOf(lines))
 }

@@ -13,17 +13,17 @@ import (
 
 const actionDelta = "authority delta lists"
 
-// deltaPlacesKey returns the key of the row that lists the URL directories in which the delta CRLs
-// of a CA are served. The row applies to all keys of the CA.
-func deltaPlacesKey(n *Named) []byte { return []byte("delta-at/" + n.successor()) }
+// deltaDirectoriesKey returns the key of the row that lists the URL directories in which the delta
+// CRLs of a CA are served. The row applies to all keys of the CA.
+func deltaDirectoriesKey(n *CA) []byte { return []byte("delta-at/" + n.baseName()) }
 
-// deltaKeptKey returns the key of the row that saves the URL directories while delta CRLs are
-// disabled.
-func deltaKeptKey(n *Named) []byte { return []byte("delta-kept/" + n.successor()) }
+// deltaSavedDirectoriesKey returns the key of the row that saves the URL directories while delta
+// CRLs are disabled.
+func deltaSavedDirectoriesKey(n *CA) []byte { return []byte("delta-kept/" + n.baseName()) }
 
 // addresses returns the delta CRL URLs that the issuer's full CRL must contain.
 func (d deltas) addresses(ctx context.Context) (urls []string, err error) {
-	kv, err := d.look(ctx, deltaPlacesKey(d.n), true)
+	kv, err := d.getKV(ctx, deltaDirectoriesKey(d.n), true)
 	if err != nil || kv == nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (d deltas) describe(ctx context.Context, i *pkitypes.Info) error {
 	return err
 }
 
-func deltaDirectories(s pkitypes.DeltaSettings, n *Named, stored []string) (dirs []string, err error) {
+func deltaDirectories(s pkitypes.DeltaSettings, n *CA, stored []string) (dirs []string, err error) {
 	if !s.On {
 		if len(s.PKIURLs) > 0 {
 			err = pkitypes.ErrBadRequest.WithHint("specify PKI URLs only when you enable delta CRLs")
@@ -66,7 +66,7 @@ func deltaDirectories(s pkitypes.DeltaSettings, n *Named, stored []string) (dirs
 		dirs = append(dirs, strings.TrimRight(u, "/")+"/crl/")
 	}
 	for _, u := range n.CRLURLs {
-		if dir, own := ownDirectory(u, n.Name); own && len(s.PKIURLs) == 0 {
+		if dir, own := memberServedDirectory(u, n.Name); own && len(s.PKIURLs) == 0 {
 			dirs = append(dirs, dir)
 		}
 	}
@@ -77,7 +77,7 @@ func deltaDirectories(s pkitypes.DeltaSettings, n *Named, stored []string) (dirs
 }
 
 // SetDelta changes the delta CRL settings of a CA. who must be an admin.
-func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string, s pkitypes.DeltaSettings) (*Named, error) {
+func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string, s pkitypes.DeltaSettings) (*CA, error) {
 	if err := rl.mayAdminister(who, actionDelta); err != nil {
 		return nil, err
 	}
@@ -92,17 +92,17 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
 		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; delta CRLs are available only for CAs created with `holdfast ca init`", n.Name)
 	case !n.certify:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
 	case n.Certificate() == nil:
-		return nil, pkitypes.ErrWaiting
+		return nil, pkitypes.ErrAwaitingCertificate
 	case status.FeatureLevel < deltaLevel:
 		return nil, fault.New(fault.Conflict, "members running earlier releases cannot serve delta CRLs").WithHint("finish the upgrade first; see: holdfast upgrade")
 	}
-	stored, err := rl.storedDeltaPlaces(ctx, n)
+	stored, err := rl.storedDeltaDirectories(ctx, n)
 	if err != nil {
 		return nil, err
 	}
-	kept, err := putJSON(deltaKeptKey(n), stored)
+	kept, err := putJSON(deltaSavedDirectoriesKey(n), stored)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	if err != nil {
 		return nil, err
 	}
-	row, err := putJSON(deltaPlacesKey(n), dirs)
+	row, err := putJSON(deltaDirectoriesKey(n), dirs)
 	if err != nil {
 		return nil, err
 	}
@@ -124,10 +124,10 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	return n, nil
 }
 
-// storedDeltaPlaces returns the URL directories of the delta CRLs. If delta CRLs are disabled, it
-// returns the directories that were last used.
-func (rl *CRLs) storedDeltaPlaces(ctx context.Context, n *Named) (dirs []string, err error) {
-	for _, key := range [][]byte{deltaPlacesKey(n), deltaKeptKey(n)} {
+// storedDeltaDirectories returns the URL directories of the delta CRLs. If delta CRLs are disabled,
+// it returns the directories that were last used.
+func (rl *CRLs) storedDeltaDirectories(ctx context.Context, n *CA) (dirs []string, err error) {
+	for _, key := range [][]byte{deltaDirectoriesKey(n), deltaSavedDirectoriesKey(n)} {
 		data, err := rl.row(ctx, key)
 		if err != nil {
 			return nil, err

@@ -23,9 +23,9 @@ type edition struct {
 	lines        int
 }
 
-func (h *house) edition(n *Named, name string) edition {
+func (h *house) edition(n *CA, name string) edition {
 	h.t.Helper()
-	l, err := h.CRLs.List(h.t.Context(), name)
+	l, err := h.CRLs.Get(h.t.Context(), name)
 	h.check(err)
 	var der bytes.Buffer
 	h.check(l.Write(h.t.Context(), &der))
@@ -45,7 +45,7 @@ func (h *house) edition(n *Named, name string) edition {
 	return e
 }
 
-func (h *house) wantLists(n *Named, full, delta edition) {
+func (h *house) wantLists(n *CA, full, delta edition) {
 	h.t.Helper()
 	if f, d := h.edition(n, n.Name), h.edition(n, n.Name+pkitypes.DeltaSuffix); f != full || d != delta {
 		h.t.Errorf("the lists are %+v and %+v, not %+v and %+v", f, d, full, delta)
@@ -59,7 +59,7 @@ func (h *house) revokeNew(name string) {
 }
 
 // revokeUnnoted writes revocations without the journal, as a restore does.
-func (h *house) revokeUnnoted(n *Named, count int) {
+func (h *house) revokeUnnoted(n *CA, count int) {
 	h.t.Helper()
 	var rows []*state.Put
 	for i := range count {
@@ -67,13 +67,13 @@ func (h *house) revokeUnnoted(n *Named, count int) {
 		h.check(err)
 		rows = append(rows, row)
 	}
-	for some := range slices.Chunk(append(rows, StaleLists(rows)...), 100) {
+	for some := range slices.Chunk(append(rows, InvalidateCRLs(rows)...), 100) {
 		_, err := h.commit(h.t.Context(), h.admin, nil, some...)
 		h.check(err)
 	}
 }
 
-func (h *house) withDeltas() *Named {
+func (h *house) withDeltas() *CA {
 	h.t.Helper()
 	h.create("web")
 	n, err := h.CRLs.SetDelta(h.t.Context(), h.admin, "web", pkitypes.DeltaSettings{On: true, PKIURLs: []string{"http://pki.example"}})
@@ -100,7 +100,7 @@ func TestDeltaRefused(t *testing.T) {
 		}
 	}
 	h.revokeNew("web")
-	if _, err := h.CRLs.RenewedList(t.Context(), "web"+pkitypes.DeltaSuffix); !errors.Is(err, errNoDelta) {
+	if _, err := h.CRLs.GetFresh(t.Context(), "web"+pkitypes.DeltaSuffix); !errors.Is(err, errNoDelta) {
 		t.Errorf("a delta list that nobody has asked for: %v", err)
 	}
 }
@@ -161,17 +161,17 @@ func TestLongList(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	n := h.withDeltas()
-	h.revokeUnnoted(n, promptLines)
+	h.revokeUnnoted(n, maxSmallCRLEntries)
 	h.revokeNew("web")
 	h.check(h.Maintain(t.Context()))
 	if e := h.edition(n, "web"); e.lines != 0 {
 		t.Errorf("somebody waited for %+v", e)
 	}
-	h.check(h.CRLs.RenewLongLists(t.Context()))
+	h.check(h.CRLs.RenewLargeCRLs(t.Context()))
 	h.revokeNew("web")
-	h.wantLists(n, edition{4, 0, promptLines + 1}, edition{6, 4, 1})
-	h.check(h.CRLs.RenewLongLists(t.Context()))
-	h.wantLists(n, edition{6, 0, promptLines + 2}, edition{6, 4, 1})
+	h.wantLists(n, edition{4, 0, maxSmallCRLEntries + 1}, edition{6, 4, 1})
+	h.check(h.CRLs.RenewLargeCRLs(t.Context()))
+	h.wantLists(n, edition{6, 0, maxSmallCRLEntries + 2}, edition{6, 4, 1})
 	if trust, err := h.Describer.Trust(t.Context(), "web"); err != nil || !slices.Equal(trust.Deltas, []string{"web"}) {
 		t.Errorf("%+v, %v", trust, err)
 	}

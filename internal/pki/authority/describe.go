@@ -22,11 +22,11 @@ type Describer struct {
 	*base
 	own       *ClusterIssuers
 	directory *Directory
-	lists     *CRLs
+	crls      *CRLs
 }
 
 // Describe returns the description of a CA.
-func (d *Describer) Describe(ctx context.Context, n *Named) (*pkitypes.Info, error) {
+func (d *Describer) Describe(ctx context.Context, n *CA) (*pkitypes.Info, error) {
 	i := &pkitypes.Info{
 		Name: n.Name, Mode: n.Mode, Created: n.Created, Ended: n.Ended, Issues: n.certify && n.Ended == nil, Revision: n.revision, Policy: n.Policy, CRLURLs: n.CRLURLs, CRLLife: certs.Duration(n.CRLLife),
 		IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Waiting: n.Certificate() == nil,
@@ -68,7 +68,7 @@ func (d *Describer) Describe(ctx context.Context, n *Named) (*pkitypes.Info, err
 	if i.Importing, err = d.directory.unfinishedImport(ctx, n.Name, c); err != nil {
 		return nil, err
 	}
-	if i.Above, err = d.lists.listedAbove(ctx, n); err != nil {
+	if i.Above, err = d.crls.parentWithCRL(ctx, n); err != nil {
 		return nil, err
 	}
 	generations, err := d.directory.generations(ctx, n)
@@ -76,7 +76,7 @@ func (d *Describer) Describe(ctx context.Context, n *Named) (*pkitypes.Info, err
 		return nil, err
 	}
 	switch {
-	case n.Name != n.successor() || n.Mode == pkitypes.ModeRoot:
+	case n.Name != n.baseName() || n.Mode == pkitypes.ModeRoot:
 	case n.Mode == pkitypes.ModeRole:
 		i.Generation = d.own.current().rotation.Generation
 	default:
@@ -85,10 +85,10 @@ func (d *Describer) Describe(ctx context.Context, n *Named) (*pkitypes.Info, err
 	if len(generations) > 1 {
 		i.Former = generations[1].Name
 	}
-	if err := d.lists.deltas(n).describe(ctx, i); err != nil {
+	if err := d.crls.deltas(n).describe(ctx, i); err != nil {
 		return nil, err
 	}
-	list, _, err := d.lists.list(ctx, certs.KeyDigest(c), false)
+	list, _, err := d.crls.readRecord(ctx, certs.KeyDigest(c), false)
 	if err == nil && list != nil {
 		i.CRL = &pkitypes.CRLInfo{Number: list.Number, ThisUpdate: list.This, NextUpdate: list.Next, Revoked: list.Count}
 	}

@@ -22,19 +22,19 @@ type Directory struct {
 }
 
 // Lookup returns the CA with the given name. The result contains no secrets.
-func (d *Directory) Lookup(ctx context.Context, name string) (*Named, error) {
+func (d *Directory) Lookup(ctx context.Context, name string) (*CA, error) {
 	return d.lookup(ctx, name, false)
 }
 
-func (d *Directory) lookup(ctx context.Context, name string, serializable bool) (*Named, error) {
+func (d *Directory) lookup(ctx context.Context, name string, serializable bool) (*CA, error) {
 	if err := d.own.ready(); err != nil {
 		return nil, err
 	}
-	if n := d.own.roleNamed(name); n != nil {
+	if n := d.own.roleCA(name); n != nil {
 		return n, nil
 	}
 	if name == rootName {
-		return rootNamed(name, d.own.Root()), nil
+		return rootCA(name, d.own.Root()), nil
 	}
 	if name == servicesName || strings.HasPrefix(name, servicesName+".") {
 		return d.lookupServices(ctx, name, serializable)
@@ -42,7 +42,7 @@ func (d *Directory) lookup(ctx context.Context, name string, serializable bool) 
 	if base, generation, replaced := strings.Cut(name, "."); !validName(base) || replaced && generation != nextSuffix[1:] && strings.Trim(generation, "0123456789") != "" {
 		return nil, pkitypes.ErrNoSuchAuthority.WithHint("see: holdfast ca list")
 	}
-	kv, err := d.look(ctx, authorityKey(name), serializable)
+	kv, err := d.getKV(ctx, authorityKey(name), serializable)
 	if err != nil {
 		return nil, err
 	}
@@ -52,42 +52,42 @@ func (d *Directory) lookup(ctx context.Context, name string, serializable bool) 
 		}
 		return nil, pkitypes.ErrNoSuchAuthority.WithHint("list the CAs with holdfast ca list, or create a CA with holdfast ca init NAME")
 	}
-	return parseNamed(kv)
+	return parseCA(kv)
 }
 
 // generations returns n, followed by its previous generation if the certificates of that generation
 // are still accepted.
-func (d *Directory) generations(ctx context.Context, n *Named) ([]*Named, error) {
+func (d *Directory) generations(ctx context.Context, n *CA) ([]*CA, error) {
 	if n.former {
-		return []*Named{n}, nil
+		return []*CA{n}, nil
 	}
 	if n.Mode == pkitypes.ModeRole {
 		number := d.own.current().rotation.Generation - 1
-		if former := d.own.roleNamed(n.Name + numbered(number)); former != nil {
-			return []*Named{n, former}, nil
+		if former := d.own.roleCA(n.Name + numbered(number)); former != nil {
+			return []*CA{n, former}, nil
 		}
-		return []*Named{n}, nil
+		return []*CA{n}, nil
 	}
 	if n.rotation.Phase != pkitypes.Applied {
-		return []*Named{n}, nil
+		return []*CA{n}, nil
 	}
 	former, err := d.lookup(ctx, n.Name+numbered(n.rotation.Generation-1), true)
-	return []*Named{n, former}, err
+	return []*CA{n, former}, err
 }
 
 // All returns all CAs, starting with the built-in CAs. The result contains no secrets.
-func (d *Directory) All(ctx context.Context) ([]*Named, error) { return d.all(ctx, false) }
+func (d *Directory) All(ctx context.Context) ([]*CA, error) { return d.all(ctx, false) }
 
 // AllApplied is like All, but reads this member's local state, so it does not need a quorum.
-func (d *Directory) AllApplied(ctx context.Context) ([]*Named, error) { return d.all(ctx, true) }
+func (d *Directory) AllApplied(ctx context.Context) ([]*CA, error) { return d.all(ctx, true) }
 
-func (d *Directory) all(ctx context.Context, serializable bool) ([]*Named, error) {
+func (d *Directory) all(ctx context.Context, serializable bool) ([]*CA, error) {
 	if err := d.own.ready(); err != nil {
 		return nil, err
 	}
-	var list []*Named
+	var list []*CA
 	for _, name := range slices.Sorted(maps.Values(Roles())) {
-		if n := d.own.roleNamed(name); n != nil {
+		if n := d.own.roleCA(name); n != nil {
 			own, err := d.generations(ctx, n)
 			if err != nil {
 				return nil, err
@@ -101,7 +101,7 @@ func (d *Directory) all(ctx context.Context, serializable bool) ([]*Named, error
 	}
 	list = append(list, roots...)
 	err = d.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, serializable, func(kv *mvcc.KV) error {
-		n, err := parseNamed(kv)
+		n, err := parseCA(kv)
 		if err == nil && !n.keyless {
 			list = append(list, n)
 		}
@@ -114,7 +114,7 @@ func (d *Directory) all(ctx context.Context, serializable bool) ([]*Named, error
 // For a named CA, this is a self-signed certificate of that CA, so that no other CA's certificates
 // are accepted. During a rotation, the certificate of the other generation is included. For a
 // built-in issuer, it is the cluster root, which verifies the members.
-func (d *Directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate, error) {
+func (d *Directory) Anchors(ctx context.Context, n *CA) ([]*x509.Certificate, error) {
 	if n.Mode == pkitypes.ModeRole || n.Name == rootName {
 		return d.own.Roots(), nil
 	}
@@ -128,24 +128,24 @@ func (d *Directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate,
 	case pkitypes.Applied:
 		other = numbered(n.rotation.Generation - 1)
 	case pkitypes.Idle:
-		return []*x509.Certificate{n.trusted()}, nil
+		return []*x509.Certificate{n.trustAnchor()}, nil
 	}
 	o, err := d.lookup(ctx, n.Name+other, true)
 	if err != nil {
 		return nil, err
 	}
-	return []*x509.Certificate{n.trusted(), o.trusted()}, nil
+	return []*x509.Certificate{n.trustAnchor(), o.trustAnchor()}, nil
 }
 
 // servicesRoots returns the current services root, followed by the previous roots. The result is
 // empty until the first internal CA is created.
-func (d *Directory) servicesRoots(ctx context.Context, serializable bool) (list []*Named, err error) {
+func (d *Directory) servicesRoots(ctx context.Context, serializable bool) (list []*CA, err error) {
 	err = d.scan(ctx, storage.Span{Start: rootKey(servicesName), End: rootKey(servicesName + "/")}, serializable, func(kv *mvcc.KV) error {
 		cert, err := certificateOf(kv)
 		if err != nil {
 			return err
 		}
-		n := rootNamed(strings.TrimPrefix(string(kv.Key), "root/"), cert)
+		n := rootCA(strings.TrimPrefix(string(kv.Key), "root/"), cert)
 		n.former = n.Name != servicesName
 		list = append(list, n)
 		return nil
@@ -153,12 +153,12 @@ func (d *Directory) servicesRoots(ctx context.Context, serializable bool) (list 
 	return list, err
 }
 
-func (d *Directory) lookupServices(ctx context.Context, name string, serializable bool) (*Named, error) {
+func (d *Directory) lookupServices(ctx context.Context, name string, serializable bool) (*CA, error) {
 	roots, err := d.servicesRoots(ctx, serializable)
 	if err != nil {
 		return nil, err
 	}
-	if i := slices.IndexFunc(roots, func(n *Named) bool { return n.Name == name }); i >= 0 {
+	if i := slices.IndexFunc(roots, func(n *CA) bool { return n.Name == name }); i >= 0 {
 		return roots[i], nil
 	}
 	if name != servicesName {
@@ -176,11 +176,11 @@ func (d *Directory) servicesAnchors(ctx context.Context) (certs []*x509.Certific
 	return certs, err
 }
 
-// servicesAbove returns the name of the services root that signed n, or "" if that root has been
-// deleted.
-func (d *Directory) servicesAbove(ctx context.Context, n *Named) (string, error) {
+// parentServicesRoot returns the name of the services root that signed n, or "" if that root has
+// been deleted.
+func (d *Directory) parentServicesRoot(ctx context.Context, n *CA) (string, error) {
 	roots, err := d.servicesRoots(ctx, true)
-	if i := slices.IndexFunc(roots, n.isBelow); i >= 0 {
+	if i := slices.IndexFunc(roots, n.issuedBy); i >= 0 {
 		return roots[i].Name, err
 	}
 	return "", err
@@ -188,7 +188,7 @@ func (d *Directory) servicesAbove(ctx context.Context, n *Named) (string, error)
 
 // importOf returns the row of the most recent import under name, or nil if there is none.
 func (d *Directory) importOf(ctx context.Context, name string, serializable bool) (*importRow, error) {
-	kv, err := d.look(ctx, importKey(name), serializable)
+	kv, err := d.getKV(ctx, importKey(name), serializable)
 	if err != nil || kv == nil {
 		return nil, err
 	}

@@ -24,21 +24,21 @@ import (
 // warnings should begin. The leader deletes the reminders that need no action.
 
 const (
-	endingPrefix = "ending/"
-	latestPrefix = "latest/"
-	// shortLife is the minimum lifetime for which a reminder is written. Shorter certificates are
-	// used for a single job or renewed automatically.
-	shortLife = 7 * 24 * time.Hour
-	// endedFor is how long a certificate is still reported after it has expired.
-	endedFor = 7 * 24 * time.Hour
-	// endingWait gives the leader time to check a reminder before it is reported.
-	endingWait = time.Minute
-	endingPage = 200
-	endingRest = 10 * time.Second
+	reminderPrefix = "ending/"
+	latestPrefix   = "latest/"
+	// minReminderLifetime is the minimum lifetime for which a reminder is written. Shorter
+	// certificates are used for a single job or renewed automatically.
+	minReminderLifetime = 7 * 24 * time.Hour
+	// remindAfterExpiry is how long a certificate is still reported after it has expired.
+	remindAfterExpiry = 7 * 24 * time.Hour
+	// reminderDelay gives the leader time to check a reminder before it is reported.
+	reminderDelay         = time.Minute
+	reminderPage          = 200
+	reminderPruneInterval = 10 * time.Second
 )
 
-// endingRecord is the row that triggers a warning when a certificate nears expiry.
-type endingRecord struct {
+// reminderRecord is the row that triggers a warning when a certificate nears expiry.
+type reminderRecord struct {
 	Authority string    `json:"authority"`
 	NotAfter  time.Time `json:"notAfter"`
 }
@@ -50,11 +50,11 @@ type latestRecord struct {
 	NotAfter time.Time `json:"notAfter"`
 }
 
-// tellFrom returns the time at which expiry warnings for a certificate begin. This is a quarter of
+// warnFrom returns the time at which expiry warnings for a certificate begin. This is a quarter of
 // its lifetime before it expires, but at most 30 days, as for member certificates. A renewed
 // certificate is assumed to be renewed automatically after two thirds of its lifetime, so its
 // warnings begin when a sixth of the lifetime remains.
-func tellFrom(r *issuedRecord) time.Time {
+func warnFrom(r *issuedRecord) time.Time {
 	life := r.NotAfter.Sub(r.NotBefore)
 	if r.Line != "" {
 		return r.NotAfter.Add(-life / 6)
@@ -62,8 +62,8 @@ func tellFrom(r *issuedRecord) time.Time {
 	return r.NotAfter.Add(-min(30*24*time.Hour, life/4))
 }
 
-func endingKey(c policy.Certificate, from time.Time) []byte {
-	return fmt.Appendf(nil, endingPrefix+"%012x/%s/%s", from.Unix(), c.Issuer, c.Serial)
+func reminderKey(c policy.Certificate, from time.Time) []byte {
+	return fmt.Appendf(nil, reminderPrefix+"%012x/%s/%s", from.Unix(), c.Issuer, c.Serial)
 }
 
 func latestKey(issuer string, r *issuedRecord) []byte {
@@ -74,15 +74,15 @@ func latestKey(issuer string, r *issuedRecord) []byte {
 	return []byte(latestPrefix + issuer + "/" + hex.EncodeToString(h.Sum(nil)))
 }
 
-// remind returns the rows that trigger an expiry warning for a new certificate.
-func remind(authority string, c policy.Certificate, r *issuedRecord) ([]*state.Put, error) {
+// reminderRows returns the rows that trigger an expiry warning for a new certificate.
+func reminderRows(authority string, c policy.Certificate, r *issuedRecord) ([]*state.Put, error) {
 	// A swarm renews the certificates of its nodes, and a non-renewable certificate is meant to
 	// expire.
 	renewed := r.Renewable != nil && *r.Renewable || r.Via == viaACME
-	if r.NotAfter.Sub(r.NotBefore) < shortLife || r.Profile == profileSwarmNode || !renewed {
+	if r.NotAfter.Sub(r.NotBefore) < minReminderLifetime || r.Profile == profileSwarmNode || !renewed {
 		return nil, nil
 	}
-	row, err := putJSON(endingKey(c, tellFrom(r)), endingRecord{authority, r.NotAfter})
+	row, err := putJSON(reminderKey(c, warnFrom(r)), reminderRecord{authority, r.NotAfter})
 	if err != nil || r.Line != "" {
 		return []*state.Put{row}, err
 	}
@@ -90,9 +90,9 @@ func remind(authority string, c policy.Certificate, r *issuedRecord) ([]*state.P
 	return []*state.Put{row, latest}, err
 }
 
-// endingSpan returns the span of the reminders that are due at the given time.
-func endingSpan(now time.Time) storage.Span {
-	return storage.Span{Start: []byte(endingPrefix), End: fmt.Appendf(nil, endingPrefix+"%012x", max(now.Unix(), 0))}
+// dueReminderSpan returns the span of the reminders that are due at the given time.
+func dueReminderSpan(now time.Time) storage.Span {
+	return storage.Span{Start: []byte(reminderPrefix), End: fmt.Appendf(nil, reminderPrefix+"%012x", max(now.Unix(), 0))}
 }
 
 // Expirations reports certificates that expire soon and need an admin's attention.
@@ -102,28 +102,28 @@ type Expirations struct {
 	directory *Directory
 	records   *records
 
-	tended struct { // used only by Maintain
+	pruned struct { // used only by Maintain
 		at   time.Time // time of the last run of pruneReminders
 		last []byte    // last key examined; nil starts a new pass
 	}
 }
 
-// tendEnding deletes the reminders of certificates that were renewed, superseded or revoked, or
+// pruneReminders deletes the reminders of certificates that were renewed, superseded or revoked, or
 // that expired long ago. Each call examines one page.
-func (en *Expirations) tendEnding(ctx context.Context) error {
+func (en *Expirations) pruneReminders(ctx context.Context) error {
 	now := en.o.Now()
-	span := endingSpan(now)
-	if en.tended.last != nil {
-		span.Start = append(bytes.Clone(en.tended.last), 0)
-	} else if now.Sub(en.tended.at).Abs() < endingRest {
+	span := dueReminderSpan(now)
+	if en.pruned.last != nil {
+		span.Start = append(bytes.Clone(en.pruned.last), 0)
+	} else if now.Sub(en.pruned.at).Abs() < reminderPruneInterval {
 		return nil
 	}
-	en.tended.at, en.tended.last = now, nil
+	en.pruned.at, en.pruned.last = now, nil
 	if bytes.Compare(span.Start, span.End) >= 0 { // the clock moved backwards
 		return nil
 	}
 	page, err := en.o.Core.Range(ctx, en.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: span, Limit: endingPage, NoCount: true},
+		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: span, Limit: reminderPage, NoCount: true},
 	})
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func (en *Expirations) tendEnding(ctx context.Context) error {
 	var old []*mvcc.KV
 	for i := range page.KVs {
 		kv := &page.KVs[i]
-		needed, err := en.needsSomebody(ctx, kv)
+		needed, err := en.needsAttention(ctx, kv)
 		if err != nil {
 			return err
 		}
@@ -140,12 +140,12 @@ func (en *Expirations) tendEnding(ctx context.Context) error {
 		}
 	}
 	if page.More {
-		en.tended.last = page.KVs[len(page.KVs)-1].Key
+		en.pruned.last = page.KVs[len(page.KVs)-1].Key
 	}
 	return en.remove(ctx, old)
 }
 
-func parseEnding(kv *mvcc.KV) (c policy.Certificate, r endingRecord, err error) {
+func parseReminder(kv *mvcc.KV) (c policy.Certificate, r reminderRecord, err error) {
 	parts := strings.Split(string(kv.Key), "/")
 	if err = json.Unmarshal(kv.Value, &r); err != nil || len(parts) != 4 {
 		return c, r, fmt.Errorf("read row %s: %w", kv.Key, errors.Join(err, pkitypes.ErrNoSuchCertificate))
@@ -153,13 +153,13 @@ func parseEnding(kv *mvcc.KV) (c policy.Certificate, r endingRecord, err error) 
 	return policy.Certificate{Issuer: parts[2], Serial: parts[3]}, r, nil
 }
 
-// needsSomebody reports whether an expiring certificate should still be reported.
-func (en *Expirations) needsSomebody(ctx context.Context, kv *mvcc.KV) (bool, error) {
-	c, e, err := parseEnding(kv)
-	if err != nil || en.o.Now().After(e.NotAfter.Add(endedFor)) {
+// needsAttention reports whether an expiring certificate should still be reported.
+func (en *Expirations) needsAttention(ctx context.Context, kv *mvcc.KV) (bool, error) {
+	c, e, err := parseReminder(kv)
+	if err != nil || en.o.Now().After(e.NotAfter.Add(remindAfterExpiry)) {
 		return false, err
 	}
-	revoked, err := en.look(ctx, state.RevokedKey(c), true)
+	revoked, err := en.getKV(ctx, state.RevokedKey(c), true)
 	if err != nil || revoked != nil {
 		return false, err
 	}
@@ -179,7 +179,7 @@ func (en *Expirations) needsSomebody(ctx context.Context, kv *mvcc.KV) (bool, er
 			return false, nil
 		}
 	}
-	kv, err = en.look(ctx, latestKey(c.Issuer, record), true)
+	kv, err = en.getKV(ctx, latestKey(c.Issuer, record), true)
 	if err != nil || kv == nil {
 		return err == nil, err
 	}
@@ -190,27 +190,27 @@ func (en *Expirations) needsSomebody(ctx context.Context, kv *mvcc.KV) (bool, er
 	// Several hosts may have certificates for the same names that were issued on the same day. A
 	// certificate therefore counts as superseded only if the newest certificate outlives it by more
 	// than the warning period.
-	return latest.NotAfter.Sub(e.NotAfter) <= e.NotAfter.Sub(tellFrom(record)), nil
+	return latest.NotAfter.Sub(e.NotAfter) <= e.NotAfter.Sub(warnFrom(record)), nil
 }
 
-// EndingSoon returns up to limit certificates that an admin should renew, ordered by the time at
+// ExpiringSoon returns up to limit certificates that an admin should renew, ordered by the time at
 // which their reminders became due, and the total count. It reads this member's local state.
-func (en *Expirations) EndingSoon(ctx context.Context, limit int64) (list []pkitypes.Ending, count int64, err error) {
+func (en *Expirations) ExpiringSoon(ctx context.Context, limit int64) (list []pkitypes.ExpiringCertificate, count int64, err error) {
 	if en.own.Root() == nil {
 		return nil, 0, nil
 	}
 	page, err := en.o.Core.Range(ctx, en.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: endingSpan(en.o.Now().Add(-endingWait)), Limit: limit},
+		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: dueReminderSpan(en.o.Now().Add(-reminderDelay)), Limit: limit},
 	})
 	if err != nil {
 		return nil, 0, err
 	}
 	for i := range page.KVs {
-		c, e, err := parseEnding(&page.KVs[i])
+		c, e, err := parseReminder(&page.KVs[i])
 		if err != nil {
 			return nil, 0, err
 		}
-		kv, err := en.look(ctx, issuedKey(c.Issuer, c.Serial), true)
+		kv, err := en.getKV(ctx, issuedKey(c.Issuer, c.Serial), true)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -229,7 +229,7 @@ func (en *Expirations) EndingSoon(ctx context.Context, limit int64) (list []pkit
 		if err != nil {
 			return nil, 0, err
 		}
-		list = append(list, pkitypes.Ending{Authority: e.Authority, Over: over, UngrantedName: ungranted, IssuedInfo: pkitypes.IssuedInfo{Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By}})
+		list = append(list, pkitypes.ExpiringCertificate{Authority: e.Authority, Over: over, UngrantedName: ungranted, IssuedInfo: pkitypes.IssuedInfo{Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By}})
 	}
 	return list, page.Count, nil
 }

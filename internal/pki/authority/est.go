@@ -21,8 +21,8 @@ import (
 const (
 	actionEST = "est settings"
 	estPrefix = "est/"
-	// mostEST is the number of EST-enabled CAs to look for when a request does not name a CA.
-	mostEST = 2
+	// maxESTLookup is the number of EST-enabled CAs to look for when a request does not name a CA.
+	maxESTLookup = 2
 )
 
 func errESTOff(name string) error {
@@ -72,7 +72,7 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
 		return pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; create a separate CA for EST (holdfast ca init NAME)", n.Name)
 	case !n.certify:
-		return pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
+		return pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
 	case !to.On && to.Profile == stored.Profile: // the policy may no longer allow that profile
 	case to.Profile == "":
 		if to.Profile = "server"; !slices.Contains(n.Policy.Profiles, to.Profile) {
@@ -95,7 +95,7 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 // OnlyEST returns the name of the only CA that serves EST. It is used for requests that do not name
 // a CA.
 func (e *EST) OnlyEST(ctx context.Context) (string, error) {
-	names, err := e.serveEST(ctx, mostEST)
+	names, err := e.enabledCAs(ctx, maxESTLookup)
 	switch {
 	case err != nil:
 		return "", err
@@ -109,13 +109,13 @@ func (e *EST) OnlyEST(ctx context.Context) (string, error) {
 
 // ServesEST reports whether any CA serves EST, according to this member's local state.
 func (e *EST) ServesEST(ctx context.Context) bool {
-	names, err := e.serveEST(ctx, 1)
+	names, err := e.enabledCAs(ctx, 1)
 	return err == nil && len(names) > 0
 }
 
-// serveEST returns the names of the CAs that serve EST. If most is not 0, it limits the number of
+// enabledCAs returns the names of the CAs that serve EST. If most is not 0, it limits the number of
 // results.
-func (e *EST) serveEST(ctx context.Context, most int) (names []string, err error) {
+func (e *EST) enabledCAs(ctx context.Context, most int) (names []string, err error) {
 	err = e.scan(ctx, storage.Span{Start: []byte(estPrefix), End: []byte("est0")}, true, func(kv *mvcc.KV) error {
 		var s pkitypes.ESTSettings
 		if err := json.Unmarshal(kv.Value, &s); err != nil {
@@ -148,13 +148,13 @@ func (e *EST) EnrolWithToken(ctx context.Context, name string, token certs.Token
 // EnrolHolder is like EnrolWithToken for the holder of a cluster client certificate that has a
 // grant. The caller must have verified that the client holds the key of the presented certificate.
 // EnrolHolder performs all other checks.
-func (e *EST) EnrolHolder(ctx context.Context, name string, shown *x509.Certificate, csr []byte) (*Signed, error) {
+func (e *EST) EnrolHolder(ctx context.Context, name string, presented *x509.Certificate, csr []byte) (*Signed, error) {
 	if err := e.own.ready(); err != nil {
 		return nil, err
 	}
-	refused := pkitypes.ErrNoGrant.WithHint("%q is not a client certificate of this cluster with a grant (holdfast ca grant %s --client). To renew a certificate issued by %s, use simplereenroll", shown.Subject, name, name)
-	holder, ok := e.clientCertificate(shown)
-	if showCertificate(ctx, shown, holder); !ok {
+	refused := pkitypes.ErrNoGrant.WithHint("%q is not a client certificate of this cluster with a grant (holdfast ca grant %s --client). To renew a certificate issued by %s, use simplereenroll", presented.Subject, name, name)
+	holder, ok := e.clientCertificate(presented)
+	if noteCertificate(ctx, presented, holder); !ok {
 		return nil, refused
 	}
 	if revoked, err := e.row(ctx, state.RevokedKey(holder)); err != nil || revoked != nil {
@@ -163,7 +163,7 @@ func (e *EST) EnrolHolder(ctx context.Context, name string, shown *x509.Certific
 		}
 		return nil, err
 	}
-	g, err := e.grants.grantOfName(ctx, shown.Subject.CommonName, name)
+	g, err := e.grants.grantOfName(ctx, presented.Subject.CommonName, name)
 	if err != nil {
 		return nil, err
 	}
@@ -208,30 +208,30 @@ func (e *EST) clientCertificate(cert *x509.Certificate) (policy.Certificate, boo
 	return policy.Certificate{}, false
 }
 
-// RenewShown is like Renewals.Renew for a certificate that the client presented in a TLS handshake.
-// If name is empty, the certificate's CA is used.
-func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certificate, request []byte) (*Signed, error) {
+// RenewPresented is like Renewals.Renew for a certificate that the client presented in a TLS
+// handshake. If name is empty, the certificate's CA is used.
+func (e *EST) RenewPresented(ctx context.Context, name string, presented *x509.Certificate, request []byte) (*Signed, error) {
 	if err := e.own.ready(); err != nil {
 		return nil, err
 	}
-	showCertificate(ctx, shown, policy.Certificate{})
+	noteCertificate(ctx, presented, policy.Certificate{})
 	csr, err := certs.ParseRequest(request)
 	if err != nil {
 		return nil, err
 	}
-	if len(shown.Raw) > maxHeld {
-		return nil, pkitypes.ErrBadRequest.WithHint("the certificate is %d bytes long, but the limit is %d", len(shown.Raw), maxHeld)
+	if len(presented.Raw) > maxCertificateBytes {
+		return nil, pkitypes.ErrBadRequest.WithHint("the certificate is %d bytes long, but the limit is %d", len(presented.Raw), maxCertificateBytes)
 	}
-	issuer, err := e.renewals.issuerOf(ctx, shown)
+	issuer, err := e.renewals.issuerOf(ctx, presented)
 	if err != nil {
 		return nil, err
 	}
 	own := issuer.Name
 	if issuer.former {
-		own = issuer.successor()
+		own = issuer.baseName()
 	}
 	if name != "" && name != own {
-		return nil, pkitypes.ErrForeign.WithHint("the certificate was not issued by %s; renew it with the CA %s", name, own)
+		return nil, pkitypes.ErrUnknownIssuer.WithHint("the certificate was not issued by %s; renew it with the CA %s", name, own)
 	}
 	s, err := e.EST(ctx, own)
 	if err != nil {
@@ -240,11 +240,11 @@ func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certifica
 	if !s.On {
 		return nil, errESTOff(own)
 	}
-	return e.renewals.renewFor(ctx, issuer, shown, csr)
+	return e.renewals.renewFor(ctx, issuer, presented, csr)
 }
 
 // ServedByEST returns the CA with the given name if it serves EST.
-func (e *EST) ServedByEST(ctx context.Context, name string) (*Named, error) {
+func (e *EST) ServedByEST(ctx context.Context, name string) (*CA, error) {
 	s, err := e.EST(ctx, name)
 	if err != nil {
 		return nil, err
@@ -254,7 +254,7 @@ func (e *EST) ServedByEST(ctx context.Context, name string) (*Named, error) {
 	}
 	n, err := e.directory.Lookup(ctx, name)
 	if err == nil && n.Certificate() == nil {
-		err = pkitypes.ErrWaiting
+		err = pkitypes.ErrAwaitingCertificate
 	}
 	return n, err
 }

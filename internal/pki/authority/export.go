@@ -60,12 +60,12 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 	})
 }
 
-func (m Mover) portable(ctx context.Context, n *Named) (*pkitypes.Portable, error) {
+func (m Mover) portable(ctx context.Context, n *CA) (*pkitypes.Portable, error) {
 	switch {
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
 		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA and can be copied only with the whole cluster; use holdfast backup", n.Name)
 	case n.keyless:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s has been rotated and its key has been deleted; use the name %s instead", n.Name, n.successor())
+		return nil, pkitypes.ErrBadRequest.WithHint("%s has been rotated and its key has been deleted; use the name %s instead", n.Name, n.baseName())
 	}
 	key, err := m.signers.signer(ctx, n)
 	if err != nil {
@@ -76,7 +76,7 @@ func (m Mover) portable(ctx context.Context, n *Named) (*pkitypes.Portable, erro
 		return nil, err
 	}
 	floor := n.record.Lists
-	list, _, err := m.lists.list(ctx, certs.KeyDigest(n.Certificate()), false)
+	list, _, err := m.crls.readRecord(ctx, certs.KeyDigest(n.Certificate()), false)
 	if err != nil {
 		return nil, err
 	}

@@ -27,13 +27,13 @@ func FuzzRows(f *testing.F) {
 	f.Fuzz(func(t *testing.T, key, value []byte) {
 		fuzztest.Bounded(t, len(key)+len(value), func() {
 			kv := &mvcc.KV{Key: key, Value: value}
-			if n, err := parseNamed(kv); err == nil && n == nil {
+			if n, err := parseCA(kv); err == nil && n == nil {
 				t.Error("neither an authority nor an error")
 			}
 			if r, err := parseRevocation(kv); err == nil && r == nil {
 				t.Error("neither a revocation nor an error")
 			}
-			if use, err := UseOf(kv, "holdfast"); err == nil && use == "" && bytes.HasPrefix(key, []byte(authorityPrefix)) {
+			if use, err := DescribeUse(kv, "holdfast"); err == nil && use == "" && bytes.HasPrefix(key, []byte(authorityPrefix)) {
 				t.Error("an authority counts as nothing")
 			}
 			if c, member, ok := parseHeldBy(key); ok {
@@ -79,7 +79,7 @@ func FuzzListedRows(f *testing.F) {
 				text[i] ^= c
 			}
 		}
-		rows, err := ListedRows(text, func(span storage.Span) ([]mvcc.KV, error) {
+		rows, err := RevocationsFromCRLs(text, func(span storage.Span) ([]mvcc.KV, error) {
 			if string(span.Start) != "root/" {
 				return nil, nil
 			}
@@ -107,7 +107,7 @@ func FuzzCredentialRows(f *testing.F) {
 					t.Errorf("%+v", c)
 				}
 			}
-			if rows, err := h.records.compromise(t.Context(), value, value); err != nil || len(rows) > 1 {
+			if rows, err := h.records.compromisedKeyRows(t.Context(), value, value); err != nil || len(rows) > 1 {
 				t.Errorf("%d rows for one key: %v", len(rows), err)
 			}
 		})
@@ -122,6 +122,6 @@ func FuzzCheckIn(f *testing.F) {
 	f.Add([]byte{0x30}, r.Trusted, r.Nonce, []byte{})
 	f.Add(r.Certificate, r.Trusted, []byte{}, r.Proof)
 	f.Fuzz(func(t *testing.T, certificate, trusted, nonce, proof []byte) {
-		fuzztest.Typed(t, h.Hosts.CheckIn(PublicRequest(t.Context()), pkitypes.CheckIn{Certificate: certificate, Trusted: trusted, Nonce: nonce, Proof: proof}, ""))
+		fuzztest.Typed(t, h.Hosts.CheckIn(WithPublicRequest(t.Context()), pkitypes.CheckIn{Certificate: certificate, Trusted: trusted, Nonce: nonce, Proof: proof}, ""))
 	})
 }

@@ -77,15 +77,15 @@ func (t *Trusted) all() (out []*x509.Certificate) {
 	return slices.Concat(out, t.Retired, t.Links)
 }
 
-// mostLinks limits the number of cross-certificates that members add to their chains. A member that
+// maxLinks limits the number of cross-certificates that members add to their chains. A member that
 // was offline for more rotations than this cannot reconnect.
-const mostLinks = 5
+const maxLinks = 5
 
 // loaded is a snapshot of the cluster CA, as read from its rows.
 type loaded struct {
 	issuers  map[policy.Role]certs.Authority
 	former   map[policy.Role]certs.Authority // previous issuers with their keys, which still sign CRLs
-	retired  []*Named                        // issuers of older generations, whose certificates can still be renewed
+	retired  []*CA                           // issuers of older generations, whose certificates can still be renewed
 	previous *previousRoot                   // nil if the public port serves only the current root
 	trust    Trusted
 	rotation rotation
@@ -125,7 +125,7 @@ func (is *ClusterIssuers) Load(ctx context.Context) error {
 // cannot be read in one.
 func (is *ClusterIssuers) load(ctx context.Context) (l *loaded, err error) {
 	for range 5 {
-		if l, err = is.loadOnce(ctx); !errors.Is(err, pkitypes.ErrMoved) {
+		if l, err = is.loadOnce(ctx); !errors.Is(err, pkitypes.ErrConcurrentChange) {
 			break
 		}
 	}
@@ -185,9 +185,9 @@ func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 		l.trust.Links = append(l.trust.Links, rows[linkName+numbered(n)])
 	}
 	if slices.Contains(l.trust.Retired, nil) || slices.Contains(l.trust.Links, nil) {
-		return nil, pkitypes.ErrMoved
+		return nil, pkitypes.ErrConcurrentChange
 	}
-	l.trust.Links = l.trust.Links[max(0, len(l.trust.Links)-mostLinks):]
+	l.trust.Links = l.trust.Links[max(0, len(l.trust.Links)-maxLinks):]
 	return l, nil
 }
 
@@ -208,20 +208,20 @@ func (rows rootRows) generation(suffix string) (Generation, error) {
 	g := Generation{Root: rows[rootName+suffix], Issuers: map[policy.Role]*x509.Certificate{}}
 	for role, name := range Roles() {
 		if g.Issuers[role] = rows[name+suffix]; g.Issuers[role] == nil {
-			return g, pkitypes.ErrMoved
+			return g, pkitypes.ErrConcurrentChange
 		}
 	}
 	if g.Root == nil {
-		return g, pkitypes.ErrMoved
+		return g, pkitypes.ErrConcurrentChange
 	}
 	return g, nil
 }
 
 // retired returns the issuers of a generation whose keys have been deleted.
-func (rows rootRows) retired(suffix string) (list []*Named) {
+func (rows rootRows) retired(suffix string) (list []*CA) {
 	for role, name := range Roles() {
 		if cert := rows[name+suffix]; cert != nil {
-			list = append(list, &Named{Name: name + suffix, Mode: pkitypes.ModeRole, Chain: []*x509.Certificate{cert}, role: role, former: true})
+			list = append(list, &CA{Name: name + suffix, Mode: pkitypes.ModeRole, Chain: []*x509.Certificate{cert}, role: role, former: true})
 		}
 	}
 	return list
@@ -237,14 +237,14 @@ func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix s
 			return nil, err
 		}
 		if wrapped == nil || rows[name] == nil {
-			return nil, pkitypes.ErrMoved
+			return nil, pkitypes.ErrConcurrentChange
 		}
 		key, err := openIssuer(is.o.Secrets, name, wrapped)
 		if err != nil {
 			return nil, err
 		}
-		if !certs.Fits(key, rows[name]) {
-			return nil, pkitypes.ErrMoved
+		if !certs.KeyMatches(key, rows[name]) {
+			return nil, pkitypes.ErrConcurrentChange
 		}
 		issuers[role] = certs.Authority{Certificate: rows[name], Signer: key, Role: role}
 	}
@@ -253,7 +253,7 @@ func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix s
 
 // Refresh reloads the cluster CA if its rows have changed in this member's local state.
 func (is *ClusterIssuers) Refresh(ctx context.Context) (changed bool, err error) {
-	kv, err := is.look(ctx, []byte(rotationKey), true)
+	kv, err := is.getKV(ctx, []byte(rotationKey), true)
 	if err != nil {
 		return false, err
 	}
@@ -283,7 +283,7 @@ func (is *ClusterIssuers) StagedRoot(ctx context.Context) (*x509.Certificate, er
 }
 
 func (is *ClusterIssuers) appliedCertificate(ctx context.Context, name string) (*x509.Certificate, error) {
-	kv, err := is.look(ctx, rootKey(name), true)
+	kv, err := is.getKV(ctx, rootKey(name), true)
 	if err != nil || kv == nil {
 		return nil, err
 	}
@@ -304,7 +304,7 @@ func (is *ClusterIssuers) current() loaded {
 }
 
 // roleSigner returns the key of a role's issuer.
-func (is *ClusterIssuers) roleSigner(n *Named) (crypto.Signer, error) {
+func (is *ClusterIssuers) roleSigner(n *CA) (crypto.Signer, error) {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	issuers := is.issuers
@@ -314,7 +314,7 @@ func (is *ClusterIssuers) roleSigner(n *Named) (crypto.Signer, error) {
 	if i := issuers[n.role]; i.Certificate != nil && i.Certificate.Equal(n.Certificate()) {
 		return i.Signer, nil
 	}
-	return nil, pkitypes.ErrMoved // the issuer was rotated after n was looked up
+	return nil, pkitypes.ErrConcurrentChange // the issuer was rotated after n was looked up
 }
 
 // Trusted returns the CA certificates that members currently trust.
@@ -378,9 +378,9 @@ func (is *ClusterIssuers) ready() error {
 	return nil
 }
 
-// roleNamed returns the built-in issuer with the given name, or nil if there is none. During a
+// roleCA returns the built-in issuer with the given name, or nil if there is none. During a
 // rotation, the name of a previous issuer includes its generation, for example client.0.
-func (is *ClusterIssuers) roleNamed(name string) *Named {
+func (is *ClusterIssuers) roleCA(name string) *CA {
 	word, _, former := strings.Cut(name, ".")
 	is.mu.Lock()
 	defer is.mu.Unlock()
@@ -395,7 +395,7 @@ func (is *ClusterIssuers) roleNamed(name string) *Named {
 		if r != word || issuer.Certificate == nil {
 			continue
 		}
-		n := &Named{
+		n := &CA{
 			Name: name, Mode: pkitypes.ModeRole, Chain: []*x509.Certificate{issuer.Certificate, g.Root}, CRLLife: defaultCRLLife,
 			Created: issuer.Certificate.NotBefore.Add(certs.Backdate), role: role, former: former,
 		}

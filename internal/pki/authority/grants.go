@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	actionGrant  = "grant create"
-	actionRevert = "grant revoke"
+	actionGrant       = "grant create"
+	actionRevokeGrant = "grant revoke"
 )
 
 // GrantRequest describes a grant to create. A grant permits a non-admin to request certificates
@@ -89,17 +89,17 @@ func grantedKey(id string, c policy.Certificate) []byte {
 	return []byte(grantedPrefix + id + "/" + c.Issuer + "/" + c.Serial)
 }
 
-// good returns an error if g has expired or been revoked.
-func (g *Grant) good(now time.Time) error {
+// checkActive returns an error if g has expired or been revoked.
+func (g *Grant) checkActive(now time.Time) error {
 	if g.Revoked != nil || !now.Before(g.Expires) {
 		return noGrant()
 	}
 	return nil
 }
 
-// open reports whether g is active and has not reached its certificate limit.
-func (g *Grant) open(now time.Time) bool {
-	return g.good(now) == nil && (g.Uses == 0 || g.Used < g.Uses)
+// hasUsesLeft reports whether g is active and has not reached its certificate limit.
+func (g *Grant) hasUsesLeft(now time.Time) bool {
+	return g.checkActive(now) == nil && (g.Uses == 0 || g.Used < g.Uses)
 }
 
 func noGrant() error {
@@ -130,11 +130,11 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
 		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; only admins can issue them", n.Name)
 	case !n.certify:
-		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
+		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
 	case n.Ended != nil:
-		return nil, none, pkitypes.ErrEnded
+		return nil, none, pkitypes.ErrDisabled
 	case n.Certificate() == nil:
-		return nil, none, pkitypes.ErrWaiting
+		return nil, none, pkitypes.ErrAwaitingCertificate
 	case len(r.To) == 0 || len(r.To) > 64 || strings.ContainsFunc(r.To, func(c rune) bool { return c < ' ' || c == 0x7f }):
 		return nil, none, pkitypes.ErrBadRequest.WithHint("specify the grantee as a name of 1 to 64 characters")
 	case r.Life <= 0 || r.Life > maxGrantLife:
@@ -155,7 +155,7 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	if r.OIDC == nil {
 		record.Limits, err = n.Policy.Limit(r.Limits, r.To, own)
 	} else if record.Limits, err = limitWorkloads(&n.Policy, r, own); err == nil {
-		err = gs.o.Tokens.Reach(ctx, r.OIDC)
+		err = gs.o.Tokens.CheckReachable(ctx, r.OIDC)
 	}
 	if err != nil {
 		return nil, none, err
@@ -169,10 +169,10 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	if r.Client || r.CFSSL || r.OIDC != nil {
 		token = none
 	}
-	return gs.keepGrant(ctx, who, &record, token)
+	return gs.storeGrant(ctx, who, &record, token)
 }
 
-func (gs *Grants) keepGrant(ctx context.Context, who policy.Principal, r *grantRecord, token certs.Token) (*Grant, certs.Token, error) {
+func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grantRecord, token certs.Token) (*Grant, certs.Token, error) {
 	row, err := putJSON(grantKey(r.ID), r)
 	if err != nil {
 		return nil, token, err
@@ -209,7 +209,7 @@ func (gs *Grants) keepGrant(ctx context.Context, who policy.Principal, r *grantR
 			if err != nil {
 				return nil, token, err
 			}
-			if old.open(gs.o.Now()) {
+			if old.hasUsesLeft(gs.o.Now()) {
 				return nil, token, pkitypes.ErrGrantExists.WithHint("revoke it first: holdfast ca revoke-grant %s", old.ID)
 			}
 		}
@@ -227,7 +227,7 @@ func (gs *Grants) keepGrant(ctx context.Context, who policy.Principal, r *grantR
 	}
 	done, err := gs.commit(ctx, who, conditions, puts...)
 	if err == nil && !done {
-		err = pkitypes.ErrMoved
+		err = pkitypes.ErrConcurrentChange
 	}
 	return &r.Grant, token, err
 }
@@ -269,7 +269,7 @@ func parseGrant(kv *mvcc.KV) (*grantRecord, error) {
 // GrantOfToken returns the grant of a request token.
 func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*Grant, error) {
 	id := fmt.Sprintf("%016x", token.ID)
-	Show(ctx, token.String(), false)
+	NoteCredential(ctx, token.String(), false)
 	data, err := gs.row(ctx, grantTokenKey(id))
 	if err != nil {
 		return nil, err
@@ -288,8 +288,8 @@ func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*Grant, 
 	if err != nil {
 		return nil, err
 	}
-	showGrant(ctx, g)
-	return g, g.good(gs.o.Now())
+	noteGrant(ctx, g)
+	return g, g.checkActive(gs.o.Now())
 }
 
 // grantOfClient returns the grant for the holder of a client certificate, or nil if there is none.
@@ -311,7 +311,7 @@ func (gs *Grants) grantOfName(ctx context.Context, name, authority string) (*Gra
 		return nil, err
 	}
 	g, err := gs.FindGrant(ctx, string(id))
-	if err != nil || !g.Client || g.To != name || g.Authority != authority || g.good(gs.o.Now()) != nil {
+	if err != nil || !g.Client || g.To != name || g.Authority != authority || g.checkActive(gs.o.Now()) != nil {
 		return nil, err
 	}
 	return g, nil
@@ -325,7 +325,7 @@ func (gs *Grants) usable(ctx context.Context, id string) (*grantRecord, error) {
 	}
 	r, err := gs.grant(ctx, id)
 	if err == nil {
-		err = r.good(gs.o.Now())
+		err = r.checkActive(gs.o.Now())
 	}
 	return r, err
 }
@@ -337,18 +337,18 @@ func (r *grantRecord) limits() *certs.Limits {
 	return &r.Limits
 }
 
-// text returns the suffix that identifies the grant in an audit event about a certificate.
-func (r *grantRecord) text() string {
+// auditSuffix returns the suffix that identifies the grant in an audit event about a certificate.
+func (r *grantRecord) auditSuffix() string {
 	if r == nil {
 		return ""
 	}
 	return fmt.Sprintf(", for %s with the grant %s", r.To, r.ID)
 }
 
-// spend adds the grant's conditions and rows to the issuance of a certificate. Only a grant with a
-// certificate limit is updated each time, so other grants can be used concurrently without
+// recordUse adds the grant's conditions and rows to the issuance of a certificate. Only a grant
+// with a certificate limit is updated each time, so other grants can be used concurrently without
 // conflicts.
-func (gs *Grants) spend(r *grantRecord, i *issuance, n *Named) error {
+func (gs *Grants) recordUse(r *grantRecord, i *issuance, n *CA) error {
 	if r == nil {
 		return nil
 	}
@@ -421,7 +421,7 @@ func (gs *Grants) Grants(ctx context.Context, authority, from string) (*GrantPag
 // RevokeGrant revokes a grant. The grant can no longer be used, and the certificates issued under
 // it can no longer be renewed.
 func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id string) (*Grant, error) {
-	if err := gs.mayAdminister(who, actionRevert); err != nil {
+	if err := gs.mayAdminister(who, actionRevokeGrant); err != nil {
 		return nil, err
 	}
 	for range 100 { // each concurrent issuance may modify the row
@@ -429,7 +429,7 @@ func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id stri
 		if err != nil || r.Revoked != nil {
 			return &r.orNone().Grant, err
 		}
-		if err := gs.o.Core.RecordControl(who, actionRevert, fmt.Sprintf("%s, for %s, from the authority %s", r.ID, r.To, r.Authority)); err != nil {
+		if err := gs.o.Core.RecordControl(who, actionRevokeGrant, fmt.Sprintf("%s, for %s, from the authority %s", r.ID, r.To, r.Authority)); err != nil {
 			return nil, err
 		}
 		now := gs.o.Now().UTC().Truncate(time.Second)
@@ -443,7 +443,7 @@ func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id stri
 			return &r.Grant, err
 		}
 	}
-	return nil, pkitypes.ErrMoved
+	return nil, pkitypes.ErrConcurrentChange
 }
 
 func (r *grantRecord) orNone() *grantRecord {

@@ -85,12 +85,12 @@ var beforePath = regexp.MustCompile(`^[^{]*://(\{[^}]*\}|[^/{])*`)
 func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*Grant, over []*mvcc.KV, err error) {
 	prefix := oidcPrefix + authority + "/"
 	err = gs.scan(ctx, storage.Span{Start: []byte(prefix), End: []byte(oidcPrefix + authority + "0")}, false, func(index *mvcc.KV) error {
-		kv, err := gs.look(ctx, grantKey(string(index.Key[len(prefix):])), true)
+		kv, err := gs.getKV(ctx, grantKey(string(index.Key[len(prefix):])), true)
 		if err != nil || kv == nil {
 			return err
 		}
 		r, err := parseGrant(kv)
-		if err == nil && r.OIDC != nil && r.open(gs.o.Now()) {
+		if err == nil && r.OIDC != nil && r.hasUsesLeft(gs.o.Now()) {
 			list = append(list, &r.Grant)
 		} else {
 			over = append(over, index)
@@ -103,7 +103,7 @@ func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*Gra
 // indexOIDC returns the index row for a new OIDC grant. It also deletes the index rows of grants
 // that are no longer usable.
 func (gs *Grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
-	if err := gs.needLevel(ctx, credentialLevel); err != nil {
+	if err := gs.requireLevel(ctx, credentialLevel); err != nil {
 		return nil, err
 	}
 	list, over, err := gs.oidcGrants(ctx, g.Authority)
@@ -120,7 +120,7 @@ func (gs *Grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
 // the CA that accepts the token and allows the request.
 func (s *Signing) RequestAsWorkload(ctx context.Context, token string, r SignRequest) (*Signed, error) {
 	issuer, subject, err := idtoken.Peek(token)
-	Show(ctx, fmt.Sprintf("OIDC token of %.256q from %.256q", subject, issuer), false)
+	NoteCredential(ctx, fmt.Sprintf("OIDC token of %.256q from %.256q", subject, issuer), false)
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +145,7 @@ func (s *Signing) RequestAsWorkload(ctx context.Context, token string, r SignReq
 			continue
 		}
 		accepted = true
-		Show(ctx, fmt.Sprintf("OIDC token of %q with grant %s to %q", subject, g.ID, g.To), true)
+		NoteCredential(ctx, fmt.Sprintf("OIDC token of %q with grant %s to %q", subject, g.ID, g.To), true)
 		r.workload = &workload{subject: subject}
 		if r.workload.limits, refusal = expand(g.Limits, claims.Text); refusal != nil {
 			continue

@@ -9,7 +9,7 @@ import (
 // allow. Such certificates cannot be renewed, so an admin must be warned before they expire.
 
 // exceeds reports whether the limits of g prevent the renewal of a certificate issued by n.
-func (r *issuedRecord) exceeds(g *Grant, n *Named) bool {
+func (r *issuedRecord) exceeds(g *Grant, n *CA) bool {
 	form, err := n.profile(r.Profile)
 	if err != nil { // the CA's policy rejects the renewal first
 		return false
@@ -20,11 +20,11 @@ func (r *issuedRecord) exceeds(g *Grant, n *Named) bool {
 
 // ungrantedName returns the common name of a certificate that exceeds the limits of its grant.
 // Otherwise it returns "".
-func (en *Expirations) ungrantedName(ctx context.Context, n *Named, r *issuedRecord) (string, error) {
+func (en *Expirations) ungrantedName(ctx context.Context, n *CA, r *issuedRecord) (string, error) {
 	if n == nil || r.Grant == "" {
 		return "", nil
 	}
-	kv, err := en.look(ctx, grantKey(r.Grant), true)
+	kv, err := en.getKV(ctx, grantKey(r.Grant), true)
 	if err != nil || kv == nil {
 		return "", err
 	}

@@ -36,8 +36,8 @@ func TestUngrantedNameIsReported(t *testing.T) {
 	wantEnding := func(want map[string]string) {
 		t.Helper()
 		h.now = h.now.Add(time.Minute)
-		h.check(h.Expirations.tendEnding(ctx))
-		list, _, err := h.Expirations.EndingSoon(ctx, 10)
+		h.check(h.Expirations.pruneReminders(ctx))
+		list, _, err := h.Expirations.ExpiringSoon(ctx, 10)
 		h.check(err)
 		got := map[string]string{}
 		for _, e := range list {

@@ -197,14 +197,14 @@ func TestGrantOverRotation(t *testing.T) {
 	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
 	before, err := h.ask(token, "web", "a.example")
 	h.check(err)
-	_, err = h.NamedRotation.Replace(t.Context(), h.admin, pkitypes.ReplaceStep{Name: "web", To: pkitypes.Staged})
+	_, err = h.NamedRotation.Rotate(t.Context(), h.admin, pkitypes.RotationStep{Name: "web", To: pkitypes.Staged})
 	h.check(err)
-	if _, err := h.Lifecycle.End(t.Context(), h.admin, "web", false); !errors.Is(err, pkitypes.ErrRotating) {
+	if _, err := h.Lifecycle.Disable(t.Context(), h.admin, "web", false); !errors.Is(err, pkitypes.ErrRotating) {
 		t.Errorf("it ends while another one is to issue in its place: %v", err)
 	}
 	for _, name := range []string{"web.next", "web.0"} {
 		if name == "web.0" {
-			_, err = h.NamedRotation.Replace(t.Context(), h.admin, pkitypes.ReplaceStep{Name: "web", To: pkitypes.Applied})
+			_, err = h.NamedRotation.Rotate(t.Context(), h.admin, pkitypes.RotationStep{Name: "web", To: pkitypes.Applied})
 			h.check(err)
 		}
 		_, _, err := h.Grants.Grant(t.Context(), h.admin, GrantRequest{Authority: name, To: "x", Life: time.Hour})

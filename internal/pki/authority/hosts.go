@@ -19,8 +19,8 @@ import (
 
 const (
 	hostPrefix = "host/"
-	// hostGone is how long a host remains listed after its last report.
-	hostGone = 30 * 24 * time.Hour
+	// hostReportTTL is how long a host remains listed after its last report.
+	hostReportTTL = 30 * 24 * time.Hour
 )
 
 // hostRecord is the row that holds the latest report for a renewal line.
@@ -45,36 +45,36 @@ func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string)
 	if len(c.Trusted) != 2*sha256.Size {
 		return pkitypes.ErrBadRequest.WithHint("the trusted field must be %d bytes long", 2*sha256.Size)
 	}
-	issuer, cert, err := h.renewals.holder(ctx, c.Certificate, c.Trusted, c.Nonce, c.Proof)
+	issuer, cert, err := h.renewals.verifyHolder(ctx, c.Certificate, c.Trusted, c.Nonce, c.Proof)
 	if err != nil {
 		return err
 	}
 	name := certs.Name(cert, issuer.Certificate())
 	record, err := h.records.issued(ctx, name, false)
 	if err == nil {
-		err = record.checkShown(cert, issuer)
+		err = record.checkPresented(cert, issuer)
 	}
 	if err != nil {
 		return err
 	}
 	line := lineOf(name, record)
-	if over, err := h.records.ended(ctx, name, line); err != nil || over {
+	if over, err := h.records.isRevoked(ctx, name, line); err != nil || over {
 		return cmp.Or[error](err, pkitypes.ErrRenewRevoked)
 	}
 	h.uses.NoteCertificateUse(name)
-	if h.needLevel(ctx, credentialLevel) != nil {
+	if h.requireLevel(ctx, credentialLevel) != nil {
 		return nil // the host will report again later
 	}
-	return h.keepReport(ctx, []byte(hostPrefix+line), hostRecord{
-		Host:   pkitypes.Host{Authority: issuer.successor(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.o.Now().UTC().Truncate(time.Second)},
+	return h.storeReport(ctx, []byte(hostPrefix+line), hostRecord{
+		Host:   pkitypes.Host{Authority: issuer.baseName(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.o.Now().UTC().Truncate(time.Second)},
 		Issuer: name.Issuer, Trusted: c.Trusted,
 	})
 }
 
-// keepReport stores a report, unless an identical report was stored within the last minute.
-func (h *Hosts) keepReport(ctx context.Context, key []byte, report hostRecord) error {
+// storeReport stores a report, unless an identical report was stored within the last minute.
+func (h *Hosts) storeReport(ctx context.Context, key []byte, report hostRecord) error {
 	var last hostRecord
-	kv, err := h.look(ctx, key, true)
+	kv, err := h.getKV(ctx, key, true)
 	if err == nil && kv != nil {
 		err = decodeRecord(kv, &last)
 	}
@@ -104,7 +104,7 @@ func (h *Hosts) AddHosts(ctx context.Context, name string, r *pkitypes.Rotation)
 	known := map[string]*wanted{}
 	return h.scan(ctx, storage.Span{Start: []byte(hostPrefix), End: []byte("host0")}, true, func(kv *mvcc.KV) error {
 		var host hostRecord
-		if err := decodeRecord(kv, &host); err != nil || !own && host.Authority != name || h.o.Now().Sub(host.Seen) > hostGone {
+		if err := decodeRecord(kv, &host); err != nil || !own && host.Authority != name || h.o.Now().Sub(host.Seen) > hostReportTTL {
 			return err
 		}
 		want := known[host.Authority]
@@ -132,11 +132,11 @@ func (h *Hosts) AddHosts(ctx context.Context, name string, r *pkitypes.Rotation)
 		default:
 			return nil
 		}
-		over, err := h.records.ended(ctx, policy.Certificate{Issuer: host.Issuer, Serial: host.Serial}, string(kv.Key[len(hostPrefix):]))
+		over, err := h.records.isRevoked(ctx, policy.Certificate{Issuer: host.Issuer, Serial: host.Serial}, string(kv.Key[len(hostPrefix):]))
 		if err != nil || over {
 			return err
 		}
-		if r.HostsBehind++; len(r.Hosts) < mostNamed {
+		if r.HostsBehind++; len(r.Hosts) < maxListed {
 			r.Hosts = append(r.Hosts, host.Host)
 		}
 		return nil

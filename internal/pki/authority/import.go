@@ -33,7 +33,7 @@ type Mover struct {
 	directory *Directory
 	signers   *signers
 	records   *records
-	lists     *CRLs
+	crls      *CRLs
 	lifecycle *Lifecycle
 }
 
@@ -45,14 +45,14 @@ type importRow struct {
 	revision int64
 }
 
-// listFloor holds the number and date of the last CRL that a CA signed outside this cluster.
-type listFloor struct {
+// crlFloor holds the number and date of the last CRL that a CA signed outside this cluster.
+type crlFloor struct {
 	Number int64     `json:"number"`
 	This   time.Time `json:"thisUpdate,omitzero"`
 }
 
 // raise returns f with its number and date raised to at least the given values.
-func (f listFloor) raise(number int64, this time.Time) listFloor {
+func (f crlFloor) raise(number int64, this time.Time) crlFloor {
 	if f.Number = max(f.Number, number); this.After(f.This) {
 		f.This = this
 	}
@@ -82,7 +82,7 @@ func openPortable(p *pkitypes.Portable, name string, now time.Time) ([]*x509.Cer
 	if err := cmp.Or(settings.check(), p.Policy.Check()); err != nil {
 		return nil, nil, err
 	}
-	if p.ListNumber < 0 || p.ListNumber >= pkitypes.MaxListNumber {
+	if p.ListNumber < 0 || p.ListNumber >= pkitypes.MaxCRLNumber {
 		return nil, nil, pkitypes.ErrBadRequest.WithHint("the CRL number must be between 1 and 2^62")
 	}
 	chain, err := certs.ParseCertificates([]byte(p.Chain))
@@ -93,7 +93,7 @@ func openPortable(p *pkitypes.Portable, name string, now time.Time) ([]*x509.Cer
 	if err != nil {
 		return nil, nil, pkitypes.ErrBadRequest.WithHint("the key must be in PEM-encoded PKCS #8 format")
 	}
-	return chain, key, certs.CheckAdopted(now, chain, key.Public())
+	return chain, key, certs.CheckImported(now, chain, key.Public())
 }
 
 // Begin starts an import of the given number of records. It aborts any unfinished import under the
@@ -116,7 +116,7 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 	if err != nil {
 		return nil, err
 	}
-	if _, err := m.present(ctx, name, chain[0]); err != nil {
+	if _, err := m.findExisting(ctx, name, chain[0]); err != nil {
 		return nil, err
 	}
 	var id [8]byte
@@ -134,10 +134,10 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 	return &r.Import, err
 }
 
-// present returns the CA with the given name if it has the same key as own, or nil if neither the
-// name nor the key is in use. Records and CRLs are stored by key, so two CAs must never share a
+// findExisting returns the CA with the given name if it has the same key as own, or nil if neither
+// the name nor the key is in use. Records and CRLs are stored by key, so two CAs must never share a
 // key.
-func (m Mover) present(ctx context.Context, name string, own *x509.Certificate) (same *Named, err error) {
+func (m Mover) findExisting(ctx context.Context, name string, own *x509.Certificate) (same *CA, err error) {
 	err = m.scan(ctx, storage.Span{Start: rootKey(""), End: []byte("root0")}, false, func(kv *mvcc.KV) error {
 		if bytes.Contains(kv.Value, own.RawSubjectPublicKeyInfo) {
 			return pkitypes.ErrBadRequest.WithHint("the key belongs to a built-in CA of this cluster")
@@ -149,14 +149,14 @@ func (m Mover) present(ctx context.Context, name string, own *x509.Certificate) 
 	}
 	var taken error
 	err = m.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, false, func(kv *mvcc.KV) error {
-		n, err := parseNamed(kv)
+		n, err := parseCA(kv)
 		if err != nil {
 			return err
 		}
 		c := n.Certificate()
 		switch sameKey := c != nil && certs.KeyDigest(c) == certs.KeyDigest(own); {
 		case sameKey && n.former:
-			return errImport.WithHint("the key belonged to CA %s and has been rotated out", n.successor())
+			return errImport.WithHint("the key belonged to CA %s and has been rotated out", n.baseName())
 		case sameKey && n.Name != name:
 			return errImport.WithHint("the authority %s already has this key; import under that name to add the missing records", n.Name)
 		case sameKey && bytes.Equal(c.RawSubject, own.RawSubject):
@@ -198,7 +198,7 @@ func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, 
 			return &r.Import, err
 		}
 	}
-	return nil, pkitypes.ErrMoved
+	return nil, pkitypes.ErrConcurrentChange
 }
 
 // Finish completes an import after all of its records have arrived, and makes the CA available.
@@ -208,9 +208,9 @@ func (m Mover) Finish(ctx context.Context, who policy.Principal, name, id string
 		return nil, err
 	}
 	m.o.Log.Info("imported a CA", "name", name, "certificates", out.Issued, "revocations", out.Revoked, "by", who.String())
-	n, err := m.lifecycle.anchored(ctx, name)
+	n, err := m.lifecycle.lookupWithAnchor(ctx, name)
 	if err == nil {
-		m.lists.tryRenewCRL(ctx, n)
+		m.crls.tryRenewCRL(ctx, n)
 	}
 	return out, err
 }
@@ -232,13 +232,13 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 	if err != nil {
 		return nil, nil, err
 	}
-	n, err := m.present(ctx, name, chain[0])
+	n, err := m.findExisting(ctx, name, chain[0])
 	if err != nil {
 		return nil, nil, err
 	}
 	puts := []*state.Put{put(changed, nil)}
 	if r.Finished, r.Existed = true, n != nil; n == nil {
-		n = new(Named)
+		n = new(CA)
 		if n.record, err = m.record(ctx, who, p, chain, key); err != nil {
 			return nil, nil, err
 		}
@@ -266,11 +266,11 @@ func (m Mover) record(ctx context.Context, who policy.Principal, p *pkitypes.Por
 		CRLURLs: p.CRLURLs, IssuerURLs: p.IssuerURLs, OCSPURLs: p.OCSPURLs, CRLLife: cmp.Or(p.CRLLife, certs.Duration(defaultCRLLife)),
 	}
 	if p.Ended != nil {
-		r.Ended, r.Policy.Profiles = &endRecord{At: *p.Ended, By: who.String(), Profiles: p.Policy.Profiles}, nil
+		r.Ended, r.Policy.Profiles = &disabledRecord{At: *p.Ended, By: who.String(), Profiles: p.Policy.Profiles}, nil
 	}
 	if p.Anchor != nil {
 		anchor, err := x509.ParseCertificate(p.Anchor)
-		if err != nil || !certs.IsRoot(anchor) || !certs.AnchorFits(anchor, chain[0]) {
+		if err != nil || !certs.IsRoot(anchor) || !certs.AnchorMatches(anchor, chain[0]) {
 			return r, pkitypes.ErrBadRequest.WithHint("the trust anchor does not belong to this CA")
 		}
 		r.Anchor = p.Anchor
@@ -283,7 +283,7 @@ func (m Mover) record(ctx context.Context, who policy.Principal, p *pkitypes.Por
 	case len(chain) == 2 && bytes.Equal(chain[1].Raw, services):
 		r.Mode = pkitypes.ModeInternal
 	default:
-		r.Request, err = certs.RequestAgain(src, key, chain[0])
+		r.Request, err = certs.NewRenewalRequest(src, key, chain[0])
 	}
 	return r, err
 }

@@ -46,7 +46,7 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 				return nil, nil, err
 			}
 		}
-		if err := b.endLines(ctx); err != nil {
+		if err := b.revokeLines(ctx); err != nil {
 			return nil, nil, err
 		}
 		if r.Done += int64(len(records)); r.Revoked > revoked {
@@ -68,7 +68,7 @@ type importBatch struct {
 	conditions []state.Compare
 	rows       map[string]*state.Put // indexed by key, because a transaction cannot write a key twice
 	lines      map[string]*lineRecord
-	victims    []victim // known certificates that this batch revokes; this cluster may have renewed them
+	targets    []revocationTarget // known certificates that this batch revokes; this cluster may have renewed them
 }
 
 func (b *importBatch) put(rows ...*state.Put) {
@@ -79,8 +79,8 @@ func (b *importBatch) put(rows ...*state.Put) {
 
 // create adds a row to the batch unless the row already exists.
 func (b *importBatch) create(ctx context.Context, key []byte, v any) (bool, error) {
-	there, err := b.look(ctx, key, true)
-	if err != nil || there != nil || b.rows[string(key)] != nil {
+	existing, err := b.getKV(ctx, key, true)
+	if err != nil || existing != nil || b.rows[string(key)] != nil {
 		return false, err
 	}
 	row, err := putJSON(key, v)
@@ -120,7 +120,7 @@ func (b *importBatch) addRevocation(ctx context.Context, c policy.Certificate, p
 	}
 	r, err := b.records.issued(ctx, c, true)
 	if err == nil {
-		b.victims = append(b.victims, victim{serial: c.Serial, record: *r})
+		b.targets = append(b.targets, revocationTarget{serial: c.Serial, record: *r})
 	} else if !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		return err
 	}
@@ -153,7 +153,7 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 		return err
 	}
 	b.count.Issued++
-	reminder, err := remind(b.name, c, r)
+	reminder, err := reminderRows(b.name, c, r)
 	if err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord, der []byte) error {
 	reason := p.Reason
 	if p.RevokedAt.IsZero() {
-		kv, err := b.look(ctx, state.RevokedKey(c), true)
+		kv, err := b.getKV(ctx, state.RevokedKey(c), true)
 		if row := b.rows[string(state.RevokedKey(c))]; row != nil {
 			kv = &mvcc.KV{Key: row.Key, Value: row.Value}
 		}
@@ -199,7 +199,7 @@ func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, 
 	if reason != reasonCompromised {
 		return nil
 	}
-	rows, err := b.records.compromise(ctx, der)
+	rows, err := b.records.compromisedKeyRows(ctx, der)
 	b.put(rows...)
 	return err
 }
@@ -212,7 +212,7 @@ func (b *importBatch) record(c policy.Certificate, p *pkitypes.PortableRecord) (
 	}
 	if p.DER != nil {
 		leaf, err := x509.ParseCertificate(p.DER)
-		if err != nil || len(p.DER) > maxHeld || leaf.SerialNumber.Text(16) != c.Serial || !certs.SignedBy(leaf, b.own) {
+		if err != nil || len(p.DER) > maxCertificateBytes || leaf.SerialNumber.Text(16) != c.Serial || !certs.SignedBy(leaf, b.own) {
 			return nil, pkitypes.ErrBadRequest.WithHint("record %s does not contain a certificate issued by this CA with that serial number", c.Serial)
 		}
 		profile, names := certs.Classify(leaf)
@@ -242,16 +242,16 @@ func printable(s string) string {
 	return s[1 : len(s)-1]
 }
 
-// endLines revokes this cluster's renewals of the certificates that the batch revokes, as a regular
-// revocation would.
-func (b *importBatch) endLines(ctx context.Context) error {
-	all, conditions, rows, err := b.records.endLines(ctx, &Named{certify: true}, b.issuer, b.victims, 0)
+// revokeLines revokes this cluster's renewals of the certificates that the batch revokes, as a
+// regular revocation would.
+func (b *importBatch) revokeLines(ctx context.Context) error {
+	all, conditions, rows, err := b.records.revokeLines(ctx, &CA{certify: true}, b.issuer, b.targets, 0)
 	if err != nil {
 		return err
 	}
 	b.conditions = append(b.conditions, conditions...)
 	b.put(rows...)
-	for _, v := range all[len(b.victims):] {
+	for _, v := range all[len(b.targets):] {
 		if _, err := b.revoke(ctx, policy.Certificate{Issuer: v.issuer, Serial: v.serial}, revokedRecord{At: b.o.Now()}); err != nil {
 			return err
 		}

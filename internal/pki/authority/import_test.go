@@ -31,7 +31,7 @@ func (h *house) export(name string) (p *pkitypes.Portable, records []pkitypes.Po
 	return p, records
 }
 
-func (h *house) moveIn(name string, p *pkitypes.Portable, records []pkitypes.PortableRecord) *Named {
+func (h *house) moveIn(name string, p *pkitypes.Portable, records []pkitypes.PortableRecord) *CA {
 	h.t.Helper()
 	ctx, m := h.t.Context(), h.Mover()
 	i, err := m.Begin(ctx, h.admin, name, p, int64(len(records)))
@@ -98,7 +98,7 @@ func TestMovesRefused(t *testing.T) {
 	refused("another authority at the end", errImport)(m.Finish(ctx, h.admin, "web", i.ID, other))
 	h.issue("web", "client", "x", 0)
 	for _, to := range []pkitypes.Phase{pkitypes.Staged, pkitypes.Applied, pkitypes.Idle} {
-		_, err = h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "web", To: to})
+		_, err = h.NamedRotation.Rotate(ctx, h.admin, pkitypes.RotationStep{Name: "web", To: to})
 		h.check(err)
 	}
 	refused("a key that was replaced", errImport)(m.Begin(ctx, h.admin, "new", web, 0))
@@ -126,7 +126,7 @@ func TestImportInterrupted(t *testing.T) {
 		t.Errorf("half of an import ends: %v", err)
 	}
 	h.check(h.Maintain(ctx))
-	if _, err := h.CRLs.RenewedList(ctx, "web"); !errors.Is(err, pkitypes.ErrNoSuchAuthority) || !strings.Contains(fault.From(err).Hint, "import") {
+	if _, err := h.CRLs.GetFresh(ctx, "web"); !errors.Is(err, pkitypes.ErrNoSuchAuthority) || !strings.Contains(fault.From(err).Hint, "import") {
 		t.Errorf("the list of half an authority: %v", err)
 	}
 	n := h.moveIn("web", p, records)
@@ -156,7 +156,7 @@ func TestCopyRevivesNothing(t *testing.T) {
 	second := from.renew(first)
 	p, records := from.export("web")
 	n := h.moveIn("web", p, records)
-	if n.Mode != pkitypes.ModeExternal || !n.trusted().Equal(inner.trusted()) {
+	if n.Mode != pkitypes.ModeExternal || !n.trustAnchor().Equal(inner.trustAnchor()) {
 		t.Errorf("its mode is %s, or its ca.pem has changed", n.Mode)
 	}
 	h.refuses("ended", h.renewal(ended, ended.key), certs.ErrPolicy)
@@ -164,11 +164,11 @@ func TestCopyRevivesNothing(t *testing.T) {
 	h.moveIn("web", p, []pkitypes.PortableRecord{{Serial: first.SerialNumber.Text(16), RevokedAt: h.now, Reason: 1}})
 	h.moveIn("web", p, records)
 	for i, c := range []held{first, second, third} {
-		if s, err := h.Responder.Standing(ctx, n, c.SerialNumber); err != nil || s.RevokedAt.IsZero() {
+		if s, err := h.Responder.Status(ctx, n, c.SerialNumber); err != nil || s.RevokedAt.IsZero() {
 			t.Errorf("certificate %d of the line is good: %v", i, err)
 		}
 	}
-	_, err = h.Lifecycle.End(ctx, h.admin, "web", false)
+	_, err = h.Lifecycle.Disable(ctx, h.admin, "web", false)
 	h.check(err)
 	p, records = h.export("web")
 	last := newHouse(t)
@@ -205,7 +205,7 @@ func TestImportedKeyIsKept(t *testing.T) {
 	p, _ := from.export("web")
 	h.moveIn("web", p, nil)
 	for _, step := range []struct{ to, want pkitypes.Phase }{{pkitypes.Staged, pkitypes.Staged}, {pkitypes.Applied, pkitypes.Applied}, {pkitypes.Idle, pkitypes.Idle}, {pkitypes.Staged, pkitypes.Applied}} {
-		_, err := h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "web", To: step.to})
+		_, err := h.NamedRotation.Rotate(ctx, h.admin, pkitypes.RotationStep{Name: "web", To: step.to})
 		h.check(err)
 		n, err := h.Directory.Lookup(ctx, "web")
 		h.check(err)

@@ -116,8 +116,8 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 		return nil, err
 	}
 	for _, n := range current {
-		unasked := n.Mode != pkitypes.ModeRole && q.Kind == "" && q.By == "" && len(q.Admins) == 0
-		if q.Shared || unasked || n.Name != n.successor() || n.Mode == pkitypes.ModeRoot || n.role == policy.RoleMember || n.Certificate() == nil {
+		notRequested := n.Mode != pkitypes.ModeRole && q.Kind == "" && q.By == "" && len(q.Admins) == 0
+		if q.Shared || notRequested || n.Name != n.baseName() || n.Mode == pkitypes.ModeRoot || n.role == policy.RoleMember || n.Certificate() == nil {
 			continue
 		}
 		generations, err := in.directory.revocable(ctx, n)
@@ -136,7 +136,7 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 }
 
 // certificates returns the row range of the certificates issued by one generation of n.
-func (in *Inventory) certificates(n, generation *Named) CredentialRows {
+func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 	issuer, kind := certs.KeyDigest(generation.Certificate()), kindCertificate
 	if n.Mode == pkitypes.ModeRole {
 		kind = n.Name
@@ -162,7 +162,7 @@ func (in *Inventory) certificates(n, generation *Named) CredentialRows {
 				return nil, err
 			}
 		}
-		if revoked, err := in.look(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
+		if revoked, err := in.getKV(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
 			return nil, err
 		}
 		c := &pkitypes.Credential{
@@ -178,8 +178,8 @@ func (in *Inventory) certificates(n, generation *Named) CredentialRows {
 }
 
 // grantRenews reports whether the grant of a certificate issued by n still allows its renewal.
-func (in *Inventory) grantRenews(ctx context.Context, n *Named, r *issuedRecord) (bool, error) {
-	kv, err := in.look(ctx, grantKey(r.Grant), true)
+func (in *Inventory) grantRenews(ctx context.Context, n *CA, r *issuedRecord) (bool, error) {
+	kv, err := in.getKV(ctx, grantKey(r.Grant), true)
 	if err != nil || kv == nil {
 		return false, err
 	}
@@ -189,7 +189,7 @@ func (in *Inventory) grantRenews(ctx context.Context, n *Named, r *issuedRecord)
 
 func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*pkitypes.Credential, error) {
 	g, err := parseGrant(&mvcc.KV{Key: grantKey(id), Value: value})
-	if err != nil || !g.open(in.o.Now()) {
+	if err != nil || !g.hasUsesLeft(in.o.Now()) {
 		return nil, err
 	}
 	c := &pkitypes.Credential{
@@ -206,7 +206,7 @@ func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*p
 	case g.CFSSL:
 		c.Kind, c.Shared, secret = kindCFSSLKey, true, []byte(authKeyPrefix+id)
 	}
-	if kv, err := in.look(ctx, secret, true); err != nil || kv == nil { // a restore deletes the secret
+	if kv, err := in.getKV(ctx, secret, true); err != nil || kv == nil { // a restore deletes the secret
 		return nil, err
 	}
 	return c, nil
@@ -230,7 +230,7 @@ func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) 
 	if len(q.Admins) == 0 {
 		return func(c *pkitypes.Credential) (bool, error) { return q.By == "" || c.By == q.By, nil }, nil
 	}
-	issuers, err := in.directory.revocable(ctx, in.own.roleNamed(Roles()[policy.RoleAdmin]))
+	issuers, err := in.directory.revocable(ctx, in.own.roleCA(Roles()[policy.RoleAdmin]))
 	if err != nil {
 		return nil, err
 	}

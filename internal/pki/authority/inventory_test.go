@@ -75,7 +75,7 @@ func TestInventory(t *testing.T) {
 		h.check(err)
 	}
 	h.wantCredentials(pkitypes.CredentialQuery{}, "admin admin", "admin admin", "join-token ", "request-token token")
-	h.now = h.now.Add(LeafLife + time.Hour)
+	h.now = h.now.Add(LeafLifetime + time.Hour)
 	h.wantCredentials(pkitypes.CredentialQuery{})
 }
 
@@ -173,13 +173,13 @@ func TestLastUse(t *testing.T) {
 	first := use(time.Minute)
 	want(h, first)
 	want(other, time.Time{})
-	h.check(h.Usage.KeepUses(t.Context()))
+	h.check(h.Usage.Flush(t.Context()))
 	want(other, first)
 	use(usedPrecision / 2)
-	h.check(h.Usage.KeepUses(t.Context()))
+	h.check(h.Usage.Flush(t.Context()))
 	want(other, first)
 	last := use(usedPrecision / 2)
-	h.check(h.Usage.KeepUses(t.Context()))
+	h.check(h.Usage.Flush(t.Context()))
 	want(other, last)
 }
 

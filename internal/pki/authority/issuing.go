@@ -11,7 +11,7 @@ import (
 // issuing is a CA together with precomputed values that all of its certificates have in common. It
 // is shared between requests and must not be modified.
 type issuing struct {
-	*Named
+	*CA
 	digest string              // digest of the CA's key
 	sent   []*x509.Certificate // the chain that is returned after the leaf
 	paths  certs.Paths
@@ -41,9 +41,9 @@ func (s *Signing) issuing(ctx context.Context, name string) (*issuing, error) {
 	if err != nil {
 		return nil, err
 	}
-	i := &issuing{Named: n}
+	i := &issuing{CA: n}
 	if n.Certificate() != nil {
-		i.digest, i.sent = certs.KeyDigest(n.Certificate()), below(nil, n.Chain)[1:]
+		i.digest, i.sent = certs.KeyDigest(n.Certificate()), chainWithoutRoot(nil, n.Chain)[1:]
 	}
 	if n.revision != 0 { // built-in issuers have no row
 		cache.Lock()

@@ -61,7 +61,7 @@ func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 		return certs.Token{}, err
 	}
 	hash := token.Hash()
-	data, err := json.Marshal(tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.o.Now().UTC().Truncate(time.Second), Silent: j.silent()})
+	data, err := json.Marshal(tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.o.Now().UTC().Truncate(time.Second), Silent: j.unreachableMembers()})
 	if err != nil {
 		return certs.Token{}, err
 	}
@@ -105,13 +105,13 @@ func (j *Joining) RevokeToken(ctx context.Context, who policy.Principal, id stri
 // Admit admits a new member. It binds the token to the request's key, adds the member as a learner,
 // issues its certificates and returns the cluster secret. A request with the same key can be
 // retried, for example after a lost response.
-func (j *Joining) Admit(ctx context.Context, r pkitypes.JoinRequest) (*pkitypes.JoinAnswer, error) {
+func (j *Joining) Admit(ctx context.Context, r pkitypes.JoinRequest) (*pkitypes.JoinResponse, error) {
 	token, err := certs.ParseToken(r.Token)
 	if err != nil {
-		Show(ctx, "malformed join token", false)
+		NoteCredential(ctx, "malformed join token", false)
 		return nil, pkitypes.ErrBadToken
 	}
-	Show(ctx, token.String(), false)
+	NoteCredential(ctx, token.String(), false)
 	peer, err := certs.ParseRequest(r.PeerCSR)
 	if err != nil {
 		return nil, pkitypes.ErrBadRequest.WithHint("%v", err)
@@ -163,7 +163,7 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 			return nil, fmt.Errorf("decode the row of %v: %w", token, errors.Join(err, pkitypes.ErrBadToken))
 		}
 		genuine := token.Matches([sha256.Size]byte(record.Hash))
-		if Show(ctx, token.String(), genuine); !genuine || j.o.Now().After(record.Expires) {
+		if NoteCredential(ctx, token.String(), genuine); !genuine || j.o.Now().After(record.Expires) {
 			return nil, pkitypes.ErrBadToken
 		}
 		if record.Key != nil {
@@ -214,7 +214,7 @@ func (j *Joining) addOnce(ctx context.Context, r pkitypes.JoinRequest, token cer
 		return state.Member{}, nil, err
 	}
 	if record.Member != "" {
-		return madeBy(record, members)
+		return memberOfToken(record, members)
 	}
 	added, found, err := j.orphan(ctx, r, members)
 	if err != nil {
@@ -227,7 +227,7 @@ func (j *Joining) addOnce(ctx context.Context, r pkitypes.JoinRequest, token cer
 			added, members, err = j.o.Core.Membership.MemberAdd(ctx, j.o.System, r.PeerURLs, true)
 		}
 		if err != nil {
-			return state.Member{}, nil, adviseSilent(adviseTaken(err, r, members), r, j.o.Core.Membership.Silent())
+			return state.Member{}, nil, withUnreachableHint(withPeerURLHint(err, r, members), r, j.o.Core.Membership.Disconnected())
 		}
 	}
 	first, err := j.recordMember(ctx, token, record, added.ID)
@@ -243,15 +243,15 @@ func (j *Joining) addOnce(ctx context.Context, r pkitypes.JoinRequest, token cer
 		if members, err = j.o.Core.Membership.Members(ctx, j.o.System, true); err != nil {
 			return state.Member{}, nil, err
 		}
-		return madeBy(record, members)
+		return memberOfToken(record, members)
 	}
 	j.o.Log.Info("admitted a member with a join token", "token", token, "member", record.Member, "peer-urls", r.PeerURLs)
 	return added, members, nil
 }
 
-// adviseTaken adds a hint to err if an existing member already has the peer URLs of the joining
+// withPeerURLHint adds a hint to err if an existing member already has the peer URLs of the joining
 // member. Usually both are the same host, which has lost its disk.
-func adviseTaken(err error, r pkitypes.JoinRequest, members []state.Member) error {
+func withPeerURLHint(err error, r pkitypes.JoinRequest, members []state.Member) error {
 	if !errors.Is(err, state.ErrPeerURLExists) {
 		return err
 	}
@@ -267,8 +267,8 @@ func adviseTaken(err error, r pkitypes.JoinRequest, members []state.Member) erro
 
 func memberName(id uint64) string { return fmt.Sprintf("%016x", id) }
 
-// madeBy returns the member that was added with a token.
-func madeBy(record *tokenRecord, members []state.Member) (state.Member, []state.Member, error) {
+// memberOfToken returns the member that was added with a token.
+func memberOfToken(record *tokenRecord, members []state.Member) (state.Member, []state.Member, error) {
 	for _, m := range members {
 		if memberName(m.ID) == record.Member {
 			return m, members, nil
@@ -333,8 +333,8 @@ func sameURLs(a, b []string) bool {
 }
 
 // answerJoin issues the member's certificates and builds the response.
-func (j *Joining) answerJoin(ctx context.Context, r pkitypes.JoinRequest, m state.Member, members []state.Member, peer, serve *x509.CertificateRequest) (*pkitypes.JoinAnswer, error) {
-	answer := &pkitypes.JoinAnswer{Cluster: j.o.Cluster, Member: m.ID, Secret: j.o.Secret(), Issuers: map[string][]byte{}}
+func (j *Joining) answerJoin(ctx context.Context, r pkitypes.JoinRequest, m state.Member, members []state.Member, peer, serve *x509.CertificateRequest) (*pkitypes.JoinResponse, error) {
+	answer := &pkitypes.JoinResponse{Cluster: j.o.Cluster, Member: m.ID, Secret: j.o.Secret(), Issuers: map[string][]byte{}}
 	chain, err := j.members.issueTo(ctx, j.o.System, m.ID, certs.Request{Profile: certs.PeerProfile, CommonName: r.Name, Hosts: r.Hosts, Cluster: j.o.Cluster, Member: m.ID, Key: peer.PublicKey})
 	if err != nil {
 		return nil, err

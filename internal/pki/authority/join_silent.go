@@ -16,10 +16,11 @@ import (
 // is told that the token will do so. With a token created before the loss, a matching name alone
 // does not replace a member. A matching address does, because two hosts cannot share an address.
 
-// silent returns the IDs of the unreachable members, in the format used in a token's row.
-func (j *Joining) silent() []string {
+// unreachableMembers returns the IDs of the unreachable members, in the format used in a token's
+// row.
+func (j *Joining) unreachableMembers() []string {
 	ids := []string{}
-	for _, m := range j.o.Core.Membership.Silent() {
+	for _, m := range j.o.Core.Membership.Disconnected() {
 		ids = append(ids, memberName(m.ID))
 	}
 	return ids
@@ -37,8 +38,9 @@ func (r *tokenRecord) nameToReplace(name string, members []state.Member) string 
 	return ""
 }
 
-// adviseSilent adds a hint to err if the cluster rejected the join because a member is unreachable.
-func adviseSilent(err error, r pkitypes.JoinRequest, silent []state.Member) error {
+// withUnreachableHint adds a hint to err if the cluster rejected the join because a member is
+// unreachable.
+func withUnreachableHint(err error, r pkitypes.JoinRequest, silent []state.Member) error {
 	if !errors.Is(err, core.ErrUnhealthy) || fault.From(err).Hint != "" || len(silent) == 0 {
 		return err
 	}

@@ -30,7 +30,7 @@ func TestSameNameByAccident(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, got, test.want)
 		}
 	}
-	if h := newHouse(t); h.Joining.silent() == nil {
+	if h := newHouse(t); h.Joining.unreachableMembers() == nil {
 		t.Error("a new token looks as if an earlier version had made it")
 	}
 }
@@ -47,7 +47,7 @@ func TestAdviseSilent(t *testing.T) {
 		"has no name":    {[]state.Member{{ID: 2}}, "has never started"},
 		"nobody is away": {nil, ""},
 	} {
-		err := adviseSilent(core.ErrUnhealthy, pkitypes.JoinRequest{Name: "debian"}, test.silent)
+		err := withUnreachableHint(core.ErrUnhealthy, pkitypes.JoinRequest{Name: "debian"}, test.silent)
 		if hint := fault.From(err).Hint; !errors.Is(err, core.ErrUnhealthy) || !strings.Contains(hint, test.want) || (hint == "") != (test.want == "") {
 			t.Errorf("%s: %v, %q; want %q", name, err, hint, test.want)
 		}

@@ -46,10 +46,10 @@ func (u *Usage) NoteCertificateUse(c policy.Certificate) {
 	u.NoteUse(string(issuedKey(c.Issuer, c.Serial)))
 }
 
-// KeepUses stores the uses that this member has recorded in memory. Each member calls it once a
+// Flush stores the uses that this member has recorded in memory. Each member calls it once a
 // minute.
-func (u *Usage) KeepUses(ctx context.Context) error {
-	if u.needLevel(ctx, credentialLevel) != nil {
+func (u *Usage) Flush(ctx context.Context) error {
+	if u.requireLevel(ctx, credentialLevel) != nil {
 		return nil // the uses stay pending until the upgrade is finished
 	}
 	u.mu.Lock()
@@ -77,7 +77,7 @@ func (u *Usage) KeepUses(ctx context.Context) error {
 }
 
 func (u *Usage) storedUse(ctx context.Context, row string) (time.Time, error) {
-	kv, err := u.look(ctx, []byte(usedPrefix+row), true)
+	kv, err := u.getKV(ctx, []byte(usedPrefix+row), true)
 	if err != nil || kv == nil {
 		return time.Time{}, err
 	}

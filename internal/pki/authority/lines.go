@@ -47,7 +47,7 @@ func lineOf(c policy.Certificate, r *issuedRecord) string {
 // line reads the row of a renewal line. The result has revision 0 if the row does not exist because
 // the certificate was never renewed.
 func (rs *records) line(ctx context.Context, name string, serializable bool) (*lineRecord, error) {
-	kv, err := rs.look(ctx, lineKey(name), serializable)
+	kv, err := rs.getKV(ctx, lineKey(name), serializable)
 	if err != nil {
 		return nil, err
 	}
@@ -60,41 +60,42 @@ func (rs *records) line(ctx context.Context, name string, serializable bool) (*l
 	return l, nil
 }
 
-// ended reports whether a certificate or its renewal line is revoked in this member's local state.
-func (rs *records) ended(ctx context.Context, c policy.Certificate, line string) (bool, error) {
-	if kv, err := rs.look(ctx, state.RevokedKey(c), true); err != nil || kv != nil {
+// isRevoked reports whether a certificate or its renewal line is revoked in this member's local
+// state.
+func (rs *records) isRevoked(ctx context.Context, c policy.Certificate, line string) (bool, error) {
+	if kv, err := rs.getKV(ctx, state.RevokedKey(c), true); err != nil || kv != nil {
 		return kv != nil, err
 	}
 	l, err := rs.line(ctx, line, true)
 	return err == nil && l.Ended, err
 }
 
-// forget removes expired certificates from the line.
-func (l *lineRecord) forget(now time.Time) {
+// dropExpired removes expired certificates from the line.
+func (l *lineRecord) dropExpired(now time.Time) {
 	l.Live = slices.DeleteFunc(l.Live, func(c liveCertificate) bool { return now.After(c.NotAfter) })
 }
 
-// renewed reports whether certificates issued by n can be renewed by their holders. This includes
-// the certificates of a previous generation, except for member certificates, which are reissued
-// instead.
-func (n *Named) renewed() bool { return n.certify || n.former && n.role != policy.RoleMember }
+// allowsRenewal reports whether certificates issued by n can be renewed by their holders. This
+// includes the certificates of a previous generation, except for member certificates, which are
+// reissued instead.
+func (n *CA) allowsRenewal() bool { return n.certify || n.former && n.role != policy.RoleMember }
 
 // reasonSuperseded is the RFC 5280 reason for a certificate that has been replaced. With this
 // reason, the rest of the renewal line is not revoked.
 const reasonSuperseded = 4
 
-// endLines extends the targets of a revocation with the valid certificates in their renewal lines,
-// and returns the rows that prevent further renewals. The returned conditions fail if a renewal
-// commits first.
-func (rs *records) endLines(ctx context.Context, n *Named, issuer string, victims []victim, reason int) ([]victim, []state.Compare, []*state.Put, error) {
-	if reason == reasonSuperseded || !n.renewed() {
-		return victims, nil, nil, nil
+// revokeLines extends the targets of a revocation with the valid certificates in their renewal
+// lines, and returns the rows that prevent further renewals. The returned conditions fail if a
+// renewal commits first.
+func (rs *records) revokeLines(ctx context.Context, n *CA, issuer string, targets []revocationTarget, reason int) ([]revocationTarget, []state.Compare, []*state.Put, error) {
+	if reason == reasonSuperseded || !n.allowsRenewal() {
+		return targets, nil, nil, nil
 	}
-	all := slices.Clone(victims)
+	all := slices.Clone(targets)
 	var conditions []state.Compare
 	var puts []*state.Put
 	seen := map[string]bool{}
-	for _, v := range victims {
+	for _, v := range targets {
 		name := lineOf(policy.Certificate{Issuer: issuer, Serial: v.serial}, &v.record)
 		if seen[name] {
 			continue
@@ -105,10 +106,10 @@ func (rs *records) endLines(ctx context.Context, n *Named, issuer string, victim
 			return nil, nil, nil, err
 		}
 		conditions = append(conditions, unchanged(lineKey(name), l.revision))
-		if l.Ended || l.revision == 0 && !v.over { // if there were no renewals, the revocation row is sufficient
+		if l.Ended || l.revision == 0 && !v.expired { // if there were no renewals, the revocation row is sufficient
 			continue
 		}
-		if all, err = rs.relatives(ctx, l, all); err != nil {
+		if all, err = rs.addLineCertificates(ctx, l, all); err != nil {
 			return nil, nil, nil, err
 		}
 		row, err := putJSON(lineKey(name), lineRecord{Ended: true})
@@ -120,14 +121,15 @@ func (rs *records) endLines(ctx context.Context, n *Named, issuer string, victim
 	return all, conditions, puts, nil
 }
 
-// relatives appends the unexpired, unrevoked certificates of a renewal line to the targets.
-func (rs *records) relatives(ctx context.Context, l *lineRecord, victims []victim) ([]victim, error) {
+// addLineCertificates appends the unexpired, unrevoked certificates of a renewal line to the
+// targets.
+func (rs *records) addLineCertificates(ctx context.Context, l *lineRecord, targets []revocationTarget) ([]revocationTarget, error) {
 	all := []policy.Certificate{parseName(l.name)}
 	for _, c := range l.Live {
 		all = append(all, policy.Certificate{Issuer: c.Issuer, Serial: c.Serial})
 	}
 	for _, c := range all { // after a rotation, some of them were issued by the CA's previous key
-		if slices.ContainsFunc(victims, func(v victim) bool { return v.serial == c.Serial }) {
+		if slices.ContainsFunc(targets, func(v revocationTarget) bool { return v.serial == c.Serial }) {
 			continue
 		}
 		r, err := rs.issued(ctx, c, false)
@@ -142,8 +144,8 @@ func (rs *records) relatives(ctx context.Context, l *lineRecord, victims []victi
 			return nil, err
 		}
 		if old == nil && !rs.o.Now().After(r.NotAfter) {
-			victims = append(victims, victim{serial: c.Serial, record: *r, issuer: c.Issuer})
+			targets = append(targets, revocationTarget{serial: c.Serial, record: *r, issuer: c.Issuer})
 		}
 	}
-	return victims, nil
+	return targets, nil
 }

@@ -61,8 +61,8 @@ func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certi
 	_, role := profileName(r.Profile)
 	return mc.issueBy(ctx, mc.own.current().issuers[role], mc.o.System, mc.o.Member, r, func(i *issuance) error {
 		record, err := mc.records.issued(ctx, previous, false)
-		if err == nil && record.By == mc.o.System.String() && mc.beganHere(ctx, previous, record) {
-			err = mc.records.succeed(ctx, i, previous, record)
+		if err == nil && record.By == mc.o.System.String() && mc.lineStartedHere(ctx, previous, record) {
+			err = mc.records.recordRenewal(ctx, i, previous, record)
 		}
 		if errors.Is(err, pkitypes.ErrNoSuchCertificate) || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrRenewsTooOften) {
 			return nil // start a new renewal line
@@ -71,8 +71,8 @@ func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certi
 	})
 }
 
-// beganHere reports whether this member issued the first certificate in a renewal line.
-func (mc *MemberCertificates) beganHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
+// lineStartedHere reports whether this member issued the first certificate in a renewal line.
+func (mc *MemberCertificates) lineStartedHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
 	first, err := mc.records.issued(ctx, parseName(lineOf(c, record)), true)
 	return err == nil && first.Member == memberName(mc.o.Member)
 }
@@ -85,7 +85,7 @@ func (mc *MemberCertificates) issueTo(ctx context.Context, by policy.Principal, 
 		if by.Role() != policy.RoleKMS {
 			return nil
 		}
-		return mc.records.succeedCaller(ctx, i, by, func(*issuedRecord) bool { return true })
+		return mc.records.recordCallerRenewal(ctx, i, by, func(*issuedRecord) bool { return true })
 	})
 }
 
@@ -96,7 +96,7 @@ func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authorit
 		return nil, pkitypes.ErrNoAuthority
 	}
 	if r.Life == 0 {
-		r.Life = LeafLife
+		r.Life = LeafLifetime
 	}
 	leaf, err := certs.Issue(certs.Source{Now: mc.o.Now(), Rand: mc.o.Rand}, issuer, r)
 	if err != nil {
@@ -122,12 +122,12 @@ func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authorit
 		}
 		return []*x509.Certificate{leaf, issuer.Certificate}, nil
 	}
-	return nil, pkitypes.ErrMoved
+	return nil, pkitypes.ErrConcurrentChange
 }
 
-// Issued is a certificate that the first member issued during bootstrap, before the Raft log
-// existed.
-type Issued struct {
+// BootstrapCertificate is a certificate that the first member issued during bootstrap, before the
+// Raft log existed.
+type BootstrapCertificate struct {
 	Leaf, Issuer *x509.Certificate
 	Profile      certs.Profile
 	Member       uint64 // member ID; set only for a peer certificate
@@ -135,7 +135,7 @@ type Issued struct {
 
 // Record commits the record of a certificate that was issued during bootstrap. For a peer
 // certificate, it also pins the key.
-func (mc *MemberCertificates) Record(ctx context.Context, i Issued) error {
+func (mc *MemberCertificates) Record(ctx context.Context, i BootstrapCertificate) error {
 	made, err := mc.describe(i.Leaf, i.Issuer, i.Profile, mc.o.System, mc.o.Member)
 	if err != nil {
 		return err

@@ -12,8 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// Named is a snapshot of one CA: a named CA, a built-in issuer or a root.
-type Named struct {
+// CA is a snapshot of one CA: a named CA, a built-in issuer or a root.
+type CA struct {
 	Name    string
 	Mode    pkitypes.Mode
 	Chain   []*x509.Certificate // the CA certificate, then its issuers up to the root; empty until a certificate is installed
@@ -38,7 +38,7 @@ type Named struct {
 }
 
 // Certificate returns the CA certificate, or nil for an external CA that has no certificate yet.
-func (n *Named) Certificate() *x509.Certificate {
+func (n *CA) Certificate() *x509.Certificate {
 	if len(n.Chain) == 0 {
 		return nil
 	}
@@ -46,7 +46,7 @@ func (n *Named) Certificate() *x509.Certificate {
 }
 
 // profile returns the profile with the given name, or an error if the CA cannot issue it.
-func (n *Named) profile(name string) (certs.Form, error) {
+func (n *CA) profile(name string) (certs.Form, error) {
 	f, ok := n.Policy.Form(name)
 	if n.Mode == pkitypes.ModeRole {
 		f, ok = n.form, name == n.form.Name || name == ""
@@ -55,11 +55,11 @@ func (n *Named) profile(name string) (certs.Form, error) {
 	case n.Mode == pkitypes.ModeRoot:
 		return f, certs.ErrPolicy.WithHint("%s signs only CA certificates; create an issuing CA with holdfast ca init NAME", n.Name)
 	case n.Ended != nil:
-		return f, pkitypes.ErrEnded.WithHint("request a certificate from another CA (holdfast ca list)")
+		return f, pkitypes.ErrDisabled.WithHint("request a certificate from another CA (holdfast ca list)")
 	case n.former:
-		return f, certs.ErrPolicy.WithHint("%s has been rotated out and no longer issues certificates; use %s", n.Name, n.successor())
+		return f, certs.ErrPolicy.WithHint("%s has been rotated out and no longer issues certificates; use %s", n.Name, n.baseName())
 	case !n.certify && n.Mode != pkitypes.ModeRole:
-		return f, certs.ErrPolicy.WithHint("%s is staged and does not issue certificates yet; use %s", n.Name, n.successor())
+		return f, certs.ErrPolicy.WithHint("%s is staged and does not issue certificates yet; use %s", n.Name, n.baseName())
 	case !n.certify && n.Mode == pkitypes.ModeRole:
 		return f, pkitypes.ErrMembersOnly.WithHint("create a join token: holdfast token create")
 	case name == "" && n.Mode != pkitypes.ModeRole:
@@ -70,8 +70,8 @@ func (n *Named) profile(name string) (certs.Form, error) {
 	return f, nil
 }
 
-// refusal extends a policy error with the command that changes this CA's policy.
-func (n *Named) refusal(err error) error {
+// withPolicyHint extends a policy error with the command that changes this CA's policy.
+func (n *CA) withPolicyHint(err error) error {
 	if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
 		return certs.WithName(err, "")
 	}
@@ -80,19 +80,19 @@ func (n *Named) refusal(err error) error {
 
 // authorityRecord is the row of a named CA.
 type authorityRecord struct {
-	Mode    pkitypes.Mode  `json:"mode"`
-	Created time.Time      `json:"created"`
-	By      string         `json:"by"`
-	Chain   [][]byte       `json:"chain,omitempty"`   // DER, CA certificate first
-	Request []byte         `json:"request,omitempty"` // DER
-	Policy  certs.Policy   `json:"policy"`
-	CRLURLs []string       `json:"crlURLs,omitempty"`
-	CRLLife certs.Duration `json:"crlLife"`
-	Ended   *endRecord     `json:"ended,omitempty"`
-	Anchor  []byte         `json:"anchor,omitempty"` // DER; see certs.NewAnchor
+	Mode    pkitypes.Mode   `json:"mode"`
+	Created time.Time       `json:"created"`
+	By      string          `json:"by"`
+	Chain   [][]byte        `json:"chain,omitempty"`   // DER, CA certificate first
+	Request []byte          `json:"request,omitempty"` // DER
+	Policy  certs.Policy    `json:"policy"`
+	CRLURLs []string        `json:"crlURLs,omitempty"`
+	CRLLife certs.Duration  `json:"crlLife"`
+	Ended   *disabledRecord `json:"ended,omitempty"`
+	Anchor  []byte          `json:"anchor,omitempty"` // DER; see certs.NewAnchor
 
-	Lists    listFloor `json:"lists,omitzero"`     // last CRL signed before the CA was imported
-	Imported bool      `json:"imported,omitempty"` // the key was used elsewhere and may have signed unrecorded certificates
+	Lists    crlFloor `json:"lists,omitzero"`     // last CRL signed before the CA was imported
+	Imported bool     `json:"imported,omitempty"` // the key was used elsewhere and may have signed unrecorded certificates
 
 	Rotation *rotation `json:"rotation,omitempty"` // set from the start of the first rotation
 	Keyless  bool      `json:"keyless,omitempty"`  // a previous generation whose key has been deleted
@@ -121,13 +121,13 @@ func validName(name string) bool {
 	return !strings.ContainsFunc(name, func(r rune) bool { return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') })
 }
 
-func parseNamed(kv *mvcc.KV) (*Named, error) {
+func parseCA(kv *mvcc.KV) (*CA, error) {
 	name := strings.TrimPrefix(string(kv.Key), authorityPrefix)
 	var r authorityRecord
 	if err := decodeRecord(kv, &r); err != nil {
 		return nil, err
 	}
-	n := &Named{
+	n := &CA{
 		Name: name, Mode: r.Mode, Request: r.Request, Policy: r.Policy, CRLURLs: r.CRLURLs, CRLLife: time.Duration(r.CRLLife), Created: r.Created,
 		IssuerURLs: r.IssuerURLs, OCSPURLs: r.OCSPURLs,
 		certify: !strings.Contains(name, "."), revision: kv.ModRevision, keyless: r.Keyless, record: r,
@@ -149,13 +149,13 @@ func parseNamed(kv *mvcc.KV) (*Named, error) {
 	return n, n.readAnchor(r.Anchor)
 }
 
-func rootNamed(name string, cert *x509.Certificate) *Named {
-	return &Named{Name: name, Mode: pkitypes.ModeRoot, Chain: []*x509.Certificate{cert}, CRLLife: defaultCRLLife, Created: cert.NotBefore}
+func rootCA(name string, cert *x509.Certificate) *CA {
+	return &CA{Name: name, Mode: pkitypes.ModeRoot, Chain: []*x509.Certificate{cert}, CRLLife: defaultCRLLife, Created: cert.NotBefore}
 }
 
-// successor returns the name of the CA without a generation suffix, which is the name of its
+// baseName returns the name of the CA without a generation suffix, which is the name of its
 // current generation.
-func (n *Named) successor() string {
+func (n *CA) baseName() string {
 	name, _, _ := strings.Cut(n.Name, ".")
 	return name
 }

@@ -26,7 +26,7 @@ func (mc *MemberCertificates) HoldPin(ctx context.Context, stored *x509.Certific
 // ReleasePin releases the pin held by HoldPin if the stored peer certificate is the most recently
 // issued certificate.
 func (mc *MemberCertificates) ReleasePin(ctx context.Context, stored *x509.Certificate) error {
-	held, err := mc.look(ctx, heldPinKey(mc.o.Member), true)
+	held, err := mc.getKV(ctx, heldPinKey(mc.o.Member), true)
 	if err != nil || held == nil {
 		return err
 	}
@@ -38,6 +38,6 @@ func (mc *MemberCertificates) ReleasePin(ctx context.Context, stored *x509.Certi
 }
 
 func (mc *MemberCertificates) pinHeld(ctx context.Context, member uint64, key [sha256.Size]byte) bool {
-	held, err := mc.look(ctx, heldPinKey(member), true)
+	held, err := mc.getKV(ctx, heldPinKey(member), true)
 	return err == nil && held != nil && bytes.Equal(held.Value, key[:])
 }

@@ -24,10 +24,10 @@ func TestHeldPin(t *testing.T) {
 	}
 	stored := issue()
 	h.check(h.MemberCertificates.HoldPin(ctx, stored))
-	lost, next := issue(), issue()
+	pathErr, next := issue(), issue()
 	h.check(h.MemberCertificates.ReleasePin(ctx, stored))
-	if !pinned(stored) || pinned(lost) || !pinned(next) {
-		t.Errorf("stored %v, lost %v, next %v", pinned(stored), pinned(lost), pinned(next))
+	if !pinned(stored) || pinned(pathErr) || !pinned(next) {
+		t.Errorf("stored %v, lost %v, next %v", pinned(stored), pinned(pathErr), pinned(next))
 	}
 	h.check(h.MemberCertificates.ReleasePin(ctx, next))
 	if pinned(stored) || !pinned(next) {

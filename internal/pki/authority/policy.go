@@ -23,9 +23,9 @@ const (
 	actionReopen = "authority reopen"
 )
 
-// endRecord marks a CA as disabled in its row. The CA's profiles are moved here from the policy, so
-// that members running earlier releases, which ignore this record, also stop issuing.
-type endRecord struct {
+// disabledRecord marks a CA as disabled in its row. The CA's profiles are moved here from the
+// policy, so that members running earlier releases, which ignore this record, also stop issuing.
+type disabledRecord struct {
 	At       time.Time `json:"at"`
 	By       string    `json:"by"`
 	Profiles []string  `json:"profiles"`
@@ -48,26 +48,26 @@ func (l *Lifecycle) checkPolicy(ctx context.Context, p *certs.Policy) error {
 }
 
 // changeable looks up a CA and returns an error unless it is the current generation of a named CA.
-func (l *Lifecycle) changeable(ctx context.Context, name string) (*Named, error) {
+func (l *Lifecycle) changeable(ctx context.Context, name string) (*CA, error) {
 	n, err := l.directory.Lookup(ctx, name)
 	if err == nil && (n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot) {
 		err = pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, and its policy cannot be changed", n.Name)
 	}
 	if err == nil && !n.certify {
-		err = pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
+		err = pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
 	}
 	return n, err
 }
 
 // change overwrites the row of a CA, unless the row has changed since it was read.
-func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *Named, r authorityRecord) (*Named, error) {
+func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *CA, r authorityRecord) (*CA, error) {
 	row, err := putJSON(authorityKey(n.Name), r)
 	if err != nil {
 		return nil, err
 	}
 	done, err := l.commit(ctx, who, []state.Compare{unchanged(row.Key, n.revision)}, row)
 	if err == nil && !done {
-		err = pkitypes.ErrMoved
+		err = pkitypes.ErrConcurrentChange
 	}
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *Named, 
 
 // ChangePolicy replaces the policy of a CA. Existing certificates stay valid, and renewals follow
 // the new policy. If revision is not 0, it must match the CA's current Info.Revision.
-func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name string, p certs.Policy, revision int64) (*Named, error) {
+func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name string, p certs.Policy, revision int64) (*CA, error) {
 	if err := l.mayAdminister(who, actionPolicy); err != nil {
 		return nil, err
 	}
@@ -89,10 +89,10 @@ func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name
 		return nil, err
 	}
 	if n.Ended != nil {
-		return nil, pkitypes.ErrEnded.WithHint("enable the CA again before you change its policy: holdfast ca end %s --undo", n.Name)
+		return nil, pkitypes.ErrDisabled.WithHint("enable the CA again before you change its policy: holdfast ca end %s --undo", n.Name)
 	}
 	if revision != 0 && revision != n.revision {
-		return nil, pkitypes.ErrPolicyMoved.WithHint("review the current policy and try again: holdfast ca policy %s", n.Name)
+		return nil, pkitypes.ErrPolicyConflict.WithHint("review the current policy and try again: holdfast ca policy %s", n.Name)
 	}
 	changes, err := n.Policy.Changes(&p)
 	if err != nil || len(changes) == 0 {
@@ -109,10 +109,10 @@ func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name
 	return n, err
 }
 
-// End stops a CA from issuing certificates. The CA keeps its key and continues to sign CRLs until
-// its own certificate expires, which none of its certificates outlives. If undo is true, the CA is
-// enabled again.
-func (l *Lifecycle) End(ctx context.Context, who policy.Principal, name string, undo bool) (*Named, error) {
+// Disable stops a CA from issuing certificates. The CA keeps its key and continues to sign CRLs
+// until its own certificate expires, which none of its certificates outlives. If undo is true, the
+// CA is enabled again.
+func (l *Lifecycle) Disable(ctx context.Context, who policy.Principal, name string, undo bool) (*CA, error) {
 	action := actionEnd
 	if undo {
 		action = actionReopen
@@ -134,7 +134,7 @@ func (l *Lifecycle) End(ctx context.Context, who policy.Principal, name string, 
 	if undo {
 		r.Policy.Profiles, r.Ended = r.Ended.Profiles, nil
 	} else {
-		r.Ended = &endRecord{At: l.o.Now().UTC().Truncate(time.Second), By: who.String(), Profiles: r.Policy.Profiles}
+		r.Ended = &disabledRecord{At: l.o.Now().UTC().Truncate(time.Second), By: who.String(), Profiles: r.Policy.Profiles}
 		r.Policy.Profiles = []string{}
 	}
 	if n, err = l.change(ctx, who, n, r); err == nil {
@@ -148,7 +148,7 @@ const trialPage = 2000
 
 // TryPolicy reports which of a CA's issued certificates the policy p would reject, starting at the
 // serial number from. It does not modify anything.
-func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, from string) (*pkitypes.Trial, error) {
+func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, from string) (*pkitypes.PolicyTrial, error) {
 	if err := l.checkPolicy(ctx, &p); err != nil {
 		return nil, err
 	}
@@ -156,7 +156,7 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 	if err != nil {
 		return nil, err
 	}
-	out := &pkitypes.Trial{Refused: []pkitypes.Refusal{}}
+	out := &pkitypes.PolicyTrial{Refused: []pkitypes.Refusal{}}
 	if n.Certificate() == nil {
 		return out, nil
 	}
@@ -180,7 +180,7 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 		if r.DER == nil || l.o.Now().After(r.NotAfter) || r.Profile == profileSwarmCA { // the policy does not apply to these certificates
 			return nil
 		}
-		why, err := l.refusal(n, &p, &r)
+		why, err := l.rejectionReason(n, &p, &r)
 		if err != nil {
 			return fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
@@ -199,9 +199,9 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 	return out, err
 }
 
-// refusal returns the reason why p would not allow a certificate to be issued again, or "" if p
-// allows it.
-func (l *Lifecycle) refusal(n *Named, p *certs.Policy, r *issuedRecord) (string, error) {
+// rejectionReason returns the reason why p would not allow a certificate to be issued again, or ""
+// if p allows it.
+func (l *Lifecycle) rejectionReason(n *CA, p *certs.Policy, r *issuedRecord) (string, error) {
 	leaf, err := x509.ParseCertificate(r.DER)
 	if err != nil {
 		return "", err
@@ -210,5 +210,5 @@ func (l *Lifecycle) refusal(n *Named, p *certs.Policy, r *issuedRecord) (string,
 		return fmt.Sprintf("the profile %s is not allowed", r.Profile), nil
 	}
 	form, _ := p.Form(r.Profile)
-	return p.Refuses(l.o.Now(), n.Certificate(), leaf, form), nil
+	return p.ReissueProblem(l.o.Now(), n.Certificate(), leaf, form), nil
 }

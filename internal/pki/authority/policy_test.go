@@ -38,9 +38,9 @@ func TestPolicyChangeRefused(t *testing.T) {
 	h.kind("no authority", change(h.admin, "none", next, 0), fault.NotFound)
 	h.kind("an empty policy", change(h.admin, "web", certs.Policy{}, 0), fault.Invalid)
 	h.kind("a former revision", change(h.admin, "web", next, web.revision-1), fault.Conflict)
-	_, err := h.Lifecycle.End(ctx, client, "web", false)
+	_, err := h.Lifecycle.Disable(ctx, client, "web", false)
 	h.kind("a client that ends it", err, fault.Denied)
-	_, err = h.Lifecycle.End(ctx, h.admin, "admin", false)
+	_, err = h.Lifecycle.Disable(ctx, h.admin, "admin", false)
 	h.kind("the end of an issuer of the cluster", err, fault.Invalid)
 	now, err := h.Directory.Lookup(ctx, "web")
 	h.check(err)
@@ -111,19 +111,19 @@ func TestEndedAuthority(t *testing.T) {
 	one := h.issue("web", "server", "a.example", 0, "a.example")
 	next := h.renew(one)
 	for range 2 {
-		n, err := h.Lifecycle.End(t.Context(), h.admin, "web", false)
+		n, err := h.Lifecycle.Disable(t.Context(), h.admin, "web", false)
 		h.check(err)
 		if n.Ended == nil || h.Describer.Origin(n) != nil {
 			t.Errorf("%+v", n)
 		}
 	}
 	_, err := h.Signing.Sign(t.Context(), h.admin, SignRequest{Authority: "web", Profile: "server", CSR: h.request("b.example")})
-	if !errors.Is(err, pkitypes.ErrEnded) {
+	if !errors.Is(err, pkitypes.ErrDisabled) {
 		t.Errorf("it signs: %v", err)
 	}
-	h.refuses("a renewal", h.renewal(one, one.key), pkitypes.ErrEnded)
+	h.refuses("a renewal", h.renewal(one, one.key), pkitypes.ErrDisabled)
 	_, err = h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", certs.DefaultPolicy(), 0)
-	if !errors.Is(err, pkitypes.ErrEnded) {
+	if !errors.Is(err, pkitypes.ErrDisabled) {
 		t.Errorf("a policy brings it back: %v", err)
 	}
 	data, err := h.row(t.Context(), authorityKey("web"))
@@ -143,7 +143,7 @@ func TestEndedAuthority(t *testing.T) {
 		t.Errorf("revoked %v, and the list has %v", done, serials)
 	}
 
-	n, err := h.Lifecycle.End(t.Context(), h.admin, "web", true)
+	n, err := h.Lifecycle.Disable(t.Context(), h.admin, "web", true)
 	h.check(err)
 	if n.Ended != nil || len(n.Policy.Profiles) != len(certs.DefaultPolicy().Profiles) {
 		t.Errorf("%+v", n)

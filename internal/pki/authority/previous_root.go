@@ -37,7 +37,7 @@ func (is *ClusterIssuers) loadPrevious(ctx context.Context, rows rootRows, gener
 	}
 	p := &previousRoot{root: rows[rootName+numbered(generation)], issuer: certs.Authority{Certificate: rows[name], Role: policy.RoleMember}}
 	if wrapped == nil || p.root == nil || p.issuer.Certificate == nil {
-		return nil, pkitypes.ErrMoved
+		return nil, pkitypes.ErrConcurrentChange
 	}
 	p.issuer.Signer, err = openIssuer(is.o.Secrets, name, wrapped)
 	return p, err
@@ -67,7 +67,7 @@ func (is *ClusterIssuers) PublicRoots() []*x509.Certificate {
 func (mc *MemberCertificates) IssuePrevious(ctx context.Context, r certs.Request) ([]*x509.Certificate, error) {
 	p := mc.own.current().previous
 	if p == nil {
-		return nil, pkitypes.ErrMoved
+		return nil, pkitypes.ErrConcurrentChange
 	}
 	r.Profile = certs.ServerProfile
 	return mc.issueBy(ctx, p.issuer, mc.o.System, mc.o.Member, r, nil)
@@ -80,7 +80,7 @@ func (ro *ClusterRotation) pinningClients(ctx context.Context) (clients []string
 			return nil, err
 		}
 	}
-	names, err := ro.est.serveEST(ctx, 0)
+	names, err := ro.est.enabledCAs(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (ro *ClusterRotation) pinningClients(ctx context.Context) (clients []string
 	}
 	return clients, ro.grants.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
 		g, err := ro.grants.FindGrant(ctx, r.Grant)
-		if err == nil && g.good(ro.o.Now()) == nil {
+		if err == nil && g.checkActive(ro.o.Now()) == nil {
 			clients = append(clients, fmt.Sprintf("cfssl clients of %s with the grant %s to %q", g.Authority, g.ID, g.To))
 		}
 		return err
@@ -108,14 +108,14 @@ func (ro *ClusterRotation) keepPrevious(ctx context.Context, r *rotation) error 
 		return err
 	}
 	r.Public = new(r.Generation)
-	if err := ro.needLevel(ctx, credentialLevel); err != nil {
+	if err := ro.requireLevel(ctx, credentialLevel); err != nil {
 		return fmt.Errorf("a member running an earlier release would lock out ACME, EST and cfssl clients: %w", err)
 	}
 	return nil
 }
 
-// endPrevious stops serving the previous root while no rotation is in progress.
-func (ro *ClusterRotation) endPrevious(ctx context.Context, l *loaded) (*pkitypes.Rotation, error) {
+// stopServingPrevious stops serving the previous root while no rotation is in progress.
+func (ro *ClusterRotation) stopServingPrevious(ctx context.Context, l *loaded) (*pkitypes.Rotation, error) {
 	r := l.rotation
 	key := secretKey("issuer/" + previousIssuerName(*r.Public))
 	r.Public = nil

@@ -38,7 +38,7 @@ func (h *house) wantPrevious(root *x509.Certificate) {
 	h.t.Helper()
 	chain, err := h.MemberCertificates.IssuePrevious(h.t.Context(), certs.Request{CommonName: "m1", Hosts: []string{"m1.example"}, Key: h.key().Public()})
 	if root == nil {
-		if !errors.Is(err, pkitypes.ErrMoved) || h.ClusterIssuers.PreviousIssuer() != nil || len(h.ClusterIssuers.PublicRoots()) != len(h.ClusterIssuers.Roots()) {
+		if !errors.Is(err, pkitypes.ErrConcurrentChange) || h.ClusterIssuers.PreviousIssuer() != nil || len(h.ClusterIssuers.PublicRoots()) != len(h.ClusterIssuers.Roots()) {
 			h.t.Errorf("a previous root is served: %v", err)
 		}
 		return
@@ -144,7 +144,7 @@ func TestExposureAtPublicPort(t *testing.T) {
 	})
 	want := func(public bool, credentials ...string) {
 		t.Helper()
-		if e, err := h.Removals.Exposure(ctx); err != nil || e == nil || e.Public != public || !slices.Equal(e.Credentials, credentials) {
+		if e, err := h.Removals.ExposedKeys(ctx); err != nil || e == nil || e.Public != public || !slices.Equal(e.Credentials, credentials) {
 			t.Errorf("%+v, %v; want %v and %q", e, err, public, credentials)
 		}
 	}
@@ -208,7 +208,7 @@ func TestCheckInRefused(t *testing.T) {
 		"a short digest":        {short, pkitypes.ErrBadRequest},
 		"no nonce":              {stale, pkitypes.ErrStaleNonce},
 		"a revoked certificate": {h.report("client", revoked), pkitypes.ErrRenewRevoked},
-		"another cluster":       {h.report("client", elsewhere.issue("client", "", "good", 0)), pkitypes.ErrForeign},
+		"another cluster":       {h.report("client", elsewhere.issue("client", "", "good", 0)), pkitypes.ErrUnknownIssuer},
 	} {
 		h.wantError(what, h.Hosts.CheckIn(t.Context(), c.CheckIn, "192.0.2.1"), c.want)
 	}
@@ -264,16 +264,16 @@ func TestHostsInRotationOfRoot(t *testing.T) {
 	h.follow()
 	checkIn()
 	h.wantBehind(rootName, "/CN=b: a certificate of the current key")
-	h.now = h.now.Add(hostGone + time.Second)
+	h.now = h.now.Add(hostReportTTL + time.Second)
 	h.wantBehind(rootName)
 }
 
 // atPublicPort makes a request as the public port does, and returns its audit events.
 func (h *house) atPublicPort(request func(context.Context) error) (events []PublicRefusal, err error) {
 	h.o.Refused = func(r PublicRefusal) { events = append(events, r) }
-	ctx := PublicRequest(h.t.Context())
+	ctx := WithPublicRequest(h.t.Context())
 	err = request(ctx)
-	h.Refuse(ctx, "action", "192.0.2.1:1", err)
+	h.AuditPublicRefusal(ctx, "action", "192.0.2.1:1", err)
 	return events, err
 }
 
@@ -362,7 +362,7 @@ func TestNoCertificatesAfterFailover(t *testing.T) {
 	requests := map[string]func(context.Context) error{
 		"renew": h.renewing(c), "grant": h.asking(token, h.request("b.example")),
 		"EST": func(ctx context.Context) error {
-			_, err := h.EST.RenewShown(ctx, "web", c.Certificate, h.csr(c.key, ""))
+			_, err := h.EST.RenewPresented(ctx, "web", c.Certificate, h.csr(c.key, ""))
 			return err
 		},
 		"ACME": func(ctx context.Context) error {

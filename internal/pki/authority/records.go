@@ -43,7 +43,7 @@ type issuedRecord struct {
 
 // issued reads the record of a certificate.
 func (rs *records) issued(ctx context.Context, c policy.Certificate, serializable bool) (*issuedRecord, error) {
-	kv, err := rs.look(ctx, issuedKey(c.Issuer, c.Serial), serializable)
+	kv, err := rs.getKV(ctx, issuedKey(c.Issuer, c.Serial), serializable)
 	if err != nil {
 		return nil, err
 	}
@@ -86,9 +86,9 @@ func (rs *records) revocation(ctx context.Context, issuer, serial string) (*revo
 	return parseRevocation(kv)
 }
 
-// holders counts the valid certificates that the given issuers have issued, excluding those that
+// countValid counts the valid certificates that the given issuers have issued, excluding those that
 // the cluster requested for itself. It also returns the latest expiry time among them.
-func (rs *records) holders(ctx context.Context, issuers map[policy.Role]certs.Authority) (count int, until time.Time, err error) {
+func (rs *records) countValid(ctx context.Context, issuers map[policy.Role]certs.Authority) (count int, until time.Time, err error) {
 	for role, i := range issuers {
 		if role == policy.RoleMember {
 			continue

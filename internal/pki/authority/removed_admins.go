@@ -16,8 +16,8 @@ import (
 
 const (
 	sparedKey = "rotation/spared"
-	// sparedRest is the interval at which spared admin certificates are checked again.
-	sparedRest = 5 * time.Second
+	// sparedCheckInterval is the interval at which spared admin certificates are checked again.
+	sparedCheckInterval = 5 * time.Second
 	// reasonCeased is cessationOfOperation in RFC 5280.
 	reasonCeased = 5
 )
@@ -29,8 +29,8 @@ type SparedAdmin struct {
 	Serial string `json:"serial"`
 }
 
-// adminLook holds the result of the last run of revokeRemovedAdmins.
-type adminLook struct {
+// adminCheck holds the result of the last run of revokeRemovedAdmins.
+type adminCheck struct {
 	at      time.Time
 	removed int // number of removed members
 	spared  bool
@@ -38,7 +38,7 @@ type adminLook struct {
 
 // hostAdmin is an admin certificate that a member wrote to its host.
 type hostAdmin struct {
-	issuer *Named
+	issuer *CA
 	SparedAdmin
 }
 
@@ -50,7 +50,7 @@ func (rm *Removals) SparedAdmins(ctx context.Context) ([]SparedAdmin, error) {
 }
 
 func (rm *Removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin, err error) {
-	if kv, err = rm.look(ctx, []byte(sparedKey), true); err == nil && kv != nil {
+	if kv, err = rm.getKV(ctx, []byte(sparedKey), true); err == nil && kv != nil {
 		err = decodeRecord(kv, &list)
 	}
 	return kv, list, err
@@ -62,14 +62,14 @@ func (rm *Removals) OfRemovedHost(ctx context.Context, c policy.Certificate) boo
 	return err == nil && slices.ContainsFunc(rm.o.Core.RemovedMembers(), func(id uint64) bool { return memberName(id) == r.Member })
 }
 
-// endRemovedAdmins revokes the admin certificates on the hosts of removed members, including their
-// renewals. Members of a cluster from which this cluster was restored or failed over do not count
-// as removed, because a failback needs their certificates.
-func (rm *Removals) endRemovedAdmins(ctx context.Context) error {
+// revokeRemovedAdmins revokes the admin certificates on the hosts of removed members, including
+// their renewals. Members of a cluster from which this cluster was restored or failed over do not
+// count as removed, because a failback needs their certificates.
+func (rm *Removals) revokeRemovedAdmins(ctx context.Context) error {
 	ids, now := rm.o.Core.RemovedMembers(), rm.o.Now()
 	row, before, err := rm.spared(ctx)
 	last := rm.admins
-	if err != nil || len(ids) == last.removed && (row == nil || last.spared && now.Sub(last.at).Abs() < sparedRest) {
+	if err != nil || len(ids) == last.removed && (row == nil || last.spared && now.Sub(last.at).Abs() < sparedCheckInterval) {
 		return err
 	}
 	removed := map[string]bool{}
@@ -102,7 +102,7 @@ func (rm *Removals) endRemovedAdmins(ctx context.Context) error {
 		}
 	}
 	if err == nil {
-		rm.admins = adminLook{at: now, removed: len(ids), spared: spared != nil}
+		rm.admins = adminCheck{at: now, removed: len(ids), spared: spared != nil}
 	}
 	return err
 }
@@ -111,7 +111,7 @@ func (rm *Removals) endRemovedAdmins(ctx context.Context) error {
 // the given members and still grants access. others is true if any other admin certificate is
 // valid.
 func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list []hostAdmin, others bool, err error) {
-	current := rm.own.roleNamed(Roles()[policy.RoleAdmin])
+	current := rm.own.roleCA(Roles()[policy.RoleAdmin])
 	if current == nil {
 		return nil, false, nil
 	}
@@ -154,5 +154,5 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 	return list, others, err
 }
 
-// Removals returns the number of members that have been removed.
-func (rm *Removals) Removals() int { return len(rm.o.Core.RemovedMembers()) }
+// Count returns the number of members that have been removed.
+func (rm *Removals) Count() int { return len(rm.o.Core.RemovedMembers()) }

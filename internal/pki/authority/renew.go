@@ -22,13 +22,13 @@ const (
 	actionRenew  = "certificate renew"
 	noncePurpose = "renewal nonce"
 	noncePlace   = "public port"
-	// nonceLife is the maximum difference between a member's clock and the time in a nonce. It is
+	// maxNonceAge is the maximum difference between a member's clock and the time in a nonce. It is
 	// half of RepeatWindow, so a request that is retried while its nonce is valid gets the same
 	// certificate as the first attempt.
-	nonceLife = RepeatWindow / 2
-	// maxHeld is the maximum size of a presented certificate, which unauthenticated clients can
-	// send. Certificates issued by this package have at most 100 names.
-	maxHeld = 64 << 10
+	maxNonceAge = RepeatWindow / 2
+	// maxCertificateBytes is the maximum size of a presented certificate, which unauthenticated
+	// clients can send. Certificates issued by this package have at most 100 names.
+	maxCertificateBytes = 64 << 10
 	// maxLive is the maximum number of valid certificates in one renewal line. Any holder can renew
 	// a certificate and every renewal is recorded, so a client that renews in a loop could
 	// otherwise fill the store.
@@ -60,7 +60,7 @@ func (rn *Renewals) checkNonce(nonce []byte) error {
 	if err != nil || len(at) != 8 {
 		return pkitypes.ErrStaleNonce
 	}
-	if off := rn.o.Now().Sub(time.UnixMilli(int64(binary.BigEndian.Uint64(at)))); off.Abs() > nonceLife {
+	if off := rn.o.Now().Sub(time.UnixMilli(int64(binary.BigEndian.Uint64(at)))); off.Abs() > maxNonceAge {
 		return pkitypes.ErrStaleNonce.WithHint("the nonce is %s old; retry the request, and compare the clocks of the members if the error persists", off.Round(time.Second))
 	}
 	return nil
@@ -71,7 +71,7 @@ func (rn *Renewals) checkNonce(nonce []byte) error {
 // stays valid until it expires. An expired certificate can be renewed within the grace period set
 // by the policy. Once a certificate is revoked, its renewals cannot be renewed either.
 func (rn *Renewals) Renew(ctx context.Context, r pkitypes.RenewRequest) (*Signed, error) {
-	issuer, old, err := rn.holder(ctx, r.Certificate, r.CSR, r.Nonce, r.Proof)
+	issuer, old, err := rn.verifyHolder(ctx, r.Certificate, r.CSR, r.Nonce, r.Proof)
 	if err != nil {
 		return nil, err
 	}
@@ -82,24 +82,24 @@ func (rn *Renewals) Renew(ctx context.Context, r pkitypes.RenewRequest) (*Signed
 	return rn.renewFor(ctx, issuer, old, csr)
 }
 
-// holder verifies that proof is a signature over message and a fresh nonce, made with the key of
-// the DER-encoded certificate. It returns the issuer and the parsed certificate.
-func (rn *Renewals) holder(ctx context.Context, der, message, nonce, proof []byte) (*Named, *x509.Certificate, error) {
+// verifyHolder verifies that proof is a signature over message and a fresh nonce, made with the key
+// of the DER-encoded certificate. It returns the issuer and the parsed certificate.
+func (rn *Renewals) verifyHolder(ctx context.Context, der, message, nonce, proof []byte) (*CA, *x509.Certificate, error) {
 	if err := rn.own.ready(); err != nil {
 		return nil, nil, err
 	}
-	if len(der) > maxHeld {
-		return nil, nil, pkitypes.ErrBadRequest.WithHint("the certificate is %d bytes long, but the limit is %d", len(der), maxHeld)
+	if len(der) > maxCertificateBytes {
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("the certificate is %d bytes long, but the limit is %d", len(der), maxCertificateBytes)
 	}
-	cert, unreadable := x509.ParseCertificate(der)
-	if unreadable == nil {
-		showCertificate(ctx, cert, policy.Certificate{})
+	cert, parseErr := x509.ParseCertificate(der)
+	if parseErr == nil {
+		noteCertificate(ctx, cert, policy.Certificate{})
 	}
 	if err := rn.checkNonce(nonce); err != nil {
 		return nil, nil, err
 	}
-	if unreadable != nil {
-		return nil, nil, pkitypes.ErrBadRequest.WithHint("invalid certificate: %v", unreadable)
+	if parseErr != nil {
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("invalid certificate: %v", parseErr)
 	}
 	if err := certs.CheckRenewal(cert, message, nonce, proof); err != nil {
 		return nil, nil, err
@@ -110,22 +110,22 @@ func (rn *Renewals) holder(ctx context.Context, der, message, nonce, proof []byt
 
 // renewFor issues a replacement for old. The caller must have verified that the requester holds the
 // key of old.
-func (rn *Renewals) renewFor(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (*Signed, error) {
-	if err := rn.servesHolders(ctx); err != nil {
+func (rn *Renewals) renewFor(ctx context.Context, issuer *CA, old *x509.Certificate, csr *x509.CertificateRequest) (*Signed, error) {
+	if err := rn.checkNotFailedOver(ctx); err != nil {
 		return nil, err
 	}
 	for range 5 {
-		out, again, err := rn.replaceOnce(ctx, issuer, old, csr)
+		out, again, err := rn.renewOnce(ctx, issuer, old, csr)
 		if err != nil || !again {
 			return out, err
 		}
 	}
-	return nil, pkitypes.ErrMoved
+	return nil, pkitypes.ErrConcurrentChange
 }
 
 // issuerOf returns the CA that issued cert. The requester must already have proven possession of
 // the certificate's key.
-func (rn *Renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Named, error) {
+func (rn *Renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*CA, error) {
 	all, err := rn.directory.all(ctx, true)
 	if err != nil {
 		return nil, err
@@ -136,24 +136,24 @@ func (rn *Renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Name
 	}
 	for _, n := range append(all, retired...) {
 		if c := n.Certificate(); c != nil && bytes.Equal(c.RawSubject, cert.RawIssuer) && cert.CheckSignatureFrom(c) == nil {
-			showCertificate(ctx, cert, certs.Name(cert, c))
+			noteCertificate(ctx, cert, certs.Name(cert, c))
 			return n, nil
 		}
 	}
-	return nil, pkitypes.ErrForeign.WithHint("the certificate was issued by %q; renew it with that CA", cert.Issuer)
+	return nil, pkitypes.ErrUnknownIssuer.WithHint("the certificate was issued by %q; renew it with that CA", cert.Issuer)
 }
 
-func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
+func (rn *Renewals) renewOnce(ctx context.Context, issuer *CA, old *x509.Certificate, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
 	name := issuer.Name
 	if issuer.former { // the current generation issues the renewal
-		name = issuer.successor()
+		name = issuer.baseName()
 	}
 	n, err := rn.directory.Lookup(ctx, name)
 	if err != nil {
 		return nil, false, err
 	}
-	present := certs.Name(old, issuer.Certificate())
-	record, err := rn.records.issued(ctx, present, false)
+	current := certs.Name(old, issuer.Certificate())
+	record, err := rn.records.issued(ctx, current, false)
 	if err != nil {
 		return nil, false, err
 	}
@@ -161,8 +161,8 @@ func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Ce
 	if err != nil {
 		return nil, false, err
 	}
-	asked := renewalKey(present, csr)
-	known, err := rn.kv(ctx, asked)
+	repeatKey := renewalKey(current, csr)
+	known, err := rn.kv(ctx, repeatKey)
 	if err != nil {
 		return nil, false, err
 	}
@@ -176,35 +176,35 @@ func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Ce
 	i := newIssuance(made.Leaf, n.Certificate(), record.Profile, "", policy.Principal{})
 	i.record.Subject, i.record.DN, i.record.Hosts, i.record.Renewable = made.Subject.CommonName(), made.Subject.String(), made.Names, new(true)
 	i.add([]state.Compare{absent(compromisedKey(old))})
-	if err := rn.records.succeed(ctx, i, present, record); err != nil {
+	if err := rn.records.recordRenewal(ctx, i, current, record); err != nil {
 		return nil, false, err
 	}
 	if err := rn.grants.inherit(ctx, i, form); err != nil {
 		return nil, false, err
 	}
-	if err := rn.keepsRole(ctx, n, i); err != nil {
+	if err := rn.checkRoleUnchanged(ctx, n, i); err != nil {
 		return nil, false, err
 	}
-	if err := rn.signing.remember(i, n, asked, known); err != nil {
+	if err := rn.signing.remember(i, n, repeatKey, known); err != nil {
 		return nil, false, err
 	}
 	// The holder has no authenticated connection here, so the audit event identifies it by its
 	// certificate.
 	done, err := rn.records.keep(ctx, policy.Principal{}, i, actionRenew,
-		fmt.Sprintf("%s certificate %s of %v by the authority %s, for the holder of %s", form.Name, nameText(i.name), made.Subject, n.Name, present.Serial))
+		fmt.Sprintf("%s certificate %s of %v by the authority %s, for the holder of %s", form.Name, nameText(i.name), made.Subject, n.Name, current.Serial))
 	if err != nil || !done {
 		return nil, !done, err
 	}
-	return &Signed{Chain: below(made.Leaf, n.Chain), Notes: made.Notes, Named: n, Renewable: true}, false, nil
+	return &Signed{Chain: chainWithoutRoot(made.Leaf, n.Chain), Notes: made.Notes, Named: n, Renewable: true}, false, nil
 }
 
 // mayRenew returns the profile with which n renews a certificate from issuer, or an error if the
 // certificate cannot be renewed.
-func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Certificate, record *issuedRecord) (form certs.Form, err error) {
+func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *CA, old *x509.Certificate, record *issuedRecord) (form certs.Form, err error) {
 	if record.Imported && !record.renewable(n) {
 		return form, certs.ErrPolicy.WithHint("the certificate was imported as non-renewable; ask an admin for a new certificate (holdfast ca issue %s)", n.Name)
 	}
-	if err := cmp.Or(record.checkShown(old, issuer), record.needsProof()); err != nil {
+	if err := cmp.Or(record.checkPresented(old, issuer), record.needsProof()); err != nil {
 		return form, err
 	}
 	if form, err = n.profile(record.Profile); errors.Is(err, pkitypes.ErrMembersOnly) {
@@ -218,8 +218,8 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Ce
 	if err := n.Policy.CheckRenewable(old, rn.o.Now()); err != nil {
 		return form, err
 	}
-	present := certs.Name(old, issuer.Certificate())
-	over, err := rn.records.ended(ctx, present, lineOf(present, record))
+	current := certs.Name(old, issuer.Certificate())
+	over, err := rn.records.isRevoked(ctx, current, lineOf(current, record))
 	if err != nil {
 		return form, err
 	}
@@ -229,8 +229,9 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Ce
 	return form, rn.records.refuseCompromised(ctx, old)
 }
 
-// keepsRole rejects the renewal of a swarm node's certificate if the node's role has changed.
-func (rn *Renewals) keepsRole(ctx context.Context, n *Named, i *issuance) error {
+// checkRoleUnchanged rejects the renewal of a swarm node's certificate if the node's role has
+// changed.
+func (rn *Renewals) checkRoleUnchanged(ctx context.Context, n *CA, i *issuance) error {
 	if i.record.Profile != profileSwarmNode {
 		return nil
 	}
@@ -241,7 +242,7 @@ func (rn *Renewals) keepsRole(ctx context.Context, n *Named, i *issuance) error 
 	return err
 }
 
-func (rn *Renewals) certifyRenewal(ctx context.Context, n *Named, form certs.Form, old *x509.Certificate, csr *x509.CertificateRequest) (*certs.Certificate, error) {
+func (rn *Renewals) certifyRenewal(ctx context.Context, n *CA, form certs.Form, old *x509.Certificate, csr *x509.CertificateRequest) (*certs.Certificate, error) {
 	order, err := n.Policy.Renewal(old, csr, form, n.CRLURLs)
 	if err != nil {
 		return nil, err
@@ -254,12 +255,12 @@ func (rn *Renewals) certifyRenewal(ctx context.Context, n *Named, form certs.For
 		return nil, err
 	}
 	made, err := n.Policy.Certify(certs.Source{Now: now, Rand: rn.o.Rand}, certs.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:]}, order)
-	return made, n.refusal(err)
+	return made, n.withPolicyHint(err)
 }
 
 // renewable reports whether the holder can renew the certificate. A certificate that was requested
 // with a shorter lifetime than the default is meant to expire, and is not renewable.
-func (r *issuedRecord) renewable(n *Named) bool {
+func (r *issuedRecord) renewable(n *CA) bool {
 	if r.needsProof() != nil {
 		return false
 	}
@@ -270,9 +271,9 @@ func (r *issuedRecord) renewable(n *Named) bool {
 }
 
 // renewalKey returns the key of the row that lets a retried renewal return the same certificate.
-func renewalKey(present policy.Certificate, csr *x509.CertificateRequest) []byte {
+func renewalKey(current policy.Certificate, csr *x509.CertificateRequest) []byte {
 	h := sha256.New()
-	for _, part := range []string{actionRenew, present.Issuer, present.Serial, string(csr.Raw)} {
+	for _, part := range []string{actionRenew, current.Issuer, current.Serial, string(csr.Raw)} {
 		fmt.Fprintf(h, "%d:%s", len(part), part)
 	}
 	return []byte(requestPrefix + hex.EncodeToString(h.Sum(nil)))

@@ -114,10 +114,10 @@ func TestRenewalRefused(t *testing.T) {
 	elsewhere := newHouse(t)
 	elsewhere.create("web")
 	foreign := elsewhere.issue("web", "server", "a.example", 0, "a.example")
-	h.refuses("a certificate of another cluster's authority with the same name", h.renewal(foreign, foreign.key), pkitypes.ErrForeign)
+	h.refuses("a certificate of another cluster's authority with the same name", h.renewal(foreign, foreign.key), pkitypes.ErrUnknownIssuer)
 	self, err := certs.NewSelfSigned(certs.Source{Now: h.now, Rand: rand.Reader}, other, certs.DN{{Name: "commonName", Value: "web"}}, time.Hour, certs.Constraints{})
 	h.check(err)
-	h.refuses("a certificate that its holder has made", h.renewal(held{self, other}, other), pkitypes.ErrForeign)
+	h.refuses("a certificate that its holder has made", h.renewal(held{self, other}, other), pkitypes.ErrUnknownIssuer)
 
 	h.refuses("another name", h.renewal(good, good.key, "b.example"), certs.ErrPolicy)
 	h.refuses("one name more", h.renewal(good, good.key, "a.example", "b.example"), certs.ErrPolicy)
@@ -130,9 +130,9 @@ func TestRenewalRefused(t *testing.T) {
 	h.refuses("one that was issued for half a day", h.renewal(brief, brief.key), certs.ErrPolicy)
 
 	r = h.renewal(good, good.key)
-	h.now = h.now.Add(nonceLife + time.Second)
+	h.now = h.now.Add(maxNonceAge + time.Second)
 	h.refuses("an old nonce", r, pkitypes.ErrStaleNonce)
-	h.now = h.now.Add(-2*nonceLife - 2*time.Second)
+	h.now = h.now.Add(-2*maxNonceAge - 2*time.Second)
 	h.refuses("a nonce from the future", r, pkitypes.ErrStaleNonce)
 	h.now = onemember.Now().Add(-2 * time.Hour)
 	h.refuses("a member whose clock is behind", h.renewal(good, good.key), certs.ErrPolicy)
@@ -144,7 +144,7 @@ func TestRenewalRefused(t *testing.T) {
 }
 
 // living creates an authority whose certificates live so long.
-func (h *house) living(name string, life time.Duration) *Named {
+func (h *house) living(name string, life time.Duration) *CA {
 	h.t.Helper()
 	p := certs.DefaultPolicy()
 	p.Life = certs.Duration(life)
@@ -160,7 +160,7 @@ func onlyP384() *certs.Policy {
 }
 
 // strict gets a certificate of an authority that allows P-384 only.
-func (h *house) strict(n *Named) held {
+func (h *house) strict(n *CA) held {
 	h.t.Helper()
 	key, err := certs.GenerateKeyOf(certs.Source{Now: h.now, Rand: rand.Reader}, "p384")
 	h.check(err)
@@ -332,7 +332,7 @@ func TestEnding(t *testing.T) {
 			h.check(h.Maintain(t.Context()))
 			h.now = h.now.Add(time.Minute)
 		}
-		list, count, err := h.Expirations.EndingSoon(t.Context(), 10)
+		list, count, err := h.Expirations.ExpiringSoon(t.Context(), 10)
 		h.check(err)
 		if int(count) != len(list) {
 			t.Errorf("%d of %d", len(list), count)
@@ -393,7 +393,7 @@ func TestRenewalHints(t *testing.T) {
 // TestRenewableBefore: rows of earlier releases do not say whether the life was asked for, so its length decides.
 func TestRenewableBefore(t *testing.T) {
 	t.Parallel()
-	n := &Named{Policy: certs.DefaultPolicy()}
+	n := &CA{Policy: certs.DefaultPolicy()}
 	for life, want := range map[time.Duration]bool{90*24*time.Hour + time.Hour: true, 90*24*time.Hour - time.Second: true, 13 * time.Hour: false} {
 		if r := (&issuedRecord{NotAfter: onemember.Now().Add(life), NotBefore: onemember.Now()}); r.renewable(n) != want {
 			t.Errorf("%v: renewable %v", life, !want)

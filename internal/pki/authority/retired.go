@@ -14,10 +14,10 @@ import (
 
 // retiredIssuers returns the rotated issuers whose keys have been deleted. Their certificates can
 // still be renewed, so that hosts that were offline can catch up.
-func (d *Directory) retiredIssuers(ctx context.Context) ([]*Named, error) {
+func (d *Directory) retiredIssuers(ctx context.Context) ([]*CA, error) {
 	all := slices.Clone(d.own.current().retired)
 	err := d.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, true, func(kv *mvcc.KV) error {
-		n, err := parseNamed(kv)
+		n, err := parseCA(kv)
 		if err == nil && n.keyless {
 			all = append(all, n)
 		}
@@ -27,23 +27,23 @@ func (d *Directory) retiredIssuers(ctx context.Context) ([]*Named, error) {
 }
 
 // lookupRetired is like Lookup, but also finds built-in issuers whose keys have been deleted.
-func (d *Directory) lookupRetired(ctx context.Context, name string) (*Named, error) {
+func (d *Directory) lookupRetired(ctx context.Context, name string) (*CA, error) {
 	retired := d.own.current().retired
-	if i := slices.IndexFunc(retired, func(n *Named) bool { return n.Name == name }); i >= 0 {
+	if i := slices.IndexFunc(retired, func(n *CA) bool { return n.Name == name }); i >= 0 {
 		return retired[i], nil
 	}
 	return d.Lookup(ctx, name)
 }
 
 // revocable returns the generations of n whose certificates are still accepted or renewable.
-func (d *Directory) revocable(ctx context.Context, n *Named) ([]*Named, error) {
+func (d *Directory) revocable(ctx context.Context, n *CA) ([]*CA, error) {
 	all, err := d.generations(ctx, n)
 	if err != nil {
 		return nil, err
 	}
 	retired, err := d.retiredIssuers(ctx)
 	for _, r := range retired {
-		if r.successor() == n.Name && r.renewed() {
+		if r.baseName() == n.Name && r.allowsRenewal() {
 			former := *r
 			former.Policy, former.keyless = n.Policy, true // the current policy determines how long they are renewable
 			all = append(all, &former)
@@ -52,21 +52,21 @@ func (d *Directory) revocable(ctx context.Context, n *Named) ([]*Named, error) {
 	return all, err
 }
 
-// checkShown returns an error unless the presented certificate matches the record. The issuer's
+// checkPresented returns an error unless the presented certificate matches the record. The issuer's
 // signature is not sufficient proof, because the issuer's key may have been rotated after a
 // compromise.
-func (r *issuedRecord) checkShown(shown *x509.Certificate, issuer *Named) error {
+func (r *issuedRecord) checkPresented(presented *x509.Certificate, issuer *CA) error {
 	if r.DER == nil && !issuer.former { // old records do not contain the certificate
 		return nil
 	}
 	if r.DER != nil {
 		recorded, err := x509.ParseCertificate(r.DER)
 		if err != nil {
-			return fmt.Errorf("decode the record of certificate %x: %w", shown.SerialNumber, err)
+			return fmt.Errorf("decode the record of certificate %x: %w", presented.SerialNumber, err)
 		}
-		if bytes.Equal(recorded.RawTBSCertificate, shown.RawTBSCertificate) {
+		if bytes.Equal(recorded.RawTBSCertificate, presented.RawTBSCertificate) {
 			return nil
 		}
 	}
-	return pkitypes.ErrForeign.WithHint("the certificate does not match the record for its serial number; ask an admin for a new certificate (holdfast ca issue %s)", issuer.successor())
+	return pkitypes.ErrUnknownIssuer.WithHint("the certificate does not match the record for its serial number; ask an admin for a new certificate (holdfast ca issue %s)", issuer.baseName())
 }

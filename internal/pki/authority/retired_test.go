@@ -48,7 +48,7 @@ func TestRenewalNeedsRecordedCertificate(t *testing.T) {
 	}
 	h.replaceAll()
 	for name := range issued {
-		h.refuses(name, h.renewal(copied[name], key), pkitypes.ErrForeign)
+		h.refuses(name, h.renewal(copied[name], key), pkitypes.ErrUnknownIssuer)
 		h.renew(issued[name])
 	}
 }

@@ -68,26 +68,26 @@ func revokedSpan(issuer, from string) storage.Span {
 	}
 }
 
-// victim is a certificate to be revoked.
-type victim struct {
-	serial string
-	record issuedRecord
-	old    *revokedRecord // set if the certificate is already revoked
-	issuer string         // empty means the issuer named in the request
-	over   bool           // already expired, so only its renewal must be prevented
+// revocationTarget is a certificate to be revoked.
+type revocationTarget struct {
+	serial   string
+	record   issuedRecord
+	existing *revokedRecord // set if the certificate is already revoked
+	issuer   string         // empty means the issuer named in the request
+	expired  bool           // already expired, so only its renewal must be prevented
 }
 
 // lastOfLine reports whether v expires last among the targets in its renewal line.
-func (v victim) lastOfLine(issuer string, all []victim) bool {
-	line := func(v victim) string {
+func (v revocationTarget) lastOfLine(issuer string, all []revocationTarget) bool {
+	line := func(v revocationTarget) string {
 		return lineOf(policy.Certificate{Issuer: cmp.Or(v.issuer, issuer), Serial: v.serial}, &v.record)
 	}
-	return !slices.ContainsFunc(all, func(o victim) bool { return o.record.NotAfter.After(v.record.NotAfter) && line(o) == line(v) })
+	return !slices.ContainsFunc(all, func(o revocationTarget) bool { return o.record.NotAfter.After(v.record.NotAfter) && line(o) == line(v) })
 }
 
-// maxVictims limits the number of certificates that one transaction revokes. Revoking a name with
-// more certificates takes several transactions.
-const maxVictims = 50
+// maxRevocationsPerTxn limits the number of certificates that one transaction revokes. Revoking a
+// name with more certificates takes several transactions.
+const maxRevocationsPerTxn = 50
 
 // Revoker revokes certificates. Unless forced, it does not revoke the last admin certificate or
 // certificates that are needed for quorum.
@@ -96,10 +96,10 @@ type Revoker struct {
 	own       *ClusterIssuers
 	directory *Directory
 	records   *records
-	lists     *CRLs
+	crls      *CRLs
 	grants    *Grants
 
-	earlier catchUp // used only by Maintain
+	backfill backfillState // used only by Maintain
 }
 
 // Revoke revokes certificates. When it returns, the revocation is committed: later requests with
@@ -151,47 +151,47 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 }
 
 // revokeAll revokes the certificates of one issuer that r selects.
-func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (all []pkitypes.Revoked, err error) {
+func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *CA, r RevokeRequest, reason int) (all []pkitypes.Revoked, err error) {
 	for range 1000 {
 		done, again, err := rv.revokeSome(ctx, who, n, r, reason)
 		if err != nil {
 			return all, err
 		}
 		if all = append(all, done...); !again {
-			rv.lists.tryRenewCRL(ctx, n)
+			rv.crls.tryRenewCRL(ctx, n)
 			return all, nil
 		}
 	}
-	return all, pkitypes.ErrMoved
+	return all, pkitypes.ErrConcurrentChange
 }
 
 // revokeSome revokes up to maxRevocationsPerTxn certificates. again is true if more remain, or if a
 // concurrent revocation caused a conflict.
-func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (done []pkitypes.Revoked, again bool, err error) {
+func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, r RevokeRequest, reason int) (done []pkitypes.Revoked, again bool, err error) {
 	issuer := certs.KeyDigest(n.Certificate())
 	before, err := rv.kv(ctx, changedKey(issuer)) // must be read first, so that every later revocation is noticed
 	if err != nil {
 		return nil, false, err
 	}
-	victims, more, err := rv.victims(ctx, n, issuer, r)
+	targets, more, err := rv.findTargets(ctx, n, issuer, r)
 	if err != nil {
 		return nil, false, err
 	}
-	victims, conditions, puts, err := rv.records.endLines(ctx, n, issuer, victims, reason)
+	targets, conditions, puts, err := rv.records.revokeLines(ctx, n, issuer, targets, reason)
 	if err != nil {
 		return nil, false, err
 	}
 	if !r.Force {
-		if err := rv.checkEssential(ctx, n, victims); err != nil {
+		if err := rv.checkEssential(ctx, n, targets); err != nil {
 			return nil, false, err
 		}
 	}
 	if reason == reasonCompromised {
 		var certificates [][]byte
-		for _, v := range victims {
+		for _, v := range targets {
 			certificates = append(certificates, v.record.DER)
 		}
-		rows, err := rv.records.compromise(ctx, certificates...)
+		rows, err := rv.records.compromisedKeyRows(ctx, certificates...)
 		if err != nil {
 			return nil, false, err
 		}
@@ -203,26 +203,26 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 	if r.grant != nil {
 		by = r.grant.To
 	}
-	for _, v := range victims {
-		if v.over {
+	for _, v := range targets {
+		if v.expired {
 			if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("renewal of the ended certificate %s/%s of %s, %s", issuer, v.serial, v.record.DN, certs.Reasons()[reason])); err != nil {
 				return nil, false, err
 			}
 			renewed := v.record.renewable(n) || v.record.Profile == profileSwarmNode
-			if renewed && reason != reasonSuperseded && v.lastOfLine(issuer, victims) {
+			if renewed && reason != reasonSuperseded && v.lastOfLine(issuer, targets) {
 				done = append(done, pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Expired: true})
 			}
 			continue
 		}
 		out := pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason]}
-		if v.old != nil {
-			out.At, out.Reason, out.Already = v.old.At, certs.Reasons()[v.old.Reason], true
+		if v.existing != nil {
+			out.At, out.Reason, out.Already = v.existing.At, certs.Reasons()[v.existing.Reason], true
 			done = append(done, out)
 			continue
 		}
 		from := cmp.Or(v.issuer, issuer)
 		changed[from] = append(changed[from], v.serial)
-		if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("%s certificate %s/%s of %s, %s", v.record.Profile, from, v.serial, v.record.DN, out.Reason)+r.grant.text()); err != nil {
+		if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("%s certificate %s/%s of %s, %s", v.record.Profile, from, v.serial, v.record.DN, out.Reason)+r.grant.auditSuffix()); err != nil {
 			return nil, false, err
 		}
 		row, err := putJSON(state.RevokedKey(policy.Certificate{Issuer: from, Serial: v.serial}), revokedRecord{At: now, Reason: reason, By: by})
@@ -235,7 +235,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 		return done, false, nil
 	}
 	for from, serials := range changed {
-		condition, rows, err := rv.lists.noteChange(ctx, from, journalRecord{Serials: serials, At: now, Reason: reason})
+		condition, rows, err := rv.crls.noteChange(ctx, from, journalRecord{Serials: serials, At: now, Reason: reason})
 		if err != nil {
 			return nil, false, err
 		}
@@ -249,8 +249,8 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 	return done, more, nil
 }
 
-// victims finds the certificates that r selects.
-func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r RevokeRequest) (list []victim, more bool, err error) {
+// findTargets finds the certificates that r selects.
+func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r RevokeRequest) (list []revocationTarget, more bool, err error) {
 	given := 0
 	for _, is := range []bool{r.Serial != "", r.Certificate != nil, r.CommonName != ""} {
 		if is {
@@ -261,7 +261,7 @@ func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r Revok
 		return nil, false, pkitypes.ErrBadRequest.WithHint("specify exactly one of a serial number, a certificate and a common name")
 	}
 	if r.CommonName != "" {
-		return rv.victimsNamed(ctx, n, issuer, r.CommonName)
+		return rv.findTargetsByName(ctx, n, issuer, r.CommonName)
 	}
 	serial := ""
 	if r.Certificate != nil {
@@ -283,22 +283,22 @@ func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r Revok
 	if err != nil {
 		return nil, false, err
 	}
-	v := victim{serial: serial}
+	v := revocationTarget{serial: serial}
 	switch {
 	case data == nil && r.Certificate != nil && !r.Certificate.IsCA:
 		// The CA signed the certificate, but the cluster was restored from a backup taken before it
 		// was recorded.
 		v.record = issuedRecord{Profile: "unrecorded", DN: printable(r.Certificate.Subject.String()), DER: r.Certificate.Raw}
-		v.old, err = rv.records.revocation(ctx, issuer, serial)
-		return []victim{v}, false, err
+		v.existing, err = rv.records.revocation(ctx, issuer, serial)
+		return []revocationTarget{v}, false, err
 	case data == nil:
 		return nil, false, rv.otherIssuer(ctx, n, serial)
 	}
 	if err := json.Unmarshal(data, &v.record); err != nil {
 		return nil, false, fmt.Errorf("decode the record of certificate %s: %w", serial, err)
 	}
-	v.old, err = rv.records.revocation(ctx, issuer, serial)
-	return []victim{v}, false, err
+	v.existing, err = rv.records.revocation(ctx, issuer, serial)
+	return []revocationTarget{v}, false, err
 }
 
 // cleanSerial normalizes a hexadecimal serial number. It accepts colons, a 0x prefix, leading zeros
@@ -316,7 +316,7 @@ func cleanSerial(s string) (string, error) {
 
 // otherIssuer returns the error for a serial number that n has not issued. If another CA issued it,
 // the hint names that CA.
-func (rv *Revoker) otherIssuer(ctx context.Context, n *Named, serial string) error {
+func (rv *Revoker) otherIssuer(ctx context.Context, n *CA, serial string) error {
 	all, err := rv.directory.all(ctx, true)
 	if err != nil {
 		return err
@@ -343,9 +343,9 @@ func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
 	return &r, nil
 }
 
-// victimsNamed finds the unrevoked certificates with the given common name that are unexpired or
-// still renewable.
-func (rv *Revoker) victimsNamed(ctx context.Context, n *Named, issuer, name string) (list []victim, more bool, err error) {
+// findTargetsByName finds the unrevoked certificates with the given common name that are unexpired
+// or still renewable.
+func (rv *Revoker) findTargetsByName(ctx context.Context, n *CA, issuer, name string) (list []revocationTarget, more bool, err error) {
 	known := false
 	err = rv.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
 		if r.Subject != name {
@@ -354,7 +354,7 @@ func (rv *Revoker) victimsNamed(ctx context.Context, n *Named, issuer, name stri
 		known = true
 		over := rv.o.Now().After(r.NotAfter)
 		if over {
-			if !n.renewed() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter)) {
+			if !n.allowsRenewal() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter)) {
 				return true, nil
 			}
 			l, err := rv.records.line(ctx, lineOf(policy.Certificate{Issuer: issuer, Serial: serial}, r), false)
@@ -366,11 +366,11 @@ func (rv *Revoker) victimsNamed(ctx context.Context, n *Named, issuer, name stri
 		if err != nil || old != nil {
 			return true, err
 		}
-		if len(list) == maxVictims {
+		if len(list) == maxRevocationsPerTxn {
 			more = true
 			return false, nil
 		}
-		list = append(list, victim{serial: serial, record: *r, over: over})
+		list = append(list, revocationTarget{serial: serial, record: *r, expired: over})
 		return true, nil
 	})
 	if err == nil && !known {
@@ -382,15 +382,15 @@ func (rv *Revoker) victimsNamed(ctx context.Context, n *Named, issuer, name stri
 // errStop ends a scan early.
 var errStop = fault.New(fault.Internal, "stop")
 
-// valid reports whether a certificate will still be valid after the requested revocation.
-type valid func(issuer, serial string, r *issuedRecord) (bool, error)
+// validityCheck reports whether a certificate will still be valid after the requested revocation.
+type validityCheck func(issuer, serial string, r *issuedRecord) (bool, error)
 
 // checkEssential returns an error if the revocation would remove the last admin certificate or
 // break quorum.
-func (rv *Revoker) checkEssential(ctx context.Context, n *Named, victims []victim) error {
+func (rv *Revoker) checkEssential(ctx context.Context, n *CA, targets []revocationTarget) error {
 	gone := map[string]bool{}
-	for _, v := range victims {
-		gone[v.serial] = gone[v.serial] || v.old == nil
+	for _, v := range targets {
+		gone[v.serial] = gone[v.serial] || v.existing == nil
 	}
 	if len(gone) == 0 || n.Mode != pkitypes.ModeRole {
 		return nil
@@ -403,7 +403,7 @@ func (rv *Revoker) checkEssential(ctx context.Context, n *Named, victims []victi
 		return err == nil && old == nil, err
 	}
 	var issuers []string
-	own, err := rv.directory.generations(ctx, rv.own.roleNamed(Roles()[n.role]))
+	own, err := rv.directory.generations(ctx, rv.own.roleCA(Roles()[n.role]))
 	if err != nil {
 		return err
 	}
@@ -419,7 +419,7 @@ func (rv *Revoker) checkEssential(ctx context.Context, n *Named, victims []victi
 	return nil
 }
 
-func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, good valid) error {
+func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, good validityCheck) error {
 	left := false
 	for _, issuer := range issuers {
 		err := rv.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
@@ -434,7 +434,7 @@ func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, good va
 	return pkitypes.ErrLastAdmin.WithHint("issue another admin certificate first (holdfast ca issue admin --name NAME), or use --force; each member issues a new admin certificate for its own host within a minute")
 }
 
-func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good valid) error {
+func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good validityCheck) error {
 	members, err := rv.o.Core.Membership.Members(ctx, rv.o.System, true)
 	if err != nil {
 		return err
@@ -454,13 +454,13 @@ func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good val
 		}
 	}
 	if left < voters/2+1 {
-		return pkitypes.ErrMajority.WithHint("%d of %d voting members would still have a certificate, but %d are needed; use --force to revoke anyway, which may stop the cluster permanently", left, voters, voters/2+1)
+		return pkitypes.ErrQuorum.WithHint("%d of %d voting members would still have a certificate, but %d are needed; use --force to revoke anyway, which may stop the cluster permanently", left, voters, voters/2+1)
 	}
 	return nil
 }
 
 // hasPeer reports whether a member has a valid peer certificate.
-func (rv *Revoker) hasPeer(ctx context.Context, member uint64, issuers []string, good valid) (bool, error) {
+func (rv *Revoker) hasPeer(ctx context.Context, member uint64, issuers []string, good validityCheck) (bool, error) {
 	found := false
 	err := rv.scan(ctx, heldBySpan(member), false, func(kv *mvcc.KV) error {
 		c, _, ok := parseHeldBy(kv.Key)

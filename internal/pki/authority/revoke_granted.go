@@ -76,7 +76,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	if err != nil {
 		return nil, err
 	}
-	issuers := map[string]*Named{}
+	issuers := map[string]*CA{}
 	for _, g := range generations {
 		issuers[certs.KeyDigest(g.Certificate())] = g
 	}
@@ -111,7 +111,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 		}
 	}
 	for _, g := range generations {
-		rv.lists.tryRenewCRL(ctx, g)
+		rv.crls.tryRenewCRL(ctx, g)
 	}
 	if !page.More {
 		out.Next = ""

@@ -91,10 +91,10 @@ func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keep
 	}
 	r := rotation{Generation: l.rotation.Generation, Phase: pkitypes.Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !keepRoot, Public: l.rotation.Public}
 	if !keepRoot {
-		if r.Holders, r.Until, err = ro.records.holders(ctx, l.issuers); err != nil {
+		if r.Holders, r.Until, err = ro.records.countValid(ctx, l.issuers); err != nil {
 			return nil, err
 		}
-		r.handOver(l.issuers[policy.RoleMember].Certificate.NotAfter)
+		r.limitDeadline(l.issuers[policy.RoleMember].Certificate.NotAfter)
 		backup, err := ro.backUpNextRoot(ctx, next.RootKey)
 		if err != nil {
 			return nil, err
@@ -104,14 +104,14 @@ func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keep
 	return ro.step(ctx, l, r, ops)
 }
 
-// lastWeek is how long before a CA expires its next generation takes over signing.
-const lastWeek = 7 * 24 * time.Hour
+// handoverMargin is how long before a CA expires its next generation takes over signing.
+const handoverMargin = 7 * 24 * time.Hour
 
-// handOver caps the deadline so that a staged CA starts signing before the current CA expires, even
-// if certificates are outstanding. Those certificates all expire with the current CA at the latest,
-// and a client that renews in time must get a certificate that outlives it.
-func (r *rotation) handOver(end time.Time) {
-	if latest := end.Add(-min(lastWeek, end.Sub(r.Since)/2)).UTC(); r.Until.After(latest) {
+// limitDeadline caps the deadline so that a staged CA starts signing before the current CA expires,
+// even if certificates are outstanding. Those certificates all expire with the current CA at the
+// latest, and a client that renews in time must get a certificate that outlives it.
+func (r *rotation) limitDeadline(end time.Time) {
+	if latest := end.Add(-min(handoverMargin, end.Sub(r.Since)/2)).UTC(); r.Until.After(latest) {
 		r.Until = latest
 	}
 }
@@ -125,7 +125,7 @@ func (ro *ClusterRotation) begin(ctx context.Context, who policy.Principal, what
 	if err := ro.Administer(who, actionReplace, what); err != nil {
 		return err
 	}
-	if err := ro.needLevel(ctx, state.RotationLevel); err != nil {
+	if err := ro.requireLevel(ctx, state.RotationLevel); err != nil {
 		return err
 	}
 	return ro.removals.revokeRemoved(ctx) // a member that was just removed must not be recorded as knowing the new keys
@@ -152,7 +152,7 @@ func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootst
 			return next, err
 		}
 	}
-	if next.Root = l.trust.Signs.Root; !ok || !certs.Fits(next.RootKey, next.Root) {
+	if next.Root = l.trust.Signs.Root; !ok || !certs.KeyMatches(next.RootKey, next.Root) {
 		return next, pkitypes.ErrNoRootKey.WithHint("use --endpoints to send the request to the member that bootstrapped the cluster, or omit --issuers to rotate the root as well")
 	}
 	return next, next.newIssuers(src)
@@ -184,7 +184,7 @@ func (ro *ClusterRotation) step(ctx context.Context, l *loaded, r rotation, ops 
 		return nil, err
 	}
 	if !res.Succeeded {
-		return nil, pkitypes.ErrMoved
+		return nil, pkitypes.ErrConcurrentChange
 	}
 	ro.o.Log.Info("advanced the rotation of the cluster CA", "phase", cmp.Or(r.Phase, "over"), "generation", r.Generation, "by", r.By)
 	return ro.Rotation(ctx)
@@ -251,7 +251,7 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 		}
 		ops = append(ops, putOrDelete(backupRootRow, key), deleteRow([]byte(backupNextRootRow))) // if the row is missing, the member that has the key writes it later
 	}
-	if r.Holders, r.Until, err = ro.records.holders(ctx, l.issuers); err != nil {
+	if r.Holders, r.Until, err = ro.records.countValid(ctx, l.issuers); err != nil {
 		return nil, err
 	}
 	return ro.step(ctx, l, r, ops)
@@ -274,7 +274,7 @@ func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*pkitypes.R
 		return nil, err
 	}
 	if public && l.rotation.Phase == pkitypes.Idle && l.previous != nil {
-		return ro.endPrevious(ctx, l)
+		return ro.stopServingPrevious(ctx, l)
 	}
 	if l.rotation.Phase != pkitypes.Applied {
 		return nil, pkitypes.ErrNotRotating.WithHint("there is no previous CA to retire; see: holdfast rotate status")
@@ -332,7 +332,7 @@ func (ro *ClusterRotation) Rotation(ctx context.Context) (*pkitypes.Rotation, er
 	if out.Clients, err = ro.pinningClients(ctx); err != nil || r.Phase == pkitypes.Idle {
 		return out, err
 	}
-	waiting, silent, err := ro.behind(ctx, r)
+	waiting, silent, err := ro.laggingMembers(ctx, r)
 	for _, m := range waiting {
 		out.Waiting = append(out.Waiting, nameOf(m))
 	}
@@ -362,16 +362,16 @@ func nameOf(m state.Member) string {
 
 func (ro *ClusterRotation) phase(ctx context.Context, serializable bool) (*rotation, error) {
 	r := &rotation{}
-	kv, err := ro.look(ctx, []byte(rotationKey), serializable)
+	kv, err := ro.getKV(ctx, []byte(rotationKey), serializable)
 	if err == nil && kv != nil {
 		err = json.Unmarshal(kv.Value, r)
 	}
 	return r, err
 }
 
-// behind returns the members that have not adopted the phase, split into reachable and unreachable
-// members.
-func (ro *ClusterRotation) behind(ctx context.Context, r *rotation) (waiting, silent []state.Member, err error) {
+// laggingMembers returns the members that have not adopted the phase, split into reachable and
+// unreachable members.
+func (ro *ClusterRotation) laggingMembers(ctx context.Context, r *rotation) (waiting, silent []state.Member, err error) {
 	members, err := ro.o.Core.Membership.Members(ctx, ro.o.System, false)
 	if err != nil {
 		return nil, nil, err
@@ -381,7 +381,7 @@ func (ro *ClusterRotation) behind(ctx context.Context, r *rotation) (waiting, si
 		adopted[string(kv.Key[len(adoptedPrefix):])] = string(kv.Value) == r.mark()
 		return nil
 	})
-	off := ro.o.Core.Membership.Silent()
+	off := ro.o.Core.Membership.Disconnected()
 	for _, m := range members {
 		switch {
 		case adopted[memberName(m.ID)]:
@@ -403,7 +403,7 @@ func adoptions() storage.Span {
 func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 	r := ro.own.current().rotation
 	key := []byte(adoptedPrefix + memberName(ro.o.Member))
-	kv, err := ro.look(ctx, key, true)
+	kv, err := ro.getKV(ctx, key, true)
 	if err != nil || r.Generation == 0 && r.Phase == pkitypes.Idle || kv != nil && string(kv.Value) == r.mark() {
 		return err
 	}
@@ -418,7 +418,7 @@ func (ro *ClusterRotation) advance(ctx context.Context) error {
 	if err != nil || r.Phase == pkitypes.Idle || ro.o.Now().Before(r.Until) {
 		return err
 	}
-	waiting, _, err := ro.behind(ctx, r)
+	waiting, _, err := ro.laggingMembers(ctx, r)
 	if err != nil || len(waiting) > 0 {
 		return err
 	}
@@ -430,7 +430,7 @@ func (ro *ClusterRotation) advance(ctx context.Context) error {
 	if err != nil || l.rotation.Phase != pkitypes.Applied {
 		return err
 	}
-	if l.rotation.Holders, l.rotation.Until, err = ro.records.holders(ctx, l.former); err != nil {
+	if l.rotation.Holders, l.rotation.Until, err = ro.records.countValid(ctx, l.former); err != nil {
 		return err
 	}
 	if ro.o.Now().Before(l.rotation.Until) { // a member that had not seen the step yet issued a certificate after the count

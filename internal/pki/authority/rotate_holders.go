@@ -9,8 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// mostNamed is the maximum number of certificates, swarms or hosts that a rotation status lists.
-const mostNamed = 100
+// maxListed is the maximum number of certificates, swarms or hosts that a rotation status lists.
+const maxListed = 100
 
 // RotationHolders is like RotationOf, but also lists the certificates and swarms that block the
 // next step. It reads all certificates that the CA has issued.
@@ -24,11 +24,11 @@ func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*pki
 		return r, err
 	}
 	if r.Phase == pkitypes.Idle {
-		return r, nr.swarms.swarmsOf(ctx, n, func(_, swarm string) bool {
+		return r, nr.swarms.eachSwarmCertificate(ctx, n, func(_, swarm string) bool {
 			if !slices.Contains(r.Swarms, swarm) {
 				r.Swarms = append(r.Swarms, swarm)
 			}
-			return len(r.Swarms) < mostNamed
+			return len(r.Swarms) < maxListed
 		})
 	}
 	if r.Phase != pkitypes.Applied || n.Name == servicesName {
@@ -59,7 +59,7 @@ func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*pki
 
 // unrenewed adds to r the valid certificates issued by former that are the newest in their renewal
 // lines.
-func (nr *NamedRotation) unrenewed(ctx context.Context, former *Named, r *pkitypes.Rotation) error {
+func (nr *NamedRotation) unrenewed(ctx context.Context, former *CA, r *pkitypes.Rotation) error {
 	issuer := certs.KeyDigest(former.Certificate())
 	return nr.records.eachIssued(ctx, issuer, func(serial string, c *issuedRecord) (bool, error) {
 		if c.By == nr.o.System.String() || nr.o.Now().After(c.NotAfter) {
@@ -72,7 +72,7 @@ func (nr *NamedRotation) unrenewed(ctx context.Context, former *Named, r *pkityp
 		if old, err := nr.records.revocation(ctx, issuer, serial); err != nil || old != nil {
 			return true, err
 		}
-		if r.Unrenewed++; len(r.First) < mostNamed {
+		if r.Unrenewed++; len(r.First) < maxListed {
 			r.First = append(r.First, pkitypes.IssuedInfo{
 				Authority: former.Name, Serial: serial, Status: "valid", Subject: c.DN, Names: c.Hosts, Profile: c.Profile, NotBefore: c.NotBefore, NotAfter: c.NotAfter, By: c.By,
 			})

@@ -28,8 +28,8 @@ type NamedRotation struct {
 	services    *servicesRotation
 }
 
-// Replace performs one step of a CA's rotation.
-func (nr *NamedRotation) Replace(ctx context.Context, who policy.Principal, s pkitypes.ReplaceStep) (*pkitypes.Rotation, error) {
+// Rotate performs one step of a CA's rotation.
+func (nr *NamedRotation) Rotate(ctx context.Context, who policy.Principal, s pkitypes.RotationStep) (*pkitypes.Rotation, error) {
 	if err := nr.ownRotation.begin(ctx, who, s.String()); err != nil {
 		return nil, err
 	}
@@ -43,19 +43,19 @@ func (nr *NamedRotation) Replace(ctx context.Context, who policy.Principal, s pk
 	case n.Mode == pkitypes.ModeRole || n.Name == rootName:
 		return nil, pkitypes.ErrBadRequest.WithHint("%s is part of the cluster CA; run holdfast rotate ca without a name", n.Name)
 	case n.former || !n.certify:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
 	case n.Ended != nil:
-		return nil, pkitypes.ErrEnded.WithHint("enable the CA first: holdfast ca end %s --undo", n.Name)
+		return nil, pkitypes.ErrDisabled.WithHint("enable the CA first: holdfast ca end %s --undo", n.Name)
 	case n.Mode == pkitypes.ModeExternal:
 		return nil, pkitypes.ErrBadRequest.WithHint("%s is signed by an external CA; create a second external CA (holdfast ca init), make clients trust both, and reissue the certificates from the new CA", n.Name)
 	}
-	if err := nr.replaceNamed(ctx, who, n, s); err != nil {
+	if err := nr.rotateNamed(ctx, who, n, s); err != nil {
 		return nil, err
 	}
 	return nr.RotationOf(ctx, s.Name)
 }
 
-func (nr *NamedRotation) replaceNamed(ctx context.Context, who policy.Principal, n *Named, s pkitypes.ReplaceStep) error {
+func (nr *NamedRotation) rotateNamed(ctx context.Context, who policy.Principal, n *CA, s pkitypes.RotationStep) error {
 	switch phase, to := n.rotation.Phase, s.To; {
 	case to == pkitypes.Staged && phase == pkitypes.Idle:
 		return nr.stageNamed(ctx, who, n)
@@ -64,7 +64,7 @@ func (nr *NamedRotation) replaceNamed(ctx context.Context, who policy.Principal,
 	case to == pkitypes.Applied && phase == pkitypes.Staged:
 		return nr.applyNamed(ctx, n)
 	case to == pkitypes.Idle && s.Cancel && phase == pkitypes.Staged, to == pkitypes.Idle && !s.Cancel && phase == pkitypes.Applied:
-		return nr.endNamed(ctx, n)
+		return nr.finishOrCancel(ctx, n)
 	}
 	return pkitypes.ErrNotRotating.WithHint("see: holdfast rotate status %s", n.Name)
 }
@@ -75,7 +75,7 @@ func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*pkitypes
 	if err != nil {
 		return nil, err
 	}
-	if n.successor() == servicesName {
+	if n.baseName() == servicesName {
 		return nr.services.describe(ctx)
 	}
 	if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
@@ -99,15 +99,15 @@ func (nr *NamedRotation) recordOf(ctx context.Context, name string) (r authority
 }
 
 // holdersOf counts the valid certificates of n and stores the result in r.
-func (nr *NamedRotation) holdersOf(ctx context.Context, n *Named, r *rotation) (err error) {
-	r.Holders, r.Until, err = nr.records.holders(ctx, map[policy.Role]certs.Authority{policy.RoleNone: {Certificate: n.Certificate()}})
+func (nr *NamedRotation) holdersOf(ctx context.Context, n *CA, r *rotation) (err error) {
+	r.Holders, r.Until, err = nr.records.countValid(ctx, map[policy.Role]certs.Authority{policy.RoleNone: {Certificate: n.Certificate()}})
 	if r.Imported = n.record.Imported; r.Imported { // unrecorded certificates may be valid until the issuer expires
 		r.Until = n.Certificate().NotAfter.UTC()
 	}
 	return err
 }
 
-func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n *Named) error {
+func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n *CA) error {
 	record, revision, err := nr.recordOf(ctx, n.Name)
 	if err != nil {
 		return err
@@ -157,7 +157,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	if err := nr.holdersOf(ctx, n, &r); err != nil {
 		return err
 	}
-	r.handOver(own.NotAfter)
+	r.limitDeadline(own.NotAfter)
 	record.Rotation = &r
 	secret, err := nr.signers.sealKey("authority/"+n.Name+nextSuffix, key)
 	if err != nil {
@@ -166,7 +166,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	return nr.putNamed(ctx, n, revision, []state.Op{{Put: secret}}, map[string]authorityRecord{n.Name: record, n.Name + nextSuffix: next})
 }
 
-func (nr *NamedRotation) applyNamed(ctx context.Context, n *Named) error {
+func (nr *NamedRotation) applyNamed(ctx context.Context, n *CA) error {
 	former, revision, err := nr.recordOf(ctx, n.Name)
 	if err != nil {
 		return err
@@ -203,9 +203,9 @@ func (nr *NamedRotation) applyNamed(ctx context.Context, n *Named) error {
 	return nr.putNamed(ctx, n, revision, ops, map[string]authorityRecord{n.Name: record, kept: former})
 }
 
-// endNamed ends a rotation. It either discards the staged generation or deletes the key of the
-// previous generation, which then stops signing CRLs.
-func (nr *NamedRotation) endNamed(ctx context.Context, n *Named) error {
+// finishOrCancel ends a rotation. It either discards the staged generation or deletes the key of
+// the previous generation, which then stops signing CRLs.
+func (nr *NamedRotation) finishOrCancel(ctx context.Context, n *CA) error {
 	record, revision, err := nr.recordOf(ctx, n.Name)
 	if err != nil {
 		return err
@@ -230,7 +230,7 @@ func (nr *NamedRotation) endNamed(ctx context.Context, n *Named) error {
 }
 
 // putNamed commits ops and rows, unless the row of n has changed since revision.
-func (nr *NamedRotation) putNamed(ctx context.Context, n *Named, revision int64, ops []state.Op, rows map[string]authorityRecord) error {
+func (nr *NamedRotation) putNamed(ctx context.Context, n *CA, revision int64, ops []state.Op, rows map[string]authorityRecord) error {
 	for name, record := range rows {
 		row, err := putJSON(authorityKey(name), record)
 		if err != nil {
@@ -240,7 +240,7 @@ func (nr *NamedRotation) putNamed(ctx context.Context, n *Named, revision int64,
 	}
 	res, err := nr.o.Core.Txn(ctx, nr.o.System, &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(authorityKey(n.Name), revision)}, Success: ops}, false)
 	if err == nil && !res.Succeeded {
-		err = pkitypes.ErrMoved
+		err = pkitypes.ErrConcurrentChange
 	}
 	if err == nil {
 		nr.o.Log.Info("advanced the rotation of a CA", "name", n.Name, "after", string(n.rotation.Phase))
@@ -250,7 +250,7 @@ func (nr *NamedRotation) putNamed(ctx context.Context, n *Named, revision int64,
 
 // advanceNamed performs the next step of a CA's rotation once the last certificate that the step
 // would invalidate has expired.
-func (nr *NamedRotation) advanceNamed(ctx context.Context, n *Named) error {
+func (nr *NamedRotation) advanceNamed(ctx context.Context, n *CA) error {
 	r := &n.rotation
 	switch {
 	case n.Mode == pkitypes.ModeRoot && n.former:
@@ -260,5 +260,5 @@ func (nr *NamedRotation) advanceNamed(ctx context.Context, n *Named) error {
 	case r.Phase == pkitypes.Staged:
 		return nr.applyNamed(ctx, n)
 	}
-	return nr.endNamed(ctx, n)
+	return nr.finishOrCancel(ctx, n)
 }

@@ -45,7 +45,7 @@ type Removals struct {
 	revoker   *Revoker
 	inventory *Inventory
 
-	admins adminLook // used only by Maintain
+	admins adminCheck // used only by Maintain
 }
 
 // keysInUse lists the secrets that every member can read. It uses this member's local state.
@@ -81,14 +81,14 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	}
 	for _, n := range all {
 		if n.Mode != pkitypes.ModeRole && n.Certificate() != nil && n.Ended == nil {
-			add(n.Certificate(), "the authority "+n.successor())
+			add(n.Certificate(), "the authority "+n.baseName())
 		}
 	}
-	signer, err := rm.look(ctx, []byte(backupSignerRow), true)
+	signer, err := rm.getKV(ctx, []byte(backupSignerRow), true)
 	if err != nil || signer == nil {
 		return keys, err
 	}
-	succession, err := rm.look(ctx, []byte(backupSuccessionRow), true)
+	succession, err := rm.getKV(ctx, []byte(backupSuccessionRow), true)
 	return append(keys, keyInUse{"backup/" + strconv.FormatInt(revisionOf(succession), 10), "the backup signing key"}), err
 }
 
@@ -111,10 +111,10 @@ func (rm *Removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint6
 	return err
 }
 
-// Exposure returns the keys that the most recently removed member had access to and that are still
-// in use, or nil if all of them have been rotated. It reads this member's local state.
-func (rm *Removals) Exposure(ctx context.Context) (*pkitypes.Exposure, error) {
-	kv, err := rm.look(ctx, []byte(removalKey), true)
+// ExposedKeys returns the keys that the most recently removed member had access to and that are
+// still in use, or nil if all of them have been rotated. It reads this member's local state.
+func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, error) {
+	kv, err := rm.getKV(ctx, []byte(removalKey), true)
 	if err != nil || kv == nil {
 		return nil, err
 	}
@@ -123,7 +123,7 @@ func (rm *Removals) Exposure(ctx context.Context) (*pkitypes.Exposure, error) {
 		return nil, err
 	}
 	keys, err := rm.keysInUse(ctx)
-	e := &pkitypes.Exposure{Member: r.Member, At: r.At}
+	e := &pkitypes.ExposedKeys{Member: r.Member, At: r.At}
 	for _, k := range keys {
 		if !slices.Contains(r.Keys, k.id) {
 			continue

@@ -15,7 +15,7 @@ func TestExposure(t *testing.T) {
 	h.o.KeepRootKey = func([]byte) error { return nil }
 	want := func(what ...string) {
 		t.Helper()
-		e, err := h.Removals.Exposure(ctx)
+		e, err := h.Removals.ExposedKeys(ctx)
 		if err != nil || (e == nil) != (what == nil) || e != nil && !slices.Equal(e.What, what) {
 			t.Fatalf("%+v, %v; want %q", e, err, what)
 		}

@@ -19,28 +19,28 @@ type servicesRotation struct {
 	*base
 	directory *Directory
 	signers   *signers
-	lists     *CRLs
+	crls      *CRLs
 }
 
 const servicesRotationKey = "rotation/services"
 
-func (n *Named) isBelow(root *Named) bool {
+func (n *CA) issuedBy(root *CA) bool {
 	return n.Mode == pkitypes.ModeInternal && len(n.Chain) > 1 && n.Chain[1].Equal(root.Certificate())
 }
 
-func formerRoots(all []*Named) []*Named {
-	return slices.DeleteFunc(slices.Clone(all), func(n *Named) bool { return n.Mode != pkitypes.ModeRoot || !n.former })
+func formerRoots(all []*CA) []*CA {
+	return slices.DeleteFunc(slices.Clone(all), func(n *CA) bool { return n.Mode != pkitypes.ModeRoot || !n.former })
 }
 
 // below returns the unexpired CAs in all that were signed by one of roots.
-func (s *servicesRotation) below(all []*Named, roots ...*Named) []*Named {
-	return slices.DeleteFunc(slices.Clone(all), func(n *Named) bool {
-		return !slices.ContainsFunc(roots, n.isBelow) || s.o.Now().After(n.Certificate().NotAfter)
+func (s *servicesRotation) below(all []*CA, roots ...*CA) []*CA {
+	return slices.DeleteFunc(slices.Clone(all), func(n *CA) bool {
+		return !slices.ContainsFunc(roots, n.issuedBy) || s.o.Now().After(n.Certificate().NotAfter)
 	})
 }
 
 // read returns the rotation state, its revision and all CAs.
-func (s *servicesRotation) read(ctx context.Context) (r rotation, revision int64, all []*Named, err error) {
+func (s *servicesRotation) read(ctx context.Context) (r rotation, revision int64, all []*CA, err error) {
 	kv, err := s.kv(ctx, []byte(servicesRotationKey))
 	if err == nil && kv != nil {
 		err = decodeRecord(kv, &r)
@@ -60,7 +60,7 @@ func (s *servicesRotation) write(ctx context.Context, r rotation, revision int64
 		Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(row.Key, revision)}, Success: append(ops, state.Op{Put: row}),
 	}, false)
 	if err == nil && !res.Succeeded {
-		err = pkitypes.ErrMoved
+		err = pkitypes.ErrConcurrentChange
 	}
 	return err
 }
@@ -72,15 +72,15 @@ func (s *servicesRotation) describe(ctx context.Context) (*pkitypes.Rotation, er
 	}
 	out := r.describe()
 	for _, n := range s.below(all, formerRoots(all)...) {
-		if !slices.Contains(out.Below, n.successor()) {
-			out.Below = append(out.Below, n.successor())
+		if !slices.Contains(out.Below, n.baseName()) {
+			out.Below = append(out.Below, n.baseName())
 		}
 	}
 	return out, nil
 }
 
-func (s *servicesRotation) step(ctx context.Context, who policy.Principal, step pkitypes.ReplaceStep) (*pkitypes.Rotation, error) {
-	err := s.needLevel(ctx, state.SecretLevel) // earlier releases do not renew the CRL of a previous root
+func (s *servicesRotation) step(ctx context.Context, who policy.Principal, step pkitypes.RotationStep) (*pkitypes.Rotation, error) {
+	err := s.requireLevel(ctx, state.SecretLevel) // earlier releases do not renew the CRL of a previous root
 	switch {
 	case err != nil:
 	case step.To == pkitypes.Staged:
@@ -101,7 +101,7 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(s.below(all, formerRoots(all)...), func(n *Named) bool { return n.Ended == nil }) { // a disabled CA is never rotated to the new root
+	if slices.ContainsFunc(s.below(all, formerRoots(all)...), func(n *CA) bool { return n.Ended == nil }) { // a disabled CA is never rotated to the new root
 		return pkitypes.ErrRotating.WithHint("see: holdfast rotate status %s", servicesName)
 	}
 	former, err := s.signers.servicesRoot(ctx, who)
@@ -113,7 +113,7 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 	if next.Signer, err = certs.GenerateKeyOf(src, "p256"); err != nil {
 		return err
 	}
-	if next.Certificate, err = certs.NewServicesRoot(src, next.Signer, s.o.Cluster, RootLife); err != nil {
+	if next.Certificate, err = certs.NewServicesRoot(src, next.Signer, s.o.Cluster, RootLifetime); err != nil {
 		return err
 	}
 	var ops []state.Op
@@ -129,7 +129,7 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 		return err
 	}
 	s.o.Log.Info("rotated the services root", "generation", r.Generation, "by", r.By)
-	s.lists.tryRenewCRL(ctx, rootNamed(servicesName, next.Certificate))
+	s.crls.tryRenewCRL(ctx, rootCA(servicesName, next.Certificate))
 	return nil
 }
 

@@ -13,7 +13,7 @@ func (h *house) replace(name string, steps ...pkitypes.Phase) (r *pkitypes.Rotat
 	h.t.Helper()
 	for _, to := range steps {
 		var err error
-		r, err = h.NamedRotation.Replace(h.t.Context(), h.admin, pkitypes.ReplaceStep{Name: name, To: to})
+		r, err = h.NamedRotation.Rotate(h.t.Context(), h.admin, pkitypes.RotationStep{Name: name, To: to})
 		h.check(err)
 	}
 	return r
@@ -26,7 +26,7 @@ func TestServicesRootReplaced(t *testing.T) {
 		_, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: name, Mode: pkitypes.ModeInternal})
 		h.check(err)
 	}
-	lookup := func(name string) *Named {
+	lookup := func(name string) *CA {
 		t.Helper()
 		n, err := h.Directory.Lookup(ctx, name)
 		h.check(err)
@@ -49,17 +49,17 @@ func TestServicesRootReplaced(t *testing.T) {
 			}
 		}
 	}
-	if _, err := h.NamedRotation.Replace(ctx, policy.Principal{}, pkitypes.ReplaceStep{Name: "services", To: pkitypes.Staged}); !errors.Is(err, errNotAdmin) {
+	if _, err := h.NamedRotation.Rotate(ctx, policy.Principal{}, pkitypes.RotationStep{Name: "services", To: pkitypes.Staged}); !errors.Is(err, errNotAdmin) {
 		t.Errorf("by nobody: %v", err)
 	}
 	if r := h.replace("services", pkitypes.Staged); !slices.Equal(r.Below, []string{"db", "web"}) {
 		t.Errorf("%+v", r)
 	}
-	for step, refusal := range map[pkitypes.ReplaceStep]error{
+	for step, refusal := range map[pkitypes.RotationStep]error{
 		{Name: "services", To: pkitypes.Staged}: pkitypes.ErrRotating, {Name: "services", To: pkitypes.Applied}: pkitypes.ErrNotRotating, {Name: "services", Cancel: true}: pkitypes.ErrNotRotating,
 		{Name: "services.0", To: pkitypes.Staged}: pkitypes.ErrBadRequest,
 	} {
-		if _, err := h.NamedRotation.Replace(ctx, h.admin, step); !errors.Is(err, refusal) {
+		if _, err := h.NamedRotation.Rotate(ctx, h.admin, step); !errors.Is(err, refusal) {
 			t.Errorf("%v: %v", step, err)
 		}
 	}

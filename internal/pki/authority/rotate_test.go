@@ -90,7 +90,7 @@ func TestRotation(t *testing.T) {
 	if after.Chain[0].CheckSignatureFrom(applied.Signs.Issuers[policy.RoleClient]) != nil {
 		t.Error("the new issuer does not sign")
 	}
-	if key, err := certs.ParseKey(rootKey); err != nil || !certs.Fits(key, applied.Signs.Root) {
+	if key, err := certs.ParseKey(rootKey); err != nil || !certs.KeyMatches(key, applied.Signs.Root) {
 		t.Errorf("the new root's key was not kept: %v", err)
 	}
 	if l := applied.Links; len(l) != 1 || l[0].CheckSignatureFrom(first.Signs.Issuers[policy.RoleMember]) != nil || after.Chain[0].CheckSignatureFrom(l[0]) == nil {
@@ -163,12 +163,12 @@ func TestReplaceNamed(t *testing.T) {
 		h := newHouse(t)
 		ctx := t.Context()
 		step := func(to pkitypes.Phase) (*pkitypes.Rotation, error) {
-			return h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "web", To: to})
+			return h.NamedRotation.Rotate(ctx, h.admin, pkitypes.RotationStep{Name: "web", To: to})
 		}
 		cancel := func() (*pkitypes.Rotation, error) {
-			return h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "web", Cancel: true})
+			return h.NamedRotation.Rotate(ctx, h.admin, pkitypes.RotationStep{Name: "web", Cancel: true})
 		}
-		lookup := func(name string) *Named {
+		lookup := func(name string) *CA {
 			t.Helper()
 			n, err := h.Directory.Lookup(ctx, name)
 			h.check(err)
@@ -188,7 +188,7 @@ func TestReplaceNamed(t *testing.T) {
 				t.Errorf("%q at first: %v", wrong, err)
 			}
 		}
-		if _, err := h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "member", To: pkitypes.Staged}); err == nil {
+		if _, err := h.NamedRotation.Rotate(ctx, h.admin, pkitypes.RotationStep{Name: "member", To: pkitypes.Staged}); err == nil {
 			t.Error("the cluster's own is replaced like others")
 		}
 
@@ -242,7 +242,7 @@ func TestReplaceNamed(t *testing.T) {
 		}
 		all, err := h.Directory.All(ctx)
 		h.check(err)
-		if slices.ContainsFunc(all, func(n *Named) bool { return n.Name == "web.0" }) {
+		if slices.ContainsFunc(all, func(n *CA) bool { return n.Name == "web.0" }) {
 			t.Error("the former one is listed")
 		}
 
@@ -261,7 +261,7 @@ func TestReplaceNamed(t *testing.T) {
 }
 
 // sameKey reports whether a relying party that trusts c accepts what n has issued.
-func sameKey(c *x509.Certificate, n *Named) bool {
+func sameKey(c *x509.Certificate, n *CA) bool {
 	return bytes.Equal(c.RawSubjectPublicKeyInfo, n.Certificate().RawSubjectPublicKeyInfo)
 }
 
@@ -276,7 +276,7 @@ func TestRotationAtTheEnd(t *testing.T) {
 	held := h.issue("client", "", "late", 0)
 	r, err := h.ClusterRotation.Stage(t.Context(), h.admin, false)
 	h.check(err)
-	if !held.NotAfter.Equal(end) || r.Until == nil || r.Until.After(end.Add(-lastWeek)) {
+	if !held.NotAfter.Equal(end) || r.Until == nil || r.Until.After(end.Add(-handoverMargin)) {
 		t.Fatalf("a certificate ends on %v, its issuer on %v, and the next one signs from %v on", held.NotAfter, end, r.Until)
 	}
 	h.follow()

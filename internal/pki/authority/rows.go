@@ -16,10 +16,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// FromRows reads the cluster CA from an offline state that was restored from a backup. row returns
-// the value of a key in SpaceCA, or nil if the key does not exist. The result does not include the
-// root key.
-func FromRows(row func(key []byte) ([]byte, error), secrets Secrets) (Bootstrap, error) {
+// BootstrapFromRows reads the cluster CA from an offline state that was restored from a backup. row
+// returns the value of a key in SpaceCA, or nil if the key does not exist. The result does not
+// include the root key.
+func BootstrapFromRows(row func(key []byte) ([]byte, error), secrets Secrets) (Bootstrap, error) {
 	var s Bootstrap
 	var err error
 	if s.Root, err = certificateIn(row, rootName); err != nil {
@@ -55,11 +55,11 @@ func certificateIn(row func(key []byte) ([]byte, error), name string) (*x509.Cer
 	return cert, nil
 }
 
-// ListedRows returns the rows that revoke the certificates listed in the given CRLs, whose issuers
-// must exist in the state. It is used to add the newest revocations to a state that was restored
-// from a backup. text contains the CRLs in PEM or DER format. rows returns the rows of SpaceCA in a
-// span.
-func ListedRows(text []byte, rows func(storage.Span) ([]mvcc.KV, error)) ([]*state.Put, error) {
+// RevocationsFromCRLs returns the rows that revoke the certificates listed in the given CRLs, whose
+// issuers must exist in the state. It is used to add the newest revocations to a state that was
+// restored from a backup. text contains the CRLs in PEM or DER format. rows returns the rows of
+// SpaceCA in a span.
+func RevocationsFromCRLs(text []byte, rows func(storage.Span) ([]mvcc.KV, error)) ([]*state.Put, error) {
 	blocks, err := pemfile.Find(text, pemfile.RevocationList, pemfile.Known)
 	if err != nil {
 		return nil, err
@@ -131,8 +131,8 @@ func IssuersIn(rows func(storage.Span) ([]mvcc.KV, error)) (out []*x509.Certific
 	return out, nil
 }
 
-// StaleLists returns the rows that force new CRLs for the issuers of the given revocations.
-func StaleLists(revoked []*state.Put) (out []*state.Put) {
+// InvalidateCRLs returns the rows that force new CRLs for the issuers of the given revocations.
+func InvalidateCRLs(revoked []*state.Put) (out []*state.Put) {
 	seen := map[string]bool{}
 	for _, p := range revoked {
 		if _, rest, ok := strings.Cut(string(p.Key), "/"); ok {
@@ -146,32 +146,32 @@ func StaleLists(revoked []*state.Put) (out []*state.Put) {
 	return out
 }
 
-// listGap is the number of CRL numbers that a restored cluster skips.
-const listGap = 1_000_000
+// crlNumberGap is the number of CRL numbers that a restored cluster skips.
+const crlNumberGap = 1_000_000
 
-func listFloorKey(issuer string) []byte { return []byte("crl-floor/" + issuer) }
+func crlFloorKey(issuer string) []byte { return []byte("crl-floor/" + issuer) }
 
-// SkipListNumbers returns the rows that make a restored cluster use higher CRL numbers than the
+// SkipCRLNumbers returns the rows that make a restored cluster use higher CRL numbers than the
 // original cluster has used since the backup. This is necessary because clients keep the CRL with
 // the highest number.
-func SkipListNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Put, err error) {
-	lists, err := rows(storage.Span{Start: listKey(""), End: []byte("crl0")})
+func SkipCRLNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Put, err error) {
+	lists, err := rows(storage.Span{Start: crlKey(""), End: []byte("crl0")})
 	if err != nil {
 		return nil, err
 	}
 	for _, list := range lists {
-		key := listFloorKey(string(list.Key[len(listKey("")):]))
+		key := crlFloorKey(string(list.Key[len(crlKey("")):]))
 		earlier, err := rows(storage.KeySpan(key))
 		if err != nil {
 			return nil, err
 		}
-		var floor listFloor
+		var floor crlFloor
 		for _, kv := range append(earlier, list) {
-			var r listFloor
+			var r crlFloor
 			if err := decodeRecord(&kv, &r); err != nil {
 				return nil, err
 			}
-			floor.Number = max(floor.Number, r.Number+listGap)
+			floor.Number = max(floor.Number, r.Number+crlNumberGap)
 		}
 		row, err := putJSON(key, floor)
 		if err != nil {

@@ -71,7 +71,7 @@ func (s *SharedSecrets) PutSecretRow(ctx context.Context, revision int64, r Secr
 	}
 	done, err := s.commit(ctx, s.o.System, []state.Compare{unchanged(row.Key, revision)}, row)
 	if err == nil && !done {
-		err = pkitypes.ErrMoved
+		err = pkitypes.ErrConcurrentChange
 	}
 	return err
 }

@@ -16,9 +16,9 @@ const (
 	gossipKeySize = 32
 )
 
-// NextGossipKey replaces the cluster's gossip key with next, which every agent must already have
+// SetGossipKey replaces the cluster's gossip key with next, which every agent must already have
 // installed.
-func (s *SharedSecrets) NextGossipKey(ctx context.Context, next []byte) error {
+func (s *SharedSecrets) SetGossipKey(ctx context.Context, next []byte) error {
 	kv, err := s.kv(ctx, secretKey(gossipPlace))
 	if err != nil {
 		return err
@@ -29,7 +29,7 @@ func (s *SharedSecrets) NextGossipKey(ctx context.Context, next []byte) error {
 	}
 	done, err := s.commit(ctx, s.o.System, []state.Compare{unchanged(secretKey(gossipPlace), revisionOf(kv))}, put(secretKey(gossipPlace), wrapped))
 	if err == nil && !done {
-		err = pkitypes.ErrMoved
+		err = pkitypes.ErrConcurrentChange
 	}
 	return err
 }

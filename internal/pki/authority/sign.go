@@ -45,7 +45,7 @@ type Signed struct {
 	Chain    []*x509.Certificate // leaf first, then its issuers, excluding the root
 	Notes    []string            // human-readable notes on parts of the request that were omitted
 	Repeated bool                // the request was repeated within RepeatWindow, and this is the original certificate
-	Named    *Named              // the issuing CA
+	Named    *CA                 // the issuing CA
 
 	Renewable bool // the holder can renew the certificate
 }
@@ -61,7 +61,7 @@ type Signing struct {
 	uses      *Usage
 
 	issuingCache issuingCache
-	forgetting   forgetting // used only by Maintain
+	pruning      pruneState // used only by Maintain
 }
 
 // Sign issues a certificate to an admin, or to the holder of a client certificate that has a grant.
@@ -87,7 +87,7 @@ func (s *Signing) Sign(ctx context.Context, who policy.Principal, r SignRequest)
 // through an ACME order or a swarm manager's certificate. The record names who as the requester.
 // Enrol rejects principals whose certificate is revoked, and never uses the built-in issuers.
 func (s *Signing) Enrol(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
-	if s.own.roleNamed(r.Authority) != nil {
+	if s.own.roleCA(r.Authority) != nil {
 		s.o.Core.RecordRefusal(who, actionIssue, errNotAdmin)
 		return nil, errNotAdmin
 	}
@@ -117,12 +117,12 @@ func issuedSpan(issuer, from string) storage.Span {
 }
 
 func (s *Signing) sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
-	if err := s.servesHolders(ctx); err != nil {
+	if err := s.checkNotFailedOver(ctx); err != nil {
 		return nil, err
 	}
 	csr, err := certs.ParseRequest(r.CSR)
 	if err != nil {
-		s.refused(ctx, who, actionIssue, err)
+		s.auditRefusal(ctx, who, actionIssue, err)
 		return nil, err
 	}
 	tries := 5
@@ -132,14 +132,14 @@ func (s *Signing) sign(ctx context.Context, who policy.Principal, r SignRequest)
 	for range tries {
 		out, again, err := s.signOnce(ctx, who, r, csr)
 		if err != nil {
-			s.refused(ctx, who, actionIssue, err)
+			s.auditRefusal(ctx, who, actionIssue, err)
 			return nil, err
 		}
 		if !again {
 			return out, nil
 		}
 	}
-	return nil, pkitypes.ErrMoved
+	return nil, pkitypes.ErrConcurrentChange
 }
 
 func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequest, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
@@ -147,7 +147,7 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if err != nil {
 		return nil, false, err
 	}
-	n, issuer := by.Named, by.digest
+	n, issuer := by.CA, by.digest
 	form, err := n.profile(r.Profile)
 	if err != nil {
 		return nil, false, err
@@ -156,7 +156,7 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if err != nil {
 		return nil, false, err
 	}
-	limits, holder := grant.limits(), grant.text()
+	limits, holder := grant.limits(), grant.auditSuffix()
 	if r.workload != nil {
 		limits, holder = &r.workload.limits, fmt.Sprintf("%s and the OIDC token of %q", holder, r.workload.subject)
 	}
@@ -164,8 +164,8 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if err != nil {
 		return nil, false, err
 	}
-	asked := requestKey(issuer, r, csr)
-	known, err := s.look(ctx, asked, true) // if this read is stale, the commit fails and the retry sees the row
+	repeatKey := requestKey(issuer, r, csr)
+	known, err := s.getKV(ctx, repeatKey, true) // if this read is stale, the commit fails and the retry sees the row
 	if err != nil {
 		return nil, false, err
 	}
@@ -175,13 +175,13 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	made, err := n.Policy.Certify(certs.Source{Now: s.o.Now(), Rand: s.o.Rand}, certs.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:], Paths: &by.paths},
 		certs.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: limits})
 	if err != nil {
-		return nil, false, n.refusal(err)
+		return nil, false, n.withPolicyHint(err)
 	}
 	i, err := s.issuanceOf(ctx, who, n, form, r, made, grant)
 	if err != nil {
 		return nil, false, err
 	}
-	if err := s.remember(i, n, asked, known); err != nil {
+	if err := s.remember(i, n, repeatKey, known); err != nil {
 		return nil, false, err
 	}
 	done, err := s.records.keep(ctx, who, i, actionIssue, fmt.Sprintf("%s certificate %s of %v by the authority %s%s", form.Name, nameText(i.name), made.Subject, n.Name, holder))
@@ -193,12 +193,12 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 
 // issuanceOf builds the issuance for a certificate that was signed on request, including its commit
 // conditions.
-func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named, form certs.Form, r SignRequest, made *certs.Certificate, grant *grantRecord) (*issuance, error) {
+func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *CA, form certs.Form, r SignRequest, made *certs.Certificate, grant *grantRecord) (*issuance, error) {
 	i := newIssuance(made.Leaf, n.Certificate(), form.Name, cmp.Or(r.via, viaAdmin), who)
 	i.record.DN, i.record.Subject, i.record.Hosts = made.Subject.String(), made.Subject.CommonName(), made.Names
 	shorter := r.Life != 0 && r.Life < time.Duration(n.Policy.For(form.Name).Life) // a shorter lifetime than the default means that the certificate should expire
 	i.record.Renewable = new(!shorter && i.record.needsProof() == nil)
-	if err := s.grants.spend(grant, i, n); err != nil {
+	if err := s.grants.recordUse(grant, i, n); err != nil {
 		return nil, err
 	}
 	if r.holder.Serial != "" {
@@ -207,19 +207,19 @@ func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named
 	}
 	switch {
 	case form.Name == profileSwarmNode:
-		return i, s.ofNode(ctx, n, r, made, i)
+		return i, s.recordNodeCertificate(ctx, n, r, made, i)
 	case n.role == policy.RoleAdmin: // a standby renews its certificate this way if it cannot reach a public port
-		return i, s.records.succeedCaller(ctx, i, who, func(own *issuedRecord) bool { return bytes.Contains(own.DER, made.Leaf.RawSubjectPublicKeyInfo) })
+		return i, s.records.recordCallerRenewal(ctx, i, who, func(own *issuedRecord) bool { return bytes.Contains(own.DER, made.Leaf.RawSubjectPublicKeyInfo) })
 	}
 	return i, nil
 }
 
 // remember records i as the result for repetitions of its request. known is the current row at
 // repeatKey, or nil.
-func (s *Signing) remember(i *issuance, n *Named, asked []byte, known *mvcc.KV) error {
-	repeat, err := putJSON(asked, repeatRecord{Serial: i.name.Serial, At: s.o.Now()})
+func (s *Signing) remember(i *issuance, n *CA, repeatKey []byte, known *mvcc.KV) error {
+	repeat, err := putJSON(repeatKey, repeatRecord{Serial: i.name.Serial, At: s.o.Now()})
 	i.authority = n.Name
-	i.add([]state.Compare{unchanged(asked, revisionOf(known))}, repeat)
+	i.add([]state.Compare{unchanged(repeatKey, revisionOf(known))}, repeat)
 	if n.Mode != pkitypes.ModeRole {
 		i.add([]state.Compare{unchanged(authorityKey(n.Name), n.revision)})
 	}
@@ -233,8 +233,9 @@ func revisionOf(kv *mvcc.KV) int64 {
 	return kv.ModRevision
 }
 
-// below returns the leaf and its issuers, excluding the root, which clients already have.
-func below(leaf *x509.Certificate, chain []*x509.Certificate) []*x509.Certificate {
+// chainWithoutRoot returns the leaf and its issuers, excluding the root, which clients already
+// have.
+func chainWithoutRoot(leaf *x509.Certificate, chain []*x509.Certificate) []*x509.Certificate {
 	out := []*x509.Certificate{leaf}
 	for _, c := range chain {
 		if !certs.IsRoot(c) {
@@ -263,7 +264,7 @@ func requestKey(issuer string, r SignRequest, csr *x509.CertificateRequest) []by
 
 // repeated returns the certificate that was issued for the same request within RepeatWindow, or nil
 // if there is none.
-func (s *Signing) repeated(ctx context.Context, n *Named, known *mvcc.KV) (*Signed, error) {
+func (s *Signing) repeated(ctx context.Context, n *CA, known *mvcc.KV) (*Signed, error) {
 	if known == nil {
 		return nil, nil
 	}
@@ -291,31 +292,31 @@ func (s *Signing) repeated(ctx context.Context, n *Named, known *mvcc.KV) (*Sign
 	if err != nil {
 		return nil, fmt.Errorf("decode the record of certificate %s: %w", r.Serial, err)
 	}
-	return &Signed{Chain: below(leaf, n.Chain), Repeated: true, Named: n, Renewable: record.renewable(n)}, nil
+	return &Signed{Chain: chainWithoutRoot(leaf, n.Chain), Repeated: true, Named: n, Renewable: record.renewable(n)}, nil
 }
 
-// forgetting tracks the progress of pruneRequests through the request rows.
-type forgetting struct {
+// pruneState tracks the progress of pruneRequests through the request rows.
+type pruneState struct {
 	at   time.Time // time of the last run
 	next string    // request at which to resume; empty starts a new pass
 }
 
-// forgetPage is the maximum number of rows that one call of pruneRequests examines. It covers
+// prunePage is the maximum number of rows that one call of pruneRequests examines. It covers
 // several seconds of requests at the peak signing rate.
-const forgetPage = 20_000
+const prunePage = 20_000
 
-// forget deletes the request rows that are older than RepeatWindow.
-func (s *Signing) forget(ctx context.Context) error {
-	now, round := s.o.Now(), &s.forgetting
+// pruneRequests deletes the request rows that are older than RepeatWindow.
+func (s *Signing) pruneRequests(ctx context.Context) error {
+	now, round := s.o.Now(), &s.pruning
 	if round.next == "" && now.Sub(round.at).Abs() < RepeatWindow/2 {
 		return nil
 	}
 	span := storage.Span{Start: []byte(requestPrefix + round.next), End: []byte(requestEnd)}
-	*round = forgetting{at: now}
+	*round = pruneState{at: now}
 	var old []*mvcc.KV
 	seen := 0
 	err := s.scan(ctx, span, true, func(kv *mvcc.KV) error {
-		if seen++; seen > forgetPage {
+		if seen++; seen > prunePage {
 			round.next = string(kv.Key[len(requestPrefix):])
 			return errStop
 		}
@@ -342,7 +343,7 @@ func (s *Signing) Request(ctx context.Context, who policy.Principal, g *Grant, r
 	}
 	if r.Authority != "" && r.Authority != g.Authority {
 		err := certs.ErrLimits.WithHint("the grant is valid only for CA %s", g.Authority)
-		s.refused(ctx, who, actionIssue, err)
+		s.auditRefusal(ctx, who, actionIssue, err)
 		return nil, err
 	}
 	if r.Authority, r.grant, r.via = g.Authority, g.ID, viaGrant; g.OIDC != nil {

@@ -37,11 +37,11 @@ func TestForgetRequests(t *testing.T) {
 		}
 		return rows
 	}
-	ask(forgetPage + 5)
+	ask(prunePage + 5)
 	h.now = h.now.Add(2 * RepeatWindow)
 	ask(3)
-	h.check(h.Signing.forget(ctx))
-	h.check(h.Signing.forget(ctx))
+	h.check(h.Signing.pruneRequests(ctx))
+	h.check(h.Signing.pruneRequests(ctx))
 	read := left(3)
 	ask(1)
 	h.check(h.remove(ctx, read))

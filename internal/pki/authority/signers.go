@@ -20,20 +20,20 @@ type signers struct {
 	own *ClusterIssuers
 
 	mu     sync.Mutex
-	opened map[string]heldKey // indexed by CA name
+	opened map[string]cachedKey // indexed by CA name
 }
 
-// heldKey is the decrypted key of a named CA.
-type heldKey struct {
-	certificate []byte // DER
-	signer      crypto.Signer
+// cachedKey is the decrypted key of a named CA.
+type cachedKey struct {
+	publicKey []byte // DER
+	signer    crypto.Signer
 }
 
 // signer returns the private key of a CA.
-func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
+func (s *signers) signer(ctx context.Context, n *CA) (crypto.Signer, error) {
 	cert := n.Certificate()
 	if cert == nil {
-		return nil, pkitypes.ErrWaiting.WithHint("get the CA's CSR signed (holdfast ca show %s --output csr), then run: holdfast ca accept %s --cert chain.pem", n.Name, n.Name)
+		return nil, pkitypes.ErrAwaitingCertificate.WithHint("get the CA's CSR signed (holdfast ca show %s --output csr), then run: holdfast ca accept %s --cert chain.pem", n.Name, n.Name)
 	}
 	if n.Mode == pkitypes.ModeRole {
 		return s.own.roleSigner(n)
@@ -41,7 +41,7 @@ func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
 	s.mu.Lock()
 	held, ok := s.opened[n.Name]
 	s.mu.Unlock()
-	if ok && bytes.Equal(held.certificate, cert.RawSubjectPublicKeyInfo) {
+	if ok && bytes.Equal(held.publicKey, cert.RawSubjectPublicKeyInfo) {
 		return held.signer, nil
 	}
 	place := "authority/" + n.Name
@@ -52,12 +52,12 @@ func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !certs.Fits(key, cert) {
-		return nil, pkitypes.ErrMoved // the CA was rotated after n was looked up
+	if !certs.KeyMatches(key, cert) {
+		return nil, pkitypes.ErrConcurrentChange // the CA was rotated after n was looked up
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.opened[n.Name] = heldKey{cert.RawSubjectPublicKeyInfo, key}
+	s.opened[n.Name] = cachedKey{cert.RawSubjectPublicKeyInfo, key}
 	return key, nil
 }
 
@@ -108,7 +108,7 @@ func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (certs
 		if key, err = certs.GenerateKeyOf(src, "p256"); err != nil {
 			return certs.Authority{}, err
 		}
-		cert, err := certs.NewServicesRoot(src, key, s.o.Cluster, RootLife)
+		cert, err := certs.NewServicesRoot(src, key, s.o.Cluster, RootLifetime)
 		if err != nil {
 			return certs.Authority{}, err
 		}

@@ -16,9 +16,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Standing is the status of a certificate in this member's local state. The zero value means that
-// no certificate was issued with the serial number.
-type Standing struct {
+// CertificateStatus is the status of a certificate in this member's local state. The zero value
+// means that no certificate was issued with the serial number.
+type CertificateStatus struct {
 	Issued    bool
 	RevokedAt time.Time // zero if not revoked
 	Reason    int       // RFC 5280 section 5.3.1
@@ -32,27 +32,27 @@ type Responder struct {
 	records   *records
 }
 
-// Standing returns the status of the certificate with the given serial number.
-func (re *Responder) Standing(ctx context.Context, n *Named, serial *big.Int) (Standing, error) {
+// Status returns the status of the certificate with the given serial number.
+func (re *Responder) Status(ctx context.Context, n *CA, serial *big.Int) (CertificateStatus, error) {
 	c := policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}
-	kv, err := re.look(ctx, state.RevokedKey(c), true)
+	kv, err := re.getKV(ctx, state.RevokedKey(c), true)
 	if err != nil {
-		return Standing{}, err
+		return CertificateStatus{}, err
 	}
 	if kv != nil {
 		r, err := parseRevocation(kv)
 		if err != nil {
-			return Standing{}, err
+			return CertificateStatus{}, err
 		}
-		return Standing{Issued: true, RevokedAt: r.At, Reason: r.Reason}, nil
+		return CertificateStatus{Issued: true, RevokedAt: r.At, Reason: r.Reason}, nil
 	}
-	kv, err = re.look(ctx, issuedKey(c.Issuer, c.Serial), true)
-	return Standing{Issued: kv != nil}, err
+	kv, err = re.getKV(ctx, issuedKey(c.Issuer, c.Serial), true)
+	return CertificateStatus{Issued: kv != nil}, err
 }
 
 // SignStatus signs an OCSP response with the CA's key. If nonce is not nil, it is the value of the
 // request's nonce extension.
-func (re *Responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, nonce []byte) ([]byte, error) {
+func (re *Responder) SignStatus(ctx context.Context, n *CA, r ocsp.Response, nonce []byte) ([]byte, error) {
 	key, err := re.signers.signer(ctx, n)
 	if err != nil {
 		return nil, err
@@ -81,9 +81,9 @@ func (re *Responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, 
 
 // Certificate returns the certificate of the CA with the given name.
 func (re *Responder) Certificate(ctx context.Context, name string) (*x509.Certificate, error) {
-	n, err := re.directory.served(ctx, name, true)
+	n, err := re.directory.lookupServed(ctx, name, true)
 	if err == nil && n.Certificate() == nil {
-		err = pkitypes.ErrWaiting
+		err = pkitypes.ErrAwaitingCertificate
 	}
 	if err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (re *Responder) Certificate(ctx context.Context, name string) (*x509.Certif
 
 // IssuedCertificate returns the certificate with the given serial number, or nil if n has not
 // issued it. It reads this member's local state.
-func (re *Responder) IssuedCertificate(ctx context.Context, n *Named, serial *big.Int) (*x509.Certificate, error) {
+func (re *Responder) IssuedCertificate(ctx context.Context, n *CA, serial *big.Int) (*x509.Certificate, error) {
 	r, err := re.records.issued(ctx, policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}, true)
 	if errors.Is(err, pkitypes.ErrNoSuchCertificate) || err == nil && r.DER == nil {
 		return nil, nil

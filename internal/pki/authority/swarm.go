@@ -26,10 +26,10 @@ import (
 
 // Errors related to Docker swarms.
 var (
-	errStays       = fault.New(fault.Denied, "no admin has allowed this swarm to leave the CA")
-	errNodeRevoked = fault.New(fault.Denied, "the node's certificate has been revoked")
-	errSharedSwarm = fault.New(fault.Conflict, "other swarms also use this CA")
-	errSwarmHere   = fault.New(fault.Conflict, "a Docker swarm uses this CA")
+	errLeaveNotAllowed = fault.New(fault.Denied, "no admin has allowed this swarm to leave the CA")
+	errNodeRevoked     = fault.New(fault.Denied, "the node's certificate has been revoked")
+	errSharedSwarm     = fault.New(fault.Conflict, "other swarms also use this CA")
+	errUsedBySwarm     = fault.New(fault.Conflict, "a Docker swarm uses this CA")
 )
 
 // swarmMoveLife is how long an admin's permission to migrate lasts. It is long because a single
@@ -78,7 +78,7 @@ type Swarms struct {
 
 // swarmAuthority looks up a CA and returns an error unless who is an admin and a swarm can use the
 // CA.
-func (sw *Swarms) swarmAuthority(ctx context.Context, who policy.Principal, name string) (*Named, error) {
+func (sw *Swarms) swarmAuthority(ctx context.Context, who policy.Principal, name string) (*CA, error) {
 	if err := sw.mayAdminister(who, actionSwarm); err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (sw *Swarms) swarmAuthority(ctx context.Context, who policy.Principal, name
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
 		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; create a separate CA for the swarm (holdfast ca init NAME --profiles swarm-node,server)", n.Name)
 	case n.Certificate() == nil:
-		return nil, pkitypes.ErrWaiting
+		return nil, pkitypes.ErrAwaitingCertificate
 	}
 	return n, nil
 }
@@ -145,14 +145,14 @@ func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitype
 	}
 	done, err := sw.commit(ctx, who, []state.Compare{unchanged(authorityKey(n.Name), n.revision)}, row)
 	if err == nil && !done {
-		err = pkitypes.ErrMoved
+		err = pkitypes.ErrConcurrentChange
 	}
 	return false, err
 }
 
 // mayMoveIn returns an error if the swarm could not work with the CA. Otherwise Docker would detect
 // the problem only after some nodes had already migrated.
-func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s pkitypes.SwarmStep) error {
+func (sw *Swarms) mayMoveIn(ctx context.Context, n *CA, s pkitypes.SwarmStep) error {
 	own := n.Certificate()
 	if len(s.Roots) == 0 {
 		return pkitypes.ErrBadRequest.WithHint("specify the swarm's current root certificate (see docker swarm ca)")
@@ -190,23 +190,23 @@ func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s pkitypes.SwarmStep)
 	made, err := n.Policy.Certify(src, certs.Authority{Certificate: own, Signer: key, Above: n.Chain[1:]}, // this test certificate is discarded
 		certs.Order{Form: form, Request: csr, Subject: subject, Hosts: []string{"swarm-manager", id, "swarm-ca"}})
 	if err != nil {
-		return n.refusal(err)
+		return n.withPolicyHint(err)
 	}
-	return wholeSubject(n, subject, made)
+	return checkNodeSubject(n, subject, made)
 }
 
-// wholeSubject returns an error if the policy has dropped part of a node's subject. Docker reads
-// the swarm ID, the role and the node ID from the subject.
-func wholeSubject(n *Named, want certs.DN, made *certs.Certificate) error {
+// checkNodeSubject returns an error if the policy has dropped part of a node's subject. Docker
+// reads the swarm ID, the role and the node ID from the subject.
+func checkNodeSubject(n *CA, want certs.DN, made *certs.Certificate) error {
 	if made.Subject.String() == want.String() {
 		return nil
 	}
 	return certs.ErrPolicy.WithHint("a swarm node's certificate must have the subject %s, but the policy of %s changes it to %s; allow organizationName, organizationalUnitName and commonName (holdfast ca policy %s)", want, n.Name, made.Subject, n.Name)
 }
 
-// swarmsOf calls each for every valid swarm certificate that n has issued, with the ID of the swarm
-// that it belongs to.
-func (sw *Swarms) swarmsOf(ctx context.Context, n *Named, each func(serial, swarm string) (on bool)) error {
+// eachSwarmCertificate calls each for every valid swarm certificate that n has issued, with the ID
+// of the swarm that it belongs to.
+func (sw *Swarms) eachSwarmCertificate(ctx context.Context, n *CA, each func(serial, swarm string) (on bool)) error {
 	issuer := certs.KeyDigest(n.Certificate())
 	return sw.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
 		if r.Profile != profileSwarmNode && r.Profile != profileSwarmCA || sw.o.Now().After(r.NotAfter) {
@@ -229,9 +229,9 @@ func (sw *Swarms) swarmsOf(ctx context.Context, n *Named, each func(serial, swar
 
 // checkAlone returns an error if another swarm uses the CA. A departing swarm has its next root
 // cross-signed, and its managers could use that root's key to create nodes in the other swarm.
-func (sw *Swarms) checkAlone(ctx context.Context, n *Named, swarm string) error {
+func (sw *Swarms) checkAlone(ctx context.Context, n *CA, swarm string) error {
 	other := ""
-	err := sw.swarmsOf(ctx, n, func(_, s string) bool {
+	err := sw.eachSwarmCertificate(ctx, n, func(_, s string) bool {
 		if s != swarm {
 			other = s
 		}
@@ -245,23 +245,23 @@ func (sw *Swarms) checkAlone(ctx context.Context, n *Named, swarm string) error 
 
 // checkNoSwarm returns an error if a swarm uses the CA, because a swarm cannot follow a key
 // rotation.
-func (sw *Swarms) checkNoSwarm(ctx context.Context, n *Named) error {
+func (sw *Swarms) checkNoSwarm(ctx context.Context, n *CA) error {
 	var swarms []string
-	err := sw.swarmsOf(ctx, n, func(_, s string) bool {
+	err := sw.eachSwarmCertificate(ctx, n, func(_, s string) bool {
 		if !slices.Contains(swarms, s) {
 			swarms = append(swarms, s)
 		}
 		return len(swarms) < 10
 	})
 	if err == nil && len(swarms) > 0 {
-		err = errSwarmHere.WithHint("on a manager of the swarm %s, run `holdfast swarm leave %s`; then rotate the CA and run `holdfast swarm move %s` on the manager", strings.Join(swarms, ", "), n.Name, n.Name)
+		err = errUsedBySwarm.WithHint("on a manager of the swarm %s, run `holdfast swarm leave %s`; then rotate the CA and run `holdfast swarm move %s` on the manager", strings.Join(swarms, ", "), n.Name, n.Name)
 	}
 	return err
 }
 
 // settleSwarm withdraws a swarm's permission to migrate. If the swarm has left the CA, it also
 // revokes the certificates of the swarm's nodes and next root.
-func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Named, s pkitypes.SwarmStep) (more bool, err error) {
+func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *CA, s pkitypes.SwarmStep) (more bool, err error) {
 	kv, err := sw.kv(ctx, swarmKey(n.Name, s.Swarm))
 	if err != nil || kv == nil {
 		return false, err
@@ -282,9 +282,9 @@ func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Name
 }
 
 // revokeSwarm revokes one page of the certificates that n has issued to a swarm.
-func (sw *Swarms) revokeSwarm(ctx context.Context, who policy.Principal, n *Named, swarm string) (more bool, err error) {
+func (sw *Swarms) revokeSwarm(ctx context.Context, who policy.Principal, n *CA, swarm string) (more bool, err error) {
 	var serials []string
-	err = sw.swarmsOf(ctx, n, func(serial, s string) bool {
+	err = sw.eachSwarmCertificate(ctx, n, func(serial, s string) bool {
 		if s == swarm {
 			serials = append(serials, serial)
 		}
@@ -323,7 +323,7 @@ func (r *swarmRecord) certificates() (list []*x509.Certificate, err error) {
 // SwarmIssuers returns a CA and the roots of the swarms that are migrating to it, from this
 // member's local state. Clients with a certificate from any of these may send requests, which
 // EnrolNode then authorizes.
-func (sw *Swarms) SwarmIssuers(ctx context.Context, name string) (n *Named, roots []*x509.Certificate, err error) {
+func (sw *Swarms) SwarmIssuers(ctx context.Context, name string) (n *CA, roots []*x509.Certificate, err error) {
 	if n, err = sw.directory.lookup(ctx, name, true); err != nil {
 		return nil, nil, err
 	}

@@ -14,11 +14,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// manages returns an error unless who, whose certificate identifies it as a manager of the swarm,
-// may send requests to n. The certificate must have been issued by n, or by the CA from which that
-// swarm is migrating.
-func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, swarm string) (*swarmRecord, error) {
-	shown, ok := who.Certificate()
+// checkManager returns an error unless who, whose certificate identifies it as a manager of the
+// swarm, may send requests to n. The certificate must have been issued by n, or by the CA from
+// which that swarm is migrating.
+func (sw *Swarms) checkManager(ctx context.Context, n *CA, who policy.Principal, swarm string) (*swarmRecord, error) {
+	presented, ok := who.Certificate()
 	if !ok || n.Certificate() == nil {
 		return nil, pkitypes.ErrNotManager
 	}
@@ -33,14 +33,14 @@ func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, s
 	if !sw.o.Now().Before(r.Until) {
 		r = new(swarmRecord)
 	}
-	if shown.Issuer == certs.KeyDigest(n.Certificate()) {
-		return r, sw.refuseDemoted(ctx, n, shown, swarm)
+	if presented.Issuer == certs.KeyDigest(n.Certificate()) {
+		return r, sw.refuseDemoted(ctx, n, presented, swarm)
 	}
 	roots, err := r.certificates()
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(roots, func(c *x509.Certificate) bool { return certs.KeyDigest(c) == shown.Issuer }) {
+	if !slices.ContainsFunc(roots, func(c *x509.Certificate) bool { return certs.KeyDigest(c) == presented.Issuer }) {
 		return nil, pkitypes.ErrNotManager.WithHint("the manager's certificate is from another CA, and the swarm %s is not migrating from that CA (holdfast swarm move %s)", swarm, n.Name)
 	}
 	return r, nil
@@ -49,13 +49,13 @@ func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, s
 // refuseDemoted returns an error if the node that presented a manager certificate has since been
 // demoted. The certificate stays valid until it expires, so the node could otherwise use it to
 // request a new manager certificate.
-func (sw *Swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Certificate, swarm string) (err error) {
+func (sw *Swarms) refuseDemoted(ctx context.Context, n *CA, presented policy.Certificate, swarm string) (err error) {
 	defer func() {
 		if errors.Is(err, pkitypes.ErrNoSuchCertificate) { // a restored cluster may lack a record
 			err = nil
 		}
 	}()
-	own, err := sw.records.issued(ctx, shown, false)
+	own, err := sw.records.issued(ctx, presented, false)
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func (sw *Swarms) EnrolNode(ctx context.Context, who policy.Principal, swarm str
 	if err != nil {
 		return nil, err
 	}
-	if _, err := sw.manages(ctx, n, who, swarm); err != nil {
+	if _, err := sw.checkManager(ctx, n, who, swarm); err != nil {
 		if errors.Is(err, pkitypes.ErrNotManager) {
 			sw.o.Core.RecordRefusal(who, actionIssue, err)
 		}
@@ -94,9 +94,9 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 	if err != nil {
 		return nil, err
 	}
-	r, err := sw.manages(ctx, n, who, swarm)
+	r, err := sw.checkManager(ctx, n, who, swarm)
 	if err == nil && !r.Away {
-		err = errStays.WithHint("ask an admin to run this on a manager: holdfast swarm leave %s", n.Name)
+		err = errLeaveNotAllowed.WithHint("ask an admin to run this on a manager: holdfast swarm leave %s", n.Name)
 	}
 	if err != nil {
 		sw.o.Core.RecordRefusal(who, actionIssue, err)
@@ -123,7 +123,7 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 	i.add([]state.Compare{unchanged(authorityKey(n.Name), n.revision)})
 	done, err := sw.records.keep(ctx, who, i, actionIssue, fmt.Sprintf("%s certificate %s of %v for the swarm %s by the authority %s", profileSwarmCA, nameText(i.name), subject, swarm, n.Name))
 	if err == nil && !done {
-		err = pkitypes.ErrMoved
+		err = pkitypes.ErrConcurrentChange
 	}
 	return made, err
 }
@@ -131,11 +131,11 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 // profileSwarmNode is the profile of certificates that a Docker swarm renews itself.
 const profileSwarmNode = "swarm-node"
 
-// ofNode records a certificate as the newest certificate of a swarm node, and adds it to the
-// renewal line of the node's previous certificate.
-func (s *Signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *certs.Certificate, i *issuance) error {
+// recordNodeCertificate records a certificate as the newest certificate of a swarm node, and adds
+// it to the renewal line of the node's previous certificate.
+func (s *Signing) recordNodeCertificate(ctx context.Context, n *CA, r SignRequest, made *certs.Certificate, i *issuance) error {
 	if r.Subject != nil {
-		if err := wholeSubject(n, r.Subject, made); err != nil {
+		if err := checkNodeSubject(n, r.Subject, made); err != nil {
 			return err
 		}
 	}
@@ -145,7 +145,7 @@ func (s *Signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *cer
 	if err != nil || record == nil {
 		return err
 	}
-	switch err := s.records.join(ctx, i, newest, record); {
+	switch err := s.records.addToLine(ctx, i, newest, record); {
 	case errors.Is(err, pkitypes.ErrRenewRevoked):
 		return nodeRevoked(id)
 	case !errors.Is(err, pkitypes.ErrRenewsTooOften): // if the line is full, start a new line rather than lock out the node
@@ -158,7 +158,7 @@ func (s *Signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *cer
 // conditional on it. record is nil if there is none. A swarm does not read CRLs and keeps
 // requesting certificates for the nodes that it knows, so newestOfNode returns an error for a node
 // whose certificate was revoked.
-func (rs *records) newestOfNode(ctx context.Context, n *Named, id string, i *issuance) (newest policy.Certificate, record *issuedRecord, err error) {
+func (rs *records) newestOfNode(ctx context.Context, n *CA, id string, i *issuance) (newest policy.Certificate, record *issuedRecord, err error) {
 	key := swarmNodeKey(n.Name, id)
 	kv, err := rs.kv(ctx, key)
 	if i.add([]state.Compare{unchanged(key, revisionOf(kv))}); err != nil || kv == nil {

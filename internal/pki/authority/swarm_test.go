@@ -150,7 +150,7 @@ func TestSwarmMovesAway(t *testing.T) {
 	der, err := certs.NewRequest(certs.Source{Now: h.now, Rand: rand.Reader}, next, certs.DN{{Name: "commonName", Value: "swarm-ca"}}, certs.Constraints{})
 	h.check(err)
 	csr := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
-	if _, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", thisSwarm, csr); !errors.Is(err, errStays) {
+	if _, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", thisSwarm, csr); !errors.Is(err, errLeaveNotAllowed) {
 		t.Errorf("nobody has allowed it: %v", err)
 	}
 	away := pkitypes.SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: pkitypes.SwarmAway}
@@ -161,7 +161,7 @@ func TestSwarmMovesAway(t *testing.T) {
 	}
 	away.Shared = true
 	h.check(h.move(away))
-	if _, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", otherSwarm, csr); !errors.Is(err, errStays) {
+	if _, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", otherSwarm, csr); !errors.Is(err, errLeaveNotAllowed) {
 		t.Errorf("another swarm: %v", err)
 	}
 	if _, err := h.Swarms.CertifySwarm(t.Context(), manager(h.ownCA()), "swarm", thisSwarm, csr); !errors.Is(err, pkitypes.ErrNotManager) {
@@ -190,17 +190,17 @@ func TestSwarmMovesAway(t *testing.T) {
 	}
 
 	replace := func() error {
-		_, err := h.NamedRotation.Replace(t.Context(), h.admin, pkitypes.ReplaceStep{Name: "swarm", To: pkitypes.Staged})
+		_, err := h.NamedRotation.Rotate(t.Context(), h.admin, pkitypes.RotationStep{Name: "swarm", To: pkitypes.Staged})
 		return err
 	}
-	if err := replace(); !errors.Is(err, errSwarmHere) || !strings.Contains(fault.From(err).Hint, thisSwarm) {
+	if err := replace(); !errors.Is(err, errUsedBySwarm) || !strings.Contains(fault.From(err).Hint, thisSwarm) {
 		t.Errorf("replaced under a swarm: %v", err)
 	}
 	h.check(h.move(pkitypes.SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: pkitypes.SwarmGone}))
 	if _, serials := h.revoked(n); len(serials) != 2 {
 		t.Errorf("revoked %q, want the node and the next root", serials)
 	}
-	if err := replace(); !errors.Is(err, errSwarmHere) || strings.Contains(fault.From(err).Hint, thisSwarm) {
+	if err := replace(); !errors.Is(err, errUsedBySwarm) || strings.Contains(fault.From(err).Hint, thisSwarm) {
 		t.Errorf("replaced under the other swarm: %v", err)
 	}
 	h.check(h.move(pkitypes.SwarmStep{Authority: "swarm", Swarm: otherSwarm, Way: pkitypes.SwarmAway}))
@@ -214,7 +214,7 @@ func TestSwarmMovesAway(t *testing.T) {
 // selfSigned is the certificate of a swarm's own CA for a key.
 func (h *house) selfSigned(key crypto.Signer) *x509.Certificate {
 	h.t.Helper()
-	c, err := certs.NewSelfSigned(certs.Source{Now: h.now, Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: "swarm-ca"}}, IssuerLife, certs.Constraints{})
+	c, err := certs.NewSelfSigned(certs.Source{Now: h.now, Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: "swarm-ca"}}, IssuerLifetime, certs.Constraints{})
 	h.check(err)
 	return c
 }

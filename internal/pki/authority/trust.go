@@ -22,7 +22,7 @@ func (d *Describer) roots() (digests []string) {
 func (d *Describer) Members() []string { return d.o.AllEndpoints() }
 
 // Origin returns where certificates issued by n can be renewed, or nil if they cannot be renewed.
-func (d *Describer) Origin(n *Named) *pkitypes.Origin {
+func (d *Describer) Origin(n *CA) *pkitypes.Origin {
 	members := d.o.AllEndpoints()
 	if !n.certify || n.Ended != nil || len(members) == 0 {
 		return nil
@@ -49,7 +49,7 @@ func (d *Describer) Trust(ctx context.Context, name string) (*pkitypes.Trust, er
 		return nil, err
 	}
 	t.Cluster, t.Members, t.Standbys = memberName(d.o.Cluster), d.o.AllEndpoints(), d.standbys()
-	t.Stale, t.TakenOver = d.o.Core.Health(ctx, core.HealthLeader) != nil, d.o.Core.TakenOver()
+	t.Stale, t.TakenOver = d.o.Core.Health(ctx, core.HealthLeader) != nil, d.o.Core.FailedOver()
 	if d.o.Locate != nil {
 		err = d.o.Locate(ctx, t)
 	}
@@ -60,9 +60,9 @@ func (d *Describer) Trust(ctx context.Context, name string) (*pkitypes.Trust, er
 }
 
 // trustIn returns the trust anchors and CRL names for relying parties of n.
-func (d *Describer) trustIn(ctx context.Context, n *Named) (*pkitypes.Trust, error) {
+func (d *Describer) trustIn(ctx context.Context, n *CA) (*pkitypes.Trust, error) {
 	if n.Certificate() == nil {
-		return nil, pkitypes.ErrWaiting
+		return nil, pkitypes.ErrAwaitingCertificate
 	}
 	anchors, err := d.directory.Anchors(ctx, n)
 	if err != nil {
@@ -80,7 +80,7 @@ func (d *Describer) trustIn(ctx context.Context, n *Named) (*pkitypes.Trust, err
 		return nil, err
 	}
 	for i, name := range t.Lists {
-		delta, err := d.lists.deltas(keys[i]).served(ctx)
+		delta, err := d.crls.deltas(keys[i]).served(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -93,13 +93,13 @@ func (d *Describer) trustIn(ctx context.Context, n *Named) (*pkitypes.Trust, err
 }
 
 // replacedBy returns the PEM-encoded certificates of the most recent previous generations of n.
-func (d *Describer) replacedBy(ctx context.Context, n *Named) (string, error) {
+func (d *Describer) replacedBy(ctx context.Context, n *CA) (string, error) {
 	generation := n.rotation.Generation
 	if n.Mode == pkitypes.ModeRole && !n.former {
 		generation = d.own.current().rotation.Generation
 	}
 	var text []byte
-	for g := max(0, generation-mostLinks); g < generation; g++ {
+	for g := max(0, generation-maxLinks); g < generation; g++ {
 		if n.Mode == pkitypes.ModeRole {
 			cert, err := d.own.appliedCertificate(ctx, n.Name+numbered(g))
 			if err != nil || cert == nil {

@@ -9,10 +9,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// ownRows returns the key prefixes in SpaceCA that do not indicate use of the cluster. They cover
-// the rows that a single-member cluster creates automatically, and rows that are meaningless
-// without the cluster, such as tokens and the metadata of manual backups.
-func ownRows() []string {
+// builtinRowPrefixes returns the key prefixes in SpaceCA that do not indicate use of the cluster.
+// They cover the rows that a single-member cluster creates automatically, and rows that are
+// meaningless without the cluster, such as tokens and the metadata of manual backups.
+func builtinRowPrefixes() []string {
 	return []string{
 		"root/", "secret/issuer/", "secret/root/", "secret/gossip", "gossip-address/", "pin/", "crl/", "crl-floor/", "changed/", "journal/", heldByPrefix, requestPrefix, tokenPrefix,
 		"encryption/", "secret/encryption/", rotationKey, adoptedPrefix, "secret/backup/signer", "backup/signer", "backup/newest", "backup/root-key",
@@ -20,12 +20,12 @@ func ownRows() []string {
 	}
 }
 
-// UseOf returns a phrase for messages that describes how a row of SpaceCA shows the cluster to be
-// in use, or "" if the row does not indicate use. system is the name of the cluster's own
+// DescribeUse returns a phrase for messages that describes how a row of SpaceCA shows the cluster
+// to be in use, or "" if the row does not indicate use. system is the name of the cluster's own
 // principal.
-func UseOf(kv *mvcc.KV, system string) (string, error) {
+func DescribeUse(kv *mvcc.KV, system string) (string, error) {
 	key := string(kv.Key)
-	for _, own := range ownRows() {
+	for _, own := range builtinRowPrefixes() {
 		if strings.HasPrefix(key, own) {
 			return "", nil
 		}

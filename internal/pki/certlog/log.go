@@ -22,7 +22,7 @@ import (
 
 var (
 	errBehind  = fault.New(fault.Unavailable, "the certificate log is still adding earlier certificates")
-	errDamaged = fault.New(fault.Conflict, "the rows of the certificate log do not match its checkpoint")
+	errCorrupt = fault.New(fault.Conflict, "the rows of the certificate log do not match its checkpoint")
 )
 
 const (
@@ -83,7 +83,7 @@ func (l *Log) catchUp(ctx context.Context, serializable bool) (head, error) {
 		}
 		h.Through = max(h.Through, through)
 		switch {
-		case h.written == 0:
+		case h.revision == 0:
 			err = l.begin(ctx)
 		case h.Through < goal:
 			err = l.step(ctx, h, goal)
@@ -155,8 +155,8 @@ func (l *Log) step(ctx context.Context, h head, goal int64) error {
 
 // sign returns a signed checkpoint for the tree, after verifying that the tree is consistent with
 // the previous checkpoint.
-func (l *Log) sign(ctx context.Context, t *tree, size int64, former string) (string, error) {
-	was, err := ParseCheckpoint(former)
+func (l *Log) sign(ctx context.Context, t *tree, size int64, previous string) (string, error) {
+	was, err := ParseCheckpoint(previous)
 	if err != nil {
 		return "", fmt.Errorf("cannot decode row %s: %w", headRow, err)
 	}
@@ -165,7 +165,7 @@ func (l *Log) sign(ctx context.Context, t *tree, size int64, former string) (str
 		return "", err
 	}
 	if root != was.Root {
-		return "", errDamaged.WithHint("the first %d entries have a different hash", was.Size)
+		return "", errCorrupt.WithHint("the first %d entries have a different hash", was.Size)
 	}
 	if root, err = tlog.TreeHash(size, t.hashes(ctx)); err != nil {
 		return "", err
@@ -181,7 +181,7 @@ func (l *Log) sign(ctx context.Context, t *tree, size int64, former string) (str
 		}
 	}
 	if len(seed) != ed25519.SeedSize {
-		return "", errDamaged.WithHint("the log's signing key is missing")
+		return "", errCorrupt.WithHint("the log's signing key is missing")
 	}
 	return signCheckpoint(ed25519.NewKeyFromSeed(seed), size, root)
 }

@@ -137,7 +137,7 @@ func TestRewritten(t *testing.T) {
 	check(t, err)
 	honest.write(put(batchKey(2), changed))
 	honest.issue(1)
-	if err := honest.Append(t.Context()); !errors.Is(err, errDamaged) {
+	if err := honest.Append(t.Context()); !errors.Is(err, errCorrupt) {
 		t.Errorf("changed rows were signed: %v", err)
 	}
 }

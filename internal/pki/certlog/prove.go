@@ -120,7 +120,7 @@ func (t *tree) entry(ctx context.Context, size, index int64) (Entry, error) {
 		return Entry{}, err
 	}
 	if record == nil {
-		return Entry{}, errDamaged.WithHint("the record of entry %d is missing", index)
+		return Entry{}, errCorrupt.WithHint("the record of entry %d is missing", index)
 	}
 	proof, err := tlog.ProveRecord(size, index, t.hashes(ctx))
 	return Entry{Index: index, Leaf: leafOf(record), Proof: proof}, err

@@ -50,7 +50,7 @@ type head struct {
 	Through    int64  `json:"through"` // the records up to this revision are in the log
 	Gap        *gap   `json:"gap,omitempty"`
 
-	written int64 // revision of the row; 0 if the log has not been created
+	revision int64 // revision of the row; 0 if the log has not been created
 }
 
 // rows reads and writes SpaceCA.
@@ -87,7 +87,7 @@ func (r rows) head(ctx context.Context, serializable bool) (h head, revision int
 	if err := json.Unmarshal(page.KVs[0].Value, &h); err != nil {
 		return h, 0, fmt.Errorf("cannot decode row %s: %w", headRow, err)
 	}
-	h.written = page.KVs[0].ModRevision
+	h.revision = page.KVs[0].ModRevision
 	return h, page.Revision, nil
 }
 
@@ -100,7 +100,7 @@ func (r rows) commit(ctx context.Context, h head, others ...state.Op) error {
 	}
 	_, err = r.core.Txn(ctx, r.system, &state.Txn{
 		Space:   mvcc.SpaceCA,
-		Compare: []state.Compare{{Span: storage.KeySpan([]byte(headRow)), Target: state.CompareMod, Result: state.CompareEqual, Number: h.written}},
+		Compare: []state.Compare{{Span: storage.KeySpan([]byte(headRow)), Target: state.CompareMod, Result: state.CompareEqual, Number: h.revision}},
 		Success: append(others, put([]byte(headRow), value)),
 	}, false)
 	return err

@@ -73,7 +73,7 @@ func (t *tree) batchOf(ctx context.Context, entry int64) (*batch, error) {
 			return b, nil
 		}
 	}
-	return nil, errDamaged.WithHint("entry %d is missing", entry)
+	return nil, errCorrupt.WithHint("entry %d is missing", entry)
 }
 
 func (t *tree) hashes(ctx context.Context) tlog.HashReaderFunc {

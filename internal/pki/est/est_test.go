@@ -152,7 +152,7 @@ func TestRefusalsAudited(t *testing.T) {
 		{"accepted", "web/simpleenroll", basic(token), 0, false},
 	} {
 		events = nil
-		r := httptest.NewRequestWithContext(authority.PublicRequest(t.Context()), http.MethodPost, Prefix+c.path, strings.NewReader(bound(t, "")))
+		r := httptest.NewRequestWithContext(authority.WithPublicRequest(t.Context()), http.MethodPost, Prefix+c.path, strings.NewReader(bound(t, "")))
 		r.Header.Set("Content-Type", typeRequest)
 		r.Header.Set("Authorization", c.header)
 		w := httptest.NewRecorder()

@@ -43,9 +43,9 @@ func encodeCertificates(certs []*x509.Certificate) ([]byte, error) {
 	return asn1.Marshal(m)
 }
 
-// keyWish is a CSR attribute (RFC 7030, section 4.5.2) that tells the client which type of key to
-// generate, including its curve or size.
-type keyWish struct {
+// keyTypeAttribute is a CSR attribute (RFC 7030, section 4.5.2) that tells the client which type of
+// key to generate, including its curve or size.
+type keyTypeAttribute struct {
 	Type   asn1.ObjectIdentifier
 	Values []any `asn1:"set"`
 }
@@ -60,13 +60,13 @@ func encodeAttributes(p *certs.Policy) ([]byte, error) {
 	for _, c := range curves {
 		if slices.Contains(p.Keys, c.name) {
 			return asn1.Marshal([]any{
-				keyWish{asn1.ObjectIdentifier{1, 2, 840, 10045, 2, 1}, []any{c.id}}, asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 2 + hash}, // ecdsa-with-SHA256, -SHA384 or -SHA512
+				keyTypeAttribute{asn1.ObjectIdentifier{1, 2, 840, 10045, 2, 1}, []any{c.id}}, asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 2 + hash}, // ecdsa-with-SHA256, -SHA384 or -SHA512
 			})
 		}
 	}
 	if slices.Contains(p.Keys, "rsa") {
 		return asn1.Marshal([]any{
-			keyWish{asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 1}, []any{p.MinRSABits}}, asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 11 + hash}, // sha256WithRSAEncryption, or its SHA-384 or SHA-512 variant
+			keyTypeAttribute{asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 1}, []any{p.MinRSABits}}, asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 11 + hash}, // sha256WithRSAEncryption, or its SHA-384 or SHA-512 variant
 		})
 	}
 	return asn1.Marshal([]any{asn1.ObjectIdentifier{1, 3, 101, 112}}) // Ed25519

@@ -97,8 +97,8 @@ func (s *Server) serve(c *call, operation string) (kind string, data []byte, err
 	return answer(c)
 }
 
-// served returns the CA for a request that does not require authentication.
-func (s *Server) served(c *call) (n *authority.Named, err error) {
+// lookupCA returns the CA for a request that does not require authentication.
+func (s *Server) lookupCA(c *call) (n *authority.CA, err error) {
 	if c.name == "" {
 		if c.name, err = s.authority.EST.OnlyEST(c.r.Context()); err != nil {
 			return nil, err
@@ -108,7 +108,7 @@ func (s *Server) served(c *call) (n *authority.Named, err error) {
 }
 
 func (s *Server) certificates(c *call) (string, []byte, error) {
-	n, err := s.served(c)
+	n, err := s.lookupCA(c)
 	if err != nil {
 		return "", nil, err
 	}
@@ -121,7 +121,7 @@ func (s *Server) certificates(c *call) (string, []byte, error) {
 }
 
 func (s *Server) attributes(c *call) (string, []byte, error) {
-	n, err := s.served(c)
+	n, err := s.lookupCA(c)
 	if err != nil {
 		return "", nil, err
 	}
@@ -138,9 +138,9 @@ func (s *Server) enrol(c *call) (string, []byte, error) {
 	if token, ok, err := tokenOf(c.r); ok || err != nil {
 		return s.withToken(c, token, csr, err)
 	}
-	shown := authn.ShownFromContext(c.r.Context())
+	shown := authn.UnverifiedCertFromContext(c.r.Context())
 	if shown == nil {
-		return "", nil, errNoRight()
+		return "", nil, errNoCredentials()
 	}
 	if c.name == "" {
 		if c.name, err = s.authority.EST.OnlyEST(c.r.Context()); err != nil {
@@ -157,12 +157,12 @@ func (s *Server) renew(c *call) (string, []byte, error) {
 	if err != nil {
 		return "", nil, err
 	}
-	if shown := authn.ShownFromContext(c.r.Context()); shown != nil {
-		return issued(s.authority.EST.RenewShown(c.r.Context(), c.name, shown, csr))
+	if shown := authn.UnverifiedCertFromContext(c.r.Context()); shown != nil {
+		return issued(s.authority.EST.RenewPresented(c.r.Context(), c.name, shown, csr))
 	}
 	token, ok, err := tokenOf(c.r)
 	if !ok && err == nil {
-		err = errNoRight()
+		err = errNoCredentials()
 	}
 	return s.withToken(c, token, csr, err)
 }
@@ -184,8 +184,8 @@ func issued(signed *authority.Signed, err error) (string, []byte, error) {
 	return typeCertificates, data, err
 }
 
-func errNoRight() error {
-	return pkitypes.ErrNoHolder.WithHint("send a token from `holdfast ca grant` as the HTTP basic authentication password (the user name is ignored), or present a client certificate")
+func errNoCredentials() error {
+	return pkitypes.ErrNoCredential.WithHint("send a token from `holdfast ca grant` as the HTTP basic authentication password (the user name is ignored), or present a client certificate")
 }
 
 // tokenOf returns the request token that was sent as the HTTP basic authentication password. ok is
@@ -197,11 +197,11 @@ func tokenOf(r *http.Request) (token certs.Token, ok bool, err error) {
 	}
 	_, password, ok := r.BasicAuth()
 	if !ok {
-		authority.Show(r.Context(), "malformed Authorization header", false)
-		return token, false, pkitypes.ErrNoHolder.WithHint("the Authorization header must use basic authentication")
+		authority.NoteCredential(r.Context(), "malformed Authorization header", false)
+		return token, false, pkitypes.ErrNoCredential.WithHint("the Authorization header must use basic authentication")
 	}
 	if token, err = certs.ParseRequestPassword(password); err != nil {
-		authority.Show(r.Context(), "malformed request token", false)
+		authority.NoteCredential(r.Context(), "malformed request token", false)
 		return token, false, pkitypes.ErrNoGrant.WithHint("invalid password: %v", err)
 	}
 	return token, true, nil
@@ -247,7 +247,7 @@ func decodeBody(body []byte) ([]byte, error) {
 // refuse writes a human-readable plain-text error response.
 func (s *Server) refuse(c *call, operation string, err error) {
 	f, h := fault.From(err), c.w.Header()
-	s.authority.Refuse(c.r.Context(), "est request", c.r.RemoteAddr, err)
+	s.authority.AuditPublicRefusal(c.r.Context(), "est request", c.r.RemoteAddr, err)
 	status := statusOf(f)
 	text := f.Reason
 	if f.Hint != "" {

@@ -36,7 +36,7 @@ type Options struct {
 	Rand    io.Reader
 	Log     *slog.Logger
 	// Certify issues a certificate with the kms role.
-	Certify func(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error)
+	Certify func(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolResponse, error)
 }
 
 // Keys encrypts and decrypts data on behalf of clients, which never see the key. `holdfast kms`
@@ -165,12 +165,12 @@ func (s *Keys) current(ctx context.Context) (currentKey, *mvcc.KV, error) {
 
 // replace creates a new current key, provided that row has not changed since it was read. Otherwise
 // done is false.
-func (s *Keys) replace(ctx context.Context, former currentKey, row *mvcc.KV) (done bool, err error) {
+func (s *Keys) replace(ctx context.Context, previous currentKey, row *mvcc.KV) (done bool, err error) {
 	var random [keySize + 8]byte
 	if _, err := io.ReadFull(s.o.Rand, random[:]); err != nil {
 		return false, err
 	}
-	next := currentKey{Number: former.Number + 1, Created: s.o.Now().UTC().Truncate(time.Second)}
+	next := currentKey{Number: previous.Number + 1, Created: s.o.Now().UTC().Truncate(time.Second)}
 	next.ID = fmt.Sprintf("holdfast-%016x-%d-%s", s.o.Cluster, next.Number, hex.EncodeToString(random[keySize:]))
 	sealed, err := s.o.Secrets.Seal(KeyPurpose, string(keyRow(next.ID)), random[:keySize])
 	clear(random[:keySize])
@@ -302,20 +302,20 @@ func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (pkitypes.KeySt
 
 // Enrol issues a certificate with the kms role. An admin may request any name. The holder of such a
 // certificate may renew it for the same name.
-func (s *Keys) Enrol(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error) {
+func (s *Keys) Enrol(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolResponse, error) {
 	if err := s.mayUse(who, actionEnrol); err != nil {
-		return pkitypes.EnrolAnswer{}, err
+		return pkitypes.EnrolResponse{}, err
 	}
 	if !who.IsAdmin() {
 		if r.Name != "" && r.Name != who.Name() {
 			err := errNotAllowed.WithHint("a certificate with the kms role can be renewed only for its own name")
 			s.o.Core.RecordRefusal(who, actionEnrol, err)
-			return pkitypes.EnrolAnswer{}, err
+			return pkitypes.EnrolResponse{}, err
 		}
 		r.Name = who.Name()
 	}
 	if r.Name == "" || len(r.Name) > 64 {
-		return pkitypes.EnrolAnswer{}, fault.New(fault.Invalid, "malformed request").WithHint("specify a name of 1 to 64 bytes")
+		return pkitypes.EnrolResponse{}, fault.New(fault.Invalid, "malformed request").WithHint("specify a name of 1 to 64 bytes")
 	}
 	return s.o.Certify(ctx, who, r)
 }

@@ -16,28 +16,28 @@ type Options struct {
 	Authority *authority.Authority
 	Now       func() time.Time
 	Log       *slog.Logger
-	// SendList writes the CRL of the named CA as the response to a request.
-	SendList func(w http.ResponseWriter, r *http.Request, name string)
+	// SendCRL writes the CRL of the named CA as the response to a request.
+	SendCRL func(w http.ResponseWriter, r *http.Request, name string)
 }
 
 // API serves signed objects. It is safe for concurrent use.
 type API struct {
-	o     Options
-	turns chan struct{} // semaphore for signing and loading issuers; limits clients to one CPU
+	o        Options
+	signSlot chan struct{} // semaphore for signing and loading issuers; limits clients to one CPU
 
 	mu      sync.Mutex
 	issuers issuers
-	answers map[question]answer
+	answers map[ocspQuery]answer
 }
 
 // New returns an API.
 func New(o Options) *API {
-	return &API{o: o, turns: make(chan struct{}, 1), answers: map[question]answer{}}
+	return &API{o: o, signSlot: make(chan struct{}, 1), answers: map[ocspQuery]answer{}}
 }
 
 // URL paths. They are embedded in certificates.
 const (
-	pathLists   = "/crl/"
+	pathCRLs    = "/crl/"
 	pathIssuers = "/ca/"
 	pathOCSP    = "/ocsp"
 )
@@ -52,7 +52,7 @@ const (
 // It does not use http.ServeMux, which redirects paths that contain a double slash, as base64 may.
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path, get := r.URL.Path, r.Method == http.MethodGet || r.Method == http.MethodHead
-	name, list := strings.CutPrefix(path, pathLists)
+	name, list := strings.CutPrefix(path, pathCRLs)
 	if list {
 		name, list = strings.CutSuffix(name, ".crl")
 	}
@@ -63,9 +63,9 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	status := path == pathOCSP || strings.HasPrefix(path, pathOCSP+"/")
 	switch {
 	case status && (get || r.Method == http.MethodPost):
-		a.serveStatus(w, r)
+		a.serveOCSP(w, r)
 	case list && get:
-		a.o.SendList(w, r, name)
+		a.o.SendCRL(w, r, name)
 	case issuer && get:
 		a.serveIssuer(w, r, own)
 	case status || list || issuer:

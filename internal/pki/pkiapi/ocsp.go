@@ -27,19 +27,19 @@ import (
 )
 
 const (
-	// answerLife is the validity period of an OCSP response. It is long enough for web servers that
-	// staple responses to survive an overnight outage of the cluster. It also bounds how long an
-	// attacker can replay an old response for a revoked certificate.
-	answerLife = 24 * time.Hour
+	// responseValidity is the validity period of an OCSP response. It is long enough for web
+	// servers that staple responses to survive an overnight outage of the cluster. It also bounds
+	// how long an attacker can replay an old response for a revoked certificate.
+	responseValidity = 24 * time.Hour
 	// backdate is how far thisUpdate is set in the past, because clients with a slow clock reject
 	// responses from the future.
 	backdate = time.Hour
 	// maxRequest is the maximum request size. A request for one certificate is about 100 bytes.
 	maxRequest = 4 << 10
-	// answersKept is the maximum number of cached responses. Each takes 300 bytes to 2 KiB.
-	answersKept = 20_000
-	// turnWait is how long a request waits for the signing semaphore.
-	turnWait = 2 * time.Second
+	// maxCachedResponses is the maximum number of cached responses. Each takes 300 bytes to 2 KiB.
+	maxCachedResponses = 20_000
+	// signSlotTimeout is how long a request waits for the signing semaphore.
+	signSlotTimeout = 2 * time.Second
 )
 
 // issuerName identifies an issuer in an OCSP request by the hashes of its name and key.
@@ -51,14 +51,14 @@ type issuerName struct {
 // issuers is a cache of the cluster's CAs, indexed by every issuerName that a request may use.
 type issuers struct {
 	at time.Time
-	by map[issuerName]*authority.Named
+	by map[issuerName]*authority.CA
 }
 
-// issuersLife is how long the issuer cache is used before it is reloaded.
-const issuersLife = 2 * time.Second
+// issuerCacheTTL is how long the issuer cache is used before it is reloaded.
+const issuerCacheTTL = 2 * time.Second
 
-// question holds the parts of an OCSP request that determine the response.
-type question struct {
+// ocspQuery holds the parts of an OCSP request that determine the response.
+type ocspQuery struct {
 	issuer issuerName
 	serial string
 	nonce  string // value of the nonce extension; responses with a nonce are never cached
@@ -76,15 +76,15 @@ type answer struct {
 	next       time.Time
 }
 
-// serveStatus handles an OCSP request. Errors are reported in the OCSP response, with HTTP status
+// serveOCSP handles an OCSP request. Errors are reported in the OCSP response, with HTTP status
 // 200.
-func (a *API) serveStatus(w http.ResponseWriter, r *http.Request) {
+func (a *API) serveOCSP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Type", "application/ocsp-response")
 	body, err := requestOf(r)
-	var q question
+	var q ocspQuery
 	if err == nil {
-		q, err = parseQuestion(body)
+		q, err = parseQuery(body)
 	}
 	if err != nil {
 		h.Set("Cache-Control", "no-store")
@@ -119,13 +119,13 @@ func (a *API) serveStatus(w http.ResponseWriter, r *http.Request) {
 }
 
 var (
-	errNotOurs = errors.New("the issuer is not a CA of this cluster")
-	errBusy    = errors.New("too many requests are waiting for a signature")
+	errUnknownIssuer = errors.New("the issuer is not a CA of this cluster")
+	errBusy          = errors.New("too many requests are waiting for a signature")
 )
 
 func (a *API) failure(err error) []byte {
 	switch {
-	case errors.Is(err, errNotOurs):
+	case errors.Is(err, errUnknownIssuer):
 		return ocsp.UnauthorizedErrorResponse
 	case errors.Is(err, errBusy), errors.Is(err, context.Canceled):
 		return ocsp.TryLaterErrorResponse
@@ -152,12 +152,12 @@ func requestOf(r *http.Request) ([]byte, error) {
 	return base64.StdEncoding.DecodeString(text)
 }
 
-// parseQuestion parses an OCSP request for a single certificate. The request's signature and all
+// parseQuery parses an OCSP request for a single certificate. The request's signature and all
 // extensions except the nonce are ignored.
-func parseQuestion(der []byte) (question, error) {
+func parseQuery(der []byte) (ocspQuery, error) {
 	r, err := ocsp.ParseRequest(der)
 	if err != nil {
-		return question{}, err
+		return ocspQuery{}, err
 	}
 	// The library returns only the first certificate of a request. Reject requests for several,
 	// because a client could mistake the response as covering all of them.
@@ -171,15 +171,15 @@ func parseQuestion(der []byte) (question, error) {
 		Signature asn1.RawValue `asn1:"explicit,tag:0,optional"`
 	}
 	if _, err := asn1.Unmarshal(der, &whole); err != nil {
-		return question{}, err
+		return ocspQuery{}, err
 	}
 	if len(whole.Body.List) != 1 {
-		return question{}, errors.New("the request must ask for exactly one certificate")
+		return ocspQuery{}, errors.New("the request must ask for exactly one certificate")
 	}
 	if r.SerialNumber.Sign() < 0 || r.SerialNumber.BitLen() > 160 {
-		return question{}, errors.New("invalid serial number")
+		return ocspQuery{}, errors.New("invalid serial number")
 	}
-	q := question{issuer: issuerName{r.HashAlgorithm, string(r.IssuerNameHash), string(r.IssuerKeyHash)}, serial: r.SerialNumber.Text(16)}
+	q := ocspQuery{issuer: issuerName{r.HashAlgorithm, string(r.IssuerNameHash), string(r.IssuerKeyHash)}, serial: r.SerialNumber.Text(16)}
 	for _, e := range whole.Body.More {
 		if !e.Id.Equal(certs.OCSPNonce()) {
 			continue
@@ -189,14 +189,14 @@ func parseQuestion(der []byte) (question, error) {
 			nonce = e.Value // RFC 2560 clients omit the inner OCTET STRING
 		}
 		if q.nonce = string(e.Value); len(nonce) == 0 || len(nonce) > maxNonce {
-			return question{}, errors.New("the nonce must be 1 to 128 octets long")
+			return ocspQuery{}, errors.New("the nonce must be 1 to 128 octets long")
 		}
 	}
 	return q, nil
 }
 
 // answer returns an up-to-date response to q, from the cache if possible.
-func (a *API) answer(ctx context.Context, q question) (answer, error) {
+func (a *API) answer(ctx context.Context, q ocspQuery) (answer, error) {
 	n, err := a.issuer(ctx, q.issuer)
 	if err != nil {
 		return answer{}, err
@@ -205,14 +205,14 @@ func (a *API) answer(ctx context.Context, q question) (answer, error) {
 	if err != nil {
 		return answer{}, err
 	}
-	if old, ok := a.kept(q, last); ok {
+	if old, ok := a.cached(q, last); ok {
 		return old, nil
 	}
-	if err := a.takeTurn(ctx); err != nil {
+	if err := a.acquireSignSlot(ctx); err != nil {
 		return answer{}, err
 	}
-	defer a.endTurn()
-	if old, ok := a.kept(q, last); ok { // another request may have cached it while this one waited
+	defer a.releaseSignSlot()
+	if old, ok := a.cached(q, last); ok { // another request may have cached it while this one waited
 		return old, nil
 	}
 	made, err := a.sign(ctx, n, q)
@@ -220,17 +220,17 @@ func (a *API) answer(ctx context.Context, q question) (answer, error) {
 		return answer{}, err
 	}
 	if made.revocation = last; !made.unknown && q.nonce == "" { // do not cache unknown serial numbers, which are unbounded
-		a.keep(q, made)
+		a.addToCache(q, made)
 	}
 	return made, nil
 }
 
-// takeTurn acquires the semaphore that guards signing and loading issuers.
-func (a *API) takeTurn(ctx context.Context) error {
-	wait := time.NewTimer(turnWait)
+// acquireSignSlot acquires the semaphore that guards signing and loading issuers.
+func (a *API) acquireSignSlot(ctx context.Context) error {
+	wait := time.NewTimer(signSlotTimeout)
 	defer wait.Stop()
 	select {
-	case a.turns <- struct{}{}:
+	case a.signSlot <- struct{}{}:
 		return nil
 	case <-wait.C:
 		return errBusy
@@ -239,9 +239,9 @@ func (a *API) takeTurn(ctx context.Context) error {
 	}
 }
 
-func (a *API) endTurn() { <-a.turns }
+func (a *API) releaseSignSlot() { <-a.signSlot }
 
-func (a *API) kept(q question, last int64) (answer, bool) {
+func (a *API) cached(q ocspQuery, last int64) (answer, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	old, ok := a.answers[q]
@@ -249,11 +249,11 @@ func (a *API) kept(q question, last int64) (answer, bool) {
 	return old, ok && old.revocation == last && !now.Before(old.made) && now.Before(old.made.Add(old.next.Sub(old.made)/2))
 }
 
-func (a *API) keep(q question, made answer) {
+func (a *API) addToCache(q ocspQuery, made answer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.answers) >= answersKept {
-		drop := answersKept / 10
+	if len(a.answers) >= maxCachedResponses {
+		drop := maxCachedResponses / 10
 		for old := range a.answers { // evict arbitrary entries
 			if delete(a.answers, old); drop == 0 {
 				break
@@ -264,17 +264,17 @@ func (a *API) keep(q question, made answer) {
 	a.answers[q] = made
 }
 
-func (a *API) sign(ctx context.Context, n *authority.Named, q question) (answer, error) {
+func (a *API) sign(ctx context.Context, n *authority.CA, q ocspQuery) (answer, error) {
 	serial, ok := new(big.Int).SetString(q.serial, 16)
 	if !ok {
-		return answer{}, errNotOurs
+		return answer{}, errUnknownIssuer
 	}
-	standing, err := a.o.Authority.Responder.Standing(ctx, n, serial)
+	standing, err := a.o.Authority.Responder.Status(ctx, n, serial)
 	if err != nil {
 		return answer{}, err
 	}
 	now := a.o.Now().UTC().Truncate(time.Second)
-	r := ocsp.Response{Status: ocsp.Unknown, SerialNumber: serial, IssuerHash: q.issuer.hash, ThisUpdate: now.Add(-backdate), NextUpdate: now.Add(answerLife)}
+	r := ocsp.Response{Status: ocsp.Unknown, SerialNumber: serial, IssuerHash: q.issuer.hash, ThisUpdate: now.Add(-backdate), NextUpdate: now.Add(responseValidity)}
 	if end := n.Certificate().NotAfter; r.NextUpdate.After(end) {
 		r.NextUpdate = end
 	}
@@ -294,7 +294,7 @@ func (a *API) sign(ctx context.Context, n *authority.Named, q question) (answer,
 }
 
 // namesOf returns the issuerName of a CA for each supported hash algorithm.
-func namesOf(n *authority.Named) (out []issuerName) {
+func namesOf(n *authority.CA) (out []issuerName) {
 	var info struct {
 		Algorithm pkix.AlgorithmIdentifier
 		Key       asn1.BitString
@@ -312,24 +312,24 @@ func namesOf(n *authority.Named) (out []issuerName) {
 }
 
 // issuer returns the CA that name identifies.
-func (a *API) issuer(ctx context.Context, name issuerName) (*authority.Named, error) {
+func (a *API) issuer(ctx context.Context, name issuerName) (*authority.CA, error) {
 	a.mu.Lock()
 	known := a.issuers
 	a.mu.Unlock()
-	if n := known.by[name]; n != nil && a.o.Now().Sub(known.at).Abs() < issuersLife {
+	if n := known.by[name]; n != nil && a.o.Now().Sub(known.at).Abs() < issuerCacheTTL {
 		return n, nil
 	}
 	// Reload on a cache miss so that a newly created CA is found. A web server that gets an error
 	// does not retry for minutes.
-	if err := a.takeTurn(ctx); err != nil {
+	if err := a.acquireSignSlot(ctx); err != nil {
 		return nil, err
 	}
-	defer a.endTurn()
+	defer a.releaseSignSlot()
 	all, err := a.o.Authority.Directory.AllApplied(ctx)
 	if err != nil {
 		return nil, err
 	}
-	known = issuers{a.o.Now(), map[issuerName]*authority.Named{}}
+	known = issuers{a.o.Now(), map[issuerName]*authority.CA{}}
 	for _, n := range all {
 		if n.Certificate() != nil && n.Mode != pkitypes.ModeRoot {
 			for _, name := range namesOf(n) {
@@ -342,7 +342,7 @@ func (a *API) issuer(ctx context.Context, name issuerName) (*authority.Named, er
 	a.mu.Unlock()
 	n := known.by[name]
 	if n == nil {
-		return nil, errNotOurs
+		return nil, errUnknownIssuer
 	}
 	return n, nil
 }

@@ -62,7 +62,7 @@ func newHouse(t testing.TB) *house {
 	})
 	check(t, err)
 	h.web, h.leaf = n.Certificate(), h.issue("x.example")
-	h.api = New(Options{Authority: h.own, Now: h.now, Log: slog.New(slog.DiscardHandler), SendList: func(w http.ResponseWriter, _ *http.Request, name string) {
+	h.api = New(Options{Authority: h.own, Now: h.now, Log: slog.New(slog.DiscardHandler), SendCRL: func(w http.ResponseWriter, _ *http.Request, name string) {
 		w.Write([]byte("the list of " + name))
 	}})
 	return h

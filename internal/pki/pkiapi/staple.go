@@ -16,13 +16,13 @@ func (a *API) Staple(ctx context.Context, leaf, issuer *x509.Certificate) (der [
 	if err != nil {
 		return nil, time.Time{}, err
 	}
-	q, err := parseQuestion(request)
+	q, err := parseQuery(request)
 	if err != nil {
 		return nil, time.Time{}, err
 	}
 	found, err := a.answer(ctx, q)
 	if err == nil && found.unknown {
-		err = errNotOurs // clients that tolerate a missing staple still reject an unknown status
+		err = errUnknownIssuer // clients that tolerate a missing staple still reject an unknown status
 	}
 	return found.der, found.next, err
 }

@@ -40,16 +40,16 @@ import (
 const (
 	DefaultSegmentBytes = 8 << 20
 	DefaultKeepBytes    = 256 << 20
-	DefaultMostBytes    = 1 << 30
+	DefaultMaxBytes     = 1 << 30
 )
 
 const (
-	frameVersion = 1
-	suffix       = ".audit"
-	preallocate  = 256 << 10
-	mostBuffered = 8192 // events
-	retryAfter   = 5 * time.Second
-	keepFiles    = 3 // number of newest files that are never removed
+	frameVersion      = 1
+	suffix            = ".audit"
+	preallocate       = 256 << 10
+	maxBufferedEvents = 8192 // events
+	retryAfter        = 5 * time.Second
+	keepFiles         = 3 // number of newest files that are never removed
 )
 
 // ErrClosed is returned by Commit after Close.
@@ -79,7 +79,7 @@ type Options struct {
 
 	SegmentBytes int64 // file size at which the log is rotated
 	KeepBytes    int64 // total size above which the oldest files are removed
-	MostBytes    int64 // like KeepBytes, but for files that a subscriber has not read yet
+	MaxBytes     int64 // like KeepBytes, but for files that a subscriber has not read yet
 
 	// Subscribers lists the readers whose positions persist across restarts. See Mark.
 	Subscribers []string
@@ -97,7 +97,7 @@ type Record struct {
 	waiting []chan error // one channel per Commit whose event is in buffer
 	lost    lost
 	err     error // result of the last write
-	ending  bool
+	closing bool
 	marks   map[string]Mark  // read positions by subscriber
 	size    int64            // total size of all files but the newest, as last measured
 	tail    seal.PrevSegment // end of the durable part of the newest file
@@ -125,13 +125,13 @@ func Open(o Options) (*Record, error) {
 	if err := seal.MakeDir(o.FS, o.Dir); err != nil {
 		return nil, fmt.Errorf("audit: %w", err)
 	}
-	if o.MostBytes == 0 {
-		o.MostBytes = max(DefaultMostBytes, o.KeepBytes)
+	if o.MaxBytes == 0 {
+		o.MaxBytes = max(DefaultMaxBytes, o.KeepBytes)
 	}
 	r := &Record{o: o, wake: make(chan struct{}, 1), closed: make(chan struct{}), marks: readMarks(o)}
 	var err error
 	if r.signer, err = openSigner(o); err == nil {
-		err = r.begin()
+		err = r.startSegment()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("audit: cannot append to the audit log in %s (move the directory aside to start a new log): %w", o.Dir, err)
@@ -144,31 +144,31 @@ func Open(o Options) (*Record, error) {
 // counted as lost.
 func (r *Record) Note(e Event) {
 	r.mu.Lock()
-	if r.ending {
+	if r.closing {
 		r.mu.Unlock()
 		return
 	}
-	if len(r.buffer) >= mostBuffered {
-		r.lost.overflown++
+	if len(r.buffer) >= maxBufferedEvents {
+		r.lost.overflowed++
 	} else {
 		r.buffer = append(r.buffer, r.stamp(e))
 	}
 	r.mu.Unlock()
-	r.poke()
+	r.wakeWriter()
 }
 
 // Commit writes an event and returns when it is durable.
 func (r *Record) Commit(e Event) error {
 	done := make(chan error, 1)
 	r.mu.Lock()
-	if r.ending {
+	if r.closing {
 		r.mu.Unlock()
 		return ErrClosed
 	}
 	r.buffer = append(r.buffer, r.stamp(e))
 	r.waiting = append(r.waiting, done)
 	r.mu.Unlock()
-	r.poke()
+	r.wakeWriter()
 	return <-done
 }
 
@@ -184,7 +184,7 @@ func (r *Record) stamp(e Event) Event {
 func (r *Record) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ending {
+	if r.closing {
 		return ErrClosed
 	}
 	return r.err
@@ -193,10 +193,10 @@ func (r *Record) Err() error {
 // Close flushes pending events and closes the audit log.
 func (r *Record) Close() error {
 	r.mu.Lock()
-	first := !r.ending
-	r.ending = true
+	first := !r.closing
+	r.closing = true
 	r.mu.Unlock()
-	r.poke()
+	r.wakeWriter()
 	<-r.closed
 	if !first {
 		return nil
@@ -206,7 +206,7 @@ func (r *Record) Close() error {
 	return r.err
 }
 
-func (r *Record) poke() {
+func (r *Record) wakeWriter() {
 	select {
 	case r.wake <- struct{}{}:
 	default:
@@ -215,16 +215,16 @@ func (r *Record) poke() {
 
 // lost counts dropped events. The counts are written to the audit log as soon as possible.
 type lost struct {
-	overflown uint64 // the buffer was full
-	unwritten uint64 // the write failed
+	overflowed uint64 // the buffer was full
+	unwritten  uint64 // the write failed
 }
 
 // batch is a group of events that are written as one frame.
 type batch struct {
-	events  []Event
-	waiting []chan error
-	lacks   lost // events lost if the write fails: the batch's own plus earlier losses that it reports
-	last    bool // final batch before Close
+	events        []Event
+	waiting       []chan error
+	lostOnFailure lost // events lost if the write fails: the batch's own plus earlier losses that it reports
+	last          bool // final batch before Close
 }
 
 // run is the writer goroutine. It writes all pending events as one frame, syncs once, and passes
@@ -239,8 +239,8 @@ func (r *Record) run() {
 				r.mu.Lock()
 				r.err = err
 				if err != nil {
-					r.lost.overflown += b.lacks.overflown
-					r.lost.unwritten += b.lacks.unwritten
+					r.lost.overflowed += b.lostOnFailure.overflowed
+					r.lost.unwritten += b.lostOnFailure.unwritten
 				}
 				r.mu.Unlock()
 				for _, done := range b.waiting {
@@ -261,19 +261,19 @@ func (r *Record) run() {
 func (r *Record) take() (b batch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	b.events, b.waiting, b.last = r.buffer, r.waiting, r.ending
+	b.events, b.waiting, b.last = r.buffer, r.waiting, r.closing
 	r.buffer, r.waiting = nil, nil
 	if len(b.events) == 0 && !b.last {
 		return b // no caller is waiting, so do not retry yet
 	}
-	b.lacks = lost{r.lost.overflown, r.lost.unwritten + uint64(len(b.events))}
-	tell := func(n uint64, at int, why string) {
+	b.lostOnFailure = lost{r.lost.overflowed, r.lost.unwritten + uint64(len(b.events))}
+	reportLost := func(n uint64, at int, why string) {
 		if n > 0 {
 			b.events = slices.Insert(b.events, at, r.stamp(Event{Action: "audit events lost", Subject: strconv.FormatUint(n, 10), Outcome: why}))
 		}
 	}
-	tell(r.lost.unwritten, 0, "they could not be written")
-	tell(r.lost.overflown, len(b.events), "the buffer was full")
+	reportLost(r.lost.unwritten, 0, "they could not be written")
+	reportLost(r.lost.overflowed, len(b.events), "the buffer was full")
 	r.lost = lost{}
 	return b
 }
@@ -299,7 +299,7 @@ func (r *Record) write(b batch) error {
 			return r.err // only the writer goroutine modifies r.err
 		}
 		r.retryAt = now.Add(retryAfter)
-		if err := r.begin(); err != nil {
+		if err := r.startSegment(); err != nil {
 			return fmt.Errorf("audit: %w", err)
 		}
 	}
@@ -370,13 +370,13 @@ func (r *Record) path(number uint64) string {
 	return r.o.FS.PathJoin(r.o.Dir, fmt.Sprintf("%016x%s", number, suffix))
 }
 
-// begin finds the end of the log and creates the next file.
-func (r *Record) begin() error {
+// startSegment finds the end of the log and creates the next file.
+func (r *Record) startSegment() error {
 	paths, err := list(r.o.FS, r.o.Dir)
 	if err != nil {
 		return err
 	}
-	prev, seq, err := r.end(paths)
+	prev, seq, err := r.findEnd(paths)
 	if err != nil {
 		return err
 	}
@@ -388,12 +388,12 @@ func (r *Record) begin() error {
 	return nil
 }
 
-// end returns the end of the log and the next sequence number. It removes a file that a crash left
-// without any frame. After restarts, the newest files may contain no events, in which case the
+// findEnd returns the end of the log and the next sequence number. It removes a file that a crash
+// left without any frame. After restarts, the newest files may contain no events, in which case the
 // sequence number comes from an earlier file.
-func (r *Record) end(paths []string) (prev seal.PrevSegment, seq uint64, err error) {
+func (r *Record) findEnd(paths []string) (prev seal.PrevSegment, seq uint64, err error) {
 	for n := 1; ; n *= 2 {
-		prev, seq, err = r.endOf(paths[max(0, len(paths)-n):])
+		prev, seq, err = r.findEndIn(paths[max(0, len(paths)-n):])
 		if err != nil || seq > 0 || n >= len(paths) {
 			return prev, max(seq, 1), err
 		}
@@ -403,8 +403,8 @@ func (r *Record) end(paths []string) (prev seal.PrevSegment, seq uint64, err err
 	}
 }
 
-// endOf is like findEnd, but reads only the given files. seq is 0 if they contain no events.
-func (r *Record) endOf(paths []string) (prev seal.PrevSegment, seq uint64, err error) {
+// findEndIn is like findEnd, but reads only the given files. seq is 0 if they contain no events.
+func (r *Record) findEndIn(paths []string) (prev seal.PrevSegment, seq uint64, err error) {
 	readers, stale, err := seal.OpenChain(r.o.FS, r.o.Ring, paths)
 	if err != nil {
 		return prev, 0, err
@@ -451,9 +451,9 @@ func (r *Record) prune() {
 		sizes[i] = info.Size()
 		total += info.Size()
 	}
-	held := r.held()
+	held := r.oldestNeededSegment()
 	for i := 0; i < len(paths)-keepFiles && total > r.o.KeepBytes; i++ {
-		if numberOf(paths[i]) >= held && total <= r.o.MostBytes {
+		if numberOf(paths[i]) >= held && total <= r.o.MaxBytes {
 			break
 		}
 		if err := r.o.FS.Remove(paths[i]); err != nil {

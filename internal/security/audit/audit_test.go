@@ -425,12 +425,12 @@ func TestRestartMakesTheFormerFileDurable(t *testing.T) {
 func TestOverflowIsCounted(t *testing.T) {
 	t.Parallel()
 	r := &Record{o: Options{Now: func() time.Time { return time.Unix(1, 0) }}, wake: make(chan struct{}, 1)}
-	for range mostBuffered + 5 {
+	for range maxBufferedEvents + 5 {
 		r.Note(Event{Action: "noise"})
 	}
 	events := r.take().events
 	last := events[len(events)-1]
-	if len(events) != mostBuffered+1 || last.Action != "audit events lost" || last.Subject != "5" {
+	if len(events) != maxBufferedEvents+1 || last.Action != "audit events lost" || last.Subject != "5" {
 		t.Fatalf("%d events, last %+v", len(events), last)
 	}
 }

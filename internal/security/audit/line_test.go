@@ -152,7 +152,7 @@ func TestProof(t *testing.T) {
 			t.Fatalf("%s: %+v", c.name, got)
 		}
 		g := got[0]
-		if g.Whole() != c.whole || g.First != c.want.First || g.Events != c.want.Events || g.Repeated != c.want.Repeated || len(g.Differ) != len(c.want.Differ) ||
+		if g.Complete() != c.whole || g.First != c.want.First || g.Events != c.want.Events || g.Repeated != c.want.Repeated || len(g.Differ) != len(c.want.Differ) ||
 			len(g.Missing) != len(c.missing) || len(g.Missing) > 0 && g.Missing[0] != c.missing[0] || g.Newest.Seq != 5 {
 			t.Errorf("%s: %+v", c.name, g)
 		}

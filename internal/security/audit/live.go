@@ -73,7 +73,7 @@ func (r *Record) newest() (seal.PrevSegment, uint64) {
 func (r *Record) Grown() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ending {
+	if r.closing {
 		return r.closed
 	}
 	if r.grown == nil {
@@ -86,7 +86,7 @@ func (r *Record) Grown() <-chan struct{} {
 func (r *Record) Closed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.ending
+	return r.closing
 }
 
 // Origin returns the ID and name of the member that writes the log.
@@ -98,12 +98,12 @@ func (r *Record) Last() uint64 {
 	return last
 }
 
-// Room returns the current size of the log and the size to which it may grow while subscribers lag
+// Usage returns the current size of the log and the size to which it may grow while subscribers lag
 // behind.
-func (r *Record) Room() (size, most int64) {
+func (r *Record) Usage() (size, limit int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.size + r.tail.EndOffset, r.o.MostBytes
+	return r.size + r.tail.EndOffset, r.o.MaxBytes
 }
 
 // ReaderFrom returns a Reader that starts at the newest file whose first event satisfies older, or
@@ -188,7 +188,7 @@ func (x *Reader) extend() error {
 	if end.Segment != number {
 		next, err := x.record.openSegment(number + 1)
 		if errors.Is(err, fs.ErrNotExist) {
-			return x.record.missing(number + 1)
+			return x.record.missingFileError(number + 1)
 		}
 		if err != nil {
 			return err
@@ -205,9 +205,9 @@ func (x *Reader) extend() error {
 	return x.s.EndAt(end)
 }
 
-// missing returns the error for a missing file: ErrRotated if rotation removed it, and
+// missingFileError returns the error for a missing file: ErrRotated if rotation removed it, and
 // seal.ErrTampered otherwise.
-func (r *Record) missing(number uint64) error {
+func (r *Record) missingFileError(number uint64) error {
 	paths, err := list(r.o.FS, r.o.Dir)
 	if err != nil {
 		return err

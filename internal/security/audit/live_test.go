@@ -125,7 +125,7 @@ func TestUnreadFilesStay(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	r := f.open(t, func(o *Options) {
-		o.SegmentBytes, o.KeepBytes, o.MostBytes, o.Subscribers = 2<<10, 4<<10, 4<<20, []string{"x"}
+		o.SegmentBytes, o.KeepBytes, o.MaxBytes, o.Subscribers = 2<<10, 4<<10, 4<<20, []string{"x"}
 	})
 	defer r.Close()
 	first := func() uint64 {
@@ -152,7 +152,7 @@ func TestUnreadFilesStay(t *testing.T) {
 	if n := first(); n != 1 {
 		t.Fatalf("file 1 was held, the oldest is %d", n)
 	}
-	if size, most := r.Room(); size < 8*preallocate || most != 4<<20 {
+	if size, most := r.Usage(); size < 8*preallocate || most != 4<<20 {
 		t.Errorf("size %d, most %d", size, most)
 	}
 	write(20)

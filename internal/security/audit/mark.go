@@ -74,8 +74,8 @@ func (r *Record) SetMark(subscriber string, m Mark) error {
 	return nil
 }
 
-// held returns the number of the oldest file that a subscriber still needs.
-func (r *Record) held() uint64 {
+// oldestNeededSegment returns the number of the oldest file that a subscriber still needs.
+func (r *Record) oldestNeededSegment() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	oldest := uint64(math.MaxUint64)

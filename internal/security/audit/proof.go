@@ -42,8 +42,8 @@ type Proven struct {
 	Differ   []uint64 // sequence numbers shared by different events
 }
 
-// Whole reports whether the events from first to last have no gaps and no conflicting versions.
-func (p Proven) Whole() bool { return len(p.Missing) == 0 && len(p.Differ) == 0 }
+// Complete reports whether the events from first to last have no gaps and no conflicting versions.
+func (p Proven) Complete() bool { return len(p.Missing) == 0 && len(p.Differ) == 0 }
 
 // Add verifies one line. It returns ErrForged, ErrUnknownKey or nil.
 func (p *Proof) Add(text []byte) error {

@@ -12,21 +12,21 @@ import (
 )
 
 const (
-	lookupLimit = time.Second
-	lookupKept  = time.Minute      // cache TTL for an address that matched
-	missKept    = 10 * time.Second // cache TTL for a mismatch or a failed lookup
-	maxLookups  = 1024
+	lookupTimeout = time.Second
+	lookupHitTTL  = time.Minute      // cache TTL for an address that matched
+	lookupMissTTL = 10 * time.Second // cache TTL for a mismatch or a failed lookup
+	maxLookups    = 1024
 )
 
-// addresses checks that a peer's address matches a name in its certificate, as etcd does. A
+// addressChecker checks that a peer's address matches a name in its certificate, as etcd does. A
 // certificate without names passes. IP addresses are compared directly. DNS names are first
 // compared with the reverse lookup of the address, and then resolved.
-type addresses struct {
+type addressChecker struct {
 	resolver Resolver
 	now      func() time.Time
 
-	mu   sync.Mutex
-	kept map[string]lookup
+	mu    sync.Mutex
+	cache map[string]lookup
 }
 
 type lookup struct {
@@ -35,7 +35,7 @@ type lookup struct {
 }
 
 // check returns nil if a peer at remote may use the certificate leaf.
-func (a *addresses) check(ctx context.Context, leaf *x509.Certificate, remote net.Addr) error {
+func (a *addressChecker) check(ctx context.Context, leaf *x509.Certificate, remote net.Addr) error {
 	if len(leaf.IPAddresses) == 0 && len(leaf.DNSNames) == 0 {
 		return nil
 	}
@@ -56,14 +56,14 @@ func (a *addresses) check(ctx context.Context, leaf *x509.Certificate, remote ne
 	key := host + " " + strings.Join(leaf.DNSNames, " ")
 	now := a.now()
 	a.mu.Lock()
-	k, found := a.kept[key]
+	k, found := a.cache[key]
 	a.mu.Unlock()
 	if !found || !now.Before(k.until) {
-		k = lookup{until: now.Add(lookupKept), err: a.resolve(ctx, host, leaf.DNSNames)}
+		k = lookup{until: now.Add(lookupHitTTL), err: a.resolve(ctx, host, leaf.DNSNames)}
 		if k.err != nil {
-			k.until = now.Add(missKept)
+			k.until = now.Add(lookupMissTTL)
 		}
-		a.keep(key, k, now)
+		a.store(key, k, now)
 	}
 	if k.err != nil {
 		return &refusal{err: k.err, reason: "the address that the peer connects from belongs to none of its host names", cert: leaf}
@@ -71,29 +71,29 @@ func (a *addresses) check(ctx context.Context, leaf *x509.Certificate, remote ne
 	return nil
 }
 
-// keep caches k. If the cache is full, it evicts expired entries, or all entries if that is not
+// store caches k. If the cache is full, it evicts expired entries, or all entries if that is not
 // enough.
-func (a *addresses) keep(key string, k lookup, now time.Time) {
+func (a *addressChecker) store(key string, k lookup, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.kept == nil {
-		a.kept = map[string]lookup{}
+	if a.cache == nil {
+		a.cache = map[string]lookup{}
 	}
-	if len(a.kept) >= maxLookups {
-		for old, v := range a.kept {
+	if len(a.cache) >= maxLookups {
+		for old, v := range a.cache {
 			if !now.Before(v.until) {
-				delete(a.kept, old)
+				delete(a.cache, old)
 			}
 		}
-		if len(a.kept) >= maxLookups {
-			clear(a.kept)
+		if len(a.cache) >= maxLookups {
+			clear(a.cache)
 		}
 	}
-	a.kept[key] = k
+	a.cache[key] = k
 }
 
-func (a *addresses) resolve(ctx context.Context, host string, names []string) error {
-	ctx, cancel := context.WithTimeout(ctx, lookupLimit)
+func (a *addressChecker) resolve(ctx context.Context, host string, names []string) error {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	reverse, lastErr := a.resolver.LookupAddr(ctx, host)
 	for _, r := range reverse {

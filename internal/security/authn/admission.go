@@ -19,10 +19,10 @@ type admission struct {
 }
 
 const (
-	defaultHandshakes = 512
-	defaultPerAddress = 128
-	defaultStrangers  = 512
-	waitingFactor     = 8 // queue slots per concurrent handshake
+	defaultHandshakes        = 512
+	defaultPerAddress        = 128
+	defaultPublicConnections = 512
+	waitingFactor            = 8 // queue slots per concurrent handshake
 )
 
 // verdict is the admission decision for a new connection.

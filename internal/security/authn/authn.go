@@ -189,11 +189,11 @@ type Env struct {
 	// the connection has been added to the registry. It should cost a single point read. An error
 	// rejects the connection. Nil means that the cluster has no revocations.
 	Revoked func(policy.Certificate) (bool, error)
-	// Dismissed reports whether a member has been removed from the cluster. Although its
+	// Removed reports whether a member has been removed from the cluster. Although its
 	// certificates are revoked, its peer connection is still passed on, without a principal (see
 	// Live.Removed), so that the member can be notified of its removal. If nil, removed members are
 	// not notified.
-	Dismissed func(member uint64) bool
+	Removed func(member uint64) bool
 	// Accepted, if not nil, is called for each incoming connection that presents a client
 	// certificate. It must not block.
 	Accepted func(policy.Certificate)

@@ -23,7 +23,7 @@ import (
 // current certificate.
 func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed bool, err error) {
 	store, name := i.config.AutoTLSStore, i.config.Side.String()+"-auto-tls.pem"
-	kept, loadErr := i.keptSelfSigned(store, name)
+	kept, loadErr := i.storedSelfSigned(store, name)
 	if loadErr == nil && now.Before(renewAt(kept.Leaf)) && !now.Before(kept.Leaf.NotBefore) && coversHosts(kept.Leaf, i.config.AutoTLSHosts) {
 		return kept, i.current.Load() == nil || !bytes.Equal(kept.Leaf.Raw, i.current.Load().server[0].Leaf.Raw), nil
 	}
@@ -44,7 +44,7 @@ func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed 
 	return pair, true, nil
 }
 
-func (i *Identity) keptSelfSigned(store Store, name string) (tls.Certificate, error) {
+func (i *Identity) storedSelfSigned(store Store, name string) (tls.Certificate, error) {
 	data, err := store.Load(name)
 	if err != nil {
 		return tls.Certificate{}, err

@@ -14,20 +14,20 @@ type conn struct {
 	net.Conn
 	registry *Registry
 	closed   atomic.Bool
-	ended    func() // if not nil, called once on Close
+	onClose  func() // if not nil, called once on Close
 
 	head   []byte // bytes read by sniff and not yet returned by Read
 	budget int    // bytes that the handshake may still read; negative means unlimited
 	out    records
 
-	live       Live
-	chain      []*x509.Certificate // verified chain from leaf to anchor; nil without a certificate
-	identity   *Identity           // the identity that verified chain
-	shown      *x509.Certificate   // unverified certificate of a public-side client, which has proved possession of the key
-	late       bool                // see verifiedPeer.late
-	cluster    uint64              // cluster ID from a peer certificate issued by Holdfast's member issuer
-	encrypted  bool
-	serverName string // server name requested by the client (SNI)
+	live           Live
+	chain          []*x509.Certificate // verified chain from leaf to anchor; nil without a certificate
+	identity       *Identity           // the identity that verified chain
+	unverifiedCert *x509.Certificate   // unverified certificate of a public-side client, which has proved possession of the key
+	late           bool                // see verifiedPeer.late
+	cluster        uint64              // cluster ID from a peer certificate issued by Holdfast's member issuer
+	encrypted      bool
+	serverName     string // server name requested by the client (SNI)
 }
 
 var errHandshakeTooLong = errors.New("the handshake has more bytes than allowed")
@@ -62,8 +62,8 @@ func (c *conn) Close() error {
 	}
 	err := c.Conn.Close()
 	c.registry.remove(c)
-	if c.ended != nil {
-		c.ended()
+	if c.onClose != nil {
+		c.onClose()
 	}
 	return err
 }

@@ -97,9 +97,9 @@ func indirect(value []byte) bool {
 	return err != nil || point.Indirect
 }
 
-// by reports whether issuer signed l. The issuer does not need the cRLSign usage, because a CRL can
-// only make verification stricter.
-func (l *revocationList) by(issuer *x509.Certificate) bool {
+// signedBy reports whether issuer signed l. The issuer does not need the cRLSign usage, because a
+// CRL can only make verification stricter.
+func (l *revocationList) signedBy(issuer *x509.Certificate) bool {
 	if !certs.SameName(l.list.RawIssuer, issuer.RawSubject) {
 		return false
 	}
@@ -128,7 +128,7 @@ func (r *revocations) revoked(chain []*x509.Certificate) *x509.Certificate {
 			issuer = chain[i+1]
 		}
 		for _, l := range r.lists {
-			if _, listed := l.serials[string(c.SerialNumber.Bytes())]; listed && l.by(issuer) {
+			if _, listed := l.serials[string(c.SerialNumber.Bytes())]; listed && l.signedBy(issuer) {
 				return c
 			}
 		}
@@ -136,8 +136,8 @@ func (r *revocations) revoked(chain []*x509.Certificate) *x509.Certificate {
 	return nil
 }
 
-// complaints checks the CRLs against the CA bundle and returns warnings for the log and for status.
-func (r *revocations) complaints(anchors []*x509.Certificate, now time.Time) []string {
+// warnings checks the CRLs against the CA bundle and returns warnings for the log and for status.
+func (r *revocations) warnings(anchors []*x509.Certificate, now time.Time) []string {
 	if r == nil {
 		return nil
 	}
@@ -146,7 +146,7 @@ func (r *revocations) complaints(anchors []*x509.Certificate, now time.Time) []s
 		named, signed := false, false
 		for _, a := range anchors {
 			named = named || certs.SameName(l.list.RawIssuer, a.RawSubject)
-			signed = signed || l.by(a)
+			signed = signed || l.signedBy(a)
 		}
 		switch {
 		case named && !signed:
@@ -188,7 +188,7 @@ func sameSigner(a, b *revocationList, anchors []*x509.Certificate) bool {
 		return false
 	}
 	for _, c := range anchors {
-		if a.by(c) && b.by(c) {
+		if a.signedBy(c) && b.signedBy(c) {
 			return true
 		}
 	}

@@ -42,7 +42,7 @@ func TestListOfIssuerSpeltAnotherWay(t *testing.T) {
 		if got := lists.revoked([]*x509.Certificate{leaf, root}) == leaf; got != want {
 			t.Errorf("a list of %q: revoked %t", value, got)
 		}
-		if said := lists.complaints([]*x509.Certificate{root}, src.Now); (len(said) == 0) != want {
+		if said := lists.warnings([]*x509.Certificate{root}, src.Now); (len(said) == 0) != want {
 			t.Errorf("a list of %q: %q", value, said)
 		}
 	}

@@ -17,7 +17,7 @@ const (
 	protocolH2   = "h2"
 	protocolHTTP = "http/1.1"
 
-	handshakeLimit = 10 * time.Second
+	handshakeTimeout = 10 * time.Second
 	// handshakeBytes limits how much the peer may send during a handshake. A post-quantum
 	// ClientHello is about 2 KB, and a chain of four RSA certificates is about 8 KB.
 	handshakeBytes = 96 << 10
@@ -33,7 +33,7 @@ const (
 // serverConfig builds the configuration of one accepted connection.
 func serverConfig(now func() time.Time, s settings, m *material, protocols []string) *tls.Config {
 	auth := tls.NoClientCert
-	if s.demandCert {
+	if s.requireCert {
 		auth = tls.RequireAnyClientCert // verified in VerifyConnection
 	}
 	return &tls.Config{
@@ -71,14 +71,14 @@ func clientConfig(now func() time.Time, s settings, m *material, verify func(tls
 	return c
 }
 
-// helloConfig returns a configuration that calls choose with the ClientHello. choose builds the connection's configuration with
-// serverConfig.
+// helloConfig returns a configuration that calls choose with the ClientHello. choose builds the
+// connection's configuration with serverConfig.
 func helloConfig(now func() time.Time, choose func(*tls.ClientHelloInfo) (*tls.Config, error)) *tls.Config {
 	return &tls.Config{Time: now, MinVersion: tls.VersionTLS12, GetConfigForClient: choose, SessionTicketsDisabled: true}
 }
 
-// foreignConfig returns a base configuration for connecting to servers outside the cluster. The
+// externalConfig returns a base configuration for connecting to servers outside the cluster. The
 // caller sets the server name. Go's built-in verification is used unless skip is true.
-func foreignConfig(now func() time.Time, skip bool) *tls.Config {
+func externalConfig(now func() time.Time, skip bool) *tls.Config {
 	return &tls.Config{Time: now, MinVersion: tls.VersionTLS12, InsecureSkipVerify: skip, SessionTicketsDisabled: true}
 }

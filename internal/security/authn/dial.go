@@ -37,7 +37,7 @@ func (i *Identity) Dial(ctx context.Context, dialer *net.Dialer, address string,
 		}
 		t.Host = host
 	}
-	ctx, cancel := context.WithTimeout(ctx, handshakeLimit)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	raw, err := dialer.DialContext(ctx, t.Network, address)
 	if err != nil {
@@ -54,7 +54,7 @@ func (i *Identity) Dial(ctx context.Context, dialer *net.Dialer, address string,
 
 // secure performs the handshake for an outgoing connection.
 func (i *Identity) secure(ctx context.Context, c *conn, t Target) (net.Conn, error) {
-	var p *proof
+	var p *verifiedPeer
 	config := clientConfig(i.env.Now, i.settings, i.fresh(), func(cs tls.ConnectionState) error {
 		var err error
 		p, err = i.verifyServer(cs, t)
@@ -80,7 +80,7 @@ func (i *Identity) secure(ctx context.Context, c *conn, t Target) (net.Conn, err
 		c.live.Principal = policy.NewMember(p.chain[0].Subject.CommonName, p.names[0])
 	}
 	i.env.Registry.add(c)
-	if err := i.current.Load().still(c); err != nil {
+	if err := i.current.Load().checkStillValid(c); err != nil {
 		return nil, err
 	}
 	return secured, i.revoked(p)
@@ -88,7 +88,7 @@ func (i *Identity) secure(ctx context.Context, c *conn, t Target) (net.Conn, err
 
 // verifyServer implements VerifyConnection for outgoing connections. With auto-tls and no CA, it
 // accepts any server.
-func (i *Identity) verifyServer(cs tls.ConnectionState, t Target) (*proof, error) {
+func (i *Identity) verifyServer(cs tls.ConnectionState, t Target) (*verifiedPeer, error) {
 	if i.config.selfSigned() && i.config.TrustedCAFile == "" {
 		return nil, nil
 	}
@@ -100,7 +100,7 @@ func (i *Identity) verifyServer(cs tls.ConnectionState, t Target) (*proof, error
 		return nil, err
 	}
 	leaf := p.chain[0]
-	if err := i.config.strong(p.chain); err != nil {
+	if err := i.config.checkStrength(p.chain); err != nil {
 		return nil, err
 	}
 	if t.Member != 0 && i.config.Issued != nil {

@@ -185,7 +185,7 @@ func TestAddressCheck(t *testing.T) {
 		forward: map[string][]string{"m3.example.net": {"10.0.0.3", "10.0.0.4"}},
 	}
 	clock := time.Now()
-	a := &addresses{resolver: dns, now: func() time.Time { return clock }}
+	a := &addressChecker{resolver: dns, now: func() time.Time { return clock }}
 	check := func(c *x509.Certificate, ip string) error {
 		return a.check(t.Context(), c, &net.TCPAddr{IP: net.ParseIP(ip)})
 	}
@@ -220,21 +220,21 @@ func TestAddressCheck(t *testing.T) {
 	if dns.asked != before {
 		t.Error("a known answer was asked for again")
 	}
-	clock = clock.Add(lookupKept)
+	clock = clock.Add(lookupHitTTL)
 	dns.reverse["10.0.0.1"] = nil
 	if err := check(known, "10.0.0.1"); err == nil {
 		t.Error("an answer was believed for ever")
 	}
 	dns.hang = true
 	start := time.Now()
-	if err := check(&x509.Certificate{DNSNames: []string{"slow.example.com"}}, "10.0.0.5"); err == nil || time.Since(start) > 4*lookupLimit {
+	if err := check(&x509.Certificate{DNSNames: []string{"slow.example.com"}}, "10.0.0.5"); err == nil || time.Since(start) > 4*lookupTimeout {
 		t.Errorf("a name server that hangs: %v after %s", err, time.Since(start))
 	}
 	dns.hang = false
 	for i := range 3 * maxLookups {
 		check(&x509.Certificate{DNSNames: []string{"x.example.com"}}, net.IPv4(10, 1, byte(i>>8), byte(i)).String())
 	}
-	if n := len(a.kept); n > maxLookups {
+	if n := len(a.cache); n > maxLookups {
 		t.Errorf("%d answers are kept", n)
 	}
 }

@@ -269,7 +269,7 @@ func TestWeakRefused(t *testing.T) {
 	sha1 := *leaf
 	sha1.SignatureAlgorithm = x509.SHA1WithRSA
 	sha1.PublicKey = a.cert.PublicKey
-	if err := good.strongFile("f.crt", []*x509.Certificate{&sha1}); err == nil || !strings.Contains(err.Error(), "f.crt") || !strings.Contains(fault.From(err).Hint, "-sha256") {
+	if err := good.checkFileStrength("f.crt", []*x509.Certificate{&sha1}); err == nil || !strings.Contains(err.Error(), "f.crt") || !strings.Contains(fault.From(err).Hint, "-sha256") {
 		t.Errorf("SHA-1: %v", err)
 	}
 }
@@ -316,7 +316,7 @@ func TestDismissedMember(t *testing.T) {
 	peer := h.leaf(certs.Request{Profile: certs.PeerProfile, CommonName: "m1", Hosts: []string{"localhost"}, Cluster: h.cluster, Member: 1})
 	env := l.env()
 	env.Revoked = func(policy.Certificate) (bool, error) { return true, nil }
-	env.Dismissed = func(member uint64) bool { return member == 2 }
+	env.Removed = func(member uint64) bool { return member == 2 }
 	id := l.identityIn(Config{Side: PeerSide, Issued: &Issued{Cluster: h.cluster, Server: peer, Client: peer, Issuers: []Issuer{h.issuer(policy.RoleMember), h.issuer(policy.RoleAgent)}}}, env)
 	s := l.stand(GateOptions{Side: PeerSide, TLS: id, Routes: ServePeer | ServeAgent})
 	next := l.agents(s)

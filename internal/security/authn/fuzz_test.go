@@ -66,7 +66,7 @@ func FuzzParseRevocations(f *testing.F) {
 		if len(r.lists) == 0 {
 			t.Fatal("neither a list nor an error")
 		}
-		r.complaints([]*x509.Certificate{root}, time.Unix(2e9, 0))
+		r.warnings([]*x509.Certificate{root}, time.Unix(2e9, 0))
 		r.revoked([]*x509.Certificate{root})
 	})
 }

@@ -39,13 +39,13 @@ type GateOptions struct {
 	// instead of policy.Nobody, so it has all permissions while authentication is disabled, as in
 	// etcd. On the peer side, every accepted connection is treated as a member.
 	Open bool
-	// Asks reports whether to request an optional client certificate. It applies only to the public
-	// side. The gate does not verify the certificate or derive a principal from it; see
+	// RequestCert reports whether to request an optional client certificate. It applies only to the
+	// public side. The gate does not verify the certificate or derive a principal from it; see
 	// UnverifiedCertFromContext. If nil, no certificate is requested.
-	Asks     func(context.Context) bool
-	Registry *Registry
-	Log      *slog.Logger
-	Now      func() time.Time
+	RequestCert func(context.Context) bool
+	Registry    *Registry
+	Log         *slog.Logger
+	Now         func() time.Time
 
 	// Refused, if not nil, is called for every rejected handshake, with or without a certificate,
 	// so that it can be audited. Unauthenticated clients can trigger any number of calls.
@@ -97,7 +97,7 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 	switch {
 	case o.Side == noSide || o.Side > PKISide || o.Registry == nil || o.Log == nil || o.Now == nil:
 		return nil, fmt.Errorf("%w: gate: side, registry, log and clock are required", ErrConfig)
-	case o.Asks != nil && o.Side != PublicSide:
+	case o.RequestCert != nil && o.Side != PublicSide:
 		return nil, fmt.Errorf("%w: gate: only the public side may request unverified certificates", ErrConfig)
 	case o.TLS == nil && !o.Plain:
 		return nil, fmt.Errorf("%w: gate: neither TLS nor plaintext is enabled", ErrConfig)
@@ -116,14 +116,14 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 	}
 	g := &Gate{options: o, socket: socket}
 	if o.MaxConnections <= 0 && (o.Side == PublicSide || o.Side == PKISide) {
-		o.MaxConnections = defaultStrangers
+		o.MaxConnections = defaultPublicConnections
 	}
 	g.options.MaxConnections = o.MaxConnections
 	g.admit = admission{
 		maxActive: o.MaxHandshakes, maxPerAddress: o.MaxHandshakesPerAddress, maxWaiting: o.MaxHandshakes * waitingFactor,
 		perAddr: map[string]int{}, running: map[string]int{},
 	}
-	g.refused = refusalLog{log: o.Log, now: o.Now, side: o.Side, tell: o.Refused}
+	g.refused = refusalLog{log: o.Log, now: o.Now, side: o.Side, onRefusal: o.Refused}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	for i := range g.routes {
 		g.routes[i] = &route{gate: g, conns: make(chan net.Conn), done: make(chan struct{})}
@@ -162,12 +162,12 @@ func (g *Gate) Weaknesses() []string {
 	if !g.options.Plain || g.options.Side == PKISide { // PKI objects are signed, and clients verify the signatures
 		return nil
 	}
-	return []string{fmt.Sprintf("%s side: %s uses plain text: %s", g.options.Side, g.Addr(), inTheClear(g.options.Side, g.Addr().Network() == "unix"))}
+	return []string{fmt.Sprintf("%s side: %s uses plain text: %s", g.options.Side, g.Addr(), plaintextRisk(g.options.Side, g.Addr().Network() == "unix"))}
 }
 
-// inTheClear describes the risk of serving the given side in plaintext. A Unix socket is not
+// plaintextRisk describes the risk of serving the given side in plaintext. A Unix socket is not
 // exposed to eavesdropping.
-func inTheClear(side Side, unix bool) string {
+func plaintextRisk(side Side, unix bool) string {
 	switch {
 	case unix && side == PeerSide:
 		return "anyone who can open this socket has root access"
@@ -218,7 +218,7 @@ func (g *Gate) Serve() error {
 		failures = 0
 		g.counts.accepted.Add(1)
 		c := &conn{Conn: raw, registry: g.options.Registry, budget: handshakeBytes}
-		if g.full(c) {
+		if g.rejectIfFull(c) {
 			continue
 		}
 		switch g.admit.enter(c) {
@@ -235,24 +235,24 @@ func (g *Gate) Serve() error {
 
 var errOverflow = errors.New("too many connections are waiting for their handshake")
 
-// full closes c and returns true if the connection limit has been reached. Otherwise it counts c as
-// open.
-func (g *Gate) full(c *conn) bool {
+// rejectIfFull closes c and returns true if the connection limit has been reached. Otherwise it
+// counts c as open.
+func (g *Gate) rejectIfFull(c *conn) bool {
 	if g.options.MaxConnections <= 0 {
 		return false
 	}
 	if g.open.Add(1) > int64(g.options.MaxConnections) {
 		g.open.Add(-1)
 		g.counts.overflow.Add(1)
-		g.refused.add(c, errCrowded)
+		g.refused.add(c, errTooManyConnections)
 		c.Close()
 		return true
 	}
-	c.ended = func() { g.open.Add(-1) }
+	c.onClose = func() { g.open.Add(-1) }
 	return false
 }
 
-var errCrowded = errors.New("too many connections are open")
+var errTooManyConnections = errors.New("too many connections are open")
 
 // begin starts a goroutine that performs the handshake for c and then for queued connections. Close
 // waits for the goroutine.
@@ -298,9 +298,9 @@ func (g *Gate) admitOne(c *conn) {
 			c.Close()
 		}
 	}()
-	ctx, cancel := context.WithTimeout(g.ctx, handshakeLimit)
+	ctx, cancel := context.WithTimeout(g.ctx, handshakeTimeout)
 	defer cancel()
-	to, served, err := g.welcome(ctx, c)
+	to, served, err := g.accept(ctx, c)
 	if err == nil {
 		err = to.deliver(ctx, served)
 	}
@@ -313,8 +313,8 @@ func (g *Gate) admitOne(c *conn) {
 	}
 }
 
-// welcome detects the protocol of c and authenticates the client.
-func (g *Gate) welcome(ctx context.Context, c *conn) (*route, net.Conn, error) {
+// accept detects the protocol of c and authenticates the client.
+func (g *Gate) accept(ctx context.Context, c *conn) (*route, net.Conn, error) {
 	secure := g.options.TLS != nil
 	if secure && g.options.Plain {
 		first, err := sniff(ctx, c, func(b []byte) bool { return len(b) == 0 })
@@ -324,24 +324,24 @@ func (g *Gate) welcome(ctx context.Context, c *conn) (*route, net.Conn, error) {
 		secure = first[0] == tlsHandshakeRecord
 	}
 	if secure {
-		return g.welcomeTLS(ctx, c)
+		return g.acceptTLS(ctx, c)
 	}
-	return g.welcomePlain(ctx, c)
+	return g.acceptPlain(ctx, c)
 }
 
-func (g *Gate) welcomePlain(ctx context.Context, c *conn) (*route, net.Conn, error) {
+func (g *Gate) acceptPlain(ctx context.Context, c *conn) (*route, net.Conn, error) {
 	to, err := g.plainRoute(ctx, c)
 	if err != nil {
 		return nil, nil, err
 	}
-	c.live = Live{Side: g.options.Side, Principal: g.stranger(to), Remote: c.RemoteAddr()}
+	c.live = Live{Side: g.options.Side, Principal: g.unauthenticatedPrincipal(to), Remote: c.RemoteAddr()}
 	c.budget = -1
 	g.options.Registry.add(c)
 	return to, c, nil
 }
 
-// stranger returns the principal of a client without a certificate.
-func (g *Gate) stranger(to *route) policy.Principal {
+// unauthenticatedPrincipal returns the principal of a client without a certificate.
+func (g *Gate) unauthenticatedPrincipal(to *route) policy.Principal {
 	switch {
 	case !g.options.Open || g.options.Side == PublicSide || g.options.Side == PKISide:
 		return policy.Principal{}
@@ -351,11 +351,11 @@ func (g *Gate) stranger(to *route) policy.Principal {
 	return policy.NewAnonymous()
 }
 
-// welcomeTLS performs the TLS handshake. VerifyConnection verifies the certificate, but the
+// acceptTLS performs the TLS handshake. VerifyConnection verifies the certificate, but the
 // client's identity is proven only once the handshake completes.
-func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error) {
+func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error) {
 	var offered []string
-	var p *proof
+	var p *verifiedPeer
 	id := g.options.TLS
 	m := id.fresh()
 	secured := tls.Server(c, helloConfig(id.env.Now, func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -364,7 +364,7 @@ func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error
 		if config.Certificates = id.stapled(m); m.previous != nil && g.options.Side == PublicSide && !followsLinks(hello) {
 			config.Certificates = m.previous
 		}
-		if g.options.Asks != nil && g.options.Asks(ctx) {
+		if g.options.RequestCert != nil && g.options.RequestCert(ctx) {
 			config.ClientAuth = tls.RequestClientCert
 		}
 		config.VerifyConnection = func(cs tls.ConnectionState) error {
@@ -376,7 +376,7 @@ func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error
 	}))
 	if err := secured.HandshakeContext(ctx); err != nil {
 		if ctx.Err() != nil && g.ctx.Err() == nil {
-			err = fmt.Errorf("the handshake took longer than %s: %w", handshakeLimit, err)
+			err = fmt.Errorf("the handshake took longer than %s: %w", handshakeTimeout, err)
 		}
 		return nil, nil, err
 	}
@@ -385,29 +385,29 @@ func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error
 		return nil, nil, err
 	}
 	c.budget, c.identity, c.encrypted = -1, id, true
-	c.live = Live{Side: g.options.Side, Principal: g.stranger(to), Remote: c.RemoteAddr()}
+	c.live = Live{Side: g.options.Side, Principal: g.unauthenticatedPrincipal(to), Remote: c.RemoteAddr()}
 	if p == nil {
-		if shown := secured.ConnectionState().PeerCertificates; len(shown) > 0 && g.options.Asks != nil {
-			c.shown = shown[0]
+		if shown := secured.ConnectionState().PeerCertificates; len(shown) > 0 && g.options.RequestCert != nil {
+			c.unverifiedCert = shown[0]
 		}
 		g.options.Registry.add(c)
 		return to, secured, nil
 	}
 	c.chain, c.cluster, c.late = p.chain, p.cluster, p.late
 	c.live.Certificates, c.live.Member, c.live.Expired = p.names, p.member, p.expired
-	if err := g.belongs(p, to); err != nil {
+	if err := g.checkRoute(p, to); err != nil {
 		return nil, nil, err
 	}
-	if p.dismissed && to != g.routes[2] {
+	if p.removed && to != g.routes[2] {
 		return nil, nil, &refusal{err: errRevoked, reason: "it was revoked in this cluster", cert: p.chain[0]}
 	}
-	if p.dismissed { // a removed member gets no principal
-		c.live.Principal, c.live.Dismissed = policy.Principal{}, true
+	if p.removed { // a removed member gets no principal
+		c.live.Principal, c.live.Removed = policy.Principal{}, true
 		return to, secured, nil
 	}
 	c.live.Principal, c.live.Subject, c.live.Until = g.principal(p, to), p.chain[0].Subject, p.chain[0].NotAfter
 	g.options.Registry.add(c)
-	if err := id.current.Load().still(c); err != nil {
+	if err := id.current.Load().checkStillValid(c); err != nil {
 		return nil, nil, &refusal{err: err, reason: "it was revoked or its CA removed during the handshake", cert: p.chain[0]}
 	}
 	if err := id.revoked(p); err != nil {
@@ -421,7 +421,7 @@ func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error
 
 // principal returns the principal for a verified peer on this gate. The name is empty if the common
 // name must not be used as a user name (etcd without --client-cert-auth).
-func (g *Gate) principal(p *proof, to *route) policy.Principal {
+func (g *Gate) principal(p *verifiedPeer, to *route) policy.Principal {
 	name := ""
 	if g.options.TLS.settings.cnIsUser {
 		name = p.chain[0].Subject.CommonName
@@ -435,10 +435,10 @@ func (g *Gate) principal(p *proof, to *route) policy.Principal {
 	return policy.Principal{} // a member certificate without a member ID
 }
 
-// belongs rejects a certificate that is valid but not intended for the chosen protocol. On a port
-// shared by members and agents, an issued certificate is valid for only one of the two protocols.
-// If Config.ServerName is set, that name distinguishes servers from agents.
-func (g *Gate) belongs(p *proof, to *route) error {
+// checkRoute rejects a certificate that is valid but not intended for the chosen protocol. On a
+// port shared by members and agents, an issued certificate is valid for only one of the two
+// protocols. If Config.ServerName is set, that name distinguishes servers from agents.
+func (g *Gate) checkRoute(p *verifiedPeer, to *route) error {
 	if g.options.Routes&ServePeer == 0 {
 		return nil
 	}
@@ -460,8 +460,8 @@ func unauthenticatedPeer() policy.Principal {
 }
 
 // verifyClient implements VerifyConnection for accepted connections.
-func (i *Identity) verifyClient(ctx context.Context, m *material, cs tls.ConnectionState, remote net.Addr) (*proof, error) {
-	if !i.settings.demandCert {
+func (i *Identity) verifyClient(ctx context.Context, m *material, cs tls.ConnectionState, remote net.Addr) (*verifiedPeer, error) {
+	if !i.settings.requireCert {
 		return nil, nil
 	}
 	if len(cs.PeerCertificates) == 0 {
@@ -471,7 +471,7 @@ func (i *Identity) verifyClient(ctx context.Context, m *material, cs tls.Connect
 	if err != nil {
 		return nil, err
 	}
-	if err := i.config.strong(p.chain); err != nil {
+	if err := i.config.checkStrength(p.chain); err != nil {
 		return nil, err
 	}
 	if err := i.config.allowed(p.chain[0]); err != nil {
@@ -483,8 +483,8 @@ func (i *Identity) verifyClient(ctx context.Context, m *material, cs tls.Connect
 		}
 	}
 	err = i.revoked(p) // checked here so that the client gets the TLS error; checked again once the connection is in the registry
-	if errors.Is(err, errRevoked) && i.config.Side == PeerSide && p.member != 0 && i.env.Dismissed != nil && i.env.Dismissed(p.member) {
-		p.dismissed, err = true, nil
+	if errors.Is(err, errRevoked) && i.config.Side == PeerSide && p.member != 0 && i.env.Removed != nil && i.env.Removed(p.member) {
+		p.removed, err = true, nil
 	}
 	return p, err
 }

@@ -206,7 +206,7 @@ func TestMaxConnections(t *testing.T) {
 	if got := s.get(t, config, false); got.err == nil {
 		t.Fatal("a third connection was served")
 	}
-	l.log.await(t, "rejected connection", errCrowded.Error())
+	l.log.await(t, "rejected connection", errTooManyConnections.Error())
 	one.Close()
 	until(t, "there is room again", func() bool { return s.open.Load() == 1 })
 	if got := s.get(t, config, false); got.err != nil {
@@ -217,7 +217,7 @@ func TestMaxConnections(t *testing.T) {
 	}
 }
 
-// TestHandshakeDeadline: a client that stops in the middle is closed after handshakeLimit, and the log says so.
+// TestHandshakeDeadline: a client that stops in the middle is closed after handshakeTimeout, and the log says so.
 func TestHandshakeDeadline(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes the 10 seconds of the limit")
@@ -233,7 +233,7 @@ func TestHandshakeDeadline(t *testing.T) {
 		t.Run("", func(t *testing.T) {
 			t.Parallel()
 			c.Write([]byte("P")) // neither a TLS record nor enough of any protocol
-			c.SetReadDeadline(time.Now().Add(3 * handshakeLimit))
+			c.SetReadDeadline(time.Now().Add(3 * handshakeTimeout))
 			if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Fatal("never closed")
 			}
@@ -286,7 +286,7 @@ func TestGateEnds(t *testing.T) {
 func TestRefusalLogBounded(t *testing.T) {
 	l := newLab(t)
 	var told int
-	r := refusalLog{log: l.log.logger(), now: l.clock, side: ClientSide, tell: func(Refusal) { told++ }}
+	r := refusalLog{log: l.log.logger(), now: l.clock, side: ClientSide, onRefusal: func(Refusal) { told++ }}
 	a := makeAuthority(t, "CA")
 	left, right := net.Pipe()
 	defer left.Close()

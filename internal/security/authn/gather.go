@@ -10,10 +10,10 @@ import (
 // recordBytes is the maximum payload of a TLS record.
 const recordBytes = 16 << 10
 
-// gathering is a TLS connection that sends all records of a Write in one system call. crypto/tls
-// makes one call per record, which accounts for a fifth of the cost of a list response or a large
-// batch of events.
-type gathering struct {
+// coalescingConn is a TLS connection that sends all records of a Write in one system call.
+// crypto/tls makes one call per record, which accounts for a fifth of the cost of a list response
+// or a large batch of events.
+type coalescingConn struct {
 	net.Conn
 	below *conn
 	state atomic.Int32
@@ -26,17 +26,17 @@ const (
 	gatherClosed
 )
 
-// gather wraps c so that its writes are coalesced. below is the socket beneath c. Only one
+// coalesceWrites wraps c so that its writes are coalesced. below is the socket beneath c. Only one
 // goroutine may write at a time.
-func gather(c net.Conn, below *conn) net.Conn {
+func coalesceWrites(c net.Conn, below *conn) net.Conn {
 	if _, secured := c.(*tls.Conn); !secured {
 		return c
 	}
-	return &gathering{Conn: c, below: below}
+	return &coalescingConn{Conn: c, below: below}
 }
 
 // Write returns once all of b has been written to the socket.
-func (g *gathering) Write(b []byte) (int, error) {
+func (g *coalescingConn) Write(b []byte) (int, error) {
 	if len(b) <= recordBytes {
 		return g.Conn.Write(b)
 	}
@@ -55,7 +55,7 @@ func (g *gathering) Write(b []byte) (int, error) {
 // Close interrupts a write that is blocked on the client. crypto/tls does this only for writes that
 // it knows are in progress. Otherwise it first sends an alert, which would block behind the
 // buffered records.
-func (g *gathering) Close() error {
+func (g *coalescingConn) Close() error {
 	if g.state.Swap(gatherClosed) == gatherWriting {
 		return g.below.Close()
 	}
@@ -65,9 +65,9 @@ func (g *gathering) Close() error {
 // records buffers the records that TLS writes to a socket. The reading goroutine may also write an
 // alert or a key update, and those writes stay in order.
 type records struct {
-	mu   sync.Mutex // held while writing to the socket
-	held *[]byte    // nil when not buffering
-	err  error      // sticky: TLS assumes that the failed records were sent, so nothing may follow them
+	mu      sync.Mutex // held while writing to the socket
+	pending *[]byte    // nil when not buffering
+	err     error      // sticky: TLS assumes that the failed records were sent, so nothing may follow them
 }
 
 var recordBuffers = sync.Pool{New: func() any { return new([]byte) }}
@@ -75,7 +75,7 @@ var recordBuffers = sync.Pool{New: func() any { return new([]byte) }}
 func (r *records) hold() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.held = recordBuffers.Get().(*[]byte)
+	r.pending = recordBuffers.Get().(*[]byte)
 }
 
 func (r *records) write(socket net.Conn, b []byte) (int, error) {
@@ -84,21 +84,21 @@ func (r *records) write(socket net.Conn, b []byte) (int, error) {
 	switch {
 	case r.err != nil:
 		return 0, r.err
-	case r.held == nil:
+	case r.pending == nil:
 		return socket.Write(b)
 	}
-	*r.held = append(*r.held, b...)
+	*r.pending = append(*r.pending, b...)
 	return len(b), nil
 }
 
 func (r *records) release(socket net.Conn) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(*r.held) > 0 {
-		_, r.err = socket.Write(*r.held)
+	if len(*r.pending) > 0 {
+		_, r.err = socket.Write(*r.pending)
 	}
-	*r.held = (*r.held)[:0]
-	recordBuffers.Put(r.held)
-	r.held = nil
+	*r.pending = (*r.pending)[:0]
+	recordBuffers.Put(r.pending)
+	r.pending = nil
 	return r.err
 }

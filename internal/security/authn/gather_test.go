@@ -43,7 +43,7 @@ func gatheringPair(t *testing.T) (net.Conn, *countedSocket, *tls.Conn) {
 	if err := errors.Join(server.Handshake(), <-shaken); err != nil {
 		t.Fatal(err)
 	}
-	return gather(server, below), socket, client
+	return coalesceWrites(server, below), socket, client
 }
 
 // TestCloseEndsGatheredWrite: a client that has stopped reading holds up neither its keepalive's end nor the member's.

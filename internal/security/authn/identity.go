@@ -20,15 +20,15 @@ type Identity struct {
 	config   Config
 	env      Env
 	settings settings
-	lookups  *addresses // nil if this side does not check peer addresses
+	lookups  *addressChecker // nil if this side does not check peer addresses
 	current  atomic.Pointer[material]
 	staple   atomic.Pointer[staple]
 
-	mu        sync.Mutex
-	parts     []*part
-	looked    time.Time // when the files were last checked
-	said      map[string]time.Time
-	autoWrong string
+	mu               sync.Mutex
+	parts            []*fileGroup
+	lastCheck        time.Time // when the files were last checked
+	lastWarned       map[string]time.Time
+	lastAutoTLSError string
 }
 
 // New reads the files that config names. It returns an error if config or a file is invalid.
@@ -40,12 +40,12 @@ func New(config Config, env Env) (*Identity, error) {
 	if env.Now == nil || env.Rand == nil || env.Log == nil || env.Registry == nil {
 		return nil, fmt.Errorf("%w: clock, randomness, log and registry are required", ErrConfig)
 	}
-	i := &Identity{config: config, env: env, settings: s, said: map[string]time.Time{}}
+	i := &Identity{config: config, env: env, settings: s, lastWarned: map[string]time.Time{}}
 	if config.Issued == nil && (config.Side == PeerSide || config.Side == MetricsSide) && !config.SkipClientSANVerify {
 		if env.Resolver == nil && config.TrustedCAFile != "" {
 			return nil, fmt.Errorf("%w: the peer address check needs a resolver", ErrConfig)
 		}
-		i.lookups = &addresses{resolver: env.Resolver, now: env.Now}
+		i.lookups = &addressChecker{resolver: env.Resolver, now: env.Now}
 	}
 	if config.Issued != nil {
 		m, err := issuedMaterial(config.Issued)
@@ -69,32 +69,32 @@ func New(config Config, env Env) (*Identity, error) {
 
 // fileParts returns the groups of files to load, in order. Later groups may depend on earlier
 // groups.
-func (i *Identity) fileParts() []*part {
+func (i *Identity) fileParts() []*fileGroup {
 	c := &i.config
-	var parts []*part
+	var parts []*fileGroup
 	if c.TrustedCAFile != "" {
 		files := append([]string{c.TrustedCAFile}, c.MoreCAFiles...)
-		parts = append(parts, &part{what: c.flag("trusted-ca-file"), files: files, load: func(m *material) error {
+		parts = append(parts, &fileGroup{what: c.flag("trusted-ca-file"), files: files, load: func(m *material) error {
 			if err := loadAnchors(files, m); err != nil {
 				return err
 			}
-			return c.strongFile(c.TrustedCAFile, m.anchorCerts)
+			return c.checkFileStrength(c.TrustedCAFile, m.anchorCerts)
 		}})
 	}
 	if c.RootsFile != "" {
-		parts = append(parts, &part{what: c.flag("trusted-ca-file"), files: []string{c.RootsFile}, load: func(m *material) error {
+		parts = append(parts, &fileGroup{what: c.flag("trusted-ca-file"), files: []string{c.RootsFile}, load: func(m *material) error {
 			certs, err := readCAs(c.RootsFile)
 			if err == nil {
 				m.roots, m.rootCerts = poolOf(certs), certs
 			}
-			return errors.Join(err, c.strongFile(c.RootsFile, certs))
+			return errors.Join(err, c.checkFileStrength(c.RootsFile, certs))
 		}})
 	}
 	if c.usesFiles() {
-		parts = append(parts, &part{what: c.flag("cert-file"), files: []string{c.CertFile, c.KeyFile}, load: func(m *material) error {
+		parts = append(parts, &fileGroup{what: c.flag("cert-file"), files: []string{c.CertFile, c.KeyFile}, load: func(m *material) error {
 			pair, err := loadPair(c.CertFile, c.KeyFile)
 			if err == nil {
-				err = c.strongFile(c.CertFile, chainOf(pair))
+				err = c.checkFileStrength(c.CertFile, chainOf(pair))
 			}
 			if err == nil {
 				m.server = []tls.Certificate{pair}
@@ -106,10 +106,10 @@ func (i *Identity) fileParts() []*part {
 		}})
 	}
 	if c.ClientCertFile != "" {
-		parts = append(parts, &part{what: c.flag("client-cert-file"), files: []string{c.ClientCertFile, c.ClientKeyFile}, load: func(m *material) error {
+		parts = append(parts, &fileGroup{what: c.flag("client-cert-file"), files: []string{c.ClientCertFile, c.ClientKeyFile}, load: func(m *material) error {
 			pair, err := loadPair(c.ClientCertFile, c.ClientKeyFile)
 			if err == nil {
-				err = c.strongFile(c.ClientCertFile, chainOf(pair))
+				err = c.checkFileStrength(c.ClientCertFile, chainOf(pair))
 			}
 			if err == nil {
 				m.client = []tls.Certificate{pair}
@@ -118,7 +118,7 @@ func (i *Identity) fileParts() []*part {
 		}})
 	}
 	if c.CRLFile != "" {
-		parts = append(parts, &part{what: c.flag("client-crl-file"), files: []string{c.CRLFile}, load: func(m *material) error {
+		parts = append(parts, &fileGroup{what: c.flag("client-crl-file"), files: []string{c.CRLFile}, load: func(m *material) error {
 			notes, err := loadRevocations(c.CRLFile, m)
 			for _, n := range notes {
 				i.env.Log.Warn("ignoring an outdated certificate revocation list", "file", c.CRLFile, "error", n)
@@ -144,7 +144,7 @@ func (i *Identity) firstReadLocked(now time.Time) error {
 		}
 		m.server, m.client = []tls.Certificate{pair}, []tls.Certificate{pair}
 	}
-	i.looked = now
+	i.lastCheck = now
 	i.current.Store(m)
 	i.warnLocked(m, now)
 	return nil
@@ -154,7 +154,7 @@ func (i *Identity) firstReadLocked(now time.Time) error {
 // connections that would no longer be accepted. Call it about once per second.
 func (i *Identity) Tick(now time.Time) {
 	i.mu.Lock()
-	changed := i.lookLocked(now)
+	changed := i.reloadLocked(now)
 	i.mu.Unlock()
 	if changed {
 		i.recheck()
@@ -166,8 +166,8 @@ func (i *Identity) Tick(now time.Time) {
 func (i *Identity) fresh() *material {
 	if len(i.parts) > 0 && i.mu.TryLock() {
 		now, changed := i.env.Now(), false
-		if d := now.Sub(i.looked); d >= reloadEvery || d < 0 {
-			changed = i.lookLocked(now)
+		if d := now.Sub(i.lastCheck); d >= reloadEvery || d < 0 {
+			changed = i.reloadLocked(now)
 		}
 		i.mu.Unlock()
 		if changed {
@@ -177,22 +177,22 @@ func (i *Identity) fresh() *material {
 	return i.current.Load()
 }
 
-// lookLocked reloads the file groups that have changed. If a group fails to load, its previous
+// reloadLocked reloads the file groups that have changed. If a group fails to load, its previous
 // contents remain in use.
-func (i *Identity) lookLocked(now time.Time) (changed bool) {
-	i.looked = now
+func (i *Identity) reloadLocked(now time.Time) (changed bool) {
+	i.lastCheck = now
 	next := *i.current.Load()
 	for _, p := range i.parts {
 		did, err := p.read(&next, now)
 		changed = changed || did
-		i.reportLocked(&p.wrong, p.what, err, did)
+		i.reportLocked(&p.lastError, p.what, err, did)
 	}
 	if i.config.selfSigned() && !now.Before(renewAt(next.server[0].Leaf)) {
 		pair, did, err := i.loadSelfSigned(now)
 		if err == nil && did {
 			next.server, next.client, changed = []tls.Certificate{pair}, []tls.Certificate{pair}, true
 		}
-		i.reportLocked(&i.autoWrong, i.config.flag("auto-tls"), err, did)
+		i.reportLocked(&i.lastAutoTLSError, i.config.flag("auto-tls"), err, did)
 	}
 	if changed {
 		i.current.Store(&next)
@@ -217,15 +217,15 @@ func (i *Identity) reportLocked(last *string, what string, err error, did bool) 
 // warnLocked logs problems that need an operator's attention, each at most once per day.
 func (i *Identity) warnLocked(m *material, now time.Time) {
 	once := func(text string) {
-		if t, ok := i.said[text]; !ok || now.Sub(t) >= 24*time.Hour {
-			if len(i.said) > 256 {
-				clear(i.said)
+		if t, ok := i.lastWarned[text]; !ok || now.Sub(t) >= 24*time.Hour {
+			if len(i.lastWarned) > 256 {
+				clear(i.lastWarned)
 			}
-			i.said[text] = now
+			i.lastWarned[text] = now
 			i.env.Log.Warn(text, "side", i.config.Side.String())
 		}
 	}
-	for _, text := range m.crls.complaints(m.anchorCerts, now) {
+	for _, text := range m.crls.warnings(m.anchorCerts, now) {
 		once(text)
 	}
 	for _, pairs := range [][]tls.Certificate{m.server, m.client} {
@@ -269,7 +269,7 @@ func (i *Identity) recheck() {
 		if c.identity != i || len(c.chain) == 0 {
 			return false
 		}
-		err := m.still(c)
+		err := m.checkStillValid(c)
 		if err != nil {
 			i.env.Log.Warn("closing a connection whose certificate is no longer accepted", "side", i.config.Side.String(), "remote-addr", c.live.Remote.String(),
 				"subject", c.chain[0].Subject.String(), "issuer", c.chain[0].Issuer.String(), "serial", c.chain[0].SerialNumber.Text(16), "error", err)
@@ -280,9 +280,9 @@ func (i *Identity) recheck() {
 
 var errAnchorGone = errors.New("its CA is no longer trusted")
 
-// still returns an error if c's certificate would no longer be accepted. Expiry is handled by
-// Registry.CloseExpired.
-func (m *material) still(c *conn) error {
+// checkStillValid returns an error if c's certificate would no longer be accepted. Expiry is
+// handled by Registry.CloseExpired.
+func (m *material) checkStillValid(c *conn) error {
 	if m.crls.revoked(c.chain) != nil {
 		return errRevoked
 	}
@@ -299,7 +299,7 @@ func (m *material) still(c *conn) error {
 }
 
 // revoked returns an error if Env.Revoked fails or reports any certificate of p as revoked.
-func (i *Identity) revoked(p *proof) error {
+func (i *Identity) revoked(p *verifiedPeer) error {
 	if i.env.Revoked == nil {
 		return nil
 	}
@@ -373,7 +373,7 @@ func (i *Identity) Weaknesses() []string {
 		add("%s encrypts traffic, but clients cannot distinguish this server from an impostor", c.flag("auto-tls"))
 	}
 	switch {
-	case i.settings.demandCert || c.Side == PublicSide || c.DialsOnly:
+	case i.settings.requireCert || c.Side == PublicSide || c.DialsOnly:
 	case c.Side == PeerSide:
 		add("peers present no certificate: anyone reaching the peer port is root")
 	case c.Side == MetricsSide:
@@ -385,7 +385,7 @@ func (i *Identity) Weaknesses() []string {
 	}
 	if c.AnyServer {
 		add("any certificate issued by %s is accepted as a server: verify_server_hostname is off", c.flag("trusted-ca-file"))
-	} else if c.Side == PeerSide && c.Issued == nil && i.settings.demandCert && c.ServerName == "" {
+	} else if c.Side == PeerSide && c.Issued == nil && i.settings.requireCert && c.ServerName == "" {
 		add("any certificate issued by %s is accepted as a full member, because the certificates contain no member ID", c.flag("trusted-ca-file"))
 		if c.SkipClientSANVerify {
 			add("--peer-skip-client-san-verification: a peer's certificate works from any address")
@@ -415,7 +415,7 @@ func (i *Identity) Weaknesses() []string {
 			add("the CA %q: %v", a.Subject, err)
 		}
 	}
-	for _, text := range m.crls.complaints(m.anchorCerts, i.env.Now()) {
+	for _, text := range m.crls.warnings(m.anchorCerts, i.env.Now()) {
 		add("%s", text)
 	}
 	return out

@@ -29,27 +29,27 @@ type material struct {
 	memberIssuers  *x509.CertPool // current and retired member issuers, for pinned keys
 }
 
-// part is a group of files that are loaded together. It records their sizes and modification times
-// only after a successful load, so a group that failed is retried on every check.
-type part struct {
+// fileGroup is a group of files that are loaded together. It records their sizes and modification
+// times only after a successful load, so a group that failed is retried on every check.
+type fileGroup struct {
 	what  string // name of the setting, for messages
 	files []string
 	load  func(into *material) error
 
-	seen   []fileMark
-	stable bool   // the files were old enough when read that equal stamps imply equal content
-	wrong  string // the last failure that was logged
+	seen      []fileStamp
+	stable    bool   // the files were old enough when read that equal stamps imply equal content
+	lastError string // the last failure that was logged
 }
 
-type fileMark struct {
+type fileStamp struct {
 	modified time.Time
 	size     int64
 	id       os.FileInfo
 }
 
-// look returns the stamps of p's files and reports whether they have changed since the last
+// stat returns the stamps of p's files and reports whether they have changed since the last
 // successful load.
-func (p *part) look() (marks []fileMark, changed bool, err error) {
+func (p *fileGroup) stat() (marks []fileStamp, changed bool, err error) {
 	var names []string
 	for _, name := range p.files {
 		files, err := filesOf(name)
@@ -63,7 +63,7 @@ func (p *part) look() (marks []fileMark, changed bool, err error) {
 		if err != nil {
 			return nil, true, err
 		}
-		marks = append(marks, fileMark{info.ModTime(), info.Size(), info})
+		marks = append(marks, fileStamp{info.ModTime(), info.Size(), info})
 	}
 	if len(p.seen) != len(marks) || !p.stable {
 		return marks, true, nil
@@ -78,8 +78,8 @@ func (p *part) look() (marks []fileMark, changed bool, err error) {
 }
 
 // read loads p's files into m if they have changed. On error, m is unchanged.
-func (p *part) read(m *material, now time.Time) (changed bool, err error) {
-	marks, changed, err := p.look()
+func (p *fileGroup) read(m *material, now time.Time) (changed bool, err error) {
+	marks, changed, err := p.stat()
 	if err != nil || !changed {
 		return false, err
 	}

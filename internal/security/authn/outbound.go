@@ -20,7 +20,7 @@ type Outbound struct {
 
 // OutboundConfig returns the TLS configuration for o. It uses Go's built-in verification.
 func OutboundConfig(o Outbound, env Env) (*tls.Config, error) {
-	config := foreignConfig(env.Now, o.SkipVerify)
+	config := externalConfig(env.Now, o.SkipVerify)
 	if o.CertFile != "" || o.KeyFile != "" {
 		pair, err := loadPair(o.CertFile, o.KeyFile)
 		if err != nil {
@@ -61,9 +61,10 @@ func SecureForeign(ctx context.Context, c net.Conn, o Outbound, t Target, env En
 	return secured, nil
 }
 
-// Shown returns the server's certificate and the negotiated ALPN protocol for a connection returned
-// by SecureForeign. If SkipVerify was set, the certificate has not been verified.
-func Shown(c net.Conn) (leaf *x509.Certificate, protocol string) {
+// ServerCertificate returns the server's certificate and the negotiated ALPN protocol for a
+// connection returned by SecureForeign. If SkipVerify was set, the certificate has not been
+// verified.
+func ServerCertificate(c net.Conn) (leaf *x509.Certificate, protocol string) {
 	secured, ok := c.(*tls.Conn)
 	if !ok {
 		return nil, ""

@@ -28,7 +28,7 @@ func DialPinned(ctx context.Context, env Env, address string, pins func(root []b
 	if err != nil {
 		return nil, fmt.Errorf("address %q: %w", address, err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, handshakeLimit)
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
 	var d net.Dialer
 	raw, err := d.DialContext(ctx, "tcp", address)
@@ -62,12 +62,12 @@ func verifyPinned(presented []*x509.Certificate, host string, env Env, pins func
 	if len(presented) < 2 {
 		return errNoRoot
 	}
-	if err := measureUpTo(presented, maxPublicCertificates); err != nil {
+	if err := checkChainSizeLimit(presented, maxPublicCertificates); err != nil {
 		return err
 	}
 	root := presented[len(presented)-1]
 	if !pins(root.Raw) {
-		if root = replaced(presented, pins); root == nil {
+		if root = rotatedIssuer(presented, pins); root == nil {
 			return errOtherRoot
 		}
 	}
@@ -85,9 +85,9 @@ func verifyPinned(presented []*x509.Certificate, host string, env Env, pins func
 	return nil
 }
 
-// replaced returns the link certificate of the current member issuer if the cluster CA has been
-// rotated since a root was pinned. Otherwise it returns nil.
-func replaced(presented []*x509.Certificate, pins func(root []byte) bool) *x509.Certificate {
+// rotatedIssuer returns the link certificate of the current member issuer if the cluster CA has
+// been rotated since a root was pinned. Otherwise it returns nil.
+func rotatedIssuer(presented []*x509.Certificate, pins func(root []byte) bool) *x509.Certificate {
 	for _, root := range presented[1:] {
 		if !pins(root.Raw) {
 			continue

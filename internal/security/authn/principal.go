@@ -55,18 +55,19 @@ func ReaderFromContext(ctx context.Context) Reader {
 	return nil
 }
 
-// SubjectFromContext returns the subject of the client certificate of a request on the signing side. On other sides ok is false.
+// SubjectFromContext returns the subject of the client certificate of a request on the signing
+// side. On other sides ok is false.
 func SubjectFromContext(ctx context.Context) (name pkix.Name, ok bool) {
 	name, ok = ctx.Value(subjectKey{}).(pkix.Name)
 	return name, ok
 }
 
-// ShownFromContext returns the certificate that the client presented on the public side, or nil.
-// The client has proved possession of the key, but the certificate has not been verified. The
-// caller must verify it before use.
-func ShownFromContext(ctx context.Context) *x509.Certificate {
+// UnverifiedCertFromContext returns the certificate that the client presented on the public side,
+// or nil. The client has proved possession of the key, but the certificate has not been verified.
+// The caller must verify it before use.
+func UnverifiedCertFromContext(ctx context.Context) *x509.Certificate {
 	if c, ok := ctx.Value(connKey{}).(*conn); ok {
-		return c.shown
+		return c.unverifiedCert
 	}
 	return nil
 }
@@ -101,13 +102,13 @@ func PrincipalFromContext(ctx context.Context) policy.Principal {
 
 // Credentials returns the transport credentials for a gRPC server behind a gate. They reuse the
 // result of the gate's handshake and reject connections that did not come through a gate.
-func Credentials() credentials.TransportCredentials { return adopted{} }
+func Credentials() credentials.TransportCredentials { return gateCredentials{} }
 
-type adopted struct{}
+type gateCredentials struct{}
 
 var errNotThroughGate = errors.New("the connection did not come through a gate")
 
-func (adopted) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (gateCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	own, ok := underlying(c)
 	if !ok {
 		return nil, nil, errNotThroughGate
@@ -116,7 +117,7 @@ func (adopted) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, erro
 	if own.encrypted {
 		level = credentials.PrivacyAndIntegrity
 	}
-	return takeTurns(gather(c, own)), AuthInfo{
+	return newYieldingConn(coalesceWrites(c, own)), AuthInfo{
 		CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: level},
 		Principal:      own.live.Principal,
 		encrypted:      own.encrypted,
@@ -124,14 +125,14 @@ func (adopted) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, erro
 	}, nil
 }
 
-func (adopted) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (gateCredentials) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return nil, nil, errors.New("these credentials can be used only by servers")
 }
 
-func (adopted) Info() credentials.ProtocolInfo {
+func (gateCredentials) Info() credentials.ProtocolInfo {
 	return credentials.ProtocolInfo{SecurityProtocol: "tls"}
 }
 
-func (adopted) Clone() credentials.TransportCredentials { return adopted{} }
+func (gateCredentials) Clone() credentials.TransportCredentials { return gateCredentials{} }
 
-func (adopted) OverrideServerName(string) error { return nil }
+func (gateCredentials) OverrideServerName(string) error { return nil }

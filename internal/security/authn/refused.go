@@ -12,25 +12,25 @@ import (
 // unauthenticated clients cannot fill the disk. The next line that is logged reports how many were
 // suppressed.
 type refusalLog struct {
-	log  *slog.Logger
-	now  func() time.Time
-	side Side
-	tell func(Refusal) // may be nil
+	log       *slog.Logger
+	now       func() time.Time
+	side      Side
+	onRefusal func(Refusal) // may be nil
 
-	mu      sync.Mutex
-	second  time.Time
-	written int
-	missed  int
+	mu         sync.Mutex
+	second     time.Time
+	written    int
+	suppressed int
 }
 
 const refusalsPerSecond = 20
 
 func (r *refusalLog) add(c *conn, err error) {
-	if errors.Is(err, errSilent) || errors.Is(err, io.EOF) && !c.spoke() {
+	if errors.Is(err, errNoData) || errors.Is(err, io.EOF) && !c.receivedData() {
 		r.log.Debug("connection closed before the client sent anything", "side", r.side.String(), "remote-addr", c.RemoteAddr().String())
 		return
 	}
-	if errors.Is(err, errEnded) {
+	if errors.Is(err, errServerStopped) {
 		r.log.Debug("connection closed because its server has stopped", "side", r.side.String(), "remote-addr", c.RemoteAddr().String())
 		return
 	}
@@ -42,8 +42,8 @@ func (r *refusalLog) add(c *conn, err error) {
 	if why.cert != nil {
 		what.Subject, what.Issuer, what.Serial = why.cert.Subject.String(), why.cert.Issuer.String(), why.cert.SerialNumber.Text(16)
 	}
-	if r.tell != nil {
-		r.tell(what)
+	if r.onRefusal != nil {
+		r.onRefusal(what)
 	}
 	missed, ok := r.take()
 	if !ok {
@@ -72,13 +72,13 @@ func (r *refusalLog) take() (missed int, ok bool) {
 		r.second, r.written = now, 0
 	}
 	if r.written >= refusalsPerSecond {
-		r.missed++
+		r.suppressed++
 		return 0, false
 	}
 	r.written++
-	missed, r.missed = r.missed, 0
+	missed, r.suppressed = r.suppressed, 0
 	return missed, true
 }
 
-// spoke reports whether any byte of the handshake was read.
-func (c *conn) spoke() bool { return c.budget != handshakeBytes }
+// receivedData reports whether any byte of the handshake was read.
+func (c *conn) receivedData() bool { return c.budget != handshakeBytes }

@@ -27,7 +27,7 @@ type Live struct {
 	Certificates []policy.Certificate // leaf first, then the intermediates; empty without a certificate
 	Member       uint64               // member ID in the certificate, or 0
 	Expired      bool                 // expired certificate accepted for its pinned key; valid only for Raft and renewal
-	Dismissed    bool                 // revoked certificate of a removed member; valid only for the removal notice
+	Removed      bool                 // revoked certificate of a removed member; valid only for the removal notice
 	Subject      pkix.Name            // subject of the peer's certificate
 	Until        time.Time            // expiry of the peer's certificate; not set for outgoing connections
 	Remote       net.Addr
@@ -65,7 +65,7 @@ func (r *Registry) cutExpired(now time.Time) (cut []Live) {
 	if !r.expiry.IsZero() && now.After(r.expiry) {
 		r.expiry = time.Time{}
 		for c := range r.conns {
-			if c.live.ofClient() && now.After(c.live.Until) {
+			if c.live.isClient() && now.After(c.live.Until) {
 				victims, cut = append(victims, c), append(cut, c.live)
 			} else {
 				r.noteExpiryLocked(c)
@@ -77,16 +77,17 @@ func (r *Registry) cutExpired(now time.Time) (cut []Live) {
 	return cut
 }
 
-// ofClient reports whether l is an incoming connection from a client with a certificate.
-func (l *Live) ofClient() bool { return !l.Outbound && l.Principal.Kind() == policy.Holder }
+// isClient reports whether l is an incoming connection from a client with a certificate.
+func (l *Live) isClient() bool { return !l.Outbound && l.Principal.Kind() == policy.Holder }
 
 func (r *Registry) noteExpiryLocked(c *conn) {
-	if c.live.ofClient() && (r.expiry.IsZero() || c.live.Until.Before(r.expiry)) {
+	if c.live.isClient() && (r.expiry.IsZero() || c.live.Until.Before(r.expiry)) {
 		r.expiry = c.live.Until
 	}
 }
 
-// CloseExpired closes the connections of clients whose certificate has expired, and logs each certificate.
+// CloseExpired closes the connections of clients whose certificate has expired, and logs each
+// certificate.
 func (r *Registry) CloseExpired(now time.Time, log *slog.Logger) {
 	logged := map[policy.Certificate]bool{}
 	for _, l := range r.cutExpired(now) {

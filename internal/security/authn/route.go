@@ -41,9 +41,9 @@ func (r *route) Addr() net.Addr { return r.gate.Addr() }
 
 var errNotServed = errors.New("the protocol is not served here")
 
-// errEnded means that the server behind a route stopped before the gate did, as happens during
-// shutdown.
-var errEnded = errors.New("the server behind this port has stopped")
+// errServerStopped means that the server behind a route stopped before the gate did, as happens
+// during shutdown.
+var errServerStopped = errors.New("the server behind this port has stopped")
 
 func (r *route) deliver(ctx context.Context, c net.Conn) error {
 	select {
@@ -62,7 +62,7 @@ func (r *route) deliver(ctx context.Context, c net.Conn) error {
 		}
 		return nil
 	case <-r.done:
-		return errEnded
+		return errServerStopped
 	case <-ctx.Done():
 		return fmt.Errorf("no server takes the connection: %w", ctx.Err())
 	}
@@ -91,8 +91,8 @@ func (g *Gate) protocols(offered []string) []string {
 	return []string{protocolH2}
 }
 
-// secureRoute chooses the route by the client's ALPN offer: h2 alone means gRPC, h2 with http/1.1 means a web client, and no ALPN means
-// HTTP/1.1.
+// secureRoute chooses the route by the client's ALPN offer: h2 alone means gRPC, h2 with http/1.1
+// means a web client, and no ALPN means HTTP/1.1.
 func (g *Gate) secureRoute(negotiated string, offered []string) (*route, error) {
 	web := slices.Contains(offered, protocolHTTP)
 	switch {
@@ -164,10 +164,10 @@ func sniff(ctx context.Context, c *conn, undecided func([]byte) bool) ([]byte, e
 		head = append(head, buf[:n]...)
 		if err != nil && undecided(head) {
 			if errors.Is(err, io.EOF) && len(head) == 0 {
-				return nil, errSilent
+				return nil, errNoData
 			}
 			if ctx.Err() != nil {
-				return nil, fmt.Errorf("the client sent too little within %s to recognize its protocol: %w", handshakeLimit, err)
+				return nil, fmt.Errorf("the client sent too little within %s to recognize its protocol: %w", handshakeTimeout, err)
 			}
 			return nil, err
 		}
@@ -179,6 +179,6 @@ func sniff(ctx context.Context, c *conn, undecided func([]byte) bool) ([]byte, e
 	return head, nil
 }
 
-// errSilent means that the client closed the connection without sending anything, as a TCP health
+// errNoData means that the client closed the connection without sending anything, as a TCP health
 // probe does.
-var errSilent = errors.New("the client closed the connection without sending data")
+var errNoData = errors.New("the client closed the connection without sending data")

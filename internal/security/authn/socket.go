@@ -19,8 +19,9 @@ type Socket struct {
 	URLs             []string
 }
 
-// PlanSockets returns the smallest set of sockets for listen URLs (http, https, unix and unixs). A wildcard address also serves URLs with
-// the same port and scheme, and http and https share a socket if their address is the same.
+// PlanSockets returns the smallest set of sockets for listen URLs (http, https, unix and unixs). A
+// wildcard address also serves URLs with the same port and scheme, and http and https share a
+// socket if their address is the same.
 func PlanSockets(urls []string) ([]Socket, error) {
 	var plan []Socket
 	for _, u := range urls {
@@ -104,7 +105,8 @@ func (s Socket) port() string {
 	return port
 }
 
-// wildcard reports whether s listens on every address. Go binds both 0.0.0.0 and [::] to IPv4 and IPv6.
+// wildcard reports whether s listens on every address. Go binds both 0.0.0.0 and [::] to IPv4 and
+// IPv6.
 func (s Socket) wildcard() bool {
 	if s.Network != "tcp" {
 		return false

@@ -8,9 +8,9 @@ import (
 
 // staple is an OCSP response for one of this side's certificates.
 type staple struct {
-	leaf   *x509.Certificate
-	answer []byte
-	until  time.Time
+	leaf     *x509.Certificate
+	response []byte
+	until    time.Time
 }
 
 // Staple attaches an OCSP response to handshakes until the response expires or leaf is no longer
@@ -27,6 +27,6 @@ func (i *Identity) stapled(m *material) []tls.Certificate {
 		return m.server
 	}
 	c := m.server[0]
-	c.OCSPStaple = s.answer
+	c.OCSPStaple = s.response
 	return []tls.Certificate{c}
 }

@@ -9,43 +9,43 @@ import (
 	"time"
 )
 
-// turns wraps a gRPC connection so that its reader yields the processor after a number of frames,
-// or sooner if many goroutines are runnable. It must be used only by the goroutine that reads the
-// connection.
+// yieldingConn wraps a gRPC connection so that its reader yields the processor after a number of
+// frames, or sooner if many goroutines are runnable. It must be used only by the goroutine that
+// reads the connection.
 //
 // A frame of a few bytes can start a goroutine. A reader that always finds more frames would start
 // thousands of goroutines before any of them runs, which consumes memory and starves other
 // connections. A client could cause this by rapidly opening and resetting streams.
-type turns struct {
+type yieldingConn struct {
 	net.Conn
 	queue *runQueue
 	yield func() // lets other goroutines run
 
-	left   uint32 // bytes remaining in the preface or the current frame's payload
-	head   [frameHeader]byte
-	have   int // bytes filled in head
-	frames int // frames read since the last yield
-	looked int // value of frames when the run queue was last checked
-	small  bool
+	left      uint32 // bytes remaining in the preface or the current frame's payload
+	head      [frameHeader]byte
+	have      int // bytes filled in head
+	frames    int // frames read since the last yield
+	lastCheck int // value of frames when the run queue was last checked
+	small     bool
 }
 
 const (
-	frameHeader   = 9
-	framesPerTurn = 256     // about 1 ms of pings; the scheduler would preempt the reader only after 10 ms
-	framesPerLook = 32      // frames between checks of the run queue
-	smallFrame    = 256     // average frame size below which reads are capped, because each holds many frames
-	smallRead     = 2 << 10 // bytes
+	frameHeader    = 9
+	framesPerTurn  = 256     // about 1 ms of pings; the scheduler would preempt the reader only after 10 ms
+	framesPerCheck = 32      // frames between checks of the run queue
+	smallFrame     = 256     // average frame size below which reads are capped, because each holds many frames
+	smallRead      = 2 << 10 // bytes
 )
 
-func takeTurns(c net.Conn) *turns {
-	return &turns{Conn: c, queue: queue, yield: runtime.Gosched, left: uint32(len(http2Preface))}
+func newYieldingConn(c net.Conn) *yieldingConn {
+	return &yieldingConn{Conn: c, queue: queue, yield: runtime.Gosched, left: uint32(len(http2Preface))}
 }
 
 // Read reads from the connection. If enough frames have been read, it yields first.
-func (t *turns) Read(b []byte) (int, error) {
-	if t.frames-t.looked >= framesPerLook {
-		if t.looked = t.frames; t.frames >= framesPerTurn || t.queue.long() {
-			t.frames, t.looked = 0, 0
+func (t *yieldingConn) Read(b []byte) (int, error) {
+	if t.frames-t.lastCheck >= framesPerCheck {
+		if t.lastCheck = t.frames; t.frames >= framesPerTurn || t.queue.long() {
+			t.frames, t.lastCheck = 0, 0
 			t.yield()
 		}
 	}
@@ -63,15 +63,15 @@ func (t *turns) Read(b []byte) (int, error) {
 // yielded frequently even when the queue is short, small requests would take 10% longer, because
 // fewer responses would be written together.
 type runQueue struct {
-	start  time.Time
-	looked atomic.Int64 // nanoseconds after start
-	many   atomic.Bool
+	start     time.Time
+	lastCheck atomic.Int64 // nanoseconds after start
+	many      atomic.Bool
 }
 
 const (
-	queueLook     = time.Millisecond // interval between checks
-	queuePerCPU   = 500              // runnable goroutines: tens of milliseconds of work and tens of megabytes of stacks
-	queueRunnable = "/sched/goroutines/runnable:goroutines"
+	queueCheckInterval = time.Millisecond // interval between checks
+	queuePerCPU        = 500              // runnable goroutines: tens of milliseconds of work and tens of megabytes of stacks
+	queueRunnable      = "/sched/goroutines/runnable:goroutines"
 )
 
 var queue = newRunQueue() // shared by the whole process
@@ -79,8 +79,8 @@ var queue = newRunQueue() // shared by the whole process
 func newRunQueue() *runQueue { return &runQueue{start: time.Now()} }
 
 func (q *runQueue) long() bool {
-	now, looked := int64(time.Since(q.start)), q.looked.Load()
-	if now-looked >= int64(queueLook) && q.looked.CompareAndSwap(looked, now) {
+	now, looked := int64(time.Since(q.start)), q.lastCheck.Load()
+	if now-looked >= int64(queueCheckInterval) && q.lastCheck.CompareAndSwap(looked, now) {
 		sample := []metrics.Sample{{Name: queueRunnable}}
 		metrics.Read(sample)
 		q.many.Store(sample[0].Value.Uint64() > uint64(queuePerCPU*runtime.GOMAXPROCS(0)))
@@ -90,7 +90,7 @@ func (q *runQueue) long() bool {
 
 // count consumes b, the next bytes of the connection, and returns the number of frame headers
 // completed.
-func (t *turns) count(b []byte) (frames int) {
+func (t *yieldingConn) count(b []byte) (frames int) {
 	for len(b) > 0 {
 		if skip := min(uint64(t.left), uint64(len(b))); skip > 0 {
 			t.left -= uint32(skip)

@@ -32,7 +32,7 @@ func TestTurnsCountFrames(t *testing.T) {
 		write(f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
 	}
 	for _, size := range []int{1, 2, 7, 8, 9, 10, 64, 4096, 1 << 20} {
-		c, got := takeTurns(nil), 0
+		c, got := newYieldingConn(nil), 0
 		for rest := stream.Bytes(); len(rest) > 0; {
 			n := min(size, len(rest))
 			got += c.count(rest[:n])
@@ -51,7 +51,7 @@ func FuzzTurns(f *testing.F) {
 	f.Add([]byte(http2Preface+"\xff\xff\xff\x00\x00\x00\x00\x00\x01ab"), 30)
 	f.Fuzz(func(t *testing.T, data []byte, size int) {
 		size = 1 + int(uint(size)%uint(len(data)+1))
-		whole, parts, inParts := takeTurns(nil), takeTurns(nil), 0
+		whole, parts, inParts := newYieldingConn(nil), newYieldingConn(nil), 0
 		atOnce := whole.count(data)
 		for rest := data; len(rest) > 0; {
 			n := min(size, len(rest))
@@ -82,7 +82,7 @@ func TestTurnsReadEverything(t *testing.T) {
 	if err := f.WriteData(1, false, make([]byte, 1<<20)); err != nil {
 		t.Fatal(err)
 	}
-	c := takeTurns(whole{from: bytes.NewReader(sent.Bytes())})
+	c := newYieldingConn(whole{from: bytes.NewReader(sent.Bytes())})
 	var got []byte
 	b := make([]byte, 32<<10)
 	small, large := 0, 0
@@ -133,12 +133,12 @@ func TestTurnsEnd(t *testing.T) {
 		most  int
 	}{
 		{"frames, nobody waits", crowd.Bytes(), false, frames / (framesPerTurn + 2*perRead), frames / framesPerTurn},
-		{"frames, many wait", crowd.Bytes(), true, frames / (framesPerLook + 2*perRead), frames / framesPerLook},
+		{"frames, many wait", crowd.Bytes(), true, frames / (framesPerCheck + 2*perRead), frames / framesPerCheck},
 		{"one frame, many wait", large.Bytes(), true, 0, 0},
 	} {
-		c, turns := takeTurns(whole{from: bytes.NewReader(test.sent)}), 0
+		c, turns := newYieldingConn(whole{from: bytes.NewReader(test.sent)}), 0
 		c.queue, c.yield = newRunQueue(), func() { turns++ }
-		c.queue.looked.Store(1 << 62) // it has looked
+		c.queue.lastCheck.Store(1 << 62) // it has looked
 		c.queue.many.Store(test.many)
 		if _, err := io.Copy(io.Discard, struct{ io.Reader }{c}); err != nil {
 			t.Fatal(err)
@@ -154,7 +154,7 @@ func TestRunQueue(t *testing.T) { // not in parallel: it is about the whole proc
 	procs := runtime.GOMAXPROCS(0)
 	q := newRunQueue()
 	look := func() bool {
-		q.looked.Store(-int64(queueLook))
+		q.lastCheck.Store(-int64(queueCheckInterval))
 		return q.long()
 	}
 	if look() {

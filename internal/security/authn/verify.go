@@ -13,16 +13,16 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// proof is the peer's identity according to its verified chain. It can be trusted only after the
-// handshake completes.
-type proof struct {
+// verifiedPeer is the peer's identity according to its verified chain. It can be trusted only after
+// the handshake completes.
+type verifiedPeer struct {
 	chain           []*x509.Certificate // from leaf to anchor
 	names           []policy.Certificate
 	role            policy.Role // RoleNone for external issuers
 	cluster, member uint64
 	expired         bool
 	late            bool // one of the two members was offline during a renewal or CA rotation; see verifyLate
-	dismissed       bool // the certificate is revoked, but the removed member must be notified
+	removed         bool // the certificate is revoked, but the removed member must be notified
 }
 
 // refusal explains why a certificate was rejected. err is the technical error, and reason is a
@@ -43,12 +43,12 @@ var (
 	errWrongMember = errors.New("tls: certificate names another member")
 )
 
-// measure rejects an oversized chain before any part of it is verified.
-func measure(presented []*x509.Certificate) error {
-	return measureUpTo(presented, maxChainCertificates)
+// checkChainSize rejects an oversized chain before any part of it is verified.
+func checkChainSize(presented []*x509.Certificate) error {
+	return checkChainSizeLimit(presented, maxChainCertificates)
 }
 
-func measureUpTo(presented []*x509.Certificate, most int) error {
+func checkChainSizeLimit(presented []*x509.Certificate, most int) error {
 	size, names := 0, 0
 	for _, c := range presented {
 		size += len(c.Raw)
@@ -67,8 +67,8 @@ func measureUpTo(presented []*x509.Certificate, most int) error {
 }
 
 // verify verifies the peer's chain for the given usage and returns the peer's identity.
-func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x509.ExtKeyUsage) (*proof, error) {
-	if err := measure(presented); err != nil {
+func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x509.ExtKeyUsage) (*verifiedPeer, error) {
+	if err := checkChainSize(presented); err != nil {
 		return nil, err
 	}
 	leaf, pool := presented[0], m.anchors
@@ -91,13 +91,13 @@ func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x5
 		}
 	}
 	if err != nil {
-		return nil, &refusal{err: fmt.Errorf("tls: failed to verify certificate: %w", err), reason: plain(err, leaf, now, usage), cert: leaf}
+		return nil, &refusal{err: fmt.Errorf("tls: failed to verify certificate: %w", err), reason: explainVerifyError(err, leaf, now, usage), cert: leaf}
 	}
 	chain, err := m.unrevoked(chains)
 	if err != nil {
 		return nil, err
 	}
-	p := &proof{chain: chain, names: namesOf(chain), late: late, expired: late && now.After(leaf.NotAfter)}
+	p := &verifiedPeer{chain: chain, names: namesOf(chain), late: late, expired: late && now.After(leaf.NotAfter)}
 	if m.issued != nil {
 		if err := m.identify(p); err != nil {
 			return nil, err
@@ -151,7 +151,8 @@ func successor(presented []*x509.Certificate, from *x509.Certificate) *x509.Cert
 	return nil
 }
 
-// pinned reports whether leaf is the certificate of a current member whose key is in the replicated state.
+// pinned reports whether leaf is the certificate of a current member whose key is in the replicated
+// state.
 func (m *material) pinned(leaf *x509.Certificate) bool {
 	cluster, member, ok := memberOf(leaf)
 	return ok && cluster == m.issued.Cluster && m.issued.Pinned(member, sha256.Sum256(leaf.RawSubjectPublicKeyInfo))
@@ -173,7 +174,7 @@ func (m *material) unrevoked(chains [][]*x509.Certificate) ([]*x509.Certificate,
 }
 
 // identify sets the role and member ID of p from a chain issued by the cluster CA.
-func (m *material) identify(p *proof) error {
+func (m *material) identify(p *verifiedPeer) error {
 	leaf := p.chain[0]
 	if len(p.chain) < 2 {
 		return &refusal{err: errNotAllowed, reason: "it is the issuer's own certificate, not one that it has issued", cert: leaf}
@@ -233,8 +234,8 @@ func (c *Config) allowed(leaf *x509.Certificate) error {
 	return nil
 }
 
-// strong returns an error if RefuseWeak is set and chain has a weak key or signature.
-func (c *Config) strong(chain []*x509.Certificate) error {
+// checkStrength returns an error if RefuseWeak is set and chain has a weak key or signature.
+func (c *Config) checkStrength(chain []*x509.Certificate) error {
 	if !c.RefuseWeak {
 		return nil
 	}
@@ -246,9 +247,9 @@ func (c *Config) strong(chain []*x509.Certificate) error {
 	return nil // crypto/x509 has already rejected SHA-1 and MD5 signatures
 }
 
-// strongFile is like checkStrength, but checks the certificates in a file and suggests a fix in the
-// error.
-func (c *Config) strongFile(file string, certificates []*x509.Certificate) error {
+// checkFileStrength is like checkStrength, but checks the certificates in a file and suggests a fix
+// in the error.
+func (c *Config) checkFileStrength(file string, certificates []*x509.Certificate) error {
 	if !c.RefuseWeak {
 		return nil
 	}
@@ -265,8 +266,8 @@ func (c *Config) strongFile(file string, certificates []*x509.Certificate) error
 	return nil
 }
 
-// plain returns a human-readable explanation of a verification failure.
-func plain(err error, leaf *x509.Certificate, now time.Time, usage x509.ExtKeyUsage) string {
+// explainVerifyError returns a human-readable explanation of a verification failure.
+func explainVerifyError(err error, leaf *x509.Certificate, now time.Time, usage x509.ExtKeyUsage) string {
 	var unknown x509.UnknownAuthorityError
 	var invalid x509.CertificateInvalidError
 	var host x509.HostnameError
@@ -276,12 +277,12 @@ func plain(err error, leaf *x509.Certificate, now time.Time, usage x509.ExtKeyUs
 	case errors.As(err, &host):
 		return "it is for another host"
 	case errors.As(err, &invalid):
-		return plainInvalid(invalid, leaf, now, usage)
+		return explainInvalid(invalid, leaf, now, usage)
 	}
 	return "it could not be verified"
 }
 
-func plainInvalid(invalid x509.CertificateInvalidError, leaf *x509.Certificate, now time.Time, usage x509.ExtKeyUsage) string {
+func explainInvalid(invalid x509.CertificateInvalidError, leaf *x509.Certificate, now time.Time, usage x509.ExtKeyUsage) string {
 	whose := "it"
 	if invalid.Cert != nil && !invalid.Cert.Equal(leaf) {
 		whose = fmt.Sprintf("the certificate of its issuer %q", invalid.Cert.Subject)

@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// CheckAdopted validates the chain of an imported CA, which starts with the CA's own certificate.
+// CheckImported validates the chain of an imported CA, which starts with the CA's own certificate.
 // Unlike CheckChain, it accepts a CA certificate without keyUsage, because `openssl req -x509`
 // creates such certificates and they are already in use.
-func CheckAdopted(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) error {
+func CheckImported(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) error {
 	if KindOf(key) == "" {
 		return ErrBadChain.WithHint("a CA key must be RSA or ECDSA: keep your existing CA and have it sign a new CA (holdfast ca init NAME --mode external)")
 	}
@@ -38,9 +38,9 @@ func SignedBy(c, issuer *x509.Certificate) bool {
 		issuer.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
 }
 
-// RequestAgain creates a CSR that asks the parent CA to renew a CA's certificate. The subject is
-// copied byte for byte, because issued certificates refer to their issuer by those bytes.
-func RequestAgain(src Source, key crypto.Signer, own *x509.Certificate) ([]byte, error) {
+// NewRenewalRequest creates a CSR that asks the parent CA to renew a CA's certificate. The subject
+// is copied byte for byte, because issued certificates refer to their issuer by those bytes.
+func NewRenewalRequest(src Source, key crypto.Signer, own *x509.Certificate) ([]byte, error) {
 	extensions, err := requestExtensions()
 	if err != nil {
 		return nil, err
@@ -74,5 +74,5 @@ func Classify(c *x509.Certificate) (profile string, names []string) {
 func FitsAnchor(c, issuer *x509.Certificate) bool {
 	anchor := *issuer
 	anchor.SerialNumber = new(big.Int).Not(issuer.SerialNumber)
-	return identified(c, &anchor) == nil
+	return checkAuthorityKeyID(c, &anchor) == nil
 }

@@ -39,8 +39,8 @@ func newAnchor(src Source, own *x509.Certificate, key crypto.Signer, pathLen int
 	return x509.ParseCertificate(der)
 }
 
-// AnchorFits reports whether anchor corresponds to own, the CA's current certificate.
-func AnchorFits(anchor, own *x509.Certificate) bool {
+// AnchorMatches reports whether anchor corresponds to own, the CA's current certificate.
+func AnchorMatches(anchor, own *x509.Certificate) bool {
 	limits := func(c *x509.Certificate) (value []byte) {
 		for _, e := range c.Extensions {
 			if e.Id.Equal(extensionID(30)) {

@@ -63,8 +63,8 @@ func GenerateKey(rand io.Reader) (*ecdsa.PrivateKey, error) {
 	return key, nil
 }
 
-// Fits reports whether key matches the public key of cert.
-func Fits(key crypto.Signer, cert *x509.Certificate) bool {
+// KeyMatches reports whether key matches the public key of cert.
+func KeyMatches(key crypto.Signer, cert *x509.Certificate) bool {
 	public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool })
 	return ok && public.Equal(cert.PublicKey)
 }

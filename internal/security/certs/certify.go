@@ -48,7 +48,7 @@ func (p *Policy) Certify(src Source, by Authority, o Order) (*Certificate, error
 	if by.Certificate == nil || !by.Certificate.IsCA {
 		return nil, ErrAuthority
 	}
-	t, out, err := p.shape(src, by.Certificate, o)
+	t, out, err := p.template(src, by.Certificate, o)
 	if err != nil {
 		return nil, err
 	}
@@ -70,8 +70,8 @@ func (p *Policy) Certify(src Source, by Authority, o Order) (*Certificate, error
 	return out, nil
 }
 
-// shape checks an order against the policy and returns the certificate template.
-func (p *Policy) shape(src Source, issuer *x509.Certificate, o Order) (*x509.Certificate, *Certificate, error) {
+// template checks an order against the policy and returns the certificate template.
+func (p *Policy) template(src Source, issuer *x509.Certificate, o Order) (*x509.Certificate, *Certificate, error) {
 	p = p.For(o.Form.Name)
 	if !slices.Contains(p.Profiles, o.Form.Name) {
 		return nil, nil, ErrPolicy.WithHint("this CA has no profile %q; its profiles are %s%s", o.Form.Name, strings.Join(p.Profiles, ", "), remedy(listFlag("--profiles", p.Profiles, o.Form.Name)))
@@ -87,7 +87,7 @@ func (p *Policy) shape(src Source, issuer *x509.Certificate, o Order) (*x509.Cer
 		return nil, nil, err
 	}
 	out := &Certificate{}
-	if out.Notes, err = leftOut(o.Request, o.Form, usage); err != nil {
+	if out.Notes, err = omittedExtensions(o.Request, o.Form, usage); err != nil {
 		return nil, nil, err
 	}
 	dn, err := p.orderedSubject(issuer, o, out)
@@ -132,10 +132,10 @@ func (p *Policy) shape(src Source, issuer *x509.Certificate, o Order) (*x509.Cer
 }
 
 func (p *Policy) orderedSubject(issuer *x509.Certificate, o Order, out *Certificate) (DN, error) {
-	asked := o.Subject
+	requested := o.Subject
 	var err error
-	if asked == nil {
-		if asked, err = parseRawDN(o.Request.RawSubject); err != nil {
+	if requested == nil {
+		if requested, err = parseRawDN(o.Request.RawSubject); err != nil {
 			return nil, err
 		}
 	}
@@ -149,10 +149,10 @@ func (p *Policy) orderedSubject(issuer *x509.Certificate, o Order, out *Certific
 	}
 	serial := o.serial
 	if o.Limits != nil {
-		if serial, err = o.Limits.serialNumber(asked); err != nil {
+		if serial, err = o.Limits.serialNumber(requested); err != nil {
 			return nil, err
 		}
-		if asked, err = o.Limits.subject(p, asked, own, hosts); err != nil {
+		if requested, err = o.Limits.subject(p, requested, own, hosts); err != nil {
 			return nil, err
 		}
 	}
@@ -162,7 +162,7 @@ func (p *Policy) orderedSubject(issuer *x509.Certificate, o Order, out *Certific
 		lenient.Subject[fieldCommon] = RuleOptional
 		p = &lenient
 	}
-	dn, dropped, err := p.subject(asked, own)
+	dn, dropped, err := p.subject(requested, own)
 	if err != nil {
 		return nil, err
 	}
@@ -187,9 +187,9 @@ func (p *Policy) orderedNames(o Order, out *Certificate) (altNames, error) {
 		if err != nil {
 			return names, err
 		}
-		for _, asked := range names.all() {
-			if !slices.Contains(given.all(), asked) {
-				out.Notes = append(out.Notes, "replaced by the specified names: "+asked)
+		for _, requested := range names.all() {
+			if !slices.Contains(given.all(), requested) {
+				out.Notes = append(out.Notes, "replaced by the specified names: "+requested)
 			}
 		}
 		names = given
@@ -211,19 +211,19 @@ func (p *Policy) orderedNames(o Order, out *Certificate) (altNames, error) {
 
 // life returns the lifetime of a new certificate. A requested lifetime is either granted or
 // rejected, never shortened.
-func (p *Policy) life(now time.Time, issuer *x509.Certificate, asked time.Duration) (time.Duration, error) {
+func (p *Policy) life(now time.Time, issuer *x509.Certificate, requested time.Duration) (time.Duration, error) {
 	left := issuer.NotAfter.Sub(now)
 	switch {
 	case left <= 0:
 		return 0, ErrPolicy.WithHint("the CA's certificate expired at %s", issuer.NotAfter.UTC().Format(time.RFC3339))
-	case asked < 0:
-		return 0, ErrPolicy.WithHint("%s is not a valid certificate lifetime", asked)
-	case asked > time.Duration(p.MaxLife):
-		return 0, ErrPolicy.WithHint("the requested lifetime is %s, but this CA's certificates are valid for %s at most%s", Duration(asked), p.MaxLife, remedy("--max-life "+Duration(asked).String()))
-	case asked > left:
-		return 0, ErrPolicy.WithHint("the requested lifetime is %s, but the CA's certificate expires at %s", Duration(asked), issuer.NotAfter.UTC().Format(time.RFC3339))
-	case asked > 0:
-		return asked, nil
+	case requested < 0:
+		return 0, ErrPolicy.WithHint("%s is not a valid certificate lifetime", requested)
+	case requested > time.Duration(p.MaxLife):
+		return 0, ErrPolicy.WithHint("the requested lifetime is %s, but this CA's certificates are valid for %s at most%s", Duration(requested), p.MaxLife, remedy("--max-life "+Duration(requested).String()))
+	case requested > left:
+		return 0, ErrPolicy.WithHint("the requested lifetime is %s, but the CA's certificate expires at %s", Duration(requested), issuer.NotAfter.UTC().Format(time.RFC3339))
+	case requested > 0:
+		return requested, nil
 	}
 	return min(time.Duration(p.Life), left), nil
 }
@@ -241,11 +241,11 @@ func (p *Policy) validity(now time.Time, life time.Duration) (begin, end time.Ti
 
 func extensionID(last int) asn1.ObjectIdentifier { return asn1.ObjectIdentifier{2, 5, 29, last} }
 
-// leftOut returns notes on the CSR extensions that the profile does not allow. They are ignored
-// rather than rejected, because tools copy their whole configuration into a CSR. Only the names are
-// taken from the extensions. A request for a CA certificate is rejected, however, because a leaf
-// certificate would be useless to the requester.
-func leftOut(csr *x509.CertificateRequest, f Form, usage x509.KeyUsage) (notes []string, err error) {
+// omittedExtensions returns notes on the CSR extensions that the profile does not allow. They are
+// ignored rather than rejected, because tools copy their whole configuration into a CSR. Only the
+// names are taken from the extensions. A request for a CA certificate is rejected, however, because
+// a leaf certificate would be useless to the requester.
+func omittedExtensions(csr *x509.CertificateRequest, f Form, usage x509.KeyUsage) (notes []string, err error) {
 	var beyond []string
 	for _, e := range csr.Extensions {
 		var words []string
@@ -256,9 +256,9 @@ func leftOut(csr *x509.CertificateRequest, f Form, usage x509.KeyUsage) (notes [
 		case e.Id.Equal(extensionID(19)):
 			err = checkConstraints(e.Value)
 		case e.Id.Equal(extensionID(15)):
-			words, err = usagesBeyond(e.Value, usage)
+			words, err = extraKeyUsages(e.Value, usage)
 		case e.Id.Equal(extensionID(37)):
-			words, err = extUsagesBeyond(e.Value, f)
+			words, err = extraExtKeyUsages(e.Value, f)
 		default:
 			words = []string{"the extension " + extensionName(e.Id)}
 		}
@@ -323,12 +323,12 @@ func checkConstraints(value []byte) error {
 	return nil
 }
 
-func usagesBeyond(value []byte, given x509.KeyUsage) (words []string, err error) {
+func extraKeyUsages(value []byte, given x509.KeyUsage) (words []string, err error) {
 	var bits asn1.BitString
 	if rest, err := asn1.Unmarshal(value, &bits); err != nil || len(rest) > 0 {
 		return nil, ErrRequest.WithHint("keyUsage is malformed")
 	}
-	names := keyUsageWords()
+	names := keyUsageNames()
 	for i := range min(bits.BitLength, len(names)) {
 		if bits.At(i) != 0 && given&(1<<i) == 0 {
 			words = append(words, "the key usage "+names[i])
@@ -337,7 +337,7 @@ func usagesBeyond(value []byte, given x509.KeyUsage) (words []string, err error)
 	return words, nil
 }
 
-func extUsagesBeyond(value []byte, f Form) (words []string, err error) {
+func extraExtKeyUsages(value []byte, f Form) (words []string, err error) {
 	var ids []asn1.ObjectIdentifier
 	if rest, err := asn1.Unmarshal(value, &ids); err != nil || len(rest) > 0 {
 		return nil, ErrRequest.WithHint("extendedKeyUsage is malformed")
@@ -349,7 +349,7 @@ func extUsagesBeyond(value []byte, f Form) (words []string, err error) {
 		case !known:
 			words = append(words, "the extended key usage "+id.String())
 		case !slices.Contains(f.usages, u):
-			words = append(words, "the extended key usage "+usageWord(u))
+			words = append(words, "the extended key usage "+usageName(u))
 		}
 	}
 	return words, nil

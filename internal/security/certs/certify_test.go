@@ -555,11 +555,11 @@ func TestListStreams(t *testing.T) {
 			}
 			b.Reset()
 			all[0].Serial = new(big.Int).Add(all[0].Serial, big.NewInt(1))
-			if err := l.Write(&b, s, lines); !errors.Is(err, errLines) {
+			if err := l.Write(&b, s, lines); !errors.Is(err, errEntriesChanged) {
 				t.Errorf("other lines: %v", err)
 			}
 			all = all[1:]
-			if err := l.Write(&b, s, lines); !errors.Is(err, errLines) {
+			if err := l.Write(&b, s, lines); !errors.Is(err, errEntriesChanged) {
 				t.Errorf("fewer lines: %v", err)
 			}
 		}

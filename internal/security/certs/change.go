@@ -46,14 +46,14 @@ func (p *Policy) values() (map[string]json.RawMessage, error) {
 	return values, json.Unmarshal(text, &values)
 }
 
-// Refuses explains why the policy would not reissue a certificate unchanged. It returns "" if the
-// policy would.
-func (p *Policy) Refuses(now time.Time, issuer, leaf *x509.Certificate, form Form) string {
+// ReissueProblem explains why the policy would not reissue a certificate unchanged. It returns ""
+// if the policy would.
+func (p *Policy) ReissueProblem(now time.Time, issuer, leaf *x509.Certificate, form Form) string {
 	p = p.For(form.Name)
 	if life := leaf.NotAfter.Sub(leaf.NotBefore) - longBackdate; life > time.Duration(p.MaxLife) {
 		return fmt.Sprintf("it was issued for %s, but the maximum is %s, which is what a renewal gets", Duration(life.Round(time.Minute)), p.MaxLife)
 	}
-	_, out, err := p.shape(Source{Now: now}, issuer, Order{Form: form, Request: &x509.CertificateRequest{
+	_, out, err := p.template(Source{Now: now}, issuer, Order{Form: form, Request: &x509.CertificateRequest{
 		PublicKey: leaf.PublicKey, RawSubject: leaf.RawSubject, DNSNames: leaf.DNSNames, IPAddresses: leaf.IPAddresses, EmailAddresses: leaf.EmailAddresses, URIs: leaf.URIs,
 	}})
 	var refusal *fault.Error

@@ -24,7 +24,7 @@ func (p *Policy) allowCommonName(dn DN, n altNames, f Form) error {
 		err = p.allowName(host, func(one pattern) bool { return one.address(ip) })
 	case strings.ContainsAny(strings.TrimPrefix(host, "*."), "*\uff0a"):
 		err = ErrPolicy.WithHint("%q has a wildcard that is not the entire first label", host)
-	case strings.ContainsFunc(host, beyondASCII): // Java first converts such a name to a spelling that cannot be predicted here
+	case strings.ContainsFunc(host, nonASCII): // Java first converts such a name to a spelling that cannot be predicted here
 		err = p.allowName(host, func(one pattern) bool { return one.kind == "dns" && one.text == "**" })
 	default:
 		err = p.allowHost(host)
@@ -43,9 +43,9 @@ func commonHost(dn DN, n altNames) (string, bool) {
 		return "", false
 	}
 	never := func(r rune) bool {
-		return unicode.IsSpace(r) || !beyondASCII(r) && !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(".-_*", r)
+		return unicode.IsSpace(r) || !nonASCII(r) && !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune(".-_*", r)
 	}
 	return host, net.ParseIP(host) != nil || !strings.ContainsFunc(host, never)
 }
 
-func beyondASCII(r rune) bool { return r >= utf8.RuneSelf }
+func nonASCII(r rune) bool { return r >= utf8.RuneSelf }

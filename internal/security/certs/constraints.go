@@ -56,8 +56,8 @@ func constraintTags() map[string]int {
 // Empty reports whether there are no constraints.
 func (c Constraints) Empty() bool { return len(c.Permitted)+len(c.Excluded)+len(c.copied) == 0 }
 
-// Free returns the kinds of names that c does not constrain.
-func (c Constraints) Free() (kinds []string) {
+// UnconstrainedKinds returns the kinds of names that c does not constrain.
+func (c Constraints) UnconstrainedKinds() (kinds []string) {
 	for _, kind := range []string{kindDNS, kindIP, kindEmail, kindURI} {
 		of := func(s string) bool { return strings.HasPrefix(s, kind+":") }
 		if !slices.ContainsFunc(c.Permitted, of) && !slices.ContainsFunc(c.Excluded, of) {

@@ -198,7 +198,7 @@ func CheckChain(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) 
 			if err := c.CheckSignatureFrom(chain[i+1]); err != nil {
 				return bad("the certificate of %q is not signed by the next certificate, %q: %v", c.Subject, chain[i+1].Subject, err)
 			}
-			if err := identified(c, chain[i+1]); err != nil {
+			if err := checkAuthorityKeyID(c, chain[i+1]); err != nil {
 				return bad("%v: OpenSSL would not find the parent CA; use the matching parent certificate", err)
 			}
 		}

@@ -17,8 +17,8 @@ type Form struct {
 	About string
 	Hosts bool // server profile; requires a host name or address
 
-	usages  []x509.ExtKeyUsage
-	special bool // not enabled by default; a policy must list it explicitly
+	usages []x509.ExtKeyUsage
+	optIn  bool // not enabled by default; a policy must list it explicitly
 
 	otherUsages []asn1.ObjectIdentifier // extended key usages known only by OID
 	keyUsages   x509.KeyUsage           // 0 means derive them from the extended key usages
@@ -41,10 +41,10 @@ func Forms() []Form {
 		{Name: "swarm-node", About: "a Docker Swarm node", Hosts: true, usages: both},
 		{Name: "consul-server", About: "a Consul server", Hosts: true, usages: both},
 		{Name: "consul-agent", About: "a Consul client agent", usages: both},
-		{Name: "ocsp", About: "signs OCSP responses for the CA; keep its lifetime short, because clients do not check it for revocation", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageOCSPSigning}, special: true},
-		{Name: "code", About: "signs programs and packages", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning}, special: true},
-		{Name: "mail", About: "S/MIME: signs mail, and with an RSA key receives encrypted mail", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageEmailProtection}, special: true},
-		{Name: spiffeForm, About: "a workload with one SPIFFE ID (X509-SVID): --host spiffe://DOMAIN/PATH", usages: both, special: true},
+		{Name: "ocsp", About: "signs OCSP responses for the CA; keep its lifetime short, because clients do not check it for revocation", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageOCSPSigning}, optIn: true},
+		{Name: "code", About: "signs programs and packages", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning}, optIn: true},
+		{Name: "mail", About: "S/MIME: signs mail, and with an RSA key receives encrypted mail", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageEmailProtection}, optIn: true},
+		{Name: spiffeForm, About: "a workload with one SPIFFE ID (X509-SVID): --host spiffe://DOMAIN/PATH", usages: both, optIn: true},
 	}
 }
 
@@ -58,10 +58,10 @@ func FormOf(name string) (Form, bool) {
 	return Form{}, false
 }
 
-// usualForms returns the names of the profiles that a new CA has by default.
-func usualForms() (names []string) {
+// defaultForms returns the names of the profiles that a new CA has by default.
+func defaultForms() (names []string) {
 	for _, f := range Forms() {
-		if !f.special {
+		if !f.optIn {
 			names = append(names, f.Name)
 		}
 	}
@@ -83,8 +83,8 @@ func (f Form) encrypts() bool {
 	return slices.Contains(f.usages, x509.ExtKeyUsageServerAuth) || slices.Contains(f.usages, x509.ExtKeyUsageEmailProtection)
 }
 
-// keyUsageWords returns OpenSSL's names for the key usages, in bit order.
-func keyUsageWords() []string {
+// keyUsageNames returns OpenSSL's names for the key usages, in bit order.
+func keyUsageNames() []string {
 	return []string{"digitalSignature", "nonRepudiation", "keyEncipherment", "dataEncipherment", "keyAgreement", "keyCertSign", "cRLSign", "encipherOnly", "decipherOnly"}
 }
 
@@ -125,7 +125,7 @@ func (f Form) extensions() ([]pkix.Extension, error) {
 func (f Form) Usages() string {
 	var words []string
 	for _, u := range f.usages {
-		words = append(words, usageWord(u))
+		words = append(words, usageName(u))
 	}
 	for _, id := range f.otherUsages {
 		words = append(words, id.String())
@@ -133,7 +133,7 @@ func (f Form) Usages() string {
 	return strings.Join(words, ", ")
 }
 
-func usageWord(u x509.ExtKeyUsage) string {
+func usageName(u x509.ExtKeyUsage) string {
 	switch u {
 	case x509.ExtKeyUsageServerAuth:
 		return "serverAuth"

@@ -102,12 +102,12 @@ func (l *Limits) fixed() (DN, error) {
 
 // complete builds a certificate's subject from the requested common name, the fixed fields, and the
 // fields that must match the CA's subject.
-func (l *Limits) complete(p *Policy, own, asked, fixed DN) (dn DN) {
+func (l *Limits) complete(p *Policy, own, requested, fixed DN) (dn DN) {
 	for _, field := range PolicyFields() {
 		values := fixed.Get(field)
 		switch {
 		case field == fieldCommon:
-			values = asked.Get(field)
+			values = requested.Get(field)
 		case len(values) == 0 && p.Subject[field] == RuleMatch:
 			values = own.Get(field)
 		}
@@ -115,7 +115,7 @@ func (l *Limits) complete(p *Policy, own, asked, fixed DN) (dn DN) {
 			dn = append(dn, DNField{field, v})
 		}
 	}
-	for _, f := range slices.Concat(fixed, asked) { // the policy later drops these fields and adds a note
+	for _, f := range slices.Concat(fixed, requested) { // the policy later drops these fields and adds a note
 		if !slices.Contains(PolicyFields(), f.Name) {
 			dn = append(dn, f)
 		}
@@ -125,9 +125,9 @@ func (l *Limits) complete(p *Policy, own, asked, fixed DN) (dn DN) {
 
 // serialNumber returns the device serial number to include in the subject. It is empty unless the
 // limits have a serialNumber pattern.
-func (l *Limits) serialNumber(asked DN) (string, error) {
+func (l *Limits) serialNumber(requested DN) (string, error) {
 	fixed, err := l.fixed()
-	patterns, given := fixed.Get(fieldSerial), asked.Get(fieldSerial)
+	patterns, given := fixed.Get(fieldSerial), requested.Get(fieldSerial)
 	switch {
 	case err != nil || len(patterns) == 0:
 		return "", err
@@ -142,18 +142,18 @@ func (l *Limits) serialNumber(asked DN) (string, error) {
 // subject returns the subject to issue for a request. The request may include or omit the fixed
 // fields, but any other policy field is rejected. If the policy requires a common name and the
 // request has none, as with ACME clients, the first host name that is short enough is used.
-func (l *Limits) subject(p *Policy, asked, own DN, hosts []string) (DN, error) {
-	if len(asked.Get(fieldCommon)) == 0 && p.Subject[fieldCommon] == RuleSupplied {
+func (l *Limits) subject(p *Policy, requested, own DN, hosts []string) (DN, error) {
+	if len(requested.Get(fieldCommon)) == 0 && p.Subject[fieldCommon] == RuleSupplied {
 		if i := slices.IndexFunc(hosts, fitsCommonName); i >= 0 {
-			asked = append(slices.Clone(asked), DNField{fieldCommon, hosts[i]})
+			requested = append(slices.Clone(requested), DNField{fieldCommon, hosts[i]})
 		}
 	}
 	fixed, err := l.fixed()
 	if err != nil {
 		return nil, err
 	}
-	dn := l.complete(p, own, asked, fixed)
-	for _, f := range asked {
+	dn := l.complete(p, own, requested, fixed)
+	for _, f := range requested {
 		if !slices.Contains(dn, f) {
 			return nil, ErrLimits.WithHint("the requester may not choose the subject field %s: omit it", f.Name)
 		}
@@ -230,9 +230,9 @@ func MatchText(pattern, text string) bool {
 
 // life caps the lifetime given by the policy at l.MaxLife. It rejects an explicit request for a
 // longer lifetime.
-func (l *Limits) life(asked, given time.Duration) (time.Duration, error) {
-	if asked > time.Duration(l.MaxLife) {
-		return 0, ErrLimits.WithHint("the requested lifetime is %s, but the grant allows %s at most", Duration(asked), l.MaxLife)
+func (l *Limits) life(requested, given time.Duration) (time.Duration, error) {
+	if requested > time.Duration(l.MaxLife) {
+		return 0, ErrLimits.WithHint("the requested lifetime is %s, but the grant allows %s at most", Duration(requested), l.MaxLife)
 	}
 	return min(given, time.Duration(l.MaxLife)), nil
 }

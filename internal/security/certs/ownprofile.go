@@ -74,7 +74,7 @@ func (p *Policy) checkOwnProfiles() error {
 
 func (own OwnProfile) form(name string) (Form, error) {
 	f := Form{Name: name}
-	words := keyUsageWords()[:5] // the next two usages are reserved for CAs
+	words := keyUsageNames()[:5] // the next two usages are reserved for CAs
 	for _, word := range own.KeyUsages {
 		bit := slices.Index(words, word)
 		if bit < 0 {
@@ -113,10 +113,10 @@ func parseUsage(text string) (asn1.ObjectIdentifier, error) {
 	for last := range 10 {
 		id := asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 3, last}
 		if u, known := extUsageOf(id); known {
-			if usageWord(u) == text {
+			if usageName(u) == text {
 				return id, nil
 			}
-			words = append(words, usageWord(u))
+			words = append(words, usageName(u))
 		}
 	}
 	bad := fmt.Errorf("%q is neither one of %s nor an OID such as 1.3.6.1.5.5.7.3.17 (at most 32 components, each below 2^31)", text, strings.Join(words, ", "))

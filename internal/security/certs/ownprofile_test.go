@@ -100,7 +100,7 @@ func FuzzUsagesAndIDs(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if id, err := parseUsage(text); err == nil && id.String() != text {
-			if u, _ := extUsageOf(id); usageWord(u) != text {
+			if u, _ := extUsageOf(id); usageName(u) != text {
 				t.Errorf("the usage %v", id)
 			}
 		}

@@ -20,7 +20,7 @@ func CheckPath(now time.Time, leaf *x509.Certificate, chain []*x509.Certificate)
 	if len(chain) == 0 {
 		return ErrAuthority
 	}
-	if err := identified(leaf, chain[0]); err != nil {
+	if err := checkAuthorityKeyID(leaf, chain[0]); err != nil {
 		return err
 	}
 	above, roots := x509.NewCertPool(), x509.NewCertPool()
@@ -28,7 +28,7 @@ func CheckPath(now time.Time, leaf *x509.Certificate, chain []*x509.Certificate)
 		if err := allowsSubject(c, leaf); err != nil {
 			return err
 		}
-		c = readable(c, now, i > 0)
+		c = verifiableCopy(c, now, i > 0)
 		if i == len(chain)-1 {
 			roots.AddCert(c)
 		} else {
@@ -50,7 +50,7 @@ func CheckPath(now time.Time, leaf *x509.Certificate, chain []*x509.Certificate)
 	}
 	for _, u := range usages {
 		if _, err := named.Verify(x509.VerifyOptions{Roots: roots, Intermediates: above, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{u}}); err != nil {
-			return fmt.Errorf("%s: %w", usageWord(u), err)
+			return fmt.Errorf("%s: %w", usageName(u), err)
 		}
 	}
 	return nil
@@ -69,11 +69,11 @@ func allowsOtherUsages(authority, below *x509.Certificate) error {
 	return nil
 }
 
-// readable returns a copy of c that crypto/x509 can verify. The copy ignores directory name
+// verifiableCopy returns a copy of c that crypto/x509 can verify. The copy ignores directory name
 // constraints, which crypto/x509 does not support and allowsSubject checks instead. The validity
 // periods of the issuer's parents are also ignored, because clients may have newer certificates for
 // the same keys.
-func readable(c *x509.Certificate, now time.Time, above bool) *x509.Certificate {
+func verifiableCopy(c *x509.Certificate, now time.Time, above bool) *x509.Certificate {
 	out := *c
 	out.UnhandledCriticalExtensions = slices.DeleteFunc(slices.Clone(c.UnhandledCriticalExtensions), func(id asn1.ObjectIdentifier) bool { return id.Equal(extensionID(30)) })
 	if above {
@@ -98,8 +98,9 @@ func withSubjectNames(leaf *x509.Certificate) *x509.Certificate {
 	return &out
 }
 
-// identified returns an error if the authority key identifier of c does not match parent, because OpenSSL compares them.
-func identified(c, parent *x509.Certificate) error {
+// checkAuthorityKeyID returns an error if the authority key identifier of c does not match parent,
+// because OpenSSL compares them.
+func checkAuthorityKeyID(c, parent *x509.Certificate) error {
 	if len(c.AuthorityKeyId) > 0 && len(parent.SubjectKeyId) > 0 && !bytes.Equal(c.AuthorityKeyId, parent.SubjectKeyId) {
 		return fmt.Errorf("the certificate of %q identifies its issuer by the key identifier %X, but %q has %X", c.Subject, c.AuthorityKeyId, parent.Subject, parent.SubjectKeyId)
 	}
@@ -232,7 +233,7 @@ func beginsWith(name, base pkix.RDNSequence) bool {
 func StrictFaults(chain []*x509.Certificate) (faults []string) {
 	for _, c := range chain {
 		var missing []string
-		has := func(extension int) (there, critical bool) {
+		has := func(extension int) (found, critical bool) {
 			for _, e := range c.Extensions {
 				if e.Id.Equal(extensionID(extension)) {
 					return true, e.Critical
@@ -243,7 +244,7 @@ func StrictFaults(chain []*x509.Certificate) (faults []string) {
 		if _, critical := has(19); !critical {
 			missing = append(missing, "basicConstraints marked critical")
 		}
-		if there, _ := has(15); !there {
+		if found, _ := has(15); !found {
 			missing = append(missing, "keyUsage")
 		}
 		if len(c.SubjectKeyId) == 0 {

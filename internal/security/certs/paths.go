@@ -27,7 +27,7 @@ func (p *Paths) check(now time.Time, f Form, leaf *x509.Certificate, chain []*x5
 		return CheckPath(now, leaf, chain)
 	}
 	if _, ok := p.good.Load(f.Usages()); ok {
-		return identified(leaf, chain[0])
+		return checkAuthorityKeyID(leaf, chain[0])
 	}
 	err := CheckPath(now, leaf, chain)
 	if err == nil {

@@ -28,7 +28,8 @@ const (
 	KMSProfile            // a KMS client with no other permissions: clientAuth, from the kms issuer
 )
 
-// shape returns the role whose issuer signs p, the extended key usages of p, and whether it has host names.
+// shape returns the role whose issuer signs p, the extended key usages of p, and whether it has
+// host names.
 func (p Profile) shape() (role policy.Role, usages []x509.ExtKeyUsage, hosts bool) {
 	server, client := x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth
 	switch p {
@@ -99,7 +100,8 @@ func Issue(src Source, by Authority, r Request) (*x509.Certificate, error) {
 	return sign(src, t, by.Certificate, r.Key, by.Signer)
 }
 
-// ValidHost reports whether h is valid as a DNS name in a certificate. A wildcard must be the whole first label.
+// ValidHost reports whether h is valid as a DNS name in a certificate. A wildcard must be the whole
+// first label.
 func ValidHost(h string) bool {
 	h = strings.TrimPrefix(h, "*.")
 	if h == "" || len(h) > 253 {

@@ -80,7 +80,7 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 			return Order{}, ErrPolicy.WithHint("a renewal keeps the names of the certificate, and %q is not among them: ask an admin to issue a new certificate (holdfast ca issue)", name)
 		}
 	}
-	asked, err := parseRawDN(csr.RawSubject)
+	requested, err := parseRawDN(csr.RawSubject)
 	if err != nil {
 		return Order{}, err
 	}
@@ -88,7 +88,7 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 	if err != nil {
 		return Order{}, err
 	}
-	if !sameSubject(asked, has, p.Subject) {
+	if !sameSubject(requested, has, p.Subject) {
 		return Order{}, ErrPolicy.WithHint("a renewal keeps the subject of the certificate, but the CSR has a different subject: ask an admin to issue a new certificate (holdfast ca issue)")
 	}
 	request := &x509.CertificateRequest{
@@ -109,10 +109,10 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 // sameSubject reports whether a renewal requests only the subject that its certificate already has.
 // Devices resend their original CSR, so fields that were dropped or filled in at first issuance are
 // tolerated.
-func sameSubject(asked, has DN, rules map[string]Rule) bool {
-	return !slices.ContainsFunc(asked, func(f DNField) bool {
-		leftOut := rules[f.Name] == "" && len(has.Get(f.Name)) == 0
-		return !leftOut && !slices.Contains(has, f)
+func sameSubject(requested, has DN, rules map[string]Rule) bool {
+	return !slices.ContainsFunc(requested, func(f DNField) bool {
+		omitted := rules[f.Name] == "" && len(has.Get(f.Name)) == 0
+		return !omitted && !slices.Contains(has, f)
 	})
 }
 

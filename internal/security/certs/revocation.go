@@ -27,11 +27,11 @@ type Revocation struct {
 	Reason int // reason code (RFC 5280 section 5.3.1); 0 omits the reason
 }
 
-// Lines iterates over the entries of a CRL, always in the same order.
-type Lines func(each func(Revocation) error) error
+// Entries iterates over the entries of a CRL, always in the same order.
+type Entries func(each func(Revocation) error) error
 
-// LinesOf returns an iterator over the entries in revoked.
-func LinesOf(revoked []Revocation) Lines {
+// EntriesOf returns an iterator over the entries in revoked.
+func EntriesOf(revoked []Revocation) Entries {
 	return func(each func(Revocation) error) error {
 		for _, r := range revoked {
 			if err := each(r); err != nil {
@@ -79,19 +79,19 @@ type Signature struct {
 	Value []byte `json:"value"`
 }
 
-// errLines is returned if the entries have changed since the CRL was signed.
-var errLines = errors.New("the CRL entries have changed since they were signed")
+// errEntriesChanged is returned if the entries have changed since the CRL was signed.
+var errEntriesChanged = errors.New("the CRL entries have changed since they were signed")
 
 // Sign signs the CRL. It reads the entries twice, first to compute their length and then to hash
 // them.
-func (l *List) Sign(rand io.Reader, signer crypto.Signer, lines Lines) (Signature, error) {
+func (l *List) Sign(rand io.Reader, signer crypto.Signer, lines Entries) (Signature, error) {
 	if l.Issuer == nil || l.Issuer.KeyUsage&x509.KeyUsageCRLSign == 0 && (l.Issuer.KeyUsage != 0 || !l.Issuer.IsCA) { // a CA without keyUsage may sign anything
 		return Signature{}, fmt.Errorf("sign CRL: %w", ErrAuthority)
 	}
 	var s Signature
 	var line []byte
 	err := lines(func(r Revocation) error {
-		line = l.appendLine(line[:0], r)
+		line = l.appendEntry(line[:0], r)
 		s.Bytes += int64(len(line))
 		return nil
 	})
@@ -111,7 +111,7 @@ func (l *List) Sign(rand io.Reader, signer crypto.Signer, lines Lines) (Signatur
 
 // Write writes the CRL as DER. If the entries have changed since signing, Write may detect this and
 // return an error only after writing them.
-func (l *List) Write(w io.Writer, s Signature, lines Lines) error {
+func (l *List) Write(w io.Writer, s Signature, lines Entries) error {
 	alg, sum, err := l.digest()
 	if err != nil {
 		return err
@@ -147,7 +147,7 @@ type listBody struct {
 	total      int64 // length of head, entries and foot
 }
 
-func (l *List) body(bytesOfLines int64) (listBody, error) {
+func (l *List) body(entryBytes int64) (listBody, error) {
 	alg, _, err := l.digest()
 	if err != nil {
 		return listBody{}, err
@@ -170,19 +170,19 @@ func (l *List) body(bytesOfLines int64) (listBody, error) {
 	if err != nil {
 		return listBody{}, err
 	}
-	inner := slices.Concat(element(asn1.TagInteger, []byte{1}), algorithmID(alg), l.Issuer.RawSubject, appendInstant(nil, l.This), appendInstant(nil, l.Next))
+	inner := slices.Concat(element(asn1.TagInteger, []byte{1}), algorithmID(alg), l.Issuer.RawSubject, appendTime(nil, l.This), appendTime(nil, l.Next))
 	b := listBody{foot: element(0xa0, extensions)}
-	if bytesOfLines > 0 { // an empty revokedCertificates sequence must be omitted
-		inner = append(inner, header(asn1.TagSequence|0x20, bytesOfLines)...)
+	if entryBytes > 0 { // an empty revokedCertificates sequence must be omitted
+		inner = append(inner, header(asn1.TagSequence|0x20, entryBytes)...)
 	}
-	content := int64(len(inner)) + bytesOfLines + int64(len(b.foot))
+	content := int64(len(inner)) + entryBytes + int64(len(b.foot))
 	b.head = append(header(asn1.TagSequence|0x20, content), inner...)
-	b.total = int64(len(b.head)) + bytesOfLines + int64(len(b.foot))
+	b.total = int64(len(b.head)) + entryBytes + int64(len(b.foot))
 	return b, nil
 }
 
-func (l *List) writeBody(w io.Writer, bytesOfLines int64, lines Lines) error {
-	b, err := l.body(bytesOfLines)
+func (l *List) writeBody(w io.Writer, entryBytes int64, lines Entries) error {
+	b, err := l.body(entryBytes)
 	if err != nil {
 		return err
 	}
@@ -191,9 +191,9 @@ func (l *List) writeBody(w io.Writer, bytesOfLines int64, lines Lines) error {
 	}
 	var line []byte
 	err = lines(func(r Revocation) error {
-		line = l.appendLine(line[:0], r)
-		if bytesOfLines -= int64(len(line)); bytesOfLines < 0 {
-			return errLines
+		line = l.appendEntry(line[:0], r)
+		if entryBytes -= int64(len(line)); entryBytes < 0 {
+			return errEntriesChanged
 		}
 		_, err := w.Write(line)
 		return err
@@ -201,8 +201,8 @@ func (l *List) writeBody(w io.Writer, bytesOfLines int64, lines Lines) error {
 	if err != nil {
 		return err
 	}
-	if bytesOfLines != 0 {
-		return errLines
+	if entryBytes != 0 {
+		return errEntriesChanged
 	}
 	_, err = w.Write(b.foot)
 	return err
@@ -212,7 +212,7 @@ func (l *List) writeBody(w io.Writer, bytesOfLines int64, lines Lines) error {
 // the same issuer. SignCRL is used only by tests, including tests in other packages.
 func SignCRL(src Source, by Authority, number *big.Int, next time.Time, revoked []Revocation) ([]byte, error) {
 	l := List{Issuer: by.Certificate, Number: number, This: src.Now, Next: next, Capped: true, Anonymous: by.Certificate != nil && len(by.Certificate.SubjectKeyId) == 0}
-	lines := LinesOf(revoked)
+	lines := EntriesOf(revoked)
 	s, err := l.Sign(src.Rand, by.Signer, lines)
 	if err != nil {
 		return nil, err
@@ -224,15 +224,15 @@ func SignCRL(src Source, by Authority, number *big.Int, next time.Time, revoked 
 	return b.Bytes(), nil
 }
 
-// appendLine appends the encoding of one entry. It avoids allocating intermediate elements, because
-// a CRL may have millions of entries.
-func (l *List) appendLine(b []byte, r Revocation) []byte {
+// appendEntry appends the encoding of one entry. It avoids allocating intermediate elements,
+// because a CRL may have millions of entries.
+func (l *List) appendEntry(b []byte, r Revocation) []byte {
 	if l.Capped && r.At.After(l.This) {
 		r.At = l.This
 	}
 	start, serial := len(b), integer(r.Serial)
 	b = append(appendHeader(b, asn1.TagInteger, int64(len(serial))), serial...)
-	b = appendInstant(b, r.At)
+	b = appendTime(b, r.At)
 	if r.Reason != 0 { // a single extension: reasonCode (2.5.29.21)
 		b = append(b, asn1.TagSequence|0x20, 12, asn1.TagSequence|0x20, 10, asn1.TagOID, 3, 0x55, 0x1d, 21, asn1.TagOctetString, 3, asn1.TagEnum, 1, byte(r.Reason))
 	}
@@ -248,9 +248,9 @@ func integer(n *big.Int) []byte {
 	return b
 }
 
-// appendInstant appends t as UTCTime through 2049 and as GeneralizedTime after that (RFC 5280
+// appendTime appends t as UTCTime through 2049 and as GeneralizedTime after that (RFC 5280
 // section 5.1.2.4).
-func appendInstant(b []byte, t time.Time) []byte {
+func appendTime(b []byte, t time.Time) []byte {
 	t = t.UTC()
 	if t.Year() < 2050 {
 		return t.AppendFormat(append(b, asn1.TagUTCTime, 13), "060102150405Z")
@@ -331,7 +331,7 @@ func verifyDigest(issuer *x509.Certificate, alg x509.SignatureAlgorithm, digest,
 		ok = ecdsa.VerifyASN1(k, digest, signature)
 	}
 	if !ok {
-		return errLines
+		return errEntriesChanged
 	}
 	return nil
 }

@@ -83,7 +83,7 @@ func DefaultPolicy() Policy {
 	p := Policy{
 		Subject: map[string]Rule{}, SANs: []string{"dns:**", "ip:0.0.0.0/0", "ip:::/0"},
 		Keys: keyKinds(), MinRSABits: minRSABits, MinHash: "sha256",
-		Life: Duration(90 * day), MaxLife: Duration(825 * day), Profiles: usualForms(),
+		Life: Duration(90 * day), MaxLife: Duration(825 * day), Profiles: defaultForms(),
 	}
 	for _, f := range PolicyFields() {
 		p.Subject[f] = RuleOptional
@@ -232,10 +232,10 @@ func quoted(values []string) string {
 
 // subject applies the policy's subject section as `openssl ca` does. The result contains only the
 // fields listed in that section, in policy order. dropped lists the omitted fields.
-func (p *Policy) subject(asked, own DN) (dn DN, dropped []string, err error) {
+func (p *Policy) subject(requested, own DN) (dn DN, dropped []string, err error) {
 	for _, field := range PolicyFields() {
 		rule, named := p.Subject[field]
-		values := asked.Get(field)
+		values := requested.Get(field)
 		switch {
 		case !named:
 			if len(values) > 0 {
@@ -253,7 +253,7 @@ func (p *Policy) subject(asked, own DN) (dn DN, dropped []string, err error) {
 			dn = append(dn, DNField{field, v})
 		}
 	}
-	for _, f := range asked {
+	for _, f := range requested {
 		if !slices.Contains(PolicyFields(), f.Name) && !slices.Contains(dropped, f.Name) {
 			dropped = append(dropped, f.Name)
 		}

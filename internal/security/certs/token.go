@@ -26,13 +26,13 @@ import (
 // hash of the preceding bytes and the text after the payload. It distinguishes a mistyped token
 // from a token that was already used. Each token has exactly one text form.
 const (
-	tokenPrefix  = "HF1-"
-	askPrefix    = "HFR1-"
-	tokenVersion = 1
-	tokenSecret  = 16
-	tokenPayload = 1 + sha256.Size + 8 + tokenSecret + 4
-	maxToken     = 2048
-	maxEndpoints = 16
+	tokenPrefix   = "HF1-"
+	requestPrefix = "HFR1-"
+	tokenVersion  = 1
+	tokenSecret   = 16
+	tokenPayload  = 1 + sha256.Size + 8 + tokenSecret + 4
+	maxToken      = 2048
+	maxEndpoints  = 16
 )
 
 // ErrToken is returned for text that is not a valid join token.
@@ -49,7 +49,7 @@ type Token struct {
 	Root      [sha256.Size]byte  // RootDigest of the cluster's root
 	ID        uint64             // identifies the cluster's record that stores Hash; never zero
 	Endpoints []string           // HOST:PORT of public listeners, in the order to try; may be empty
-	asks      bool               // whether this is a request token
+	isRequest bool               // whether this is a request token
 	secret    *[tokenSecret]byte // a pointer, so that printing an enclosing struct shows only an address; nil matches nothing
 }
 
@@ -73,7 +73,7 @@ func NewToken(rand io.Reader, root [sha256.Size]byte, endpoints []string) (Token
 // NewRequestToken creates a request token. Its ID identifies a grant.
 func NewRequestToken(rand io.Reader, root [sha256.Size]byte, endpoints []string) (Token, error) {
 	t, err := NewToken(rand, root, endpoints)
-	t.asks = true
+	t.isRequest = true
 	return t, err
 }
 
@@ -120,15 +120,15 @@ func (t Token) Text() string {
 }
 
 func (t Token) kind() string {
-	if t.asks {
+	if t.isRequest {
 		return "request token"
 	}
 	return "join token"
 }
 
 func (t Token) prefix() string {
-	if t.asks {
-		return askPrefix
+	if t.isRequest {
+		return requestPrefix
 	}
 	return tokenPrefix
 }
@@ -138,17 +138,17 @@ func ParseToken(text string) (Token, error) { return parseToken(text, Token{}, E
 
 // ParseRequestToken is like ParseToken, but parses a request token.
 func ParseRequestToken(text string) (Token, error) {
-	return parseToken(text, Token{asks: true}, ErrRequestToken)
+	return parseToken(text, Token{isRequest: true}, ErrRequestToken)
 }
 
 // ParseRequestPassword parses a request token that is used as a password. The endpoint list, from
 // the @ onward, may be missing, because some programs truncate long passwords. In that case the
 // checksum is not verified.
 func ParseRequestPassword(text string) (Token, error) {
-	payload, short := strings.CutPrefix(text, askPrefix)
+	payload, short := strings.CutPrefix(text, requestPrefix)
 	if b, err := tokenEncoding().DecodeString(payload); short && err == nil && len(b) == tokenPayload && b[0] == tokenVersion {
 		return Token{
-			Root: [sha256.Size]byte(b[1:]), ID: binary.BigEndian.Uint64(b[1+sha256.Size:]), asks: true,
+			Root: [sha256.Size]byte(b[1:]), ID: binary.BigEndian.Uint64(b[1+sha256.Size:]), isRequest: true,
 			secret: (*[tokenSecret]byte)(bytes.Clone(b[1+sha256.Size+8:])),
 		}, nil
 	}
@@ -158,7 +158,7 @@ func ParseRequestPassword(text string) (Token, error) {
 func parseToken(text string, t Token, wrong error) (Token, error) {
 	rest, ok := strings.CutPrefix(text, t.prefix())
 	if !ok {
-		if other := (Token{asks: !t.asks}); strings.HasPrefix(text, other.prefix()) {
+		if other := (Token{isRequest: !t.isRequest}); strings.HasPrefix(text, other.prefix()) {
 			return Token{}, fmt.Errorf("%w: it is a %s", wrong, other.kind())
 		}
 		return Token{}, fmt.Errorf("%w: it does not begin with %s", wrong, t.prefix())

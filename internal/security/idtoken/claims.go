@@ -57,8 +57,9 @@ func (c Claims) match(name, pattern string) bool {
 	})
 }
 
-// Expand replaces each {CLAIM} in a template. A value may contain only ASCII letters, digits, hyphens
-// and the given punctuation, so that a workload cannot choose more than its own part of a name.
+// Expand replaces each {CLAIM} in a template. A value may contain only ASCII letters, digits,
+// hyphens and the given punctuation, so that a workload cannot choose more than its own part of a
+// name.
 func Expand(template, punctuation string, claim func(name string) (string, bool)) (string, error) {
 	var out strings.Builder
 	for {

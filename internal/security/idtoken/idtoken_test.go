@@ -199,7 +199,7 @@ func TestGivenKeys(t *testing.T) {
 	check(t, err)
 	keys := []jose.SigningKey{newKey(t), {Algorithm: jose.RS256, Key: large}, {Algorithm: jose.EdDSA, Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}}
 	m.CA, m.Keys = "", strings.Replace(published(t, keys...), "[", `[{"kty":"unknown"},`, 1)
-	check(t, errors.Join(m.Check(), m.verifier.Reach(t.Context(), m.Issuer)))
+	check(t, errors.Join(m.Check(), m.verifier.CheckReachable(t.Context(), m.Issuer)))
 	m.want("a key that only the server has", m.token(nil), ErrToken)
 	for _, key := range keys {
 		m.want(string(key.Algorithm), sign(t, key, m.payload(nil)), nil)
@@ -217,12 +217,12 @@ func TestKeyRotation(t *testing.T) {
 	m.serve("/keys", published(t, first, m.key))
 	m.want("the next key, during the pause", m.token(nil), ErrToken)
 	m.wantFetches(1)
-	m.now = m.now.Add(fetchPause + time.Second)
+	m.now = m.now.Add(minFetchInterval + time.Second)
 	m.want("the next key", m.token(nil), nil)
 	m.want("the first key beside it", previous, nil)
 	m.wantFetches(2)
 	m.serve("/keys", published(t, m.key))
-	m.now = m.now.Add(keysLife + time.Second)
+	m.now = m.now.Add(keysTTL + time.Second)
 	m.want("a withdrawn key", previous, ErrToken)
 	m.wantFetches(3)
 }
@@ -232,12 +232,12 @@ func TestIssuerOutage(t *testing.T) {
 	m := newMock(t)
 	m.want("before", m.token(nil), nil)
 	m.serve("/keys", "")
-	m.now = m.now.Add(keysStale)
+	m.now = m.now.Add(keysMaxStale)
 	m.want("while the keys count", m.token(nil), nil)
 	m.now = m.now.Add(time.Second)
 	m.want("after that", m.token(nil), ErrKeys)
 	m.serve("/keys", published(t, m.key))
-	m.now = m.now.Add(fetchPause)
+	m.now = m.now.Add(minFetchInterval)
 	m.want("when it is back", m.token(nil), nil)
 }
 
@@ -258,9 +258,9 @@ func TestUnusableIssuer(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			m := newMock(t)
-			check(t, m.verifier.Reach(t.Context(), m.Issuer))
+			check(t, m.verifier.CheckReachable(t.Context(), m.Issuer))
 			change(m)
-			err := m.verifier.Reach(t.Context(), m.Issuer)
+			err := m.verifier.CheckReachable(t.Context(), m.Issuer)
 			if !errors.Is(err, ErrIssuer) || strings.Contains(fault.From(err).Hint, "internal details") {
 				t.Errorf("%v", err)
 			}

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	keysLife   = 10 * time.Minute // keys are refetched after this time, so that a withdrawn key is no longer trusted
-	keysStale  = time.Hour        // how long cached keys are used while the issuer is unreachable
-	fetchPause = 10 * time.Second // minimum time between fetches; any client can send a token with an unknown key
-	fetchLimit = 5 * time.Second
+	keysTTL          = 10 * time.Minute // keys are refetched after this time, so that a withdrawn key is no longer trusted
+	keysMaxStale     = time.Hour        // how long cached keys are used while the issuer is unreachable
+	minFetchInterval = 10 * time.Second // minimum time between fetches; any client can send a token with an unknown key
+	fetchTimeout     = 5 * time.Second
 )
 
 // keySet implements oidc.KeySet for one token.
@@ -67,13 +67,13 @@ func (v *Verifier) keys(ctx context.Context, i *Issuer, renew bool) (*oidc.Stati
 		v.issuers[[2]string{i.URL, i.CA}] = r
 	}
 	v.mu.Unlock()
-	if keys := r.younger(v.env.Now(), keysLife); keys != nil && !renew {
+	if keys := r.cached(v.env.Now(), keysTTL); keys != nil && !renew {
 		return keys, nil // do not wait for a slow fetch triggered by a token with an unknown key
 	}
 	r.fetching.Lock()
 	defer r.fetching.Unlock()
 	now := v.env.Now()
-	if (renew || r.younger(now, keysLife) == nil) && now.Sub(r.tried).Abs() > fetchPause {
+	if (renew || r.cached(now, keysTTL) == nil) && now.Sub(r.tried).Abs() > minFetchInterval {
 		keys, err := v.fetch(context.WithoutCancel(ctx), i) // the result serves other requests too
 		if r.tried, r.failure = v.env.Now(), err; err == nil {
 			r.mu.Lock()
@@ -81,14 +81,14 @@ func (v *Verifier) keys(ctx context.Context, i *Issuer, renew bool) (*oidc.Stati
 			r.mu.Unlock()
 		}
 	}
-	if keys := r.younger(now, keysStale); keys != nil {
+	if keys := r.cached(now, keysMaxStale); keys != nil {
 		return keys, nil
 	}
 	return nil, ErrKeys.WithHint("%v; if members cannot reach the issuer without credentials, add the issuer's keys to the grant (--oidc-jwks)", r.failure)
 }
 
-// younger returns the cached keys, or nil if they are older than age.
-func (r *remoteKeys) younger(now time.Time, age time.Duration) *oidc.StaticKeySet {
+// cached returns the cached keys, or nil if they are older than age.
+func (r *remoteKeys) cached(now time.Time, age time.Duration) *oidc.StaticKeySet {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if now.Sub(r.fetched).Abs() > age {
@@ -97,8 +97,8 @@ func (r *remoteKeys) younger(now time.Time, age time.Duration) *oidc.StaticKeySe
 	return r.keys
 }
 
-// Reach returns an error unless the issuer's signing keys can be read.
-func (v *Verifier) Reach(ctx context.Context, i *Issuer) error {
+// CheckReachable returns an error unless the issuer's signing keys can be read.
+func (v *Verifier) CheckReachable(ctx context.Context, i *Issuer) error {
 	if i.Keys != "" {
 		return nil
 	}
@@ -110,7 +110,7 @@ func (v *Verifier) Reach(ctx context.Context, i *Issuer) error {
 
 // fetch reads the issuer's discovery document, and then its keys.
 func (v *Verifier) fetch(ctx context.Context, i *Issuer) (*oidc.StaticKeySet, error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchLimit)
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	var trust authn.Outbound
 	if i.CA != "" {
@@ -120,7 +120,7 @@ func (v *Verifier) fetch(ctx context.Context, i *Issuer) (*oidc.StaticKeySet, er
 	if err != nil {
 		return nil, err
 	}
-	client := &http.Client{Transport: bounded{&http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}}}
+	client := &http.Client{Transport: limitedTransport{&http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}}}
 	provider, err := oidc.NewProvider(oidc.ClientContext(ctx, client), i.URL)
 	if err != nil {
 		return nil, err
@@ -147,12 +147,12 @@ func (v *Verifier) fetch(ctx context.Context, i *Issuer) (*oidc.StaticKeySet, er
 	return parseKeys(data)
 }
 
-// bounded is an HTTPS-only transport. It limits the size of responses and hides the bodies of error
-// responses from callers.
-type bounded struct{ next http.RoundTripper }
+// limitedTransport is an HTTPS-only transport. It limits the size of responses and hides the bodies
+// of error responses from callers.
+type limitedTransport struct{ next http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
-func (b bounded) RoundTrip(r *http.Request) (*http.Response, error) {
+func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "https" {
 		return nil, errors.New("the URL is not https")
 	}

@@ -57,11 +57,11 @@ func (b Binder) Bind(ctx context.Context, urls []string, o authn.GateOptions) (g
 // limits the concurrent streams per HTTP/2 connection.
 func NewWebServer(h http.Handler, side authn.Side, streams int, log *slog.Logger) *http.Server {
 	s := &http.Server{
-		Handler: h, ConnContext: authn.ConnContext, ErrorLog: Quiet(log),
-		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: webHeaders,
+		Handler: h, ConnContext: authn.ConnContext, ErrorLog: DebugLogger(log),
+		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: webHeaderBytes,
 	}
 	if side == authn.PublicSide || side == authn.PKISide {
-		streams, s.MaxHeaderBytes = strangerStreams, strangerHeaders
+		streams, s.MaxHeaderBytes = publicStreams, publicHeaderBytes
 		s.ReadTimeout, s.WriteTimeout, s.IdleTimeout = 15*time.Second, time.Minute, 15*time.Second
 	}
 	s.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: streams}

@@ -96,7 +96,7 @@ func TestWebServerLimitsUnauthenticatedClients(t *testing.T) {
 	for side, public := range map[authn.Side]bool{authn.PublicSide: true, authn.PKISide: true, authn.ClientSide: false, authn.PeerSide: false} {
 		s, streams := NewWebServer(nil, side, 500, testBinder().Log), 500
 		if public {
-			streams = strangerStreams
+			streams = publicStreams
 		}
 		if got := s.HTTP2.MaxConcurrentStreams; got != streams {
 			t.Errorf("%s side: got %d streams, want %d", side, got, streams)

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// Joint is a net.Listener that accepts connections from several underlying listeners.
-type Joint struct {
+// MultiListener is a net.Listener that accepts connections from several underlying listeners.
+type MultiListener struct {
 	inner []net.Listener
 	conns chan net.Conn
 	done  chan struct{}
@@ -16,15 +16,15 @@ type Joint struct {
 }
 
 // Join combines several listeners into one.
-func Join(inner []net.Listener) *Joint {
-	j := &Joint{inner: inner, conns: make(chan net.Conn), done: make(chan struct{})}
+func Join(inner []net.Listener) *MultiListener {
+	j := &MultiListener{inner: inner, conns: make(chan net.Conn), done: make(chan struct{})}
 	for _, l := range inner {
 		j.work.Go(func() { j.pump(l) })
 	}
 	return j
 }
 
-func (j *Joint) pump(l net.Listener) {
+func (j *MultiListener) pump(l net.Listener) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -40,7 +40,7 @@ func (j *Joint) pump(l net.Listener) {
 }
 
 // Accept returns the next connection from any of the underlying listeners.
-func (j *Joint) Accept() (net.Conn, error) {
+func (j *MultiListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-j.conns:
 		return c, nil
@@ -50,7 +50,7 @@ func (j *Joint) Accept() (net.Conn, error) {
 }
 
 // Close closes all underlying listeners.
-func (j *Joint) Close() error {
+func (j *MultiListener) Close() error {
 	var errs []error
 	j.once.Do(func() {
 		close(j.done)
@@ -63,7 +63,7 @@ func (j *Joint) Close() error {
 }
 
 // Addr returns the address of the first underlying listener.
-func (j *Joint) Addr() net.Addr {
+func (j *MultiListener) Addr() net.Addr {
 	if len(j.inner) == 0 {
 		return &net.TCPAddr{}
 	}

@@ -14,15 +14,15 @@ import (
 // HTTP server limits. Each open stream costs a goroutine and memory for its headers, so the number
 // of streams per connection is limited. Operators can raise the limit.
 const (
-	WebStreams      = 10_000
-	strangerStreams = 16 // for public listeners, whose clients are not authenticated
-	webHeaders      = 64 << 10
-	strangerHeaders = 16 << 10
+	WebStreams        = 10_000
+	publicStreams     = 16 // for public listeners, whose clients are not authenticated
+	webHeaderBytes    = 64 << 10
+	publicHeaderBytes = 16 << 10
 )
 
-// Quiet returns a logger for net/http that logs at debug level, because its messages about broken
-// connections are of no use to operators.
-func Quiet(l *slog.Logger) *log.Logger { return slog.NewLogLogger(l.Handler(), slog.LevelDebug) }
+// DebugLogger returns a logger for net/http that logs at debug level, because its messages about
+// broken connections are of no use to operators.
+func DebugLogger(l *slog.Logger) *log.Logger { return slog.NewLogLogger(l.Handler(), slog.LevelDebug) }
 
 // RoutesOf returns the listener that route selects from each gate.
 func RoutesOf(gates []*authn.Gate, route func(*authn.Gate) net.Listener) (out []net.Listener) {

@@ -42,7 +42,7 @@ func (k Kind) String() string {
 // Find returns the blocks whose kind is in want, or an error if there are none. Blocks whose kind
 // is in ignore are skipped. Any other block is probably a mistake and causes an error. DER input is
 // treated as a single block of kind want.
-func Find(data []byte, want, beside Kind) ([]Block, error) {
+func Find(data []byte, want, ignore Kind) ([]Block, error) {
 	if isDER(data) && len(data) <= MaxSize {
 		return []Block{{Kind: want, Bytes: data}}, nil
 	}
@@ -55,15 +55,15 @@ func Find(data []byte, want, beside Kind) ([]Block, error) {
 		switch {
 		case b.Kind&want != 0:
 			found = append(found, b)
-		case b.Kind&beside == 0:
-			return nil, at(b.Line, "found a %s where %ss are expected%s", b.Label, want, wayOut(b.Label, want))
+		case b.Kind&ignore == 0:
+			return nil, lineError(b.Line, "found a %s where %ss are expected%s", b.Label, want, conversionHint(b.Label, want))
 		}
 	}
 	switch {
 	case len(found) > 0:
 		return found, nil
 	case len(all) > 0:
-		return nil, fmt.Errorf("no %s found: the input has a %s where %ss are expected (line %d)%s", want, all[0].Label, want, all[0].Line, wayOut(all[0].Label, want))
+		return nil, fmt.Errorf("no %s found: the input has a %s where %ss are expected (line %d)%s", want, all[0].Label, want, all[0].Line, conversionHint(all[0].Label, want))
 	}
 	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("MII")) { // DER of more than 255 bytes
 		return nil, fmt.Errorf("no %s found: the input is base64 without the -----BEGIN %s----- and -----END %[2]s----- lines", want, labelOf(want))
@@ -72,20 +72,20 @@ func Find(data []byte, want, beside Kind) ([]Block, error) {
 }
 
 // FindOne is like Find, but requires exactly one matching block.
-func FindOne(data []byte, want, beside Kind) (Block, error) {
-	found, err := Find(data, want, beside)
+func FindOne(data []byte, want, ignore Kind) (Block, error) {
+	found, err := Find(data, want, ignore)
 	if err != nil {
 		return Block{}, err
 	}
 	if len(found) > 1 {
-		return Block{}, at(found[1].Line, "found a second %s (the first is on line %d): keep only the correct one", want, found[0].Line)
+		return Block{}, lineError(found[1].Line, "found a second %s (the first is on line %d): keep only the correct one", want, found[0].Line)
 	}
 	return found[0], nil
 }
 
-// wayOut returns advice on how to obtain the wanted kind from a block with the given label, or ""
-// if there is no advice.
-func wayOut(label string, want Kind) string {
+// conversionHint returns advice on how to obtain the wanted kind from a block with the given label,
+// or "" if there is no advice.
+func conversionHint(label string, want Kind) string {
 	switch kindOf(label) {
 	case RevocationList:
 		return ": put CRLs in a separate file"
@@ -134,8 +134,8 @@ func labelOf(k Kind) string {
 
 // Certificates parses the certificates in data, and returns an error if there are none. Blocks
 // whose kind is in ignore are skipped; any other block is an error.
-func Certificates(data []byte, beside Kind) ([]*x509.Certificate, error) {
-	blocks, err := Find(data, Certificate, beside)
+func Certificates(data []byte, ignore Kind) ([]*x509.Certificate, error) {
+	blocks, err := Find(data, Certificate, ignore)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func Certificates(data []byte, beside Kind) ([]*x509.Certificate, error) {
 			return nil, fmt.Errorf("the input is not a DER certificate: %w (to extract certificates from other formats, run openssl pkcs12 -nodes -in FILE or openssl pkcs7 -inform DER -print_certs -in FILE)", err)
 		}
 		if err != nil {
-			return nil, at(b.Line, "certificate %d: %w", i+1, err)
+			return nil, lineError(b.Line, "certificate %d: %w", i+1, err)
 		}
 	}
 	return certs, nil

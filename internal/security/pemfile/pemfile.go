@@ -64,22 +64,22 @@ func Parse(text []byte) ([]Block, error) {
 		word, label, err := boundary(line)
 		switch {
 		case err != nil:
-			return nil, at(n, "%w", err)
+			return nil, lineError(n, "%w", err)
 		case word == begin && open != nil:
-			return nil, at(open.Line, "the %s block is truncated: it has no END before the next BEGIN on line %d", open.Label, n)
+			return nil, lineError(open.Line, "the %s block is truncated: it has no END before the next BEGIN on line %d", open.Label, n)
 		case word == begin:
 			open, data = &Block{Label: label, Kind: kindOf(label), Line: n, Encrypted: label == "ENCRYPTED PRIVATE KEY"}, nil
 		case word == end && open == nil:
-			return nil, at(n, "END without a matching BEGIN: the %s block is truncated, or its BEGIN line does not have five dashes on each side", label)
+			return nil, lineError(n, "END without a matching BEGIN: the %s block is truncated, or its BEGIN line does not have five dashes on each side", label)
 		case word == end && label != open.Label:
-			return nil, at(n, "the %s block that begins on line %d ends as a %s: two blocks are mixed up", open.Label, open.Line, label)
+			return nil, lineError(n, "the %s block that begins on line %d ends as a %s: two blocks are mixed up", open.Label, open.Line, label)
 		case word == end:
 			if open.Bytes, err = base64.StdEncoding.AppendDecode(nil, data); err != nil || len(open.Bytes) == 0 {
-				return nil, at(open.Line, "the %s block is corrupt: its base64 data is truncated or contains other text", open.Label)
+				return nil, lineError(open.Line, "the %s block is corrupt: its base64 data is truncated or contains other text", open.Label)
 			}
 			blocks, open = append(blocks, *open), nil
 		case open == nil && bytes.Contains(line, []byte(encodedBegin)):
-			return nil, at(n, "%w", errEncoded)
+			return nil, lineError(n, "%w", errEncoded)
 		case open == nil: // text between blocks
 		case len(data) == 0 && bytes.IndexByte(line, ':') > 0: // an RFC 1421 header
 			open.Encrypted = open.Encrypted || bytes.HasPrefix(line, []byte("Proc-Type:")) && bytes.Contains(line, []byte("ENCRYPTED"))
@@ -89,17 +89,17 @@ func Parse(text []byte) ([]Block, error) {
 		default:
 			var ok bool
 			if data, ok = appendBase64(data, line); !ok {
-				return nil, at(n, "invalid base64 character in the %s block that begins on line %d", open.Label, open.Line)
+				return nil, lineError(n, "invalid base64 character in the %s block that begins on line %d", open.Label, open.Line)
 			}
 		}
 	}
 	if open != nil {
-		return nil, at(open.Line, "the %s block is truncated: it has no END line", open.Label)
+		return nil, lineError(open.Line, "the %s block is truncated: it has no END line", open.Label)
 	}
 	return blocks, nil
 }
 
-func at(line int, format string, args ...any) error {
+func lineError(line int, format string, args ...any) error {
 	return fmt.Errorf("line %d: %w", line, fmt.Errorf(format, args...))
 }
 
@@ -140,15 +140,15 @@ func boundary(line []byte) (word, label string, err error) {
 		return "", "", errEscaped
 	case hasBegin && hasEnd && bytes.Index(line, []byte(dashes+"END")) < bytes.Index(line, []byte(dashes+"BEGIN")):
 		return "", "", errJoined
-	case hasBegin, hasEnd, resembles(line):
+	case hasBegin, hasEnd, resemblesBoundary(line):
 		return "", "", errBoundary
 	}
 	return "", "", nil
 }
 
-// resembles reports whether line starts with dashes of any kind followed by BEGIN or END, as a word
-// processor might produce.
-func resembles(line []byte) bool {
+// resemblesBoundary reports whether line starts with dashes of any kind followed by BEGIN or END,
+// as a word processor might produce.
+func resemblesBoundary(line []byte) bool {
 	rest := bytes.TrimLeft(line, "-\u2010\u2011\u2012\u2013\u2014\u2015\u2212 ")
 	return len(line)-len(rest) >= 3 && (bytes.HasPrefix(rest, []byte("BEGIN ")) || bytes.HasPrefix(rest, []byte("END ")))
 }

@@ -203,9 +203,9 @@ func FuzzFind(f *testing.F) {
 	}
 	cert, key := selfSigned(f)
 	f.Add([]byte(cert+key), uint8(Certificate), uint8(PrivateKey))
-	f.Fuzz(func(t *testing.T, data []byte, want, beside uint8) {
+	f.Fuzz(func(t *testing.T, data []byte, want, ignore uint8) {
 		fuzztest.Bounded(t, len(data), func() {
-			found, err := Find(data, Kind(want)&Known, Kind(beside))
+			found, err := Find(data, Kind(want)&Known, Kind(ignore))
 			if (err == nil) != (len(found) > 0) || slices.ContainsFunc(found, func(b Block) bool { return b.Kind&Kind(want) == 0 && want != 0 && b.Label != "" }) {
 				t.Errorf("%s, %v", labels(found), err)
 			}

@@ -62,7 +62,8 @@ type Certificate struct {
 // NewAnonymous returns the principal of an unauthenticated connection under `holdfast etcd`.
 func NewAnonymous() Principal { return Principal{kind: Anonymous, name: "anonymous", open: true} }
 
-// NewHolder returns the principal of a verified certificate. open is set by listeners of `holdfast etcd`.
+// NewHolder returns the principal of a verified certificate. open is set by listeners of `holdfast
+// etcd`.
 func NewHolder(name string, cert Certificate, role Role, open bool) Principal {
 	return Principal{kind: Holder, role: role, name: name, issuer: cert.Issuer, serial: cert.Serial, open: open}
 }
@@ -172,7 +173,8 @@ func DecodePrincipal(b []byte) (p Principal, rest []byte, err error) {
 	return p, b[w:], nil
 }
 
-// shortUvarint is like binary.Uvarint, but accepts only the shortest form, so that each principal has only one encoding.
+// shortUvarint is like binary.Uvarint, but accepts only the shortest form, so that each principal
+// has only one encoding.
 func shortUvarint(b []byte) (uint64, int) {
 	v, w := binary.Uvarint(b)
 	if w > 1 && b[w-1] == 0 {

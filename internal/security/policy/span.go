@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// Span is a half-open range of keys [Start, End). A nil End means no upper bound; an empty non-nil End makes the span empty. It has the same
-// fields as storage.Span, so that Go can convert one to the other.
+// Span is a half-open range of keys [Start, End). A nil End means no upper bound; an empty non-nil
+// End makes the span empty. It has the same fields as storage.Span, so that Go can convert one to
+// the other.
 type Span struct {
 	Start, End []byte
 }
@@ -20,8 +21,8 @@ type PermissionSet struct {
 	spans []Span
 }
 
-// NewPermissionSet returns the union of spans. Empty spans add nothing. The bounds are not copied, so the caller must not modify them
-// later.
+// NewPermissionSet returns the union of spans. Empty spans add nothing. The bounds are not copied,
+// so the caller must not modify them later.
 func NewPermissionSet(spans ...Span) PermissionSet {
 	sorted := make([]Span, 0, len(spans))
 	for _, s := range spans {

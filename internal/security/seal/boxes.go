@@ -81,10 +81,10 @@ func (b *Boxes) Use(name string) bool {
 	return true
 }
 
-// Seals returns the name of the active key.
-func (b *Boxes) Seals() string { return b.newest().Name() }
+// ActiveName returns the name of the active key.
+func (b *Boxes) ActiveName() string { return b.active().Name() }
 
-func (b *Boxes) newest() *Box {
+func (b *Boxes) active() *Box {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.boxes[len(b.boxes)-1]
@@ -92,7 +92,7 @@ func (b *Boxes) newest() *Box {
 
 // Seal is like Box.Seal and uses the active key.
 func (b *Boxes) Seal(purpose, place string, plaintext []byte) ([]byte, error) {
-	return b.newest().Seal(purpose, place, plaintext)
+	return b.active().Seal(purpose, place, plaintext)
 }
 
 // Open decrypts a value that was sealed with any of the keys.
@@ -113,7 +113,7 @@ func (b *Boxes) Open(purpose, place string, sealed []byte) ([]byte, error) {
 // Reseal re-encrypts a value with the active key. changed is false if the value already used that
 // key.
 func (b *Boxes) Reseal(purpose, place string, sealed []byte) (out []byte, changed bool, err error) {
-	newest := b.newest()
+	newest := b.active()
 	if _, err := newest.Open(purpose, place, sealed); err == nil {
 		return sealed, false, nil
 	}
@@ -125,7 +125,8 @@ func (b *Boxes) Reseal(purpose, place string, sealed []byte) (out []byte, change
 	return out, err == nil, err
 }
 
-// Name returns 16 hexadecimal digits that identify the box's key without revealing anything about it.
+// Name returns 16 hexadecimal digits that identify the box's key without revealing anything about
+// it.
 func (b *Box) Name() string {
 	print, err := expand(b.key.Reveal(), "name", 8)
 	if err != nil {

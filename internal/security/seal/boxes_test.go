@@ -32,14 +32,14 @@ func TestBoxes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b.Seals() != first.Seals() {
+	if b.ActiveName() != first.ActiveName() {
 		t.Error("a key that was added seals at once")
 	}
 	if b.Use("0000000000000000") {
 		t.Error("an unknown key is used")
 	}
-	if !b.Use(second.Seals()) || b.Seals() != second.Seals() || !bytes.Equal(b.Keys(), slices.Concat(one, two)) {
-		t.Errorf("%s seals, of %x", b.Seals(), b.Keys())
+	if !b.Use(second.ActiveName()) || b.ActiveName() != second.ActiveName() || !bytes.Equal(b.Keys(), slices.Concat(one, two)) {
+		t.Errorf("%s seals, of %x", b.ActiveName(), b.Keys())
 	}
 
 	now, changed, err := b.Reseal("purpose", "place", old)

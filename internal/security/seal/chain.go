@@ -38,11 +38,11 @@ func OpenChain(fs vfs.FS, ring *Keyring, paths []string) (readers []*StreamReade
 		if i == 0 {
 			continue
 		}
-		before, said := readers[i-1], r.Prev()
-		if r.segment != before.segment+1 || said.Segment != before.segment {
-			return readers, "", damaged(ErrTampered, path, preambleSize, "segment %d follows segment %d, but the preceding file is segment %d: a segment is missing or was replaced", r.segment, said.Segment, before.segment)
+		before, prevEnd := readers[i-1], r.Prev()
+		if r.segment != before.segment+1 || prevEnd.Segment != before.segment {
+			return readers, "", corruptAt(ErrTampered, path, preambleSize, "segment %d follows segment %d, but the preceding file is segment %d: a segment is missing or was replaced", r.segment, prevEnd.Segment, before.segment)
 		}
-		before.end = &said
+		before.end = &prevEnd
 	}
 	if n := len(readers); n > 0 {
 		readers[n-1].newest = true

@@ -25,27 +25,27 @@ var (
 	ErrWrongKEK = fault.New(fault.Denied, "no given key opens the keyring")
 )
 
-// damage describes where and how a sealed file failed verification.
-type damage struct {
+// corruptionError describes where and how a sealed file failed verification.
+type corruptionError struct {
 	kind   *fault.Error // one of the sentinel errors above
 	path   string
 	offset int64 // file offset at which the problem was detected
 	detail string
 }
 
-func damaged(kind *fault.Error, path string, offset int64, format string, args ...any) error {
-	return &damage{kind: kind, path: path, offset: offset, detail: fmt.Sprintf(format, args...)}
+func corruptAt(kind *fault.Error, path string, offset int64, format string, args ...any) error {
+	return &corruptionError{kind: kind, path: path, offset: offset, detail: fmt.Sprintf(format, args...)}
 }
 
 // Error returns the path, offset and reason. It never includes file contents.
-func (d *damage) Error() string {
+func (d *corruptionError) Error() string {
 	return fmt.Sprintf("%s at byte %d: %s: %s", d.path, d.offset, d.kind.Reason, d.detail)
 }
 
 // Unwrap returns the sentinel error.
-func (d *damage) Unwrap() error { return d.kind }
+func (d *corruptionError) Unwrap() error { return d.kind }
 
-// hinted returns an error with advice for the operator.
-func hinted(kind *fault.Error, hint string, format string, args ...any) error {
+// errorWithHint returns an error with advice for the operator.
+func errorWithHint(kind *fault.Error, hint string, format string, args ...any) error {
 	return fmt.Errorf("%s: %w", fmt.Sprintf(format, args...), kind.WithHint("%s", hint))
 }

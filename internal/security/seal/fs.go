@@ -25,8 +25,8 @@ type FS struct {
 	ring  *Keyring
 	root  string
 
-	mu   sync.Mutex
-	made map[string]bool // directories where this FS created tables; Pebble lists them before their markers exist
+	mu        sync.Mutex
+	tableDirs map[string]bool // directories where this FS created tables; Pebble lists them before their markers exist
 }
 
 var _ vfs.FS = (*FS)(nil)
@@ -35,7 +35,7 @@ var _ vfs.FS = (*FS)(nil)
 // directory or a subdirectory of it. Each file is bound to its path relative to the keyring's
 // directory, so it cannot be decrypted after being moved or renamed.
 func NewFS(inner vfs.FS, ring *Keyring, root string) *FS {
-	return &FS{inner: inner, ring: ring, root: root, made: map[string]bool{}}
+	return &FS{inner: inner, ring: ring, root: root, tableDirs: map[string]bool{}}
 }
 
 // kind determines how a file is sealed.
@@ -126,7 +126,7 @@ func (s *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, erro
 	if sf.class == classTable {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.made[s.inner.PathDir(name)] = true
+		s.tableDirs[s.inner.PathDir(name)] = true
 	}
 	return &objectFile{w: w, ring: s.ring, place: sf.place, marker: sf.kind == kindMarker}, nil
 }
@@ -291,7 +291,7 @@ func (s *FS) Stat(name string) (vfs.FileInfo, error) {
 	}
 	size, ok := plainSize(info.Size() - preambleSize)
 	if !ok {
-		return nil, damaged(ErrCorrupt, name, info.Size(), "the file is truncated, or was never finished")
+		return nil, corruptAt(ErrCorrupt, name, info.Size(), "the file is truncated, or was never finished")
 	}
 	return sizedInfo{FileInfo: info, size: size}, nil
 }

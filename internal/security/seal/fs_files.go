@@ -299,7 +299,7 @@ func (s *FS) openStreamFile(sf sealedFile) (vfs.File, error) {
 	if errors.Is(err, ErrIncomplete) {
 		// Pebble refers to a stream only after syncing it, so this stream is either unused or
 		// corrupt.
-		return nil, damaged(ErrCorrupt, sf.path, 0, "the stream was never started")
+		return nil, corruptAt(ErrCorrupt, sf.path, 0, "the stream was never started")
 	}
 	if err != nil {
 		return nil, err

@@ -67,26 +67,26 @@ func (h header) encode() []byte {
 // parseHeader parses b and performs all checks that do not require a key.
 func parseHeader(file string, b []byte) (h header, err error) {
 	if len(b) < headerSize {
-		return h, damaged(ErrCorrupt, file, int64(len(b)), "the header is truncated")
+		return h, corruptAt(ErrCorrupt, file, int64(len(b)), "the header is truncated")
 	}
 	b = b[:headerSize]
 	if !bytes.Equal(b[:8], []byte(magicFile)) {
-		return h, damaged(ErrCorrupt, file, 0, "the file does not start with the magic number of an encrypted file")
+		return h, corruptAt(ErrCorrupt, file, 0, "the file does not start with the magic number of an encrypted file")
 	}
 	if crc32.Checksum(b[:60], castagnoli()) != binary.BigEndian.Uint32(b[60:]) {
-		return h, damaged(ErrCorrupt, file, 60, "the header's checksum is wrong")
+		return h, corruptAt(ErrCorrupt, file, 60, "the header's checksum is wrong")
 	}
 	h = header{format: b[8], class: class(b[9]), generation: binary.BigEndian.Uint32(b[12:]), incarnation: binary.BigEndian.Uint32(b[32:]), number: binary.BigEndian.Uint64(b[36:])}
 	copy(h.store[:], b[16:])
 	copy(h.file[:], b[44:])
 	if h.format != formatObject && h.format != formatStream {
-		return h, damaged(ErrCorrupt, file, 8, "format %d is not supported by this version", h.format)
+		return h, corruptAt(ErrCorrupt, file, 8, "format %d is not supported by this version", h.format)
 	}
 	if h.class == 0 || h.class >= classEnd {
-		return h, damaged(ErrCorrupt, file, 9, "class %d is not supported by this version", h.class)
+		return h, corruptAt(ErrCorrupt, file, 9, "class %d is not supported by this version", h.class)
 	}
 	if b[10] != 0 || b[11] != 0 {
-		return h, damaged(ErrCorrupt, file, 10, "flags %02x%02x are not supported by this version", b[10], b[11])
+		return h, corruptAt(ErrCorrupt, file, 10, "flags %02x%02x are not supported by this version", b[10], b[11])
 	}
 	return h, nil
 }

@@ -40,7 +40,8 @@ const (
 	tagSize        = 16
 )
 
-// Wrapped secrets consist of a version, the kind of KEK, parameters of that kind, salt, commitment, nonce, ciphertext and tag.
+// Wrapped secrets consist of a version, the kind of KEK, parameters of that kind, salt, commitment,
+// nonce, ciphertext and tag.
 const (
 	wrapVersion    = 1
 	wrapSymmetric  = 1
@@ -59,7 +60,7 @@ func newSymmetricKEK(provider, where string, key []byte) (*symmetricKEK, error) 
 	if len(key) != keySize {
 		return nil, fmt.Errorf("%s: the key must have %d bytes, but has %d", where, keySize, len(key))
 	}
-	if tooRegular(key) {
+	if lowEntropy(key) {
 		return nil, fmt.Errorf("%s: the key is not random", where)
 	}
 	fp, err := hkdf.Expand(sha512.New, key, "holdfast.dev/kek-id@v1", 8)
@@ -69,9 +70,9 @@ func newSymmetricKEK(provider, where string, key []byte) (*symmetricKEK, error) 
 	return &symmetricKEK{id: provider + ":" + hex.EncodeToString(fp), where: where, key: NewSecret(key)}, nil
 }
 
-// tooRegular reports whether a key is obviously not random. The probability that 32 random bytes
+// lowEntropy reports whether a key is obviously not random. The probability that 32 random bytes
 // contain fewer than 12 distinct values is below 2^-70.
-func tooRegular(key []byte) bool {
+func lowEntropy(key []byte) bool {
 	var seen [256]bool
 	n := 0
 	for _, b := range key {

@@ -87,7 +87,7 @@ func readKeyFile(path string) ([]byte, error) {
 	}
 	mode, user := info.Mode().Perm(), os.Geteuid()
 	narrowed := mode&0o007 == 0 && mode != 0o400 && owns(info, user) && f.Chmod(0o400) == nil
-	if !narrowed && mode&^widestMode(info, user) != 0 {
+	if !narrowed && mode&^maxKeyFileMode(info, user) != 0 {
 		return nil, fmt.Errorf("key file %s has mode %04o, which is more permissive than 0400; run: chmod 0400 %s", path, mode, path)
 	}
 	if err := checkOwner(info); err != nil {

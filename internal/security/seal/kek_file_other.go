@@ -9,4 +9,4 @@ func checkOwner(fs.FileInfo) error { return nil }
 
 func owns(fs.FileInfo, int) bool { return false }
 
-func widestMode(fs.FileInfo, int) fs.FileMode { return 0o400 }
+func maxKeyFileMode(fs.FileInfo, int) fs.FileMode { return 0o400 }

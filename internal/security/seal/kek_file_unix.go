@@ -27,8 +27,8 @@ func owns(info fs.FileInfo, user int) bool {
 	return ok && int(st.Uid) == user
 }
 
-// widestMode returns the most permissive mode allowed for a key file that user reads.
-func widestMode(info fs.FileInfo, user int) fs.FileMode {
+// maxKeyFileMode returns the most permissive mode allowed for a key file that user reads.
+func maxKeyFileMode(info fs.FileInfo, user int) fs.FileMode {
 	if user != 0 && owns(info, 0) {
 		return 0o440
 	}

@@ -23,7 +23,7 @@ func TestWidestMode(t *testing.T) {
 		user  int
 		want  fs.FileMode
 	}{{0, 0, 0o400}, {0, 1000, 0o440}, {1000, 1000, 0o400}, {1000, 0, 0o400}} {
-		if got := widestMode(ownedBy{user: test.owner}, test.user); got != test.want {
+		if got := maxKeyFileMode(ownedBy{user: test.owner}, test.user); got != test.want {
 			t.Errorf("file of %d, read by %d: %04o, want %04o", test.owner, test.user, got, test.want)
 		}
 	}

@@ -49,9 +49,9 @@ type Keyring struct {
 
 // generation holds the keys derived from one root key.
 type generation struct {
-	classes [classEnd]Secret
-	box     *Box
-	print   string
+	classes     [classEnd]Secret
+	box         *Box
+	fingerprint string
 }
 
 // Slot describes one of the KEKs that unlock the keyring.
@@ -111,9 +111,9 @@ func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 // never creates any files.
 func OpenKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	k := newKeyring(fs, dir)
-	raw, err := readWhole(fs, k.path, maxKeyringSize)
+	raw, err := readLimited(fs, k.path, maxKeyringSize)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, hinted(ErrNoKeyring, "if this directory held data, restore its KEYRING from a copy; the data cannot be decrypted without it", "open %s", k.path)
+		return nil, errorWithHint(ErrNoKeyring, "if this directory held data, restore its KEYRING from a copy; the data cannot be decrypted without it", "open %s", k.path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", k.path, err)
@@ -123,7 +123,7 @@ func OpenKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 		return nil, fmt.Errorf("open %s: %w", k.path, err)
 	}
 	for _, kek := range keks {
-		if err := k.checkPlace(kek); err != nil {
+		if err := k.checkKeyLocation(kek); err != nil {
 			return nil, err
 		}
 	}
@@ -132,7 +132,7 @@ func OpenKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 		return nil, fmt.Errorf("open %s: %w", k.path, err)
 	}
 	k.ringKey = NewSecret(ringKey)
-	if err := k.adopt(f, body, mac); err != nil {
+	if err := k.install(f, body, mac); err != nil {
 		return nil, fmt.Errorf("open %s: %w", k.path, err)
 	}
 	return k, nil
@@ -144,7 +144,7 @@ func newKeyring(fs vfs.FS, dir string) *Keyring {
 
 // checkKEK tests whether a KEK can wrap and unwrap.
 func (k *Keyring) checkKEK(kek KEK) error {
-	if err := k.checkPlace(kek); err != nil {
+	if err := k.checkKeyLocation(kek); err != nil {
 		return err
 	}
 	if !printable(kek.ID()) || len(kek.ID()) > maxKEKID {
@@ -167,8 +167,9 @@ func (k *Keyring) checkKEK(kek KEK) error {
 	return nil
 }
 
-// checkPlace rejects a key file inside the directory that it protects, unless KeepInside allows it.
-func (k *Keyring) checkPlace(kek KEK) error {
+// checkKeyLocation rejects a key file inside the directory that it protects, unless KeepInside
+// allows it.
+func (k *Keyring) checkKeyLocation(kek KEK) error {
 	f, ok := kek.(*fileKEK)
 	if !ok || f.inside {
 		return nil
@@ -248,11 +249,11 @@ func expand(prk []byte, label string, n int) ([]byte, error) {
 // same key may now come from a different provider.
 func unlock(f *ringFile, keks []KEK) ([]byte, error) {
 	if len(keks) == 0 {
-		return nil, hinted(ErrWrongKEK, "provide the key that was used when the store was created"+orRecovery(f), "no key was given; the keyring opens with %s", slotNames(f))
+		return nil, errorWithHint(ErrWrongKEK, "provide the key that was used when the store was created"+recoveryHint(f), "no key was given; the keyring opens with %s", slotNames(f))
 	}
 	var tried []string
 	var failed error
-	hint := "provide one of the listed keys" + orRecovery(f)
+	hint := "provide one of the listed keys" + recoveryHint(f)
 	for _, kek := range keks {
 		for _, named := range []bool{true, false} {
 			for _, s := range f.slots {
@@ -276,11 +277,11 @@ func unlock(f *ringFile, keks []KEK) ([]byte, error) {
 	if failed != nil {
 		return nil, failed
 	}
-	return nil, hinted(ErrWrongKEK, hint, "tried %s; the keyring opens with %s", strings.Join(tried, ", "), slotNames(f))
+	return nil, errorWithHint(ErrWrongKEK, hint, "tried %s; the keyring opens with %s", strings.Join(tried, ", "), slotNames(f))
 }
 
-// orRecovery returns a hint suffix if the keyring has a slot for a recovery code.
-func orRecovery(f *ringFile) string {
+// recoveryHint returns a hint suffix if the keyring has a slot for a recovery code.
+func recoveryHint(f *ringFile) string {
 	if !slices.ContainsFunc(f.slots, func(s ringSlot) bool { return strings.HasPrefix(s.kekID, recoveryKind+":") }) {
 		return ""
 	}
@@ -305,8 +306,8 @@ func (k *Keyring) mac(body []byte) ([]byte, error) {
 	return m.Sum(nil), nil
 }
 
-// adopt verifies f's MAC, unwraps its root keys, and makes it the current keyring.
-func (k *Keyring) adopt(f *ringFile, body, mac []byte) error {
+// install verifies f's MAC, unwraps its root keys, and makes it the current keyring.
+func (k *Keyring) install(f *ringFile, body, mac []byte) error {
 	want, err := k.mac(body)
 	if err != nil {
 		return err
@@ -359,7 +360,7 @@ func deriveGeneration(root []byte) (*generation, error) {
 	if err != nil {
 		return nil, err
 	}
-	g.print = hex.EncodeToString(print)
+	g.fingerprint = hex.EncodeToString(print)
 	return g, nil
 }
 
@@ -380,10 +381,10 @@ func (k *Keyring) store(f *ringFile, keks ...KEK) error {
 		return fmt.Errorf("refusing to write an invalid keyring: %w", err)
 	}
 	tmp := k.fs.PathJoin(k.dir, keyringTemp)
-	if err := writeWhole(k.fs, tmp, bytes.Clone(raw)); err != nil {
+	if err := writeAndSync(k.fs, tmp, bytes.Clone(raw)); err != nil {
 		return fmt.Errorf("write %s: %w", tmp, err)
 	}
-	if back, err := readWhole(k.fs, tmp, maxKeyringSize); err != nil || !bytes.Equal(back, raw) {
+	if back, err := readLimited(k.fs, tmp, maxKeyringSize); err != nil || !bytes.Equal(back, raw) {
 		return fmt.Errorf("write %s: the data read back differs from the data written: %w", tmp, errors.Join(err, ErrCorrupt))
 	}
 	if err := k.fs.Rename(tmp, k.path); err != nil {
@@ -392,7 +393,7 @@ func (k *Keyring) store(f *ringFile, keks ...KEK) error {
 	if err := syncDir(k.fs, k.dir); err != nil {
 		return err
 	}
-	back, err := readWhole(k.fs, k.path, maxKeyringSize)
+	back, err := readLimited(k.fs, k.path, maxKeyringSize)
 	if err != nil {
 		return err
 	}
@@ -409,10 +410,10 @@ func (k *Keyring) store(f *ringFile, keks ...KEK) error {
 			return fmt.Errorf("%s was written but contains a different key: %w", k.path, ErrCorrupt)
 		}
 	}
-	return k.adopt(f, body, mac)
+	return k.install(f, body, mac)
 }
 
-func writeWhole(fs vfs.FS, path string, data []byte) error {
+func writeAndSync(fs vfs.FS, path string, data []byte) error {
 	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
@@ -424,8 +425,8 @@ func writeWhole(fs vfs.FS, path string, data []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// readWhole reads a file of at most limit bytes.
-func readWhole(fs vfs.FS, path string, limit int64) ([]byte, error) {
+// readLimited reads a file of at most limit bytes.
+func readLimited(fs vfs.FS, path string, limit int64) ([]byte, error) {
 	f, err := fs.Open(path)
 	if err != nil {
 		return nil, err

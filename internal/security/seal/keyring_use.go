@@ -18,11 +18,12 @@ func (k *Keyring) Generation() uint32 {
 	return k.file.active
 }
 
-// Fingerprint returns 16 hexadecimal digits that identify the root key without revealing anything about it.
+// Fingerprint returns 16 hexadecimal digits that identify the root key without revealing anything
+// about it.
 func (k *Keyring) Fingerprint() string {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
-	return k.gens[k.file.active].print
+	return k.gens[k.file.active].fingerprint
 }
 
 // Slots returns the slots of the KEKs that unlock the keyring.
@@ -108,10 +109,10 @@ func (k *Keyring) classKey(path string, h header) ([]byte, error) {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
 	if h.store != k.file.store {
-		return nil, damaged(ErrTampered, path, 16, "the file belongs to another store")
+		return nil, corruptAt(ErrTampered, path, 16, "the file belongs to another store")
 	}
 	if h.incarnation != k.file.incarnation {
-		return nil, damaged(ErrTampered, path, 32, "the file belongs to incarnation %d of this store, but the current incarnation is %d", h.incarnation, k.file.incarnation)
+		return nil, corruptAt(ErrTampered, path, 32, "the file belongs to incarnation %d of this store, but the current incarnation is %d", h.incarnation, k.file.incarnation)
 	}
 	g := k.gens[h.generation]
 	if g == nil {
@@ -119,7 +120,7 @@ func (k *Keyring) classKey(path string, h header) ([]byte, error) {
 		if h.generation > k.file.active {
 			kind = ErrRolledBack
 		}
-		return nil, damaged(kind, path, 12, "the file's root key generation %d is not in the keyring, whose newest generation is %d", h.generation, k.file.active)
+		return nil, corruptAt(kind, path, 12, "the file's root key generation %d is not in the keyring, whose newest generation is %d", h.generation, k.file.active)
 	}
 	return g.classes[h.class].Reveal(), nil
 }
@@ -128,7 +129,7 @@ func (k *Keyring) classKey(path string, h header) ([]byte, error) {
 // keyring's.
 func (k *Keyring) checkSequence(path string, sequence uint64) error {
 	if own := k.sequence(); sequence > own {
-		return damaged(ErrRolledBack, path, 36, "the file was written with keyring sequence %d, but the keyring has sequence %d: restore the newest KEYRING", sequence, own)
+		return corruptAt(ErrRolledBack, path, 36, "the file was written with keyring sequence %d, but the keyring has sequence %d: restore the newest KEYRING", sequence, own)
 	}
 	return nil
 }

@@ -41,17 +41,17 @@ func (s *FS) checkMarkers(dir string, names []string) ([]string, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if tables == "" || s.made[s.inner.PathDir(s.inner.PathJoin(dir, tables))] {
+	if tables == "" || s.tableDirs[s.inner.PathDir(s.inner.PathJoin(dir, tables))] {
 		return kept, nil
 	}
 	// Pebble makes its markers durable before its first table, and removes a marker only after its
 	// successor is durable.
 	if !have[manifestMarker] { // Pebble would create a new, empty database
-		return nil, damaged(ErrTampered, dir, 0, "the directory contains the table %s, but the marker that names the MANIFEST is missing", tables)
+		return nil, corruptAt(ErrTampered, dir, 0, "the directory contains the table %s, but the marker that names the MANIFEST is missing", tables)
 	}
 	for of, whole := range have {
 		if !whole {
-			return nil, damaged(ErrTampered, dir, 0, "the directory contains the table %s, but no complete marker.%s", tables, of)
+			return nil, corruptAt(ErrTampered, dir, 0, "the directory contains the table %s, but no complete marker.%s", tables, of)
 		}
 	}
 	return kept, nil
@@ -80,7 +80,7 @@ func (s *FS) checkMarker(path string) (whole bool, err error) {
 	r, err := openObject(s.ring, f, sf.path, sf.place, sf.class)
 	if err == nil {
 		if r.size != 0 {
-			return false, damaged(ErrTampered, path, preambleSize, "the marker is not empty")
+			return false, corruptAt(ErrTampered, path, preambleSize, "the marker is not empty")
 		}
 		return true, nil
 	}

@@ -105,7 +105,7 @@ type chunkReader struct {
 func newChunkReader(src io.ReaderAt, path string, key *chunkKey, start, physical int64, pool *scratchPool) (*chunkReader, error) {
 	size, ok := plainSize(physical - start)
 	if !ok {
-		return nil, damaged(ErrCorrupt, path, physical, "the file is truncated, or was never finished")
+		return nil, corruptAt(ErrCorrupt, path, physical, "the file is truncated, or was never finished")
 	}
 	r := &chunkReader{src: src, path: path, key: key, start: start, size: size, pool: pool}
 	s := pool.get()
@@ -127,7 +127,7 @@ func (r *chunkReader) fetch(sealed []byte, i int64) error {
 		return nil
 	}
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return damaged(ErrCorrupt, r.path, off+int64(n), "unexpected end of file")
+		return corruptAt(ErrCorrupt, r.path, off+int64(n), "unexpected end of file")
 	}
 	return fmt.Errorf("read %s: %w", r.path, err)
 }
@@ -137,12 +137,13 @@ func (r *chunkReader) open(s *scratch, dst, sealed []byte, i int64) ([]byte, err
 	r.key.nonce(&s.nonce, i)
 	plain, err := r.key.aead.Open(dst, s.nonce[:], sealed, nil)
 	if err != nil {
-		return nil, damaged(ErrTampered, r.path, r.start+i*sealedChunk, "chunk %d failed authentication", i)
+		return nil, corruptAt(ErrTampered, r.path, r.start+i*sealedChunk, "chunk %d failed authentication", i)
 	}
 	return plain, nil
 }
 
-// ReadAt reads authenticated plaintext. After an error other than io.EOF the content of p must not be used.
+// ReadAt reads authenticated plaintext. After an error other than io.EOF the content of p must not
+// be used.
 func (r *chunkReader) ReadAt(p []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, fmt.Errorf("read %s: negative offset", r.path)
@@ -220,13 +221,13 @@ func openPreamble(ring *Keyring, src io.ReaderAt, path string, format uint8) (h 
 		if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return h, nil, nil, fmt.Errorf("read %s: %w", path, err)
 		}
-		return h, nil, nil, damaged(ErrCorrupt, path, int64(n), "the file is truncated, or was never finished")
+		return h, nil, nil, corruptAt(ErrCorrupt, path, int64(n), "the file is truncated, or was never finished")
 	}
 	if h, err = parseHeader(path, preamble); err != nil {
 		return h, nil, nil, err
 	}
 	if h.format != format {
-		return h, nil, nil, damaged(ErrTampered, path, 8, "the file has format %d, but format %d is expected", h.format, format)
+		return h, nil, nil, corruptAt(ErrTampered, path, 8, "the file has format %d, but format %d is expected", h.format, format)
 	}
 	classKey, err = ring.classKey(path, h)
 	return h, preamble, classKey, err
@@ -234,7 +235,7 @@ func openPreamble(ring *Keyring, src io.ReaderAt, path string, format uint8) (h 
 
 func checkCommitment(path string, got, want []byte) error {
 	if subtle.ConstantTimeCompare(got, want) != 1 {
-		return damaged(ErrTampered, path, headerSize+saltSize, "the file was encrypted with a different key or for a different path, or its header was modified")
+		return corruptAt(ErrTampered, path, headerSize+saltSize, "the file was encrypted with a different key or for a different path, or its header was modified")
 	}
 	return nil
 }
@@ -250,7 +251,7 @@ func openObject(ring *Keyring, f vfs.File, path, place string, c class) (*chunkR
 		return nil, err
 	}
 	if h.class != c {
-		return nil, damaged(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())
+		return nil, corruptAt(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())
 	}
 	salt := preamble[headerSize : headerSize+saltSize]
 	key, commitment, err := newChunkKey(classKey, salt, sealContext(preamble, place))
@@ -287,7 +288,7 @@ type objectWriter struct {
 	err   error // the first error; sticky
 }
 
-var errSealed = errors.New("cannot append to an encrypted file after it has been synced or closed")
+var errFinalized = errors.New("cannot append to an encrypted file after it has been synced or closed")
 
 // newObjectWriter starts a format 1 file in f, which must be empty.
 func newObjectWriter(ring *Keyring, f vfs.File, path, place string, c class) (*objectWriter, error) {
@@ -316,7 +317,7 @@ func (w *objectWriter) Write(p []byte) (int, error) {
 		return 0, w.err
 	}
 	if w.done {
-		return 0, fmt.Errorf("write %s: %w", w.path, errSealed)
+		return 0, fmt.Errorf("write %s: %w", w.path, errFinalized)
 	}
 	for n := 0; n < len(p); {
 		if len(w.plain) == 0 && len(p)-n >= chunkSize {
@@ -359,8 +360,8 @@ func (w *objectWriter) flush() error {
 	return w.err
 }
 
-// seal completes the file by writing its last chunk, which is always shorter than chunkSize.
-func (w *objectWriter) seal() error {
+// finalize completes the file by writing its last chunk, which is always shorter than chunkSize.
+func (w *objectWriter) finalize() error {
 	if w.err != nil || w.done {
 		return w.err
 	}
@@ -373,7 +374,7 @@ func (w *objectWriter) seal() error {
 
 // sync finalizes the file and makes it durable. durable is the inner file's Sync or SyncData.
 func (w *objectWriter) sync(durable func() error) error {
-	if err := w.seal(); err != nil {
+	if err := w.finalize(); err != nil {
 		return err
 	}
 	if err := durable(); err != nil {
@@ -383,4 +384,4 @@ func (w *objectWriter) sync(durable func() error) error {
 }
 
 // close finalizes and closes the file.
-func (w *objectWriter) close() error { return errors.Join(w.seal(), w.file.Close()) }
+func (w *objectWriter) close() error { return errors.Join(w.finalize(), w.file.Close()) }

@@ -341,7 +341,7 @@ func TestWriteAfterSeal(t *testing.T) {
 		if err := seal(f); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := f.Write(fill(10)); !errors.Is(err, errSealed) {
+		if _, err := f.Write(fill(10)); !errors.Is(err, errFinalized) {
 			t.Errorf("a write after the seal: %v", err)
 		}
 		before := raw(t, mem, "/data/000001.sst")

@@ -22,7 +22,8 @@ type readAhead struct {
 	plain []byte // authenticated plaintext; a slice of buf
 }
 
-// ReadAt reads authenticated plaintext. After an error other than io.EOF the content of p must not be used.
+// ReadAt reads authenticated plaintext. After an error other than io.EOF the content of p must not
+// be used.
 func (r *readAhead) ReadAt(p []byte, off int64) (int, error) {
 	if off < 0 || len(p) >= aheadBytes {
 		return r.src.ReadAt(p, off)

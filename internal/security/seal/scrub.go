@@ -49,18 +49,18 @@ type scrubber struct {
 	rate   int // bytes per second
 	report func(Finding)
 
-	owed time.Duration // accumulated delay that is still too short to sleep for
+	pendingSleep time.Duration // accumulated delay that is still too short to sleep for
 }
 
 // pace sleeps as needed to stay within the rate limit when n more bytes are read.
 func (s *scrubber) pace(n int) error {
-	s.owed += time.Duration(float64(n) / float64(s.rate) * float64(time.Second))
-	if s.owed < 10*time.Millisecond {
+	s.pendingSleep += time.Duration(float64(n) / float64(s.rate) * float64(time.Second))
+	if s.pendingSleep < 10*time.Millisecond {
 		return s.ctx.Err()
 	}
-	t := time.NewTimer(s.owed)
+	t := time.NewTimer(s.pendingSleep)
 	defer t.Stop()
-	s.owed = 0
+	s.pendingSleep = 0
 	select {
 	case <-s.ctx.Done():
 		return s.ctx.Err()
@@ -88,7 +88,7 @@ func (s *scrubber) dir(dir string) error {
 		case errors.Is(err, os.ErrNotExist):
 			continue
 		case err != nil:
-			s.find(path, err)
+			s.addFinding(path, err)
 			continue
 		case info.IsDir():
 			if name == "lost+found" {
@@ -121,7 +121,7 @@ func (s *scrubber) file(path, name, next string) error {
 	}
 	place, err := s.ring.place(path)
 	if err != nil {
-		s.find(path, err)
+		s.addFinding(path, err)
 		return nil
 	}
 	if s.ring.isWriting(place) {
@@ -138,12 +138,12 @@ func (s *scrubber) file(path, name, next string) error {
 	if err == nil || errors.Is(err, os.ErrNotExist) || s.ring.isWriting(place) {
 		return nil
 	}
-	s.find(path, err)
+	s.addFinding(path, err)
 	return nil
 }
 
 func (s *scrubber) keyring() error {
-	raw, err := readWhole(s.fs, s.ring.path, maxKeyringSize)
+	raw, err := readLimited(s.fs, s.ring.path, maxKeyringSize)
 	if err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func (s *scrubber) keyring() error {
 		return fmt.Errorf("%s: %w", s.ring.path, ErrTampered)
 	}
 	if own := s.ring.sequence(); f.sequence < own {
-		return damaged(ErrRolledBack, s.ring.path, 12, "the keyring on disk has sequence %d, but sequence %d is in use", f.sequence, own)
+		return corruptAt(ErrRolledBack, s.ring.path, 12, "the keyring on disk has sequence %d, but sequence %d is in use", f.sequence, own)
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func (s *scrubber) sealed(path, name, place, next string) error {
 			return err // preallocated for a stream, or left by a crash before the first write
 		}
 		if allZero(head[:n]) {
-			return damaged(ErrCorrupt, path, 0, "the header is missing")
+			return corruptAt(ErrCorrupt, path, 0, "the header is missing")
 		}
 		return errUnsealed
 	}
@@ -189,7 +189,7 @@ func (s *scrubber) sealed(path, name, place, next string) error {
 		return err
 	}
 	if want, c := classify(name); want != kindUnknown && c != h.class {
-		return damaged(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())
+		return corruptAt(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())
 	}
 	if h.format == formatStream {
 		return s.stream(path, place, next, h.class)
@@ -235,19 +235,19 @@ func (s *scrubber) attest(r *StreamReader, next string) {
 		return
 	}
 	defer n.Close() // read-only, so the error does not matter
-	said := n.Prev()
-	if n.segment != r.segment+1 || said.Segment != r.segment {
-		s.find(next, damaged(ErrTampered, next, preambleSize, "segment %d follows segment %d: a segment is missing or was replaced", n.segment, r.segment))
+	prevEnd := n.Prev()
+	if n.segment != r.segment+1 || prevEnd.Segment != r.segment {
+		s.addFinding(next, corruptAt(ErrTampered, next, preambleSize, "segment %d follows segment %d: a segment is missing or was replaced", n.segment, r.segment))
 		return
 	}
-	r.end = &said
+	r.end = &prevEnd
 }
 
 var errUnsealed = fault.New(fault.Corrupt, "the file is not encrypted")
 
-func (s *scrubber) find(path string, err error) {
+func (s *scrubber) addFinding(path string, err error) {
 	f := Finding{Path: path, Offset: -1, Kind: "unreadable", Err: err}
-	var d *damage
+	var d *corruptionError
 	if errors.As(err, &d) {
 		f.Offset = d.offset
 	}

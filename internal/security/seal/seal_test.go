@@ -62,7 +62,7 @@ func raw(t testing.TB, fs vfs.FS, path string) []byte {
 // put writes a file past the seal.
 func put(t testing.TB, fs vfs.FS, path string, b []byte) {
 	t.Helper()
-	if err := writeWhole(fs, path, bytes.Clone(b)); err != nil {
+	if err := writeAndSync(fs, path, bytes.Clone(b)); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -18,8 +18,8 @@ type Secret struct{ bytes func() []byte }
 
 // NewSecret returns a Secret that holds a copy of b.
 func NewSecret(b []byte) Secret {
-	held := bytes.Clone(b)
-	return Secret{func() []byte { return held }}
+	data := bytes.Clone(b)
+	return Secret{func() []byte { return data }}
 }
 
 // Reveal returns the underlying bytes without copying them. The caller must not modify or print

@@ -67,7 +67,7 @@ func ReadFile(fs vfs.FS, ring *Keyring, path string) (data []byte, err error) {
 		return nil, err
 	}
 	if r.size > maxSmallFile {
-		return nil, damaged(ErrCorrupt, path, 0, "the file exceeds the size limit for small files")
+		return nil, corruptAt(ErrCorrupt, path, 0, "the file exceeds the size limit for small files")
 	}
 	data = make([]byte, r.size)
 	if n, err := r.ReadAt(data, 0); err != nil && !(errors.Is(err, io.EOF) && n == len(data)) {

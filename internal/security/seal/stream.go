@@ -91,8 +91,8 @@ func (a *frameAAD) set(number uint64, offset int64, length uint32, synced int64,
 // frameSize returns the physical size of a frame whose body has n bytes.
 func frameSize(n int64) int64 { return (frameHead + n + minMark + 7) &^ 7 }
 
-// wholeMark reports whether b is the mark that follows a body, possibly torn by a crash.
-func wholeMark(b []byte) bool {
+// validMark reports whether b is the mark that follows a body, possibly torn by a crash.
+func validMark(b []byte) bool {
 	for len(b) > 0 && b[0] == markByte {
 		b = b[1:]
 	}

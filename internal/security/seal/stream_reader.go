@@ -75,7 +75,7 @@ func newStreamReader(ring *Keyring, f vfs.File, path, place string, c class) (*S
 		return nil, err
 	}
 	if h.class != c {
-		return nil, damaged(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())
+		return nil, corruptAt(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())
 	}
 	key, commitment, err := newStreamKey(classKey, preamble[headerSize:headerSize+saltSize], sealContext(preamble, place))
 	if err != nil {
@@ -87,14 +87,14 @@ func newStreamReader(ring *Keyring, f vfs.File, path, place string, c class) (*S
 	r := &StreamReader{file: f, path: path, key: key, segment: h.number, size: info.Size(), offset: preambleSize}
 	payload, _, err := r.Next()
 	if errors.Is(err, io.EOF) {
-		return nil, damaged(ErrCorrupt, path, preambleSize, "the first frame is missing")
+		return nil, corruptAt(ErrCorrupt, path, preambleSize, "the first frame is missing")
 	}
 	if err != nil {
 		return nil, err
 	}
 	var ok bool
 	if r.first, ok = parseFrame0(payload); !ok {
-		return nil, damaged(ErrCorrupt, path, preambleSize, "the format of the first frame is not supported by this version")
+		return nil, corruptAt(ErrCorrupt, path, preambleSize, "the format of the first frame is not supported by this version")
 	}
 	r.window = nil // release the buffer; many segments may stay open just for ReadFrame
 	return r, ring.checkSequence(path, r.first.sequence)
@@ -191,7 +191,7 @@ func (r *StreamReader) Next() ([]byte, FrameRef, error) {
 func (r *StreamReader) next() ([]byte, FrameRef, error) {
 	if r.end != nil && r.offset >= r.end.EndOffset {
 		if r.offset != r.end.EndOffset || r.tag != r.end.LastTag {
-			return nil, FrameRef{}, damaged(ErrTampered, r.path, r.offset, "segment %d does not end at the position recorded in segment %d", r.segment, r.segment+1)
+			return nil, FrameRef{}, corruptAt(ErrTampered, r.path, r.offset, "segment %d does not end at the position recorded in segment %d", r.segment, r.segment+1)
 		}
 		return nil, FrameRef{}, io.EOF
 	}
@@ -216,7 +216,7 @@ func (r *StreamReader) next() ([]byte, FrameRef, error) {
 	if len(frame) < body || !r.key.intact(frame[:body]) {
 		return nil, FrameRef{}, r.tail(frame, int64(len(frame)) < full || allZero(frame[body:]))
 	}
-	if !wholeMark(frame[body:]) {
+	if !validMark(frame[body:]) {
 		if err := r.mark(r.offset+full, body); err != nil {
 			return nil, FrameRef{}, err
 		}
@@ -227,7 +227,7 @@ func (r *StreamReader) next() ([]byte, FrameRef, error) {
 	ref := FrameRef{Number: r.number, Offset: r.offset, Length: length - frameExtra, PrevTag: r.tag}
 	payload, err := r.key.open(make([]byte, 0, ref.Length), frame[:body], &ref)
 	if err != nil {
-		return nil, FrameRef{}, damaged(ErrTampered, r.path, r.offset, "frame %d failed authentication", r.number)
+		return nil, FrameRef{}, corruptAt(ErrTampered, r.path, r.offset, "frame %d failed authentication", r.number)
 	}
 	r.number++
 	r.offset += full
@@ -244,7 +244,7 @@ func (r *StreamReader) mark(end int64, body int) error {
 		return err
 	}
 	if later >= 0 || r.end != nil || end <= r.first.zeroed {
-		return damaged(ErrCorrupt, r.path, r.offset+int64(body), "the mark after frame %d is wrong", r.number)
+		return corruptAt(ErrCorrupt, r.path, r.offset+int64(body), "the mark after frame %d is wrong", r.number)
 	}
 	return nil
 }
@@ -257,7 +257,7 @@ func (r *StreamReader) mark(end int64, body int) error {
 // its end and no all-zero sector was therefore written completely and corrupted later.
 func (r *StreamReader) tail(piece []byte, short bool) error {
 	corrupt := func(why string) error {
-		return damaged(ErrCorrupt, r.path, r.offset, "frame %d fails its checksum %s", r.number, why)
+		return corruptAt(ErrCorrupt, r.path, r.offset, "frame %d fails its checksum %s", r.number, why)
 	}
 	if r.end != nil {
 		return corrupt("before the end recorded in the next segment")
@@ -409,7 +409,7 @@ func (r *StreamReader) ReadFrame(ref FrameRef) ([]byte, error) {
 
 func readFrame(src io.ReaderAt, path string, key *streamKey, ref FrameRef) ([]byte, error) {
 	if ref.Offset < preambleSize || ref.Length > maxPayload {
-		return nil, damaged(ErrCorrupt, path, ref.Offset, "invalid frame reference")
+		return nil, corruptAt(ErrCorrupt, path, ref.Offset, "invalid frame reference")
 	}
 	frame := make([]byte, frameHead+frameExtra+int(ref.Length))
 	n, err := src.ReadAt(frame, ref.Offset)
@@ -417,18 +417,18 @@ func readFrame(src io.ReaderAt, path string, key *streamKey, ref FrameRef) ([]by
 		if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return nil, fmt.Errorf("read %s: %w", path, err)
 		}
-		return nil, damaged(ErrCorrupt, path, ref.Offset+int64(n), "frame %d is truncated", ref.Number)
+		return nil, corruptAt(ErrCorrupt, path, ref.Offset+int64(n), "frame %d is truncated", ref.Number)
 	}
 	length, _, ok := key.head(frame, ref.Offset)
 	if !ok || !key.intact(frame[:min(len(frame), frameHead+int(length))]) {
-		return nil, damaged(ErrCorrupt, path, ref.Offset, "frame %d fails its checksum", ref.Number)
+		return nil, corruptAt(ErrCorrupt, path, ref.Offset, "frame %d fails its checksum", ref.Number)
 	}
 	if length != ref.Length+frameExtra {
-		return nil, damaged(ErrTampered, path, ref.Offset, "frame %d has an unexpected length", ref.Number)
+		return nil, corruptAt(ErrTampered, path, ref.Offset, "frame %d has an unexpected length", ref.Number)
 	}
 	payload, err := key.open(make([]byte, 0, ref.Length), frame, &ref)
 	if err != nil {
-		return nil, damaged(ErrTampered, path, ref.Offset, "frame %d failed authentication", ref.Number)
+		return nil, corruptAt(ErrTampered, path, ref.Offset, "frame %d failed authentication", ref.Number)
 	}
 	return payload, nil
 }

@@ -22,23 +22,23 @@ type StreamOptions struct {
 // use. After a failed write or sync, the state on disk is unknown, so every later call returns the
 // same error.
 type StreamWriter struct {
-	ring    *Keyring
-	file    vfs.File
-	path    string
-	place   string
-	write   func(frame []byte, offset int64) error
-	key     *streamKey
-	segment uint64
-	number  uint64        // number of the next frame
-	offset  int64         // offset of the next frame
-	synced  int64         // offset up to which the file is durable
-	tag     [tagSize]byte // tag of the last frame
-	next    [tagSize]byte // tag of the frame most recently built by seal
-	buf     []byte
-	aad     frameAAD
-	err     error
-	ended   bool // Scrub may read the segment
-	closed  bool
+	ring     *Keyring
+	file     vfs.File
+	path     string
+	place    string
+	write    func(frame []byte, offset int64) error
+	key      *streamKey
+	segment  uint64
+	number   uint64        // number of the next frame
+	offset   int64         // offset of the next frame
+	synced   int64         // offset up to which the file is durable
+	tag      [tagSize]byte // tag of the last frame
+	next     [tagSize]byte // tag of the frame most recently built by seal
+	buf      []byte
+	aad      frameAAD
+	err      error
+	finished bool // Scrub may read the segment
+	closed   bool
 }
 
 // keepBuffer is the largest frame buffer that a writer keeps between appends.
@@ -101,7 +101,7 @@ func PrepareStream(fs vfs.FS, path string, size int64) error {
 	if err != nil {
 		return err
 	}
-	zeros := make([]byte, min(size, fillPiece))
+	zeros := make([]byte, min(size, fillSize))
 	for left := size; left > 0 && err == nil; left -= int64(len(zeros)) {
 		zeros = zeros[:min(left, int64(len(zeros)))]
 		clear(zeros) // Write may modify its argument
@@ -113,13 +113,13 @@ func PrepareStream(fs vfs.FS, path string, size int64) error {
 	return errors.Join(err, f.Close())
 }
 
-// fillPiece is the size of the writes that zero a file, which is one page. Linux may cache a larger
+// fillSize is the size of the writes that zero a file, which is one page. Linux may cache a larger
 // write as a single large folio. Writing a frame into a 1 MB folio later takes the kernel twice as
 // long, and is accounted as 1 MB of writes by this process.
-const fillPiece = 4 << 10
+const fillSize = 4 << 10
 
 func fillZero(f vfs.File, size int64) error {
-	zeros := make([]byte, min(size, fillPiece))
+	zeros := make([]byte, min(size, fillSize))
 	for at := int64(0); at < size; at += int64(len(zeros)) {
 		if _, err := f.WriteAt(zeros[:min(size-at, int64(len(zeros)))], at); err != nil {
 			return err
@@ -252,8 +252,8 @@ func (w *StreamWriter) ReadFrame(ref FrameRef) ([]byte, error) {
 // Finish marks the segment as complete, so that Scrub no longer skips it. Frames remain readable.
 // Finish does not sync.
 func (w *StreamWriter) Finish() {
-	if !w.ended {
-		w.ended = true
+	if !w.finished {
+		w.finished = true
 		w.ring.endWriting(w.place)
 	}
 	if w.err == nil {

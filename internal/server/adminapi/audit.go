@@ -106,8 +106,9 @@ type auditStream struct {
 	report admintypes.AuditReport
 }
 
-// auditPause is how long a stream may be idle before it sends an empty line as a keepalive.
-const auditPause = 10 * time.Second
+// auditKeepaliveInterval is how long a stream may be idle before it sends an empty line as a
+// keepalive.
+const auditKeepaliveInterval = 10 * time.Second
 
 func (s *auditStream) send(ctx context.Context) error {
 	var x *audit.Reader
@@ -122,7 +123,7 @@ func (s *auditStream) send(ctx context.Context) error {
 	}
 	defer x.Close()
 	s.report = describeRecord(s.record)
-	if err := s.alive(); err != nil { // start the response before the client times out
+	if err := s.keepAlive(); err != nil { // start the response before the client times out
 		return err
 	}
 	for ctx.Err() == nil {
@@ -147,10 +148,10 @@ func (s *auditStream) send(ctx context.Context) error {
 
 // wait flushes buffered output and waits for new audit events.
 func (s *auditStream) wait(ctx context.Context, grown <-chan struct{}) error {
-	if err := s.alive(); err != nil {
+	if err := s.keepAlive(); err != nil {
 		return err
 	}
-	late := time.NewTimer(auditPause)
+	late := time.NewTimer(auditKeepaliveInterval)
 	defer late.Stop()
 	select {
 	case <-grown:
@@ -160,8 +161,8 @@ func (s *auditStream) wait(ctx context.Context, grown <-chan struct{}) error {
 	return s.permit()
 }
 
-// alive flushes buffered output, and sends an empty line if the stream has been idle.
-func (s *auditStream) alive() error {
+// keepAlive flushes buffered output, and sends an empty line if the stream has been idle.
+func (s *auditStream) keepAlive() error {
 	if s.out.Buffered() == 0 {
 		if err := s.out.WriteByte('\n'); err != nil {
 			return err
@@ -191,8 +192,8 @@ func (s *auditStream) take(list []audit.Event) error {
 			return err
 		}
 	}
-	if time.Since(s.sent) > auditPause {
-		return s.alive()
+	if time.Since(s.sent) > auditKeepaliveInterval {
+		return s.keepAlive()
 	}
 	return nil
 }

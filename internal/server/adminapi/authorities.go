@@ -101,15 +101,15 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 	})
 	mux.HandleFunc("GET "+base+"/{name}/crl", func(w http.ResponseWriter, r *http.Request) {
 		err := a.o.Authority.MayRead(a.o.Principal(r.Context()))
-		var list *authority.List
+		var list *authority.CRL
 		if err == nil {
-			list, err = a.o.Authority.CRLs.RenewedList(r.Context(), r.PathValue("name"))
+			list, err = a.o.Authority.CRLs.GetFresh(r.Context(), r.PathValue("name"))
 		}
 		if err != nil {
 			writeFault(w, err)
 			return
 		}
-		a.sendList(w, r, list, nil)
+		a.writeCRL(w, r, list, nil)
 	})
 }
 
@@ -145,7 +145,7 @@ func (a *API) handleChanges(mux *http.ServeMux, base string) {
 	mux.HandleFunc("POST "+base+"/{name}/end", func(w http.ResponseWriter, r *http.Request) {
 		var b admintypes.EndBody
 		if readJSON(w, r, &b) {
-			n, err := a.o.Authority.Lifecycle.End(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Undo)
+			n, err := a.o.Authority.Lifecycle.Disable(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Undo)
 			v, err := a.info(r.Context(), n, err)
 			answerJSON(w, v, err)
 		}
@@ -174,7 +174,7 @@ func (a *API) serveAll(r *http.Request) (any, error) {
 }
 
 // info returns the description of n. If err is not nil, it returns err instead.
-func (a *API) info(ctx context.Context, n *authority.Named, err error) (*pkitypes.Info, error) {
+func (a *API) info(ctx context.Context, n *authority.CA, err error) (*pkitypes.Info, error) {
 	if err != nil {
 		return nil, err
 	}

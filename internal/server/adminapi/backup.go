@@ -128,9 +128,9 @@ func (b backups) serveBackup(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// stuckAfter is how long a client may stop reading before the transfer is aborted. The limit is
+// stallTimeout is how long a client may stop reading before the transfer is aborted. The limit is
 // needed because obsolete files stay on disk during a backup.
-const stuckAfter = time.Minute
+const stallTimeout = time.Minute
 
 // deadlineWriter writes to a client, and fails if the client stops reading for stallTimeout.
 type deadlineWriter struct {
@@ -144,7 +144,7 @@ func (p *deadlineWriter) Write(b []byte) (int, error) {
 	if p.written == 0 {
 		p.w.Header().Set("Content-Type", "application/octet-stream")
 	}
-	if err := p.control.SetWriteDeadline(time.Now().Add(stuckAfter)); err != nil {
+	if err := p.control.SetWriteDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return 0, err
 	}
 	n, err := p.w.Write(b)

@@ -22,7 +22,7 @@ func (a *API) handleLog(mux *http.ServeMux) {
 			log, err := a.o.Authority.CertificateLog.CertificateLog(a.o.Principal(r.Context()))
 			if err != nil {
 				writeFault(w, err)
-			} else if size, ok := countIn(w, r, "size"); ok {
+			} else if size, ok := queryCount(w, r, "size"); ok {
 				serve(w, r, log, size)
 			}
 		})
@@ -32,7 +32,7 @@ func (a *API) handleLog(mux *http.ServeMux) {
 		answerJSON(w, head, err)
 	})
 	handle("GET", "entries", func(w http.ResponseWriter, r *http.Request, log *certlog.Log, size int64) {
-		if from, ok := countIn(w, r, "from"); ok {
+		if from, ok := queryCount(w, r, "from"); ok {
 			entries, err := log.Entries(r.Context(), size, from)
 			answerJSON(w, certlog.EntriesAnswer{Entries: entries}, err)
 		}
@@ -52,9 +52,9 @@ func (a *API) handleLog(mux *http.ServeMux) {
 	})
 }
 
-// countIn parses the named query parameter as a count. If it is invalid, countIn writes an error
-// response and returns false.
-func countIn(w http.ResponseWriter, r *http.Request, name string) (int64, bool) {
+// queryCount parses the named query parameter as a count. If it is invalid, queryCount writes an
+// error response and returns false.
+func queryCount(w http.ResponseWriter, r *http.Request, name string) (int64, bool) {
 	n, err := strconv.ParseUint(r.URL.Query().Get(name), 10, 63)
 	if err != nil {
 		writeFault(w, pkitypes.ErrBadRequest.WithHint("the query parameter %s must be a number of entries", name))

@@ -162,14 +162,14 @@ func (a *API) signFor(ctx context.Context, name string, who policy.Principal, sh
 
 // root validates a request to certify a swarm's next root. The subject and key come from the CSR.
 func (r *cfsslRequest) root() error {
-	if len(r.Hosts) > 0 || r.CRL != "" || r.Precert || r.Label != "" || asks(r.Serial) || !r.NotBefore.IsZero() || !r.NotAfter.IsZero() {
+	if len(r.Hosts) > 0 || r.CRL != "" || r.Precert || r.Label != "" || hasValue(r.Serial) || !r.NotBefore.IsZero() || !r.NotAfter.IsZero() {
 		return pkitypes.ErrBadRequest.WithHint("hosts, crl_override, ReturnPrecert, label, serial and validity dates cannot be set for a swarm's root")
 	}
 	return nil
 }
 
-// asks reports whether a request field has a non-empty value.
-func asks(raw json.RawMessage) bool {
+// hasValue reports whether a request field has a non-empty value.
+func hasValue(raw json.RawMessage) bool {
 	return len(raw) > 0 && string(raw) != "null" && string(raw) != "[]"
 }
 
@@ -179,11 +179,11 @@ func (r *cfsslRequest) node() (role, cluster string, err error) {
 		return "", "", pkitypes.ErrBadRequest.WithHint(format, args...)
 	}
 	switch {
-	case r.Profile == swarmRootProfile || asks(r.Extensions):
+	case r.Profile == swarmRootProfile || hasValue(r.Extensions):
 		return bad("this authority certifies only nodes and, at a manager's request, the next root of a swarm that is migrating away")
 	case r.Profile != "" && r.Profile != swarmProfile:
 		return bad("unknown profile %q; omit the profile", r.Profile)
-	case r.CRL != "" || r.Precert || r.Label != "" || asks(r.Serial) || !r.NotBefore.IsZero():
+	case r.CRL != "" || r.Precert || r.Label != "" || hasValue(r.Serial) || !r.NotBefore.IsZero():
 		return bad("crl_override, ReturnPrecert, label, serial and NotBefore cannot be set in a request")
 	case r.Subject == nil || len(r.Subject.Names) != 1 || r.Subject.CN == "":
 		return bad("a swarm request must have one subject, with the node ID, cluster ID and role")

@@ -61,7 +61,7 @@ func (c cfsslRemote) register(mux *http.ServeMux) {
 
 func (c cfsslRemote) refuse(w http.ResponseWriter, r *http.Request, f *fault.Error) {
 	c.log.Warn("rejected a cfssl request", "remote-addr", r.RemoteAddr, "error", f)
-	c.authority.Refuse(r.Context(), "cfssl request", r.RemoteAddr, f)
+	c.authority.AuditPublicRefusal(r.Context(), "cfssl request", r.RemoteAddr, f)
 	status, code := f.Kind.HTTPStatus(), cfsslNotAllowed
 	switch {
 	case status == http.StatusUnauthorized:
@@ -98,7 +98,7 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 	if err := json.Unmarshal(envelope.Request, &asked); err != nil {
 		return answer, pkitypes.ErrBadRequest.WithHint("invalid signing request in the body: %v", err)
 	}
-	request, err := asked.under(g, c.now())
+	request, err := asked.toSignRequest(g, c.now())
 	if err != nil {
 		return answer, err
 	}
@@ -113,9 +113,9 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 	return answer, nil
 }
 
-// under converts the request to a signing request under the grant g.
-func (r *cfsslRequest) under(g *authority.Grant, now time.Time) (out authority.SignRequest, err error) {
-	if r.CRL != "" || r.Precert || asks(r.Serial) || asks(r.Extensions) || !r.NotBefore.IsZero() {
+// toSignRequest converts the request to a signing request under the grant g.
+func (r *cfsslRequest) toSignRequest(g *authority.Grant, now time.Time) (out authority.SignRequest, err error) {
+	if r.CRL != "" || r.Precert || hasValue(r.Serial) || hasValue(r.Extensions) || !r.NotBefore.IsZero() {
 		return out, pkitypes.ErrBadRequest.WithHint("crl_override, ReturnPrecert, serial, extensions and NotBefore cannot be set in a request")
 	}
 	out = authority.SignRequest{Authority: r.Label, CSR: []byte(r.CSR)}
@@ -131,7 +131,7 @@ func (r *cfsslRequest) under(g *authority.Grant, now time.Time) (out authority.S
 		}
 	}
 	if r.Subject != nil {
-		out.Subject, err = r.Subject.over(out.CSR)
+		out.Subject, err = r.Subject.override(out.CSR)
 	}
 	return out, err
 }
@@ -147,8 +147,8 @@ func (r *cfsslRequest) profile(allowed []string) (string, error) {
 	return "", pkitypes.ErrBadRequest.WithHint("the profile must be one of %s", strings.Join(allowed, ", "))
 }
 
-// over returns the subject of a CSR, overridden by the fields that are set in s.
-func (s *cfsslSubject) over(request []byte) (certs.DN, error) {
+// override returns the subject of a CSR, overridden by the fields that are set in s.
+func (s *cfsslSubject) override(request []byte) (certs.DN, error) {
 	csr, err := certs.ParseRequest(request)
 	if err != nil {
 		return nil, err

@@ -109,7 +109,7 @@ func TestCFSSLGrant(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s, err := a.o.Authority.Responder.Standing(t.Context(), n, cert.SerialNumber); err != nil || s.Reason != 1 {
+	if s, err := a.o.Authority.Responder.Status(t.Context(), n, cert.SerialNumber); err != nil || s.Reason != 1 {
 		t.Errorf("%+v, %v", s, err)
 	}
 	post(a.AdminHandler(), admintypes.AdminPrefix+"ca/grants/"+c.id+"/revoke", "{}")

@@ -25,6 +25,6 @@ func ConsulHandler(principal func(context.Context) policy.Principal, member func
 	serveUpgrades(mux, principal, member)
 	backups{principal, backupsOf, log}.register(mux)
 	audits{principal, recordOf}.register(mux)
-	mux.HandleFunc("POST "+admintypes.AdminPrefix+admintypes.PathGoOver, func(w http.ResponseWriter, _ *http.Request) { writeFault(w, errConsulJoin) })
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+admintypes.PathJoinCluster, func(w http.ResponseWriter, _ *http.Request) { writeFault(w, errConsulJoin) })
 	return mux
 }

@@ -243,8 +243,8 @@ func FuzzKeys(f *testing.F) {
 	c, who := onemember.Start(f), policy.NewSystem("kms")
 	keys := kmskeys.New(kmskeys.Options{
 		Core: c, Secrets: plainSecrets{}, System: who, Cluster: onemember.Cluster, Now: onemember.Now, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler),
-		Certify: func(context.Context, policy.Principal, pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error) {
-			return pkitypes.EnrolAnswer{}, nil
+		Certify: func(context.Context, policy.Principal, pkitypes.EnrolRequest) (pkitypes.EnrolResponse, error) {
+			return pkitypes.EnrolResponse{}, nil
 		},
 	})
 	h := NewKeyAPI(KeyOptions{Keys: keys, Core: c, Principal: func(context.Context) policy.Principal { return who }}).Handler()

@@ -88,7 +88,7 @@ func (a *API) serveRequest(w http.ResponseWriter, r *http.Request) {
 	answer, err := a.requestFrom(r.Context(), b)
 	if err != nil {
 		a.o.Log.Warn("rejected a token-based certificate request", "remote-addr", r.RemoteAddr, "error", err)
-		a.o.Authority.Refuse(r.Context(), "certificate issue", r.RemoteAddr, err)
+		a.o.Authority.AuditPublicRefusal(r.Context(), "certificate issue", r.RemoteAddr, err)
 	}
 	answerJSON(w, answer, err)
 }
@@ -99,7 +99,7 @@ func (a *API) requestFrom(ctx context.Context, b admintypes.RequestBody) (*admin
 	}
 	token, err := certs.ParseRequestToken(b.Token)
 	if err != nil {
-		authority.Show(ctx, "malformed request token", false)
+		authority.NoteCredential(ctx, "malformed request token", false)
 		return nil, pkitypes.ErrNoGrant.WithHint("%v", err)
 	}
 	g, err := a.o.Authority.Grants.GrantOfToken(ctx, token)

@@ -62,18 +62,19 @@ type Options struct {
 
 // API is the admin API of one member. It is safe for concurrent use.
 type API struct {
-	o     Options
-	codes keyringCodes
-	lists chan struct{} // limits concurrent transfers of large CRLs to unauthenticated clients
+	o        Options
+	codes    keyringCodes
+	crlSlots chan struct{} // limits concurrent transfers of large CRLs to unauthenticated clients
 }
 
 // New returns the admin API of a member.
 func New(o Options) *API {
-	return &API{o: o, codes: keyringCodes{o: &o}, lists: make(chan struct{}, listTurns)}
+	return &API{o: o, codes: keyringCodes{o: &o}, crlSlots: make(chan struct{}, maxConcurrentCRLs)}
 }
 
-// listTurns is the maximum number of large CRLs sent concurrently to unauthenticated clients.
-const listTurns = 4
+// maxConcurrentCRLs is the maximum number of large CRLs sent concurrently to unauthenticated
+// clients.
+const maxConcurrentCRLs = 4
 
 const actionRecovery = "recovery code create"
 
@@ -116,11 +117,11 @@ func (a *API) PublicHandler() http.Handler {
 		answer, err := a.o.Authority.Joining.Admit(r.Context(), req)
 		if err != nil {
 			a.o.Log.Warn("rejected a join request", "remote-addr", r.RemoteAddr, "error", err)
-			a.o.Authority.Refuse(r.Context(), "join token use", r.RemoteAddr, err)
+			a.o.Authority.AuditPublicRefusal(r.Context(), "join token use", r.RemoteAddr, err)
 		}
 		answerJSON(w, answer, err)
 	})
-	mux.HandleFunc("GET /v1/crl/{file}", a.serveList)
+	mux.HandleFunc("GET /v1/crl/{file}", a.serveCRL)
 	a.handleRenewals(mux)
 	mux.HandleFunc("GET /v1/spiffe/{name}", a.serveBundle)
 	mux.HandleFunc("POST "+admintypes.PathRequest, a.serveRequest)
@@ -130,7 +131,7 @@ func (a *API) PublicHandler() http.Handler {
 	mux.Handle(est.Prefix, est.New(a.o.Authority, a.o.Log))
 	cfsslRemote{a.o.Authority, a.o.Now, a.o.Log}.register(mux)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		mux.ServeHTTP(w, r.WithContext(authority.PublicRequest(r.Context())))
+		mux.ServeHTTP(w, r.WithContext(authority.WithPublicRequest(r.Context())))
 	})
 }
 
@@ -160,7 +161,7 @@ func (a *API) AdminHandler() http.Handler {
 	a.handleEST(mux)
 	a.handleRotation(mux)
 	a.handleSwarms(mux)
-	a.handleMoves(mux)
+	a.handleImportExport(mux)
 	a.handleStandbys(mux)
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+admintypes.PathStatus, func(w http.ResponseWriter, r *http.Request) {
 		s, err := a.o.Status(r.Context(), a.o.Principal(r.Context()))
@@ -177,7 +178,7 @@ func (a *API) AdminHandler() http.Handler {
 		if !readJSON(w, r, &req) {
 			return
 		}
-		life := authority.TokenLife
+		life := authority.TokenLifetime
 		if req.TTL != 0 {
 			life = time.Duration(req.TTL) * time.Second
 		}
@@ -187,14 +188,14 @@ func (a *API) AdminHandler() http.Handler {
 			return
 		}
 		answer := admintypes.TokenAnswer{Token: token.Text(), Expires: a.o.Now().Add(life), Silent: map[string]string{}}
-		for _, m := range a.o.Core.Membership.Silent() {
+		for _, m := range a.o.Core.Membership.Disconnected() {
 			if m.Name != "" {
 				answer.Silent[fmt.Sprintf("%016x", m.ID)] = m.Name
 			}
 		}
 		answerJSON(w, answer, nil)
 	})
-	mux.HandleFunc("POST "+admintypes.AdminPrefix+admintypes.PathGoOver, a.serveGoOver)
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+admintypes.PathJoinCluster, a.serveJoinCluster)
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"gossip-key", a.serveGossipKey)
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"gossip-key", a.serveGossipRotation)
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"cluster-secret", a.serveSecretReplaced)

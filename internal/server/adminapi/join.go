@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
-func (a *API) serveGoOver(w http.ResponseWriter, r *http.Request) {
-	var req admintypes.GoOverRequest
+func (a *API) serveJoinCluster(w http.ResponseWriter, r *http.Request) {
+	var req admintypes.JoinClusterRequest
 	if !readJSON(w, r, &req) {
 		return
 	}

@@ -35,7 +35,7 @@ func NewKeyAPI(o KeyOptions) *KeyAPI { return &KeyAPI{o: o} }
 //	POST kms/encrypt      Plain -> pkitypes.Sealed
 //	POST kms/decrypt      pkitypes.Sealed -> Plain
 //	POST kms/rotate       {} -> pkitypes.KeyStatus            (admin)
-//	POST kms/certificate  pkitypes.EnrolRequest -> pkitypes.EnrolAnswer   (admin, or a holder of the role for its own name)
+//	POST kms/certificate  pkitypes.EnrolRequest -> pkitypes.EnrolResponse   (admin, or a holder of the role for its own name)
 //
 // It also serves the routes listed at handleEncryption.
 func (a *KeyAPI) Handler() http.Handler {

@@ -11,9 +11,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// serveList serves a CRL to unauthenticated clients. These requests never cause a CRL to be
+// serveCRL serves a CRL to unauthenticated clients. These requests never cause a CRL to be
 // reissued, and only a few large CRLs are sent concurrently.
-func (a *API) serveList(w http.ResponseWriter, r *http.Request) {
+func (a *API) serveCRL(w http.ResponseWriter, r *http.Request) {
 	name, ok := strings.CutSuffix(r.PathValue("file"), ".crl")
 	if !ok {
 		http.NotFound(w, r)
@@ -27,20 +27,20 @@ func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 	if r.URL.RawQuery != admintypes.QueryPresent {
 		name = a.o.Authority.Directory.NameAt(r.Context(), name, r.URL.Path)
 	}
-	list, err := a.o.Authority.CRLs.List(r.Context(), name)
+	list, err := a.o.Authority.CRLs.Get(r.Context(), name)
 	if err != nil {
 		writeFault(w, err)
 		return
 	}
-	if a.o.Core.Health(r.Context(), core.HealthLeader) == nil && !a.o.Core.TakenOver() { // tell CRL consumers that this member still learns of new revocations
+	if a.o.Core.Health(r.Context(), core.HealthLeader) == nil && !a.o.Core.FailedOver() { // tell CRL consumers that this member still learns of new revocations
 		w.Header().Set(admintypes.HeaderCurrent, "true")
 	}
-	a.sendList(w, r, list, a.lists)
+	a.writeCRL(w, r, list, a.crlSlots)
 }
 
-// sendList sends a CRL unless the client already has it. If turns is not nil, sending a large CRL
+// writeCRL sends a CRL unless the client already has it. If turns is not nil, sending a large CRL
 // requires a free slot in it.
-func (a *API) sendList(w http.ResponseWriter, r *http.Request, list *authority.List, turns chan struct{}) {
+func (a *API) writeCRL(w http.ResponseWriter, r *http.Request, list *authority.CRL, turns chan struct{}) {
 	tag := `"` + strconv.FormatInt(list.Number, 10) + `"`
 	known := r.Header.Get("If-None-Match") == tag
 	if list.Whole == nil && turns != nil && !known {

@@ -8,13 +8,13 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// handleMoves registers these admin routes under ca/authorities/NAME:
+// handleImportExport registers these admin routes under ca/authorities/NAME:
 //
 //	POST /import              ImportBegin -> pkitypes.Import
 //	POST /import/ID/records   ImportRecords -> pkitypes.Import
 //	POST /import/ID/finish    pkitypes.Portable -> pkitypes.Import
 //	GET  /export?recipient=age1…   an encrypted export file
-func (a *API) handleMoves(mux *http.ServeMux) {
+func (a *API) handleImportExport(mux *http.ServeMux) {
 	path, m := admintypes.AdminPrefix+"ca/authorities/{name}", a.o.Authority.Mover()
 	mux.HandleFunc("POST "+path+"/import", func(w http.ResponseWriter, r *http.Request) {
 		var b admintypes.ImportBegin

@@ -32,7 +32,7 @@ func (a *API) handleRenewals(mux *http.ServeMux) {
 		signed, err := a.o.Authority.Renewals.Renew(r.Context(), req)
 		if err != nil {
 			a.o.Log.Warn("refused to renew a certificate", "remote-addr", r.RemoteAddr, "certificate", serialOf(req.Certificate), "error", err)
-			a.o.Authority.Refuse(r.Context(), "certificate renew", r.RemoteAddr, err)
+			a.o.Authority.AuditPublicRefusal(r.Context(), "certificate renew", r.RemoteAddr, err)
 			writeFault(w, err)
 			return
 		}
@@ -44,7 +44,7 @@ func (a *API) handleRenewals(mux *http.ServeMux) {
 		if readJSON(w, r, &report) {
 			host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a Unix socket
 			err := a.o.Authority.Hosts.CheckIn(r.Context(), report, host)
-			a.o.Authority.Refuse(r.Context(), "host check-in", r.RemoteAddr, err)
+			a.o.Authority.AuditPublicRefusal(r.Context(), "host check-in", r.RemoteAddr, err)
 			answerJSON(w, struct{}{}, err)
 		}
 	})

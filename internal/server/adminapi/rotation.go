@@ -49,7 +49,7 @@ func (a *API) rotate(ctx context.Context, name string, b admintypes.RotationBody
 		if !ok || b.KeepRoot {
 			return nil, pkitypes.ErrBadRequest.WithHint("the step must be stage, apply, finish or cancel (got %q), and keepRoot applies only to the cluster CA", b.Step)
 		}
-		return own.NamedRotation.Replace(ctx, who, pkitypes.ReplaceStep{Name: name, To: to, Cancel: b.Step == "cancel"})
+		return own.NamedRotation.Rotate(ctx, who, pkitypes.RotationStep{Name: name, To: to, Cancel: b.Step == "cancel"})
 	}
 	switch b.Step {
 	case "stage":

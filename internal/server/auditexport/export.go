@@ -32,12 +32,12 @@ import (
 const (
 	batchEvents = 1000
 	batchBytes  = 1 << 20
-	// gather is the pause after a partial batch, so that a stream of small events does not cost one
-	// sync each.
-	gather     = 200 * time.Millisecond
-	sendLimit  = 30 * time.Second // timeout for one batch
-	firstPause = time.Second      // initial backoff, doubled after each further failure
-	longPause  = time.Minute
+	// batchDelay is the pause after a partial batch, so that a stream of small events does not cost
+	// one sync each.
+	batchDelay  = 200 * time.Millisecond
+	sendTimeout = 30 * time.Second // timeout for one batch
+	firstPause  = time.Second      // initial backoff, doubled after each further failure
+	longPause   = time.Minute
 )
 
 // Options configures an Exporter. All fields are required.
@@ -57,7 +57,7 @@ type Exporter struct {
 func New(o Options) *Exporter {
 	e := &Exporter{}
 	for _, t := range o.Targets {
-		label := shown(t.Name)
+		label := displayName(t.Name)
 		if slices.ContainsFunc(e.targets, func(other *target) bool { return other.label == label }) { // only the query differs
 			label = fmt.Sprintf("%s#%d", label, len(e.targets)+1)
 		}
@@ -66,10 +66,10 @@ func New(o Options) *Exporter {
 	return e
 }
 
-// shown returns a target's name for use in logs, status and metrics. Collector URLs can carry a
-// secret in the query or the path, so only plain words in the path are kept, and a hash
+// displayName returns a target's name for use in logs, status and metrics. Collector URLs can carry
+// a secret in the query or the path, so only plain words in the path are kept, and a hash
 // distinguishes the targets.
-func shown(name string) string {
+func displayName(name string) string {
 	u, err := url.Parse(name)
 	if err != nil || !strings.HasPrefix(u.Scheme, "http") {
 		name, _, _ = strings.Cut(name, "?")
@@ -200,8 +200,8 @@ func (t *target) failed(err error, pause time.Duration) {
 	}
 }
 
-// arrived records that a batch was delivered.
-func (t *target) arrived(all bool) {
+// delivered records that a batch was delivered.
+func (t *target) delivered(all bool) {
 	t.mu.Lock()
 	again := t.err != nil
 	t.err = nil
@@ -245,15 +245,15 @@ func (t *target) deliver(ctx context.Context) error {
 		if err := t.o.Record.SetMark(t.name, mark); err != nil {
 			return err
 		}
-		t.arrived(!full)
-		if !full && !wait.For(ctx, gather) {
+		t.delivered(!full)
+		if !full && !wait.For(ctx, batchDelay) {
 			return ctx.Err()
 		}
 	}
 }
 
 func (t *target) send(ctx context.Context, lines [][]byte) error {
-	ctx, cancel := context.WithTimeout(ctx, sendLimit)
+	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	return t.sink.send(ctx, lines)
 }

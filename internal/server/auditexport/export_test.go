@@ -150,7 +150,7 @@ func (l *lab) prove(lines []string, n int) int {
 		check(l.t, p.Add([]byte(line)))
 	}
 	got := p.Proven()
-	if len(got) != 1 || !got[0].Whole() || got[0].First != 1 || got[0].Newest.Seq != uint64(n) || p.Other > 0 {
+	if len(got) != 1 || !got[0].Complete() || got[0].First != 1 || got[0].Newest.Seq != uint64(n) || p.Other > 0 {
 		l.t.Fatalf("%d lines, %d others, want %d events: %+v", len(lines), p.Other, n, got)
 	}
 	return int(got[0].Repeated)
@@ -311,7 +311,7 @@ func TestMissed(t *testing.T) {
 	t.Parallel()
 	c := newCollector(t, false)
 	l := newLab(t, c.URL)
-	l.change = func(o *audit.Options) { o.SegmentBytes, o.KeepBytes, o.MostBytes = 2<<10, 1, 1 }
+	l.change = func(o *audit.Options) { o.SegmentBytes, o.KeepBytes, o.MaxBytes = 2<<10, 1, 1 }
 	l.start()
 	l.commit(3)
 	l.await("the first events", l.sent(3))
@@ -451,7 +451,7 @@ func (r *receiver) read(c net.Conn) {
 			return
 		}
 		n, err := strconv.Atoi(strings.TrimSuffix(text, " "))
-		if n > largestMessage { // as syslog-ng does
+		if n > maxMessage { // as syslog-ng does
 			c.Close()
 			return
 		}
@@ -493,7 +493,7 @@ func TestSyslogOverTCP(t *testing.T) {
 	for _, m := range r.got() {
 		sent, err := time.Parse(time.RFC3339Nano, strings.Fields(m)[1])
 		_, line, _ := strings.Cut(m, " audit - ")
-		if at := happened([]byte(line)); err != nil || sent.Sub(at).Abs() > time.Microsecond {
+		if at := eventTime([]byte(line)); err != nil || sent.Sub(at).Abs() > time.Microsecond {
 			t.Errorf("the message has the time %v, its event %v (%v)", sent, at, err)
 		}
 		if !strings.HasPrefix(m, "<86>1 20") || !strings.Contains(m, "Z hosta holdfast-audit ") || !strings.Contains(m, ` audit - {"record":"`) {
@@ -541,7 +541,7 @@ func TestDatagrams(t *testing.T) {
 			check(t, err)
 			got = append(got, string(buf[:n]))
 		}
-		if !strings.HasPrefix(got[0], "<86>") || !strings.Contains(got[0], `"seq":1,`) || len(got[1]) != largestCut || !strings.Contains(got[2], `"seq":3,`) {
+		if !strings.HasPrefix(got[0], "<86>") || !strings.Contains(got[0], `"seq":1,`) || len(got[1]) != truncatedSize || !strings.Contains(got[2], `"seq":3,`) {
 			t.Errorf("%s: %.200q", network, got)
 		}
 	}
@@ -556,10 +556,10 @@ func TestLargeMessage(t *testing.T) {
 	l := newLab(t, "syslog+tcp://"+ln.Addr().String())
 	l.settle = time.Second
 	l.start()
-	check(t, l.record.Commit(audit.Event{Action: "test", Subject: strings.Repeat("x", largestMessage)}))
+	check(t, l.record.Commit(audit.Event{Action: "test", Subject: strings.Repeat("x", maxMessage)}))
 	l.commit(1)
 	l.await("both", l.sent(2))
-	if got := r.got(); len(got) != 2 || len(got[0]) != largestCut || !strings.Contains(got[1], `"seq":2,`) {
+	if got := r.got(); len(got) != 2 || len(got[0]) != truncatedSize || !strings.Contains(got[1], `"seq":2,`) {
 		t.Errorf("%d messages: %.200q", len(got), got)
 	}
 }

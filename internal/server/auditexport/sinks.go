@@ -48,8 +48,8 @@ const program = "holdfast-audit"
 // be long past after an outage.
 type message func(line []byte, at time.Time) []byte
 
-// happened returns the timestamp in a line, or the current time if it has none.
-func happened(line []byte) time.Time {
+// eventTime returns the timestamp in a line, or the current time if it has none.
+func eventTime(line []byte) time.Time {
 	var event struct{ Time time.Time }
 	if err := json.Unmarshal(line, &event); err != nil || event.Time.IsZero() {
 		return time.Now()
@@ -86,9 +86,9 @@ type datagramSink struct {
 	conn             net.Conn
 }
 
-// largestCut is the size to which an event is truncated if it is too large for syslog. Only earlier
-// releases recorded such events. Truncation removes the signature.
-const largestCut = 8 << 10
+// truncatedSize is the size to which an event is truncated if it is too large for syslog. Only
+// earlier releases recorded such events. Truncation removes the signature.
+const truncatedSize = 8 << 10
 
 func (s *datagramSink) send(ctx context.Context, lines [][]byte) (err error) {
 	if s.conn == nil {
@@ -100,10 +100,10 @@ func (s *datagramSink) send(ctx context.Context, lines [][]byte) (err error) {
 	end := deadline(ctx, s.conn)
 	defer end()
 	for _, line := range lines {
-		m := s.format(line, happened(line))
+		m := s.format(line, eventTime(line))
 		_, err := s.conn.Write(m)
 		if errors.Is(err, syscall.EMSGSIZE) {
-			_, err = s.conn.Write(m[:min(len(m), largestCut)])
+			_, err = s.conn.Write(m[:min(len(m), truncatedSize)])
 		}
 		if err != nil {
 			return err

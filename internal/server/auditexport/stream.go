@@ -27,9 +27,9 @@ type streamSink struct {
 	closed chan struct{} // closed when the receiver has closed the connection
 }
 
-// largestMessage is the maximum message size. Some receivers close the connection on every larger
+// maxMessage is the maximum message size. Some receivers close the connection on every larger
 // message, which would block all later events.
-const largestMessage = 64 << 10
+const maxMessage = 64 << 10
 
 const settle = 100 * time.Millisecond
 
@@ -68,9 +68,9 @@ func (s *streamSink) send(ctx context.Context, lines [][]byte) error {
 	defer stop()
 	var out []byte
 	for _, line := range lines {
-		m := s.format(line, happened(line))
-		if len(m) > largestMessage {
-			m = m[:largestCut]
+		m := s.format(line, eventTime(line))
+		if len(m) > maxMessage {
+			m = m[:truncatedSize]
 		}
 		out = append(fmt.Appendf(out, "%d ", len(m)), m...)
 	}

@@ -72,8 +72,8 @@ func (cr *Creator) static(ctx context.Context) (*Member, error) {
 		return nil, err
 	}
 	own := slices.IndexFunc(peers, func(p config.Peer) bool { return p.Name == cr.Config.Name })
-	if anew, err := cr.returnAnew(ctx, peers, own); anew != nil || err != nil {
-		return anew, err
+	if readmitted, err := cr.readmit(ctx, peers, own); readmitted != nil || err != nil {
+		return readmitted, err
 	}
 	answers, _ := cr.askOthers(ctx, peerURLs(slices.Delete(slices.Clone(f.Members), own, own+1)))
 	if late, err := amongImported(peers[own].URLs.Strings(), answers); late != nil || err != nil {

@@ -69,7 +69,7 @@ func TestJoinRequiresMatchingMembers(t *testing.T) {
 		for i, u := range urls {
 			running = append(running, state.Member{ID: uint64(i + 1), PeerURLs: []string{u}})
 		}
-		return cr.placeSelf(t.Context(), 7, running, peers, 1)
+		return cr.validateAgainstCluster(t.Context(), 7, running, peers, 1)
 	}
 	for _, urls := range [][]string{{peerA}, {peerA, peerC}, {peerC, peerB}, {peerA, peerB, peerC}} {
 		if m, err := join(urls...); m != nil || err == nil || fault.From(err).Kind != fault.Conflict {

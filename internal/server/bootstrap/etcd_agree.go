@@ -23,9 +23,9 @@ var (
 )
 
 const (
-	rejoinAnew = "To join the running cluster, run `etcdctl member remove` for this member if it is listed, run `etcdctl member add`, " +
+	rejoinHint = "To join the running cluster, run `etcdctl member remove` for this member if it is listed, run `etcdctl member add`, " +
 		"move member/ out of the data directory, and start with --initial-cluster-state=existing"
-	restoreAll = "Stop all members and restore the same snapshot on each, with the same --initial-cluster and --initial-cluster-token and each member's own --name. Nothing was changed"
+	restoreAllHint = "Stop all members and restore the same snapshot on each, with the same --initial-cluster and --initial-cluster-token and each member's own --name. Nothing was changed"
 )
 
 // round holds a member's own offer and its peers' responses.
@@ -135,7 +135,7 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 		case s.Offer != nil && s.Offer.Restored && s.Offer.Member == m.ID && restoredCluster(s.Offer) == first:
 			same++
 		case s.Offer != nil:
-			differs = errDifferent.WithHint("%s %s. %s", named(m), difference(&r.own, s.Offer), restoreAll)
+			differs = errDifferent.WithHint("%s %s. %s", named(m), difference(&r.own, s.Offer), restoreAllHint)
 		case (s.Cluster == first || s.Cluster == restoredAgain(first)) && !knows(s, r.own.Member):
 			running = &peerapi.Origin{Cluster: s.Cluster, Seed: r.own}
 		case s.Origin != nil && s.Origin.Seed.Restored && s.Origin.Seed.Cluster == r.own.Cluster && !knows(s, r.own.Member):
@@ -149,7 +149,7 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 	}
 	switch {
 	case others >= quorum(r.own.Members):
-		return outcome{}, errFormerRuns.WithHint("%s. To restore, stop all members and restore the snapshot on each. %s", strings.Join(out.missing, "; "), rejoinAnew)
+		return outcome{}, errPreviousClusterRunning.WithHint("%s. To restore, stop all members and restore the snapshot on each. %s", strings.Join(out.missing, "; "), rejoinHint)
 	case twin:
 		return out, nil
 	case running != nil:
@@ -202,7 +202,7 @@ func (r *round) seed() (seed *peerapi.Offer) {
 
 // agreeStopped requires all voters, because any of them may have the newest writes.
 func (r *round) agreeStopped() (out outcome, err error) {
-	if out.origin, err = r.begun(); out.origin != nil || err != nil {
+	if out.origin, err = r.runningOrigin(); out.origin != nil || err != nil {
 		return out, err
 	}
 	seed, members := r.seed(), r.own.Members
@@ -210,7 +210,7 @@ func (r *round) agreeStopped() (out outcome, err error) {
 		members = seed.Members
 	}
 	if _, ok := memberOf(members, r.own.Member); !ok {
-		return out, errOutdated.WithHint("this member was removed from the etcd cluster. %s", rejoinAnew)
+		return out, errOutdated.WithHint("this member was removed from the etcd cluster. %s", rejoinHint)
 	}
 	offers, others := 0, 0
 	var unapplied error
@@ -223,10 +223,10 @@ func (r *round) agreeStopped() (out outcome, err error) {
 				others++
 			}
 		case s.Offer.Restored || s.Offer.Cluster != r.own.Cluster || s.Offer.Member != m.ID:
-			return out, errDifferent.WithHint("%s %s. Give each member its own data directory from the same cluster, or restore a snapshot instead. %s", named(m), difference(&r.own, s.Offer), restoreAll)
+			return out, errDifferent.WithHint("%s %s. Give each member its own data directory from the same cluster, or restore a snapshot instead. %s", named(m), difference(&r.own, s.Offer), restoreAllHint)
 		case seed == nil:
 		case s.Offer.Applied == seed.Applied && s.Offer.Unapplied+seed.Unapplied == 0 && s.Offer.Revision != seed.Revision:
-			return out, errDifferent.WithHint("at entry %d, %s has revision %d, but another member has revision %d. %s", seed.Applied, named(m), s.Offer.Revision, seed.Revision, restoreAll)
+			return out, errDifferent.WithHint("at entry %d, %s has revision %d, but another member has revision %d. %s", seed.Applied, named(m), s.Offer.Revision, seed.Revision, restoreAllHint)
 		case s.Offer.Unapplied > seed.Applied:
 			unapplied = etcdimport.ErrUnapplied.WithHint("the log of %s has writes up to entry %d, but the newest database ends at entry %d. Nothing was changed. %s",
 				named(m), s.Offer.Unapplied, seed.Applied, etcdimport.StopCleanly)
@@ -236,7 +236,7 @@ func (r *round) agreeStopped() (out outcome, err error) {
 	}
 	switch {
 	case others >= quorum(members):
-		return out, errOutdated.WithHint("%s. %s", strings.Join(out.missing, "; "), rejoinAnew)
+		return out, errOutdated.WithHint("%s. %s", strings.Join(out.missing, "; "), rejoinHint)
 	case len(out.missing) > 0:
 		return out, nil
 	case unapplied != nil:
@@ -248,14 +248,14 @@ func (r *round) agreeStopped() (out outcome, err error) {
 	return outcome{origin: &peerapi.Origin{Cluster: r.own.Cluster, Seed: *seed}}, nil
 }
 
-// begun returns the origin of the cluster if other members have already started it.
-func (r *round) begun() (origin *peerapi.Origin, err error) {
+// runningOrigin returns the origin of the cluster if other members have already started it.
+func (r *round) runningOrigin() (origin *peerapi.Origin, err error) {
 	for url, s := range r.answers {
 		if s.Cluster != r.own.Cluster {
 			continue
 		}
 		if _, listed := memberOf(s.Members, r.own.Member); !listed || knows(s, r.own.Member) {
-			return nil, errOutdated.WithHint("the cluster is running at %s, and this member was removed from it or has already run in it. %s", url, rejoinAnew)
+			return nil, errOutdated.WithHint("the cluster is running at %s, and this member was removed from it or has already run in it. %s", url, rejoinHint)
 		}
 		if s.Origin != nil {
 			origin = &peerapi.Origin{Cluster: s.Cluster, Seed: s.Origin.Seed}
@@ -265,7 +265,7 @@ func (r *round) begun() (origin *peerapi.Origin, err error) {
 		return nil, nil
 	}
 	if m, _ := memberOf(origin.Seed.Members, r.own.Member); awaited(m) && max(r.own.Applied, r.own.Unapplied) > origin.Seed.Applied {
-		return nil, errAhead.WithHint("etcd has run on this directory since the other members imported entry %d. Make a copy of member/ and decide which data to keep. %s", origin.Seed.Applied, rejoinAnew)
+		return nil, errAhead.WithHint("etcd has run on this directory since the other members imported entry %d. Make a copy of member/ and decide which data to keep. %s", origin.Seed.Applied, rejoinHint)
 	}
 	return origin, nil
 }

@@ -56,10 +56,10 @@ type Findings struct {
 }
 
 var (
-	errTwoStores   = fault.New(fault.Conflict, "the data directory contains both Holdfast's data and a new etcd member/ directory")
-	errFormerRuns  = fault.New(fault.Conflict, "a snapshot was restored into the data directory, but its previous cluster still has a quorum")
-	errOtherAdded  = fault.New(fault.Conflict, "another cluster expects a new member at this address, but the data directory contains an existing member")
-	errRunningEtcd = fault.New(fault.Conflict, "a peer is running etcd, but etcd and Holdfast cannot be members of the same cluster")
+	errTwoStores              = fault.New(fault.Conflict, "the data directory contains both Holdfast's data and a new etcd member/ directory")
+	errPreviousClusterRunning = fault.New(fault.Conflict, "a snapshot was restored into the data directory, but its previous cluster still has a quorum")
+	errOtherAdded             = fault.New(fault.Conflict, "another cluster expects a new member at this address, but the data directory contains an existing member")
+	errRunningEtcd            = fault.New(fault.Conflict, "a peer is running etcd, but etcd and Holdfast cannot be members of the same cluster")
 )
 
 func refuseEtcd(url string) error {
@@ -113,17 +113,17 @@ func (f *Findings) decideNewFiles() (Action, error) {
 	case f.Files.Placed.Before(f.Wrote):
 		return refuse("Holdfast has written data since member/ appeared; to restore it anyway, run `touch` on member/ and restart")
 	}
-	if running, needed := f.formerVoters(); needed > 0 && running >= needed {
-		return Open, errFormerRuns.WithHint("%d of its voting members are running. To restore, stop all members, restore the same snapshot on each, and start them. "+
+	if running, needed := f.runningVoters(); needed > 0 && running >= needed {
+		return Open, errPreviousClusterRunning.WithHint("%d of its voting members are running. To restore, stop all members, restore the same snapshot on each, and start them. "+
 			"To keep the running cluster, move %s out of the data directory. Nothing was changed", running, f.Files.Path)
 	}
 	return Import, nil
 }
 
-// formerVoters returns the number of other voters of this member's cluster that are running, and
+// runningVoters returns the number of other voters of this member's cluster that are running, and
 // the size of a quorum. The peers' member lists can differ during a membership change, so it uses
 // the list that is closest to having a quorum.
-func (f *Findings) formerVoters() (running, needed int) {
+func (f *Findings) runningVoters() (running, needed int) {
 	answers := func(url string) bool {
 		s := f.Answers[url]
 		if s == nil || s.Cluster != f.Member.Cluster {

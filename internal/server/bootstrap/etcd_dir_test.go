@@ -41,7 +41,7 @@ func TestDecide(t *testing.T) {
 		"no member/":           {func(f *Findings) { f.Files = nil }, Open, nil},
 		"restored":             {func(*Findings) {}, Import, nil},
 		"one former peer runs": {func(f *Findings) { f.Answers = answers{urlB: former} }, Import, nil},
-		"a former quorum runs": {func(f *Findings) { f.Answers = answers{urlB: former, urlC: former} }, Open, errFormerRuns},
+		"a former quorum runs": {func(f *Findings) { f.Answers = answers{urlB: former, urlC: former} }, Open, errPreviousClusterRunning},
 		"the peers have restored": {func(f *Findings) {
 			f.Answers = answers{urlB: {Cluster: 8, Members: three()}, urlC: {Cluster: 8, Members: three()}}
 		}, Import, nil},
@@ -135,7 +135,7 @@ func TestAgree(t *testing.T) {
 		"restored late":            {snap(1), runs(snap(2)), nil, 1, nil},
 		"late with another one":    {snap(1), runs(offer(2, 4, restored)), nil, 0, errDifferent},
 		"one former member runs":   {snap(1), snap(2), old, 1, nil},
-		"the former cluster runs":  {snap(1), old, old, 0, errFormerRuns},
+		"the former cluster runs":  {snap(1), old, old, 0, errPreviousClusterRunning},
 		"the same snapshot, twice": {snap(1), snap(2), runs(snap(3), 1), waits, nil},
 	} {
 		r := &round{own: *c.own.Offer, answers: answers{}}

@@ -65,7 +65,7 @@ func contradiction(c *config.Config, o *peerapi.Offer) error {
 	case !ok && (o.Unapplied > 0 || len(o.Members) == 0):
 		return etcdimport.ErrUnapplied.WithHint("the database does not list this member yet. Nothing was changed. %s", etcdimport.StopCleanly)
 	case !ok:
-		return errOutdated.WithHint("this member was removed from the etcd cluster. %s", rejoinAnew)
+		return errOutdated.WithHint("this member was removed from the etcd cluster. %s", rejoinHint)
 	case other >= 0:
 		return errContradicts.WithHint("the flags describe %s, but member/ belongs to %s. Each member needs its own data directory: restore the snapshot with this member's --name and --initial-advertise-peer-urls",
 			named(o.Members[other]), named(own))
@@ -83,7 +83,7 @@ func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin
 		return cr.alone(ctx, own)
 	}
 	r := &round{own: own}
-	var enough, said time.Time
+	var enough, lastLogged time.Time
 	var last []string
 	for {
 		members := own.Members
@@ -110,8 +110,8 @@ func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin
 		case enough.IsZero():
 			enough = now
 		}
-		if len(out.missing) != len(last) || now.Sub(said) >= meetRemind {
-			last, said = out.missing, now
+		if len(out.missing) != len(last) || now.Sub(lastLogged) >= meetRemind {
+			last, lastLogged = out.missing, now
 			cr.Env.Log.Warn("waiting for the other members before importing etcd's data", "waiting-for", strings.Join(out.missing, "; "), "hint", waitHint(&own))
 		}
 		if !wait.For(ctx, meetPause) {

@@ -15,8 +15,8 @@ import (
 )
 
 // existing finds this member in the running cluster to which it was added. Like etcd, it connects
-// to the peer URLs with its peer identity. It cannot use adminclient.Client, which connects to client
-// ports.
+// to the peer URLs with its peer identity. It cannot use adminclient.Client, which connects to
+// client ports.
 func (cr *Creator) existing(ctx context.Context) (*Member, error) {
 	peers, err := config.ParseInitialCluster(cr.Config.Bootstrap.InitialCluster)
 	if err != nil {
@@ -29,7 +29,7 @@ func (cr *Creator) existing(ctx context.Context) (*Member, error) {
 	if err := peerapi.CheckAdvertised(ctx, cr.Config, peers[own]); err != nil {
 		return nil, err
 	}
-	if f, err := cr.returnAnew(ctx, peers, own); f != nil || err != nil {
+	if f, err := cr.readmit(ctx, peers, own); f != nil || err != nil {
 		return f, err
 	}
 	var lastErr error
@@ -47,14 +47,15 @@ func (cr *Creator) existing(ctx context.Context) (*Member, error) {
 				lastErr = err
 				continue
 			}
-			return cr.placeSelf(ctx, cluster, members, peers, own)
+			return cr.validateAgainstCluster(ctx, cluster, members, peers, own)
 		}
 	}
 	return nil, errors.Join(errors.New("cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"), lastErr)
 }
 
-// placeSelf validates this member's --initial-cluster against the running cluster, as etcd does.
-func (cr *Creator) placeSelf(ctx context.Context, cluster uint64, members []state.Member, peers []config.Peer, own int) (*Member, error) {
+// validateAgainstCluster validates this member's --initial-cluster against the running cluster, as
+// etcd does.
+func (cr *Creator) validateAgainstCluster(ctx context.Context, cluster uint64, members []state.Member, peers []config.Peer, own int) (*Member, error) {
 	refuse := func(reason string) (*Member, error) {
 		return nil, fault.New(fault.Conflict, fmt.Sprintf("error validating peerURLs %s: %s", cr.Config.Bootstrap.InitialCluster, reason)).
 			WithHint("%s", initialClusterHint(ctx, members, peers[own]))
@@ -81,7 +82,7 @@ func findMember(ctx context.Context, members []state.Member, urls config.URLs) i
 	if i := slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SameURLs(m.PeerURLs, urls.Strings()) }); i >= 0 {
 		return i
 	}
-	return slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SamePlaces(ctx, m.PeerURLs, urls) })
+	return slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SameAddresses(ctx, m.PeerURLs, urls) })
 }
 
 // initialClusterHint returns the hint for a member that cannot join a running cluster, either

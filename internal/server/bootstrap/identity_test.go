@@ -82,7 +82,7 @@ func TestNextRequiresAdmission(t *testing.T) {
 	if n, err := LoadNext(d); n != nil || err != nil {
 		t.Errorf("before admission: got %+v, %v", n, err)
 	}
-	next.Answer = &pkitypes.JoinAnswer{Member: 9}
+	next.Answer = &pkitypes.JoinResponse{Member: 9}
 	noError(t, next.Store(d))
 	if n, err := LoadNext(d); n == nil || n.Left != 7 || n.Answer.Member != 9 {
 		t.Errorf("after admission: got %+v, %v", n, err)

@@ -16,9 +16,9 @@ import (
 // other cluster.
 type Next struct {
 	joiningFile
-	Left   uint64               `json:"left,string"`      // the cluster that the member leaves
-	Term   uint64               `json:"term,string"`      // Raft term at that time; a later term means the member has run since
-	Answer *pkitypes.JoinAnswer `json:"answer,omitempty"` // nil until the other cluster has confirmed the admission
+	Left   uint64                 `json:"left,string"`      // the cluster that the member leaves
+	Term   uint64                 `json:"term,string"`      // Raft term at that time; a later term means the member has run since
+	Answer *pkitypes.JoinResponse `json:"answer,omitempty"` // nil until the other cluster has confirmed the admission
 }
 
 var errTooOld = fault.New(fault.Unsupported, "the other cluster runs a newer version")

@@ -13,15 +13,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// returnAnew asks the peers whether they have seen this member before, which means that it has lost
+// readmit asks the peers whether they have seen this member before, which means that it has lost
 // its disk. If so, they readmit it as a learner that replaces its previous entry. It returns nil if
 // they have not seen it, if no peer responds, or if peers do not authenticate each other.
-func (cr *Creator) returnAnew(ctx context.Context, peers []config.Peer, own int) (*Member, error) {
+func (cr *Creator) readmit(ctx context.Context, peers []config.Peer, own int) (*Member, error) {
 	if t := cr.Config.TLS.Peer; !t.Given() || t.TrustedCAFile == "" {
 		return nil, nil
 	}
 	stopped := ctx.Err
-	ctx, cancel := context.WithTimeout(ctx, JoinPatience)
+	ctx, cancel := context.WithTimeout(ctx, JoinTimeout)
 	defer cancel()
 	q := &returning{peers: slices.Delete(slices.Clone(peers), own, own+1), ask: func(u url.URL) (*peerapi.Replaced, error) {
 		return cr.Peers.Replace(ctx, u, peers[own].Name, peers[own].URLs.Strings())
@@ -68,7 +68,7 @@ func (q *returning) round() (*peerapi.Replaced, error) {
 				denied++
 				break
 			}
-			if !errors.Is(err, peerapi.ErrNotAsked) {
+			if !errors.Is(err, peerapi.ErrNoResponse) {
 				q.refused = err
 			}
 		}

@@ -27,7 +27,7 @@ func TestReturning(t *testing.T) {
 			}
 			q.ask = func(u url.URL) (*peerapi.Replaced, error) {
 				answer := answers[u.Host[0]-'0']
-				return map[byte]*peerapi.Replaced{'t': {}}[answer], map[byte]error{'-': peerapi.ErrNotAsked, 'w': errors.New("wait")}[answer]
+				return map[byte]*peerapi.Replaced{'t': {}}[answer], map[byte]error{'-': peerapi.ErrNoResponse, 'w': errors.New("wait")}[answer]
 			}
 			if r, err := q.round(); r != nil {
 				got = "taken in"
@@ -49,7 +49,7 @@ func TestReturningIsStopped(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
 	peers := []config.Peer{{Name: "a"}, {Name: "b", URLs: config.MustURLs("https://127.0.0.1:1")}}
-	if m, err := cr.returnAnew(ctx, peers, 0); m != nil || !errors.Is(err, context.Canceled) {
+	if m, err := cr.readmit(ctx, peers, 0); m != nil || !errors.Is(err, context.Canceled) {
 		t.Errorf("%v, %v", m, err)
 	}
 }

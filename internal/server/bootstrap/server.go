@@ -93,7 +93,7 @@ func (cr *Creator) firstPair(seed authority.Bootstrap, profile certs.Profile, f 
 	if err != nil {
 		return authn.Pair{}, err
 	}
-	r := certs.Request{Profile: profile, CommonName: cr.Config.Name, Hosts: Hosts(cr.Config), Key: key.Public(), Life: authority.LeafLife}
+	r := certs.Request{Profile: profile, CommonName: cr.Config.Name, Hosts: Hosts(cr.Config), Key: key.Public(), Life: authority.LeafLifetime}
 	if profile == certs.PeerProfile {
 		r.Cluster, r.Member = f.Cluster, f.Member
 	}
@@ -160,7 +160,7 @@ func (cr *Creator) byToken(ctx context.Context) (*Member, error) {
 
 // askWith asks the token's cluster to admit a member with the given keys, and validates the
 // response.
-func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningFile) (*pkitypes.JoinAnswer, error) {
+func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningFile) (*pkitypes.JoinResponse, error) {
 	r := pkitypes.JoinRequest{Token: token.Text(), Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings(), Hosts: Hosts(cr.Config)}
 	var err error
 	if r.PeerCSR, err = cr.signingRequest(keys.PeerKey); err != nil {
@@ -181,12 +181,12 @@ func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningF
 	return answer, nil
 }
 
-func identityIn(answer *pkitypes.JoinAnswer, keys joiningFile) *identFile {
+func identityIn(answer *pkitypes.JoinResponse, keys joiningFile) *identFile {
 	return &identFile{Root: answer.Root, Issuers: answer.Issuers, Peer: answer.Peer, Serve: answer.Serve, PeerKey: keys.PeerKey, ServeKey: keys.ServeKey, Retired: answer.Retired}
 }
 
 // admitted stores the identity of a member that a cluster has admitted.
-func admitted(d *datadir.Dir, log *slog.Logger, answer *pkitypes.JoinAnswer, keys joiningFile) (*Member, error) {
+func admitted(d *datadir.Dir, log *slog.Logger, answer *pkitypes.JoinResponse, keys joiningFile) (*Member, error) {
 	f := &Member{Level: answer.Level, Secure: true}
 	f.Cluster, f.Member = answer.Cluster, answer.Member
 	for _, m := range answer.Members {
@@ -210,8 +210,8 @@ func (cr *Creator) signingRequest(pem []byte) ([]byte, error) {
 // askToJoin sends the join request to the token's endpoints until one of them admits this member.
 // It retries errors that may be temporary, such as unreachable endpoints or a cluster that has just
 // lost a member, for up to JoinTimeout. Other errors are final.
-func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinAnswer, error) {
-	ctx, cancel := context.WithTimeout(ctx, JoinPatience)
+func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, JoinTimeout)
 	defer cancel()
 	for {
 		answer, err := adminclient.Join(ctx, cr.Env, token, r)
@@ -221,7 +221,7 @@ func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r pkitypes.
 		if errors.Is(err, state.ErrPeerURLExists) { // retrying does not help
 			return nil, fmt.Errorf("joining the cluster: %w", adviseTaken(err))
 		}
-		if final(err) {
+		if isPermanent(err) {
 			return nil, fmt.Errorf("joining the cluster: %w", adviseToken(err))
 		}
 		var refusal *fault.Error
@@ -240,8 +240,8 @@ func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r pkitypes.
 	}
 }
 
-// final reports whether err is a permanent rejection of a joining member.
-func final(err error) bool {
+// isPermanent reports whether err is a permanent rejection of a joining member.
+func isPermanent(err error) bool {
 	var refusal *fault.Error
 	return errors.Is(err, state.ErrPeerURLExists) || errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && refusal.Kind != fault.Conflict
 }
@@ -265,7 +265,7 @@ func adviseToken(err error) error {
 	return pkitypes.ErrBadToken.WithHint("a token admits only one member and expires: create a new token with `holdfast token create` on a running member, and restart with it")
 }
 
-// JoinPatience is how long a member keeps trying to join a cluster.
-const JoinPatience = time.Minute
+// JoinTimeout is how long a member keeps trying to join a cluster.
+const JoinTimeout = time.Minute
 
 const joinPause = time.Second

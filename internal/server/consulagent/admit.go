@@ -38,8 +38,8 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 	case err != nil || at.Port() == 0 || at.Addr().IsUnspecified() || j.Name == "":
 		return agentapi.JoinAnswer{}, ErrBadServer.WithHint("the server needs a name and an RPC address of the form IP:PORT")
 	}
-	a.admits.Lock()
-	defer a.admits.Unlock()
+	a.admitMu.Lock()
+	defer a.admitMu.Unlock()
 	free, err := a.client.Free(ctx, at.String())
 	if err != nil {
 		why := fault.From(err)
@@ -82,7 +82,7 @@ func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL strin
 		switch {
 		case here && unused(m, n.Raft().Peers):
 			return m.ID, nil
-		case here != (m.Name == name) && runs(n, m.ID):
+		case here != (m.Name == name) && isRunning(n, m.ID):
 			return 0, ErrTaken.WithHint("the server %q (%s) is still running: stop it, or give the new server a different name and address", m.Name, hostOf(m.PeerURLs))
 		case here:
 			former = m
@@ -108,8 +108,8 @@ func unused(m state.Member, peers []replica.PeerStatus) bool {
 	return m.Name == "" && !(m.Learner && heard)
 }
 
-// runs reports whether a member is n itself or is connected to n.
-func runs(n *node.Node, member uint64) bool {
+// isRunning reports whether a member is n itself or is connected to n.
+func isRunning(n *node.Node, member uint64) bool {
 	return member == n.MemberID() || slices.ContainsFunc(n.Raft().Peers, func(p replica.PeerStatus) bool { return p.ID == member && !p.ActiveSince.IsZero() })
 }
 

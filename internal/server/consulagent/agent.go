@@ -66,24 +66,24 @@ type Agent struct {
 	local     atomic.Bool                      // the local member serves queries; until then, other servers do
 
 	// State for starting and maintaining a server's member.
-	peers      *peerPort
-	past       atomic.Pointer[past]
-	claims     claims
-	contacted  chan struct{}            // closed after the first attempt to join other agents
-	leaderSeen atomic.Bool              // no local member, but another server has reported a leader
-	leaving    atomic.Bool              // the server is leaving and must not rejoin
-	recovery   *recovery                // nil unless a recovery was requested
-	opening    atomic.Bool              // a recovery has not read the member yet
-	recovering atomic.Pointer[standing] // set while a recovery is waiting
-	belonging  sync.WaitGroup           // tracks the goroutine that starts members
+	peers          *peerPort
+	formation      atomic.Pointer[formationState]
+	claims         claims
+	contacted      chan struct{}            // closed after the first attempt to join other agents
+	leaderSeen     atomic.Bool              // no local member, but another server has reported a leader
+	leaving        atomic.Bool              // the server is leaving and must not rejoin
+	recovery       *recovery                // nil unless a recovery was requested
+	opening        atomic.Bool              // a recovery has not read the member yet
+	recovering     atomic.Pointer[standing] // set while a recovery is waiting
+	membershipWork sync.WaitGroup           // tracks the goroutine that starts members
 
-	ctx    context.Context //nolint:containedctx // canceled by Stop or after a fatal error
-	cancel context.CancelCauseFunc
-	owned  sync.WaitGroup
-	ready  chan struct{}
-	done   chan struct{}
-	pid    string     // path of the PID file, once it is written
-	admits sync.Mutex // serializes the admission of servers
+	ctx     context.Context //nolint:containedctx // canceled by Stop or after a fatal error
+	cancel  context.CancelCauseFunc
+	owned   sync.WaitGroup
+	ready   chan struct{}
+	done    chan struct{}
+	pid     string     // path of the PID file, once it is written
+	admitMu sync.Mutex // serializes the admission of servers
 
 	mu    sync.Mutex
 	fault error
@@ -115,8 +115,8 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 			return nil, errors.Join(node.Advise(err), a.closeParts())
 		}
 	}
-	node.PrintWeaknesses(a.log, a.weaknesses())
-	a.sayIgnored()
+	node.LogInsecureSettings(a.log, a.insecureSettings())
+	a.logIgnoredSettings()
 	a.run()
 	return a, nil
 }
@@ -297,7 +297,7 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 		o.Outbound = authn.Outbound{CertFile: c.HTTPSFiles.CertFile, KeyFile: c.HTTPSFiles.KeyFile, CAFile: c.HTTPSFiles.CAFile}
 	}
 	if c.Server {
-		o.Leader = func() bool { n := a.member.Load(); return n != nil && a.local.Load() && n.Leads() }
+		o.Leader = func() bool { n := a.member.Load(); return n != nil && a.local.Load() && n.IsLeader() }
 		o.Members = a.memberNames
 	}
 	f, err := discovery.Open(ctx, o)
@@ -330,11 +330,11 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 		Plaintext: !c.GossipSealed,
 		Tags:      map[string]string{"role": "node", "dc": c.Datacenter, "id": c.NodeID, "vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": ""},
 	}
-	g.Heard = func(m agent.Member) { a.claims.note(m, a.env.Now()) }
+	g.OnMember = func(m agent.Member) { a.claims.note(m, a.env.Now()) }
 	if c.Server {
 		g.Tags["role"], g.Tags["port"], g.Tags["raft_vsn"] = "consul", strconv.Itoa(c.RPCPort), "3"
 		g.Rejoin = true // even without retry_join: a server that has left cannot join another cluster
-		g.Contacted, g.Leaving = func() { close(a.contacted) }, a.resign
+		g.OnFirstJoinAttempt, g.OnLeave = func() { close(a.contacted) }, a.resign
 		if c.Expect > 0 {
 			g.Tags["expect"] = strconv.Itoa(c.Expect)
 		}
@@ -358,12 +358,12 @@ func (a *Agent) run() {
 	if len(a.gates) > 0 {
 		rpc := listeners.Join(listeners.RoutesOf(a.gates, (*authn.Gate).Agent))
 		a.owned.Go(func() { a.ended(a.serving.Serve(a.ctx, rpc)) })
-		a.owned.Go(a.steer)
+		a.owned.Go(a.runAutopilot)
 		a.owned.Go(func() { a.ended(a.peers.serve()) })
-		a.belonging.Go(a.belong)
+		a.membershipWork.Go(a.maintainMembership)
 	}
 	a.owned.Go(a.awaitLeader)
-	a.owned.Go(a.keepTime)
+	a.owned.Go(a.watchTLS)
 	a.owned.Go(a.keepMeasuring)
 	go func() {
 		defer close(a.done)
@@ -409,8 +409,8 @@ func (a *Agent) awaitLeader() {
 	close(a.ready)
 }
 
-// keepTime periodically checks for changed TLS files and expired certificates.
-func (a *Agent) keepTime() {
+// watchTLS periodically checks for changed TLS files and expired certificates.
+func (a *Agent) watchTLS() {
 	tick := time.NewTicker(filePeriod)
 	defer tick.Stop()
 	for {
@@ -476,7 +476,7 @@ func (a *Agent) end() error {
 // closeParts closes all open components in reverse order.
 func (a *Agent) closeParts() error {
 	var errs []error
-	a.belonging.Wait()
+	a.membershipWork.Wait()
 	if n := a.member.Load(); n != nil {
 		stop, cancel := node.StopContext()
 		errs = append(errs, ignoreRemoved(n.Stop(stop)))
@@ -537,8 +537,8 @@ func (a *Agent) Reload(ctx context.Context) error {
 	return nil
 }
 
-// weaknesses lists the settings that are less secure than Holdfast's defaults.
-func (a *Agent) weaknesses() []string {
+// insecureSettings lists the settings that are less secure than Holdfast's defaults.
+func (a *Agent) insecureSettings() []string {
 	out := []string{"Consul's access rules apply: ACLs are disabled, so any client that can reach the HTTP API or the RPC port has full access"}
 	for _, i := range []*authn.Identity{a.rpc, a.web} {
 		if i != nil {
@@ -566,7 +566,7 @@ func (a *Agent) debug() map[string]any {
 		"DNSDomain": c.Domain + ".", "DNSAddrs": c.DNS, "HTTPAddrs": c.HTTP, "HTTPSAddrs": c.HTTPS, "EnableRemoteScriptChecks": c.Scripts, "EnableLocalScriptChecks": c.LocalScripts,
 		"LeaveOnTerm": c.LeaveOnTerm, "SkipLeaveOnInt": !c.LeaveOnInt, "NodeID": c.NodeID, "NodeName": a.config.Name, "ServerMode": c.Server, "SerfPortLAN": c.GossipPort, "ServerPort": c.RPCPort,
 		"SerfAdvertiseAddrLAN": "tcp://" + net.JoinHostPort(c.Host, strconv.Itoa(c.GossipPort)),
-		"EncryptedGossip":      a.discovery.Load().Agent().Encrypted(), "EncryptedRPC": a.rpc != nil, "Weakenings": a.weaknesses(),
+		"EncryptedGossip":      a.discovery.Load().Agent().Encrypted(), "EncryptedRPC": a.rpc != nil, "Weakenings": a.insecureSettings(),
 		"ConsulConfig": "docs/compat/consul-config.md",
 	}
 }

@@ -13,28 +13,28 @@ import (
 
 // How often Autopilot checks the servers, and the timeout for one round.
 const (
-	steerPeriod = time.Second
-	steerTime   = 10 * time.Second
+	autopilotPeriod  = time.Second
+	autopilotTimeout = 10 * time.Second
 )
 
-// steer runs Autopilot until the agent stops. It passes the gossip state to this server's member,
-// which, if it is the leader, removes servers that have left or are dead.
-func (a *Agent) steer() {
-	tick := time.NewTicker(steerPeriod)
+// runAutopilot runs Autopilot until the agent stops. It passes the gossip state to this server's
+// member, which, if it is the leader, removes servers that have left or are dead.
+func (a *Agent) runAutopilot() {
+	tick := time.NewTicker(autopilotPeriod)
 	defer tick.Stop()
 	var departed departures
-	said := ""
+	lastLogged := ""
 	for {
 		gossip := departed.observe(a.discovery.Load().Agent().Members())
 		if n := a.member.Load(); n != nil {
-			ctx, cancel := context.WithTimeout(a.ctx, steerTime)
-			err := n.Core().Membership.Steer(ctx, gossip)
+			ctx, cancel := context.WithTimeout(a.ctx, autopilotTimeout)
+			err := n.Core().Membership.RunAutopilot(ctx, gossip)
 			cancel()
 			switch {
-			case err == nil || a.ctx.Err() != nil || !n.Leads():
-				said = ""
-			case err.Error() != said:
-				said = err.Error()
+			case err == nil || a.ctx.Err() != nil || !n.IsLeader():
+				lastLogged = ""
+			case err.Error() != lastLogged:
+				lastLogged = err.Error()
 				a.log.Warn("Autopilot failed to change the membership; retrying", "error", err, "hint", fault.From(err).Hint)
 			}
 		}

@@ -29,15 +29,15 @@ func (a *Agent) openMember(ctx context.Context) error {
 	if !c.Server {
 		return nil
 	}
-	if err := a.loadPast(); err != nil {
+	if err := a.loadFormation(); err != nil {
 		return err
 	}
 	if err := a.openRecovery(); err != nil {
 		return err
 	}
-	switch p := a.past.Load(); {
+	switch p := a.formation.Load(); {
 	case !a.data.Fresh():
-		if err := a.remember(past{Seen: true}); err != nil || a.recovery != nil {
+		if err := a.storeFormation(formationState{Seen: true}); err != nil || a.recovery != nil {
 			return err
 		}
 		return a.startMember(ctx, nil)
@@ -50,15 +50,15 @@ func (a *Agent) openMember(ctx context.Context) error {
 // startMember runs the member in the data directory. If f is not nil, it first creates that member,
 // setting aside the data of a removed member. It starts nothing if the existing member was removed.
 func (a *Agent) startMember(ctx context.Context, f *node.NewMember) error {
-	b := node.Borrowed{Data: a.data, Registry: a.registry, Listener: a.peers.listen(), Peer: a.rpc, New: f}
+	b := node.AgentResources{Data: a.data, Registry: a.registry, Listener: a.peers.listen(), Peer: a.rpc, New: f}
 	if f == nil && a.recovery != nil {
 		b.Recover = a.recover
 	}
-	n, err := node.StartBorrowed(ctx, a.config, a.env, b)
+	n, err := node.StartInAgent(ctx, a.config, a.env, b)
 	if err != nil {
 		_ = b.Listener.Close() // never fails
 		if errors.Is(err, node.ErrRemoved) {
-			a.sayRemoved()
+			a.logRemoved()
 			return nil
 		}
 		a.fail(err) // the member may be partially created; only a restart can tell
@@ -69,7 +69,7 @@ func (a *Agent) startMember(ctx context.Context, f *node.NewMember) error {
 		a.local.Store(true)
 	}
 	a.owned.Go(func() { a.watchMember(n) })
-	return a.remember(past{Seen: true})
+	return a.storeFormation(formationState{Seen: true})
 }
 
 // watchMember monitors a member until it stops.
@@ -90,11 +90,11 @@ func (a *Agent) watchMember(n *node.Node) {
 	a.local.Store(false)
 	a.member.Store(nil)
 	if !a.leaving.Load() {
-		a.sayRemoved()
+		a.logRemoved()
 	}
 }
 
-func (a *Agent) sayRemoved() {
+func (a *Agent) logRemoved() {
 	a.log.Warn("this server was removed from its cluster and is rejoining as a new member", "hint",
 		"its data is kept until the cluster admits it, and is then set aside. To remove a server permanently, stop it")
 }
@@ -107,16 +107,16 @@ func (a *Agent) voter() *node.Node {
 	return nil
 }
 
-// belong keeps a server in a cluster until the agent stops. Once the agent is running, this is the
-// only goroutine that starts members.
-func (a *Agent) belong() {
+// maintainMembership keeps a server in a cluster until the agent stops. Once the agent is running,
+// this is the only goroutine that starts members.
+func (a *Agent) maintainMembership() {
 	if a.recovery != nil {
 		if err := a.startRecovered(); err != nil {
 			a.fail(err)
 			return
 		}
 	}
-	var said repeated
+	var lastLogged repeated
 	for {
 		var err error
 		pause := trackEvery
@@ -130,7 +130,7 @@ func (a *Agent) belong() {
 		if a.ctx.Err() != nil {
 			return
 		}
-		if said.isNew(err) {
+		if lastLogged.isNew(err) {
 			a.log.Warn("cluster membership is not settled yet; retrying", "error", err, "hint", fault.From(err).Hint)
 		}
 		if err != nil && !errors.Is(err, ErrNoCluster) {
@@ -175,7 +175,7 @@ func (a *Agent) track(n *node.Node) error {
 			return nil
 		}
 		if id := memberOf(own.Cluster, members, s); id != 0 && !connected(id) {
-			n.Found(id, a.peerURL(s.at))
+			n.AddPeerURL(id, a.peerURL(s.at))
 		}
 	}
 	return a.findOtherClusters(n, own, answers)

@@ -20,42 +20,42 @@ import (
 // reason as agentapi.ErrNotMember, so errors.Is treats the two as equal.
 var ErrNoCluster = fault.New(fault.Unavailable, "this server belongs to no cluster yet")
 
-// pastName names the encrypted file that stores a server's formationState.
-const pastName = "formation"
+// formationName names the encrypted file that stores a server's formationState.
+const formationName = "formation"
 
-// past is the persistent state that a server keeps about cluster formation. Values are immutable,
-// and are replaced as a whole.
-type past struct {
+// formationState is the persistent state that a server keeps about cluster formation. Values are
+// immutable, and are replaced as a whole.
+type formationState struct {
 	Seen   bool      `json:"seen,omitempty"`   // it has had a member, or has heard from a server with a member
 	Plan   *plan     `json:"plan,omitempty"`   // the plan that it has proposed or committed to
 	Silent []contact `json:"silent,omitempty"` // servers that it has seen but that have not responded since
 }
 
-func (a *Agent) loadPast() error {
-	p := new(past)
-	if _, err := a.data.LoadJSON(pastName, p); err != nil {
+func (a *Agent) loadFormation() error {
+	p := new(formationState)
+	if _, err := a.data.LoadJSON(formationName, p); err != nil {
 		return err
 	}
-	a.past.Store(p)
+	a.formation.Store(p)
 	return nil
 }
 
-// remember writes p to disk before making it visible to other servers.
-func (a *Agent) remember(p past) error {
-	if old := a.past.Load(); old.Seen == p.Seen && old.Plan == p.Plan && slices.Equal(old.Silent, p.Silent) {
+// storeFormation writes p to disk before making it visible to other servers.
+func (a *Agent) storeFormation(p formationState) error {
+	if old := a.formation.Load(); old.Seen == p.Seen && old.Plan == p.Plan && slices.Equal(old.Silent, p.Silent) {
 		return nil
 	}
-	if err := a.data.StoreJSON(pastName, p); err != nil {
+	if err := a.data.StoreJSON(formationName, p); err != nil {
 		return fmt.Errorf("storing the cluster formation state: %w", err)
 	}
-	a.past.Store(&p)
+	a.formation.Store(&p)
 	return nil
 }
 
 // expected returns the other servers that must respond before this server bootstraps. These are the
 // servers in gossip that have not left, including failed servers, and remembered servers that are
 // not in gossip.
-func (a *Agent) expected(p *past) (out []contact) {
+func (a *Agent) expected(p *formationState) (out []contact) {
 	known := map[string]bool{a.config.Name: true}
 	for _, m := range a.discovery.Load().Agent().Members() {
 		if c, ok := contactOf(m); ok && !known[m.Name] && m.Status != agent.MemberLeft {
@@ -110,16 +110,16 @@ func (a *Agent) findCluster(ctx context.Context) error {
 	if d.move == create && slices.ContainsFunc(others, standing.belongs) {
 		return a.createPlanned(ctx, own.Plan)
 	}
-	now := past{Seen: true}
+	now := formationState{Seen: true}
 	if !own.Seen && !slices.ContainsFunc(others, standing.belongs) {
-		now = past{Plan: own.Plan, Silent: unanswered(own.Sees, append([]standing{own}, others...))}
+		now = formationState{Plan: own.Plan, Silent: unanswered(own.Sees, append([]standing{own}, others...))}
 	}
-	if err := a.remember(now); err != nil {
+	if err := a.storeFormation(now); err != nil {
 		return err
 	}
 	switch {
 	case d.move == join:
-		return a.askIn(ctx)
+		return a.requestJoin(ctx)
 	case d.why != "":
 		return ErrNoCluster.WithHint("%s", d.why)
 	case d.move == hold, !contacted: // a server in retry_join may already have a cluster
@@ -134,7 +134,7 @@ func (a *Agent) findCluster(ctx context.Context) error {
 			return err
 		}
 	}
-	return a.remember(past{Plan: d.plan})
+	return a.storeFormation(formationState{Plan: d.plan})
 }
 
 // hasContacted reports whether the first attempt to join other agents has finished.
@@ -168,7 +168,7 @@ func (a *Agent) createPlanned(ctx context.Context, p *plan) error {
 		}
 	}
 	if f.Member == 0 { // its node_id has changed, so it joins like any other server
-		return a.remember(past{Seen: true})
+		return a.storeFormation(formationState{Seen: true})
 	}
 	if err := a.data.RefuseReserved("let this server join its cluster, or restore a backup"); err != nil {
 		return err
@@ -177,8 +177,8 @@ func (a *Agent) createPlanned(ctx context.Context, p *plan) error {
 	return a.startMember(ctx, f)
 }
 
-// askIn asks to join the cluster, and starts the member described in the response.
-func (a *Agent) askIn(ctx context.Context) error {
+// requestJoin asks to join the cluster, and starts the member described in the response.
+func (a *Agent) requestJoin(ctx context.Context) error {
 	own := a.contact()
 	answer, err := a.client.Join(ctx, agentapi.JoinRequest{Name: own.Name, NodeID: own.NodeID, Address: own.Address})
 	if err != nil {

@@ -33,7 +33,7 @@ func dnsSettings(c *config.Consul) dnsapi.Options {
 	return dnsapi.Options{
 		Domain: c.Domain, AltDomain: c.AltDomain, NodeTTL: c.NodeTTL, ServiceTTL: c.ServiceTTL, OnlyPassing: c.OnlyPassing, UDPAnswers: c.UDPAnswers,
 		MaxStale: c.MaxStale, Truncate: c.Truncate, Recursors: c.Recursors, RecursorTime: c.RecursorTime,
-		AddressLimit: c.AddressLimit, WithoutTexts: c.WithoutTexts, SOA: c.SOA,
+		AddressLimit: c.AddressLimit, WithoutTexts: c.OmitMetaTXT, SOA: c.SOA,
 	}
 }
 

@@ -18,8 +18,8 @@ import (
 // rpc_hold_timeout.
 const holdTime = 7 * time.Second
 
-// asked is the subset of directory methods that require a cluster.
-type asked interface {
+// clusterDirectory is the subset of directory methods that require a cluster.
+type clusterDirectory interface {
 	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
 	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
 	RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error)
@@ -28,7 +28,7 @@ type asked interface {
 // askMember calls a member. If the request fails because there is no leader, it returns Consul's
 // error for that case, which makes clients retry. A write keeps its original error if a leader may
 // have received it.
-func askMember[T any](a *Agent, n *node.Node, write bool, call func(asked) (T, error)) (T, error) {
+func askMember[T any](a *Agent, n *node.Node, write bool, call func(clusterDirectory) (T, error)) (T, error) {
 	began := a.env.Now()
 	result, err := call(n.Core().Directory())
 	if err != nil && fault.From(err).Kind == fault.Unavailable {
@@ -40,7 +40,7 @@ func askMember[T any](a *Agent, n *node.Node, write bool, call func(asked) (T, e
 }
 
 // askAny calls this server's member if it is a voter, and another server otherwise.
-func askAny[T any](ctx context.Context, a *Agent, write bool, call func(asked) (T, error)) (result T, err error) {
+func askAny[T any](ctx context.Context, a *Agent, write bool, call func(clusterDirectory) (T, error)) (result T, err error) {
 	server := a.config.Consul.Server
 	for waited := time.Duration(0); ; waited += leaderPeriod {
 		if n := a.voter(); n != nil {
@@ -64,7 +64,7 @@ func askAny[T any](ctx context.Context, a *Agent, write bool, call func(asked) (
 }
 
 // askOwn calls this server's member, unless it is still a learner.
-func askOwn[T any](a *Agent, write bool, call func(asked) (T, error)) (result T, err error) {
+func askOwn[T any](a *Agent, write bool, call func(clusterDirectory) (T, error)) (result T, err error) {
 	if n := a.voter(); n != nil {
 		return askMember(a, n, write, call)
 	}
@@ -77,17 +77,17 @@ type agentDirectory struct{ a *Agent }
 
 // Discover implements discovery.Directory.
 func (s agentDirectory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
-	return askAny(ctx, s.a, true, func(d asked) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
+	return askAny(ctx, s.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
 }
 
 // Lookup implements discovery.Directory.
 func (s agentDirectory) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
-	return askAny(ctx, s.a, false, func(d asked) (core.Answer, error) { return d.Lookup(ctx, who, r) })
+	return askAny(ctx, s.a, false, func(d clusterDirectory) (core.Answer, error) { return d.Lookup(ctx, who, r) })
 }
 
 // RenewSession implements discovery.Directory.
 func (s agentDirectory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
-	return askAny(ctx, s.a, false, func(d asked) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
+	return askAny(ctx, s.a, false, func(d clusterDirectory) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
 }
 
 // Servers implements discovery.Directory. It never waits for a cluster, and returns an empty list
@@ -109,17 +109,17 @@ type serverDirectory struct{ a *Agent }
 
 // Discover implements agentapi.Directory.
 func (o serverDirectory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
-	return askOwn(o.a, true, func(d asked) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
+	return askOwn(o.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
 }
 
 // Lookup implements agentapi.Directory.
 func (o serverDirectory) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
-	return askOwn(o.a, false, func(d asked) (core.Answer, error) { return d.Lookup(ctx, who, r) })
+	return askOwn(o.a, false, func(d clusterDirectory) (core.Answer, error) { return d.Lookup(ctx, who, r) })
 }
 
 // RenewSession implements agentapi.Directory.
 func (o serverDirectory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
-	return askOwn(o.a, false, func(d asked) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
+	return askOwn(o.a, false, func(d clusterDirectory) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
 }
 
 // Servers implements agentapi.Directory. It also works on a learner, because other servers call it
@@ -130,7 +130,7 @@ func (o serverDirectory) Servers(ctx context.Context, who policy.Principal) ([]c
 	if n := o.a.member.Load(); n != nil {
 		return n.Core().Servers(ctx, who)
 	}
-	if p := o.a.past.Load(); p != nil && p.Seen && !o.a.leaderSeen.Load() {
+	if p := o.a.formation.Load(); p != nil && p.Seen && !o.a.leaderSeen.Load() {
 		return nil, core.ErrNoLeader
 	}
 	return nil, agentapi.ErrNotMember

@@ -19,7 +19,7 @@ func TestFreeOnlyForAdmission(t *testing.T) {
 	} {
 		a := &Agent{config: config.ConsulAgent()}
 		a.config.Consul.Server = true
-		a.past.Store(&past{Seen: c.seen})
+		a.formation.Store(&formationState{Seen: c.seen})
 		a.leaderSeen.Store(c.leaderSeen)
 		if _, err := (serverDirectory{a}).Servers(t.Context(), a.system); err == nil || errors.Is(err, agentapi.ErrNotMember) != c.free {
 			t.Errorf("%s: other servers get %v", name, err)

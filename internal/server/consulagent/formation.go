@@ -20,14 +20,14 @@ import (
 
 // plan describes a cluster to bootstrap.
 type plan struct {
-	Cluster  uint64    `json:"cluster,string"`
-	Proposer string    `json:"proposer"` // node ID
-	Level    uint32    `json:"level"`
-	Servers  []founder `json:"servers"`
+	Cluster  uint64          `json:"cluster,string"`
+	Proposer string          `json:"proposer"` // node ID
+	Level    uint32          `json:"level"`
+	Servers  []plannedServer `json:"servers"`
 }
 
-// founder is one server in a plan.
-type founder struct {
+// plannedServer is one server in a plan.
+type plannedServer struct {
 	contact
 	Member  uint64 `json:"member,string"`
 	Earlier bool   `json:"earlier,omitempty"` // its release predates plans; it gets this member when it asks to join
@@ -43,7 +43,7 @@ func (p *plan) contacts() (out []contact) {
 // covers reports whether the plan comes from proposer and lists exactly the given servers.
 func (p *plan) covers(proposer standing, all []standing) bool {
 	return p != nil && p.Proposer == proposer.NodeID && len(p.Servers) == len(all) && !slices.ContainsFunc(all, func(s standing) bool {
-		return s.Level < p.Level || !slices.ContainsFunc(p.Servers, func(f founder) bool { return f.contact == s.contact && f.Earlier == s.earlier })
+		return s.Level < p.Level || !slices.ContainsFunc(p.Servers, func(f plannedServer) bool { return f.contact == s.contact && f.Earlier == s.earlier })
 	})
 }
 
@@ -63,7 +63,7 @@ func newPlan(all []standing, randomID func() (uint64, error)) (*plan, error) {
 			return nil, err
 		}
 		p.Level = min(p.Level, s.Level)
-		p.Servers = append(p.Servers, founder{s.contact, member, s.earlier})
+		p.Servers = append(p.Servers, plannedServer{s.contact, member, s.earlier})
 	}
 	return p, nil
 }
@@ -134,7 +134,7 @@ func decideFormation(own standing, others []standing, silent []contact) decision
 	}
 	all := append([]standing{own}, others...)
 	slices.SortFunc(all, func(x, y standing) int { return cmp.Compare(x.NodeID, y.NodeID) })
-	if why := lacksServers(all); why != "" {
+	if why := whyCannotBootstrap(all); why != "" {
 		return decision{why: why}
 	}
 	if p := own.Plan; p != nil && slices.ContainsFunc(others, func(s standing) bool { return s.NodeID == p.Proposer && p.heldBy(s) }) {
@@ -154,9 +154,10 @@ func decideFormation(own standing, others []standing, silent []contact) decision
 	return decision{move: create}
 }
 
-// lacksServers explains why the given servers, sorted by node ID, cannot bootstrap. It returns ""
-// if they can. As in Consul, bootstrap on one server overrides bootstrap_expect on the others.
-func lacksServers(all []standing) string {
+// whyCannotBootstrap explains why the given servers, sorted by node ID, cannot bootstrap. It
+// returns "" if they can. As in Consul, bootstrap on one server overrides bootstrap_expect on the
+// others.
+func whyCannotBootstrap(all []standing) string {
 	by := map[int][]standing{}
 	expect := 0
 	var values []string

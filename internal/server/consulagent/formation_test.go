@@ -161,7 +161,7 @@ func TestPastFormat(t *testing.T) {
 	const golden = `{"seen":true,"plan":{"cluster":"7","proposer":"i","level":2,"servers":[{"name":"a","nodeID":"i","address":"10.0.0.1:8300",` +
 		`"expect":3,"member":"9","earlier":true}]},"silent":[{"name":"a","nodeID":"i","address":"10.0.0.1:8300","expect":3}]}`
 	c := contact{"a", "i", "10.0.0.1:8300", 3}
-	data, err := json.Marshal(past{true, &plan{7, "i", 2, []founder{{c, 9, true}}}, []contact{c}})
+	data, err := json.Marshal(formationState{true, &plan{7, "i", 2, []plannedServer{{c, 9, true}}}, []contact{c}})
 	if err != nil || string(data) != golden {
 		t.Errorf("%s, %v", data, err)
 	}

@@ -14,8 +14,8 @@ import (
 
 // This file handles settings that have no effect because the data directory already has a member.
 
-// sayIgnored logs a warning at startup for each setting that has no effect.
-func (a *Agent) sayIgnored() {
+// logIgnoredSettings logs a warning at startup for each setting that has no effect.
+func (a *Agent) logIgnoredSettings() {
 	c := a.config.Consul
 	if !c.Server && !a.data.Fresh() {
 		a.log.Warn("the data directory contains a server's state, which is not served because this agent is not configured as a server", "data-dir", a.data.Root(), "hint",

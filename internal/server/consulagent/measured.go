@@ -20,7 +20,7 @@ type client struct {
 	metrics *telemetry.Metrics
 }
 
-func (d client) asked(err error) {
+func (d client) countCall(err error) {
 	d.metrics.Count(1, "client.rpc")
 	if err != nil && !errors.Is(err, context.Canceled) { // a canceled call is not a failure
 		d.metrics.Count(1, "client.rpc.failed")
@@ -30,28 +30,28 @@ func (d client) asked(err error) {
 // Discover implements discovery.Directory.
 func (d client) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
 	out, err := d.Directory.Discover(ctx, who, ops)
-	d.asked(err)
+	d.countCall(err)
 	return out, err
 }
 
 // Lookup implements discovery.Directory.
 func (d client) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
 	found, err := d.Directory.Lookup(ctx, who, r)
-	d.asked(err)
+	d.countCall(err)
 	return found, err
 }
 
 // RenewSession implements discovery.Directory.
 func (d client) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
 	s, err := d.Directory.RenewSession(ctx, who, id)
-	d.asked(err)
+	d.countCall(err)
 	return s, err
 }
 
 // Servers implements discovery.Directory.
 func (d client) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	servers, err := d.Directory.Servers(ctx, who)
-	d.asked(err)
+	d.countCall(err)
 	return servers, err
 }
 
@@ -63,7 +63,7 @@ type server struct {
 	remote   bool          // the requests come from other agents
 }
 
-func (d server) answered(err error) {
+func (d server) countRequest(err error) {
 	if !d.remote {
 		return
 	}
@@ -80,7 +80,7 @@ func (d server) Discover(ctx context.Context, who policy.Principal, ops []catalo
 	if name := timerOf(ops); name != "" && err == nil {
 		d.metrics.Since(began, name)
 	}
-	d.answered(err)
+	d.countRequest(err)
 	return out, err
 }
 
@@ -115,7 +115,7 @@ func (d server) Lookup(ctx context.Context, who policy.Principal, r core.LookupR
 		defer func() { d.metrics.Gauge(float64(d.blocking.Add(-1)), "rpc.queries_blocking") }()
 	}
 	found, err := d.Directory.Lookup(ctx, who, r)
-	d.answered(err)
+	d.countRequest(err)
 	return found, err
 }
 
@@ -126,13 +126,13 @@ func (d server) RenewSession(ctx context.Context, who policy.Principal, id strin
 	if err == nil {
 		d.metrics.Since(began, "session.renew")
 	}
-	d.answered(err)
+	d.countRequest(err)
 	return s, err
 }
 
 // Servers implements discovery.Directory.
 func (d server) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	servers, err := d.Directory.Servers(ctx, who)
-	d.answered(err)
+	d.countRequest(err)
 	return servers, err
 }

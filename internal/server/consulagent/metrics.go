@@ -205,5 +205,5 @@ func (a *Agent) countCatalog(c *core.Core) {
 		a.metrics.Gauge(float64(len(services.Names)), "state.services", "datacenter", dc)
 		a.metrics.Gauge(float64(len(services.Services)), "state.service_instances", "datacenter", dc)
 	}
-	a.metrics.Gauge(float64(c.Pairs()), "state.kv_entries", "datacenter", dc)
+	a.metrics.Gauge(float64(c.ConsulKVCount()), "state.kv_entries", "datacenter", dc)
 }

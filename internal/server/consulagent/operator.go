@@ -86,7 +86,7 @@ func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node,
 	case autopilot.TransferLeader:
 		next, err := c.Successor(id)
 		if err == nil {
-			err = n.Core().Membership.HandOver(ctx, who, next.ID)
+			err = n.Core().Membership.TransferLeadership(ctx, who, next.ID)
 		}
 		return answer, err
 	}
@@ -146,7 +146,7 @@ func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Nod
 	if change, err := c.Removal(n.MemberID()); err == nil && change.Server.Leader {
 		next, err := c.Successor(0)
 		if err == nil {
-			err = n.Core().Membership.HandOver(ctx, who, next.ID)
+			err = n.Core().Membership.TransferLeadership(ctx, who, next.ID)
 		}
 		if err == nil {
 			_, err = n.Core().Membership.Autopilot(ctx, who, false)

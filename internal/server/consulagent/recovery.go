@@ -53,7 +53,7 @@ func (a *Agent) openRecovery() error {
 	case listed != nil && a.data.Fresh():
 		a.log.Warn("ignoring raft/peers.json: this server has no data to recover", "hint", "it will join the recovered cluster as a new server; if it should have data, check data_dir")
 		if listed[0].ID != "" { // only a recovery lists node IDs; old installers write addresses before the first start
-			if err := a.remember(past{Seen: true}); err != nil {
+			if err := a.storeFormation(formationState{Seen: true}); err != nil {
 				return err
 			}
 		}
@@ -135,13 +135,13 @@ func (a *Agent) recover(ctx context.Context, m node.Survivor) (alone bool, err e
 		return true, a.refuseWhileOthersAnswer(ctx, own, m.Members)
 	}
 	listed := slices.DeleteFunc(slices.Clone(a.recovery.listed), func(l listedServer) bool { return l.is(own.contact) })
-	for said := ""; ; {
+	for lastLogged := ""; ; {
 		others := a.surveySurvivors(ctx, own, m.Members)
 		if ctx.Err() != nil { // the survey was canceled
 			return false, context.Cause(ctx)
 		}
 		switch v, why := decideRecovery(own, m.Members, listed, others); v {
-		case goOnAlone:
+		case continueAlone:
 			a.log.Warn("recovering the cluster with raft/peers.json", "reason", why)
 			return true, nil
 		case follow:
@@ -153,8 +153,8 @@ func (a *Agent) recover(ctx context.Context, m node.Survivor) (alone bool, err e
 			a.recovery.refused = true
 			return false, nil
 		case undecided:
-			if why != said {
-				said = why
+			if why != lastLogged {
+				lastLogged = why
 				a.log.Warn("the recovery with raft/peers.json is waiting", "reason", why)
 			}
 		}

@@ -118,7 +118,7 @@ func (a *Agent) standing(asker identity) standing {
 	if s := a.recovering.Load(); s != nil {
 		return *s
 	}
-	past := a.past.Load()
+	past := a.formation.Load()
 	s := standing{contact: a.contact(), Level: state.MaxLevel}
 	n := a.member.Load()
 	if n == nil {

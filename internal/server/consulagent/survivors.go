@@ -17,10 +17,10 @@ import (
 type verdict int
 
 const (
-	undecided verdict = iota // survey again
-	goOnAlone                // force a new cluster from this member
-	follow                   // another survivor was forced: join it
-	refuse                   // a quorum is running: ignore the file and start normally
+	undecided     verdict = iota // survey again
+	continueAlone                // force a new cluster from this member
+	follow                       // another survivor was forced: join it
+	refuse                       // a quorum is running: ignore the file and start normally
 )
 
 // decideRecovery returns the verdict for the stopped member own, and the reason for it. The members
@@ -57,7 +57,7 @@ func decideRecovery(own standing, members []state.Member, listed []listedServer,
 	case best.Index == 0:
 		return undecided, "none of the listed servers has a member's data: list a server that has not left or been removed, or restore a backup"
 	case best.NodeID == own.NodeID:
-		return goOnAlone, "this server has the newest data of the listed servers"
+		return continueAlone, "this server has the newest data of the listed servers"
 	case best.Recovering == nil:
 		return undecided, fmt.Sprintf("the server %s has newer data: stop it, give it the same file and restart it", best.contact)
 	}

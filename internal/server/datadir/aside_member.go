@@ -35,7 +35,7 @@ func (d *Dir) SetAsideMember(now time.Time) error {
 	}
 	d.fresh = true
 	_ = os.Remove(filepath.Join(aside, "log", "next.zero")) // just preallocated space; may not exist
-	copies, size := setAsideBeside(aside)
+	copies, size := countSetAside(aside)
 	d.env.Log.Warn("this member's previous data was set aside and will not be deleted automatically", "path", aside, "copies", copies, "bytes", size,
 		"hint", "once the cluster is healthy, remove the copies ("+filepath.Join(filepath.Dir(aside), "*"+asidePrefix+"*")+") to free the space")
 	return nil
@@ -75,9 +75,9 @@ func (d *Dir) copySealed(to string) error {
 	return nil
 }
 
-// setAsideBeside returns the number and total size of the copies whose names differ from aside only
+// countSetAside returns the number and total size of the copies whose names differ from aside only
 // in the timestamp. The figures are only logged, so unreadable files are skipped.
-func setAsideBeside(aside string) (copies int, size int64) {
+func countSetAside(aside string) (copies int, size int64) {
 	parent, name := filepath.Split(aside)
 	prefix := name[:strings.LastIndex(name, asidePrefix)+len(asidePrefix)]
 	entries, _ := os.ReadDir(parent)

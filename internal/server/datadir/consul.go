@@ -7,10 +7,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// judgeConsul checks the unrelated files in the data directory of a Consul agent. Installers put
-// binaries, certificates and configuration there, so everything is tolerated except existing data
-// that a new, empty agent would appear to have lost.
-func (d *Dir) judgeConsul(c *config.Consul, names, foreign []string) error {
+// checkConsulFiles checks the unrelated files in the data directory of a Consul agent. Installers
+// put binaries, certificates and configuration there, so everything is tolerated except existing
+// data that a new, empty agent would appear to have lost.
+func (d *Dir) checkConsulFiles(c *config.Consul, names, foreign []string) error {
 	exists := func(elem ...string) bool {
 		_, err := d.env.FS.Stat(d.Path(d.env.FS.PathJoin(elem...)))
 		return err == nil

@@ -46,23 +46,24 @@ func (t mountTable) of(path string) (found mount) {
 	return found
 }
 
-// signs is the evidence, other than its mounts, that this process runs in a container with an
-// ephemeral root file system. System containers (LXC, systemd-nspawn) have a persistent root.
-type signs struct {
+// containerEvidence is the evidence, other than its mounts, that this process runs in a container
+// with an ephemeral root file system. System containers (LXC, systemd-nspawn) have a persistent
+// root.
+type containerEvidence struct {
 	runtime bool // this process was started by a container runtime
 	marker  bool // a runtime's marker file exists; it can also be left in an image
 }
 
-func containerSigns() signs {
+func findContainerEvidence() containerEvidence {
 	exists := func(name string) bool { _, err := os.Lstat(name); return err == nil }
-	return signs{
+	return containerEvidence{
 		runtime: os.Getpid() == 1 || slices.Contains([]string{"docker", "podman", "oci", "crio"}, os.Getenv("container")),
 		marker:  exists("/.dockerenv") || exists("/run/.containerenv") || os.Getenv("KUBERNETES_SERVICE_HOST") != "",
 	}
 }
 
 // inContainer reports whether the root file system belongs to a container.
-func (t mountTable) inContainer(s signs) bool {
+func (t mountTable) inContainer(s containerEvidence) bool {
 	root := t.of("/")
 	// A virtual machine built from a container image has the marker too, but it has its own disk.
 	ownDisk := root.root == "/" && (root.kind == "ext4" || root.kind == "xfs")
@@ -76,7 +77,7 @@ func (t mountTable) inContainer(s signs) bool {
 // losesKeys reports whether the keys directory would be deleted with the container while the data
 // directory survives. Device numbers are not enough to tell, because the vfs storage driver keeps
 // the root and the volumes on the same disk.
-func (t mountTable) losesKeys(data, keys string, s signs) bool {
+func (t mountTable) losesKeys(data, keys string, s containerEvidence) bool {
 	root := t.of("/")
 	inRoot := func(path string) bool { // includes bind mounts, such as systemd's ReadWritePaths
 		m := t.of(path)

@@ -49,8 +49,8 @@ var (
 	ErrDamaged = fault.New(fault.Corrupt, "parts of the data directory are missing")
 	// ErrLocked means that another process has the data directory open.
 	ErrLocked = fault.New(fault.Conflict, "the data directory is in use by another process")
-	// ErrKeyPlace means that the KEK could be lost while the data survives.
-	ErrKeyPlace = fault.New(fault.Conflict, "there is no durable location for the key encryption key (KEK)")
+	// ErrKeyLocation means that the KEK could be lost while the data survives.
+	ErrKeyLocation = fault.New(fault.Conflict, "there is no durable location for the key encryption key (KEK)")
 
 	errNoDataToKeep = fault.New(fault.Invalid, "--force-new-cluster requires the data of an existing member")
 )
@@ -115,7 +115,7 @@ func Open(c *config.Config, env Env) (*Dir, error) {
 	if err := seal.MakeDir(env.FS, dir); err != nil {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
-	if err := d.judgeNames(c); err != nil {
+	if err := d.checkNames(c); err != nil {
 		return nil, adviseAccess(err, dir)
 	}
 	if info, err := env.FS.Stat(dir); err == nil && info.Mode().Perm()&0o077 != 0 {
@@ -131,7 +131,7 @@ func Open(c *config.Config, env Env) (*Dir, error) {
 	if err := d.finishAside(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
-	if err := d.judgeFilling(c.Bootstrap.Restore); err != nil {
+	if err := d.checkFilling(c.Bootstrap.Restore); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	if err := d.openKeyring(c); err != nil {
@@ -163,7 +163,7 @@ func (d *Dir) openKeyring(c *config.Config) error {
 	if err != nil {
 		return err
 	}
-	places, err := d.placeKEKs(c)
+	places, err := d.kekLocations(c)
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func (d *Dir) makeRing(places []Key, c *config.Config) error {
 		d.env.Log.Info(text+"; to create a recovery code for offline storage, "+how,
 			slog.String("key", d.key.String()), slog.String("data-dir", d.dir))
 	}
-	if found && !d.key.chosen && c.Join == "" && c.JoinFile == "" && !c.Bootstrap.Restore && !d.hasEtcd() {
+	if found && !d.key.configured && c.Join == "" && c.JoinFile == "" && !c.Bootstrap.Restore && !d.hasEtcd() {
 		d.env.Log.Warn("the data directory is empty but its key encryption key (KEK) exists, so it previously held a member", "data-dir", d.dir,
 			"hint", "if its disk is not mounted, stop this process and mount it. If its data is lost and other members have a copy, stop this process, empty the directory and join as a new member")
 	}

@@ -132,7 +132,7 @@ func (d *Dir) RetiredEtcd(walDir string) (paths []string) {
 	}
 	for _, place := range places {
 		for _, prefix := range []string{place + retiredSuffix, filepath.Join(place, retiredPrefix)} {
-			found, _ := filepath.Glob(globbed(prefix) + "*") // the pattern is well formed
+			found, _ := filepath.Glob(escapeGlob(prefix) + "*") // the pattern is well formed
 			for _, path := range found {
 				paths = append(paths, path)
 				if info, err := os.Lstat(path); err == nil && info.Mode()&fs.ModeSymlink != 0 {

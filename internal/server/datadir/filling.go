@@ -15,8 +15,8 @@ const (
 	// directory. Without it, a member could start with partial or no data after the command was
 	// killed.
 	fillingName = "FILLING"
-	// formerFillingName is the marker that earlier builds created in SealedFiles.
-	formerFillingName = "filling"
+	// legacyFillingName is the marker that earlier builds created in SealedFiles.
+	legacyFillingName = "filling"
 )
 
 // ErrHalfFilled means that a restore or import into the directory did not complete.
@@ -30,14 +30,14 @@ func (d *Dir) exists(elem ...string) (bool, error) {
 	return err == nil, err
 }
 
-// judgeFilling rejects a partially populated directory. For a restore or import, it instead marks
+// checkFilling rejects a partially populated directory. For a restore or import, it instead marks
 // the directory before anything else is written, and removes the remains of any previous attempt. A
 // member that was moving to another cluster resumes automatically.
-func (d *Dir) judgeFilling(fill bool) error {
+func (d *Dir) checkFilling(fill bool) error {
 	marked, err := d.exists(fillingName)
 	former := false
 	if err == nil && !marked {
-		former, err = d.exists(SealedFiles, formerFillingName)
+		former, err = d.exists(SealedFiles, legacyFillingName)
 	}
 	if err == nil && marked && !fill {
 		d.renewed, err = d.exists(SealedFiles, NextName)

@@ -16,7 +16,7 @@ import (
 // own files are never taken for those of an attempt.
 func TestHalfFilled(t *testing.T) {
 	t.Parallel()
-	for _, marker := range []string{fillingName, filepath.Join(SealedFiles, formerFillingName)} {
+	for _, marker := range []string{fillingName, filepath.Join(SealedFiles, legacyFillingName)} {
 		env := Env{FS: vfs.Default, Log: slog.New(slog.DiscardHandler)}
 		c := config.Etcd()
 		c.DataDir = filepath.Join(t.TempDir(), "data")

@@ -19,11 +19,11 @@ import (
 
 // Key is the location of the key encryption key (KEK) that unlocks the keyring.
 type Key struct {
-	provider string // file, env, passphrase-file, recovery-file, credential
-	at       string
-	chosen   bool // configured by the operator
-	inside   bool // inside the data directory; never the default
-	env      Env
+	provider   string // file, env, passphrase-file, recovery-file, credential
+	at         string
+	configured bool // configured by the operator
+	inside     bool // inside the data directory; never the default
+	env        Env
 }
 
 // String returns the location in the syntax of --seal-kek.
@@ -33,11 +33,11 @@ func (k Key) String() string { return k.provider + ":" + k.at }
 // operator.
 func (k Key) Inside() bool { return k.inside }
 
-// placeKEKs lists the candidate locations of the KEK: the configured location, or else the default
-// locations in order of preference.
-func (d *Dir) placeKEKs(c *config.Config) ([]Key, error) {
+// kekLocations lists the candidate locations of the KEK: the configured location, or else the
+// default locations in order of preference.
+func (d *Dir) kekLocations(c *config.Config) ([]Key, error) {
 	if c.Seal.KEK != "" {
-		k, err := d.chosenKEK(c.Seal.KEK)
+		k, err := d.configuredKEK(c.Seal.KEK)
 		return []Key{k}, err
 	}
 	places := []Key{{provider: "file", at: d.dir + ".kek", env: d.env}}
@@ -54,13 +54,13 @@ func (d *Dir) placeKEKs(c *config.Config) ([]Key, error) {
 	return places, nil
 }
 
-// chosenKEK parses --seal-kek.
-func (d *Dir) chosenKEK(text string) (Key, error) {
+// configuredKEK parses --seal-kek.
+func (d *Dir) configuredKEK(text string) (Key, error) {
 	provider, at, err := config.Seal{KEK: text}.Source()
 	if err != nil {
 		return Key{}, err
 	}
-	k := Key{provider: provider, at: at, chosen: true, env: d.env}
+	k := Key{provider: provider, at: at, configured: true, env: d.env}
 	if provider == "file" || provider == "passphrase-file" || provider == "recovery-file" {
 		abs, err := filepath.Abs(at)
 		if err != nil {
@@ -109,16 +109,16 @@ func (d *Dir) makeKEK(places []Key) (seal.KEK, error) {
 	var tried []error
 	for _, k := range places {
 		d.key = k
-		err := k.outlives(d.dir)
+		err := k.checkDurable(d.dir)
 		if err == nil {
 			var kek seal.KEK
-			if kek, err = k.open(true); err == nil || k.chosen {
+			if kek, err = k.open(true); err == nil || k.configured {
 				return kek, err
 			}
 		}
 		tried = append(tried, err)
 	}
-	return nil, fault.Advise(fmt.Errorf("%w: %w", ErrKeyPlace, errors.Join(tried...)), ErrKeyPlace.WithHint("choose a location for the KEK. "+
+	return nil, fault.Advise(fmt.Errorf("%w: %w", ErrKeyLocation, errors.Join(tried...)), ErrKeyLocation.WithHint("choose a location for the KEK. "+
 		"To keep it with this host's other secrets, in a persistent directory that this user can write to, use --seal-kek file:/PATH/%[2]s.kek. "+
 		"If the data directory is the only persistent storage, use --seal-kek file:%[1]s (any copy of the directory then includes the key). "+
 		"The flag also accepts credential:NAME (systemd), passphrase-file:PATH and env:VARIABLE", filepath.Join(d.dir, insideName), filepath.Base(d.dir)))
@@ -127,9 +127,10 @@ func (d *Dir) makeKEK(places []Key) (seal.KEK, error) {
 // insideName is the file name that hints suggest for a key in the data directory.
 const insideName = "sealing.kek"
 
-// outlives returns an error if a new key in this location could be lost while the data survives.
-func (k Key) outlives(dir string) error {
-	if k.chosen || k.env.Mounts == nil {
+// checkDurable returns an error if a new key in this location could be lost while the data
+// survives.
+func (k Key) checkDurable(dir string) error {
+	if k.configured || k.env.Mounts == nil {
 		return nil
 	}
 	_, lost, err := k.env.Mounts(dir, filepath.Dir(k.at))
@@ -146,7 +147,7 @@ func (d *Dir) openRing(places []Key) error {
 	var first error
 	for _, k := range places {
 		err := d.openWith(k)
-		if err == nil || !otherKey(err) {
+		if err == nil || !isWrongKey(err) {
 			return err
 		}
 		if first == nil || errors.Is(first, fs.ErrNotExist) && !errors.Is(err, fs.ErrNotExist) {
@@ -158,7 +159,7 @@ func (d *Dir) openRing(places []Key) error {
 		if d.openWith(k) != nil {
 			continue
 		}
-		if named.chosen {
+		if named.configured {
 			d.ring, d.key = nil, named
 			return fault.Advise(first, errOtherKey.WithHint("the correct key is %s: start with --seal-kek %s", k.at, k))
 		}
@@ -171,8 +172,8 @@ func (d *Dir) openRing(places []Key) error {
 
 var errOtherKey = fault.New(fault.Conflict, "the data directory is encrypted with a different key")
 
-// otherKey reports whether trying another key might fix err.
-func otherKey(err error) bool {
+// isWrongKey reports whether trying another key might fix err.
+func isWrongKey(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, seal.ErrWrongKEK)
 }
 
@@ -191,12 +192,12 @@ func (d *Dir) openWith(k Key) error {
 // otherKeys lists the key files in the default locations that are named after other data
 // directories.
 func (d *Dir) otherKeys(tried []Key) (out []Key) {
-	defaults, err := d.placeKEKs(&config.Config{})
+	defaults, err := d.kekLocations(&config.Config{})
 	if err != nil {
 		return nil
 	}
 	for _, d := range defaults {
-		found, err := filepath.Glob(filepath.Join(globbed(filepath.Dir(d.at)), "*.kek"))
+		found, err := filepath.Glob(filepath.Join(escapeGlob(filepath.Dir(d.at)), "*.kek"))
 		if err != nil {
 			continue
 		}
@@ -209,8 +210,8 @@ func (d *Dir) otherKeys(tried []Key) (out []Key) {
 	return out
 }
 
-// globbed returns dir with the special characters of Glob escaped.
-func globbed(dir string) string {
+// escapeGlob returns dir with the special characters of Glob escaped.
+func escapeGlob(dir string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(dir)
 }
 

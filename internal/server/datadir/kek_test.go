@@ -156,7 +156,7 @@ func TestNewKeyOutlivesData(t *testing.T) {
 	c := config.Etcd()
 	c.DataDir = filepath.Join(dir, "data")
 	_, err := opened(t, c, Env{Mounts: volume})
-	if !errors.Is(err, ErrKeyPlace) {
+	if !errors.Is(err, ErrKeyLocation) {
 		t.Fatalf("a volume without a place for the key: %v", err)
 	}
 	inside := "file:" + filepath.Join(c.DataDir, insideName)

@@ -40,7 +40,7 @@ func Mounts(data, keys string) (apart, lost bool, err error) {
 	if err != nil { // without /proc, only the file system types are known
 		return apart, false, nil
 	}
-	return apart, parseMounts(string(table)).losesKeys(resolved(data), resolved(keys), containerSigns()), nil
+	return apart, parseMounts(string(table)).losesKeys(resolved(data), resolved(keys), findContainerEvidence()), nil
 }
 
 func inMemory(kind int64) bool { return kind == magicTmpfs || kind == magicRamfs }

@@ -75,7 +75,7 @@ func (f ownFS) List(dir string) ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool { return !own(name) || name == SocketName }), err
 }
 
-// judgeNames checks the directory's file names before anything is written to it. Unrelated files
+// checkNames checks the directory's file names before anything is written to it. Unrelated files
 // are tolerated if the directory has a member. Otherwise they suggest that this is the wrong
 // directory, and it returns an error.
 //
@@ -83,7 +83,7 @@ func (f ownFS) List(dir string) ([]string, error) {
 // directory or a repository. etcd installers create files (version.txt, name) before the first
 // start, so `holdfast etcd` ignores all regular files. It does not ignore directories, because one
 // of them may contain the member.
-func (d *Dir) judgeNames(c *config.Config) error {
+func (d *Dir) checkNames(c *config.Config) error {
 	names, err := d.env.FS.List(d.dir)
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
@@ -104,7 +104,7 @@ func (d *Dir) judgeNames(c *config.Config) error {
 		}
 	}
 	if c.Consul != nil {
-		if err := d.judgeConsul(c.Consul, names, foreign); err != nil {
+		if err := d.checkConsulFiles(c.Consul, names, foreign); err != nil {
 			return err
 		}
 	}

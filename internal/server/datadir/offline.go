@@ -31,7 +31,7 @@ func OpenExisting(c *config.Config, env Env) (*Dir, error) {
 	if !slices.Contains(names, keyringName) { // Open would create one
 		dir, err := filepath.Abs(c.DataDir)
 		if err == nil {
-			err = (&Dir{env: env, dir: dir}).judgeNames(c)
+			err = (&Dir{env: env, dir: dir}).checkNames(c)
 		}
 		return nil, cmp.Or(err, error(ErrDamaged.WithHint("%s contains no member", c.DataDir)))
 	}
@@ -79,7 +79,7 @@ func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 		return err
 	}
 	d := &Dir{env: env, dir: dir}
-	places, err := d.placeKEKs(c)
+	places, err := d.kekLocations(c)
 	if err != nil {
 		return err
 	}

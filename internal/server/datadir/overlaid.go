@@ -19,7 +19,7 @@ func (d *Dir) Overlaid() bool {
 		}
 	}
 	newest := func(pattern string) time.Time {
-		paths, _ := filepath.Glob(filepath.Join(globbed(d.dir), pattern)) // the pattern is well formed
+		paths, _ := filepath.Glob(filepath.Join(escapeGlob(d.dir), pattern)) // the pattern is well formed
 		if len(paths) == 0 {
 			return copied
 		}

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	largeFound = 1 << 20 // minimum size in bytes of a large result
-	jsonFactor = 5       // memory needed to encode a result as JSON, as a multiple of its size
-	entryBytes = 512     // average size of a catalog entry
+	largeResult = 1 << 20 // minimum size in bytes of a large result
+	jsonFactor  = 5       // memory needed to encode a result as JSON, as a multiple of its size
+	entryBytes  = 512     // average size of a catalog entry
 )
 
 // bounded is a directory that reserves memory from the budget for large results until the HTTP
@@ -24,15 +24,15 @@ type bounded struct{ consulapi.Directory }
 // and repeats the query afterwards, so that waiting requests hold no memory.
 func (d bounded) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
 	found, err := d.Directory.Lookup(ctx, who, r)
-	n := foundBytes(&found.Answer)
-	if err != nil || n < largeFound {
+	n := resultBytes(&found.Answer)
+	if err != nil || n < largeResult {
 		return found, err
 	}
 	share := budget.OfRequest(ctx)
 	if share == nil {
 		return found, nil
 	}
-	more := jsonFactor*n - share.Held() // all lookups of a request share one response
+	more := jsonFactor*n - share.Reserved() // all lookups of a request share one response
 	if more <= 0 || share.TryGrow(more) {
 		return found, nil
 	}
@@ -44,8 +44,8 @@ func (d bounded) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	return d.Directory.Lookup(ctx, who, r)
 }
 
-// foundBytes estimates the memory used by a result.
-func foundBytes(a *catalog.Answer) int64 {
+// resultBytes estimates the memory used by a result.
+func resultBytes(a *catalog.Answer) int64 {
 	n := entryBytes * int64(len(a.Nodes)+len(a.Services)+len(a.Instances)+len(a.Checks)+len(a.Sessions)+len(a.Names))
 	for i := range a.Pairs {
 		n += int64(len(a.Pairs[i].Key)+len(a.Pairs[i].Value)) + entryBytes/4

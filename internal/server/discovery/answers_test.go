@@ -34,7 +34,7 @@ func TestLargeAnswersOfDiscovery(t *testing.T) {
 	if !other.TryGrow(8 << 20) {
 		t.Fatal("no room")
 	}
-	other.Made()
+	other.Complete()
 	ask := func(d *pairs) (held int64) {
 		t.Helper()
 		h := b.Handler(nil, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

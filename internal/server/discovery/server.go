@@ -334,7 +334,7 @@ func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error)
 	case id == "" && ok:
 		return string(data), nil
 	case id == "":
-		if id, err = drawUUID(random); err != nil {
+		if id, err = randomUUID(random); err != nil {
 			return "", err
 		}
 	case ok: // store the previous ID, which the agent needs to update the catalog
@@ -356,8 +356,8 @@ func FormerIDs(h *datadir.Dir) ([]string, error) {
 	return strings.Fields(string(data)), err
 }
 
-// drawUUID returns a random UUID.
-func drawUUID(from io.Reader) (string, error) {
+// randomUUID returns a random UUID.
+func randomUUID(from io.Reader) (string, error) {
 	b := make([]byte, 16)
 	if _, err := io.ReadFull(from, b); err != nil {
 		return "", err

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	leastGarbage = 24 << 20 // each collection also has a fixed cost, empties pools and shrinks stacks
-	leastPercent = 25       // large responses and snapshots allocate quickly
-	mostPercent  = 200      // live memory can grow a lot between samples
-	period       = 250 * time.Millisecond
+	minGarbage = 24 << 20 // each collection also has a fixed cost, empties pools and shrinks stacks
+	minPercent = 25       // large responses and snapshots allocate quickly
+	maxPercent = 200      // live memory can grow a lot between samples
+	period     = 250 * time.Millisecond
 )
 
 // Pace adjusts the collector until stop is called.
@@ -53,5 +53,5 @@ func pace(ctx context.Context) {
 // percent returns the GOGC value that allows as much garbage as a collection has to scan, which
 // bounds the cost per allocated byte.
 func percent(live, scanned uint64) int {
-	return int(min(max(100*max(leastGarbage, scanned)/max(live, 1), leastPercent), mostPercent))
+	return int(min(max(100*max(minGarbage, scanned)/max(live, 1), minPercent), maxPercent))
 }

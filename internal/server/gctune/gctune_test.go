@@ -16,8 +16,8 @@ func TestPace(t *testing.T) {
 		live        func() any
 		least, most uint64
 	}{
-		{"little", "", func() any { return nil }, mostPercent, mostPercent},
-		{"a cache", "", func() any { return make([]byte, size) }, leastPercent, leastPercent},
+		{"little", "", func() any { return nil }, maxPercent, maxPercent},
+		{"a cache", "", func() any { return make([]byte, size) }, minPercent, minPercent},
 		{"pointers", "", func() any { return make([]*byte, size/8) }, 90, 110},
 		{"GOGC", "100", func() any { return make([]byte, size) }, 100, 100},
 	} {

@@ -26,7 +26,7 @@ type access struct {
 func (a *access) authnEnv() authn.Env {
 	return authn.Env{
 		Now: a.env.Now, Rand: a.env.Rand, Log: a.env.Log, Registry: a.registry, Resolver: net.DefaultResolver, Revoked: a.revoked,
-		Dismissed: a.dismissed, Accepted: a.accepted,
+		Removed: a.dismissed, Accepted: a.accepted,
 	}
 }
 
@@ -37,9 +37,9 @@ func (a *access) accepted(cert policy.Certificate) {
 	}
 }
 
-// keepUses periodically stores the last-use time of credentials. An open connection counts as a
-// use.
-func (a *access) keepUses(life *lifetime) {
+// storeLastUses periodically stores the last-use time of credentials. An open connection counts as
+// a use.
+func (a *access) storeLastUses(life *lifetime) {
 	for wait.For(life.ctx, time.Minute) {
 		for _, l := range a.registry.Incoming() {
 			if l.Principal.Kind() == policy.Holder {
@@ -47,7 +47,7 @@ func (a *access) keepUses(life *lifetime) {
 			}
 		}
 		ctx, cancel := context.WithTimeout(life.ctx, 30*time.Second)
-		if err := a.authority.Load().Usage.KeepUses(ctx); err != nil {
+		if err := a.authority.Load().Usage.Flush(ctx); err != nil {
 			a.env.Log.Debug("failed to store the last-use times of credentials", "error", err)
 		}
 		cancel()
@@ -68,9 +68,9 @@ func (a *access) revoked(cert policy.Certificate) (bool, error) {
 	return a.core.Revoked(cert)
 }
 
-// cutRevoked closes the connections that use the given revoked certificates. If certs is nil, the
+// closeRevoked closes the connections that use the given revoked certificates. If certs is nil, the
 // entire state was replaced and every connection is checked.
-func (a *access) cutRevoked(certs []policy.Certificate) {
+func (a *access) closeRevoked(certs []policy.Certificate) {
 	if certs == nil {
 		a.registry.CutAll(func(l authn.Live) bool {
 			return slices.ContainsFunc(l.Certificates, func(c policy.Certificate) bool {

@@ -57,12 +57,12 @@ func (a *addresses) entry(id uint64) (state.Member, bool) {
 	return members[i], true
 }
 
-// reach connects to a member at listed, its address in the member list, or at another address that
+// dial connects to a member at listed, its address in the member list, or at another address that
 // it may have moved to. Each call tries one address, in round-robin order. Package replica keeps
 // calling it until the member responds.
-func (a *addresses) reach(ctx context.Context, member uint64, listed string) (net.Conn, error) {
+func (a *addresses) dial(ctx context.Context, member uint64, listed string) (net.Conn, error) {
 	candidates := []string{listed}
-	for _, u := range a.others(member) {
+	for _, u := range a.alternatives(member) {
 		if !slices.Contains(candidates, u) {
 			candidates = append(candidates, u)
 		}
@@ -72,23 +72,23 @@ func (a *addresses) reach(ctx context.Context, member uint64, listed string) (ne
 	return a.peers.Dial(ctx, member, candidates[turn%len(candidates)])
 }
 
-// others returns the alternative addresses of a member: the addresses that it has reported, its
-// address from gossip, and the addresses given for its name in --initial-cluster or --peers.
-func (a *addresses) others(member uint64) []string {
+// alternatives returns the alternative addresses of a member: the addresses that it has reported,
+// its address from gossip, and the addresses given for its name in --initial-cluster or --peers.
+func (a *addresses) alternatives(member uint64) []string {
 	m, ok := a.entry(member)
 	if !ok {
 		return nil
 	}
 	c := a.contacts.of(member)
-	urls := slices.Concat(c.urls, toldAddresses(a.config, m.Name))
+	urls := slices.Concat(c.urls, configuredPeerURLs(a.config, m.Name))
 	if c.found != "" && !slices.Contains(urls, c.found) {
 		urls = append(urls, c.found)
 	}
 	return slices.DeleteFunc(urls, func(u string) bool { return slices.Contains(m.PeerURLs, u) })
 }
 
-// toldAddresses returns the peer URLs that --initial-cluster or --peers specifies for name.
-func toldAddresses(c *config.Config, name string) (urls []string) {
+// configuredPeerURLs returns the peer URLs that --initial-cluster or --peers specifies for name.
+func configuredPeerURLs(c *config.Config, name string) (urls []string) {
 	if peers, err := config.ParseInitialCluster(c.Bootstrap.InitialCluster); err == nil {
 		for _, p := range peers {
 			if p.Name == name {
@@ -131,7 +131,7 @@ func (a *addresses) freeAddress(ctx context.Context, own state.Member, want []st
 			continue
 		}
 		now := a.contacts.of(m.ID).urls
-		if len(now) == 0 || !gone(now, m.PeerURLs) {
+		if len(now) == 0 || !hasMoved(now, m.PeerURLs) {
 			return state.ErrPeerURLExists.WithHint("member %s (%s) is already listed at %s, the address that this member advertises: choose a different address with --advertise-host, "+
 				"or run `holdfast ctl member remove %[1]s` if that member is permanently lost", HexID(m.ID), m.Name, strings.Join(want, ","))
 		}
@@ -144,22 +144,22 @@ func (a *addresses) freeAddress(ctx context.Context, own state.Member, want []st
 	return errors.Join(err, errors.New("this member has released its old address in the member list and is waiting for its new address to become free"))
 }
 
-// gone reports whether a member that reports the addresses in now has moved away from its listed
-// addresses. A member reports its listed addresses too, but its current address comes first.
-func gone(now, listed []string) bool { return !slices.Contains(listed, now[0]) }
+// hasMoved reports whether a member that reports the addresses in now has moved away from its
+// listed addresses. A member reports its listed addresses too, but its current address comes first.
+func hasMoved(now, listed []string) bool { return !slices.Contains(listed, now[0]) }
 
-// lookTime is how long a starting member waits for a response from its old addresses.
-const lookTime = time.Second
+// oldAddressTimeout is how long a starting member waits for a response from its old addresses.
+const oldAddressTimeout = time.Second
 
-// checkOld returns an error if this member is still running at a listed address that the
+// checkOldAddresses returns an error if this member is still running at a listed address that the
 // configuration no longer uses, which means that this data directory is a copy. Other members would
 // also reject the copy, but a single-member cluster needs this check.
-func (a *addresses) checkOld(ctx context.Context) error {
+func (a *addresses) checkOldAddresses(ctx context.Context) error {
 	own, ok := a.ownEntry()
 	if !ok || a.config.Bootstrap.ForceNewCluster {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookTime)
+	ctx, cancel := context.WithTimeout(ctx, oldAddressTimeout)
 	defer cancel()
 	for _, u := range own.PeerURLs {
 		if slices.Contains(a.config.Advertise.Peer.Strings(), u) {
@@ -180,13 +180,13 @@ func (a *addresses) checkOld(ctx context.Context) error {
 	return nil
 }
 
-// compare logs a warning at startup if this member's configured address differs from its address in
-// the member list. Under `holdfast etcd` the list is not updated automatically because, as in etcd,
-// --initial-advertise-peer-urls only applies when a member is created.
-func (a *addresses) compare() {
+// warnIfMoved logs a warning at startup if this member's configured address differs from its
+// address in the member list. Under `holdfast etcd` the list is not updated automatically because,
+// as in etcd, --initial-advertise-peer-urls only applies when a member is created.
+func (a *addresses) warnIfMoved() {
 	own, ok := a.ownEntry()
 	want := a.config.Advertise.Peer.Strings()
-	if !ok || peerapi.SameURLs(own.PeerURLs, want) || a.config.Mode == config.ModeEtcd && peerapi.SamePlaces(a.life.ctx, own.PeerURLs, a.config.Advertise.Peer) {
+	if !ok || peerapi.SameURLs(own.PeerURLs, want) || a.config.Mode == config.ModeEtcd && peerapi.SameAddresses(a.life.ctx, own.PeerURLs, a.config.Advertise.Peer) {
 		return
 	}
 	hint := "the member list will be updated automatically once there is a leader"

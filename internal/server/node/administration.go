@@ -71,19 +71,19 @@ type kmsCertificates struct {
 }
 
 // issue issues a certificate with the role kms.
-func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error) {
+func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolResponse, error) {
 	csr, err := certs.ParseRequest(r.CSR)
 	if err != nil {
-		return pkitypes.EnrolAnswer{}, pkitypes.ErrBadRequest.WithHint("%v", err)
+		return pkitypes.EnrolResponse{}, pkitypes.ErrBadRequest.WithHint("%v", err)
 	}
 	chain, err := k.authority.MemberCertificates.Issue(ctx, who, certs.Request{Profile: certs.KMSProfile, CommonName: r.Name, Key: csr.PublicKey})
 	if err != nil {
-		return pkitypes.EnrolAnswer{}, err
+		return pkitypes.EnrolResponse{}, err
 	}
 	roots := k.authority.ClusterIssuers.Roots()
-	answer := pkitypes.EnrolAnswer{Chain: bootstrap.DER(chain), Root: roots[0].Raw, Others: bootstrap.DER(roots[1:])}
+	answer := pkitypes.EnrolResponse{Chain: bootstrap.DER(chain), Root: roots[0].Raw, Others: bootstrap.DER(roots[1:])}
 	if answer.Endpoints, err = clientEndpoints(ctx, k.core, k.config, k.member); err != nil {
-		return pkitypes.EnrolAnswer{}, err
+		return pkitypes.EnrolResponse{}, err
 	}
 	issuer, err := k.authority.Directory.Lookup(ctx, authority.Roles()[policy.RoleKMS])
 	if err == nil {

@@ -14,30 +14,30 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// arrival makes a started member ready to serve. It waits for a leader and for the member's state,
+// startup makes a started member ready to serve. It waits for a leader and for the member's state,
 // and then publishes the member.
-type arrival struct {
-	config    *config.Config
-	now       func() time.Time
-	disk      *disk
-	core      *core.Core
-	replica   *replica.Replica
-	addresses *addresses
-	clients   *clientSide
-	life      *lifetime
-	stateless bool                        // the state could not be opened at startup
-	prepare   func(context.Context) error // optional final step
-	asked     bool                        // promotion requested but not yet logged
+type startup struct {
+	config             *config.Config
+	now                func() time.Time
+	disk               *disk
+	core               *core.Core
+	replica            *replica.Replica
+	addresses          *addresses
+	clients            *clientSide
+	life               *lifetime
+	stateless          bool                        // the state could not be opened at startup
+	prepare            func(context.Context) error // optional final step
+	promotionRequested bool                        // promotion requested but not yet logged
 }
 
 // join repeats step until this member is ready. If there is no leader for a while, the member
 // starts serving requests that do not need a leader, such as serializable reads.
-func (a *arrival) join() error {
-	serving, published, said := false, false, ""
-	start, patience := a.now(), 5*time.Second+2*a.config.Raft.Election
+func (a *startup) join() error {
+	serving, published, lastLogged := false, false, ""
+	start, timeout := a.now(), 5*time.Second+2*a.config.Raft.Election
 	for {
 		began := a.now()
-		err := a.step(&published, patience)
+		err := a.step(&published, timeout)
 		if a.life.ctx.Err() != nil {
 			return context.Cause(a.life.ctx)
 		}
@@ -50,14 +50,14 @@ func (a *arrival) join() error {
 		if err == nil || errors.Is(err, core.ErrKeyNameTaken) {
 			return err
 		}
-		if err := a.leftOut(waited); err != nil {
+		if err := a.checkReached(waited); err != nil {
 			return err
 		}
-		if late && said != err.Error() {
-			said = err.Error()
+		if late && lastLogged != err.Error() {
+			lastLogged = err.Error()
 			a.logWaiting(serving, err)
 		}
-		patience = nextPatience(patience, a.now().Sub(began))
+		timeout = nextTimeout(timeout, a.now().Sub(began))
 		pause := clockPeriod
 		if published { // Raft works; retry less often, since every attempt is audited
 			pause = slowPeriod
@@ -70,18 +70,18 @@ func (a *arrival) join() error {
 	}
 }
 
-// nextPatience returns the timeout for the next attempt, which doubles after an attempt times out.
+// nextTimeout returns the timeout for the next attempt, which doubles after an attempt times out.
 // Each attempt starts from scratch and makes about a dozen sequential reads and writes, so a slow
 // cluster needs more than the initial timeout.
-func nextPatience(patience, took time.Duration) time.Duration {
-	if took < patience {
-		return patience
+func nextTimeout(timeout, took time.Duration) time.Duration {
+	if took < timeout {
+		return timeout
 	}
-	return min(2*patience, bootstrap.JoinPatience)
+	return min(2*timeout, bootstrap.JoinTimeout)
 }
 
 // logWaiting logs why a started member is not ready yet.
-func (a *arrival) logWaiting(serving bool, err error) {
+func (a *startup) logWaiting(serving bool, err error) {
 	text, args := "not ready yet", []any{"error", err}
 	if serving {
 		text = "not ready yet: serving only requests that do not need other members"
@@ -96,17 +96,17 @@ func (a *arrival) logWaiting(serving bool, err error) {
 	a.life.log.Warn(text, args...)
 }
 
-var errLeftOut = fault.New(fault.Unavailable, "no other member has connected to this member")
+var errNotReached = fault.New(fault.Unavailable, "no other member has connected to this member")
 
-// leftOut returns an error if this member was admitted with a join token but no other member can
-// reach it. Without this check, the cluster would count the member as down indefinitely.
-func (a *arrival) leftOut(waited time.Duration) error {
+// checkReached returns an error if this member was admitted with a join token but no other member
+// can reach it. Without this check, the cluster would count the member as down indefinitely.
+func (a *startup) checkReached(waited time.Duration) error {
 	s := a.replica.Status()
-	if a.config.Mode != config.ModeServer || waited < bootstrap.JoinPatience || a.stateless || reached(s) {
+	if a.config.Mode != config.ModeServer || waited < bootstrap.JoinTimeout || a.stateless || reached(s) {
 		return nil
 	}
-	return errLeftOut.WithHint("this host was admitted as member %s, but no peer connected to %s within %s: open that port between the hosts, "+
-		"or set --advertise-host to an address that the peers can reach, and then restart the member to resume the join", HexID(a.disk.store.Member()), a.config.Advertise.Peer, bootstrap.JoinPatience)
+	return errNotReached.WithHint("this host was admitted as member %s, but no peer connected to %s within %s: open that port between the hosts, "+
+		"or set --advertise-host to an address that the peers can reach, and then restart the member to resume the join", HexID(a.disk.store.Member()), a.config.Advertise.Peer, bootstrap.JoinTimeout)
 }
 
 // reached reports whether another member has ever connected to this member. That can be true even
@@ -117,8 +117,8 @@ func reached(s replica.Status) bool {
 
 // step publishes this member's name and client URLs if it has not done so yet. It then requests
 // promotion, if the member should become a voter, and calls prepare.
-func (a *arrival) step(published *bool, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(a.life.ctx, patience)
+func (a *startup) step(published *bool, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(a.life.ctx, timeout)
 	defer cancel()
 	if a.replica.Status().Applied == 0 {
 		return errors.New("this member has not received the cluster's state yet")
@@ -136,13 +136,13 @@ func (a *arrival) step(published *bool, patience time.Duration) error {
 		if a.config.Mode == config.ModeEtcd && !a.disk.info.Replaces {
 			return nil // an admin promotes it
 		}
-		a.asked = true
+		a.promotionRequested = true
 		if _, err := a.core.Membership.MemberPromote(ctx, system, a.disk.store.Member()); err != nil { // succeeds once this member has caught up
 			return err
 		}
 	}
-	if a.asked { // even if the response to an earlier attempt was lost
-		a.asked = false
+	if a.promotionRequested { // even if the response to an earlier attempt was lost
+		a.promotionRequested = false
 		a.life.log.Info("promoted to a voting member")
 	}
 	// The Raft status lags behind the state. Until it shows this member as a voter, core still

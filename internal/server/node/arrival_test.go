@@ -30,10 +30,10 @@ func TestReached(t *testing.T) {
 // TestNextPatience: only attempts that ran out of time get more.
 func TestNextPatience(t *testing.T) {
 	t.Parallel()
-	patience, all := 7*time.Second, []time.Duration{}
+	timeout, all := 7*time.Second, []time.Duration{}
 	for _, took := range []time.Duration{0, 6, 7, 14, 2, 28, 56, 60} {
-		patience = nextPatience(patience, took*time.Second)
-		all = append(all, patience/time.Second)
+		timeout = nextTimeout(timeout, took*time.Second)
+		all = append(all, timeout/time.Second)
 	}
 	if want := []time.Duration{7, 7, 14, 28, 28, 56, 60, 60}; !slices.Equal(all, want) {
 		t.Errorf("%d, want %d", all, want)

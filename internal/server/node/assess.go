@@ -191,14 +191,14 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 	switch {
 	case s.CutOff:
 		add(needReach, fmt.Sprintf("%s cannot reach any other member: either it is isolated or they are all down. This status may be out of date; %s", s.nameOf(s.Member), s.Quorum.Text),
-			"query another member (--endpoints %s). If none responds, start them. %s", strings.Join(clientsOf(s), ","), lostForGood)
+			"query another member (--endpoints %s). If none responds, start them. %s", strings.Join(clientsOf(s), ","), lostQuorumHint)
 	case s.Quorum.CanLose < 0:
-		add(needQuorum, s.Quorum.Text, "start the members listed below. %s", lostForGood)
+		add(needQuorum, s.Quorum.Text, "start the members listed below. %s", lostQuorumHint)
 	case s.Leader == "" && now.Sub(since) > leaderlessAfter:
 		add(needLeader, fmt.Sprintf("there has been no leader for %s, although %s", now.Sub(since).Round(time.Second), answering(s.Quorum)),
 			"some members cannot reach each other: compare their logs, and check the peer addresses below")
 	}
-	needs = append(needs, silentMembers(s, now)...)
+	needs = append(needs, unreachableMembers(s, now)...)
 	for _, a := range s.AlarmDetails {
 		reason := needCorrupt
 		if a.Alarm == "NOSPACE" {
@@ -229,8 +229,8 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 	return needs
 }
 
-// lostForGood is the hint for a lost quorum. Members cannot be removed without a quorum.
-const lostForGood = "If a majority of the members is permanently lost, see \"Force a new cluster\" in docs/cluster/disaster-recovery.md (--force-new-cluster)"
+// lostQuorumHint is the hint for a lost quorum. Members cannot be removed without a quorum.
+const lostQuorumHint = "If a majority of the members is permanently lost, see \"Force a new cluster\" in docs/cluster/disaster-recovery.md (--force-new-cluster)"
 
 // leaderlessAfter is how long the cluster can be without a leader before that is reported as a
 // problem. A normal election takes less time.
@@ -245,16 +245,16 @@ func clientsOf(s *Status) (urls []string) {
 	return urls
 }
 
-// silentMembers lists the unreachable members. The first entry also describes the effect on the
-// quorum.
-func silentMembers(s *Status, now time.Time) (needs []StatusNeed) {
+// unreachableMembers lists the unreachable members. The first entry also describes the effect on
+// the quorum.
+func unreachableMembers(s *Status, now time.Time) (needs []StatusNeed) {
 	for _, m := range s.Members {
 		if m.Answers {
 			continue
 		}
 		name := s.nameOf(m.ID)
 		what := name + " is unreachable"
-		remedy := "restart it. If it is permanently lost, " + replacing(s, m)
+		remedy := "restart it. If it is permanently lost, " + replacementHint(s, m)
 		if m.Name == "" {
 			remedy = fmt.Sprintf("start it, or remove it with `holdfast ctl member remove %s`", m.ID)
 		}
@@ -284,8 +284,8 @@ func silentMembers(s *Status, now time.Time) (needs []StatusNeed) {
 	return needs
 }
 
-// replacing returns instructions for replacing a lost member with another host.
-func replacing(s *Status, m StatusMember) string {
+// replacementHint returns instructions for replacing a lost member with another host.
+func replacementHint(s *Status, m StatusMember) string {
 	switch {
 	case s.Mode == string(config.ModeServer):
 		return fmt.Sprintf("replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name %s` on the new host", m.Name)

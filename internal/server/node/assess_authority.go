@@ -15,9 +15,9 @@ import (
 // client that trusts the CA has to be updated.
 const authorityWarning = 90 * 24 * time.Hour
 
-// endingAuthorities lists the CAs that expire soon. It reads the local state, so it works without a
-// quorum.
-func (o *overview) endingAuthorities(ctx context.Context) (needs []StatusNeed) {
+// expiringAuthorities lists the CAs that expire soon. It reads the local state, so it works without
+// a quorum.
+func (o *overview) expiringAuthorities(ctx context.Context) (needs []StatusNeed) {
 	if o.authority == nil || o.authority.ClusterIssuers.Root() == nil {
 		return nil
 	}
@@ -26,14 +26,14 @@ func (o *overview) endingAuthorities(ctx context.Context) (needs []StatusNeed) {
 		return []StatusNeed{{Reason: needAuthority, What: fmt.Sprintf("cannot read the CAs: %v", err), Remedy: "check this member's log"}}
 	}
 	for _, a := range list {
-		if need, ok := endingAuthority(a, o.env.Now()); ok {
+		if need, ok := expiringAuthority(a, o.env.Now()); ok {
 			needs = append(needs, need)
 		}
 	}
 	return needs
 }
 
-func endingAuthority(a *authority.Named, now time.Time) (StatusNeed, bool) {
+func expiringAuthority(a *authority.CA, now time.Time) (StatusNeed, bool) {
 	c := a.Certificate()
 	if c == nil || a.Ended != nil || c.NotAfter.Sub(now) > min(authorityWarning, c.NotAfter.Sub(c.NotBefore)/4) {
 		return StatusNeed{}, false
@@ -63,7 +63,7 @@ func (o *overview) assessRemoved(ctx context.Context, s *Status) {
 		return
 	}
 	spared, err := o.authority.Removals.SparedAdmins(ctx)
-	e, other := o.authority.Removals.Exposure(ctx)
+	e, other := o.authority.Removals.ExposedKeys(ctx)
 	if err = cmp.Or(err, other); err != nil {
 		s.Advice = append(s.Advice, StatusNeed{What: fmt.Sprintf("cannot determine which keys removed members had: %v", err), Remedy: "check this member's log"})
 	}
@@ -89,7 +89,7 @@ func (o *overview) assessRemoved(ctx context.Context, s *Status) {
 
 // rotationAdvice recommends rotating keys after a member was removed. This is advice rather than a
 // problem, because only the operator knows what happened to that member's disk.
-func rotationAdvice(e *pkitypes.Exposure) StatusNeed {
+func rotationAdvice(e *pkitypes.ExposedKeys) StatusNeed {
 	const most = 6
 	what := strings.Join(e.What[:min(len(e.What), most)], ", ")
 	if len(e.What) > most {
@@ -105,21 +105,21 @@ func rotationAdvice(e *pkitypes.Exposure) StatusNeed {
 	return advice
 }
 
-// maxEndingIssued is the maximum number of expiring certificates that the status lists.
-const maxEndingIssued = 10
+// maxExpiringIssued is the maximum number of expiring certificates that the status lists.
+const maxExpiringIssued = 10
 
-// endingIssued lists up to maxExpiringIssued issued certificates that expire soon and have not been
-// renewed. It reads the local state, so it works without a quorum.
-func (o *overview) endingIssued(ctx context.Context) (needs []StatusNeed) {
+// expiringIssued lists up to maxExpiringIssued issued certificates that expire soon and have not
+// been renewed. It reads the local state, so it works without a quorum.
+func (o *overview) expiringIssued(ctx context.Context) (needs []StatusNeed) {
 	if o.authority == nil {
 		return nil
 	}
-	list, count, err := o.authority.Expirations.EndingSoon(ctx, maxEndingIssued)
+	list, count, err := o.authority.Expirations.ExpiringSoon(ctx, maxExpiringIssued)
 	if err != nil {
 		return []StatusNeed{{Reason: needIssued, What: fmt.Sprintf("cannot read the issued certificates: %v", err), Remedy: "check this member's log"}}
 	}
 	for _, e := range list {
-		needs = append(needs, endingCertificate(e, o.env.Now()))
+		needs = append(needs, expiringCertificate(e, o.env.Now()))
 	}
 	if more := count - int64(len(list)); more > 0 {
 		needs = append(needs, StatusNeed{
@@ -130,7 +130,7 @@ func (o *overview) endingIssued(ctx context.Context) (needs []StatusNeed) {
 	return needs
 }
 
-func endingCertificate(e pkitypes.Ending, now time.Time) StatusNeed {
+func expiringCertificate(e pkitypes.ExpiringCertificate, now time.Time) StatusNeed {
 	verb, names := "expires", ""
 	if now.After(e.NotAfter) {
 		verb = "expired"
@@ -138,21 +138,21 @@ func endingCertificate(e pkitypes.Ending, now time.Time) StatusNeed {
 	if len(e.Names) > 0 {
 		names = " (" + strings.Join(e.Names[:min(len(e.Names), 3)], ", ") + ")"
 	}
-	way := "on its host, run `holdfast ca renew DIR`, or run `holdfast cert agent DIR` to renew it automatically"
+	action := "on its host, run `holdfast ca renew DIR`, or run `holdfast cert agent DIR` to renew it automatically"
 	if strings.HasPrefix(e.By, authority.ACMEAccount) {
-		way = "check the ACME client on its host"
+		action = "check the ACME client on its host"
 	}
 	if e.UngrantedName != "" {
-		way = fmt.Sprintf("it cannot be renewed, because its grant does not allow its common name. If its holder may use that name, "+
+		action = fmt.Sprintf("it cannot be renewed, because its grant does not allow its common name. If its holder may use that name, "+
 			"run `holdfast ca grant %s --to WHO --profile %s --name %q`, and request a new certificate with that grant", e.Authority, e.Profile, e.UngrantedName)
 	}
 	if e.Over {
-		way = "that CA no longer issues certificates: request a certificate from another CA"
+		action = "that CA no longer issues certificates: request a certificate from another CA"
 	}
 	return StatusNeed{
 		Reason: needIssued,
 		What: fmt.Sprintf("certificate %s%s from CA %s %s on %s and has not been renewed; it was requested by %s", e.Subject, names, e.Authority, verb,
 			e.NotAfter.UTC().Format("2006-01-02"), e.By),
-		Remedy: fmt.Sprintf("%s. If the certificate is no longer needed, run `holdfast ca revoke %s %s --reason cessationOfOperation`", way, e.Authority, e.Serial),
+		Remedy: fmt.Sprintf("%s. If the certificate is no longer needed, run `holdfast ca revoke %s %s --reason cessationOfOperation`", action, e.Authority, e.Serial),
 	}
 }

@@ -53,7 +53,7 @@ func (n *Node) openAuthority(context.Context) error {
 		}).join,
 	}
 	if n.secret != nil {
-		ao.ReplaceSecret, ao.SecretReplaced = n.secret.replace, n.secret.describe
+		ao.ReplaceSecret, ao.SecretReplaced = n.secret.rotate, n.secret.describe
 	}
 	n.admin = adminapi.New(ao)
 	if n.pki != nil {

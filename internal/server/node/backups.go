@@ -20,10 +20,10 @@ func (n *Node) newBackups(a authority.Options) *backup.Service {
 		Core: n.core, Replica: replicaLog{func() *replica.Replica { return n.replica }}, System: system, Cluster: n.disk.store.Cluster(), Mode: string(n.config.Mode), Token: n.disk.info.Token,
 		Release: Version, DataDir: n.config.DataDir, Now: n.env.Now, Getenv: os.Getenv, Log: n.log,
 		Reported: func() *backup.Progress { return n.reports.backups() },
-		KnownBy:  "use a client certificate, or enable authentication (`holdfast ctl auth enable`) and pass --user",
+		AuthHint: "use a client certificate, or enable authentication (`holdfast ctl auth enable`) and pass --user",
 	}
 	if n.config.Mode == config.ModeConsul {
-		o.KnownBy = "use a client certificate (tls.https with verify_incoming), or a unix socket of a server's HTTP API (addresses.http) with --endpoints unix:///PATH"
+		o.AuthHint = "use a client certificate (tls.https with verify_incoming), or a unix socket of a server's HTTP API (addresses.http) with --endpoints unix:///PATH"
 	}
 	if n.pki != nil {
 		o.Secrets, o.Secret, o.RootKey, o.NextRootKey = a.Secrets, a.Secret, a.RootKey, n.pki.nextRootKey
@@ -67,7 +67,7 @@ func runBackups(b *backup.Service, rootKey bool, life *lifetime) {
 	tick := time.NewTicker(slowPeriod)
 	defer tick.Stop()
 	for life.ctx.Err() == nil {
-		b.Tend(life.ctx)
+		b.RunDue(life.ctx)
 		if rootKey {
 			if err := b.KeepRootKey(life.ctx); err != nil && life.ctx.Err() == nil {
 				life.log.Warn("failed to add the cluster's root key to the backups; retrying", "error", err)

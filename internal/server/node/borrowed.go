@@ -16,9 +16,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Borrowed holds the resources that a Consul agent provides to the member that it runs. The agent
-// opens and closes them.
-type Borrowed struct {
+// AgentResources holds the resources that a Consul agent provides to the member that it runs. The
+// agent opens and closes them.
+type AgentResources struct {
 	Data     *datadir.Dir
 	Registry *authn.Registry
 	Listener net.Listener    // peer connections from the port shared with agents; closed by the member
@@ -45,18 +45,18 @@ func (m *NewMember) bootstrap() *bootstrap.Member {
 	return &bootstrap.Member{Info: bootstrap.Info{Cluster: m.Cluster, Member: m.Member}, Voters: m.Voters, Members: m.Members, Level: m.Level}
 }
 
-// StartBorrowed starts a member that a Consul agent runs. Its clients connect through the agent.
-func StartBorrowed(ctx context.Context, c *config.Config, env Env, b Borrowed) (*Node, error) {
+// StartInAgent starts a member that a Consul agent runs. Its clients connect through the agent.
+func StartInAgent(ctx context.Context, c *config.Config, env Env, b AgentResources) (*Node, error) {
 	n := newNode(ctx, c, env, b.Registry)
-	n.data, n.borrowed = b.Data, &b
+	n.data, n.agentResources = b.Data, &b
 	n.ids.peer = b.Peer
 	return start(ctx, n)
 }
 
-// replaceFormer sets aside the data of a member that the cluster has removed, so that a new member
-// can be created.
-func (n *Node) replaceFormer(context.Context) error {
-	if n.borrowed.New == nil {
+// setAsideRemovedMember sets aside the data of a member that the cluster has removed, so that a new
+// member can be created.
+func (n *Node) setAsideRemovedMember(context.Context) error {
+	if n.agentResources.New == nil {
 		return nil
 	}
 	return n.data.SetAsideMember(n.env.Now())
@@ -76,9 +76,9 @@ func (n *Node) Removed(member uint64) bool { return n.core.Removed(member) }
 // Last returns the position of the last entry in the member's Raft log.
 func (n *Node) Last() replica.Position { return n.disk.store.Last() }
 
-// Found records a peer URL to try for a member in addition to its URLs in the member list.
+// AddPeerURL records a peer URL to try for a member in addition to its URLs in the member list.
 // Connections to it are authenticated like any other.
-func (n *Node) Found(member uint64, peerURL string) {
+func (n *Node) AddPeerURL(member uint64, peerURL string) {
 	n.contacts.update(member, func(c *contact) { c.found = peerURL })
 }
 
@@ -94,20 +94,20 @@ func (n *Node) ClusterID() uint64 { return n.disk.store.Cluster() }
 // MemberID returns the member's ID.
 func (n *Node) MemberID() uint64 { return n.disk.store.Member() }
 
-// Leads reports whether the member is the leader.
-func (n *Node) Leads() bool { return n.replica.Status().Self }
+// IsLeader reports whether the member is the leader.
+func (n *Node) IsLeader() bool { return n.replica.Status().Self }
 
 // Raft returns the member's Raft status.
 func (n *Node) Raft() replica.Status { return n.replica.Status() }
 
 // Metrics returns the member's metrics, which the Consul agent serves.
-func (n *Node) Metrics() prometheus.Gatherer { return n.lent }
+func (n *Node) Metrics() prometheus.Gatherer { return n.agentMetrics }
 
-// lendMetrics registers the member's metrics for the Consul agent to serve, since this member has
-// no etcd API.
-func (n *Node) lendMetrics(context.Context) error {
-	n.lent = prometheus.NewRegistry()
-	return n.metrics.register(n.lent, memberNumbers{n.self, n.core, &n.needs})
+// registerAgentMetrics registers the member's metrics for the Consul agent to serve, since this
+// member has no etcd API.
+func (n *Node) registerAgentMetrics(context.Context) error {
+	n.agentMetrics = prometheus.NewRegistry()
+	return n.metrics.register(n.agentMetrics, memberCollector{n.self, n.core, &n.needs})
 }
 
 // MemberNames returns the names of all members of the cluster, from this member's state.

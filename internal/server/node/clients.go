@@ -30,12 +30,12 @@ type clientSide struct {
 	binder listeners.Binder
 	life   *lifetime
 
-	gates []*authn.Gate
-	grpc  *grpc.Server
-	asks  func(context.Context) bool // reports whether the public port requests client certificates
-	webs  []*http.Server
-	parts []clientPart
-	work  sync.WaitGroup
+	gates              []*authn.Gate
+	grpc               *grpc.Server
+	requestsClientCert func(context.Context) bool // reports whether the public port requests client certificates
+	webs               []*http.Server
+	parts              []clientPart
+	work               sync.WaitGroup
 
 	opened chan struct{} // closed when the member is ready; until then only probes are served
 }
@@ -59,7 +59,7 @@ func warnAfter(d time.Duration) time.Duration {
 // start serving.
 func (n *Node) bindClients(ctx context.Context) error {
 	c := n.config
-	f := &clientSide{config: c, core: n.core, binder: n.binder(), life: n.life, asks: n.authority.EST.ServesEST, opened: make(chan struct{})}
+	f := &clientSide{config: c, core: n.core, binder: n.binder(), life: n.life, requestsClientCert: n.authority.EST.ServesEST, opened: make(chan struct{})}
 	n.clients = f
 	o := etcdapi.Options{
 		Core: n.core, Principal: authn.PrincipalFromContext, Reader: listeners.ReaderOf, Budget: n.answers, Report: f.report, Logger: n.log, Now: n.env.Now, Opened: f.opened,
@@ -76,7 +76,7 @@ func (n *Node) bindClients(ctx context.Context) error {
 		return err
 	}
 	n.api = api
-	if err := n.metrics.register(api.Registry(), memberNumbers{n.self, n.core, &n.needs}); err != nil {
+	if err := n.metrics.register(api.Registry(), memberCollector{n.self, n.core, &n.needs}); err != nil {
 		return err
 	}
 	f.grpc = api.NewGRPCServer(grpc.Creds(authn.Credentials()))
@@ -85,7 +85,7 @@ func (n *Node) bindClients(ctx context.Context) error {
 		return err
 	}
 	signed := pkiapi.New(pkiapi.Options{
-		Authority: n.authority, Now: n.env.Now, Log: n.log, SendList: n.admin.SendList,
+		Authority: n.authority, Now: n.env.Now, Log: n.log, SendCRL: n.admin.SendList,
 	})
 	if n.pki != nil {
 		n.pki.responder = signed
@@ -112,8 +112,8 @@ func (f *clientSide) bindAll(ctx context.Context, ids identities, web, metrics, 
 	}
 	if c.Mode == config.ModeServer {
 		return errors.Join(
-			f.bind(ctx, c.Listen.Public, authn.GateOptions{Side: authn.PublicSide, Routes: authn.ServeWeb, TLS: ids.public, Asks: f.asks}, f.hold(public)),
-			f.bind(ctx, c.Listen.PKI, authn.GateOptions{Side: authn.PKISide, Routes: authn.ServeWeb}, f.hold(signed)))
+			f.bind(ctx, c.Listen.Public, authn.GateOptions{Side: authn.PublicSide, Routes: authn.ServeWeb, TLS: ids.public, RequestCert: f.requestsClientCert}, f.waitUntilReady(public)),
+			f.bind(ctx, c.Listen.PKI, authn.GateOptions{Side: authn.PKISide, Routes: authn.ServeWeb}, f.waitUntilReady(signed)))
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handle
 	}
 	// Prevent web pages from making requests with the browser's client certificate.
 	admin := http.NewCrossOriginProtection().Handler(own)
-	return f.hold(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return f.waitUntilReady(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case strings.HasPrefix(r.URL.Path, admintypes.AdminPrefix):
 			admin.ServeHTTP(w, r)
@@ -151,8 +151,9 @@ func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handle
 	})), nil
 }
 
-// hold makes requests wait until this member is ready, except for probes, metrics and status.
-func (f *clientSide) hold(h http.Handler) http.Handler {
+// waitUntilReady makes requests wait until this member is ready, except for probes, metrics and
+// status.
+func (f *clientSide) waitUntilReady(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		top, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		if probe := top == "health" || top == "livez" || top == "readyz" || top == "metrics"; !probe && r.URL.Path != admintypes.AdminPrefix+"status" {

@@ -58,13 +58,13 @@ func (c *connections) own() []certificateUse {
 	return uses
 }
 
-var errManyUses = fault.New(fault.Exhausted, "the member has too many connections to report through a peer: query it directly with --endpoints")
+var errTooManyConnections = fault.New(fault.Exhausted, "the member has too many connections to report through a peer: query it directly with --endpoints")
 
 // serve handles a request from another member.
 func (c *connections) serve(context.Context, policy.Principal, []byte) ([]byte, error) {
 	uses := c.own()
 	if len(uses) > maxConnected {
-		return nil, errManyUses
+		return nil, errTooManyConnections
 	}
 	return json.Marshal(uses)
 }
@@ -73,7 +73,7 @@ func (c *connections) of(ctx context.Context, member uint64) (uses []certificate
 	if member == c.member {
 		return c.own(), nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, reportLimit)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	answer, err := c.replica.Call(ctx, member, methodConnections, nil)
 	if err == nil {

@@ -77,8 +77,8 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 	}
 	want := contexts.Context{Name: name, Endpoints: endpoints}
 	have, err := file.Get(name)
-	held := readChain(have.CertFile)
-	if err == nil && r.contextValid(ctx, have, held) {
+	existing := readChain(have.CertFile)
+	if err == nil && r.contextValid(ctx, have, existing) {
 		for _, e := range have.Endpoints {
 			if !slices.Contains(want.Endpoints, e) {
 				want.Endpoints = append(want.Endpoints, e)
@@ -88,7 +88,7 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 		return contexts.Touch(dir, have)
 	}
 	if r.admin.Key == nil {
-		if r.admin, err = r.issueAdmin(ctx, held); err != nil {
+		if r.admin, err = r.issueAdmin(ctx, existing); err != nil {
 			return err
 		}
 	}
@@ -110,14 +110,14 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 }
 
 // issueAdmin creates a key and an admin certificate to replace the given chain, which may be nil.
-func (r *renewal) issueAdmin(ctx context.Context, held []*x509.Certificate) (authn.Pair, error) {
+func (r *renewal) issueAdmin(ctx context.Context, chainToReplace []*x509.Certificate) (authn.Pair, error) {
 	key, err := certs.GenerateKey(r.env.Rand)
 	if err != nil {
 		return authn.Pair{}, err
 	}
 	var previous policy.Certificate
-	if held != nil {
-		previous = certs.Name(held[0], held[1])
+	if chainToReplace != nil {
+		previous = certs.Name(chainToReplace[0], chainToReplace[1])
 	}
 	chain, err := r.authority.MemberCertificates.Reissue(ctx, previous, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public()})
 	if err != nil {

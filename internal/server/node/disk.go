@@ -17,11 +17,11 @@ import (
 // disk manages the contents of a member's data directory: its identity, Raft log, state and audit
 // log.
 type disk struct {
-	config  *config.Config
-	env     Env
-	data    *datadir.Dir
-	fail    func(error)         // called on fatal storage engine errors
-	damaged func(repair.Damage) // called when the state is corrupt; must not block
+	config    *config.Config
+	env       Env
+	data      *datadir.Dir
+	fail      func(error)             // called on fatal storage engine errors
+	onCorrupt func(repair.Corruption) // called when the state is corrupt; must not block
 
 	info  bootstrap.Info
 	store *replica.Store // the Raft log

@@ -63,7 +63,7 @@ func (d *disk) openMachine(e *storage.Engine, o state.Options) (*state.Machine, 
 }
 
 func (d *disk) openEngine(dir string) (*storage.Engine, error) {
-	return d.data.OpenEngine(dir, d.fail, func(err error) { d.damaged(repair.Damage{Dir: dir, Err: err, Needed: true}) })
+	return d.data.OpenEngine(dir, d.fail, func(err error) { d.onCorrupt(repair.Corruption{Dir: dir, Err: err, Needed: true}) })
 }
 
 // skipEntry makes the state machine skip the entry given by --skip-entry.

@@ -39,7 +39,7 @@ func TestKilledBeforeMemberInfo(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer data.Close()
-				d := &disk{config: c, env: env, data: data, fail: func(err error) { t.Error(err) }, damaged: func(repair.Damage) {}}
+				d := &disk{config: c, env: env, data: data, fail: func(err error) { t.Error(err) }, onCorrupt: func(repair.Corruption) {}}
 				if test.stale != nil && data.Fresh() {
 					err = data.StoreJSON(replacesName, test.stale)
 				}

@@ -40,7 +40,7 @@ func clientEndpoints(ctx context.Context, c *core.Core, own *config.Config, self
 	if err != nil {
 		return nil, err
 	}
-	out := nearEndpoints(own)
+	out := localEndpoints(own)
 	for _, m := range members {
 		if m.ID != self {
 			out = append(out, m.ClientURLs...)
@@ -49,8 +49,8 @@ func clientEndpoints(ctx context.Context, c *core.Core, own *config.Config, self
 	return out, nil
 }
 
-// nearEndpoints returns this member's client URLs for clients on this host.
-func nearEndpoints(c *config.Config) []string {
+// localEndpoints returns this member's client URLs for clients on this host.
+func localEndpoints(c *config.Config) []string {
 	var out []string
 	for _, u := range c.Listen.Client {
 		if ip := net.ParseIP(u.Hostname()); ip != nil && ip.IsUnspecified() {

@@ -22,11 +22,11 @@ func (n *Node) newExports() (*auditexport.Exporter, error) {
 	return auditexport.New(auditexport.Options{Record: n.record, Targets: targets, Host: host, Env: n.access.authnEnv()}), nil
 }
 
-// auditWeaknesses reports the targets that receive the audit log in plaintext.
-func auditWeaknesses(c *config.Config) (out []string) {
+// auditInsecureSettings reports the targets that receive the audit log in plaintext.
+func auditInsecureSettings(c *config.Config) (out []string) {
 	targets, _ := c.Audit.Targets() // validated at startup
 	for _, t := range targets {
-		if t.Clear {
+		if t.Plaintext {
 			out = append(out, fmt.Sprintf("audit: the audit log is sent to %s in plaintext, so an attacker on the network can read and modify it", t.Host))
 		}
 	}
@@ -63,7 +63,7 @@ func (s *self) reportAudit() *auditReport {
 	if r == (auditReport{}) {
 		return nil
 	}
-	if size, most := s.record.Room(); r.Late > 0 {
+	if size, most := s.record.Usage(); r.Late > 0 {
 		r.Full = min(100*size/most, 100)
 	}
 	return &r

@@ -38,8 +38,8 @@ type Survivor struct {
 	Flag            bool           // --force-new-cluster is set and has not been applied yet
 }
 
-// soleStart turns a stopped member into the only member of its cluster.
-type soleStart struct {
+// forcedStart turns a stopped member into the only member of its cluster.
+type forcedStart struct {
 	disk       *disk
 	core       *core.Core
 	peers      peerapi.Dialer
@@ -50,7 +50,7 @@ type soleStart struct {
 // run makes this member the only member of its cluster if --force-new-cluster or its Consul agent
 // requests it. The member keeps its data, all other members are removed, and a learner becomes a
 // voter. Every entry in the log is treated as committed.
-func (s *soleStart) run(ctx context.Context) error {
+func (s *forcedStart) run(ctx context.Context) error {
 	asked, data := s.disk.config.Bootstrap.ForceNewCluster, s.disk.data
 	_, done, err := data.Load(forcedName)
 	if err != nil {
@@ -67,7 +67,7 @@ func (s *soleStart) run(ctx context.Context) error {
 		}
 		alone, err := s.decide(ctx, known, flag)
 		if err == nil && alone {
-			err = s.goOnAlone(known)
+			err = s.continueAlone(known)
 		}
 		if err != nil {
 			return err
@@ -84,7 +84,7 @@ func (s *soleStart) run(ctx context.Context) error {
 
 // decide reports whether the member may continue alone. A Consul agent queries the other servers
 // itself, because it can find them through gossip.
-func (s *soleStart) decide(ctx context.Context, known *knownMembers, flag bool) (bool, error) {
+func (s *forcedStart) decide(ctx context.Context, known *knownMembers, flag bool) (bool, error) {
 	store := s.disk.store
 	if s.recover != nil {
 		return s.recover(ctx, Survivor{Cluster: store.Cluster(), Member: store.Member(), Last: store.Last(), Members: slices.Collect(maps.Values(known.present)), Flag: flag})
@@ -94,7 +94,7 @@ func (s *soleStart) decide(ctx context.Context, known *knownMembers, flag bool) 
 	return true, s.refuseWhileOthersAnswer(ctx, others)
 }
 
-func (s *soleStart) goOnAlone(known *knownMembers) error {
+func (s *forcedStart) continueAlone(known *knownMembers) error {
 	self := s.disk.store.Member()
 	learner, ok := known.learner[self]
 	if _, present := known.present[self]; !ok || !present && len(known.present) > 0 { // the state machine never removes the last member
@@ -135,7 +135,7 @@ func describe(m state.Member) string {
 }
 
 // soleChanges returns the membership changes that leave this member as the only voter.
-func (s *soleStart) soleChanges(learner bool, others map[uint64]bool) (changes []replica.Change, err error) {
+func (s *forcedStart) soleChanges(learner bool, others map[uint64]bool) (changes []replica.Change, err error) {
 	boot, err := bootstrap.RandomID(s.disk.env.Rand)
 	if err != nil {
 		return nil, err
@@ -156,18 +156,18 @@ func (s *soleStart) soleChanges(learner bool, others map[uint64]bool) (changes [
 	return changes, err
 }
 
-// answerTime is how long to wait for the other members to respond.
-const answerTime = 3 * time.Second
+// peerResponseTimeout is how long to wait for the other members to respond.
+const peerResponseTimeout = 3 * time.Second
 
 // refuseWhileOthersAnswer returns an error if another member responds at its address in the member
 // list, --peers or --initial-cluster.
-func (s *soleStart) refuseWhileOthersAnswer(ctx context.Context, others map[uint64]state.Member) error {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+func (s *forcedStart) refuseWhileOthersAnswer(ctx context.Context, others map[uint64]state.Member) error {
+	ctx, cancel := context.WithTimeout(ctx, peerResponseTimeout)
 	defer cancel()
 	var asked sync.WaitGroup
 	found := make(chan string, 1)
 	for _, m := range others {
-		for _, u := range slices.Concat(m.PeerURLs, toldAddresses(s.disk.config, m.Name)) {
+		for _, u := range slices.Concat(m.PeerURLs, configuredPeerURLs(s.disk.config, m.Name)) {
 			asked.Go(func() {
 				if s.answersAt(ctx, m.ID, u) {
 					select {
@@ -191,7 +191,7 @@ func (s *soleStart) refuseWhileOthersAnswer(ctx context.Context, others map[uint
 
 // answersAt reports whether a member of this cluster is running at url. Under `holdfast server` its
 // certificate is sufficient proof, and is all that a peer reveals after it has removed this member.
-func (s *soleStart) answersAt(ctx context.Context, member uint64, url string) bool {
+func (s *forcedStart) answersAt(ctx context.Context, member uint64, url string) bool {
 	conn, err := s.peers.Dial(ctx, member, url)
 	if err != nil {
 		return false
@@ -212,7 +212,7 @@ type knownMembers struct {
 // readMembers reads the membership from the state, which can be far behind, and from the log. Every
 // possible member will be removed. A removal that the state machine rejects is harmless, so this
 // function does not need to predict the outcome of each change.
-func (s *soleStart) readMembers() (*knownMembers, error) {
+func (s *forcedStart) readMembers() (*knownMembers, error) {
 	members, err := s.core.Membership.Members(context.Background(), system, false)
 	if err != nil {
 		return nil, err

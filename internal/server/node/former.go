@@ -16,9 +16,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Former describes how to reach another cluster that has the same data: either the cluster that a
-// standby follows, or a cluster that this cluster replaced in a failover and must make read-only.
-type Former struct {
+// RemoteCluster describes how to reach another cluster that has the same data: either the cluster
+// that a standby follows, or a cluster that this cluster replaced in a failover and must make
+// read-only.
+type RemoteCluster struct {
 	Cluster   uint64    `json:"cluster,omitempty"` // 0 if not yet known
 	Endpoints []string  `json:"endpoints"`         // as specified by an admin
 	Members   []string  `json:"members,omitempty"` // client URLs that the cluster has reported
@@ -39,13 +40,13 @@ type Former struct {
 }
 
 // ErrSucceeded means that another cluster has taken over from the followed cluster.
-var ErrSucceeded = core.ErrSucceeded
+var ErrSucceeded = core.ErrAlreadyFailedOver
 
 // ErrOtherCluster means that a member of a different cluster responded at an address.
 var ErrOtherCluster = core.ErrOtherCluster
 
 // Addresses returns Endpoints, followed by any URLs in Members that are not among them.
-func (f *Former) Addresses() []string {
+func (f *RemoteCluster) Addresses() []string {
 	all := slices.Clone(f.Endpoints)
 	for _, m := range f.Members {
 		if !slices.Contains(all, m) {
@@ -56,12 +57,12 @@ func (f *Former) Addresses() []string {
 }
 
 // Client returns a client for the cluster.
-func (f *Former) Client(env Env) *adminclient.Client {
+func (f *RemoteCluster) Client(env Env) *adminclient.Client {
 	return adminclient.New(adminclient.Options{Endpoints: f.Addresses(), TLS: f.tls(), Env: f.env(env)})
 }
 
 // At returns a copy of f that has the same credentials but uses only the given endpoints.
-func (f *Former) At(endpoints ...string) *Former {
+func (f *RemoteCluster) At(endpoints ...string) *RemoteCluster {
 	at := *f
 	at.Endpoints, at.Members = endpoints, nil
 	return &at
@@ -69,7 +70,7 @@ func (f *Former) At(endpoints ...string) *Former {
 
 // Successor returns a copy of f that points to the cluster which a read-only cluster names as its
 // successor. The copy has no addresses if name is not in the format of successorName.
-func (f *Former) Successor(name string) *Former {
+func (f *RemoteCluster) Successor(name string) *RemoteCluster {
 	at := f.At()
 	at.Cluster = 0
 	urls, id, _ := strings.Cut(name, " (cluster ")
@@ -89,17 +90,17 @@ func ownName(c *config.Config, cluster uint64) string {
 	return successorName(c.Advertise.Client.String(), cluster)
 }
 
-// locateLimit is how long Locate waits for a response. It allows for the time that a status request
-// spends waiting for members that are down.
-const locateLimit = 5 * time.Second
+// locateTimeout is how long Locate waits for a response. It allows for the time that a status
+// request spends waiting for members that are down.
+const locateTimeout = 5 * time.Second
 
-var errNotThere = fault.New(fault.Unavailable, "a different cluster is running at that address")
+var errDifferentCluster = fault.New(fault.Unavailable, "a different cluster is running at that address")
 
 // Locate queries all addresses concurrently. It returns the first status that match accepts and the
 // address that sent it. If there is no match and TLS authentication failed with a server that did
 // respond, the error is of kind fault.Denied.
-func (f *Former) Locate(ctx context.Context, env Env, match func(*Status) bool) (*Status, string, error) {
-	ctx, cancel := context.WithTimeout(ctx, locateLimit)
+func (f *RemoteCluster) Locate(ctx context.Context, env Env, match func(*Status) bool) (*Status, string, error) {
+	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
 	type answer struct {
 		status  Status
@@ -115,7 +116,7 @@ func (f *Former) Locate(ctx context.Context, env Env, match func(*Status) bool) 
 			answers <- a
 		}()
 	}
-	var err error = errNotThere
+	var err error = errDifferentCluster
 	for range addresses {
 		switch a := <-answers; {
 		case a.err == nil && match(&a.status):
@@ -129,7 +130,7 @@ func (f *Former) Locate(ctx context.Context, env Env, match func(*Status) bool) 
 
 // Is reports whether s comes from the cluster that f describes. If the ID is not yet known, any
 // cluster matches.
-func (f *Former) Is(s *Status) bool { return f.Cluster == 0 || s.Cluster == HexID(f.Cluster) }
+func (f *RemoteCluster) Is(s *Status) bool { return f.Cluster == 0 || s.Cluster == HexID(f.Cluster) }
 
 // Succeeds reports whether this cluster has taken over from the given cluster, directly or
 // indirectly.
@@ -147,21 +148,21 @@ func (s *Status) ClientURLs() (urls []string) {
 
 // Refuses reports whether err shows that the cluster is running and rejected a request. A server
 // with an unknown root CA does not count, because it could belong to any cluster.
-func (*Former) Refuses(err error) bool {
+func (*RemoteCluster) Refuses(err error) bool {
 	var refusal *fault.Error
 	return errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && !errors.As(err, new(x509.UnknownAuthorityError))
 }
 
-func (f *Former) tls() authn.Outbound {
+func (f *RemoteCluster) tls() authn.Outbound {
 	return authn.Outbound{CertFile: f.CertFile, KeyFile: f.KeyFile, CAFile: f.CAFile}
 }
 
-func (*Former) env(env Env) authn.Env {
+func (*RemoteCluster) env(env Env) authn.Env {
 	return authn.Env{Now: env.Now, Rand: env.Rand, Log: env.Log}
 }
 
 // checkFiles returns an error if the CA, the certificate or its key cannot be used.
-func (f *Former) checkFiles(env Env) error {
+func (f *RemoteCluster) checkFiles(env Env) error {
 	_, err := authn.OutboundConfig(f.tls(), f.env(env))
 	return err
 }

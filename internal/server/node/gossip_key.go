@@ -21,7 +21,7 @@ const gossipKeyBytes = 32
 // removes the previous keys, unless an agent is unreachable and would be unable to rejoin. If
 // finish is set, no key is created and the previous keys are always removed.
 func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer admintypes.GossipRotation, err error) {
-	d := n.gossiping.Load()
+	d := n.discoveryServer.Load()
 	if d == nil || n.config.Listen.Gossip == "" {
 		return answer, errNoGossip.WithHint("use a member that was started with --listen-gossip; if there is none, no gossip key is in use")
 	}
@@ -40,7 +40,7 @@ func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer adminty
 		if _, err := a.InstallKey(text); err != nil {
 			return answer, err // agents that already installed the key do not use it
 		}
-		if err := n.authority.SharedSecrets.NextGossipKey(ctx, next); err != nil {
+		if err := n.authority.SharedSecrets.SetGossipKey(ctx, next); err != nil {
 			return answer, err
 		}
 		if _, err := a.UseKey(text); err != nil {

@@ -86,15 +86,15 @@ func (s pemStore) Load(name string) ([]byte, error) {
 // Save implements authn.Store.
 func (s pemStore) Save(name string, pem []byte) error { return s.data.Store(name, pem) }
 
-// PrintWeaknesses logs insecure settings at startup. The status shows them too.
-func PrintWeaknesses(log *slog.Logger, weaknesses []string) {
+// LogInsecureSettings logs insecure settings at startup. The status shows them too.
+func LogInsecureSettings(log *slog.Logger, weaknesses []string) {
 	for _, w := range weaknesses {
 		log.Warn("weakened: " + w)
 	}
 }
 
-// weaknesses lists settings that are less secure than Holdfast's defaults.
-func (n *Node) weaknesses() []string {
+// insecureSettings lists settings that are less secure than Holdfast's defaults.
+func (n *Node) insecureSettings() []string {
 	var out []string
 	for _, i := range n.ids.all() {
 		out = append(out, i.Weaknesses()...)
@@ -120,7 +120,7 @@ func (n *Node) weaknesses() []string {
 	if !n.config.Raft.StrictReconfig {
 		out = append(out, "membership: --strict-reconfig-check is disabled, so a membership change can break quorum")
 	}
-	out = append(out, auditWeaknesses(n.config)...)
+	out = append(out, auditInsecureSettings(n.config)...)
 	out = append(out, n.encryption.warnings...)
 	slices.Sort(out)
 	return slices.Compact(out)

@@ -68,8 +68,8 @@ func newFilledMember(c *config.Config, env Env, data *datadir.Dir) *filledMember
 	return &filledMember{
 		disk: &disk{
 			config: c, env: env, data: data,
-			fail:    func(err error) { env.Log.Error("the member cannot continue", "error", err) },
-			damaged: func(repair.Damage) {}, // the read returns an error too
+			fail:      func(err error) { env.Log.Error("the member cannot continue", "error", err) },
+			onCorrupt: func(repair.Corruption) {}, // the read returns an error too
 		},
 		creator: &bootstrap.Creator{Config: c, Data: data, Env: (&access{env: env}).authnEnv()},
 	}

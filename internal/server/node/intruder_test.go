@@ -202,7 +202,7 @@ func TestTokenMakesOneMember(t *testing.T) {
 			return 0, err.Error()
 		}
 		defer resp.Body.Close()
-		var a pkitypes.JoinAnswer
+		var a pkitypes.JoinResponse
 		if err := json.NewDecoder(resp.Body).Decode(&a); err != nil {
 			return resp.StatusCode, err.Error()
 		}

@@ -44,7 +44,7 @@ func (m *memberMetrics) applied(took time.Duration, slow bool) {
 	}
 }
 
-func (m *memberMetrics) register(r *prometheus.Registry, numbers memberNumbers) error {
+func (m *memberMetrics) register(r *prometheus.Registry, numbers memberCollector) error {
 	for _, c := range []prometheus.Collector{m.logSync, m.commit, m.slowApplies, m.roundTrips, numbers} {
 		if err := r.Register(c); err != nil {
 			return err
@@ -53,8 +53,8 @@ func (m *memberMetrics) register(r *prometheus.Registry, numbers memberNumbers) 
 	return nil
 }
 
-// memberNumbers collects the components' counters on each scrape.
-type memberNumbers struct {
+// memberCollector collects the components' counters on each scrape.
+type memberCollector struct {
 	self  *self
 	core  *core.Core
 	needs *needCounts
@@ -62,10 +62,10 @@ type memberNumbers struct {
 
 // Describe implements prometheus.Collector. It sends no descriptors, because the set of metrics
 // depends on the membership.
-func (m memberNumbers) Describe(chan<- *prometheus.Desc) {}
+func (m memberCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
-func (m memberNumbers) Collect(out chan<- prometheus.Metric) {
+func (m memberCollector) Collect(out chan<- prometheus.Metric) {
 	e := metricWriter{out}
 	s, c := m.self.replica.Status(), m.core.Counters()
 	e.counter("etcd_server_leader_changes_seen_total", "The number of leader changes seen.", s.LeaderChanges)
@@ -89,11 +89,11 @@ func (m memberNumbers) Collect(out chan<- prometheus.Metric) {
 	}
 }
 
-func (m memberNumbers) collectStore(e metricWriter) {
+func (m memberCollector) collectStore(e metricWriter) {
 	engine, s := m.core.Storage(mvcc.SpaceEtcd)
 	e.gauge("etcd_debugging_mvcc_db_total_size_in_bytes", "The database size on disk in bytes, for dashboards that predate etcd_mvcc_db_total_size_in_bytes.", float64(max(engine.DiskBytes, s.Bytes)))
 	r := m.self.replica.Status()
-	e.gauge("holdfast_state_repairing", "Whether this member's state is corrupt and is being replaced with a copy from another member.", truth(!r.RepairSince.IsZero()))
+	e.gauge("holdfast_state_repairing", "Whether this member's state is corrupt and is being replaced with a copy from another member.", boolToFloat(!r.RepairSince.IsZero()))
 	e.counter("holdfast_state_repairs_total", "The total number of times that a corrupt state was replaced since the member started.", r.Counters.Repairs)
 	e.counter("holdfast_slow_disk_operations_total", "The total number of storage engine disk operations that took longer than a second.", uint64(engine.SlowOperations))
 	e.gauge("etcd_debugging_mvcc_keys_total", "The current number of keys in the store.", float64(s.Keys))
@@ -104,24 +104,24 @@ func (m memberNumbers) collectStore(e metricWriter) {
 
 // collectPeers sends metrics about the other members. As in etcd, the labels are hexadecimal member
 // IDs.
-func (m memberNumbers) collectPeers(e metricWriter) {
+func (m memberCollector) collectPeers(e metricWriter) {
 	local := strconv.FormatUint(m.self.disk.store.Member(), 16)
 	for _, p := range m.self.replica.Status().Peers {
 		id := strconv.FormatUint(p.ID, 16)
 		e.gauge("etcd_network_known_peers", "The current number of known peers.", 1, "Local", local, "Remote", id)
-		e.gauge("etcd_network_active_peers", "The current number of active peer connections.", truth(!p.ActiveSince.IsZero()), "Local", local, "Remote", id)
+		e.gauge("etcd_network_active_peers", "The current number of active peer connections.", boolToFloat(!p.ActiveSince.IsZero()), "Local", local, "Remote", id)
 		e.counter("etcd_network_disconnected_peers_total", "The total number of disconnections from a peer.", p.Disconnects, "Local", local, "Remote", id)
 		e.counter("etcd_network_peer_sent_bytes_total", "The total number of bytes sent to peers.", p.SentBytes, "To", id)
 		e.counter("etcd_network_peer_received_bytes_total", "The total number of bytes received from peers.", p.ReceivedBytes, "From", id)
 		e.counter("etcd_network_peer_sent_failures_total", "The total number of messages that could not be sent to a peer.", p.Dropped, "To", id)
 		e.counter("etcd_network_peer_received_failures_total", "The total number of connections closed because a peer sent invalid data.", p.ReceiveFailures, "From", id)
-		if c := m.self.contacts.of(p.ID); c.asked {
-			e.gauge("holdfast_member_answers", "Whether another member responded to this member's last health probe, which is sent every few seconds.", truth(c.answers), "member_id", id)
+		if c := m.self.contacts.of(p.ID); c.probed {
+			e.gauge("holdfast_member_answers", "Whether another member responded to this member's last health probe, which is sent every few seconds.", boolToFloat(c.answers), "member_id", id)
 		}
 	}
 }
 
-func (m memberNumbers) collectCertificates(e metricWriter) {
+func (m memberCollector) collectCertificates(e metricWriter) {
 	seen := map[[2]string]time.Time{}
 	for _, c := range m.self.ids.certificates() {
 		key := [2]string{c.Side, c.Use}
@@ -135,7 +135,7 @@ func (m memberNumbers) collectCertificates(e metricWriter) {
 	}
 }
 
-func truth(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}

@@ -122,8 +122,8 @@ func (q question) value(families map[string]*dto.MetricFamily) (sum float64, ok 
 		}
 		match := true
 		for name, want := range q.labels {
-			got, there := labels[name]
-			match = match && there && (want == "" || got == want)
+			got, exists := labels[name]
+			match = match && exists && (want == "" || got == want)
 		}
 		if match {
 			ok = true
@@ -178,8 +178,8 @@ func TestMetricsOfAlerts(t *testing.T) {
 	var before map[string]*dto.MetricFamily
 	testkit.Until(t, "the member has heard from the others", m.log, func() bool { // its first round may have come before they listened
 		before = m.scrape()
-		silent, there := question{"holdfast_needs", map[string]string{"reason": "member-silent"}}.value(before)
-		return there && silent == 0
+		silent, exists := question{"holdfast_needs", map[string]string{"reason": "member-silent"}}.value(before)
+		return exists && silent == 0
 	})
 	resp, err := http.Get(m.config.Advertise.Client[0].String() + "/holdfast/v1/status") // it asks the others
 	check(t, err)

@@ -76,7 +76,7 @@ func (n *needCounts) collect(e metricWriter) {
 		return
 	}
 	if scheduled := n.scheduled.Load(); scheduled != nil {
-		e.gauge("holdfast_backup_scheduled", "Whether the cluster has a backup schedule.", truth(*scheduled))
+		e.gauge("holdfast_backup_scheduled", "Whether the cluster has a backup schedule.", boolToFloat(*scheduled))
 	}
 	for _, reason := range needReasons() {
 		e.gauge("holdfast_needs", "The number of cluster-wide problems that `holdfast status` reports, by reason.", float64((*counts)[reason]), "reason", reason)

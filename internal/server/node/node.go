@@ -46,53 +46,53 @@ var system = policy.NewSystem("holdfast")
 // Node is a running member and holds its components. Each component receives its dependencies from
 // the step that creates it.
 type Node struct {
-	config   *config.Config
-	env      Env
-	log      *slog.Logger
-	life     *lifetime
-	borrowed *Borrowed // resources of the Consul agent that runs this member, or nil
+	config         *config.Config
+	env            Env
+	log            *slog.Logger
+	life           *lifetime
+	agentResources *AgentResources // resources of the Consul agent that runs this member, or nil
 
 	// Created by newNode.
-	access   *access        // certificate checks against the state
-	damages  *damages       // corrupt files in the data directory
-	keeper   *repair.Keeper // repairs a corrupt state
-	contacts *contacts      // information received from other members
-	answers  *budget.Budget // memory limit for large responses, shared by all APIs
+	access       *access        // certificate checks against the state
+	corruptFiles *corruptFiles  // corrupt files in the data directory
+	keeper       *repair.Keeper // repairs a corrupt state
+	contacts     *contacts      // information received from other members
+	answers      *budget.Budget // memory limit for large responses, shared by all APIs
 
 	// Opened during startup, in this order.
-	encryption *encryption
-	data       *datadir.Dir
-	ids        identities
-	disk       *disk          // the Raft log and state in data
-	etcd       *etcdDir       // only under `holdfast etcd`
-	pki        *pki           // only under `holdfast server`
-	secret     *clusterSecret // only under `holdfast server`
-	stateless  bool           // the state could not be opened at startup
-	record     *audit.Record
-	exports    *auditexport.Exporter // exports the audit log
-	refusals   *refusals             // writes rejected handshakes to the audit log
-	defects    uint64                // commands rejected because of a bug before this start
-	core       *core.Core
-	addresses  *addresses // addresses of all members
-	authority  *authority.Authority
-	acme       *acme.Server // only under `holdfast server`
-	backups    *backup.Service
-	admin      *adminapi.API
-	peers      *peerSide
-	metrics    *memberMetrics
-	tracer     *tracing.Tracer // nil if tracing is disabled
-	replica    *replica.Replica
-	self       *self       // builds this member's report
-	reports    *reports    // exchanges reports with the other members
-	overview   *overview   // serves status requests
-	connected  connections // addresses of all members
-	needs      needCounts
-	repairs    *repairs
-	renewal    *renewal // renews certificates; only under `holdfast server`
-	gossiping  atomic.Pointer[discovery.Server]
-	api        *etcdapi.API
-	clients    *clientSide
-	lent       *prometheus.Registry // only in a Consul agent, which serves these metrics
+	encryption         *encryption
+	data               *datadir.Dir
+	ids                identities
+	disk               *disk          // the Raft log and state in data
+	etcd               *etcdDir       // only under `holdfast etcd`
+	pki                *pki           // only under `holdfast server`
+	secret             *clusterSecret // only under `holdfast server`
+	stateless          bool           // the state could not be opened at startup
+	record             *audit.Record
+	exports            *auditexport.Exporter // exports the audit log
+	refusals           *refusals             // writes rejected handshakes to the audit log
+	refusedBeforeStart uint64                // commands rejected because of a bug before this start
+	core               *core.Core
+	addresses          *addresses // addresses of all members
+	authority          *authority.Authority
+	acme               *acme.Server // only under `holdfast server`
+	backups            *backup.Service
+	admin              *adminapi.API
+	peers              *peerSide
+	metrics            *memberMetrics
+	tracer             *tracing.Tracer // nil if tracing is disabled
+	replica            *replica.Replica
+	self               *self       // builds this member's report
+	reports            *reports    // exchanges reports with the other members
+	overview           *overview   // serves status requests
+	connected          connections // addresses of all members
+	needs              needCounts
+	repairs            *repairs
+	renewal            *renewal // renews certificates; only under `holdfast server`
+	discoveryServer    atomic.Pointer[discovery.Server]
+	api                *etcdapi.API
+	clients            *clientSide
+	agentMetrics       *prometheus.Registry // only in a Consul agent, which serves these metrics
 
 	done  chan struct{}
 	fault error // why the member stopped; valid once done is closed
@@ -112,7 +112,7 @@ func Start(ctx context.Context, c *config.Config, env Env) (*Node, error) {
 func newNode(ctx context.Context, c *config.Config, env Env, r *authn.Registry) *Node {
 	return &Node{
 		config: c, env: env, log: env.Log, life: newLifetime(ctx, env.Log),
-		damages: newDamages(env.FS), keeper: repair.NewKeeper(), access: &access{env: env, registry: r}, encryption: &encryption{},
+		corruptFiles: newCorruptFiles(env.FS), keeper: repair.NewKeeper(), access: &access{env: env, registry: r}, encryption: &encryption{},
 		contacts: &contacts{by: map[uint64]contact{}}, answers: budget.New(budget.Options{}), done: make(chan struct{}),
 	}
 }
@@ -125,8 +125,8 @@ func start(ctx context.Context, n *Node) (*Node, error) {
 		n.life.cancel(err)
 		return nil, errors.Join(Advise(adviseOverlaid(n.data, err)), n.closeParts())
 	}
-	if n.borrowed == nil {
-		PrintWeaknesses(n.log, n.weaknesses())
+	if n.agentResources == nil {
+		LogInsecureSettings(n.log, n.insecureSettings())
 	}
 	n.run()
 	return n, nil
@@ -148,7 +148,7 @@ func (n *Node) openOrEnd(ctx context.Context) error {
 	select {
 	case err := <-opened:
 		return cmp.Or(err, context.Cause(n.life.ctx))
-	case <-time.After(faultLimit):
+	case <-time.After(faultCloseTimeout):
 		return fmt.Errorf("%w: %w", errStuck, context.Cause(n.life.ctx))
 	}
 }
@@ -173,8 +173,8 @@ func Advise(err error) error {
 // open runs the startup steps in order. If a step fails, closeParts closes everything that was
 // opened.
 func (n *Node) open(ctx context.Context) error {
-	if n.borrowed != nil {
-		return inOrder(ctx, n.replaceFormer, n.openStore, n.openCore, n.forceSole, n.refuseRemoved, n.openBackups, n.bindPeers, n.openReplica, n.lendMetrics)
+	if n.agentResources != nil {
+		return inOrder(ctx, n.setAsideRemovedMember, n.openStore, n.openCore, n.forceNewCluster, n.refuseRemoved, n.openBackups, n.bindPeers, n.openReplica, n.registerAgentMetrics)
 	}
 	var err error
 	if n.encryption, err = openEncryption(n.config.Seal, n.log); err != nil { // first, so that an invalid file leaves no new directory behind
@@ -184,12 +184,12 @@ func (n *Node) open(ctx context.Context) error {
 		return err
 	}
 	return inOrder(ctx,
-		n.openIdentities, // etcd's certificate files and auto-tls
-		n.openStore,      // the Raft log; the first start creates or joins a cluster here
-		n.openPKI,        // `holdfast server`: this member's own certificates
-		n.openTraces,     // the exporter, if there is one
-		n.openCore,       // audit log, state, core
-		n.forceSole,      // --force-new-cluster
+		n.openIdentities,  // etcd's certificate files and auto-tls
+		n.openStore,       // the Raft log; the first start creates or joins a cluster here
+		n.openPKI,         // `holdfast server`: this member's own certificates
+		n.openTraces,      // the exporter, if there is one
+		n.openCore,        // audit log, state, core
+		n.forceNewCluster, // --force-new-cluster
 		n.openAuthority,
 		n.refuseCopy, // reject a copy of a running member
 		n.bindPeers,
@@ -217,9 +217,9 @@ func (n *Node) openIdentities(context.Context) (err error) {
 
 // openStore opens the log of an existing member, or creates a new member.
 func (n *Node) openStore(ctx context.Context) error {
-	n.disk = &disk{config: n.config, env: n.env, data: n.data, fail: n.life.fail, damaged: n.keeper.Notice}
-	if n.borrowed != nil {
-		return n.disk.open(ctx, func(context.Context) (*bootstrap.Member, error) { return n.borrowed.New.bootstrap(), nil })
+	n.disk = &disk{config: n.config, env: n.env, data: n.data, fail: n.life.fail, onCorrupt: n.keeper.Report}
+	if n.agentResources != nil {
+		return n.disk.open(ctx, func(context.Context) (*bootstrap.Member, error) { return n.agentResources.New.bootstrap(), nil })
 	}
 	creator := &bootstrap.Creator{Config: n.config, Data: n.data, Env: n.access.authnEnv(), Peers: n.dialer()}
 	create := func(ctx context.Context) (*bootstrap.Member, error) {
@@ -299,13 +299,13 @@ func (n *Node) openCore(context.Context) error {
 		return err
 	}
 	n.stateless = stateless
-	if err := n.openAround(machine, o); err != nil {
+	if err := n.openCoreWith(machine, o); err != nil {
 		return errors.Join(err, machine.Close(), machine.Engine().Close())
 	}
 	return nil
 }
 
-func (n *Node) openAround(machine *state.Machine, so state.Options) error {
+func (n *Node) openCoreWith(machine *state.Machine, so state.Options) error {
 	if err := n.disk.keepInfo(); err != nil {
 		return fmt.Errorf("member identity file: %w", err)
 	}
@@ -316,7 +316,7 @@ func (n *Node) openAround(machine *state.Machine, so state.Options) error {
 	if n.exports, err = n.newExports(); err != nil {
 		return err
 	}
-	n.defects = machine.Refusals().Count
+	n.refusedBeforeStart = machine.Refusals().Count
 	n.refusals = &refusals{note: n.record.Note, now: n.env.Now}
 	o, err := n.coreOptions(machine, so)
 	if err != nil {
@@ -330,19 +330,19 @@ func (n *Node) openAround(machine *state.Machine, so state.Options) error {
 	return nil
 }
 
-// forceSole makes this member the only member of its cluster if --force-new-cluster is set.
-func (n *Node) forceSole(ctx context.Context) error {
-	s := &soleStart{disk: n.disk, core: n.core, peers: n.dialer()}
+// forceNewCluster makes this member the only member of its cluster if --force-new-cluster is set.
+func (n *Node) forceNewCluster(ctx context.Context) error {
+	s := &forcedStart{disk: n.disk, core: n.core, peers: n.dialer()}
 	if n.pki != nil {
 		s.encryption = n.encryption
 	}
-	if n.borrowed != nil {
-		s.recover = n.borrowed.Recover
+	if n.agentResources != nil {
+		s.recover = n.agentResources.Recover
 	}
 	return s.run(ctx)
 }
 
-func (n *Node) refuseCopy(ctx context.Context) error { return n.addresses.checkOld(ctx) }
+func (n *Node) refuseCopy(ctx context.Context) error { return n.addresses.checkOldAddresses(ctx) }
 
 // binder returns the Binder that opens the member's sockets.
 func (n *Node) binder() listeners.Binder {
@@ -351,8 +351,8 @@ func (n *Node) binder() listeners.Binder {
 
 func (n *Node) bindPeers(ctx context.Context) error {
 	n.peers = &peerSide{cluster: n.disk.store.Cluster(), secured: n.config.Mode == config.ModeServer, life: n.life}
-	if n.borrowed != nil {
-		n.peers.joint = listeners.Join([]net.Listener{n.borrowed.Listener})
+	if n.agentResources != nil {
+		n.peers.joint = listeners.Join([]net.Listener{n.agentResources.Listener})
 		return nil
 	}
 	return n.peers.bind(ctx, n.binder(), n.config, n.ids.peer)
@@ -373,8 +373,8 @@ func (n *Node) openReplica(context.Context) error {
 		Machine: timedMachine{n.core, c.Checks.WarnApply, n.log, n.metrics, n.tracer}, Source: n.core, Stamp: core.Stamp(n.env.Now),
 		Clock: clock{n.env.Now}, Rand: mrand.NewPCG(a, b), Logger: n.log,
 		Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
-		Dial: n.addresses.reach, Listener: n.peers.joint, Identify: n.peers.identify, Permit: permitCall,
-		Repairs: true, Damaged: n.stateless, Compose: n.core.Pins.Compose,
+		Dial: n.addresses.dial, Listener: n.peers.joint, Identify: n.peers.identify, Permit: permitCall,
+		Repairs: true, StateCorrupt: n.stateless, Compose: n.core.Pins.Compose,
 		OnSync: func(took time.Duration) { n.metrics.logSync.Observe(took.Seconds()) },
 	}
 	if n.tracer != nil {
@@ -387,7 +387,7 @@ func (n *Node) openReplica(context.Context) error {
 		n.replica.Handle(tracing.Method, n.tracer.Serve)
 	}
 	n.self = &self{
-		config: c, env: n.env, disk: n.disk, damages: n.damages, replica: n.replica, ids: n.ids, contacts: n.contacts, backups: n.backups,
+		config: c, env: n.env, disk: n.disk, corruptFiles: n.corruptFiles, replica: n.replica, ids: n.ids, contacts: n.contacts, backups: n.backups,
 		record: n.record, exports: n.exports, etcd: n.etcd,
 	}
 	n.reports = &reports{
@@ -396,7 +396,7 @@ func (n *Node) openReplica(context.Context) error {
 	}
 	n.overview = &overview{
 		self: n.self, core: n.core, registry: n.access.registry, reports: n.reports, authority: n.authority,
-		encryption: c.Seal.EncryptionConfig, weaknesses: n.weaknesses, defects: n.defects,
+		encryption: c.Seal.EncryptionConfig, insecureSettings: n.insecureSettings, refusedBeforeStart: n.refusedBeforeStart,
 	}
 	n.replica.Handle(methodReport, n.reports.serve)
 	n.connected = connections{member: n.disk.store.Member(), registry: n.access.registry, core: n.core, replica: n.replica}
@@ -406,7 +406,7 @@ func (n *Node) openReplica(context.Context) error {
 		n.replica.Handle(methodSecret, n.secret.serve)
 		n.secret.replica.Store(n.replica)
 	}
-	n.repairs = &repairs{disk: n.disk, damages: n.damages, keeper: n.keeper, replica: n.replica, life: n.life}
+	n.repairs = &repairs{disk: n.disk, corruptFiles: n.corruptFiles, keeper: n.keeper, replica: n.replica, life: n.life}
 	if n.pki != nil {
 		n.renewal = &renewal{
 			config: c, env: n.env, data: n.data, member: n.disk.store.Member(), left: n.disk.left(), pki: n.pki,

@@ -26,9 +26,9 @@ type peerSide struct {
 	life    *lifetime
 
 	gates []*authn.Gate
-	joint *listeners.Joint
-	web   *http.Server     // serves members that have no log yet, as in etcd; nil under `holdfast server`
-	rpc   *listeners.Joint // the agents' RPC, only under `holdfast server`
+	joint *listeners.MultiListener
+	web   *http.Server             // serves members that have no log yet, as in etcd; nil under `holdfast server`
+	rpc   *listeners.MultiListener // the agents' RPC, only under `holdfast server`
 	work  sync.WaitGroup
 }
 
@@ -71,7 +71,7 @@ func listenConfig(c *config.Config) *net.ListenConfig {
 // serve starts the gates. If web is not nil, it serves the members that have no log yet.
 func (p *peerSide) serve(web http.Handler) {
 	if web != nil {
-		p.web = &http.Server{Handler: web, ConnContext: authn.ConnContext, ReadHeaderTimeout: 5 * time.Second, ErrorLog: listeners.Quiet(p.life.log)}
+		p.web = &http.Server{Handler: web, ConnContext: authn.ConnContext, ReadHeaderTimeout: 5 * time.Second, ErrorLog: listeners.DebugLogger(p.life.log)}
 	}
 	for _, g := range p.gates {
 		p.work.Go(func() { p.life.watchGate(g.Serve()) })
@@ -109,7 +109,7 @@ func (p *peerSide) identify(c net.Conn, member uint64) (policy.Principal, error)
 	}
 	cluster, named, ok := authn.PeerIdentity(c)
 	switch {
-	case ok && live.Dismissed && cluster == p.cluster && named == member:
+	case ok && live.Removed && cluster == p.cluster && named == member:
 		return policy.Principal{}, replica.ErrRemoved
 	case ok && (cluster != p.cluster || named != member):
 		return policy.Principal{}, fmt.Errorf("the peer's certificate is for member %x of cluster %x, but the peer claims to be %x", named, cluster, member)
@@ -121,14 +121,14 @@ func (p *peerSide) identify(c net.Conn, member uint64) (policy.Principal, error)
 	return live.Principal, nil
 }
 
-var errUnrenewed = fault.New(fault.Unavailable, "the certificate of the calling member has expired").WithHint("that member renews its certificate automatically once the cluster has a leader; if it does not, compare the members' clocks")
+var errPeerCertExpired = fault.New(fault.Unavailable, "the certificate of the calling member has expired").WithHint("that member renews its certificate automatically once the cluster has a leader; if it does not, compare the members' clocks")
 
 // permitCall restricts a member with an expired certificate to the calls that it needs for renewal:
 // finding its peers, getting a snapshot and a vote, and decrypting the issuer's key. Such a member
 // cannot forward client requests.
 func permitCall(c net.Conn, method string) error {
-	if method == methodReport || method == methodSecret || core.CatchesUp(method) || !authn.Unrenewed(c) {
+	if method == methodReport || method == methodSecret || core.NeededForCatchUp(method) || !authn.Unrenewed(c) {
 		return nil
 	}
-	return errUnrenewed
+	return errPeerCertExpired
 }

@@ -89,15 +89,15 @@ func refuseOtherCluster(c *config.Config, d *disk, env authn.Env, t *authority.T
 	return errOtherCluster.WithHint("%s belongs to a member of cluster %016x. To stay in that cluster, start without the token. To join the token's cluster, use an empty --data-dir or, if this member is unused, start without the token and run `holdfast join --token-file FILE`", d.data.Root(), d.store.Cluster())
 }
 
-// tokenWait is how long a starting member waits for a response from the endpoints in its join
-// token. It is short because the token is usually left over from the original join.
-const tokenWait = 2 * time.Second
+// tokenProbeTimeout is how long a starting member waits for a response from the endpoints in its
+// join token. It is short because the token is usually left over from the original join.
+const tokenProbeTimeout = 2 * time.Second
 
 // refuseRestored refuses to start a member if the endpoints in its token now belong to a cluster
 // that was restored from a backup of the member's cluster. Otherwise the member and its old peers
 // would keep the previous cluster running alongside the restored cluster.
 func refuseRestored(d *disk, env authn.Env, token certs.Token) error {
-	ctx, cancel := context.WithTimeout(context.Background(), tokenWait)
+	ctx, cancel := context.WithTimeout(context.Background(), tokenProbeTimeout)
 	defer cancel()
 	cluster, err := adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: env}).Cluster(ctx, token)
 	if err != nil || cluster == 0 || cluster == d.store.Cluster() {
@@ -148,9 +148,9 @@ func (p *pki) issued(side authn.Side) *authn.Issued {
 	return i
 }
 
-// mostFormer is the number of previous CA generations that the public port presents, for tokens and
-// certificates that pin an earlier root.
-const mostFormer = 3
+// maxPreviousGenerations is the number of previous CA generations that the public port presents,
+// for tokens and certificates that pin an earlier root.
+const maxPreviousGenerations = 3
 
 // publicChain returns the chain for clients that know only the digest of a root. The current root
 // comes last.
@@ -166,14 +166,14 @@ func publicChain(id *bootstrap.Identity) []*x509.Certificate {
 	if root == nil {
 		return chain
 	}
-	former := id.Retired[max(0, len(id.Retired)-2*mostFormer):]
+	former := id.Retired[max(0, len(id.Retired)-2*maxPreviousGenerations):]
 	if id.Other != nil && len(id.Links) > 0 {
 		if before := id.Other.Issuers[policy.RoleMember]; id.Links[len(id.Links)-1].CheckSignatureFrom(before) == nil { // Other is the previous CA, not the next
 			former = append(slices.Clone(former), id.Other.Root, before)
-			former = former[max(0, len(former)-2*mostFormer):]
+			former = former[max(0, len(former)-2*maxPreviousGenerations):]
 		}
 	}
-	for _, c := range slices.Concat(id.Links[max(0, len(id.Links)-mostFormer):], former) {
+	for _, c := range slices.Concat(id.Links[max(0, len(id.Links)-maxPreviousGenerations):], former) {
 		if !c.Equal(root) && !slices.ContainsFunc(chain, c.Equal) {
 			chain = append(chain, c)
 		}
@@ -227,7 +227,7 @@ func (p *pki) rootKey() (pem []byte, ok bool, err error) {
 		if err != nil {
 			return nil, false, fmt.Errorf("pki/%s: %w", name, err)
 		}
-		if !certs.Fits(key, root) {
+		if !certs.KeyMatches(key, root) {
 			continue
 		}
 		if name == bootstrap.NextRootKeyFile { // the next root is now active, so drop the previous key
@@ -259,5 +259,5 @@ func (p *pki) nextRootKey() (pem []byte, ok bool, err error) {
 	if err != nil {
 		return nil, false, fmt.Errorf("pki/%s: %w", bootstrap.NextRootKeyFile, err)
 	}
-	return pem, certs.Fits(key, root), nil
+	return pem, certs.KeyMatches(key, root), nil
 }

@@ -87,7 +87,7 @@ func (r *refusals) add(f authn.Refusal) {
 	if kind == 1 {
 		e.Certificate = clip(f.Issuer) + "/" + clip(f.Serial)
 	}
-	e.Subject += more(missed)
+	e.Subject += suppressedSuffix(missed)
 	r.note(e)
 }
 
@@ -115,7 +115,7 @@ func (r *refusals) addPublic(f authority.PublicRefusal, note func(audit.Event)) 
 	missed, ok := r.public[key].take(now)
 	r.mu.Unlock()
 	if ok {
-		note(audit.Event{Time: now, Action: f.Action, Who: clip(f.Credential), Certificate: f.Certificate, Outcome: clip(f.Reason), Subject: "public port, from " + f.Remote + more(missed)})
+		note(audit.Event{Time: now, Action: f.Action, Who: clip(f.Credential), Certificate: f.Certificate, Outcome: clip(f.Reason), Subject: "public port, from " + f.Remote + suppressedSuffix(missed)})
 	}
 }
 
@@ -126,19 +126,19 @@ func (r *refusals) flush() {
 	defer r.mu.Unlock()
 	for i := range r.budgets {
 		if b := &r.budgets[i]; b.missed > 0 {
-			r.note(audit.Event{Time: r.now(), Action: "handshake", Who: "nobody", Outcome: "refused", Subject: "the end" + more(b.missed)})
+			r.note(audit.Event{Time: r.now(), Action: "handshake", Who: "nobody", Outcome: "refused", Subject: "the end" + suppressedSuffix(b.missed)})
 			b.missed = 0
 		}
 	}
 	for credential, b := range r.public {
 		if b.missed > 0 {
-			r.note(audit.Event{Time: r.now(), Action: "public port", Who: cmp.Or(clip(credential), "nobody"), Outcome: "refused", Subject: "the end" + more(b.missed)})
+			r.note(audit.Event{Time: r.now(), Action: "public port", Who: cmp.Or(clip(credential), "nobody"), Outcome: "refused", Subject: "the end" + suppressedSuffix(b.missed)})
 			b.missed = 0
 		}
 	}
 }
 
-func more(missed int) string {
+func suppressedSuffix(missed int) string {
 	if missed == 0 {
 		return ""
 	}

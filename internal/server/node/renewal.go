@@ -37,15 +37,15 @@ type renewal struct {
 	replica   *replica.Replica
 	life      *lifetime
 
-	busy      atomic.Bool // a renewal is running
-	tending   atomic.Bool // CA maintenance is running
-	listing   atomic.Bool // large CRLs are being renewed
-	looked    time.Time
-	removed   int        // number of removed members at the last check
-	behind    bool       // the CA was rotated, but this member does not use the new CA yet
-	named     bool       // the certificates were renewed for the currently configured names
-	admin     authn.Pair // issued for a client context that could not be written yet
-	noContext string     // the last logged reason why there is no client context
+	busy         atomic.Bool // a renewal is running
+	maintaining  atomic.Bool // CA maintenance is running
+	renewingCRLs atomic.Bool // large CRLs are being renewed
+	lastCheck    time.Time
+	removed      int        // number of removed members at the last check
+	behind       bool       // the CA was rotated, but this member does not use the new CA yet
+	namesRenewed bool       // the certificates were renewed for the currently configured names
+	admin        authn.Pair // issued for a client context that could not be written yet
+	noContext    string     // the last logged reason why there is no client context
 }
 
 // setUp writes the CA of a new cluster to the Raft log, loads the CA, and writes a client context
@@ -60,7 +60,7 @@ func (r *renewal) setUp(ctx context.Context) error {
 	if err := r.adoptTrust(); err != nil {
 		return err
 	}
-	if err := r.listRoot(ctx); err != nil {
+	if err := r.createRootCRL(ctx); err != nil {
 		r.env.Log.Warn("failed to create the root CRL; retrying at the next start", "error", err)
 	}
 	r.renewForNames(ctx)
@@ -82,26 +82,26 @@ func (r *renewal) establish(ctx context.Context) error {
 		return err
 	}
 	issuer := id.Signs.Issuers[policy.RoleMember]
-	if err := r.authority.MemberCertificates.Record(ctx, authority.Issued{Leaf: id.Peer.Chain[0], Issuer: issuer, Profile: certs.PeerProfile, Member: r.member}); err != nil {
+	if err := r.authority.MemberCertificates.Record(ctx, authority.BootstrapCertificate{Leaf: id.Peer.Chain[0], Issuer: issuer, Profile: certs.PeerProfile, Member: r.member}); err != nil {
 		return err
 	}
-	if err := r.authority.MemberCertificates.Record(ctx, authority.Issued{Leaf: id.Serve.Chain[0], Issuer: issuer, Profile: certs.ServerProfile}); err != nil {
+	if err := r.authority.MemberCertificates.Record(ctx, authority.BootstrapCertificate{Leaf: id.Serve.Chain[0], Issuer: issuer, Profile: certs.ServerProfile}); err != nil {
 		return err
 	}
 	return bootstrap.ForgetAuthority(r.data)
 }
 
-// listRoot creates the root CRL if this member has the root key.
-func (r *renewal) listRoot(ctx context.Context) error {
+// createRootCRL creates the root CRL if this member has the root key.
+func (r *renewal) createRootCRL(ctx context.Context) error {
 	pem, ok, err := r.pki.rootKey()
 	if err != nil || !ok {
 		return err
 	}
 	key, err := certs.ParseKey(pem)
-	if err != nil || !certs.Fits(key, r.authority.ClusterIssuers.Root()) { // the root was just rotated; follow will call this again
+	if err != nil || !certs.KeyMatches(key, r.authority.ClusterIssuers.Root()) { // the root was just rotated; follow will call this again
 		return err
 	}
-	return r.authority.CRLs.ListRoot(ctx, key)
+	return r.authority.CRLs.CreateRootCRL(ctx, key)
 }
 
 // renewAt returns the renewal time of a certificate, which is two thirds into its lifetime.
@@ -109,7 +109,7 @@ func renewAt(c *x509.Certificate) time.Time {
 	return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 3 * 2)
 }
 
-const renewLook = time.Minute
+const renewCheckInterval = time.Minute
 
 // tick is called every second and must not block. Each slow task runs in its own goroutine, one
 // instance at a time.
@@ -120,7 +120,7 @@ func (r *renewal) tick(now time.Time) {
 		return
 	}
 	r.maintain()
-	r.renewLongLists()
+	r.renewLargeCRLs()
 	r.follow(now)
 }
 
@@ -139,14 +139,14 @@ func (r *renewal) follow(now time.Time) {
 			r.env.Log.Warn("failed to load the rotated cluster CA; retrying in a second", "error", err)
 		}
 		r.behind = r.behind || moved
-		removed := r.authority.Removals.Removals() // removing a member on this host also revokes the context's certificate
-		if !r.behind && now.Sub(r.looked) < renewLook && removed == r.removed {
+		removed := r.authority.Removals.Count() // removing a member on this host also revokes the context's certificate
+		if !r.behind && now.Sub(r.lastCheck) < renewCheckInterval && removed == r.removed {
 			return
 		}
-		r.looked, r.removed = now, removed
+		r.lastCheck, r.removed = now, removed
 		err = r.renew(ctx, now)
 		if err == nil && r.behind {
-			err = r.listRoot(ctx)
+			err = r.createRootCRL(ctx)
 		}
 		if err == nil {
 			err = r.authority.ClusterRotation.Adopted(ctx)
@@ -167,11 +167,11 @@ func (r *renewal) follow(now time.Time) {
 
 // maintain runs periodic CA maintenance on the leader, one round at a time.
 func (r *renewal) maintain() {
-	if !r.replica.Status().Self || r.tending.Swap(true) {
+	if !r.replica.Status().Self || r.maintaining.Swap(true) {
 		return
 	}
 	r.life.work.Go(func() {
-		defer r.tending.Store(false)
+		defer r.maintaining.Store(false)
 		ctx, cancel := context.WithTimeout(r.life.ctx, 30*time.Second)
 		defer cancel()
 		if err := errors.Join(r.authority.Maintain(ctx), r.authority.CertificateLog.AppendLog(ctx), r.acme.Clean(ctx)); err != nil && r.life.ctx.Err() == nil {
@@ -180,17 +180,17 @@ func (r *renewal) maintain() {
 	})
 }
 
-// renewLongLists signs large CRLs on the leader, separately from maintain so that they do not delay
+// renewLargeCRLs signs large CRLs on the leader, separately from maintain so that they do not delay
 // it.
-func (r *renewal) renewLongLists() {
-	if !r.replica.Status().Self || r.listing.Swap(true) {
+func (r *renewal) renewLargeCRLs() {
+	if !r.replica.Status().Self || r.renewingCRLs.Swap(true) {
 		return
 	}
 	r.life.work.Go(func() {
-		defer r.listing.Store(false)
+		defer r.renewingCRLs.Store(false)
 		ctx, cancel := context.WithTimeout(r.life.ctx, 10*time.Minute)
 		defer cancel()
-		if err := r.authority.CRLs.RenewLongLists(ctx); err != nil && r.life.ctx.Err() == nil {
+		if err := r.authority.CRLs.RenewLargeCRLs(ctx); err != nil && r.life.ctx.Err() == nil {
 			r.env.Log.Warn("failed to renew a large CRL; retrying in a second", "error", err)
 		}
 	})
@@ -242,13 +242,13 @@ func (r *renewal) renew(ctx context.Context, now time.Time) error {
 func (r *renewal) renewForNames(ctx context.Context) {
 	id := r.pki.current()
 	lacking := missingNames(id.Serve.Chain[0], bootstrap.Hosts(r.config))
-	if len(lacking) == 0 || r.named {
+	if len(lacking) == 0 || r.namesRenewed {
 		return
 	}
-	r.named = true
+	r.namesRenewed = true
 	var err error
 	former := namesOf(id.Serve.Chain[0])
-	former = former[:min(len(former), maxFormer)] // the newest come first
+	former = former[:min(len(former), maxPreviousNames)] // the newest come first
 	if id.Peer, err = r.issue(ctx, certs.PeerProfile, former...); err == nil {
 		err = r.pki.adopt(id) // as in renew
 	}
@@ -258,16 +258,16 @@ func (r *renewal) renewForNames(ctx context.Context) {
 		}
 	}
 	if err != nil {
-		r.named = false
+		r.namesRenewed = false
 		r.env.Log.Warn("failed to add the new names to this member's certificates", "names", lacking, "error", err)
 		return
 	}
 	r.env.Log.Info("added the new names to this member's certificates", "names", lacking)
 }
 
-// maxFormer limits the number of previous names in a certificate, because some members get a new
-// address on every start.
-const maxFormer = 16
+// maxPreviousNames limits the number of previous names in a certificate, because some members get a
+// new address on every start.
+const maxPreviousNames = 16
 
 // namesOf lists the names and addresses in a certificate.
 func namesOf(c *x509.Certificate) []string {

@@ -76,7 +76,7 @@ func TestRootKeyFollows(t *testing.T) {
 			t.Fatalf("%v, %v", ok, err)
 		}
 		key, err := certs.ParseKey(pem)
-		return err == nil && certs.Fits(key, root)
+		return err == nil && certs.KeyMatches(key, root)
 	}
 	if !fits() {
 		t.Error("the next root's key is taken before that signs")

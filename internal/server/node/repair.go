@@ -13,25 +13,25 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// damages tracks the corrupt files in the data directory.
-type damages struct {
+// corruptFiles tracks the corrupt files in the data directory.
+type corruptFiles struct {
 	fs vfs.FS
 
 	mu    sync.Mutex
 	files map[string]bool // found by the scrub
 }
 
-func newDamages(fs vfs.FS) *damages { return &damages{fs: fs, files: map[string]bool{}} }
+func newCorruptFiles(fs vfs.FS) *corruptFiles { return &corruptFiles{fs: fs, files: map[string]bool{}} }
 
 // add records a corrupt file found by the scrub.
-func (d *damages) add(path string) {
+func (d *corruptFiles) add(path string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.files[path] = true
 }
 
 // set replaces the tracked files with the result of a complete scrub.
-func (d *damages) set(paths map[string]bool) {
+func (d *corruptFiles) set(paths map[string]bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.files = maps.Clone(paths)
@@ -39,7 +39,7 @@ func (d *damages) set(paths map[string]bool) {
 
 // count returns the number of corrupt files. It excludes files that were deleted along with the
 // state that they belonged to.
-func (d *damages) count() int64 {
+func (d *corruptFiles) count() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	maps.DeleteFunc(d.files, func(path string, _ bool) bool {
@@ -51,11 +51,11 @@ func (d *damages) count() int64 {
 
 // repairs detects corruption and replaces a corrupt state with a copy from another member.
 type repairs struct {
-	disk    *disk
-	damages *damages
-	keeper  *repair.Keeper
-	replica *replica.Replica
-	life    *lifetime
+	disk         *disk
+	corruptFiles *corruptFiles
+	keeper       *repair.Keeper
+	replica      *replica.Replica
+	life         *lifetime
 }
 
 func (r *repairs) run() {

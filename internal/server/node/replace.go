@@ -57,13 +57,13 @@ func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name str
 	if err != nil {
 		return 0, nil, err
 	}
-	i, begun := formerEntry(members, name, peerURLs)
+	i, begun := previousEntry(members, name, peerURLs)
 	if i < 0 {
 		return 0, nil, nil
 	}
 	known := begun || slices.ContainsFunc(l.replica.Status().Peers, func(p replica.PeerStatus) bool { return p.ID == members[i].ID && p.Directory != 0 })
 	switch {
-	case !known && members[i].Learner && l.core.Membership.TakesPlace(members[i].ID):
+	case !known && members[i].Learner && l.core.Membership.IsReplacement(members[i].ID):
 		return members[i].ID, members, nil // the response to an earlier request was lost
 	case !known:
 		return 0, nil, nil
@@ -78,10 +78,10 @@ func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name str
 	return added.ID, all, err
 }
 
-// formerEntry returns the index in members of the member that is starting with an empty disk, or
+// previousEntry returns the index in members of the member that is starting with an empty disk, or
 // -1. The begun result is true if an earlier replacement was interrupted after the entry had
 // released its addresses.
-func formerEntry(members []state.Member, name string, peerURLs []string) (i int, begun bool) {
+func previousEntry(members []state.Member, name string, peerURLs []string) (i int, begun bool) {
 	if i := slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SameURLs(m.PeerURLs, peerURLs) }); i >= 0 {
 		return i, false
 	}

@@ -23,7 +23,7 @@ func TestFormerEntry(t *testing.T) {
 		"another one is replaced":   {[]state.Member{{ID: 1, Name: "b", PeerURLs: freed.PeerURLs}}, -1, false},
 		"another host has the name": {[]state.Member{{ID: 1, Name: "a", PeerURLs: other}}, -1, false},
 	} {
-		if at, begun := formerEntry(x.members, "a", own); at != x.at || begun != x.begun {
+		if at, begun := previousEntry(x.members, "a", own); at != x.at || begun != x.begun {
 			t.Errorf("%s: %d, %v", step, at, begun)
 		}
 	}

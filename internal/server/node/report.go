@@ -31,12 +31,12 @@ import (
 // The format is described in docs/formats/peer-calls.md.
 
 const (
-	methodReport = "node/report"
-	reportEvery  = 5 * time.Second
-	reportPause  = 200 * time.Millisecond // minimum interval between rounds
-	reportLimit  = 2 * time.Second        // a member that takes longer is considered unreachable
-	maxReport    = 256 << 10              // maximum size in bytes of a request or response
-	maxAddresses = 16
+	methodReport  = "node/report"
+	reportEvery   = 5 * time.Second
+	reportPause   = 200 * time.Millisecond // minimum interval between rounds
+	reportTimeout = 2 * time.Second        // a member that takes longer is considered unreachable
+	maxReport     = 256 << 10              // maximum size in bytes of a request or response
+	maxAddresses  = 16
 )
 
 // introduction is the request for a report. It contains the sender's address.
@@ -66,7 +66,7 @@ type memberReport struct {
 
 // contact holds what this member has learned about a peer outside the Raft log.
 type contact struct {
-	asked   bool
+	probed  bool
 	answers bool          // it responded to the last request
 	report  *memberReport // latest report; nil if there is none or its release sends none
 	urls    []string      // addresses reported by the peer or by another member
@@ -155,7 +155,7 @@ func paceReports(ctx context.Context, ready, returned <-chan struct{}, round fun
 // askAll requests reports from all other members concurrently, and returns when each has responded
 // or timed out.
 func (r *reports) askAll(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, reportLimit)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	question, err := json.Marshal(introduction{PeerURLs: r.addresses.own()})
 	if err != nil {
@@ -184,7 +184,7 @@ func (r *reports) ask(ctx context.Context, id uint64, question []byte) {
 		}
 	}
 	r.contacts.update(id, func(x *contact) {
-		x.asked, x.answers = true, answers
+		x.probed, x.answers = true, answers
 		if report != nil {
 			x.report = report
 		}

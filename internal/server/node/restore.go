@@ -128,12 +128,12 @@ func (r *Restored) carryOver(e *storage.Engine, o *RestoreOptions) (err error) {
 		return err
 	}
 	for _, text := range o.CRLs {
-		listed, err := authority.ListedRows(text, restore.RowsOf(m))
+		listed, err := authority.RevocationsFromCRLs(text, restore.RowsOf(m))
 		if err != nil {
 			return err
 		}
 		r.FromCRLs += len(listed)
-		if err := restore.Commit(m, system, append(listed, authority.StaleLists(listed)...)...); err != nil {
+		if err := restore.Commit(m, system, append(listed, authority.InvalidateCRLs(listed)...)...); err != nil {
 			return err
 		}
 	}
@@ -186,7 +186,7 @@ func (n *filledMember) firstEntry(m *state.Machine, member uint64, how conversio
 	for _, span := range gone {
 		calls = append(calls, state.Call{Who: system, Request: &state.Delete{Space: mvcc.SpaceCA, Span: span}})
 	}
-	floors, err := authority.SkipListNumbers(restore.RowsOf(m))
+	floors, err := authority.SkipCRLNumbers(restore.RowsOf(m))
 	if err != nil {
 		return err
 	}
@@ -231,7 +231,7 @@ func (n *filledMember) createIdentity(m *state.Machine, f *bootstrap.Member, r *
 	if err != nil {
 		return err
 	}
-	own, err := authority.FromRows(row, keys)
+	own, err := authority.BootstrapFromRows(row, keys)
 	if err != nil {
 		return err
 	}

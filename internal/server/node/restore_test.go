@@ -283,7 +283,7 @@ func TestMoments(t *testing.T) {
 	x := server(t, "x")
 	for name, o := range map[string]restore.Options{
 		"before the first": {Time: time.Unix(1e9, 0)}, "after the last": {Time: last.Add(time.Hour)}, "a later revision": {Revision: 99},
-		"a revision before the first state": {Revision: 1}, "too old": {Least: 99}, "another cluster": {Cluster: 5},
+		"a revision before the first state": {Revision: 1}, "too old": {MinRevision: 99}, "another cluster": {Cluster: 5},
 	} {
 		o.From, o.Keys.Code = place, code
 		if _, err := x.restore(o); err == nil || !strings.Contains(err.Error(), "no matching backup") {

@@ -37,7 +37,7 @@ func (n *Node) run() {
 	if n.secret != nil {
 		n.life.work.Go(n.secret.run)
 		n.life.work.Go(func() { n.life.every(slowPeriod, n.pki.staple) })
-		n.life.work.Go(func() { n.access.keepUses(n.life) })
+		n.life.work.Go(func() { n.access.storeLastUses(n.life) })
 	}
 	if limit := n.config.TLS.StaleTrust; limit > 0 {
 		s := staleTrust{limit: limit, core: n.core, registry: n.access.registry, life: n.life}
@@ -51,7 +51,7 @@ func (n *Node) run() {
 		n.life.work.Go(func() {
 			succession{n.disk, n.core}.run(n.life, func() bool { return n.replica.Status().Self })
 		})
-		n.life.work.Go(func() { succession{n.disk, n.core}.keepStanding(n.life) })
+		n.life.work.Go(func() { succession{n.disk, n.core}.keepClusterView(n.life) })
 	}
 	if len(n.config.Listen.CFSSL) > 0 {
 		n.life.work.Go((&signing{
@@ -65,7 +65,7 @@ func (n *Node) run() {
 	if l := n.config.Listen; len(l.Consul) > 0 || l.DNS != "" || l.Gossip != "" {
 		d := &memberDiscovery{
 			config: n.config, env: n.env, disk: n.disk, core: n.core, replica: n.replica, authority: n.authority,
-			binder: n.binder(), identity: n.ids.discovery, answers: n.answers, tracer: n.tracer, life: n.life, opened: &n.gossiping,
+			binder: n.binder(), identity: n.ids.discovery, answers: n.answers, tracer: n.tracer, life: n.life, opened: &n.discoveryServer,
 		}
 		d.binder.Sockets = nil // the socket options apply only to etcd's ports
 		n.life.work.Go(d.run)
@@ -158,8 +158,8 @@ func (m timedMachine) Apply(entries []replica.Entry) ([]replica.Decision, error)
 // becomeReady makes a started member ready to serve. Under `holdfast server` it also creates the CA
 // or requests this member's promotion.
 func (n *Node) becomeReady() {
-	n.addresses.compare()
-	a := &arrival{
+	n.addresses.warnIfMoved()
+	a := &startup{
 		config: n.config, now: n.env.Now, disk: n.disk, core: n.core, replica: n.replica,
 		addresses: n.addresses, clients: n.clients, life: n.life, stateless: n.stateless,
 	}
@@ -192,7 +192,7 @@ func (n *Node) becomeReady() {
 	n.clients.announce()
 	if n.config.Seal.ScrubBytesPerSecond > 0 {
 		n.life.work.Go(func() {
-			metrics := n.lent
+			metrics := n.agentMetrics
 			if n.api != nil {
 				metrics = n.api.Registry()
 			}

@@ -19,7 +19,7 @@ const scrubPause = time.Hour
 func (r *repairs) scrub(metrics *prometheus.Registry) {
 	gauge := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "holdfast_damaged_files", Help: "The number of files in the data directory that failed verification in the last scrub.",
-	}, func() float64 { return float64(r.damages.count()) })
+	}, func() float64 { return float64(r.corruptFiles.count()) })
 	if err := metrics.Register(gauge); err != nil {
 		r.life.log.Warn("failed to register the scrub metric", "error", err)
 	}
@@ -36,7 +36,7 @@ func (r *repairs) scrubOnce() {
 	found := map[string]bool{}
 	err := r.disk.data.Scrub(r.life.ctx, int(r.disk.config.Seal.ScrubBytesPerSecond), func(f seal.Finding) {
 		found[f.Path] = true
-		r.damages.add(f.Path)
+		r.corruptFiles.add(f.Path)
 		hint := scrubHint
 		if r.keeper.Scrubbed(r.disk.store, f) && len(r.replica.Status().Peers) > 0 {
 			hint = "the member will automatically replace its state with a copy from another member"
@@ -50,7 +50,7 @@ func (r *repairs) scrubOnce() {
 		r.life.log.Warn("the scrub was interrupted", "error", err)
 		return
 	}
-	r.damages.set(found)
+	r.corruptFiles.set(found)
 	r.life.log.Debug("the scrub finished", "damaged", len(found))
 }
 

@@ -40,7 +40,7 @@ type clusterSecret struct {
 	authority *authority.Authority
 	replica   atomic.Pointer[replica.Replica] // nil while the member is starting
 
-	storing sync.Mutex // serializes writes to the secrets file, since peers may call concurrently
+	storeMu sync.Mutex // serializes writes to the secrets file, since peers may call concurrently
 }
 
 // methodSecret is the peer call in which both sides send all the secrets that they have. The last
@@ -57,8 +57,8 @@ func (s *clusterSecret) serve(_ context.Context, _ policy.Principal, sent []byte
 
 // learn stores any new secrets on disk before it makes them available for use.
 func (s *clusterSecret) learn(sent []byte) error {
-	s.storing.Lock()
-	defer s.storing.Unlock()
+	s.storeMu.Lock()
+	defer s.storeMu.Unlock()
 	next, err := seal.NewBoxes(s.keys.Keys())
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func (s *clusterSecret) exchange(ctx context.Context, member uint64) (seals stri
 	if err != nil {
 		return "", err
 	}
-	return theirs.Seals(), s.learn(answer)
+	return theirs.ActiveName(), s.learn(answer)
 }
 
 // exchangeAll exchanges secrets with every other member. It returns the members that are
@@ -100,7 +100,7 @@ func (s *clusterSecret) exchangeAll(ctx context.Context) (away, others []string,
 		if m.ID == s.member {
 			continue
 		}
-		seals, answers, err := s.exchangeUnlessAway(ctx, m)
+		seals, answers, err := s.exchangeIfReachable(ctx, m)
 		if err != nil {
 			return away, others, fmt.Errorf("member %s: %w", m.Name, err)
 		}
@@ -108,17 +108,17 @@ func (s *clusterSecret) exchangeAll(ctx context.Context) (away, others []string,
 			away = append(away, cmp.Or(m.Name, HexID(m.ID)))
 			continue
 		}
-		if seals != s.keys.Seals() {
+		if seals != s.keys.ActiveName() {
 			others = append(others, m.Name)
 		}
 	}
 	return away, others, nil
 }
 
-// exchangeUnlessAway retries until the member responds or is considered unreachable. For a short
+// exchangeIfReachable retries until the member responds or is considered unreachable. For a short
 // time after a member exits, neither is true.
-func (s *clusterSecret) exchangeUnlessAway(ctx context.Context, m state.Member) (seals string, answers bool, err error) {
-	for m.Name != "" && !slices.ContainsFunc(s.core.Membership.Silent(), func(x state.Member) bool { return x.ID == m.ID }) {
+func (s *clusterSecret) exchangeIfReachable(ctx context.Context, m state.Member) (seals string, answers bool, err error) {
+	for m.Name != "" && !slices.ContainsFunc(s.core.Membership.Disconnected(), func(x state.Member) bool { return x.ID == m.ID }) {
 		if seals, err = s.exchange(ctx, m.ID); err == nil {
 			return seals, true, nil
 		}
@@ -131,9 +131,9 @@ func (s *clusterSecret) exchangeUnlessAway(ctx context.Context, m state.Member) 
 	return "", false, nil
 }
 
-// replace starts a rotation by creating a new cluster secret. Every member then switches to it in
+// rotate starts a rotation by creating a new cluster secret. Every member then switches to it in
 // follow.
-func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answer admintypes.SecretRotation, err error) {
+func (s *clusterSecret) rotate(ctx context.Context, who policy.Principal) (answer admintypes.SecretRotation, err error) {
 	status, err := s.core.Status(ctx, system)
 	if err != nil {
 		return answer, err
@@ -146,7 +146,7 @@ func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answ
 		return answer, err
 	}
 	if row != nil && !row.Done {
-		return answer, pkitypes.ErrSecretMoves.WithHint("check the progress with: holdfast rotate status")
+		return answer, pkitypes.ErrSecretRotating.WithHint("check the progress with: holdfast rotate status")
 	}
 	next := make([]byte, bootstrap.SecretSize)
 	if _, err := io.ReadFull(s.env.Rand, next); err != nil {
@@ -162,7 +162,7 @@ func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answ
 	if _, _, err := s.exchangeAll(ctx); err != nil { // a secret is not used until a row names it
 		return answer, fmt.Errorf("the cluster secret was not rotated: %w", err)
 	}
-	if err := s.authority.SharedSecrets.PutSecretRow(ctx, revision, authority.SecretRow{Key: name.Seals(), Since: s.env.Now().UTC(), By: who.String()}); err != nil {
+	if err := s.authority.SharedSecrets.PutSecretRow(ctx, revision, authority.SecretRow{Key: name.ActiveName(), Since: s.env.Now().UTC(), By: who.String()}); err != nil {
 		return answer, err
 	}
 	if err := s.follow(ctx); err != nil {
@@ -178,7 +178,7 @@ func (s *clusterSecret) describe(ctx context.Context) (answer admintypes.SecretR
 		return answer, err
 	}
 	answer = admintypes.SecretRotation{Since: &row.Since, By: row.By, Done: row.Done}
-	for _, m := range s.core.Membership.Silent() {
+	for _, m := range s.core.Membership.Disconnected() {
 		answer.Away = append(answer.Away, cmp.Or(m.Name, HexID(m.ID)))
 	}
 	return answer, nil
@@ -189,7 +189,7 @@ var errNoSecret = fault.New(fault.Unavailable, "the cluster secret was rotated, 
 // follow switches this member to the secret that the state marks as active.
 func (s *clusterSecret) follow(ctx context.Context) error {
 	row, _, err := s.authority.SecretRow(ctx, true)
-	if err != nil || row == nil || row.Key == s.keys.Seals() {
+	if err != nil || row == nil || row.Key == s.keys.ActiveName() {
 		return err
 	}
 	if !s.keys.Use(row.Key) {
@@ -197,9 +197,9 @@ func (s *clusterSecret) follow(ctx context.Context) error {
 			return errors.Join(err, errNoSecret)
 		}
 	}
-	s.storing.Lock()
+	s.storeMu.Lock()
 	err = bootstrap.StoreSecret(s.data, s.keys.Keys())
-	s.storing.Unlock()
+	s.storeMu.Unlock()
 	if err != nil {
 		return err
 	}
@@ -215,7 +215,7 @@ func (s *clusterSecret) follow(ctx context.Context) error {
 // once every reachable member uses the new secret.
 func (s *clusterSecret) reseal(ctx context.Context) error {
 	row, revision, err := s.authority.SecretRow(ctx, true)
-	if err != nil || row == nil || row.Done || row.Key != s.keys.Seals() || !s.replica.Load().Status().Self {
+	if err != nil || row == nil || row.Done || row.Key != s.keys.ActiveName() || !s.replica.Load().Status().Self {
 		return err
 	}
 	if _, others, err := s.exchangeAll(ctx); err != nil || len(others) > 0 {
@@ -249,7 +249,7 @@ func (s *clusterSecret) run() {
 	}
 	look := time.NewTicker(slowPeriod)
 	defer look.Stop()
-	said := ""
+	lastLogged := ""
 	for {
 		select {
 		case <-s.life.ctx.Done():
@@ -263,9 +263,9 @@ func (s *clusterSecret) run() {
 		}
 		cancel()
 		if err == nil {
-			said = ""
-		} else if text := err.Error(); text != said && s.life.ctx.Err() == nil {
-			said = text
+			lastLogged = ""
+		} else if text := err.Error(); text != lastLogged && s.life.ctx.Err() == nil {
+			lastLogged = text
 			s.env.Log.Warn("the cluster secret rotation is blocked; retrying every second", "error", err, "hint", fault.From(err).Hint)
 		}
 	}

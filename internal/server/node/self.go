@@ -14,24 +14,24 @@ import (
 
 // self collects a running member's information about itself.
 type self struct {
-	config   *config.Config
-	env      Env
-	disk     *disk
-	damages  *damages
-	replica  *replica.Replica
-	ids      identities
-	contacts *contacts
-	backups  *backup.Service // may be nil
-	record   *audit.Record
-	exports  *auditexport.Exporter
-	etcd     *etcdDir // only under `holdfast etcd`
+	config       *config.Config
+	env          Env
+	disk         *disk
+	corruptFiles *corruptFiles
+	replica      *replica.Replica
+	ids          identities
+	contacts     *contacts
+	backups      *backup.Service // may be nil
+	record       *audit.Record
+	exports      *auditexport.Exporter
+	etcd         *etcdDir // only under `holdfast etcd`
 }
 
 // report returns this member's report.
 func (s *self) report() *memberReport {
 	status := s.replica.Status()
 	r := &memberReport{
-		Version: Version, Level: state.MaxLevel, AppliedIndex: status.Applied, Damage: s.damages.count(), Repair: reportRepair(status, s.env.Now()),
+		Version: Version, Level: state.MaxLevel, AppliedIndex: status.Applied, Damage: s.corruptFiles.count(), Repair: reportRepair(status, s.env.Now()),
 		Certificates: s.ids.certificates(), Silent: map[string]int64{}, Moved: map[string][]string{}, FreeDisk: -1, Reserve: reserveOf(s.config),
 		RecoveryCode: s.disk.data.HasRecovery(), Public: publicEndpoints(s.config), Audit: s.reportAudit(), Advice: s.etcd.advice(),
 	}

@@ -51,9 +51,9 @@ type signingListener struct {
 	webs     []*http.Server
 }
 
-// signingLook is how often to check for new CAs, certificates due for renewal, and migrating
-// swarms.
-const signingLook = 2 * time.Second
+// signingCheckInterval is how often to check for new CAs, certificates due for renewal, and
+// migrating swarms.
+const signingCheckInterval = 2 * time.Second
 
 // run keeps the endpoints open until the member stops.
 func (s *signing) run() {
@@ -64,7 +64,7 @@ func (s *signing) run() {
 	if !s.life.awaitReady() {
 		return
 	}
-	look := time.NewTicker(signingLook)
+	look := time.NewTicker(signingCheckInterval)
 	defer look.Stop()
 	for {
 		for _, d := range s.listeners {

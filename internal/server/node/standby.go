@@ -30,21 +30,21 @@ import (
 // A Standby must be used from one goroutine. The exceptions are ServeMetrics, Broken, the Check
 // methods and the methods that access standbyNotes.
 type Standby struct {
-	n       *filledMember
-	f       following
-	loaded  *restore.Loaded // secrets that decrypt the state
-	engine  *storage.Engine // nil until there is a state
-	machine *state.Machine
-	applied state.Position // the last applied entry
-	taken   bool           // TakeOver is incomplete and may have modified the state
-	opened  sync.RWMutex   // held to replace machine, and to read it from other goroutines
-	broken  chan error     // the first storage engine error
-	boxes   *seal.Boxes    // the cluster secrets; guarded by machineMu
+	n               *filledMember
+	f               following
+	loaded          *restore.Loaded // secrets that decrypt the state
+	engine          *storage.Engine // nil until there is a state
+	machine         *state.Machine
+	applied         state.Position // the last applied entry
+	takeOverStarted bool           // TakeOver is incomplete and may have modified the state
+	machineMu       sync.RWMutex   // held to replace machine, and to read it from other goroutines
+	broken          chan error     // the first storage engine error
+	boxes           *seal.Boxes    // the cluster secrets; guarded by machineMu
 
-	noting sync.Mutex
-	notes  standbyNotes
+	notesMu sync.Mutex
+	notes   standbyNotes
 
-	ports         sync.Mutex // held while the member's ports are opened or closed
+	portsMu       sync.Mutex // held while the member's ports are opened or closed
 	servesMetrics bool
 }
 
@@ -53,7 +53,7 @@ type Standby struct {
 type following struct {
 	Identity string             `json:"identity"` // age identity that the followed cluster encrypts to
 	Signer   []byte             `json:"signer,omitempty"`
-	From     Former             `json:"from"` // how to reach the cluster
+	From     RemoteCluster      `json:"from"` // how to reach the cluster
 	Info     backupfile.Info    `json:"info"`
 	Secrets  backupfile.Secrets `json:"secrets"`
 }
@@ -68,8 +68,8 @@ var errIsStandby = fault.New(fault.Conflict, "the data directory belongs to a st
 
 // refuseStandby refuses to start a member in the directory of a standby.
 func (d *disk) refuseStandby() error {
-	_, there, err := d.data.Load(datadir.StandbyName)
-	if err != nil || !there {
+	_, exists, err := d.data.Load(datadir.StandbyName)
+	if err != nil || !exists {
 		return err
 	}
 	return errIsStandby.WithHint("to start the standby, run `holdfast follow`. To fail over to it, run `holdfast follow take-over`. " +
@@ -88,7 +88,7 @@ func HoldsStandby(dir string) (bool, error) {
 
 // OpenStandby opens or creates the data directory of a standby that follows the cluster from. If
 // from is nil, the standby follows the same cluster as before.
-func OpenStandby(c *config.Config, env Env, from *Former) (*Standby, error) {
+func OpenStandby(c *config.Config, env Env, from *RemoteCluster) (*Standby, error) {
 	own := *c // later becomes the member's configuration
 	deriveServer(&own)
 	data, err := datadir.Open(&own, env.DataDir())
@@ -109,13 +109,13 @@ func OpenStandby(c *config.Config, env Env, from *Former) (*Standby, error) {
 	return s, nil
 }
 
-func (s *Standby) open(from *Former) error {
+func (s *Standby) open(from *RemoteCluster) error {
 	n := s.n
-	there, err := n.disk.data.LoadJSON(datadir.StandbyName, &s.f)
+	exists, err := n.disk.data.LoadJSON(datadir.StandbyName, &s.f)
 	switch {
 	case err != nil:
 		return err
-	case there:
+	case exists:
 	case !n.disk.data.Fresh():
 		return ErrIsMember.WithHint("choose an empty directory; %s was not modified", n.disk.data.Root())
 	case from == nil:
@@ -168,23 +168,23 @@ func (s *Standby) openState() error {
 	if err != nil {
 		return errors.Join(err, m.Close(), e.Close())
 	}
-	s.opened.Lock()
-	defer s.opened.Unlock()
+	s.machineMu.Lock()
+	defer s.machineMu.Unlock()
 	if s.boxes, err = s.loaded.Keys(); err != nil {
 		return errors.Join(err, m.Close(), e.Close())
 	}
 	s.applied = head.Position
-	s.engine, s.machine, s.taken = e, m, m.ClusterID() == s.n.disk.store.Cluster()
+	s.engine, s.machine, s.takeOverStarted = e, m, m.ClusterID() == s.n.disk.store.Cluster()
 	return nil
 }
 
 // Interrupted reports whether an earlier TakeOver was interrupted. If so, the failover cannot be
 // undone, and TakeOver must be called again before any other operation.
-func (s *Standby) Interrupted() bool { return s.taken }
+func (s *Standby) Interrupted() bool { return s.takeOverStarted }
 
-// Former returns the cluster that was passed to the interrupted TakeOver.
-func (s *Standby) Former() (*Former, error) {
-	f := new(Former)
+// PreviousCluster returns the cluster that was passed to the interrupted TakeOver.
+func (s *Standby) PreviousCluster() (*RemoteCluster, error) {
+	f := new(RemoteCluster)
 	if ok, err := s.n.disk.data.LoadJSON(formerName, f); err != nil || !ok {
 		return nil, err
 	}
@@ -195,8 +195,8 @@ func (s *Standby) closeState() error {
 	if s.engine == nil {
 		return nil
 	}
-	s.opened.Lock()
-	defer s.opened.Unlock()
+	s.machineMu.Lock()
+	defer s.machineMu.Unlock()
 	var err error
 	if s.machine != nil {
 		err = s.machine.Close()
@@ -237,7 +237,7 @@ func (s *Standby) ReadOnly() (on bool, successor string) {
 // IsOwn reports whether successor names the cluster that this standby becomes in a failover. It
 // ignores the address, which may have changed.
 func (s *Standby) IsOwn(successor string) bool {
-	return s.n.disk.store != nil && new(Former).Successor(successor).Cluster == s.n.disk.store.Cluster()
+	return s.n.disk.store != nil && new(RemoteCluster).Successor(successor).Cluster == s.n.disk.store.Cluster()
 }
 
 // Position returns the standby's last applied entry, or zero if it has no state.
@@ -254,9 +254,9 @@ func (s *Standby) Revision() int64 {
 	return s.machine.Space(mvcc.SpaceEtcd).Revision()
 }
 
-// Reached returns the time of the last applied entry. The standby has every write that was
+// LastEntryTime returns the time of the last applied entry. The standby has every write that was
 // acknowledged before that time.
-func (s *Standby) Reached() time.Time {
+func (s *Standby) LastEntryTime() time.Time {
 	if s.machine == nil || s.machine.Time() == 0 {
 		return time.Time{}
 	}
@@ -332,7 +332,7 @@ func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 	}
 	defer r.Close()
 	if r.Info.Kind != backupfile.KindLog || r.Info.Cluster != s.f.Info.Cluster || r.Info.From != s.applied.Index {
-		return covered, backupfile.ErrDamaged.WithHint("the file does not contain the next part of the log")
+		return covered, backupfile.ErrCorrupt.WithHint("the file does not contain the next part of the log")
 	}
 	var entries []state.Entry
 	for in := backupfile.NewEntries(r, r.Info.From); ; {
@@ -368,7 +368,7 @@ func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 // learn stores the secrets and the signer that arrived with a file of log entries. It must be
 // called before those entries are applied.
 func (s *Standby) learn(sent backupfile.Secrets, signer []byte) error {
-	changed, err := s.loaded.Learn(sent)
+	changed, err := s.loaded.AddSecrets(sent)
 	if err != nil || !changed && bytes.Equal(signer, s.f.Signer) {
 		return err
 	}

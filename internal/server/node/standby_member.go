@@ -30,15 +30,15 @@ type clusterView struct {
 	Successor string   `json:"successor,omitempty"` // the cluster that has taken over
 }
 
-const standingName = "standing"
+const clusterViewName = "standing"
 
-// keepStanding keeps the stored clusterView up to date until the member stops.
-func (c succession) keepStanding(life *lifetime) {
+// keepClusterView keeps the stored clusterView up to date until the member stops.
+func (c succession) keepClusterView(life *lifetime) {
 	if !life.awaitReady() {
 		return
 	}
 	var stored clusterView
-	if _, err := c.disk.data.LoadJSON(standingName, &stored); err != nil {
+	if _, err := c.disk.data.LoadJSON(clusterViewName, &stored); err != nil {
 		life.log.Warn("failed to read the cluster information stored for `holdfast follow`", "error", err)
 	}
 	keep := func(ctx context.Context) {
@@ -59,7 +59,7 @@ func (c succession) keepStanding(life *lifetime) {
 		if now.Successor == stored.Successor && slices.Equal(now.Members, stored.Members) {
 			return
 		}
-		if err := c.disk.data.StoreJSON(standingName, now); err != nil {
+		if err := c.disk.data.StoreJSON(clusterViewName, now); err != nil {
 			life.log.Warn("failed to store the cluster information for `holdfast follow`", "error", err)
 		}
 		stored = now
@@ -82,7 +82,7 @@ func InspectMember(c *config.Config, env Env) (m *StoppedMember, err error) {
 		return nil, err
 	}
 	m = &StoppedMember{Cluster: d.info.Cluster}
-	if _, err := data.LoadJSON(standingName, &m.clusterView); err != nil {
+	if _, err := data.LoadJSON(clusterViewName, &m.clusterView); err != nil {
 		return nil, err
 	}
 	m.WasStandby, err = d.wasStandby()
@@ -93,8 +93,8 @@ func InspectMember(c *config.Config, env Env) (m *StoppedMember, err error) {
 // only in the first audit event. If that event has been deleted, wasStandby returns true so that
 // the member still starts as it did under those releases.
 func (d *disk) wasStandby() (bool, error) {
-	if there, err := d.data.LoadJSON(lineageName, new(lineage)); err != nil || there || !d.data.HasAuditRecord() {
-		return there, err
+	if exists, err := d.data.LoadJSON(lineageName, new(lineage)); err != nil || exists || !d.data.HasAuditRecord() {
+		return exists, err
 	}
 	var first audit.Event
 	_, err := audit.Read(d.env.FS, d.data.Ring(), d.data.AuditDir(), func(e audit.Event) error {
@@ -134,7 +134,7 @@ func (n *Node) CheckWritable(ctx context.Context) error {
 	discovers := len(l.Consul) > 0 || l.DNS != "" || l.Gossip != ""
 	poll := time.NewTicker(clockPeriod / 10)
 	defer poll.Stop()
-	for ready := n.Ready(); ready != nil || discovers && n.gossiping.Load() == nil; {
+	for ready := n.Ready(); ready != nil || discovers && n.discoveryServer.Load() == nil; {
 		select {
 		case <-ready:
 			ready = nil

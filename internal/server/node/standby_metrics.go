@@ -39,10 +39,10 @@ func (s *Standby) ServeMetrics(ctx context.Context, h http.Handler) (err error) 
 		}
 	}
 	binder := listeners.Binder{Registry: registry, Log: env.Log, Now: env.Now, Sockets: listenConfig(c)}
-	s.ports.Lock()
+	s.portsMu.Lock()
 	gates, err := binder.Bind(ctx, c.Listen.Metrics.Strings(), authn.GateOptions{Side: authn.MetricsSide, Routes: authn.ServeWeb, TLS: identity})
 	s.servesMetrics = err == nil
-	s.ports.Unlock()
+	s.portsMu.Unlock()
 	if err != nil {
 		return Advise(err)
 	}
@@ -55,8 +55,8 @@ func (s *Standby) ServeMetrics(ctx context.Context, h http.Handler) (err error) 
 		work.Go(func() { ended <- g.Serve() })
 	}
 	defer func() {
-		s.ports.Lock()
-		defer s.ports.Unlock()
+		s.portsMu.Lock()
+		defer s.portsMu.Unlock()
 		for _, g := range gates {
 			err = errors.Join(err, listeners.IgnoreClosed(g.Close()))
 		}
@@ -79,17 +79,17 @@ func (s *Standby) ServeMetrics(ctx context.Context, h http.Handler) (err error) 
 		if err == nil && next != issued {
 			issued, err = next, identity.Replace(next)
 		}
-		if err != nil && !errors.Is(err, ErrNothingToTake) { // the copy is being replaced
+		if err != nil && !errors.Is(err, ErrNoCopy) { // the copy is being replaced
 			return err
 		}
 	}
 }
 
 func (s *Standby) revoked(cert policy.Certificate) (bool, error) {
-	s.opened.RLock()
-	defer s.opened.RUnlock()
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
 	if s.machine == nil {
-		return false, ErrNothingToTake
+		return false, ErrNoCopy
 	}
 	return s.machine.Revoked(cert)
 }
@@ -106,10 +106,10 @@ func (s *Standby) row(key []byte) ([]byte, error) {
 // serverIdentity issues a server certificate from the CA in the copy, as a failover does. It
 // returns current unless that certificate is due for renewal or the CA has been rotated.
 func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
-	s.opened.RLock()
-	defer s.opened.RUnlock()
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
 	if s.machine == nil {
-		return nil, ErrNothingToTake
+		return nil, ErrNoCopy
 	}
 	c, env := s.n.disk.config, s.n.disk.env
 	next := &authn.Issued{Cluster: s.machine.ClusterID()}
@@ -126,7 +126,7 @@ func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 	if current != nil && slices.EqualFunc(current.Issuers, next.Issuers, same) && env.Now().Before(renewAt(current.Server.Chain[0])) {
 		return current, nil
 	}
-	own, err := authority.FromRows(s.row, s.boxes)
+	own, err := authority.BootstrapFromRows(s.row, s.boxes)
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +136,7 @@ func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 	}
 	issuer := own.Issuer(policy.RoleMember)
 	leaf, err := certs.Issue(certs.Source{Now: env.Now(), Rand: env.Rand}, issuer,
-		certs.Request{Profile: certs.ServerProfile, CommonName: c.Name, Hosts: bootstrap.Hosts(c), Key: key.Public(), Life: authority.LeafLife})
+		certs.Request{Profile: certs.ServerProfile, CommonName: c.Name, Hosts: bootstrap.Hosts(c), Key: key.Public(), Life: authority.LeafLifetime})
 	if err != nil {
 		return nil, err
 	}

@@ -13,46 +13,46 @@ const notesName = "notes"
 
 // standbyNotes is the metadata that a standby stores in an encrypted file next to its copy.
 type standbyNotes struct {
-	From     Former `json:"from"`               // endpoints and files are taken from following.From
-	Config   []byte `json:"config,omitempty"`   // YAML, as of the last start
-	Diverged string `json:"diverged,omitempty"` // why the standby has stopped following
-	Asked    bool   `json:"asked,omitempty"`    // a failover has asked a writable cluster to become read-only
+	From     RemoteCluster `json:"from"`               // endpoints and files are taken from following.From
+	Config   []byte        `json:"config,omitempty"`   // YAML, as of the last start
+	Diverged string        `json:"diverged,omitempty"` // why the standby has stopped following
+	Asked    bool          `json:"asked,omitempty"`    // a failover has asked a writable cluster to become read-only
 }
 
 // note applies change to the metadata and syncs it to disk.
 func (s *Standby) note(change func(*standbyNotes)) error {
-	s.noting.Lock()
-	defer s.noting.Unlock()
+	s.notesMu.Lock()
+	defer s.notesMu.Unlock()
 	change(&s.notes)
 	return s.n.disk.data.StoreJSON(notesName, &s.notes)
 }
 
 func (s *Standby) noted() standbyNotes {
-	s.noting.Lock()
-	defer s.noting.Unlock()
+	s.notesMu.Lock()
+	defer s.notesMu.Unlock()
 	return s.notes
 }
 
 // openNotes loads the metadata. The given argument is the cluster specified at this start, if any.
-func (s *Standby) openNotes(given *Former) error {
-	there, err := s.n.disk.data.LoadJSON(notesName, &s.notes)
+func (s *Standby) openNotes(given *RemoteCluster) error {
+	exists, err := s.n.disk.data.LoadJSON(notesName, &s.notes)
 	if err != nil {
 		return err
 	}
 	from, at := &s.notes.From, s.f.From
-	if !there {
+	if !exists {
 		*from = at
 	}
 	from.Endpoints, from.CAFile, from.CertFile, from.KeyFile = at.Endpoints, at.CAFile, at.CertFile, at.KeyFile
 	from.Cluster = cmp.Or(s.f.Info.Cluster, from.Cluster)
-	if given == nil || there {
+	if given == nil || exists {
 		return nil
 	}
 	return s.note(func(*standbyNotes) {})
 }
 
 // From returns the connection details of the followed cluster.
-func (s *Standby) From() Former { return s.noted().From }
+func (s *Standby) From() RemoteCluster { return s.noted().From }
 
 // KeepMembers stores the client URLs of the followed cluster's members.
 func (s *Standby) KeepMembers(urls []string) error {
@@ -68,12 +68,12 @@ func (s *Standby) Diverge(reason string) error {
 	return s.note(func(n *standbyNotes) { n.Diverged = reason })
 }
 
-// Asked reports whether a failover attempt may have made the cluster read-only. The standby must
-// undo that unless the failover completes.
-func (s *Standby) Asked() bool { return s.noted().Asked }
+// ReadOnlyRequested reports whether a failover attempt may have made the cluster read-only. The
+// standby must undo that unless the failover completes.
+func (s *Standby) ReadOnlyRequested() bool { return s.noted().Asked }
 
-// SetAsked stores the value that ReadOnlyRequested returns.
-func (s *Standby) SetAsked(asked bool) error {
+// SetReadOnlyRequested stores the value that ReadOnlyRequested returns.
+func (s *Standby) SetReadOnlyRequested(asked bool) error {
 	return s.note(func(n *standbyNotes) { n.Asked = asked })
 }
 
@@ -103,10 +103,10 @@ func (s *Standby) UseKeptConfig(c *config.Config) error {
 	return nil
 }
 
-// Outline returns a string that changes whenever the members or issuers in the copy change.
-func (s *Standby) Outline() (string, error) {
-	s.opened.RLock()
-	defer s.opened.RUnlock()
+// Fingerprint returns a string that changes whenever the members or issuers in the copy change.
+func (s *Standby) Fingerprint() (string, error) {
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
 	if s.machine == nil {
 		return "", nil
 	}

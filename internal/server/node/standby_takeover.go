@@ -60,7 +60,7 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 	if quota := (core.Limits{QuotaBytes: d.config.Limits.QuotaBytes}).Quota(); quota >= 0 && s.size() >= quota {
 		return errOverQuota.WithHint("the copy uses %d bytes: raise limits.quota-bytes in the standby's configuration", s.size())
 	}
-	if _, err := s.serverIdentity(nil); err != nil && !errors.Is(err, ErrNothingToTake) {
+	if _, err := s.serverIdentity(nil); err != nil && !errors.Is(err, ErrNoCopy) {
 		return fmt.Errorf("cannot issue the member's certificate: %w", err)
 	}
 	return nil
@@ -68,8 +68,8 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 
 // size returns the number of bytes in the copy that count against the quota.
 func (s *Standby) size() int64 {
-	s.opened.RLock()
-	defer s.opened.RUnlock()
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
 	if s.machine == nil {
 		return 0
 	}
@@ -78,8 +78,8 @@ func (s *Standby) size() int64 {
 
 // checkPorts verifies that all of the member's ports can be opened.
 func (s *Standby) checkPorts(ctx context.Context) error {
-	s.ports.Lock()
-	defer s.ports.Unlock()
+	s.portsMu.Lock()
+	defer s.portsMu.Unlock()
 	c := *s.n.disk.config
 	if s.servesMetrics {
 		c.Listen.Metrics = nil
@@ -117,8 +117,8 @@ func (s *Standby) Salvage() (*Restored, error) {
 	return s.convert(conversion{readOnlyFor: successorName(s.f.From.Endpoints[0], s.f.Info.Cluster)}, nil, nil)
 }
 
-// ErrNothingToTake means that a standby has not received a full state yet.
-var ErrNothingToTake = fault.New(fault.Conflict, "the standby has not received a full copy of the cluster's state yet")
+// ErrNoCopy means that a standby has not received a full state yet.
+var ErrNoCopy = fault.New(fault.Conflict, "the standby has not received a full copy of the cluster's state yet")
 
 // TakeOver converts the standby into the first member of a new cluster, which `holdfast server` can
 // then start. If TakeOver is interrupted, it must be called again.
@@ -127,17 +127,17 @@ var ErrNothingToTake = fault.New(fault.Conflict, "the standby has not received a
 // that it is already read-only and that the standby has all its writes, so revisions continue
 // without a gap. If code is the cluster's backup recovery code, the new member also gets the
 // cluster's root key.
-func (s *Standby) TakeOver(former *Former, code *seal.Secret) (*Restored, error) {
+func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*Restored, error) {
 	if err := s.n.disk.data.StoreJSON(lineageName, lineage{Former: s.f.Info.Cluster, Left: s.From().Left}); err != nil {
 		return nil, err
 	}
 	return s.convert(conversion{successor: true}, former, code)
 }
 
-func (s *Standby) convert(how conversion, former *Former, code *seal.Secret) (*Restored, error) {
+func (s *Standby) convert(how conversion, former *RemoteCluster, code *seal.Secret) (*Restored, error) {
 	n := s.n
 	if s.machine == nil {
-		return nil, ErrNothingToTake
+		return nil, ErrNoCopy
 	}
 	r := &Restored{Cluster: n.disk.store.Cluster(), Member: n.disk.store.Member(), Loaded: &restore.Loaded{Info: s.f.Info, Secrets: s.f.Secrets, Revision: s.Revision()}}
 	var err error
@@ -152,7 +152,7 @@ func (s *Standby) convert(how conversion, former *Former, code *seal.Secret) (*R
 		return nil, err
 	}
 	switch {
-	case s.taken:
+	case s.takeOverStarted:
 	case former == nil:
 		err = n.disk.data.Remove(formerName)
 	default:
@@ -162,7 +162,7 @@ func (s *Standby) convert(how conversion, former *Former, code *seal.Secret) (*R
 	if err != nil {
 		return nil, err
 	}
-	s.taken = true
+	s.takeOverStarted = true
 	f := &bootstrap.Member{Info: bootstrap.Info{Cluster: r.Cluster, Member: r.Member}}
 	if err := errors.Join(n.convertState(s.engine, f, r, how), s.engine.Flush()); err != nil {
 		return nil, err
@@ -195,10 +195,10 @@ func (s *Standby) rootOpener(code *seal.Secret) (func([]byte) ([]byte, error), e
 	if code == nil {
 		return func([]byte) ([]byte, error) { return nil, backupfile.ErrWrongCode }, nil
 	}
-	s.opened.RLock()
-	defer s.opened.RUnlock()
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
 	if s.machine == nil {
-		return nil, ErrNothingToTake
+		return nil, ErrNoCopy
 	}
 	kvs, err := restore.RowsOf(s.machine)(storage.KeySpan([]byte(backup.RecoveryRow)))
 	if err != nil {

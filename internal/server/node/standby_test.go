@@ -39,7 +39,7 @@ func TestStandbyCutOff(t *testing.T) {
 		if log != nil {
 			env.Log = log
 		}
-		return node.OpenStandby(next.config, env, &node.Former{Endpoints: m.config.Listen.Client.Strings()})
+		return node.OpenStandby(next.config, env, &node.RemoteCluster{Endpoints: m.config.Listen.Client.Strings()})
 	}
 	s, err := open(disk)
 	check(t, err)
@@ -52,18 +52,18 @@ func TestStandbyCutOff(t *testing.T) {
 	begin := func(s *node.Standby) error { return s.Begin(t.Context(), bytes.NewReader(file), func(int64) {}) }
 	check(t, begin(s))
 	revision := s.Revision()
-	if age := next.env().Now().Sub(s.Reached()); age > time.Hour {
+	if age := next.env().Now().Sub(s.LastEntryTime()); age > time.Hour {
 		t.Errorf("the copy says that it is %s old", age)
 	}
 	check(t, s.Close())
 
-	var said bytes.Buffer
-	log = slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelError}))
+	var lastLogged bytes.Buffer
+	log = slog.New(slog.NewTextHandler(&lastLogged, &slog.HandlerOptions{Level: slog.LevelError}))
 	s, err = open(disk)
 	check(t, err)
 	check(t, s.Close())
-	if log = nil; said.Len() > 0 {
-		t.Errorf("a standby that is started again complains: %s", &said)
+	if log = nil; lastLogged.Len() > 0 {
+		t.Errorf("a standby that is started again complains: %s", &lastLogged)
 	}
 
 	lost := errors.New("the power is gone")
@@ -141,7 +141,7 @@ func TestStandbySweeps(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	next := server(t, "two")
-	s, err := node.OpenStandby(next.config, next.env(), &node.Former{Endpoints: m.config.Listen.Client.Strings()})
+	s, err := node.OpenStandby(next.config, next.env(), &node.RemoteCluster{Endpoints: m.config.Listen.Client.Strings()})
 	check(t, err)
 	defer func() { check(t, s.Close()) }()
 	recipient, err := s.Recipient()

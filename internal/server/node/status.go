@@ -119,13 +119,13 @@ type StatusCertificate struct {
 // overview serves status requests. It never modifies the cluster.
 type overview struct {
 	*self
-	core       *core.Core
-	registry   *authn.Registry
-	reports    *reports
-	authority  *authority.Authority // nil if a Consul agent runs the member
-	encryption string               // this member's encryption configuration file
-	weaknesses func() []string
-	defects    uint64 // commands rejected because of a bug before this start
+	core               *core.Core
+	registry           *authn.Registry
+	reports            *reports
+	authority          *authority.Authority // nil if a Consul agent runs the member
+	encryption         string               // this member's encryption configuration file
+	insecureSettings   func() []string
+	refusedBeforeStart uint64 // commands rejected because of a bug before this start
 }
 
 // status returns the member's status. It requires the same permission as etcd's Status RPC.
@@ -149,7 +149,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 		Cluster: HexID(cs.Header.Cluster), Member: HexID(cs.Header.Member), Term: cs.Header.Term, Revision: cs.Header.Revision,
 		RaftIndex: cs.RaftIndex, AppliedIndex: cs.AppliedIndex, FeatureLevel: cs.FeatureLevel, Learner: cs.Learner,
 		Size: cs.DBSize, SizeInUse: cs.DBSizeInUse, Quota: cs.Quota,
-		Members: []StatusMember{}, Alarms: []string{}, Weakenings: o.weaknesses(), Damage: o.damages.count(),
+		Members: []StatusMember{}, Alarms: []string{}, Weakenings: o.insecureSettings(), Damage: o.corruptFiles.count(),
 	}
 	if cs.Leader != 0 {
 		s.Leader = HexID(cs.Leader)
@@ -170,15 +170,15 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 	s.Certificates = o.ids.certificates()
 	s.Connections, _ = o.registry.Count()
 	o.assess(s, cs)
-	s.Needs = append(s.Needs, o.endingAuthorities(ctx)...)
-	s.Needs = append(s.Needs, o.endingIssued(ctx)...)
+	s.Needs = append(s.Needs, o.expiringAuthorities(ctx)...)
+	s.Needs = append(s.Needs, o.expiringIssued(ctx)...)
 	o.assessRemoved(ctx, s)
 	o.assessBackups(ctx, s)
 	o.assessStandbys(ctx, s, cs.ReadOnly)
-	if s.Refused > o.defects {
+	if s.Refused > o.refusedBeforeStart {
 		s.Needs = append(s.Needs, StatusNeed{
 			Reason: needCommand,
-			What:   fmt.Sprintf("%d commands were rejected since %s started because they trigger a bug in this release; the latest is in log entry %s", s.Refused-o.defects, s.nameOf(s.Member), s.RefusedEntry),
+			What:   fmt.Sprintf("%d commands were rejected since %s started because they trigger a bug in this release; the latest is in log entry %s", s.Refused-o.refusedBeforeStart, s.nameOf(s.Member), s.RefusedEntry),
 			Remedy: "only those commands were lost. Report the bug with the entry that `holdfast debug raft-log` shows, and install a newer release",
 		})
 	}

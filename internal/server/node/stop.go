@@ -49,7 +49,7 @@ func (n *Node) end(err error, replicaDone <-chan error) {
 	}()
 	var late <-chan time.Time
 	if faulty {
-		late = time.After(faultLimit)
+		late = time.After(faultCloseTimeout)
 	}
 	for closing := true; closing; {
 		select {
@@ -58,7 +58,7 @@ func (n *Node) end(err error, replicaDone <-chan error) {
 		case first := <-n.life.broken: // a fatal error can also occur while closing after Stop
 			err = cmp.Or(err, first)
 			if late == nil {
-				late = time.After(faultLimit)
+				late = time.After(faultCloseTimeout)
 			}
 		case <-late:
 			n.log.Error("timed out closing the member after a fatal error")
@@ -68,8 +68,8 @@ func (n *Node) end(err error, replicaDone <-chan error) {
 	n.fault = err
 }
 
-// faultLimit is the timeout for closing the member after a fatal error.
-const faultLimit = 3 * time.Second
+// faultCloseTimeout is the timeout for closing the member after a fatal error.
+const faultCloseTimeout = 3 * time.Second
 
 // closeParts closes all open components in reverse order. The replica, which owns the store once it
 // has run, must already have stopped.
@@ -100,17 +100,17 @@ func (n *Node) closeParts() error {
 		n.refusals.flush()
 		errs = append(errs, n.record.Close())
 	}
-	if n.data != nil && n.borrowed == nil {
+	if n.data != nil && n.agentResources == nil {
 		errs = append(errs, n.data.Close())
 	}
 	return errors.Join(errs...)
 }
 
-// stopLimit is the timeout for a graceful stop. etcd's users and its test suite do not wait any
+// stopTimeout is the timeout for a graceful stop. etcd's users and its test suite do not wait any
 // longer than this.
-const stopLimit = 1200 * time.Millisecond
+const stopTimeout = 1200 * time.Millisecond
 
 // StopContext returns a context for Stop with the default timeout.
 func StopContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), stopLimit)
+	return context.WithTimeout(context.Background(), stopTimeout)
 }

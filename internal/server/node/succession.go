@@ -37,10 +37,10 @@ type lineage struct {
 // successionRow records a cluster's predecessors and its successor. The row is replicated, so it
 // outlives the member that performed the failover, and a later failover inherits it.
 type successionRow struct {
-	Cluster   uint64   `json:"cluster"`             // owner of the row; a restored cluster ignores it
-	Ancestors []uint64 `json:"ancestors,omitempty"` // oldest first
-	Formers   []Former `json:"formers,omitempty"`   // clusters that may still accept writes
-	Successor *Former  `json:"successor,omitempty"` // with its last known members
+	Cluster   uint64          `json:"cluster"`             // owner of the row; a restored cluster ignores it
+	Ancestors []uint64        `json:"ancestors,omitempty"` // oldest first
+	Formers   []RemoteCluster `json:"formers,omitempty"`   // clusters that may still accept writes
+	Successor *RemoteCluster  `json:"successor,omitempty"` // with its last known members
 }
 
 // succession prevents the clusters on both sides of a failover from accepting writes at the same
@@ -76,16 +76,16 @@ func (c succession) load(ctx context.Context, serializable bool) (row succession
 		row.Cluster, row.Successor = own, nil
 		row.drop(own)
 	}
-	var f Former
-	there, err := c.disk.data.LoadJSON(formerName, &f)
-	if there && !slices.ContainsFunc(row.Formers, func(o Former) bool { return o.Cluster == f.Cluster }) {
+	var f RemoteCluster
+	exists, err := c.disk.data.LoadJSON(formerName, &f)
+	if exists && !slices.ContainsFunc(row.Formers, func(o RemoteCluster) bool { return o.Cluster == f.Cluster }) {
 		row.Formers = append(row.Formers, f)
 	}
 	return row, stored, err
 }
 
 func (r *successionRow) drop(cluster uint64) {
-	r.Formers = slices.DeleteFunc(r.Formers, func(f Former) bool { return f.Cluster == cluster })
+	r.Formers = slices.DeleteFunc(r.Formers, func(f RemoteCluster) bool { return f.Cluster == cluster })
 }
 
 // update applies change to the row, and writes the row only if it has changed.
@@ -124,7 +124,7 @@ func (c succession) run(life *lifetime, leads func() bool) {
 	if !life.awaitReady() {
 		return
 	}
-	for stored, said := false, ""; life.ctx.Err() == nil; {
+	for stored, lastLogged := false, ""; life.ctx.Err() == nil; {
 		ctx, cancel := context.WithTimeout(life.ctx, time.Minute)
 		row, _, err := c.load(ctx, true)
 		if err == nil && !stored && len(row.Ancestors)+len(row.Formers) > 0 {
@@ -138,8 +138,8 @@ func (c succession) run(life *lifetime, leads func() bool) {
 			}
 		}
 		cancel()
-		if err != nil && life.ctx.Err() == nil && err.Error() != said {
-			said = err.Error()
+		if err != nil && life.ctx.Err() == nil && err.Error() != lastLogged {
+			lastLogged = err.Error()
 			life.log.Warn("failed to check this cluster's predecessors and successor; retrying", "error", err)
 		}
 		select {
@@ -151,7 +151,7 @@ func (c succession) run(life *lifetime, leads func() bool) {
 
 // withCredentials returns f with the certificate of this member's own client context. The member
 // renews that certificate, and related clusters accept it because they have the same issuers.
-func (c succession) withCredentials(f Former) *Former {
+func (c succession) withCredentials(f RemoteCluster) *RemoteCluster {
 	for _, dir := range []string{c.disk.env.UserConfigDir, c.disk.data.Root() + ".config"} {
 		if dir == "" {
 			continue
@@ -170,7 +170,7 @@ func (c succession) withCredentials(f Former) *Former {
 
 // fence makes a previous cluster read-only if it is reachable, so that its clients notice the
 // failover.
-func (c succession) fence(ctx context.Context, row *successionRow, f Former) error {
+func (c succession) fence(ctx context.Context, row *successionRow, f RemoteCluster) error {
 	if f.Rival != "" {
 		return nil
 	}
@@ -208,7 +208,7 @@ func (c succession) fence(ctx context.Context, row *successionRow, f Former) err
 		return nil
 	}
 	return c.update(ctx, func(r *successionRow) {
-		if i := slices.IndexFunc(r.Formers, func(o Former) bool { return o.Cluster == f.Cluster }); i >= 0 {
+		if i := slices.IndexFunc(r.Formers, func(o RemoteCluster) bool { return o.Cluster == f.Cluster }); i >= 0 {
 			r.Formers[i] = f
 		}
 	})
@@ -216,7 +216,7 @@ func (c succession) fence(ctx context.Context, row *successionRow, f Former) err
 
 // absorbed reports whether a failback has moved all members of a previous cluster into this
 // cluster.
-func (c succession) absorbed(ctx context.Context, f *Former) bool {
+func (c succession) absorbed(ctx context.Context, f *RemoteCluster) bool {
 	members, err := c.core.Membership.Members(ctx, system, false)
 	if err != nil || len(f.Members) == 0 || c.disk.left() != f.Cluster {
 		return false
@@ -228,7 +228,7 @@ func (c succession) absorbed(ctx context.Context, f *Former) bool {
 
 // dismissalDue reports whether a dismissed successor has returned and must be made read-only. A
 // standby keeps its cluster ID, so the same ID may instead belong to a legitimate later failover.
-func (c succession) dismissalDue(ctx context.Context, f *Former) (bool, error) {
+func (c succession) dismissalDue(ctx context.Context, f *RemoteCluster) (bool, error) {
 	s, _, unanswered := f.Locate(ctx, c.disk.env, f.Is)
 	own, err := c.core.ReadOnly(ctx, system, 0) // read second, since a failover changes this cluster first
 	switch {
@@ -243,8 +243,8 @@ func (c succession) dismissalDue(ctx context.Context, f *Former) (bool, error) {
 }
 
 // successorOf returns the connection details of the named successor.
-func (c succession) successorOf(row *successionRow, name string) *Former {
-	f := new(Former).Successor(name)
+func (c succession) successorOf(row *successionRow, name string) *RemoteCluster {
+	f := new(RemoteCluster).Successor(name)
 	if row.Successor != nil && row.Successor.Cluster == f.Cluster {
 		f.Members = row.Successor.Members
 	}
@@ -252,7 +252,7 @@ func (c succession) successorOf(row *successionRow, name string) *Former {
 }
 
 // locateSuccessor looks for the successor, or for a cluster that has in turn taken over from it.
-func (c succession) locateSuccessor(ctx context.Context, f *Former) (*Status, string, error) {
+func (c succession) locateSuccessor(ctx context.Context, f *RemoteCluster) (*Status, string, error) {
 	return c.withCredentials(*f).Locate(ctx, c.disk.env, func(s *Status) bool { return f.Is(s) || s.Succeeds(c.disk.store.Cluster()) })
 }
 
@@ -290,11 +290,11 @@ func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r adm
 		switch {
 		case err != nil:
 			return 0, err
-		case current == nil, r.Withdraw != "" && new(Former).Successor(r.Withdraw).Cluster != new(Former).Successor(current.Successor).Cluster:
+		case current == nil, r.Withdraw != "" && new(RemoteCluster).Successor(r.Withdraw).Cluster != new(RemoteCluster).Successor(current.Successor).Cluster:
 			return 0, nil // proposing an entry could undo a concurrent failover
 		case r.Withdraw != "": // the request may come from a copy of the standby's disk
 			brief, cancel := context.WithTimeout(ctx, 2*time.Second)
-			s, address, _ := c.locateSuccessor(brief, new(Former).Successor(current.Successor))
+			s, address, _ := c.locateSuccessor(brief, new(RemoteCluster).Successor(current.Successor))
 			cancel()
 			if s != nil {
 				return 0, errSuccessorAnswers.WithHint("cluster %s is running at %s", s.Cluster, address)

@@ -61,14 +61,14 @@ func (n *Node) openTraces(ctx context.Context) error {
 	return err
 }
 
-// lastTraces is how long a stopping member waits to flush its traces to the collector.
-const lastTraces = 300 * time.Millisecond
+// traceFlushTimeout is how long a stopping member waits to flush its traces to the collector.
+const traceFlushTimeout = 300 * time.Millisecond
 
 func (n *Node) closeTraces() {
 	if n.tracer == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), lastTraces)
+	ctx, cancel := context.WithTimeout(context.Background(), traceFlushTimeout)
 	defer cancel()
 	n.tracer.Close(ctx)
 }

@@ -27,14 +27,14 @@ var ErrStartAgain = errors.New("the member must be restarted")
 
 // Errors that prevent a member from moving to another cluster. The member is left unchanged.
 var (
-	errJoinMode   = fault.New(fault.Unsupported, "this command only works on a member that runs `holdfast server`")
-	errBadToken   = fault.New(fault.Invalid, "invalid join token")
-	errOwnToken   = fault.New(fault.Conflict, "the join token belongs to this member's own cluster")
-	errStartFlags = fault.New(fault.Conflict, "the member was started with options that are specific to its current cluster")
-	errUsed       = fault.New(fault.Conflict, "the cluster that this member would leave is in use")
-	errTransfers  = fault.New(fault.Conflict, "this member is already joining another cluster")
-	errUnreached  = fault.New(fault.Conflict, "the cluster in the join token is unreachable")
-	errNotTaken   = fault.New(fault.Conflict, "the cluster in the join token did not admit this member")
+	errJoinMode           = fault.New(fault.Unsupported, "this command only works on a member that runs `holdfast server`")
+	errBadToken           = fault.New(fault.Invalid, "invalid join token")
+	errOwnToken           = fault.New(fault.Conflict, "the join token belongs to this member's own cluster")
+	errStartFlags         = fault.New(fault.Conflict, "the member was started with options that are specific to its current cluster")
+	errClusterInUse       = fault.New(fault.Conflict, "the cluster that this member would leave is in use")
+	errJoinInProgress     = fault.New(fault.Conflict, "this member is already joining another cluster")
+	errClusterUnreachable = fault.New(fault.Conflict, "the cluster in the join token is unreachable")
+	errNotAdmitted        = fault.New(fault.Conflict, "the cluster in the join token did not admit this member")
 )
 
 // transfer moves an unused member to another cluster. The member's own cluster ceases to exist.
@@ -63,7 +63,7 @@ func (t *transfer) join(ctx context.Context, who policy.Principal, text string, 
 		return err
 	}
 	if t.busy.Swap(true) {
-		return errTransfers.WithHint("check the member's log for the progress")
+		return errJoinInProgress.WithHint("check the member's log for the progress")
 	}
 	defer t.busy.Store(false)
 	if err := t.check(ctx, token); err != nil {
@@ -71,7 +71,7 @@ func (t *transfer) join(ctx context.Context, who policy.Principal, text string, 
 	}
 	next, err := t.creator.AskNext(ctx, token)
 	if err != nil {
-		return notTaken(err)
+		return notAdmitted(err)
 	}
 	t.core.Close() // blocks all writes, so the second check is final
 	defer func() {
@@ -82,7 +82,7 @@ func (t *transfer) join(ctx context.Context, who policy.Principal, text string, 
 		t.life.cancel(ErrStartAgain)
 	}()
 	if err := t.unused(); err != nil {
-		return fault.Advise(err, errUsed.WithHint("%s. The data was written while the join was in progress. Remove member %s from the other cluster with `holdfast ctl member remove`",
+		return fault.Advise(err, errClusterInUse.WithHint("%s. The data was written while the join was in progress. Remove member %s from the other cluster with `holdfast ctl member remove`",
 			fault.From(err).Hint, HexID(next.Answer.Member)))
 	}
 	next.Left, next.Term = t.disk.store.Cluster(), t.disk.store.Term()
@@ -94,8 +94,8 @@ func (t *transfer) join(ctx context.Context, who policy.Principal, text string, 
 	return nil
 }
 
-// reachLimit is the timeout for the first response from the other cluster.
-const reachLimit = 20 * time.Second
+// reachTimeout is the timeout for the first response from the other cluster.
+const reachTimeout = 20 * time.Second
 
 // check returns an error if this member cannot move to the token's cluster.
 func (t *transfer) check(ctx context.Context, token certs.Token) error {
@@ -121,28 +121,28 @@ func (t *transfer) check(ctx context.Context, token certs.Token) error {
 		return nil
 	}
 	if _, err := t.reach(ctx, token); err != nil {
-		return errUnreached.WithHint("%v. Check that this host can reach the public port (2378) of a member of that cluster. If the addresses have changed, create a new token", err)
+		return errClusterUnreachable.WithHint("%v. Check that this host can reach the public port (2378) of a member of that cluster. If the addresses have changed, create a new token", err)
 	}
 	return nil
 }
 
 // reach returns the ID of the cluster that is running at the token's endpoints.
 func (t *transfer) reach(ctx context.Context, token certs.Token) (cluster uint64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, reachLimit)
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 	return adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: t.creator.Env}).Cluster(ctx, token)
 }
 
-// notTaken converts the other cluster's rejection into an error for the user.
-func notTaken(err error) error {
+// notAdmitted converts the other cluster's rejection into an error for the user.
+func notAdmitted(err error) error {
 	f := fault.From(err)
 	switch {
 	case f.Kind == fault.Internal:
-		return errNotTaken.WithHint("%v", err)
+		return errNotAdmitted.WithHint("%v", err)
 	case f.Hint == "":
-		return errNotTaken.WithHint("%s", f.Reason)
+		return errNotAdmitted.WithHint("%s", f.Reason)
 	}
-	return errNotTaken.WithHint("%s: %s", f.Reason, f.Hint)
+	return errNotAdmitted.WithHint("%s: %s", f.Reason, f.Hint)
 }
 
 // unused returns an error that lists the contents of this member's cluster if the cluster is in
@@ -156,5 +156,5 @@ func (t *transfer) unused() error {
 	if err != nil || len(found) == 0 {
 		return err
 	}
-	return errUsed.WithHint("it has %s. Only an empty member can join another cluster, so delete this data first if you do not need it", strings.Join(found, ", "))
+	return errClusterInUse.WithHint("it has %s. Only an empty member can join another cluster, so delete this data first if you do not need it", strings.Join(found, ", "))
 }

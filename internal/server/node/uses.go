@@ -54,7 +54,7 @@ func authorityUses(m *state.Machine, found []string) ([]string, error) {
 			return nil, err
 		}
 		for i := range page.KVs {
-			use, err := authority.UseOf(&page.KVs[i], system.String())
+			use, err := authority.DescribeUse(&page.KVs[i], system.String())
 			switch {
 			case err != nil:
 				return nil, err
@@ -72,14 +72,14 @@ func authorityUses(m *state.Machine, found []string) ([]string, error) {
 	}
 }
 
-// maxLooked is the maximum number of rows that catalogUses reads, because it holds all results in
-// memory.
-const maxLooked = 10_000
+// maxCatalogRows is the maximum number of rows that catalogUses reads, because it holds all results
+// in memory.
+const maxCatalogRows = 10_000
 
 // catalogUses counts the Consul data. It ignores the member's own node and the consul service,
 // which the member registers itself.
 func catalogUses(m *state.Machine, name string, add func(n int, one, many string)) error {
-	if rows := m.Space(mvcc.SpaceConsulKV).Keys() + m.Space(mvcc.SpaceCatalog).Keys(); rows > maxLooked {
+	if rows := m.Space(mvcc.SpaceConsulKV).Keys() + m.Space(mvcc.SpaceCatalog).Keys(); rows > maxCatalogRows {
 		add(int(rows), "", "%d rows in the Consul KV store and catalog")
 		return nil
 	}

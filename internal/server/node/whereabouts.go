@@ -41,7 +41,7 @@ func (n *Node) locate(ctx context.Context, t *pkitypes.Trust) error {
 	}
 	own, err := n.core.Status(ctx, system)
 	if err == nil && own.ReadOnly != nil {
-		t.Successor = HexID(new(Former).Successor(own.ReadOnly.Successor).Cluster)
+		t.Successor = HexID(new(RemoteCluster).Successor(own.ReadOnly.Successor).Cluster)
 	}
 	return err
 }

@@ -48,7 +48,7 @@ func TestReplaceRefusesInvalidResponses(t *testing.T) {
 		"truncated":       respondWith(replacePath, "7", `{"member":"1"`),
 	} {
 		d, u := servePeer(t, h, "http")
-		if r, err := d.Replace(t.Context(), u, "a", []string{"https://a"}); r != nil || err == nil || errors.Is(err, ErrNotAsked) {
+		if r, err := d.Replace(t.Context(), u, "a", []string{"https://a"}); r != nil || err == nil || errors.Is(err, ErrNoResponse) {
 			t.Errorf("%s: got %+v, %v", name, r, err)
 		}
 	}

@@ -24,16 +24,16 @@ type Cluster interface {
 // handler serves members that have no log yet.
 type handler struct {
 	cluster uint64
-	asked   Cluster
+	source  Cluster
 	log     *slog.Logger
 }
 
 // NewHandler returns the peer HTTP handler for a member of the given cluster.
-func NewHandler(cluster uint64, asked Cluster, log *slog.Logger) http.Handler {
-	h := &handler{cluster: cluster, asked: asked, log: log}
+func NewHandler(cluster uint64, source Cluster, log *slog.Logger) http.Handler {
+	h := &handler{cluster: cluster, source: source, log: log}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+membersPath, h.serveMembers)
 	mux.HandleFunc("POST "+replacePath, h.serveReplace)
-	mux.Handle("GET "+standingPath, h.serveStanding(asked.Standing))
+	mux.Handle("GET "+standingPath, h.serveStanding(source.Standing))
 	return mux
 }

@@ -128,7 +128,7 @@ func TestReplaceRequiresCertificate(t *testing.T) {
 	t.Parallel()
 	c := new(fakeCluster)
 	d, u := servePeer(t, c.handler(), "http")
-	if r, err := d.Replace(t.Context(), u, "known", []string{"https://a"}); r != nil || !errors.Is(err, ErrNotAsked) || c.calls.Load() != 0 {
+	if r, err := d.Replace(t.Context(), u, "known", []string{"https://a"}); r != nil || !errors.Is(err, ErrNoResponse) || c.calls.Load() != 0 {
 		t.Errorf("got %+v, %v after %d calls to the cluster", r, err, c.calls.Load())
 	}
 	if _, _, err := d.Members(t.Context(), u); err != nil {
@@ -164,8 +164,8 @@ func TestUnavailableCluster(t *testing.T) {
 	if s, err := d.standing(t.Context(), u.String()); s != nil || err == nil {
 		t.Errorf("standing returned %+v, %v", s, err)
 	}
-	// After ErrNotAsked, the member would start with its previous ID instead of retrying.
-	if r, err := d.Replace(t.Context(), u, "known", []string{"https://a"}); r != nil || err == nil || errors.Is(err, ErrNotAsked) {
+	// After ErrNoResponse, the member would start with its previous ID instead of retrying.
+	if r, err := d.Replace(t.Context(), u, "known", []string{"https://a"}); r != nil || err == nil || errors.Is(err, ErrNoResponse) {
 		t.Errorf("Replace returned %+v, %v", r, err)
 	}
 }

@@ -95,7 +95,7 @@ func (h *handler) serveMembers(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "only members may call this endpoint", http.StatusForbidden)
 		return
 	}
-	members, err := h.asked.Members(r.Context())
+	members, err := h.source.Members(r.Context())
 	if err != nil {
 		http.Error(w, "the member list is currently unavailable", http.StatusServiceUnavailable)
 		return

@@ -78,7 +78,7 @@ func (h *handler) serveReplace(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	member, members, err := h.asked.Replace(r.Context(), who, q.Name, q.PeerURLs)
+	member, members, err := h.source.Replace(r.Context(), who, q.Name, q.PeerURLs)
 	switch {
 	case err != nil:
 		f := fault.From(err)
@@ -90,8 +90,8 @@ func (h *handler) serveReplace(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// ErrNotAsked is returned if the peer does not respond or does not support the request.
-var ErrNotAsked = errors.New("no response")
+// ErrNoResponse is returned if the peer does not respond or does not support the request.
+var ErrNoResponse = errors.New("no response")
 
 // Replaced is the new identity of a readmitted member.
 type Replaced struct {
@@ -107,7 +107,7 @@ func (d Dialer) Replace(ctx context.Context, u url.URL, name string, peerURLs []
 	defer cancel()
 	resp, err := d.ask(ctx, replaceDialTime, u, http.MethodPost, replacePath, replaceRequest{Name: name, PeerURLs: peerURLs})
 	if err != nil {
-		return nil, ErrNotAsked
+		return nil, ErrNoResponse
 	}
 	defer resp.Body.Close()
 	switch resp.StatusCode {
@@ -118,7 +118,7 @@ func (d Dialer) Replace(ctx context.Context, u url.URL, name string, peerURLs []
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
 		return nil, fmt.Errorf("%s: %s", u.String(), text)
 	default: // an earlier release, or a peer that cannot authenticate this member
-		return nil, ErrNotAsked
+		return nil, ErrNoResponse
 	}
 	r := new(Replaced)
 	data, err := io.ReadAll(io.LimitReader(resp.Body, 1<<20))

@@ -29,9 +29,9 @@ func CheckAdvertised(ctx context.Context, c *config.Config, own config.Peer) err
 	return nil
 }
 
-// SamePlaces reports whether a member's URLs in the member list resolve to the same addresses as
+// SameAddresses reports whether a member's URLs in the member list resolve to the same addresses as
 // urls.
-func SamePlaces(ctx context.Context, members []string, urls config.URLs) bool {
+func SameAddresses(ctx context.Context, members []string, urls config.URLs) bool {
 	known, err := config.ParseURLs(strings.Join(members, ","))
 	within := func(a, b config.URLs) bool {
 		return !slices.ContainsFunc(a, func(u url.URL) bool { return !listed(ctx, b, u) })

@@ -20,8 +20,8 @@ func TestPeerURLComparison(t *testing.T) {
 		b + "," + a:                         true,
 		a + ",http://localhost:2":           true,
 	} {
-		if got := SamePlaces(t.Context(), strings.Split(list, ","), c.Advertise.Peer); got != want {
-			t.Errorf("SamePlaces(%s) = %v, want %v", list, got, want)
+		if got := SameAddresses(t.Context(), strings.Split(list, ","), c.Advertise.Peer); got != want {
+			t.Errorf("SameAddresses(%s) = %v, want %v", list, got, want)
 		}
 		if err := CheckAdvertised(t.Context(), c, config.Peer{URLs: must(config.ParseURLs(list))}); (err == nil) != want {
 			t.Errorf("CheckAdvertised(%s) = %v, want success=%v", list, err, want)

@@ -50,7 +50,7 @@ func (u *Unit) Stage(dataDir string) (*Stage, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.parent.Close())
 	}
-	s.Dir, s.Credentials = through(s.private, "data"), through(s.private, "credentials")
+	s.Dir, s.Credentials = pathViaFD(s.private, "data"), pathViaFD(s.private, "credentials")
 	if err := errors.Join(os.Mkdir(s.Dir, 0o700), os.Mkdir(s.Credentials, 0o700)); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
@@ -96,7 +96,7 @@ func (s *Stage) createPrivate() (err error) {
 
 // pinned returns a path to the data directory, or to a sibling of it, that cannot be redirected by
 // a symbolic link created later.
-func (s *Stage) pinned(path string) string { return through(s.parent, filepath.Base(path)) }
+func (s *Stage) pinned(path string) string { return pathViaFD(s.parent, filepath.Base(path)) }
 
 // rename renames the data directory or a sibling of it.
 func (s *Stage) rename(from, to string) error { return os.Rename(s.pinned(from), s.pinned(to)) }
@@ -136,24 +136,24 @@ func (s *Stage) installCredentials() (err error) {
 		if err != nil {
 			return err
 		}
-		path := through(d, f.Name())
+		path := pathViaFD(d, f.Name())
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			return err
 		}
-		if err := s.handOver(path); err != nil {
+		if err := s.chownAndSync(path); err != nil {
 			return err
 		}
 	}
 	return errors.Join(d.Chown(s.unit.uid, s.unit.gid), d.Sync(), syncPath(s.unit.home))
 }
 
-// through returns a path to name in dir that remains valid if dir is renamed.
-func through(dir *os.File, name string) string {
+// pathViaFD returns a path to name in dir that remains valid if dir is renamed.
+func pathViaFD(dir *os.File, name string) string {
 	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), name)
 }
 
-// handOver makes the unit's user the owner of a file or directory, and syncs it.
-func (s *Stage) handOver(path string) error {
+// chownAndSync makes the unit's user the owner of a file or directory, and syncs it.
+func (s *Stage) chownAndSync(path string) error {
 	return errors.Join(os.Lchown(path, s.unit.uid, s.unit.gid), syncPath(path))
 }
 
@@ -165,7 +165,7 @@ func (s *Stage) Commit(ctx context.Context, once Once) (previous string, err err
 		if err != nil {
 			return err
 		}
-		return s.handOver(path)
+		return s.chownAndSync(path)
 	})
 	if err != nil {
 		return "", err

@@ -35,8 +35,8 @@ func (u *Unit) restart(ctx context.Context, once Once, change, undo func() error
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("interrupted before %s was changed: %w", Name, err)
 	}
-	whole := context.WithoutCancel(ctx)
-	if err := u.systemctl(whole, "stop", Name); err != nil {
+	uncancelable := context.WithoutCancel(ctx)
+	if err := u.systemctl(uncancelable, "stop", Name); err != nil {
 		return err
 	}
 	err := change()
@@ -46,15 +46,15 @@ func (u *Unit) restart(ctx context.Context, once Once, change, undo func() error
 	if err == nil || errors.Is(err, ErrStillStarting) {
 		return err
 	}
-	back := u.systemctl(whole, "stop", Name)
+	back := u.systemctl(uncancelable, "stop", Name)
 	if back == nil {
 		back = undo()
 	}
 	if back == nil && u.disabled { // otherwise the next boot would start with the previous data
-		back = u.systemctl(whole, "disable", Name)
+		back = u.systemctl(uncancelable, "disable", Name)
 	}
 	if back == nil && u.Running { // do not block: a member without a quorum never becomes ready
-		back = u.systemctl(whole, "start", "--no-block", Name)
+		back = u.systemctl(uncancelable, "start", "--no-block", Name)
 	}
 	if back != nil {
 		return fmt.Errorf("%w; the rollback also failed: %w", err, back)
@@ -63,13 +63,13 @@ func (u *Unit) restart(ctx context.Context, once Once, change, undo func() error
 }
 
 func (u *Unit) start(ctx context.Context, once Once) (err error) {
-	whole := context.WithoutCancel(ctx)
-	defer func() { err = errors.Join(err, u.removeOverride(whole)) }()
-	if err := u.writeOverride(whole, once); err != nil {
+	uncancelable := context.WithoutCancel(ctx)
+	defer func() { err = errors.Join(err, u.removeOverride(uncancelable)) }()
+	if err := u.writeOverride(uncancelable, once); err != nil {
 		return err
 	}
 	if u.disabled {
-		if err := u.systemctl(whole, "enable", Name); err != nil {
+		if err := u.systemctl(uncancelable, "enable", Name); err != nil {
 			return err
 		}
 	}
@@ -79,9 +79,9 @@ func (u *Unit) start(ctx context.Context, once Once) (err error) {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil: // systemd may not have received the request
-		return errors.Join(ErrStillStarting, u.systemctl(whole, "start", "--no-block", Name))
+		return errors.Join(ErrStillStarting, u.systemctl(uncancelable, "start", "--no-block", Name))
 	}
-	return u.startFailure(whole, since)
+	return u.startFailure(uncancelable, since)
 }
 
 // startFailure returns the error and hint that the member logged before it exited.

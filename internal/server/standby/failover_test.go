@@ -103,7 +103,7 @@ func TestUnfinishedTakeOverIsUndone(t *testing.T) {
 	b.stop()
 	f, err := New(Options{Config: new(*b.config), Env: b.env})
 	must(t, err)
-	must(t, f.dir.SetAsked(true))
+	must(t, f.dir.SetReadOnlyRequested(true))
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: f.dir.Name()}))
 	must(t, f.close())
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{Withdraw: "https://127.0.0.1:1 (cluster 01)"}))

@@ -18,7 +18,7 @@ type Options struct {
 	Config *config.Config // configuration of the member that the standby becomes
 	Env    node.Env
 	// From is the cluster to follow. If it is nil, the standby follows the same cluster as before.
-	From *node.Former
+	From *node.RemoteCluster
 	// Replace lets Run set a former member's data aside.
 	Replace bool
 	// KeptConfig replaces Config with the configuration of the standby's last start.
@@ -27,11 +27,11 @@ type Options struct {
 
 // Follower runs one standby.
 type Follower struct {
-	o        Options
-	log      *slog.Logger
-	dir      *node.Standby
-	requests chan request
-	anew     bool // a new full copy is needed; used only by follow
+	o             Options
+	log           *slog.Logger
+	dir           *node.Standby
+	requests      chan request
+	needsFullCopy bool // a new full copy is needed; used only by follow
 
 	// These fields are used only by the goroutine that calls Run.
 	pause    func() error // stops all other users of dir; idempotent
@@ -40,7 +40,7 @@ type Follower struct {
 
 	mu       sync.Mutex
 	status   Status
-	troubles map[string]string // current problems, by background task
+	problems map[string]string // current problems, by background task
 	changed  chan struct{}     // closed when status has changed
 
 	ended  chan struct{} // closed when Run returns
@@ -69,12 +69,12 @@ func New(o Options) (*Follower, error) {
 	}
 	f := &Follower{
 		o: o, log: o.Env.Log, dir: dir, requests: make(chan request), pause: func() error { return nil },
-		troubles: map[string]string{}, changed: make(chan struct{}), ended: make(chan struct{}),
+		problems: map[string]string{}, changed: make(chan struct{}), ended: make(chan struct{}),
 	}
 	f.status = Status{Standby: o.Config.Name, State: StateConnecting}
-	f.moved(dir.Reached())
+	f.updateProgress(dir.LastEntryTime())
 	if reason := dir.Diverged(); reason != "" {
-		f.sayDiverged(reason)
+		f.setDiverged(reason)
 	}
 	return f, nil
 }
@@ -88,8 +88,8 @@ func (f *Follower) client() *adminclient.Client {
 	return from.Client(f.o.Env)
 }
 
-// moved updates the status with the current position of the copy.
-func (f *Follower) moved(covered time.Time) {
+// updateProgress updates the status with the current position of the copy.
+func (f *Follower) updateProgress(covered time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s := &f.status
@@ -110,27 +110,27 @@ func (f *Follower) moved(covered time.Time) {
 	if covered.After(s.Covered) {
 		s.Covered = covered
 	}
-	f.toldLocked()
+	f.notifyLocked()
 }
 
-// toldLocked wakes the goroutines that are waiting for a status change.
-func (f *Follower) toldLocked() {
+// notifyLocked wakes the goroutines that are waiting for a status change.
+func (f *Follower) notifyLocked() {
 	close(f.changed)
 	f.changed = make(chan struct{})
 }
 
-func (f *Follower) say(state, reason, hint string) {
+func (f *Follower) setState(state, reason, hint string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.status.State, f.status.Reason, f.status.Hint = state, reason, hint
-	f.toldLocked()
+	f.notifyLocked()
 }
 
-func (f *Follower) sayDiverged(reason string) {
+func (f *Follower) setDiverged(reason string) {
 	const hint = "the copy is preserved, because it may be the only record of writes that the cluster has lost. " +
 		"Run `holdfast follow reseed` to set it aside and copy the cluster again; it also prints the command that makes those writes readable"
 	f.log.Error("the standby has stopped following", "reason", reason, "hint", hint)
-	f.say(StateDiverged, reason, hint)
+	f.setState(StateDiverged, reason, hint)
 }
 
 // request is a failover or reseed request for Run.
@@ -199,7 +199,7 @@ func (f *Follower) Run(ctx context.Context) (*Member, error) {
 
 func (f *Follower) run(ctx context.Context) (o outcome) {
 	if f.dir.Interrupted() {
-		return f.tookOver(f.resume(ctx))
+		return f.takeOverOutcome(f.resume(ctx))
 	}
 	failed := f.startTasks(ctx)
 	tick := time.NewTicker(retryPause)
@@ -209,15 +209,15 @@ func (f *Follower) run(ctx context.Context) (o outcome) {
 		case <-failed:
 			return outcome{err: f.pause()}
 		case <-tick.C:
-			o.member, o.err = f.tend(ctx)
+			o.member, o.err = f.handleReadOnly(ctx)
 		case r := <-f.requests:
-			asker, cancel := context.WithCancel(r.ctx)
+			requestCtx, cancel := context.WithCancel(r.ctx)
 			release := context.AfterFunc(ctx, cancel)
 			if r.reseed {
 				o = outcome{}
-				o.reseeded, o.err = f.reseed(asker)
+				o.reseeded, o.err = f.reseed(requestCtx)
 			} else {
-				o = f.tookOver(f.takeOver(ctx, asker, r.takeOver))
+				o = f.takeOverOutcome(f.takeOver(ctx, requestCtx, r.takeOver))
 			}
 			release()
 			cancel()
@@ -227,8 +227,8 @@ func (f *Follower) run(ctx context.Context) (o outcome) {
 	return o
 }
 
-// tookOver builds the outcome of a failover, and logs it if the failover failed.
-func (f *Follower) tookOver(t *TakenOver, member *node.Node, err error) outcome {
+// takeOverOutcome builds the outcome of a failover, and logs it if the failover failed.
+func (f *Follower) takeOverOutcome(t *TakenOver, member *node.Node, err error) outcome {
 	if err != nil {
 		f.log.Warn("the failover failed", "error", err, "hint", fault.From(err).Hint)
 		return outcome{err: err}
@@ -236,20 +236,20 @@ func (f *Follower) tookOver(t *TakenOver, member *node.Node, err error) outcome 
 	return outcome{taken: t, member: &Member{Node: member}}
 }
 
-// tend handles a cluster that is read-only although this standby is not failing over.
-func (f *Follower) tend(ctx context.Context) (*Member, error) {
+// handleReadOnly handles a cluster that is read-only although this standby is not failing over.
+func (f *Follower) handleReadOnly(ctx context.Context) (*Member, error) {
 	switch s := f.Status(); {
 	case s.Successor != "":
 		return f.joinSibling(ctx)
-	case s.reserved && s.State == StateFollowing && f.dir.Asked():
+	case s.reserved && s.State == StateFollowing && f.dir.ReadOnlyRequested():
 		// The standby was killed during a failover, or its read-only request arrived after it had
 		// given up.
 		err := f.withdraw(ctx)
-		if f.trouble(troubleWithdraw, err); err == nil {
+		if f.setProblem(problemWithdraw, err); err == nil {
 			f.log.Warn("the cluster was left read-only by an unfinished failover and now accepts writes again")
 		}
 	default:
-		f.trouble(troubleWithdraw, nil)
+		f.setProblem(problemWithdraw, nil)
 	}
 	return nil, nil
 }

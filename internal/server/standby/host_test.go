@@ -33,7 +33,7 @@ type host struct {
 	config *config.Config
 	env    node.Env
 	log    *testkit.Log
-	from   *node.Former // what the command line of its standby says
+	from   *node.RemoteCluster // what the command line of its standby says
 	stop   func()
 }
 
@@ -96,12 +96,12 @@ func (h *host) serve() *host {
 }
 
 // admin returns the client context that the host's member has written.
-func (h *host) admin() *node.Former {
+func (h *host) admin() *node.RemoteCluster {
 	h.t.Helper()
 	file, err := contexts.Load(h.env.UserConfigDir)
 	must(h.t, err)
 	c := file.Contexts[len(file.Contexts)-1]
-	return &node.Former{Endpoints: []string{h.endpoint()}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
+	return &node.RemoteCluster{Endpoints: []string{h.endpoint()}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
 }
 
 func (h *host) call(path string, body, into any) error {
@@ -158,7 +158,7 @@ func standbyOf(member *host, name string, adjust ...func(*config.Config)) *host 
 		must(t, os.WriteFile(filepath.Join(h.dir, file), []byte(text), 0o600))
 		return filepath.Join(h.dir, file)
 	}
-	h.from = &node.Former{
+	h.from = &node.RemoteCluster{
 		Endpoints: []string{member.endpoint()},
 		CAFile:    write("ca.pem", answer.CA), CertFile: write("cert.pem", answer.Certificate), KeyFile: write("key.pem", string(keyText)),
 	}

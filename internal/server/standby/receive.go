@@ -19,12 +19,12 @@ import (
 func (f *Follower) keepFollowing(ctx context.Context) error {
 	for f.dir.Diverged() == "" {
 		err := f.follow(ctx)
-		var own ownError
+		var own localError
 		if ctx.Err() != nil {
 			return nil
 		}
 		if errors.As(err, &own) {
-			f.say(StateWaiting, own.Error(), "")
+			f.setState(StateWaiting, own.Error(), "")
 			return own.error
 		}
 		if errors.Is(err, backup.ErrDiverged) || errors.Is(err, backup.ErrHistoryUnknown) {
@@ -32,12 +32,12 @@ func (f *Follower) keepFollowing(ctx context.Context) error {
 			if err := f.dir.Diverge(reason); err != nil {
 				return err
 			}
-			f.sayDiverged(reason)
+			f.setDiverged(reason)
 			break
 		}
 		pause := retryPause
 		if err != nil {
-			f.lost(err)
+			f.noteDisconnect(err)
 			var copying copyError
 			if errors.As(err, &copying) {
 				pause = copyPause
@@ -57,25 +57,25 @@ type copyError struct{ error }
 
 func (e copyError) Unwrap() error { return e.error }
 
-// ownError is an error in the standby itself rather than in the connection or the cluster, so
+// localError is an error in the standby itself rather than in the connection or the cluster, so
 // retrying does not help.
-type ownError struct{ error }
+type localError struct{ error }
 
-func (e ownError) Unwrap() error { return e.error }
+func (e localError) Unwrap() error { return e.error }
 
-// ownPort matches the local port in a network error message, which differs for each connection.
-var ownPort = regexp.MustCompile(`:[0-9]+->`)
+// localPort matches the local port in a network error message, which differs for each connection.
+var localPort = regexp.MustCompile(`:[0-9]+->`)
 
-// lost records why the connection was lost.
-func (f *Follower) lost(err error) {
+// noteDisconnect records why the connection was lost.
+func (f *Follower) noteDisconnect(err error) {
 	before := f.Status()
 	text := oneLine(err)
 	hint := fault.From(err).Hint
 	if errors.Is(err, node.ErrOtherCluster) {
 		hint = "if the followed cluster was restored or has failed over, run `holdfast follow reseed` to set this copy aside and follow the new cluster"
 	}
-	f.say(StateWaiting, text, hint)
-	if before.State == StateWaiting && ownPort.ReplaceAllString(before.Reason, "") == ownPort.ReplaceAllString(text, "") {
+	f.setState(StateWaiting, text, hint)
+	if before.State == StateWaiting && localPort.ReplaceAllString(before.Reason, "") == localPort.ReplaceAllString(text, "") {
 		return
 	}
 	args := []any{"error", err}
@@ -89,10 +89,10 @@ func (f *Follower) lost(err error) {
 func (f *Follower) follow(ctx context.Context) error {
 	recipient, err := f.dir.Recipient()
 	if err != nil {
-		return ownError{err}
+		return localError{err}
 	}
 	r := backup.FollowRequest{Standby: f.o.Config.Name, Recipient: recipient, Public: f.dir.PublicEndpoints(f.o.Config), Cluster: f.followed()}
-	if !f.anew {
+	if !f.needsFullCopy {
 		r.After = f.dir.Position()
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -110,8 +110,8 @@ func (f *Follower) follow(ctx context.Context) error {
 	<-copied
 	if errors.Is(err, backup.ErrLogCut) {
 		f.log.Warn("the cluster no longer has the log entries that this standby needs, so the full state is being copied again; the current copy is kept until that completes")
-		f.anew = true
-		f.say(StateCopying, "", "")
+		f.needsFullCopy = true
+		f.setState(StateCopying, "", "")
 		return nil
 	}
 	return err
@@ -119,13 +119,13 @@ func (f *Follower) follow(ctx context.Context) error {
 
 // receive applies incoming files to the directory: first a full state if one is needed, and then
 // log entries.
-func (f *Follower) receive(ctx context.Context, in *wire.PartReader, whole bool) error {
-	if whole {
+func (f *Follower) receive(ctx context.Context, in *wire.PartReader, full bool) error {
+	if full {
 		if err := in.Next(); err != nil {
 			return err
 		}
-		if err := f.begin(ctx, in); err != nil {
-			return own(ctx, in, copyError{err})
+		if err := f.receiveFullState(ctx, in); err != nil {
+			return markLocal(ctx, in, copyError{err})
 		}
 	}
 	flushed, dirty := f.o.Env.Now(), false
@@ -146,37 +146,37 @@ func (f *Follower) receive(ctx context.Context, in *wire.PartReader, whole bool)
 		before := f.dir.Position()
 		covered, err := f.dir.Apply(in)
 		if err != nil {
-			return own(ctx, in, err)
+			return markLocal(ctx, in, err)
 		}
 		if f.Status().State != StateFollowing {
-			f.say(StateFollowing, "", "")
+			f.setState(StateFollowing, "", "")
 			f.log.Info("the standby is following the cluster", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision())
 		}
-		f.moved(covered)
+		f.updateProgress(covered)
 		after := f.dir.Position()
 		dirty = dirty || after != before
 		if now := f.o.Env.Now(); dirty && now.Sub(flushed) >= flushEvery {
 			if err := f.dir.Flush(); err != nil {
-				return ownError{err}
+				return localError{err}
 			}
 			flushed, dirty = now, false
 		}
 	}
 }
 
-// own marks err as a localError if it originated in the standby, where retrying does not help.
-// Errors from the connection or the cluster may be transient.
-func own(ctx context.Context, in *wire.PartReader, err error) error {
+// markLocal marks err as a localError if it originated in the standby, where retrying does not
+// help. Errors from the connection or the cluster may be transient.
+func markLocal(ctx context.Context, in *wire.PartReader, err error) error {
 	var f *fault.Error
 	if ctx.Err() != nil || in.Err() != nil || errors.As(err, &f) && f.Kind != fault.Unsupported {
 		return err
 	}
-	return ownError{err}
+	return localError{err}
 }
 
-// begin receives a full state.
-func (f *Follower) begin(ctx context.Context, in io.Reader) error {
-	f.say(StateCopying, "", "")
+// receiveFullState receives a full state.
+func (f *Follower) receiveFullState(ctx context.Context, in io.Reader) error {
+	f.setState(StateCopying, "", "")
 	f.log.Info("copying the cluster's full state")
 	start, total, next := f.o.Env.Now(), int64(0), int64(progressBytes)
 	err := f.dir.Begin(ctx, in, func(n int64) {
@@ -192,8 +192,8 @@ func (f *Follower) begin(ctx context.Context, in io.Reader) error {
 	if err != nil {
 		return err
 	}
-	f.anew = false
-	f.moved(f.dir.Followed().Time)
+	f.needsFullCopy = false
+	f.updateProgress(f.dir.Followed().Time)
 	f.log.Info("copied the cluster's full state", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision(),
 		"received", fmt.Sprintf("%d KiB", total>>10), "took", f.o.Env.Now().Sub(start).Round(time.Millisecond))
 	return nil

@@ -37,15 +37,15 @@ func (f *Follower) keepAccess(ctx context.Context) {
 	}
 	a := &access{env: f.o.Env}
 	var outline string
-	var asked time.Time
+	var lastRefresh time.Time
 	for failed := false; ; {
-		now, err := f.dir.Outline()
+		now, err := f.dir.Fingerprint()
 		pause := refreshEvery
 		if failed || f.Status().State == StateWaiting {
 			pause = refreshRetry
 		}
-		if err == nil && now != outline || time.Since(asked) >= pause {
-			outline, asked = now, time.Now()
+		if err == nil && now != outline || time.Since(lastRefresh) >= pause {
+			outline, lastRefresh = now, time.Now()
 			from := f.dir.From()
 			members, err := a.refresh(ctx, &from)
 			if len(members) > 0 && !slices.Equal(members, from.Members) {
@@ -54,7 +54,7 @@ func (f *Follower) keepAccess(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			f.trouble(troubleAccess, err)
+			f.setProblem(problemAccess, err)
 			failed = err != nil || members == nil
 		}
 		select {
@@ -73,7 +73,7 @@ type access struct {
 
 	refused *x509.Certificate // certificate whose renewal was rejected
 	refusal error
-	again   time.Time // time of the next attempt
+	retryAt time.Time // time of the next attempt
 }
 
 func (a *access) authn() authn.Env {
@@ -81,7 +81,7 @@ func (a *access) authn() authn.Env {
 }
 
 // refresh updates the files. It returns the members' client URLs if the cluster is reachable.
-func (a *access) refresh(ctx context.Context, from *node.Former) (members []string, err error) {
+func (a *access) refresh(ctx context.Context, from *node.RemoteCluster) (members []string, err error) {
 	status, address, err := from.Locate(ctx, a.env, from.Is)
 	if status != nil {
 		members = status.ClientURLs()
@@ -112,7 +112,7 @@ func (a *access) refresh(ctx context.Context, from *node.Former) (members []stri
 	if err != nil || !replaced && now.Before(leaf.NotBefore.Add(leaf.NotAfter.Sub(leaf.NotBefore)*2/3)) {
 		return members, err
 	}
-	if leaf.Equal(a.refused) && now.Before(a.again) {
+	if leaf.Equal(a.refused) && now.Before(a.retryAt) {
 		return members, a.refusal
 	}
 	answer, err := store.Renew(ctx, a.authn(), false)
@@ -121,7 +121,7 @@ func (a *access) refresh(ctx context.Context, from *node.Former) (members []stri
 	}
 	if err != nil {
 		if fault.From(err).Kind == fault.Denied {
-			a.refused, a.refusal, a.again = leaf, err, now.Add(renewRetry)
+			a.refused, a.refusal, a.retryAt = leaf, err, now.Add(renewRetry)
 		}
 		return members, err
 	}

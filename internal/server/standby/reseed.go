@@ -75,7 +75,7 @@ func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 	}
 	var answer admintypes.TokenAnswer
 	err := by.At(address).Client(f.o.Env).Call(ctx, "tokens", admintypes.TokenRequest{TTL: int64(10 * time.Minute / time.Second)}, &answer)
-	if f.trouble(troubleJoin, err); err != nil {
+	if f.setProblem(problemJoin, err); err != nil {
 		return nil, nil
 	}
 	if err := f.close(); err != nil {

@@ -22,7 +22,7 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 	for {
 		f, err := New(o)
 		if errors.Is(err, node.ErrIsMember) {
-			start, err := judgeMember(ctx, o)
+			start, err := checkMember(ctx, o)
 			if err != nil {
 				return nil, err
 			}
@@ -61,15 +61,15 @@ var (
 	errNoSuccessor  = fault.New(fault.Conflict, "found no other running cluster for this member to follow")
 )
 
-// judgeMember decides what `holdfast follow` does with a member's data directory, and reports
+// checkMember decides what `holdfast follow` does with a member's data directory, and reports
 // whether to start the member. If it returns false and no error, the directory now belongs to a
 // standby.
-func judgeMember(ctx context.Context, o Options) (start bool, err error) {
+func checkMember(ctx context.Context, o Options) (start bool, err error) {
 	m, err := node.InspectMember(o.Config, o.Env)
 	if err != nil {
 		return false, err
 	}
-	var from node.Former
+	var from node.RemoteCluster
 	if o.From != nil {
 		from = *o.From
 		from.Members = from.Successor(m.Successor).Endpoints
@@ -100,7 +100,7 @@ func judgeMember(ctx context.Context, o Options) (start bool, err error) {
 
 // Resolve finds the cluster to follow for a standby that replaces a member. The left argument is
 // the ID of that member's cluster, and siblings lists the client URLs of its members.
-func Resolve(ctx context.Context, env node.Env, from *node.Former, left uint64, siblings []string) (*node.Former, error) {
+func Resolve(ctx context.Context, env node.Env, from *node.RemoteCluster, left uint64, siblings []string) (*node.RemoteCluster, error) {
 	next, s, err := current(ctx, env, from, left)
 	if err != nil {
 		return nil, fault.Advise(err, errNoSuccessor.WithHint("nothing was changed. Specify the cluster to follow with --endpoints. "+
@@ -138,7 +138,7 @@ const maxTakeOvers = 8
 
 // current finds the cluster to follow: the cluster at the addresses in from, or its last reachable
 // successor. It skips the cluster with the ID except.
-func current(ctx context.Context, env node.Env, from *node.Former, except uint64) (*node.Former, *node.Status, error) {
+func current(ctx context.Context, env node.Env, from *node.RemoteCluster, except uint64) (*node.RemoteCluster, *node.Status, error) {
 	other := func(s *node.Status) bool { return s.Cluster != node.HexID(except) }
 	s, address, err := from.Locate(ctx, env, func(s *node.Status) bool { return other(s) && successorOf(s) == "" })
 	if err != nil {
@@ -162,7 +162,7 @@ func current(ctx context.Context, env node.Env, from *node.Former, except uint64
 
 // setAside moves the contents of the data directory aside and creates an empty standby in their
 // place. Once the data has moved, its new path is returned even if a later step fails.
-func setAside(o Options, from *node.Former) (string, error) {
+func setAside(o Options, from *node.RemoteCluster) (string, error) {
 	aside, err := datadir.SetAside(o.Config.DataDir, o.Env.Now())
 	if err != nil {
 		return aside, err

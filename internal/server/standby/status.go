@@ -71,11 +71,11 @@ func (s *Status) Lags(now time.Time) (problems []string) {
 
 // Messages for the problems that background tasks report.
 const (
-	troubleAccess   = "cannot keep the certificate and the roots up to date"
-	troubleStart    = "the member would fail to start after a failover"
-	troubleMetrics  = "cannot serve metrics"
-	troubleWithdraw = "cannot make the cluster writable after an unfinished failover"
-	troubleJoin     = "cannot join the cluster that took over"
+	problemAccess   = "cannot keep the certificate and the roots up to date"
+	problemStart    = "the member would fail to start after a failover"
+	problemMetrics  = "cannot serve metrics"
+	problemWithdraw = "cannot make the cluster writable after an unfinished failover"
+	problemJoin     = "cannot join the cluster that took over"
 )
 
 // Status returns the standby's current status.
@@ -85,24 +85,24 @@ func (f *Follower) Status() Status {
 	s := f.status
 	from := f.dir.From()
 	s.From, s.Problems = from.Addresses(), append([]string{}, s.Lags(f.o.Env.Now())...)
-	for _, task := range slices.Sorted(maps.Keys(f.troubles)) {
-		s.Problems = append(s.Problems, task+": "+f.troubles[task])
+	for _, task := range slices.Sorted(maps.Keys(f.problems)) {
+		s.Problems = append(s.Problems, task+": "+f.problems[task])
 	}
 	return s
 }
 
-// trouble records the result of a background task, and logs a new problem.
-func (f *Follower) trouble(task string, err error) {
+// setProblem records the result of a background task, and logs a new problem.
+func (f *Follower) setProblem(task string, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err == nil {
-		delete(f.troubles, task)
+		delete(f.problems, task)
 		return
 	}
-	if _, known := f.troubles[task]; !known {
+	if _, known := f.problems[task]; !known {
 		f.log.Warn(task, "error", err, "hint", fault.From(err).Hint)
 	}
-	f.troubles[task] = oneLine(err)
+	f.problems[task] = oneLine(err)
 }
 
 func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
@@ -114,7 +114,7 @@ func (f *Follower) keepChecking(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		f.trouble(troubleStart, err)
+		f.setProblem(problemStart, err)
 		pause := time.Minute
 		if err != nil {
 			pause = refreshRetry
@@ -135,11 +135,11 @@ func (f *Follower) keepMetrics(ctx context.Context) {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(f.metrics(), promhttp.HandlerOpts{}))
 	for ctx.Err() == nil {
-		serving := time.AfterFunc(retryPause, func() { f.trouble(troubleMetrics, nil) })
+		serving := time.AfterFunc(retryPause, func() { f.setProblem(problemMetrics, nil) })
 		err := f.dir.ServeMetrics(ctx, mux)
 		serving.Stop()
-		if !errors.Is(err, node.ErrNothingToTake) {
-			f.trouble(troubleMetrics, err)
+		if !errors.Is(err, node.ErrNoCopy) {
+			f.setProblem(problemMetrics, err)
 		}
 		select {
 		case <-ctx.Done():

@@ -54,19 +54,19 @@ var (
 	errCanceled = fault.New(fault.Unavailable, "the failover was interrupted")
 	errCopying  = fault.New(fault.Conflict, "the standby is still copying the cluster's full state").
 			WithHint("a failover would leave the cluster read-only until the copy is done: wait until `holdfast follow status` shows %q. If the standby is not running, start it with: holdfast follow", StateFollowing)
-	errNotAnswering = fault.New(fault.Unavailable, "the cluster is unreachable, so it cannot be made read-only")
-	errNotConnected = fault.New(fault.Unavailable, "the standby is not connected to the cluster")
-	errRestMissing  = fault.New(fault.Unavailable, "the standby did not receive all writes that the cluster has acknowledged")
-	errDiverged     = fault.New(fault.Conflict, "the standby's copy has diverged from the cluster")
-	errNotLost      = fault.New(fault.Conflict, "the cluster is running and cannot be made read-only")
-	errReopened     = fault.New(fault.Conflict, "an admin made the cluster writable again during the failover")
-	errCannotStart  = fault.New(fault.Unavailable, "the new member cannot start")
+	errNotAnswering  = fault.New(fault.Unavailable, "the cluster is unreachable, so it cannot be made read-only")
+	errNotConnected  = fault.New(fault.Unavailable, "the standby is not connected to the cluster")
+	errWritesMissing = fault.New(fault.Unavailable, "the standby did not receive all writes that the cluster has acknowledged")
+	errDiverged      = fault.New(fault.Conflict, "the standby's copy has diverged from the cluster")
+	errNotLost       = fault.New(fault.Conflict, "the cluster is running and cannot be made read-only")
+	errReopened      = fault.New(fault.Conflict, "an admin made the cluster writable again during the failover")
+	errCannotStart   = fault.New(fault.Unavailable, "the new member cannot start")
 )
 
 // Timeouts for the steps of a failover that make no progress.
 const (
 	connectWait  = 5 * time.Second  // for the connection, before the cluster is modified
-	restWait     = 30 * time.Second // for the remaining writes, while the cluster is read-only
+	catchUpWait  = 30 * time.Second // for the remaining writes, while the cluster is read-only
 	withdrawWait = 5 * time.Second  // for the cluster to become writable again
 	startWait    = time.Minute      // for the new member's first write
 )
@@ -74,24 +74,24 @@ const (
 // attempt is the state of one failover attempt.
 type attempt struct {
 	TakeOver
-	former   *node.Former // set if writes may be lost
-	asked    bool         // the cluster may have become read-only
-	stopped  bool         // the cluster is known to be read-only
-	index    uint64       // index of the entry that made it read-only
-	diverged bool
+	former            *node.RemoteCluster // set if writes may be lost
+	readOnlyRequested bool                // the cluster may have become read-only
+	readOnlyConfirmed bool                // the cluster is known to be read-only
+	index             uint64              // index of the entry that made it read-only
+	diverged          bool
 }
 
 // takeOver executes a request from TakeOver. The requestCtx is canceled when the request is
 // withdrawn, and ctx when the standby stops. The standby can continue afterwards unless the
 // directory has been closed.
-func (f *Follower) takeOver(ctx, asker context.Context, t TakeOver) (*TakenOver, *node.Node, error) {
+func (f *Follower) takeOver(ctx, requestCtx context.Context, t TakeOver) (*TakenOver, *node.Node, error) {
 	f.log.Info("starting a failover", "lost", t.Lost)
 	a := &attempt{TakeOver: t}
-	err := f.check(asker, a)
+	err := f.check(requestCtx, a)
 	if err == nil {
-		err = f.stopCluster(asker, a)
+		err = f.stopCluster(requestCtx, a)
 	}
-	if asker.Err() != nil {
+	if requestCtx.Err() != nil {
 		err = errCanceled
 	}
 	if err == nil {
@@ -116,7 +116,7 @@ func withOutcome(err error, outcome string) error {
 func (f *Follower) check(ctx context.Context, a *attempt) error {
 	switch s := f.Status(); {
 	case s.Index == 0:
-		return node.ErrNothingToTake
+		return node.ErrNoCopy
 	case s.State == StateCopying && a.Code != "": // the state needed to check the code is being replaced
 		return errCopying
 	}
@@ -153,7 +153,7 @@ func (f *Follower) connected(ctx context.Context) error {
 		return errCopying
 	case s.State == StateDiverged:
 		return errDiverged
-	case errors.Is(err, errSilent):
+	case errors.Is(err, errNoProgress):
 		return fmt.Errorf("%w: %s", errNotConnected, s.Reason)
 	}
 	return err
@@ -179,21 +179,21 @@ func (f *Follower) adviseLost(err error) error {
 func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 	before, from := f.Status(), f.dir.From()
 	if !before.reserved { // on failure, a cluster that an admin made read-only stays read-only
-		if err := f.dir.SetAsked(!before.readOnly); err != nil {
+		if err := f.dir.SetReadOnlyRequested(!before.readOnly); err != nil {
 			return err
 		}
 	}
 	index, err := f.client().SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), On: true, Successor: f.dir.Name()})
-	a.asked, a.stopped, a.index = err == nil || unanswered(err), err == nil, index
+	a.readOnlyRequested, a.readOnlyConfirmed, a.index = err == nil || unanswered(err), err == nil, index
 	switch {
 	case err == nil && index <= before.Index:
 		err = errDiverged // the cluster's log is shorter than the copy
 	case err == nil:
-		err = f.await(ctx, restWait, func(s *Status) bool { return s.Index >= index || s.State == StateDiverged })
+		err = f.await(ctx, catchUpWait, func(s *Status) bool { return s.Index >= index || s.State == StateDiverged })
 		if f.Status().State == StateDiverged {
 			err = errDiverged
-		} else if errors.Is(err, errSilent) {
-			err = errRestMissing
+		} else if errors.Is(err, errNoProgress) {
+			err = errWritesMissing
 		}
 	case errors.Is(err, node.ErrSucceeded):
 		return err
@@ -219,12 +219,12 @@ func unanswered(err error) bool {
 	return !errors.As(err, &refusal) || refusal.Kind == fault.Unavailable
 }
 
-var errSilent = errors.New("no data received")
+var errNoProgress = errors.New("no data received")
 
 // await waits until ok accepts the status. It returns errNoProgress if no entry arrives within the
 // timeout.
-func (f *Follower) await(ctx context.Context, patience time.Duration, ok func(*Status) bool) error {
-	silent := time.NewTimer(patience)
+func (f *Follower) await(ctx context.Context, timeout time.Duration, ok func(*Status) bool) error {
+	silent := time.NewTimer(timeout)
 	defer silent.Stop()
 	for last := uint64(0); ; {
 		f.mu.Lock()
@@ -235,12 +235,12 @@ func (f *Follower) await(ctx context.Context, patience time.Duration, ok func(*S
 		}
 		if s.Index != last {
 			last = s.Index
-			silent.Reset(patience)
+			silent.Reset(timeout)
 		}
 		select {
 		case <-changed:
 		case <-silent.C:
-			return errSilent
+			return errNoProgress
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -251,9 +251,9 @@ func (f *Follower) await(ctx context.Context, patience time.Duration, ok func(*S
 // result.
 func (f *Follower) undo(ctx context.Context, a *attempt) string {
 	switch {
-	case !a.asked || f.Status().Successor != "":
+	case !a.readOnlyRequested || f.Status().Successor != "":
 		return "The cluster was not changed"
-	case !f.dir.Asked():
+	case !f.dir.ReadOnlyRequested():
 		return "The cluster was already read-only and remains read-only"
 	}
 	err := f.withdraw(ctx)
@@ -284,10 +284,10 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 		member, err = f.start(ctx)
 	}
 	if err != nil {
-		return nil, nil, f.giveBack(ctx, a, fmt.Errorf("%s: %w", errCannotStart.Reason, err))
+		return nil, nil, f.rollBack(ctx, a, fmt.Errorf("%s: %w", errCannotStart.Reason, err))
 	}
 	if err := f.confirm(ctx, a); err != nil {
-		return nil, nil, f.giveBack(ctx, a, errors.Join(err, stop(member)))
+		return nil, nil, f.rollBack(ctx, a, errors.Join(err, stop(member)))
 	}
 	t := &TakenOver{
 		Former: node.HexID(restored.Info.Cluster), Cluster: node.HexID(restored.Cluster), Revision: restored.Revision,
@@ -304,13 +304,13 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 // cluster has since been made writable. It closes the directory.
 func (f *Follower) resume(ctx context.Context) (*TakenOver, *node.Node, error) {
 	f.log.Warn("resuming an interrupted failover")
-	former, err := f.dir.Former()
+	former, err := f.dir.PreviousCluster()
 	if err != nil {
 		return nil, nil, err
 	}
-	a := &attempt{former: former, asked: former == nil, stopped: former == nil}
+	a := &attempt{former: former, readOnlyRequested: former == nil, readOnlyConfirmed: former == nil}
 	if err := f.confirm(ctx, a); err != nil {
-		return nil, nil, f.giveBack(ctx, a, errors.Join(err, f.close()))
+		return nil, nil, f.rollBack(ctx, a, errors.Join(err, f.close()))
 	}
 	return f.commit(ctx, a)
 }
@@ -341,7 +341,7 @@ func stop(member *node.Node) error {
 // confirm returns an error if the previous cluster is no longer read-only for this standby. That
 // can happen because `holdfast read-only off` succeeds until the new member is reachable.
 func (f *Follower) confirm(ctx context.Context, a *attempt) error {
-	if !a.stopped {
+	if !a.readOnlyConfirmed {
 		return nil
 	}
 	from := f.dir.From()
@@ -351,11 +351,11 @@ func (f *Follower) confirm(ctx context.Context, a *attempt) error {
 	return nil
 }
 
-// giveBack rolls back a failover that failed after the conversion began. It moves the directory
+// rollBack rolls back a failover that failed after the conversion began. It moves the directory
 // aside first, so that a restart cannot bring up a second writable cluster.
-func (f *Follower) giveBack(ctx context.Context, a *attempt, cause error) error {
+func (f *Follower) rollBack(ctx context.Context, a *attempt, cause error) error {
 	const startAgain = "The standby has taken over, but no cluster accepts writes: fix the cause and run `holdfast follow` again"
-	if !a.stopped {
+	if !a.readOnlyConfirmed {
 		return withOutcome(cause, startAgain)
 	}
 	from := f.dir.From()

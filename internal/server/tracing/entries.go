@@ -15,36 +15,36 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// stretch records when a range of log entries passed through one processing stage.
-type stretch struct {
+// interval records when a range of log entries passed through one processing stage.
+type interval struct {
 	first, last uint64
 	from, to    time.Time
 }
 
-// kept is the number of intervals that a member remembers for each stage, which covers about a
-// second under full load.
-const kept = 4096
+// historySize is the number of intervals that a member remembers for each stage, which covers about
+// a second under full load.
+const historySize = 4096
 
 // ring holds the most recent intervals of one stage.
 type ring struct {
-	all  [kept]stretch
+	all  [historySize]interval
 	next int
 }
 
-func (r *ring) add(s stretch) {
-	r.all[r.next%kept] = s
+func (r *ring) add(s interval) {
+	r.all[r.next%historySize] = s
 	r.next++
 }
 
 // find returns the most recent interval that contains index. An index can be used more than once,
 // and only its last use was committed.
-func (r *ring) find(index uint64) (stretch, bool) {
-	for i := r.next - 1; i >= max(0, r.next-kept); i-- {
-		if s := r.all[i%kept]; s.first <= index && index <= s.last {
+func (r *ring) find(index uint64) (interval, bool) {
+	for i := r.next - 1; i >= max(0, r.next-historySize); i-- {
+		if s := r.all[i%historySize]; s.first <= index && index <= s.last {
 			return s, true
 		}
 	}
-	return stretch{}, false
+	return interval{}, false
 }
 
 // history holds the timing of a member's recent log entries.
@@ -57,27 +57,27 @@ type history struct {
 func (t *Tracer) Synced(first, last uint64, began, done time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.log.synced.add(stretch{first, last, began, done})
+	t.log.synced.add(interval{first, last, began, done})
 }
 
 // Committed implements replica.Observer.
 func (t *Tracer) Committed(first, last uint64, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.log.committed.add(stretch{first, last, at, at})
+	t.log.committed.add(interval{first, last, at, at})
 }
 
 // Placed implements replica.Observer.
 func (t *Tracer) Placed(index uint64, at time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.log.placed.add(stretch{index, index, at, at})
+	t.log.placed.add(interval{index, index, at, at})
 }
 
 // Applied is called after the state machine has applied entries.
 func (t *Tracer) Applied(first, last uint64, began, done time.Time) {
 	t.mu.Lock()
-	t.log.applied.add(stretch{first, last, began, done})
+	t.log.applied.add(interval{first, last, began, done})
 	t.log.done = last
 	var ready []mark
 	still := t.waiting[:0]
@@ -91,7 +91,7 @@ func (t *Tracer) Applied(first, last uint64, began, done time.Time) {
 	t.waiting = still
 	t.mu.Unlock()
 	for _, m := range ready {
-		t.entry(m)
+		t.emitEntrySpans(m)
 	}
 }
 
@@ -101,25 +101,25 @@ type mark struct {
 	parent trace.SpanContext
 }
 
-// mostWaiting limits the number of marks for entries that have not arrived yet, since a member may
+// maxWaiting limits the number of marks for entries that have not arrived yet, since a member may
 // be far behind.
-const mostWaiting = 1024
+const maxWaiting = 1024
 
-// when emits the spans of an entry once this member has applied it.
-func (t *Tracer) when(m mark) {
+// emitWhenApplied emits the spans of an entry once this member has applied it.
+func (t *Tracer) emitWhenApplied(m mark) {
 	t.mu.Lock()
 	ready := m.index <= t.log.done
-	if !ready && len(t.waiting) < mostWaiting {
+	if !ready && len(t.waiting) < maxWaiting {
 		t.waiting = append(t.waiting, m)
 	}
 	t.mu.Unlock()
 	if ready {
-		t.entry(m)
+		t.emitEntrySpans(m)
 	}
 }
 
-// entry emits the spans of an entry that this member has applied.
-func (t *Tracer) entry(m mark) {
+// emitEntrySpans emits the spans of an entry that this member has applied.
+func (t *Tracer) emitEntrySpans(m mark) {
 	t.mu.Lock()
 	synced, isSynced := t.log.synced.find(m.index)
 	committed, isCommitted := t.log.committed.find(m.index)
@@ -164,7 +164,7 @@ func (t *Tracer) Proposed(ctx context.Context, index uint64, queued, taken time.
 	if index == 0 {
 		return // the entry's index is unknown, and it may not exist
 	}
-	t.when(mark{index, own})
+	t.emitWhenApplied(mark{index, own})
 	for _, p := range log.Peers {
 		if p.ActiveSince.IsZero() {
 			continue
@@ -173,28 +173,28 @@ func (t *Tracer) Proposed(ctx context.Context, index uint64, queued, taken time.
 		if p.ID == log.Leader {
 			parent = leaders
 		}
-		t.post(letter{p.ID, mark{index, parent}})
+		t.post(spanRequest{p.ID, mark{index, parent}})
 	}
 }
 
-// letter asks another member to emit its spans for an entry.
-type letter struct {
+// spanRequest asks another member to emit its spans for an entry.
+type spanRequest struct {
 	to uint64
 	mark
 }
 
-// mostPosted limits the size of the outbox. Further requests are dropped.
-const mostPosted = 1024
+// maxOutbox limits the size of the outbox. Further requests are dropped.
+const maxOutbox = 1024
 
-func (t *Tracer) post(l letter) {
+func (t *Tracer) post(l spanRequest) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.outbox) >= mostPosted {
+	if len(t.outbox) >= maxOutbox {
 		return
 	}
 	t.outbox = append(t.outbox, l)
 	select {
-	case t.full <- struct{}{}:
+	case t.wake <- struct{}{}:
 	default:
 	}
 }
@@ -211,7 +211,7 @@ func (t *Tracer) Run(ctx context.Context, call func(ctx context.Context, member 
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.full:
+		case <-t.wake:
 		}
 		t.mu.Lock()
 		letters := t.outbox
@@ -245,25 +245,25 @@ func appendMark(b []byte, m mark) []byte {
 // Serve is the handler for Method.
 func (t *Tracer) Serve(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if from.Kind() != policy.Member {
-		return nil, errStranger
+		return nil, errNotMember
 	}
 	marks, err := decodeMarks(payload)
 	for _, m := range marks {
-		t.when(m)
+		t.emitWhenApplied(m)
 	}
 	return nil, err
 }
 
 var (
-	errStranger = fault.New(fault.Denied, "permission denied")
-	errMarks    = fault.New(fault.Invalid, "invalid span request")
+	errNotMember = fault.New(fault.Denied, "permission denied")
+	errMarks     = fault.New(fault.Invalid, "invalid span request")
 )
 
 // decodeMarks decodes the output of appendMark. Marks are sent only for sampled traces.
 func decodeMarks(b []byte) ([]mark, error) {
 	r := wire.Reader{B: b}
 	var marks []mark
-	for len(r.B) > 0 && len(marks) < mostPosted {
+	for len(r.B) > 0 && len(marks) < maxOutbox {
 		m := mark{index: r.Uvarint()}
 		c := trace.SpanContextConfig{TraceFlags: trace.FlagsSampled, Remote: true}
 		copy(c.TraceID[:], r.Take(uint64(len(c.TraceID))))

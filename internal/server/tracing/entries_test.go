@@ -25,7 +25,7 @@ func spanOf(n byte) trace.SpanContext {
 // recorded returns a tracer whose spans are kept.
 func recorded() (*Tracer, *tracetest.SpanRecorder) {
 	r := tracetest.NewSpanRecorder()
-	t := &Tracer{o: Options{Now: time.Now, Log: slog.New(slog.DiscardHandler)}, full: make(chan struct{}, 1)}
+	t := &Tracer{o: Options{Now: time.Now, Log: slog.New(slog.DiscardHandler)}, wake: make(chan struct{}, 1)}
 	t.provider = sdk.NewTracerProvider(sdk.WithSpanProcessor(r), sdk.WithSampler(sdk.ParentBased(sdk.NeverSample())))
 	t.spans = t.provider.Tracer("test")
 	return t, r
@@ -43,7 +43,7 @@ func TestAskedEarly(t *testing.T) {
 	t.Parallel()
 	tr, r := recorded()
 	at := time.Unix(1000, 0)
-	tr.when(mark{7, spanOf(1)})
+	tr.emitWhenApplied(mark{7, spanOf(1)})
 	tr.Synced(5, 8, at, at.Add(time.Millisecond))
 	tr.Committed(5, 8, at.Add(2*time.Millisecond))
 	tr.Applied(5, 6, at, at)
@@ -51,7 +51,7 @@ func TestAskedEarly(t *testing.T) {
 		t.Fatalf("spans of an entry that is not applied: %v", got)
 	}
 	tr.Applied(7, 8, at.Add(3*time.Millisecond), at.Add(4*time.Millisecond))
-	tr.when(mark{8, spanOf(2)})
+	tr.emitWhenApplied(mark{8, spanOf(2)})
 	if got := names(r); !slices.Equal(got, []string{"sync log", "commit", "apply", "sync log", "commit", "apply"}) {
 		t.Fatal(got)
 	}
@@ -65,23 +65,23 @@ func TestAskedEarly(t *testing.T) {
 func TestForgotten(t *testing.T) {
 	t.Parallel()
 	tr, r := recorded()
-	for i := range uint64(kept + 1) {
+	for i := range uint64(historySize + 1) {
 		tr.Synced(i+1, i+1, time.Time{}, time.Time{})
 		tr.Applied(i+1, i+1, time.Time{}, time.Time{})
 	}
-	tr.when(mark{1, spanOf(1)})
+	tr.emitWhenApplied(mark{1, spanOf(1)})
 	if got := names(r); got != nil {
 		t.Errorf("%v", got)
 	}
-	tr.when(mark{2, spanOf(1)})
+	tr.emitWhenApplied(mark{2, spanOf(1)})
 	if got := names(r); !slices.Equal(got, []string{"sync log", "apply"}) {
 		t.Errorf("%v", got)
 	}
-	for i := range uint64(2 * mostWaiting) {
-		tr.when(mark{kept + 10 + i, spanOf(1)})
-		tr.post(letter{to: 1})
+	for i := range uint64(2 * maxWaiting) {
+		tr.emitWhenApplied(mark{historySize + 10 + i, spanOf(1)})
+		tr.post(spanRequest{to: 1})
 	}
-	if len(tr.waiting) != mostWaiting || len(tr.outbox) != mostPosted {
+	if len(tr.waiting) != maxWaiting || len(tr.outbox) != maxOutbox {
 		t.Errorf("%d marks, %d letters", len(tr.waiting), len(tr.outbox))
 	}
 }
@@ -110,7 +110,7 @@ func TestMarks(t *testing.T) {
 		t.Errorf("%v %v", got, err)
 	}
 	tr, _ := recorded()
-	if _, err := tr.Serve(context.Background(), policy.NewAnonymous(), data); !errors.Is(err, errStranger) || len(tr.waiting) != 0 {
+	if _, err := tr.Serve(context.Background(), policy.NewAnonymous(), data); !errors.Is(err, errNotMember) || len(tr.waiting) != 0 {
 		t.Errorf("a stranger: %v", err)
 	}
 }

@@ -40,8 +40,8 @@ type Tracer struct {
 	mu      sync.Mutex
 	log     history
 	waiting []mark // marks for entries that this member has not applied yet
-	outbox  []letter
-	full    chan struct{} // signals a non-empty outbox; capacity 1
+	outbox  []spanRequest
+	wake    chan struct{} // signals a non-empty outbox; capacity 1
 }
 
 // sendTime is the timeout for exporting a batch, including retries. After that, the batch is
@@ -61,7 +61,7 @@ func New(ctx context.Context, o Options) (*Tracer, error) {
 	if o.InstanceID != "" {
 		about = append(about, attribute.String("service.instance.id", o.InstanceID))
 	}
-	t := &Tracer{o: o, full: make(chan struct{}, 1)}
+	t := &Tracer{o: o, wake: make(chan struct{}, 1)}
 	t.provider = sdk.NewTracerProvider(
 		sdk.WithBatcher(&reporting{SpanExporter: exporter, log: o.Log}, sdk.WithBatchTimeout(time.Second)),
 		sdk.WithResource(resource.NewSchemaless(about...)),
@@ -117,7 +117,7 @@ func (t *Tracer) Begin(ctx context.Context, name string, get func(key string) st
 	if t.o.Ratio == 0 && get("traceparent") == "" {
 		return ctx, func(error) {}
 	}
-	ctx, span := t.spans.Start(propagation.TraceContext{}.Extract(ctx, carrier(get)), name, trace.WithSpanKind(trace.SpanKindServer), t.here())
+	ctx, span := t.spans.Start(propagation.TraceContext{}.Extract(ctx, carrier(get)), name, trace.WithSpanKind(trace.SpanKindServer), t.memberAttribute())
 	return ctx, func(err error) {
 		if err != nil {
 			span.SetStatus(codes.Error, "") // the error text may contain client data
@@ -138,12 +138,13 @@ func (t *Tracer) Confirmed(ctx context.Context, began time.Time) {
 
 // span records a completed span and returns its context.
 func (t *Tracer) span(ctx context.Context, name string, from, to time.Time, more ...trace.SpanStartOption) trace.SpanContext {
-	_, span := t.spans.Start(ctx, name, append(more, trace.WithTimestamp(from), t.here())...)
+	_, span := t.spans.Start(ctx, name, append(more, trace.WithTimestamp(from), t.memberAttribute())...)
 	span.End(trace.WithTimestamp(to))
 	return span.SpanContext()
 }
 
-// here returns the attribute that identifies this member, formatted as in `holdfast status`.
-func (t *Tracer) here() trace.SpanStartEventOption {
+// memberAttribute returns the attribute that identifies this member, formatted as in `holdfast
+// status`.
+func (t *Tracer) memberAttribute() trace.SpanStartEventOption {
 	return trace.WithAttributes(attribute.String("holdfast.member", fmt.Sprintf("%016x", t.o.Member)))
 }

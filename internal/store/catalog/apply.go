@@ -38,7 +38,7 @@ func Apply(kv, cat *mvcc.Writer, b Batch, system bool) (Outcome, error) {
 
 func newApplication(kv, cat *mvcc.Writer, time int64, system bool) *application {
 	a := &application{
-		time: time, system: system, topics: map[string]liveness{}, busy: map[string]bool{}, bytes: MaxResultBytes, visits: maxVisited, rows: maxRows,
+		time: time, system: system, topics: map[string]liveness{}, changedNodes: map[string]bool{}, bytes: MaxResultBytes, visits: maxVisited, rows: maxRows,
 	}
 	a.kv, a.cat = stage{w: kv, visits: &a.visits}, stage{w: cat, visits: &a.rows}
 	return a
@@ -49,7 +49,7 @@ func (a *application) run(ops []Op) (Outcome, error) {
 	results := make([]Result, len(ops))
 	for i := range ops {
 		f, err := a.do(&ops[i], &results[i])
-		if err == errTooMuch { // the operation may be partly staged, so later operations cannot be evaluated
+		if err == errTooManyRows { // the operation may be partly staged, so later operations cannot be evaluated
 			out.Failures = append(out.Failures, Failure{Op: i, Kind: Refused, What: tooLarge})
 			return out, nil
 		}
@@ -69,7 +69,7 @@ func (a *application) run(ops []Op) (Outcome, error) {
 
 // finish writes all staged changes.
 func (a *application) finish(results []Result) (out Outcome, err error) {
-	if err := a.stageTopics(); err == errTooMuch {
+	if err := a.stageTopics(); err == errTooManyRows {
 		return Outcome{Failures: []Failure{{Op: len(results) - 1, Kind: Refused, What: tooLarge}}}, nil
 	} else if err != nil {
 		return Outcome{}, fmt.Errorf("catalog: topics: %w", err)
@@ -91,16 +91,16 @@ func (a *application) finish(results []Result) (out Outcome, err error) {
 
 // application holds the state of a batch while it is being applied.
 type application struct {
-	kv, cat stage
-	time    int64
-	level   uint32
-	system  bool
-	topics  map[string]liveness // topics touched by the batch, by key
-	busy    map[string]bool     // folded names of nodes whose changes affect service queries; true if the node's row changed
-	bytes   int                 // remaining size budget for results
-	visits  int                 // number of KV entries that may still be read
-	rows    int                 // number of catalog rows that may still be read
-	swept   []byte              // expired lock-delays before this key have been removed
+	kv, cat      stage
+	time         int64
+	level        uint32
+	system       bool
+	topics       map[string]liveness // topics touched by the batch, by key
+	changedNodes map[string]bool     // folded names of nodes whose changes affect service queries; true if the node's row changed
+	bytes        int                 // remaining size budget for results
+	visits       int                 // number of KV entries that may still be read
+	rows         int                 // number of catalog rows that may still be read
+	swept        []byte              // expired lock-delays before this key have been removed
 }
 
 // liveness identifies the row that a topic depends on. The topic is deleted when that row is
@@ -182,7 +182,7 @@ func (a *application) topicAll(topic byte) { a.topics[string(topicKey(topic, "")
 func (a *application) nodeChanged(node string) {
 	a.topicAll(topicNodes)
 	a.topic(topicNode, node, tableNode)
-	a.busy[fold(node)] = true
+	a.changedNodes[fold(node)] = true
 }
 
 // serviceChanged records a change to a service's row.
@@ -199,7 +199,7 @@ func (a *application) checkChanged(c *Check) {
 	a.topics[string(topicKey(topicStates, anyState))] = liveness{}
 	a.topics[string(topicKey(topicStates, c.Status))] = liveness{}
 	if c.ServiceID == "" {
-		a.busy[fold(c.Node)] = a.busy[fold(c.Node)]
+		a.changedNodes[fold(c.Node)] = a.changedNodes[fold(c.Node)]
 		return
 	}
 	a.topic(topicInstances, c.ServiceName, tableInstance)
@@ -214,20 +214,20 @@ func (a *application) sessionChanged(s *Session) {
 // stageTopics writes the rows of the changed topics. It deletes the row of a topic whose subject no
 // longer exists.
 func (a *application) stageTopics() error {
-	for _, node := range slices.Sorted(maps.Keys(a.busy)) {
+	for _, node := range slices.Sorted(maps.Keys(a.changedNodes)) {
 		services, err := a.servicesOf(node)
 		if err != nil {
 			return err
 		}
 		for i := range services {
-			if a.busy[node] {
+			if a.changedNodes[node] {
 				a.topicAll(topicServices)
 			}
 			a.topic(topicInstances, services[i].Name, tableInstance)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(a.topics)) {
-		live, err := a.lives(a.topics[key])
+		live, err := a.topicExists(a.topics[key])
 		if err != nil {
 			return err
 		}
@@ -244,7 +244,7 @@ func (a *application) stageTopics() error {
 	return nil
 }
 
-func (a *application) lives(by liveness) (bool, error) {
+func (a *application) topicExists(by liveness) (bool, error) {
 	switch by.table {
 	case tableNode:
 		return a.cat.exists(rowKey(tableNode, by.name))
@@ -263,8 +263,8 @@ func (a *application) drop(key []byte) (bool, error) {
 	return ok, err
 }
 
-// note stages a row with an empty value unless the row already exists.
-func (a *application) note(key []byte) error {
+// putMarker stages a row with an empty value unless the row already exists.
+func (a *application) putMarker(key []byte) error {
 	_, _, err := a.cat.put(key, []byte{})
 	return err
 }

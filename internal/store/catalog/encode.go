@@ -6,8 +6,9 @@ import (
 	"slices"
 )
 
-// The encodings are described in docs/formats/catalog.md. Each value has exactly one encoding: numbers are varints in their shortest
-// form, maps are sorted by key, and an empty list, map or byte slice is encoded like nil.
+// The encodings are described in docs/formats/catalog.md. Each value has exactly one encoding:
+// numbers are varints in their shortest form, maps are sorted by key, and an empty list, map or
+// byte slice is encoded like nil.
 
 // maxQuery is the highest Kind.
 const (

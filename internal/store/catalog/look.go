@@ -64,7 +64,7 @@ func Look(r storage.Reader, kv, cat *mvcc.Space, q Query) (Answer, error) {
 	if err != nil {
 		return Answer{}, err
 	}
-	l := looking{space: s}
+	l := answerBuilder{space: s}
 	if err := l.answer(q); err != nil {
 		return Answer{}, fmt.Errorf("catalog: look: %w", err)
 	}
@@ -101,21 +101,21 @@ func lookPair(r storage.Reader, kv *mvcc.Space, key string) (Answer, error) {
 	return Answer{Index: uint64(max(1, min(rev, page.Revision)))}, nil
 }
 
-// looking builds the answer to a query.
-type looking struct {
+// answerBuilder builds the answer to a query.
+type answerBuilder struct {
 	space
 	Answer
 	exact bool // Index has already been set
 }
 
-func (l *looking) answer(q Query) (err error) {
+func (l *answerBuilder) answer(q Query) (err error) {
 	switch q.Kind {
 	case QueryPairs:
 		return l.pairs(q.Name)
 	case QueryKeys:
 		return l.keys(q.Name, q.Separator)
 	case QueryNodes:
-		l.Nodes, err = listOf(l.space, under([]byte{tableNode}), readNode)
+		l.Nodes, err = listOf(l.space, prefixSpan([]byte{tableNode}), readNode)
 	case QueryNode:
 		return l.node(q.Name)
 	case QueryServiceNames:
@@ -133,7 +133,7 @@ func (l *looking) answer(q Query) (err error) {
 	case QueryNodeSessions:
 		return l.nodeSessions(q.Name)
 	case QuerySessions:
-		l.Sessions, err = listOf(l.space, under([]byte{tableSession}), readSession)
+		l.Sessions, err = listOf(l.space, prefixSpan([]byte{tableSession}), readSession)
 	}
 	return err
 }
@@ -146,8 +146,8 @@ func listOf[T any](s space, span storage.Span, one func(*mvcc.KV) (T, error)) ([
 	return readAll(list, one)
 }
 
-// found reads and decodes one row, and reports whether it exists.
-func found[T any](s space, key []byte, one func(*mvcc.KV) (T, error)) (v T, ok bool, err error) {
+// getRow reads and decodes one row, and reports whether it exists.
+func getRow[T any](s space, key []byte, one func(*mvcc.KV) (T, error)) (v T, ok bool, err error) {
 	kv, ok, err := s.get(key)
 	if err != nil || !ok {
 		return v, false, err
@@ -156,14 +156,14 @@ func found[T any](s space, key []byte, one func(*mvcc.KV) (T, error)) (v T, ok b
 	return v, err == nil, err
 }
 
-func (l *looking) pairs(prefix string) (err error) {
+func (l *answerBuilder) pairs(prefix string) (err error) {
 	l.Pairs, err = listOf(l.space, tree(prefix), readPair)
 	return err
 }
 
 // keys lists the distinct keys with the given prefix, each truncated after the first separator that
 // follows the prefix. After a truncated key, it skips all keys that begin with it.
-func (l *looking) keys(prefix, separator string) error {
+func (l *answerBuilder) keys(prefix, separator string) error {
 	span := tree(prefix)
 	for !span.Empty() {
 		page, err := l.s.Read(l.r, mvcc.Query{Span: span, Revision: l.rev, NoCount: true, KeysOnly: true, Limit: pageRows})
@@ -190,7 +190,7 @@ func (l *looking) keys(prefix, separator string) error {
 		last := page.KVs[len(page.KVs)-1].Key
 		from := append(append(make([]byte, 0, len(last)+1), last...), 0)
 		if cut != "" {
-			if from = under([]byte(cut)).End; from == nil {
+			if from = prefixSpan([]byte(cut)).End; from == nil {
 				return nil
 			}
 		}
@@ -199,8 +199,8 @@ func (l *looking) keys(prefix, separator string) error {
 	return nil
 }
 
-func (l *looking) node(name string) error {
-	n, ok, err := found(l.space, rowKey(tableNode, fold(name)), readNode)
+func (l *answerBuilder) node(name string) error {
+	n, ok, err := getRow(l.space, rowKey(tableNode, fold(name)), readNode)
 	if err != nil || !ok {
 		return err
 	}
@@ -211,8 +211,8 @@ func (l *looking) node(name string) error {
 
 // serviceNames reads the tags of each service. It also reads the services and their nodes, which
 // filters need.
-func (l *looking) serviceNames() (err error) {
-	if l.Services, err = listOf(l.space, under([]byte{tableService}), readService); err != nil {
+func (l *answerBuilder) serviceNames() (err error) {
+	if l.Services, err = listOf(l.space, prefixSpan([]byte{tableService}), readService); err != nil {
 		return err
 	}
 	l.Names = map[string][]string{}
@@ -230,7 +230,7 @@ func (l *looking) serviceNames() (err error) {
 			}
 		}
 		if name := fold(s.Node); i == 0 || name != last {
-			n, ok, err := found(l.space, rowKey(tableNode, name), readNode)
+			n, ok, err := getRow(l.space, rowKey(tableNode, name), readNode)
 			if err != nil {
 				return err
 			}
@@ -245,27 +245,27 @@ func (l *looking) serviceNames() (err error) {
 
 // instances reads the instances of a service from the service name index, which is sorted by node
 // and then by service ID.
-func (l *looking) instances(name string) error {
+func (l *answerBuilder) instances(name string) error {
 	index, err := l.list(rows(tableInstance, fold(name)))
 	if err != nil {
 		return err
 	}
 	var node Node
-	var checks checksOn
+	var checks nodeCheckSet
 	for i := range index {
 		parts, err := keyParts(index[i].Key, 3)
 		if err != nil {
 			return err
 		}
 		if i == 0 || parts[1] != checks.node {
-			if node, _, err = found(l.space, rowKey(tableNode, parts[1]), readNode); err != nil {
+			if node, _, err = getRow(l.space, rowKey(tableNode, parts[1]), readNode); err != nil {
 				return err
 			}
 			if checks, err = l.checksOn(parts[1]); err != nil {
 				return err
 			}
 		}
-		s, ok, err := found(l.space, rowKey(tableService, parts[1], parts[2]), readService)
+		s, ok, err := getRow(l.space, rowKey(tableService, parts[1], parts[2]), readService)
 		if err != nil {
 			return err
 		}
@@ -281,21 +281,21 @@ func (l *looking) instances(name string) error {
 	return nil
 }
 
-// fewChecks is the maximum number of checks on a node that are read together instead of separately
-// for each service.
-const fewChecks = 64
+// maxBatchedChecks is the maximum number of checks on a node that are read together instead of
+// separately for each service.
+const maxBatchedChecks = 64
 
-// checksOn holds the checks on a node, keyed by folded service ID. If there are more than
+// nodeCheckSet holds the checks on a node, keyed by folded service ID. If there are more than
 // maxBatchedChecks, it holds only the node-level checks.
-type checksOn struct {
+type nodeCheckSet struct {
 	node string
 	all  bool
 	of   map[string][]Check
 }
 
-func (l *looking) checksOn(node string) (checksOn, error) {
-	on := checksOn{node: node, of: map[string][]Check{}}
-	page, err := l.s.Read(l.r, mvcc.Query{Span: rows(tableCheck, node), Revision: l.rev, NoCount: true, Limit: fewChecks})
+func (l *answerBuilder) checksOn(node string) (nodeCheckSet, error) {
+	on := nodeCheckSet{node: node, of: map[string][]Check{}}
+	page, err := l.s.Read(l.r, mvcc.Query{Span: rows(tableCheck, node), Revision: l.rev, NoCount: true, Limit: maxBatchedChecks})
 	if err != nil {
 		return on, err
 	}
@@ -313,7 +313,7 @@ func (l *looking) checksOn(node string) (checksOn, error) {
 }
 
 // checksFor returns the node-level checks followed by the service's checks.
-func (l *looking) checksFor(on *checksOn, service string) ([]Check, error) {
+func (l *answerBuilder) checksFor(on *nodeCheckSet, service string) ([]Check, error) {
 	own := on.of[service]
 	if !on.all {
 		var err error
@@ -326,7 +326,7 @@ func (l *looking) checksFor(on *checksOn, service string) ([]Check, error) {
 
 // ownChecks reads the checks of one service on a node, or the node-level checks if service is
 // empty.
-func (l *looking) ownChecks(node, service string) ([]Check, error) {
+func (l *answerBuilder) ownChecks(node, service string) ([]Check, error) {
 	index, err := l.list(rows(tableOwnCheck, node, service))
 	if err != nil {
 		return nil, err
@@ -338,7 +338,7 @@ func (l *looking) ownChecks(node, service string) ([]Check, error) {
 			return nil, err
 		}
 		var ok bool
-		if checks[i], ok, err = found(l.space, rowKey(tableCheck, node, parts[2]), readCheck); err != nil {
+		if checks[i], ok, err = getRow(l.space, rowKey(tableCheck, node, parts[2]), readCheck); err != nil {
 			return nil, err
 		} else if !ok {
 			return nil, corrupt("check")
@@ -347,7 +347,7 @@ func (l *looking) ownChecks(node, service string) ([]Check, error) {
 	return checks, nil
 }
 
-func (l *looking) serviceChecks(name string) error {
+func (l *answerBuilder) serviceChecks(name string) error {
 	if err := l.instances(name); err != nil {
 		return err
 	}
@@ -362,8 +362,8 @@ func (l *looking) serviceChecks(name string) error {
 	return nil
 }
 
-func (l *looking) checksInState(state string) error {
-	all, err := listOf(l.space, under([]byte{tableCheck}), readCheck)
+func (l *answerBuilder) checksInState(state string) error {
+	all, err := listOf(l.space, prefixSpan([]byte{tableCheck}), readCheck)
 	for i := range all {
 		if state == anyState || all[i].Status == state {
 			l.Checks = append(l.Checks, all[i])
@@ -372,15 +372,15 @@ func (l *looking) checksInState(state string) error {
 	return err
 }
 
-func (l *looking) session(id string) error {
-	s, ok, err := found(l.space, rowKey(tableSession, id), readSession)
+func (l *answerBuilder) session(id string) error {
+	s, ok, err := getRow(l.space, rowKey(tableSession, id), readSession)
 	if ok {
 		l.Sessions, l.Index, l.exact = []Session{s}, s.ModifyIndex, true
 	}
 	return err
 }
 
-func (l *looking) nodeSessions(node string) error {
+func (l *answerBuilder) nodeSessions(node string) error {
 	index, err := l.list(rows(tableNodeSess, fold(node)))
 	if err != nil {
 		return err
@@ -390,7 +390,7 @@ func (l *looking) nodeSessions(node string) error {
 		if err != nil {
 			return err
 		}
-		s, ok, err := found(l.space, rowKey(tableSession, parts[1]), readSession)
+		s, ok, err := getRow(l.space, rowKey(tableSession, parts[1]), readSession)
 		if err != nil {
 			return err
 		}

@@ -131,7 +131,7 @@ func (a *application) lock(p, cur *Pair, exists bool, r *Result) (*Failure, erro
 	if err != nil {
 		return nil, err
 	}
-	if ok && a.runs(until) {
+	if ok && a.delayActive(until) {
 		return mismatch("failed to lock key %q due to lock delay", p.Key), nil
 	}
 	if ok {
@@ -140,7 +140,7 @@ func (a *application) lock(p, cur *Pair, exists bool, r *Result) (*Failure, erro
 		}
 	}
 	next.LockIndex++
-	if err := a.note(rowKey(tableLock, p.Session, p.Key)); err != nil {
+	if err := a.putMarker(rowKey(tableLock, p.Session, p.Key)); err != nil {
 		return nil, err
 	}
 	return nil, a.writePair(&next, r)
@@ -236,9 +236,10 @@ func (a *application) delay(key string) (until int64, ok bool, err error) {
 	return int64(binary.BigEndian.Uint64(kv.Value)), true, nil
 }
 
-// runs reports whether a lock-delay that expires at until is still active. No delay is longer than
-// a minute. A delay that appears longer was set by a leader whose clock was ahead, and is ignored.
-func (a *application) runs(until int64) bool {
+// delayActive reports whether a lock-delay that expires at until is still active. No delay is
+// longer than a minute. A delay that appears longer was set by a leader whose clock was ahead, and
+// is ignored.
+func (a *application) delayActive(until int64) bool {
 	return until > a.time && (a.level < levelConsulRules || until-a.time <= maxLockDelay/millisecond)
 }
 
@@ -246,7 +247,7 @@ func (a *application) runs(until int64) bool {
 // shortens it.
 func (a *application) setDelay(key string, until int64) error {
 	old, ok, err := a.delay(key)
-	if err != nil || ok && old >= until && a.runs(old) {
+	if err != nil || ok && old >= until && a.delayActive(old) {
 		return err
 	}
 	if ok {
@@ -257,7 +258,7 @@ func (a *application) setDelay(key string, until int64) error {
 	if _, _, err := a.cat.put(rowKey(tableDelay, key), binary.BigEndian.AppendUint64(nil, uint64(until))); err != nil {
 		return err
 	}
-	return a.note(delayEndKey(until, key))
+	return a.putMarker(delayEndKey(until, key))
 }
 
 func (a *application) dropDelay(key string, until int64) error {
@@ -268,26 +269,26 @@ func (a *application) dropDelay(key string, until int64) error {
 	return err
 }
 
-// dropOverDelays removes some of the expired lock-delays.
-func (a *application) dropOverDelays() error {
-	var over [][]byte
-	span := under([]byte{tableDelayEnd})
+// dropExpiredDelays removes some of the expired lock-delays.
+func (a *application) dropExpiredDelays() error {
+	var expired [][]byte
+	span := prefixSpan([]byte{tableDelayEnd})
 	if a.swept != nil { // skip the delays that the batch has already removed
 		span.Start = a.swept
 	}
 	a.swept = span.End
 	err := a.cat.each(span, func(kv *mvcc.KV) bool {
-		if len(kv.Key) < 9 || int64(binary.BigEndian.Uint64(kv.Key[1:])) > a.time || len(over) == delaysDropped {
+		if len(kv.Key) < 9 || int64(binary.BigEndian.Uint64(kv.Key[1:])) > a.time || len(expired) == delaysDropped {
 			a.swept = kv.Key
 			return false
 		}
-		over = append(over, kv.Key)
+		expired = append(expired, kv.Key)
 		return true
 	})
 	if err != nil {
 		return err
 	}
-	for _, key := range over {
+	for _, key := range expired {
 		name, rest, err := cutPart(key[9:])
 		if err != nil || len(rest) != 0 {
 			return corrupt("lock-delay")

@@ -102,20 +102,20 @@ func (a *application) setNode(n, cur *Node, ok bool, r *Result) (*Failure, error
 	}
 	renames := known && fold(owner) != fold(n.Name)
 	if ok && cur.ID != "" && fold(cur.ID) != fold(n.ID) || ok && renames {
-		serf, there, err := a.check(cur.Name, SerfHealth)
+		serf, exists, err := a.check(cur.Name, SerfHealth)
 		if err != nil {
 			return nil, err
 		}
-		if there && serf.Status != Critical || !there && a.level < levelConsulRules {
+		if exists && serf.Status != Critical || !exists && a.level < levelConsulRules {
 			return refused("Node name %s is reserved by node %s with name %s", n.Name, cur.ID, cur.Name), nil
 		}
 	}
 	if renames {
-		old, there, err := a.node(owner)
+		old, exists, err := a.node(owner)
 		if err != nil {
 			return nil, err
 		}
-		if there {
+		if exists {
 			if err := a.deleteNode(&old); err != nil {
 				return nil, err
 			}
@@ -223,11 +223,11 @@ func (a *application) serviceOp(op *Op, r *Result) (*Failure, error) {
 }
 
 func (a *application) setService(s, cur *Service, ok bool, r *Result) (*Failure, error) {
-	node, there, err := a.node(s.Node)
+	node, exists, err := a.node(s.Node)
 	if err != nil {
 		return nil, err
 	}
-	if !there {
+	if !exists {
 		return missing("Missing node registration"), nil
 	}
 	s.Node = node.Name
@@ -248,7 +248,7 @@ func (a *application) setService(s, cur *Service, ok bool, r *Result) (*Failure,
 			return nil, err
 		}
 	}
-	if err := a.note(instanceKey(s)); err != nil {
+	if err := a.putMarker(instanceKey(s)); err != nil {
 		return nil, err
 	}
 	if ok && (cur.Name != s.Name || !slices.Equal(cur.Tags, s.Tags)) {
@@ -351,20 +351,20 @@ func (a *application) setCheck(c, cur *Check, ok bool, r *Result) (*Failure, err
 	default:
 		return refused("Invalid check status '%s'", c.Status), nil
 	}
-	node, there, err := a.node(c.Node)
+	node, exists, err := a.node(c.Node)
 	if err != nil {
 		return nil, err
 	}
-	if !there {
+	if !exists {
 		return missing("Missing node registration"), nil
 	}
 	c.Node, c.ServiceName, c.ServiceTags = node.Name, "", nil
 	if c.ServiceID != "" {
-		s, there, err := a.service(c.Node, c.ServiceID)
+		s, exists, err := a.service(c.Node, c.ServiceID)
 		if err != nil {
 			return nil, err
 		}
-		if !there {
+		if !exists {
 			return missing("Missing service registration"), nil
 		}
 		c.ServiceID, c.ServiceName, c.ServiceTags = s.ID, s.Name, s.Tags
@@ -387,7 +387,7 @@ func (a *application) setCheck(c, cur *Check, ok bool, r *Result) (*Failure, err
 			}
 		}
 	}
-	if err := a.note(ownerKey(c)); err != nil {
+	if err := a.putMarker(ownerKey(c)); err != nil {
 		return nil, err
 	}
 	if ok && c.Status == Critical && cur.Status != Critical {

@@ -86,29 +86,29 @@ func (a *application) replacePairs(ops []Op) (at int, err error) {
 		}
 		kept[ops[i].Pair.Key] = true
 	}
-	var gone [][]byte
+	var deleted [][]byte
 	err = a.kv.each(tree(""), func(kv *mvcc.KV) bool {
 		if !kept[string(kv.Key)] {
-			gone = append(gone, kv.Key)
+			deleted = append(deleted, kv.Key)
 		}
 		return true
 	})
 	if err != nil {
 		return -1, err
 	}
-	for _, key := range gone {
+	for _, key := range deleted {
 		a.kv.remove(key)
 	}
 	for i := range ops {
 		p := *ops[i].Pair
 		if p.Session != "" {
-			held, err := a.cat.exists(rowKey(tableSession, p.Session))
+			sessionExists, err := a.cat.exists(rowKey(tableSession, p.Session))
 			if err != nil {
 				return -1, err
 			}
-			if !held {
+			if !sessionExists {
 				p.Session = ""
-			} else if err := a.note(rowKey(tableLock, p.Session, p.Key)); err != nil {
+			} else if err := a.putMarker(rowKey(tableLock, p.Session, p.Key)); err != nil {
 				return -1, err
 			}
 		}
@@ -119,8 +119,8 @@ func (a *application) replacePairs(ops []Op) (at int, err error) {
 	return -1, nil
 }
 
-// copied is the number of rows that Copy reads per page.
-const copied = 256
+// copyPageRows is the number of rows that Copy reads per page.
+const copyPageRows = 256
 
 // Copy calls f with the operations that recreate both spaces, in the order that Replace expects:
 // each node followed by its services and checks, then all sessions, then all KV entries. It stops
@@ -177,7 +177,7 @@ func Copy(r storage.Reader, kv, cat *mvcc.Space, f func(*Op) error) error {
 // eachRow calls f with the latest version of each row in span, in order.
 func eachRow(r storage.Reader, s *mvcc.Space, span storage.Span, f func(*mvcc.KV) error) error {
 	for {
-		page, err := s.Read(r, mvcc.Query{Span: span, Limit: copied, MaxBytes: pageBytes, NoCount: true})
+		page, err := s.Read(r, mvcc.Query{Span: span, Limit: copyPageRows, MaxBytes: pageBytes, NoCount: true})
 		if err != nil {
 			return err
 		}

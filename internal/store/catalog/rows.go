@@ -116,8 +116,8 @@ func delayEndKey(until int64, key string) []byte {
 	return appendPart(binary.BigEndian.AppendUint64(b, uint64(until)), key)
 }
 
-// under returns the span of all keys that begin with prefix.
-func under(prefix []byte) storage.Span {
+// prefixSpan returns the span of all keys that begin with prefix.
+func prefixSpan(prefix []byte) storage.Span {
 	end := append([]byte{}, prefix...)
 	for len(end) > 0 {
 		if end[len(end)-1]++; end[len(end)-1] != 0 {
@@ -129,14 +129,14 @@ func under(prefix []byte) storage.Span {
 }
 
 // rows returns the span of the rows of table that begin with the given parts.
-func rows(table byte, parts ...string) storage.Span { return under(rowKey(table, parts...)) }
+func rows(table byte, parts ...string) storage.Span { return prefixSpan(rowKey(table, parts...)) }
 
 // tree returns the span of the KV entries whose keys begin with prefix.
 func tree(prefix string) storage.Span {
 	if prefix == "" {
 		return storage.Span{Start: []byte{0}}
 	}
-	return under([]byte(prefix))
+	return prefixSpan([]byte(prefix))
 }
 
 func corrupt(what string) error {

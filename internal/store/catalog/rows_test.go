@@ -144,7 +144,7 @@ func TestDelaysAreDropped(t *testing.T) {
 	b := newBench(t)
 	b.must(node("n1"))
 	rowsOf := func(table byte) int {
-		page, err := b.cat.Read(b.e, mvcc.Query{Span: under([]byte{table})})
+		page, err := b.cat.Read(b.e, mvcc.Query{Span: prefixSpan([]byte{table})})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -269,7 +269,7 @@ func TestBounds(t *testing.T) {
 	kv, cat := b.kv.NewWriter(b.e, batch), b.cat.NewWriter(b.e, batch)
 	a := newApplication(kv, cat, 0, false)
 	a.visits = 25
-	for i, want := range []error{nil, nil, errTooMuch, errTooMuch} {
+	for i, want := range []error{nil, nil, errTooManyRows, errTooManyRows} {
 		if f, err := a.deleteTree("t/"); err != want || f != nil {
 			t.Errorf("walk %d: %v %v", i, f, err)
 		}

@@ -250,7 +250,7 @@ func TestManyLocks(t *testing.T) {
 // TestCrowdedInstances: instances have their checks also on a node that has too many to read all of them.
 func TestCrowdedInstances(t *testing.T) {
 	b := newBench(t)
-	services, checks := crowd("N1", fewChecks)
+	services, checks := crowd("N1", maxBatchedChecks)
 	b.must(node("N1"))
 	b.inBatches(services, checks)
 	b.must(service("n1", "Web", "web"), check("n1", "W2", "WEB", Passing), check("n1", "w1", "web", Warning), check("n1", "disk", "", Passing))

@@ -23,8 +23,8 @@ func (a *application) sessionOp(op *Op, r *Result) (*Failure, error) {
 	return nil, a.endSession(s.ID)
 }
 
-func (a *application) createSession(asked *Session, r *Result) (*Failure, error) {
-	s := *asked
+func (a *application) createSession(requested *Session, r *Result) (*Failure, error) {
+	s := *requested
 	if s.Behavior == "" {
 		s.Behavior = behaviorRelease
 	}
@@ -51,7 +51,7 @@ func (a *application) createSession(asked *Session, r *Result) (*Failure, error)
 	} else if ok {
 		return mismatch("session %q exists", s.ID), nil
 	}
-	if err := a.dropOverDelays(); err != nil {
+	if err := a.dropExpiredDelays(); err != nil {
 		return nil, err
 	}
 	kv, _, err := a.cat.put(key, sessionRow(s))
@@ -59,7 +59,7 @@ func (a *application) createSession(asked *Session, r *Result) (*Failure, error)
 		return nil, err
 	}
 	for _, key := range s.indexKeys() {
-		if err := a.note(key); err != nil {
+		if err := a.putMarker(key); err != nil {
 			return nil, err
 		}
 	}
@@ -141,7 +141,7 @@ func (a *application) endSession(id string) error {
 			return err
 		}
 	}
-	return a.dropOverDelays()
+	return a.dropExpiredDelays()
 }
 
 func (a *application) freeLock(s *Session, key string) error {
@@ -171,12 +171,12 @@ func (a *application) freeLock(s *Session, key string) error {
 // endSessionsOf invalidates the sessions whose IDs are the last key part of the matching index
 // rows.
 func (a *application) endSessionsOf(index byte, of ...string) error {
-	held, err := a.cat.list(rows(index, of...))
+	indexRows, err := a.cat.list(rows(index, of...))
 	if err != nil {
 		return err
 	}
-	for i := range held {
-		parts, err := keyParts(held[i].Key, len(of)+1)
+	for i := range indexRows {
+		parts, err := keyParts(indexRows[i].Key, len(of)+1)
 		if err != nil {
 			return err
 		}

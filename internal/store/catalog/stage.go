@@ -35,8 +35,8 @@ type stage struct {
 	cached map[[2]string][]mvcc.KV
 }
 
-// errTooMuch aborts a batch that reads more rows than allowed.
-var errTooMuch = errors.New("catalog: the batch reads too many rows")
+// errTooManyRows aborts a batch that reads more rows than allowed.
+var errTooManyRows = errors.New("catalog: the batch reads too many rows")
 
 // staged is the state of a key after the changes staged so far.
 type staged struct {
@@ -134,25 +134,25 @@ func (s *stage) each(span storage.Span, fn func(kv *mvcc.KV) bool) error {
 // walk implements each. Every row counts against visits. If deleting is set, only rows that the
 // batch has already deleted count. This is for callers that delete every row that they find, so
 // that each row counts only once.
-func (s *stage) walk(span storage.Span, own bool, fn func(kv *mvcc.KV) bool) error {
+func (s *stage) walk(span storage.Span, deleting bool, fn func(kv *mvcc.KV) bool) error {
 	visit := func(kv *mvcc.KV, live bool) (more bool, err error) {
-		if !own || !live {
+		if !deleting || !live {
 			if *s.visits <= 0 {
-				return false, errTooMuch
+				return false, errTooManyRows
 			}
 			*s.visits--
 		}
 		return !live || fn(kv), nil
 	}
-	mine := s.stagedIn(span)
+	cursor := s.stagedIn(span)
 	// before visits the staged keys that sort before key, and key itself if it is staged.
 	before := func(key []byte) (hit, more bool, err error) {
 		for {
-			k, ok := mine.Value()
+			k, ok := cursor.Value()
 			if !ok || key != nil && k > string(key) {
 				return false, true, nil
 			}
-			mine.Next()
+			cursor.Next()
 			row := s.rows[k]
 			if more, err = visit(&row.kv, row.live); err != nil || !more {
 				return false, false, err
@@ -203,12 +203,13 @@ func (s *stage) page(span storage.Span, rows int64) (mvcc.Page, error) {
 	return page, err
 }
 
-// list returns the rows of span. Use it only for small spans, such as the rows of one node or one session.
+// list returns the rows of span. Use it only for small spans, such as the rows of one node or one
+// session.
 func (s *stage) list(span storage.Span) ([]mvcc.KV, error) { return s.collect(span, false) }
 
-func (s *stage) collect(span storage.Span, own bool) ([]mvcc.KV, error) {
+func (s *stage) collect(span storage.Span, deleting bool) ([]mvcc.KV, error) {
 	var all []mvcc.KV
-	err := s.walk(span, own, func(kv *mvcc.KV) bool {
+	err := s.walk(span, deleting, func(kv *mvcc.KV) bool {
 		all = append(all, *kv)
 		return true
 	})
@@ -225,7 +226,8 @@ func (s *stage) any(span storage.Span) (bool, error) {
 	return found, err
 }
 
-// flush passes all changes to the writer as one request. It returns the revision, or 0 if there were no changes.
+// flush passes all changes to the writer as one request. It returns the revision, or 0 if there
+// were no changes.
 func (s *stage) flush() (int64, error) {
 	if len(s.writes) == 0 {
 		return 0, nil

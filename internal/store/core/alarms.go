@@ -19,11 +19,11 @@ type Alarms struct {
 	freeDisk func() (int64, error) // if nil, no alarm is raised for a full disk
 
 	// The following fields are used only by Tick.
-	quotaAt  time.Time // earliest time to propose another quota alarm
-	lookAt   time.Time // time of the next disk check
-	full     bool      // this process raised NOSPACE for a full disk and will clear it
-	clearing bool      // clearing was proposed; full stays set in case the proposal is lost
-	failed   bool      // the last disk check failed
+	quotaAt     time.Time // earliest time to propose another quota alarm
+	diskCheckAt time.Time // time of the next disk check
+	full        bool      // this process raised NOSPACE for a full disk and will clear it
+	clearing    bool      // clearing was proposed; full stays set in case the proposal is lost
+	failed      bool      // the last disk check failed
 
 	inherited atomic.Bool // set by any goroutine if NOSPACE was raised before the last restart
 	cleared   atomic.Bool // set by the applier when the alarm has been cleared
@@ -98,10 +98,10 @@ func (a *Alarms) tickDisk(now time.Time) {
 	if a.cleared.Swap(false) {
 		a.full, a.clearing = false, false
 	}
-	if a.freeDisk == nil || a.limits.ReserveBytes < 0 || now.Before(a.lookAt) {
+	if a.freeDisk == nil || a.limits.ReserveBytes < 0 || now.Before(a.diskCheckAt) {
 		return
 	}
-	a.lookAt = now.Add(diskInterval)
+	a.diskCheckAt = now.Add(diskInterval)
 	free, err := a.freeDisk()
 	if err != nil {
 		if !a.failed {
@@ -122,11 +122,11 @@ func (a *Alarms) tickDisk(now time.Time) {
 	switch {
 	case free < a.limits.ReserveBytes && !raised && g.machine.Applied() > 0:
 		a.log.Warn("the disk is nearly full; writes are rejected until space is freed", "free", free, "reserve", a.limits.ReserveBytes)
-		a.full, a.clearing, a.lookAt = true, false, now.Add(a.timeout)
+		a.full, a.clearing, a.diskCheckAt = true, false, now.Add(a.timeout)
 		a.proposeInternal(&state.AlarmChange{Alarm: alarm, Raise: true}, a.logFailure("the NOSPACE alarm for a full disk"))
 	case a.full && raised && within && free >= 2*a.limits.ReserveBytes:
 		a.log.Info("disk space has been freed; writes are accepted again", "free", free)
-		a.clearing, a.lookAt = true, now.Add(a.timeout)
+		a.clearing, a.diskCheckAt = true, now.Add(a.timeout)
 		logFailure := a.logFailure("clearing the NOSPACE alarm")
 		a.proposeInternal(&state.AlarmChange{Alarm: alarm}, func(r state.Result) {
 			a.cleared.Store(r.Err == nil)

@@ -45,7 +45,7 @@ func (c *Core) Apply(entries []replica.Entry) ([]replica.Decision, error) {
 
 func (c *Core) apply(entries []replica.Entry) ([]replica.Decision, error) {
 	machine := c.current.Load().machine
-	if n := len(entries); n > 0 && entries[n-1].Term != c.seen.Load().Term {
+	if n := len(entries); n > 0 && entries[n-1].Term != c.lastStatus.Load().Term {
 		c.observe(c.clock()) // responses must carry the new term even before the next tick
 	}
 	converted := make([]state.Entry, len(entries))
@@ -78,7 +78,7 @@ func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effe
 	c.Sessions.applyEffects(e.Sessions)
 	c.Logins.applyEffects(logTime, e, machine)
 	if usersChanged(e) {
-		c.rightsChanged()
+		c.permissionsChanged()
 	}
 	if e.Members && c.opt.OnMembers != nil {
 		c.opt.OnMembers(machine.Members())
@@ -122,8 +122,8 @@ func (c *Core) noteRevoked(e *state.Effects) {
 	}
 }
 
-// rightsChanged makes every watch stream and every blocked lookup recheck its permissions.
-func (c *Core) rightsChanged() {
+// permissionsChanged makes every watch stream and every blocked lookup recheck its permissions.
+func (c *Core) permissionsChanged() {
 	for _, space := range mvcc.Spaces() {
 		c.hubs[space].Recheck()
 	}
@@ -320,7 +320,7 @@ func (s *staged) Apply(entries []replica.Entry) error {
 // Watchers resume at their current revision, or are canceled if that revision has been compacted.
 func (s *staged) Install() error {
 	c := s.core
-	former := c.current.Swap(newGeneration(s.machine))
+	previous := c.current.Swap(newGeneration(s.machine))
 	for _, space := range mvcc.Spaces() {
 		c.hubs[space].Reset(s.machine.Space(space).Revision())
 	}
@@ -329,7 +329,7 @@ func (s *staged) Install() error {
 		clock.reload()
 	}
 	c.installs.Add(1)
-	c.rightsChanged()
+	c.permissionsChanged()
 	c.Janitor.sweepSoon()
 	if c.opt.OnMembers != nil {
 		c.opt.OnMembers(s.machine.Members())
@@ -338,9 +338,9 @@ func (s *staged) Install() error {
 		c.opt.OnRevoked(nil)
 	}
 	c.Pins.expire(time.Time{}) // pinned states would keep the old generation from draining
-	former.retire()
-	<-former.drained
-	return closeMachine(former.machine)
+	previous.retire()
+	<-previous.drained
+	return closeMachine(previous.machine)
 }
 
 // Discard implements replica.Staged.

@@ -16,8 +16,8 @@ import (
 
 // Outcomes of audit events. For a denied request, the outcome is the reason for the denial instead.
 const (
-	outcomeAsked = "asked"
-	outcomeDone  = "done"
+	outcomeRequested = "asked"
+	outcomeDone      = "done"
 )
 
 // auditTrail writes to the audit log.
@@ -27,21 +27,21 @@ type auditTrail struct {
 	prefixes [][]byte // reads and writes of SpaceEtcd keys with these prefixes are audited
 }
 
-// longestName is the maximum number of bytes of a key or user name in an audit event. Keys and user
-// names have no length limit, but an event must fit the size limit of log collectors. Otherwise a
-// client could use one long key to stall the collectors or to push all other events out of the
-// audit log.
-const longestName = 4 << 10
+// maxAuditNameBytes is the maximum number of bytes of a key or user name in an audit event. Keys
+// and user names have no length limit, but an event must fit the size limit of log collectors.
+// Otherwise a client could use one long key to stall the collectors or to push all other events out
+// of the audit log.
+const maxAuditNameBytes = 4 << 10
 
-func shortened(name string) string {
-	if len(name) <= longestName {
+func truncateName(name string) string {
+	if len(name) <= maxAuditNameBytes {
 		return name
 	}
-	return fmt.Sprintf("%s… (%d bytes)", strings.ToValidUTF8(name[:longestName], ""), len(name))
+	return fmt.Sprintf("%s… (%d bytes)", strings.ToValidUTF8(name[:maxAuditNameBytes], ""), len(name))
 }
 
 func (a *auditTrail) event(who policy.Principal, action, subject, outcome string) audit.Event {
-	e := audit.Event{Time: a.clock(), Action: action, Who: who.Name(), User: shortened(who.User()), Subject: shortened(subject), Outcome: outcome}
+	e := audit.Event{Time: a.clock(), Action: action, Who: who.Name(), User: truncateName(who.User()), Subject: truncateName(subject), Outcome: outcome}
 	if cert, ok := who.Certificate(); ok {
 		e.Certificate = cert.Issuer + "/" + cert.Serial
 	}
@@ -67,7 +67,7 @@ func (a *auditTrail) refused(who policy.Principal, action string, err error) {
 // commitAudit records an administrative operation before it is performed. If commitAudit fails, the
 // caller must not perform the operation.
 func (a *auditTrail) commitAudit(who policy.Principal, action, subject string) error {
-	if err := a.audit.Commit(a.event(who, action, subject, outcomeAsked)); err != nil {
+	if err := a.audit.Commit(a.event(who, action, subject, outcomeRequested)); err != nil {
 		return a.unwritable(err)
 	}
 	return nil
@@ -119,7 +119,7 @@ func (a *auditTrail) noteRefusal(r *state.Refusal) {
 		return
 	}
 	a.log.Error("a command was rejected on all members because it triggers a bug in this release; please report it",
-		"entry", r.Entry.String(), "panic", r.Panic, "at", strings.Join(r.Place, " < "))
+		"entry", r.Entry.String(), "panic", r.Panic, "at", strings.Join(r.Stack, " < "))
 	a.note("command refused", r.Entry.String(), 0)
 }
 
@@ -128,7 +128,7 @@ func (a *auditTrail) noteLogin(user string, err error) {
 	if err != nil {
 		outcome = fault.From(err).Reason
 	}
-	a.audit.Note(audit.Event{Time: a.clock(), Action: "authenticate", User: shortened(user), Outcome: outcome})
+	a.audit.Note(audit.Event{Time: a.clock(), Action: "authenticate", User: truncateName(user), Outcome: outcome})
 }
 
 func (a *auditTrail) noteConf(conf state.AppliedConf) {

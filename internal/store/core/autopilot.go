@@ -110,14 +110,14 @@ func (m *Membership) decide(ctx context.Context, who policy.Principal, choose fu
 		return err
 	}
 	for _, change := range changes {
-		if err := m.carryOut(ctx, who, change); err != nil {
+		if err := m.applyAutopilotChange(ctx, who, change); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *Membership) carryOut(ctx context.Context, who policy.Principal, change autopilot.Change) error {
+func (m *Membership) applyAutopilotChange(ctx context.Context, who policy.Principal, change autopilot.Change) error {
 	s := change.Server
 	member := state.Member{ID: s.ID}
 	if change.Promote {
@@ -145,9 +145,9 @@ func (m *Membership) promoteStable(ctx context.Context, who policy.Principal, id
 	return m.memberList(), nil
 }
 
-// Steer runs one Autopilot iteration. It is called about once a second on every server. On the
-// leader, it samples server health and removes at most one server that has left or is dead.
-func (m *Membership) Steer(ctx context.Context, gossip autopilot.Gossip) error {
+// RunAutopilot runs one Autopilot iteration. It is called about once a second on every server. On
+// the leader, it samples server health and removes at most one server that has left or is dead.
+func (m *Membership) RunAutopilot(ctx context.Context, gossip autopilot.Gossip) error {
 	if m.pilot == nil {
 		return errNoAutopilot
 	}
@@ -276,9 +276,9 @@ func (m *Membership) removeHere(ctx context.Context, who policy.Principal, id ui
 	return err
 }
 
-// HandOver transfers leadership to a voter and waits until that voter is the leader. Unlike
-// MoveLeader, it may be called on any member.
-func (m *Membership) HandOver(ctx context.Context, who policy.Principal, to uint64) error {
+// TransferLeadership transfers leadership to a voter and waits until that voter is the leader.
+// Unlike MoveLeader, it may be called on any member.
+func (m *Membership) TransferLeadership(ctx context.Context, who policy.Principal, to uint64) error {
 	if err := m.beginConf(who, policy.MoveLeader, fmt.Sprintf("member %x", to)); err != nil {
 		return err
 	}

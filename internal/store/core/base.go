@@ -55,7 +55,7 @@ type base struct {
 	readRounds     // linearizable reads
 	proposals      proposals
 	trust          trust
-	signed         bool // set by newLogins if tokens are JWTs, which are valid for one auth revision only
+	usesJWT        bool // set by newLogins if tokens are JWTs, which are valid for one auth revision only
 }
 
 func newBase(env *common, o *Options) *base {
@@ -69,9 +69,9 @@ func newBase(env *common, o *Options) *base {
 	return b
 }
 
-// attempts is the maximum number of times a request is tried when the auth store changes
+// maxAttempts is the maximum number of times a request is tried when the auth store changes
 // concurrently.
-const attempts = 5
+const maxAttempts = 5
 
 // call proposes r and returns the value of its result.
 func call[T any](b *base, ctx context.Context, who policy.Principal, r state.Request) (T, error) {
@@ -98,10 +98,10 @@ func (b *base) propose(ctx context.Context, who policy.Principal, r state.Reques
 			b.noteData(who, r)
 			return value, nil
 		}
-		if errors.Is(err, state.ErrAuthOldRevision) && attempt < attempts && b.refresh(who) != who {
+		if errors.Is(err, state.ErrAuthOldRevision) && attempt < maxAttempts && b.refresh(who) != who {
 			continue
 		}
-		if errors.Is(err, state.ErrEncryptionChanged) && attempt < attempts {
+		if errors.Is(err, state.ErrEncryptionChanged) && attempt < maxAttempts {
 			continue // this member has applied the new configuration by now
 		}
 		b.refused(who, state.Name(r), err)
@@ -118,7 +118,7 @@ func (b *base) proposeOnce(ctx context.Context, who policy.Principal, r state.Re
 		return nil, err
 	}
 	timeout := b.timeout
-	if _, whole := r.(*state.ConsulRestore); whole {
+	if _, isRestore := r.(*state.ConsulRestore); isRestore {
 		timeout = restoreTimeout
 	}
 	w, err := b.proposals.submit(state.Call{Who: who, Request: sent}, b.clock(), timeout, internalProposal{})
@@ -152,7 +152,7 @@ func (b *base) proposeOnce(ctx context.Context, who policy.Principal, r state.Re
 		}
 		return nil, res.Err
 	}
-	return b.openResult(sent, res.Value)
+	return b.decryptResult(sent, res.Value)
 }
 
 // checkProposal keeps requests that the state machine would reject out of the Raft log. It checks
@@ -165,11 +165,11 @@ func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.
 	if err := b.checkState(); err != nil {
 		return nil, err
 	}
-	if err := b.confirmRefusal(ctx, func() error { return b.checkRights(who, r) }); err != nil {
+	if err := b.confirmRefusal(ctx, func() error { return b.checkPermissions(who, r) }); err != nil {
 		return nil, err
 	}
-	clockwork := who.Kind() == policy.System
-	if t, ok := r.(*state.Txn); ok && !clockwork {
+	isSystem := who.Kind() == policy.System
+	if t, ok := r.(*state.Txn); ok && !isSystem {
 		if err := state.CheckOps(t, b.limits.TxnOps); err != nil {
 			return nil, err
 		}
@@ -178,14 +178,14 @@ func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.
 		return nil, err
 	}
 	r, err := b.encryptRequest(r)
-	if err != nil || clockwork {
+	if err != nil || isSystem {
 		return r, err
 	}
 	largest := b.limits.RequestBytes
-	if _, whole := r.(*state.ConsulRestore); whole {
+	if _, isRestore := r.(*state.ConsulRestore); isRestore {
 		largest = limits.FirstMaxRequest
 	}
-	if size := int64(state.Size(r)); size > largest || size > limits.FirstMaxRequest && !b.allTakeLarge() {
+	if size := int64(state.Size(r)); size > largest || size > limits.FirstMaxRequest && !b.allAcceptLargeRequests() {
 		return nil, ErrTooLarge
 	}
 	if cost := state.Cost(r); cost > 0 {
@@ -194,10 +194,10 @@ func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.
 	return r, nil
 }
 
-// allTakeLarge reports whether all members accept requests larger than limits.FirstMaxRequest and
-// will continue to do so. A member that is downgraded to an earlier version could never get past
-// such an entry.
-func (b *base) allTakeLarge() bool {
+// allAcceptLargeRequests reports whether all members accept requests larger than
+// limits.FirstMaxRequest and will continue to do so. A member that is downgraded to an earlier
+// version could never get past such an entry.
+func (b *base) allAcceptLargeRequests() bool {
 	g := b.acquire()
 	defer g.release()
 	if g.machine.FeatureLevel() >= state.LargeRequestLevel {
@@ -211,8 +211,8 @@ func (b *base) allTakeLarge() bool {
 	return false
 }
 
-// checkRights runs the state machine's authorization check before the request is proposed.
-func (b *base) checkRights(who policy.Principal, r state.Request) error {
+// checkPermissions runs the state machine's authorization check before the request is proposed.
+func (b *base) checkPermissions(who policy.Principal, r state.Request) error {
 	g := b.acquire()
 	defer g.release()
 	return g.machine.Authorize(who, r)
@@ -221,7 +221,7 @@ func (b *base) checkRights(who policy.Principal, r state.Request) error {
 // recordControl authorizes an administrative request and writes it to the audit log. It checks
 // permissions first, so that only authorized callers can make the audit log grow.
 func (b *base) recordControl(who policy.Principal, r state.Request, subject string) error {
-	if err := b.checkRights(b.refresh(who), r); err != nil {
+	if err := b.checkPermissions(b.refresh(who), r); err != nil {
 		b.refused(who, state.Name(r), err)
 		return err
 	}
@@ -325,7 +325,7 @@ func (b *base) control(who policy.Principal, action policy.Action, subject strin
 // was deleted, if the user's password has changed, or if who presented a JWT, which is valid only
 // for the revision at which it was signed.
 func (b *base) refresh(who policy.Principal) policy.Principal {
-	if who.User() == "" || who.IsAdmin() || b.signed && who.ViaToken() {
+	if who.User() == "" || who.IsAdmin() || b.usesJWT && who.ViaToken() {
 		return who
 	}
 	g := b.acquire()
@@ -376,27 +376,27 @@ func (b *base) readStale(who policy.Principal, f func(m *state.Machine, who poli
 		}
 		before := g.machine.Auth()
 		err := f(g.machine, who)
-		moved := g.machine.Auth() != before
+		authChanged := g.machine.Auth() != before
 		g.release()
-		if !moved && err == nil {
+		if !authChanged && err == nil {
 			return nil
 		}
 		var again bool
-		if who, again, err = b.judgeAgain(who, moved, attempt, err); !again {
+		if who, again, err = b.shouldRetryRead(who, authChanged, attempt, err); !again {
 			return err
 		}
 	}
 }
 
-// judgeAgain decides whether to retry a read after the auth store has changed, and returns the
+// shouldRetryRead decides whether to retry a read after the auth store has changed, and returns the
 // principal to retry with.
-func (b *base) judgeAgain(who policy.Principal, moved bool, attempt int, err error) (policy.Principal, bool, error) {
+func (b *base) shouldRetryRead(who policy.Principal, authChanged bool, attempt int, err error) (policy.Principal, bool, error) {
 	switch {
-	case moved && attempt < attempts:
+	case authChanged && attempt < maxAttempts:
 		return b.refresh(who), true, nil
-	case moved:
+	case authChanged:
 		return who, false, state.ErrAuthOldRevision
-	case errors.Is(err, state.ErrAuthOldRevision) && attempt < attempts:
+	case errors.Is(err, state.ErrAuthOldRevision) && attempt < maxAttempts:
 		if fresh := b.refresh(who); fresh != who {
 			return fresh, true, nil
 		}

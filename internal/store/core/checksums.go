@@ -93,7 +93,7 @@ func (s *Checksums) hashSpace(space mvcc.SpaceID, rev int64) (HashResult, error)
 	if rev <= 0 {
 		rev = current
 	}
-	head := Header{Cluster: g.machine.ClusterID(), Member: s.member, Term: s.seen.Load().Term, Revision: current}
+	head := Header{Cluster: g.machine.ClusterID(), Member: s.member, Term: s.lastStatus.Load().Term, Revision: current}
 	return HashResult{Header: head, Hash: hash, HashRevision: rev, CompactRevision: compacted}, nil
 }
 
@@ -111,7 +111,7 @@ func (s *Checksums) Hash(ctx context.Context, who policy.Principal) (HashResult,
 	if err != nil {
 		return HashResult{}, err
 	}
-	head := Header{Cluster: g.machine.ClusterID(), Member: s.member, Term: s.seen.Load().Term, Revision: g.machine.Space(mvcc.SpaceEtcd).Revision()}
+	head := Header{Cluster: g.machine.ClusterID(), Member: s.member, Term: s.lastStatus.Load().Term, Revision: g.machine.Space(mvcc.SpaceEtcd).Revision()}
 	return HashResult{Header: head, Hash: binary.BigEndian.Uint32(sum[:]), HashRevision: head.Revision}, nil
 }
 
@@ -161,9 +161,9 @@ func (s *Checksums) serveHash(_ context.Context, from policy.Principal, payload 
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, res.Hash), uint64(res.CompactRevision)), nil
 }
 
-// compareInTime compares hashes if this member is the leader and the interval has elapsed since the
+// compareIfDue compares hashes if this member is the leader and the interval has elapsed since the
 // last comparison.
-func (s *Checksums) compareInTime(ctx context.Context) error {
+func (s *Checksums) compareIfDue(ctx context.Context) error {
 	if s.interval <= 0 {
 		return nil
 	}

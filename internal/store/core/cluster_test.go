@@ -76,7 +76,7 @@ func TestMemberAdd(t *testing.T) {
 	if err != nil || len(members) != 2 {
 		t.Fatal(members, err)
 	}
-	if !m.audit.has("member add", outcomeAsked) || !m.audit.has("member add", outcomeDone) {
+	if !m.audit.has("member add", outcomeRequested) || !m.audit.has("member add", outcomeDone) {
 		t.Fatal("not in the record")
 	}
 	// The id depends on the time: after the member was removed, the same URLs give another id a second later.
@@ -381,11 +381,11 @@ func TestHousekeepSweepsAfterCompaction(t *testing.T) {
 	must(t, err)
 	_, err = m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 21}, false)
 	must(t, err)
-	if !m.Janitor.wanted.Load() {
+	if !m.Janitor.sweepPending.Load() {
 		t.Fatal("nobody was told")
 	}
 	must(t, m.Janitor.housekeep(m.ctx))
-	if more, err := m.Janitor.sweepStep(m.ctx, mvcc.SpaceEtcd, 21, new(sweepPace)); err != nil || more || m.Janitor.wanted.Load() {
+	if more, err := m.Janitor.sweepStep(m.ctx, mvcc.SpaceEtcd, 21, new(sweepPace)); err != nil || more || m.Janitor.sweepPending.Load() {
 		t.Fatal("something was left", more, err)
 	}
 	if m.get("a") == "-" || before.Hash == 0 {
@@ -427,7 +427,7 @@ func TestSweepPause(t *testing.T) {
 	space := m.current.Load().machine.Space(mvcc.SpaceEtcd)
 	ctx, cancel := context.WithTimeout(m.ctx, 200*time.Millisecond)
 	defer cancel()
-	if err := m.Janitor.housekeep(ctx); err == nil || space.Swept() != 0 || !m.Janitor.wanted.Load() {
+	if err := m.Janitor.housekeep(ctx); err == nil || space.Swept() != 0 || !m.Janitor.sweepPending.Load() {
 		t.Fatalf("20 steps with an hour between them: %v, swept to %d", err, space.Swept())
 	}
 	must(t, m.Janitor.Defragment(m.ctx, m.anon))

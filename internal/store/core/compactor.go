@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	revisionInterval = 5 * time.Minute // interval between revision-based compactions
-	samplesPerPeriod = 10
-	longestStep      = time.Hour
-	discoveryPeriod  = 15 * time.Minute // history retained in Consul's spaces; exceeds the longest blocking query
+	revisionInterval  = 5 * time.Minute // interval between revision-based compactions
+	samplesPerPeriod  = 10
+	maxCompactionStep = time.Hour
+	discoveryPeriod   = 15 * time.Minute // history retained in Consul's spaces; exceeds the longest blocking query
 )
 
 // newCompactors returns one compactor for SpaceEtcd, configured by how, and one for each of
@@ -22,9 +22,9 @@ func newCompactors(b *base, how AutoCompaction) []compactor {
 	byAge := AutoCompaction{Period: discoveryPeriod}
 	// A space that has never been written to is at revision 1.
 	return []compactor{
-		{base: b, space: mvcc.SpaceEtcd, how: how},
-		{base: b, space: mvcc.SpaceConsulKV, how: byAge, last: 1},
-		{base: b, space: mvcc.SpaceCatalog, how: byAge, last: 1},
+		{base: b, space: mvcc.SpaceEtcd, config: how},
+		{base: b, space: mvcc.SpaceConsulKV, config: byAge, last: 1},
+		{base: b, space: mvcc.SpaceCatalog, config: byAge, last: 1},
 	}
 }
 
@@ -32,12 +32,12 @@ func newCompactors(b *base, how AutoCompaction) []compactor {
 // Every member samples its revision over time, but only the leader proposes compactions.
 type compactor struct {
 	*base
-	space   mvcc.SpaceID
-	how     AutoCompaction
-	samples []sampled
-	nextAt  time.Time // time of the next sample or the next revision count check
-	doAt    time.Time // time of the next periodic compaction
-	last    int64     // revision of the last compaction
+	space     mvcc.SpaceID
+	config    AutoCompaction
+	samples   []sampled
+	nextAt    time.Time // time of the next sample or the next revision count check
+	compactAt time.Time // time of the next periodic compaction
+	last      int64     // revision of the last compaction
 }
 
 type sampled struct {
@@ -46,7 +46,7 @@ type sampled struct {
 }
 
 func (k *compactor) sample(now time.Time, leads bool) {
-	how := k.how
+	how := k.config
 	if how.Period <= 0 && how.Revisions <= 0 || now.Before(k.nextAt) {
 		return
 	}
@@ -61,11 +61,11 @@ func (k *compactor) sample(now time.Time, leads bool) {
 		k.nextAt = now.Add(revisionInterval)
 		return
 	}
-	step := min(how.Period, longestStep)
+	step := min(how.Period, maxCompactionStep)
 	k.nextAt = now.Add(step / samplesPerPeriod)
 	k.samples = append(k.samples, sampled{now, current})
-	if k.doAt.IsZero() {
-		k.doAt = now.Add(how.Period)
+	if k.compactAt.IsZero() {
+		k.compactAt = now.Add(how.Period)
 	}
 	old := 0 // number of samples older than the period; the newest is the target
 	for old < len(k.samples) && now.Sub(k.samples[old].at) >= how.Period {
@@ -76,8 +76,8 @@ func (k *compactor) sample(now time.Time, leads bool) {
 	}
 	target := k.samples[old-1].revision
 	k.samples = k.samples[old-1:]
-	if !now.Before(k.doAt) {
-		k.doAt = now.Add(step)
+	if !now.Before(k.compactAt) {
+		k.compactAt = now.Add(step)
 		if leads && target > k.last {
 			k.compact(target)
 		}

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// proof records when a quorum last confirmed that this member is the leader. A leader that was
-// partitioned or paused can consider itself the leader for up to two more election timeouts, even
-// though the other members have elected a new leader.
-type proof struct {
+// leaderProof records when a quorum last confirmed that this member is the leader. A leader that
+// was partitioned or paused can consider itself the leader for up to two more election timeouts,
+// even though the other members have elected a new leader.
+type leaderProof struct {
 	mu   sync.Mutex // leaf lock
 	at   time.Time  // when the confirmation was requested
 	term uint64
 }
 
-func (p *proof) valid(term uint64, now time.Time, life time.Duration) bool {
+func (p *leaderProof) valid(term uint64, now time.Time, life time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.term == term && now.Sub(p.at) < life
@@ -28,7 +28,7 @@ func (p *proof) valid(term uint64, now time.Time, life time.Duration) bool {
 // confirmation is reused for half of that time.
 func (r *readRounds) confirm(ctx context.Context) error {
 	now := r.clock()
-	if seen := r.seen.Load(); seen.Self && r.proof.valid(seen.Term, now, r.election/2) {
+	if seen := r.lastStatus.Load(); seen.Self && r.proof.valid(seen.Term, now, r.election/2) {
 		return nil
 	}
 	s := r.observe(now) // stops the expiry clocks if this member stepped down since the last tick
@@ -50,13 +50,13 @@ func (r *readRounds) confirm(ctx context.Context) error {
 // this member may just be lagging: the caller may have created the object in question through
 // another member. In that case confirmRefusal waits until all previously acknowledged entries are
 // applied and calls check again. A request that passes the first check needs no Raft round trip.
-func (r *readRounds) confirmRefusal(ctx context.Context, ask func() error) error {
-	err := ask()
+func (r *readRounds) confirmRefusal(ctx context.Context, check func() error) error {
+	err := check()
 	if err == nil || retriable(err) {
 		return err
 	}
 	if err := r.linearize(ctx); err != nil {
 		return err
 	}
-	return ask()
+	return check()
 }

@@ -17,14 +17,14 @@ import (
 type consensus struct {
 	*common
 	leadership
-	replog  Log
-	peers   Peers
-	seen    atomic.Pointer[replica.Status] // Raft status at the last tick; recent enough for per-request checks
-	seeing  sync.Mutex                     // held by observe so that an older status never overwrites a newer status
-	clocks  []leaderClock
-	ticks   atomic.Int64 // number of Tick calls (ten per second)
-	stopped atomic.Bool  // Close was called
-	frozen  atomic.Bool  // the cluster is read-only, so leases and sessions neither expire nor are renewed
+	replog     Log
+	peers      Peers
+	lastStatus atomic.Pointer[replica.Status] // Raft status at the last tick; recent enough for per-request checks
+	observeMu  sync.Mutex                     // held by observe so that an older status never overwrites a newer status
+	clocks     []leaderClock
+	ticks      atomic.Int64 // number of Tick calls (ten per second)
+	stopped    atomic.Bool  // Close was called
+	readOnly   atomic.Bool  // the cluster is read-only, so leases and sessions neither expire nor are renewed
 }
 
 // leaderClock is a clock that runs only on the leader.
@@ -46,16 +46,18 @@ func (c *consensus) NoLeaderSince() (since time.Time, ok bool) {
 // Learner reports whether this member is a learner. A restarted voter briefly appears to be a
 // learner if its log starts before its promotion, so the status cached at the last tick is trusted
 // only if it shows a voter.
-func (c *consensus) Learner() bool { return c.seen.Load().Learner && c.observe(c.clock()).Learner }
+func (c *consensus) Learner() bool {
+	return c.lastStatus.Load().Learner && c.observe(c.clock()).Learner
+}
 
 // observe reads the Raft status and starts or stops the leader-only clocks.
 func (c *consensus) observe(now time.Time) replica.Status {
-	c.seeing.Lock()
-	defer c.seeing.Unlock()
+	c.observeMu.Lock()
+	defer c.observeMu.Unlock()
 	s := c.replog.Status()
-	c.seen.Store(&s)
+	c.lastStatus.Store(&s)
 	for _, clock := range c.clocks {
-		clock.follow(s.Self && !c.frozen.Load(), s.Term, now) // a restarted clock resets every TTL
+		clock.follow(s.Self && !c.readOnly.Load(), s.Term, now) // a restarted clock resets every TTL
 	}
 	return s
 }
@@ -123,8 +125,8 @@ func (c *consensus) checkRunning(ctx context.Context) error {
 // checkState fails fast while this member cannot apply entries because its state is corrupt, so
 // that clients try another member instead of waiting.
 func (c *consensus) checkState() error {
-	if c.seen.Load().Stalled {
-		return errStateDamaged
+	if c.lastStatus.Load().Stalled {
+		return errStateCorrupt
 	}
 	return nil
 }

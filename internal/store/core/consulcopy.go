@@ -14,8 +14,8 @@ import (
 
 // Errors returned by RestoreConsul.
 var (
-	errRestoreEarly = fault.New(fault.Conflict, "cannot restore a snapshot while some members run, or could be downgraded to, an earlier version").
-			WithHint("run `holdfast upgrade status` to check the progress of the upgrade")
+	errRestoreNeedsUpgrade = fault.New(fault.Conflict, "cannot restore a snapshot while some members run, or could be downgraded to, an earlier version").
+				WithHint("run `holdfast upgrade status` to check the progress of the upgrade")
 	errRestoreLarge = fault.New(fault.Invalid, "the snapshot is too large to be restored in one step").
 			WithHint("KV entries and the catalog are limited to %d MiB in total; use `consul kv import` to import the KV entries individually", limits.FirstMaxRequest>>20)
 	errRestoreRefused = fault.New(fault.Invalid, "the snapshot is inconsistent; nothing was changed")
@@ -55,16 +55,16 @@ func (c *Copies) confirmLeader(ctx context.Context) error {
 // that this member has applied. It requires full access to Consul's spaces. read must return when
 // its context is canceled.
 func (c *Copies) CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error {
-	how := copying{name: nameConsulCopy, confirm: c.confirmLeader, permit: func() error { return c.permitConsul(who, nameConsulCopy) }}
+	how := copyOptions{name: nameConsulCopy, confirm: c.confirmLeader, permit: func() error { return c.permitConsul(who, nameConsulCopy) }}
 	if stale {
 		how.confirm = func(context.Context) error { return nil }
 	}
 	return c.copySnapshot(ctx, who, how, func(ctx context.Context, s *state.Snapshot) error {
-		whole, err := s.ConsulCopy()
+		consulCopy, err := s.ConsulCopy()
 		if err != nil {
 			return err
 		}
-		return read(ctx, whole)
+		return read(ctx, consulCopy)
 	})
 }
 
@@ -78,8 +78,8 @@ func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) err
 	}
 	g := c.acquire()
 	defer g.release()
-	if !g.machine.Takes(&state.ConsulRestore{}) {
-		return errRestoreEarly
+	if !g.machine.Supports(&state.ConsulRestore{}) {
+		return errRestoreNeedsUpgrade
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ const maxStoreCopies = 4
 // as Core.Copies.
 type Copies struct {
 	*base
-	places chan struct{} // semaphore that limits concurrent copySnapshot reads
+	slots chan struct{} // semaphore that limits concurrent copySnapshot reads
 }
 
 // CopyStore calls read with a consistent snapshot of the data visible to etcd clients. The snapshot
@@ -29,7 +29,7 @@ type Copies struct {
 // machine is being replaced, which waits for read.
 func (c *Copies) CopyStore(ctx context.Context, who policy.Principal, read func(context.Context, *state.StoreCopy) error) error {
 	permit := func() error { return c.control(who, policy.SnapshotRead, "") }
-	return c.copySnapshot(ctx, who, copying{policy.SnapshotRead.String(), permit, c.confirmNewest}, func(ctx context.Context, s *state.Snapshot) error {
+	return c.copySnapshot(ctx, who, copyOptions{policy.SnapshotRead.String(), permit, c.confirmLatest}, func(ctx context.Context, s *state.Snapshot) error {
 		store, err := s.StoreCopy()
 		if err != nil {
 			return err
@@ -38,8 +38,8 @@ func (c *Copies) CopyStore(ctx context.Context, who policy.Principal, read func(
 	})
 }
 
-// copying describes how a snapshot is taken for a client.
-type copying struct {
+// copyOptions describes how a snapshot is taken for a client.
+type copyOptions struct {
 	name    string                      // action in the audit log
 	permit  func() error                // checks permissions
 	confirm func(context.Context) error // waits until this member's state is recent enough
@@ -47,7 +47,7 @@ type copying struct {
 
 // copySnapshot calls read with a consistent snapshot of the state. It limits the number of
 // concurrent reads.
-func (c *Copies) copySnapshot(ctx context.Context, who policy.Principal, how copying, read func(context.Context, *state.Snapshot) error) error {
+func (c *Copies) copySnapshot(ctx context.Context, who policy.Principal, how copyOptions, read func(context.Context, *state.Snapshot) error) error {
 	if err := c.checkRunning(ctx); err != nil {
 		return err
 	}
@@ -58,8 +58,8 @@ func (c *Copies) copySnapshot(ctx context.Context, who policy.Principal, how cop
 		return err
 	}
 	select {
-	case c.places <- struct{}{}:
-		defer func() { <-c.places }()
+	case c.slots <- struct{}{}:
+		defer func() { <-c.slots }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -81,9 +81,9 @@ func (c *Copies) copySnapshot(ctx context.Context, who policy.Principal, how cop
 	return errors.Join(read(ctx, s), s.Close())
 }
 
-// confirmNewest waits until this member has applied all acknowledged writes. If no quorum can
+// confirmLatest waits until this member has applied all acknowledged writes. If no quorum can
 // confirm that, it logs a warning and returns nil.
-func (c *Copies) confirmNewest(ctx context.Context) error {
+func (c *Copies) confirmLatest(ctx context.Context) error {
 	var err error = ErrNoLeader
 	if c.replog.Status().Leader != 0 { // without a leader, linearize would block
 		limit, cancel := context.WithTimeout(ctx, c.timeout)

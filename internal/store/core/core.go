@@ -119,7 +119,8 @@ type Options struct {
 	Compaction         AutoCompaction
 	SweepRows          int           // compacted rows per sweep step; 0 adapts to the write rate, or means 1000 if SweepPause is set
 	SweepPause         time.Duration // pause between sweep steps; if 0, the sweep pauses only briefly under write load
-	// FreeDisk returns the free bytes on the disk of the data directory. If it is nil, no alarm is raised for a full disk.
+	// FreeDisk returns the free bytes on the disk of the data directory. If it is nil, no alarm is
+	// raised for a full disk.
 	FreeDisk      func() (int64, error)
 	AuditPrefixes [][]byte // reads and writes of SpaceEtcd keys with these prefixes are audited
 
@@ -240,7 +241,7 @@ func New(o Options) (*Core, error) {
 	if c.Logins, err = newLogins(c.base, passwords, &o); err != nil {
 		return nil, err
 	}
-	c.Membership = &Membership{base: c.base, turn: make(chan struct{}, 1), clusterToken: o.ClusterToken, strict: !o.NoStrictReconfig, pilot: newPilot(o.Autopilot)}
+	c.Membership = &Membership{base: c.base, changeSem: make(chan struct{}, 1), clusterToken: o.ClusterToken, strict: !o.NoStrictReconfig, pilot: newPilot(o.Autopilot)}
 	c.Levels = &Levels{base: c.base, highest: o.KnownLevel, delay: o.LevelDelay}
 	c.hubs = newHubs(c.Logins, o.Machine, watch.Options{
 		StreamBytes: c.limits.StreamBytes, ProgressInterval: o.ProgressInterval, Clock: c.clock, Random: c.random.number, Logger: c.log,
@@ -248,11 +249,11 @@ func New(o Options) (*Core, error) {
 	c.Lookups = newLookups(c.base, c.hubs)
 	c.Alarms = &Alarms{base: c.base, freeDisk: o.FreeDisk}
 	c.Checksums = &Checksums{base: c.base, interval: o.CorruptInterval}
-	c.Janitor = newJanitor(c.base, &o, c.Checksums.compareInTime)
+	c.Janitor = newJanitor(c.base, &o, c.Checksums.compareIfDue)
 	c.compactors = newCompactors(c.base, o.Compaction)
 	c.progress = progress{base: c.base}
 	c.Encryption = &Encryption{c.base}
-	c.Copies = &Copies{base: c.base, places: make(chan struct{}, maxStoreCopies)}
+	c.Copies = &Copies{base: c.base, slots: make(chan struct{}, maxStoreCopies)}
 	c.Pins = &Pins{base: c.base}
 	return c, nil
 }
@@ -273,9 +274,9 @@ func (c *Core) Attach(log Log, peers Peers) {
 	peers.Handle(methodPage, c.Pins.servePage)
 }
 
-// CatchesUp reports whether a member may need to call the given peer method while it catches up,
-// before it can write anything.
-func CatchesUp(method string) bool {
+// NeededForCatchUp reports whether a member may need to call the given peer method while it catches
+// up, before it can write anything.
+func NeededForCatchUp(method string) bool {
 	return method == methodPromote || method == methodPin || method == methodPage
 }
 
@@ -323,5 +324,5 @@ func (c *Core) Publish(ctx context.Context, name string, clientURLs []string) er
 func (c *Core) Header(space mvcc.SpaceID) Header {
 	g := c.acquire()
 	defer g.release()
-	return Header{Cluster: g.machine.ClusterID(), Member: c.member, Term: c.seen.Load().Term, Revision: g.machine.Space(space).Revision()}
+	return Header{Cluster: g.machine.ClusterID(), Member: c.member, Term: c.lastStatus.Load().Term, Revision: g.machine.Space(space).Revision()}
 }

@@ -19,8 +19,8 @@ var (
 
 // The minimum and maximum TTL of a session, as in Consul.
 const (
-	leastSessionTTL = 10 * time.Second
-	mostSessionTTL  = 24 * time.Hour
+	minSessionTTL = 10 * time.Second
+	maxSessionTTL = 24 * time.Hour
 )
 
 // Discover atomically applies a batch of operations to Consul's catalog and KV store. A failed
@@ -42,7 +42,7 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 func checkSessions(ops []catalog.Op) error {
 	for i := range ops {
 		if s := ops[i].Session; ops[i].Verb == catalog.SessionCreate && s != nil && s.TTL != "" {
-			if ttl, err := time.ParseDuration(s.TTL); err != nil || ttl != 0 && (ttl < leastSessionTTL || ttl > mostSessionTTL) {
+			if ttl, err := time.ParseDuration(s.TTL); err != nil || ttl != 0 && (ttl < minSessionTTL || ttl > maxSessionTTL) {
 				return ErrSessionTTL
 			}
 		}

@@ -111,9 +111,9 @@ func (e encrypter) ops(ops []state.Op) ([]state.Op, error) {
 	return out, nil
 }
 
-// opened returns the plaintext of a stored value. If decryption fails, it returns an error, never
-// the ciphertext.
-func opened(e *state.Encryption, kv *mvcc.KV) ([]byte, error) {
+// decryptValue returns the plaintext of a stored value. If decryption fails, it returns an error,
+// never the ciphertext.
+func decryptValue(e *state.Encryption, kv *mvcc.KV) ([]byte, error) {
 	if kv.Value == nil {
 		return nil, nil // only the key was requested
 	}
@@ -122,20 +122,20 @@ func opened(e *state.Encryption, kv *mvcc.KV) ([]byte, error) {
 	}
 	plain, _, err := e.Set.Decrypt(kv.Key, kv.Value)
 	if err != nil {
-		return nil, inKey(err, kv.Key)
+		return nil, withKeyHint(err, kv.Key)
 	}
 	return plain, nil
 }
 
-// inKey adds the unreadable key to the hint of err.
-func inKey(err error, key []byte) error {
+// withKeyHint adds the unreadable key to the hint of err.
+func withKeyHint(err error, key []byte) error {
 	f := fault.From(err)
 	return f.WithHint("key %q: %s", key, f.Hint)
 }
 
-func openPage(e *state.Encryption, page *mvcc.Page) error {
+func decryptPage(e *state.Encryption, page *mvcc.Page) error {
 	for i := range page.KVs {
-		plain, err := opened(e, &page.KVs[i])
+		plain, err := decryptValue(e, &page.KVs[i])
 		if err != nil {
 			return err
 		}
@@ -144,9 +144,9 @@ func openPage(e *state.Encryption, page *mvcc.Page) error {
 	return nil
 }
 
-// readOpened reads a page of SpaceEtcd and decrypts it if an encryption configuration has ever been
-// declared.
-func readOpened(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, error) {
+// readDecrypted reads a page of SpaceEtcd and decrypts it if an encryption configuration has ever
+// been declared.
+func readDecrypted(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, error) {
 	for {
 		before := m.Encryption()
 		page, err := readOnce(m, space, q)
@@ -158,15 +158,15 @@ func readOpened(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, e
 
 func readOnce(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, error) {
 	byValue := q.Target == mvcc.SortByValue && !q.CountOnly
-	asked := q
+	requested := q
 	if byValue {
 		// Storage cannot sort by encrypted values, so read the whole range, decrypt it and sort it
 		// here.
 		q.Target, q.Order, q.KeysOnly, q.MaxBytes = mvcc.SortByKey, mvcc.SortNone, false, 0
 		switch {
-		case asked.Order != mvcc.SortNone:
+		case requested.Order != mvcc.SortNone:
 			q.Limit = 0
-		case asked.Limit > 0: // as in etcd, one key beyond the limit is sorted too if no sort order is given
+		case requested.Limit > 0: // as in etcd, one key beyond the limit is sorted too if no sort order is given
 			q.Limit++
 		}
 	}
@@ -176,13 +176,13 @@ func readOnce(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, err
 	}
 	e := m.Encryption() // loaded after the read, so it is at least as new as every value in the page
 	if e == nil {
-		return space.Read(m.Engine(), asked)
+		return space.Read(m.Engine(), requested)
 	}
-	if err := openPage(e, &page); err != nil {
+	if err := decryptPage(e, &page); err != nil {
 		return mvcc.Page{}, err
 	}
 	if byValue {
-		sortByValue(&page, asked)
+		sortByValue(&page, requested)
 	}
 	return page, nil
 }
@@ -205,9 +205,9 @@ func sortByValue(page *mvcc.Page, q mvcc.Query) {
 	}
 }
 
-// openResult decrypts the previous values in the result of a write. The write has taken effect even
-// if decryption fails.
-func (b *base) openResult(sent state.Request, value any) (any, error) {
+// decryptResult decrypts the previous values in the result of a write. The write has taken effect
+// even if decryption fails.
+func (b *base) decryptResult(sent state.Request, value any) (any, error) {
 	e := b.current.Load().machine.Encryption()
 	if e == nil || state.SpaceOf(sent) != mvcc.SpaceEtcd {
 		return value, nil
@@ -215,11 +215,11 @@ func (b *base) openResult(sent state.Request, value any) (any, error) {
 	var err error
 	switch r := value.(type) {
 	case *state.PutResult:
-		err = openPrev(e, r)
+		err = decryptPrev(e, r)
 	case *state.DeleteResult:
-		err = openAll(e, r.Prev)
+		err = decryptKVs(e, r.Prev)
 	case *state.TxnResult:
-		err = openTxn(e, r)
+		err = decryptTxn(e, r)
 	}
 	if err != nil {
 		f := fault.From(err)
@@ -228,32 +228,34 @@ func (b *base) openResult(sent state.Request, value any) (any, error) {
 	return value, nil
 }
 
-func openPrev(e *state.Encryption, r *state.PutResult) error {
+func decryptPrev(e *state.Encryption, r *state.PutResult) error {
 	if r.Prev == nil {
 		return nil
 	}
 	prev := *r.Prev
 	var err error
-	if prev.Value, err = opened(e, &prev); err == nil {
+	if prev.Value, err = decryptValue(e, &prev); err == nil {
 		r.Prev = &prev
 	}
 	return err
 }
 
-func openAll(e *state.Encryption, kvs []mvcc.KV) error { return openPage(e, &mvcc.Page{KVs: kvs}) }
+func decryptKVs(e *state.Encryption, kvs []mvcc.KV) error {
+	return decryptPage(e, &mvcc.Page{KVs: kvs})
+}
 
-func openTxn(e *state.Encryption, r *state.TxnResult) error {
+func decryptTxn(e *state.Encryption, r *state.TxnResult) error {
 	for i := range r.Results {
 		var err error
 		switch op := &r.Results[i]; {
 		case op.Range != nil:
-			err = openPage(e, op.Range)
+			err = decryptPage(e, op.Range)
 		case op.Put != nil:
-			err = openPrev(e, op.Put)
+			err = decryptPrev(e, op.Put)
 		case op.Delete != nil:
-			err = openAll(e, op.Delete.Prev)
+			err = decryptKVs(e, op.Delete.Prev)
 		case op.Txn != nil:
-			err = openTxn(e, op.Txn)
+			err = decryptTxn(e, op.Txn)
 		}
 		if err != nil {
 			return err
@@ -278,8 +280,8 @@ func checkReadTxn(e *state.Encryption, t *state.Txn) error {
 	return nil
 }
 
-// readTxnOpened runs a read-only transaction and decrypts the values.
-func readTxnOpened(m *state.Machine, t *state.Txn) (*state.TxnResult, error) {
+// readTxnDecrypted runs a read-only transaction and decrypts the values.
+func readTxnDecrypted(m *state.Machine, t *state.Txn) (*state.TxnResult, error) {
 	if t.Space != mvcc.SpaceEtcd {
 		return m.ReadTxn(t)
 	}
@@ -293,18 +295,18 @@ func readTxnOpened(m *state.Machine, t *state.Txn) (*state.TxnResult, error) {
 		return nil, err
 	}
 	if e := m.Encryption(); e != nil {
-		err = openTxn(e, res)
+		err = decryptTxn(e, res)
 	}
 	return res, err
 }
 
-// openKV decrypts one version of a key for a watcher.
-func openKV(m *state.Machine, kv mvcc.KV, ok bool, err error) (mvcc.KV, bool, error) {
+// decryptKV decrypts one version of a key for a watcher.
+func decryptKV(m *state.Machine, kv mvcc.KV, ok bool, err error) (mvcc.KV, bool, error) {
 	e := m.Encryption()
 	if e == nil || err != nil || !ok {
 		return kv, ok, err
 	}
-	kv.Value, err = opened(e, &kv)
+	kv.Value, err = decryptValue(e, &kv)
 	return kv, ok, err
 }
 

@@ -80,9 +80,9 @@ func inspect(set *k8sencrypt.Set, key, stored []byte) (plain []byte, stale bool,
 // reach it as Core.Encryption.
 type Encryption struct{ *base }
 
-// mayEncrypt checks that who is an admin, because only admins may manage the encryption
+// requireAdmin checks that who is an admin, because only admins may manage the encryption
 // configuration.
-func (e *Encryption) mayEncrypt(ctx context.Context, who policy.Principal, action string) error {
+func (e *Encryption) requireAdmin(ctx context.Context, who policy.Principal, action string) error {
 	if err := e.checkRunning(ctx); err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (e *Encryption) mayEncrypt(ctx context.Context, who policy.Principal, actio
 
 // Encryption returns this member's encryption configuration, or nil if none has ever been declared.
 func (e *Encryption) Encryption(ctx context.Context, who policy.Principal) (*state.Encryption, error) {
-	if err := e.mayEncrypt(ctx, who, "encryption status"); err != nil {
+	if err := e.requireAdmin(ctx, who, "encryption status"); err != nil {
 		return nil, err
 	}
 	return e.current.Load().machine.Encryption(), nil
@@ -104,7 +104,7 @@ func (e *Encryption) Encryption(ctx context.Context, who policy.Principal) (*sta
 // Stored returns a key of SpaceEtcd with its raw, undecrypted value, or nil if the key does not
 // exist.
 func (e *Encryption) Stored(ctx context.Context, who policy.Principal, key []byte) (*mvcc.KV, error) {
-	if err := e.mayEncrypt(ctx, who, "encryption stored value"); err != nil {
+	if err := e.requireAdmin(ctx, who, "encryption stored value"); err != nil {
 		return nil, err
 	}
 	if len(key) == 0 {
@@ -143,20 +143,20 @@ func encryptionSpan(set *k8sencrypt.Set, from []byte) storage.Span {
 // key if from is nil. A revision of 0 means the latest revision. Pass the same revision to every
 // step to get consistent counts.
 func (e *Encryption) AuditEncryption(ctx context.Context, who policy.Principal, from []byte, revision int64) (*EncryptionStep, error) {
-	if err := e.mayEncrypt(ctx, who, "encryption audit"); err != nil {
+	if err := e.requireAdmin(ctx, who, "encryption audit"); err != nil {
 		return nil, err
 	}
-	step, _, err := e.lookStored(ctx, from, revision)
+	step, _, err := e.scanStored(ctx, from, revision)
 	return step, err
 }
 
-// lookStored reads one page of raw values and counts its keys. It also returns the stale keys,
+// scanStored reads one page of raw values and counts its keys. It also returns the stale keys,
 // which a new write would encrypt differently, with their values decrypted.
-func (e *Encryption) lookStored(ctx context.Context, from []byte, revision int64) (*EncryptionStep, []mvcc.KV, error) {
+func (e *Encryption) scanStored(ctx context.Context, from []byte, revision int64) (*EncryptionStep, []mvcc.KV, error) {
 	if err := e.checkRead(ctx, false); err != nil {
 		return nil, nil, err
 	}
-	now, err := e.inForce()
+	now, err := e.activeConfig()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -192,10 +192,10 @@ func (e *Encryption) lookStored(ctx context.Context, from []byte, revision int64
 // rewrites each stale key in the next page, unless the key is modified concurrently. Keys keep
 // their leases. It is safe to repeat a step or to restart from any key.
 func (e *Encryption) Reencrypt(ctx context.Context, who policy.Principal, from []byte) (*EncryptionStep, error) {
-	if err := e.mayEncrypt(ctx, who, "encryption rewrite"); err != nil {
+	if err := e.requireAdmin(ctx, who, "encryption rewrite"); err != nil {
 		return nil, err
 	}
-	step, stale, err := e.lookStored(ctx, from, 0)
+	step, stale, err := e.scanStored(ctx, from, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -259,8 +259,8 @@ func (e *Encryption) submitRewrite(ctx context.Context, who policy.Principal, kv
 	return e.proposals.submit(state.Call{Who: who, Request: sent}, e.clock(), e.timeout, internalProposal{})
 }
 
-// inForce returns the active encryption configuration for administrative requests.
-func (e *Encryption) inForce() (*state.Encryption, error) {
+// activeConfig returns the active encryption configuration for administrative requests.
+func (e *Encryption) activeConfig() (*state.Encryption, error) {
 	now := e.current.Load().machine.Encryption()
 	switch {
 	case now == nil:
@@ -290,18 +290,18 @@ func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, 
 	if err := e.checkRead(ctx, false); err != nil {
 		return nil, err
 	}
-	now := k8sencrypt.NewSet(nil, string(next.Prefix())).Passing(nil)
+	now := k8sencrypt.NewSet(nil, string(next.Prefix())).WithPassthrough(nil)
 	if have := e.current.Load().machine.Encryption(); have != nil {
 		if now = have.Set; now == nil { // the active keys are unreadable
-			return next.Passing(k8sencrypt.AnyKey()), nil
+			return next.WithPassthrough(k8sencrypt.AnyKey()), nil
 		}
 	}
 	previous := now.KeyPrefixes()
-	next = next.Passing(previous)
+	next = next.WithPassthrough(previous)
 	if bytes.Equal(now.Prefix(), next.Prefix()) && slices.Equal(previous, next.KeyPrefixes()) {
 		return next, nil
 	}
-	anyEncrypted := k8sencrypt.NewSet(nil, "").Passing(nil)
+	anyEncrypted := k8sencrypt.NewSet(nil, "").WithPassthrough(nil)
 	for span := encryptionSpan(next, nil); ctx.Err() == nil; {
 		page, err := e.storedPage(span, 0, recryptPage)
 		if err != nil {

@@ -16,7 +16,7 @@ var (
 	ErrTooManyRequests    = fault.New(fault.Exhausted, "too many requests")
 	ErrTooLarge           = fault.New(fault.Invalid, "request is too large")
 	ErrUnhealthy          = fault.New(fault.Unavailable, "unhealthy cluster")
-	errStateDamaged       = fault.New(fault.Unavailable, "the state of this member is corrupt; waiting for a snapshot from another member")
+	errStateCorrupt       = fault.New(fault.Unavailable, "the state of this member is corrupt; waiting for a snapshot from another member")
 	ErrLearner            = fault.New(fault.Unsupported, "rpc not supported for learner")
 	ErrNotSupported       = fault.New(fault.Unsupported, "not supported by this build")
 	ErrAuthFailed         = fault.New(fault.Invalid, "authentication failed, invalid user ID or password")

@@ -6,24 +6,24 @@ import (
 )
 
 const (
-	expiryPage       = 1024                   // rows loaded per page after an election
-	expiriesUnderWay = 2                      // concurrent proposals per clock, so that mass expiry cannot starve other requests
-	expiryWaits      = 500 * time.Millisecond // delay after a rejected proposal
+	expiryPage          = 1024                   // rows loaded per page after an election
+	maxExpiriesInFlight = 2                      // concurrent proposals per clock, so that mass expiry cannot starve other requests
+	expiryRetryDelay    = 500 * time.Millisecond // delay after a rejected proposal
 )
 
 // lifetime holds the TTL of a lease or session as read from the state.
 type lifetime[K comparable] struct {
-	id   K
-	life time.Duration // time from renewal to expiry; 0 if it never expires or does not exist
-	left time.Duration // time remaining when a new leader starts its clock
+	id        K
+	ttl       time.Duration // time from renewal to expiry; 0 if it never expires or does not exist
+	remaining time.Duration // time remaining when a new leader starts its clock
 }
 
 // expiring is a lease or session that expires unless it is renewed. If its timer is not pending,
 // its expiry is being proposed.
 type expiring[K comparable, V any] struct {
-	more V // data specific to leases or sessions
-	id   K
-	life time.Duration // time from renewal to expiry
+	extra V // data specific to leases or sessions
+	id    K
+	ttl   time.Duration // time from renewal to expiry
 }
 
 type expiryTimer[K comparable, V any] = timer[expiring[K, V]]
@@ -37,9 +37,9 @@ type expiryTimer[K comparable, V any] = timer[expiring[K, V]]
 // use. Methods whose names end in Locked are for the types that embed the clock, and require mu to
 // be held.
 type expiryClock[K comparable, V any] struct {
-	first K                                         // smallest possible ID
-	grace time.Duration                             // extra time for leases and sessions created before this member became the leader
-	begun func(t *expiryTimer[K, V], now time.Time) // called when a timer starts or restarts; may be nil
+	first   K                                         // smallest possible ID
+	grace   time.Duration                             // extra time for leases and sessions created before this member became the leader
+	onStart func(t *expiryTimer[K, V], now time.Time) // called when a timer starts or restarts; may be nil
 
 	mu       sync.Mutex
 	leads    bool
@@ -48,8 +48,8 @@ type expiryClock[K comparable, V any] struct {
 	loaded   bool
 	cursor   K // last ID read by load
 	timers   map[K]*expiryTimer[K, V]
-	line     timeline[expiring[K, V]] // timers whose expiry is not being proposed
-	underWay int                      // number of proposals in flight
+	schedule timeline[expiring[K, V]] // timers whose expiry is not being proposed
+	inFlight int                      // number of proposals in flight
 	retry    time.Time                // earliest time of the next proposal
 }
 
@@ -63,7 +63,7 @@ func (c *expiryClock[K, V]) follow(leads bool, term uint64, now time.Time) {
 	}
 	c.clearLocked()
 	c.leads, c.term, c.from = leads, term, now.Add(c.grace)
-	c.underWay, c.retry = 0, time.Time{}
+	c.inFlight, c.retry = 0, time.Time{}
 }
 
 // reload makes the clock reread its timers after the state machine has been replaced.
@@ -75,7 +75,7 @@ func (c *expiryClock[K, V]) reload() {
 
 func (c *expiryClock[K, V]) clearLocked() {
 	c.loaded, c.cursor = false, c.first
-	c.timers, c.line = map[K]*expiryTimer[K, V]{}, timeline[expiring[K, V]]{}
+	c.timers, c.schedule = map[K]*expiryTimer[K, V]{}, timeline[expiring[K, V]]{}
 }
 
 // load reads the next page of leases or sessions that were created before this member became the
@@ -123,30 +123,30 @@ func (c *expiryClock[K, V]) drop(id K) {
 func (c *expiryClock[K, V]) dropLocked(id K) {
 	if t := c.timers[id]; t != nil {
 		delete(c.timers, id)
-		c.line.remove(t)
+		c.schedule.remove(t)
 	}
 }
 
 // startLocked starts a timer for an ID that has none. It returns nil for a lease or session that
 // never expires.
 func (c *expiryClock[K, V]) startLocked(l lifetime[K], now time.Time) *expiryTimer[K, V] {
-	if l.life <= 0 {
+	if l.ttl <= 0 {
 		return nil
 	}
-	t := &expiryTimer[K, V]{at: now.Add(l.left), value: expiring[K, V]{id: l.id, life: l.life}}
+	t := &expiryTimer[K, V]{at: now.Add(l.remaining), value: expiring[K, V]{id: l.id, ttl: l.ttl}}
 	c.timers[l.id] = t
-	c.line.add(t)
-	if c.begun != nil {
-		c.begun(t, now)
+	c.schedule.add(t)
+	if c.onStart != nil {
+		c.onStart(t, now)
 	}
 	return t
 }
 
 // renewLocked restarts a pending timer.
 func (c *expiryClock[K, V]) renewLocked(t *expiryTimer[K, V], now time.Time) {
-	c.line.move(t, now.Add(t.value.life))
-	if c.begun != nil {
-		c.begun(t, now)
+	c.schedule.move(t, now.Add(t.value.ttl))
+	if c.onStart != nil {
+		c.onStart(t, now)
 	}
 }
 
@@ -171,18 +171,18 @@ func (c *expiryClock[K, V]) findLocked(id K, row func(id K) (lifetime[K], error)
 func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.leads || c.underWay >= expiriesUnderWay || now.Before(c.retry) {
+	if !c.leads || c.inFlight >= maxExpiriesInFlight || now.Before(c.retry) {
 		return nil, 0
 	}
 	for len(ids) < limit {
-		t := c.line.due(now)
+		t := c.schedule.due(now)
 		if t == nil {
 			break
 		}
 		ids = append(ids, t.value.id)
 	}
 	if len(ids) > 0 {
-		c.underWay++
+		c.inFlight++
 	}
 	return ids, c.term
 }
@@ -194,20 +194,20 @@ func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uin
 // If the result is unknown, the IDs are not rescheduled. The entry will be applied if this member
 // remains the leader, and otherwise the next leader starts its own clock. A second proposal could
 // expire a lease or session that was recreated with the same ID.
-func (c *expiryClock[K, V]) decided(ids []K, term uint64, now time.Time, undone bool) {
+func (c *expiryClock[K, V]) decided(ids []K, term uint64, now time.Time, rejected bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.leads || term != c.term {
 		return
 	}
-	c.underWay--
-	if !undone {
+	c.inFlight--
+	if !rejected {
 		return
 	}
-	c.retry = now.Add(expiryWaits)
+	c.retry = now.Add(expiryRetryDelay)
 	for _, id := range ids {
 		if t := c.timers[id]; t != nil && !t.pending() {
-			c.line.add(t)
+			c.schedule.add(t)
 		}
 	}
 }

@@ -146,8 +146,8 @@ func testLoad[K cmp.Ordered](t *testing.T, c *expiryClock[K, struct{}], r rows[K
 		}
 		must(t, c.load(read))
 	}
-	if len(c.timers) != len(r) || len(c.line.timers) != len(r) || c.timers[gone] != nil {
-		t.Fatal(len(c.timers), len(c.line.timers))
+	if len(c.timers) != len(r) || len(c.schedule.timers) != len(r) || c.timers[gone] != nil {
+		t.Fatal(len(c.timers), len(c.schedule.timers))
 	}
 	must(t, c.load(func(K, int) ([]lifetime[K], error) { t.Fatal("all is read"); return nil, nil }))
 	grace := c.grace.Seconds()
@@ -177,11 +177,11 @@ func TestExpiryClockReportsWhatItCannotRead(t *testing.T) {
 func TestExpiryClockKnowsWhatWasLeft(t *testing.T) {
 	t.Parallel()
 	var c expiryClock[int64, int] // its value counts how often each timer started
-	c.begun = func(t *expiryTimer[int64, int], _ time.Time) { t.value.more++ }
+	c.onStart = func(t *expiryTimer[int64, int], _ time.Time) { t.value.extra++ }
 	c.follow(true, 1, epoch)
-	table := rows[int64]{{id: 1, life: 10 * time.Second, left: 3 * time.Second}, {id: 2, life: 10 * time.Second, left: 3 * time.Second}, {id: 3}}
+	table := rows[int64]{{id: 1, ttl: 10 * time.Second, remaining: 3 * time.Second}, {id: 2, ttl: 10 * time.Second, remaining: 3 * time.Second}, {id: 3}}
 	must(t, c.load(table.page(true)))
-	if !renew(t, &c, 2, after(1), table) || c.timers[1].value.more != 1 || c.timers[2].value.more != 2 {
+	if !renew(t, &c, 2, after(1), table) || c.timers[1].value.extra != 1 || c.timers[2].value.extra != 2 {
 		t.Fatal("nobody was told")
 	}
 	if renew(t, &c, 3, after(1), table) {
@@ -205,7 +205,7 @@ func TestExpiryClockProposes(t *testing.T) {
 	now := after(5)
 	term := wantExpired(t, &c, now, 2, "e", "d")
 	wantExpired(t, &c, now, 2, "c", "b")
-	wantExpired(t, &c, now, 2) // expiriesUnderWay
+	wantExpired(t, &c, now, 2) // maxExpiriesInFlight
 	if renew(t, &c, "e", now, nil) || !renew(t, &c, "a", now, nil) {
 		t.Fatal("what is proposed to end cannot be renewed; what is not can")
 	}
@@ -215,8 +215,8 @@ func TestExpiryClockProposes(t *testing.T) {
 	c.decided([]string{"e", "d"}, term, now, false)
 	c.drop("c") // a client has ended it at the same time
 	c.decided([]string{"c", "b"}, term, now, true)
-	wantExpired(t, &c, now.Add(expiryWaits-1), 2)
-	wantExpired(t, &c, now.Add(expiryWaits), 2, "b")
+	wantExpired(t, &c, now.Add(expiryRetryDelay-1), 2)
+	wantExpired(t, &c, now.Add(expiryRetryDelay), 2, "b")
 	// The result is unknown: the id is not returned again.
 	c.decided([]string{"b"}, term, now, false)
 	wantExpired(t, &c, after(9.9), 2)
@@ -226,7 +226,7 @@ func TestExpiryClockProposes(t *testing.T) {
 }
 
 // TestExpiryClockForgetsFormerProposals: the result of a proposal from another term, or from before the machine was replaced, changes no
-// timer; and one term never has more than expiriesUnderWay proposals.
+// timer; and one term never has more than maxExpiriesInFlight proposals.
 func TestExpiryClockForgetsFormerProposals(t *testing.T) {
 	t.Parallel()
 	var c expiryClock[string, struct{}]
@@ -243,12 +243,12 @@ func TestExpiryClockForgetsFormerProposals(t *testing.T) {
 	wantExpired(t, &c, after(2), 1, "b")
 	c.reload()
 	must(t, c.load(table.page(false)))
-	if len(c.line.timers) != len(table) {
+	if len(c.schedule.timers) != len(table) {
 		t.Fatal("not all was read again")
 	}
 	wantExpired(t, &c, after(3), 1)
 	c.decided([]string{"a"}, 2, after(2), true)
-	if len(c.line.timers) != len(table) {
+	if len(c.schedule.timers) != len(table) {
 		t.Fatal("one timer is there twice")
 	}
 	wantExpired(t, &c, after(3), 1, "a")

@@ -16,15 +16,15 @@ import (
 // Core.Janitor.
 type Janitor struct {
 	*base
-	rows    int                         // rows per sweep step; 0 adapts to the write rate
-	pause   time.Duration               // pause between steps, except during defragmentation
-	compare func(context.Context) error // compares hashes if a comparison is due
-	wanted  atomic.Bool                 // a compaction left rows to delete
-	turn    chan struct{}               // held during a step and the pause that follows it
+	rows         int                         // rows per sweep step; 0 adapts to the write rate
+	pause        time.Duration               // pause between steps, except during defragmentation
+	compare      func(context.Context) error // compares hashes if a comparison is due
+	sweepPending atomic.Bool                 // a compaction left rows to delete
+	stepSem      chan struct{}               // held during a step and the pause that follows it
 }
 
 func newJanitor(b *base, o *Options, compare func(context.Context) error) *Janitor {
-	j := &Janitor{base: b, rows: max(o.SweepRows, 0), pause: o.SweepPause, compare: compare, turn: make(chan struct{}, 1)}
+	j := &Janitor{base: b, rows: max(o.SweepRows, 0), pause: o.SweepPause, compare: compare, stepSem: make(chan struct{}, 1)}
 	if j.rows == 0 && j.pause > 0 {
 		j.rows = pausedSweepRows
 	}
@@ -32,7 +32,7 @@ func newJanitor(b *base, o *Options, compare func(context.Context) error) *Janit
 }
 
 // sweepSoon schedules a sweep after a compaction has left rows to delete.
-func (j *Janitor) sweepSoon() { j.wanted.Store(true) }
+func (j *Janitor) sweepSoon() { j.sweepPending.Store(true) }
 
 // Compact makes revisions below r.Revision unreadable and returns the space's current revision. If
 // physical is set, it waits until the compacted rows have been deleted.
@@ -96,7 +96,7 @@ func (j *Janitor) rewrite(ctx context.Context) (retired bool, err error) {
 // Housekeep runs until ctx is done and performs the work that would block Tick for too long: it
 // deletes compacted rows and, on the leader, compares hashes. The caller runs it in a goroutine.
 func (j *Janitor) Housekeep(ctx context.Context) error {
-	j.wanted.Store(true) // rows may be left over from before a restart
+	j.sweepPending.Store(true) // rows may be left over from before a restart
 	for {
 		tick := j.leadership.next()
 		if err := j.housekeep(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
@@ -111,10 +111,10 @@ func (j *Janitor) Housekeep(ctx context.Context) error {
 }
 
 func (j *Janitor) housekeep(ctx context.Context) error {
-	if j.wanted.Swap(false) {
+	if j.sweepPending.Swap(false) {
 		for _, space := range mvcc.Spaces() {
 			if err := j.sweepAll(ctx, space, j.pause); err != nil {
-				j.wanted.Store(true)
+				j.sweepPending.Store(true)
 				return err
 			}
 		}

@@ -11,43 +11,43 @@ import (
 
 // Limits of the answer cache.
 const (
-	keptBytes     = 16 << 20      // total size
-	keptOneBytes  = keptBytes / 4 // size of one answer, including its encodings
-	keptEncodings = 8             // encodings per answer
-	instanceBytes = 2 << 10       // approximate overhead of an instance's structs and maps, excluding strings
+	maxCacheBytes        = 16 << 20          // total size
+	maxCachedAnswerBytes = maxCacheBytes / 4 // size of one answer, including its encodings
+	maxCachedEncodings   = 8                 // encodings per answer
+	instanceBytes        = 2 << 10           // approximate overhead of an instance's structs and maps, excluding strings
 )
 
-// keptAnswers caches the instances of services, which are queried far more often than they change.
+// answerCache caches the instances of services, which are queried far more often than they change.
 // Every change to a service updates one index row, which shows whether a cached answer is still
 // valid. A query therefore reads one row instead of three rows per instance. Callers check
 // permissions before they use the cache.
-type keptAnswers struct {
-	mu    sync.Mutex
-	by    map[catalog.Query]*keptAnswer
-	bytes int
+type answerCache struct {
+	mu      sync.Mutex
+	entries map[catalog.Query]*cachedAnswer
+	bytes   int
 }
 
-type keptAnswer struct {
-	all     *keptAnswers
+type cachedAnswer struct {
+	cache   *answerCache
 	query   catalog.Query
 	machine *state.Machine // source of the answer; answers from a corrupt state must not outlive its replacement
 	answer  datedAnswer
-	holdsAt atomic.Int64 // catalog revision at which the answer is known to be valid
+	validAt atomic.Int64 // catalog revision at which the answer is known to be valid
 	bytes   int          // guarded by cache.mu
 
 	mu        sync.Mutex // held while encoding, so that concurrent callers share the work; acquired before cache.mu
 	encodings map[string][]byte
 }
 
-// look returns the answer to an instances query, from the cache if possible.
-func (k *keptAnswers) look(m *state.Machine, q catalog.Query, shared *flights) (datedAnswer, error) {
+// get returns the answer to an instances query, from the cache if possible.
+func (k *answerCache) get(m *state.Machine, q catalog.Query, shared *flights) (datedAnswer, error) {
 	space := m.Space(mvcc.SpaceCatalog)
 	revision := space.Revision()
 	k.mu.Lock()
-	old := k.by[q]
+	old := k.entries[q]
 	k.mu.Unlock()
 	if old != nil && old.machine == m {
-		if old.holdsAt.Load() >= revision {
+		if old.validAt.Load() >= revision {
 			return old.share(space), nil
 		}
 		_, spans := catalog.Watched(q)
@@ -56,29 +56,29 @@ func (k *keptAnswers) look(m *state.Machine, q catalog.Query, shared *flights) (
 			return datedAnswer{}, err
 		}
 		if uint64(changed) == old.answer.Index {
-			old.holdsAt.Store(revision)
+			old.validAt.Store(revision)
 			return old.share(space), nil
 		}
 	}
-	s, err := shared.look(m, q)
-	if err != nil || len(s.Instances) == 0 || len(s.Instances) > keptOneBytes/instanceBytes { // skip empty answers, because any client can query nonexistent names
+	s, err := shared.do(m, q)
+	if err != nil || len(s.Instances) == 0 || len(s.Instances) > maxCachedAnswerBytes/instanceBytes { // skip empty answers, because any client can query nonexistent names
 		return s, err
 	}
-	return k.keep(m, q, s).share(space), nil
+	return k.insert(m, q, s).share(space), nil
 }
 
-// keep adds s to the cache and returns the cache entry.
-func (k *keptAnswers) keep(m *state.Machine, q catalog.Query, s datedAnswer) *keptAnswer {
+// insert adds s to the cache and returns the cache entry.
+func (k *answerCache) insert(m *state.Machine, q catalog.Query, s datedAnswer) *cachedAnswer {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if old := k.by[q]; old != nil {
+	if old := k.entries[q]; old != nil {
 		if old.machine == m && old.answer.Index >= s.Index { // a concurrent caller has already cached it
 			return old
 		}
 		k.dropLocked(old)
 	}
-	a := &keptAnswer{all: k, query: q, machine: m, answer: s, encodings: map[string][]byte{}}
-	k.by[q] = a
+	a := &cachedAnswer{cache: k, query: q, machine: m, answer: s, encodings: map[string][]byte{}}
+	k.entries[q] = a
 	if !k.growLocked(a, len(catalog.AppendAnswer(nil, &s.Answer))+instanceBytes*len(s.Instances)) {
 		k.dropLocked(a)
 	}
@@ -87,14 +87,14 @@ func (k *keptAnswers) keep(m *state.Machine, q catalog.Query, s datedAnswer) *ke
 
 // growLocked reserves more bytes for a, evicting other entries if necessary. It reports whether the
 // reservation succeeded.
-func (k *keptAnswers) growLocked(a *keptAnswer, bytes int) bool {
-	if k.by[a.query] != a || a.bytes+bytes > keptOneBytes {
+func (k *answerCache) growLocked(a *cachedAnswer, bytes int) bool {
+	if k.entries[a.query] != a || a.bytes+bytes > maxCachedAnswerBytes {
 		return false
 	}
 	a.bytes += bytes
 	k.bytes += bytes
-	for _, other := range k.by { // evict in random order
-		if k.bytes <= keptBytes {
+	for _, other := range k.entries { // evict in random order
+		if k.bytes <= maxCacheBytes {
 			break
 		}
 		if other != a {
@@ -104,15 +104,15 @@ func (k *keptAnswers) growLocked(a *keptAnswer, bytes int) bool {
 	return true
 }
 
-func (k *keptAnswers) dropLocked(a *keptAnswer) {
-	delete(k.by, a.query)
+func (k *answerCache) dropLocked(a *cachedAnswer) {
+	delete(k.entries, a.query)
 	k.bytes -= a.bytes
 }
 
 // share returns a copy that the caller may reorder and truncate.
-func (a *keptAnswer) share(space *mvcc.Space) datedAnswer {
+func (a *cachedAnswer) share(space *mvcc.Space) datedAnswer {
 	s := a.answer.clone()
-	s.kept, s.compacted = a, uint64(max(space.CompactRevision(), 0))
+	s.cached, s.compacted = a, uint64(max(space.CompactRevision(), 0))
 	return s
 }
 
@@ -120,13 +120,13 @@ func (a *keptAnswer) share(space *mvcc.Space) datedAnswer {
 // if the answer has not changed since. form must identify everything other than the answer's rows
 // that affects the encoding. The caller must not modify the returned bytes.
 func (a *Answer) Encoded(form string, encode func() ([]byte, error)) ([]byte, error) {
-	k := a.kept
+	k := a.cached
 	if k == nil {
 		return encode()
 	}
 	k.mu.Lock()
 	b, ok := k.encodings[form]
-	if b == nil && (ok || len(k.encodings) >= keptEncodings) {
+	if b == nil && (ok || len(k.encodings) >= maxCachedEncodings) {
 		k.mu.Unlock()
 		return encode()
 	}
@@ -135,9 +135,9 @@ func (a *Answer) Encoded(form string, encode func() ([]byte, error)) ([]byte, er
 		return b, nil
 	}
 	b, err := encode()
-	k.all.mu.Lock()
-	defer k.all.mu.Unlock()
-	if k.encodings[form] = nil; err == nil && k.all.growLocked(k, len(form)+cap(b)) { // a nil entry lets later callers encode concurrently
+	k.cache.mu.Lock()
+	defer k.cache.mu.Unlock()
+	if k.encodings[form] = nil; err == nil && k.cache.growLocked(k, len(form)+cap(b)) { // a nil entry lets later callers encode concurrently
 		k.encodings[form] = b
 	}
 	return b, err

@@ -67,19 +67,19 @@ func TestKeptAnswersAreBounded(t *testing.T) {
 		name := fmt.Sprint("s", i)
 		m.discover(serviceSet("n", name, 1))
 		found := m.mustLook(instancesOf(name))
-		for form := range 2 * keptEncodings {
+		for form := range 2 * maxCachedEncodings {
 			if b, err := found.Encoded(fmt.Sprint(form), func() ([]byte, error) { return large, nil }); err != nil || len(b) != len(large) {
 				t.Fatal(len(b), err)
 			}
 		}
 	}
 	held := 0
-	for _, a := range m.Lookups.kept.by {
+	for _, a := range m.Lookups.cache.entries {
 		for _, b := range a.encodings {
 			held += len(b)
 		}
 	}
-	if held > keptBytes || held < keptBytes/2 {
+	if held > maxCacheBytes || held < maxCacheBytes/2 {
 		t.Errorf("%d bytes are kept", held)
 	}
 }

@@ -42,11 +42,11 @@ func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) 
 		g := c.acquire()
 		before := g.machine.Auth()
 		page, err := readPage(g.machine, who, &r)
-		moved := g.machine.Auth() != before
+		authChanged := g.machine.Auth() != before
 		g.release()
-		if moved || err != nil {
+		if authChanged || err != nil {
 			var again bool
-			if who, again, err = c.judgeAgain(who, moved, attempt, err); again {
+			if who, again, err = c.shouldRetryRead(who, authChanged, attempt, err); again {
 				continue
 			}
 		}
@@ -61,9 +61,9 @@ func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) 
 	}
 }
 
-// InPieces reports whether the range can be read in chunks, each starting after the last key of the
-// previous chunk.
-func (r *RangeRequest) InPieces() bool {
+// Chunkable reports whether the range can be read in chunks, each starting after the last key of
+// the previous chunk.
+func (r *RangeRequest) Chunkable() bool {
 	q := &r.Query
 	return (q.Order == mvcc.SortNone || q.Order == mvcc.SortAscend) && q.Target == mvcc.SortByKey &&
 		q.MinModRevision == 0 && q.MaxModRevision == 0 && q.MinCreateRevision == 0 && q.MaxCreateRevision == 0
@@ -81,11 +81,11 @@ func readPage(m *state.Machine, who policy.Principal, r *RangeRequest) (mvcc.Pag
 		return mvcc.Page{}, state.ErrUnknownSpace
 	}
 	if r.Space == mvcc.SpaceEtcd && m.Encryption() != nil {
-		return readOpened(m, space, r.Query)
+		return readDecrypted(m, space, r.Query)
 	}
 	page, err := space.Read(m.Engine(), r.Query)
 	if r.Space == mvcc.SpaceEtcd && m.Encryption() != nil { // a configuration was declared during the read
-		return readOpened(m, space, r.Query)
+		return readDecrypted(m, space, r.Query)
 	}
 	return page, err
 }
@@ -106,7 +106,7 @@ func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, 
 		if err := state.Validate(t); err != nil {
 			return err
 		}
-		res, err = readTxnOpened(m, t)
+		res, err = readTxnDecrypted(m, t)
 		return err
 	})
 	if err != nil {
@@ -127,7 +127,7 @@ const firstChunk = 10
 // the last chunk has More and Count set, and they describe the whole range.
 func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeRequest, chunkBytes int64, send func(page mvcc.Page, last bool) error) error {
 	q := r.Query
-	if !r.InPieces() {
+	if !r.Chunkable() {
 		return errRangeStreamOptions
 	}
 	if q.CountOnly {

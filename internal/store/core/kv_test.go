@@ -743,7 +743,7 @@ func TestObserve(t *testing.T) {
 		wg.Go(func() {
 			for range 20_000 {
 				m.loop.set(func() { m.loop.status.Committed++ })
-				if s := m.observe(m.clock()); m.seen.Load().Committed < s.Committed {
+				if s := m.observe(m.clock()); m.lastStatus.Load().Committed < s.Committed {
 					t.Error("a status was replaced by an older one")
 					return
 				}

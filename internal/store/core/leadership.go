@@ -8,14 +8,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// lostAfter is the number of election timeouts without a leader after which streams that require a
-// leader are closed.
-const lostAfter = 3
+// noLeaderTimeouts is the number of election timeouts without a leader after which streams that
+// require a leader are closed.
+const noLeaderTimeouts = 3
 
-// unheardAfter is the number of election timeouts without a connection to the leader after which a
-// member behaves as if there were no leader. If a firewall blocks one direction, the member may
-// still know the leader but receive no new entries, and blocked lookups would never wake up.
-const unheardAfter = 10
+// unreachableLeaderTimeouts is the number of election timeouts without a connection to the leader
+// after which a member behaves as if there were no leader. If a firewall blocks one direction, the
+// member may still know the leader but receive no new entries, and blocked lookups would never wake
+// up.
+const unreachableLeaderTimeouts = 10
 
 // leadership notifies callers of the next tick and of a prolonged loss of the leader.
 type leadership struct {
@@ -43,7 +44,7 @@ func (l *leadership) next() <-chan struct{} {
 func (l *leadership) isLost(now time.Time, s *replica.Status, election time.Duration) bool {
 	if s.Leader == 0 {
 		l.unreachableSince = time.Time{}
-		return !s.NoLeaderSince.IsZero() && now.Sub(s.NoLeaderSince) >= lostAfter*election
+		return !s.NoLeaderSince.IsZero() && now.Sub(s.NoLeaderSince) >= noLeaderTimeouts*election
 	}
 	if reachesLeader(s) {
 		l.unreachableSince = time.Time{}
@@ -52,7 +53,7 @@ func (l *leadership) isLost(now time.Time, s *replica.Status, election time.Dura
 	if l.unreachableSince.IsZero() {
 		l.unreachableSince = now
 	}
-	return now.Sub(l.unreachableSince) >= unheardAfter*election
+	return now.Sub(l.unreachableSince) >= unreachableLeaderTimeouts*election
 }
 
 // reachesLeader reports whether this member is the leader or is connected to the leader.

@@ -49,7 +49,7 @@ func (l *Leases) LeaseGrant(ctx context.Context, who policy.Principal, id, ttl i
 			grant.ID = int64(n&(1<<63-1) | 1)
 		}
 		res, err := call[*state.LeaseResult](l.base, ctx, who, grant)
-		if id == 0 && errors.Is(err, mvcc.ErrLeaseExists) && attempt < attempts {
+		if id == 0 && errors.Is(err, mvcc.ErrLeaseExists) && attempt < maxAttempts {
 			continue
 		}
 		if err != nil {
@@ -59,7 +59,8 @@ func (l *Leases) LeaseGrant(ctx context.Context, who policy.Principal, id, ttl i
 	}
 }
 
-// LeaseRevoke deletes a lease and its keys, and returns the revision of the deletion. The store may already have a newer revision.
+// LeaseRevoke deletes a lease and its keys, and returns the revision of the deletion. The store may
+// already have a newer revision.
 func (l *Leases) LeaseRevoke(ctx context.Context, who policy.Principal, id int64) (revision int64, err error) {
 	res, err := call[*state.RevokeResult](l.base, ctx, who, &state.LeaseRevoke{IDs: []int64{id}})
 	if err != nil {
@@ -112,7 +113,7 @@ func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64)
 
 // renewLocal renews a lease if this member is the leader, and otherwise returns ErrNotLeader.
 func (l *Leases) renewLocal(ctx context.Context, who policy.Principal, id int64) (int64, error) {
-	if !l.seen.Load().Self {
+	if !l.lastStatus.Load().Self {
 		return 0, ErrNotLeader
 	}
 	if err := l.confirm(ctx); err != nil {
@@ -127,13 +128,13 @@ func (l *Leases) renewLocal(ctx context.Context, who policy.Principal, id int64)
 		if errors.Is(err, mvcc.ErrLeaseNotFound) {
 			return leaseTTLNotServed, nil
 		}
-		if err != nil || r.short == 0 {
+		if err != nil || r.checkpointSeq == 0 {
 			return r.ttl, err
 		}
 		if err := l.undoCheckpoint(ctx, id, r); err != nil {
 			return 0, err
 		}
-		if l.lessor.undone(id, r) {
+		if l.lessor.confirmUndo(id, r) {
 			return r.ttl, nil
 		}
 	}
@@ -229,7 +230,7 @@ func (l *Leases) infoHere(ctx context.Context, who policy.Principal, id int64, k
 	if err := l.control(who, policy.LeaseRead, ""); err != nil {
 		return nil, err
 	}
-	granted, ttl, leads, err := l.lessor.left(id, l.clock(), l.lifetime)
+	granted, ttl, leads, err := l.lessor.remainingTTL(id, l.clock(), l.lifetime)
 	if err != nil {
 		return nil, err
 	}

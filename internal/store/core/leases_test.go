@@ -104,7 +104,7 @@ func TestLeaseLife(t *testing.T) {
 	m.grant(2, 10)
 	m.putLease("c", 2)
 	must(t, m.revoke(m.anon, 2))
-	if m.get("c") != "-" || len(m.Leases.lessor.timers) != 0 || len(m.Leases.lessor.line.timers) != 0 {
+	if m.get("c") != "-" || len(m.Leases.lessor.timers) != 0 || len(m.Leases.lessor.schedule.timers) != 0 {
 		t.Fatal("a revoked lease is forgotten")
 	}
 }
@@ -171,7 +171,7 @@ func TestLeasesAreLoadedInPages(t *testing.T) {
 	m.grant(n+1, 10)
 	must(t, m.revoke(m.anon, n-1))
 	m.Tick(m.time.Now())
-	if !m.Leases.lessor.loaded || len(m.Leases.lessor.timers) != n || len(m.Leases.lessor.line.timers) != n {
+	if !m.Leases.lessor.loaded || len(m.Leases.lessor.timers) != n || len(m.Leases.lessor.schedule.timers) != n {
 		t.Fatal(m.Leases.lessor.loaded, len(m.Leases.lessor.timers))
 	}
 	index := m.loop.index
@@ -199,8 +199,8 @@ func TestExpiryStormIsPaced(t *testing.T) {
 	}
 	pulled := 0
 	m.loop.set(func() { pulled = len(m.loop.kept) })
-	if pulled != expiriesUnderWay || len(m.Leases.lessor.line.timers) != n-expiriesUnderWay*leasesPerRevoke {
-		t.Fatalf("%d proposals under way, %d leases wait", pulled, len(m.Leases.lessor.line.timers))
+	if pulled != maxExpiriesInFlight || len(m.Leases.lessor.schedule.timers) != n-maxExpiriesInFlight*leasesPerRevoke {
+		t.Fatalf("%d proposals under way, %d leases wait", pulled, len(m.Leases.lessor.schedule.timers))
 	}
 	// While it is being revoked a lease cannot be renewed.
 	if ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 0 {

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	leasesPerRevoke   = 500  // expired leases per proposal
-	leasesPerRecord   = 1000 // leases per checkpoint
-	leaseTTLUnknown   = -1
-	leaseTTLNotServed = 0
+	leasesPerRevoke     = 500  // expired leases per proposal
+	leasesPerCheckpoint = 1000 // leases per checkpoint
+	leaseTTLUnknown     = -1
+	leaseTTLNotServed   = 0
 )
 
 // lessor tracks lease expiry on the leader. It also schedules checkpoints, which record the
@@ -19,26 +19,26 @@ const (
 // indefinitely.
 type lessor struct {
 	expiryClock[int64, checkpoint]
-	interval time.Duration // checkpoint interval; 0 disables checkpoints
-	recordAt time.Time     // time of the next scan for due checkpoints
-	shorts   uint64        // sequence number of the last checkpoint that shortened a lease
+	interval      time.Duration // checkpoint interval; 0 disables checkpoints
+	checkpointAt  time.Time     // time of the next scan for due checkpoints
+	checkpointSeq uint64        // sequence number of the last checkpoint that shortened a lease
 }
 
 // checkpoint holds the checkpoint state of one lease.
 type checkpoint struct {
-	next  time.Time // time of the next checkpoint; zero means never
-	short uint64    // sequence number of the applied or proposed checkpoint that a renewal must undo, or 0
+	next time.Time // time of the next checkpoint; zero means never
+	seq  uint64    // sequence number of the applied or proposed checkpoint that a renewal must undo, or 0
 }
 
 type leaseTimer = expiryTimer[int64, checkpoint]
 
 // ttlOf returns the granted TTL in seconds.
-func ttlOf(t *leaseTimer) int64 { return int64(t.value.life / time.Second) }
+func ttlOf(t *leaseTimer) int64 { return int64(t.value.ttl / time.Second) }
 
 // setup must be called before any other method. A new leader extends every lease by one election
 // timeout, because clients could not renew their leases while there was no leader.
 func (l *lessor) setup(election, interval time.Duration) {
-	l.first, l.grace, l.begun, l.interval = minLease, election, l.plan, interval
+	l.first, l.grace, l.onStart, l.interval = minLease, election, l.plan, interval
 }
 
 // minLease is the smallest lease ID.
@@ -50,7 +50,7 @@ func leaseLifetime(row mvcc.Lease) lifetime[int64] {
 	if row.Remaining > 0 {
 		left = row.Remaining
 	}
-	return lifetime[int64]{id: row.ID, life: seconds(row.TTL), left: seconds(left)}
+	return lifetime[int64]{id: row.ID, ttl: seconds(row.TTL), remaining: seconds(left)}
 }
 
 // seconds converts n seconds to a Duration, capped at the maximum Duration. etcd's maximum lease
@@ -63,14 +63,14 @@ func seconds(n int64) time.Duration {
 // plan schedules the next checkpoint when the timer of a lease starts. A lease that starts with
 // less than its full TTL was shortened by a previous leader's checkpoint.
 func (l *lessor) plan(t *leaseTimer, now time.Time) {
-	c := &t.value.more
+	c := &t.value.extra
 	c.next = time.Time{}
-	if l.interval > 0 && t.value.life > l.interval {
+	if l.interval > 0 && t.value.ttl > l.interval {
 		c.next = now.Add(l.interval)
 	}
-	if t.at.Sub(now) < t.value.life {
-		l.shorts++
-		c.short = l.shorts
+	if t.at.Sub(now) < t.value.ttl {
+		l.checkpointSeq++
+		c.seq = l.checkpointSeq
 	}
 }
 
@@ -94,8 +94,8 @@ func (l *lessor) applyEffects(effects []state.LeaseEffect, now time.Time) {
 // write a new checkpoint and call confirmUndo before it acknowledges the renewal. Otherwise the
 // next leader, which sees only the log, would expire the lease early.
 type renewed struct {
-	ttl         int64
-	short, term uint64
+	ttl                 int64
+	checkpointSeq, term uint64
 }
 
 // renew restarts the timer of a lease. leads is false if this member is not the leader.
@@ -107,28 +107,28 @@ func (l *lessor) renew(id int64, now time.Time, row func(id int64) (lifetime[int
 		return renewed{ttl: leaseTTLNotServed}, l.leads, err
 	}
 	l.renewLocked(t, now)
-	return renewed{ttlOf(t), t.value.more.short, l.term}, true, nil
+	return renewed{ttlOf(t), t.value.extra.seq, l.term}, true, nil
 }
 
-// undone is called once a checkpoint with the full TTL has been applied, superseding the checkpoint
-// recorded in r. It reports whether the renewal is valid.
-func (l *lessor) undone(id int64, r renewed) bool {
+// confirmUndo is called once a checkpoint with the full TTL has been applied, superseding the
+// checkpoint recorded in r. It reports whether the renewal is valid.
+func (l *lessor) confirmUndo(id int64, r renewed) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.timers[id]
 	switch {
 	case !l.leads || l.term != r.term:
 		return true // the current leader has read the new row
-	case t == nil || t.value.more.short != 0 && t.value.more.short != r.short:
+	case t == nil || t.value.extra.seq != 0 && t.value.extra.seq != r.checkpointSeq:
 		return false // the lease expired or was shortened again, so retry the renewal
 	}
-	t.value.more.short = 0
+	t.value.extra.seq = 0
 	return true
 }
 
-// left returns the granted and remaining TTL of a lease in seconds. The remaining TTL is -1 if the
-// lease is unknown or has expired.
-func (l *lessor) left(id int64, now time.Time, row func(id int64) (lifetime[int64], error)) (granted, ttl int64, leads bool, err error) {
+// remainingTTL returns the granted and remaining TTL of a lease in seconds. The remaining TTL is -1
+// if the lease is unknown or has expired.
+func (l *lessor) remainingTTL(id int64, now time.Time, row func(id int64) (lifetime[int64], error)) (granted, ttl int64, leads bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t, err := l.findLocked(id, row)
@@ -147,14 +147,14 @@ func (l *lessor) due(now time.Time) (record map[int64]int64, term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	began := l.from.Add(-l.grace)
-	if !l.leads || l.interval == 0 || now.Before(l.recordAt) || now.Before(began.Add(l.interval)) {
+	if !l.leads || l.interval == 0 || now.Before(l.checkpointAt) || now.Before(began.Add(l.interval)) {
 		return nil, 0
 	}
-	for _, t := range l.line.timers {
-		if len(record) >= leasesPerRecord {
+	for _, t := range l.schedule.timers {
+		if len(record) >= leasesPerCheckpoint {
 			return record, l.term // the next tick handles the remaining leases
 		}
-		c := &t.value.more
+		c := &t.value.extra
 		if c.next.IsZero() || now.Before(c.next) || !now.Before(t.at) {
 			continue
 		}
@@ -163,11 +163,11 @@ func (l *lessor) due(now time.Time) (record map[int64]int64, term uint64) {
 				record = map[int64]int64{}
 			}
 			record[t.value.id] = left
-			l.shorts++
-			c.short = l.shorts
+			l.checkpointSeq++
+			c.seq = l.checkpointSeq
 		}
 		c.next = now.Add(l.interval)
 	}
-	l.recordAt = now.Add(min(l.interval, time.Second))
+	l.checkpointAt = now.Add(min(l.interval, time.Second))
 	return record, l.term
 }

@@ -50,8 +50,8 @@ type Levels struct {
 
 // Errors returned by FinishUpgrade.
 var (
-	errNoUpgrade    = fault.New(fault.Conflict, "there is no upgrade to finish")
-	errUpgradeEarly = fault.New(fault.Conflict, "some members run an earlier version")
+	errNoUpgrade          = fault.New(fault.Conflict, "there is no upgrade to finish")
+	errMembersNotUpgraded = fault.New(fault.Conflict, "some members run an earlier version")
 )
 
 // FinishUpgrade raises the feature level immediately if all members support a higher level, and
@@ -74,7 +74,7 @@ func (l *Levels) FinishUpgrade(ctx context.Context, who policy.Principal) (uint3
 	case u.Level == 0:
 		return 0, errNoUpgrade.WithHint("the cluster is at feature level %d, the highest that this version supports", level)
 	case len(u.Waiting) > 0:
-		return 0, errUpgradeEarly.WithHint("member %s has not reported support for feature level %d; upgrade it to this version, or remove it",
+		return 0, errMembersNotUpgraded.WithHint("member %s has not reported support for feature level %d; upgrade it to this version, or remove it",
 			strings.TrimSpace(fmt.Sprintf("%016x %s", u.Waiting[0].ID, u.Waiting[0].Name)), u.Level)
 	}
 	if err := l.commitAudit(who, policy.FinishUpgrade.String(), fmt.Sprintf("level %d", u.Level)); err != nil {

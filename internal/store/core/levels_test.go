@@ -115,7 +115,7 @@ func TestFinishUpgrade(t *testing.T) {
 	u.other(state.StaticLevel)
 	must(t, u.Publish(u.ctx, "a", nil))
 	_, err := u.Levels.FinishUpgrade(u.ctx, root)
-	want(t, err, errUpgradeEarly)
+	want(t, err, errMembersNotUpgraded)
 	u.other(state.MaxLevel)
 	root = u.login("root", "secret")
 	_, err = u.Levels.FinishUpgrade(u.ctx, u.login("alice", "pw-alice"))

@@ -11,7 +11,8 @@ import (
 // Log is the replicated Raft log, implemented by *replica.Replica. Tests use a fake that applies
 // entries on demand.
 type Log interface {
-	// ReadIndex returns once this member has applied every write that any member acknowledged before the call.
+	// ReadIndex returns once this member has applied every write that any member acknowledged
+	// before the call.
 	ReadIndex(ctx context.Context) (index uint64, err error)
 	// Wake tells the log to call Core.Next. It never blocks.
 	Wake()

@@ -30,7 +30,7 @@ func newLogins(b *base, p *passwords, o *Options) (*Logins, error) {
 	t.searches, t.view = make(chan struct{}, tokenSearches), b.authView()
 	var err error
 	t.jwt, err = parseTokenOptions(o.AuthToken, o.ReadFile)
-	b.signed = t.jwt != nil
+	b.usesJWT = t.jwt != nil
 	return l, err
 }
 
@@ -47,7 +47,7 @@ func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, p
 	if err := l.audit.Err(); err != nil {
 		return "", l.unwritable(err)
 	}
-	for range attempts {
+	for range maxAttempts {
 		view := l.authView()
 		if !view.Enabled() {
 			return "", ErrAuthNotEnabled
@@ -122,7 +122,7 @@ func (l *Logins) issueToken(ctx context.Context, user state.User, view *state.Au
 	}
 	token := string(letters) + "." + strconv.FormatUint(l.member, 16)
 	hash := sha256.Sum256([]byte(token))
-	if !t.room(l.clock()) {
+	if !t.hasRoom(l.clock()) {
 		return "", ErrTooManyRequests
 	}
 	if l.sharesLogins() {
@@ -249,7 +249,7 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 	if !ok || err != nil || len(letters) != tokenLetters || len(end) > 16 {
 		return "", nil, errTokenUnknown
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), tokenAsk)
+	ctx, cancel := context.WithTimeout(context.Background(), tokenSearchTimeout)
 	defer cancel()
 	select {
 	case l.tokens.searches <- struct{}{}:
@@ -261,7 +261,7 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 		if _, known := l.memberRow(home); !known || home == l.member {
 			return "", nil, errTokenUnknown
 		}
-		user, view, err := l.askForToken(ctx, home, token, session{foreign: true, expires: l.clock().Add(tokenTrust)})
+		user, view, err := l.askForToken(ctx, home, token, session{foreign: true, expires: l.clock().Add(tokenCacheTTL)})
 		if err != nil {
 			err = errTokenUnknown // no other member can have the token
 		}
@@ -283,7 +283,7 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 		return cmp.Compare(bit(a.ID != home), bit(b.ID != home))
 	})
 	for _, m := range others {
-		ctx, cancel := context.WithTimeout(ctx, tokenAsk1)
+		ctx, cancel := context.WithTimeout(ctx, tokenPeerTimeout)
 		user, view, err := l.askForToken(ctx, m.ID, token, session{used: true, expires: l.clock().Add(l.tokens.ttl)})
 		cancel()
 		if err == nil {

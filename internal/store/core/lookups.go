@@ -37,7 +37,7 @@ type Answer struct {
 	KnownLeader bool          // whether this member knows a leader
 	LastContact time.Duration // time since the last contact with a leader; 0 on the leader and for linearizable requests
 
-	kept *keptAnswer // nil if the answer is not cached
+	cached *cachedAnswer // nil if the answer is not cached
 }
 
 // Lookups is the part of Core that serves queries on Consul's catalog and KV store, including
@@ -47,17 +47,17 @@ type Lookups struct {
 	hubs    *hubs
 	count   atomic.Int64
 	flights flights
-	kept    keptAnswers
+	cache   answerCache
 
-	mu      sync.Mutex
-	line    timeline[*waitingLookup]
-	changed chan struct{} // closed when permissions change, a certificate is revoked, the state is replaced or Core closes
+	mu        sync.Mutex
+	deadlines timeline[*waitingLookup]
+	changed   chan struct{} // closed when permissions change, a certificate is revoked, the state is replaced or Core closes
 }
 
 func newLookups(b *base, h *hubs) *Lookups {
 	return &Lookups{
 		base: b, hubs: h, changed: make(chan struct{}),
-		flights: flights{under: map[catalog.Query]*flight{}}, kept: keptAnswers{by: map[catalog.Query]*keptAnswer{}},
+		flights: flights{inFlight: map[catalog.Query]*flight{}}, cache: answerCache{entries: map[catalog.Query]*cachedAnswer{}},
 	}
 }
 
@@ -81,7 +81,7 @@ func (l *Lookups) lookup(ctx context.Context, who policy.Principal, r *LookupReq
 	if r.MinIndex > 0 && r.Wait > 0 {
 		return l.await(ctx, who, r)
 	}
-	seen, err := l.look(who, r.Query, nil)
+	seen, err := l.readAuthorized(who, r.Query, nil)
 	if err != nil {
 		return Answer{}, err
 	}
@@ -93,7 +93,7 @@ type datedAnswer struct {
 	catalog.Answer
 	exact     bool // the answer depends on a single key, whose latest version shows whether it has changed
 	compacted uint64
-	kept      *keptAnswer
+	cached    *cachedAnswer
 }
 
 // index returns the index to report to the caller. If the answer depends on several keys, one of
@@ -113,18 +113,18 @@ func (s *datedAnswer) newer(index uint64) bool {
 	return s.index() > index || s.Index < index && index < s.compacted
 }
 
-// look reads the answer to q. If shared is not nil, callers with the same query at the same
-// revision share one read.
-func (l *Lookups) look(who policy.Principal, q catalog.Query, shared *flights) (s datedAnswer, err error) {
+// readAuthorized reads the answer to q. If shared is not nil, callers with the same query at the
+// same revision share one read.
+func (l *Lookups) readAuthorized(who policy.Principal, q catalog.Query, shared *flights) (s datedAnswer, err error) {
 	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.AuthorizeLookup(who, q); err != nil {
 			return err
 		}
 		switch {
 		case q.Kind == catalog.QueryInstances:
-			s, err = l.kept.look(m, q, &l.flights)
+			s, err = l.cache.get(m, q, &l.flights)
 		case shared != nil:
-			s, err = shared.look(m, q)
+			s, err = shared.do(m, q)
 		default:
 			s, err = readAnswer(m, q)
 		}
@@ -133,9 +133,9 @@ func (l *Lookups) look(who policy.Principal, q catalog.Query, shared *flights) (
 	return s, err
 }
 
-// restsOn returns the space that an answer depends on, and whether it depends on a single key in
+// querySpace returns the space that an answer depends on, and whether it depends on a single key in
 // that space. It is consistent with catalog.Watched but does not build the keys.
-func restsOn(q catalog.Query) (space mvcc.SpaceID, exact bool) {
+func querySpace(q catalog.Query) (space mvcc.SpaceID, exact bool) {
 	switch q.Kind {
 	case catalog.QueryPair:
 		return mvcc.SpaceConsulKV, q.Name != ""
@@ -146,7 +146,7 @@ func restsOn(q catalog.Query) (space mvcc.SpaceID, exact bool) {
 }
 
 func readAnswer(m *state.Machine, q catalog.Query) (s datedAnswer, err error) {
-	id, exact := restsOn(q)
+	id, exact := querySpace(q)
 	s.exact = exact
 	kv, cat := m.Space(mvcc.SpaceConsulKV), m.Space(mvcc.SpaceCatalog)
 	// The catalog is read at a fixed revision, so a snapshot is needed only if that revision is
@@ -167,12 +167,12 @@ func readAnswer(m *state.Machine, q catalog.Query) (s datedAnswer, err error) {
 
 // answerOf adds this member's information about the leader to an answer.
 func (l *Lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
-	f := Answer{Answer: s.Answer, KnownLeader: true, kept: s.kept}
+	f := Answer{Answer: s.Answer, KnownLeader: true, cached: s.cached}
 	f.Index = s.index()
 	if !r.Serializable {
 		return f
 	}
-	raft := l.seen.Load()
+	raft := l.lastStatus.Load()
 	f.KnownLeader = raft.Leader != 0
 	if raft.Leader != l.member {
 		heard := raft.LeaderContact
@@ -207,7 +207,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 			return Answer{}, err
 		}
 		if over := !l.clock().Before(w.deadline.at); over || !unchanged {
-			s, err := l.look(who, r.Query, &l.flights)
+			s, err := l.readAuthorized(who, r.Query, &l.flights)
 			if err != nil {
 				return Answer{}, err
 			}
@@ -242,7 +242,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 // r.MinIndex. It reads one key instead of the whole answer, which makes repeated queries for rarely
 // changing data cheap.
 func (l *Lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLookup) (unchanged bool, err error) {
-	id, exact := restsOn(r.Query)
+	id, exact := querySpace(r.Query)
 	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
 		unchanged = false
 		if err := m.AuthorizeLookup(who, r.Query); err != nil || !exact {

@@ -101,12 +101,12 @@ func TestLookup(t *testing.T) {
 	if _, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: catalog.Query{Kind: 99}, MinIndex: 1, Wait: time.Hour}); err == nil {
 		t.Fatal("no such question")
 	}
-	if m.Counters().Waiters != 0 || len(m.Lookups.line.timers) != 0 || m.Lookups.count.Load() != 0 {
+	if m.Counters().Waiters != 0 || len(m.Lookups.deadlines.timers) != 0 || m.Lookups.count.Load() != 0 {
 		t.Fatal("somebody is left")
 	}
 }
 
-// TestRestsOn: for every query, restsOn must agree with the catalog.
+// TestRestsOn: for every query, querySpace must agree with the catalog.
 func TestRestsOn(t *testing.T) {
 	t.Parallel()
 	kinds := 0
@@ -120,7 +120,7 @@ func TestRestsOn(t *testing.T) {
 				}
 				return
 			}
-			if space, exact := restsOn(q); space != id || exact != (len(spans) == 1 && spans[0].SingleKey()) {
+			if space, exact := querySpace(q); space != id || exact != (len(spans) == 1 && spans[0].SingleKey()) {
 				t.Errorf("kind %d, name %q: %d %v, want %d and %d spans", kind, name, space, exact, id, len(spans))
 			}
 		}
@@ -205,17 +205,17 @@ func TestOldReadsAreNotShared(t *testing.T) {
 	begun := g.machine.Space(mvcc.SpaceConsulKV).Revision()
 	old := &flight{revision: begun, done: make(chan struct{}), answer: datedAnswer{Answer: catalog.Answer{Index: 99}}}
 	f := &m.Lookups.flights
-	f.under[pair1("a")] = old
+	f.inFlight[pair1("a")] = old
 	close(old.done)
-	if s, err := f.look(g.machine, pair1("a")); err != nil || s.Index != 99 {
+	if s, err := f.do(g.machine, pair1("a")); err != nil || s.Index != 99 {
 		t.Fatalf("one that began at the present revision is shared: %+v %v", s, err)
 	}
 	index := m.discover(kvSet("a", "2"))
-	s, err := f.look(g.machine, pair1("a"))
+	s, err := f.do(g.machine, pair1("a"))
 	if err != nil || s.Index != index || string(s.Pairs[0].Value) != "2" {
 		t.Fatalf("%+v %v", s, err)
 	}
-	if len(f.under) != 0 {
+	if len(f.inFlight) != 0 {
 		t.Fatal("it is over")
 	}
 }
@@ -247,7 +247,7 @@ func TestBlockingLookup(t *testing.T) {
 		index := m.discover(kvSet("a", "1"))
 		wait := m.waitFor(pair1("a"), index)
 		m.pass(time.Minute - 1)
-		if m.Counters().Waiters != 1 || len(m.Lookups.line.timers) != 1 {
+		if m.Counters().Waiters != 1 || len(m.Lookups.deadlines.timers) != 1 {
 			t.Fatal("too early")
 		}
 		m.pass(1)
@@ -262,7 +262,7 @@ func TestBlockingLookup(t *testing.T) {
 		wait := m.waitFor(pair1("a"), 1000)
 		index := m.discover(kvSet("a", "2"))
 		m.pass(time.Minute - 1)
-		if len(m.Lookups.line.timers) != 1 {
+		if len(m.Lookups.deadlines.timers) != 1 {
 			t.Fatal("the whole wait")
 		}
 		m.pass(1)
@@ -287,7 +287,7 @@ func TestBlockingLookup(t *testing.T) {
 		cancel()
 		_, err := wait()
 		want(t, err, context.Canceled)
-		if m.Counters().Waiters != 0 || len(m.Lookups.line.timers) != 0 {
+		if m.Counters().Waiters != 0 || len(m.Lookups.deadlines.timers) != 0 {
 			t.Fatal("it is left behind")
 		}
 	})
@@ -501,7 +501,7 @@ func TestFanOut(t *testing.T) {
 			t.Fatal("some were not woken")
 		}
 	}
-	if m.Counters().Waiters != 0 || m.Lookups.count.Load() != 0 || len(m.Lookups.line.timers) != 0 || len(m.Lookups.flights.under) != 0 {
+	if m.Counters().Waiters != 0 || m.Lookups.count.Load() != 0 || len(m.Lookups.deadlines.timers) != 0 || len(m.Lookups.flights.inFlight) != 0 {
 		t.Fatal("something is left")
 	}
 }

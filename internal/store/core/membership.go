@@ -49,7 +49,7 @@ func checkPeerURLs(list []string) error {
 // callers reach it as Core.Membership.
 type Membership struct {
 	*base
-	turn         chan struct{} // capacity 1; serializes the changes that this member proposes
+	changeSem    chan struct{} // capacity 1; serializes the changes that this member proposes
 	clusterToken string        // used to derive the IDs of new members
 	strict       bool          // reject changes that leave too few started or connected members
 	pilot        *pilot        // if nil, membership follows etcd's rules
@@ -180,7 +180,7 @@ func (m *Membership) promoteHere(ctx context.Context, who policy.Principal, id u
 	case m.pilot != nil:
 		return m.promoteStable(ctx, who, id)
 	}
-	return m.exchange(ctx, who, id)
+	return m.promoteAndReplace(ctx, who, id)
 }
 
 // waitStatus waits until the leader refreshes the status of the other members, which it does at
@@ -233,23 +233,23 @@ func (m *Membership) command(who policy.Principal, change state.ConfChange) stat
 // checkConf rejects a change that the state machine would reject, so that it does not enter the
 // Raft log.
 func (m *Membership) checkConf(ctx context.Context, who policy.Principal, change state.ConfChange) error {
-	ask := func() error {
+	check := func() error {
 		g := m.acquire()
 		defer g.release()
 		return g.machine.CheckConf(m.command(who, change))
 	}
-	err := ask()
+	err := check()
 	if !errors.Is(err, state.ErrNotEnoughStarted) {
-		return m.confirmRefusal(ctx, ask)
+		return m.confirmRefusal(ctx, check)
 	}
 	// If too few members have started, there is often no quorum to confirm it. In that case, return
 	// the error without confirmation.
-	brief, cancel := context.WithTimeout(ctx, confirmWait)
+	confirmCtx, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
-	if _, unconfirmed := m.replog.ReadIndex(brief); unconfirmed != nil {
+	if _, unconfirmed := m.replog.ReadIndex(confirmCtx); unconfirmed != nil {
 		return err
 	}
-	return ask()
+	return check()
 }
 
 // changeMembers proposes a membership change and waits until it is applied. This member proposes
@@ -263,8 +263,8 @@ func (m *Membership) proposeChange(ctx context.Context, who policy.Principal, ki
 	ctx, cancel := context.WithTimeout(ctx, m.timeout)
 	defer cancel()
 	select {
-	case m.turn <- struct{}{}:
-		defer func() { <-m.turn }()
+	case m.changeSem <- struct{}{}:
+		defer func() { <-m.changeSem }()
 	case <-ctx.Done():
 		return nil, m.confError(ctx, ctx.Err(), m.clock())
 	}
@@ -333,7 +333,7 @@ func (m *Membership) checkHealthy(machine *state.Machine, change state.ConfChang
 			return ErrUnhealthy
 		}
 	case state.ConfRemove:
-		if !slices.Contains(voters, change.Member.ID) || change.Member.ID != m.member && m.connected(change.Member.ID).IsZero() {
+		if !slices.Contains(voters, change.Member.ID) || change.Member.ID != m.member && m.connectedSince(change.Member.ID).IsZero() {
 			return nil // the member does not contribute to the current quorum
 		}
 		if left := len(voters) - 1; left > 0 && healthy-1 < 1+left/2 {
@@ -347,16 +347,16 @@ func (m *Membership) checkHealthy(machine *state.Machine, change state.ConfChang
 func (m *Membership) healthy(voters []uint64) (n int) {
 	since := m.clock().Add(-healthInterval)
 	for _, id := range voters {
-		if at := m.connected(id); id == m.member || !at.IsZero() && !at.After(since) {
+		if at := m.connectedSince(id); id == m.member || !at.IsZero() && !at.After(since) {
 			n++
 		}
 	}
 	return n
 }
 
-// connected returns the time since which another member has been connected, or the zero time if it
-// is not connected.
-func (m *Membership) connected(id uint64) time.Time {
+// connectedSince returns the time since which another member has been connected, or the zero time
+// if it is not connected.
+func (m *Membership) connectedSince(id uint64) time.Time {
 	for _, p := range m.replog.Status().Peers {
 		if p.ID == id {
 			return p.ActiveSince

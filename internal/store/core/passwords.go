@@ -20,12 +20,12 @@ import (
 var errPasswordTooLong = fault.New(fault.Invalid, "password is longer than 72 bytes")
 
 const (
-	freeFailures   = 5                      // failed attempts per user before throttling starts
-	firstBackoff   = 200 * time.Millisecond // initial delay, doubled after each further failure
-	longestBackoff = 5 * time.Second
-	forgetFailures = 10 * time.Minute
-	mostFailures   = 10_000 // maximum number of tracked user names
-	waitersPerSlot = 1024   // at bcrypt's default cost, the last waiter waits about a minute
+	freeFailures       = 5                      // failed attempts per user before throttling starts
+	firstBackoff       = 200 * time.Millisecond // initial delay, doubled after each further failure
+	maxBackoff         = 5 * time.Second
+	failureRetention   = 10 * time.Minute
+	maxTrackedFailures = 10_000 // maximum number of tracked user names
+	waitersPerSlot     = 1024   // at bcrypt's default cost, the last waiter waits about a minute
 )
 
 // passwords hashes and verifies passwords with limited concurrency, because bcrypt is deliberately
@@ -107,7 +107,7 @@ func (p *passwords) allowed(name string, now time.Time) bool {
 	if f.count < freeFailures {
 		return true
 	}
-	delay := wait.Backoff{First: firstBackoff, Limit: longestBackoff}.Delay(f.count - freeFailures)
+	delay := wait.Backoff{First: firstBackoff, Limit: maxBackoff}.Delay(f.count - freeFailures)
 	return now.Sub(f.last) >= delay
 }
 
@@ -118,9 +118,9 @@ func (p *passwords) note(name string, good bool, now time.Time) {
 		delete(p.failures, name)
 		return
 	}
-	if len(p.failures) >= mostFailures {
+	if len(p.failures) >= maxTrackedFailures {
 		p.forgetLocked(now)
-		if len(p.failures) >= mostFailures {
+		if len(p.failures) >= maxTrackedFailures {
 			return
 		}
 	}
@@ -129,7 +129,7 @@ func (p *passwords) note(name string, good bool, now time.Time) {
 
 func (p *passwords) forgetLocked(now time.Time) {
 	for name, f := range p.failures {
-		if now.Sub(f.last) > forgetFailures {
+		if now.Sub(f.last) > failureRetention {
 			delete(p.failures, name)
 		}
 	}

@@ -30,14 +30,14 @@ const (
 
 const (
 	pinWait = 2 * time.Second  // how long to wait for a member to apply the entry
-	pinLife = 20 * time.Second // how long a state stays pinned after its last page was read
+	pinTTL  = 20 * time.Second // how long a state stays pinned after its last page was read
 )
 
 var (
-	errPassed    = fault.New(fault.Conflict, "the member has already applied entries beyond the requested index")
-	errNotPinned = fault.New(fault.NotFound, "no state is pinned at the requested index")
-	errNowhere   = fault.New(fault.Corrupt, "some rows are corrupt on every reachable member")
-	errApart     = fault.New(fault.Unavailable, "the members could not pin their states at the same index")
+	errIndexPassed       = fault.New(fault.Conflict, "the member has already applied entries beyond the requested index")
+	errNotPinned         = fault.New(fault.NotFound, "no state is pinned at the requested index")
+	errCorruptEverywhere = fault.New(fault.Corrupt, "some rows are corrupt on every reachable member")
+	errPinMismatch       = fault.New(fault.Unavailable, "the members could not pin their states at the same index")
 )
 
 // Pins is the part of Core that pins this member's state at an index, so that members can read it
@@ -47,11 +47,11 @@ type Pins struct {
 	wanted atomic.Uint64 // index at which the applier should pin the state, or 0
 
 	mu      sync.Mutex // held while a page is read
-	held    map[uint64]*heldState
+	entries map[uint64]*pinnedEntry
 	reached chan struct{} // closed when the applier has pinned the state
 }
 
-type heldState struct {
+type pinnedEntry struct {
 	*pinned
 	until time.Time
 }
@@ -93,14 +93,14 @@ func (p *Pins) hold(s *pinned, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	index := s.snap.Info().Index
-	if p.held[index] != nil {
+	if p.entries[index] != nil {
 		_ = s.Close() // read-only, so the error does not matter
 		return
 	}
-	if p.held == nil {
-		p.held = map[uint64]*heldState{}
+	if p.entries == nil {
+		p.entries = map[uint64]*pinnedEntry{}
 	}
-	p.held[index] = &heldState{s, now.Add(pinLife)}
+	p.entries[index] = &pinnedEntry{s, now.Add(pinTTL)}
 }
 
 // expire releases the pinned states that have not been read recently. If now is the zero time, it
@@ -108,10 +108,10 @@ func (p *Pins) hold(s *pinned, now time.Time) {
 func (p *Pins) expire(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for index, s := range p.held {
+	for index, s := range p.entries {
 		if now.IsZero() || now.After(s.until) {
 			_ = s.Close() // read-only, so the error does not matter
-			delete(p.held, index)
+			delete(p.entries, index)
 		}
 	}
 }
@@ -120,11 +120,11 @@ func (p *Pins) expire(now time.Time) {
 func (p *Pins) use(index uint64, f func(*state.Snapshot) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := p.held[index]
+	s := p.entries[index]
 	if s == nil {
 		return errNotPinned
 	}
-	s.until = p.clock().Add(pinLife)
+	s.until = p.clock().Add(pinTTL)
 	return f(s.snap)
 }
 
@@ -152,7 +152,7 @@ func (p *Pins) pinAt(ctx context.Context, index uint64) (info state.SnapshotInfo
 	if info.Index > index {
 		err := p.use(index, func(s *state.Snapshot) error { info = s.Info(); return nil })
 		if err != nil {
-			return info, errPassed
+			return info, errIndexPassed
 		}
 		return info, nil
 	}
@@ -208,7 +208,7 @@ type composed struct {
 // Compose implements replica.Options.Compose.
 func (p *Pins) Compose(ctx context.Context, others []uint64) (replica.Snapshot, uint64, error) {
 	members := append([]uint64{p.member}, others...)
-	err := error(errApart)
+	err := error(errPinMismatch)
 	for margin := uint64(0); margin < 1<<14; margin = max(16, 4*margin) {
 		var s *composed
 		if s, err = p.pinAll(ctx, members, margin); err == nil {
@@ -225,14 +225,14 @@ func (p *Pins) Compose(ctx context.Context, others []uint64) (replica.Snapshot, 
 // index plus margin, because the other members may be ahead.
 func (p *Pins) pinAll(ctx context.Context, members []uint64, margin uint64) (*composed, error) {
 	var now state.SnapshotInfo
-	err := error(errApart)
+	err := error(errPinMismatch)
 	for _, id := range members {
 		if now, err = p.pinOn(ctx, id, 0); err == nil && now.Index > 0 {
 			break
 		}
 	}
 	if err != nil || now.Index == 0 {
-		return nil, cmp.Or(err, error(errApart))
+		return nil, cmp.Or(err, error(errPinMismatch))
 	}
 	s := &composed{pins: p, ctx: ctx}
 	var mu sync.Mutex
@@ -249,7 +249,7 @@ func (p *Pins) pinAll(ctx context.Context, members []uint64, margin uint64) (*co
 	}
 	wait.Wait()
 	if len(s.members) < 2 {
-		return nil, errApart
+		return nil, errPinMismatch
 	}
 	return s, nil
 }
@@ -296,7 +296,7 @@ func (s *composed) page(after []byte) ([]byte, error) {
 		errs = errors.Join(errs, fmt.Errorf("member %x: %w", s.members[0], err))
 		s.members = append(s.members[1:], s.members[0])
 	}
-	return nil, fmt.Errorf("%w: %w", errNowhere, errs)
+	return nil, fmt.Errorf("%w: %w", errCorruptEverywhere, errs)
 }
 
 func (s *composed) pageOf(member uint64, after []byte) ([]byte, error) {

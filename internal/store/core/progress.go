@@ -29,21 +29,21 @@ func (p *progress) tick(now time.Time, s *replica.Status) {
 		return
 	}
 	self := replica.PeerStatus{Peer: replica.Peer{ID: p.member, Directory: s.Directory, Acked: s.Acked, AckedTerm: s.AckedTerm}}
-	tell, due := &state.MemberProgress{}, !now.Before(p.dueAt)
+	update, due := &state.MemberProgress{}, !now.Before(p.dueAt)
 	for _, peer := range slices.Concat(s.Peers, []replica.PeerStatus{self}) {
 		known := g.machine.Progress(peer.ID)
-		met := known.Directory == 0 && peer.Directory != 0
+		newDirectory := known.Directory == 0 && peer.Directory != 0
 		grown := known.Directory == peer.Directory && peer.Acked > known.Index+1 // the previous MemberProgress is itself an entry and does not count
-		if met || due && grown && peer.Directory != 0 {
-			tell.Members = append(tell.Members, state.Progress{Member: peer.ID, Directory: peer.Directory, Index: peer.Acked, Term: peer.AckedTerm})
+		if newDirectory || due && grown && peer.Directory != 0 {
+			update.Members = append(update.Members, state.Progress{Member: peer.ID, Directory: peer.Directory, Index: peer.Acked, Term: peer.AckedTerm})
 		}
 	}
-	if len(tell.Members) == 0 {
+	if len(update.Members) == 0 {
 		return
 	}
 	p.tryAt = now.Add(p.timeout)
 	if due {
 		p.dueAt = now.Add(progressInterval)
 	}
-	p.proposeInternal(tell, p.logFailure("the members' replication progress"))
+	p.proposeInternal(update, p.logFailure("the members' replication progress"))
 }

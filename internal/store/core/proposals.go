@@ -272,12 +272,12 @@ func (p *proposals) release(seq uint64) []*waiter {
 
 // finish answers each request of a batch with its entry in results. If results is nil, every
 // request is answered with fallback.
-func (p *proposals) finish(seq, index uint64, results []state.Result, all state.Result) {
+func (p *proposals) finish(seq, index uint64, results []state.Result, fallback state.Result) {
 	for i, w := range p.release(seq) {
 		if w == nil {
 			continue
 		}
-		r := all
+		r := fallback
 		if i < len(results) {
 			r = results[i]
 		}

@@ -9,11 +9,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-var errReadOnlyEarly = fault.New(fault.Conflict, "cannot make the cluster read-only until the upgrade is finished")
+var errReadOnlyNeedsUpgrade = fault.New(fault.Conflict, "cannot make the cluster read-only until the upgrade is finished")
 
-// ErrSucceeded is returned for a failover to a second cluster after another cluster has already
-// taken over, because clients could then write to both. Clients of other versions compare its text.
-var ErrSucceeded = fault.New(fault.Conflict, "another cluster has taken over already")
+// ErrAlreadyFailedOver is returned for a failover to a second cluster after another cluster has
+// already taken over, because clients could then write to both. Clients of other versions compare
+// its text.
+var ErrAlreadyFailedOver = fault.New(fault.Conflict, "another cluster has taken over already")
 
 // ErrOtherCluster is returned to a client that expects a different cluster at this member's
 // address. Its kind makes clients try the next address.
@@ -71,27 +72,27 @@ func (c *Core) SetReadOnly(ctx context.Context, who policy.Principal, cluster ui
 	}
 	index, err = call[uint64](c.base, ctx, c.system, r)
 	if err == nil && index == 0 {
-		return 0, c.succeeded()
+		return 0, c.alreadyFailedOverError()
 	}
 	if errors.Is(err, state.ErrFeatureLevel) {
-		err = errReadOnlyEarly.WithHint("run `holdfast upgrade status` to check its progress, and `holdfast upgrade finish` to finish it")
+		err = errReadOnlyNeedsUpgrade.WithHint("run `holdfast upgrade status` to check its progress, and `holdfast upgrade finish` to finish it")
 	}
 	return index, err
 }
 
-func (c *Core) succeeded() error {
+func (c *Core) alreadyFailedOverError() error {
 	g := c.acquire()
 	defer g.release()
 	r := g.machine.ReadOnly()
 	if r == nil { // the cluster has become writable again
-		return ErrSucceeded.WithHint("try again")
+		return ErrAlreadyFailedOver.WithHint("try again")
 	}
-	return ErrSucceeded.WithHint("that cluster is at %s. If the failover did not complete or that cluster is lost, run `holdfast read-only off` on the previous cluster and try again", r.Successor)
+	return ErrAlreadyFailedOver.WithHint("that cluster is at %s. If the failover did not complete or that cluster is lost, run `holdfast read-only off` on the previous cluster and try again", r.Successor)
 }
 
-// TakenOver reports whether this cluster has failed over to another cluster, according to this
+// FailedOver reports whether this cluster has failed over to another cluster, according to this
 // member's applied state.
-func (c *Core) TakenOver() bool {
+func (c *Core) FailedOver() bool {
 	g := c.acquire()
 	defer g.release()
 	r := g.machine.ReadOnly()

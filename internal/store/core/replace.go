@@ -22,15 +22,15 @@ import (
 // After a crash, the member list shows how far the replacement has progressed.
 // docs/decisions/0020-raft-driver.md explains why these are separate changes.
 
-// silentFor is how long a member must be unreachable before it is considered lost.
-const silentFor = 10 * time.Second
+// lostMemberTimeout is how long a member must be unreachable before it is considered lost.
+const lostMemberTimeout = 10 * time.Second
 
-// errStillThere means that the member to be replaced is reachable, or was reachable recently.
-var errStillThere = fault.New(fault.Unavailable, "the member to be replaced was recently active")
+// errMemberActive means that the member to be replaced is reachable, or was reachable recently.
+var errMemberActive = fault.New(fault.Unavailable, "the member to be replaced was recently active")
 
 var errOutdated = fault.New(fault.Conflict, "the cluster has to be upgraded before a lost member can be replaced")
 
-var errSoleDeclarer = fault.New(fault.Conflict, "removing the lost member would leave the cluster without an encryption configuration")
+var errLastEncryptionConfig = fault.New(fault.Conflict, "removing the lost member would leave the cluster without an encryption configuration")
 
 // replacedBy returns the member that successor replaces.
 func replacedBy(members []state.Member, successor uint64) (state.Member, bool) {
@@ -41,15 +41,15 @@ func replacedBy(members []state.Member, successor uint64) (state.Member, bool) {
 	return members[i], true
 }
 
-// TakesPlace reports whether a member was added to replace a lost member.
-func (m *Membership) TakesPlace(id uint64) bool {
+// IsReplacement reports whether a member was added to replace a lost member.
+func (m *Membership) IsReplacement(id uint64) bool {
 	_, ok := replacedBy(m.memberList(), id)
 	return ok
 }
 
-// successorless reports whether m is marked for replacement by a member that is not in the cluster,
-// because the join was interrupted or the successor was removed.
-func successorless(m state.Member, members []state.Member) bool {
+// successorMissing reports whether m is marked for replacement by a member that is not in the
+// cluster, because the join was interrupted or the successor was removed.
+func successorMissing(m state.Member, members []state.Member) bool {
 	successor, ok := state.Successor(m.PeerURLs)
 	return ok && !slices.ContainsFunc(members, func(x state.Member) bool { return x.ID == successor })
 }
@@ -64,15 +64,15 @@ func (m *Membership) ReplaceMember(ctx context.Context, who policy.Principal, na
 	if old.ID == 0 || old.Learner && old.Name == "" { // a newly added learner is silent too, but is not lost
 		return added, members, false, nil
 	}
-	if old.ID == m.member || !m.connected(old.ID).IsZero() { // two hosts may share a name; a duplicate address is rejected later, as usual
+	if old.ID == m.member || !m.connectedSince(old.ID).IsZero() { // two hosts may share a name; a duplicate address is rejected later, as usual
 		return added, members, false, nil
 	}
 	if err := m.checkLost(old); err != nil {
 		return added, members, true, err
 	}
-	if former, ok := m.Outdated(old.ID); ok {
+	if outdated, ok := m.Outdated(old.ID); ok {
 		return added, members, true, errOutdated.WithHint("member %x (%s) runs an earlier release and, as the leader, would not remove the lost member; upgrade it to this version. "+
-			"To continue without upgrading, remove the lost member with `holdfast ctl member remove %x`", former.ID, former.Name, old.ID)
+			"To continue without upgrading, remove the lost member with `holdfast ctl member remove %x`", outdated.ID, outdated.Name, old.ID)
 	}
 	if err := m.beginConf(who, policy.MemberAdd, fmt.Sprintf("%s replacing member %x", strings.Join(peerURLs, ","), old.ID)); err != nil {
 		return added, members, true, err
@@ -116,7 +116,7 @@ func predecessor(members []state.Member, name string, peerURLs []string) state.M
 		return named[0]
 	}
 	for _, m := range members {
-		if successorless(m, members) {
+		if successorMissing(m, members) {
 			return m
 		}
 	}
@@ -129,14 +129,14 @@ func (m *Membership) checkLost(old state.Member) error {
 	s, now := m.replog.Status(), m.clock()
 	i := slices.IndexFunc(s.Peers, func(p replica.PeerStatus) bool { return p.ID == old.ID })
 	if i < 0 {
-		return errStillThere.WithHint("member %x (%s) is the member that received this request", old.ID, old.Name)
+		return errMemberActive.WithHint("member %x (%s) is the member that received this request", old.ID, old.Name)
 	}
 	heard := m.began
 	if p := &s.Peers[i]; p.HeardAt.After(heard) {
 		heard = p.HeardAt
 	}
-	if p := &s.Peers[i]; p.Active || !p.ActiveSince.IsZero() || now.Sub(heard) < silentFor {
-		return errStillThere.WithHint("member %x (%s) must be unreachable for "+silentFor.String()+"; the new member retries until then. To continue immediately, run `holdfast ctl member remove %x`. "+
+	if p := &s.Peers[i]; p.Active || !p.ActiveSince.IsZero() || now.Sub(heard) < lostMemberTimeout {
+		return errMemberActive.WithHint("member %x (%s) must be unreachable for "+lostMemberTimeout.String()+"; the new member retries until then. To continue immediately, run `holdfast ctl member remove %x`. "+
 			"To keep the old member, give the new member a different name and address", old.ID, old.Name, old.ID)
 	}
 	if old.Learner {
@@ -150,15 +150,15 @@ func (m *Membership) checkLost(old state.Member) error {
 	return nil
 }
 
-// exchange promotes a learner that has caught up. If the learner replaces a lost member, the lost
-// member is removed first. A removal never increases the quorum size, whereas promoting first could
-// require more voters than are reachable.
-func (m *Membership) exchange(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+// promoteAndReplace promotes a learner that has caught up. If the learner replaces a lost member,
+// the lost member is removed first. A removal never increases the quorum size, whereas promoting
+// first could require more voters than are reachable.
+func (m *Membership) promoteAndReplace(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	if old, ok := replacedBy(m.memberList(), id); ok {
 		if err := m.checkLost(old); err != nil {
 			return nil, err
 		}
-		if err := m.checkEncryptionStays(old.ID); err != nil {
+		if err := m.checkEncryptionRetained(old.ID); err != nil {
 			return nil, err
 		}
 		if _, err := m.MemberRemove(ctx, who, old.ID); err != nil {
@@ -168,9 +168,9 @@ func (m *Membership) exchange(ctx context.Context, who policy.Principal, id uint
 	return m.changeMembers(ctx, who, replica.AddVoter, state.ConfChange{Op: state.ConfPromote, Member: state.Member{ID: id}})
 }
 
-// checkEncryptionStays rejects the removal of the only member that declares the active encryption
-// configuration, because new values would then be stored unencrypted.
-func (m *Membership) checkEncryptionStays(lost uint64) error {
+// checkEncryptionRetained rejects the removal of the only member that declares the active
+// encryption configuration, because new values would then be stored unencrypted.
+func (m *Membership) checkEncryptionRetained(lost uint64) error {
 	g := m.acquire()
 	defer g.release()
 	if e := g.machine.Encryption(); e == nil || e.Epoch == 0 || e.Member != lost {
@@ -185,5 +185,5 @@ func (m *Membership) checkEncryptionStays(lost uint64) error {
 			return err
 		}
 	}
-	return errSoleDeclarer.WithHint("member %x is the only member that was started with the active encryption configuration; start another member with --encryption-provider-config", lost)
+	return errLastEncryptionConfig.WithHint("member %x is the only member that was started with the active encryption configuration; start another member with --encryption-provider-config", lost)
 }

@@ -54,7 +54,7 @@ func TestReplaceMember(t *testing.T) {
 		m.connect(map[uint64]time.Duration{2: time.Hour, 3: 0}) // it answers again
 		m.catchesUp(added.ID)
 		_, err = m.Membership.MemberPromote(m.ctx, m.anon, added.ID)
-		want(t, err, errStillThere)
+		want(t, err, errMemberActive)
 		if v := m.voters(); !slices.Equal(v, []uint64{1, 2, 3}) {
 			t.Fatalf("voters %v", v)
 		}
@@ -74,7 +74,7 @@ func TestReplaceMember(t *testing.T) {
 		must(t, err)
 		m.catchesUp(added.ID)
 		_, err = m.Membership.MemberPromote(m.ctx, m.anon, added.ID)
-		want(t, err, errSoleDeclarer)
+		want(t, err, errLastEncryptionConfig)
 		m.declareAs(2, "gcm:key1")
 		_, err = m.Membership.MemberPromote(m.ctx, m.anon, added.ID)
 		must(t, err)
@@ -102,11 +102,11 @@ func TestReplaceMember(t *testing.T) {
 		m.loses(3)
 		m.loop.set(func() {
 			for i := range m.loop.status.Peers {
-				m.loop.status.Peers[i].HeardAt = m.time.Now().Add(-silentFor + time.Second)
+				m.loop.status.Peers[i].HeardAt = m.time.Now().Add(-lostMemberTimeout + time.Second)
 			}
 		})
 		_, _, err := replace(m, "c", "http://c:1")
-		want(t, err, errStillThere)
+		want(t, err, errMemberActive)
 		m.pass(time.Second)
 		_, _, err = replace(m, "c", "http://c:1")
 		must(t, err)
@@ -117,7 +117,7 @@ func TestReplaceMember(t *testing.T) {
 			m.loop.status.Peers = []replica.PeerStatus{{Peer: replica.Peer{ID: 2}}, {Peer: replica.Peer{ID: 3}}}
 		})
 		_, _, err := replace(m, "c", "http://c:1")
-		want(t, err, errStillThere)
+		want(t, err, errMemberActive)
 	})
 	t.Run("no majority", func(t *testing.T) {
 		m := trio(t)

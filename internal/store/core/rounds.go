@@ -17,12 +17,12 @@ import (
 // its own context is canceled, but no longer than the request timeout.
 type readRounds struct {
 	*consensus
-	proof proof
+	proof leaderProof
 
 	mu      sync.Mutex
 	running bool
 	next    *readRound // the round that new callers join
-	ended   bool
+	closed  bool
 
 	// Rounds that start within the same second share a context, so that a round needs no timer of
 	// its own. Tick cancels the contexts that have expired.
@@ -53,7 +53,7 @@ func (r *readRounds) contextLocked(now time.Time, timeout time.Duration) context
 		ctx, cancel := context.WithCancel(context.Background())
 		r.fresh = sharedContext{ctx: ctx, cancel: cancel, until: now.Add(timeout + time.Second)}
 		r.rotateAt = now.Add(time.Second)
-		if r.ended {
+		if r.closed {
 			cancel()
 		}
 	}
@@ -77,7 +77,7 @@ func (r *readRounds) expire(now time.Time) {
 func (r *readRounds) stop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.ended = true
+	r.closed = true
 	for _, s := range r.older {
 		s.cancel()
 	}
@@ -86,7 +86,8 @@ func (r *readRounds) stop() {
 	}
 }
 
-// linearize returns once this member has applied every write that any member acknowledged before the call.
+// linearize returns once this member has applied every write that any member acknowledged before
+// the call.
 func (r *readRounds) linearize(ctx context.Context) error {
 	if err := r.checkState(); err != nil {
 		return err

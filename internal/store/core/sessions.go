@@ -28,8 +28,8 @@ func sessionLifetime(id, ttl string) lifetime[string] {
 	if err != nil || d <= 0 {
 		return lifetime[string]{id: id} // no TTL; Discover rejects TTLs that cannot be parsed
 	}
-	life := 2 * min(d, mostSessionTTL)
-	return lifetime[string]{id: id, life: life, left: life}
+	life := 2 * min(d, maxSessionTTL)
+	return lifetime[string]{id: id, ttl: life, remaining: life}
 }
 
 // applyEffects updates the timers after applied entries have changed sessions.

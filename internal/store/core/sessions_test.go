@@ -37,7 +37,7 @@ func (m *member) clocked() (sessions, timers int) {
 	k := &m.Sessions.expiry
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return len(k.timers), len(k.line.timers)
+	return len(k.timers), len(k.schedule.timers)
 }
 
 func TestSessionTTLIsChecked(t *testing.T) {
@@ -213,7 +213,7 @@ func TestSessionStormIsPaced(t *testing.T) {
 	m.pass(1)
 	pulled := 0
 	m.loop.set(func() { pulled = len(m.loop.kept) })
-	if _, timers := m.clocked(); pulled != expiriesUnderWay || timers != n-expiriesUnderWay*sessionsPerExpiry {
+	if _, timers := m.clocked(); pulled != maxExpiriesInFlight || timers != n-maxExpiriesInFlight*sessionsPerExpiry {
 		t.Fatalf("%d proposals, %d wait", pulled, timers)
 	}
 	// While its end is proposed a session cannot be renewed.

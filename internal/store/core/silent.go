@@ -6,7 +6,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Silent returns the members that this member is not connected to.
-func (m *Membership) Silent() []state.Member {
-	return slices.DeleteFunc(slices.Clone(m.memberList()), func(x state.Member) bool { return x.ID == m.member || !m.connected(x.ID).IsZero() })
+// Disconnected returns the members that this member is not connected to.
+func (m *Membership) Disconnected() []state.Member {
+	return slices.DeleteFunc(slices.Clone(m.memberList()), func(x state.Member) bool { return x.ID == m.member || !m.connectedSince(x.ID).IsZero() })
 }

@@ -61,8 +61,9 @@ func (c *Core) Storage(space mvcc.SpaceID) (storage.Metrics, mvcc.Metrics) {
 	return g.machine.Engine().Metrics(), g.machine.Space(space).Metrics()
 }
 
-// Pairs returns the number of entries in Consul's KV store. Like Storage, it checks no permissions.
-func (c *Core) Pairs() int64 {
+// ConsulKVCount returns the number of entries in Consul's KV store. Like Storage, it checks no
+// permissions.
+func (c *Core) ConsulKVCount() int64 {
 	g := c.acquire()
 	defer g.release()
 	return g.machine.Space(mvcc.SpaceConsulKV).Keys()

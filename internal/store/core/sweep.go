@@ -11,13 +11,13 @@ import (
 const (
 	// Bounds on the number of revision log rows per sweep step. The engine makes batches visible in
 	// order, so a write has to wait for the step in progress.
-	leastSweepRows = 128
-	mostSweepRows  = 64 << 10
+	minSweepRows = 128
+	maxSweepRows = 64 << 10
 	// pausedSweepRows is the default step size if a pause is configured, as in etcd.
 	pausedSweepRows = 1000
 
-	longestRest = 10 * time.Millisecond // maximum pause after a step, however long the step took
-	busyFor     = time.Second           // how long the store counts as busy after a write
+	maxSweepPause = 10 * time.Millisecond // maximum pause after a step, however long the step took
+	busyWindow    = time.Second           // how long the store counts as busy after a write
 )
 
 // sweepPace sizes the steps of a sweep according to the concurrent write rate. The zero value
@@ -32,12 +32,12 @@ type sweepPace struct {
 // writes. Each change leaves one row for a later sweep, so a step covers twice as many rows as
 // there were changes since the last step. This lets the sweep keep up however rarely it runs.
 func (p *sweepPace) next(now time.Time, changes uint64) (rows int, busy bool) {
-	var came uint64
+	var newChanges uint64
 	if p.begun && changes > p.changes { // the count restarts at 0 when the state is replaced
-		came, p.busyUntil = changes-p.changes, now.Add(busyFor)
+		newChanges, p.busyUntil = changes-p.changes, now.Add(busyWindow)
 	}
 	p.begun, p.changes = true, changes
-	return int(min(max(2*came, leastSweepRows), mostSweepRows)), now.Before(p.busyUntil)
+	return int(min(max(2*newChanges, minSweepRows), maxSweepRows)), now.Before(p.busyUntil)
 }
 
 // sweepAll deletes all rows of a space that past compactions have made unreachable.
@@ -60,8 +60,8 @@ func (j *Janitor) sweepAll(ctx context.Context, space mvcc.SpaceID, pause time.D
 // get the engine half of the time.
 func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64, pace *sweepPace) (more bool, err error) {
 	select {
-	case j.turn <- struct{}{}:
-		defer func() { <-j.turn }()
+	case j.stepSem <- struct{}{}:
+		defer func() { <-j.stepSem }()
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
@@ -80,7 +80,7 @@ func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64
 		j.log.Info("finished scheduled compaction", "compact-revision", swept) // same message as etcd
 	}
 	if more && busy {
-		sleep(ctx, min(j.clock().Sub(began), longestRest))
+		sleep(ctx, min(j.clock().Sub(began), maxSweepPause))
 	}
 	return more && (swept == 0 || swept < until), err
 }

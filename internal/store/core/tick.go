@@ -11,7 +11,7 @@ import (
 func (c *Core) Tick(now time.Time) {
 	c.ticks.Add(1)
 	g := c.acquire()
-	c.frozen.Store(g.machine.ReadOnly() != nil)
+	c.readOnly.Store(g.machine.ReadOnly() != nil)
 	g.release()
 	s := c.observe(now)
 	// Deferred so that callers waiting for the tick see its results.

@@ -14,10 +14,10 @@ import (
 const (
 	tokenLetters  = 24 // 24 letters from an alphabet of 52 give more than 128 bits
 	tokenAlphabet = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-	// tokenTrust is how long a member caches another member's response about a token.
-	tokenTrust = 5 * time.Second
-	tokenAsk   = 2 * time.Second        // timeout of an entire token search
-	tokenAsk1  = 500 * time.Millisecond // timeout for each member asked
+	// tokenCacheTTL is how long a member caches another member's response about a token.
+	tokenCacheTTL      = 5 * time.Second
+	tokenSearchTimeout = 2 * time.Second        // timeout of an entire token search
+	tokenPeerTimeout   = 500 * time.Millisecond // timeout for each member asked
 
 	tokensPerLogin = 1000 // active tokens reported per proposal
 	tokenSearches  = 32   // maximum concurrent searches, because any client can send a bogus token
@@ -59,14 +59,14 @@ type tokenStore struct {
 	sweepAt  time.Time
 }
 
-// room reports whether another token can be stored.
-func (t *tokenStore) room(now time.Time) bool {
+// hasRoom reports whether another token can be stored.
+func (t *tokenStore) hasRoom(now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.roomLocked(now)
+	return t.hasRoomLocked(now)
 }
 
-func (t *tokenStore) roomLocked(now time.Time) bool {
+func (t *tokenStore) hasRoomLocked(now time.Time) bool {
 	if len(t.sessions) >= t.limit {
 		t.sweepLocked(now)
 	}
@@ -93,7 +93,7 @@ func (t *tokenStore) learn(tokens []state.LoginEffect, now time.Time) {
 	for i := range tokens {
 		x := &tokens[i]
 		s, known := t.sessions[x.Hash]
-		if !known && !t.roomLocked(now) {
+		if !known && !t.hasRoomLocked(now) {
 			continue
 		}
 		expires := now.Add(t.ttl - seconds(int64(min(x.Idle, 1<<32))))
@@ -104,10 +104,10 @@ func (t *tokenStore) learn(tokens []state.LoginEffect, now time.Time) {
 	}
 }
 
-// ended reports whether a token has expired. A restarting member replays entries that contain old
-// logins, and recognizes them by the time in the Raft log. It allows twice the TTL for these
+// isExpired reports whether a token has expired. A restarting member replays entries that contain
+// old logins, and recognizes them by the time in the Raft log. It allows twice the TTL for these
 // logins, because leaders' clocks differ.
-func (t *tokenStore) ended(s *session, now time.Time) bool {
+func (t *tokenStore) isExpired(s *session, now time.Time) bool {
 	past := time.Duration(t.logTime.Load()-s.log) * time.Millisecond
 	return !now.Before(s.expires) || !s.used && s.log != 0 && past >= 2*t.ttl
 }
@@ -120,7 +120,7 @@ func (t *tokenStore) lookup(hash tokenHash, view *state.AuthView, now time.Time)
 	if !ok {
 		return "", false
 	}
-	if t.ended(&s, now) {
+	if t.isExpired(&s, now) {
 		delete(t.sessions, hash)
 		return "", false
 	}
@@ -191,7 +191,7 @@ func (t *tokenStore) usedLocked(now time.Time) (used []state.LoginToken) {
 
 func (t *tokenStore) sweepLocked(now time.Time) {
 	for hash, s := range t.sessions {
-		if t.ended(&s, now) {
+		if t.isExpired(&s, now) {
 			delete(t.sessions, hash)
 		}
 	}

@@ -162,7 +162,7 @@ func TestTokensBeforeTheRaise(t *testing.T) {
 	must(t, a.knows(token))
 	must(t, b.knows(token))
 	b.cutOff()
-	b.pass(tokenTrust)
+	b.pass(tokenCacheTTL)
 	must(t, b.knows(token))
 }
 

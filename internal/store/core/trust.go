@@ -21,10 +21,10 @@ var errStaleTrust = ErrNoLeader.WithHint("this member cannot confirm that the ce
 // ConfirmTrust ensures that this member has applied all revocations. Options.StaleTrust is measured
 // from the last successful call.
 func (b *base) ConfirmTrust(ctx context.Context) error {
-	asked := b.clock()
+	requestedAt := b.clock()
 	err := b.linearize(ctx)
 	if err == nil {
-		b.trust.confirmed.Store(&asked)
+		b.trust.confirmed.Store(&requestedAt)
 	}
 	return err
 }

@@ -265,14 +265,14 @@ func TestTokenOfAnotherMember(t *testing.T) {
 	if _, err = b.Logins.Identify(b.anon, token); err != nil {
 		t.Fatal("the answer is believed for a moment", err)
 	}
-	b.pass(tokenTrust)
+	b.pass(tokenCacheTTL)
 	_, err = b.Logins.Identify(b.anon, token)
 	want(t, err, ErrInvalidToken)
 	b.loop.set(func() { b.loop.callErr = nil })
 	_, err = b.Logins.Identify(b.anon, token)
 	must(t, err)
 	a.pass(301 * time.Second)
-	b.pass(tokenTrust)
+	b.pass(tokenCacheTTL)
 	_, err = b.Logins.Identify(b.anon, token)
 	want(t, err, ErrInvalidToken)
 	if _, err = a.Logins.serveToken(t.Context(), b.anon, []byte(token)); err == nil {
@@ -297,10 +297,10 @@ func TestBruteForceIsSlowedDown(t *testing.T) {
 	want(t, err, ErrAuthFailed)
 	m.login("alice", "pw-alice")
 	p := m.Users.passwords
-	for i := range mostFailures + 10 {
+	for i := range maxTrackedFailures + 10 {
 		p.note(fmt.Sprint(i), false, m.time.Now())
 	}
-	if len(p.failures) > mostFailures {
+	if len(p.failures) > maxTrackedFailures {
 		t.Fatal(len(p.failures))
 	}
 }

@@ -39,7 +39,7 @@ func (l *Lookups) enter(r *LookupRequest) (*waitingLookup, error) {
 	from := int64(min(r.MinIndex, 1<<62)) + 1 // an older change cannot raise the index above MinIndex
 	w.changes = l.hubs[id].Subscribe(spans, from)
 	l.mu.Lock()
-	l.line.add(&w.deadline)
+	l.deadlines.add(&w.deadline)
 	l.mu.Unlock()
 	return w, nil
 }
@@ -47,7 +47,7 @@ func (l *Lookups) enter(r *LookupRequest) (*waitingLookup, error) {
 func (l *Lookups) leave(w *waitingLookup) {
 	w.changes.Close()
 	l.mu.Lock()
-	l.line.remove(&w.deadline)
+	l.deadlines.remove(&w.deadline)
 	l.mu.Unlock()
 	l.count.Add(-1)
 }
@@ -71,7 +71,7 @@ func (l *Lookups) recheck() {
 func (l *Lookups) tick(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for t := l.line.due(now); t != nil; t = l.line.due(now) {
+	for t := l.deadlines.due(now); t != nil; t = l.deadlines.due(now) {
 		t.value.changes.Wake()
 	}
 }
@@ -79,8 +79,8 @@ func (l *Lookups) tick(now time.Time) {
 // flights lets identical lookups that are woken by the same change share one read. As many as 3,000
 // callers may be waiting for an answer that is expensive to read.
 type flights struct {
-	mu    sync.Mutex
-	under map[catalog.Query]*flight // reads in progress
+	mu       sync.Mutex
+	inFlight map[catalog.Query]*flight // reads in progress
 }
 
 // flight is a read in progress. Its answer is at least as new as revision.
@@ -91,25 +91,25 @@ type flight struct {
 	err      error
 }
 
-// look reads the answer to q from m, or waits for a read of the same query that is already in
+// do reads the answer to q from m, or waits for a read of the same query that is already in
 // progress.
-func (f *flights) look(m *state.Machine, q catalog.Query) (datedAnswer, error) {
-	id, _ := restsOn(q)
+func (f *flights) do(m *state.Machine, q catalog.Query) (datedAnswer, error) {
+	id, _ := querySpace(q)
 	space := m.Space(id)
 	f.mu.Lock()
 	revision := space.Revision()
-	if under := f.under[q]; under != nil && under.revision >= revision {
+	if under := f.inFlight[q]; under != nil && under.revision >= revision {
 		f.mu.Unlock()
 		<-under.done // a read in progress blocks only on storage
 		return under.answer.clone(), under.err
 	}
 	own := &flight{revision: revision, done: make(chan struct{})}
-	f.under[q] = own
+	f.inFlight[q] = own
 	f.mu.Unlock()
 	own.answer, own.err = readAnswer(m, q)
 	f.mu.Lock()
-	if f.under[q] == own {
-		delete(f.under, q)
+	if f.inFlight[q] == own {
+		delete(f.inFlight, q)
 	}
 	f.mu.Unlock()
 	close(own.done)

@@ -48,7 +48,7 @@ func (s watchedSpace) KeyAt(key []byte, revision int64) (mvcc.KV, bool, error) {
 	defer g.release()
 	kv, ok, err := g.machine.Space(s.id).KeyAt(g.machine.Engine(), key, revision)
 	if s.id == mvcc.SpaceEtcd {
-		return openKV(g.machine, kv, ok, err)
+		return decryptKV(g.machine, kv, ok, err)
 	}
 	return kv, ok, err
 }
@@ -68,7 +68,7 @@ func (s watchedSpace) KeyBefore(key []byte, revision int64) (mvcc.KV, bool, erro
 		return mvcc.KV{}, false, err
 	}
 	if s.id == mvcc.SpaceEtcd {
-		return openKV(g.machine, page.KVs[0], true, nil)
+		return decryptKV(g.machine, page.KVs[0], true, nil)
 	}
 	return page.KVs[0], true, nil
 }
@@ -82,7 +82,7 @@ func (s watchedSpace) Decrypter() func(kv *mvcc.KV) ([]byte, error) {
 	if e == nil {
 		return nil
 	}
-	return func(kv *mvcc.KV) ([]byte, error) { return opened(e, kv) }
+	return func(kv *mvcc.KV) ([]byte, error) { return decryptValue(e, kv) }
 }
 
 // Authorize implements watch.Source.

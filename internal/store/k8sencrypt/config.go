@@ -116,7 +116,7 @@ func checkResources(at string, names []text) ([]GroupResource, error) {
 	var errs []error
 	for i, n := range names {
 		r := ParseGroupResource(string(n))
-		if why := unfit(string(n), r); why != "" {
+		if why := invalidResourceReason(string(n), r); why != "" {
 			errs = append(errs, fmt.Errorf("%s[%d]: %q: %s", at, i, string(n), why))
 		}
 		list = append(list, r)
@@ -124,8 +124,9 @@ func checkResources(at string, names []text) ([]GroupResource, error) {
 	return list, errors.Join(append(errs, checkOverlaps(at, list))...)
 }
 
-// unfit returns the reason why name is not a valid resource, or an empty string if it is valid.
-func unfit(name string, r GroupResource) string {
+// invalidResourceReason returns the reason why name is not a valid resource, or an empty string if
+// it is valid.
+func invalidResourceReason(name string, r GroupResource) string {
 	switch {
 	case name == "":
 		return "the resource name must not be empty"

@@ -26,12 +26,12 @@ func AnyKey() []string {
 	return []string{kindCBC.prefix(), kindGCM.prefix(), kindSecretbox.prefix()}
 }
 
-// Passing returns a Set that stores and returns foreign values unchanged, so that they never depend
-// on the store's configuration. The previous argument holds the KeyPrefixes of all earlier
-// configurations, so that a value encrypted with a removed key causes an error instead of being
-// treated as foreign.
-func (s *Set) Passing(previous []string) *Set {
-	out := &Set{prefix: s.prefix, rules: s.rules, passing: true, own: previous}
+// WithPassthrough returns a Set that stores and returns foreign values unchanged, so that they
+// never depend on the store's configuration. The previous argument holds the KeyPrefixes of all
+// earlier configurations, so that a value encrypted with a removed key causes an error instead of
+// being treated as foreign.
+func (s *Set) WithPassthrough(previous []string) *Set {
+	out := &Set{prefix: s.prefix, rules: s.rules, passthrough: true, own: previous}
 	out.own = out.KeyPrefixes()
 	return out
 }
@@ -39,7 +39,7 @@ func (s *Set) Passing(previous []string) *Set {
 // Foreign reports whether value was encrypted by a client, such as kube-apiserver, with a key that
 // the store has never had. It always returns false unless s was returned by WithPassthrough.
 func (s *Set) Foreign(value []byte) bool {
-	return s.passing && bytes.HasPrefix(value, []byte(encPrefix)) && !slices.ContainsFunc(s.own, func(prefix string) bool {
+	return s.passthrough && bytes.HasPrefix(value, []byte(encPrefix)) && !slices.ContainsFunc(s.own, func(prefix string) bool {
 		return len(value) >= len(prefix) && string(value[:len(prefix)]) == prefix
 	})
 }

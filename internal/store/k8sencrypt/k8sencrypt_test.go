@@ -188,7 +188,7 @@ func TestWildcards(t *testing.T) {
 		"/registry/masterleases/127.0.0.1": "",
 		"/other/secrets/a/b":               "",
 	} {
-		if got := s.Writes([]byte(key)); got != want {
+		if got := s.WritePrefix([]byte(key)); got != want {
 			t.Errorf("%s is written as %q, want %q", key, got, want)
 		}
 	}

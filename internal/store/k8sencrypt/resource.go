@@ -67,8 +67,8 @@ func resourceOf(rest []byte) (GroupResource, bool) {
 	return GroupResource{Resource: string(first)}, true
 }
 
-// builtIn returns the group of a resource that kube-apiserver stores without its group. Resources that are not listed belong to the core
-// group.
+// builtIn returns the group of a resource that kube-apiserver stores without its group. Resources
+// that are not listed belong to the core group.
 func builtIn(name string) (GroupResource, bool) {
 	switch name {
 	case "minions":

@@ -15,7 +15,8 @@ const (
 	reasonNoPrefix = "no matching prefix found"
 )
 
-// ErrReserved is returned by Encrypt for a value that would be stored in plain text but looks like an encrypted one.
+// ErrReserved is returned by Encrypt for a value that would be stored in plain text but looks like
+// an encrypted one.
 var ErrReserved = fault.New(fault.Invalid, "a value that begins with k8s:enc: cannot be stored in plain text").
 	WithHint("the value appears to be encrypted with one of the store's keys; give kube-apiserver's keys and the store's keys different names, and see `holdfast seal encryption forget --help`")
 
@@ -24,8 +25,8 @@ type Set struct {
 	prefix []byte
 	rules  map[GroupResource][]provider
 
-	passing bool     // foreign values are stored and returned unchanged; see WithPassthrough
-	own     []string // value prefixes of the store's own encryption keys
+	passthrough bool     // foreign values are stored and returned unchanged; see WithPassthrough
+	own         []string // value prefixes of the store's own encryption keys
 }
 
 // NewSet returns a Set that applies c to the keys under prefix, which defaults to DefaultPrefix. A
@@ -76,10 +77,10 @@ func (s *Set) providers(key []byte) []provider {
 	return nil
 }
 
-// Writes returns the prefix of the values that Encrypt produces for key, such as
+// WritePrefix returns the prefix of the values that Encrypt produces for key, such as
 // "k8s:enc:aesgcm:v1:key1:", or "" for plain text.
 // Only tests call it, including the Kubernetes compatibility tests.
-func (s *Set) Writes(key []byte) string {
+func (s *Set) WritePrefix(key []byte) string {
 	list := s.providers(key)
 	if len(list) == 0 || list[0].kind == kindIdentity {
 		return ""

@@ -83,7 +83,7 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 		return nil, from, nil
 	}
 	c.seek = appendStampKey(c.seek[:0], c.s.id, tableLog, from, 0)
-	last, rows, quiet, patience := from-1, 0, 0, quietRows
+	last, rows, quiet, quietLimit := from-1, 0, 0, quietRows
 	for ok := c.log.SeekGE(c.seek); ok && inTable(c.log.Key(), c.s.id, tableLog); {
 		var row logRow
 		if err := row.decode(c.log.Key(), c.log.Value()); err != nil {
@@ -96,7 +96,7 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 			if len(c.events) >= c.maxRevs || c.bytes >= c.maxBytes || rows >= maxEventRows {
 				return c.events, row.rev, nil
 			}
-			if quiet >= patience {
+			if quiet >= quietLimit {
 				next, cost, err := c.nextChange(row.rev)
 				if err != nil || next > to {
 					return c.events, to + 1, err
@@ -104,11 +104,11 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 				rows, quiet = rows+cost, 0
 				switch {
 				case next == 0:
-					next, patience = row.rev, math.MaxInt
+					next, quietLimit = row.rev, math.MaxInt
 				case next-row.rev < int64(max(quietRows, cost)): // scanning the log would have been cheaper
-					patience *= 2
+					quietLimit *= 2
 				default:
-					patience = quietRows
+					quietLimit = quietRows
 				}
 				ok = c.log.SeekGE(appendStampKey(c.seek[:0], c.s.id, tableLog, next, 0))
 				continue

@@ -47,7 +47,7 @@ func FuzzRows(f *testing.F) {
 				t.Fatalf("%+v became %+v: %v", l, back, err)
 			}
 		}
-		var b birthRow
+		var b keyEventRow
 		if b.decode(value) == nil && len(b.appendValue(nil)) != b.valueLen() {
 			t.Fatal("length of a birth")
 		}

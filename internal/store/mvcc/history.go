@@ -9,8 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// historyRoom is the memory budget for one scan of a History, not counting the largest change.
-const historyRoom = 32 << 20
+// historyBudget is the memory budget for one scan of a History, not counting the largest change.
+const historyBudget = 32 << 20
 
 // Change is a single change to a key.
 type Change struct {
@@ -30,7 +30,7 @@ type History struct {
 	id        SpaceID
 	revision  int64
 	compacted int64
-	room      int
+	budget    int
 }
 
 // OpenHistory returns the history of a space in r, which must not change while the history is read.
@@ -39,7 +39,7 @@ func OpenHistory(r storage.Reader, id SpaceID) (*History, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &History{r: r, id: id, revision: s.Revision(), compacted: s.CompactRevision(), room: historyRoom}, nil
+	return &History{r: r, id: id, revision: s.Revision(), compacted: s.CompactRevision(), budget: historyBudget}, nil
 }
 
 // Changes calls f with each change. The change is valid only during the call.
@@ -85,7 +85,7 @@ func (h *History) Sizes(ctx context.Context, size func(*Change) (int, error), f 
 
 // walk calls f for each change, in order, with the bytes that keep appended for it.
 func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]byte, error), f func(c *Change, kept []byte) error) error {
-	w := window{room: h.room}
+	w := window{budget: h.budget}
 	for {
 		if err := h.collect(ctx, &w, keep); err != nil {
 			return err
@@ -107,8 +107,8 @@ func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]
 	}
 }
 
-// stepsBetweenLooks is the number of rows read between checks for context cancellation.
-const stepsBetweenLooks = 4096
+// cancelCheckRows is the number of rows read between checks for context cancellation.
+const cancelCheckRows = 4096
 
 // collect fills w with the next changes.
 func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, dst []byte) ([]byte, error)) error {
@@ -118,7 +118,7 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 	}
 	var key []byte
 	for steps, ok := 1, it.First(); ok; steps++ {
-		if steps%stepsBetweenLooks == 0 && ctx.Err() != nil {
+		if steps%cancelCheckRows == 0 && ctx.Err() != nil {
 			return firstError(context.Cause(ctx), it.Close())
 		}
 		row := it.Key()
@@ -170,7 +170,7 @@ func (h *History) collectDeleted(w *window, keep func(c *Change, dst []byte) ([]
 
 // window holds as many of the next changes as fit in the memory budget.
 type window struct {
-	room    int
+	budget  int
 	from    windowEntry // inclusive lower bound; earlier changes were already returned
 	end     windowEntry // exclusive upper bound; zero means unbounded
 	entries []windowEntry
@@ -209,7 +209,7 @@ func (w *window) add(c *Change, keep func(c *Change, dst []byte) ([]byte, error)
 		head |= 1
 	}
 	w.data = append(binary.AppendUvarint(w.data, head), kept...)
-	if len(w.entries)*windowEntryBytes+len(w.data) > w.room && len(w.entries) > 1 {
+	if len(w.entries)*windowEntryBytes+len(w.data) > w.budget && len(w.entries) > 1 {
 		w.halve()
 	}
 	return nil

@@ -44,7 +44,7 @@ func (c *trial) compareHistory() {
 		if err != nil {
 			return err.Error()
 		}
-		h.room = room
+		h.budget = room
 		var lines, sizes []string
 		err = h.Changes(context.Background(), func(v *Change) error {
 			lines = append(lines, fmt.Sprintf("%d %v %s", v.Sub, v.Deleted, showKV(v.KV)))

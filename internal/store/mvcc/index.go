@@ -55,7 +55,8 @@ func appendNodeKey(dst []byte, id SpaceID, level int, b bound) []byte {
 	return append(append(dst, 0), b.key...)
 }
 
-// appendAboveKey appends a key that sorts after the node whose bound is key and before every greater bound.
+// appendAboveKey appends a key that sorts after the node whose bound is key and before every
+// greater bound.
 func appendAboveKey(dst []byte, id SpaceID, level int, key []byte) []byte {
 	return append(append(append(dst, byte(id), tableIndex, byte(level), 0), key...), 0)
 }
@@ -128,7 +129,7 @@ func (x *indexReader) rank(key []byte) (int64, error) {
 		ok := x.seekNode(level, lower, has)
 		for {
 			if !ok || !x.onLevel(level) {
-				return 0, x.broken()
+				return 0, x.missingNodeError()
 			}
 			var n node
 			if err := n.decode(x.it.Key(), x.it.Value()); err != nil {
@@ -172,8 +173,9 @@ func (x *indexReader) onLevel(level int) bool {
 	return inTable(row, x.id, tableIndex) && len(row) > 3 && int(row[2]) == level
 }
 
-// broken returns the iterator's error or, if there is none, a corruption error for a missing node.
-func (x *indexReader) broken() error {
+// missingNodeError returns the iterator's error or, if there is none, a corruption error for a
+// missing node.
+func (x *indexReader) missingNodeError() error {
 	if err := x.it.Err(); err != nil {
 		return err
 	}
@@ -187,7 +189,7 @@ func (x *indexReader) lowerBound(level int, upper bound) (lower []byte, has bool
 		ok := x.seekNode(l, lower, has)
 		for {
 			if !ok || !x.onLevel(l) {
-				return nil, false, x.broken()
+				return nil, false, x.missingNodeError()
 			}
 			var n node
 			if err := n.decode(x.it.Key(), x.it.Value()); err != nil {
@@ -211,14 +213,14 @@ func (x *indexReader) countAt(span storage.Span, m *meta, rev int64) (int64, err
 	if err != nil || rev >= m.revision {
 		return now, err
 	}
-	x.buf = appendStampKey(x.buf[:0], x.id, tableBirths, rev+1, 0)
+	x.buf = appendStampKey(x.buf[:0], x.id, tableKeyEvents, rev+1, 0)
 	first := true
-	for ok := x.it.SeekGE(x.buf); ok && inTable(x.it.Key(), x.id, tableBirths); ok = x.it.Next() {
-		var b birthRow
+	for ok := x.it.SeekGE(x.buf); ok && inTable(x.it.Key(), x.id, tableKeyEvents); ok = x.it.Next() {
+		var b keyEventRow
 		if err := b.decode(x.it.Value()); err != nil {
 			return 0, err
 		}
-		if first && m.ordinal-b.ordinal > birthsPerKey*(now+birthsSlack) {
+		if first && m.ordinal-b.ordinal > keyEventsPerKey*(now+keyEventsSlack) {
 			return x.countByWalk(span, rev)
 		}
 		first = false
@@ -235,15 +237,15 @@ func (x *indexReader) countAt(span storage.Span, m *meta, rev int64) (int64, err
 
 // Scanning the versions of one key costs about as much as reading keyEventsPerKey rows of table x.
 const (
-	birthsPerKey = 8
-	birthsSlack  = 256
+	keyEventsPerKey = 8
+	keyEventsSlack  = 256
 )
 
 // countByWalk counts by reading every key in span. This is faster for a narrow span in a space that
 // has changed heavily since rev.
 func (x *indexReader) countByWalk(span storage.Span, rev int64) (int64, error) {
 	defer x.it.SetBounds(storage.Span{})
-	sc := scanner{id: x.id, it: x.it, rev: rev, keysOnly: true}
+	sc := scanner{id: x.id, it: x.it, rev: rev, countOnly: true}
 	sc.start(span)
 	n := int64(0)
 	for sc.next() {

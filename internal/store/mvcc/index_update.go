@@ -72,7 +72,8 @@ func (w *Writer) updateIndex(changed []liveChange) error {
 	return nil
 }
 
-// updateLevel applies deltas, in order, to the nodes of a level and returns the deltas for the level above.
+// updateLevel applies deltas, in order, to the nodes of a level and returns the deltas for the
+// level above.
 func (u *indexUpdate) updateLevel(level int, deltas []delta) (up []delta, err error) {
 	var changes []nodeChange
 	for len(deltas) > 0 {
@@ -148,7 +149,7 @@ func (u *indexUpdate) covering(level int, d *delta) (node, error) {
 		x.buf = appendNodeKey(x.buf[:0], x.id, level, bound{key: d.at})
 	}
 	if !x.it.SeekGE(x.buf) || !x.onLevel(level) {
-		return node{}, x.broken()
+		return node{}, x.missingNodeError()
 	}
 	var n node
 	if err := n.decode(x.it.Key(), x.it.Value()); err != nil {

@@ -99,7 +99,8 @@ func (s *Space) attached(it *storage.Iterator, id int64, f func(key []byte)) err
 	return it.Err()
 }
 
-// prefixEnd returns the first key after all keys that begin with p. p must contain a byte below 0xff.
+// prefixEnd returns the first key after all keys that begin with p. p must contain a byte below
+// 0xff.
 func prefixEnd(p []byte) []byte {
 	end := slices.Clone(p)
 	for end[len(end)-1] == 0xff {
@@ -128,11 +129,11 @@ func (w *Writer) Lease(id int64) (Lease, bool, error) {
 	} else if err := it.Err(); err != nil {
 		return Lease{}, false, err
 	}
-	w.remember(id, state)
+	w.cacheLease(id, state)
 	return state.Lease, state.exists, nil
 }
 
-func (w *Writer) remember(id int64, state leaseState) {
+func (w *Writer) cacheLease(id int64, state leaseState) {
 	if w.leases == nil {
 		w.leases = make(map[int64]leaseState)
 	}
@@ -140,7 +141,7 @@ func (w *Writer) remember(id int64, state leaseState) {
 }
 
 func (w *Writer) writeLease(l Lease) {
-	w.remember(l.ID, leaseState{l, true})
+	w.cacheLease(l.ID, leaseState{l, true})
 	w.b.Set(appendLeaseKey(nil, w.s.id, l.ID), l.append(nil))
 }
 
@@ -170,8 +171,8 @@ func (w *Writer) CheckpointLease(id, remaining int64) error {
 	return nil
 }
 
-// RevokeLease removes a lease and deletes its keys, in key order, all in the revision of the request. It returns ErrLeaseNotFound if
-// there is no such lease.
+// RevokeLease removes a lease and deletes its keys, in key order, all in the revision of the
+// request. It returns ErrLeaseNotFound if there is no such lease.
 func (w *Writer) RevokeLease(id int64) (deleted int64, err error) {
 	_, ok, err := w.Lease(id)
 	if err != nil {
@@ -195,7 +196,7 @@ func (w *Writer) RevokeLease(id int64) (deleted int64, err error) {
 		w.deleteEntry(n)
 		w.deletes++
 	}
-	w.remember(id, leaseState{})
+	w.cacheLease(id, leaseState{})
 	w.b.Delete(appendLeaseKey(nil, w.s.id, id))
 	return int64(len(keys)), nil
 }

@@ -141,7 +141,7 @@ func (l *Loader) Lease(lease Lease) { l.w.writeLease(lease) }
 
 // DropLease removes a lease whose keys have already been deleted.
 func (l *Loader) DropLease(id int64) {
-	l.w.remember(id, leaseState{})
+	l.w.cacheLease(id, leaseState{})
 	l.b.Delete(appendLeaseKey(nil, l.s.id, id))
 }
 

@@ -38,7 +38,7 @@ type cached struct {
 	mod, create, version, lease int64
 	sub, valueLen               uint32
 	at                          uint32
-	keyLen, room                uint16 // capacity is the space reserved for the key and value
+	keyLen, capacity            uint16 // capacity is the space reserved for the key and value
 }
 
 func (c *newestCache) setup(revision int64) { c.seed, c.revision = maphash.MakeSeed(), revision }
@@ -104,7 +104,7 @@ func (c *newestCache) setLocked(key []byte, rec *record) {
 	}
 	hash, size := maphash.Bytes(c.seed, key), len(key)+len(value)
 	g, e := c.find(hash)
-	if g != nil && (!rec.live || size > int(e.room)) {
+	if g != nil && (!rec.live || size > int(e.capacity)) {
 		delete(g.entries, hash)
 		g = nil
 	}
@@ -132,7 +132,7 @@ func (c *newestCache) allocateLocked(size int) (*generation, cached) {
 	if g.entries == nil {
 		g.entries = map[uint64]cached{}
 	}
-	e := cached{at: uint32(len(g.data)), room: uint16(size)}
+	e := cached{at: uint32(len(g.data)), capacity: uint16(size)}
 	g.data = append(g.data, make([]byte, size)...)
 	g.size += size + newestOverhead
 	return g, e

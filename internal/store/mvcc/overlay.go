@@ -28,7 +28,7 @@ type touched struct {
 // version is one version that the batch wrote.
 type version struct {
 	record
-	before int32 // previous version in the batch, as index+1; 0 if the previous version is in the engine
+	prev int32 // previous version in the batch, as index+1; 0 if the previous version is in the engine
 }
 
 func (o *overlay) reset() {
@@ -102,14 +102,14 @@ func (o *overlay) current(t *touched) *record {
 
 // push adds a version.
 func (o *overlay) push(t *touched, r record) {
-	o.versions = append(o.versions, version{record: r, before: t.head})
+	o.versions = append(o.versions, version{record: r, prev: t.head})
 	t.head = int32(len(o.versions))
 }
 
 // visible returns the batch's version of t as of rev. It returns false if the batch has no version
 // at or below rev.
 func (o *overlay) visible(t *touched, rev int64) (*record, bool) {
-	for n := t.head; n != 0; n = o.versions[n-1].before {
+	for n := t.head; n != 0; n = o.versions[n-1].prev {
 		if v := &o.versions[n-1]; v.mod <= rev {
 			return &v.record, true
 		}

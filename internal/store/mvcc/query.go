@@ -18,7 +18,8 @@ func (s *Space) Read(r storage.Reader, q Query) (Page, error) {
 	return s.readState(r, q)
 }
 
-// readNewest reads one key from the engine. It uses the published revisions instead of reading the meta row.
+// readNewest reads one key from the engine. It uses the published revisions instead of reading the
+// meta row.
 func (s *Space) readNewest(r storage.Reader, q *Query) (Page, error) {
 	now := s.now.Load()
 	for {
@@ -187,7 +188,7 @@ func (p *pageReader) read(s *Space, it *storage.Iterator, q *Query, published in
 	p.merge = merger{scan: &p.scan}
 	p.scan.start(q.Span)
 	if err = collect(&page, &p.merge, q, count); err == nil {
-		s.remaining.note(q, rev, &page)
+		s.remaining.record(q, rev, &page)
 	}
 	return page, err
 }
@@ -227,7 +228,7 @@ func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error
 		return err
 	}
 	c.finish(page)
-	if !walked && !c.quirk() {
+	if !walked && !c.sortsExtraKey() {
 		page.More = true
 	}
 	if q.NoCount {
@@ -244,34 +245,35 @@ func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error
 
 // collector accumulates the results of a query.
 type collector struct {
-	q       *Query
-	sorts   bool
-	compare func(a, b *KV) int
-	kvs     []KV
-	bytes   int64
-	cut     bool // the limit truncated the results
-	arena   arena
+	q         *Query
+	sorts     bool
+	compare   func(a, b *KV) int
+	kvs       []KV
+	bytes     int64
+	truncated bool // the limit truncated the results
+	arena     arena
 }
 
-// quirk reports whether the request has a sort target but no sort order. In that case, as in etcd,
-// one key beyond the limit is included in the sort.
-func (c *collector) quirk() bool { return c.sorts && c.q.Order == SortNone && !c.q.filtered() }
+// sortsExtraKey reports whether the request has a sort target but no sort order. In that case, as
+// in etcd, one key beyond the limit is included in the sort.
+func (c *collector) sortsExtraKey() bool { return c.sorts && c.q.Order == SortNone && !c.q.filtered() }
 
 // full reports whether a scan in result order can stop, because the limit has been reached and
 // another key follows.
 func (c *collector) full() bool {
-	if c.quirk() {
+	if c.sortsExtraKey() {
 		return c.q.Limit > 0 && int64(len(c.kvs)) > c.q.Limit
 	}
 	return (c.q.Limit > 0 && int64(len(c.kvs)) >= c.q.Limit) || (c.q.MaxBytes > 0 && c.bytes >= c.q.MaxBytes)
 }
 
-// firstRoom caps the initial capacity of the result slice, because a client can request any limit.
-const firstRoom = 1024
+// maxInitialCapacity caps the initial capacity of the result slice, because a client can request
+// any limit.
+const maxInitialCapacity = 1024
 
 func (c *collector) add(key []byte, rec *record) {
 	if cap(c.kvs) == 0 && c.q.Limit > 0 {
-		c.kvs = make([]KV, 0, min(c.q.Limit, firstRoom-1)+1)
+		c.kvs = make([]KV, 0, min(c.q.Limit, maxInitialCapacity-1)+1)
 	}
 	kv := KV{
 		Key: c.arena.copy(key), CreateRevision: rec.create, ModRevision: rec.mod, Version: rec.version, Lease: rec.lease,
@@ -291,7 +293,7 @@ func (c *collector) trim() {
 	}
 	c.sort()
 	clear(c.kvs[c.q.Limit:])
-	c.kvs, c.cut = c.kvs[:c.q.Limit], true
+	c.kvs, c.truncated = c.kvs[:c.q.Limit], true
 }
 
 // sort sorts the results. It is stable, so versions with equal sort targets stay in key order.
@@ -304,7 +306,7 @@ func (c *collector) finish(page *Page) {
 		c.sort()
 	}
 	if c.q.Limit > 0 && int64(len(c.kvs)) > c.q.Limit {
-		c.kvs, c.cut = c.kvs[:c.q.Limit], true
+		c.kvs, c.truncated = c.kvs[:c.q.Limit], true
 	}
 	total := int64(0)
 	for i := range c.kvs {
@@ -313,11 +315,11 @@ func (c *collector) finish(page *Page) {
 		}
 		total += int64(len(c.kvs[i].Key) + len(c.kvs[i].Value))
 		if c.q.MaxBytes > 0 && total >= c.q.MaxBytes && i+1 < len(c.kvs) {
-			c.kvs, c.cut = c.kvs[:i+1], true
+			c.kvs, c.truncated = c.kvs[:i+1], true
 			break
 		}
 	}
-	page.KVs, page.More = c.kvs, c.cut
+	page.KVs, page.More = c.kvs, c.truncated
 	if m := page.memory; m != nil {
 		m.kvs, m.used = c.kvs[:0], int(c.bytes)
 	}

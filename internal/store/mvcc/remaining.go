@@ -42,8 +42,8 @@ func (c *remainingCounts) find(span storage.Span, revision int64) (count int64, 
 	return 0, false
 }
 
-// note caches the number of keys that follow page, which is the result of q at revision.
-func (c *remainingCounts) note(q *Query, revision int64, page *Page) {
+// record caches the number of keys that follow page, which is the result of q at revision.
+func (c *remainingCounts) record(q *Query, revision int64, page *Page) {
 	if !page.More || len(page.KVs) == 0 || q.NoCount || q.filtered() || q.Target != SortByKey || q.Order == SortDescend {
 		return
 	}

@@ -10,14 +10,14 @@ import (
 
 // The tables of a space. These bytes are part of the on-disk format.
 const (
-	tableVersions = 'd'
-	tableLog      = 'l'
-	tableLive     = 'k'
-	tableIndex    = 'n'
-	tableBirths   = 'x'
-	tableLeases   = 'e'
-	tableAttached = 'a'
-	tableMeta     = 'm'
+	tableVersions  = 'd'
+	tableLog       = 'l'
+	tableLive      = 'k'
+	tableIndex     = 'n'
+	tableKeyEvents = 'x'
+	tableLeases    = 'e'
+	tableAttached  = 'a'
+	tableMeta      = 'm'
 )
 
 const (
@@ -274,18 +274,18 @@ func (l *logRow) decode(row, value []byte) error {
 	return nil
 }
 
-// birthRow is a row of table x: one byte (1 for created, 0 for deleted), uv(ordinal), and the key.
-// Ordinals number the space's rows from 1, so the distance between two rows is known without
+// keyEventRow is a row of table x: one byte (1 for created, 0 for deleted), uv(ordinal), and the
+// key. Ordinals number the space's rows from 1, so the distance between two rows is known without
 // scanning.
-type birthRow struct {
+type keyEventRow struct {
 	created bool
 	ordinal int64
 	key     []byte
 }
 
-func (b *birthRow) valueLen() int { return 1 + uvarintLen(uint64(b.ordinal)) + len(b.key) }
+func (b *keyEventRow) valueLen() int { return 1 + uvarintLen(uint64(b.ordinal)) + len(b.key) }
 
-func (b *birthRow) appendValue(dst []byte) []byte {
+func (b *keyEventRow) appendValue(dst []byte) []byte {
 	kind := byte(0)
 	if b.created {
 		kind = 1
@@ -294,13 +294,13 @@ func (b *birthRow) appendValue(dst []byte) []byte {
 }
 
 // decode reads a row of table x. b.key aliases value.
-func (b *birthRow) decode(value []byte) error {
+func (b *keyEventRow) decode(value []byte) error {
 	if len(value) < 2 {
-		return corrupt(tableBirths, "short row")
+		return corrupt(tableKeyEvents, "short row")
 	}
 	ordinal, n := binary.Uvarint(value[1:])
 	if n <= 0 {
-		return corrupt(tableBirths, "ordinal")
+		return corrupt(tableKeyEvents, "ordinal")
 	}
 	b.created, b.ordinal, b.key = value[0] == 1, int64(ordinal), value[1+n:]
 	return nil

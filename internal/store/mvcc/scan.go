@@ -10,10 +10,10 @@ import (
 // bounds of its iterator. The key and rec fields are valid until the next call to next, and
 // rec.value aliases the iterator's memory.
 type scanner struct {
-	id       SpaceID
-	it       *storage.Iterator
-	rev      int64
-	keysOnly bool // do not decode keys; the caller only counts them
+	id        SpaceID
+	it        *storage.Iterator
+	rev       int64
+	countOnly bool // do not decode keys; the caller only counts them
 
 	key []byte
 	rec record
@@ -38,7 +38,8 @@ func (sc *scanner) start(span storage.Span) {
 	sc.started, sc.err = false, nil
 }
 
-// stepsBeforeSeek is how many newer versions of a key are skipped one by one before the scanner seeks the visible one.
+// stepsBeforeSeek is how many newer versions of a key are skipped one by one before the scanner
+// seeks the visible one.
 const stepsBeforeSeek = 2
 
 // next moves to the next key that has a version at rev.
@@ -74,7 +75,7 @@ func (sc *scanner) next() bool {
 			return false
 		}
 		if sc.rec.live {
-			if !sc.keysOnly {
+			if !sc.countOnly {
 				sc.key = userKey(sc.key[:0], row)
 			}
 			return true

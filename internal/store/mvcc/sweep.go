@@ -103,8 +103,8 @@ func (s *Space) sweepInto(e *storage.Engine, b *storage.Batch, mark *sweepMark, 
 		Start: appendStampKey(nil, s.id, tableLog, mark.cut, 0), End: appendStampKey(nil, s.id, tableLog, to.compacted, 0),
 	})
 	b.DeleteRange(storage.Span{
-		Start: appendStampKey(nil, s.id, tableBirths, mark.cut, 0),
-		End:   appendStampKey(nil, s.id, tableBirths, to.compacted+1, 0),
+		Start: appendStampKey(nil, s.id, tableKeyEvents, mark.cut, 0),
+		End:   appendStampKey(nil, s.id, tableKeyEvents, to.compacted+1, 0),
 	})
 	// gofail: var compactBeforeSetFinishedCompact struct{}
 	*mark = sweepMark{cut: to.compacted, target: to.compacted}

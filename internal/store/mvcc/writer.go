@@ -359,10 +359,10 @@ func (w *Writer) writeVersion(key []byte, rec, cur *record) {
 
 	if rec.live != cur.live {
 		w.m.ordinal++
-		birth := birthRow{created: rec.live, ordinal: w.m.ordinal, key: key}
-		k, v := w.b.Reserve(2+stampLen, birth.valueLen())
-		appendStampKey(k[:0], id, tableBirths, rec.mod, rec.sub)
-		birth.appendValue(v[:0])
+		keyEvent := keyEventRow{created: rec.live, ordinal: w.m.ordinal, key: key}
+		k, v := w.b.Reserve(2+stampLen, keyEvent.valueLen())
+		appendStampKey(k[:0], id, tableKeyEvents, rec.mod, rec.sub)
+		keyEvent.appendValue(v[:0])
 	}
 
 	if w.events == nil {
@@ -396,7 +396,8 @@ func (w *Writer) deleteEntry(n int32) {
 	w.overlay.push(t, rec)
 }
 
-// DeleteSpan deletes every key in span, in key order. It returns the number of keys and, if wantPrev is set, the deleted versions.
+// DeleteSpan deletes every key in span, in key order. It returns the number of keys and, if
+// wantPrev is set, the deleted versions.
 func (w *Writer) DeleteSpan(span storage.Span, wantPrev bool) (prev []KV, deleted int64, err error) {
 	w.deletes++
 	if span.Empty() {

@@ -24,28 +24,28 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Damage describes a state directory that contains corrupt data.
-type Damage struct {
+// Corruption describes a state directory that contains corrupt data.
+type Corruption struct {
 	Dir    string
 	Err    error
 	Needed bool // the corrupt data was requested, so the member must stop unless it gets a new state
 }
 
-// errFoundBefore is the cause reported when a repair from an earlier run is resumed.
-var errFoundBefore = fault.New(fault.Corrupt, "the state was found to be corrupt in an earlier run")
+// errMarkedCorrupt is the cause reported when a repair from an earlier run is resumed.
+var errMarkedCorrupt = fault.New(fault.Corrupt, "the state was found to be corrupt in an earlier run")
 
 // Keeper initiates the replacement of a member's corrupt state.
 type Keeper struct {
-	noticed chan Damage
+	reports chan Corruption
 }
 
 // NewKeeper returns a Keeper for a member whose state is not open yet.
-func NewKeeper() *Keeper { return &Keeper{noticed: make(chan Damage, 1)} }
+func NewKeeper() *Keeper { return &Keeper{reports: make(chan Corruption, 1)} }
 
-// Notice reports corruption. It does not block.
-func (k *Keeper) Notice(d Damage) {
+// Report reports corruption. It does not block.
+func (k *Keeper) Report(d Corruption) {
 	select {
-	case k.noticed <- d:
+	case k.reports <- d:
 	default: // a report is already queued; any other corruption will be reported again when next encountered
 	}
 }
@@ -67,12 +67,12 @@ type Start struct {
 func (k *Keeper) Open(s *Start) (m *state.Machine, stateless bool, err error) {
 	m, err = s.open()
 	switch {
-	case err == nil && s.Store.Damaged():
-		k.Notice(Damage{s.Store.StateDir(), errFoundBefore, false})
+	case err == nil && s.Store.MarkedCorrupt():
+		k.Report(Corruption{s.Store.StateDir(), errMarkedCorrupt, false})
 	case err != nil && s.replaceable(err):
 		reason := err
 		if m, err = s.empty(reason); err == nil {
-			k.Notice(Damage{s.Store.StateDir(), reason, true})
+			k.Report(Corruption{s.Store.StateDir(), reason, true})
 			return m, true, nil
 		}
 	}
@@ -89,7 +89,7 @@ func (s *Start) open() (*state.Machine, error) {
 	if errors.Is(err, state.ErrNotBootstrapped) {
 		return nil, fmt.Errorf("%w: %w", errOlder, err)
 	}
-	if err != nil || s.Store.GoesOnFrom(m.Applied()) || s.Store.Sole() || s.Alone {
+	if err != nil || s.Store.CanReplayFrom(m.Applied()) || s.Store.Sole() || s.Alone {
 		return m, err // if no other state is available, replica.New reports the error with a hint
 	}
 	e, at := m.Engine(), m.Applied()
@@ -137,7 +137,7 @@ func (k *Keeper) Run(ctx context.Context, m Member) {
 		select {
 		case <-ctx.Done():
 			return
-		case d := <-k.noticed:
+		case d := <-k.reports:
 			m.repair(d)
 		}
 	}
@@ -147,7 +147,7 @@ func (k *Keeper) Run(ctx context.Context, m Member) {
 // control the timing.
 func (k *Keeper) Step(m Member) (noticed bool) {
 	select {
-	case d := <-k.noticed:
+	case d := <-k.reports:
 		m.repair(d)
 		return true
 	default:
@@ -155,7 +155,7 @@ func (k *Keeper) Step(m Member) (noticed bool) {
 	}
 }
 
-func (m Member) repair(d Damage) {
+func (m Member) repair(d Corruption) {
 	if d.Dir == m.Store.StateDir() && !m.Replica.Repair(d.Err, d.Needed) && d.Needed {
 		m.Fail(d.Err)
 	}
@@ -168,6 +168,6 @@ func (k *Keeper) Scrubbed(s *replica.Store, f seal.Finding) bool {
 	if !strings.HasPrefix(f.Path, dir+string(filepath.Separator)) {
 		return false
 	}
-	k.Notice(Damage{dir, f.Err, false})
+	k.Report(Corruption{dir, f.Err, false})
 	return true
 }

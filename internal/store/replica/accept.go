@@ -33,9 +33,9 @@ func (t *transport) accept(l net.Listener) {
 			continue
 		}
 		t.mu.Lock()
-		full := t.handling >= maxHandshaking
+		full := t.handshaking >= maxHandshaking
 		if !full {
-			t.handling++
+			t.handshaking++
 		}
 		t.mu.Unlock()
 		if full {
@@ -51,9 +51,9 @@ func (t *transport) serve(conn net.Conn) {
 	stop := context.AfterFunc(t.ctx, func() { _ = conn.Close() }) // unblocks reads and writes
 	defer stop()
 	defer conn.Close()
-	h, peer, who, err := t.answerHello(conn)
+	h, peer, who, err := t.acceptHandshake(conn)
 	t.mu.Lock()
-	t.handling--
+	t.handshaking--
 	t.mu.Unlock()
 	if err != nil && t.ctx.Err() != nil {
 		return // the transport was closed
@@ -67,7 +67,7 @@ func (t *transport) serve(conn net.Conn) {
 		return
 	}
 	l := t.newLink(t.ctx, conn, h.from, who, peer.run)
-	t.takeInbound(l)
+	t.registerInbound(l)
 	if err := l.run(); err != nil && t.ctx.Err() == nil {
 		t.logger.Debug("peer connection closed", "peer", hex(h.from), "err", err)
 	}
@@ -79,8 +79,8 @@ func (t *transport) serve(conn net.Conn) {
 	t.unreachable(h.from)
 }
 
-// takeInbound registers l as the inbound link from its member, replacing any previous link.
-func (t *transport) takeInbound(l *link) {
+// registerInbound registers l as the inbound link from its member, replacing any previous link.
+func (t *transport) registerInbound(l *link) {
 	t.mu.Lock()
 	old := t.inbound[l.member]
 	t.inbound[l.member] = l
@@ -106,8 +106,8 @@ func addrOf(conn net.Conn) string {
 	return ""
 }
 
-// answerHello reads a hello, sends a verdict, and exchanges introductions with the dialer.
-func (t *transport) answerHello(conn net.Conn) (h hello, peer introduction, who policy.Principal, err error) {
+// acceptHandshake reads a hello, sends a verdict, and exchanges introductions with the dialer.
+func (t *transport) acceptHandshake(conn net.Conn) (h hello, peer introduction, who policy.Principal, err error) {
 	if err := conn.SetDeadline(t.r.o.Clock.Now().Add(helloTimeout)); err != nil {
 		return h, peer, who, err
 	}
@@ -119,19 +119,19 @@ func (t *transport) answerHello(conn net.Conn) (h hello, peer introduction, who 
 		return h, peer, who, err
 	}
 	v, who, text := t.checkHello(conn, h)
-	if v == welcome && h.version < introducingVersion {
-		known := t.recognize(h.from, introduction{})
-		if known == welcome {
-			known = t.keepDirectory(h.from, introduction{})
+	if v == verdictAccepted && h.version < introducingVersion {
+		known := t.checkIntroduction(h.from, introduction{})
+		if known == verdictAccepted {
+			known = t.pinDirectory(h.from, introduction{})
 		}
-		if known != welcome { // older releases do not know the data directory verdicts
+		if known != verdictAccepted { // older releases do not know the data directory verdicts
 			v, text = refusedIdentity, known.String()
 		}
 	}
 	if _, err := conn.Write(encodeVerdict(v, h.version, text)); err != nil {
 		return h, peer, who, err
 	}
-	if v != welcome {
+	if v != verdictAccepted {
 		return h, peer, who, fmt.Errorf("%s: %s", v, text)
 	}
 	if h.version >= introducingVersion {
@@ -143,32 +143,32 @@ func (t *transport) answerHello(conn net.Conn) (h hello, peer introduction, who 
 }
 
 func (t *transport) checkHello(conn net.Conn, h hello) (verdict, policy.Principal, string) {
-	var nobody policy.Principal
+	var none policy.Principal
 	if h.cluster != t.cluster {
-		return refusedCluster, nobody, fmt.Sprintf("member %x of cluster %x tried to connect to cluster %x", h.from, h.cluster, t.cluster)
+		return refusedCluster, none, fmt.Sprintf("member %x of cluster %x tried to connect to cluster %x", h.from, h.cluster, t.cluster)
 	}
 	if h.to == t.self && h.from == t.self && h.version >= introducingVersion {
-		return refusedDuplicate, nobody, "this member is already running here"
+		return refusedDuplicate, none, "this member is already running here"
 	}
 	if h.to != t.self || h.from == t.self {
-		return refusedMember, nobody, fmt.Sprintf("this is member %x, not %x", t.self, h.to)
+		return refusedMember, none, fmt.Sprintf("this is member %x, not %x", t.self, h.to)
 	}
 	if t.r.o.Identify == nil {
-		return refusedIdentity, nobody, "this member does not accept peer connections"
+		return refusedIdentity, none, "this member does not accept peer connections"
 	}
 	who, err := t.r.o.Identify(conn, h.from)
 	if errors.Is(err, ErrRemoved) {
-		return refusedRemoved, nobody, hex(h.from)
+		return refusedRemoved, none, hex(h.from)
 	}
 	if err != nil {
 		t.logger.Warn("failed to verify the identity of a peer", "claims", hex(h.from), "addr", addrOf(conn), "err", err)
-		return refusedIdentity, nobody, ""
+		return refusedIdentity, none, ""
 	}
 	t.mu.Lock()
 	removed := t.removed[h.from]
 	t.mu.Unlock()
 	if removed {
-		return refusedRemoved, nobody, hex(h.from)
+		return refusedRemoved, none, hex(h.from)
 	}
-	return welcome, who, ""
+	return verdictAccepted, who, ""
 }

@@ -248,7 +248,7 @@ func (n *node) open(s *Store) {
 	if n.ledger, err = openLedger(n.store.FS, s.StateDir()); err != nil {
 		n.t.Fatal(err)
 	}
-	if n.opts.Damaged = n.loseState; n.loseState {
+	if n.opts.StateCorrupt = n.loseState; n.loseState {
 		n.ledger = newLedger(n.store.FS, "")
 	}
 	n.ledger.flushEvery = 7

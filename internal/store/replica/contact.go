@@ -9,17 +9,17 @@ type contact struct {
 	answered bool // whether the member has responded in this term
 }
 
-// noteAnswer records a follower's response to a heartbeat or append in the current term.
-func (m *Member) noteAnswer(msg *pb.Message) {
+// recordResponse records a follower's response to a heartbeat or append in the current term.
+func (m *Member) recordResponse(msg *pb.Message) {
 	if t := msg.GetType(); msg.GetTerm() == m.term && (t == pb.MsgHeartbeatResp || t == pb.MsgAppResp) {
 		m.contacts[msg.GetFrom()] = contact{m.ticks, true}
 	}
 }
 
-// silence returns the number of consecutive heartbeats that a member has missed, not counting the
-// most recent heartbeat, and whether the member has responded at all in this term. The leader calls
-// it on every tick.
-func (m *Member) silence(id uint64) (missed int, answered bool) {
+// missedHeartbeats returns the number of consecutive heartbeats that a member has missed, not
+// counting the most recent heartbeat, and whether the member has responded at all in this term. The
+// leader calls it on every tick.
+func (m *Member) missedHeartbeats(id uint64) (missed int, answered bool) {
 	c, known := m.contacts[id]
 	if !known {
 		c.tick = m.ticks

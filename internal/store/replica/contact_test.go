@@ -12,7 +12,7 @@ func TestSilence(t *testing.T) {
 	x.elect()
 	expect := func(what string, id uint64, missed int, answered bool) {
 		t.Helper()
-		if m, a := x.silence(id); m != missed || a != answered {
+		if m, a := x.missedHeartbeats(id); m != missed || a != answered {
 			t.Errorf("%s: %d heartbeats missed, answered %t; want %d, %t", what, m, a, missed, answered)
 		}
 	}

@@ -43,7 +43,7 @@ func (k directoryFile) encode() []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, k.acked.index), k.acked.term)
 }
 
-func decodeKnown(b []byte) (k directoryFile, err error) {
+func decodeDirectoryFile(b []byte) (k directoryFile, err error) {
 	r := reader{wire.Reader{B: b}}
 	if version := r.Byte(); version != 1 {
 		return k, fmt.Errorf("%s has format version %d, which this release does not support", directoryName, version)
@@ -70,7 +70,7 @@ func (s *Store) readDirectories() error {
 		return nil
 	}
 	if err == nil {
-		s.ids.directoryFile, err = decodeKnown(data)
+		s.ids.directoryFile, err = decodeDirectoryFile(data)
 	}
 	if err != nil {
 		return fmt.Errorf("read %s: %w", directoryName, err)
@@ -89,10 +89,10 @@ func (s *Store) createDirectoryID(draw func() uint64) error {
 	}
 	k := s.ids.directoryFile
 	k.own = max(draw(), 1)
-	return s.writeKnownLocked(k)
+	return s.writeDirectoryFileLocked(k)
 }
 
-func (s *Store) writeKnownLocked(k directoryFile) error {
+func (s *Store) writeDirectoryFileLocked(k directoryFile) error {
 	if err := seal.WriteFile(s.fs, s.ring, s.path(directoryName), k.encode()); err != nil {
 		return fmt.Errorf("write %s: %w", directoryName, err)
 	}
@@ -118,7 +118,7 @@ func (s *Store) acknowledge(acked position) error {
 	}
 	k := s.ids.directoryFile
 	k.acked = acked
-	return s.writeKnownLocked(k)
+	return s.writeDirectoryFileLocked(k)
 }
 
 // directory returns the ID of this member's data directory, or 0 if createDirectoryID has not
@@ -136,10 +136,10 @@ func (s *Store) peerDirectory(member uint64) uint64 {
 	return s.ids.peer[member]
 }
 
-// keepPeerDirectory persists a peer's directory ID unless one is already stored, and returns the
+// pinPeerDirectory persists a peer's directory ID unless one is already stored, and returns the
 // stored ID. Passing 0 deletes the stored ID. It also deletes the IDs of members for which gone
 // returns true.
-func (s *Store) keepPeerDirectory(member, directory uint64, gone func(member uint64) bool) (uint64, error) {
+func (s *Store) pinPeerDirectory(member, directory uint64, gone func(member uint64) bool) (uint64, error) {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
 	if first := s.ids.peer[member]; first != 0 && directory != 0 || first == directory {
@@ -156,12 +156,12 @@ func (s *Store) keepPeerDirectory(member, directory uint64, gone func(member uin
 	}
 	k := s.ids.directoryFile
 	k.peer = peer
-	return directory, s.writeKnownLocked(k)
+	return directory, s.writeDirectoryFileLocked(k)
 }
 
-// forgetDirectories deletes the stored directory IDs. It is called when a new member is created in
-// the directory.
-func (s *Store) forgetDirectories() error {
+// removeDirectoryFile deletes the stored directory IDs. It is called when a new member is created
+// in the directory.
+func (s *Store) removeDirectoryFile() error {
 	if err := s.fs.Remove(s.path(directoryName)); err != nil && !isNotExist(err) {
 		return err
 	}

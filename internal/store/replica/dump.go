@@ -12,8 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// logPlace identifies the log to read.
-type logPlace struct {
+// logLocation identifies the log to read.
+type logLocation struct {
 	fs   vfs.FS
 	dir  string // the data directory
 	ring *seal.Keyring
@@ -36,7 +36,7 @@ type Logged struct {
 // them and knew them to be committed. Segments retained by a fault injection build are read as if
 // they had never been removed.
 func ReadLog(fs vfs.FS, dir string, ring *seal.Keyring, f func(Logged) error) error {
-	l := logPlace{fs, dir, ring}
+	l := logLocation{fs, dir, ring}
 	const tries, moves = 5, 100 // a running member may append to the newest segment or remove the oldest during the read
 	for n := 1; ; n++ {
 		d, err := readDump(l)
@@ -65,7 +65,7 @@ type piece struct {
 	ref      seal.FrameRef
 }
 
-func readDump(l logPlace) (_ *dump, err error) {
+func readDump(l logLocation) (_ *dump, err error) {
 	data, err := seal.ReadFile(l.fs, l.ring, l.fs.PathJoin(l.dir, markerName))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", markerName, err)
@@ -87,9 +87,9 @@ func readDump(l logPlace) (_ *dump, err error) {
 	if d.readers, _, err = seal.OpenChain(view, l.ring, paths); err != nil {
 		return nil, fmt.Errorf("open the log: %w", err)
 	}
-	var confs confTrail
+	var confs confTracker
 	for i, r := range d.readers {
-		if err := d.take(r, i == 0, &confs); err != nil {
+		if err := d.readSegment(r, i == 0, &confs); err != nil {
 			return nil, fmt.Errorf("segment %d: %w", r.Segment(), err)
 		}
 	}
@@ -97,8 +97,8 @@ func readDump(l logPlace) (_ *dump, err error) {
 	return d, d.align(m.start)
 }
 
-// take reads one segment and adds its frames to the dump.
-func (d *dump) take(r *seal.StreamReader, first bool, confs *confTrail) error {
+// readSegment reads one segment and adds its frames to the dump.
+func (d *dump) readSegment(r *seal.StreamReader, first bool, confs *confTracker) error {
 	id, base, err := decodeContext(r.Context())
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ func (d *dump) take(r *seal.StreamReader, first bool, confs *confTrail) error {
 		if err != nil {
 			return err
 		}
-		confs.take(c.entries)
+		confs.observe(c.entries)
 		if c.kind == recordReset {
 			d.reset(c.prev.index) // must precede marking the entries below the snapshot as committed
 		}
@@ -265,7 +265,7 @@ func (v *logView) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 }
 
 // viewLog returns a view of a log and the paths of its segments, including retained segments.
-func viewLog(l logPlace) (*logView, []string, error) {
+func viewLog(l logLocation) (*logView, []string, error) {
 	dir := l.fs.PathJoin(l.dir, logName)
 	numbers, err := listSegments(l.fs, dir)
 	if err != nil {

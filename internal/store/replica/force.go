@@ -84,10 +84,10 @@ func (t *transport) compareEpochs(member, term uint64) verdict {
 	own := t.r.term.Load()
 	switch {
 	case own == 0 || term == 0 || epochOf(own) == epochOf(term):
-		return welcome
+		return verdictAccepted
 	case epochOf(own) > epochOf(term):
 		return refusedRemoved
 	}
-	t.obeyVerdict(member, refusedRemoved)
+	t.haltOnFatalVerdict(member, refusedRemoved)
 	return refusedBusy
 }

@@ -72,10 +72,10 @@ func TestCompareEpochs(t *testing.T) {
 		want        verdict
 		ends        bool
 	}{
-		{0, 1 << epochShift, false, welcome, false},
-		{1 << epochShift, 0, false, welcome, false},
-		{7, 9, false, welcome, false},
-		{1<<epochShift + 1, 1<<epochShift + 5, false, welcome, false},
+		{0, 1 << epochShift, false, verdictAccepted, false},
+		{1 << epochShift, 0, false, verdictAccepted, false},
+		{7, 9, false, verdictAccepted, false},
+		{1<<epochShift + 1, 1<<epochShift + 5, false, verdictAccepted, false},
 		{1 << epochShift, 1<<epochShift - 1, false, refusedRemoved, false},
 		{9, 1 << epochShift, false, refusedBusy, true},
 		{1 << epochShift, 2 << epochShift, true, refusedBusy, false},

@@ -174,8 +174,8 @@ func FuzzIntroduction(f *testing.F) {
 		if i, err := readIntroduction(bytes.NewReader(b)); err == nil && !bytes.HasPrefix(b[1:], i.encode()[1:]) {
 			t.Fatalf("%+v does not encode to what it was", i)
 		}
-		if k, err := decodeKnown(b); err == nil {
-			if again, err := decodeKnown(k.encode()); err != nil || !reflect.DeepEqual(again, k) {
+		if k, err := decodeDirectoryFile(b); err == nil {
+			if again, err := decodeDirectoryFile(k.encode()); err != nil || !reflect.DeepEqual(again, k) {
 				t.Fatalf("%+v became %+v", k, again)
 			}
 		}

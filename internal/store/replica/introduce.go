@@ -28,8 +28,8 @@ type introduction struct {
 }
 
 const (
-	introductionSize = 5 * 8 // later releases may append fields
-	shortestSize     = 4 * 8 // size in the first release that sent introductions
+	introductionSize    = 5 * 8 // later releases may append fields
+	minIntroductionSize = 4 * 8 // size in the first release that sent introductions
 )
 
 // refusal returns what a dialer sends instead of its introduction if the peer has the wrong data
@@ -59,12 +59,12 @@ func readIntroduction(r io.Reader) (introduction, error) {
 	if _, err := io.ReadFull(r, b); err != nil {
 		return introduction{}, noEOF(err)
 	}
-	if len(b) == 1 && b[0] > byte(welcome) && b[0] < byte(numVerdicts) {
+	if len(b) == 1 && b[0] > byte(verdictAccepted) && b[0] < byte(numVerdicts) {
 		return introduction{}, refusedError(b[0])
 	}
 	d := reader{wire.Reader{B: b}}
 	i := introduction{directory: d.Fixed64(), run: d.Fixed64(), acked: position{d.Fixed64(), d.Fixed64()}}
-	if len(b) > shortestSize {
+	if len(b) > minIntroductionSize {
 		i.term = d.Fixed64()
 	}
 	if d.Bad || i.directory == 0 || i.run == 0 {
@@ -89,7 +89,7 @@ func (t *transport) introduce(to uint64) introduction {
 func (t *transport) setAcked(acked position) {
 	if acked.index > 0 && !faultinject.TrustDisk.Planted() {
 		t.r.box.put(event{do: func() {
-			if t.r.repair.aside {
+			if t.r.repair.paused {
 				t.r.repair.acked = acked
 				return
 			}
@@ -102,11 +102,11 @@ func (t *transport) setAcked(acked position) {
 	}
 }
 
-// recognize checks a peer's introduction against the directory ID that the cluster has recorded for
-// it. Until the replicated state has an ID, it checks against the first ID that this member has
-// seen (see pinDirectory).
-func (t *transport) recognize(member uint64, i introduction) verdict {
-	if v := t.compareEpochs(member, i.term); v != welcome {
+// checkIntroduction checks a peer's introduction against the directory ID that the cluster has
+// recorded for it. Until the replicated state has an ID, it checks against the first ID that this
+// member has seen (see pinDirectory).
+func (t *transport) checkIntroduction(member uint64, i introduction) verdict {
+	if v := t.compareEpochs(member, i.term); v != verdictAccepted {
 		return v
 	}
 	var known Peer
@@ -117,11 +117,11 @@ func (t *transport) recognize(member uint64, i introduction) verdict {
 	}
 	switch {
 	case faultinject.TrustDisk.Planted():
-		return welcome
+		return verdictAccepted
 	case i.directory == 0 && known.Directory != 0:
 		return refusedDirectory // a recorded ID means the peer once ran a newer release, so this is an older release on a new disk
 	case i.directory == 0:
-		return welcome
+		return verdictAccepted
 	}
 	switch first := cmp.Or(known.Directory, t.r.store.peerDirectory(member)); {
 	case at >= 0 && first != 0 && first != i.directory:
@@ -129,21 +129,21 @@ func (t *transport) recognize(member uint64, i introduction) verdict {
 	case t.runsElsewhere(member, i.run):
 		return refusedDuplicate
 	}
-	return welcome
+	return verdictAccepted
 }
 
-// keepDirectory stores a peer's directory ID after both sides have accepted each other. The ID is
+// pinDirectory stores a peer's directory ID after both sides have accepted each other. The ID is
 // persisted before any message from the peer is processed. A rejected member stores nothing: it may
 // have been reinitialized, and it must accept the new IDs of its peers if they are reinitialized
 // too. An older release sends no ID and may be running on a different disk from the one whose ID is
 // stored.
-func (t *transport) keepDirectory(member uint64, i introduction) verdict {
+func (t *transport) pinDirectory(member uint64, i introduction) verdict {
 	members := t.r.o.Machine.State().Members
-	place := func(id uint64) int { return slices.IndexFunc(members, func(p Peer) bool { return p.ID == id }) }
-	if at := place(member); at < 0 || members[at].Directory != 0 || faultinject.TrustDisk.Planted() {
-		return welcome
+	indexOf := func(id uint64) int { return slices.IndexFunc(members, func(p Peer) bool { return p.ID == id }) }
+	if at := indexOf(member); at < 0 || members[at].Directory != 0 || faultinject.TrustDisk.Planted() {
+		return verdictAccepted
 	}
-	first, err := t.r.store.keepPeerDirectory(member, i.directory, func(id uint64) bool { return place(id) < 0 })
+	first, err := t.r.store.pinPeerDirectory(member, i.directory, func(id uint64) bool { return indexOf(id) < 0 })
 	switch {
 	case err != nil:
 		t.r.halt(err)
@@ -151,7 +151,7 @@ func (t *transport) keepDirectory(member uint64, i introduction) verdict {
 	case first != i.directory:
 		return refusedDirectory // the same member was concurrently accepted with a different directory
 	}
-	return welcome
+	return verdictAccepted
 }
 
 // runsElsewhere reports whether a process other than the one identified by run is responding as the
@@ -164,7 +164,7 @@ func (t *transport) runsElsewhere(member, run uint64) bool {
 	}
 	t.mu.Unlock()
 	for _, l := range links {
-		if l == nil || l.process == run || l.process == 0 {
+		if l == nil || l.peerRun == run || l.peerRun == 0 {
 			continue
 		}
 		if l.alive() {
@@ -178,12 +178,12 @@ func (t *transport) runsElsewhere(member, run uint64) bool {
 // methodRun asks a member for its run ID. A response shows that its process is alive.
 const methodRun = "replica/run"
 
-// answerTime is the timeout for a methodRun call.
-const answerTime = time.Second
+// probeTimeout is the timeout for a methodRun call.
+const probeTimeout = time.Second
 
-// answersCall reports whether the peer process responds to a call.
-func (l *link) answersCall() bool {
-	ctx, cancel := context.WithTimeout(l.ctx, answerTime)
+// responds reports whether the peer process responds to a call.
+func (l *link) responds() bool {
+	ctx, cancel := context.WithTimeout(l.ctx, probeTimeout)
 	defer cancel()
 	_, err := l.call(ctx, methodRun, nil)
 	return err == nil
@@ -193,31 +193,31 @@ func (l *link) answersCall() bool {
 // is called before starting a member that forms a quorum on its own: if the data directory is a
 // copy, no peer would stop that member from accepting writes. RunsAt cannot tell an older release
 // of this member from any other server.
-func (s *Store) RunsAt(conn net.Conn) bool { return s.knock(conn) == refusedDuplicate }
+func (s *Store) RunsAt(conn net.Conn) bool { return s.probe(conn) == refusedDuplicate }
 
 // AnswersAt reports whether any member of this store's cluster is at the other end of conn.
 func (s *Store) AnswersAt(conn net.Conn) bool {
-	v := s.knock(conn)
-	return v != welcome && v != refusedCluster
+	v := s.probe(conn)
+	return v != verdictAccepted && v != refusedCluster
 }
 
-// knock sends a hello addressed from this member to itself, which every member rejects, and returns
+// probe sends a hello addressed from this member to itself, which every member rejects, and returns
 // the verdict. It returns verdictAccepted if there was no response.
-func (s *Store) knock(conn net.Conn) verdict {
+func (s *Store) probe(conn net.Conn) verdict {
 	self := hello{version: peerVersion, kind: linkMessages, cluster: s.Cluster(), from: s.Member(), to: s.Member()}
 	if _, err := conn.Write(self.encode()); err != nil {
-		return welcome
+		return verdictAccepted
 	}
 	v, _, _, err := readVerdict(conn)
 	if err != nil {
-		return welcome
+		return verdictAccepted
 	}
 	return v
 }
 
-// obeyVerdict stops this member if a peer's verdict is fatal. Such verdicts report conditions that
-// this member cannot detect on its own.
-func (t *transport) obeyVerdict(peer uint64, v verdict) {
+// haltOnFatalVerdict stops this member if a peer's verdict is fatal. Such verdicts report
+// conditions that this member cannot detect on its own.
+func (t *transport) haltOnFatalVerdict(peer uint64, v verdict) {
 	switch v {
 	case refusedRemoved:
 		t.mu.Lock()
@@ -235,58 +235,58 @@ func (t *transport) obeyVerdict(peer uint64, v verdict) {
 	}
 }
 
-// greet performs the handshake on a dialed connection: it sends a hello, reads the verdict, and
-// exchanges introductions.
-func (t *transport) greet(conn net.Conn, id uint64, kind byte) (policy.Principal, introduction, error) {
-	var nobody policy.Principal
+// dialHandshake performs the handshake on a dialed connection: it sends a hello, reads the verdict,
+// and exchanges introductions.
+func (t *transport) dialHandshake(conn net.Conn, id uint64, kind byte) (policy.Principal, introduction, error) {
+	var none policy.Principal
 	who, err := t.r.o.Identify(conn, id)
 	if err != nil {
-		return nobody, introduction{}, fmt.Errorf("the peer is not member %x: %w", id, err)
+		return none, introduction{}, fmt.Errorf("the peer is not member %x: %w", id, err)
 	}
 	h := hello{version: peerVersion, kind: kind, cluster: t.cluster, from: t.self, to: id}
 	if _, err := conn.Write(h.encode()); err != nil {
-		return nobody, introduction{}, err
+		return none, introduction{}, err
 	}
-	version, err := t.expectWelcome(conn, id)
+	version, err := t.expectAccepted(conn, id)
 	if err != nil {
-		return nobody, introduction{}, err
+		return none, introduction{}, err
 	}
 	var peer introduction
 	if version >= introducingVersion {
 		if peer, err = readIntroduction(conn); err != nil {
-			return nobody, introduction{}, err
+			return none, introduction{}, err
 		}
 	}
-	if v := t.recognize(id, peer); v != welcome {
+	if v := t.checkIntroduction(id, peer); v != verdictAccepted {
 		if version >= introducingVersion {
 			_, _ = conn.Write(refusal(v)) // if this write fails, the peer is notified on the next connection
 		}
-		return nobody, introduction{}, fmt.Errorf("rejected member %x: %s", id, v)
+		return none, introduction{}, fmt.Errorf("rejected member %x: %s", id, v)
 	}
 	if version >= introducingVersion {
 		if _, err := conn.Write(t.introduce(id).encode()); err != nil {
-			return nobody, introduction{}, err
+			return none, introduction{}, err
 		}
-		if _, err := t.expectWelcome(conn, id); err != nil {
-			return nobody, introduction{}, err
+		if _, err := t.expectAccepted(conn, id); err != nil {
+			return none, introduction{}, err
 		}
 		t.setAcked(peer.acked)
 	}
-	if v := t.keepDirectory(id, peer); v != welcome {
-		return nobody, introduction{}, fmt.Errorf("rejected member %x: %s", id, v)
+	if v := t.pinDirectory(id, peer); v != verdictAccepted {
+		return none, introduction{}, fmt.Errorf("rejected member %x: %s", id, v)
 	}
 	return who, peer, nil
 }
 
-// expectWelcome reads a verdict and returns the peer's protocol version. It returns an error for
+// expectAccepted reads a verdict and returns the peer's protocol version. It returns an error for
 // any verdict other than verdictAccepted.
-func (t *transport) expectWelcome(conn net.Conn, peer uint64) (version uint16, err error) {
+func (t *transport) expectAccepted(conn net.Conn, peer uint64) (version uint16, err error) {
 	v, version, text, err := readVerdict(conn)
 	if err != nil {
 		return 0, err
 	}
-	t.obeyVerdict(peer, v)
-	if v != welcome {
+	t.haltOnFatalVerdict(peer, v)
+	if v != verdictAccepted {
 		return 0, fmt.Errorf("refused: %s", strings.TrimSuffix(v.String()+": "+text, ": "))
 	}
 	return version, nil
@@ -300,19 +300,19 @@ func (t *transport) exchangeIntroductions(conn net.Conn, h hello) (introduction,
 	}
 	peer, err := readIntroduction(conn)
 	if refused := refusedError(0); errors.As(err, &refused) {
-		t.obeyVerdict(h.from, verdict(refused))
+		t.haltOnFatalVerdict(h.from, verdict(refused))
 	}
 	if err != nil {
 		return introduction{}, err
 	}
-	v := t.recognize(h.from, peer)
-	if v == welcome {
-		v = t.keepDirectory(h.from, peer)
+	v := t.checkIntroduction(h.from, peer)
+	if v == verdictAccepted {
+		v = t.pinDirectory(h.from, peer)
 	}
 	if _, err := conn.Write(encodeVerdict(v, h.version, "")); err != nil {
 		return introduction{}, err
 	}
-	if v != welcome {
+	if v != verdictAccepted {
 		return introduction{}, errors.New(v.String())
 	}
 	t.setAcked(peer.acked)

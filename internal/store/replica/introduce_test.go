@@ -17,14 +17,14 @@ import (
 // reborn makes a member anew on an empty disk, with the options that it had.
 func (c *cluster) reborn(id uint64, members []Peer, voters []uint64) *node {
 	c.t.Helper()
-	former := c.tune
+	previous := c.tune
 	c.tune = func(n *node) {
-		if former != nil {
-			former(n)
+		if previous != nil {
+			previous(n)
 		}
 		n.opts.Rand = rand.NewPCG(id, 99)
 	}
-	defer func() { c.tune = former }()
+	defer func() { c.tune = previous }()
 	return c.create(id, members, voters)
 }
 
@@ -114,10 +114,10 @@ func TestPublishedDirectoryDecides(t *testing.T) {
 	peers := n.r.peers
 	say := func(directory, run uint64) verdict {
 		i := introduction{directory: directory, run: run}
-		if v := peers.recognize(7, i); v != welcome {
+		if v := peers.checkIntroduction(7, i); v != verdictAccepted {
 			return v
 		}
-		return peers.keepDirectory(7, i)
+		return peers.pinDirectory(7, i)
 	}
 	n.ledger.mu.Lock()
 	n.ledger.state.Members = append(n.ledger.state.Members, Peer{ID: 7})
@@ -133,17 +133,17 @@ func TestPublishedDirectoryDecides(t *testing.T) {
 			t.Errorf("%s: %v, want %v", what, got, want)
 		}
 	}
-	check("a former build", say(0, 0), welcome)
-	check("the first meeting", say(70, 1), welcome)
+	check("a former build", say(0, 0), verdictAccepted)
+	check("the first meeting", say(70, 1), verdictAccepted)
 	check("another disk", say(71, 1), refusedDirectory)
-	check("a former build again", say(0, 0), welcome)
-	check("a disk that the former build may have been given", say(72, 1), welcome)
+	check("a former build again", say(0, 0), verdictAccepted)
+	check("a disk that the former build may have been given", say(72, 1), verdictAccepted)
 	check("the one before it", say(70, 1), refusedDirectory)
 	publish(71)
-	check("as the cluster knows it", say(71, 1), welcome)
+	check("as the cluster knows it", say(71, 1), verdictAccepted)
 	check("as this member met it", say(72, 1), refusedDirectory)
 	check("a former build on a new disk", say(0, 0), refusedDirectory)
-	if v := peers.recognize(8, introduction{directory: 80, run: 1}); v != welcome || n.r.store.peerDirectory(8) != 0 {
+	if v := peers.checkIntroduction(8, introduction{directory: 80, run: 1}); v != verdictAccepted || n.r.store.peerDirectory(8) != 0 {
 		t.Errorf("a member that is not known yet: %v, kept %x", v, n.r.store.peerDirectory(8))
 	}
 }
@@ -192,7 +192,7 @@ func TestSecondProcessIsRefused(t *testing.T) {
 		return one.r.peers.inbound[2] != nil && one.r.peers.peers[2].link != nil
 	})
 	copied := introduction{directory: two.r.store.directory(), run: two.r.run + 1}
-	if v := one.r.peers.recognize(2, copied); v != refusedDuplicate {
+	if v := one.r.peers.checkIntroduction(2, copied); v != refusedDuplicate {
 		t.Errorf("a second process is taken: %v", v)
 	}
 	// Also while this member has not applied the entry that added the other one.
@@ -209,14 +209,14 @@ func TestSecondProcessIsRefused(t *testing.T) {
 	there := one.r.peers.inbound[2]
 	one.r.peers.mu.Unlock()
 	added(there)
-	if v := one.r.peers.recognize(9, copied); v != refusedDuplicate {
+	if v := one.r.peers.checkIntroduction(9, copied); v != refusedDuplicate {
 		t.Errorf("a second process of a member that is not known yet is taken: %v", v)
 	}
 	added(nil)
 	if err := two.kill(); err != nil {
 		t.Fatal(err)
 	}
-	c.eventually("the next run to be taken", func() bool { return one.r.peers.recognize(2, copied) == welcome })
+	c.eventually("the next run to be taken", func() bool { return one.r.peers.checkIntroduction(2, copied) == verdictAccepted })
 }
 
 func TestIntroductionEncoding(t *testing.T) {
@@ -341,10 +341,10 @@ func TestRemovedHasNoSay(t *testing.T) {
 			return false
 		}
 	}
-	if r.peers.obeyVerdict(2, refusedRemoved); halted() {
+	if r.peers.haltOnFatalVerdict(2, refusedRemoved); halted() {
 		t.Error("a member that was removed ends this one")
 	}
-	if r.peers.obeyVerdict(3, refusedRemoved); !halted() {
+	if r.peers.haltOnFatalVerdict(3, refusedRemoved); !halted() {
 		t.Error("a member does not end though its cluster has removed it")
 	}
 }

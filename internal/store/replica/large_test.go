@@ -49,13 +49,13 @@ func TestLargeEntryPassesEveryLink(t *testing.T) {
 func TestArriving(t *testing.T) {
 	const lead = 5
 	m := &Member{cfg: MemberConfig{ID: 9, ElectionTicks: 10}, lead: lead, term: 7, elapsed: 8}
-	m.Arriving(lead + 1)
+	m.Receiving(lead + 1)
 	if m.elapsed != 8 || len(m.out.Messages) != 0 {
 		t.Fatal("what another member sends is no sign of the leader")
 	}
 	for m.ticks = 1; m.ticks <= 10; m.ticks++ {
 		m.elapsed++
-		m.Arriving(lead)
+		m.Receiving(lead)
 		if m.elapsed != 0 {
 			t.Fatal("the member still waits for the leader")
 		}

@@ -26,7 +26,7 @@ const (
 	linkQueueBytes = 64 << 20 // bytes queued for writing; further messages are dropped
 	linkWriteBytes = 256 << 10
 	linkKeepBuffer = 1 << 20
-	linkPiece      = 1 << 20 // large writes are split into chunks of this size, each with its own linkDeadline
+	linkChunk      = 1 << 20 // large writes are split into chunks of this size, each with its own linkDeadline
 	maxBusyCalls   = 256     // concurrent calls served per peer
 	maxMethod      = 128
 	callTimeout    = 30 * time.Second // for calls without a deadline
@@ -38,18 +38,18 @@ const (
 // link is a connection between two members that have authenticated each other. It carries messages,
 // proposals, calls and responses in both directions, using one reader and one writer goroutine.
 type link struct {
-	t       *transport
-	conn    countedConn
-	member  uint64
-	who     policy.Principal
-	since   time.Time
-	process uint64 // the peer's run ID; 0 if it sends none
-	notify  chan struct{}
-	ctx     context.Context
-	cancel  context.CancelFunc
-	served  sync.WaitGroup
-	ticket  uint64      // ticket of the last proposal received; used only by the reader goroutine
-	alive   func() bool // reports whether the peer process still responds
+	t         *transport
+	conn      countedConn
+	member    uint64
+	principal policy.Principal
+	since     time.Time
+	peerRun   uint64 // the peer's run ID; 0 if it sends none
+	notify    chan struct{}
+	ctx       context.Context
+	cancel    context.CancelFunc
+	served    sync.WaitGroup
+	ticket    uint64      // ticket of the last proposal received; used only by the reader goroutine
+	alive     func() bool // reports whether the peer process still responds
 
 	mu       sync.Mutex
 	out      []outgoing
@@ -74,15 +74,15 @@ type callReply struct {
 }
 
 func (t *transport) newLink(ctx context.Context, conn net.Conn, member uint64, who policy.Principal, process uint64) *link {
-	l := &link{t: t, conn: t.counted(conn, member), member: member, who: who, process: process, since: t.r.o.Clock.Now(), notify: make(chan struct{}, 1), calls: map[uint64]chan callReply{}, forwards: map[uint64]bool{}}
+	l := &link{t: t, conn: t.counted(conn, member), member: member, principal: who, peerRun: process, since: t.r.o.Clock.Now(), notify: make(chan struct{}, 1), calls: map[uint64]chan callReply{}, forwards: map[uint64]bool{}}
 	l.ctx, l.cancel = context.WithCancel(ctx)
-	l.alive = l.answersCall
+	l.alive = l.responds
 	return l
 }
 
-// leadsTo reports whether the connection's remote address matches one of urls. It does not resolve
-// host names.
-func (l *link) leadsTo(urls []string) bool {
+// connectedTo reports whether the connection's remote address matches one of urls. It does not
+// resolve host names.
+func (l *link) connectedTo(urls []string) bool {
 	at := l.conn.RemoteAddr()
 	return at != nil && slices.ContainsFunc(urls, func(text string) bool {
 		_, host, _ := strings.Cut(text, "://")
@@ -109,7 +109,7 @@ func (l *link) close() {
 	_ = l.conn.Close() // the link is finished regardless of the error
 	l.mu.Lock()
 	if !l.closed {
-		l.conn.counts.broken.Add(1)
+		l.conn.counts.disconnects.Add(1)
 	}
 	l.closed = true
 	calls, forwards := l.calls, l.forwards
@@ -188,7 +188,7 @@ func (l *link) write() {
 		l.mu.Unlock()
 		for rest := out; len(rest) > 0; {
 			buf, rest = encodeOutgoing(buf[:0], rest)
-			if err := l.writePieces(buf); err != nil {
+			if err := l.writeChunks(buf); err != nil {
 				return
 			}
 			if cap(buf) > linkKeepBuffer {
@@ -204,14 +204,14 @@ func (l *link) write() {
 	}
 }
 
-// writePieces writes b in chunks, each with its own deadline, so that a slow but live peer can
+// writeChunks writes b in chunks, each with its own deadline, so that a slow but live peer can
 // receive data of any size.
-func (l *link) writePieces(b []byte) error {
+func (l *link) writeChunks(b []byte) error {
 	for len(b) > 0 {
 		if err := l.conn.SetWriteDeadline(l.t.r.o.Clock.Now().Add(linkDeadline)); err != nil {
 			return err
 		}
-		n, err := l.conn.Write(b[:min(len(b), linkPiece)])
+		n, err := l.conn.Write(b[:min(len(b), linkChunk)])
 		if err != nil {
 			return err
 		}
@@ -297,16 +297,16 @@ func decodeMessages(b []byte, f func(m *pb.Message, size int) error) error {
 }
 
 func (l *link) read() error {
-	socket := &patient{link: l}
+	socket := &linkReader{link: l}
 	in := bufio.NewReaderSize(socket, 64<<10)
 	for {
-		socket.came = 0
+		socket.received = 0
 		t, payload, err := readFrame(in, limits.Frame)
 		if err == nil {
 			err = l.dispatch(t, payload)
 		}
 		if errors.Is(err, errMalformed) || errors.Is(err, errFrameTooLarge) {
-			l.conn.counts.garbled.Add(1)
+			l.conn.counts.malformed.Add(1)
 		}
 		if err != nil {
 			return err
@@ -314,16 +314,16 @@ func (l *link) read() error {
 	}
 }
 
-// patient reads from a link with a deadline per read instead of per frame. Because a large frame
+// linkReader reads from a link with a deadline per read instead of per frame. Because a large frame
 // delays the peer's heartbeats, the reader also notifies the loop that data is still arriving.
-type patient struct {
+type linkReader struct {
 	*link
-	came  int  // bytes read since the end of the last frame or the last notification
-	heard bool // the last read returned data
+	received int  // bytes read since the end of the last frame or the last notification
+	heard    bool // the last read returned data
 }
 
 // Read implements io.Reader.
-func (p *patient) Read(b []byte) (int, error) {
+func (p *linkReader) Read(b []byte) (int, error) {
 	now := p.t.r.o.Clock.Now()
 	if p.heard {
 		p.conn.counts.heard.Store(now.UnixNano())
@@ -333,10 +333,10 @@ func (p *patient) Read(b []byte) (int, error) {
 	}
 	n, err := p.conn.Read(b)
 	p.heard = n > 0
-	if p.came += n; p.came >= linkPiece {
-		p.came = 0
+	if p.received += n; p.received >= linkChunk {
+		p.received = 0
 		r, from := p.t.r, p.member
-		r.box.put(event{do: func() { r.member.Arriving(from) }})
+		r.box.put(event{do: func() { r.member.Receiving(from) }})
 	}
 	return n, err
 }
@@ -375,7 +375,7 @@ func (l *link) dispatch(t frameType, payload []byte) error {
 	case frameCall:
 		return l.serveCall(&r)
 	case frameReply:
-		return l.takeReply(&r)
+		return l.handleReply(&r)
 	}
 	return fmt.Errorf("unexpected frame type %d: %w", t, errMalformed)
 }
@@ -437,7 +437,7 @@ func (l *link) call(ctx context.Context, method string, payload []byte) ([]byte,
 	}
 }
 
-func (l *link) takeReply(r *reader) error {
+func (l *link) handleReply(r *reader) error {
 	id, failed := r.Uvarint(), r.Byte()
 	var reply callReply
 	switch failed {
@@ -496,7 +496,7 @@ func (l *link) serveCall(r *reader) error {
 		var answer []byte
 		err := l.permit(string(method))
 		if err == nil {
-			answer, err = h(ctx, l.who, payload)
+			answer, err = h(ctx, l.principal, payload)
 		}
 		l.mustSend(replyFrame(id, answer, err))
 		l.mu.Lock()

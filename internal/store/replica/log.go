@@ -66,13 +66,13 @@ func (l logLimits) rollEntries() uint64 {
 	if l.keepEntries == 0 {
 		return 0
 	}
-	return max(l.keepEntries/2, leastEntries())
+	return max(l.keepEntries/2, minSegmentEntries())
 }
 
-// leastEntries returns the minimum number of entries per segment when the log is limited by entry
-// count. A fault injection build that retains trimmed segments uses a lower number, so that tests
-// produce many segments.
-func leastEntries() uint64 {
+// minSegmentEntries returns the minimum number of entries per segment when the log is limited by
+// entry count. A fault injection build that retains trimmed segments uses a lower number, so that
+// tests produce many segments.
+func minSegmentEntries() uint64 {
 	if faultinject.KeepLog() {
 		return 4
 	}
@@ -109,11 +109,11 @@ func decodeContext(b []byte) (id logID, base position, err error) {
 	return id, base, nil
 }
 
-// frameRoom is an upper bound on the size of a frame excluding its record, and segmentOverhead is
-// an upper bound on the bytes that precede a segment's first record.
+// frameOverhead is an upper bound on the size of a frame excluding its record, and segmentOverhead
+// is an upper bound on the bytes that precede a segment's first record.
 const (
-	frameRoom   = 64
-	segmentRoom = 1 << 10
+	frameOverhead   = 64
+	segmentOverhead = 1 << 10
 )
 
 // startSegment creates the segment after prev, with space for a frame of need bytes, and syncs its
@@ -126,7 +126,7 @@ func (l *raftLog) startSegment(number uint64, prev seal.PrevSegment, need int64)
 	path := l.fs.PathJoin(l.dir, segmentName(number))
 	o := seal.StreamOptions{Segment: number, Prev: prev, Context: l.id.context(base)}
 	l.preparing.Wait()
-	l.zeroed = max(l.limits.segment, need+segmentRoom)
+	l.zeroed = max(l.limits.segment, need+segmentOverhead)
 	if l.zeroed == l.limits.segment && l.prepared.CompareAndSwap(preparedReady, preparedNone) {
 		o.Prepared = l.preparedPath()
 	} else {
@@ -177,11 +177,11 @@ func (l *raftLog) roll(need int64) error {
 	old := l.segments[len(l.segments)-1]
 	l.mu.Unlock()
 	// The old writer stays open to serve reads until its segment is removed.
-	former := l.writer
-	if err := l.startSegment(old.number+1, former.End(), need); err != nil {
+	previous := l.writer
+	if err := l.startSegment(old.number+1, previous.End(), need); err != nil {
 		return err
 	}
-	former.Finish()
+	previous.Finish()
 	return nil
 }
 
@@ -222,7 +222,7 @@ func (l *raftLog) append(hard *hardState, entries []*pb.Entry) error {
 }
 
 func (l *raftLog) write(c *record) error {
-	need := int64(c.size()) + frameRoom
+	need := int64(c.size()) + frameOverhead
 	if need > l.limits.frame && len(c.entries) > 1 {
 		return l.writeParts(c)
 	}
@@ -257,7 +257,7 @@ func (l *raftLog) write(c *record) error {
 	l.counters.bytes += uint64(n)
 	s := l.segments[len(l.segments)-1]
 	s.bytes = l.writer.End().EndOffset
-	l.takeLocked(c, s, ref)
+	l.indexRecordLocked(c, s, ref)
 	return nil
 }
 
@@ -322,8 +322,8 @@ func (l *raftLog) reset(p position, hard *hardState) error {
 	return l.cut(math.MaxUint64, 0)
 }
 
-// takeLocked updates the in-memory state for a record stored in s at ref.
-func (l *raftLog) takeLocked(c *record, s *segment, ref seal.FrameRef) {
+// indexRecordLocked updates the in-memory state for a record stored in s at ref.
+func (l *raftLog) indexRecordLocked(c *record, s *segment, ref seal.FrameRef) {
 	if c.hasHard {
 		l.hard, l.written = c.hard, c.hard
 	}

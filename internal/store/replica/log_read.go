@@ -50,8 +50,8 @@ func (l *raftLog) Term(index uint64) (uint64, error) {
 	return l.termLocked(index), nil
 }
 
-// holds reports whether the entry at p is in the log or immediately precedes its first entry.
-func (l *raftLog) holds(p position) bool {
+// contains reports whether the entry at p is in the log or immediately precedes its first entry.
+func (l *raftLog) contains(p position) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return p.index >= l.start.index && p.index <= l.last && l.termLocked(p.index) == p.term

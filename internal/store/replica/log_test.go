@@ -208,7 +208,7 @@ func (r *logRun) step() {
 			r.t.Fatal(err)
 		}
 		first, _ := r.store.log.FirstIndex()
-		if err := r.now.dumped(logPlace{fs: r.fs, dir: dataDir, ring: r.store.ring}, first); err != nil {
+		if err := r.now.dumped(logLocation{fs: r.fs, dir: dataDir, ring: r.store.ring}, first); err != nil {
 			r.t.Fatal(err)
 		}
 	}

@@ -25,11 +25,11 @@ type event struct {
 type mailbox struct {
 	notify chan struct{} // holds a token while the mailbox is not empty
 
-	mu     sync.Mutex
-	room   sync.Cond
-	events []event
-	bytes  int
-	closed bool
+	mu      sync.Mutex
+	notFull sync.Cond
+	events  []event
+	bytes   int
+	closed  bool
 }
 
 // mailboxBytes limits the total size of queued messages from other members.
@@ -37,7 +37,7 @@ const mailboxBytes = 64 << 20
 
 func newMailbox() *mailbox {
 	b := &mailbox{notify: make(chan struct{}, 1)}
-	b.room.L = &b.mu
+	b.notFull.L = &b.mu
 	return b
 }
 
@@ -45,7 +45,7 @@ func newMailbox() *mailbox {
 func (b *mailbox) put(e event) bool {
 	b.mu.Lock()
 	for e.size > 0 && b.bytes > mailboxBytes && !b.closed {
-		b.room.Wait()
+		b.notFull.Wait()
 	}
 	if b.closed {
 		b.mu.Unlock()
@@ -72,7 +72,7 @@ func (b *mailbox) take(buf []event) []event {
 	defer b.mu.Unlock()
 	events := b.events
 	b.events, b.bytes = buf[:0], 0
-	b.room.Broadcast()
+	b.notFull.Broadcast()
 	return events
 }
 
@@ -80,7 +80,7 @@ func (b *mailbox) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.closed = true
-	b.room.Broadcast()
+	b.notFull.Broadcast()
 }
 
 // queue passes work from the loop to one worker. Adding work never blocks. The queue is unbounded

@@ -33,23 +33,23 @@ type Member struct {
 	cfg MemberConfig
 	rn  *raft.RawNode
 
-	ticks     int
-	elapsed   int // ticks since the last message from a leader, or the last vote
-	timeout   int
-	votesFrom int  // tick at which voting may start; until then, a leader may still rely on this member's support
-	followsAt int  // earliest tick at which Receiving may send another response
-	heard     bool // heard from a leader, or was the leader, since the driver last checked
-	term      uint64
-	vote      uint64
-	commit    uint64
-	last      uint64
-	lastTerm  uint64   // term of the entry at last
-	acked     position // latest entry that this member has acknowledged, according to a peer
-	lead      uint64
-	role      raft.StateType
-	applied   uint64
-	conf      *pb.ConfState
-	announce  Leadership // last value reported in Effects
+	ticks         int
+	elapsed       int // ticks since the last message from a leader, or the last vote
+	timeout       int
+	votesFrom     int  // tick at which voting may start; until then, a leader may still rely on this member's support
+	nextKeepalive int  // earliest tick at which Receiving may send another response
+	heard         bool // heard from a leader, or was the leader, since the driver last checked
+	term          uint64
+	vote          uint64
+	commit        uint64
+	last          uint64
+	lastTerm      uint64   // term of the entry at last
+	acked         position // latest entry that this member has acknowledged, according to a peer
+	lead          uint64
+	role          raft.StateType
+	applied       uint64
+	conf          *pb.ConfState
+	announced     Leadership // last value reported in Effects
 
 	termStart   uint64 // on the leader, index of the first entry of the current term; 0 until it is appended
 	transferee  uint64
@@ -59,17 +59,17 @@ type Member struct {
 
 	contacts map[uint64]contact // used only on the leader
 
-	asking []asking
-	reads  reads
-	props  proposals
-	out    Effects
+	pendingVotes []pendingVote
+	reads        reads
+	props        proposals
+	out          Effects
 }
 
-// asking holds back a candidate's vote requests until its own term and vote are durable. Raft would
-// send them immediately, so a candidate could become leader without having persisted anything.
-// After a crash it could then be elected again in the same term and send different entries with the
-// same indexes and term.
-type asking struct {
+// pendingVote holds back a candidate's vote requests until its own term and vote are durable. Raft
+// would send them immediately, so a candidate could become leader without having persisted
+// anything. After a crash it could then be elected again in the same term and send different
+// entries with the same indexes and term.
+type pendingVote struct {
 	vote     *pb.Message // the append that persists the term and vote
 	requests []*pb.Message
 }
@@ -177,7 +177,7 @@ func (m *Member) Tick() {
 	} else {
 		m.rn.TickQuiesced()
 		m.elapsed++
-		if m.elapsed >= m.timeout || m.sole() && m.elapsed > 1 {
+		if m.elapsed >= m.timeout || m.soleVoter() && m.elapsed > 1 {
 			m.Campaign()
 		}
 	}
@@ -201,14 +201,14 @@ func (m *Member) resetTimer() {
 	m.elapsed, m.timeout = 0, m.cfg.ElectionTicks+m.cfg.Intn(m.cfg.ElectionTicks)
 }
 
-// sole reports whether this member is the only voter.
-func (m *Member) sole() bool {
+// soleVoter reports whether this member is the only voter.
+func (m *Member) soleVoter() bool {
 	v := m.conf.GetVoters()
 	return len(v) == 1 && v[0] == m.cfg.ID && len(m.conf.GetVotersOutgoing()) == 0
 }
 
-// alone reports whether this member is the only member of the cluster, counting learners.
-func (m *Member) alone() bool { return m.sole() && len(m.conf.GetLearners()) == 0 }
+// soleMember reports whether this member is the only member of the cluster, counting learners.
+func (m *Member) soleMember() bool { return m.soleVoter() && len(m.conf.GetLearners()) == 0 }
 
 // Step handles a message from another member. An error is fatal: it means that the leader relies on
 // entries that this log has lost.
@@ -219,7 +219,7 @@ func (m *Member) Step(msg *pb.Message) error {
 	if msg.GetType() == pb.MsgProp {
 		return nil // members never send MsgProp; proposals arrive through Forwarded, which reports their index
 	}
-	m.noteAnswer(msg)
+	m.recordResponse(msg)
 	if msg.GetTerm() >= m.term {
 		switch msg.GetType() {
 		case pb.MsgHeartbeat:
@@ -235,23 +235,23 @@ func (m *Member) Step(msg *pb.Message) error {
 		m.cfg.Logger.Warningf("failed to process %s from %x: %v", msg.GetType(), msg.GetFrom(), err)
 	}
 	if msg.GetType() == pb.MsgSnap {
-		m.takeReady() // sets m.restored before anything else is applied
+		m.drainReady() // sets m.restored before anything else is applied
 	}
 	return nil
 }
 
-// Arriving is called while a large message from another member is being received. If the sender is
+// Receiving is called while a large message from another member is being received. If the sender is
 // the leader, its heartbeats are queued behind that message, so this member treats the incoming
 // data as a heartbeat and periodically sends a heartbeat response.
-func (m *Member) Arriving(from uint64) {
+func (m *Member) Receiving(from uint64) {
 	if from != m.lead || from == m.cfg.ID {
 		return
 	}
 	m.elapsed, m.heard = 0, true
-	if m.ticks < m.followsAt {
+	if m.ticks < m.nextKeepalive {
 		return
 	}
-	m.followsAt = m.ticks + max(m.cfg.ElectionTicks/3, 1)
+	m.nextKeepalive = m.ticks + max(m.cfg.ElectionTicks/3, 1)
 	m.out.Messages = append(m.out.Messages, &pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &m.cfg.ID, To: &from, Term: new(m.term)})
 }
 
@@ -354,16 +354,17 @@ func (m *Member) SnapshotSent(id uint64, ok bool) {
 	m.rn.ReportSnapshot(id, status)
 }
 
-// Appended is called with a message of Effects.Append when its entries, hard state or snapshot are durable.
+// Appended is called with a message of Effects.Append when its entries, hard state or snapshot are
+// durable.
 func (m *Member) Appended(msg *pb.Message) {
 	for _, r := range msg.GetResponses() {
 		if r.GetTo() != m.cfg.ID {
 			m.out.Messages = append(m.out.Messages, r)
 			continue
 		}
-		m.local(r)
+		m.stepLocal(r)
 	}
-	m.asking = slices.DeleteFunc(m.asking, func(a asking) bool {
+	m.pendingVotes = slices.DeleteFunc(m.pendingVotes, func(a pendingVote) bool {
 		if a.vote == msg {
 			m.out.Messages = append(m.out.Messages, a.requests...)
 		}
@@ -377,7 +378,7 @@ func (m *Member) Appended(msg *pb.Message) {
 	}
 }
 
-func (m *Member) local(r *pb.Message) {
+func (m *Member) stepLocal(r *pb.Message) {
 	if err := m.rn.Step(r); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
 		m.cfg.Logger.Warningf("%s: %v", r.GetType(), err)
 	}
@@ -399,7 +400,7 @@ func (m *Member) Applied(msg *pb.Message, decisions []Decision) (changed bool, e
 		changed = changed || ok
 	}
 	for _, r := range msg.GetResponses() {
-		m.local(r)
+		m.stepLocal(r)
 	}
 	m.applied = max(m.applied, entries[len(entries)-1].GetIndex())
 	m.props.applied(entries, &m.out)
@@ -458,20 +459,21 @@ func decodeConf(e *pb.Entry) (*pb.ConfChangeV2, []byte, error) {
 	return cc, cc.GetContext(), nil
 }
 
-// Take returns the effects of the events since the last call. The slices are valid until the next call of any method.
+// Take returns the effects of the events since the last call. The slices are valid until the next
+// call of any method.
 func (m *Member) Take() *Effects {
 	m.startReads()
-	m.takeReady()
-	if l := m.leadership(); l != m.announce {
-		m.announce = l
+	m.drainReady()
+	if l := m.leadership(); l != m.announced {
+		m.announced = l
 		m.out.Leadership = &l
 	}
 	return &m.out
 }
 
-func (m *Member) takeReady() {
+func (m *Member) drainReady() {
 	for m.rn.HasReady() {
-		m.take(m.rn.Ready())
+		m.handleReady(m.rn.Ready())
 		m.startReads()
 	}
 }
@@ -491,7 +493,7 @@ func (m *Member) leadership() Leadership {
 	return Leadership{Leader: m.lead, Term: m.term, Self: m.role == raft.StateLeader && m.termStart != 0 && m.applied >= m.termStart}
 }
 
-func (m *Member) take(rd raft.Ready) {
+func (m *Member) handleReady(rd raft.Ready) {
 	lead, term, role := m.lead, m.term, m.role
 	if rd.SoftState != nil {
 		m.lead, m.role = rd.SoftState.Lead, rd.SoftState.RaftState
@@ -528,7 +530,7 @@ func (m *Member) take(rd raft.Ready) {
 	for _, s := range rd.ReadStates {
 		m.reads.done(m.cfg.Run, s, &m.out)
 	}
-	var vote asking
+	var vote pendingVote
 	for _, msg := range rd.Messages {
 		switch {
 		case msg.GetTo() == raft.LocalAppendThread:
@@ -547,6 +549,6 @@ func (m *Member) take(rd raft.Ready) {
 	case vote.vote == nil || vote.vote.Vote == nil: // raft returns both in one Ready; otherwise, the next election recovers
 		m.cfg.Logger.Warningf("dropped vote requests that were not accompanied by a vote to persist")
 	default:
-		m.asking = append(m.asking, vote)
+		m.pendingVotes = append(m.pendingVotes, vote)
 	}
 }

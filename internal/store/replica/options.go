@@ -77,10 +77,10 @@ type Options struct {
 	// Repairs allows this member to replace a corrupt state with a copy from another member (see
 	// Repair). If it is false, corruption stops the member.
 	Repairs bool
-	// Damaged indicates that the log is intact but the state could not be opened. Machine must then
-	// be empty, at index 0 and with no other members. The member does not participate in the
+	// StateCorrupt indicates that the log is intact but the state could not be opened. Machine must
+	// then be empty, at index 0 and with no other members. The member does not participate in the
 	// cluster until it has received a state from a peer, which the caller must request with Repair.
-	Damaged bool
+	StateCorrupt bool
 
 	// Compose, if non-nil, assembles an intact state when no member, including this one, can read
 	// its entire state. It also returns the term of the entry at that state's index. The members

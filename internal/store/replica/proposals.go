@@ -30,9 +30,9 @@ type forwarded struct{ to, ticket uint64 }
 // not appended to any log.
 func (m *Member) Propose(ticket uint64, data []byte) bool {
 	if m.Leads() {
-		place, ok := m.append(m.cfg.ID, data)
+		pos, ok := m.append(m.cfg.ID, data)
 		if ok {
-			m.props.inLog = append(m.props.inLog, proposal{ticket, place})
+			m.props.inLog = append(m.props.inLog, proposal{ticket, pos})
 		}
 		return ok
 	}
@@ -47,12 +47,12 @@ func (m *Member) Propose(ticket uint64, data []byte) bool {
 // Forwarded proposes a batch forwarded by another member. Each call produces one Answer, in call
 // order, which holds the entry's index and term, or zeros if the batch was rejected.
 func (m *Member) Forwarded(from, ticket uint64, data []byte) bool {
-	var place position
+	var pos position
 	ok := m.Leads()
 	if ok {
-		place, ok = m.append(from, data)
+		pos, ok = m.append(from, data)
 	}
-	m.out.Answers = append(m.out.Answers, Answer{from, ticket, place.index, place.term})
+	m.out.Answers = append(m.out.Answers, Answer{from, ticket, pos.index, pos.term})
 	return ok
 }
 
@@ -97,10 +97,10 @@ func (m *Member) Answered(from, ticket, index, term uint64) {
 		m.props.inLog = append(m.props.inLog, proposal{ticket, position{index, term}})
 		return
 	}
-	switch there, err := m.cfg.Storage.Term(index); { // the index was applied before the response arrived
+	switch logTerm, err := m.cfg.Storage.Term(index); { // the index was applied before the response arrived
 	case err != nil:
 		m.out.Lost = append(m.out.Lost, LostProposal{ticket, false})
-	case there != term:
+	case logTerm != term:
 		m.out.Lost = append(m.out.Lost, LostProposal{ticket, true})
 	default:
 		m.out.Resolved = append(m.out.Resolved, ticket)
@@ -109,7 +109,7 @@ func (m *Member) Answered(from, ticket, index, term uint64) {
 
 // ForwardFailed is called when the connection fails before the response to a Forward arrives.
 func (m *Member) ForwardFailed(to, ticket uint64) {
-	m.props.give(&m.out, func(x forwarded) bool { return x == forwarded{to, ticket} })
+	m.props.abandon(&m.out, func(x forwarded) bool { return x == forwarded{to, ticket} })
 }
 
 // excludes reports whether the committed entry at p rules out an entry at the later position x. It
@@ -158,10 +158,10 @@ func (p *proposals) leaderChanged(lead uint64, out *Effects) {
 	if lead == 0 {
 		return
 	}
-	p.give(out, func(x forwarded) bool { return x.to != lead })
+	p.abandon(out, func(x forwarded) bool { return x.to != lead })
 }
 
-func (p *proposals) give(out *Effects, match func(forwarded) bool) {
+func (p *proposals) abandon(out *Effects, match func(forwarded) bool) {
 	p.forwarded = slices.DeleteFunc(p.forwarded, func(x forwarded) bool {
 		if !match(x) {
 			return false

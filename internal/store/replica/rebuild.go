@@ -5,7 +5,7 @@ import "errors"
 // Rebuild replaces the initial state of a member that has never run. It calls build in the same way
 // as Create. After a crash, the member has either the old or the new state.
 func (s *Store) Rebuild(build func(stateDir string) error) error {
-	former := s.StateDir()
+	previous := s.StateDir()
 	next := s.marker
 	next.state++
 	if err := errors.Join(s.fs.RemoveAll(s.stateDir(next.state)), build(s.stateDir(next.state)), syncDir(s.fs, s.dir)); err != nil {
@@ -14,5 +14,5 @@ func (s *Store) Rebuild(build func(stateDir string) error) error {
 	if err := s.writeMarker(next); err != nil {
 		return err
 	}
-	return s.fs.RemoveAll(former)
+	return s.fs.RemoveAll(previous)
 }

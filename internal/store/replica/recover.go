@@ -75,7 +75,7 @@ func (s *Store) recoverLog() error {
 		l.segments = append(l.segments, &segment{number: numbers[i], path: paths[i], handle: r})
 	}
 	var end seal.PrevSegment
-	var confs confTrail
+	var confs confTracker
 	for i, r := range readers {
 		if end, err = l.replay(l.segments[i], r, &confs); err != nil {
 			return fmt.Errorf("segment %s: %w", segmentName(numbers[i]), err)
@@ -93,15 +93,15 @@ func (s *Store) recoverLog() error {
 	return s.alignLog()
 }
 
-// confTrail tracks configuration changes while a log is read. A leader proposes a change only after
-// applying the previous change, so each change in the log proves that its predecessor is committed.
-// Logs written by older releases contain no other evidence of this.
-type confTrail struct {
+// confTracker tracks configuration changes while a log is read. A leader proposes a change only
+// after applying the previous change, so each change in the log proves that its predecessor is
+// committed. Logs written by older releases contain no other evidence of this.
+type confTracker struct {
 	indexes   []uint64 // indexes of the changes that are still in the log
 	committed uint64
 }
 
-func (t *confTrail) take(entries []*pb.Entry) {
+func (t *confTracker) observe(entries []*pb.Entry) {
 	for _, e := range entries {
 		for n := len(t.indexes); n > 0 && t.indexes[n-1] >= e.GetIndex(); n-- {
 			t.indexes = t.indexes[:n-1] // overwritten by e
@@ -117,7 +117,7 @@ func (t *confTrail) take(entries []*pb.Entry) {
 }
 
 // replay reads one segment into memory.
-func (l *raftLog) replay(s *segment, r *seal.StreamReader, confs *confTrail) (seal.PrevSegment, error) {
+func (l *raftLog) replay(s *segment, r *seal.StreamReader, confs *confTracker) (seal.PrevSegment, error) {
 	id, base, err := decodeContext(r.Context())
 	if err != nil {
 		return seal.PrevSegment{}, err
@@ -141,12 +141,12 @@ func (l *raftLog) replay(s *segment, r *seal.StreamReader, confs *confTrail) (se
 		if err != nil {
 			return seal.PrevSegment{}, err
 		}
-		if err := l.fits(&c); err != nil {
+		if err := l.checkFollows(&c); err != nil {
 			return seal.PrevSegment{}, err
 		}
-		confs.take(c.entries)
+		confs.observe(c.entries)
 		l.mu.Lock()
-		l.takeLocked(&c, s, ref)
+		l.indexRecordLocked(&c, s, ref)
 		l.mu.Unlock()
 	}
 	end, err := r.End()
@@ -154,8 +154,8 @@ func (l *raftLog) replay(s *segment, r *seal.StreamReader, confs *confTrail) (se
 	return end, err
 }
 
-// fits returns an error if a record cannot follow the records before it.
-func (l *raftLog) fits(c *record) error {
+// checkFollows returns an error if a record cannot follow the records before it.
+func (l *raftLog) checkFollows(c *record) error {
 	if c.kind == recordReset || len(c.entries) == 0 {
 		return nil
 	}

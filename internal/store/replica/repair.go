@@ -40,64 +40,64 @@ import (
 const methodState = "replica/state"
 
 const (
-	repairPause = 10 // initial number of ticks between rounds of requests
-	// repairPatience is the number of ticks for which a member that requires a new state keeps
+	repairRetryTicks = 10 // initial number of ticks between rounds of requests
+	// repairTimeoutTicks is the number of ticks for which a member that requires a new state keeps
 	// running while no peer appears able to provide one.
-	repairPatience = 600
-	stateTimeout   = 9 * time.Minute // timeout for one request; a transfer that takes longer still completes
+	repairTimeoutTicks = 600
+	stateTimeout       = 9 * time.Minute // timeout for one request; a transfer that takes longer still completes
 )
 
 var (
-	// errDamagedToo is returned by a member whose own state is also corrupt. Peers compare its
+	// errAlsoCorrupt is returned by a member whose own state is also corrupt. Peers compare its
 	// text, so the text must not change.
-	errDamagedToo = fault.New(fault.Conflict, "the state of this member is damaged too")
-	errReceiving  = errors.New("another snapshot is being received")
-	errSending    = fault.New(fault.Exhausted, "a snapshot is already being sent to that member")
+	errAlsoCorrupt = fault.New(fault.Conflict, "the state of this member is damaged too")
+	errReceiving   = errors.New("another snapshot is being received")
+	errSending     = fault.New(fault.Exhausted, "a snapshot is already being sent to that member")
 )
 
 // repair tracks the replacement of a corrupt state.
 type repair struct {
-	wanted  atomic.Bool   // accept a new state from any member that sends one
-	stalled atomic.Bool   // entries cannot be applied, because the state is corrupt or absent
-	needed  atomic.Bool   // the member must stop soon unless it gets a new state
-	hold    atomic.Uint64 // entries above this index are retained during the repair
-	before  atomic.Uint64 // index of the last stall; a second stall there means that a new state does not help
+	wanted    atomic.Bool   // accept a new state from any member that sends one
+	stalled   atomic.Bool   // entries cannot be applied, because the state is corrupt or absent
+	needed    atomic.Bool   // the member must stop soon unless it gets a new state
+	hold      atomic.Uint64 // entries above this index are retained during the repair
+	lastStall atomic.Uint64 // index of the last stall; a second stall there means that a new state does not help
 
-	since time.Time // guarded by Replica.mu, as is waitReason; zero if no repair is in progress
-	waits string
+	since      time.Time // guarded by Replica.mu, as is waitReason; zero if no repair is in progress
+	waitReason string
 
-	aside bool     // raft is paused; owned by the loop, as is acked
-	acked position // entry that peers reported as acknowledged by this member while raft was paused
+	paused bool     // raft is paused; owned by the loop, as is acked
+	acked  position // entry that peers reported as acknowledged by this member while raft was paused
 }
 
-// damagedName is the name of the file that identifies the corrupt state while it is being replaced,
-// so that a restarted member resumes the repair.
-const damagedName = markerName + ".damaged"
+// corruptMarkerName is the name of the file that identifies the corrupt state while it is being
+// replaced, so that a restarted member resumes the repair.
+const corruptMarkerName = markerName + ".damaged"
 
-// noteDamage writes the corruptMarkerName file. clearCorruptMark removes it.
-func (s *Store) noteDamage() error {
-	return seal.WriteFile(s.fs, s.ring, s.path(damagedName), binary.BigEndian.AppendUint64([]byte{1}, s.state.Load()))
+// markCorrupt writes the corruptMarkerName file. clearCorruptMark removes it.
+func (s *Store) markCorrupt() error {
+	return seal.WriteFile(s.fs, s.ring, s.path(corruptMarkerName), binary.BigEndian.AppendUint64([]byte{1}, s.state.Load()))
 }
 
-func (s *Store) forgetDamage() error {
-	if err := s.fs.Remove(s.path(damagedName)); err != nil && !isNotExist(err) {
+func (s *Store) clearCorruptMark() error {
+	if err := s.fs.Remove(s.path(corruptMarkerName)); err != nil && !isNotExist(err) {
 		return err
 	}
 	return nil
 }
 
-// Damaged reports whether the current state was found to be corrupt in an earlier run.
-func (s *Store) Damaged() bool {
-	data, err := seal.ReadFile(s.fs, s.ring, s.path(damagedName))
+// MarkedCorrupt reports whether the current state was found to be corrupt in an earlier run.
+func (s *Store) MarkedCorrupt() bool {
+	data, err := seal.ReadFile(s.fs, s.ring, s.path(corruptMarkerName))
 	if err != nil || len(data) != 9 || data[0] != 1 {
 		return false // the file is missing or corrupt; any corruption of the state will be detected again
 	}
 	return binary.BigEndian.Uint64(data[1:]) == s.state.Load()
 }
 
-// GoesOnFrom reports whether the log contains the entries that follow a state at the given index.
-// If it does not, that state is older than the state the member last had.
-func (s *Store) GoesOnFrom(applied uint64) bool {
+// CanReplayFrom reports whether the log contains the entries that follow a state at the given
+// index. If it does not, that state is older than the state the member last had.
+func (s *Store) CanReplayFrom(applied uint64) bool {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
 	return applied >= s.log.start.index
@@ -108,24 +108,24 @@ func (s *Store) GoesOnFrom(applied uint64) bool {
 // must stop if it cannot get a new state. Repair returns false if there are no other members or if
 // Options.Repairs is false.
 func (r *Replica) Repair(reason error, needed bool) bool {
-	if !r.o.Repairs || r.Status().alone() && !r.o.Damaged {
+	if !r.o.Repairs || r.Status().alone() && !r.o.StateCorrupt {
 		return false
 	}
 	if needed {
 		r.repair.needed.Store(true)
 	}
 	r.mu.Lock()
-	underWay := !r.repair.since.IsZero()
-	if !underWay {
+	inProgress := !r.repair.since.IsZero()
+	if !inProgress {
 		r.repair.since = r.o.Clock.Now()
 		r.repair.wanted.Store(true)
 	}
 	r.mu.Unlock()
-	if underWay {
+	if inProgress {
 		return true
 	}
 	r.logger.Warn("this member's state is corrupt; fetching a new state from another member and keeping the log and vote", "error", reason)
-	r.peers.workers.Go(func() { r.askForState(reason) })
+	r.peers.workers.Go(func() { r.fetchState(reason) })
 	return true
 }
 
@@ -137,7 +137,7 @@ func (s Status) alone() bool { return len(s.Peers) == 0 }
 // goroutine that applies entries.
 func (r *Replica) stall(err error) bool {
 	at := r.applied.Load() + 1
-	if !errors.Is(err, storage.ErrCorrupt) || r.repair.before.Swap(at) == at || !r.Repair(err, true) {
+	if !errors.Is(err, storage.ErrCorrupt) || r.repair.lastStall.Swap(at) == at || !r.Repair(err, true) {
 		return false
 	}
 	r.logger.Warn("cannot apply entries to the corrupt state; this member will not serve linearizable reads or writes until the state is replaced", "entry", at)
@@ -145,46 +145,46 @@ func (r *Replica) stall(err error) bool {
 	return true
 }
 
-// askForState asks the other members in turn until one has sent its state.
-func (r *Replica) askForState(reason error) {
-	if err := r.store.noteDamage(); err != nil {
+// fetchState asks the other members in turn until one has sent its state.
+func (r *Replica) fetchState(reason error) {
+	if err := r.store.markCorrupt(); err != nil {
 		r.halt(err)
 		return
 	}
-	hope := r.o.Clock.Now()
-	backoff, doublings := wait.Backoff{First: r.o.Tick * repairPause, Limit: r.o.Tick * repairPatience / 2}, 0
+	lastProgress := r.o.Clock.Now()
+	backoff, doublings := wait.Backoff{First: r.o.Tick * repairRetryTicks, Limit: r.o.Tick * repairTimeoutTicks / 2}, 0
 	for r.repair.wanted.Load() {
 		r.stepDown()
-		waits, damagedToo := "no other member is connected", false
+		waitReason, alsoCorrupt := "no other member is connected", false
 		for _, id := range r.sources() {
-			err := r.askState(id)
+			err := r.requestState(id)
 			if err == nil || !r.repair.wanted.Load() {
 				return
 			}
-			waits = fmt.Sprintf("member %x: %v", id, err)
-			if errors.Is(err, errDamagedToo) { // back off, because each request makes the peer read its state up to the corruption
-				damagedToo = true
+			waitReason = fmt.Sprintf("member %x: %v", id, err)
+			if errors.Is(err, errAlsoCorrupt) { // back off, because each request makes the peer read its state up to the corruption
+				alsoCorrupt = true
 				doublings++
 			}
 			f := fault.From(err)
 			if f.Kind == fault.Unsupported {
-				waits = fmt.Sprintf("member %x runs a release that cannot send its state on request; upgrade that member", id)
+				waitReason = fmt.Sprintf("member %x runs a release that cannot send its state on request; upgrade that member", id)
 			}
 			if f.Kind == fault.Unsupported || f.Kind == fault.Exhausted || errors.Is(err, context.DeadlineExceeded) {
-				hope = r.o.Clock.Now()
+				lastProgress = r.o.Clock.Now()
 			}
-			r.sayRepairWaits(waits)
+			r.setRepairWaitReason(waitReason)
 		}
-		if damagedToo {
+		if alsoCorrupt {
 			err := r.composeState()
 			if err == nil || !r.repair.wanted.Load() {
 				return
 			}
-			waits = fmt.Sprintf("no member has an intact state, and assembling one from several members failed: %v", err)
+			waitReason = fmt.Sprintf("no member has an intact state, and assembling one from several members failed: %v", err)
 		}
-		r.sayRepairWaits(waits)
-		if r.repair.needed.Load() && r.o.Clock.Now().Sub(hope) > repairPatience*r.o.Tick {
-			r.halt(fmt.Errorf("the state is corrupt, and no other member has sent an intact copy (%s): %w", waits, reason))
+		r.setRepairWaitReason(waitReason)
+		if r.repair.needed.Load() && r.o.Clock.Now().Sub(lastProgress) > repairTimeoutTicks*r.o.Tick {
+			r.halt(fmt.Errorf("the state is corrupt, and no other member has sent an intact copy (%s): %w", waitReason, reason))
 		}
 		select {
 		case <-r.o.Clock.After(backoff.Delay(doublings)):
@@ -207,12 +207,13 @@ func (r *Replica) stepDown() {
 	}
 }
 
-// sayRepairWaits records why no new state has arrived yet, and logs the reason when it changes.
-func (r *Replica) sayRepairWaits(why string) {
+// setRepairWaitReason records why no new state has arrived yet, and logs the reason when it
+// changes.
+func (r *Replica) setRepairWaitReason(why string) {
 	r.mu.Lock()
-	same := r.repair.since.IsZero() || r.repair.waits == why
+	same := r.repair.since.IsZero() || r.repair.waitReason == why
 	if !same {
-		r.repair.waits = why
+		r.repair.waitReason = why
 	}
 	r.mu.Unlock()
 	if !same {
@@ -236,8 +237,9 @@ func (r *Replica) sources() []uint64 {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(id uint64) bool { return t.linkLocked(id) == nil })
 }
 
-// askState requests a member's state and waits until it is installed locally or the attempt fails.
-func (r *Replica) askState(id uint64) error {
+// requestState requests a member's state and waits until it is installed locally or the attempt
+// fails.
+func (r *Replica) requestState(id uint64) error {
 	least, _ := r.log.FirstIndex() // never fails
 	least = max(least-1, r.o.Machine.State().Applied)
 	r.repair.hold.Store(max(least, 1))
@@ -255,7 +257,7 @@ func (r *Replica) serveState(ctx context.Context, _ policy.Principal, payload []
 		return nil, err
 	}
 	if r.repair.stalled.Load() {
-		return nil, errDamagedToo
+		return nil, errAlsoCorrupt
 	}
 	soon, cancel := context.WithTimeout(ctx, linkDeadline)
 	defer cancel()
@@ -264,7 +266,7 @@ func (r *Replica) serveState(ctx context.Context, _ policy.Principal, payload []
 	}
 	sent := make(chan error, 1)
 	if err := r.onLoop(ctx, func() {
-		if p := r.takeSending(Caller(ctx)); p == nil || r.repair.aside {
+		if p := r.beginSending(Caller(ctx)); p == nil || r.repair.paused {
 			sent <- errSending
 		} else {
 			r.startSending(p, r.member.term, func(err error) { sent <- err })
@@ -275,7 +277,7 @@ func (r *Replica) serveState(ctx context.Context, _ policy.Principal, payload []
 	select {
 	case err := <-sent:
 		if errors.Is(err, storage.ErrCorrupt) {
-			err = errDamagedToo
+			err = errAlsoCorrupt
 		}
 		return nil, err
 	case <-ctx.Done():
@@ -286,7 +288,7 @@ func (r *Replica) serveState(ctx context.Context, _ policy.Principal, payload []
 // composeState installs a state assembled from the readable parts of several members' states.
 func (r *Replica) composeState() error {
 	if r.o.Compose == nil {
-		return errDamagedToo
+		return errAlsoCorrupt
 	}
 	if !r.receiving.CompareAndSwap(false, true) {
 		return errReceiving
@@ -313,36 +315,36 @@ func (r *Replica) composeState() error {
 // replaceState pauses raft and tells the appender to replace the machine's state with the received
 // state.
 func (r *Replica) replaceState(rec *received) {
-	if _, err := r.carryOut(0); err != nil { // carry out pending effects so that none are lost
+	if _, err := r.runEffects(0); err != nil { // carry out pending effects so that none are lost
 		r.halt(err)
 		return
 	}
-	r.repair.aside = true
+	r.repair.paused = true
 	r.appending++
 	r.appends.put(appendWork{received: rec})
 }
 
-// exchange installs a state that raft did not request. The appender calls it while the applier is
-// idle.
-func (r *Replica) exchange(w *appendWork) error {
-	err := r.forward(w.received.staged)
+// installReplacement installs a state that raft did not request. The appender calls it while the
+// applier is idle.
+func (r *Replica) installReplacement(w *appendWork) error {
+	err := r.catchUp(w.received.staged)
 	if err != nil {
 		w.received.done <- err // the receiver discards the state
 	} else if _, err := r.install(w); err != nil {
 		return fmt.Errorf("install a new state: %w", err)
-	} else if err := r.store.forgetDamage(); err != nil {
+	} else if err := r.store.clearCorruptMark(); err != nil {
 		return err
 	}
 	r.box.put(event{do: func() {
-		if err := r.rejoin(err == nil); err != nil {
+		if err := r.restartRaft(err == nil); err != nil {
 			r.halt(fmt.Errorf("resume with the new state: %w", err))
 		}
 	}})
 	return nil
 }
 
-// forward replays log entries onto a received state until it reaches this member's applied index.
-func (r *Replica) forward(s Staged) error {
+// catchUp replays log entries onto a received state until it reaches this member's applied index.
+func (r *Replica) catchUp(s Staged) error {
 	for {
 		at := s.State().Applied
 		if at >= r.applied.Load() {
@@ -361,9 +363,10 @@ func (r *Replica) forward(s Staged) error {
 	}
 }
 
-// rejoin restarts raft on the machine's state and the log. As after a process restart, the outcome
-// of in-flight proposals is unknown. The repaired argument says whether the state was replaced.
-func (r *Replica) rejoin(repaired bool) error {
+// restartRaft restarts raft on the machine's state and the log. As after a process restart, the
+// outcome of in-flight proposals is unknown. The repaired argument says whether the state was
+// replaced.
+func (r *Replica) restartRaft(repaired bool) error {
 	state := r.o.Machine.State()
 	if err := r.log.check(state.Applied); err != nil {
 		return err
@@ -381,7 +384,7 @@ func (r *Replica) rejoin(repaired bool) error {
 	clear(r.groups)
 	if repaired {
 		r.logger.Info("replaced the corrupt state", "applied", state.Applied, "took", r.o.Clock.Now().Sub(r.repair.since))
-		r.repair.since, r.repair.waits = time.Time{}, ""
+		r.repair.since, r.repair.waitReason = time.Time{}, ""
 		r.counters.Repairs++
 		r.repair.wanted.Store(false)
 		r.repair.stalled.Store(false)
@@ -391,7 +394,7 @@ func (r *Replica) rejoin(repaired bool) error {
 	r.mu.Unlock()
 	r.appending--
 	r.applying = 0 // work given to the stalled applier never completed
-	r.repair.aside = false
+	r.repair.paused = false
 	r.peers.setAcked(r.repair.acked)
 	r.setMembers(state)
 	r.failConfs()
@@ -403,6 +406,6 @@ func (r *Replica) rejoin(repaired bool) error {
 // entries, because it does not know the cluster membership.
 func (r *Replica) startWithoutState() error {
 	r.repair.stalled.Store(true)
-	r.repair.aside = true
+	r.repair.paused = true
 	return r.startMember(raft.NewMemoryStorage(), 0)
 }

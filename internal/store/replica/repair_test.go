@@ -214,7 +214,7 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 			t.Fatalf("crash before %s: %v", steps[from+i], err)
 		}
 		stages[hurt.opened]++
-		if hurt.r.store.Damaged() {
+		if hurt.r.store.MarkedCorrupt() {
 			marked++
 			if hurt.opened != 1 {
 				t.Errorf("crash before %s: the new state counts as damaged", steps[from+i])

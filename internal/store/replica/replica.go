@@ -46,25 +46,25 @@ type Replica struct {
 	hold      atomic.Uint64 // entries above this index are retained for a log reader; 0 if there is none
 
 	// These fields are used only by the loop.
-	events     []event // the events currently being handled
-	tickets    uint64
-	held       map[uint64][]byte // batches whose outcome is not known yet, by ticket
-	heldBytes  int
-	origins    []*link // the links on which to send the next Answers, in order
-	appending  int     // appends that the appender has not finished
-	applying   int
-	staged     *received // a received snapshot that raft may accept in this iteration
-	groups     map[uint64][]*readWaiter
-	confs      map[confID]*confWaiter
-	confQueue  []*confWaiter
-	confSeq    uint64
-	flushing   bool
-	sinceCut   int    // bytes applied since the last trim
-	trimmed    uint64 // applied index at the last trim of the log
-	leadSince  time.Time
-	lostSince  time.Time
-	heardAt    time.Time // time of the last message from a leader
-	leadership Leadership
+	events       []event // the events currently being handled
+	tickets      uint64
+	pending      map[uint64][]byte // batches whose outcome is not known yet, by ticket
+	pendingBytes int
+	origins      []*link // the links on which to send the next Answers, in order
+	appending    int     // appends that the appender has not finished
+	applying     int
+	staged       *received // a received snapshot that raft may accept in this iteration
+	groups       map[uint64][]*readWaiter
+	confs        map[confID]*confWaiter
+	confQueue    []*confWaiter
+	confSeq      uint64
+	flushing     bool
+	sinceCut     int    // bytes applied since the last trim
+	trimmed      uint64 // applied index at the last trim of the log
+	leadSince    time.Time
+	lostSince    time.Time
+	heardAt      time.Time // time of the last message from a leader
+	leadership   Leadership
 
 	repair repair
 	disk   diskWatch
@@ -90,7 +90,7 @@ func New(s *Store, o Options) (*Replica, error) {
 	orDefault(&o.BatchBytes, 1<<20)
 	orDefault(&o.AppendsPending, 2)
 	state := o.Machine.State()
-	if !o.Damaged {
+	if !o.StateCorrupt {
 		if err := s.log.check(state.Applied); err != nil {
 			return nil, err
 		}
@@ -100,7 +100,7 @@ func New(s *Store, o Options) (*Replica, error) {
 		o: o, store: s, log: s.log, logger: orDiscard(o.Logger), rand: rand.New(o.Rand),
 		box: newMailbox(), appends: newQueue[appendWork](), applies: newQueue[applyWork](),
 		stop: make(chan struct{}), done: make(chan struct{}),
-		held: map[uint64][]byte{}, groups: map[uint64][]*readWaiter{}, confs: map[confID]*confWaiter{},
+		pending: map[uint64][]byte{}, groups: map[uint64][]*readWaiter{}, confs: map[confID]*confWaiter{},
 		members: state.Members, lostSince: o.Clock.Now(),
 	}
 	r.run = max(r.rand.Uint64(), 1)
@@ -109,7 +109,7 @@ func New(s *Store, o Options) (*Replica, error) {
 	}
 	r.applied.Store(state.Applied)
 	var err error
-	if o.Damaged {
+	if o.StateCorrupt {
 		err = r.startWithoutState()
 	} else {
 		err = r.startMember(s.log, state.Applied)
@@ -211,7 +211,7 @@ func (r *Replica) Wake() { r.box.wake() }
 // loop handles events until the member stops. Raft panics when its invariants are violated. Such a
 // panic is fatal, but loop converts it to an error so that the other goroutines shut down cleanly.
 func (r *Replica) loop() (err error) {
-	defer recovered(&err)
+	defer recoverToError(&err)
 	r.begin()
 	tick, ticks := r.o.Clock.After(r.o.Tick), r.o.Clock.Now()
 	for {
@@ -222,7 +222,7 @@ func (r *Replica) loop() (err error) {
 		case <-r.box.notify:
 		case <-tick:
 			tick, ticked = r.o.Clock.After(r.o.Tick), true
-			ticks = r.onTime(ticks)
+			ticks = r.checkTickDelay(ticks)
 		}
 		if err := r.turn(ticked); err != nil {
 			return err
@@ -230,11 +230,11 @@ func (r *Replica) loop() (err error) {
 	}
 }
 
-// onTime increments LateHeartbeats if this member is the leader and the tick is late enough to
-// delay heartbeats. It returns the time of the tick.
-func (r *Replica) onTime(last time.Time) time.Time {
+// checkTickDelay increments LateHeartbeats if this member is the leader and the tick is late enough
+// to delay heartbeats. It returns the time of the tick.
+func (r *Replica) checkTickDelay(last time.Time) time.Time {
 	now := r.o.Clock.Now()
-	if late := now.Sub(last) - r.o.Tick; late > r.o.Tick && r.leadership.Self && !r.member.sole() {
+	if late := now.Sub(last) - r.o.Tick; late > r.o.Tick && r.leadership.Self && !r.member.soleVoter() {
 		r.count(func(c *Counters) { c.LateHeartbeats++ })
 		if late > r.o.Tick*time.Duration(r.o.ElectionTicks)/2 { // the followers may soon elect another leader
 			r.logger.Warn("the leader is sending heartbeats late; its disk or CPU is overloaded", "late", late)
@@ -243,8 +243,8 @@ func (r *Replica) onTime(last time.Time) time.Time {
 	return now
 }
 
-// recovered converts a panic to an error. It must be deferred.
-func recovered(err *error) {
+// recoverToError converts a panic to an error. It must be deferred.
+func recoverToError(err *error) {
 	if p := recover(); p != nil {
 		if faultinject.Failpoint(p) {
 			panic(p)
@@ -255,14 +255,14 @@ func recovered(err *error) {
 
 // begin runs before the first loop iteration. A sole voter campaigns immediately.
 func (r *Replica) begin() {
-	if r.member.sole() {
+	if r.member.soleVoter() {
 		r.member.Campaign()
 	}
 }
 
 // turn runs one loop iteration, which handles all queued events and their effects.
 func (r *Replica) turn(ticked bool) error {
-	if ticked && !r.repair.aside {
+	if ticked && !r.repair.paused {
 		r.member.Tick()
 	}
 	r.events = r.box.take(r.events)
@@ -271,7 +271,7 @@ func (r *Replica) turn(ticked bool) error {
 			return err
 		}
 	}
-	if r.repair.aside {
+	if r.repair.paused {
 		if ticked {
 			r.publish()
 		}
@@ -288,10 +288,11 @@ func (r *Replica) turn(ticked bool) error {
 // and mailbox again.
 const inlineRounds = 32
 
-// advance carries out effects and pulls proposals until there is nothing left to do without a new event.
+// advance carries out effects and pulls proposals until there is nothing left to do without a new
+// event.
 func (r *Replica) advance() error {
 	for range inlineRounds {
-		more, err := r.carryOut(r.pull())
+		more, err := r.runEffects(r.pull())
 		if err != nil {
 			return err
 		}
@@ -305,8 +306,8 @@ func (r *Replica) advance() error {
 
 func (r *Replica) handle(e *event) error {
 	switch {
-	case r.repair.aside && e.message != nil: // dropped; raft retransmits
-	case r.repair.aside && e.forward != nil:
+	case r.repair.paused && e.message != nil: // dropped; raft retransmits
+	case r.repair.paused && e.forward != nil:
 		e.link.mustSend(answerFrame(Answer{To: e.forward.To, Ticket: e.forward.Ticket})) // reject the proposal
 	case e.message != nil:
 		return r.member.Step(e.message)
@@ -315,7 +316,7 @@ func (r *Replica) handle(e *event) error {
 		r.member.Appended(e.appended)
 	case e.applied != nil:
 		r.applying--
-		return r.takeApplied(e.applied)
+		return r.handleApplied(e.applied)
 	case e.forward != nil:
 		r.origins = append(r.origins, e.link)
 		ok := r.member.Forwarded(e.forward.To, e.forward.Ticket, e.forward.Data)
@@ -331,24 +332,24 @@ func (r *Replica) handle(e *event) error {
 		r.member.Answered(e.answer.To, e.answer.Ticket, e.answer.Index, e.answer.Term)
 	case e.installed != nil:
 		r.appending--
-		r.takeInstalled(e.installed)
+		r.handleInstalled(e.installed)
 	case e.do != nil:
 		e.do()
 	}
 	return nil
 }
 
-// maxHeld limits the total size of batches whose outcome is not yet known. inlineBytes is the size
-// of the largest batch that a sole voter appends and applies on the loop.
+// maxPendingBytes limits the total size of batches whose outcome is not yet known. inlineBytes is
+// the size of the largest batch that a sole voter appends and applies on the loop.
 const (
-	maxHeld     = 64 << 20
-	inlineBytes = 16 << 10
+	maxPendingBytes = 64 << 20
+	inlineBytes     = 16 << 10
 )
 
 // pull takes batches from Source while there is capacity, and returns their total size.
 func (r *Replica) pull() (bytes int) {
 	// Source relies on Status, so a leadership change must be published before Source is called.
-	for r.member.leadership() == r.leadership && r.member.Accepts() && r.reachesLeader() && r.appending+r.member.pendingBatches() < r.o.AppendsPending && r.heldBytes < maxHeld {
+	for r.member.leadership() == r.leadership && r.member.Accepts() && r.reachesLeader() && r.appending+r.member.pendingBatches() < r.o.AppendsPending && r.pendingBytes < maxPendingBytes {
 		data, ok := r.o.Source.Next(r.o.BatchBytes)
 		if !ok {
 			return bytes
@@ -359,14 +360,15 @@ func (r *Replica) pull() (bytes int) {
 			r.lost(data, ErrDropped)
 			return bytes // no longer the leader, or too many uncommitted entries; the next Ready shows which
 		}
-		r.held[r.tickets] = data
-		r.heldBytes += len(data)
+		r.pending[r.tickets] = data
+		r.pendingBytes += len(data)
 		bytes += len(data)
 	}
 	return bytes
 }
 
-// reachesLeader reports whether a proposal can be sent to the leader. While it cannot, requests wait in Source.
+// reachesLeader reports whether a proposal can be sent to the leader. While it cannot, requests
+// wait in Source.
 func (r *Replica) reachesLeader() bool {
 	return r.member.Leads() || r.peers.link(r.member.lead) != nil
 }
@@ -375,23 +377,23 @@ func (r *Replica) lost(data []byte, err error) {
 	r.o.Source.Lost(data, err)
 }
 
-func (r *Replica) takeHeld(ticket uint64) ([]byte, bool) {
-	data, ok := r.held[ticket]
-	delete(r.held, ticket)
-	r.heldBytes -= len(data)
+func (r *Replica) takePending(ticket uint64) ([]byte, bool) {
+	data, ok := r.pending[ticket]
+	delete(r.pending, ticket)
+	r.pendingBytes -= len(data)
 	return data, ok
 }
 
-// carryOut executes the member's effects and reports whether more may be available immediately. The
-// pulled argument is the size of the batches just taken from Source.
-func (r *Replica) carryOut(pulled int) (more bool, err error) {
+// runEffects executes the member's effects and reports whether more may be available immediately.
+// The pulled argument is the size of the batches just taken from Source.
+func (r *Replica) runEffects(pulled int) (more bool, err error) {
 	out := r.member.Take()
 	if out.Leadership != nil {
 		r.leadershipChanged(*out.Leadership)
 		r.box.wake() // requests waiting in Source can now be proposed
 	}
 	for _, l := range out.Lost {
-		if data, ok := r.takeHeld(l.Ticket); ok {
+		if data, ok := r.takePending(l.Ticket); ok {
 			reason := ErrLeaderChanged
 			if l.Certain {
 				reason = ErrDropped
@@ -400,7 +402,7 @@ func (r *Replica) carryOut(pulled int) (more bool, err error) {
 		}
 	}
 	for _, t := range out.Resolved {
-		r.takeHeld(t)
+		r.takePending(t)
 	}
 	for _, d := range out.Reads {
 		r.readsDone(d)
@@ -423,14 +425,14 @@ func (r *Replica) carryOut(pulled int) (more bool, err error) {
 	for _, m := range out.Messages {
 		r.send(m)
 	}
-	inline := r.member.sole() && r.appending == 0 && r.applying == 0 && pulled <= inlineBytes
+	inline := r.member.soleVoter() && r.appending == 0 && r.applying == 0 && pulled <= inlineBytes
 	appends, applies := out.Append, out.Apply
 	if r.o.Observer != nil && len(applies) > 0 {
 		first, last := span(applies)
 		r.o.Observer.Committed(first, last, r.o.Clock.Now())
 	}
 	if inline && (len(appends) > 0 || len(applies) > 0) && !carriesSnapshot(appends) {
-		return true, r.carryOutInline(appends, applies)
+		return true, r.runEffectsInline(appends, applies)
 	}
 	for _, m := range appends {
 		w := appendWork{message: m}
@@ -458,9 +460,9 @@ func carriesSnapshot(appends []*pb.Message) bool {
 	return false
 }
 
-// carryOutInline appends and applies on the loop. This is safe because both workers are idle and
+// runEffectsInline appends and applies on the loop. This is safe because both workers are idle and
 // only the loop gives them work.
-func (r *Replica) carryOutInline(appends, applies []*pb.Message) error {
+func (r *Replica) runEffectsInline(appends, applies []*pb.Message) error {
 	work := make([]applyWork, 0, 1)
 	for _, m := range applies {
 		work = append(work, applyWork{message: m})
@@ -487,7 +489,7 @@ func (r *Replica) carryOutInline(appends, applies []*pb.Message) error {
 		return err
 	}
 	for i := range done {
-		if err := r.takeApplied(&done[i]); err != nil {
+		if err := r.handleApplied(&done[i]); err != nil {
 			return err
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// heldBytes is the maximum size to which the log may grow because of Hold.
-const heldBytes = 512 << 20
+// maxHoldBytes is the maximum size to which the log may grow because of Hold.
+const maxHoldBytes = 512 << 20
 
 // AppliedAfter returns the applied entries after index, up to about maxBytes but at least one if
 // any exist. If the log no longer reaches back that far, ok is false. A caller that copies the log
@@ -52,7 +52,7 @@ func (r *Replica) cutTo(durable uint64, disk int64) uint64 {
 	if needed := r.repair.hold.Load(); needed != 0 {
 		durable = min(durable, needed)
 	}
-	if held := r.hold.Load(); held != 0 && disk <= heldBytes {
+	if held := r.hold.Load(); held != 0 && disk <= maxHoldBytes {
 		return min(durable, held)
 	}
 	return durable

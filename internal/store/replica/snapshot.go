@@ -85,7 +85,7 @@ func (r *Replica) send(m *pb.Message) {
 		return
 	}
 	id := m.GetTo()
-	p := r.takeSending(id)
+	p := r.beginSending(id)
 	if p == nil {
 		r.box.put(event{do: func() { r.member.SnapshotSent(id, false) }})
 		return
@@ -95,9 +95,9 @@ func (r *Replica) send(m *pb.Message) {
 	})
 }
 
-// takeSending marks a peer as receiving a snapshot and returns it. It returns nil if the peer is
+// beginSending marks a peer as receiving a snapshot and returns it. It returns nil if the peer is
 // unknown or is already receiving a snapshot.
-func (r *Replica) takeSending(id uint64) *peer {
+func (r *Replica) beginSending(id uint64) *peer {
 	t := r.peers
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -171,7 +171,7 @@ func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, er
 	if err := w.end(); err != nil {
 		return err
 	}
-	return w.verdict()
+	return w.awaitResult()
 }
 
 // chunkWriter splits a snapshot into frames.
@@ -228,8 +228,9 @@ func (w *chunkWriter) end() error {
 	return w.write(endFrame(binary.AppendUvarint(b, uint64(w.sum)), at))
 }
 
-// verdict waits until the receiver has installed the snapshot, or returns its reason for refusing it.
-func (w *chunkWriter) verdict() error {
+// awaitResult waits until the receiver has installed the snapshot, or returns its reason for
+// refusing it.
+func (w *chunkWriter) awaitResult() error {
 	for {
 		if err := w.conn.SetDeadline(w.r.o.Clock.Now().Add(snapshotDeadline)); err != nil {
 			return err
@@ -302,7 +303,7 @@ func (c *chunkReader) next() error {
 // receiveSnapshot serves a connection over which a peer sends a snapshot.
 func (r *Replica) receiveSnapshot(conn net.Conn, from uint64) {
 	if !r.receiving.CompareAndSwap(false, true) {
-		r.verdictOn(conn, errReceiving)
+		r.sendSnapshotResult(conn, errReceiving)
 		return
 	}
 	err := r.receive(conn, from)
@@ -310,10 +311,10 @@ func (r *Replica) receiveSnapshot(conn net.Conn, from uint64) {
 	if err != nil {
 		r.logger.Warn("failed to receive a snapshot", "peer", hex(from), "err", err)
 	}
-	r.verdictOn(conn, err)
+	r.sendSnapshotResult(conn, err)
 }
 
-func (r *Replica) verdictOn(conn net.Conn, verdict error) {
+func (r *Replica) sendSnapshotResult(conn net.Conn, verdict error) {
 	b, at := beginFrame(nil, frameDone)
 	if verdict != nil {
 		text := verdict.Error()
@@ -349,7 +350,7 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 	}
 	r.logger.Info("receiving a snapshot", "peer", hex(from), "index", head.index)
 	rec := &received{number: r.store.marker.state + 1, head: head, done: make(chan error, 1)}
-	decide := r.tellRaft(rec, from)
+	decide := r.snapshotStep(rec, from)
 	if repairs {
 		decide = func() { r.replaceState(rec) }
 	}
@@ -366,7 +367,7 @@ func (r *Replica) adopt(in io.Reader, rec *received, decide, ping func()) error 
 	dir := r.store.stateDir(rec.number)
 	err := r.stage(in, dir, rec)
 	if err == nil && r.repair.wanted.Load() {
-		err = r.forward(rec.staged)
+		err = r.catchUp(rec.staged)
 	}
 	if err == nil {
 		err = r.offer(rec, decide, ping)
@@ -401,8 +402,8 @@ func (r *Replica) stage(in io.Reader, dir string, rec *received) (err error) {
 	return syncDir(r.store.fs, r.store.dir)
 }
 
-// tellRaft returns a function that presents a staged state to raft as a snapshot.
-func (r *Replica) tellRaft(rec *received, from uint64) func() {
+// snapshotStep returns a function that presents a staged state to raft as a snapshot.
+func (r *Replica) snapshotStep(rec *received, from uint64) func() {
 	index, term := rec.head.index, rec.head.position.term
 	m := &pb.Message{
 		Type: pb.MsgSnap.Enum(), From: &from, To: &r.peers.self, Term: &rec.head.term,
@@ -445,7 +446,7 @@ func (r *Replica) install(w *appendWork) (State, error) {
 	if !rec.taken.CompareAndSwap(false, true) {
 		return State{}, ErrStopped // the receiver has given up
 	}
-	former := r.store.StateDir()
+	previous := r.store.StateDir()
 	m := r.store.marker
 	m.state, m.start, m.voters, m.learners = rec.number, rec.head.position, rec.head.voters, rec.head.learners
 	m.segment = r.log.newest()
@@ -456,7 +457,7 @@ func (r *Replica) install(w *appendWork) (State, error) {
 	// gofail: var raftAfterSaveSnap struct{}
 
 	// gofail: var raftBeforeApplySnap struct{}
-	if w.message == nil && r.log.holds(rec.head.position) {
+	if w.message == nil && r.log.contains(rec.head.position) {
 		// Keep the log: it continues after a state that replaces a corrupt state.
 	} else if err := r.log.reset(rec.head.position, hardOf(w.message)); err != nil {
 		return State{}, err
@@ -467,8 +468,8 @@ func (r *Replica) install(w *appendWork) (State, error) {
 	if err := rec.staged.Install(); err != nil {
 		return State{}, err
 	}
-	if err := r.store.fs.RemoveAll(former); err != nil {
-		r.logger.Warn("failed to remove the previous state", "dir", former, "err", err) // retried at the next start
+	if err := r.store.fs.RemoveAll(previous); err != nil {
+		r.logger.Warn("failed to remove the previous state", "dir", previous, "err", err) // retried at the next start
 	}
 	state := r.o.Machine.State()
 	r.appliedTo(state.Applied)
@@ -477,7 +478,7 @@ func (r *Replica) install(w *appendWork) (State, error) {
 	return state, nil
 }
 
-func (r *Replica) takeInstalled(i *installed) {
+func (r *Replica) handleInstalled(i *installed) {
 	r.member.Appended(i.message)
 	r.setMembers(i.state)
 	r.log.setSnapshot(r.member.applied, r.member.conf)

@@ -22,12 +22,13 @@ func (Wall) Now() time.Time { return time.Now() }
 // After implements Clock.
 func (Wall) After(d time.Duration) <-chan time.Time { return time.After(d) }
 
-// Status returns the member's status. It is at most one tick old, except for Leadership, which is current.
+// Status returns the member's status. It is at most one tick old, except for Leadership, which is
+// current.
 func (r *Replica) Status() Status {
 	r.mu.Lock()
 	s := r.status
 	s.Counters = r.counters
-	s.RepairSince, s.RepairWaits, s.Stalled = r.repair.since, r.repair.waits, r.repair.stalled.Load()
+	s.RepairSince, s.RepairWaits, s.Stalled = r.repair.since, r.repair.waitReason, r.repair.stalled.Load()
 	s.Peers = slices.Clone(s.Peers)
 	r.mu.Unlock()
 	s.Applied = r.applied.Load()
@@ -63,7 +64,7 @@ func (r *Replica) publish() {
 			x := &s.Peers[i]
 			x.Acked, x.AckedTerm = r.acked(min(p.Match, s.Acked))
 			x.Match, x.Active, x.Snapshot = p.Match, p.RecentActive, p.State == tracker.StateSnapshot
-			missed, answered := m.silence(id)
+			missed, answered := m.missedHeartbeats(id)
 			x.Silent, x.Answered = time.Duration(missed)*r.o.Tick, answered
 		}
 	})

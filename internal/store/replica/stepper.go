@@ -147,7 +147,7 @@ func (s *Stepper) step(f func() error) error {
 		return err
 	}
 	err := func() (err error) {
-		defer recovered(&err)
+		defer recoverToError(&err)
 		return f()
 	}()
 	if err != nil {
@@ -178,7 +178,7 @@ func (s *Stepper) Ended() (bool, error) {
 func (s *Stepper) Accept(conn net.Conn) {
 	t := s.r.peers
 	t.mu.Lock()
-	t.handling++
+	t.handshaking++
 	t.mu.Unlock()
 	t.serve(conn)
 }
@@ -252,46 +252,46 @@ func Connect(dialer, acceptor *Stepper) (at, to *Wire, err error) {
 		return nil, nil, err
 	}
 	dials, accepts := from.introduce(id), acceptor.r.peers.introduce(from.self)
-	v, whence, text := acceptor.r.peers.checkHello(far, hello{version: peerVersion, kind: linkMessages, cluster: from.cluster, from: from.self, to: id})
-	from.obeyVerdict(id, v)
-	if v != welcome {
+	v, dialerPrincipal, text := acceptor.r.peers.checkHello(far, hello{version: peerVersion, kind: linkMessages, cluster: from.cluster, from: from.self, to: id})
+	from.haltOnFatalVerdict(id, v)
+	if v != verdictAccepted {
 		return nil, nil, errors.New(text)
 	}
-	if v := from.recognize(id, accepts); v != welcome {
-		acceptor.r.peers.obeyVerdict(from.self, v)
+	if v := from.checkIntroduction(id, accepts); v != verdictAccepted {
+		acceptor.r.peers.haltOnFatalVerdict(from.self, v)
 		return nil, nil, errors.New(v.String())
 	}
-	v = acceptor.r.peers.recognize(from.self, dials)
-	if v == welcome {
-		v = acceptor.r.peers.keepDirectory(from.self, dials)
+	v = acceptor.r.peers.checkIntroduction(from.self, dials)
+	if v == verdictAccepted {
+		v = acceptor.r.peers.pinDirectory(from.self, dials)
 	}
-	from.obeyVerdict(id, v)
-	if v == welcome {
-		v = from.keepDirectory(id, accepts)
+	from.haltOnFatalVerdict(id, v)
+	if v == verdictAccepted {
+		v = from.pinDirectory(id, accepts)
 	}
-	if v != welcome {
+	if v != verdictAccepted {
 		return nil, nil, errors.New(v.String())
 	}
 	from.setAcked(accepts.acked)
 	acceptor.r.peers.setAcked(dials.acked)
 	at = &Wire{link: from.newLink(from.ctx, near, id, who, accepts.run), dialed: true}
-	at.link.alive = acceptor.lives
+	at.link.alive = acceptor.alive
 	from.mu.Lock()
-	former := p.link
+	previous := p.link
 	p.link = at.link
 	from.mu.Unlock()
-	if former != nil {
-		former.cancel()
+	if previous != nil {
+		previous.cancel()
 	}
 	from.r.box.wake()
-	to = &Wire{link: acceptor.r.peers.newLink(acceptor.r.peers.ctx, far, from.self, whence, dials.run)}
-	to.link.alive = dialer.lives
-	acceptor.r.peers.takeInbound(to.link)
+	to = &Wire{link: acceptor.r.peers.newLink(acceptor.r.peers.ctx, far, from.self, dialerPrincipal, dials.run)}
+	to.link.alive = dialer.alive
+	acceptor.r.peers.registerInbound(to.link)
 	return at, to, nil
 }
 
-// lives reports whether the simulated process of the member is alive.
-func (s *Stepper) lives() bool {
+// alive reports whether the simulated process of the member is alive.
+func (s *Stepper) alive() bool {
 	ended, _ := s.Ended()
 	return !ended
 }

@@ -116,7 +116,7 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 	if len(boot.Voters) > 0 {
 		s.marker.start, hard = position{max(boot.Index, 1), 1}, hardState{term: 1, commit: max(boot.Index, 1)}
 	}
-	if err := errors.Join(s.clearForCreate(), s.forgetDirectories(), s.forgetDamage()); err != nil {
+	if err := errors.Join(s.clearForCreate(), s.removeDirectoryFile(), s.clearCorruptMark()); err != nil {
 		return nil, err
 	}
 	if err := seal.WriteFile(s.fs, s.ring, s.path(creatingName), []byte{1}); err != nil {
@@ -140,7 +140,8 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 	return s, nil
 }
 
-// finishCreate writes the first record and then the marker. The member exists once the marker is durable.
+// finishCreate writes the first record and then the marker. The member exists once the marker is
+// durable.
 func (s *Store) finishCreate() error {
 	if err := s.log.write(&record{kind: recordAppend, hasHard: true, hard: s.log.hard, prev: s.log.start}); err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 // links. Its fields are atomic so that links can update them without locking.
 type traffic struct {
 	sent, received atomic.Uint64 // bytes
-	garbled        atomic.Uint64 // connections that were closed because of malformed data
-	broken         atomic.Uint64 // links that have been closed
+	malformed      atomic.Uint64 // connections that were closed because of malformed data
+	disconnects    atomic.Uint64 // links that have been closed
 	heard          atomic.Int64  // arrival time of the last frame, in Unix nanoseconds; 0 if none has arrived
 }
 
@@ -54,7 +54,7 @@ func (c countedConn) Write(b []byte) (int, error) {
 // describe copies the counters into s.
 func (c *traffic) describe(s *PeerStatus) {
 	s.SentBytes, s.ReceivedBytes = c.sent.Load(), c.received.Load()
-	s.ReceiveFailures, s.Disconnects = c.garbled.Load(), c.broken.Load()
+	s.ReceiveFailures, s.Disconnects = c.malformed.Load(), c.disconnects.Load()
 	if at := c.heard.Load(); at != 0 {
 		s.HeardAt = time.Unix(0, at)
 	}

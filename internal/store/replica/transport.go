@@ -40,13 +40,13 @@ type transport struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 
-	mu       sync.Mutex
-	started  bool
-	peers    map[uint64]*peer
-	inbound  map[uint64]*link
-	removed  map[uint64]bool
-	traffic  map[uint64]*traffic
-	handling int
+	mu          sync.Mutex
+	started     bool
+	peers       map[uint64]*peer
+	inbound     map[uint64]*link
+	removed     map[uint64]bool
+	traffic     map[uint64]*traffic
+	handshaking int
 }
 
 // peer represents another member and the goroutine that maintains the link to it.
@@ -124,14 +124,14 @@ func (t *transport) update(s State) {
 		if !t.removed[id] {
 			t.removed[id] = true
 			if l := t.inbound[id]; l != nil {
-				t.soonLocked(l.cancel)
+				t.cancelLaterLocked(l.cancel)
 			}
 		}
 	}
 	for id, p := range t.peers {
 		if !slices.ContainsFunc(s.Members, func(m Peer) bool { return m.ID == id }) {
 			p.leaving = true
-			t.soonLocked(p.cancel)
+			t.cancelLaterLocked(p.cancel)
 			delete(t.peers, id)
 		}
 	}
@@ -149,7 +149,7 @@ func (t *transport) update(s State) {
 			}
 		} else if !slices.Equal(p.urls, m.URLs) {
 			p.urls = m.URLs
-			if p.link != nil && p.link.leadsTo(m.URLs) {
+			if p.link != nil && p.link.connectedTo(m.URLs) {
 				continue // Dial already found the new address; reconnecting would lose in-flight messages
 			}
 			if p.link != nil {
@@ -160,9 +160,9 @@ func (t *transport) update(s State) {
 	}
 }
 
-// soonLocked calls cancel after lingerTime. The delay lets in-flight calls complete, such as the
-// call that requested the removal.
-func (t *transport) soonLocked(cancel func()) {
+// cancelLaterLocked calls cancel after lingerTime. The delay lets in-flight calls complete, such as
+// the call that requested the removal.
+func (t *transport) cancelLaterLocked(cancel func()) {
 	t.workers.Go(func() {
 		select {
 		case <-t.r.o.Clock.After(lingerTime):
@@ -175,7 +175,7 @@ func (t *transport) soonLocked(cancel func()) {
 func (t *transport) runPeerLocked(p *peer) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	p.cancel = cancel
-	t.workers.Go(func() { t.keepLink(ctx, p) })
+	t.workers.Go(func() { t.maintainLink(ctx, p) })
 }
 
 func (p *peer) dialNow() {
@@ -185,8 +185,8 @@ func (p *peer) dialNow() {
 	}
 }
 
-// keepLink maintains the link to a peer, redialing with backoff whenever it fails.
-func (t *transport) keepLink(ctx context.Context, p *peer) {
+// maintainLink maintains the link to a peer, redialing with backoff whenever it fails.
+func (t *transport) maintainLink(ctx context.Context, p *peer) {
 	backoff, failures := wait.Backoff{First: minBackoff, Limit: maxBackoff}, 0
 	for ctx.Err() == nil {
 		l, err := t.dialPeer(ctx, p)
@@ -274,7 +274,7 @@ func (t *transport) dialURL(ctx context.Context, id uint64, url string, kind byt
 		return nil, policy.Principal{}, introduction{}, err
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake below
-	who, peer, err := t.greet(conn, id, kind)
+	who, peer, err := t.dialHandshake(conn, id, kind)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}

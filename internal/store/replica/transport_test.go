@@ -58,7 +58,7 @@ func TestHelloRefusals(t *testing.T) {
 		"another member":            {func(h *hello) { h.to = 2 }, refusedMember},
 		"itself":                    {func(h *hello) { h.from = 1 }, refusedMember},
 		"its copy":                  {func(h *hello) { h.from, h.version = 1, peerVersion }, refusedDuplicate},
-		"fine":                      {func(h *hello) {}, welcome},
+		"fine":                      {func(h *hello) {}, verdictAccepted},
 	}
 	for name, x := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -69,7 +69,7 @@ func TestHelloRefusals(t *testing.T) {
 			if err != nil || v != x.want {
 				t.Errorf("answer %v %q, %v; want %v", v, text, err, x.want)
 			}
-			if v != welcome {
+			if v != verdictAccepted {
 				closed(t, conn)
 			}
 		})
@@ -105,7 +105,7 @@ func TestIdentityDecides(t *testing.T) {
 func (c *cluster) welcomed() net.Conn {
 	c.t.Helper()
 	conn := c.knock(1, goodHello().encode())
-	if v, _, text, err := readVerdict(conn); err != nil || v != welcome {
+	if v, _, text, err := readVerdict(conn); err != nil || v != verdictAccepted {
 		c.t.Fatalf("%v %s %v", v, text, err)
 	}
 	return conn

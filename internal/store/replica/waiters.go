@@ -111,7 +111,7 @@ func (r *Replica) appliedTo(index uint64) {
 // only voter, is the leader, and has applied an entry from its own term, and therefore every
 // previously acknowledged write. No other member can commit anything without this member's vote,
 // which is cast on the loop only after the flag is cleared.
-func (r *Replica) updateSolo() { r.solo.Store(r.member.sole() && r.member.leadership().Self) }
+func (r *Replica) updateSolo() { r.solo.Store(r.member.soleVoter() && r.member.leadership().Self) }
 
 // confID identifies a proposed configuration change by the proposer's run ID and a sequence number.
 type confID struct{ run, number uint64 }
@@ -295,8 +295,8 @@ func (r *Replica) waitTick(ctx context.Context) error {
 // failWaiters returns every batch with an unknown outcome to Source. Blocked callers need no
 // notification, because they detect when Run returns.
 func (r *Replica) failWaiters() {
-	for ticket := range r.held {
-		data, _ := r.takeHeld(ticket)
+	for ticket := range r.pending {
+		data, _ := r.takePending(ticket)
 		r.lost(data, ErrLeaderChanged)
 	}
 }

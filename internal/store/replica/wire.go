@@ -15,11 +15,11 @@ import (
 // stream consists of frames, each with a 4-byte length (covering the type and payload), a 1-byte
 // type, and the payload.
 const (
-	helloMagic   = "\x89HFPEER\n" // the first byte is not a letter, which distinguishes the protocol from HTTP
-	helloSize    = len(helloMagic) + 2 + 1 + 8 + 8 + 8
-	welcomeSize  = 4
-	peerVersion  = 2 // a version 1 peer also accepts this hello and responds with its own version
-	maxHelloText = 255
+	helloMagic        = "\x89HFPEER\n" // the first byte is not a letter, which distinguishes the protocol from HTTP
+	helloSize         = len(helloMagic) + 2 + 1 + 8 + 8 + 8
+	verdictHeaderSize = 4
+	peerVersion       = 2 // a version 1 peer also accepts this hello and responds with its own version
+	maxHelloText      = 255
 
 	introducingVersion = 2 // first version in which both sides send their data directory ID
 
@@ -83,7 +83,7 @@ func decodeHello(b []byte) (hello, error) {
 type verdict byte
 
 const (
-	welcome verdict = iota
+	verdictAccepted verdict = iota
 	refusedCluster
 	refusedMember
 	refusedRemoved
@@ -96,7 +96,7 @@ const (
 
 func (v verdict) String() string {
 	switch v {
-	case welcome:
+	case verdictAccepted:
 		return "welcome"
 	case refusedCluster:
 		return "member of another cluster"
@@ -119,7 +119,7 @@ func (v verdict) String() string {
 // encodeVerdict encodes the response to a hello of the given version.
 func encodeVerdict(v verdict, version uint16, text string) []byte {
 	text = text[:min(len(text), maxHelloText)]
-	b := append(make([]byte, 0, welcomeSize+len(text)), byte(v))
+	b := append(make([]byte, 0, verdictHeaderSize+len(text)), byte(v))
 	b = binary.BigEndian.AppendUint16(b, min(version, peerVersion))
 	return append(append(b, byte(len(text))), text...)
 }
@@ -127,7 +127,7 @@ func encodeVerdict(v verdict, version uint16, text string) []byte {
 // readVerdict reads the response to a hello or an introduction, including the peer's protocol
 // version.
 func readVerdict(r io.Reader) (v verdict, version uint16, text string, err error) {
-	var head [welcomeSize]byte
+	var head [verdictHeaderSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return 0, 0, "", err
 	}
@@ -139,7 +139,7 @@ func readVerdict(r io.Reader) (v verdict, version uint16, text string, err error
 		return 0, 0, "", fmt.Errorf("response to hello: %w", errMalformed)
 	}
 	version = binary.BigEndian.Uint16(head[1:])
-	if verdict(head[0]) == welcome && (version == 0 || version > peerVersion) {
+	if verdict(head[0]) == verdictAccepted && (version == 0 || version > peerVersion) {
 		return 0, 0, "", fmt.Errorf("the peer uses unsupported protocol version %d", version)
 	}
 	return verdict(head[0]), version, string(rest), nil

@@ -58,7 +58,7 @@ func (r *Replica) runAppender() {
 				return
 			}
 			messages = messages[:0]
-			if err := r.special(w); err != nil {
+			if err := r.runBarrierWork(w); err != nil {
 				r.halt(err)
 				return
 			}
@@ -86,7 +86,7 @@ func (r *Replica) appendBatch(messages []*pb.Message) bool {
 	return true
 }
 
-func (r *Replica) special(w *appendWork) error {
+func (r *Replica) runBarrierWork(w *appendWork) error {
 	if w.do != nil {
 		return w.do()
 	}
@@ -107,7 +107,7 @@ func (r *Replica) special(w *appendWork) error {
 // installStaged installs a received state while the applier is idle.
 func (r *Replica) installStaged(w *appendWork) error {
 	if w.message == nil {
-		return r.exchange(w)
+		return r.installReplacement(w)
 	}
 	state, err := r.install(w)
 	if err != nil {
@@ -293,8 +293,8 @@ func (r *Replica) apply(entries []Entry) ([]Decision, error) {
 	return decisions, nil
 }
 
-// takeApplied reports applied entries to raft and the transport.
-func (r *Replica) takeApplied(a *applied) error {
+// handleApplied reports applied entries to raft and the transport.
+func (r *Replica) handleApplied(a *applied) error {
 	if a.do {
 		return nil
 	}
@@ -339,7 +339,7 @@ func (r *Replica) everyTick() {
 	r.watchDisk()
 	r.publish()
 	limits := r.log.limits
-	many := limits.keepEntries > 0 && r.applied.Load() >= r.trimmed+max(leastEntries(), min(limits.flushEntries, limits.keepEntries)/2)
+	many := limits.keepEntries > 0 && r.applied.Load() >= r.trimmed+max(minSegmentEntries(), min(limits.flushEntries, limits.keepEntries)/2)
 	if r.member.ticks%10 == 0 || many || r.sinceCut > int(limits.segment) {
 		r.sinceCut, r.trimmed = 0, r.applied.Load()
 		r.trim()
@@ -370,7 +370,7 @@ func (r *Replica) trim() {
 
 // keepBytes returns the number of bytes of log to retain.
 func (r *Replica) keepBytes() int64 {
-	if limits := r.log.limits; r.member.alone() { // no member can lag, and a new member receives a snapshot
+	if limits := r.log.limits; r.member.soleMember() { // no member can lag, and a new member receives a snapshot
 		return min(limits.keep, limits.segment)
 	}
 	return r.log.limits.keep

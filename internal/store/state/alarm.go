@@ -57,7 +57,7 @@ func (r *AlarmChange) decode(d *decoder) Request {
 	return r
 }
 
-func (*AlarmChange) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (*AlarmChange) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	return a.auth.control(&who, policy.AlarmSet, ""), nil
 }
 
@@ -74,7 +74,7 @@ func (*AlarmChange) cost() int64 { return 0 }
 // and member 0 matches every member.
 func (r *AlarmChange) apply(a *application) (any, *fault.Error, error) {
 	if !r.Raise {
-		return &AlarmResult{Alarms: a.lowerAlarms(func(alarm Alarm) bool {
+		return &AlarmResult{Alarms: a.clearAlarms(func(alarm Alarm) bool {
 			return (r.Kind == AlarmNone || alarm.Kind == r.Kind) && (r.Member == 0 || alarm.Member == r.Member)
 		})}, nil, nil
 	}
@@ -96,22 +96,22 @@ func (a *application) updateAlarmed() {
 	a.alarmed[AlarmNoSpace], a.alarmed[AlarmCorrupt] = a.cluster.alarmed(AlarmNoSpace), a.cluster.alarmed(AlarmCorrupt)
 }
 
-// lowerAlarms clears the matching alarms and returns them.
-func (a *application) lowerAlarms(match func(Alarm) bool) []Alarm {
-	var lowered []Alarm
+// clearAlarms clears the matching alarms and returns them.
+func (a *application) clearAlarms(match func(Alarm) bool) []Alarm {
+	var cleared []Alarm
 	for _, alarm := range a.cluster.alarms {
 		if match(alarm) {
-			lowered = append(lowered, alarm)
+			cleared = append(cleared, alarm)
 			a.batch.Delete(alarmKey(alarm))
 		}
 	}
-	if len(lowered) > 0 {
+	if len(cleared) > 0 {
 		v := a.clusterEdit()
 		v.alarms = slices.DeleteFunc(v.alarms, match)
-		a.out.Effects.AlarmsUnset = append(a.out.Effects.AlarmsUnset, lowered...)
+		a.out.Effects.AlarmsUnset = append(a.out.Effects.AlarmsUnset, cleared...)
 		a.updateAlarmed()
 	}
-	return lowered
+	return cleared
 }
 
 func compareAlarms(x, y Alarm) int {

@@ -42,11 +42,11 @@ type application struct {
 	remaining         int               // requests left in the batch, including the current request
 	read              int64             // total size of the results of the entry's transactions
 
-	current  *Entry          // entry being applied
-	at       int             // index of the current command in the entry, or noCommand
-	known    []*commandPanic // commands in the entry that are known to panic and must be rejected
-	refusals Refusals
-	stored   bool // the batch has been passed to storage
+	current      *Entry          // entry being applied
+	commandIndex int             // index of the current command in the entry, or noCommand
+	knownPanics  []*commandPanic // commands in the entry that are known to panic and must be rejected
+	refusals     Refusals
+	stored       bool // the batch has been passed to storage
 }
 
 // Apply applies entries in order, skipping those that have already been applied. An error means
@@ -72,7 +72,7 @@ func (m *Machine) newApplication(out *Outcome) *application {
 	// gofail: var afterStartDBTxn struct{}
 	a := &application{
 		m: m, batch: m.batch, clock: m.clock, auth: m.auth.Load(), cluster: m.cluster.Load(),
-		encryption: m.encryption.Load(), refusals: *m.refusals.Load(), out: out, at: none,
+		encryption: m.encryption.Load(), refusals: *m.refusals.Load(), out: out, commandIndex: noCommand,
 	}
 	a.updateAlarmed()
 	return a
@@ -122,7 +122,7 @@ func (a *application) run(entries []Entry) error {
 // readers.
 func (a *application) commit() error {
 	m := a.m
-	if _, err := a.encryptionNow(); err != nil {
+	if _, err := a.activeEncryption(); err != nil {
 		return err
 	}
 	for id, w := range a.writers {
@@ -157,7 +157,7 @@ func (a *application) commit() error {
 	a.stored = true
 	var row [48]byte
 	if faultinject.SplitBatch.Planted() {
-		if err := m.applyIndexApart(a.clock.append(row[:0])); err != nil {
+		if err := m.applyIndexSeparately(a.clock.append(row[:0])); err != nil {
 			return err
 		}
 	}
@@ -199,9 +199,9 @@ func (a *application) commit() error {
 	return a.finishSkip()
 }
 
-// applyIndexApart implements the injected bug faultinject.SplitBatch. It writes the applied index
-// before the corresponding rows, and sometimes flushes in between.
-func (m *Machine) applyIndexApart(row []byte) error {
+// applyIndexSeparately implements the injected bug faultinject.SplitBatch. It writes the applied
+// index before the corresponding rows, and sometimes flushes in between.
+func (m *Machine) applyIndexSeparately(row []byte) error {
 	b := m.engine.NewBatch()
 	b.Set(appliedKey(), row)
 	if err := m.engine.Apply(b); err != nil || m.applied.Load()%8 != 0 {
@@ -211,8 +211,8 @@ func (m *Machine) applyIndexApart(row []byte) error {
 }
 
 const (
-	importPrefix = "import/" // prefix of the row that every CA import transaction writes
-	fewImported  = 10        // an import transaction with up to this many revocations is reported normally
+	importPrefix        = "import/" // prefix of the row that every CA import transaction writes
+	bulkImportThreshold = 10        // an import transaction with up to this many revocations is reported normally
 )
 
 // revocations reports the certificates whose revocation records the events write or delete.
@@ -231,7 +231,7 @@ func (a *application) revocations(events []mvcc.RevisionEvents) {
 				a.out.Effects.Unrevoked = append(a.out.Effects.Unrevoked, cert)
 			}
 		}
-		if certs := a.out.Effects.Revoked[before:]; imported && len(certs) > fewImported {
+		if certs := a.out.Effects.Revoked[before:]; imported && len(certs) > bulkImportThreshold {
 			if a.out.Effects.Imported == nil {
 				a.out.Effects.Imported = map[policy.Certificate]bool{}
 			}
@@ -265,9 +265,9 @@ func (a *application) entry(e *Entry) error {
 	a.recheck, a.read = false, 0
 	for i := range batch.Calls {
 		c := &batch.Calls[i]
-		a.remaining, a.at = len(batch.Calls)-i, i
+		a.remaining, a.commandIndex = len(batch.Calls)-i, i
 		if s := a.knownPanic(); s != nil {
-			results[i].Err = a.refuse(s.why, s.place)
+			results[i].Err = a.refuse(s.message, s.stack)
 			continue
 		}
 		value, f, err := a.call(&batch.Principals[c.Who], c)
@@ -280,7 +280,7 @@ func (a *application) entry(e *Entry) error {
 			results[i].Value = value
 		}
 	}
-	a.at = none
+	a.commandIndex = noCommand
 	a.out.Batches = append(a.out.Batches, AppliedBatch{Index: e.Index, Proposal: batch.Proposal, Results: results})
 	return nil
 }
@@ -288,7 +288,7 @@ func (a *application) entry(e *Entry) error {
 // admit reports whether a proposal should be applied: it must not be a duplicate or come from a
 // removed member.
 func (a *application) admit(p Proposal) bool {
-	if _, gone := slices.BinarySearch(a.cluster.removed, p.Member); gone {
+	if _, removed := slices.BinarySearch(a.cluster.removed, p.Member); removed {
 		return false
 	}
 	return a.m.windows.admit(p, a.index, a.batch)
@@ -303,8 +303,8 @@ func (a *application) call(who *policy.Principal, c *BatchCall) (any, *fault.Err
 	if c.Request.level() > a.cluster.level {
 		return nil, ErrFeatureLevel, nil
 	}
-	rights := authority{auth: a.auth, secure: a.cluster.secure, facts: a}
-	if f, err := rights.request(who, c.Request); f != nil || err != nil {
+	authz := authorizer{auth: a.auth, secure: a.cluster.secure, facts: a}
+	if f, err := authz.request(who, c.Request); f != nil || err != nil {
 		return nil, f, err
 	}
 	if f := c.Request.validate(); f != nil {
@@ -316,7 +316,7 @@ func (a *application) call(who *policy.Principal, c *BatchCall) (any, *fault.Err
 	if f, err := a.checkEncryption(c.Request); f != nil || err != nil {
 		return nil, f, err
 	}
-	if a.stillRefused(c.Request) {
+	if a.matchesFixedPanic(c.Request) {
 		return nil, a.refuse("a bug that is fixed in this build", nil), nil
 	}
 	a.who = who
@@ -329,7 +329,7 @@ func (a *application) leaseKeys(id int64) ([][]byte, error) {
 
 // checkRevoked rejects a principal whose certificate was revoked earlier in the log. It costs one
 // read per principal in a batch, unless the batch writes to SpaceCA.
-func (a *application) checkRevoked(who *policy.Principal, place int) (*fault.Error, error) {
+func (a *application) checkRevoked(who *policy.Principal, principalIndex int) (*fault.Error, error) {
 	if !a.m.revoked {
 		return nil, nil
 	}
@@ -341,17 +341,17 @@ func (a *application) checkRevoked(who *policy.Principal, place int) (*fault.Err
 		clear(a.revoked)
 		a.recheck = false
 	}
-	if a.revoked[place] == 0 {
+	if a.revoked[principalIndex] == 0 {
 		found, err := a.isRevoked(cert)
 		if err != nil {
 			return nil, err
 		}
-		a.revoked[place] = 1
+		a.revoked[principalIndex] = 1
 		if found {
-			a.revoked[place] = -1
+			a.revoked[principalIndex] = -1
 		}
 	}
-	if a.revoked[place] < 0 {
+	if a.revoked[principalIndex] < 0 {
 		return ErrRevoked, nil
 	}
 	return nil, nil

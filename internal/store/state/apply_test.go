@@ -108,7 +108,7 @@ func TestLevelUnknown(t *testing.T) {
 	for _, m := range threeMembers() {
 		b.must(&MemberPublish{ID: m.ID, Name: "n", FeatureLevel: 2})
 	}
-	b.machine.known = 2
+	b.machine.maxLevel = 2
 	if got := b.must(&RaiseLevel{Level: 2}).(*PublishResult); got.Level != 2 || b.machine.FeatureLevel() != 2 || b.machine.LowestLevel() != 2 {
 		t.Errorf("%+v", got)
 	}
@@ -119,7 +119,7 @@ func TestLevelUnknown(t *testing.T) {
 	for _, m := range threeMembers() {
 		c.must(&MemberPublish{ID: m.ID, Name: "n", FeatureLevel: 2})
 	}
-	c.machine.known = FirstLevel
+	c.machine.maxLevel = FirstLevel
 	entry := c.encode(Call{policy.NewSystem("x"), &RaiseLevel{Level: 2}})
 	if _, err := c.machine.Apply([]Entry{entry}); !errors.Is(err, ErrLevelUnknown) {
 		t.Errorf("an older build goes on: %v", err)
@@ -271,7 +271,7 @@ func TestSnapshotDamaged(t *testing.T) {
 			t.Fatalf("cut at %d: %v", i, err)
 		}
 	}
-	if _, err := ReadSnapshot(bytes.NewReader(good), b.engine); !errors.Is(err, errNotFresh) {
+	if _, err := ReadSnapshot(bytes.NewReader(good), b.engine); !errors.Is(err, errEngineNotEmpty) {
 		t.Errorf("into an engine with rows: %v", err)
 	}
 	info, err := newStreamReader(bytes.NewReader(good)).header()

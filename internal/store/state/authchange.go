@@ -116,7 +116,7 @@ func (c *AuthChange) decode(d *decoder) Request {
 	return c
 }
 
-func (*AuthChange) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (*AuthChange) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	return a.auth.control(&who, policy.AuthAdmin, ""), nil
 }
 

@@ -37,7 +37,7 @@ type LoginEffect struct {
 
 // LoginResult is the result of Login. It holds the number of valid tokens.
 type LoginResult struct {
-	Good int
+	Valid int
 }
 
 func (*Login) kind() requestKind   { return kindLogin }
@@ -75,7 +75,7 @@ func (r *Login) decode(d *decoder) Request {
 	return r
 }
 
-func (*Login) authorize(_ authority, who policy.Principal) (*fault.Error, error) {
+func (*Login) authorize(_ authorizer, who policy.Principal) (*fault.Error, error) {
 	return systemOnly(&who), nil
 }
 
@@ -106,7 +106,7 @@ func (r *Login) apply(a *application) (any, *fault.Error, error) {
 	if good == 0 {
 		return nil, ErrAuthOldRevision, nil
 	}
-	return &LoginResult{Good: good}, nil, nil
+	return &LoginResult{Valid: good}, nil, nil
 }
 
 // SamePassword reports whether the user's password is unchanged since revision.

@@ -12,13 +12,13 @@ import (
 // run. Package core calls it before proposing a request and for a read-only Txn, and Apply checks
 // again in log order. An error that is not a fault is a storage error.
 func (m *Machine) Authorize(who policy.Principal, r Request) error {
-	a := authority{auth: m.auth.Load(), secure: m.Secure(), facts: m}
+	a := authorizer{auth: m.auth.Load(), secure: m.Secure(), facts: m}
 	return asError(a.request(&who, r))
 }
 
 // AuthorizeRead returns a fault unless who may read, watch and count the keys in span.
 func (m *Machine) AuthorizeRead(who policy.Principal, space mvcc.SpaceID, span storage.Span) error {
-	a := authority{auth: m.auth.Load()}
+	a := authorizer{auth: m.auth.Load()}
 	return asError(a.keys(&who, space, span, wantRead), nil)
 }
 
@@ -36,7 +36,7 @@ func (m *Machine) AuthorizeSubject(who policy.Principal, action policy.Action, s
 // AuthorizeLeaseKeys returns a fault unless who may list the keys attached to a lease, which
 // requires read permission on each key.
 func (m *Machine) AuthorizeLeaseKeys(who policy.Principal, id int64) error {
-	a := authority{auth: m.auth.Load(), facts: m}
+	a := authorizer{auth: m.auth.Load(), facts: m}
 	if f := a.auth.control(&who, policy.LeaseRead, ""); f != nil {
 		return f
 	}
@@ -46,7 +46,7 @@ func (m *Machine) AuthorizeLeaseKeys(who policy.Principal, id int64) error {
 // AuthorizeLeaseRenewal returns a fault unless who may renew a lease. Renewal requires write
 // permission on the attached keys, because it extends their lifetime.
 func (m *Machine) AuthorizeLeaseRenewal(who policy.Principal, id int64) error {
-	a := authority{auth: m.auth.Load(), facts: m}
+	a := authorizer{auth: m.auth.Load(), facts: m}
 	if f := a.auth.control(&who, policy.LeaseRenew, ""); f != nil {
 		return f
 	}
@@ -65,9 +65,9 @@ func asError(f *fault.Error, err error) error {
 	return nil
 }
 
-// facts provides the stored data, other than the auth store, that permission checks depend on.
+// authzData provides the stored data, other than the auth store, that permission checks depend on.
 // Machine reads it from the published state, and application reads it from the batch being built.
-type facts interface {
+type authzData interface {
 	leaseKeys(id int64) ([][]byte, error)         // the keys attached to a lease
 	catalogRow(key []byte) (mvcc.KV, bool, error) // a catalog row, used to find the node that owns it
 }
@@ -76,15 +76,15 @@ func (m *Machine) leaseKeys(id int64) ([][]byte, error) {
 	return m.spaces[mvcc.SpaceEtcd].LeaseKeys(m.engine, id)
 }
 
-// authority holds the inputs of a permission check.
-type authority struct {
+// authorizer holds the inputs of a permission check.
+type authorizer struct {
 	auth   *AuthView
 	secure bool
-	facts  facts
+	facts  authzData
 }
 
 // request is the central permission check. It delegates to the authorize method of the request.
-func (a *authority) request(who *policy.Principal, r Request) (*fault.Error, error) {
+func (a *authorizer) request(who *policy.Principal, r Request) (*fault.Error, error) {
 	if r == nil || who.Kind() == policy.Nobody {
 		return ErrPermissionDenied, nil
 	}
@@ -107,7 +107,7 @@ func systemOnly(who *policy.Principal) *fault.Error {
 }
 
 // keys authorizes access to a key range in any space.
-func (a *authority) keys(who *policy.Principal, space mvcc.SpaceID, span storage.Span, want right) *fault.Error {
+func (a *authorizer) keys(who *policy.Principal, space mvcc.SpaceID, span storage.Span, want accessType) *fault.Error {
 	if who.Kind() == policy.Nobody {
 		return ErrPermissionDenied
 	}
@@ -118,7 +118,7 @@ func (a *authority) keys(who *policy.Principal, space mvcc.SpaceID, span storage
 }
 
 // key authorizes access to one key. It builds a span only if necessary.
-func (a *authority) key(who *policy.Principal, space mvcc.SpaceID, key []byte, want right) *fault.Error {
+func (a *authorizer) key(who *policy.Principal, space mvcc.SpaceID, key []byte, want accessType) *fault.Error {
 	if space == mvcc.SpaceEtcd && a.auth.enabled && !who.IsAdmin() {
 		return a.auth.keys(who, storage.KeySpan(key), want)
 	}
@@ -126,7 +126,7 @@ func (a *authority) key(who *policy.Principal, space mvcc.SpaceID, key []byte, w
 }
 
 // attached authorizes access to all keys attached to a lease.
-func (a *authority) attached(who *policy.Principal, lease int64, want right) (*fault.Error, error) {
+func (a *authorizer) attached(who *policy.Principal, lease int64, want accessType) (*fault.Error, error) {
 	if !a.auth.enabled || who.IsAdmin() || a.auth.isRoot(who) {
 		return nil, nil
 	}

@@ -191,16 +191,16 @@ func (v *AuthView) current(u *user, merged *mergedPermissions) bool {
 	return true
 }
 
-// right is the type of key access that a request needs.
-type right uint8
+// accessType is the type of key access that a request needs.
+type accessType uint8
 
 const (
-	wantRead right = iota
+	wantRead accessType = iota
 	wantWrite
 )
 
 // keys checks whether who may read or write a key range of SpaceEtcd.
-func (v *AuthView) keys(who *policy.Principal, span storage.Span, want right) *fault.Error {
+func (v *AuthView) keys(who *policy.Principal, span storage.Span, want accessType) *fault.Error {
 	if who.IsAdmin() {
 		return nil
 	}

@@ -37,7 +37,7 @@ func (r *Compact) decode(d *decoder) Request {
 	return r
 }
 
-func (r *Compact) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (r *Compact) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	if r.Space == mvcc.SpaceEtcd {
 		return a.auth.control(&who, policy.CompactSpace, ""), nil
 	}

@@ -48,8 +48,8 @@ func (r *ConsulRestore) cost() int64 {
 	return kvOverhead*int64(len(r.Ops)) + int64(catalog.OpsSize(r.Ops))
 }
 
-func (*ConsulRestore) authorize(a authority, who policy.Principal) (*fault.Error, error) {
-	return a.consulRights(&who, policy.RoleNone), nil
+func (*ConsulRestore) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
+	return a.consulAccess(&who, policy.RoleNone), nil
 }
 
 func (r *ConsulRestore) apply(a *application) (any, *fault.Error, error) {
@@ -65,8 +65,8 @@ type ConsulCopy struct {
 	SnapshotInfo
 	Modified uint64 // at least the revision of the latest change
 
-	rows     *Snapshot
-	kv, cata *mvcc.Space
+	rows             *Snapshot
+	kv, catalogSpace *mvcc.Space
 }
 
 // ConsulCopy returns the KV entries, catalog and sessions in the snapshot.
@@ -76,14 +76,14 @@ func (s *Snapshot) ConsulCopy() (*ConsulCopy, error) {
 	if c.kv, err = mvcc.OpenSpace(s.rows, mvcc.SpaceConsulKV); err != nil {
 		return nil, err
 	}
-	if c.cata, err = mvcc.OpenSpace(s.rows, mvcc.SpaceCatalog); err != nil {
+	if c.catalogSpace, err = mvcc.OpenSpace(s.rows, mvcc.SpaceCatalog); err != nil {
 		return nil, err
 	}
-	c.Modified = uint64(max(1, c.kv.Revision(), c.cata.Revision()))
+	c.Modified = uint64(max(1, c.kv.Revision(), c.catalogSpace.Revision()))
 	return c, nil
 }
 
 // Each calls f with each of the operations that recreate the data. See catalog.Copy.
 func (c *ConsulCopy) Each(f func(*catalog.Op) error) error {
-	return catalog.Copy(c.rows.rows, c.kv, c.cata, f)
+	return catalog.Copy(c.rows.rows, c.kv, c.catalogSpace, f)
 }

@@ -33,7 +33,7 @@ const MaxConsulOps = 4096
 var (
 	ErrAgentOwnNode = ErrPermissionDenied.WithHint("an agent certificate may register, update and remove only the node with the same name " +
 		"and that node's services, checks and sessions; use an admin certificate for other nodes")
-	ErrNoConsulRights = ErrPermissionDenied.WithHint("this certificate's role has no access to Consul's catalog and KV store, " +
+	ErrNoConsulAccess = ErrPermissionDenied.WithHint("this certificate's role has no access to Consul's catalog and KV store, " +
 		"and this build does not support access rules for them; use an admin certificate, or an agent certificate for the catalog")
 	errExpiryOnly = ErrPermissionDenied.WithHint("only the leader can expire a session; destroy the session instead")
 )
@@ -148,21 +148,21 @@ func (m *Machine) catalogRow(key []byte) (mvcc.KV, bool, error) {
 }
 
 // authorize checks that every operation is allowed.
-func (r *ConsulTxn) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (r *ConsulTxn) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	for i := range r.Ops {
 		if f, err := a.consulOp(&who, &r.Ops[i]); f != nil || err != nil {
 			return f, err
 		}
 	}
 	if len(r.Ops) == 0 { // even an empty result would reveal that the caller was accepted
-		return a.consulRights(&who, policy.RoleNone), nil
+		return a.consulAccess(&who, policy.RoleNone), nil
 	}
 	return nil, nil
 }
 
-// consulRights allows callers with full access to Consul's spaces, and callers whose certificate
+// consulAccess allows callers with full access to Consul's spaces, and callers whose certificate
 // has the given role.
-func (a *authority) consulRights(who *policy.Principal, role policy.Role) *fault.Error {
+func (a *authorizer) consulAccess(who *policy.Principal, role policy.Role) *fault.Error {
 	switch {
 	case who.IsAdmin() || who.Kind() == policy.Member:
 		return nil
@@ -171,26 +171,26 @@ func (a *authority) consulRights(who *policy.Principal, role policy.Role) *fault
 	case role != policy.RoleNone && who.Kind() == policy.Holder && who.Role() == role:
 		return nil
 	}
-	return ErrNoConsulRights
+	return ErrNoConsulAccess
 }
 
 // consulOp authorizes one operation. An agent may read the whole catalog but write only the rows of
 // its own node.
-func (a *authority) consulOp(who *policy.Principal, op *catalog.Op) (*fault.Error, error) {
+func (a *authorizer) consulOp(who *policy.Principal, op *catalog.Op) (*fault.Error, error) {
 	if op.Verb == catalog.SessionExpire {
 		if systemOnly(who) != nil {
 			return errExpiryOnly, nil
 		}
 		return nil, nil
 	}
-	if a.consulRights(who, policy.RoleNone) == nil {
+	if a.consulAccess(who, policy.RoleNone) == nil {
 		return nil, nil
 	}
-	if f := a.consulRights(who, policy.RoleAgent); f != nil {
+	if f := a.consulAccess(who, policy.RoleAgent); f != nil {
 		return f, nil
 	}
 	if op.Pair != nil {
-		return ErrNoConsulRights, nil
+		return ErrNoConsulAccess, nil
 	}
 	if !op.Verb.Writes() {
 		return nil, nil
@@ -204,7 +204,7 @@ func (a *authority) consulOp(who *policy.Principal, op *catalog.Op) (*fault.Erro
 
 // AuthorizeLookup returns a fault unless who may run the query q, including as a blocking query.
 func (m *Machine) AuthorizeLookup(who policy.Principal, q catalog.Query) error {
-	a := authority{auth: m.auth.Load()}
+	a := authorizer{auth: m.auth.Load()}
 	role := policy.RoleAgent
 	switch space, _ := catalog.Watched(q); space {
 	case mvcc.SpaceCatalog:
@@ -213,5 +213,5 @@ func (m *Machine) AuthorizeLookup(who policy.Principal, q catalog.Query) error {
 	default:
 		return ErrMalformed
 	}
-	return asError(a.consulRights(&who, role), nil)
+	return asError(a.consulAccess(&who, role), nil)
 }

@@ -130,7 +130,7 @@ func TestConsulTxnRights(t *testing.T) {
 			}
 			early := b.machine.Authorize(p, r)
 			a := application{m: b.machine, batch: b.machine.batch, auth: b.machine.auth.Load()}
-			rights := authority{auth: a.auth, facts: &a}
+			rights := authorizer{auth: a.auth, facts: &a}
 			late, err := rights.request(&p, r)
 			if err != nil {
 				t.Fatal(err)

@@ -71,7 +71,7 @@ func DecodeBatch(data []byte) (Batch, error) {
 }
 
 func distinct(table []policy.Principal) bool {
-	if len(table) <= fewPrincipals {
+	if len(table) <= linearSearchPrincipals {
 		for i := range table {
 			if slices.Contains(table[:i], table[i]) {
 				return false

@@ -43,11 +43,11 @@ func (r *Delete) encodeOp(b []byte) []byte { return appendSpan(append(b, flag(r.
 
 func (r *Delete) decodeOp(d *decoder) { r.PrevKV, r.Span = d.Flags(1) != 0, d.span() }
 
-func (r *Delete) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (r *Delete) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	return a.delete(&who, r.Space, r), nil
 }
 
-func (a *authority) delete(who *policy.Principal, space mvcc.SpaceID, d *Delete) *fault.Error {
+func (a *authorizer) delete(who *policy.Principal, space mvcc.SpaceID, d *Delete) *fault.Error {
 	if f := a.keys(who, space, d.Span, wantWrite); f != nil {
 		return f
 	}

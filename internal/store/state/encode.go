@@ -16,7 +16,7 @@ const (
 	timeOffset   = 1 // bytes [1:9] of a batch hold the leader's time
 	timeEnd      = timeOffset + 8
 
-	fewPrincipals = 8 // maximum table size for which a linear search is used
+	linearSearchPrincipals = 8 // maximum table size for which a linear search is used
 )
 
 // ErrEncode is returned for input that cannot be encoded: a nil request, an operation with more
@@ -74,7 +74,7 @@ func principalTable(calls []Call) ([]policy.Principal, []uint32) {
 			if !ok {
 				at = uint32(len(table))
 				table = append(table, calls[i].Who)
-				if len(table) > fewPrincipals && seen == nil {
+				if len(table) > linearSearchPrincipals && seen == nil {
 					seen = make(map[policy.Principal]uint32, 2*len(table))
 					for j, p := range table {
 						seen[p] = uint32(j)

@@ -69,7 +69,7 @@ func (e *Encrypted) decode(d *decoder) Request {
 	return e
 }
 
-func (e *Encrypted) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (e *Encrypted) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	if !mustBeEncrypted(e.Request) {
 		return ErrPermissionDenied, nil
 	}
@@ -86,7 +86,7 @@ func (e *Encrypted) validate() *fault.Error {
 func (e *Encrypted) cost() int64 { return e.Request.cost() }
 
 func (e *Encrypted) apply(a *application) (any, *fault.Error, error) {
-	now, err := a.encryptionNow()
+	now, err := a.activeEncryption()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -96,7 +96,7 @@ func (e *Encrypted) apply(a *application) (any, *fault.Error, error) {
 	}
 	if errors.Is(now.Err, ErrSecretPending) {
 		a.encryptionChanged = true // the secret may have arrived in the meantime
-		if now, err = a.encryptionNow(); err != nil {
+		if now, err = a.activeEncryption(); err != nil {
 			return nil, nil, err
 		}
 		if errors.Is(now.Err, ErrSecretPending) {
@@ -107,7 +107,7 @@ func (e *Encrypted) apply(a *application) (any, *fault.Error, error) {
 		return nil, ErrEncryptionUnreadable, nil
 	}
 	w := a.writer(t.Space)
-	open := decryptedView{view: w, set: now.At(a.cluster.level), sealed: true}
+	open := decryptedView{view: w, set: now.At(a.cluster.level), encryptedOperands: true}
 	path, err := choose(open, t, nil)
 	if err != nil {
 		var f *fault.Error
@@ -116,7 +116,7 @@ func (e *Encrypted) apply(a *application) (any, *fault.Error, error) {
 		}
 		return nil, nil, err
 	}
-	return a.follow(w, t, path)
+	return a.applyPath(w, t, path)
 }
 
 // ErrSecretPending is returned by Options.Unseal for a row that this member cannot decrypt yet,
@@ -171,7 +171,7 @@ func (e *Encryption) At(level uint32) *k8sencrypt.Set {
 
 // use makes set the active Set. previous is the result of previousKeys.
 func (e *Encryption) use(set *k8sencrypt.Set, previous []string) {
-	e.strict, e.Set = set, set.Passing(previous)
+	e.strict, e.Set = set, set.WithPassthrough(previous)
 }
 
 // The SpaceCA rows that hold the encryption configuration.
@@ -256,7 +256,7 @@ func (m *Machine) loadEncryption(read caReader, cluster *clusterView) (*Encrypti
 		return e, nil
 	}
 	e.Epoch = newest.ModRevision
-	own, err := m.openRow(newest)
+	own, err := m.decryptRow(newest)
 	if err != nil {
 		e.Err = err
 		return e, nil
@@ -268,7 +268,7 @@ func (m *Machine) loadEncryption(read caReader, cluster *clusterView) (*Encrypti
 	}
 	e.use(k8sencrypt.NewSet(config, own.Prefix), previous)
 	for i := range rows.KVs {
-		row, err := m.openRow(&rows.KVs[i])
+		row, err := m.decryptRow(&rows.KVs[i])
 		if err == nil && string(row.Config) == string(own.Config) && row.Prefix == own.Prefix {
 			e.Same++
 		}
@@ -276,7 +276,7 @@ func (m *Machine) loadEncryption(read caReader, cluster *clusterView) (*Encrypti
 	return e, nil
 }
 
-func (m *Machine) openRow(kv *mvcc.KV) (EncryptionRow, error) {
+func (m *Machine) decryptRow(kv *mvcc.KV) (EncryptionRow, error) {
 	var row EncryptionRow
 	if m.unseal == nil {
 		return row, errors.New("the state machine was opened without the cluster secret")
@@ -297,8 +297,8 @@ func isEncryptionKey(key []byte) bool {
 		string(key) == encryptionPrefixKey || string(key) == encryptionKeysKey
 }
 
-// encryptionNow returns the configuration that is active at the current log position.
-func (a *application) encryptionNow() (*Encryption, error) {
+// activeEncryption returns the configuration that is active at the current log position.
+func (a *application) activeEncryption() (*Encryption, error) {
 	if !a.encryptionChanged {
 		return a.encryption, nil
 	}
@@ -319,7 +319,7 @@ func (a *application) checkEncryption(r Request) (*fault.Error, error) {
 		}
 		return nil, nil
 	}
-	now, err := a.encryptionNow()
+	now, err := a.activeEncryption()
 	if err != nil {
 		return nil, err
 	}
@@ -363,8 +363,8 @@ var errUnreadable = errors.New("value cannot be decrypted")
 // decryptedView wraps a view and decrypts its values for comparisons.
 type decryptedView struct {
 	view
-	set    *k8sencrypt.Set
-	sealed bool // the comparison operands are also encrypted, as they are in the log
+	set               *k8sencrypt.Set
+	encryptedOperands bool // the comparison operands are also encrypted, as they are in the log
 }
 
 // Get implements view.
@@ -373,11 +373,11 @@ func (o decryptedView) Get(key []byte, withValue bool) (mvcc.KV, bool, error) {
 	if err != nil || !ok || !withValue {
 		return kv, ok, err
 	}
-	kv.Value, err = o.open(key, kv.Value)
+	kv.Value, err = o.decrypt(key, kv.Value)
 	return kv, ok, err
 }
 
-func (o decryptedView) open(key, stored []byte) ([]byte, error) {
+func (o decryptedView) decrypt(key, stored []byte) ([]byte, error) {
 	plain, _, err := o.set.Decrypt(key, stored)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errUnreadable, err)
@@ -385,8 +385,8 @@ func (o decryptedView) open(key, stored []byte) ([]byte, error) {
 	return plain, nil
 }
 
-// wanted returns the comparison with its operand decrypted.
-func (o decryptedView) wanted(c *Compare) (*Compare, error) {
+// decryptOperand returns the comparison with its operand decrypted.
+func (o decryptedView) decryptOperand(c *Compare) (*Compare, error) {
 	if c.Target != CompareValue {
 		return c, nil
 	}
@@ -396,12 +396,12 @@ func (o decryptedView) wanted(c *Compare) (*Compare, error) {
 		}
 		return c, nil
 	}
-	if !o.sealed || !o.set.Covers(c.Span.Start) {
+	if !o.encryptedOperands || !o.set.Covers(c.Span.Start) {
 		return c, nil
 	}
 	plain := *c
 	var err error
-	plain.Value, err = o.open(c.Span.Start, c.Value)
+	plain.Value, err = o.decrypt(c.Span.Start, c.Value)
 	return &plain, err
 }
 

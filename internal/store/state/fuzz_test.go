@@ -227,7 +227,7 @@ func FuzzEncryptionRow(f *testing.F) {
 				t.Fatalf("%s: %+v", row, e)
 			}
 			kv := &mvcc.KV{Key: key, Value: append([]byte(string(key)+"|"), row...)}
-			if _, err := b.machine.openRow(kv); err != nil && e.Err == nil {
+			if _, err := b.machine.decryptRow(kv); err != nil && e.Err == nil {
 				t.Fatalf("%s is in force although %v", row, err)
 			}
 			if r := b.do(policy.NewSystem("x"), &Encrypted{Epoch: e.Epoch, Request: etcdPut("other/key", "v")}); r.Err != nil && e.Err == nil {

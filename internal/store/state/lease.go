@@ -46,7 +46,7 @@ func (r *LeaseGrant) decode(d *decoder) Request {
 	return r
 }
 
-func (*LeaseGrant) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (*LeaseGrant) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	return a.auth.control(&who, policy.LeaseCreate, ""), nil
 }
 
@@ -117,7 +117,7 @@ func (r *LeaseRevoke) decode(d *decoder) Request {
 	return r
 }
 
-func (r *LeaseRevoke) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (r *LeaseRevoke) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	if r.Expired {
 		return systemOnly(&who), nil
 	}
@@ -145,7 +145,7 @@ func (*LeaseRevoke) cost() int64 { return 0 }
 // Unless Expired is set, all leases must exist.
 func (r *LeaseRevoke) apply(a *application) (any, *fault.Error, error) {
 	w := a.writer(mvcc.SpaceEtcd)
-	present := make([]int64, 0, len(r.IDs))
+	existing := make([]int64, 0, len(r.IDs))
 	var seen map[int64]struct{}
 	if len(r.IDs) > 1 {
 		seen = make(map[int64]struct{}, len(r.IDs))
@@ -161,13 +161,13 @@ func (r *LeaseRevoke) apply(a *application) (any, *fault.Error, error) {
 		}
 		switch {
 		case ok && !repeated:
-			present = append(present, id)
+			existing = append(existing, id)
 		case !ok && !r.Expired:
 			return nil, mvcc.ErrLeaseNotFound, nil
 		}
 	}
-	result := &RevokeResult{Leases: len(present)}
-	for _, id := range present {
+	result := &RevokeResult{Leases: len(existing)}
+	for _, id := range existing {
 		w.Begin()
 		deleted, err := w.RevokeLease(id)
 		w.End()
@@ -217,7 +217,7 @@ func (r *LeaseCheckpoint) decode(d *decoder) Request {
 	return r
 }
 
-func (*LeaseCheckpoint) authorize(_ authority, who policy.Principal) (*fault.Error, error) {
+func (*LeaseCheckpoint) authorize(_ authorizer, who policy.Principal) (*fault.Error, error) {
 	return systemOnly(&who), nil
 }
 

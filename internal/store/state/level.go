@@ -59,7 +59,7 @@ func (r *RaiseLevel) decode(d *decoder) Request {
 	return r
 }
 
-func (*RaiseLevel) authorize(_ authority, who policy.Principal) (*fault.Error, error) {
+func (*RaiseLevel) authorize(_ authorizer, who policy.Principal) (*fault.Error, error) {
 	return systemOnly(&who), nil
 }
 
@@ -71,8 +71,8 @@ func (r *RaiseLevel) apply(a *application) (any, *fault.Error, error) {
 	if r.Level <= a.cluster.level || r.Level > a.cluster.lowestLevel() {
 		return nil, ErrLevelLocked, nil
 	}
-	if r.Level > a.m.known {
-		return nil, nil, fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, r.Level, a.m.known)
+	if r.Level > a.m.maxLevel {
+		return nil, nil, fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, r.Level, a.m.maxLevel)
 	}
 	v := a.clusterEdit()
 	v.level = r.Level
@@ -95,5 +95,5 @@ func (v *clusterView) lowestLevel() uint32 {
 // published its level. If the result is above FeatureLevel, RaiseLevel can raise the cluster to it.
 func (m *Machine) LowestLevel() uint32 { return m.cluster.Load().lowestLevel() }
 
-// Takes reports whether the cluster's feature level allows r to be proposed.
-func (m *Machine) Takes(r Request) bool { return m.FeatureLevel() >= r.level() }
+// Supports reports whether the cluster's feature level allows r to be proposed.
+func (m *Machine) Supports(r Request) bool { return m.FeatureLevel() >= r.level() }

@@ -77,10 +77,10 @@ type clusterView struct {
 
 // Machine is the state machine of one member.
 type Machine struct {
-	engine *storage.Engine
-	spaces [mvcc.SpaceSystem + 1]*mvcc.Space
-	known  uint32 // highest feature level that this build supports
-	limits readLimits
+	engine   *storage.Engine
+	spaces   [mvcc.SpaceSystem + 1]*mvcc.Space
+	maxLevel uint32 // highest feature level that this build supports
+	limits   readLimits
 
 	applied atomic.Uint64
 	cluster atomic.Pointer[clusterView]
@@ -146,7 +146,7 @@ func Open(e *storage.Engine, o Options) (*Machine, error) {
 	if o.MaxLevel == 0 {
 		o.MaxLevel = MaxLevel
 	}
-	m := &Machine{engine: e, known: o.MaxLevel, unseal: o.Unseal, limits: readLimits{MaxTxnRead, MaxEntryRead}, fixedPanics: fixedPanics(), testHook: o.TestHook}
+	m := &Machine{engine: e, maxLevel: o.MaxLevel, unseal: o.Unseal, limits: readLimits{MaxTxnRead, MaxEntryRead}, fixedPanics: fixedPanics(), testHook: o.TestHook}
 	if err := m.load(); err != nil {
 		return nil, err
 	}
@@ -162,8 +162,8 @@ func (m *Machine) load() error {
 	if err != nil {
 		return err
 	}
-	if view.level > m.known {
-		return fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, view.level, m.known)
+	if view.level > m.maxLevel {
+		return fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, view.level, m.maxLevel)
 	}
 	auth, err := loadAuth(e)
 	if err != nil {

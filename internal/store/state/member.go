@@ -127,7 +127,7 @@ func (a *application) conf(e *Entry) error {
 	applied := AppliedConf{Index: e.Index, Proposal: c.Proposal, Change: c.Change}
 	if !a.admit(c.Proposal) {
 		applied.Proposal, applied.Err = Proposal{}, ErrDuplicate
-	} else if f, err := a.decideConf(&c); err != nil {
+	} else if f, err := a.applyConf(&c); err != nil {
 		return err
 	} else if f != nil {
 		applied.Err = f
@@ -137,8 +137,8 @@ func (a *application) conf(e *Entry) error {
 	return nil
 }
 
-// mayChange checks permissions and then the state, in the same order as for other requests.
-func (a *application) mayChange(c *ConfCommand) (*fault.Error, error) {
+// checkChange checks permissions and then the state, in the same order as for other requests.
+func (a *application) checkChange(c *ConfCommand) (*fault.Error, error) {
 	a.revoked = append(a.revoked[:0], 0)
 	if f, err := a.checkRevoked(&c.Who, 0); f != nil || err != nil {
 		return f, err
@@ -170,22 +170,22 @@ func (m *Machine) CheckConf(c ConfCommand) error { return asError(m.cluster.Load
 
 func (v *clusterView) check(c *ConfCommand) *fault.Error {
 	target := &c.Change.Member
-	if _, gone := slices.BinarySearch(v.removed, target.ID); gone {
+	if _, removed := slices.BinarySearch(v.removed, target.ID); removed {
 		return ErrMemberRemoved
 	}
-	present := v.member(target.ID)
-	if c.Change.Op != ConfAdd && present == nil {
+	existing := v.member(target.ID)
+	if c.Change.Op != ConfAdd && existing == nil {
 		return ErrMemberNotFound
 	}
 	switch c.Change.Op {
 	case ConfAdd:
-		return v.checkAdd(c, present)
+		return v.checkAdd(c, existing)
 	case ConfRemove:
-		return v.checkRemove(c, present)
+		return v.checkRemove(c, existing)
 	case ConfUpdate:
 		return v.checkURLs(target)
 	case ConfPromote:
-		if !present.Learner {
+		if !existing.Learner {
 			return ErrNotLearner
 		}
 		if c.Strict && !v.readyToPromote() {
@@ -196,12 +196,12 @@ func (v *clusterView) check(c *ConfCommand) *fault.Error {
 	return ErrMalformed
 }
 
-func (v *clusterView) checkAdd(c *ConfCommand, present *memberRow) *fault.Error {
+func (v *clusterView) checkAdd(c *ConfCommand, existing *memberRow) *fault.Error {
 	target := &c.Change.Member
 	if target.ID == 0 {
 		return ErrInvalidMember
 	}
-	if present != nil {
+	if existing != nil {
 		return ErrMemberExists
 	}
 	if f := v.checkURLs(target); f != nil {
@@ -219,11 +219,11 @@ func (v *clusterView) checkAdd(c *ConfCommand, present *memberRow) *fault.Error 
 	return nil
 }
 
-func (v *clusterView) checkRemove(c *ConfCommand, present *memberRow) *fault.Error {
-	if present.Learner {
+func (v *clusterView) checkRemove(c *ConfCommand, existing *memberRow) *fault.Error {
+	if existing.Learner {
 		return nil
 	}
-	if c.Strict && !v.readyToRemove(present.ID) {
+	if c.Strict && !v.readyToRemove(existing.ID) {
 		return ErrNotEnoughStarted
 	}
 	if voters, _ := v.confState(); len(voters) == 1 {
@@ -301,7 +301,7 @@ func (a *application) change(c *ConfChange) {
 		a.batch.Delete(memberKey(id))
 		a.batch.Delete(progressKey(id))
 		a.batch.Set(removedKey(id), nil)
-		a.lowerAlarms(func(alarm Alarm) bool { return alarm.Member == id })
+		a.clearAlarms(func(alarm Alarm) bool { return alarm.Member == id })
 		a.m.windows.forget(id, a.batch)
 		a.out.Effects.Members = true
 		a.out.Effects.Removed = append(a.out.Effects.Removed, id)

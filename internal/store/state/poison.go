@@ -76,7 +76,7 @@ type Refusal struct {
 	Entry   EntryID
 	Skipped bool
 	Panic   string   // panic message
-	Place   []string // stack trace, innermost call first; empty if only an earlier build panics
+	Stack   []string // stack trace, innermost call first; empty if only an earlier build panics
 }
 
 // Refusals counts the commands that this cluster has rejected with ErrPoison.
@@ -122,9 +122,9 @@ type fixedPanic struct {
 // level.
 func fixedPanics() []fixedPanic { return nil }
 
-// stillRefused reports whether r must be rejected only because members running an earlier build
-// would panic.
-func (a *application) stillRefused(r Request) bool {
+// matchesFixedPanic reports whether r must be rejected only because members running an earlier
+// build would panic.
+func (a *application) matchesFixedPanic(r Request) bool {
 	for i := range a.m.fixedPanics {
 		if m := &a.m.fixedPanics[i]; a.cluster.level >= levelRefusals && a.cluster.level < m.level && m.panics(a, r) {
 			return true
@@ -135,46 +135,46 @@ func (a *application) stillRefused(r Request) bool {
 
 // commandPanic describes a panic that occurred while applying entries.
 type commandPanic struct {
-	entry EntryID
-	level uint32
-	at    int // index of the command in the entry, or noCommand
-	why   string
-	place []string
+	entry   EntryID
+	level   uint32
+	at      int // index of the command in the entry, or noCommand
+	message string
+	stack   []string
 }
 
-// none is the value of application.commandIndex while no command is being applied.
-const none = -1
+// noCommand is the value of application.commandIndex while no command is being applied.
+const noCommand = -1
 
 // refuse records that the current command is rejected.
-func (a *application) refuse(why string, place []string) *fault.Error {
+func (a *application) refuse(message string, stack []string) *fault.Error {
 	a.refusals = Refusals{a.refusals.Count + 1, a.current.ID()}
 	a.batch.Set(refusalsKey(), a.refusals.encode())
-	a.out.Effects.Refused = append(a.out.Effects.Refused, Refusal{Entry: a.refusals.Newest, Panic: why, Place: place})
+	a.out.Effects.Refused = append(a.out.Effects.Refused, Refusal{Entry: a.refusals.Newest, Panic: message, Stack: stack})
 	return ErrPoison
 }
 
 // knownPanic returns the panic that earlier attempts found for the current command, or nil.
 func (a *application) knownPanic() *commandPanic {
-	i := slices.IndexFunc(a.known, func(s *commandPanic) bool { return s.at == a.at })
+	i := slices.IndexFunc(a.knownPanics, func(s *commandPanic) bool { return s.at == a.commandIndex })
 	if i < 0 {
 		return nil
 	}
-	return a.known[i]
+	return a.knownPanics[i]
 }
 
-// decideConf applies a membership change or returns the reason for rejecting it.
-func (a *application) decideConf(c *ConfCommand) (*fault.Error, error) {
-	a.at = 0
+// applyConf applies a membership change or returns the reason for rejecting it.
+func (a *application) applyConf(c *ConfCommand) (*fault.Error, error) {
+	a.commandIndex = 0
 	if s := a.knownPanic(); s != nil {
-		a.at = none
-		return a.refuse(s.why, s.place), nil
+		a.commandIndex = noCommand
+		return a.refuse(s.message, s.stack), nil
 	}
-	f, err := a.mayChange(c)
+	f, err := a.checkChange(c)
 	if f == nil && err == nil {
 		a.change(&c.Change)
 		a.changed([]byte(strings.Join(c.Change.Member.PeerURLs, " ")))
 	}
-	a.at = none
+	a.commandIndex = noCommand
 	return f, err
 }
 
@@ -207,15 +207,15 @@ func (m *Machine) applyAll(entries []Entry, out *Outcome) error {
 		return err
 	}
 	for i := range entries {
-		if err := m.applyAlone(entries[i:i+1], out); err != nil {
+		if err := m.applySingle(entries[i:i+1], out); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// applyAlone applies one entry and rejects the commands in it that panic.
-func (m *Machine) applyAlone(entry []Entry, out *Outcome) error {
+// applySingle applies one entry and rejects the commands in it that panic.
+func (m *Machine) applySingle(entry []Entry, out *Outcome) error {
 	var known []*commandPanic
 	var last *commandPanic
 	for changes := 0; ; {
@@ -235,7 +235,7 @@ func (m *Machine) applyAlone(entry []Entry, out *Outcome) error {
 				return s.fatal()
 			}
 			last = s
-		case s.at == none || s.level < levelRefusals:
+		case s.at == noCommand || s.level < levelRefusals:
 			return s.fatal()
 		default:
 			known, last = append(known, s), nil
@@ -248,13 +248,13 @@ func (m *Machine) applyAlone(entry []Entry, out *Outcome) error {
 // caller must restore out and reload the machine.
 func (m *Machine) attempt(entries []Entry, out *Outcome, known []*commandPanic) (s *commandPanic, err error) {
 	a := m.newApplication(out)
-	a.known = known
+	a.knownPanics = known
 	ended := false
 	defer func() {
 		if ended || a.stored {
 			return
 		}
-		place, ours := panicked()
+		place, ours := panicStack()
 		if !ours {
 			return
 		}
@@ -262,9 +262,9 @@ func (m *Machine) attempt(entries []Entry, out *Outcome, known []*commandPanic) 
 		if faultinject.Failpoint(p) {
 			panic(p)
 		}
-		s = &commandPanic{entry: a.current.ID(), level: a.cluster.level, at: a.at, why: fmt.Sprintf("panic(%T)", p), place: place}
+		s = &commandPanic{entry: a.current.ID(), level: a.cluster.level, at: a.commandIndex, message: fmt.Sprintf("panic(%T)", p), stack: place}
 		if e, ok := p.(runtime.Error); ok {
-			s.why = e.Error() // other panic messages might contain user data
+			s.message = e.Error() // other panic messages might contain user data
 		}
 		a.abandon()
 	}()
@@ -276,9 +276,9 @@ func (m *Machine) attempt(entries []Entry, out *Outcome, known []*commandPanic) 
 	return nil, err
 }
 
-// panicked inspects the stack of the current panic and returns it up to the call of attempt. ours
+// panicStack inspects the stack of the current panic and returns it up to the call of attempt. ours
 // is false if the panic originated in the storage layer.
-func panicked() (place []string, ours bool) {
+func panicStack() (place []string, ours bool) {
 	pcs := make([]uintptr, 1<<14) // more frames than the deepest transaction needs
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs)])
 	for panics := false; ; {
@@ -289,7 +289,7 @@ func panicked() (place []string, ours bool) {
 		case strings.HasSuffix(f.Function, "state.(*Machine).attempt"):
 			return place, panics // if there is no panic, this is runtime.Goexit
 		case !panics || strings.HasPrefix(f.Function, "runtime."):
-		case onDisk(f.Function):
+		case isStorageFunc(f.Function):
 			return nil, false
 		case len(place) < 12:
 			place = append(place, fmt.Sprintf("%s:%d", f.Function[strings.LastIndexByte(f.Function, '/')+1:], f.Line))
@@ -300,17 +300,17 @@ func panicked() (place []string, ours bool) {
 	}
 }
 
-// onDisk reports whether a function belongs to the storage layer. Spans and batches are excluded,
-// because they exist only in memory, and a batch panics if a command overflows it.
-func onDisk(function string) bool {
-	const house = "holdfast.dev/holdfast/internal/"
-	if strings.HasPrefix(function, house+"store/storage.Span.") || strings.HasPrefix(function, house+"store/storage.KeySpan") || strings.Contains(function, ".(*Batch).") {
+// isStorageFunc reports whether a function belongs to the storage layer. Spans and batches are
+// excluded, because they exist only in memory, and a batch panics if a command overflows it.
+func isStorageFunc(function string) bool {
+	const internalPrefix = "holdfast.dev/holdfast/internal/"
+	if strings.HasPrefix(function, internalPrefix+"store/storage.Span.") || strings.HasPrefix(function, internalPrefix+"store/storage.KeySpan") || strings.Contains(function, ".(*Batch).") {
 		return false
 	}
-	return strings.HasPrefix(function, house+"store/storage.") || strings.HasPrefix(function, house+"security/seal.") || strings.HasPrefix(function, "github.com/cockroachdb/")
+	return strings.HasPrefix(function, internalPrefix+"store/storage.") || strings.HasPrefix(function, internalPrefix+"security/seal.") || strings.HasPrefix(function, "github.com/cockroachdb/")
 }
 
 // fatal returns the error that stops the member.
 func (s *commandPanic) fatal() error {
-	return cannotApply(s.entry, fmt.Errorf("%s in %s", s.why, cmp.Or(strings.Join(s.place[:min(len(s.place), 4)], " < "), "an unknown location")))
+	return cannotApply(s.entry, fmt.Errorf("%s in %s", s.message, cmp.Or(strings.Join(s.stack[:min(len(s.stack), 4)], " < "), "an unknown location")))
 }

@@ -76,7 +76,7 @@ func TestPoisonRefused(t *testing.T) {
 		t.Errorf("refusals %+v, effects %+v", got, out.Effects.Refused)
 	}
 	why := out.Effects.Refused[0]
-	if !strings.Contains(why.Panic, "index out of range") || !strings.HasPrefix(why.Place[0], "state.poisoned:") || why.Skipped {
+	if !strings.Contains(why.Panic, "index out of range") || !strings.HasPrefix(why.Stack[0], "state.poisoned:") || why.Skipped {
 		t.Errorf("%+v does not say where it was", why)
 	}
 
@@ -211,7 +211,7 @@ func TestPanicsThatAreNotRefused(t *testing.T) {
 		"github.com/cockroachdb/pebble/v2/sstable.(*Reader).Get": true,
 		"github.com/cockroachdb/pebble/v2.(*Batch).grow":         false,
 	} {
-		if onDisk(function) != want {
+		if isStorageFunc(function) != want {
 			t.Errorf("%s: on disk %v", function, !want)
 		}
 	}
@@ -263,7 +263,7 @@ func TestSkip(t *testing.T) {
 	if _, err := b.machine.Skip(wrong); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.machine.Apply(entries); !errors.Is(err, errSkipOther) {
+	if _, err := b.machine.Apply(entries); !errors.Is(err, errSkipMismatch) {
 		t.Errorf("another hash: %v", err)
 	}
 

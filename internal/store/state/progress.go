@@ -56,7 +56,7 @@ func (r *MemberProgress) decode(d *decoder) Request {
 	return r
 }
 
-func (*MemberProgress) authorize(_ authority, who policy.Principal) (*fault.Error, error) {
+func (*MemberProgress) authorize(_ authorizer, who policy.Principal) (*fault.Error, error) {
 	return systemOnly(&who), nil
 }
 

@@ -48,7 +48,7 @@ func (r *MemberPublish) decode(d *decoder) Request {
 	return r
 }
 
-func (*MemberPublish) authorize(_ authority, who policy.Principal) (*fault.Error, error) {
+func (*MemberPublish) authorize(_ authorizer, who policy.Principal) (*fault.Error, error) {
 	return systemOnly(&who), nil
 }
 
@@ -56,11 +56,11 @@ func (*MemberPublish) validate() *fault.Error { return nil }
 func (*MemberPublish) cost() int64            { return 0 }
 
 func (r *MemberPublish) apply(a *application) (any, *fault.Error, error) {
-	present := a.cluster.member(r.ID)
-	if present == nil {
+	existing := a.cluster.member(r.ID)
+	if existing == nil {
 		return nil, ErrMemberNotFound, nil
 	}
-	row := *present
+	row := *existing
 	row.Name, row.ClientURLs, row.level = r.Name, r.ClientURLs, r.FeatureLevel
 	a.setMember(row)
 	return &PublishResult{Member: row.Member, Level: a.cluster.level}, nil, nil

@@ -76,11 +76,11 @@ func (p *Put) decodeOp(d *decoder) {
 // authenticate each other.
 var ErrSecretsRefused = fault.New(fault.Denied, "cluster without authenticated peers keeps no replicated secrets")
 
-func (p *Put) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (p *Put) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	return a.put(&who, p.Space, p)
 }
 
-func (a *authority) put(who *policy.Principal, space mvcc.SpaceID, p *Put) (*fault.Error, error) {
+func (a *authorizer) put(who *policy.Principal, space mvcc.SpaceID, p *Put) (*fault.Error, error) {
 	if f := a.key(who, space, p.Key, wantWrite); f != nil {
 		return f, nil
 	}

@@ -56,7 +56,7 @@ func (r *SetReadOnly) decode(d *decoder) Request {
 	return r
 }
 
-func (*SetReadOnly) authorize(_ authority, who policy.Principal) (*fault.Error, error) {
+func (*SetReadOnly) authorize(_ authorizer, who policy.Principal) (*fault.Error, error) {
 	return systemOnly(&who), nil
 }
 

@@ -17,11 +17,11 @@ const (
 	MaxEntryRead = 256 << 20 // bytes of keys and values in the results of all requests in one log entry
 )
 
-// answerOverhead is the size counted for each version in a result, in addition to its key and
+// resultOverhead is the size counted for each version in a result, in addition to its key and
 // value.
-const answerOverhead = 64
+const resultOverhead = 64
 
-func kvBytes(kv *mvcc.KV) int64 { return answerOverhead + int64(len(kv.Key)+len(kv.Value)) }
+func kvBytes(kv *mvcc.KV) int64 { return resultOverhead + int64(len(kv.Key)+len(kv.Value)) }
 
 func pageBytes(kvs []mvcc.KV) int64 {
 	sum := int64(0)
@@ -36,9 +36,9 @@ type readLimits struct {
 	txn, entry int64
 }
 
-// room returns the maximum size of the entry's next result, and the fault to return if the result
-// is larger.
-func (a *application) room() (int64, *fault.Error) {
+// resultBudget returns the maximum size of the entry's next result, and the fault to return if the
+// result is larger.
+func (a *application) resultBudget() (int64, *fault.Error) {
 	limits := a.m.limits
 	if left := limits.entry - a.read; left < limits.txn {
 		return max(left, 0), ErrEntryReadTooMuch // the request might fit in an entry of its own
@@ -49,7 +49,7 @@ func (a *application) room() (int64, *fault.Error) {
 // checkConsulTxn checks that the result fits the remaining limit. catalog.Apply limits the size of
 // each batch's result.
 func (a *application) checkConsulTxn(r *ConsulTxn) *fault.Error {
-	if left, _ := a.room(); left >= catalog.MaxResultBytes {
+	if left, _ := a.resultBudget(); left >= catalog.MaxResultBytes {
 		return nil
 	}
 	for i := range r.Ops {
@@ -65,10 +65,10 @@ func (a *application) checkConsulTxn(r *ConsulTxn) *fault.Error {
 // space.
 func (a *application) checkPath(c *pathCheck, w *mvcc.Writer, t *Txn, path []bool) (*fault.Error, error) {
 	if a.cluster.level >= levelReads {
-		left, full := a.room()
-		n, written, _ := answering(t, path)
+		left, full := a.resultBudget()
+		n, written, _ := countResultOps(t, path)
 		c.measure = n > 0 && w.Bytes()+written > left/n
-		c.reads = reads{left: left, full: full}
+		c.reads = readBudget{left: left, errExceeded: full}
 	}
 	f, _, err := c.check(t, path)
 	return f, err
@@ -79,18 +79,18 @@ func (a *application) checkDelete(w *mvcc.Writer, d *Delete) (*fault.Error, erro
 	if !d.PrevKV || a.cluster.level < levelReads {
 		return nil, nil
 	}
-	left, full := a.room()
+	left, full := a.resultBudget()
 	if w.Bytes() <= left {
 		return nil, nil
 	}
-	r := reads{left: left, full: full}
+	r := readBudget{left: left, errExceeded: full}
 	_, f, err := r.page(w, mvcc.Query{Span: d.Span, NoCount: true})
 	return f, err
 }
 
-// answering returns the number of operations along path that return keys, an upper bound on the
-// bytes that the path puts, and the number of path elements that t consumed.
-func answering(t *Txn, path []bool) (n, written int64, used int) {
+// countResultOps returns the number of operations along path that return keys, an upper bound on
+// the bytes that the path puts, and the number of path elements that t consumed.
+func countResultOps(t *Txn, path []bool) (n, written int64, used int) {
 	ops, used := t.branch(path[0]), 1
 	for i := range ops {
 		switch op := &ops[i]; {
@@ -104,7 +104,7 @@ func answering(t *Txn, path []bool) (n, written int64, used int) {
 		case op.Delete != nil && op.Delete.PrevKV:
 			n++
 		case op.Txn != nil:
-			inner, puts, took := answering(op.Txn, path[used:])
+			inner, puts, took := countResultOps(op.Txn, path[used:])
 			n, written, used = n+inner, written+puts, used+took
 		}
 	}
@@ -116,7 +116,7 @@ func answering(t *Txn, path []bool) (n, written int64, used int) {
 type pathCheck struct {
 	v       view
 	measure bool // whether to measure the results of the operations
-	reads   reads
+	reads   readBudget
 
 	cleared []storage.Span // preceding deletes whose spans may contain a key that is put later
 	written []*Put         // preceding puts, if measure is set
@@ -235,22 +235,22 @@ func (c *pathCheck) writtenBytes(span storage.Span) int64 {
 	return sum
 }
 
-// reads tracks the remaining size budget for results.
-type reads struct {
-	left  int64
-	full  *fault.Error // returned if the budget is exceeded
-	pages map[*mvcc.Query]*mvcc.Page
+// readBudget tracks the remaining size budget for results.
+type readBudget struct {
+	left        int64
+	errExceeded *fault.Error // returned if the budget is exceeded
+	pages       map[*mvcc.Query]*mvcc.Page
 }
 
-func (r *reads) take(n int64) *fault.Error {
+func (r *readBudget) take(n int64) *fault.Error {
 	if n > r.left {
-		return r.full
+		return r.errExceeded
 	}
 	r.left -= n
 	return nil
 }
 
-func (r *reads) keep(q *mvcc.Query, page *mvcc.Page) {
+func (r *readBudget) keep(q *mvcc.Query, page *mvcc.Page) {
 	if r.pages == nil {
 		r.pages = map[*mvcc.Query]*mvcc.Page{}
 	}
@@ -260,7 +260,7 @@ func (r *reads) keep(q *mvcc.Query, page *mvcc.Page) {
 // page returns the result of q, or a fault if it exceeds the budget. It never holds more than the
 // budget in memory. Because sorting needs the whole span at once, it measures the span before it
 // sorts.
-func (r *reads) page(v view, q mvcc.Query) (mvcc.Page, *fault.Error, error) {
+func (r *readBudget) page(v view, q mvcc.Query) (mvcc.Page, *fault.Error, error) {
 	if !q.CountOnly && (q.Target != mvcc.SortByKey || q.Order == mvcc.SortDescend) && !q.Span.SingleKey() {
 		all := mvcc.Query{Span: q.Span, Revision: q.Revision, NoCount: true, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue}
 		if _, f, err := r.page(v, all); f != nil || err != nil {
@@ -272,12 +272,12 @@ func (r *reads) page(v view, q mvcc.Query) (mvcc.Page, *fault.Error, error) {
 	if most := r.left + 1; q.MaxBytes <= 0 || q.MaxBytes > most {
 		q.MaxBytes = most
 	}
-	if most := r.left/answerOverhead + 1; q.Limit <= 0 || q.Limit > most {
+	if most := r.left/resultOverhead + 1; q.Limit <= 0 || q.Limit > most {
 		q.Limit = most
 	}
 	page, err := v.Read(q)
 	if err == nil && pageBytes(page.KVs) > r.left {
-		return mvcc.Page{}, r.full, nil
+		return mvcc.Page{}, r.errExceeded, nil
 	}
 	return page, nil, err
 }

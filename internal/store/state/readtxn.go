@@ -38,7 +38,7 @@ func readTxn(r storage.Reader, t *Txn, e *Encryption) (*TxnResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := pathCheck{v: v, measure: true, reads: reads{left: MaxTxnRead, full: ErrReadTooMuch}}
+	c := pathCheck{v: v, measure: true, reads: readBudget{left: MaxTxnRead, errExceeded: ErrReadTooMuch}}
 	if f, _, err := c.check(t, path); f != nil || err != nil {
 		return nil, asError(f, err)
 	}

@@ -12,12 +12,12 @@ import (
 // method that reads the output of encode. A new command also needs a case in decoder.request and an
 // example in command_test.go. TestCommands reports anything that is missing.
 type Request interface {
-	logged
-	decided
+	loggedCommand
+	appliedCommand
 }
 
-// logged holds the methods of a command that the Raft log and the audit log need.
-type logged interface {
+// loggedCommand holds the methods of a command that the Raft log and the audit log need.
+type loggedCommand interface {
 	kind() requestKind               // type number in the log
 	level() uint32                   // lowest feature level at which the command may be applied
 	name() string                    // action name in the audit log
@@ -25,12 +25,12 @@ type logged interface {
 	encode(b []byte) ([]byte, error) // appends everything except the type number
 }
 
-// decided holds the methods that evaluate a command. The machine calls them in this order, and only
-// apply may modify the state.
-type decided interface {
+// appliedCommand holds the methods that evaluate a command. The machine calls them in this order,
+// and only apply may modify the state.
+type appliedCommand interface {
 	// authorize returns a fault unless who may send the command. Callers without an identity
 	// (policy.Nobody) have already been rejected.
-	authorize(a authority, who policy.Principal) (*fault.Error, error)
+	authorize(a authorizer, who policy.Principal) (*fault.Error, error)
 	// validate returns a fault if the command cannot succeed in any state.
 	validate() *fault.Error
 	// space returns the space whose keys and leases the command affects, or 0 if there is none. A

@@ -28,7 +28,7 @@ func universe() []string {
 	return keys
 }
 
-func (o *oracle) may(user string, key string, want right) bool {
+func (o *oracle) may(user string, key string, want accessType) bool {
 	for _, r := range o.users[user] {
 		if r == RootName {
 			return true
@@ -42,7 +42,7 @@ func (o *oracle) may(user string, key string, want right) bool {
 	return false
 }
 
-func (o *oracle) all(user string, s storage.Span, want right) bool {
+func (o *oracle) all(user string, s storage.Span, want accessType) bool {
 	if slices.Contains(o.users[user], RootName) {
 		return true
 	}

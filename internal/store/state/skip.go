@@ -13,8 +13,8 @@ import (
 var (
 	// errSkipApplied means that the entry has already been applied.
 	errSkipApplied = fault.New(fault.Conflict, "cannot skip an entry that has already been applied")
-	// errSkipOther means that the log has a different entry at that index.
-	errSkipOther = fault.New(fault.Conflict, "the entry to skip does not match the entry in the log")
+	// errSkipMismatch means that the log has a different entry at that index.
+	errSkipMismatch = fault.New(fault.Conflict, "the entry to skip does not match the entry in the log")
 	// errSkipped is the result of a membership change that was skipped.
 	errSkipped = fault.New(fault.Unsupported, "the entry was skipped")
 )
@@ -71,7 +71,7 @@ func skippedRow(id EntryID) []byte {
 func (a *application) skip(e *Entry) error {
 	id := e.ID()
 	if id != a.m.skip {
-		return errSkipOther.WithHint("--skip-entry specifies %s, but the log contains %s at that index; start this member without --skip-entry", a.m.skip, id)
+		return errSkipMismatch.WithHint("--skip-entry specifies %s, but the log contains %s at that index; start this member without --skip-entry", a.m.skip, id)
 	}
 	a.batch.Set(skippedKey(id.Index), skippedRow(id))
 	a.out.Effects.Refused = append(a.out.Effects.Refused, Refusal{Entry: id, Skipped: true})

@@ -29,8 +29,8 @@ const (
 
 // Errors from reading a snapshot stream. After any of them, the engine must be discarded.
 var (
-	errStream   = errors.New("state: snapshot stream is corrupt")
-	errNotFresh = errors.New("state: cannot load a snapshot into a non-empty engine")
+	errStream         = errors.New("state: snapshot stream is corrupt")
+	errEngineNotEmpty = errors.New("state: cannot load a snapshot into a non-empty engine")
 )
 
 // SnapshotInfo describes a snapshot.
@@ -245,7 +245,7 @@ func readSnapshot(r io.Reader, e *storage.Engine, keep func(key []byte) bool) (S
 	if empty, err := isEmpty(e); err != nil {
 		return SnapshotInfo{}, err
 	} else if !empty {
-		return SnapshotInfo{}, errNotFresh
+		return SnapshotInfo{}, errEngineNotEmpty
 	}
 	in := newStreamReader(r)
 	info, err := in.header()

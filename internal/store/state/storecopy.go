@@ -60,7 +60,7 @@ func (c *StoreCopy) Leases(from int64, limit int) ([]mvcc.Lease, error) {
 // Changes is like mvcc.History.Changes, but decrypts the values.
 func (c *StoreCopy) Changes(ctx context.Context, f func(*mvcc.Change) error) error {
 	return c.history.Changes(ctx, func(v *mvcc.Change) error {
-		if err := c.open(v); err != nil {
+		if err := c.decrypt(v); err != nil {
 			return err
 		}
 		return f(v)
@@ -70,15 +70,15 @@ func (c *StoreCopy) Changes(ctx context.Context, f func(*mvcc.Change) error) err
 // Sizes is like mvcc.History.Sizes, but decrypts the values.
 func (c *StoreCopy) Sizes(ctx context.Context, size func(*mvcc.Change) int, f func(v *mvcc.Change, size int) error) error {
 	return c.history.Sizes(ctx, func(v *mvcc.Change) (int, error) {
-		if err := c.open(v); err != nil {
+		if err := c.decrypt(v); err != nil {
 			return 0, err
 		}
 		return size(v), nil
 	}, f)
 }
 
-// open decrypts the value in place.
-func (c *StoreCopy) open(v *mvcc.Change) error {
+// decrypt decrypts the value in place.
+func (c *StoreCopy) decrypt(v *mvcc.Change) error {
 	if c.encryption == nil || v.Deleted {
 		return nil
 	}

@@ -257,11 +257,11 @@ func (op *Op) fields() int {
 	return n
 }
 
-func (t *Txn) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+func (t *Txn) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	return a.txn(&who, t.Space, t)
 }
 
-func (a *authority) txn(who *policy.Principal, space mvcc.SpaceID, t *Txn) (*fault.Error, error) {
+func (a *authorizer) txn(who *policy.Principal, space mvcc.SpaceID, t *Txn) (*fault.Error, error) {
 	for i := range t.Compare {
 		if f := a.keys(who, space, t.Compare[i].Span, wantRead); f != nil {
 			return f, nil
@@ -281,14 +281,14 @@ func (a *authority) txn(who *policy.Principal, space mvcc.SpaceID, t *Txn) (*fau
 }
 
 // empty authorizes a transaction without operations, whose result still reveals the revision.
-func (a *authority) empty(who *policy.Principal, space mvcc.SpaceID) *fault.Error {
+func (a *authorizer) empty(who *policy.Principal, space mvcc.SpaceID) *fault.Error {
 	if space == mvcc.SpaceEtcd {
 		return a.auth.control(who, policy.StatusRead, "")
 	}
 	return adminOrMember(who)
 }
 
-func (a *authority) op(who *policy.Principal, space mvcc.SpaceID, op *Op) (*fault.Error, error) {
+func (a *authorizer) op(who *policy.Principal, space mvcc.SpaceID, op *Op) (*fault.Error, error) {
 	// Check every field that is set, even though Validate rejects more than one, so that security
 	// does not depend on the order of the checks.
 	if op.Range != nil {
@@ -405,5 +405,5 @@ func (t *Txn) apply(a *application) (any, *fault.Error, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	return a.follow(w, t, path)
+	return a.applyPath(w, t, path)
 }

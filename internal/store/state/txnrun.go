@@ -7,8 +7,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// follow applies a transaction after its branches have been chosen.
-func (a *application) follow(w *mvcc.Writer, t *Txn, path []bool) (any, *fault.Error, error) {
+// applyPath applies a transaction after its branches have been chosen.
+func (a *application) applyPath(w *mvcc.Writer, t *Txn, path []bool) (any, *fault.Error, error) {
 	c := pathCheck{v: w}
 	if f, err := a.checkPath(&c, w, t, path); f != nil || err != nil {
 		return nil, f, err
@@ -78,7 +78,7 @@ const (
 func compare(v view, c *Compare) (bool, error) {
 	if o, ok := v.(decryptedView); ok {
 		var err error
-		if c, err = o.wanted(c); err != nil {
+		if c, err = o.decryptOperand(c); err != nil {
 			return false, err
 		}
 	}
@@ -87,7 +87,7 @@ func compare(v view, c *Compare) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		return holdsFor(c, &kv, ok), nil
+		return compareKV(c, &kv, ok), nil
 	}
 	span, found := c.Span, false
 	for !span.Empty() {
@@ -99,7 +99,7 @@ func compare(v view, c *Compare) (bool, error) {
 		}
 		for i := range page.KVs {
 			found = true
-			if !holdsFor(c, &page.KVs[i], true) {
+			if !compareKV(c, &page.KVs[i], true) {
 				return false, nil
 			}
 		}
@@ -109,12 +109,12 @@ func compare(v view, c *Compare) (bool, error) {
 		last := page.KVs[len(page.KVs)-1].Key
 		span.Start = append(append(make([]byte, 0, len(last)+1), last...), 0)
 	}
-	return found || holdsFor(c, &mvcc.KV{}, false), nil
+	return found || compareKV(c, &mvcc.KV{}, false), nil
 }
 
-// holdsFor evaluates a comparison against one version. If the key does not exist, kv is zero, and a
-// value comparison is false.
-func holdsFor(c *Compare, kv *mvcc.KV, exists bool) bool {
+// compareKV evaluates a comparison against one version. If the key does not exist, kv is zero, and
+// a value comparison is false.
+func compareKV(c *Compare, kv *mvcc.KV, exists bool) bool {
 	order := 0
 	switch c.Target {
 	case CompareVersion:

@@ -6,7 +6,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// The default cache grows by cacheStep for each cacheStepAt bytes of tables, at most cacheSteps times.
+// The default cache grows by cacheStep for each cacheStepAt bytes of tables, at most cacheSteps
+// times.
 const (
 	cacheStep   = 16 << 20
 	cacheStepAt = 256 << 20

@@ -6,16 +6,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// directories is a file system wrapper that reports a failed directory sync to Options.OnFatal.
+// dirSyncFS is a file system wrapper that reports a failed directory sync to Options.OnFatal.
 // Otherwise Pebble would panic while switching to a new MANIFEST, at startup or on one of its own
 // goroutines, and the stack trace would obscure the cause.
-type directories struct {
+type dirSyncFS struct {
 	vfs.FS
 	e *Engine
 }
 
 // OpenDir implements vfs.FS.
-func (d *directories) OpenDir(name string) (vfs.File, error) {
+func (d *dirSyncFS) OpenDir(name string) (vfs.File, error) {
 	f, err := d.FS.OpenDir(name)
 	if err != nil {
 		return nil, err

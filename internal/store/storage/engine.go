@@ -107,7 +107,8 @@ type Options struct {
 	// reports what has been flushed.
 	MakeDurable func(path string) error
 
-	// OnFlushed, if set, is called after each flush has become durable. It must not call the engine.
+	// OnFlushed, if set, is called after each flush has become durable. It must not call the
+	// engine.
 	OnFlushed func()
 }
 
@@ -152,7 +153,7 @@ func Open(o Options) (*Engine, error) {
 	// Pebble enables disk health checks only for its default file system.
 	watched, watcher := vfs.WithDiskHealthChecks(o.FS, slowOperation, nil, e.slow)
 	e.watcher = watcher
-	o.FS = &directories{&pacedTables{watched, e}, e}
+	o.FS = &dirSyncFS{&pacedTables{watched, e}, e}
 	db, err := pebble.Open(o.Dir, e.pebbleOptions(o))
 	if err != nil {
 		e.cache.Unref()
@@ -237,7 +238,7 @@ func (e *Engine) listener() *pebble.EventListener {
 			}
 			err = corruptError(err)
 			if errors.Is(err, ErrCorrupt) {
-				e.scheduler.corrupt(err)
+				e.scheduler.reportCorruption(err)
 			}
 			e.report(fmt.Errorf("storage: background work: %w", err))
 		},
@@ -364,7 +365,7 @@ func (e *Engine) NewBatch() *Batch { return &Batch{b: e.db.NewBatch()} }
 // Apply makes the batch visible atomically. On error, none of it is applied. The batch can then be
 // Reset and reused.
 func (e *Engine) Apply(b *Batch) error {
-	if err := e.scheduler.crowded(e.db); err != nil {
+	if err := e.scheduler.checkCapacity(e.db); err != nil {
 		return fmt.Errorf("storage: apply: %w", err)
 	}
 	e.applied.Add(int64(b.Bytes()))
@@ -393,11 +394,11 @@ func (e *Engine) Compact(ctx context.Context, s Span) error {
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	damaged := e.scheduler.sound // after corruption, a manual compaction would wait forever behind compactions that keep retrying
-	defer context.AfterFunc(damaged, func() { cancel(context.Cause(damaged)) })()
+	healthy := e.scheduler.healthy // after corruption, a manual compaction would wait forever behind compactions that keep retrying
+	defer context.AfterFunc(healthy, func() { cancel(context.Cause(healthy)) })()
 	if err := e.db.Compact(ctx, s.Start, s.upper(), false); err != nil {
-		if damaged.Err() != nil {
-			err = context.Cause(damaged)
+		if healthy.Err() != nil {
+			err = context.Cause(healthy)
 		}
 		return fmt.Errorf("storage: compact: %w", e.check(err))
 	}

@@ -12,7 +12,7 @@ import (
 const (
 	paceBytes = 64 << 10
 	paceWork  = 500 * time.Microsecond
-	paceRest  = 500 * time.Microsecond
+	pacePause = 500 * time.Microsecond
 )
 
 // pacedTables is a file system wrapper that makes flushes and compactions yield to requests. Go
@@ -41,8 +41,8 @@ type pacedTable struct {
 
 // Write implements vfs.File.
 func (t *pacedTable) Write(b []byte) (int, error) {
-	if t.pace.rests(time.Now(), int64(len(b)), t.e.applied.Load()) && !t.e.scheduler.behind() {
-		time.Sleep(paceRest)
+	if t.pace.shouldPause(time.Now(), int64(len(b)), t.e.applied.Load()) && !t.e.scheduler.behind() {
+		time.Sleep(pacePause)
 		t.pace.since = time.Now()
 	}
 	return t.File.Write(b)
@@ -50,22 +50,22 @@ func (t *pacedTable) Write(b []byte) (int, error) {
 
 // pace decides when the writer of a table pauses.
 type pace struct {
-	since           time.Time // time of the last pause
-	written, rested int64     // table size now and at the last pause
-	appliedBefore   int64     // bytes applied to the engine when the table was started
+	since                   time.Time // time of the last pause
+	written, writtenAtPause int64     // table size now and at the last pause
+	appliedBefore           int64     // bytes applied to the engine when the table was started
 }
 
 func newPace(now time.Time, applied int64) pace { return pace{since: now, appliedBefore: applied} }
 
-// rests records n more written bytes and reports whether the writer should pause. It does not pause
-// if no batches are being applied, or if batches arrive at more than half the rate at which the
-// table grows, because they would soon stall.
-func (p *pace) rests(now time.Time, n, applied int64) bool {
+// shouldPause records n more written bytes and reports whether the writer should pause. It does not
+// pause if no batches are being applied, or if batches arrive at more than half the rate at which
+// the table grows, because they would soon stall.
+func (p *pace) shouldPause(now time.Time, n, applied int64) bool {
 	p.written += n
-	came := applied - p.appliedBefore
-	if p.written-p.rested < paceBytes || now.Sub(p.since) < paceWork || came == 0 || 2*came > p.written {
+	incoming := applied - p.appliedBefore
+	if p.written-p.writtenAtPause < paceBytes || now.Sub(p.since) < paceWork || incoming == 0 || 2*incoming > p.written {
 		return false
 	}
-	p.since, p.rested = now, p.written
+	p.since, p.writtenAtPause = now, p.written
 	return true
 }

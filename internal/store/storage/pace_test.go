@@ -23,7 +23,7 @@ func TestPace(t *testing.T) {
 		p := newPace(now, applied)
 		for range pieces {
 			now, applied = now.Add(c.took), applied+c.applied
-			if p.rests(now, piece, applied) {
+			if p.shouldPause(now, piece, applied) {
 				rests++
 			}
 		}

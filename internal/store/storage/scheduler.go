@@ -31,8 +31,8 @@ type scheduler struct {
 	grown   atomic.Bool  // corruption was found, and tables may have been added since the last check
 	pause   atomic.Int64 // no compaction starts before this time, in Unix nanoseconds
 
-	sound context.Context //nolint:containedctx // canceled with the cause when a compaction finds corruption
-	spoil context.CancelCauseFunc
+	healthy     context.Context //nolint:containedctx // canceled with the cause when a compaction finds corruption
+	markCorrupt context.CancelCauseFunc
 
 	mu      sync.Mutex // leaf lock
 	running int
@@ -41,7 +41,7 @@ type scheduler struct {
 
 func newScheduler() *scheduler {
 	s := &scheduler{wake: make(chan struct{}, 1), stop: make(chan struct{}), stopped: make(chan struct{})}
-	s.sound, s.spoil = context.WithCancelCause(context.Background())
+	s.healthy, s.markCorrupt = context.WithCancelCause(context.Background())
 	return s
 }
 
@@ -51,29 +51,29 @@ func (s *scheduler) opened() {
 	s.poke()
 }
 
-// corrupt records that a compaction has encountered a corrupt block.
-func (s *scheduler) corrupt(err error) {
+// reportCorruption records that a compaction has encountered a corrupt block.
+func (s *scheduler) reportCorruption(err error) {
 	s.pause.Store(time.Now().Add(corruptPause).UnixNano())
-	s.spoil(err)
+	s.markCorrupt(err)
 	s.grown.Store(true)
 }
 
 // flushed records that a flush has added a table.
 func (s *scheduler) flushed() {
-	if s.sound.Err() != nil {
+	if s.healthy.Err() != nil {
 		s.grown.Store(true)
 	}
 }
 
-// crowded returns an error if no more batches can be applied because failing compactions have left
-// no capacity for new tables. Pebble would block the batch forever, which would also block the
+// checkCapacity returns an error if no more batches can be applied because failing compactions have
+// left no capacity for new tables. Pebble would block the batch forever, which would also block the
 // installation of a replacement state, since that happens between batches.
-func (s *scheduler) crowded(db *pebble.DB) error {
+func (s *scheduler) checkCapacity(db *pebble.DB) error {
 	if !s.grown.Swap(false) || db.Metrics().Levels[0].Sublevels < stopSublevels-stopMemTables {
 		return nil
 	}
 	s.grown.Store(true)
-	return context.Cause(s.sound)
+	return context.Cause(s.healthy)
 }
 
 // behind reports whether the compaction backlog is large enough that Pebble requests concurrent

@@ -2,8 +2,8 @@ package storage
 
 import "bytes"
 
-// Span is a half-open range of keys [Start, End). A nil End means no upper bound; an empty, non-nil End makes the span
-// empty. A single key k is [k, k+"\x00").
+// Span is a half-open range of keys [Start, End). A nil End means no upper bound; an empty, non-nil
+// End makes the span empty. A single key k is [k, k+"\x00").
 type Span struct {
 	Start, End []byte
 }

@@ -14,13 +14,13 @@ import (
 // Waste is measured in skipped rows. Every rowBytes of skipped values count as one more row.
 const (
 	rowBytes     = 512
-	leastWaste   = 1000      // a scan with less waste is ignored
+	minWaste     = 1000      // a scan with less waste is ignored
 	wasteFactor  = 8         // a scan that reads fewer rows than this per visible row is ignored
 	compactWaste = 1_000_000 // total waste that triggers compaction of a span; a few tenths of a second
 	wasteSpans   = 64        // number of spans tracked
 	// After such a compaction, the tracker waits this many times as long as the compaction took. An
 	// open snapshot pins the deleted rows no matter how often they are compacted.
-	wasteRest = 10
+	wasteCooldown = 10
 )
 
 // BeginWalk marks the start of a scan, which is ended by Walked.
@@ -39,22 +39,22 @@ func (it *Iterator) Walked(start, limit []byte) {
 	rows, values := stats.InternalStats.PointCount, stats.InternalStats.ValueBytes
 	waste := rows + (values-min(values, it.valueBytes))/rowBytes
 	it.BeginWalk()
-	if rows < wasteFactor*seen || waste < leastWaste {
+	if rows < wasteFactor*seen || waste < minWaste {
 		return
 	}
 	end := limit
 	if it.Valid() {
 		end = it.Key()
 	}
-	it.e.waste.note(Span{Start: start, End: end}, waste)
+	it.e.waste.record(Span{Start: start, End: end}, waste)
 }
 
 // wasteTracker accumulates the work that scans waste on deleted rows, and compacts the spans where
 // it is significant.
 type wasteTracker struct {
 	compact func(context.Context, Span)
-	life    context.Context //nolint:containedctx // canceled when the engine is closed
-	end     context.CancelFunc
+	ctx     context.Context //nolint:containedctx // canceled when the engine is closed
+	cancel  context.CancelFunc
 	work    sync.WaitGroup
 
 	mu    sync.Mutex // leaf lock
@@ -69,15 +69,15 @@ type wastedSpan struct {
 
 func newWasteTracker(compact func(context.Context, Span)) *wasteTracker {
 	t := &wasteTracker{compact: compact}
-	t.life, t.end = context.WithCancel(context.Background())
+	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
 }
 
-// note adds waste to s, which must have an upper bound, merging it with any overlapping spans.
-func (t *wasteTracker) note(s Span, waste uint64) {
+// record adds waste to s, which must have an upper bound, merging it with any overlapping spans.
+func (t *wasteTracker) record(s Span, waste uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.busy || t.life.Err() != nil {
+	if t.busy || t.ctx.Err() != nil {
 		return
 	}
 	sum := wastedSpan{s, waste}
@@ -102,10 +102,10 @@ func (t *wasteTracker) note(s Span, waste uint64) {
 
 func (t *wasteTracker) run(s Span) {
 	began := time.Now()
-	t.compact(t.life, s)
+	t.compact(t.ctx, s)
 	select {
-	case <-time.After(wasteRest * time.Since(began)):
-	case <-t.life.Done():
+	case <-time.After(wasteCooldown * time.Since(began)):
+	case <-t.ctx.Done():
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -115,7 +115,7 @@ func (t *wasteTracker) run(s Span) {
 // close cancels any running compaction and waits for it.
 func (t *wasteTracker) close() {
 	t.mu.Lock()
-	t.end()
+	t.cancel()
 	t.mu.Unlock()
 	t.work.Wait()
 }
@@ -123,7 +123,7 @@ func (t *wasteTracker) close() {
 // compactWasted compacts s. It only logs errors: the engine reports disk faults separately, and any
 // other failure just leaves scans slow.
 func (e *Engine) compactWasted(ctx context.Context, s Span) {
-	if e.scheduler.sound.Err() != nil {
+	if e.scheduler.healthy.Err() != nil {
 		return // the compaction would fail, and its initial flush would use up the remaining capacity for new tables
 	}
 	if err := e.Compact(ctx, s); err != nil && ctx.Err() == nil {

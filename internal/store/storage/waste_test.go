@@ -17,7 +17,7 @@ func TestManyWastefulSpans(t *testing.T) {
 		for range 3 * walks {
 			for q := range byte(queues) {
 				if !clean[q] {
-					tracker.note(Span{Start: []byte{q}, End: []byte{q, 1}}, compactWaste/walks)
+					tracker.record(Span{Start: []byte{q}, End: []byte{q, 1}}, compactWaste/walks)
 					synctest.Wait()
 				}
 			}

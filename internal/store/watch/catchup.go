@@ -72,10 +72,10 @@ func (s *Stream) cancelCompacted(w *watcher, compacted int64) *Message {
 // recheck reauthorizes the stream's watches if permissions have changed. Nothing is delivered
 // between a permission change and this check.
 func (s *Stream) recheck() error {
-	revision := s.hub.rights.Load()
+	revision := s.hub.authEpoch.Load()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.rights == revision || s.closed {
+	if s.authEpoch == revision || s.closed {
 		return nil
 	}
 	for _, id := range s.idsLocked() {
@@ -87,6 +87,6 @@ func (s *Stream) recheck() error {
 		s.removeLocked(w)
 		s.ready = append(s.ready, item{msg: &Message{ID: id, Kind: Canceled, Revision: s.hub.published.Load(), Reason: err}})
 	}
-	s.rights = revision
+	s.authEpoch = revision
 	return nil
 }

@@ -15,7 +15,7 @@ func (e *Event) decrypt(decrypter func(*mvcc.KV) ([]byte, error)) error {
 		if err != nil {
 			return err
 		}
-		if !same(plain, e.KV.Value) {
+		if !sameMemory(plain, e.KV.Value) {
 			e.KV.Value = plain
 		}
 	}
@@ -23,7 +23,7 @@ func (e *Event) decrypt(decrypter func(*mvcc.KV) ([]byte, error)) error {
 	return nil
 }
 
-// same reports whether a and b refer to the same memory.
-func same(a, b []byte) bool {
+// sameMemory reports whether a and b refer to the same memory.
+func sameMemory(a, b []byte) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }

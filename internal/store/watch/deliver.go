@@ -26,7 +26,7 @@ func (s *Stream) deliver() (*Message, error) {
 	b := s.backlog
 	s.backlog = backlog{}
 	decrypter := s.hub.source.Decrypter()
-	n, err := b.fitting(decrypter)
+	n, err := b.nextMessageLen(decrypter)
 	switch {
 	case err != nil && decrypter == nil:
 		return nil, err
@@ -48,18 +48,18 @@ func (s *Stream) deliver() (*Message, error) {
 	return &Message{ID: b.w.id, Kind: Events, Events: first, Revision: first[n-1].KV.ModRevision}, nil
 }
 
-// fitting returns the number of events that fit in the next message, and decrypts them if decrypter
-// is not nil. It reads only the previous versions that it needs, because the previous versions of a
-// whole queue may not fit in memory.
-func (b *backlog) fitting(decrypter func(*mvcc.KV) ([]byte, error)) (int, error) {
+// nextMessageLen returns the number of events that fit in the next message, and decrypts them if
+// decrypter is not nil. It reads only the previous versions that it needs, because the previous
+// versions of a whole queue may not fit in memory.
+func (b *backlog) nextMessageLen(decrypter func(*mvcc.KV) ([]byte, error)) (int, error) {
 	if decrypter == nil && b.events[0].KV.ModRevision == b.events[len(b.events)-1].KV.ModRevision {
 		return len(b.events), nil
 	}
 	var size int64
-	whole := 0 // number of events that belong to complete revisions
+	complete := 0 // number of events that belong to complete revisions
 	for i, e := range b.events {
 		if i > 0 && e.KV.ModRevision != b.events[i-1].KV.ModRevision {
-			whole = i
+			complete = i
 		}
 		size += e.size()
 		if decrypter != nil {
@@ -76,8 +76,8 @@ func (b *backlog) fitting(decrypter func(*mvcc.KV) ([]byte, error)) (int, error)
 				size += int64(len(prev.Key)+len(prev.Value)) + eventOverhead
 			}
 		}
-		if size > messageBytes && whole > 0 {
-			return whole, nil
+		if size > messageBytes && complete > 0 {
+			return complete, nil
 		}
 	}
 	return len(b.events), nil

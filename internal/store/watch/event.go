@@ -14,13 +14,13 @@ const eventOverhead = 160
 type Event struct {
 	mvcc.Event
 
-	source    Source
-	weight    int64 // memory charged to a queue; not updated when decrypt replaces the value
-	mu        sync.Mutex
-	decrypted bool // KV.Value is plaintext
-	looked    bool
-	prev      *mvcc.KV
-	wire      [2][]byte
+	source     Source
+	weight     int64 // memory charged to a queue; not updated when decrypt replaces the value
+	mu         sync.Mutex
+	decrypted  bool // KV.Value is plaintext
+	prevLoaded bool
+	prev       *mvcc.KV
+	wire       [2][]byte
 }
 
 // Prev returns the previous version of the key, or nil if there was none or it has been compacted.
@@ -31,20 +31,20 @@ func (e *Event) Prev() (*mvcc.KV, error) {
 }
 
 func (e *Event) prevLocked() (*mvcc.KV, error) {
-	if e.looked || e.PrevRevision == 0 || e.source == nil {
+	if e.prevLoaded || e.PrevRevision == 0 || e.source == nil {
 		return e.prev, nil
 	}
-	look, at := e.source.KeyAt, e.PrevRevision
+	lookup, at := e.source.KeyAt, e.PrevRevision
 	if at == e.KV.ModRevision {
 		// The previous version was written in the same transaction, so no client has seen it.
 		// Return the version from before the transaction instead.
-		look = e.source.KeyBefore
+		lookup = e.source.KeyBefore
 	}
-	kv, ok, err := look(e.KV.Key, at)
+	kv, ok, err := lookup(e.KV.Key, at)
 	if err != nil {
 		return nil, err
 	}
-	e.looked = true
+	e.prevLoaded = true
 	if ok {
 		e.prev = &kv
 	}

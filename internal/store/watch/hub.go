@@ -67,7 +67,7 @@ type Hub struct {
 	watches       atomic.Int64
 	subscriptions atomic.Int64
 	slow          atomic.Int64  // see Counters
-	rights        atomic.Uint64 // number of permission changes
+	authEpoch     atomic.Uint64 // number of permission changes
 	closed        atomic.Bool
 
 	seed   maphash.Seed
@@ -262,7 +262,7 @@ func (h *Hub) wakeAll() {
 
 // Recheck makes every stream recheck its permissions before it delivers any more messages.
 func (h *Hub) Recheck() {
-	h.rights.Add(1)
+	h.authEpoch.Add(1)
 	h.wakeAll()
 }
 

@@ -102,19 +102,19 @@ type Stream struct {
 	nextID         int64
 	ready          []item
 	lag            []*watcher
-	turn           bool  // the next Recv serves lagging watchers first
+	laggingFirst   bool  // the next Recv serves lagging watchers first
 	buffered       int64 // total size of the pending events
 	progressWanted bool
 	delivered      int64 // latest revision of an event that Recv has returned or holds in its backlog
 	nextProgress   time.Time
-	rights         uint64 // value of hub.authEpoch when the watches were last authorized
+	authEpoch      uint64 // value of hub.authEpoch when the watches were last authorized
 	closed         bool
 }
 
 // NewStream opens a stream for who. The caller must close it.
 func (h *Hub) NewStream(who policy.Principal) *Stream {
 	s := &Stream{hub: h, who: who, wakeup: make(chan struct{}, 1), watches: map[int64]*watcher{}}
-	s.rights = h.rights.Load()
+	s.authEpoch = h.authEpoch.Load()
 	h.addStream(s)
 	if h.closed.Load() {
 		s.Close()
@@ -316,9 +316,9 @@ func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 		s.backlog = backlog{}
 		s.progressLocked()
 		w := s.laggingLocked()
-		if w == nil || !s.turn {
+		if w == nil || !s.laggingFirst {
 			if m := s.popLocked(); m != nil || s.backlog.w != nil {
-				s.turn = true
+				s.laggingFirst = true
 				s.mu.Unlock()
 				if m != nil {
 					return m, nil
@@ -326,7 +326,7 @@ func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 				return s.deliver()
 			}
 		}
-		s.turn = false
+		s.laggingFirst = false
 		s.mu.Unlock()
 		if w != nil {
 			if m, err := s.catchUp(w); m != nil || err != nil {

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	roomAnyway  = 4 << 20         // bytes that any call may allocate, for buffers, one-time tables and other goroutines
-	roomPerByte = 1 << 10         // additional bytes allowed per byte of input
-	timeAnyway  = 5 * time.Second // enough for a busy machine
+	baseAllocLimit    = 4 << 20         // bytes that any call may allocate, for buffers, one-time tables and other goroutines
+	allocLimitPerByte = 1 << 10         // additional bytes allowed per byte of input
+	timeLimit         = 5 * time.Second // enough for a busy machine
 )
 
 func allocated() uint64 {
@@ -36,10 +36,10 @@ func Bounded(t testing.TB, size int, decode func()) {
 	t.Helper()
 	start, before := time.Now(), allocated()
 	decode()
-	if got, room := allocated()-before, uint64(roomAnyway+roomPerByte*size); got > room {
-		t.Errorf("%d bytes of input allocated %d bytes; the limit is %d", size, got, room)
+	if got, limit := allocated()-before, uint64(baseAllocLimit+allocLimitPerByte*size); got > limit {
+		t.Errorf("%d bytes of input allocated %d bytes; the limit is %d", size, got, limit)
 	}
-	if took := time.Since(start); took > timeAnyway {
+	if took := time.Since(start); took > timeLimit {
 		t.Errorf("%d bytes of input took %s", size, took)
 	}
 }

@@ -19,7 +19,7 @@ func (r *recorder) Errorf(string, ...any) { r.failed = true }
 
 func TestBounded(t *testing.T) {
 	var sink []byte
-	for size, want := range map[int]bool{roomAnyway / 2: false, 2 * roomAnyway: true} {
+	for size, want := range map[int]bool{baseAllocLimit / 2: false, 2 * baseAllocLimit: true} {
 		r := &recorder{TB: t}
 		Bounded(r, 16, func() { sink = make([]byte, size) })
 		if r.failed != want || len(sink) != size {

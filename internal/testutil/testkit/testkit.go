@@ -75,13 +75,13 @@ func ClaimPort() (port int, release func(), err error) {
 
 // Until waits up to a minute for condition to return true. On timeout, it fails the test and prints
 // the log.
-func Until(t testing.TB, what string, log *Log, holds func() bool) {
+func Until(t testing.TB, what string, log *Log, condition func() bool) {
 	t.Helper()
 	deadline := time.NewTimer(time.Minute)
 	defer deadline.Stop()
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
-	for !holds() {
+	for !condition() {
 		select {
 		case <-tick.C:
 		case <-deadline.C:

@@ -72,14 +72,14 @@ func start(t testing.TB, l *Log, boot uint64) *core.Core {
 		t.Fatal(err)
 	}
 	c, err := core.New(core.Options{
-		Machine: machine, Member: Member, Boot: boot, Clock: Now, Rand: rand.Reader, Audit: deaf{}, Logger: slog.New(slog.DiscardHandler), BcryptCost: 4,
+		Machine: machine, Member: Member, Boot: boot, Clock: Now, Rand: rand.Reader, Audit: discardAudit{}, Logger: slog.New(slog.DiscardHandler), BcryptCost: 4,
 		NewEngine: func(string) (*storage.Engine, error) { return nil, core.ErrStopped },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	l.core = c
-	c.Attach(l, alone{})
+	c.Attach(l, noPeers{})
 	c.Tick(Now())
 	t.Cleanup(func() {
 		c.Close()
@@ -91,17 +91,17 @@ func start(t testing.TB, l *Log, boot uint64) *core.Core {
 	return c
 }
 
-// deaf is an audit log that discards all events.
-type deaf struct{}
+// discardAudit is an audit log that discards all events.
+type discardAudit struct{}
 
-func (deaf) Commit(audit.Event) error { return nil }
-func (deaf) Note(audit.Event)         {}
-func (deaf) Err() error               { return nil }
+func (discardAudit) Commit(audit.Event) error { return nil }
+func (discardAudit) Note(audit.Event)         {}
+func (discardAudit) Err() error               { return nil }
 
-// alone is a stub peer transport for a single-member cluster.
-type alone struct{}
+// noPeers is a stub peer transport for a single-member cluster.
+type noPeers struct{}
 
-func (alone) Call(context.Context, uint64, string, []byte) ([]byte, error) {
+func (noPeers) Call(context.Context, uint64, string, []byte) ([]byte, error) {
 	return nil, core.ErrNoLeader
 }
-func (alone) Handle(string, replica.Handler) {}
+func (noPeers) Handle(string, replica.Handler) {}
