@@ -8,4 +8,4 @@ import (
 )
 
 func ownerOf(fs.FileInfo) (uid, gid int, ok bool) { return 0, 0, false }
-func useProcessGroup(*exec.Cmd)                          {}
+func useProcessGroup(*exec.Cmd)                   {}
