@@ -69,7 +69,11 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case issuer && get:
 		a.serveIssuer(w, r, own)
 	case status || list || issuer:
-		w.Header().Set("Allow", "GET, HEAD")
+		allow := "GET, HEAD"
+		if status {
+			allow += ", POST"
+		}
+		w.Header().Set("Allow", allow)
 		http.Error(w, "method not allowed: this resource is read-only", http.StatusMethodNotAllowed)
 	default:
 		http.Error(w, "not found: this port serves /crl/NAME.crl, /ca/NAME.crt and /ocsp", http.StatusNotFound)

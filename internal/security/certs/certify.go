@@ -219,7 +219,7 @@ func (p *Policy) life(now time.Time, issuer *x509.Certificate, requested time.Du
 	case requested < 0:
 		return 0, ErrPolicy.WithHint("%s is not a valid certificate lifetime", requested)
 	case requested > time.Duration(p.MaxLife):
-		return 0, ErrPolicy.WithHint("the requested lifetime is %s, but this CA's certificates are valid for %s at most%s", Duration(requested), p.MaxLife, remedy("--max-life "+Duration(requested).String()))
+		return 0, ErrPolicy.WithHint("the requested lifetime is %s, but this CA's certificates are valid for %s at most%s", Duration(requested), p.MaxLife, remedy("--max-ttl "+Duration(requested).String()))
 	case requested > left:
 		return 0, ErrPolicy.WithHint("the requested lifetime is %s, but the CA's certificate expires at %s", Duration(requested), issuer.NotAfter.UTC().Format(time.RFC3339))
 	case requested > 0:

@@ -236,19 +236,3 @@ func (l *Limits) life(requested, given time.Duration) (time.Duration, error) {
 	}
 	return min(given, time.Duration(l.MaxLife)), nil
 }
-
-// CheckNames returns an error unless the policy and limits allow a certificate with the given
-// profile and hosts. It can be called before a key or CSR exists.
-func (p *Policy) CheckNames(l *Limits, form Form, hosts []string) error {
-	if !slices.Contains(p.Profiles, form.Name) {
-		return ErrPolicy.WithHint("this CA has no profile %q; its profiles are %s%s", form.Name, strings.Join(p.Profiles, ", "), remedy(listFlag("--profiles", p.Profiles, form.Name)))
-	}
-	names, err := parseHosts(hosts)
-	if err == nil {
-		err = p.allow(names)
-	}
-	if err == nil {
-		err = l.allow(form, nil, names)
-	}
-	return err
-}

@@ -7,7 +7,6 @@ import (
 	"net"
 	"slices"
 	"testing"
-	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 )
@@ -125,22 +124,6 @@ func TestAnyText(t *testing.T) {
 					t.Errorf("%q and %q: not %v", pattern, name, want)
 				}
 			}
-		}
-	}
-}
-
-func TestCheckNames(t *testing.T) {
-	t.Parallel()
-	p := DefaultPolicy()
-	l := Limits{Hosts: []string{"dns:*.ci.example"}, Profiles: []string{"server"}, MaxLife: Duration(time.Hour)}
-	server, _ := FormOf("server")
-	client, _ := FormOf("client")
-	if err := p.CheckNames(&l, server, []string{"a.ci.example"}); err != nil {
-		t.Error(err)
-	}
-	for _, err := range []error{p.CheckNames(&l, server, []string{"a.example"}), p.CheckNames(&l, client, nil), p.CheckNames(&l, server, []string{"a.ci.example", "10.0.0.1"})} {
-		if !errors.Is(err, ErrLimits) {
-			t.Error(err)
 		}
 	}
 }

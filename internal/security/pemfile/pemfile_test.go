@@ -82,7 +82,7 @@ func TestParseRefuses(t *testing.T) {
 		"a key and its value":        {"crl: " + a, "line 1: malformed BEGIN or END"},
 		"escaped line ends":          {strings.ReplaceAll(a, "\n", `\n`), "line 1: the line breaks are escaped"},
 		"in base64 once more":        {b + "ca.crt: " + base64.StdEncoding.EncodeToString([]byte(a)), "line 4: the PEM data is base64-encoded"},
-		"UTF-16 behind text":         {b + utf16, "line 4: a zero byte"},
+		"UTF-16 behind text":         {b + utf16, "line 4: found a zero byte"},
 		"damaged":                    {strings.Replace(a, "b25l", "b2*l", 1), "line 2: invalid base64 character in the X509 CRL block that begins on line 1"},
 		"letters lost":               {strings.Replace(a, "b25l", "b25", 1), "line 1: the X509 CRL block is corrupt"},
 		"nothing in it":              {strings.Replace(a, "b25l\n", "", 1), "line 1: the X509 CRL block is corrupt"},

@@ -19,7 +19,7 @@ var (
 )
 
 // foreignErrors are quoted messages that other programs or libraries print.
-var foreignErrors = []string{}
+var foreignErrors = []string{"message authentication failed"}
 
 // TestQuotedErrors checks that the messages in the first column of each error table still occur in
 // the source, so that a user who searches the manual for an error finds it.

@@ -62,8 +62,8 @@ func TestUserFilesHaveOneReader(t *testing.T) {
 			if call, ok := n.(*ast.CallExpr); ok && within(s.pkg, "internal/cli") && is(call.Fun, "io", "ReadAll") && !mentions(call, "Body") {
 				t.Errorf("%s: read standard input and files with userfile.Read or ReadTextFrom", tr.fset.Position(n.Pos()))
 			}
-			if sel, ok := n.(*ast.SelectorExpr); ok && sel.Sel.Name == "DurationVar" {
-				t.Errorf("%s: define the flag with userfile.ParseDuration (durationVar), which accepts days", tr.fset.Position(n.Pos()))
+			if sel, ok := n.(*ast.SelectorExpr); ok && sel.Sel.Name == "DurationVar" && !is(n, module+"internal/cli/cmdutil", "DurationVar") {
+				t.Errorf("%s: define the flag with cmdutil.DurationVar, which accepts days", tr.fset.Position(n.Pos()))
 			}
 			return true
 		})
