@@ -50,7 +50,7 @@ func (c *Cluster) Promotion(id uint64) ([]Change, error) {
 		return []Change{promote}, nil
 	}
 	if !c.dead(old) {
-		return nil, errNotYet.WithHint("no action is needed; server %q is not responding, and the leader is waiting to see whether it returns", old.Name)
+		return nil, errNotYet.WithHint("no action is needed; server %q is not responding, and the leader is waiting for it to recover", old.Name)
 	}
 	remove := Change{Server: old, Reason: "the server is dead and a new server is replacing it"}
 	if uint64(voters) == c.Config.MinQuorum {

@@ -70,7 +70,7 @@ func parseAuditTarget(text string) (t AuditTarget, err error) {
 	name, options, _ := strings.Cut(text, "#")
 	u, err := url.Parse(name)
 	if err != nil { // do not echo the text, which may contain a password
-		return t, errors.New("a target is not a URL: " + auditForms)
+		return t, errors.New("invalid target URL: " + auditForms)
 	}
 	if u.User != nil {
 		return t, fmt.Errorf("%s: a user name and password in the URL would appear in status output; store a token in a file and add #token-file=FILE", u.Redacted())

@@ -45,7 +45,7 @@ func TestAuditTargets(t *testing.T) {
 		"https://c/x#cert=/c":          "cert and key options must be set together",
 		"file:///a#ca=/x":              "require a TLS target",
 		"syslog+tls://c#token-file=/t": "requires an https target",
-		"https://u:secret@c/%zz":       "not a URL",
+		"https://u:secret@c/%zz":       "invalid target URL",
 	} {
 		_, err := Audit{To: []string{text}}.Targets()
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {

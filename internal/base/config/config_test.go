@@ -12,7 +12,7 @@ func TestFileIsStrict(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"nam: x":                             "nam",
-		"name: a\nname: b":                   "line 2: name: the key is written twice",
+		"name: a\nname: b":                   "line 2: name: the key is specified twice",
 		"listen: {client: http://nowhere}":   "host:port",
 		"listen: {clients: []}":              "clients",
 		"name: a\n---\nname: b":              "more than one",
@@ -260,7 +260,7 @@ func TestTracing(t *testing.T) {
 		{Tracing{Endpoint: "collector.example:4317"}, "expected https://HOST:PORT"},
 		{Tracing{Endpoint: "https://collector.example"}, "expected https://HOST:PORT"},
 		{Tracing{Endpoint: "https://collector.example:4318/v1/traces"}, "expected https://HOST:PORT"},
-		{Tracing{Endpoint: "http://127.0.0.1:4317", SamplingRate: AllRequests + 1}, "cannot exceed"},
+		{Tracing{Endpoint: "http://127.0.0.1:4317", SamplingRate: AllRequests + 1}, "must not exceed"},
 		{Tracing{Endpoint: "http://127.0.0.1:4317", CAFile: "ca.pem"}, "requires an https tracing.endpoint"},
 		{Tracing{SamplingRate: 1}, "requires tracing.endpoint"},
 	} {

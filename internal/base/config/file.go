@@ -35,7 +35,7 @@ func (s setting) location() userfile.Key {
 func (c *Config) ReadFile(path string) error {
 	data, err := userfile.ReadConfig(path)
 	if err != nil {
-		return fmt.Errorf("reading the configuration: %w", err)
+		return fmt.Errorf("failed to read the configuration: %w", err)
 	}
 	if err := c.Read(data); err != nil {
 		return fmt.Errorf("%s: %w", path, err)

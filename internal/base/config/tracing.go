@@ -55,7 +55,7 @@ func (c *Config) validateTracing() error {
 		}
 	}
 	if t.SamplingRate > AllRequests {
-		return fmt.Errorf("the trace sampling rate is the number of traces per %d requests and cannot exceed that number (set to %d)", AllRequests, t.SamplingRate)
+		return fmt.Errorf("the trace sampling rate is the number of traces per %d requests and must not exceed that number (set to %d)", AllRequests, t.SamplingRate)
 	}
 	if c.Mode == ModeEtcd {
 		return nil

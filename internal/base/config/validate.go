@@ -330,7 +330,7 @@ func (t TLSFiles) validate(prefix string) error {
 		return fmt.Errorf("--%sclient-cert-auth needs --%strusted-ca-file; otherwise, certificates from any public CA would be accepted", prefix, prefix)
 	case (len(t.AllowedCNs) > 0 || len(t.AllowedHostnames) > 0 || t.CRLFile != "") && t.TrustedCAFile == "":
 		cn, hostname := allowFlags(prefix)
-		return fmt.Errorf("%s, %s and the CRL file restrict client certificates, so they need --%strusted-ca-file", cn, hostname, prefix)
+		return fmt.Errorf("%s, %s and the CRL file restrict client certificates and require --%strusted-ca-file", cn, hostname, prefix)
 	}
 	return nil
 }
@@ -414,7 +414,7 @@ func (a Compaction) Keep() (period time.Duration, revisions int64, err error) {
 	case numErr == nil && a.Mode == "revision":
 		return 0, n, nil
 	case numErr == nil && n > int64(math.MaxInt64/time.Hour):
-		return 0, 0, fmt.Errorf("auto-compaction-retention %d is too many hours; to retain a number of revisions, set the mode to revision", n)
+		return 0, 0, fmt.Errorf("auto-compaction-retention of %d hours is too large; to retain a number of revisions, set the mode to revision", n)
 	case numErr == nil:
 		return time.Duration(n) * time.Hour, 0, nil
 	}

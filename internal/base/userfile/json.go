@@ -31,14 +31,14 @@ func DecodeJSON(data []byte, v any) (unknown []Key, err error) {
 	}
 	if !utf8.Valid(text) {
 		lines := bytes.Split(text, []byte("\n"))
-		return nil, fmt.Errorf("line %d: a character is not UTF-8; save the file as UTF-8", 1+slices.IndexFunc(lines, func(l []byte) bool { return !utf8.Valid(l) }))
+		return nil, fmt.Errorf("line %d: invalid UTF-8; save the file as UTF-8", 1+slices.IndexFunc(lines, func(l []byte) bool { return !utf8.Valid(l) }))
 	}
 	w, err := walkJSON(text, reflect.TypeOf(v))
 	if err != nil {
 		return nil, err
 	}
 	if len(w.repeated) > 0 {
-		return nil, w.repeated[0].errorf("the key is written twice; remove the duplicate")
+		return nil, w.repeated[0].errorf("the key is specified twice; remove the duplicate")
 	}
 	err = json.Unmarshal(text, v)
 	if typed := (*json.UnmarshalTypeError)(nil); errors.As(err, &typed) {

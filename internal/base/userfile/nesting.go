@@ -89,7 +89,7 @@ func Expected(t reflect.Type) string {
 		}
 		return "a list, such as [a, b]"
 	}
-	return "keys with values"
+	return "a mapping of keys to values"
 }
 
 // field describes a struct field and the key that sets it.

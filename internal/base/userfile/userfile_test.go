@@ -150,7 +150,7 @@ func TestDecodeYAML(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		"name: a\n---\nname: b\n":               "line 3: more than one YAML document",
-		"name: a\nname: b\n":                    "line 2: name: the key is written twice",
+		"name: a\nname: b\n":                    "line 2: name: the key is specified twice",
 		"limits:\n  quota-bytes: 1.5\n":         "line 2: limits.quota-bytes: the size is not a whole number",
 		"limits:\n  quota_bytes: 1\n":           "line 2: field limits.quota_bytes is not known: use quota-bytes",
 		"limits.quota-bytes: 1\n":               "use quota-bytes, indented under limits",
@@ -162,12 +162,12 @@ func TestDecodeYAML(t *testing.T) {
 		"on: SECRET":                            "on: expected true or false",
 		"list: SECRET":                          "list: expected a list",
 		"list: [a, ~]":                          "list[1]: ~ and null mean no value",
-		"limits: SECRET":                        "limits: expected keys with values",
+		"limits: SECRET":                        "limits: expected a mapping of keys to values",
 		"{name:SECRET}":                         "name: separate the key and its value with a colon and a space",
 		"on: true\nname: *SECRET":               "line 2: an alias has no matching anchor",
-		"name: !SECRET a":                       "name: YAML drops a word",
+		"name: !SECRET a":                       "name: YAML parses a word",
 		"limits:\n\tquota-bytes: 1":             "line 2: found character that cannot start any token: indent with spaces",
-		"on: true\nname: caf\xe9":               "line 2: a character is not UTF-8",
+		"on: true\nname: caf\xe9":               "line 2: invalid UTF-8",
 		"\"\\e[2J\": 1":                         `line 1: field "\x1b[2J" is not known`,
 		"list: &a [*a]":                         "aliases",
 		bomb:                                    "the document is too large when its aliases are expanded",
@@ -193,7 +193,7 @@ func TestDecodeJSON(t *testing.T) {
 		t.Errorf("%v, unknown %v, %v", got, unknown, err)
 	}
 	for text, want := range map[string]string{
-		"{\"name\": \"a\",\n\"NAME\": \"b\"}": "line 2: NAME: the key is written twice",
+		"{\"name\": \"a\",\n\"NAME\": \"b\"}": "line 2: NAME: the key is specified twice",
 		"{\"limits\":\n{\"quota\": 1.5}}":     "line 2: limits.quota: expected a whole number",
 		"{\n\"value\": \"not base64\"}":       "line 2: value: expected base64-encoded text",
 		"{\"on\": true,\n\n}":                 "line 3: invalid character",
@@ -207,8 +207,8 @@ func TestDecodeJSON(t *testing.T) {
 		`{"name": "a" "on": true}`:            "check the commas",
 		"{}\n{}":                              "line 2: unexpected data after the JSON value",
 		"{\n\"list\": [":                      "line 2: the JSON is truncated",
-		"{\"name\": \"caf\xe9\"}":             "line 1: a character is not UTF-8",
-		"[]":                                  "line 1: expected keys with values",
+		"{\"name\": \"caf\xe9\"}":             "line 1: invalid UTF-8",
+		"[]":                                  "line 1: expected a mapping of keys to values",
 		" \n":                                 "empty",
 		strings.Repeat("[", 1<<20):            "the nesting is too large",
 	} {

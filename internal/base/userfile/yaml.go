@@ -50,7 +50,7 @@ func checkCharacters(text []byte) error {
 	for line := range bytes.Lines(text) {
 		number++
 		if !utf8.Valid(line) {
-			return fmt.Errorf("line %d: a character is not UTF-8; save the file as UTF-8", number)
+			return fmt.Errorf("line %d: invalid UTF-8; save the file as UTF-8", number)
 		}
 		comment := bytes.HasPrefix(bytes.TrimSpace(line), []byte("#"))
 		for i, c := range line {
@@ -148,7 +148,7 @@ func Entries(mapping *yaml.Node) ([]Entry, error) {
 
 func mergeInto(entries []Entry, index map[string]int, mapping *yaml.Node, inner bool) ([]Entry, error) {
 	if mapping.Kind != yaml.MappingNode {
-		return nil, fmt.Errorf("line %d: expected keys with values", mapping.Line)
+		return nil, fmt.Errorf("line %d: expected a mapping of keys to values", mapping.Line)
 	}
 	var merged []*yaml.Node
 	outer := len(entries)

@@ -94,7 +94,7 @@ func (d *decoder) prepare(n *yaml.Node, f field, path string) (*yaml.Node, error
 	case n.Kind != yaml.ScalarNode || n.Decode(reflect.New(t).Interface()) != nil:
 		return nil, at.errorf("expected %s", Expected(t))
 	case !strings.HasPrefix(n.ShortTag(), "!!"):
-		return nil, at.errorf("YAML drops a word that begins with !; put quotes around the value")
+		return nil, at.errorf("YAML parses a word that begins with ! as a tag; put quotes around the value")
 	}
 	return n, nil
 }
@@ -131,7 +131,7 @@ func (d *decoder) prepareMapping(n *yaml.Node, t reflect.Type, path string) (*ya
 		var f field
 		switch i := slices.IndexFunc(fields, func(f field) bool { return f.name == e.Key.Value }); {
 		case e.Repeated:
-			return nil, at.errorf("the key is written twice; remove the duplicate")
+			return nil, at.errorf("the key is specified twice; remove the duplicate")
 		case t.Kind() == reflect.Map:
 			f.typ = t.Elem()
 		case i < 0:

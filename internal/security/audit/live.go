@@ -164,7 +164,7 @@ func (x *Reader) Next() ([]Event, error) {
 func (x *Reader) take(frame []byte) (list []Event, err error) {
 	err = decode(frame, func(e Event) error {
 		if x.events > 0 && e.Seq != x.last+1 {
-			return fmt.Errorf("%w: %d follows %d", ErrGap, e.Seq, x.last)
+			return fmt.Errorf("%w: event %d follows event %d", ErrGap, e.Seq, x.last)
 		}
 		if x.events == 0 {
 			x.first = e.Seq

@@ -99,7 +99,7 @@ func Read(fs vfs.FS, ring *seal.Keyring, dir string, f func(Event) error) (Repor
 				case report.Events == 0:
 					report.First = e.Seq
 				case e.Seq != report.Last+1:
-					return fmt.Errorf("%w: %d follows %d", ErrGap, e.Seq, report.Last)
+					return fmt.Errorf("%w: event %d follows event %d", ErrGap, e.Seq, report.Last)
 				}
 				report.Last = e.Seq
 				report.Events++

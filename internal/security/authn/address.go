@@ -50,7 +50,7 @@ func (a *addressChecker) check(ctx context.Context, leaf *x509.Certificate, remo
 			return nil
 		}
 		if len(leaf.DNSNames) == 0 {
-			return &refusal{err: err, reason: "it is not for the address that the peer connects from", cert: leaf}
+			return &refusal{err: err, reason: "the certificate is not valid for the peer's source address", cert: leaf}
 		}
 	}
 	key := host + " " + strings.Join(leaf.DNSNames, " ")
@@ -66,7 +66,7 @@ func (a *addressChecker) check(ctx context.Context, leaf *x509.Certificate, remo
 		a.store(key, k, now)
 	}
 	if k.err != nil {
-		return &refusal{err: k.err, reason: "the address that the peer connects from belongs to none of its host names", cert: leaf}
+		return &refusal{err: k.err, reason: "none of the certificate's host names resolves to the peer's source address", cert: leaf}
 	}
 	return nil
 }

@@ -203,4 +203,4 @@ type Env struct {
 var ErrConfig = errors.New("TLS configuration")
 
 // ErrWeakSignature means that a certificate in a file is signed with SHA-1 or MD5.
-var ErrWeakSignature = fault.New(fault.Invalid, "a certificate's signature is weak")
+var ErrWeakSignature = fault.New(fault.Invalid, "a certificate has a weak signature")

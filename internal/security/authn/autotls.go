@@ -28,7 +28,7 @@ func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed 
 		return kept, i.current.Load() == nil || !bytes.Equal(kept.Leaf.Raw, i.current.Load().server[0].Leaf.Raw), nil
 	}
 	if loadErr != nil && !errors.Is(loadErr, fs.ErrNotExist) {
-		return tls.Certificate{}, false, fmt.Errorf("read the auto-tls certificate: %w", loadErr)
+		return tls.Certificate{}, false, fmt.Errorf("failed to read the auto-tls certificate: %w", loadErr)
 	}
 	data, err := i.selfSign(now)
 	if err == nil {
@@ -37,7 +37,7 @@ func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed 
 		}
 	}
 	if err != nil {
-		return tls.Certificate{}, false, fmt.Errorf("generate the auto-tls certificate: %w", err)
+		return tls.Certificate{}, false, fmt.Errorf("failed to generate the auto-tls certificate: %w", err)
 	}
 	i.env.Log.Warn("automatically generate certificates", "side", i.config.Side.String(),
 		"certificate-validity-bound-not-after", pair.Leaf.NotAfter)

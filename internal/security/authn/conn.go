@@ -30,7 +30,7 @@ type conn struct {
 	serverName     string // server name requested by the client (SNI)
 }
 
-var errHandshakeTooLong = errors.New("the handshake has more bytes than allowed")
+var errHandshakeTooLong = errors.New("the handshake exceeds the size limit")
 
 // Read returns any bytes buffered by sniff before reading from the socket.
 func (c *conn) Read(b []byte) (int, error) {

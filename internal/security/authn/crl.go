@@ -59,7 +59,7 @@ func parseRevocations(data []byte) (*revocations, error) {
 func parseList(der []byte) (*revocationList, error) {
 	list, err := x509.ParseRevocationList(der)
 	if err != nil && strings.Contains(err.Error(), "unsupported crl version") {
-		return nil, fmt.Errorf("%w: the CRL must be version 2, which openssl ca creates if its configuration names a crlnumber file", err)
+		return nil, fmt.Errorf("%w: the CRL must be version 2; to generate a version 2 CRL with openssl ca, set crlnumber in the OpenSSL configuration", err)
 	}
 	if err != nil {
 		return nil, err

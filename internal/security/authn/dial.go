@@ -47,7 +47,7 @@ func (i *Identity) Dial(ctx context.Context, dialer *net.Dialer, address string,
 	secured, err := i.secure(ctx, c, t)
 	if err != nil {
 		c.Close()
-		return nil, fmt.Errorf("TLS to %s: %w", address, err)
+		return nil, fmt.Errorf("TLS handshake with %s failed: %w", address, err)
 	}
 	return secured, nil
 }
@@ -117,7 +117,7 @@ func (i *Identity) verifyServer(cs tls.ConnectionState, t Target) (*verifiedPeer
 		return p, i.config.allowed(leaf)
 	}
 	if err := leaf.VerifyHostname(host); err != nil {
-		return nil, &refusal{err: fmt.Errorf("tls: failed to verify certificate: %w", err), reason: "it is for another host", cert: leaf}
+		return nil, &refusal{err: fmt.Errorf("tls: failed to verify certificate: %w", err), reason: "the certificate is for another host", cert: leaf}
 	}
 	return p, i.config.allowed(leaf)
 }

@@ -260,7 +260,7 @@ func TestAddressCheckOnGate(t *testing.T) {
 			t.Errorf("%s side: %q", tc.side, id.Weaknesses())
 		}
 	}
-	l.log.await(t, "rejected connection on peer endpoint", "it is not for the address that the peer connects from")
+	l.log.await(t, "rejected connection on peer endpoint", "the certificate is not valid for the peer's source address")
 }
 
 // TestWeaknesses: everything weaker than the default is said; a good configuration says nothing.

@@ -445,11 +445,11 @@ func (g *Gate) checkRoute(p *verifiedPeer, to *route) error {
 	config, leaf := &g.options.TLS.config, p.chain[0]
 	switch {
 	case config.Issued != nil && to == g.routes[3] && p.role != policy.RoleAgent:
-		return &refusal{err: errNotAllowed, reason: "it is not an agent's certificate, but this is the agents' RPC", cert: leaf}
+		return &refusal{err: errNotAllowed, reason: "agent RPC requires an agent certificate", cert: leaf}
 	case config.Issued != nil && to != g.routes[3] && p.role != policy.RoleMember:
-		return &refusal{err: errNotAllowed, reason: "it is not a member's certificate, but this is the members' protocol", cert: leaf}
+		return &refusal{err: errNotAllowed, reason: "the peer protocol requires a member certificate", cert: leaf}
 	case config.ServerName != "" && to == g.routes[2] && leaf.VerifyHostname(config.ServerName) != nil:
-		return &refusal{err: errNotAllowed, reason: fmt.Sprintf("it is not for %s, so its holder is no server", config.ServerName), cert: leaf}
+		return &refusal{err: errNotAllowed, reason: fmt.Sprintf("the certificate is not valid for the server name %s", config.ServerName), cert: leaf}
 	}
 	return nil
 }

@@ -125,7 +125,7 @@ func TestSplitPorts(t *testing.T) {
 	if got := rpc.get(t, clientTLS(a.cert, []string{"http/1.1"}, me), false); got.err == nil {
 		t.Errorf("HTTP/1.1 on the gRPC port: %+v", got)
 	}
-	l.log.await(t, "rejected connection", "this port speaks gRPC (h2) only")
+	l.log.await(t, "rejected connection", "this port supports only gRPC (h2)")
 	for _, h2 := range []bool{false, true} {
 		if got := web.get(t, clientTLS(a.cert, nil, me), h2); got.err != nil {
 			t.Error(got.err)

@@ -43,7 +43,7 @@ func New(config Config, env Env) (*Identity, error) {
 	i := &Identity{config: config, env: env, settings: s, lastWarned: map[string]time.Time{}}
 	if config.Issued == nil && (config.Side == PeerSide || config.Side == MetricsSide) && !config.SkipClientSANVerify {
 		if env.Resolver == nil && config.TrustedCAFile != "" {
-			return nil, fmt.Errorf("%w: the peer address check needs a resolver", ErrConfig)
+			return nil, fmt.Errorf("%w: the peer address check requires a resolver", ErrConfig)
 		}
 		i.lookups = &addressChecker{resolver: env.Resolver, now: env.Now}
 	}
@@ -307,7 +307,7 @@ func (i *Identity) revoked(p *verifiedPeer) error {
 		yes, err := i.env.Revoked(name)
 		switch {
 		case err != nil:
-			return &refusal{err: fmt.Errorf("tls: revocation could not be looked up: %w", err), reason: "whether it is revoked cannot be told now", cert: p.chain[k]}
+			return &refusal{err: fmt.Errorf("tls: failed to check revocation status: %w", err), reason: "the revocation status is currently unavailable", cert: p.chain[k]}
 		case yes:
 			return &refusal{err: errRevoked, reason: "it was revoked in this cluster", cert: p.chain[k]}
 		}

@@ -195,7 +195,7 @@ func issuedMaterial(i *Issued) (*material, error) {
 	for _, iss := range i.Issuers {
 		key := certs.KeyDigest(iss.Certificate)
 		if r, known := m.roles[key]; known && r != iss.Role {
-			return nil, errors.New("one issuer key has two roles")
+			return nil, errors.New("the same issuer key is used for two roles")
 		}
 		m.roles[key] = iss.Role
 		accepted = append(accepted, iss.Certificate)

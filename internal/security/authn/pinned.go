@@ -43,7 +43,7 @@ func DialPinned(ctx context.Context, env Env, address string, pins func(root []b
 	c := tls.Client(bounded, config)
 	if err := c.HandshakeContext(ctx); err != nil {
 		raw.Close()
-		return nil, fmt.Errorf("TLS to %s: %w", address, err)
+		return nil, fmt.Errorf("TLS handshake with %s failed: %w", address, err)
 	}
 	bounded.budget = -1
 	return c, nil

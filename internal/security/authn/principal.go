@@ -106,7 +106,7 @@ func Credentials() credentials.TransportCredentials { return gateCredentials{} }
 
 type gateCredentials struct{}
 
-var errNotThroughGate = errors.New("the connection did not come through a gate")
+var errNotThroughGate = errors.New("the connection was not accepted by an authenticating listener")
 
 func (gateCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	own, ok := underlying(c)

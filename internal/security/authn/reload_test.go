@@ -268,8 +268,8 @@ func TestRevokedHook(t *testing.T) {
 	}
 	mustEnd(t, ended)
 	for say, sequence := range map[string][]error{
-		"it was revoked in this cluster":           {errRevoked},
-		"whether it is revoked cannot be told now": {errRow},
+		"it was revoked in this cluster":                 {errRevoked},
+		"the revocation status is currently unavailable": {errRow},
 	} {
 		for _, e := range sequence {
 			answers <- e

@@ -39,7 +39,7 @@ func (r *route) Close() error {
 // Addr returns the address of the gate's socket.
 func (r *route) Addr() net.Addr { return r.gate.Addr() }
 
-var errNotServed = errors.New("the protocol is not served here")
+var errNotServed = errors.New("unsupported protocol")
 
 // errServerStopped means that the server behind a route stopped before the gate did, as happens
 // during shutdown.
@@ -64,7 +64,7 @@ func (r *route) deliver(ctx context.Context, c net.Conn) error {
 	case <-r.done:
 		return errServerStopped
 	case <-ctx.Done():
-		return fmt.Errorf("no server takes the connection: %w", ctx.Err())
+		return fmt.Errorf("no server accepted the connection: %w", ctx.Err())
 	}
 }
 
@@ -103,7 +103,7 @@ func (g *Gate) secureRoute(negotiated string, offered []string) (*route, error) 
 	case negotiated == AgentProtocol:
 		return g.routes[3], nil
 	case g.serves(ServePeer) && !g.serves(ServeWeb):
-		return nil, fmt.Errorf("%w: it offered %q, this port speaks %s", errNotServed, offered, PeerProtocol)
+		return nil, fmt.Errorf("%w: the client offered %q, but this port supports only %s", errNotServed, offered, PeerProtocol)
 	case g.serves(ServePeer):
 		return g.routes[1], nil
 	case negotiated == protocolH2 && g.serves(ServeGRPC) && (!web || !g.serves(ServeWeb)):
@@ -111,7 +111,7 @@ func (g *Gate) secureRoute(negotiated string, offered []string) (*route, error) 
 	case g.serves(ServeWeb):
 		return g.routes[1], nil
 	}
-	return nil, fmt.Errorf("%w: it offered %q, this port speaks gRPC (h2) only", errNotServed, offered)
+	return nil, fmt.Errorf("%w: the client offered %q, but this port supports only gRPC (h2)", errNotServed, offered)
 }
 
 const (
@@ -167,7 +167,7 @@ func sniff(ctx context.Context, c *conn, undecided func([]byte) bool) ([]byte, e
 				return nil, errNoData
 			}
 			if ctx.Err() != nil {
-				return nil, fmt.Errorf("the client sent too little within %s to recognize its protocol: %w", handshakeTimeout, err)
+				return nil, fmt.Errorf("the client did not send enough data within %s to detect the protocol: %w", handshakeTimeout, err)
 			}
 			return nil, err
 		}

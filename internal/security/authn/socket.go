@@ -152,7 +152,7 @@ func removeStale(ctx context.Context, path string) error {
 	var d net.Dialer
 	if c, err := d.DialContext(ctx, "unix", path); err == nil {
 		c.Close()
-		return fmt.Errorf("%s is in use by another program", path)
+		return fmt.Errorf("%s is in use by another process", path)
 	}
 	return os.Remove(path)
 }

@@ -40,7 +40,7 @@ var (
 	errChainSize   = errors.New("tls: certificate chain is too large")
 	errRevoked     = errors.New("tls: certificate is revoked")
 	errNotAllowed  = errors.New("client certificate authentication failed")
-	errWrongMember = errors.New("tls: certificate names another member")
+	errWrongMember = errors.New("tls: certificate belongs to another member")
 )
 
 // checkChainSize rejects an oversized chain before any part of it is verified.
@@ -260,7 +260,7 @@ func (c *Config) checkFileStrength(file string, certificates []*x509.Certificate
 		switch cert.SignatureAlgorithm { //nolint:exhaustive // the others are good
 		case x509.SHA1WithRSA, x509.ECDSAWithSHA1, x509.DSAWithSHA1, x509.MD5WithRSA, x509.MD2WithRSA:
 			return fmt.Errorf("%s: %w", file, ErrWeakSignature.WithHint(
-				"the certificate of %q is signed with %s, which can be forged: sign it again with -sha256 (openssl ca: default_md = sha256)", cert.Subject, cert.SignatureAlgorithm))
+				"the certificate of %q is signed with the insecure algorithm %s; sign it again with -sha256 (openssl ca: default_md = sha256)", cert.Subject, cert.SignatureAlgorithm))
 		}
 	}
 	return nil
@@ -275,7 +275,7 @@ func explainVerifyError(err error, leaf *x509.Certificate, now time.Time, usage 
 	case errors.As(err, &unknown):
 		return fmt.Sprintf("no CA that is trusted here signed it; its issuer is %q", leaf.Issuer)
 	case errors.As(err, &host):
-		return "it is for another host"
+		return "the certificate is for another host"
 	case errors.As(err, &invalid):
 		return explainInvalid(invalid, leaf, now, usage)
 	}
@@ -294,7 +294,7 @@ func explainInvalid(invalid x509.CertificateInvalidError, leaf *x509.Certificate
 			c = invalid.Cert
 		}
 		if now.Before(c.NotBefore) {
-			return fmt.Sprintf("%s is not valid before %s; is a clock wrong?", whose, c.NotBefore.UTC().Format(time.RFC3339))
+			return fmt.Sprintf("%s is not valid before %s; check for clock skew", whose, c.NotBefore.UTC().Format(time.RFC3339))
 		}
 		return fmt.Sprintf("%s expired at %s", whose, c.NotAfter.UTC().Format(time.RFC3339))
 	case x509.IncompatibleUsage:

@@ -14,7 +14,7 @@ import (
 // creates such certificates and they are already in use.
 func CheckImported(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) error {
 	if KindOf(key) == "" {
-		return ErrBadChain.WithHint("a CA key must be RSA or ECDSA: keep your existing CA and have it sign a new CA (holdfast ca init NAME --mode external)")
+		return ErrBadChain.WithHint("a CA key must be RSA or ECDSA; use your existing CA to sign a new intermediate CA instead (holdfast ca init NAME --mode external)")
 	}
 	if len(chain) > 0 && chain[0].KeyUsage == 0 {
 		own := *chain[0]

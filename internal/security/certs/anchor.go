@@ -34,7 +34,7 @@ func newAnchor(src Source, own *x509.Certificate, key crypto.Signer, pathLen int
 	}
 	der, err := x509.CreateCertificate(src.Rand, t, t, key.Public(), key)
 	if err != nil {
-		return nil, fmt.Errorf("sign certificate: %w", err)
+		return nil, fmt.Errorf("failed to sign the certificate: %w", err)
 	}
 	return x509.ParseCertificate(der)
 }

@@ -52,13 +52,13 @@ type Authority struct {
 }
 
 // ErrAuthority is returned when an Authority may not sign the requested certificate.
-var ErrAuthority = errors.New("the CA is not allowed to sign this")
+var ErrAuthority = errors.New("the CA is not allowed to sign this request")
 
 // GenerateKey generates an ECDSA P-256 key.
 func GenerateKey(rand io.Reader) (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand)
 	if err != nil {
-		return nil, fmt.Errorf("generate a P-256 key: %w", err)
+		return nil, fmt.Errorf("failed to generate a P-256 key: %w", err)
 	}
 	return key, nil
 }
@@ -74,7 +74,7 @@ func KeyMatches(key crypto.Signer, cert *x509.Certificate) bool {
 func NewSerial(rand io.Reader) (*big.Int, error) {
 	b := [17]byte{1}
 	if _, err := io.ReadFull(rand, b[1:]); err != nil {
-		return nil, fmt.Errorf("read randomness for a serial number: %w", err)
+		return nil, fmt.Errorf("failed to generate a serial number: %w", err)
 	}
 	return new(big.Int).SetBytes(b[:]), nil
 }
@@ -97,7 +97,7 @@ func NewRoot(src Source, key crypto.Signer, cluster uint64, life time.Duration) 
 func NewIssuer(src Source, root Authority, role policy.Role, key crypto.PublicKey, life time.Duration) (*x509.Certificate, error) {
 	name, usages := issuerShape(role)
 	if name == "" || root.Certificate == nil || !root.Certificate.IsCA || root.Role != policy.RoleNone || root.Certificate.MaxPathLen < 1 {
-		return nil, fmt.Errorf("issuer for role %d: %w", role, ErrAuthority)
+		return nil, fmt.Errorf("cannot create an issuer for role %d: %w", role, ErrAuthority)
 	}
 	t := &x509.Certificate{
 		Subject:        pkix.Name{Organization: []string{"Holdfast"}, CommonName: "Holdfast " + name + " issuer " + rootName(root.Certificate)},
@@ -187,11 +187,11 @@ func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by cryp
 	}
 	der, err := x509.CreateCertificate(src.Rand, t, parent, pub, by)
 	if err != nil {
-		return nil, fmt.Errorf("sign certificate: %w", err)
+		return nil, fmt.Errorf("failed to sign the certificate: %w", err)
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, fmt.Errorf("read back the signed certificate: %w", err)
+		return nil, fmt.Errorf("failed to parse the signed certificate: %w", err)
 	}
 	return cert, nil
 }
@@ -201,14 +201,14 @@ func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by cryp
 func subjectKeyID(pub crypto.PublicKey) ([]byte, error) {
 	der, err := x509.MarshalPKIXPublicKey(pub)
 	if err != nil {
-		return nil, fmt.Errorf("encode public key: %w", err)
+		return nil, fmt.Errorf("failed to encode the public key: %w", err)
 	}
 	var spki struct {
 		Algorithm pkix.AlgorithmIdentifier
 		Key       asn1.BitString
 	}
 	if _, err := asn1.Unmarshal(der, &spki); err != nil {
-		return nil, fmt.Errorf("read public key: %w", err)
+		return nil, fmt.Errorf("failed to parse the public key: %w", err)
 	}
 	sum := sha256.Sum256(spki.Key.Bytes)
 	return sum[:20], nil

@@ -65,7 +65,7 @@ func (p *Policy) Certify(src Source, by Authority, o Order) (*Certificate, error
 	// Catch usages that the parent certificates forbid, and name constraints that clients interpret
 	// differently.
 	if err := by.Paths.check(src.Now, o.Form, out.Leaf, above); err != nil {
-		return nil, ErrPolicy.WithHint("clients would reject the certificate, because the certificate of the CA or of a parent CA does not allow it: %v", err)
+		return nil, ErrPolicy.WithHint("clients would reject the certificate, because it violates a constraint of the CA or of a parent CA: %v", err)
 	}
 	return out, nil
 }

@@ -195,7 +195,7 @@ func TestRequestRefuses(t *testing.T) {
 		hint  string
 	}{
 		"SHA-1":              {sha1Request(t, rsaKey(t, 2048)), ErrWeakHash, "-sha256"},
-		"a broken signature": {broken, ErrForged, "does not verify"},
+		"a broken signature": {broken, ErrForged, "signature verification failed"},
 		"P-224":              {good(p224), ErrWeakKey, "P-256"},
 		"rubbish":            {[]byte("rubbish"), ErrRequest, "neither"},
 	} {

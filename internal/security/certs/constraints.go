@@ -120,14 +120,14 @@ func encodeConstraint(text string) (asn1.RawValue, error) {
 	}
 	tag, known := constraintTags()[kind]
 	if !ok || !known || name == "" {
-		return bad("write dns:, ip:, email: or uri: followed by a name")
+		return bad("expected dns:, ip:, email: or uri: followed by a name")
 	}
 	value := []byte(strings.ToLower(name))
 	host := strings.TrimPrefix(name, ".")
 	switch kind {
 	case kindDNS:
 		if plain := strings.TrimLeft(name, "*."); plain != name && ValidHost(plain) {
-			return bad("write dns:%s, which also covers subdomains", plain)
+			return bad("use dns:%s, which also covers subdomains", plain)
 		}
 	case kindIP:
 		network, err := parseNetwork(name)
@@ -138,13 +138,13 @@ func encodeConstraint(text string) (asn1.RawValue, error) {
 	case kindEmail:
 		if local, domain, ok := strings.Cut(name, "@"); ok {
 			if local == "" || local == "*" || strings.ContainsFunc(local, func(r rune) bool { return r <= ' ' || r >= 0x7f }) {
-				return bad("write email:%s for all mailboxes of the host", domain)
+				return bad("use email:%s to match all mailboxes on the host", domain)
 			}
 			value, host = []byte(local+"@"+strings.ToLower(domain)), domain
 		}
 	case kindURI:
 		if u, err := url.Parse(name); err == nil && u.Host != "" {
-			return bad("a URI constraint contains only the host: write uri:%s", u.Hostname())
+			return bad("a URI constraint must contain only the host; use uri:%s", u.Hostname())
 		}
 	}
 	if kind != kindIP && (!ValidHost(host) || net.ParseIP(host) != nil) {
@@ -175,7 +175,7 @@ func parseNetwork(text string) (*net.IPNet, error) {
 		}
 	}
 	if err != nil || prefix.Addr().Zone() != "" || prefix.Addr().Is4In6() {
-		return nil, fmt.Errorf("write a network such as 10.0.0.0/8, or an address")
+		return nil, fmt.Errorf("expected an IP address or a CIDR range such as 10.0.0.0/8")
 	}
 	if first := prefix.Masked(); first != prefix {
 		return nil, fmt.Errorf("host bits are set; the network is %s", first)
@@ -198,7 +198,7 @@ func constraintsIn(extensions []pkix.Extension) (out Constraints, err error) {
 		}
 		var s subtrees
 		if _, err := asn1.Unmarshal(e.Value, &s); err != nil {
-			return out, fmt.Errorf("parse name constraints: %w", err)
+			return out, fmt.Errorf("failed to parse name constraints: %w", err)
 		}
 		for _, t := range s.Permitted {
 			out.Permitted = append(out.Permitted, decodeConstraint(t.Base))

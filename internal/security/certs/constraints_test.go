@@ -79,9 +79,9 @@ func TestConstraints(t *testing.T) {
 func TestBadConstraints(t *testing.T) {
 	t.Parallel()
 	for text, says := range map[string]string{
-		"corp.example": "write dns:", "dns:": "write dns:", "mail:corp.example": "email:", "dns:.corp.example": "write dns:corp.example", "dns:*.corp.example": "write dns:corp.example",
+		"corp.example": "expected dns:", "dns:": "expected dns:", "mail:corp.example": "email:", "dns:.corp.example": "use dns:corp.example", "dns:*.corp.example": "use dns:corp.example",
 		"dns:a_b c": "not a valid host name", "dns:10.0.0.1": "not a valid host name", "ip:10.1.2.3/8": "the network is 10.0.0.0/8", "ip:10.0.0.0/255.0.255.0": "not a valid network mask", "ip:corp.example": "10.0.0.0/8", "ip:::ffff:10.0.0.1": "10.0.0.0/8",
-		"email:*@corp.example": "write email:corp.example", "uri:spiffe://corp.example/x": "write uri:corp.example", "uri:corp.example/x": "not a valid host name",
+		"email:*@corp.example": "use email:corp.example", "uri:spiffe://corp.example/x": "use uri:corp.example", "uri:corp.example/x": "not a valid host name",
 		"dns:.": "not a valid host name", "uri:.": "not a valid host name", "email:ann@": "not a valid host name",
 	} {
 		err := Constraints{Excluded: []string{text}}.Check()

@@ -38,13 +38,13 @@ func GenerateKeyOf(src Source, kind string) (crypto.Signer, error) {
 	if curve != nil {
 		key, err := ecdsa.GenerateKey(curve, src.Rand)
 		if err != nil {
-			return nil, fmt.Errorf("generate a %s key: %w", kind, err)
+			return nil, fmt.Errorf("failed to generate a %s key: %w", kind, err)
 		}
 		return key, nil
 	}
 	key, err := rsa.GenerateKey(src.Rand, bits)
 	if err != nil {
-		return nil, fmt.Errorf("generate a %s key: %w", kind, err)
+		return nil, fmt.Errorf("failed to generate a %s key: %w", kind, err)
 	}
 	return key, nil
 }
@@ -184,7 +184,7 @@ func CheckChain(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) 
 		case c.SignatureAlgorithm == x509.UnknownSignatureAlgorithm && !bytes.Equal(c.RawSubject, c.RawIssuer):
 			return bad("the certificate of %q is %s", c.Subject, unknownSignature)
 		case weakSignature(c.SignatureAlgorithm) && !bytes.Equal(c.RawSubject, c.RawIssuer):
-			return bad("the certificate of %q is signed with %s, whose hash is broken", c.Subject, c.SignatureAlgorithm)
+			return bad("the certificate of %q is signed with %s, which uses an insecure hash algorithm", c.Subject, c.SignatureAlgorithm)
 		}
 		if err := CheckKey(c.PublicKey); err != nil {
 			return err

@@ -89,7 +89,7 @@ func PolicyFields() (names []string) {
 // certificates issued by `openssl ca`. A backslash escapes the next character.
 func ParseDN(text string) (DN, error) {
 	if text == "" || text[0] != '/' {
-		return nil, ErrBadName.WithHint("write the subject as /C=DE/O=Example/CN=name")
+		return nil, ErrBadName.WithHint("specify the subject as /C=DE/O=Example/CN=name")
 	}
 	var dn DN
 	var field []byte
@@ -156,7 +156,7 @@ func dnOf(seq pkix.RDNSequence) (DN, error) {
 		for _, at := range set {
 			value, ok := at.Value.(string)
 			if !ok {
-				return nil, ErrBadName.WithHint("the field %s is not text", at.Type)
+				return nil, ErrBadName.WithHint("the field %s is not a string", at.Type)
 			}
 			if value == "" {
 				continue

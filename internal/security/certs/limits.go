@@ -68,7 +68,7 @@ func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 	}
 	_, dropped, err := p.subject(l.complete(p, own, DN{{fieldCommon, "x"}}, dn), own)
 	if err != nil {
-		return bad("no request could have a subject that the CA accepts: %s", fault.From(err).Hint)
+		return bad("the CA would reject the subject of every request: %s", fault.From(err).Hint)
 	}
 	if dropped = slices.DeleteFunc(dropped, func(field string) bool { return field == fieldSerial }); len(dropped) > 0 {
 		return bad("the CA's policy has no subject field %s", strings.Join(dropped, ", "))
@@ -155,7 +155,7 @@ func (l *Limits) subject(p *Policy, requested, own DN, hosts []string) (DN, erro
 	dn := l.complete(p, own, requested, fixed)
 	for _, f := range requested {
 		if !slices.Contains(dn, f) {
-			return nil, ErrLimits.WithHint("the requester may not choose the subject field %s: omit it", f.Name)
+			return nil, ErrLimits.WithHint("the requester may not choose the subject field %s; remove the field from the request", f.Name)
 		}
 	}
 	return dn, nil
@@ -177,7 +177,7 @@ func (l *Limits) allow(form Form, dn DN, names altNames) error {
 	case !slices.ContainsFunc(names.all(), func(other string) bool { return strings.EqualFold(name, other) }):
 		return ErrLimits.WithHint("the common name %q is neither a name that the grant allows (%s) nor a host name in the request", name, strings.Join(l.Names, ", "))
 	case !l.hostMayBeUser(form, name, names):
-		return ErrLimits.WithHint("the common name of a client certificate is a user name, and the grant is for %s: to use %q, ask an admin to allow that name (--name) or its domain (--host)",
+		return ErrLimits.WithHint("the common name of a client certificate is a user name, and the grant is limited to %s; to use %q, ask an admin to allow that name (--name) or its domain (--host)",
 			strings.Join(l.Names, ", "), name)
 	}
 	return nil

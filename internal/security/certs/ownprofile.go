@@ -61,7 +61,7 @@ func (p *Policy) checkOwnProfiles() error {
 		case builtIn || slices.Contains([]string{"admin", "kms", "member", "ca", "swarm-ca", "imported"}, name): // these names also appear in certificate records
 			err = errors.New("the name is reserved for a built-in profile: choose another name")
 		case !slices.Contains(p.Profiles, name):
-			err = errors.New("add it to the profiles list, or remove it from own-profiles")
+			err = errors.New("add the profile to the profiles list, or remove it from own-profiles")
 		case own.Life < 0 || own.MaxLife < 0 || own.MaxLife > p.MaxLife || own.Life > cmp.Or(own.MaxLife, p.MaxLife):
 			err = fmt.Errorf("life and max-life must satisfy 0 < life <= max-life <= %s (the policy's max-life)", p.MaxLife)
 		}
@@ -83,7 +83,7 @@ func (own OwnProfile) form(name string) (Form, error) {
 		f.keyUsages |= 1 << bit
 	}
 	if n := len(own.ExtendedUsages); n == 0 || n > maxExtendedUsages {
-		return f, fmt.Errorf("extended-usages: specify 1 to %d usages, such as clientAuth; clients accept a certificate without any for every purpose", maxExtendedUsages)
+		return f, fmt.Errorf("extended-usages: specify 1 to %d usages, such as clientAuth; a certificate with no extended key usage is valid for every purpose", maxExtendedUsages)
 	}
 	for _, word := range own.ExtendedUsages {
 		id, err := parseUsage(word)

@@ -184,7 +184,7 @@ func allowsSubject(authority, below *x509.Certificate) error {
 		}
 		var s subtrees
 		if _, err := asn1.Unmarshal(e.Value, &s); err != nil {
-			return fmt.Errorf("parse the name constraints of %q: %w", authority.Subject, err)
+			return fmt.Errorf("failed to parse the name constraints of %q: %w", authority.Subject, err)
 		}
 		permitted, err := directories(s.Permitted)
 		if err != nil {
@@ -210,7 +210,7 @@ func directories(list []subtree) (names []pkix.RDNSequence, err error) {
 		}
 		var name pkix.RDNSequence
 		if _, err := asn1.Unmarshal(s.Base.Bytes, &name); err != nil {
-			return nil, fmt.Errorf("parse a directory name constraint: %w", err)
+			return nil, fmt.Errorf("failed to parse a directory name constraint: %w", err)
 		}
 		names = append(names, name)
 	}

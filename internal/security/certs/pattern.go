@@ -56,7 +56,7 @@ func parsePattern(s string) (pattern, error) {
 			}
 		}
 		if err != nil {
-			return p, fmt.Errorf("%q is neither an address nor a range such as 10.0.0.0/8", s)
+			return p, fmt.Errorf("%q is neither an IP address nor a CIDR range such as 10.0.0.0/8", s)
 		}
 	case "email":
 		if local, domain, ok := strings.Cut(text, "@"); !ok || local == "" || !ValidHost(domain) || strings.HasPrefix(domain, "*") {
@@ -192,7 +192,7 @@ func (p *Policy) allow(n altNames) error {
 		case !ValidHost(h):
 			return ErrBadName.WithHint("%q is not a valid host name%s", h, hostAdvice(h))
 		case net.ParseIP(h) != nil: // some clients would treat it as an address, bypassing the ip: patterns
-			return ErrBadName.WithHint("%q is an address: request it as an IP address, not as a DNS name", h)
+			return ErrBadName.WithHint("%q is an address; specify it as an IP address, not as a DNS name", h)
 		}
 		if err := p.allowHost(h); err != nil {
 			return err

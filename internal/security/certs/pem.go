@@ -14,7 +14,7 @@ import (
 )
 
 // ErrPEM is returned for PEM input that does not have the expected content.
-var ErrPEM = errors.New("bad PEM")
+var ErrPEM = errors.New("invalid PEM data")
 
 // EncodeCertificates returns certs as PEM, in order.
 func EncodeCertificates(certs ...*x509.Certificate) []byte {
@@ -40,7 +40,7 @@ func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
 func EncodeKey(key crypto.Signer) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return nil, fmt.Errorf("encode private key: %w", err)
+		return nil, fmt.Errorf("failed to encode the private key: %w", err)
 	}
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), nil
 }
@@ -53,11 +53,11 @@ func ParseKey(data []byte) (crypto.Signer, error) {
 	}
 	key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
-		return nil, fmt.Errorf("read private key: %w", err)
+		return nil, fmt.Errorf("failed to parse the private key: %w", err)
 	}
 	signer, ok := key.(crypto.Signer)
 	if !ok {
-		return nil, fmt.Errorf("%w: the key cannot sign", ErrPEM)
+		return nil, fmt.Errorf("%w: the key is not a signing key", ErrPEM)
 	}
 	return signer, nil
 }

@@ -16,11 +16,11 @@ func (p *Policy) CheckProven(profile string) error {
 		return ErrPolicy.WithHint("the CA has no profile %s%s", profile, remedy(listFlag("--profiles", p.Profiles, profile)))
 	}
 	if form, _ := p.Form(profile); !form.forTLS() {
-		return ErrPolicy.WithHint("the profile %s grants more than a proven host name justifies: use a profile for TLS, such as server or client", profile)
+		return ErrPolicy.WithHint("the profile %s cannot be issued based on host name validation alone; use a TLS profile, such as server or client", profile)
 	}
 	for _, field := range PolicyFields() {
 		if field != fieldCommon && p.Subject[field] == RuleSupplied {
-			return ErrPolicy.WithHint("the policy requires %s to be supplied, but a client that only proves host names cannot prove it: set the field to optional or match%s", field, remedy("--field "+field+"=optional"))
+			return ErrPolicy.WithHint("the policy requires %s to be supplied, but host name validation cannot verify that field; set the field to optional or match%s", field, remedy("--field "+field+"=optional"))
 		}
 	}
 	return nil

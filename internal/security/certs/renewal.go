@@ -77,7 +77,7 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 	had := altNames{dns: old.DNSNames, ips: old.IPAddresses, emails: old.EmailAddresses, uris: old.URIs}.all()
 	for _, name := range (altNames{dns: csr.DNSNames, ips: csr.IPAddresses, emails: csr.EmailAddresses, uris: csr.URIs}).all() {
 		if !slices.Contains(had, name) {
-			return Order{}, ErrPolicy.WithHint("a renewal keeps the names of the certificate, and %q is not among them: ask an admin to issue a new certificate (holdfast ca issue)", name)
+			return Order{}, ErrPolicy.WithHint("a renewal cannot add names, and %q is not in the current certificate; ask an admin to issue a new certificate (holdfast ca issue)", name)
 		}
 	}
 	requested, err := parseRawDN(csr.RawSubject)
@@ -89,7 +89,7 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 		return Order{}, err
 	}
 	if !sameSubject(requested, has, p.Subject) {
-		return Order{}, ErrPolicy.WithHint("a renewal keeps the subject of the certificate, but the CSR has a different subject: ask an admin to issue a new certificate (holdfast ca issue)")
+		return Order{}, ErrPolicy.WithHint("a renewal cannot change the subject, but the CSR has a different subject; ask an admin to issue a new certificate (holdfast ca issue)")
 	}
 	request := &x509.CertificateRequest{
 		PublicKey: csr.PublicKey, PublicKeyAlgorithm: csr.PublicKeyAlgorithm, SignatureAlgorithm: csr.SignatureAlgorithm, RawSubject: old.RawSubject,

@@ -26,18 +26,18 @@ var (
 	ErrRequest = fault.New(fault.Invalid, "bad certificate signing request")
 	// ErrWeakKey is returned for a public key that is not RSA with 2048 to 8192 bits, ECDSA on
 	// P-256, P-384 or P-521, or Ed25519.
-	ErrWeakKey = fault.New(fault.Denied, "key is too weak or of an unsupported kind")
+	ErrWeakKey = fault.New(fault.Denied, "key is too weak or of an unsupported type")
 	// ErrWeakHash is returned for a CSR signed with MD5 or SHA-1.
-	ErrWeakHash = fault.New(fault.Denied, "request is signed with a broken hash")
+	ErrWeakHash = fault.New(fault.Denied, "request is signed with an insecure hash algorithm")
 	// ErrForged is returned for a CSR that was not signed with its own key.
 	ErrForged = fault.New(fault.Denied, "request is not signed by its own key")
 	// ErrPolicy is returned for a request that the CA's policy does not allow. The hint gives the
 	// details.
 	ErrPolicy = fault.New(fault.Denied, "the authority's policy refuses this request")
 	// ErrBadPolicy is returned for an invalid policy.
-	ErrBadPolicy = fault.New(fault.Invalid, "bad policy")
+	ErrBadPolicy = fault.New(fault.Invalid, "invalid policy")
 	// ErrBadName is returned for a name that is not allowed in certificates.
-	ErrBadName = fault.New(fault.Invalid, "bad name")
+	ErrBadName = fault.New(fault.Invalid, "invalid name")
 	// ErrBadChain is returned for a certificate that cannot serve as a CA's certificate. The hint
 	// gives the details.
 	ErrBadChain = fault.New(fault.Invalid, "the certificate cannot be installed for this CA")
@@ -110,10 +110,10 @@ func ParseRequest(data []byte) (*x509.CertificateRequest, error) {
 		return nil, bad("the CSR is %s", unknownSignature)
 	}
 	if weakSignature(csr.SignatureAlgorithm) {
-		return nil, fmt.Errorf("%w: %w", ErrWeakHash.WithHint("the CSR is signed with %s, whose hash is broken: create it again with openssl req -sha256", csr.SignatureAlgorithm), ErrRequest)
+		return nil, fmt.Errorf("%w: %w", ErrWeakHash.WithHint("the CSR is signed with %s, which uses an insecure hash algorithm; create it again with openssl req -sha256", csr.SignatureAlgorithm), ErrRequest)
 	}
 	if err := csr.CheckSignature(); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrForged.WithHint("the signature does not verify (%v): the CSR was modified, or its sender does not hold the key", err), ErrRequest)
+		return nil, fmt.Errorf("%w: %w", ErrForged.WithHint("signature verification failed (%v): the CSR was modified or was signed with a different key", err), ErrRequest)
 	}
 	return csr, nil
 }

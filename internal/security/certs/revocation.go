@@ -86,7 +86,7 @@ var errEntriesChanged = errors.New("the CRL entries have changed since they were
 // them.
 func (l *List) Sign(rand io.Reader, signer crypto.Signer, lines Entries) (Signature, error) {
 	if l.Issuer == nil || l.Issuer.KeyUsage&x509.KeyUsageCRLSign == 0 && (l.Issuer.KeyUsage != 0 || !l.Issuer.IsCA) { // a CA without keyUsage may sign anything
-		return Signature{}, fmt.Errorf("sign CRL: %w", ErrAuthority)
+		return Signature{}, fmt.Errorf("cannot sign the CRL: %w", ErrAuthority)
 	}
 	var s Signature
 	var line []byte

@@ -98,7 +98,7 @@ func TestSerialNumberInSubject(t *testing.T) {
 		}
 		if c.limit != "" {
 			_, err = renewed(t, by, made, router("FOC2"))
-			refusal(t, "a renewal for another device", err, ErrPolicy, "keeps the subject")
+			refusal(t, "a renewal for another device", err, ErrPolicy, "cannot change the subject")
 		}
 		if next, err := renewed(t, by, made, router(c.serials...)); err != nil || !bytes.Equal(next.Leaf.RawSubject, made.Leaf.RawSubject) {
 			t.Errorf("%+v, renewed with its first request: %+v, %v", c, next, err)

@@ -58,11 +58,11 @@ func NewToken(rand io.Reader, root [sha256.Size]byte, endpoints []string) (Token
 	t := Token{Root: root, Endpoints: endpoints, secret: new([tokenSecret]byte)}
 	var b [8]byte
 	if _, err := io.ReadFull(rand, b[:]); err != nil {
-		return Token{}, fmt.Errorf("read randomness for a join token: %w", err)
+		return Token{}, fmt.Errorf("failed to generate a join token: %w", err)
 	}
 	t.ID = binary.BigEndian.Uint64(b[:]) | 1
 	if _, err := io.ReadFull(rand, t.secret[:]); err != nil {
-		return Token{}, fmt.Errorf("read randomness for a join token: %w", err)
+		return Token{}, fmt.Errorf("failed to generate a join token: %w", err)
 	}
 	if err := checkEndpoints(endpoints); err != nil {
 		return Token{}, err
@@ -172,7 +172,7 @@ func parseToken(text string, t Token, wrong error) (Token, error) {
 	payload, tail, found := strings.Cut(rest, "@")
 	b, err := tokenEncoding().DecodeString(payload)
 	if err != nil || len(b) != tokenPayload {
-		return Token{}, fmt.Errorf("%w: it is truncated or contains an invalid character", wrong)
+		return Token{}, fmt.Errorf("%w: the token is truncated or contains an invalid character", wrong)
 	}
 	if found {
 		tail = "@" + tail
@@ -180,10 +180,10 @@ func parseToken(text string, t Token, wrong error) (Token, error) {
 	}
 	body, sum := b[:tokenPayload-4], b[tokenPayload-4:]
 	if subtle.ConstantTimeCompare(sum, tokenChecksum(body, tail)) != 1 {
-		return Token{}, fmt.Errorf("%w: its checksum is wrong; copy it again", wrong)
+		return Token{}, fmt.Errorf("%w: checksum mismatch; copy the token again", wrong)
 	}
 	if body[0] != tokenVersion {
-		return Token{}, fmt.Errorf("%w: it has version %d, but this program supports only version %d", wrong, body[0], tokenVersion)
+		return Token{}, fmt.Errorf("%w: unsupported token version %d; this release supports only version %d", wrong, body[0], tokenVersion)
 	}
 	if err := checkEndpoints(t.Endpoints); err != nil {
 		return Token{}, err
@@ -192,7 +192,7 @@ func parseToken(text string, t Token, wrong error) (Token, error) {
 	t.ID = binary.BigEndian.Uint64(body[1+sha256.Size:])
 	t.secret = (*[tokenSecret]byte)(bytes.Clone(body[1+sha256.Size+8:]))
 	if t.ID == 0 || t.Text() != text {
-		return Token{}, fmt.Errorf("%w: it is not in canonical form", wrong)
+		return Token{}, fmt.Errorf("%w: non-canonical encoding", wrong)
 	}
 	return t, nil
 }

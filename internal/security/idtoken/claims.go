@@ -66,14 +66,14 @@ func Expand(template, punctuation string, claim func(name string) (string, bool)
 		before, rest, found := strings.Cut(template, "{")
 		name, after, closed := strings.Cut(rest, "}")
 		if strings.Contains(before, "}") || found && (!closed || name == "" || strings.Contains(name, "{")) {
-			return "", ErrIssuer.WithHint("write a placeholder as a claim name in braces, such as {kubernetes.io/namespace}")
+			return "", ErrIssuer.WithHint("a placeholder must be a claim name in braces, such as {kubernetes.io/namespace}")
 		}
 		if out.WriteString(before); !found {
 			return out.String(), nil
 		}
 		value, ok := claim(name)
 		if !ok {
-			return "", ErrToken.WithHint("the token lacks the claim %q, from which the grant derives a name", name)
+			return "", ErrToken.WithHint("the token lacks the claim %q, which is required by a name template in the grant", name)
 		}
 		foreign := func(r rune) bool {
 			return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && !strings.ContainsRune(punctuation, r)

@@ -154,7 +154,7 @@ type limitedTransport struct{ next http.RoundTripper }
 // RoundTrip implements http.RoundTripper.
 func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "https" {
-		return nil, errors.New("the URL is not https")
+		return nil, errors.New("the URL must use https")
 	}
 	response, err := b.next.RoundTrip(r)
 	if err != nil {

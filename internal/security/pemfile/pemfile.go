@@ -72,7 +72,7 @@ func Parse(text []byte) ([]Block, error) {
 		case word == end && open == nil:
 			return nil, lineError(n, "END without a matching BEGIN: the %s block is truncated, or its BEGIN line does not have five dashes on each side", label)
 		case word == end && label != open.Label:
-			return nil, lineError(n, "the %s block that begins on line %d ends as a %s: two blocks are mixed up", open.Label, open.Line, label)
+			return nil, lineError(n, "the %s block that begins on line %d ends as a %s: the BEGIN and END lines of two blocks are mixed up", open.Label, open.Line, label)
 		case word == end:
 			if open.Bytes, err = base64.StdEncoding.AppendDecode(nil, data); err != nil || len(open.Bytes) == 0 {
 				return nil, lineError(open.Line, "the %s block is corrupt: its base64 data is truncated or contains other text", open.Label)

@@ -47,7 +47,7 @@ func boxAAD(purpose, place string) []byte {
 // row or file that will store it.
 func (b *Box) Seal(purpose, place string, plaintext []byte) ([]byte, error) {
 	if purpose == "" || place == "" {
-		return nil, fmt.Errorf("encrypting a value requires a purpose and a place")
+		return nil, fmt.Errorf("encrypting a value requires a purpose and a location")
 	}
 	salt := freshSalt()
 	aead, commitment, err := b.keys(purpose, salt[:])

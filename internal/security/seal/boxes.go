@@ -48,7 +48,7 @@ func (b *Boxes) all() []*Box {
 // added.
 func (b *Boxes) Add(keys []byte) (added bool, err error) {
 	if len(keys)%keySize != 0 {
-		return false, fmt.Errorf("the key data must be a multiple of %d bytes, but has %d", keySize, len(keys))
+		return false, fmt.Errorf("the key data length must be a multiple of %d bytes, got %d", keySize, len(keys))
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -20,7 +20,7 @@ var (
 	// contains no frames.
 	ErrIncomplete = fault.New(fault.NotFound, "the stream segment was never started")
 	// ErrNoKeyring means that the directory has no KEYRING file.
-	ErrNoKeyring = fault.New(fault.NotFound, "there is no keyring")
+	ErrNoKeyring = fault.New(fault.NotFound, "keyring not found")
 	// ErrWrongKEK means that none of the given KEKs unlocks the keyring.
 	ErrWrongKEK = fault.New(fault.Denied, "no given key opens the keyring")
 )

@@ -74,7 +74,7 @@ func parseHeader(file string, b []byte) (h header, err error) {
 		return h, corruptAt(ErrCorrupt, file, 0, "the file does not start with the magic number of an encrypted file")
 	}
 	if crc32.Checksum(b[:60], castagnoli()) != binary.BigEndian.Uint32(b[60:]) {
-		return h, corruptAt(ErrCorrupt, file, 60, "the header's checksum is wrong")
+		return h, corruptAt(ErrCorrupt, file, 60, "header checksum mismatch")
 	}
 	h = header{format: b[8], class: class(b[9]), generation: binary.BigEndian.Uint32(b[12:]), incarnation: binary.BigEndian.Uint32(b[32:]), number: binary.BigEndian.Uint64(b[36:])}
 	copy(h.store[:], b[16:])

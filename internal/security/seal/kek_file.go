@@ -51,7 +51,7 @@ func FileKEK(path string, create bool) (KEK, error) {
 	text, err := readKeyFile(abs)
 	if errors.Is(err, fs.ErrNotExist) && create {
 		if err := makeKeyFile(abs); err != nil {
-			return nil, fmt.Errorf("creating the key file %s: %w", abs, err)
+			return nil, fmt.Errorf("failed to create the key file %s: %w", abs, err)
 		}
 		text, err = readKeyFile(abs)
 	}

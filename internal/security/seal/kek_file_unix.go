@@ -17,7 +17,7 @@ func checkOwner(info fs.FileInfo) error {
 		return nil
 	}
 	if uid := os.Geteuid(); st.Uid != 0 && int(st.Uid) != uid {
-		return fmt.Errorf("belongs to user %d; it must belong to root or to user %d, which this process runs as", st.Uid, uid)
+		return fmt.Errorf("belongs to user %d; it must belong to root or to the current user (%d)", st.Uid, uid)
 	}
 	return nil
 }

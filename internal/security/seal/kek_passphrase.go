@@ -68,7 +68,7 @@ func PassphraseKEK(file Secret) (KEK, error) {
 }
 
 func shortPassphrase(n int) error {
-	return fmt.Errorf("the passphrase has %d bytes; it needs at least %d, and should be several random words", n, minPassphrase)
+	return fmt.Errorf("the passphrase has %d bytes, but at least %d are required; use several random words", n, minPassphrase)
 }
 
 // ID returns the same value for every passphrase, because any derived value would help an attacker

@@ -83,7 +83,7 @@ func RecoveryKEK(code Secret) (KEK, error) {
 		return nil, errors.New("the recovery code is malformed")
 	}
 	if subtle.ConstantTimeCompare([]byte(recoverySum(raw)), letters[want-recoveryCheck:]) != 1 {
-		return nil, errors.New("the recovery code's checksum is wrong: a character is mistyped")
+		return nil, errors.New("checksum mismatch: the recovery code is mistyped")
 	}
 	key, err := hkdf.Key(sha512.New, raw, nil, "holdfast.dev/recovery-code@v1", keySize)
 	if err != nil {

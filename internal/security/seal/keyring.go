@@ -249,7 +249,7 @@ func expand(prk []byte, label string, n int) ([]byte, error) {
 // same key may now come from a different provider.
 func unlock(f *ringFile, keks []KEK) ([]byte, error) {
 	if len(keks) == 0 {
-		return nil, errorWithHint(ErrWrongKEK, "provide the key that was used when the store was created"+recoveryHint(f), "no key was given; the keyring opens with %s", slotNames(f))
+		return nil, errorWithHint(ErrWrongKEK, "provide the key that was used when the store was created"+recoveryHint(f), "no key was given; the keyring can be unlocked with %s", slotNames(f))
 	}
 	var tried []string
 	var failed error

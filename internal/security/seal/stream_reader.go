@@ -244,7 +244,7 @@ func (r *StreamReader) mark(end int64, body int) error {
 		return err
 	}
 	if later >= 0 || r.end != nil || end <= r.first.zeroed {
-		return corruptAt(ErrCorrupt, r.path, r.offset+int64(body), "the mark after frame %d is wrong", r.number)
+		return corruptAt(ErrCorrupt, r.path, r.offset+int64(body), "invalid mark after frame %d", r.number)
 	}
 	return nil
 }
@@ -334,7 +334,7 @@ func (r *StreamReader) attestedLater() (at int64, blank bool, err error) {
 // is being written. Calling EndAt again with a later end lets Next continue.
 func (r *StreamReader) EndAt(end PrevSegment) error {
 	if end.Segment != r.segment {
-		return fmt.Errorf("read %s: the given end belongs to segment %d, not to segment %d", r.path, end.Segment, r.segment)
+		return fmt.Errorf("read %s: the specified end position belongs to segment %d, not to segment %d", r.path, end.Segment, r.segment)
 	}
 	info, err := r.file.Stat()
 	if err != nil {
@@ -361,7 +361,7 @@ func (r *StreamReader) End() (PrevSegment, error) {
 // end.
 func (r *StreamReader) MakeDurable(fs vfs.FS) error {
 	if !r.done || r.err != nil {
-		return fmt.Errorf("make %s durable: the stream has not been read to its end", r.path)
+		return fmt.Errorf("cannot sync %s: the stream has not been read to the end", r.path)
 	}
 	return rewrite(fs, r.path, r.offset)
 }
@@ -421,7 +421,7 @@ func readFrame(src io.ReaderAt, path string, key *streamKey, ref FrameRef) ([]by
 	}
 	length, _, ok := key.head(frame, ref.Offset)
 	if !ok || !key.intact(frame[:min(len(frame), frameHead+int(length))]) {
-		return nil, corruptAt(ErrCorrupt, path, ref.Offset, "frame %d fails its checksum", ref.Number)
+		return nil, corruptAt(ErrCorrupt, path, ref.Offset, "checksum mismatch in frame %d", ref.Number)
 	}
 	if length != ref.Length+frameExtra {
 		return nil, corruptAt(ErrTampered, path, ref.Offset, "frame %d has an unexpected length", ref.Number)

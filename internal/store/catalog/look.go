@@ -66,7 +66,7 @@ func Look(r storage.Reader, kv, cat *mvcc.Space, q Query) (Answer, error) {
 	}
 	l := answerBuilder{space: s}
 	if err := l.answer(q); err != nil {
-		return Answer{}, fmt.Errorf("catalog: look: %w", err)
+		return Answer{}, fmt.Errorf("catalog: query failed: %w", err)
 	}
 	l.Index = max(l.Index, 1)
 	for _, span := range spans {
@@ -75,7 +75,7 @@ func Look(r storage.Reader, kv, cat *mvcc.Space, q Query) (Answer, error) {
 		}
 		index, err := s.newest(span)
 		if err != nil {
-			return Answer{}, fmt.Errorf("catalog: index: %w", err)
+			return Answer{}, fmt.Errorf("catalog: failed to read the index: %w", err)
 		}
 		l.Index = max(l.Index, index)
 	}
@@ -88,7 +88,7 @@ func lookPair(r storage.Reader, kv *mvcc.Space, key string) (Answer, error) {
 	span := storage.KeySpan([]byte(key))
 	page, err := kv.Read(r, mvcc.Query{Span: span, NoCount: true})
 	if err != nil {
-		return Answer{}, fmt.Errorf("catalog: look: %w", err)
+		return Answer{}, fmt.Errorf("catalog: query failed: %w", err)
 	}
 	if len(page.KVs) > 0 {
 		p, err := readPair(&page.KVs[0])
@@ -96,7 +96,7 @@ func lookPair(r storage.Reader, kv *mvcc.Space, key string) (Answer, error) {
 	}
 	rev, err := kv.LastModified(r, span)
 	if err != nil {
-		return Answer{}, fmt.Errorf("catalog: index: %w", err)
+		return Answer{}, fmt.Errorf("catalog: failed to read the index: %w", err)
 	}
 	return Answer{Index: uint64(max(1, min(rev, page.Revision)))}, nil
 }

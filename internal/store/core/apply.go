@@ -270,14 +270,14 @@ func (c *Core) Stage(dir string, r io.Reader) (replica.Staged, error) {
 	}
 	e, err := c.opt.NewEngine(dir)
 	if err != nil {
-		return nil, fmt.Errorf("core: stage: %w", err)
+		return nil, fmt.Errorf("core: failed to stage a snapshot: %w", err)
 	}
 	m, err := c.fill(e, r)
 	if err != nil {
 		if cerr := e.Close(); cerr != nil {
 			c.log.Warn("failed to close a partially received snapshot", "error", cerr)
 		}
-		return nil, fmt.Errorf("core: stage: %w", err)
+		return nil, fmt.Errorf("core: failed to stage a snapshot: %w", err)
 	}
 	return &staged{core: c, machine: m}, nil
 }
@@ -309,7 +309,7 @@ func (s *staged) Apply(entries []replica.Entry) error {
 			continue
 		}
 		if _, err := s.machine.Apply(run); err != nil {
-			return fmt.Errorf("core: apply entries to a received snapshot: %w", err)
+			return fmt.Errorf("core: failed to apply entries to a received snapshot: %w", err)
 		}
 		run = run[:0]
 	}

@@ -130,7 +130,7 @@ func (m *Membership) applyAutopilotChange(ctx context.Context, who policy.Princi
 	// Autopilot has already checked the quorum based on Raft contact, so skip etcd's check, which
 	// counts connections.
 	if _, err := m.proposeChange(ctx, who, replica.Remove, state.ConfChange{Op: state.ConfRemove, Member: member}, false); err != nil {
-		return fmt.Errorf("removing the server %q: %w", s.Name, err)
+		return fmt.Errorf("failed to remove server %q: %w", s.Name, err)
 	}
 	m.log.Info("removed a server", "server", s.Name, "address", s.Address, "member", fmt.Sprintf("%x", s.ID), "reason", change.Reason)
 	return nil

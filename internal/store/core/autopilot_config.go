@@ -64,7 +64,7 @@ func (m *Membership) storeInitial(ctx context.Context, c *autopilot.Cluster) err
 	}
 	_, err := m.writeAutopilot(ctx, m.pilot.initial, new(uint64))
 	if err != nil {
-		return fmt.Errorf("storing the Autopilot configuration: %w", err)
+		return fmt.Errorf("failed to store the Autopilot configuration: %w", err)
 	}
 	c.Config, err = m.storedAutopilot()
 	return err

@@ -273,7 +273,7 @@ func (e *Encryption) activeConfig() (*state.Encryption, error) {
 
 // ErrNoEncryption is returned for a request that needs an encryption configuration when none has
 // ever been declared.
-var ErrNoEncryption = fault.New(fault.Conflict, "no encryption configuration was ever declared").
+var ErrNoEncryption = fault.New(fault.Conflict, "no encryption configuration has been declared").
 	WithHint("start a member with --encryption-provider-config FILE")
 
 // ErrKeyNameTaken is returned for a configuration that would make values encrypted by a client

@@ -185,7 +185,7 @@ func (t *jwtTokens) sign(user string, revision uint64, now time.Time) (string, e
 		"username": user, "revision": revision, "exp": now.Add(t.ttl).Unix(),
 	}).SignedString(t.signKey)
 	if err != nil {
-		return "", fmt.Errorf("core: sign a token: %w", err)
+		return "", fmt.Errorf("core: failed to sign a token: %w", err)
 	}
 	return token, nil
 }

@@ -75,7 +75,7 @@ func (c *Core) SetReadOnly(ctx context.Context, who policy.Principal, cluster ui
 		return 0, c.alreadyFailedOverError()
 	}
 	if errors.Is(err, state.ErrFeatureLevel) {
-		err = errReadOnlyNeedsUpgrade.WithHint("run `holdfast upgrade status` to check its progress, and `holdfast upgrade finish` to finish it")
+		err = errReadOnlyNeedsUpgrade.WithHint("run `holdfast upgrade status` to check the progress of the upgrade, and `holdfast upgrade finish` to complete it")
 	}
 	return index, err
 }
@@ -87,7 +87,7 @@ func (c *Core) alreadyFailedOverError() error {
 	if r == nil { // the cluster has become writable again
 		return ErrAlreadyFailedOver.WithHint("try again")
 	}
-	return ErrAlreadyFailedOver.WithHint("that cluster is at %s. If the failover did not complete or that cluster is lost, run `holdfast read-only off` on the previous cluster and try again", r.Successor)
+	return ErrAlreadyFailedOver.WithHint("the new cluster is at %s. If the failover did not complete or the new cluster is lost, run `holdfast read-only off` on the previous cluster and try again", r.Successor)
 }
 
 // FailedOver reports whether this cluster has failed over to another cluster, according to this

@@ -212,7 +212,7 @@ func checkProvider(at string, p *providerFile) (provider, error) {
 	case found == 0:
 		return provider{}, fmt.Errorf("%s: one of the providers identity, aescbc, aesgcm or secretbox is required", at)
 	case found > 1:
-		return provider{}, fmt.Errorf("%s: more than one provider in one element; write a separate element for each", at)
+		return provider{}, fmt.Errorf("%s: more than one provider in one element; specify each provider in a separate element", at)
 	case p.KMS != nil:
 		version := string(p.KMS.APIVersion)
 		if version == "" {
@@ -248,7 +248,7 @@ func checkKeys(at string, keys []keyFile, sizes ...int) ([][]byte, error) {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%s.secret: not base64 (expected the standard alphabet with padding)", here))
 		case !slices.Contains(sizes, len(secret)):
-			errs = append(errs, fmt.Errorf("%s.secret: %d bytes; expected one of %v", here, len(secret), sizes))
+			errs = append(errs, fmt.Errorf("%s.secret: invalid length of %d bytes; expected one of %v", here, len(secret), sizes))
 		}
 		secrets = append(secrets, secret)
 	}

@@ -49,7 +49,7 @@ func (w *Writer) garbageAt(rev int64) (int64, error) {
 // Publish.
 func (w *Writer) Finish() ([]RevisionEvents, error) {
 	if w.sub > 0 {
-		return nil, fmt.Errorf("mvcc: Finish called inside a request")
+		return nil, fmt.Errorf("mvcc: Finish called during a request")
 	}
 	if err := w.finishNet(); err != nil {
 		return nil, err

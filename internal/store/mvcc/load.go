@@ -67,7 +67,7 @@ func (l *Loader) Add(v Version) error {
 	next := v.ModRevision == m.revision+1 && v.Sub == 0 || l.started && v.ModRevision == m.revision && v.Sub == l.sub+1
 	later := v.ModRevision > m.revision || l.started && v.ModRevision == m.revision && v.Sub > l.sub
 	if !next && !(later && v.ModRevision <= l.compacted) {
-		return fmt.Errorf("%w: revision %d.%d after %d.%d", ErrHistory, v.ModRevision, v.Sub, m.revision, l.sub)
+		return fmt.Errorf("%w: revision %d.%d follows revision %d.%d", ErrHistory, v.ModRevision, v.Sub, m.revision, l.sub)
 	}
 	if l.b.Bytes() >= loadBytes || len(l.w.overlay.versions) >= loadRows {
 		if err := l.Flush(); err != nil {

@@ -186,7 +186,7 @@ func decodeMessage(b []byte) (*pb.Message, error) {
 		return nil, err
 	}
 	if flags > 1 {
-		return nil, fmt.Errorf("message flags: %w", errMalformed)
+		return nil, fmt.Errorf("invalid message flags: %w", errMalformed)
 	}
 	return m, checkMessage(m)
 }

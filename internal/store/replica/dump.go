@@ -85,7 +85,7 @@ func readDump(l logLocation) (_ *dump, err error) {
 		}
 	}()
 	if d.readers, _, err = seal.OpenChain(view, l.ring, paths); err != nil {
-		return nil, fmt.Errorf("open the log: %w", err)
+		return nil, fmt.Errorf("failed to open the log: %w", err)
 	}
 	var confs confTracker
 	for i, r := range d.readers {

@@ -40,7 +40,7 @@ func (s *Store) Force(changes []Change) error {
 			Changes: []*pb.ConfChangeSingle{{Type: kind.Enum(), NodeId: &c.Member}}, Context: confID{}.context(c.Data),
 		})
 		if err != nil {
-			return fmt.Errorf("replica: encode change %d: %w", i, err)
+			return fmt.Errorf("replica: failed to encode change %d: %w", i, err)
 		}
 		index := last + uint64(i) + 1
 		entries = append(entries, &pb.Entry{Type: pb.EntryConfChangeV2.Enum(), Index: &index, Term: &hard.term, Data: data})

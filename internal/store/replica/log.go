@@ -135,7 +135,7 @@ func (l *raftLog) startSegment(number uint64, prev seal.PrevSegment, need int64)
 	}
 	w, err := seal.CreateStream(l.fs, l.ring, path, o)
 	if err != nil {
-		return fmt.Errorf("create log segment: %w", err)
+		return fmt.Errorf("failed to create a log segment: %w", err)
 	}
 	l.writer, l.fresh, l.inSegment = w, true, 0
 	l.mu.Lock()
@@ -240,7 +240,7 @@ func (l *raftLog) write(c *record) error {
 	l.buf = c.append(l.buf[:0])
 	ref, err := l.writer.Append(l.buf)
 	if err != nil {
-		return fmt.Errorf("write to the log: %w", err)
+		return fmt.Errorf("failed to write to the log: %w", err)
 	}
 	l.fresh, l.synced = false, false
 	l.inSegment += uint64(len(c.entries))
@@ -290,7 +290,7 @@ func (l *raftLog) sync() error {
 		return nil
 	}
 	if err := l.writer.Sync(); err != nil {
-		return fmt.Errorf("sync the log: %w", err)
+		return fmt.Errorf("failed to sync the log: %w", err)
 	}
 	l.synced = true
 	l.mu.Lock()
@@ -392,7 +392,7 @@ func (l *raftLog) cut(durable uint64, keep int64) error {
 			remove = func(path string) error { return keepSegment(l.fs, path) }
 		}
 		if err := remove(s.path); err != nil {
-			return fmt.Errorf("remove a log segment: %w", err)
+			return fmt.Errorf("failed to remove a log segment: %w", err)
 		}
 		l.release(s)
 	}

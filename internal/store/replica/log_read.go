@@ -165,7 +165,7 @@ func (l *raftLog) readFrame(index uint64) ([]*pb.Entry, error) {
 	payload, err := s.handle.ReadFrame(f.ref)
 	l.release(s)
 	if err != nil {
-		return nil, fmt.Errorf("read the log: %w", err)
+		return nil, fmt.Errorf("failed to read the log: %w", err)
 	}
 	c, err := decodeRecord(payload)
 	if err != nil {

@@ -312,7 +312,7 @@ func (m *Member) ProposeConf(c Change, context []byte) error {
 	}
 	data, err := proto.Marshal(&pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{{Type: kind.Enum(), NodeId: &c.Member}}, Context: context})
 	if err != nil {
-		return fmt.Errorf("encode a configuration change: %w", err)
+		return fmt.Errorf("failed to encode a configuration change: %w", err)
 	}
 	entries := []*pb.Entry{{Type: pb.EntryConfChangeV2.Enum(), Data: data}}
 	if err := m.rn.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: &m.cfg.ID, Entries: entries}); err != nil {
@@ -454,7 +454,7 @@ func (m *Member) electSoon() {
 func decodeConf(e *pb.Entry) (*pb.ConfChangeV2, []byte, error) {
 	cc := new(pb.ConfChangeV2)
 	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
-		return nil, nil, fmt.Errorf("configuration change at index %d: %w", e.GetIndex(), err)
+		return nil, nil, fmt.Errorf("invalid configuration change at index %d: %w", e.GetIndex(), err)
 	}
 	return cc, cc.GetContext(), nil
 }

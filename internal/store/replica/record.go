@@ -66,7 +66,7 @@ func decodeRecord(b []byte) (record, error) {
 		return record{}, err
 	}
 	if flags&^flagHardState != 0 || c.kind != recordAppend && (c.kind != recordReset || len(c.entries) > 0) {
-		return record{}, fmt.Errorf("log record with kind %d and flags %#x: %w", c.kind, flags, errMalformed)
+		return record{}, fmt.Errorf("invalid log record (kind %d, flags %#x): %w", c.kind, flags, errMalformed)
 	}
 	return c, c.consecutive()
 }
@@ -76,7 +76,7 @@ func (c *record) consecutive() error {
 	term := c.prev.term
 	for i, e := range c.entries {
 		if e.GetIndex() != c.prev.index+1+uint64(i) || e.GetTerm() < term {
-			return fmt.Errorf("log record: entry %d of term %d after %v: %w", e.GetIndex(), e.GetTerm(), c.prev, errMalformed)
+			return fmt.Errorf("invalid log record: entry %d of term %d cannot follow %v: %w", e.GetIndex(), e.GetTerm(), c.prev, errMalformed)
 		}
 		term = e.GetTerm()
 	}

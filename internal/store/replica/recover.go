@@ -58,7 +58,7 @@ func (s *Store) recoverLog() error {
 	}
 	readers, stale, err := seal.OpenChain(s.fs, s.ring, paths)
 	if err != nil {
-		return fmt.Errorf("open the log: %w", err)
+		return fmt.Errorf("failed to open the log: %w", err)
 	}
 	for _, path := range []string{stale, l.preparedPath()} {
 		if path == "" {
@@ -85,7 +85,7 @@ func (s *Store) recoverLog() error {
 	// The replayed data may never have been synced. Sync it now, because it is treated as durable
 	// from here on and the next segment's header attests to it.
 	if err := readers[len(readers)-1].MakeDurable(s.fs); err != nil {
-		return fmt.Errorf("sync the recovered log: %w", err)
+		return fmt.Errorf("failed to sync the recovered log: %w", err)
 	}
 	if err := l.startSegment(numbers[len(readers)-1]+1, end, 0); err != nil {
 		return err

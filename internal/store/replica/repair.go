@@ -331,13 +331,13 @@ func (r *Replica) installReplacement(w *appendWork) error {
 	if err != nil {
 		w.received.done <- err // the receiver discards the state
 	} else if _, err := r.install(w); err != nil {
-		return fmt.Errorf("install a new state: %w", err)
+		return fmt.Errorf("failed to install the new state: %w", err)
 	} else if err := r.store.clearCorruptMark(); err != nil {
 		return err
 	}
 	r.box.put(event{do: func() {
 		if err := r.restartRaft(err == nil); err != nil {
-			r.halt(fmt.Errorf("resume with the new state: %w", err))
+			r.halt(fmt.Errorf("failed to resume with the new state: %w", err))
 		}
 	}})
 	return nil
@@ -352,13 +352,13 @@ func (r *Replica) catchUp(s Staged) error {
 		}
 		entries, ok, err := r.AppliedAfter(at, maxMessage)
 		if err == nil && !ok {
-			err = fmt.Errorf("the log no longer reaches back to entry %d", at)
+			err = fmt.Errorf("the log no longer contains entry %d", at)
 		}
 		if err == nil {
 			err = s.Apply(entries)
 		}
 		if err != nil {
-			return fmt.Errorf("bring a received state up to date: %w", err)
+			return fmt.Errorf("failed to apply log entries to the received state: %w", err)
 		}
 	}
 }

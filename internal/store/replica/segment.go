@@ -88,7 +88,7 @@ func listSegments(fs vfs.FS, dir string) ([]uint64, error) {
 		return nil, ErrRolledBack.WithHint("the log (%s) is missing; %s", dir, rejoinHint)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("list the log: %w", err)
+		return nil, fmt.Errorf("failed to list the log: %w", err)
 	}
 	var numbers []uint64
 	for _, name := range names {

@@ -23,7 +23,7 @@ func (r *Replica) AppliedAfter(index, maxBytes uint64) (entries []Entry, ok bool
 		return nil, false, nil
 	}
 	if err != nil {
-		return nil, false, fmt.Errorf("read the log after entry %d: %w", index, err)
+		return nil, false, fmt.Errorf("failed to read the log after entry %d: %w", index, err)
 	}
 	out := make([]Entry, len(list))
 	for i, e := range list {

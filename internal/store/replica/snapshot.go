@@ -48,7 +48,7 @@ func decodeSnapshotHead(b []byte) (snapshotHead, error) {
 		return snapshotHead{}, err
 	}
 	if h.index == 0 || h.position.term == 0 || h.position.term > h.term || len(h.voters) == 0 {
-		return snapshotHead{}, fmt.Errorf("snapshot at %v: %w", h.position, errMalformed)
+		return snapshotHead{}, fmt.Errorf("invalid snapshot header at %v: %w", h.position, errMalformed)
 	}
 	return h, nil
 }
@@ -146,13 +146,13 @@ func (r *Replica) startSending(p *peer, term uint64, done func(error)) {
 func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, error)) (err error) {
 	s, err := pinned()
 	if err != nil {
-		return fmt.Errorf("pin the state: %w", err)
+		return fmt.Errorf("failed to pin the state: %w", err)
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	state := s.State()
 	at := position{index: state.Applied}
 	if at.term, err = r.log.Term(at.index); err != nil {
-		return fmt.Errorf("look up the term of index %d: %w", at.index, err)
+		return fmt.Errorf("failed to look up the term of index %d: %w", at.index, err)
 	}
 	conf := confState(state.Members)
 	conn, _, _, err := r.peers.dial(r.peers.ctx, p, linkSnapshots)
@@ -241,7 +241,7 @@ func (w *chunkWriter) awaitResult() error {
 			return err
 		case t == framePing: // the peer is still installing
 		case t != frameDone:
-			return fmt.Errorf("response to a snapshot: %w", errMalformed)
+			return fmt.Errorf("invalid snapshot response: %w", errMalformed)
 		case len(text) > 0:
 			return fmt.Errorf("the peer rejected the snapshot: %q", text)
 		default:
@@ -389,15 +389,15 @@ func (r *Replica) stage(in io.Reader, dir string, rec *received) (err error) {
 		return err
 	}
 	if rec.staged, err = r.o.Machine.Stage(dir, in); err != nil {
-		return fmt.Errorf("build the received state: %w", err)
+		return fmt.Errorf("failed to build the received state: %w", err)
 	}
 	if n, err := io.Copy(io.Discard, in); err != nil || n > 0 {
-		return fmt.Errorf("%d unexpected bytes after the received state: %w", n, err)
+		return fmt.Errorf("%d trailing bytes after the received state: %w", n, err)
 	}
 	s := rec.staged.State()
 	conf := confState(s.Members)
 	if s.Applied != rec.head.index || s.Durable != s.Applied || !slices.Equal(conf.Voters, rec.head.voters) || !slices.Equal(conf.Learners, rec.head.learners) {
-		return fmt.Errorf("the received state is at index %d (durable %d) with voters %x, which is not what the sender announced: %w", s.Applied, s.Durable, conf.Voters, errMalformed)
+		return fmt.Errorf("the received state (index %d, durable index %d, voters %x) does not match the snapshot header: %w", s.Applied, s.Durable, conf.Voters, errMalformed)
 	}
 	return syncDir(r.store.fs, r.store.dir)
 }

@@ -123,7 +123,7 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 		return nil, err
 	}
 	if err := build(s.StateDir()); err != nil {
-		return nil, fmt.Errorf("build the initial state: %w", err)
+		return nil, fmt.Errorf("failed to build the initial state: %w", err)
 	}
 	logDir := s.path(logName)
 	if err := s.fs.MkdirAll(logDir, 0o700); err != nil {

@@ -136,7 +136,7 @@ func readVerdict(r io.Reader) (v verdict, version uint16, text string, err error
 		return 0, 0, "", err
 	}
 	if verdict(head[0]) >= numVerdicts {
-		return 0, 0, "", fmt.Errorf("response to hello: %w", errMalformed)
+		return 0, 0, "", fmt.Errorf("invalid hello response: %w", errMalformed)
 	}
 	version = binary.BigEndian.Uint16(head[1:])
 	if verdict(head[0]) == verdictAccepted && (version == 0 || version > peerVersion) {

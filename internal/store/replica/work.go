@@ -111,7 +111,7 @@ func (r *Replica) installStaged(w *appendWork) error {
 	}
 	state, err := r.install(w)
 	if err != nil {
-		return fmt.Errorf("install a snapshot: %w", err)
+		return fmt.Errorf("failed to install a snapshot: %w", err)
 	}
 	r.box.put(event{installed: &installed{w.message, state}})
 	return nil
@@ -287,7 +287,7 @@ func (r *Replica) apply(entries []Entry) ([]Decision, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("apply entries [%d,%d]: %w", entries[0].Index, entries[len(entries)-1].Index, err)
+		return nil, fmt.Errorf("failed to apply entries [%d,%d]: %w", entries[0].Index, entries[len(entries)-1].Index, err)
 	}
 	r.appliedTo(entries[len(entries)-1].Index)
 	return decisions, nil
@@ -356,7 +356,7 @@ func (r *Replica) trim() {
 		r.flushing = true
 		r.peers.workers.Go(func() {
 			if err := r.o.Machine.Flush(); err != nil {
-				r.halt(fmt.Errorf("flush the state: %w", err))
+				r.halt(fmt.Errorf("failed to flush the state: %w", err))
 			}
 			r.box.put(event{do: func() {
 				r.flushing = false

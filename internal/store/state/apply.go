@@ -95,7 +95,7 @@ func (a *application) run(entries []Entry) error {
 			continue
 		}
 		if e.Index != a.clock.Index+1 {
-			return fmt.Errorf("%w: %d after %d", ErrGap, e.Index, a.clock.Index)
+			return fmt.Errorf("%w: entry %d follows entry %d", ErrGap, e.Index, a.clock.Index)
 		}
 		a.index, a.current = e.Index, e
 		var err error

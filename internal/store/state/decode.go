@@ -33,10 +33,10 @@ type BatchCall struct {
 // encoding the result reproduces data. It never allocates more than a small multiple of len(data).
 func DecodeBatch(data []byte) (Batch, error) {
 	if len(data) < timeEnd {
-		return Batch{}, fmt.Errorf("%w: %d bytes", ErrDecode, len(data))
+		return Batch{}, fmt.Errorf("%w: invalid batch size of %d bytes", ErrDecode, len(data))
 	}
 	if data[0] != batchVersion {
-		return Batch{}, fmt.Errorf("%w: batch version %d", ErrDecode, data[0])
+		return Batch{}, fmt.Errorf("%w: unsupported batch version %d", ErrDecode, data[0])
 	}
 	d := decoder{Reader: wire.Reader{B: data[timeEnd:]}}
 	batch := Batch{Time: int64(binary.BigEndian.Uint64(data[timeOffset:timeEnd])), Proposal: d.proposal()}
@@ -65,7 +65,7 @@ func DecodeBatch(data []byte) (Batch, error) {
 		}
 	}
 	if !d.Done() || next != uint64(principals) {
-		return Batch{}, fmt.Errorf("%w: batch of %d requests, %d bytes left", ErrDecode, calls, len(d.B))
+		return Batch{}, fmt.Errorf("%w: invalid batch of %d requests with %d trailing bytes", ErrDecode, calls, len(d.B))
 	}
 	return batch, nil
 }

@@ -72,7 +72,7 @@ func (r *RaiseLevel) apply(a *application) (any, *fault.Error, error) {
 		return nil, ErrLevelLocked, nil
 	}
 	if r.Level > a.m.maxLevel {
-		return nil, nil, fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, r.Level, a.m.maxLevel)
+		return nil, nil, fmt.Errorf("%w: the cluster is at level %d, but this build supports only level %d", ErrLevelUnknown, r.Level, a.m.maxLevel)
 	}
 	v := a.clusterEdit()
 	v.level = r.Level

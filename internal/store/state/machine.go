@@ -163,7 +163,7 @@ func (m *Machine) load() error {
 		return err
 	}
 	if view.level > m.maxLevel {
-		return fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, view.level, m.maxLevel)
+		return fmt.Errorf("%w: the cluster is at level %d, but this build supports only level %d", ErrLevelUnknown, view.level, m.maxLevel)
 	}
 	auth, err := loadAuth(e)
 	if err != nil {
@@ -319,7 +319,7 @@ func (m *Machine) exists(key []byte) (bool, error) {
 		Span: storage.KeySpan(key), Limit: 1, KeysOnly: true, NoCount: true,
 	})
 	if err != nil {
-		return false, fmt.Errorf("state: revocation: %w", err)
+		return false, fmt.Errorf("state: failed to look up a revocation: %w", err)
 	}
 	return len(page.KVs) > 0, nil
 }
@@ -327,7 +327,7 @@ func (m *Machine) exists(key []byte) (bool, error) {
 func (m *Machine) anyRevoked() (bool, error) {
 	page, err := m.spaces[mvcc.SpaceCA].Read(m.engine, mvcc.Query{Span: revokedSpan(), Limit: 1, KeysOnly: true, NoCount: true})
 	if err != nil {
-		return false, fmt.Errorf("state: revocations: %w", err)
+		return false, fmt.Errorf("state: failed to read revocations: %w", err)
 	}
 	return len(page.KVs) > 0, nil
 }

@@ -66,7 +66,7 @@ func EncodeConf(c ConfCommand) ([]byte, error) {
 // DecodeConf decodes the output of EncodeConf and rejects any other input.
 func DecodeConf(data []byte) (ConfCommand, error) {
 	if len(data) < 2 || data[0] != batchVersion || data[1] > 1 {
-		return ConfCommand{}, fmt.Errorf("%w: membership change", ErrDecode)
+		return ConfCommand{}, fmt.Errorf("%w: invalid membership change", ErrDecode)
 	}
 	c := ConfCommand{Strict: data[1] == 1}
 	d := decoder{Reader: wire.Reader{B: data[2:]}}
@@ -76,7 +76,7 @@ func DecodeConf(data []byte) (ConfCommand, error) {
 	c.Change.Op = ConfOp(d.Byte())
 	c.Change.Member = d.member()
 	if !d.Done() {
-		return ConfCommand{}, fmt.Errorf("%w: membership change, %d bytes left", ErrDecode, len(d.B))
+		return ConfCommand{}, fmt.Errorf("%w: %d trailing bytes after membership change", ErrDecode, len(d.B))
 	}
 	return c, nil
 }

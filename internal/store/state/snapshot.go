@@ -253,7 +253,7 @@ func readSnapshot(r io.Reader, e *storage.Engine, keep func(key []byte) bool) (S
 		return SnapshotInfo{}, err
 	}
 	if info.Level > MaxLevel {
-		return SnapshotInfo{}, fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, info.Level, MaxLevel)
+		return SnapshotInfo{}, fmt.Errorf("%w: the cluster is at level %d, but this build supports only level %d", ErrLevelUnknown, info.Level, MaxLevel)
 	}
 	l := loader{e: e, b: e.NewBatch(), keep: keep}
 	err = l.load(in)

@@ -141,7 +141,7 @@ const (
 // encodeOp encodes everything except the space, which nested transactions do not have.
 func (t *Txn) encodeOp(b []byte, depth int) ([]byte, error) {
 	if depth >= maxDepth {
-		return nil, fmt.Errorf("%w: nested too deeply", ErrEncode)
+		return nil, fmt.Errorf("%w: transaction is nested too deeply", ErrEncode)
 	}
 	b = binary.AppendUvarint(b, uint64(len(t.Compare)))
 	for i := range t.Compare {
@@ -193,7 +193,7 @@ func (c *Compare) decode(d *decoder) {
 
 func (op *Op) encode(b []byte, depth int) ([]byte, error) {
 	if op.fields() > 1 {
-		return nil, fmt.Errorf("%w: operation with two fields set", ErrEncode)
+		return nil, fmt.Errorf("%w: operation has more than one field set", ErrEncode)
 	}
 	switch {
 	case op.Range != nil:

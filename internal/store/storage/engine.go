@@ -148,7 +148,7 @@ func Open(o Options) (*Engine, error) {
 	}
 	if err := o.makeDurable(); err != nil {
 		e.cache.Unref()
-		return nil, fmt.Errorf("storage: sync the files from the previous run: %w", err)
+		return nil, fmt.Errorf("storage: failed to sync the files from the previous run: %w", err)
 	}
 	// Pebble enables disk health checks only for its default file system.
 	watched, watcher := vfs.WithDiskHealthChecks(o.FS, slowOperation, nil, e.slow)
@@ -240,7 +240,7 @@ func (e *Engine) listener() *pebble.EventListener {
 			if errors.Is(err, ErrCorrupt) {
 				e.scheduler.reportCorruption(err)
 			}
-			e.report(fmt.Errorf("storage: background work: %w", err))
+			e.report(fmt.Errorf("storage: background operation failed: %w", err))
 		},
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			e.report(fmt.Errorf("storage: table %s: %w", info.Path, corruptError(info.Details)))
