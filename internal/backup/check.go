@@ -50,7 +50,7 @@ const (
 )
 
 var errOtherWriter = fault.New(fault.Conflict, "another cluster with the same ID writes to the backup destination").
-	WithHint("the other cluster runs from a copy of this cluster's data directory; stop it, or configure a different destination for it")
+	WithHint("the other cluster was started from a copy of this cluster's data directory; stop that cluster, or configure a different backup destination for it")
 
 // check compares the chain with the files at the destination and adjusts the chain if they differ.
 // copying indicates that an incremental backup is about to extend the chain.

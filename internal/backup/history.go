@@ -71,7 +71,7 @@ func (s *Service) checkTerm(ctx context.Context, p, head state.Position) (err er
 	case p.Index == end.Index && p.Digest == end.Digest:
 		return nil
 	case p.Index < end.Index && p.Origin == 0:
-		return ErrHistoryUnknown.WithHint("the copy ends at an election (log entry %d), and the cluster no longer has that part of the log", p.Index)
+		return ErrHistoryUnknown.WithHint("the copy ends at a leader election (log entry %d), and the cluster has compacted that part of the log", p.Index)
 	case p.Index == end.Index || p.Origin != end.Origin:
 		return divergedAt(p)
 	}

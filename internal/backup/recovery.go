@@ -96,7 +96,7 @@ func (c CodeChange) Prepare(ctx context.Context, who policy.Principal) (ticket s
 	return rows.ticket(), rows.inForce, err
 }
 
-var errOtherCode = fault.New(fault.Conflict, "another recovery code was created concurrently").WithHint("try again, unless the other code has been saved")
+var errOtherCode = fault.New(fault.Conflict, "another recovery code was created concurrently").WithHint("try again, unless the other recovery code has already been saved")
 
 // Commit activates code, unless another code was committed or a change was withdrawn since Prepare
 // returned ticket. A client that received no response may retry the call on any member.

@@ -136,7 +136,7 @@ func refuseInside(dir, dataDir string) error {
 		return err
 	}
 	if below, err := filepath.Rel(withoutLinks(data), dir); err == nil && filepath.IsLocal(below) {
-		return errLostAtStop.WithHint("it is in the member's data directory %q, which is emptied or replaced before a restore; %s", data, chooseDirectoryHint)
+		return errLostAtStop.WithHint("the destination is inside the member's data directory %q, which is emptied or replaced before a restore; %s", data, chooseDirectoryHint)
 	}
 	return nil
 }

@@ -109,7 +109,7 @@ var errUnknownCaller = fault.New(fault.Denied, "authentication is required to se
 var errOutdatedLeader = fault.New(fault.Conflict, "the cluster has to be upgraded before backups can be scheduled")
 
 var errScheduleContended = fault.New(fault.Conflict, "the backup schedule was changed concurrently by other commands").
-	WithHint("this command changed nothing. Check the schedule with `holdfast backup status`, then try again")
+	WithHint("no changes were made. Check the schedule with `holdfast backup status`, then try again")
 
 // stored is a snapshot of the stored schedule and its S3 settings.
 type stored struct {
@@ -140,10 +140,10 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 	}
 	if _, hasCert := who.Certificate(); s.o.Secrets == nil && !hasCert && who.User() == "" && !overSocket {
 		s.o.Core.RecordRefusal(who, actionSchedule, errUnknownCaller)
-		return nil, errUnknownCaller.WithHint("%s. A manual backup with `holdfast backup TO` does not require this", s.o.AuthHint)
+		return nil, errUnknownCaller.WithHint("%s. A manual backup with `holdfast backup TO` does not require authentication", s.o.AuthHint)
 	}
 	if outdated, ok := s.o.Core.Outdated(0); ok {
-		return nil, errOutdatedLeader.WithHint("member %x (%s) runs an earlier release, which takes no scheduled backups while it is the leader; upgrade it to this release. Until then, take manual backups with `holdfast backup TO`", outdated.ID, outdated.Name)
+		return nil, errOutdatedLeader.WithHint("member %x (%s) runs an earlier release and takes no scheduled backups while it is the leader; upgrade that member to this release. Until then, take manual backups with `holdfast backup TO`", outdated.ID, outdated.Name)
 	}
 	for range 5 {
 		have, err := s.readSchedule(ctx)

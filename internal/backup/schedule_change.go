@@ -180,12 +180,12 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*blobstore.Report
 	case err != nil && errors.Is(context.Cause(ctx), blobstore.ErrNoAnswer):
 		return nil, blobstore.ErrNoAnswer.WithHint("no response within %s", probeWait)
 	case err != nil && !errors.As(err, new(*fault.Error)):
-		return nil, errUnwritable.WithHint("%v. Make the destination writable on every member for the user that the member runs as", err)
+		return nil, errUnwritable.WithHint("%v. On every member, make the destination writable by the user that runs the member", err)
 	}
 	return report, err
 }
 
-var errKeepNeeded = fault.New(fault.Conflict, "the destination may hold backups of this cluster that retention would delete")
+var errKeepNeeded = fault.New(fault.Conflict, "the retention policy could delete existing backups of this cluster at the destination")
 
 // checkImpliedKeep rejects a retention period that the admin did not specify for this destination
 // if it would delete backups left by an earlier schedule. Retention always keeps the newest full

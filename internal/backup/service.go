@@ -292,10 +292,10 @@ func (s *Service) write(ctx context.Context, r Request, w io.Writer, onHeader fu
 
 // errNoQuorum means that this member cannot confirm that it has all acknowledged writes.
 var errNoQuorum = fault.New(fault.Unavailable, "there is no quorum: this member may lack writes that were acknowledged").
-	WithHint("start the other members, which `holdfast status` lists. If they are lost, pass --local to back up this member's data")
+	WithHint("start the other members (see `holdfast status`). If those members are lost, pass --local to back up this member's data")
 
 // errFollowQuorum is errNoQuorum with a hint for the operator of a standby.
-var errFollowQuorum = errNoQuorum.WithHint("start the other members, which `holdfast status` lists. If they are permanently lost, fail over to the standby with `holdfast follow take-over --lost`")
+var errFollowQuorum = errNoQuorum.WithHint("start the other members (see `holdfast status`). If those members are permanently lost, fail over to the standby with `holdfast follow take-over --lost`")
 
 // quorumWait must be shorter than the CLI's 10-second timeout for a member's response.
 const quorumWait = 5 * time.Second

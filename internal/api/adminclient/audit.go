@@ -14,7 +14,7 @@ import (
 )
 
 // errAuditTruncated is returned if the response ends without a final report.
-var errAuditTruncated = fault.New(fault.Unavailable, "the member stopped sending its audit log before the end").WithHint("run the command again")
+var errAuditTruncated = fault.New(fault.Unavailable, "the audit log stream ended unexpectedly").WithHint("run the command again")
 
 // Audit reads the audit log of the first member that responds, and calls f for each line. With
 // AuditQuery.Follow, it returns when ctx is done or the member stops.

@@ -369,7 +369,7 @@ func (c *Client) login(ctx context.Context, member *http.Client, endpoint, base 
 	case status == http.StatusNotFound:
 		return "", errNoLogin
 	case answer.Message != "":
-		return "", fault.New(fault.Denied, "--user: "+answer.Message).WithHint("this requires a user with the root role; check the user's roles with `holdfast ctl user get NAME`")
+		return "", fault.New(fault.Denied, "--user: "+answer.Message).WithHint("this operation requires the root role; check the user's roles with `holdfast ctl user get NAME`")
 	case err != nil || status != http.StatusOK || answer.Token == "":
 		return "", fmt.Errorf("--user: %s did not return a token (%d %s)", base, status, http.StatusText(status))
 	}

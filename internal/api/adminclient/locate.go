@@ -58,7 +58,7 @@ func Locate(ctx context.Context, env authn.Env, o pkitypes.Origin) (pkitypes.Tru
 		}
 	}
 	return pkitypes.Trust{}, o, pkitypes.ErrTakenOver.WithHint(
-		"its successor does not respond at %q; ask an admin of the successor to print a new renew.yaml: holdfast ca show %s --output renew", o.Standbys, o.Authority)
+		"the successor cluster is not responding at %q; ask an admin of that cluster to generate a new renew.yaml: holdfast ca show %s --output renew", o.Standbys, o.Authority)
 }
 
 // Learn returns o updated with a member's response. If answered is not empty, it is the address of

@@ -115,9 +115,9 @@ func (r *Renewer) advise(err error) error {
 	hint := "check that a member is running and that this host can reach its public port (2378 by default)"
 	switch {
 	case r.foreign.Load():
-		return fault.Advise(err, errForeignRoot.WithHint("the server's certificate does not chain to a root in renew.yaml; ask an admin to print a new file: holdfast ca show %s --output renew", r.origin.Authority))
+		return fault.Advise(err, errForeignRoot.WithHint("the server's certificate does not chain to a root in renew.yaml; ask an admin to generate a new file: holdfast ca show %s --output renew", r.origin.Authority))
 	case errors.As(err, new(x509.CertificateInvalidError)):
-		hint = "if the server's certificate is valid, the clocks of the two hosts differ: compare them"
+		hint = "if the server's certificate is valid, check for clock skew between the two hosts"
 	}
 	return fault.Advise(err, errNoAnswer.WithHint("%s", hint))
 }

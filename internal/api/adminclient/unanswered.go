@@ -67,7 +67,7 @@ func advise(path string, err error) error {
 	}
 	hint := ""
 	if path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.unavailable) {
-		hint = "a member is running, but the cluster cannot serve this request now: run `holdfast status` to see the cause and the remedy"
+		hint = "the member is running, but the cluster is temporarily unable to serve this request; run `holdfast status` for details"
 	}
 	for _, a := range none {
 		if hint == "" {
@@ -75,7 +75,7 @@ func advise(path string, err error) error {
 		}
 	}
 	if hint == "" && path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.timedOut) {
-		hint = "if a member is running at this endpoint, run `holdfast status` to see the cause and the remedy"
+		hint = "if a member is running at this endpoint, run `holdfast status` for details"
 	}
 	if slices.ContainsFunc(none, attempt.certificateRejected) { // the cluster is reachable, so do not report it as unavailable
 		return fault.Advise(err, errNoTrust.WithHint("%s", hint))
@@ -90,7 +90,7 @@ func advise(path string, err error) error {
 func adviseRefused(err error) error {
 	var refusal *fault.Error
 	if errors.As(err, &refusal) && refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, admintypes.ErrUserEmpty)) {
-		return refusal.WithHint("this requires an admin certificate: run the command as the user who started a member, or use a certificate from `holdfast ca issue admin --name NAME`; " +
+		return refusal.WithHint("this operation requires an admin certificate: run the command as the user who started a member, or use a certificate from `holdfast ca issue admin --name NAME`; " +
 			"under `holdfast etcd` with authentication enabled, log in as a user with the root role: --user NAME:PASSWORD, if the command supports it")
 	}
 	return err
@@ -133,7 +133,7 @@ func (a attempt) hint() string {
 		return "the server is a member of another cluster, whose CA this command does not trust. Run `holdfast context list` to see the clusters that you have " +
 			"certificates for, and select one with --context NAME. For any other cluster, specify its CA and a client certificate (see --help)"
 	case errors.As(a.why, new(x509.CertificateInvalidError)):
-		return "if the server's certificate is valid, the clocks of the two hosts differ: compare them"
+		return "if the server's certificate is valid, check for clock skew between the two hosts"
 	case errors.Is(a.why, syscall.ECONNREFUSED):
 		return "nothing is listening at this address: check that the member is running and that this is its client port (2379 by default)"
 	}

@@ -40,7 +40,7 @@ var ErrNoSuchToken = fault.New(fault.NotFound, "there is no such join token")
 
 // ErrCiphertext is returned for a KMS ciphertext that cannot be decrypted.
 var ErrCiphertext = fault.New(fault.Invalid, "the ciphertext cannot be decrypted").
-	WithHint("check that it has not been modified or truncated, and that it was encrypted with this key in this cluster")
+	WithHint("check that the ciphertext has not been modified or truncated, and that it was encrypted with this key in this cluster")
 
 // Errors related to named CAs.
 var (

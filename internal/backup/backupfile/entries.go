@@ -64,10 +64,10 @@ func (e *Entries) Next() (Entry, error) {
 		}
 	}
 	if flags&^entryConf != 0 || v[0] != e.last+1 || v[2] > limits.SnapshotFrame {
-		return Entry{}, ErrCorrupt.WithHint("the log entry after entry %d is malformed", e.last)
+		return Entry{}, ErrCorrupt.WithHint("malformed log entry after entry %d", e.last)
 	}
 	if e.size += v[2] + entryOverhead; e.size > maxEntries {
-		return Entry{}, ErrCorrupt.WithHint("the log entries exceed the size limit of a file")
+		return Entry{}, ErrCorrupt.WithHint("the log entries exceed the maximum file size")
 	}
 	// Allocate memory as data arrives instead of trusting the declared length.
 	data, err := io.ReadAll(io.LimitReader(e.r, int64(v[2])))

@@ -95,7 +95,7 @@ func (h History) MarshalText() ([]byte, error) { return []byte(h.String()), nil 
 func (h *History) UnmarshalText(text []byte) error {
 	v, err := strconv.ParseUint(string(text), 16, 56)
 	if err != nil {
-		return fmt.Errorf("%q is not a history ID, which has 14 hexadecimal digits", text)
+		return fmt.Errorf("invalid history ID %q: expected 14 hexadecimal digits", text)
 	}
 	*h = History(v)
 	return nil

@@ -118,7 +118,7 @@ type download struct {
 
 // These errors tell callers that the failure is not caused by the file.
 var (
-	errConnectionCut = fault.New(fault.Unavailable, "the connection to the backup destination was closed in the middle of a file")
+	errConnectionCut = fault.New(fault.Unavailable, "the connection to the backup destination was closed during a file transfer")
 	errOverloaded    = fault.New(fault.Unavailable, "the backup destination is overloaded or unavailable")
 )
 
@@ -223,7 +223,7 @@ func (b *bucket) explain(err error, name string) error {
 		return fault.New(fault.Denied, "S3 rejected the request because of clock skew").WithHint("the clocks of this host and %s differ by more than 15 minutes; correct this host's clock", b.client.EndpointURL().Host)
 	case "AuthorizationHeaderMalformed", "PermanentRedirect", "IllegalLocationConstraintException":
 		if r.Region != "" {
-			return fault.New(fault.Invalid, "the bucket is in another region").WithHint("add region=%s to the query of the URL", url.QueryEscape(r.Region))
+			return fault.New(fault.Invalid, "the bucket is in another region").WithHint("add the query parameter region=%s to the URL", url.QueryEscape(r.Region))
 		}
 	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "Unauthorized":
 		return ErrRefused.WithHint("%s: %s", where, r.Message)

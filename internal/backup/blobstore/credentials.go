@@ -58,7 +58,7 @@ func findCredentials(getenv func(string) string, p profile) (*credentials.Creden
 			return c, nil
 		}
 	} else if name := getenv("AWS_PROFILE"); name != "" {
-		return nil, errNoCredentials.WithHint("AWS_PROFILE names the profile %q, which is neither in ~/.aws/credentials nor in ~/.aws/config", name)
+		return nil, errNoCredentials.WithHint("AWS_PROFILE specifies the profile %q, which was not found in ~/.aws/credentials or ~/.aws/config", name)
 	}
 	return nil, errNoCredentials.WithHint("set %s and %s, or set AWS_PROFILE to a profile in ~/.aws/credentials", keyID, secretKey)
 }

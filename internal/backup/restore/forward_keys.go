@@ -19,7 +19,7 @@ const (
 	successionRow   = "backup/succession"
 )
 
-var errUnknownSecret = errors.New("it is encrypted with a cluster secret that is not in any readable backup")
+var errUnknownSecret = errors.New("the row is encrypted with a cluster secret that is not in any readable backup")
 
 // open decrypts a row that is encrypted with a cluster secret.
 func (c *carry) open(key string, sealed []byte) ([]byte, error) {

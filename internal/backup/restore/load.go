@@ -173,7 +173,7 @@ func clearEngine(e *storage.Engine) error {
 func (s *Source) loadBase(ctx context.Context, read func(io.Reader) (state.SnapshotInfo, error)) (l *Loaded, err error) {
 	load := func(r *backupfile.Reader) error {
 		if r.Info.Level > state.MaxLevel {
-			return errNewerRelease.WithHint("release %q wrote the backup at feature level %d; use that release or a newer one", r.Info.Release, r.Info.Level)
+			return errNewerRelease.WithHint("the backup was written by release %q at feature level %d; use that release or later", r.Info.Release, r.Info.Level)
 		}
 		if s.o.Cluster != 0 && s.o.Cluster != r.Info.Cluster {
 			return ErrNothing.WithHint("the file is a backup of cluster %016x", r.Info.Cluster)

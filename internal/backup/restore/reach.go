@@ -69,8 +69,8 @@ func fileError(f *backupplan.File, more string) error {
 // the available options.
 func (s *Source) gapAfter(span backupplan.Span) error {
 	h := s.history
-	choices := fmt.Sprintf(". The backups are unbroken until %s, but later files reach %s. ", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
-	choices += "Either put the original files back, or add --stop-at-gap to accept the state before the gap"
+	choices := fmt.Sprintf(". The backups are contiguous until %s, but later files extend to %s. ", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
+	choices += "Either restore the original files, or add --stop-at-gap to recover the state before the gap"
 	if spans := h.Spans(); spans[len(spans)-1].End.Index > span.End.Index {
 		next := spans[slices.IndexFunc(spans, func(x backupplan.Span) bool { return x.End.Index > span.End.Index })]
 		choices += fmt.Sprintf(", or restore the first state after it with --at %s", backupplan.Moment(next.Full[0].Time))
@@ -106,14 +106,14 @@ func (s *Source) checkReached(p *player) error {
 		return s.gapAfter(span)
 	case l.RevisionUnknown && l.Revision < max(s.o.MinRevision, t.Revision):
 		return fault.New(fault.Unsupported, "the final revision cannot be determined without restoring the backup").
-			WithHint("these files record no revision after %d: restore them into a scratch directory instead", l.Revision)
+			WithHint("the backup files record no revision after %d: restore the backup into a temporary directory instead", l.Revision)
 	case gap:
 		s.o.Note(fmt.Sprintf("stopping at a gap: the writes after %s are not restored, although later files reach %s",
 			backupplan.Moment(span.Until), backupplan.Moment(s.history.Until())))
 	case !reached && t.Revision != 0:
 		return ErrNothing.WithHint("the backups end at revision %d", l.Revision)
 	case !reached:
-		return ErrNothing.WithHint("the backups end at %s. An idle cluster writes no files, so this may be its newest state; to restore it, %s",
+		return ErrNothing.WithHint("the backups end at %s. An idle cluster writes no backup files, so this may be the latest state; to restore that state, %s",
 			backupplan.Moment(span.Until), s.latestStateHint())
 	}
 	if l.Revision < s.o.MinRevision {

@@ -140,7 +140,7 @@ func (s *Source) readIncrement(ctx context.Context, f *backupplan.File, keys bac
 		into.entries = append(into.entries, e)
 	}
 	if f.From+uint64(len(into.entries)) != f.Index {
-		return backupfile.ErrCorrupt.WithHint("the file does not contain the log entries that its header declares")
+		return backupfile.ErrCorrupt.WithHint("the log entries in the file do not match the file header")
 	}
 	return nil
 }

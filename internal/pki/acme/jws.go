@@ -93,7 +93,7 @@ func parseKey(data []byte) (*key, error) {
 		return nil, fmt.Errorf("the key is not a JWK of type EC, RSA or OKP: %w", err)
 	}
 	if !j.IsPublic() {
-		return nil, errors.New("the JWK contains a private key, which is now compromised; generate a new key")
+		return nil, errors.New("the JWK contains a private key, which must be considered compromised; generate a new key")
 	}
 	if err := certs.CheckKey(j.Key); err != nil {
 		return nil, err

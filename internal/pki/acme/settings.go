@@ -80,7 +80,7 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 	}
 	if to.On {
 		if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
-			return ErrSettings.WithHint("%s is the cluster's own CA, and control of a host name must not grant access to the cluster; create a separate CA for ACME (holdfast ca init NAME)", name)
+			return ErrSettings.WithHint("%s is a built-in CA whose certificates grant access to the cluster; create a separate CA for ACME (holdfast ca init NAME)", name)
 		}
 		for _, profile := range to.profiles() {
 			if err := certs.WithName(n.Policy.CheckProven(profile), n.Name); err != nil {
@@ -90,7 +90,7 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 	}
 	if len(to.Profiles) > 0 { // a member running an older release would ignore them and issue server certificates
 		if status, err := s.o.Core.Status(ctx, s.o.System); err != nil || status.FeatureLevel < state.HistoryLevel {
-			return cmp.Or[error](err, state.ErrFeatureLevel.WithHint("finish the upgrade before setting profiles; to check its progress, run: holdfast upgrade status"))
+			return cmp.Or[error](err, state.ErrFeatureLevel.WithHint("finish the upgrade before setting profiles; to check the progress, run: holdfast upgrade status"))
 		}
 	}
 	if to.Resolver != "" {

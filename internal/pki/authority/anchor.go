@@ -31,7 +31,7 @@ func (n *CA) readAnchor(der []byte) error {
 	}
 	anchor, err := x509.ParseCertificate(der)
 	if err != nil {
-		return fmt.Errorf("parse the trust anchor of CA %s: %w", n.Name, err)
+		return fmt.Errorf("failed to parse the trust anchor of CA %s: %w", n.Name, err)
 	}
 	if certs.AnchorMatches(anchor, n.Chain[0]) {
 		n.anchor = anchor

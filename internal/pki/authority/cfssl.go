@@ -37,7 +37,7 @@ type authKeyRecord struct {
 
 func parseAuthKey(row []byte) (r authKeyRecord, err error) {
 	if err := json.Unmarshal(row, &r); err != nil {
-		return r, fmt.Errorf("decode the row of an auth key: %w", err)
+		return r, fmt.Errorf("failed to decode the auth key record: %w", err)
 	}
 	return r, nil
 }
@@ -79,11 +79,11 @@ func (gs *Grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) 
 		return nil, err
 	}
 	if valid >= maxAuthKeys {
-		return nil, fault.New(fault.Conflict, "too many cfssl grants").WithHint("a cluster can have at most %d; revoke a grant (list them with holdfast ca grants), or use a request token", maxAuthKeys)
+		return nil, fault.New(fault.Conflict, "too many cfssl grants").WithHint("the limit is %d per cluster; revoke a grant (see holdfast ca grants), or use a request token", maxAuthKeys)
 	}
 	g.AuthKey = make([]byte, 32)
 	if _, err := io.ReadFull(gs.o.Rand, g.AuthKey); err != nil {
-		return nil, fmt.Errorf("generate an auth key: %w", err)
+		return nil, fmt.Errorf("failed to generate an auth key: %w", err)
 	}
 	sealed, err := gs.o.Secrets.Seal(authKeyPurpose, authKeyPrefix+g.ID, g.AuthKey)
 	if err != nil {

@@ -211,7 +211,7 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 	}
 	request, err := x509.ParseCertificateRequest(n.Request)
 	if err != nil {
-		return nil, fmt.Errorf("parse the CSR of CA %s: %w", name, err)
+		return nil, fmt.Errorf("failed to parse the CSR of CA %s: %w", name, err)
 	}
 	if err := certs.CheckChain(l.o.Now(), chain, request.PublicKey); err != nil {
 		return nil, err
@@ -278,7 +278,7 @@ func (l *Lifecycle) checkIssuedStayValid(ctx context.Context, n *CA, chain []*x5
 		}
 		leaf, err := x509.ParseCertificate(r.DER)
 		if err != nil {
-			return false, fmt.Errorf("decode the record of certificate %s: %w", serial, err)
+			return false, fmt.Errorf("failed to decode the record of certificate %s: %w", serial, err)
 		}
 		pathErr := certs.CheckPath(now, leaf, chain)
 		if pathErr == nil || certs.CheckPath(now, leaf, n.Chain) != nil {

@@ -57,11 +57,11 @@ func (r *issuedRecord) via() string {
 func (r *issuedRecord) needsProof() error {
 	switch r.via() {
 	case viaACME:
-		return certs.ErrPolicy.WithHint("the certificate was ordered through ACME, which validates its names for each order; renew it with the ACME client")
+		return certs.ErrPolicy.WithHint("the certificate was ordered through ACME, which requires validation for each order; renew the certificate with the ACME client")
 	case viaOIDC:
 		return certs.ErrPolicy.WithHint("the certificate was requested with an OIDC token: request a new certificate with a current token")
 	case viaSwarm:
-		return certs.ErrPolicy.WithHint("the certificate was requested by a swarm manager, and only the swarm can renew it")
+		return certs.ErrPolicy.WithHint("the certificate was requested by a swarm manager and can be renewed only by the swarm")
 	}
 	return nil
 }

@@ -198,7 +198,7 @@ func (rl *CRLs) readRecordAt(ctx context.Context, key []byte, serializable bool)
 	}
 	var r crlRecord
 	if err := json.Unmarshal(kv.Value, &r); err != nil {
-		return nil, nil, fmt.Errorf("decode the row of a CRL: %w", err)
+		return nil, nil, fmt.Errorf("failed to decode the CRL record: %w", err)
 	}
 	return &r, kv, nil
 }

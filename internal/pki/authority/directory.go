@@ -48,7 +48,7 @@ func (d *Directory) lookup(ctx context.Context, name string, serializable bool) 
 	}
 	if kv == nil {
 		if i, err := d.unfinishedImport(ctx, name, nil); err == nil && i != nil {
-			return nil, pkitypes.ErrNoSuchAuthority.WithHint("the import of this CA has not finished; if it was interrupted, run holdfast ca import again")
+			return nil, pkitypes.ErrNoSuchAuthority.WithHint("the import of this CA has not finished; if the import was interrupted, run holdfast ca import again")
 		}
 		return nil, pkitypes.ErrNoSuchAuthority.WithHint("list the CAs with holdfast ca list, or create a CA with holdfast ca init NAME")
 	}

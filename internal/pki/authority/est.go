@@ -48,7 +48,7 @@ func (e *EST) EST(ctx context.Context, name string) (pkitypes.ESTSettings, error
 	data, err := e.row(ctx, []byte(estPrefix+name))
 	if err == nil && data != nil {
 		if err = json.Unmarshal(data, &s); err != nil {
-			err = fmt.Errorf("decode the EST settings of %s: %w", name, err)
+			err = fmt.Errorf("failed to decode the EST settings of %s: %w", name, err)
 		}
 	}
 	return s, err

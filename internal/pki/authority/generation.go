@@ -196,7 +196,7 @@ func (is *ClusterIssuers) rootRows(ctx context.Context) (rootRows, error) {
 	err := is.scan(ctx, storage.Span{Start: rootKey(""), End: []byte("root0")}, false, func(kv *mvcc.KV) error {
 		cert, err := x509.ParseCertificate(kv.Value)
 		if err != nil {
-			return fmt.Errorf("parse the stored certificate %s: %w", kv.Key, err)
+			return fmt.Errorf("failed to parse the stored certificate %s: %w", kv.Key, err)
 		}
 		rows[strings.TrimPrefix(string(kv.Key), "root/")] = cert
 		return nil

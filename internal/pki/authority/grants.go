@@ -128,7 +128,7 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	}
 	switch {
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
-		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; only admins can issue them", n.Name)
+		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; only admins can issue these certificates", n.Name)
 	case !n.certify:
 		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.baseName())
 	case n.Ended != nil:
@@ -210,7 +210,7 @@ func (gs *Grants) storeGrant(ctx context.Context, who policy.Principal, r *grant
 				return nil, token, err
 			}
 			if old.hasUsesLeft(gs.o.Now()) {
-				return nil, token, pkitypes.ErrGrantExists.WithHint("revoke it first: holdfast ca revoke-grant %s", old.ID)
+				return nil, token, pkitypes.ErrGrantExists.WithHint("revoke the existing grant first: holdfast ca revoke-grant %s", old.ID)
 			}
 		}
 		puts, conditions = append(puts, put(key, []byte(r.ID))), append(conditions, unchanged(key, revisionOf(kv)))
@@ -279,7 +279,7 @@ func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*Grant, 
 	}
 	var record tokenRecord
 	if err := json.Unmarshal(data, &record); err != nil {
-		return nil, fmt.Errorf("decode the row of %v: %w", token, err)
+		return nil, fmt.Errorf("failed to decode the record of %v: %w", token, err)
 	}
 	if len(record.Hash) != sha256.Size || !token.Matches([sha256.Size]byte(record.Hash)) {
 		return nil, noGrant()

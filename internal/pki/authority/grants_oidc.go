@@ -111,7 +111,7 @@ func (gs *Grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
 		return nil, err
 	}
 	if len(list) >= maxOIDCGrants {
-		return nil, fault.New(fault.Conflict, "the CA has too many OIDC grants").WithHint("a CA can have at most %d; use {CLAIM} placeholders in names to cover several workloads with one grant", maxOIDCGrants)
+		return nil, fault.New(fault.Conflict, "the CA has too many OIDC grants").WithHint("the limit is %d per CA; use {CLAIM} placeholders in names to cover several workloads with one grant", maxOIDCGrants)
 	}
 	return put([]byte(oidcPrefix+g.Authority+"/"+g.ID), nil), gs.remove(ctx, over)
 }
@@ -125,7 +125,7 @@ func (s *Signing) RequestAsWorkload(ctx context.Context, token string, r SignReq
 		return nil, err
 	}
 	if !validName(r.Authority) {
-		return nil, pkitypes.ErrBadRequest.WithHint("a request with an OIDC token must name its CA")
+		return nil, pkitypes.ErrBadRequest.WithHint("a request with an OIDC token must specify a CA")
 	}
 	list, _, err := s.grants.oidcGrants(ctx, r.Authority)
 	if err != nil {

@@ -43,7 +43,7 @@ type Hosts struct {
 // CheckIn stores the report of a host that connected from address.
 func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string) error {
 	if len(c.Trusted) != 2*sha256.Size {
-		return pkitypes.ErrBadRequest.WithHint("the trusted field must be %d bytes long", 2*sha256.Size)
+		return pkitypes.ErrBadRequest.WithHint("the \"trusted\" field must be %d bytes long", 2*sha256.Size)
 	}
 	issuer, cert, err := h.renewals.verifyHolder(ctx, c.Certificate, c.Trusted, c.Nonce, c.Proof)
 	if err != nil {

@@ -158,7 +158,7 @@ func (m Mover) findExisting(ctx context.Context, name string, own *x509.Certific
 		case sameKey && n.former:
 			return errImport.WithHint("the key belonged to CA %s and has been rotated out", n.baseName())
 		case sameKey && n.Name != name:
-			return errImport.WithHint("the authority %s already has this key; import under that name to add the missing records", n.Name)
+			return errImport.WithHint("CA %s already has this key; import under that name to add the missing records", n.Name)
 		case sameKey && bytes.Equal(c.RawSubject, own.RawSubject):
 			same = n
 		case n.Name == name:
@@ -225,7 +225,7 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 	case r.Finished:
 		return nil, nil, errStop
 	case r.Done != r.Records:
-		return nil, nil, errImport.WithHint("only %d of %d records have arrived; run the import again", r.Done, r.Records)
+		return nil, nil, errImport.WithHint("only %d of %d records were received; run the import again", r.Done, r.Records)
 	}
 	changed := changedKey(certs.KeyDigest(chain[0]))
 	before, err := m.kv(ctx, changed) // read first, so that concurrent imports of one key under two names conflict

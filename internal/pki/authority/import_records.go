@@ -29,15 +29,15 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 	return m.step(ctx, who, name, id, func(r *importRow) ([]state.Compare, []*state.Put, error) {
 		switch end := from + int64(len(records)); {
 		case len(records) > pkitypes.MaxBatch:
-			return nil, nil, pkitypes.ErrBadRequest.WithHint("send at most %d records at once", pkitypes.MaxBatch)
+			return nil, nil, pkitypes.ErrBadRequest.WithHint("send at most %d records per request", pkitypes.MaxBatch)
 		case end == r.Done:
 			return nil, nil, errStop
 		case from != r.Done || end > r.Records:
-			return nil, nil, errImport.WithHint("%d of %d records have arrived, but this batch has %d records at offset %d; run the import again", r.Done, r.Records, len(records), from)
+			return nil, nil, errImport.WithHint("%d of %d records were received, but this batch has %d records at offset %d; run the import again", r.Done, r.Records, len(records), from)
 		}
 		own, err := x509.ParseCertificate(r.Certificate)
 		if err != nil {
-			return nil, nil, fmt.Errorf("decode the import row of %s: %w", name, err)
+			return nil, nil, fmt.Errorf("failed to decode the import record of %s: %w", name, err)
 		}
 		b := &importBatch{base: m.base, records: m.records, name: name, own: own, issuer: certs.KeyDigest(own), count: &r.Import, rows: map[string]*state.Put{}, lines: map[string]*lineRecord{}}
 		revoked := r.Revoked

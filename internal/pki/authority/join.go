@@ -160,7 +160,7 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 		}
 		var record tokenRecord
 		if err := json.Unmarshal(kv.Value, &record); err != nil || len(record.Hash) != sha256.Size {
-			return nil, fmt.Errorf("decode the row of %v: %w", token, errors.Join(err, pkitypes.ErrBadToken))
+			return nil, fmt.Errorf("failed to decode the record of %v: %w", token, errors.Join(err, pkitypes.ErrBadToken))
 		}
 		genuine := token.Matches([sha256.Size]byte(record.Hash))
 		if NoteCredential(ctx, token.String(), genuine); !genuine || j.o.Now().After(record.Expires) {
@@ -261,7 +261,7 @@ func withPeerURLHint(err error, r pkitypes.JoinRequest, members []state.Member) 
 	if i < 0 {
 		return err // the member has been removed in the meantime
 	}
-	return state.ErrPeerURLExists.WithHint("member %x already has this peer URL, and is either reachable or has never started. If it is permanently lost, remove it with "+
+	return state.ErrPeerURLExists.WithHint("member %x already has this peer URL, and is either reachable or has never started. If that member is permanently lost, remove it with "+
 		"`holdfast ctl member remove %x` and start again; otherwise use a different address for this member", members[i].ID, members[i].ID)
 }
 
@@ -296,7 +296,7 @@ func (j *Joining) orphan(ctx context.Context, r pkitypes.JoinRequest, members []
 			return state.Member{}, false, fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 		if other.Member == memberName(members[i].ID) {
-			return state.Member{}, false, pkitypes.ErrBadToken.WithHint("member %s has these peer URLs, was added with another token and has never started. Remove it first (`holdfast ctl member remove %s`), or join with that token", other.Member, other.Member)
+			return state.Member{}, false, pkitypes.ErrBadToken.WithHint("member %s already has these peer URLs; it was added with another token and has never started. Remove that member first (`holdfast ctl member remove %s`), or join with that token", other.Member, other.Member)
 		}
 	}
 	return members[i], true, nil
@@ -315,7 +315,7 @@ func (j *Joining) recordMember(ctx context.Context, token certs.Token, record *t
 		}
 		var now tokenRecord
 		if err := json.Unmarshal(kv.Value, &now); err != nil {
-			return false, fmt.Errorf("decode the row of %v: %w", token, err)
+			return false, fmt.Errorf("failed to decode the record of %v: %w", token, err)
 		}
 		if *record = now; now.Member != "" {
 			return false, nil

@@ -49,9 +49,9 @@ func withUnreachableHint(err error, r pkitypes.JoinRequest, silent []state.Membe
 		return core.ErrUnhealthy.WithHint("member %x was added and has never started: start it, or remove it with `holdfast ctl member remove %x`", m.ID, m.ID)
 	}
 	if m.Name == r.Name {
-		return core.ErrUnhealthy.WithHint("member %x is also named %s and is unreachable. If this host replaces it, start it with a new token (`holdfast token create`). "+
+		return core.ErrUnhealthy.WithHint("member %x is also named %s and is unreachable. To replace that member, start this host with a new token (`holdfast token create`). "+
 			"If that member is only powered off, start it first", m.ID, m.Name)
 	}
-	return core.ErrUnhealthy.WithHint("member %x (%s) is unreachable; start it first. If it is permanently lost and this host replaces it, start this host with a newly created token and --name %s",
+	return core.ErrUnhealthy.WithHint("member %x (%s) is unreachable; start it first. To replace a permanently lost member, start this host with a newly created token and --name %s",
 		m.ID, m.Name, m.Name)
 }

@@ -42,7 +42,7 @@ func TestAdviseSilent(t *testing.T) {
 		silent []state.Member
 		want   string
 	}{
-		"the same name":  {[]state.Member{{ID: 2, Name: "debian"}}, "start it with a new token"},
+		"the same name":  {[]state.Member{{ID: 2, Name: "debian"}}, "start this host with a new token"},
 		"another name":   {[]state.Member{{ID: 2, Name: "b"}}, "a newly created token and --name b"},
 		"has no name":    {[]state.Member{{ID: 2}}, "has never started"},
 		"nobody is away": {nil, ""},

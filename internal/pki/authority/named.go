@@ -65,7 +65,7 @@ func (n *CA) profile(name string) (certs.Form, error) {
 	case name == "" && n.Mode != pkitypes.ModeRole:
 		return f, certs.ErrPolicy.WithHint("select a profile for the certificate with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
 	case !ok:
-		return f, certs.ErrPolicy.WithHint("the authority %s has no profile %q; use one of: %s", n.Name, name, strings.Join(n.Policy.Profiles, ", "))
+		return f, certs.ErrPolicy.WithHint("CA %s has no profile %q; use one of: %s", n.Name, name, strings.Join(n.Policy.Profiles, ", "))
 	}
 	return f, nil
 }
@@ -142,7 +142,7 @@ func parseCA(kv *mvcc.KV) (*CA, error) {
 	for _, der := range r.Chain {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
-			return nil, fmt.Errorf("parse the certificate of CA %s: %w", name, err)
+			return nil, fmt.Errorf("failed to parse the certificate of CA %s: %w", name, err)
 		}
 		n.Chain = append(n.Chain, c)
 	}

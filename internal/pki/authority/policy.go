@@ -42,7 +42,7 @@ func (l *Lifecycle) checkPolicy(ctx context.Context, p *certs.Policy) error {
 	}
 	s, err := l.o.Core.Status(ctx, l.o.System)
 	if err == nil && s.FeatureLevel < ownProfileLevel {
-		err = state.ErrFeatureLevel.WithHint("own-profiles requires this release on all members and a finished upgrade; see: holdfast upgrade status")
+		err = state.ErrFeatureLevel.WithHint("own-profiles requires a finished upgrade of all members to this release; see: holdfast upgrade status")
 	}
 	return err
 }

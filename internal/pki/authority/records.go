@@ -48,11 +48,11 @@ func (rs *records) issued(ctx context.Context, c policy.Certificate, serializabl
 		return nil, err
 	}
 	if kv == nil {
-		return nil, pkitypes.ErrNoSuchCertificate.WithHint("the certificate has no record, because the cluster was restored from a backup taken before it was issued; ask an admin for a new certificate")
+		return nil, pkitypes.ErrNoSuchCertificate.WithHint("the certificate has no record, because the cluster was restored from a backup that predates the certificate; ask an admin for a new certificate")
 	}
 	r := new(issuedRecord)
 	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return nil, fmt.Errorf("decode the record of certificate %s: %w", c.Serial, err)
+		return nil, fmt.Errorf("failed to decode the record of certificate %s: %w", c.Serial, err)
 	}
 	return r, nil
 }

@@ -61,7 +61,7 @@ func (rn *Renewals) checkNonce(nonce []byte) error {
 		return pkitypes.ErrStaleNonce
 	}
 	if off := rn.o.Now().Sub(time.UnixMilli(int64(binary.BigEndian.Uint64(at)))); off.Abs() > maxNonceAge {
-		return pkitypes.ErrStaleNonce.WithHint("the nonce is %s old; retry the request, and compare the clocks of the members if the error persists", off.Round(time.Second))
+		return pkitypes.ErrStaleNonce.WithHint("the nonce is %s old; retry the request, and check for clock skew between the members if the error persists", off.Round(time.Second))
 	}
 	return nil
 }
@@ -237,7 +237,7 @@ func (rn *Renewals) checkRoleUnchanged(ctx context.Context, n *CA, i *issuance) 
 	}
 	_, newest, err := rn.records.newestOfNode(ctx, n, i.record.Subject, i)
 	if err == nil && newest != nil && newest.DN != i.record.DN {
-		err = certs.ErrPolicy.WithHint("the node has a newer certificate with a different role, which the swarm renews")
+		err = certs.ErrPolicy.WithHint("the node has a newer certificate with a different role; the swarm renews the newer certificate")
 	}
 	return err
 }

@@ -62,7 +62,7 @@ func (r *issuedRecord) checkPresented(presented *x509.Certificate, issuer *CA) e
 	if r.DER != nil {
 		recorded, err := x509.ParseCertificate(r.DER)
 		if err != nil {
-			return fmt.Errorf("decode the record of certificate %x: %w", presented.SerialNumber, err)
+			return fmt.Errorf("failed to decode the record of certificate %x: %w", presented.SerialNumber, err)
 		}
 		if bytes.Equal(recorded.RawTBSCertificate, presented.RawTBSCertificate) {
 			return nil

@@ -295,7 +295,7 @@ func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r Revo
 		return nil, false, rv.otherIssuer(ctx, n, serial)
 	}
 	if err := json.Unmarshal(data, &v.record); err != nil {
-		return nil, false, fmt.Errorf("decode the record of certificate %s: %w", serial, err)
+		return nil, false, fmt.Errorf("failed to decode the record of certificate %s: %w", serial, err)
 	}
 	v.existing, err = rv.records.revocation(ctx, issuer, serial)
 	return []revocationTarget{v}, false, err

@@ -162,11 +162,11 @@ func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootst
 func openIssuer(secrets Secrets, name string, wrapped []byte) (crypto.Signer, error) {
 	pem, err := secrets.Open(issuerKeyPurpose, "issuer/"+name, wrapped)
 	if err != nil {
-		return nil, fmt.Errorf("load the key of the %s issuer: %w", name, err)
+		return nil, fmt.Errorf("failed to load the key of the %s issuer: %w", name, err)
 	}
 	key, err := certs.ParseKey(pem)
 	if err != nil {
-		return nil, fmt.Errorf("load the key of the %s issuer: %w", name, err)
+		return nil, fmt.Errorf("failed to load the key of the %s issuer: %w", name, err)
 	}
 	return key, nil
 }

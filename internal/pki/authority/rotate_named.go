@@ -117,7 +117,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	}
 	own := n.Certificate()
 	if len(own.ExtKeyUsage)+len(own.UnknownExtKeyUsage) > 0 && !slices.Contains(own.ExtKeyUsage, x509.ExtKeyUsageAny) && n.record.Imported {
-		return pkitypes.ErrBadRequest.WithHint("the certificate of %s is restricted to certain extended key usages, but a new certificate would be trusted for all usages. Create the next CA the same way as this CA, and import it under another name", n.Name)
+		return pkitypes.ErrBadRequest.WithHint("the certificate of %s is restricted to certain extended key usages, but a new certificate would be trusted for all usages. Create a replacement CA with the same restrictions, and import it under another name", n.Name)
 	}
 	subject, err := certs.SubjectOf(own)
 	if err != nil {

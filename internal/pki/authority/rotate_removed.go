@@ -81,7 +81,7 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	}
 	for _, n := range all {
 		if n.Mode != pkitypes.ModeRole && n.Certificate() != nil && n.Ended == nil {
-			add(n.Certificate(), "the authority "+n.baseName())
+			add(n.Certificate(), "the "+n.baseName()+" CA")
 		}
 	}
 	signer, err := rm.getKV(ctx, []byte(backupSignerRow), true)

@@ -30,14 +30,14 @@ func TestExposure(t *testing.T) {
 	_, err = h.ClusterRotation.Stage(ctx, h.admin, false) // before the leader has noticed that there is no such member
 	h.check(err)
 	h.create("later")
-	want("the cluster secret", "the cluster CA", "the authority web")
+	want("the cluster secret", "the cluster CA", "the web CA")
 	for range 3 {
 		h.follow()
 	}
 	h.check(h.SharedSecrets.PutSecretRow(ctx, 0, SecretRow{Key: "next"}))
-	want("the authority web") // the member knew the key that was staged, too
+	want("the web CA") // the member knew the key that was staged, too
 	h.replace("web", pkitypes.Staged, pkitypes.Applied)
-	want("the authority web")
+	want("the web CA")
 	h.replace("web", pkitypes.Idle)
 	want()
 }

@@ -50,7 +50,7 @@ func certificateIn(row func(key []byte) ([]byte, error), name string) (*x509.Cer
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, fmt.Errorf("parse the stored certificate of %s: %w", name, err)
+		return nil, fmt.Errorf("failed to parse the stored certificate of %s: %w", name, err)
 	}
 	return cert, nil
 }
@@ -72,7 +72,7 @@ func RevocationsFromCRLs(text []byte, rows func(storage.Span) ([]mvcc.KV, error)
 	for _, b := range blocks {
 		list, err := x509.ParseRevocationList(b.Bytes)
 		if err != nil {
-			return nil, fmt.Errorf("parse the CRL at line %d: %w", b.Line, err)
+			return nil, fmt.Errorf("failed to parse the CRL at line %d: %w", b.Line, err)
 		}
 		at := slices.IndexFunc(issuers, func(c *x509.Certificate) bool { return list.CheckSignatureFrom(c) == nil })
 		if at < 0 {

@@ -105,7 +105,7 @@ func (s *SharedSecrets) Reseal(ctx context.Context, keys Resealer, known []Seale
 			}
 			return err
 		}
-		return fmt.Errorf("row %s holds a kind of secret that this release does not support", key)
+		return fmt.Errorf("row %s contains a secret type that this release does not support", key)
 	}
 	if err := s.scan(ctx, storage.Span{Start: []byte(secretRows), End: []byte("secret0")}, false, each); err != nil {
 		return changed, err
@@ -178,7 +178,7 @@ func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (ch
 	}
 	for _, p := range plain {
 		if !bytes.Equal(p, plain[0]) {
-			return 0, kmskeys.ErrEncryptionInUse.WithHint("members declare different encryption configurations; restart them with the same configuration")
+			return 0, kmskeys.ErrEncryptionInUse.WithHint("the members have different encryption configurations; restart them with the same configuration")
 		}
 	}
 	for i, revision := range at {

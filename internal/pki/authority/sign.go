@@ -286,11 +286,11 @@ func (s *Signing) repeated(ctx context.Context, n *CA, known *mvcc.KV) (*Signed,
 	}
 	var record issuedRecord
 	if err := json.Unmarshal(data, &record); err != nil {
-		return nil, fmt.Errorf("decode the record of certificate %s: %w", r.Serial, err)
+		return nil, fmt.Errorf("failed to decode the record of certificate %s: %w", r.Serial, err)
 	}
 	leaf, err := x509.ParseCertificate(record.DER)
 	if err != nil {
-		return nil, fmt.Errorf("decode the record of certificate %s: %w", r.Serial, err)
+		return nil, fmt.Errorf("failed to decode the record of certificate %s: %w", r.Serial, err)
 	}
 	return &Signed{Chain: chainWithoutRoot(leaf, n.Chain), Repeated: true, Named: n, Renewable: record.renewable(n)}, nil
 }

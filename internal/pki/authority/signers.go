@@ -69,7 +69,7 @@ func (s *signers) openKey(ctx context.Context, place string) (crypto.Signer, err
 	}
 	pem, err := s.o.Secrets.Open(authorityKeyPurpose, place, wrapped)
 	if err != nil {
-		return nil, fmt.Errorf("decrypt the key of %s: %w", place, err)
+		return nil, fmt.Errorf("failed to decrypt the key of %s: %w", place, err)
 	}
 	return certs.ParseKey(pem)
 }
@@ -98,7 +98,7 @@ func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (certs
 		if der != nil {
 			cert, err := x509.ParseCertificate(der)
 			if err != nil {
-				return certs.Authority{}, fmt.Errorf("parse the stored services root: %w", err)
+				return certs.Authority{}, fmt.Errorf("failed to parse the stored services root: %w", err)
 			}
 			key, err := s.openKey(ctx, place)
 			return certs.Authority{Certificate: cert, Signer: key}, err

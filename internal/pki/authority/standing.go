@@ -74,7 +74,7 @@ func (re *Responder) SignStatus(ctx context.Context, n *CA, r ocsp.Response, non
 		out, err = certs.SignWithNonce(re.o.Rand, out, nonce, key, r.SignatureAlgorithm)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("sign an OCSP response for %s: %w", n.Name, err)
+		return nil, fmt.Errorf("failed to sign an OCSP response for %s: %w", n.Name, err)
 	}
 	return out, nil
 }

@@ -26,7 +26,7 @@ import (
 
 // Errors related to Docker swarms.
 var (
-	errLeaveNotAllowed = fault.New(fault.Denied, "no admin has allowed this swarm to leave the CA")
+	errLeaveNotAllowed = fault.New(fault.Denied, "migrating this swarm to another CA requires admin approval")
 	errNodeRevoked     = fault.New(fault.Denied, "the node's certificate has been revoked")
 	errSharedSwarm     = fault.New(fault.Conflict, "other swarms also use this CA")
 	errUsedBySwarm     = fault.New(fault.Conflict, "a Docker swarm uses this CA")
@@ -116,7 +116,7 @@ func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitype
 		return false, err
 	}
 	if !IsSwarmID(s.Swarm) {
-		return false, pkitypes.ErrBadRequest.WithHint("%q is not a swarm ID, which consists of 25 digits and lowercase letters (see docker info)", s.Swarm)
+		return false, pkitypes.ErrBadRequest.WithHint("%q is not a swarm ID: expected 25 digits and lowercase letters (see docker info)", s.Swarm)
 	}
 	record := swarmRecord{Until: sw.o.Now().UTC().Add(swarmMoveLife).Truncate(time.Second), By: who.String()}
 	switch s.Way {
@@ -131,7 +131,7 @@ func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitype
 	case pkitypes.SwarmStays, pkitypes.SwarmGone:
 		return sw.settleSwarm(ctx, who, n, s)
 	default:
-		err = pkitypes.ErrBadRequest.WithHint("the way field must be in, away, stays or gone, not %q", s.Way)
+		err = pkitypes.ErrBadRequest.WithHint("the \"way\" field must be \"in\", \"away\", \"stays\" or \"gone\", not %q", s.Way)
 	}
 	if err != nil {
 		return false, err
@@ -217,7 +217,7 @@ func (sw *Swarms) eachSwarmCertificate(ctx context.Context, n *CA, each func(ser
 		}
 		leaf, err := x509.ParseCertificate(r.DER)
 		if err != nil {
-			return false, fmt.Errorf("decode the record of certificate %s: %w", serial, err)
+			return false, fmt.Errorf("failed to decode the record of certificate %s: %w", serial, err)
 		}
 		swarm := r.Swarm // the subject of a next root does not contain the swarm ID
 		if len(leaf.Subject.Organization) > 0 {

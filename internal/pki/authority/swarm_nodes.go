@@ -65,7 +65,7 @@ func (sw *Swarms) refuseDemoted(ctx context.Context, n *CA, presented policy.Cer
 	}
 	newest, err := sw.records.issued(ctx, parseName(string(name)), false)
 	if err == nil && newest.DN != own.DN && strings.Contains(newest.DN, "/O="+swarm+"/") {
-		err = pkitypes.ErrNotManager.WithHint("the node has a newer certificate with a different role; promote it again on a manager (docker node promote)")
+		err = pkitypes.ErrNotManager.WithHint("the node has a newer certificate with a different role; promote the node again on a manager (docker node promote)")
 	}
 	return err
 }
@@ -96,7 +96,7 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 	}
 	r, err := sw.checkManager(ctx, n, who, swarm)
 	if err == nil && !r.Away {
-		err = errLeaveNotAllowed.WithHint("ask an admin to run this on a manager: holdfast swarm leave %s", n.Name)
+		err = errLeaveNotAllowed.WithHint("ask an admin to run the following command on a swarm manager: holdfast swarm leave %s", n.Name)
 	}
 	if err != nil {
 		sw.o.Core.RecordRefusal(who, actionIssue, err)
@@ -186,5 +186,5 @@ func (rs *records) newestOfNode(ctx context.Context, n *CA, id string, i *issuan
 }
 
 func nodeRevoked(id string) error {
-	return errNodeRevoked.WithHint("remove the node from the swarm (docker node rm --force %s); it can then rejoin as a new node", id)
+	return errNodeRevoked.WithHint("remove the node from the swarm (docker node rm --force %s); the host can then rejoin as a new node", id)
 }

@@ -94,7 +94,7 @@ func (l *Log) catchUp(ctx context.Context, serializable bool) (head, error) {
 			return h, err
 		}
 	}
-	return h, errBehind.WithHint("the log has %d entries so far and continues automatically; try again in a minute", h.Size)
+	return h, errBehind.WithHint("the log is still being built and currently has %d entries; try again in a minute", h.Size)
 }
 
 // begin creates the signing key and the empty log.
@@ -104,7 +104,7 @@ func (l *Log) begin(ctx context.Context) error {
 		return err
 	}
 	if s.FeatureLevel < level {
-		return state.ErrFeatureLevel.WithHint("the log is created, including all earlier certificates, when the upgrade is finished; to check the progress, run: holdfast upgrade status")
+		return state.ErrFeatureLevel.WithHint("the log is created when the upgrade is finished and includes all earlier certificates; to check the progress, run: holdfast upgrade status")
 	}
 	_, key, err := ed25519.GenerateKey(l.rand)
 	if err != nil {

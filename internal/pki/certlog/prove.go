@@ -83,7 +83,7 @@ func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (
 			return Entry{}, err
 		}
 		if next == nil {
-			return Entry{}, ErrNotLogged.WithHint("this cluster did not issue the certificate, was restored from a backup that predates it, or has only its serial number on record (holdfast ca log list)")
+			return Entry{}, ErrNotLogged.WithHint("the certificate was not issued by this cluster, was issued after the backup from which the cluster was restored, or is recorded only by serial number (holdfast ca log list)")
 		}
 		issuer, _, _ := strings.Cut(nameOf(next), "/")
 		rest.Start = []byte(recordPrefix + issuer + "0")

@@ -29,7 +29,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 	case e == nil:
 		return core.ErrNoEncryption
 	case e.Epoch != 0:
-		return ErrEncryptionInUse.WithHint("%d members declare an encryption configuration; restart them without --encryption-provider-config", e.Declared)
+		return ErrEncryptionInUse.WithHint("%d members have an encryption configuration; restart them without --encryption-provider-config", e.Declared)
 	}
 	mark, err := s.row(ctx, state.EncryptionPrefixKey(), false)
 	if err != nil || mark == nil {
@@ -43,7 +43,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 		for _, c := range step.Counts {
 			if c.Stored != "identity" && !c.Foreign {
 				return ErrEncryptionInUse.WithHint("values of %s are stored as %s: put `identity: {}` first in the configuration, run `holdfast seal reencrypt`, then remove the configuration. "+
-					"If kube-apiserver encrypted them rather than the store, run: holdfast seal encryption forget --unknown-keys", c.Resource, c.Stored)
+					"If the values were encrypted by kube-apiserver rather than by Holdfast, run: holdfast seal encryption forget --unknown-keys", c.Resource, c.Stored)
 			}
 		}
 		if from, revision = step.Next, step.Revision; from == nil {
@@ -63,7 +63,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 		Success: []state.Op{{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(mark.Key)}}},
 	}, false)
 	if err == nil && !res.Succeeded {
-		return ErrEncryptionInUse.WithHint("a member declared an encryption configuration concurrently")
+		return ErrEncryptionInUse.WithHint("a member registered an encryption configuration concurrently")
 	}
 	return err
 }
@@ -89,7 +89,7 @@ func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) e
 	case e.Set == nil:
 		return state.ErrEncryptionUnreadable
 	case e.Same < e.Declared:
-		return ErrEncryptionInUse.WithHint("members declare different configurations; start all members with the same file, or all without one")
+		return ErrEncryptionInUse.WithHint("the members have different encryption configurations; start all members with the same file, or remove the file from all members")
 	}
 	if err := s.o.Core.RecordControl(who, action, ""); err != nil {
 		return err
@@ -100,7 +100,7 @@ func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) e
 		Success: state.EncryptionRecord(e.At(state.EncryptionLevel)), // e.Set contains no previous keys
 	}, false)
 	if err == nil && !res.Succeeded {
-		return ErrEncryptionInUse.WithHint("a member declared an encryption configuration concurrently")
+		return ErrEncryptionInUse.WithHint("a member registered an encryption configuration concurrently")
 	}
 	return err
 }

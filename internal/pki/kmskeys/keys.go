@@ -297,7 +297,7 @@ func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (pkitypes.KeySt
 			return s.Status(ctx, who)
 		}
 	}
-	return pkitypes.KeyStatus{}, fault.New(fault.Conflict, "another request rotated the key at the same time")
+	return pkitypes.KeyStatus{}, fault.New(fault.Conflict, "the key was rotated concurrently by another request")
 }
 
 // Enrol issues a certificate with the kms role. An admin may request any name. The holder of such a

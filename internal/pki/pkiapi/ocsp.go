@@ -174,7 +174,7 @@ func parseQuery(der []byte) (ocspQuery, error) {
 		return ocspQuery{}, err
 	}
 	if len(whole.Body.List) != 1 {
-		return ocspQuery{}, errors.New("the request must ask for exactly one certificate")
+		return ocspQuery{}, errors.New("the request must specify exactly one certificate")
 	}
 	if r.SerialNumber.Sign() < 0 || r.SerialNumber.BitLen() > 160 {
 		return ocspQuery{}, errors.New("invalid serial number")

@@ -57,7 +57,7 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 		if text := q.Get("within"); text != "" {
 			var d certs.Duration
 			if err := d.UnmarshalText([]byte(text)); err != nil || d <= 0 {
-				return nil, pkitypes.ErrBadRequest.WithHint("within must be a duration such as 30d")
+				return nil, pkitypes.ErrBadRequest.WithHint("the \"within\" parameter must be a duration such as 30d")
 			}
 			s.Before = a.o.Now().Add(time.Duration(d))
 		}

@@ -180,7 +180,7 @@ func (r *cfsslRequest) node() (role, cluster string, err error) {
 	}
 	switch {
 	case r.Profile == swarmRootProfile || hasValue(r.Extensions):
-		return bad("this authority certifies only nodes and, at a manager's request, the next root of a swarm that is migrating away")
+		return bad("this CA signs only node certificates and, at a manager's request, the new root of a swarm that is migrating to another CA")
 	case r.Profile != "" && r.Profile != swarmProfile:
 		return bad("unknown profile %q; omit the profile", r.Profile)
 	case r.CRL != "" || r.Precert || r.Label != "" || hasValue(r.Serial) || !r.NotBefore.IsZero():
@@ -193,7 +193,7 @@ func (r *cfsslRequest) node() (role, cluster string, err error) {
 		return bad("a swarm subject must contain only CN, O and OU")
 	}
 	if !authority.IsSwarmID(r.Subject.CN) { // the CN becomes a host name, and a manager must not obtain a certificate for another host
-		return bad("%q is not a swarm node ID, which consists of 25 digits and lower-case letters", r.Subject.CN)
+		return bad("%q is not a swarm node ID: expected 25 digits and lowercase letters", r.Subject.CN)
 	}
 	want := map[string]bool{n.OU: true, r.Subject.CN: true}
 	switch n.OU {

@@ -127,7 +127,7 @@ func (r *cfsslRequest) toSignRequest(g *authority.Grant, now time.Time) (out aut
 	}
 	if !r.NotAfter.IsZero() {
 		if out.Life = r.NotAfter.Sub(now); out.Life <= 0 {
-			return out, pkitypes.ErrBadRequest.WithHint("NotAfter has passed: the server's time is %s", now.UTC().Format(time.RFC3339))
+			return out, pkitypes.ErrBadRequest.WithHint("NotAfter is in the past: the server's time is %s", now.UTC().Format(time.RFC3339))
 		}
 	}
 	if r.Subject != nil {

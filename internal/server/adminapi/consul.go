@@ -15,7 +15,7 @@ import (
 
 // errConsulJoin rejects the join command on a Consul agent and explains how agents join.
 var errConsulJoin = fault.New(fault.Unsupported, "only a member started with `holdfast server` can join another cluster with this command").
-	WithHint("a Consul agent joins its cluster automatically: add a server to retry_join and restart the agent; a server that already belongs to a cluster also needs an empty data_dir")
+	WithHint("a Consul agent joins its cluster automatically: add a server to retry_join and restart the agent. A server that already belongs to a cluster also requires an empty data_dir")
 
 // ConsulHandler serves the subset of the admin API that is available on Consul agents: upgrades,
 // backups and the audit log. The function arguments return the components of this host's member, or

@@ -52,7 +52,7 @@ func (cr *Creator) Member(ctx context.Context) (*Member, error) {
 	case config.ModeServer:
 		return cr.server(ctx)
 	case config.ModeConsul:
-		return nil, errors.New("the member of a Consul server must be created by its agent")
+		return nil, errors.New("a member in Consul server mode must be created by the Consul agent")
 	case config.ModeEtcd:
 	}
 	if err := (&etcdDiscovery{cr.Config, cr.Env}).find(ctx); err != nil {

@@ -255,7 +255,7 @@ func (r *round) runningOrigin() (origin *peerapi.Origin, err error) {
 			continue
 		}
 		if _, listed := memberOf(s.Members, r.own.Member); !listed || knows(s, r.own.Member) {
-			return nil, errOutdated.WithHint("the cluster is running at %s, and this member was removed from it or has already run in it. %s", url, rejoinHint)
+			return nil, errOutdated.WithHint("the cluster is running at %s, and this member has either been removed from that cluster or already been started in it. %s", url, rejoinHint)
 		}
 		if s.Origin != nil {
 			origin = &peerapi.Origin{Cluster: s.Cluster, Seed: s.Origin.Seed}

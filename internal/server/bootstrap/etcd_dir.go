@@ -107,11 +107,11 @@ func (f *Findings) decideNewFiles() (Action, error) {
 	case f.Record != nil && f.Record.Importing == f.Files.Fingerprint:
 		return Retire, nil
 	case !f.Restored:
-		return refuse("member/ is not fresh output of `etcdutl snapshot restore`: etcd has run on it, or it is a copy from before the import")
+		return refuse("member/ is not unmodified output of `etcdutl snapshot restore`: the directory has been used by etcd, or is a copy from before the import")
 	case f.Record == nil:
 		return refuse("this directory was last used by an earlier Holdfast release, which ignores member/")
 	case f.Files.Placed.Before(f.Wrote):
-		return refuse("Holdfast has written data since member/ appeared; to restore it anyway, run `touch` on member/ and restart")
+		return refuse("Holdfast has written data since member/ was created; to restore from member/ anyway, run `touch` on member/ and restart")
 	}
 	if running, needed := f.runningVoters(); needed > 0 && running >= needed {
 		return Open, errPreviousClusterRunning.WithHint("%d of its voting members are running. To restore, stop all members, restore the same snapshot on each, and start them. "+

@@ -25,7 +25,7 @@ const (
 )
 
 var (
-	errContradicts = fault.New(fault.Conflict, "the flags contradict the data directory")
+	errContradicts = fault.New(fault.Conflict, "the flags conflict with the contents of the data directory")
 	errForcedAlone = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster is running")
 )
 

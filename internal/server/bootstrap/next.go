@@ -46,7 +46,7 @@ func (cr *Creator) AskNext(ctx context.Context, token certs.Token) (*Next, error
 		return nil, err
 	}
 	if answer.Level > state.MaxLevel {
-		return nil, errTooOld.WithHint("install the same version on this host, and run this command again with the same token. Until then, that cluster lists this host as member %016x", answer.Member)
+		return nil, errTooOld.WithHint("install the same version on this host, and run this command again with the same token. Until then, the other cluster lists this host as member %016x", answer.Member)
 	}
 	n.Answer = answer
 	return &n, nil

@@ -179,5 +179,5 @@ func checkListed(listed []listedServer, own contact) error {
 	if slices.ContainsFunc(listed, func(l listedServer) bool { return l.is(own) }) {
 		return nil
 	}
-	return fmt.Errorf("the file does not list this server, whose id is %s and whose address is %s", own.NodeID, own.Address)
+	return fmt.Errorf("the file does not list this server (id %s, address %s)", own.NodeID, own.Address)
 }

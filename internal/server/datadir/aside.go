@@ -48,7 +48,7 @@ func SetAside(dir string, now time.Time) (aside string, err error) {
 		return "", adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
 	if err != nil {
-		return "", ErrLocked.WithHint("%s is open in a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
+		return "", ErrLocked.WithHint("%s is in use by a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	return moveAside(resolved(dir), now)

@@ -34,11 +34,11 @@ func (d *Dir) checkConsulFiles(c *config.Consul, names, foreign []string) error 
 	}
 	for _, name := range foreign {
 		if exists(name, keyringName) && exists(name, SealedFiles) {
-			return ErrForeign.WithHint("%s is a Holdfast data directory: set data_dir to that path, or move it away to start empty", d.Path(name))
+			return ErrForeign.WithHint("%s is a Holdfast data directory: set data_dir to that path, or move it away to start with no data", d.Path(name))
 		}
 	}
 	if own, err := (ownFS{d.env.FS, d.dir}).List(d.Path("log")); err == nil && len(own) == 0 && !exists(SealedFiles) {
-		return ErrForeign.WithHint("Holdfast needs the path %s for its Raft log: rename that directory, and change log_file if it points there", d.Path("log"))
+		return ErrForeign.WithHint("the path %s is reserved for the Raft log: rename that directory, and change log_file if it refers to that directory", d.Path("log"))
 	}
 	if exists("node-id") && (exists("services") || exists("checks") || exists("serf", "local.keyring")) {
 		d.env.Log.Warn("this data directory was used by Consul; its gossip keys and the services and checks registered through the HTTP API are not migrated",

@@ -126,7 +126,7 @@ func Open(c *config.Config, env Env) (*Dir, error) {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
 	if err != nil {
-		return nil, ErrLocked.WithHint("%s is open in a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
+		return nil, ErrLocked.WithHint("%s is in use by a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
 	}
 	if err := d.finishAside(); err != nil {
 		return nil, errors.Join(err, d.Close())
@@ -155,7 +155,7 @@ func adviseAccess(err error, dir string) error {
 		return err
 	}
 	return fault.Advise(err, fault.New(fault.Denied, "cannot access the data directory").
-		WithHint("this user cannot write to %s: make the user the owner of the directory and its contents (chown -R), or choose another directory with --data-dir", dir))
+		WithHint("the current user cannot write to %s: change the owner of the directory and its contents (chown -R), or choose another directory with --data-dir", dir))
 }
 
 func (d *Dir) openKeyring(c *config.Config) error {

@@ -138,7 +138,7 @@ func (a *addresses) freeAddress(ctx context.Context, own state.Member, want []st
 	}
 	nowhere := fmt.Sprintf("https://%s.moved.invalid:1", HexID(own.ID))
 	if slices.Contains(own.PeerURLs, nowhere) {
-		return errors.New("members have swapped addresses, and some have not reported their new address yet")
+		return errors.New("members have swapped addresses, and some members have not reported their new address yet")
 	}
 	_, err = a.core.Membership.MemberUpdate(ctx, system, own.ID, []string{nowhere})
 	return errors.Join(err, errors.New("this member has released its old address in the member list and is waiting for its new address to become free"))

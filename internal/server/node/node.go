@@ -133,7 +133,7 @@ func start(ctx context.Context, n *Node) (*Node, error) {
 }
 
 // errStuck means that opening the member hung after a fatal error, so nothing can be closed.
-var errStuck = errors.New("opening the data directory hung after a fatal error")
+var errStuck = errors.New("timed out opening the data directory after a fatal error")
 
 // openOrEnd calls open. The storage engine can hang after some errors, such as a full disk while it
 // writes its manifest. In that case openOrEnd returns errStuck so that the process can exit.

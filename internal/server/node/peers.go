@@ -121,7 +121,7 @@ func (p *peerSide) identify(c net.Conn, member uint64) (policy.Principal, error)
 	return live.Principal, nil
 }
 
-var errPeerCertExpired = fault.New(fault.Unavailable, "the certificate of the calling member has expired").WithHint("that member renews its certificate automatically once the cluster has a leader; if it does not, compare the members' clocks")
+var errPeerCertExpired = fault.New(fault.Unavailable, "the certificate of the calling member has expired").WithHint("the calling member renews its certificate automatically once the cluster has a leader; if the error persists, check for clock skew between the members")
 
 // permitCall restricts a member with an expired certificate to the calls that it needs for renewal:
 // finding its peers, getting a snapshot and a vote, and decrypting the issuer's key. Such a member

@@ -103,7 +103,7 @@ func refuseRestored(d *disk, env authn.Env, token certs.Token) error {
 	if err != nil || cluster == 0 || cluster == d.store.Cluster() {
 		return nil //nolint:nilerr // no response, or an earlier version
 	}
-	return errOtherCluster.WithHint("the token points to the cluster %016x, which was restored from a backup of this member's cluster. To join it, move %s away and restart with a new token. "+
+	return errOtherCluster.WithHint("the token is for cluster %016x, which was restored from a backup of this member's cluster. To join that cluster, move %s away and restart with a new token. "+
 		"To stay in the previous cluster %016x, start without a token", cluster, d.data.Root(), d.store.Cluster())
 }
 

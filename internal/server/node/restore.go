@@ -88,7 +88,7 @@ type conversion struct {
 // only member. It is safe to call again after an interruption.
 func (n *filledMember) convertState(e *storage.Engine, f *bootstrap.Member, r *Restored, how conversion) error {
 	if made := config.Mode(r.Info.Mode); made != n.disk.config.Mode {
-		return fault.New(fault.Invalid, "the backup is from a different server mode").WithHint("it was created by `holdfast %s`", made)
+		return fault.New(fault.Invalid, "the backup is from a different server mode").WithHint("the backup was created by `holdfast %s`", made)
 	}
 	member := state.Member{ID: f.Member, Name: n.disk.config.Name, PeerURLs: n.disk.config.Advertise.Peer.Strings()}
 	if err := state.NewCluster(e, f.Cluster, member, how.gap); err != nil {

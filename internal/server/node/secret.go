@@ -184,7 +184,7 @@ func (s *clusterSecret) describe(ctx context.Context) (answer admintypes.SecretR
 	return answer, nil
 }
 
-var errNoSecret = fault.New(fault.Unavailable, "the cluster secret was rotated, but no reachable member has sent the new secret to this member yet")
+var errNoSecret = fault.New(fault.Unavailable, "the cluster secret was rotated, but this member has not received the new secret yet")
 
 // follow switches this member to the secret that the state marks as active.
 func (s *clusterSecret) follow(ctx context.Context) error {

@@ -281,7 +281,7 @@ func (c succession) watchSuccessor(ctx context.Context, row *successionRow) erro
 
 var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over is still running")
 
-const forceAdvice = "To accept having two writable clusters, run `holdfast read-only off --force`"
+const forceAdvice = "To allow two writable clusters, run `holdfast read-only off --force`"
 
 // setReadOnly implements adminapi.Options.SetReadOnly.
 func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange) (uint64, error) {
@@ -324,7 +324,7 @@ func (c succession) dismiss(ctx context.Context, name string) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case fault.From(err).Kind == fault.Denied:
-		return errSuccessorAnswers.WithHint("a server is running at its address but no longer shares this cluster's certificates (%v). "+
+		return errSuccessorAnswers.WithHint("a server is running at the successor's address but no longer shares this cluster's certificates (%v). "+
 			"Stop that server first. %s", err, forceAdvice)
 	case f.Cluster == 0:
 		return nil

@@ -27,7 +27,7 @@ var ErrStartAgain = errors.New("the member must be restarted")
 
 // Errors that prevent a member from moving to another cluster. The member is left unchanged.
 var (
-	errJoinMode           = fault.New(fault.Unsupported, "this command only works on a member that runs `holdfast server`")
+	errJoinMode           = fault.New(fault.Unsupported, "this command requires a member that runs `holdfast server`")
 	errBadToken           = fault.New(fault.Invalid, "invalid join token")
 	errOwnToken           = fault.New(fault.Conflict, "the join token belongs to this member's own cluster")
 	errStartFlags         = fault.New(fault.Conflict, "the member was started with options that are specific to its current cluster")
@@ -109,12 +109,12 @@ func (t *transfer) check(ctx context.Context, token certs.Token) error {
 		return err
 	}
 	if b := t.config.Bootstrap; b.ForceNewCluster || t.config.SkipEntry != "" {
-		return errStartFlags.WithHint("restart it without --force-new-cluster and --skip-entry first; these flags would prevent it from starting in the other cluster")
+		return errStartFlags.WithHint("restart the member without --force-new-cluster and --skip-entry first; these flags would prevent the member from starting in the other cluster")
 	}
 	if text, err := t.config.JoinToken(); err == nil {
 		if had, err := certs.ParseToken(text); err == nil && had.Root != token.Root {
 			return errStartFlags.WithHint("remove the current cluster's join token (--join, --join-file or HOLDFAST_JOIN) and restart the member; " +
-				"that token would prevent it from starting in the other cluster")
+				"that token would prevent the member from starting in the other cluster")
 		}
 	}
 	if own {
@@ -156,5 +156,5 @@ func (t *transfer) unused() error {
 	if err != nil || len(found) == 0 {
 		return err
 	}
-	return errClusterInUse.WithHint("it has %s. Only an empty member can join another cluster, so delete this data first if you do not need it", strings.Join(found, ", "))
+	return errClusterInUse.WithHint("the cluster has %s. Only an empty member can join another cluster, so delete this data first if you do not need it", strings.Join(found, ", "))
 }

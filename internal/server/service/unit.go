@@ -91,7 +91,7 @@ func Open(ctx context.Context, h Host) (*Unit, error) {
 		return nil, err
 	}
 	if err := lock(u.lock); err != nil {
-		return nil, errors.Join(errBusy.WithHint("wait until it has finished (%v)", err), u.lock.Close())
+		return nil, errors.Join(errBusy.WithHint("wait for the other command to finish (%v)", err), u.lock.Close())
 	}
 	if err := u.load(ctx); err != nil {
 		return nil, errors.Join(err, u.Close())
@@ -173,7 +173,7 @@ func (u *Unit) Credential(ctx context.Context, name string) (string, error) {
 	key, err := userfile.ReadFile(c.path, userfile.MaxSecret)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !c.encrypted:
-		return "", errNoCredential.WithHint("restore %[1]s. If it is lost, you can create a new key, which cannot decrypt the previous data, with: "+
+		return "", errNoCredential.WithHint("restore %[1]s. If the key is lost, the previous data cannot be decrypted; to create a new key, run: "+
 			"(umask 377; set -C; head -c 32 /dev/urandom | base64 >%[1]s)", c.path)
 	case err == nil && c.encrypted:
 		key, err = u.host.Exec(ctx, "systemd-creds", "decrypt", "--name="+name, c.path, "-")

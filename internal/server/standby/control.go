@@ -44,7 +44,7 @@ func notRunning(dir string) error {
 	case err != nil:
 		return err
 	case standby:
-		return ErrNotRunning.WithHint("start it with: holdfast follow --data-dir '%s'", dir)
+		return ErrNotRunning.WithHint("start the standby with: holdfast follow --data-dir '%s'", dir)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "CURRENT")); err == nil {
 		return errMember.WithHint("if this is the standby's host, the failover has already happened, and `holdfast status` shows the new cluster. Otherwise, leave this member running and run the command on the standby's host")
@@ -133,10 +133,10 @@ const interruptWait = withdrawWait + 3*time.Second
 
 var (
 	errNoOutcome = fault.New(fault.Unavailable, "interrupted before the standby reported the outcome").
-			WithHint("the standby abandons the request unless it has already converted its copy; run `holdfast follow status` on this host to see the outcome")
+			WithHint("the standby cancels the request unless it has already been promoted; run `holdfast follow status` on this host to check the result")
 	errGone = fault.New(fault.Unavailable, "the standby exited before it responded").
-		WithHint("restart the standby; it will finish or undo an interrupted failover")
-	errEarlierRelease = fault.New(fault.Unsupported, "the standby is running an earlier release").WithHint("restart it with this release")
+		WithHint("restart the standby to complete or roll back the interrupted failover")
+	errEarlierRelease = fault.New(fault.Unsupported, "the standby is running an earlier release").WithHint("restart the standby with this release")
 )
 
 // Ask sends a request to the standby that is running in dir: a GET if body is nil, and a POST

@@ -99,7 +99,7 @@ func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 	}
 	dir, err := node.OpenStandby(o.Config, o.Env, nil)
 	if errors.Is(err, node.ErrIsMember) {
-		return 0, errMember.WithHint("if it was salvaged before, start it with `holdfast server` and the same flags")
+		return 0, errMember.WithHint("if the directory has already been salvaged, start it with `holdfast server` and the same flags")
 	}
 	if err != nil {
 		return 0, err

@@ -58,7 +58,7 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 var (
 	errFormerMember = fault.New(fault.Conflict, "the data directory belongs to a former member")
 	errOwnMember    = fault.New(fault.Conflict, "the data directory belongs to a member that was never a standby")
-	errNoSuccessor  = fault.New(fault.Conflict, "found no other running cluster for this member to follow")
+	errNoSuccessor  = fault.New(fault.Conflict, "no other running cluster was found for this member to follow")
 )
 
 // checkMember decides what `holdfast follow` does with a member's data directory, and reports

@@ -163,14 +163,14 @@ func (f *Follower) connected(ctx context.Context) error {
 func (f *Follower) adviseLost(err error) error {
 	switch s := f.Status(); {
 	case errors.Is(err, errDiverged):
-		return errDiverged.WithHint("each side may have writes that the other lacks. To keep the cluster's data, run `holdfast follow reseed`. " +
+		return errDiverged.WithHint("the standby and the cluster may each have writes that the other lacks. To keep the cluster's data, run `holdfast follow reseed`. " +
 			"To keep the standby's copy and make the cluster read-only, add --lost")
 	case err == nil || !unanswered(err):
 		return err // a rejection already has a hint
 	case s.Successor != "":
-		return fault.Advise(err, errNotAnswering.WithHint("another cluster has taken over from it at %s, so point clients there. If both clusters are lost, add --lost", s.Successor))
+		return fault.Advise(err, errNotAnswering.WithHint("the cluster has failed over to another cluster at %s; point clients at that address. If both clusters are lost, add --lost", s.Successor))
 	default:
-		return fault.Advise(err, errNotAnswering.WithHint("if the cluster is lost, add --lost to fail over without it. Writes that it acknowledged after %s may be lost", s.Covered.Format(time.RFC3339)))
+		return fault.Advise(err, errNotAnswering.WithHint("if the cluster is lost, add --lost to force the failover. Writes acknowledged after %s may be lost", s.Covered.Format(time.RFC3339)))
 	}
 }
 
@@ -264,7 +264,7 @@ func (f *Follower) undo(ctx context.Context, a *attempt) string {
 	if f.closed {
 		return "The cluster may still be read-only: run `holdfast read-only off` against it"
 	}
-	return "The cluster may be read-only. The running standby will undo that once the cluster responds, or you can run `holdfast read-only off` against it"
+	return "The cluster may be read-only. The running standby will re-enable writes once the cluster responds, or you can run `holdfast read-only off` against the cluster"
 }
 
 // withdraw makes the cluster writable if it was made read-only for this standby.
