@@ -52,7 +52,7 @@ func loadConfig(name string, env func(string) (string, bool)) (*config, error) {
 		}
 		for _, file := range files {
 			if c.includes++; c.includes > maxIncludes {
-				return fmt.Errorf("%s: more than %d files are included; make sure that a file does not include itself", file, maxIncludes)
+				return fmt.Errorf("%s: more than %d files are included; check for an include cycle", file, maxIncludes)
 			}
 			text, err := userfile.ReadText(file, maxConfig)
 			if err != nil {
@@ -175,7 +175,7 @@ func (c *config) expand(text string) (string, error) {
 			name, size := variableAt(text[i+1:])
 			s, ok := c.lookup(c.qualified(name))
 			if !ok || s.err != nil {
-				return "", cmp.Or(s.err, fmt.Errorf("the variable %.64q is not set; set it as you would for openssl", name))
+				return "", cmp.Or(s.err, fmt.Errorf("the variable %.64q is not set; define it in the configuration file or, for $ENV::NAME, in the environment", name))
 			}
 			out, i, c.bytes = append(out, s.value...), i+size, c.bytes+len(s.value)
 		default:

@@ -72,7 +72,7 @@ func (s *Source) openDatabase(l layout) error {
 	s.records = append(s.records, func(each func(pkitypes.PortableRecord) error) error {
 		sum, err := s.eachIndexed(l, each)
 		if err == nil && before != nil && !bytes.Equal(sum, before) {
-			return fmt.Errorf("%s changed during the import; stop any process that uses openssl ca, and import again", l.index)
+			return fmt.Errorf("%s changed during the import; stop all processes that run openssl ca, and retry the import", l.index)
 		}
 		before = sum
 		return err

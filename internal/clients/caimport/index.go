@@ -45,7 +45,7 @@ func scanIndex(name string, r io.Reader, each func(entry) error) error {
 		}
 	}
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return fmt.Errorf("%s, line %d: the line has more than %d bytes", name, n, maxLine)
+		return fmt.Errorf("%s, line %d: line exceeds %d bytes", name, n, maxLine)
 	}
 	if err := lines.Err(); err != nil {
 		return fmt.Errorf("%s, line %d: %w", name, n, err)
@@ -59,7 +59,7 @@ func parseEntry(line string) (e entry, err error) {
 	}
 	f := strings.Split(strings.ReplaceAll(line, "\\\t", " "), "\t")
 	if len(f) < 6 || strings.TrimSpace(strings.Join(f[6:], "")) != "" {
-		return e, fmt.Errorf("%d fields instead of 6 tab-separated fields (status, expiration, revocation, serial number, file, subject); check whether an editor replaced tabs or line endings", len(f))
+		return e, fmt.Errorf("found %d fields instead of 6 tab-separated fields (status, expiration, revocation, serial number, file, subject); check whether an editor replaced tabs or line endings", len(f))
 	}
 	for i := range f {
 		f[i] = strings.TrimSpace(f[i])
@@ -82,9 +82,9 @@ func parseEntry(line string) (e entry, err error) {
 	case f[0] == "R":
 		err = e.parseRevocation(f[2])
 	case f[0] != "V" && f[0] != "E":
-		err = fmt.Errorf("the status %.16q is not V, R or E", f[0])
+		err = fmt.Errorf("invalid status %.16q: expected V, R or E", f[0])
 	case f[2] != "":
-		err = fmt.Errorf("the status is %s, but the entry has a revocation; change the status to R, or clear the third field", f[0])
+		err = fmt.Errorf("the status is %s, but the revocation field is not empty; change the status to R, or clear the third field", f[0])
 	}
 	return e, err
 }
@@ -113,7 +113,7 @@ func (e *entry) parseRevocation(text string) (err error) {
 			return nil
 		}
 	}
-	return fmt.Errorf("%.32q is not a valid revocation reason, such as keyCompromise", word)
+	return fmt.Errorf("invalid revocation reason %.32q: expected a value such as keyCompromise", word)
 }
 
 // parseTime parses an ASN.1 UTCTime or GeneralizedTime.
@@ -126,7 +126,7 @@ func parseTime(text string) (time.Time, error) {
 	}
 	t, err := time.Parse("20060102150405Z", century+text)
 	if err != nil || t.Year() < 1970 {
-		return t, fmt.Errorf("%.32q is not a timestamp such as 261231235959Z", text)
+		return t, fmt.Errorf("%.32q is not a timestamp in the form YYMMDDHHMMSSZ", text)
 	}
 	return t, nil
 }

@@ -59,7 +59,7 @@ func parseKey(data []byte, password func() (string, error)) (_ crypto.Signer, ce
 	}
 	signer, ok := key.(crypto.Signer)
 	if err == nil && !ok {
-		err = errors.New("the key cannot sign")
+		err = errors.New("the key does not support signing")
 	}
 	return signer, certs, err
 }

@@ -87,7 +87,7 @@ func (s *Source) findLayout(dir string) (layout, error) {
 		lists: append(usual.lists, first("", place(own.get("crl")))),
 	}
 	if _, err := os.Stat(l.index); err != nil && own.err == nil {
-		return l, fmt.Errorf("the index configured in %s was not found in %s either: %w. Specify the directory in which you run openssl ca: DIR --config %[1]s", name, dir, err)
+		return l, fmt.Errorf("the index configured in %s was not found in %s: %w. Specify the working directory of openssl ca: DIR --config %[1]s", name, dir, err)
 	}
 	return l, own.err
 }

@@ -129,7 +129,7 @@ func (s *Source) open() error {
 		return err
 	}
 	if l.cert, l.key = cmp.Or(s.o.Cert, l.cert), cmp.Or(s.o.Key, l.key); l.cert == "" || l.key == "" {
-		return fmt.Errorf("%s contains no CA certificate and key under the usual names; specify --config FILE, or --cert FILE and --key FILE", from)
+		return fmt.Errorf("%s contains no CA certificate and key with standard file names; specify --config FILE, or --cert FILE and --key FILE", from)
 	}
 	if err := s.openKeyAndChain(l); err != nil {
 		return err
@@ -217,7 +217,7 @@ func (s *Source) chain(known []*x509.Certificate, dir string) ([]*x509.Certifica
 	for last := chain[0]; !certs.SignedBy(last, last); last = chain[len(chain)-1] {
 		at := slices.IndexFunc(known, func(c *x509.Certificate) bool { return !slices.ContainsFunc(chain, c.Equal) && certs.SignedBy(last, c) })
 		if at < 0 && s.o.Chain != "" && len(chain) == 1 {
-			return nil, fmt.Errorf("%s does not contain the certificate of %q, which signed the CA certificate", s.o.Chain, last.Issuer)
+			return nil, fmt.Errorf("%s does not contain the certificate of the parent CA %q", s.o.Chain, last.Issuer)
 		}
 		if at < 0 {
 			s.note("the certificate of the parent CA %q was not found, so its constraints are not checked. Specify it with --chain FILE", last.Issuer)
@@ -251,7 +251,7 @@ func (s *Source) survey(ctx context.Context) error {
 	s.Records = s.Listed
 	err := s.eachKept(func(r pkitypes.PortableRecord) error {
 		if s.Records++; s.Records > pkitypes.MaxImport {
-			return fmt.Errorf("there are more than %d records; omit the records of expired certificates", pkitypes.MaxImport)
+			return fmt.Errorf("the import has more than %d records; omit the records of expired certificates", pkitypes.MaxImport)
 		}
 		if r.DER != nil || !r.NotAfter.IsZero() {
 			s.Issued++

@@ -318,7 +318,7 @@ func (k *keeper) reload(ctx context.Context) error {
 	output, err := c.CombinedOutput()
 	if err != nil {
 		if ctx.Err() != nil {
-			err = fmt.Errorf("the command took longer than %s: %w", k.reloadLimit(), err)
+			err = fmt.Errorf("the command timed out after %s: %w", k.reloadLimit(), err)
 		}
 		text := strings.TrimSpace(string(output[max(0, len(output)-maxOutput):]))
 		return fmt.Errorf("%s: %w: %s", command[0], err, text)

@@ -311,7 +311,7 @@ func TestReloadLimit(t *testing.T) {
 	c := newCluster(t)
 	k, _ := c.keeper(Certificate{Dir: c.issue("short"), ReloadShell: "echo waiting; sleep 600 & wait", ReloadLimit: certs.Duration(100 * time.Millisecond)})
 	begin := time.Now()
-	if err := k.reload(t.Context()); err == nil || !strings.Contains(err.Error(), "longer than 100ms") || !strings.Contains(err.Error(), "waiting") {
+	if err := k.reload(t.Context()); err == nil || !strings.Contains(err.Error(), "timed out after 100ms") || !strings.Contains(err.Error(), "waiting") {
 		t.Errorf("%v", err)
 	}
 	if took := time.Since(begin); took > 30*time.Second {
@@ -330,10 +330,10 @@ func TestConfig(t *testing.T) {
 		"certificates: [{dir: a, mode: 640}]":    "", // YAML reads a number as text
 		"certificates: [{dir: a, mode: '0644'}]": "world-readable",
 		"certificates: [{dir: a, mode: rw}]":     "octal",
-		"certificates: [{dir: a, owner: nobody-has-this-name}]":  "no user",
-		"certificates: [{dir: a, group: nobody-has-this-name}]":  "no group",
-		"certificates: [{dir: a}, {dir: a/}]":                    "written for",
-		"certificates: [{dir: a, copy: {cert: x, key: x}}]":      "written for",
+		"certificates: [{dir: a, owner: nobody-has-this-name}]":  "unknown user",
+		"certificates: [{dir: a, group: nobody-has-this-name}]":  "unknown group",
+		"certificates: [{dir: a}, {dir: a/}]":                    "configured for both",
+		"certificates: [{dir: a, copy: {cert: x, key: x}}]":      "configured for both",
 		"certificates: [{dir: a, reload: [x], reload-shell: x}]": "not both",
 		"{metrics: '0.0.0.0:1', certificates: [{dir: a}]}":       "loopback",
 		"{metrics: '127.0.0.1:1', certificates: [{dir: a}]}":     "",

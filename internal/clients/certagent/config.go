@@ -91,7 +91,7 @@ func (c *Config) Check() error {
 			return bad("metrics: %q is not HOST:PORT", c.Metrics)
 		}
 		if ip := net.ParseIP(host); host != "localhost" && (ip == nil || !ip.IsLoopback()) {
-			return bad("metrics: %s: the port has no encryption or access control, so it must use a loopback address such as 127.0.0.1:2382", c.Metrics)
+			return bad("metrics: %s: must be a loopback address such as 127.0.0.1:2382, because the metrics endpoint has no encryption or access control", c.Metrics)
 		}
 	}
 	if len(c.Certificates) == 0 {
@@ -106,7 +106,7 @@ func (c *Config) Check() error {
 		for _, name := range append(one.Copy.names(), filepath.Join(one.Dir, CertFile)) {
 			name = filepath.Clean(name)
 			if other, ok := taken[name]; ok {
-				return bad("%s would be written for both %s and %s", name, other, one.Dir)
+				return bad("output file %s is configured for both %s and %s", name, other, one.Dir)
 			}
 			taken[name] = one.Dir
 		}
@@ -122,7 +122,7 @@ func (c *Certificate) check() error {
 		return errors.New("specify reload or reload-shell, not both")
 	}
 	if wanted := c.Copy.PKCS12 != "" || c.Copy.TrustStore != ""; wanted != (c.PasswordFile != "") || c.Legacy && !wanted {
-		return errors.New("the pkcs12 and truststore copies require password-file, and password-file and legacy apply only to those copies")
+		return errors.New("pkcs12 and truststore require password-file; password-file and legacy are valid only with pkcs12 or truststore")
 	}
 	if c.RenewBefore < 0 || c.ReloadLimit < 0 {
 		return errors.New("renew-before and reload-limit must not be negative")
@@ -136,7 +136,7 @@ func (c *Certificate) attributes() (a Attributes, err error) {
 	if c.Mode != "" {
 		mode, err := strconv.ParseUint(c.Mode, 8, 9)
 		if err != nil || mode&0o400 == 0 {
-			return a, fmt.Errorf("mode %q: expected an octal mode that lets the owner read the file, such as \"0640\"", c.Mode)
+			return a, fmt.Errorf("mode %q: expected octal permissions that include owner read access, such as \"0640\"", c.Mode)
 		}
 		if mode&0o007 != 0 {
 			return a, fmt.Errorf("mode %q would make the key world-readable", c.Mode)
@@ -151,7 +151,7 @@ func (c *Certificate) attributes() (a Attributes, err error) {
 		u, err := user.Lookup(c.Owner)
 		if err != nil {
 			if u, err = user.LookupId(c.Owner); err != nil {
-				return a, fmt.Errorf("owner: there is no user %q", c.Owner)
+				return a, fmt.Errorf("owner: unknown user %q", c.Owner)
 			}
 		}
 		if a.UID, err = strconv.Atoi(u.Uid); err != nil {
@@ -165,7 +165,7 @@ func (c *Certificate) attributes() (a Attributes, err error) {
 		g, err := user.LookupGroup(c.Group)
 		if err != nil {
 			if g, err = user.LookupGroupId(c.Group); err != nil {
-				return a, fmt.Errorf("group: there is no group %q", c.Group)
+				return a, fmt.Errorf("group: unknown group %q", c.Group)
 			}
 		}
 		if a.GID, err = strconv.Atoi(g.Gid); err != nil {

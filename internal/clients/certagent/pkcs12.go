@@ -44,7 +44,7 @@ func (s Store) WritePKCS12(p PKCS12) error {
 
 func (p PKCS12) write(h *keyPair, caFile string, a Attributes) error {
 	if p.Password == "" {
-		return errors.New("the PKCS #12 password must not be empty, because programs handle empty passwords inconsistently")
+		return errors.New("the PKCS #12 password must not be empty, because applications handle empty passwords inconsistently")
 	}
 	if p.TrustStore != "" {
 		data, err := p.trusted(h, caFile)

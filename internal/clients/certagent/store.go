@@ -114,7 +114,7 @@ func parse(text, keyText []byte) (*keyPair, error) {
 	}
 	key, ok := pair.PrivateKey.(crypto.Signer)
 	if !ok {
-		return nil, errors.New("the key cannot sign")
+		return nil, errors.New("the key does not support signing")
 	}
 	return &keyPair{chain: chain, key: key, keyText: block.Text()}, nil
 }
@@ -149,7 +149,7 @@ func ReadOrigin(name string) (pkitypes.Origin, error) {
 		return o, fmt.Errorf("%s: %w", name, err)
 	}
 	if o.Authority == "" || len(o.Members) == 0 || len(o.Roots) == 0 {
-		return o, fmt.Errorf("%s: the keys authority, members and roots are required", name)
+		return o, fmt.Errorf("%s: the fields \"authority\", \"members\" and \"roots\" are required", name)
 	}
 	return o, nil
 }

@@ -143,7 +143,7 @@ func (t *Tracker) Run(ctx context.Context, log *slog.Logger) {
 		err := t.Unsaved()
 		if err != nil && !warned {
 			log.Warn("cannot save the cluster's current addresses; they will be lost on restart", "error", err,
-				"hint", "allow this program to write to the directory, or run `holdfast cert agent` on it")
+				"hint", "make the directory writable by this process, or run `holdfast cert agent` for the directory")
 		}
 		warned = err != nil
 	}

@@ -52,7 +52,7 @@ func keepSession(ctx context.Context, agent Agent, id string) error {
 			err = &StatusError{a.Status, string(a.Body)}
 		}
 		if !time.Now().Before(expires) {
-			return fmt.Errorf("the session was not renewed for %s: %w", sessionTTL, err)
+			return fmt.Errorf("failed to renew the session within %s: %w", sessionTTL, err)
 		}
 		next = retryPause
 	}

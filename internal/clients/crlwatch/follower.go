@@ -221,7 +221,7 @@ func (f *Follower) session(ctx context.Context, l *caState, looked func()) error
 	}
 	certificates, err := certs.ParseCertificates([]byte(trust.CA))
 	if err != nil {
-		return fmt.Errorf("CA certificates of %s: %w", origin.Authority, err)
+		return fmt.Errorf("loading CA certificates of %s: %w", origin.Authority, err)
 	}
 	for end := f.o.Now().Add(trustEvery); f.o.Now().Before(end) && ctx.Err() == nil; wait.For(ctx, pollEvery) {
 		if now, err := f.o.Origins[l.at](); err == nil && !reflect.DeepEqual(now, origin) {
@@ -231,7 +231,7 @@ func (f *Follower) session(ctx context.Context, l *caState, looked func()) error
 		for _, name := range trust.Lists {
 			before := l.lists[name]
 			if err := f.update(ctx, l, name, slices.Contains(trust.Deltas, name), certificates); err != nil {
-				return fmt.Errorf("CRL of %s: %w", name, err)
+				return fmt.Errorf("loading CRL of %s: %w", name, err)
 			}
 			if signer := l.lists[name].signer; before.signer != "" && before.signer != signer {
 				return nil // the CA was rotated, which changes the CRL names

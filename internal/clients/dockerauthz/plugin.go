@@ -148,13 +148,13 @@ func leafOf(q request) (*x509.Certificate, error) {
 	return certificates[0], nil
 }
 
-var errNoCertificate = fault.New(fault.Denied, "dockerd did not provide the client certificate").WithHint("this version of Docker Engine is too old for the plugin; upgrade it")
+var errNoCertificate = fault.New(fault.Denied, "dockerd did not provide the client certificate").WithHint("this version of Docker Engine is too old for the plugin; upgrade Docker Engine")
 
 // check rejects an expired or revoked certificate. dockerd checks the validity period only when a
 // connection is established.
 func (p *Plugin) check(leaf *x509.Certificate) error {
 	if now := p.o.Now(); now.After(leaf.NotAfter) {
-		return fault.New(fault.Denied, "the certificate has expired").WithHint("it expired at %s; to renew it, run on the client: holdfast ca renew DIR", leaf.NotAfter.UTC().Format(time.RFC3339))
+		return fault.New(fault.Denied, "the certificate has expired").WithHint("the certificate expired at %s; to renew it, run on the client: holdfast ca renew DIR", leaf.NotAfter.UTC().Format(time.RFC3339))
 	}
 	return p.o.Revoked(leaf)
 }

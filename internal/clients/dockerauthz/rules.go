@@ -64,7 +64,7 @@ func ReadRules(data []byte) (*Rules, error) {
 		return nil, fmt.Errorf("%w: %w", ErrRules, err)
 	}
 	if r.Users[""].all || len(r.Users[""].calls) > 0 {
-		return nil, fmt.Errorf("%w: a user name is empty", ErrRules)
+		return nil, fmt.Errorf("%w: user name is empty", ErrRules)
 	}
 	return r, nil
 }

@@ -186,7 +186,7 @@ func decodePage(data []byte) (p page, err error) {
 		KVs []struct{ Key, Value []byte }
 	}
 	if err := json.Unmarshal(data, &answer); err != nil {
-		return p, errors.New("not a valid etcd response")
+		return p, errors.New("invalid etcd response")
 	}
 	for _, kv := range answer.KVs {
 		p.values, p.last = p.values+1, kv.Key

@@ -61,7 +61,7 @@ func (p *plugin) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.Encry
 // Decrypt decrypts with the current key or any previous key.
 func (p *plugin) Decrypt(ctx context.Context, r *kms.DecryptRequest) (*kms.DecryptResponse, error) {
 	if len(r.GetAnnotations()) > 0 {
-		return nil, p.toStatus("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("the request has annotations, but this cluster never adds any"))
+		return nil, p.toStatus("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("unexpected annotations in the request: Holdfast does not set annotations"))
 	}
 	plain, err := p.backend.Decrypt(ctx, pkitypes.Sealed{KeyID: r.GetKeyId(), Ciphertext: r.GetCiphertext()})
 	if err != nil {

@@ -96,7 +96,7 @@ func clearStale(ctx context.Context, path string) error {
 	case err != nil:
 		return err
 	case info.Mode().Type() != fs.ModeSocket:
-		return fault.New(fault.Conflict, "the path exists and is not a socket").WithHint("%s was left unchanged; remove it or choose another path", path)
+		return fault.New(fault.Conflict, "the path exists and is not a socket").WithHint("%s was left unchanged; remove the file or specify a different path", path)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

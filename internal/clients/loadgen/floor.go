@@ -75,7 +75,7 @@ func FloorTLS(certFile, keyFile, caFile string) (*tls.Config, error) {
 	}
 	pair, err := pemfile.KeyPair(cert, key)
 	if err != nil {
-		return nil, fmt.Errorf("%s with %s: %w", certFile, keyFile, err)
+		return nil, fmt.Errorf("failed to load certificate %s and key %s: %w", certFile, keyFile, err)
 	}
 	c := &tls.Config{MinVersion: tlsMinimum, Certificates: []tls.Certificate{pair}}
 	if caFile == "" {

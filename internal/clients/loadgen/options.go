@@ -122,7 +122,7 @@ func (o *Options) validateLoad() error {
 	case is(prepared) && (o.Leases < 1 || o.Leases > maxKeys):
 		return fmt.Errorf("--leases must be between 1 and %d", maxKeys)
 	case (o.Load == LoadLeaseExpire || o.Load == LoadLeaseRevoke) && (o.WarmUp != 0 || o.Length != 0 || o.Total != int64(o.Leases)):
-		return errors.New("this workload does not support --warmup or --duration, because each lease can be revoked or expire only once")
+		return errors.New("this workload does not support --warmup or --duration, because each lease is used only once")
 	case o.Prefix == "":
 		return errors.New("--prefix must not be empty, because the benchmark writes and deletes keys under it")
 	}

@@ -68,7 +68,7 @@ func sample(pid int) (Usage, error) {
 	u.Name = string(stat[open+1 : end])
 	fields := strings.Fields(string(stat[end+1:]))
 	if len(fields) < 13 {
-		return u, fmt.Errorf("%s/stat has %d fields", dir, len(fields))
+		return u, fmt.Errorf("%s/stat: unexpected number of fields: %d", dir, len(fields))
 	}
 	for i, to := range []*float64{&u.UserSeconds, &u.SystemSeconds} { // fields 14 and 15 of proc(5)
 		n, err := strconv.ParseUint(fields[11+i], 10, 64)

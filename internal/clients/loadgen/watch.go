@@ -210,7 +210,7 @@ func (l *watchLoad) settle(ctx context.Context) error {
 			for range missing {
 				l.s.rec.get().record(seriesDelivery, 0, maxLatency, incorrectResponse("a write was never delivered"))
 			}
-			return fmt.Errorf("%d deliveries are missing", missing)
+			return fmt.Errorf("%d watch events were not delivered", missing)
 		case <-tick.C:
 		}
 	}

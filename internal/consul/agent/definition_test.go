@@ -112,7 +112,7 @@ func TestRefusedDefinitions(t *testing.T) {
 		{`{"Name":"x","Weights":{"Passing":0,"Warning":1}}`, fault.Invalid, "Invalid Weights: Passing must be greater than 0"},
 		{`{"Name":"x","SocketPath":"/s","Port":1}`, fault.Invalid, "SocketPath is mutually exclusive with Address and Port"},
 		{`{"Name":"x","Address":"0.0.0.0"}`, fault.Invalid, "Invalid service address"},
-		{`{"Name":"consul"}`, fault.Invalid, `Invalid service: the ID "consul" is reserved for the service that the leader registers for each server`},
+		{`{"Name":"consul"}`, fault.Invalid, `Invalid service: the ID "consul" is reserved for Consul servers`},
 		{`{"Name":"x","Port":65536}`, fault.Invalid, "Invalid service: port 65536 is not between 0 and 65535"},
 		{`{"Name":"x","Meta":{"a b":"c"}}`, fault.Invalid, "Invalid Service Meta: Couldn't load metadata pair ('a b', 'c'): Key contains invalid characters"},
 	} {
@@ -137,7 +137,7 @@ func TestRefusedChecks(t *testing.T) {
 		`{"Name":"c","TTL":"1s","Status":"fluffy"}`:    "Bad check status",
 		`{"Name":"c","TTL":"1s","ServiceID":"none"}`:   `ServiceID "none" does not exist`,
 		`{"Name":"c","Args":["true"],"Interval":"1s"}`: "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true",
-		`{"Name":"serfHealth","TTL":"1s"}`:             `Invalid check: the ID "serfHealth" is reserved for the check that the leader maintains`,
+		`{"Name":"serfHealth","TTL":"1s"}`:             `Invalid check: the ID "serfHealth" is reserved for the built-in node health check`,
 		`{"Name":"c"}`:                                 "Invalid check: TTL must be > 0 for TTL checks",
 	} {
 		if err := a.RegisterCheck(t.Context(), checkOf(t, def)); err == nil || err.Error() != text {

@@ -120,7 +120,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("gossip on %s: %w", net.JoinHostPort(o.Bind, strconv.Itoa(o.Port)), err)
+		return nil, fmt.Errorf("failed to start gossip on %s: %w", net.JoinHostPort(o.Bind, strconv.Itoa(o.Port)), err)
 	}
 	g.persistKeys() // persist now, because the key may not be configured at the next startup
 	return g, nil

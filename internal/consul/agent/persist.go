@@ -144,7 +144,7 @@ func (a *Agent) forget(kind, id string) error {
 func (a *Agent) restoreAll() error {
 	var before index
 	if _, err := a.loadDocument(indexName, &before); err != nil {
-		return fmt.Errorf("loading the registrations of this agent: %w", err)
+		return fmt.Errorf("loading persisted registrations: %w", err)
 	}
 	if err := a.load(before); err != nil {
 		return err
@@ -181,7 +181,7 @@ func (a *Agent) load(i index) error {
 		var def ServiceDefinition
 		ok, err := a.loadDocument(documentName("service", id), &def)
 		if err != nil {
-			return fmt.Errorf("loading the registrations of this agent: %w", err)
+			return fmt.Errorf("loading persisted registrations: %w", err)
 		}
 		if !ok {
 			continue
@@ -196,7 +196,7 @@ func (a *Agent) load(i index) error {
 	}
 	for _, id := range i.Checks {
 		if err := a.loadCheck(id); err != nil {
-			return fmt.Errorf("loading the registrations of this agent: %w", err)
+			return fmt.Errorf("loading persisted registrations: %w", err)
 		}
 	}
 	return nil

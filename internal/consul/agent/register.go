@@ -36,7 +36,7 @@ func (a *Agent) addService(def ServiceDefinition, s *catalog.Service, checks []*
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if s.ID == ConsulService {
-		return invalid("Invalid service: the ID %q is reserved for the service that the leader registers for each server", s.ID)
+		return invalid("Invalid service: the ID %q is reserved for Consul servers", s.ID)
 	}
 	for _, c := range checks {
 		if existing, ok := a.mu.checks[c.ID]; ok && existing.c.ServiceID != s.ID {
@@ -170,7 +170,7 @@ func (a *Agent) registerCheck(def CheckDefinition, local bool) error {
 // addCheckLocked adds a validated definition and starts the check if the agent is running.
 func (a *Agent) addCheckLocked(def *CheckDefinition, local bool) error {
 	if def.ID == SerfHealth {
-		return invalid("Invalid check: the ID %q is reserved for the check that the leader maintains", def.ID)
+		return invalid("Invalid check: the ID %q is reserved for the built-in node health check", def.ID)
 	}
 	c := a.newCheck(def, local)
 	if def.DeregisterCriticalServiceAfter != 0 && time.Duration(def.DeregisterCriticalServiceAfter) < minDeregisterAfter {

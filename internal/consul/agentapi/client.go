@@ -189,7 +189,7 @@ func requireFullAccess(who policy.Principal) error {
 	if who.Kind() == policy.System || who.OpenWhenAuthOff() {
 		return nil
 	}
-	return ErrNotAllowed.WithHint("the servers authorize only the agent, not its callers; send the request to a server")
+	return ErrNotAllowed.WithHint("a client agent cannot forward the caller's identity; send the request to a server")
 }
 
 // rpcRequest describes one call and its retry policy.
@@ -303,7 +303,7 @@ func (c *Client) attempt(ctx context.Context, address string, q rpcRequest) ([]b
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }})
 	r, err := http.NewRequestWithContext(traced, http.MethodPost, "http://"+address+q.path, bytes.NewReader(body))
 	if err != nil {
-		return nil, ErrNoServers.WithHint("a server address is not in host:port form")
+		return nil, ErrNoServers.WithHint("invalid server address: expected host:port")
 	}
 	if q.write {
 		r.GetBody = nil // keep net/http from retrying the request
@@ -346,7 +346,7 @@ func (c *Client) cause(address string, err error) error {
 		return ErrUntrustedServer.WithHint("%s: %s; check tls.defaults.ca_file", address, plain(err))
 	}
 	if c.o.Plain && !errors.As(err, &d) {
-		return ErrNoAnswer.WithHint("%s: %s. This agent does not use TLS; if the servers do, set tls.defaults.ca_file, cert_file and key_file", address, plain(err))
+		return ErrNoAnswer.WithHint("%s: %s. This agent does not use TLS; if the servers require TLS, set tls.defaults.ca_file, cert_file and key_file", address, plain(err))
 	}
 	return ErrNoAnswer.WithHint("%s: %s", address, plain(err))
 }

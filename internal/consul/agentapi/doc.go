@@ -32,7 +32,7 @@ const Protocol = "holdfast-agent/1"
 // it.
 var (
 	ErrNoServers       = fault.New(fault.Unavailable, "No known Consul servers").WithHint("specify a server with -retry-join (retry_join) and check `consul members`; start the first server of a cluster with -bootstrap")
-	ErrUnknownOutcome  = fault.New(fault.Unavailable, "the connection to the server broke: the write may or may not have happened").WithHint("read the data to check whether the write was applied before you retry")
+	ErrUnknownOutcome  = fault.New(fault.Unavailable, "the connection to the server broke: the write may or may not have happened").WithHint("check whether the write was applied before retrying")
 	ErrNoAnswer        = fault.New(fault.Unavailable, "no server responded in time")
 	ErrRefused         = fault.New(fault.Unavailable, "the servers rejected this agent's TLS connection")
 	ErrUntrustedServer = fault.New(fault.Unavailable, "this agent does not trust the servers' certificates")

@@ -217,7 +217,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 	case errors.Is(err, context.DeadlineExceeded):
 		err = core.ErrTimeout
 	case err == nil && len(result) >= maxAnswer:
-		result, err = nil, ErrTooLarge.WithHint("a response is limited to %d MiB: query a longer prefix", maxAnswer>>20)
+		result, err = nil, ErrTooLarge.WithHint("responses are limited to %d MiB; query a longer prefix", maxAnswer>>20)
 	}
 	s.answer(w, result, err)
 }
@@ -281,7 +281,7 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request) ([]byte, er
 	var large *http.MaxBytesError
 	switch {
 	case errors.As(err, &large):
-		return nil, ErrTooLarge.WithHint("a request is limited to %d MiB", maxRequest>>20)
+		return nil, ErrTooLarge.WithHint("requests are limited to %d MiB", maxRequest>>20)
 	case err != nil:
 		return nil, ErrMalformed.WithHint("the request body is incomplete")
 	}

@@ -169,7 +169,7 @@ func (c *call) agentForceLeave() error {
 
 func (c *call) agentReload() error {
 	if c.api.o.Reload == nil {
-		return refuse(http.StatusNotImplemented, "this agent was not started from configuration files: there is nothing to reload")
+		return refuse(http.StatusNotImplemented, "nothing to reload: this agent was not started from configuration files")
 	}
 	if err := c.api.o.Reload(c.r.Context()); err != nil {
 		return c.gossipFailed(err)

@@ -39,7 +39,7 @@ func TestRefusals(t *testing.T) {
 		{"PUT", "/v1/kv/x?datacenter=elsewhere", "v", 500, "No path to datacenter"},
 		{"GET", "/v1/kv/x?dc=elsewhere&datacenter=dc1", "", 404, ""},
 		{"GET", "/v1/kv/x?a=%zz", "", 400, "Invalid query string"},
-		{"PUT", "/v1/agent/reload", "", 501, "this agent was not started from configuration files: there is nothing to reload"},
+		{"PUT", "/v1/agent/reload", "", 501, "nothing to reload: this agent was not started from configuration files"},
 		{"GET", "/v1/agent/metrics", "", 501, "`holdfast server` does not serve metrics in Consul's format; scrape its own metrics at --listen-metrics (docs/cluster/alerts.md)"},
 	})
 	if a := l.do("GET", "/v1/kv/x", "", "X-Consul-Namespace: team"); a.status != 400 {

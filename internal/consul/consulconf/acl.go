@@ -58,7 +58,7 @@ func (r *reader) checkIgnoredSource(source string, read func(*reader) error) {
 // skipHidden handles a hidden file in a configuration directory. Consul reads such files, but
 // Holdfast skips them because editors and archivers leave them behind.
 func (r *reader) skipHidden(name string, o Options) {
-	r.warn("", fmt.Sprintf("%s is skipped because it is hidden: to use it, remove the leading dot from its name", name))
+	r.warn("", fmt.Sprintf("%s is skipped because it is hidden; remove the leading dot from the file name to load it", name))
 	r.checkIgnoredSource(name, func(other *reader) error { return other.read(name, o) })
 }
 

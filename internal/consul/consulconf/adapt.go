@@ -67,7 +67,7 @@ func (r *reader) adaptService(s *agent.ServiceDefinition, seen map[string]bool) 
 		r.adaptCheck(k)
 		id := cmp.Or(k.ID, k.CheckID)
 		if seen[id] {
-			r.warn("", fmt.Sprintf("two checks have the id %q: the last definition is used, and the earlier check is removed from service %q; give each check a unique id", id, s.Name))
+			r.warn("", fmt.Sprintf("two checks have the id %q: the last definition is used, and the earlier check is removed from service %q. Check IDs must be unique", id, s.Name))
 			return true
 		}
 		seen[id] = id != ""

@@ -61,7 +61,7 @@ func (r *reader) addresses(s *settings, c *config.Config, o Options) error {
 			return err
 		}
 		if host.IsUnspecified() {
-			return fmt.Errorf("advertise_addr %q: expected an IP address that other agents can reach", s.advertise)
+			return fmt.Errorf("advertise_addr %q: expected an IP address that is reachable by other agents", s.advertise)
 		}
 		a.Host = host.String()
 	case !bind.IsUnspecified():
@@ -69,7 +69,7 @@ func (r *reader) addresses(s *settings, c *config.Config, o Options) error {
 	default:
 		host, ok := o.DefaultHost()
 		if !ok {
-			return errors.New("this host has no address on a default route: set advertise_addr or bind_addr")
+			return errors.New("this host has no address on a default route; set advertise_addr or bind_addr")
 		}
 		a.Host = host
 	}
@@ -177,7 +177,7 @@ func listen(key, scheme, addresses string, port int, o Options) (out []string, e
 				return nil, fmt.Errorf("%s: %q is not a valid address for this listener", key, a)
 			}
 			if scheme == "https" {
-				return nil, fmt.Errorf("%s: unix sockets are served without TLS; list the socket in addresses.http", key)
+				return nil, fmt.Errorf("%s: TLS is not supported on unix sockets; list the socket in addresses.http", key)
 			}
 			out = append(out, a)
 			continue

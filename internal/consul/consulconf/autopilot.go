@@ -21,13 +21,13 @@ func autopilotDefaults() autopilotSettings {
 }
 
 func autopilotKeys() []key {
-	const initial = ". Initial value only; change it with `consul operator autopilot set-config`"
+	const initial = ". Sets only the initial value; use `consul operator autopilot set-config` for later changes"
 	return []key{
-		{name: "autopilot.cleanup_dead_servers", class: supported, what: "remove a dead server when a replacement joins; default true" + initial, bind: func(s *settings) any { return &s.autopilot.cleanup }},
-		{name: "autopilot.last_contact_threshold", class: supported, what: "how long a server may miss heartbeats and still be healthy; default 200ms" + initial, bind: func(s *settings) any { return &s.autopilot.contact }},
-		{name: "autopilot.max_trailing_logs", class: supported, what: "how many log entries a server may lag behind and still be healthy; default 250" + initial, bind: func(s *settings) any { return &s.autopilot.trailing }},
+		{name: "autopilot.cleanup_dead_servers", class: supported, what: "whether to remove a dead server when a replacement joins; default true" + initial, bind: func(s *settings) any { return &s.autopilot.cleanup }},
+		{name: "autopilot.last_contact_threshold", class: supported, what: "the maximum time without leader contact before a server is considered unhealthy; default 200ms" + initial, bind: func(s *settings) any { return &s.autopilot.contact }},
+		{name: "autopilot.max_trailing_logs", class: supported, what: "the maximum number of log entries that a server can lag behind before it is considered unhealthy; default 250" + initial, bind: func(s *settings) any { return &s.autopilot.trailing }},
 		{name: "autopilot.min_quorum", class: supported, what: "the minimum number of voters to keep when removing dead servers; default 0" + initial, bind: func(s *settings) any { return &s.autopilot.minQuorum }},
-		{name: "autopilot.server_stabilization_time", class: supported, what: "how long a new server must be healthy before it becomes a voter; default 10s" + initial, bind: func(s *settings) any { return &s.autopilot.stabilization }},
+		{name: "autopilot.server_stabilization_time", class: supported, what: "the minimum time that a new server must be healthy before it becomes a voter; default 10s" + initial, bind: func(s *settings) any { return &s.autopilot.stabilization }},
 		{name: "autopilot.*", class: ignored, what: "redundancy zones and upgrade migrations are features of Consul Enterprise"},
 	}
 }
@@ -37,9 +37,9 @@ func (r *reader) autopilot(s *settings, c *config.Config, _ Options) error {
 	a := s.autopilot
 	switch {
 	case a.trailing < 0:
-		return fmt.Errorf("autopilot.max_trailing_logs cannot be %d: use a number of entries, such as 250", a.trailing)
+		return fmt.Errorf("autopilot.max_trailing_logs cannot be %d; specify a non-negative number of entries, such as 250", a.trailing)
 	case a.minQuorum < 0:
-		return fmt.Errorf("autopilot.min_quorum cannot be %d: use a number of servers, such as 3", a.minQuorum)
+		return fmt.Errorf("autopilot.min_quorum cannot be %d; specify a non-negative number of servers, such as 3", a.minQuorum)
 	case a.contact < 0:
 		return fmt.Errorf(`autopilot.last_contact_threshold cannot be %s: use a duration such as "200ms"`, a.contact)
 	case a.stabilization < 0:

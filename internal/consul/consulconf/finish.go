@@ -44,7 +44,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 	c.Seal.KEK, c.SkipEntry, c.Audit.To = s.sealKEK, s.skipEntry, s.auditTo
 	a := c.Consul
 	if len(s.auditTo) > 0 && !s.server {
-		return nil, errors.New("-audit-to: only servers have an audit log")
+		return nil, errors.New("-audit-to requires server mode: only servers have an audit log")
 	}
 	if _, err := c.Audit.Targets(); err != nil {
 		return nil, err
@@ -133,7 +133,7 @@ func (r *reader) names(s *settings, c *config.Config, _ Options) error {
 	a.Datacenter = strings.ToLower(s.datacenter)
 	switch {
 	case s.dataDir == "" && len(r.skipped) > 0:
-		return ErrNoDataDir.WithHint("set data_dir in a configuration file, or pass -data-dir PATH. In a directory, only .json and .hcl files are read; these were skipped: %q", r.skipped)
+		return ErrNoDataDir.WithHint("set data_dir in a configuration file, or pass -data-dir PATH. Only .json and .hcl files are loaded from a directory; skipped files: %q", r.skipped)
 	case s.dataDir == "":
 		return ErrNoDataDir.WithHint("set data_dir in a configuration file, or pass -data-dir PATH")
 	case !word.MatchString(a.Datacenter):

@@ -36,7 +36,7 @@ func on(name, key, what string) flagSpec {
 	return flagSpec{name: name, key: key, what: what, on: true, set: func(r *reader, v string) error {
 		b, err := strconv.ParseBool(v)
 		if err != nil {
-			return fmt.Errorf("-%s: %q is neither true nor false", name, v)
+			return fmt.Errorf("-%s: invalid boolean value %q", name, v)
 		}
 		return r.flag(name, key, b)
 	}}
@@ -63,9 +63,9 @@ func commonFlags() []flagSpec {
 		text("advertise", "advertise_addr", "the IP address to advertise to other agents"),
 		text("client", "client_addr", "the addresses to bind for HTTP, HTTPS and DNS"),
 		text("domain", "domain", "the DNS domain to serve"),
-		text("encrypt", "encrypt", "the gossip key in base64; needed only on the first start (prefer a file, because other users can see arguments)"),
+		text("encrypt", "encrypt", "the base64-encoded gossip key; required only on the first start (prefer a configuration file, because command-line arguments are visible to other users)"),
 		text("join", "start_join", "the address of an agent to join"),
-		text("retry-join", "retry_join", "the address of an agent to join, retried until it responds"),
+		text("retry-join", "retry_join", "the address of an agent to join; failed attempts are retried"),
 		text("pid-file", "pid_file", "the file to write the process ID to at startup"),
 		text("log-level", "log_level", "the log level: trace, debug, info, warn or err"),
 		text("log-file", "log_file", "also log to this file"),
@@ -141,11 +141,11 @@ func ownFlags() []flagSpec {
 			r.settings.sealKEK = v
 			return nil
 		}},
-		{name: "skip-entry", what: "Holdfast only: skip the log entry INDEX:HASH that crashes the servers; start every server once with this flag", set: func(r *reader, v string) error {
+		{name: "skip-entry", what: "Holdfast only: the log entry to skip, as INDEX:HASH; to recover from an entry that crashes the servers, start every server once with this flag", set: func(r *reader, v string) error {
 			r.settings.skipEntry = v
 			return nil
 		}},
-		{name: "force-new-cluster", on: true, what: "Holdfast only, for servers: form a new cluster from this server's data after a majority of the servers is permanently lost; takes effect once, and is refused while another server of the cluster responds", set: func(r *reader, v string) (err error) {
+		{name: "force-new-cluster", on: true, what: "Holdfast only, for servers: create a new cluster from this server's data after permanent loss of quorum. Takes effect only once, and fails if another server responds", set: func(r *reader, v string) (err error) {
 			r.settings.forceNewCluster, err = strconv.ParseBool(v)
 			return err
 		}},

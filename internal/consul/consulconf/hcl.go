@@ -37,7 +37,7 @@ func fromHCL(data []byte) (top map[string]any, notes []string, err error) {
 	}
 	list, ok := file.Node.(*ast.ObjectList)
 	if !ok {
-		return nil, nil, errors.New("expected keys and values")
+		return nil, nil, errors.New("expected key-value pairs")
 	}
 	top, err = hclObject(list, &notes)
 	return top, notes, err

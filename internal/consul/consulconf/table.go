@@ -130,7 +130,7 @@ func agentKeys() []key {
 		{name: "data_dir", class: supported, what: "the data directory, which is encrypted at rest; the key encryption key (KEK) is the file DATA_DIR.kek unless -seal-kek is set", bind: func(s *settings) any { return &s.dataDir }},
 		{name: "server", class: supported, what: "run as a server, which holds a replica of the cluster state", bind: func(s *settings) any { return &s.server }},
 		{name: "bootstrap", class: supported, what: "if this server has no data, bootstrap a single-server cluster that other servers can join", bind: func(s *settings) any { return &s.bootstrap }},
-		{name: "bootstrap_expect", class: supported, what: "the number of servers to wait for before bootstrapping the cluster with them as its initial voters; setting it on one server is enough", bind: func(s *settings) any { return &s.bootstrapExpect }},
+		{name: "bootstrap_expect", class: supported, what: "the number of servers required to bootstrap the cluster. These servers become the initial voters. Only one server needs to set this key", bind: func(s *settings) any { return &s.bootstrapExpect }},
 		{name: "pid_file", class: supported, what: "the file to write the process ID to at startup; removed on exit", bind: func(s *settings) any { return &s.pidFile }},
 		{name: "leave_on_terminate", class: supported, what: "leave the cluster on SIGTERM; default: false for servers, true for clients", bind: func(s *settings) any { return &s.leaveOnTerm }},
 		{name: "skip_leave_on_interrupt", class: supported, what: "do not leave the cluster on SIGINT; default: true for servers, false for clients", bind: func(s *settings) any { return &s.skipLeaveOnInt }},
@@ -142,10 +142,10 @@ func agentKeys() []key {
 		{name: "experiments", class: ignored, what: "Consul's experimental features are not supported in this build"},
 		{name: "enable_debug", class: ignored, only: []any{false}, what: "the agent does not serve profiling endpoints"},
 		{name: "auto_reload_config", class: ignored, only: []any{false}, what: "configuration files are reloaded by `holdfast consul reload` or SIGHUP; renewed certificates are picked up automatically"},
-		{name: "reap", class: silent, what: "the agent always reaps the processes that it starts"},
+		{name: "reap", class: silent, what: "the agent always reaps its child processes"},
 		{name: "reporting.*", class: silent, what: "Holdfast sends no reports"},
 		{name: "disable_coordinates", class: silent, what: "agents do not compute network coordinates"},
-		{name: "protocol", class: silent, what: "gossip always follows versions 2 to 3 of Consul's protocol"},
+		{name: "protocol", class: silent, what: "gossip always uses Consul protocol versions 2 to 3"},
 	}
 }
 
@@ -180,31 +180,31 @@ func addressKeys() []key {
 		{name: "serf_lan_allowed_cidrs", class: refused, what: "access to gossip is controlled by the gossip key; use a firewall to restrict addresses"},
 		{name: "serf_wan", class: silent, what: "there is no WAN gossip pool"},
 		{name: "serf_wan_allowed_cidrs", class: silent, what: "there is no WAN gossip pool"},
-		{name: "advertise_addr_wan", class: supported, what: "the node's tagged address wan", bind: func(s *settings) any { return &s.advertiseMore.wan }},
-		{name: "advertise_addr_ipv4", class: supported, what: "the node's tagged address lan_ipv4, which DNS returns for A queries", bind: func(s *settings) any { return &s.advertiseMore.v4 }},
-		{name: "advertise_addr_ipv6", class: supported, what: "the node's tagged address lan_ipv6, which DNS returns for AAAA queries", bind: func(s *settings) any { return &s.advertiseMore.v6 }},
-		{name: "advertise_addr_wan_ipv4", class: supported, what: "the node's tagged address wan_ipv4", bind: func(s *settings) any { return &s.advertiseMore.wanV4 }},
-		{name: "advertise_addr_wan_ipv6", class: supported, what: "the node's tagged address wan_ipv6", bind: func(s *settings) any { return &s.advertiseMore.wanV6 }},
+		{name: "advertise_addr_wan", class: supported, what: "the node's tagged address named wan", bind: func(s *settings) any { return &s.advertiseMore.wan }},
+		{name: "advertise_addr_ipv4", class: supported, what: "the node's tagged address named lan_ipv4, returned for DNS A queries", bind: func(s *settings) any { return &s.advertiseMore.v4 }},
+		{name: "advertise_addr_ipv6", class: supported, what: "the node's tagged address named lan_ipv6, returned for DNS AAAA queries", bind: func(s *settings) any { return &s.advertiseMore.v6 }},
+		{name: "advertise_addr_wan_ipv4", class: supported, what: "the node's tagged address named wan_ipv4", bind: func(s *settings) any { return &s.advertiseMore.wanV4 }},
+		{name: "advertise_addr_wan_ipv6", class: supported, what: "the node's tagged address named wan_ipv6", bind: func(s *settings) any { return &s.advertiseMore.wanV6 }},
 		{name: "advertise_reconnect_timeout", class: ignored, what: "a failed agent is always removed from the member list after 72h"},
-		{name: "translate_wan_addrs", class: ignored, only: []any{false}, what: "it applies only to WAN federation, which is not supported in this build"},
-		{name: "use_streaming_backend", class: silent, what: "blocking queries already wake up only when their result changes"},
+		{name: "translate_wan_addrs", class: ignored, only: []any{false}, what: "this key applies only to WAN federation, which is not supported in this build"},
+		{name: "use_streaming_backend", class: silent, what: "blocking queries are always notified only when their result changes"},
 	}
 }
 
 func joinKeys() []key {
-	const wan = "WAN federation is not supported in this build: refused on a server, unless the addresses are also in retry_join"
+	const wan = "WAN federation is not supported in this build. A server rejects this key unless the addresses are also listed in retry_join"
 	return []key{
 		{name: "start_join", class: renamed, what: "use retry_join", bind: func(s *settings) any { return &s.retryJoin }},
-		{name: "retry_join", class: supported, what: "the agents to join, retried until one responds; each is HOST, HOST:PORT or a template", bind: func(s *settings) any { return &s.retryJoin }},
+		{name: "retry_join", class: supported, what: "the addresses of agents to join, as HOST, HOST:PORT or a template. Attempts are retried until an agent responds", bind: func(s *settings) any { return &s.retryJoin }},
 		{name: "retry_interval", class: supported, what: "the time between join attempts; default 30s", bind: func(s *settings) any { return &s.retryInterval }},
-		{name: "retry_max", class: ignored, only: []any{json.Number("0")}, what: "the agent retries until it has joined"},
+		{name: "retry_max", class: ignored, only: []any{json.Number("0")}, what: "join attempts are retried indefinitely"},
 		{name: "retry_interval_wan", class: silent, what: "there is no WAN gossip pool"},
 		{name: "retry_max_wan", class: silent, what: "there is no WAN gossip pool"},
 		{name: "primary_gateways", class: refused, what: "WAN federation is not supported in this build"},
 		{name: "primary_gateways_interval", class: silent, what: "WAN federation is not supported in this build"},
 		{name: "start_join_wan", class: conditional, what: wan, bind: func(s *settings) any { return &s.startJoinWAN }},
 		{name: "retry_join_wan", class: conditional, what: wan, bind: func(s *settings) any { return &s.retryJoinWAN }},
-		{name: "rejoin_after_leave", class: supported, what: "after leaving, rejoin previously known members in addition to retry_join; servers always do so", bind: func(s *settings) any { return &s.rejoin }},
+		{name: "rejoin_after_leave", class: supported, what: "rejoin previously known members after a leave, in addition to the retry_join addresses; always enabled on servers", bind: func(s *settings) any { return &s.rejoin }},
 		{name: "encrypt", class: supported, what: "the gossip key: 16, 24 or 32 bytes in base64 (`holdfast consul keygen` generates a key)", bind: func(s *settings) any { return &s.encrypt }},
 		{name: "encrypt_verify_incoming", class: ignored, only: []any{true}, what: "an agent with a gossip key accepts only encrypted gossip; configure the key on every agent"},
 		{name: "encrypt_verify_outgoing", class: ignored, only: []any{true}, what: "an agent with a gossip key sends only encrypted gossip; configure the key on every agent"},
@@ -214,15 +214,15 @@ func joinKeys() []key {
 
 func logKeys() []key {
 	return []key{
-		{name: "log_level", class: supported, what: "trace (same as debug), debug, info, warn, err or error; default info; can be changed by a reload", bind: func(s *settings) any { return &s.logLevel }},
+		{name: "log_level", class: supported, what: "the log level: trace (same as debug), debug, info, warn, err or error; default info; can be changed by a reload", bind: func(s *settings) any { return &s.logLevel }},
 		{name: "log_json", class: supported, what: "log one JSON object per line", bind: func(s *settings) any { return &s.logJSON }},
-		{name: "log_file", class: supported, what: "also log to this file; if the name ends with /, holdfast.log is appended", bind: func(s *settings) any { return &s.logFile }},
+		{name: "log_file", class: supported, what: "an additional file to write logs to; if the path ends with /, the file name defaults to holdfast.log", bind: func(s *settings) any { return &s.logFile }},
 		{name: "log_rotate_bytes", class: supported, what: "the size at which log_file is rotated, rounded up to whole MiB", bind: func(s *settings) any { return &s.logRotateBytes }},
-		{name: "log_rotate_max_files", class: supported, what: "the number of rotated files to keep; 0 keeps all", bind: func(s *settings) any { return &s.logRotateMax }},
+		{name: "log_rotate_max_files", class: supported, what: "the number of rotated log files to keep; 0 keeps all files", bind: func(s *settings) any { return &s.logRotateMax }},
 		{name: "log_rotate_duration", class: ignored, what: "log_file is rotated only by size (log_rotate_bytes)"},
 		{name: "enable_syslog", class: supported, what: "also log to the local syslog", bind: func(s *settings) any { return &s.syslog }},
 		{name: "syslog_facility", class: supported, what: "the syslog facility, such as LOCAL0 (default) to LOCAL7, DAEMON, USER or AUTH", bind: func(s *settings) any { return &s.syslogFacility }},
-		{name: "telemetry.prometheus_retention_time", class: supported, what: "how long /v1/agent/metrics?format=prometheus retains a metric that is no longer updated; with the default of 0s, the endpoint returns 415", bind: func(s *settings) any { return &s.metrics.retention }},
+		{name: "telemetry.prometheus_retention_time", class: supported, what: "how long /v1/agent/metrics?format=prometheus retains a metric after its last update; default 0s, which disables the format (HTTP 415)", bind: func(s *settings) any { return &s.metrics.retention }},
 		{name: "telemetry.disable_hostname", class: supported, what: "omit the host name from gauge names, so that all agents use the same names; default false", bind: func(s *settings) any { return &s.metrics.disableHostname }},
 		{name: "telemetry.metrics_prefix", class: supported, what: "the prefix of every metric name; default consul", bind: func(s *settings) any { return &s.metrics.prefix }},
 		{name: "telemetry.prefix_filter", class: supported, what: "metric name prefixes to allow (+consul.raft) or block (-consul.http); the longest match applies", bind: func(s *settings) any { return &s.metrics.filter }},

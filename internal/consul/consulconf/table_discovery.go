@@ -10,11 +10,11 @@ func dnsKeys() []key {
 		{name: "dns_config.node_ttl", class: supported, what: "the TTL for node lookups; default 0s", bind: func(s *settings) any { return &s.nodeTTL }},
 		{name: "dns_config.service_ttl", class: supported, what: "the TTL for service lookups, by service name; * matches all other services", bind: func(s *settings) any { return &s.serviceTTL }},
 		{name: "dns_config.udp_answer_limit", class: supported, what: "the maximum number of records in a UDP response to a client without EDNS; default 3", bind: func(s *settings) any { return &s.udpAnswers }},
-		{name: "dns_config.allow_stale", class: ignored, what: "every agent answers DNS queries from its local replica or from its server"},
+		{name: "dns_config.allow_stale", class: ignored, what: "an agent always answers DNS queries from its local replica or from the server that it is connected to"},
 		{name: "dns_config.max_stale", class: supported, what: "the maximum staleness of a response; 0s always queries the leader; default: ten years", bind: func(s *settings) any { return &s.maxStale }},
 		{name: "dns_config.use_cache", class: ignored, only: []any{false}, what: "DNS responses are never cached, so they are always current"},
 		{name: "dns_config.cache_max_age", class: silent, what: "DNS responses are not cached"},
-		{name: "dns_config.a_record_limit", class: supported, what: "the maximum number of address records in a response for a service; default: as many as fit", bind: func(s *settings) any { return &s.addressLimit }},
+		{name: "dns_config.a_record_limit", class: supported, what: "the maximum number of address records in a service lookup response; by default, limited only by the message size", bind: func(s *settings) any { return &s.addressLimit }},
 		{name: "dns_config.disable_compression", class: ignored, only: []any{false}, what: "DNS responses are always compressed"},
 		{name: "dns_config.recursor_strategy", class: ignored, what: "recursors are always queried in the order listed"},
 		{name: "dns_config.recursor_timeout", class: supported, what: "the timeout for a query to a recursor; default 2s", bind: func(s *settings) any { return &s.recursorTime }},
@@ -24,7 +24,7 @@ func dnsKeys() []key {
 		{name: "dns_config.soa.min_ttl", class: supported, what: "how long resolvers cache negative responses, in seconds; default 0", bind: func(s *settings) any { return &s.soa.MinTTL }},
 		{name: "dns_config.enable_additional_node_meta_txt", class: supported, what: "also include node metadata TXT records in responses to other query types; default true", bind: func(s *settings) any { return &s.nodeTexts }},
 		{name: "dns_config.prefer_namespace", class: refused, only: []any{false}, what: "namespaces are not supported in this build"},
-		{name: "dns_config.enable_truncate", class: supported, what: "set the TC flag on every truncated response; by default it is set only when SRV records do not fit", bind: func(s *settings) any { return &s.truncate }},
+		{name: "dns_config.enable_truncate", class: supported, what: "set the TC flag on every truncated response; by default, the flag is set only when SRV records are truncated", bind: func(s *settings) any { return &s.truncate }},
 	}
 }
 
@@ -37,7 +37,7 @@ func checkKeys() []key {
 		{name: "enable_script_checks", class: supported, what: "allow script checks; any client that can register a check can then run arbitrary programs on this host. Reported as an insecure setting", bind: func(s *settings) any { return &s.scripts }},
 		{name: "enable_local_script_checks", class: supported, what: "allow script checks only in this agent's configuration files", bind: func(s *settings) any { return &s.localScripts }},
 		{name: "disable_remote_exec", class: ignored, only: []any{true}, what: "remote execution is not supported and is not planned"},
-		{name: "check_update_interval", class: supported, what: "how long to defer syncing a check's output while its status is unchanged; 0s syncs immediately; default 5m. The output of a first failure is never deferred", bind: func(s *settings) any { return &s.updateInterval }},
+		{name: "check_update_interval", class: supported, what: "the interval at which check output is synced while the check status is unchanged; default 5m; 0s syncs immediately. The output of the first failure is always synced immediately", bind: func(s *settings) any { return &s.updateInterval }},
 		{name: "check_output_max_size", class: ignored, what: "check output is limited to 4096 bytes; a check can lower the limit with output_max_size"},
 		{name: "discard_check_output", class: ignored, only: []any{false}, what: "check output is always stored; while the status is unchanged, it is synced once per check_update_interval"},
 		{name: "watches", class: ignored, what: "the agent does not run watch handlers; run `holdfast consul watch` for each entry"},

@@ -2,16 +2,16 @@ package consulconf
 
 func raftKeys() []key {
 	return []key{
-		{name: "performance.raft_multiplier", class: supported, what: "1 to 10; sets the election timeout in seconds and the heartbeat interval in tenths of a second; default 1 (0 selects the default)", bind: func(s *settings) any { return &s.raftMultiplier }},
+		{name: "performance.raft_multiplier", class: supported, what: "a scaling factor for Raft timing, from 1 to 10. The election timeout is 1s and the heartbeat interval is 100ms, each multiplied by this factor; default 1 (0 selects the default)", bind: func(s *settings) any { return &s.raftMultiplier }},
 		{name: "performance.leave_drain_time", class: ignored, what: "the agent drains in-flight requests for up to one second before it exits"},
-		{name: "performance.rpc_hold_timeout", class: ignored, what: "a request waits for a leader until the client gives up"},
+		{name: "performance.rpc_hold_timeout", class: ignored, what: "requests wait for a leader until the client cancels them"},
 		{name: "raft_protocol", class: silent, what: "servers use Holdfast's own replication protocol"},
 		{name: "raft_snapshot_interval", class: silent, what: "the Raft log is truncated based on its size"},
 		{name: "raft_snapshot_threshold", class: silent, what: "the Raft log is truncated based on its size"},
 		{name: "raft_trailing_logs", class: silent, what: "the Raft log is truncated based on its size"},
 		{name: "raft_boltdb.*", class: silent, what: "Holdfast uses its own Raft log store, which is encrypted at rest"},
 		{name: "server_rejoin_age_max", class: ignored, what: "a server can rejoin and catch up even after a long outage"},
-		{name: "discovery_max_stale", class: ignored, what: "results are current unless the query allows stale reads"},
+		{name: "discovery_max_stale", class: ignored, what: "reads return current data unless the query allows stale reads"},
 		{name: "raft_logstore.*", class: silent, what: "Holdfast uses its own Raft log store, which is encrypted at rest"},
 		{name: "reconnect_timeout", class: ignored, what: "a failed agent is always removed from the member list after 72h"},
 		{name: "reconnect_timeout_wan", class: silent, what: "there is no WAN gossip pool"},
@@ -19,7 +19,7 @@ func raftKeys() []key {
 		{name: "gossip_wan.*", class: silent, what: "there is no WAN gossip pool"},
 		{name: "non_voting_server", class: ignored, only: []any{false}, what: "a server becomes a voter once it has caught up"},
 		{name: "read_replica", class: ignored, only: []any{false}, what: "a server becomes a voter once it has caught up"},
-		{name: "session_ttl_min", class: ignored, only: []any{"", "10s"}, what: "the minimum TTL of a session is always 10s; a shorter TTL is refused"},
+		{name: "session_ttl_min", class: ignored, only: []any{"", "10s"}, what: "the minimum TTL of a session is always 10s; shorter TTLs are rejected"},
 	}
 }
 
@@ -30,7 +30,7 @@ func otherKeys() []key {
 		gone   = "the Atlas service has been discontinued"
 	)
 	return []key{
-		{name: "connect.enabled", class: supported, what: "serve /v1/agent/connect/ca/roots; default true. It returns the certificates in ca_file or, on a server without ca_file, a root generated for this purpose. No other service mesh feature is supported in this build", bind: func(s *settings) any { return &s.connect }},
+		{name: "connect.enabled", class: supported, what: "enable /v1/agent/connect/ca/roots; default true. The endpoint returns the certificates in ca_file. A server without ca_file returns a generated root certificate. No other service mesh feature is supported in this build", bind: func(s *settings) any { return &s.connect }},
 		{name: "connect.ca_config.cluster_id", class: supported, what: "the trust domain that /v1/agent/connect/ca/roots reports; default: derived from the cluster ID", bind: func(s *settings) any { return &s.connectID }},
 		{name: "connect.*", class: ignored, what: mesh},
 		{name: "xds.*", class: ignored, what: mesh},
@@ -45,7 +45,7 @@ func otherKeys() []key {
 		{name: "ui", class: ignored, only: []any{false}, what: "there is no web UI"},
 		{name: "ui_config.enabled", class: ignored, only: []any{false}, what: "there is no web UI"},
 		{name: "ui_content_path", class: ignored, what: "there is no web UI"},
-		{name: "snapshot_agent.*", class: ignored, what: "it configures a separate program; use `holdfast backup schedule` for scheduled backups"},
+		{name: "snapshot_agent.*", class: ignored, what: "this key configures Consul's separate snapshot agent; use `holdfast backup schedule` for scheduled backups"},
 		{name: "ui_dir", class: ignored, what: "there is no web UI"},
 		{name: "ui_config.*", class: ignored, what: "there is no web UI"},
 		{name: "enable_central_service_config", class: ignored, what: mesh},
@@ -53,7 +53,7 @@ func otherKeys() []key {
 		{name: "default_query_time", class: ignored, what: "the default wait time for blocking queries is always 5m"},
 		{name: "max_query_time", class: ignored, what: "the maximum wait time for blocking queries is always 10m"},
 		{name: "cache.*", class: ignored, what: "agents do not cache responses"},
-		{name: "rpc.*", class: ignored, what: "it configures Consul features that Holdfast does not have"},
+		{name: "rpc.*", class: ignored, what: "these keys configure Consul features that Holdfast does not support"},
 		{name: "retry_join_ec2.*", class: refused, what: clouds},
 		{name: "retry_join_gce.*", class: refused, what: clouds},
 		{name: "retry_join_azure.*", class: refused, what: clouds},

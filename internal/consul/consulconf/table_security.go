@@ -14,7 +14,7 @@ func tlsKeys() []key {
 		{name: "tls_cipher_suites", class: renamed, what: "use tls.defaults.tls_cipher_suites", bind: func(s *settings) any { return &s.flat.suites }},
 		{name: "tls_prefer_server_cipher_suites", class: silent, what: "Go's TLS library determines the cipher suite order"},
 		{name: "ca_path", class: renamed, what: "use tls.defaults.ca_path", bind: func(s *settings) any { return &s.flat.caPath }},
-		{name: "server_name", class: ignored, what: "certificates are presented unchanged, with the names that they contain"},
+		{name: "server_name", class: ignored, what: "the names in the certificate cannot be overridden"},
 		{name: "enable_agent_tls_for_checks", class: supported, what: "use the tls.https certificate for HTTP checks", bind: func(s *settings) any { return &s.checksWithTLS }},
 		{name: "auto_encrypt.allow_tls", class: ignored, only: []any{false}, what: "automatic agent certificates are not supported in this build; create certificates with openssl or `holdfast ca`, or use `holdfast server`"},
 		{name: "auto_encrypt.tls", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build; create certificates with openssl or `holdfast ca`, or use `holdfast server`"},
@@ -34,17 +34,17 @@ func tlsKeys() []key {
 	} {
 		at, p := b.at, "tls."+b.name+"."
 		keys = append(keys,
-			key{name: p + "ca_file", class: supported, what: "the PEM file with the CA certificates that verify peers", bind: func(s *settings) any { return &at(s).caFile }},
+			key{name: p + "ca_file", class: supported, what: "the PEM file with the CA certificates used to verify peers", bind: func(s *settings) any { return &at(s).caFile }},
 			key{name: p + "cert_file", class: supported, what: "the PEM file with this agent's certificate", bind: func(s *settings) any { return &at(s).certFile }},
 			key{name: p + "key_file", class: supported, what: "the PEM file with this agent's private key", bind: func(s *settings) any { return &at(s).keyFile }},
-			key{name: p + "verify_incoming", class: supported, what: "require clients to present a certificate from a CA in ca_file", bind: func(s *settings) any { return &at(s).verifyIncoming }},
-			key{name: p + "tls_min_version", class: supported, what: "TLSv1_2 (default) or TLSv1_3; older versions are raised to TLSv1_2, with a warning", bind: func(s *settings) any { return &at(s).minVersion }},
+			key{name: p + "verify_incoming", class: supported, what: "require clients to present a certificate signed by a CA in ca_file", bind: func(s *settings) any { return &at(s).verifyIncoming }},
+			key{name: p + "tls_min_version", class: supported, what: "the minimum TLS version: TLSv1_2 (default) or TLSv1_3; older versions are treated as TLSv1_2, with a warning", bind: func(s *settings) any { return &at(s).minVersion }},
 			key{name: p + "tls_cipher_suites", class: supported, what: "comma-separated TLS 1.2 cipher suites, using Go's names; insecure suites are ignored with a warning", bind: func(s *settings) any { return &at(s).suites }},
 			key{name: p + "ca_path", class: supported, what: "a directory of PEM files, used if ca_file is not set; hidden files and subdirectories are skipped", bind: func(s *settings) any { return &at(s).caPath }},
-			key{name: p + "verify_outgoing", class: supported, what: "require servers to present a certificate from a CA in ca_file. If ca_file is set, this is enforced even when the value is false, because Holdfast never falls back to plaintext", bind: func(s *settings) any { return &at(s).verifyOutgoing }},
+			key{name: p + "verify_outgoing", class: supported, what: "require servers to present a certificate signed by a CA in ca_file. If ca_file is set, servers are verified even when this key is false, because Holdfast never falls back to plaintext", bind: func(s *settings) any { return &at(s).verifyOutgoing }},
 		)
 		if b.rpc {
-			keys = append(keys, key{name: p + "verify_server_hostname", class: supported, what: "require servers to present a certificate for server.DATACENTER.DOMAIN, both to clients and to each other", bind: func(s *settings) any { return &at(s).verifyName }})
+			keys = append(keys, key{name: p + "verify_server_hostname", class: supported, what: "verify that server certificates are valid for server.DATACENTER.DOMAIN; applies to connections from both clients and servers", bind: func(s *settings) any { return &at(s).verifyName }})
 		}
 	}
 	return append(keys,
@@ -54,10 +54,10 @@ func tlsKeys() []key {
 func aclKeys() []key {
 	const (
 		off  = "ACLs are disabled"
-		deny = "ACLs are not yet supported in this build: any value other than allow is refused, unless acl.enabled is false"
+		deny = "ACLs are not yet supported in this build. Values other than allow are rejected unless acl.enabled is false"
 	)
 	return []key{
-		{name: "acl.enabled", class: conditional, what: "ACLs are not yet supported in this build: true is refused; false overrides all other ACL keys except acl_datacenter", bind: func(s *settings) any { return &s.acl.enabled }},
+		{name: "acl.enabled", class: conditional, what: "ACLs are not yet supported in this build, so the value true is rejected. The value false overrides all other ACL keys except acl_datacenter", bind: func(s *settings) any { return &s.acl.enabled }},
 		{name: "acl.default_policy", class: conditional, what: deny, bind: func(s *settings) any { return &s.acl.policy }},
 		{name: "acl.down_policy", class: ignored, what: off},
 		{name: "acl.policy_ttl", class: ignored, what: off},
@@ -81,12 +81,12 @@ func aclKeys() []key {
 		{name: "acl_replication_token", class: ignored, what: off},
 		{name: "acl_enforce_version_8", class: ignored, what: off},
 		{name: "enable_acl_replication", class: ignored, what: off},
-		{name: "acl_datacenter", class: conditional, what: "refused, because it enables ACLs, which are not yet supported in this build", bind: func(s *settings) any { return &s.acl.datacenter }},
-		{name: "http_config.block_endpoints", class: supported, what: "HTTP API path prefixes that are refused with 403", bind: func(s *settings) any { return &s.blocked }},
+		{name: "acl_datacenter", class: conditional, what: "this key is rejected because it enables ACLs, which are not yet supported in this build", bind: func(s *settings) any { return &s.acl.datacenter }},
+		{name: "http_config.block_endpoints", class: supported, what: "HTTP API path prefixes to block; matching requests return 403", bind: func(s *settings) any { return &s.blocked }},
 		{name: "http_config.allow_write_http_from", class: supported, what: "the networks (CIDR) from which the HTTP API accepts writes; default: all", bind: func(s *settings) any { return &s.writesFrom }},
 		{name: "http_config.response_headers", class: supported, what: "headers to add to every HTTP API response", bind: func(s *settings) any { return &s.headers }},
-		{name: "http_config.*", class: ignored, what: "it configures Consul features that Holdfast does not have"},
-		{name: "limits.*", class: ignored, what: "Holdfast has its own limits, which cannot be changed"},
+		{name: "http_config.*", class: ignored, what: "these keys configure Consul features that Holdfast does not support"},
+		{name: "limits.*", class: ignored, what: "Holdfast uses fixed limits that are not configurable"},
 		{name: "disable_http_unprintable_char_filter", class: ignored, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
 		{name: "disable_kv_key_validation", class: ignored, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
 	}

@@ -266,7 +266,7 @@ func (c *collector) read(from io.Reader) error {
 			return err
 		}
 		if bad || !ok {
-			return fmt.Errorf("a record of table %d is malformed", table)
+			return fmt.Errorf("malformed record in table %d", table)
 		}
 	}
 }

@@ -204,8 +204,8 @@ func TestRefused(t *testing.T) {
 		"two states":            {packed(t, about, [2]string{stateName, head}, [2]string{stateName, head}), "contains state.bin twice"},
 		"another kind":          {packed(t, about, [2]string{stateName, "hello"}), "missing header"},
 		"half a record":         {packed(t, about, [2]string{stateName, head + "\x02\x81\xa3Key"}), "unexpected EOF"},
-		"a number as a key":     {packed(t, about, [2]string{stateName, head + "\x02\x81\xa3Key\x01"}), "table 2 is malformed"},
-		"a list as a record":    {packed(t, about, [2]string{stateName, head + "\x02\x90"}), "table 2 is malformed"},
+		"a number as a key":     {packed(t, about, [2]string{stateName, head + "\x02\x81\xa3Key\x01"}), "malformed record in table 2"},
+		"a list as a record":    {packed(t, about, [2]string{stateName, head + "\x02\x90"}), "malformed record in table 2"},
 		"a deep record":         {packed(t, about, [2]string{stateName, deep}), "too large"},
 		"a length from nowhere": {packed(t, about, [2]string{stateName, head + "\x02\xdb\xff\xff\xff\xff"}), "too large"},
 	} {

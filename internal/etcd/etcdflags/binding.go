@@ -127,7 +127,7 @@ func whole(unit time.Duration, name string) func(string) (int64, error) {
 	return func(s string) (int64, error) {
 		d, err := userfile.ParseDuration(s)
 		if err != nil || d%unit != 0 {
-			return 0, fmt.Errorf("expected whole %s: a number, or a duration such as 5s", name)
+			return 0, fmt.Errorf("expected a whole number of %s or a duration such as 5s", name)
 		}
 		return int64(d / unit), nil
 	}

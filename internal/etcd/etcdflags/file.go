@@ -45,7 +45,7 @@ func (p *parser) readFile(data []byte) error {
 		return fmt.Errorf("line %d: the file must be a mapping of keys to values", first.Line)
 	}
 	if head := strings.SplitAfterN(string(data), "\n", first.Line); strings.Count("\n"+strings.Join(head[:len(head)-1], ""), "\n---") > 1 {
-		return fmt.Errorf("line %d: the first YAML document is empty, and etcd reads only the first: remove the --- above this line", first.Line)
+		return fmt.Errorf("line %d: the first YAML document is empty, and etcd ignores later documents; remove the --- above this line", first.Line)
 	}
 	const ignored = "only the first YAML document of the configuration file has an effect"
 	switch {
@@ -226,13 +226,13 @@ func scalar(n *yaml.Node) (string, error) {
 		var parts []string
 		for _, e := range n.Content {
 			if e = cmp.Or(e.Alias, e); e.Kind != yaml.ScalarNode {
-				return "", errors.New("expected a list of plain values")
+				return "", errors.New("expected a list of scalar values")
 			}
 			parts = append(parts, e.Value)
 		}
 		return strings.Join(parts, ","), nil
 	}
-	return "", errors.New("expected a plain value or a list of plain values")
+	return "", errors.New("expected a scalar value or a list of scalar values")
 }
 
 // defaultToNanoseconds interprets a duration without a unit as nanoseconds, as etcd does in its

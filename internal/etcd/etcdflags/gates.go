@@ -28,7 +28,7 @@ func knownGates() []gate {
 		{name: "PriorityRequest", stage: "ALPHA", note: "has no effect: every batch reserves capacity for lease expirations"},
 		{name: "SetMemberLocalAddr", stage: "ALPHA", set: func(c *config.Config, on bool) { c.Gates.SetMemberLocalAddr = on }},
 		{name: "StopGRPCServiceOnDefrag", stage: "ALPHA", set: func(c *config.Config, on bool) { c.Gates.NotServingOnDefrag = on }},
-		{name: "TxnModeWriteWithSharedBuffer", def: true, stage: "BETA", note: "has no effect: transactions have no such mode"},
+		{name: "TxnModeWriteWithSharedBuffer", def: true, stage: "BETA", note: "has no effect: transactions do not use a shared buffer mode"},
 	}
 }
 

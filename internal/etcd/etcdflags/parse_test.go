@@ -428,7 +428,7 @@ discovery-config:
 		"<<: 1":                      "can only merge mappings",
 		"- a":                        "must be a mapping",
 		"heartbeat-interval: soon":   "invalid value",
-		"watch-progress-notify-interval: [1, {a: b}]": "plain values",
+		"watch-progress-notify-interval: [1, {a: b}]": "scalar values",
 	} {
 		if _, err := (&call{args: []string{"--config-file=x"}, file: file}).parse(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: error %v, want %q", file, err, want)

@@ -71,7 +71,7 @@ func (m *Mirror) compareAll(ctx context.Context, rev int64) error {
 			return fmt.Errorf("comparing with etcd: %w", err)
 		}
 		if len(got.Kvs) != len(page.KVs) {
-			return ErrDifferent.WithHint("etcd has a different number of keys at revision %d; %s", rev, hintStartOver)
+			return ErrDifferent.WithHint("the key count differs from etcd at revision %d; %s", rev, hintStartOver)
 		}
 		for i := range page.KVs {
 			if !same(&page.KVs[i], got.Kvs[i]) {
@@ -91,7 +91,7 @@ func same(kv *mvcc.KV, other *mvccpb.KeyValue) bool {
 }
 
 func different(kv *mvcc.KV, rev int64) error {
-	return ErrDifferent.WithHint("the key written at revision %d does not match etcd's at revision %d; %s", kv.ModRevision, rev, hintStartOver)
+	return ErrDifferent.WithHint("the key written at revision %d differs between the copy and etcd at revision %d; %s", kv.ModRevision, rev, hintStartOver)
 }
 
 // compareChanged compares the keys that have changed since the last comparison. It runs repeatedly,
@@ -146,7 +146,7 @@ func (m *Mirror) compareKey(key string, remote []*mvccpb.KeyValue, rev int64) er
 	}
 	switch {
 	case len(page.KVs) != len(remote):
-		return ErrDifferent.WithHint("a key exists on only one side at revision %d; %s", rev, hintStartOver)
+		return ErrDifferent.WithHint("a key is missing from either the copy or etcd at revision %d; %s", rev, hintStartOver)
 	case len(remote) == 1 && !same(&page.KVs[0], remote[0]):
 		return different(&page.KVs[0], rev)
 	}

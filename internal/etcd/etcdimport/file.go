@@ -63,7 +63,7 @@ func isDir(name string) bool {
 func openDir(dir, walDir string) (*Database, error) {
 	d, m, err := OpenMember(dir, walDir)
 	if err == nil && m.Unapplied > 0 {
-		err = ErrUnapplied.WithHint("the database ends at entry %d, but the log has writes up to entry %d: etcd did not end cleanly, or clients were still writing to other members. %s", m.Applied, m.Unapplied, StopCleanly)
+		err = ErrUnapplied.WithHint("the database ends at entry %d, but the log has writes up to entry %d. Either etcd did not end cleanly, or clients were still writing to other members. %s", m.Applied, m.Unapplied, StopCleanly)
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, err
@@ -94,7 +94,7 @@ func (d *Database) open() error {
 		return err
 	}
 	if info.Size() < 4096 {
-		return ErrNotEtcd.WithHint("%s has %d bytes, which is too small for a database", name, info.Size())
+		return ErrNotEtcd.WithHint("%s is too small to be a database (%d bytes)", name, info.Size())
 	}
 	if err := checkSum(d.f, info.Size()); err != nil {
 		return err
@@ -113,7 +113,7 @@ func (d *Database) open() error {
 	}
 	return d.view(func(tx *bolt.Tx) error {
 		if tx.Size() > info.Size() {
-			return ErrCorrupt.WithHint("%s is truncated (%d of %d bytes): copy it again", name, info.Size(), tx.Size())
+			return ErrCorrupt.WithHint("%s is truncated (%d of %d bytes); copy the file again", name, info.Size(), tx.Size())
 		}
 		if tx.Bucket(bucketKeys) == nil || tx.Bucket(bucketMeta) == nil {
 			return ErrNotEtcd.WithHint("%s is a bbolt database of another program", name)
@@ -129,9 +129,9 @@ func detectOtherFormat(f *os.File) string {
 	_, _ = f.ReadAt(head, 0) // a read error is reported when the database is opened
 	switch {
 	case bytes.HasPrefix(head, []byte("age-encryption.org/")):
-		return "it looks like a Holdfast backup: run holdfast restore FILE"
+		return "the file appears to be a Holdfast backup; run holdfast restore FILE"
 	case bytes.HasPrefix(head, []byte("\x1f\x8b")), bytes.HasPrefix(head, []byte("PK\x03\x04")), bytes.HasPrefix(head, []byte("\x28\xb5\x2f\xfd")):
-		return "it is compressed: decompress it first"
+		return "the file is compressed; decompress it first"
 	}
 	return ""
 }
@@ -152,7 +152,7 @@ func checkSum(f *os.File, size int64) error {
 		return err
 	}
 	if !bytes.Equal(h.Sum(nil), want) {
-		return ErrCorrupt.WithHint("%s does not match its trailing digest: copy it again, or take another snapshot", f.Name())
+		return ErrCorrupt.WithHint("%s does not match its trailing digest; copy the file again, or take a new snapshot", f.Name())
 	}
 	return nil
 }

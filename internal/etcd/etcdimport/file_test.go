@@ -260,7 +260,7 @@ func TestRefused(t *testing.T) {
 		{file("own.backup", []byte("age-encryption.org/v1\n"+strings.Repeat("text ", 5000))), ErrNotEtcd, "holdfast restore"},
 		{file("snapshot.db.gz", []byte("\x1f\x8b"+strings.Repeat("text ", 5000))), ErrNotEtcd, "decompress it"},
 		{foreign.write(t, filepath.Join(dir, "foreign.db")), ErrNotEtcd, "another program"},
-		{file("cut.db", good[:len(good)/8192*4096]), ErrCorrupt, "copy it again"},
+		{file("cut.db", good[:len(good)/8192*4096]), ErrCorrupt, "copy the file again"},
 		{file("digest.db", digest), ErrCorrupt, "digest"},
 		{filepath.Join(dir, "v2"), ErrOldAPI, "etcdctl migrate"},
 		{filepath.Join(dir, "empty"), ErrNotEtcd, "member/snap"},

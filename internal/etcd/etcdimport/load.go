@@ -245,7 +245,7 @@ func (f *importer) users(tx *bolt.Tx) error {
 	f.authRevision = s.Revision
 	f.Users, f.Roles, f.Authentication = len(s.Users), len(s.Roles), s.Enabled
 	if err := s.Load(f.e); err != nil {
-		return fmt.Errorf("users and roles: %w", err)
+		return fmt.Errorf("failed to import users and roles: %w", err)
 	}
 	return nil
 }

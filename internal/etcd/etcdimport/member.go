@@ -41,7 +41,7 @@ func OpenMember(dir, walDir string) (*Database, *Member, error) {
 		dir = filepath.Join(dir, "member")
 	}
 	if !isDir(filepath.Join(dir, "snap")) {
-		return nil, nil, ErrNotEtcd.WithHint("%s has no member/snap. Specify the --data-dir of a stopped etcd, or a file created by `etcdctl snapshot save`", dir)
+		return nil, nil, ErrNotEtcd.WithHint("%s has no member/snap directory. Specify the --data-dir of a stopped etcd member, or a file created by `etcdctl snapshot save`", dir)
 	}
 	name := filepath.Join(dir, "snap", "db")
 	if _, err := os.Stat(name); errors.Is(err, fs.ErrNotExist) {

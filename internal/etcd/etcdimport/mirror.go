@@ -56,7 +56,7 @@ var (
 	ErrDifferent    = fault.New(fault.Conflict, "the copy differs from etcd")
 )
 
-const hintStartOver = "run the same command again to start over. etcd was not modified"
+const hintStartOver = "run the same command again to restart the import. The etcd cluster was not modified"
 
 // Load copies etcd's data into e, whose state must have just been created by state.Bootstrap. It
 // returns after the cutover.

@@ -22,7 +22,7 @@ var ErrUnapplied = fault.New(fault.Conflict, "etcd's write-ahead log contains wr
 
 // StopCleanly is the hint that explains how to resolve ErrUnapplied.
 const StopCleanly = "Start etcd again on every member, without clients, wait until it is healthy, and stop it with SIGTERM. " +
-	"With etcd 3.4, write any key before you stop it. Alternatively, run `etcdctl snapshot save` against the running etcd and restore the snapshot"
+	"With etcd 3.4, write any key before stopping etcd. Alternatively, run `etcdctl snapshot save` against the running cluster and restore the snapshot"
 
 // logName matches the file name of a segment: its sequence number and the index of its first entry.
 var logName = regexp.MustCompile(`^[0-9a-f]{16}-([0-9a-f]{16})\.wal$`)
@@ -55,9 +55,9 @@ func openLog(dir string, from, applied uint64) (*tail, error) {
 	names, err := segments(dir)
 	if len(names) == 0 {
 		if err == nil {
-			err = fmt.Errorf("%s has no .wal file", dir)
+			err = fmt.Errorf("no .wal files found in %s", dir)
 		}
-		return nil, errNoLog.WithHint("the log is needed to verify that the database contains every write. Specify its directory with --wal-dir, or restore a file created by `etcdctl snapshot save` (%v)", err)
+		return nil, errNoLog.WithHint("the write-ahead log is required to verify that the database is complete. Specify the log directory with --wal-dir, or restore a file created by `etcdctl snapshot save` (%v)", err)
 	}
 	if err != nil {
 		return nil, err
@@ -246,7 +246,7 @@ func (t *tail) entry(b []byte) error {
 	}
 	at := index - t.base - 1
 	if at > uint64(len(t.requests)) {
-		return fmt.Errorf("entries are missing before index %d", index)
+		return fmt.Errorf("missing log entries before index %d", index)
 	}
 	writes := false
 	if kind == 0 {
