@@ -32,8 +32,18 @@ func setHelp(root *cobra.Command, groups []commandGroup) {
 	for _, cmd := range root.Commands() {
 		if cmd.Name() == "help" {
 			cmd.Long, cmd.Example = "Show the help for a command.", "  holdfast help backup schedule"
+			cmd.PreRunE = checkHelpTopic
 		}
 	}
+}
+
+// checkHelpTopic returns a usage error if args name a command that does not exist.
+func checkHelpTopic(help *cobra.Command, args []string) error {
+	cmd, rest, err := help.Root().Find(args)
+	if err != nil || !cmd.HasSubCommands() {
+		return err
+	}
+	return cmdutil.UnknownCommand(cmd, rest)
 }
 
 // printOverview prints the help of the root command, which fits on one screen.
@@ -114,7 +124,7 @@ func hangingIndent(label, text string, column int) string {
 		label = ""
 	}
 	line := fmt.Sprintf("%-*s", column-1, label)
-	for i, word := range strings.Fields(text) {
+	for i, word := range unbreakableWords(text) {
 		if i > 0 && utf8.RuneCountInString(line+" "+word) > helpWidth {
 			b.WriteString(line + "\n")
 			line = strings.Repeat(" ", column-1)
@@ -122,4 +132,18 @@ func hangingIndent(label, text string, column int) string {
 		line += " " + word
 	}
 	return b.String() + line + "\n"
+}
+
+// unbreakableWords splits text at the spaces where a line may wrap. It keeps a short default, such
+// as "(default 14d)", together.
+func unbreakableWords(text string) (words []string) {
+	const maxDefault = 30
+	for word := range strings.FieldsSeq(text) {
+		if last := len(words) - 1; last >= 0 && words[last] == "(default" && len(word) <= maxDefault {
+			words[last] += " " + word
+		} else {
+			words = append(words, word)
+		}
+	}
+	return words
 }

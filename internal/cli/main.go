@@ -41,5 +41,7 @@ func Main(builtFrom string) int {
 	setPrivateUmask()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	return cmdutil.Execute(ctx, newRoot(revision), os.Stderr)
+	root := newRoot(revision)
+	restrictAbbreviations(root)
+	return cmdutil.Execute(ctx, root, os.Stderr)
 }

@@ -87,6 +87,7 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 	f.BoolVar(&local, "local", false, "back up one member's state without requiring quorum; the latest writes may be missing")
 	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.AddCommand(newBackupRecovery(), newBackupSchedule(), newBackupStatus(), newBackupList(), newBackupVerify(), newBackupPrune())
+	cmdutil.Suggest(cmd, "restore", "restore FROM")
 	return cmd
 }
 

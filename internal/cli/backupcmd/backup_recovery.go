@@ -36,7 +36,7 @@ A member's data directory has a separate recovery code. To create that code, use
 			if err := cmdutil.NewCodeChange(cmd, &t, cmdutil.PathBackupCode, yes).Run(cmd.Context()); err != nil {
 				return err
 			}
-			fmt.Fprintln(cmd.ErrOrStderr(), "the recovery code is now active and will not be shown again: write it down and store it separately from the backups\nany previous code decrypts only the backups that were taken while it was active\nnext: holdfast backup TO, or holdfast backup schedule TO")
+			fmt.Fprintln(cmd.ErrOrStderr(), "the recovery code is now active and will not be shown again: write it down and store it separately from the backups\nany previous code decrypts only the backups that were taken while it was active\nyou can now take a backup with `holdfast backup TO`, or schedule backups with `holdfast backup schedule TO`")
 			return nil
 		},
 	}

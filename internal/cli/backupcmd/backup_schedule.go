@@ -212,7 +212,12 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backup.ScheduleResult) erro
 			fmt.Fprintf(w, "retention now deletes backups that are older than %s\n", secondsText(r.Schedule.Keep))
 		}
 	}
-	if err := printBackups(w, &r.Status, "text"); err != nil {
+	status := r.Status
+	// A change resets the progress until the leader has read the destination again.
+	if p := status.Progress; r.Previous != nil && p != nil && p.Failed == "" && (p.State.IsZero() || p.Covered.IsZero()) {
+		status.Progress = nil
+	}
+	if err := printBackups(w, &status, "text"); err != nil {
 		return err
 	}
 	if r.Destination != nil {

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
@@ -52,5 +55,19 @@ func TestScheduleOnEarlierRelease(t *testing.T) {
 			t.Errorf("%s stores %s and prints:\n%s", step.args, got, out.String())
 		}
 		mu.Unlock()
+	}
+}
+
+func TestScheduleChangeOmitsUnknownProgress(t *testing.T) {
+	t.Parallel()
+	schedule, at := &backup.ScheduleView{To: "/a"}, time.Unix(1e9, 0)
+	for progress, shown := range map[*backup.Progress]bool{{}: false, {State: at, Covered: at}: true} {
+		var out strings.Builder
+		cmd := &cobra.Command{}
+		cmd.SetOut(&out)
+		r := backup.ScheduleResult{Previous: schedule, Status: backup.Status{Schedule: schedule, Progress: progress}}
+		if err := new(scheduleFlags).print(cmd, &r); err != nil || strings.Contains(out.String(), "latest full backup") != shown {
+			t.Errorf("%+v: %v\n%s", progress, err, &out)
+		}
 	}
 }

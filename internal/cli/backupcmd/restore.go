@@ -91,9 +91,8 @@ only after the whole backup has been restored, and keeps the previous data
 directory under a different name.
 
 A backup of Consul agents is restored as the data directory of a server. Start
-the server with its usual configuration:
-
-  holdfast consul agent -server -data-dir DIR`,
+the server with its usual configuration and
+"holdfast consul agent -server -data-dir DIR".`,
 		Example: `  # As root on a host with the package:
   holdfast restore s3://backups/production --service
 

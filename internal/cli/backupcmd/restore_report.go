@@ -98,7 +98,11 @@ func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Rest
 		printRestored(w, c, r)
 		fmt.Fprintln(w)
 	}
-	return printNext(w, c)
+	if err := printNext(w, c); err != nil {
+		return err
+	}
+	cmdutil.PrintContextSwitch(w, node.HexID(r.Info.Cluster))
+	return nil
 }
 
 func printRestored(w io.Writer, c *config.Config, r *node.Restored) {
@@ -171,7 +175,7 @@ func printUnknownPeriods(w io.Writer, c *config.Config, r *node.Restored) {
 	}
 	switch known := at(r.Known, "that moment"); c.Mode {
 	case config.ModeServer:
-		fmt.Fprintf(w, "\nrevocations after %s are not known: repeat them\n", known)
+		fmt.Fprintf(w, "\nrevocations after %s are not in the backups that were read, so revoke those credentials again\n", known)
 		fmt.Fprintln(w, "keys created after that time are also missing")
 	case config.ModeEtcd:
 		fmt.Fprintf(w, "\nusers and permissions that were removed after %s have been restored: remove them again\n", known)

@@ -52,9 +52,9 @@ func TestRestoreReport(t *testing.T) {
 		"as of 2030-01-01T00:01:00Z, revision 7\n",
 		`deleted users: 9 ("a\nb", "c", "d", "e", "f", …)`,
 		"it was rotated\n      holdfast rotate ca\n",
-		"00:03:00Z: files are missing\n    a later full backup",
+		"00:03:00Z: files are missing\n    the state from that period was carried over from a later full backup",
 		"00:05:00Z: wrong code\n    WARNING: revocations",
-		"revocations after 2030-01-01T00:09:00Z are not known",
+		"revocations after 2030-01-01T00:09:00Z are not in the backups",
 		`again: "far"`, "--keep 90d\n", "again: holdfast rotate backup\n", "start it",
 	} {
 		if !strings.Contains(text, want) {

@@ -29,7 +29,10 @@ To use a different context, pass --context NAME as the first argument. To see
 the available contexts, run "holdfast context list".
 
 The context's certificates are used only for servers of its own cluster. For any
-other server, --endpoints HOST:PORT connects without TLS, as etcdctl does.`,
+other server, --endpoints HOST:PORT connects without TLS, as etcdctl does.
+
+--client-cert and --client-key replace only the context's client certificate.
+With etcdctl's own --cert and --key, the context's CA is not used either.`,
 		DisableFlagParsing: true,
 		Example: `  holdfast ctl put foo bar
   holdfast ctl get --prefix "" --keys-only
@@ -40,7 +43,11 @@ other server, --endpoints HOST:PORT connects without TLS, as etcdctl does.`,
 			if len(args) == 0 || len(args) == 1 && cmdutil.IsHelpArgument(args[0]) { // etcdctl prints its own help after this
 				fmt.Fprintf(cmd.OutOrStdout(), "%s\n\nExamples:\n%s\n\n", cmd.Long, cmd.Example)
 			}
-			args = etcdctlArgs(args)
+			for _, flag := range []string{"cert", "key"} {
+				if hasFlag(args, flag) && hasFlag(args, "client-"+flag) {
+					return cmdutil.BothNamesError(flag, "client-"+flag)
+				}
+			}
 			name := ""
 			if len(args) > 0 {
 				if v, ok := strings.CutPrefix(args[0], "--context="); ok {
@@ -53,7 +60,7 @@ other server, --endpoints HOST:PORT connects without TLS, as etcdctl does.`,
 			if err != nil {
 				return err
 			}
-			return becomeEtcdctl(args, env)
+			return becomeEtcdctl(etcdctlArgs(args), env)
 		},
 	}
 }
@@ -72,6 +79,15 @@ func etcdctlArgs(args []string) []string {
 	return args
 }
 
+// hasFlag reports whether args contain the named flag before any "--".
+func hasFlag(args []string, name string) bool {
+	if end := slices.Index(args, "--"); end >= 0 {
+		args = args[:end]
+	}
+	_, ok := etcdctlSetting(name, args, nil)
+	return ok
+}
+
 // CtlEnv returns env with variables added from the client context for the settings that args and
 // env leave unset. The context's certificates are used only for the context's own cluster. Other
 // endpoints behave as in etcdctl: an endpoint without a scheme does not use TLS.
@@ -82,9 +98,10 @@ func CtlEnv(name string, args, env []string) ([]string, error) {
 		_, is := etcdctlSetting(flag, args, env)
 		certs = certs || is
 	}
+	ownIdentity := hasFlag(args, "client-cert") || hasFlag(args, "client-key")
 	c, err := cmdutil.CurrentContext(name)
 	if err != nil {
-		if name == "" && (endpointsGiven || certs || !needsServer(args)) {
+		if name == "" && (endpointsGiven || certs || ownIdentity || !needsServer(args)) {
 			return env, nil
 		}
 		return nil, err
@@ -95,7 +112,10 @@ func CtlEnv(name string, args, env []string) ([]string, error) {
 		return env, nil
 	}
 	if !certs {
-		env = append(env, "ETCDCTL_CACERT="+c.CAFile, "ETCDCTL_CERT="+c.CertFile, "ETCDCTL_KEY="+c.KeyFile)
+		env = append(env, "ETCDCTL_CACERT="+c.CAFile)
+	}
+	if !certs && !ownIdentity {
+		env = append(env, "ETCDCTL_CERT="+c.CertFile, "ETCDCTL_KEY="+c.KeyFile)
 	}
 	return env, nil
 }

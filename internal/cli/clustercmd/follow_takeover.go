@@ -140,6 +140,7 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 	if !running {
 		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", cmdutil.ShellQuote(dataDir))
 	}
+	cmdutil.PrintContextSwitch(w, t.Former)
 	_, err := fmt.Fprintln(w, "to add more members: holdfast token create")
 	return err
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -43,6 +42,10 @@ cluster refuses a removal that would leave it without a quorum.`,
 			m, err := findMember(s.Members, args[0])
 			if err != nil {
 				return err
+			}
+			if len(s.Members) == 1 {
+				return cmdutil.WithHint(errors.New("cannot remove the member: it is the last member of the cluster"),
+					"the last member cannot be removed; to shut down the cluster, stop the member")
 			}
 			remaining, err := removeMember(cmd.Context(), &t, m)
 			if err != nil {
@@ -116,7 +119,8 @@ func removeMember(ctx context.Context, t *cmdutil.Target, m node.StatusMember) (
 // explainRemoval adds a hint to the error from a failed removal.
 func explainRemoval(err error) error {
 	hint := "check whether the member was removed: holdfast member list"
-	if errors.Is(err, rpctypes.ErrUnhealthy) || errors.Is(err, rpctypes.ErrMemberNotEnoughStarted) {
+	// The etcd protocol identifies these errors by their text, so the text is stable.
+	if text := err.Error(); strings.Contains(text, "unhealthy cluster") || strings.Contains(text, "not enough started members") {
 		hint = "the remaining members must form a quorum and must have been connected for a few seconds; check them with `holdfast member list`"
 	}
 	return cmdutil.WithHint(fmt.Errorf("cannot remove the member: %w", err), hint)

@@ -30,9 +30,8 @@ func NewToken() *cobra.Command {
 a single-use secret that admits one member. The cluster stores only a hash of
 the secret. Copy the token to the new host securely, as a file.
 
-If the new host is already running an unused member, join it with:
-
-  holdfast join --token-file token
+If the new host is already running an unused member, join it with
+"holdfast join --token-file FILE".
 
 The server also accepts --join TOKEN, but other users of that host can see
 arguments.

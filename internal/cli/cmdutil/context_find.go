@@ -2,6 +2,7 @@ package cmdutil
 
 import (
 	"fmt"
+	"io"
 	"os"
 
 	"holdfast.dev/holdfast/internal/base/contexts"
@@ -38,6 +39,15 @@ func CurrentContext(name string) (contexts.Context, error) {
 		return contexts.Context{}, err
 	}
 	return f.Get(name)
+}
+
+// PrintContextSwitch tells the user how to select the new cluster after a restore or a failover, if
+// the current context still belongs to the cluster with the ID previous.
+func PrintContextSwitch(w io.Writer, previous string) {
+	if c, err := CurrentContext(""); err == nil && c.Name == previous {
+		fmt.Fprintln(w, "the current context still points to the previous cluster. When the new member is running, "+
+			"find its context with `holdfast context list` and select it with `holdfast context use NAME`")
+	}
 }
 
 // ExplainServiceContext replaces the error of a failed context change with an explanation and a

@@ -23,6 +23,7 @@ func WithHint(err error, hint string) error { return &hintedError{err, hint} }
 // own messages.
 type ExitCode int
 
+// Error implements the error interface.
 func (c ExitCode) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
 
 // ErrUsage matches, with errors.Is, every error about invalid flags or arguments.

@@ -47,6 +47,9 @@ var (
 // checkInput runs before every command. It expands ~ in flags and arguments that are paths, and
 // rejects IP addresses with leading zeros.
 func checkInput(cmd *cobra.Command, args []string) (err error) {
+	if err := checkFlagAliases(cmd.Flags()); err != nil {
+		return err
+	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if AliasedFlag(f) != "" { // the aliased flag is visited too
 			return

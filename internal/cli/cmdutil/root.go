@@ -49,8 +49,8 @@ func Execute(ctx context.Context, root *cobra.Command, stderr io.Writer) (status
 func flagError(cmd *cobra.Command, err error) error {
 	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
 		refused := cmd.ValidateArgs(args[:1]) != nil
-		if len(SimilarCommands(cmd, args[0])) > 0 || refused && len(suggestions(cmd, args[0])) > 0 {
-			return unknownCommand(cmd, args)
+		if isMistypedCommand(cmd, args[0]) || refused && len(suggestions(cmd, args[0])) > 0 {
+			return UnknownCommand(cmd, args)
 		}
 	}
 	return UsageError(err)
@@ -68,13 +68,13 @@ func strictArgs(c *cobra.Command) {
 			// Some commands, such as `holdfast backup TO`, take arguments and also have
 			// subcommands. Their first argument counts as a typo only if it resembles a subcommand.
 			takesArgs := len(args) > 0 && inner(cmd, args[:1]) == nil
-			if cmd.HasSubCommands() && len(args) > 0 && (!takesArgs || len(SimilarCommands(cmd, args[0])) > 0) {
-				return unknownCommand(cmd, args)
+			if cmd.HasSubCommands() && len(args) > 0 && (!takesArgs || isMistypedCommand(cmd, args[0])) {
+				return UnknownCommand(cmd, args)
 			}
 			return UsageError(fmt.Errorf("wrong number of arguments (%d): %s", len(args), strings.TrimSuffix(cmd.UseLine(), " [flags]")))
 		}
 	case c.HasSubCommands() && !c.Runnable(): // cobra would print the help and exit with 0
-		c.Args, c.DisableFlagsInUseLine = unknownCommand, true
+		c.Args, c.DisableFlagsInUseLine = UnknownCommand, true
 		c.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 	}
 	for _, sub := range c.Commands() {

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// unknownCommand rejects any argument to a command that only has subcommands.
-func unknownCommand(cmd *cobra.Command, args []string) error {
+// UnknownCommand rejects any argument to a command that only has subcommands.
+func UnknownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
@@ -29,6 +29,11 @@ func Suggest(cmd *cobra.Command, words string, commands ...string) {
 	for word := range strings.FieldsSeq(words) {
 		annotate(cmd, suggestAnnotation+word, "holdfast "+strings.Join(commands, " or holdfast "))
 	}
+}
+
+// isMistypedCommand reports whether word resembles a subcommand of cmd or has a suggestion.
+func isMistypedCommand(cmd *cobra.Command, word string) bool {
+	return len(SimilarCommands(cmd, word)) > 0 || cmd.Annotations[suggestAnnotation+word] != ""
 }
 
 // maxSuggestions limits the suggestions for a common word, such as "list", to about one line.

@@ -51,6 +51,7 @@ store, and the "admin" CA issues certificates for administrators.`,
 	cmd.AddCommand(newCAImport(), newCAExport(), newCAPKCS12())
 	cmd.AddCommand(cmdutil.Alias(newCAInit(), "ca init", "ca create"), cmdutil.Alias(newCAEnd(), "ca end", "ca disable"))
 	cmdutil.Suggest(cmd, "delete remove rm stop", "ca disable")
+	cmdutil.Suggest(cmd, "enable resume", "ca disable CA --undo")
 	cmdutil.Suggest(cmd, "new add", "ca create")
 	cmdutil.Suggest(cmd, "get info status describe", "ca show")
 	return cmd
@@ -134,7 +135,7 @@ func newCAInit() *cobra.Command {
 	var life, crlLife, csrOut, pkiURL, rootOut string
 	var serveACME bool
 	cmd := &cobra.Command{
-		Use: "init NAME", Short: "Create a certificate authority (CA)", Args: cobra.ExactArgs(1),
+		Use: "init CA", Short: "Create a certificate authority (CA)", Args: cobra.ExactArgs(1),
 		Long: caInitHelp(),
 		Example: `  # Create a CA for one domain, whose certificates are valid for 30 days.
   holdfast ca init web --san 'dns:**.example.com' --cert-ttl 30d
@@ -206,7 +207,7 @@ func newCAInit() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar((*string)(&b.Mode), "mode", string(pkitypes.ModeInternal), "type of CA: internal, self-signed or external")
-	f.StringVar(&b.Subject, "subject", "", "subject of the CA, such as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: /CN=NAME)")
+	f.StringVar(&b.Subject, "subject", "", "subject of the CA, such as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: the name of the CA as the common name)")
 	f.StringVar(&b.Key, "key", "p256", "key type of the CA: "+strings.Join(certs.KeyKinds(), ", "))
 	f.StringVar(&life, "ttl", "", "lifetime of the CA certificate, such as 3650d (default: 5 years for internal, 10 for self-signed)")
 	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
@@ -261,7 +262,7 @@ func newCAAccept() *cobra.Command {
 	var t authorityTarget
 	var file string
 	cmd := &cobra.Command{
-		Use: "accept NAME --cert FILE", Short: "Install the signed certificate of an external CA", Args: cobra.ExactArgs(1),
+		Use: "accept CA --cert FILE", Short: "Install the signed certificate of an external CA", Args: cobra.ExactArgs(1),
 		Long: `Install the certificate that your own CA issued for the certificate signing
 request (CSR) of an external CA. The file must be in PEM format, with the new CA
 certificate first, followed by its chain. Only certificates are sent to the
@@ -339,7 +340,7 @@ func newCAList() *cobra.Command {
 func newCAShow() *cobra.Command {
 	var t authorityTarget
 	cmd := &cobra.Command{
-		Use: "show NAME", Short: "Show a CA or print its certificate", Args: cobra.ExactArgs(1),
+		Use: "show CA", Short: "Show a CA or print its certificate", Args: cobra.ExactArgs(1),
 		Long: `Show the details of a certificate authority (CA), or print one of its files.
 --output selects what to print:
 

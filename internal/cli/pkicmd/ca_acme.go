@@ -21,7 +21,7 @@ func newCAACME() *cobra.Command {
 	var key bool
 	var rootOut string
 	cmd := &cobra.Command{
-		Use: "acme NAME", Short: "Show or change the ACME settings of a CA", Args: cobra.ExactArgs(1),
+		Use: "acme CA", Short: "Show or change the ACME settings of a CA", Args: cobra.ExactArgs(1),
 		Long: `Show or change the ACME settings of a CA. ACME clients such as certbot, lego and
 Caddy obtain certificates by proving that they control a host name. ACME is
 disabled until you pass --on. Without flags, the command shows the settings and

@@ -44,9 +44,9 @@ func newCACerts() *cobra.Command {
 	var s certSearch
 	var connected bool
 	cmd := &cobra.Command{
-		Use: "certs [NAME]", Short: "List issued certificates", Args: cobra.MaximumNArgs(1),
-		Long: `List the certificates that the CA NAME has issued, ordered by serial number.
-Without NAME, list the certificates of all CAs. --output json includes the
+		Use: "certs [CA]", Short: "List issued certificates", Args: cobra.MaximumNArgs(1),
+		Long: `List the certificates that a CA has issued, ordered by serial number.
+Without CA, list the certificates of all CAs. --output json includes the
 certificates themselves.
 
 --output openssl-index prints an "openssl ca" database (index.txt) for use with

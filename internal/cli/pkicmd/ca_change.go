@@ -26,7 +26,7 @@ func newCAPolicy() *cobra.Command {
 	var set string
 	var dry bool
 	cmd := &cobra.Command{
-		Use: "policy NAME", Short: "Show or change the issuance policy of a CA", Args: cobra.ExactArgs(1),
+		Use: "policy CA", Short: "Show or change the issuance policy of a CA", Args: cobra.ExactArgs(1),
 		Long: `Show or change the issuance policy of a CA. The policy is printed in the format
 that --set and "holdfast ca init --policy" accept.
 
@@ -161,7 +161,7 @@ func newCAEnd() *cobra.Command {
 	var t authorityTarget
 	var undo bool
 	cmd := &cobra.Command{
-		Use: "end NAME", Short: "Stop a CA from issuing certificates", Args: cobra.ExactArgs(1),
+		Use: "end CA", Short: "Stop a CA from issuing certificates", Args: cobra.ExactArgs(1),
 		Long: `Disable a CA, so that it no longer issues or renews certificates. Existing
 certificates remain valid until they expire and can still be revoked. The
 certificate revocation list (CRL) is reissued until the CA certificate expires.
@@ -178,7 +178,8 @@ Nothing is deleted, and --undo enables the CA again.`,
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), i)
 			}
-			text := "no longer issues certificates; existing certificates remain valid and can be revoked"
+			text := "no longer issues certificates; existing certificates remain valid and can be revoked\n" +
+				"to enable it again, repeat the command with --undo"
 			if undo {
 				text = "issues certificates"
 			}

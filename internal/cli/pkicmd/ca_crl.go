@@ -25,18 +25,19 @@ func newCACRL() *cobra.Command {
 	var out string
 	var delta bool
 	cmd := &cobra.Command{
-		Use: "crl NAME", Short: "Print or write the certificate revocation list (CRL) of a CA", Args: cobra.ExactArgs(1),
+		Use: "crl CA", Short: "Print or write the certificate revocation list (CRL) of a CA", Args: cobra.ExactArgs(1),
 		Long: `Print the certificate revocation list (CRL) of a CA, or write it to --out,
 replacing the file atomically. If a revocation is missing from the CRL, the CRL
 is reissued first. The public port also serves it in DER format at
-/v1/crl/NAME.crl, without requiring a client certificate.
+/v1/crl/CA.crl, without requiring a client certificate.
 
 --output selects the format:
 
-  pem   For nginx, haproxy and OpenSSL. These programs need a CRL for every CA
-        in the chain, so if the CA is under the cluster's root, the root's CRL
-        is appended. During a rotation, the previous CA's CRL is appended too.
-  der   For etcd, Java and Windows. The output is a single CRL.
+  pem   Use this format for nginx, haproxy and OpenSSL. These programs need a
+        CRL for every CA in the chain, so if the CA is under the cluster's root,
+        the root's CRL is appended. During a rotation, the previous CA's CRL is
+        appended too.
+  der   Use this format for etcd, Java and Windows. The output is a single CRL.
 
 Without --output, an existing file keeps its format, and a new file is written
 as DER if its name ends in .crl or .der.`,

@@ -16,7 +16,7 @@ func newCADelta() *cobra.Command {
 	var s pkitypes.DeltaSettings
 	var off bool
 	cmd := &cobra.Command{
-		Use: "delta NAME", Short: "Show or change the delta CRL settings of a CA", Args: cobra.ExactArgs(1),
+		Use: "delta CA", Short: "Show or change the delta CRL settings of a CA", Args: cobra.ExactArgs(1),
 		Long: `Show or change whether a CA publishes delta certificate revocation lists (CRLs).
 A delta CRL contains only recent revocations. Clients that support delta CRLs
 can fetch the full CRL every few days and the delta CRL as often as they need.

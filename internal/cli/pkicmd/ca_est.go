@@ -18,7 +18,7 @@ func newCAEST() *cobra.Command {
 	var on, off bool
 	var profile string
 	cmd := &cobra.Command{
-		Use: "est NAME", Short: "Show or change the EST settings of a CA", Args: cobra.ExactArgs(1),
+		Use: "est CA", Short: "Show or change the EST settings of a CA", Args: cobra.ExactArgs(1),
 		Long: `Show or change a CA's settings for Enrollment over Secure Transport (EST,
 RFC 7030), which network devices, strongSwan and others use to obtain and renew
 certificates. EST is disabled until you pass --on. Without flags, the command

@@ -26,7 +26,7 @@ func newCAExport() *cobra.Command {
 	var recipients []string
 	var out string
 	cmd := &cobra.Command{
-		Use: "export NAME --out FILE", Short: "Export an encrypted offline backup of a CA", Args: cobra.ExactArgs(1),
+		Use: "export CA --out FILE", Short: "Export an encrypted offline backup of a CA", Args: cobra.ExactArgs(1),
 		Long: `Export an encrypted offline backup of a named CA. The export contains the CA's
 key, certificate chain, policy, issued certificates and revocations.
 "holdfast ca import" imports it into any cluster.

@@ -25,7 +25,7 @@ func newCAGrant() *cobra.Command {
 	var life, maxLife string
 	var oidc oidcFlags
 	cmd := &cobra.Command{
-		Use: "grant NAME --to WHO", Short: "Allow a host, job or team to request certificates", Args: cobra.ExactArgs(1),
+		Use: "grant CA --to WHO", Short: "Allow a host, job or team to request certificates", Args: cobra.ExactArgs(1),
 		Long: `Create a grant, which allows a host, job or team to request certificates from
 one CA without being an admin. The command prints a request token only once,
 because the cluster stores only its hash. Transfer it securely, as a file.
@@ -179,7 +179,7 @@ func newCAGrants() *cobra.Command {
 	var t authorityTarget
 	var includeInactive bool
 	cmd := &cobra.Command{
-		Use: "grants [NAME]", Short: "List the grants to request certificates", Args: cobra.MaximumNArgs(1),
+		Use: "grants [CA]", Short: "List the grants to request certificates", Args: cobra.MaximumNArgs(1),
 		Example: `  holdfast ca grants web
   holdfast ca grants --all`,
 		RunE: func(cmd *cobra.Command, args []string) error {

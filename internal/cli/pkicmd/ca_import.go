@@ -51,7 +51,7 @@ type importReport struct {
 func newCAImport() *cobra.Command {
 	var c caImport
 	cmd := &cobra.Command{
-		Use: "import NAME [DIR|FILE]", Short: "Import a CA from OpenSSL, easy-rsa, PKCS #12 or an export", Args: cobra.RangeArgs(1, 2),
+		Use: "import CA [DIR|FILE]", Short: "Import a CA from OpenSSL, easy-rsa, PKCS #12 or an export", Args: cobra.RangeArgs(1, 2),
 		Long: `Import an existing CA with its key, issued certificates and revocations. The
 source can be an "openssl ca" or easy-rsa directory, PEM files, a PKCS #12 file
 or an export. Clients do not need to trust a new root.
@@ -149,7 +149,7 @@ func (c *caImport) run(cmd *cobra.Command, name string) error {
 func (c *caImport) open(cmd *cobra.Command) (*caimport.Source, error) {
 	o := c.from
 	if o.From == "" && o.Cert == "" && o.Config == "" {
-		return nil, cmdutil.UsageError(errors.New("specify the CA to import: holdfast ca import NAME DIR, NAME FILE, or NAME --cert FILE --key FILE"))
+		return nil, cmdutil.UsageError(errors.New("specify the CA to import: holdfast ca import CA DIR, CA FILE, or CA --cert FILE --key FILE"))
 	}
 	p := cmdutil.NewProgress(cmd.ErrOrStderr(), "checked")
 	defer p.End()

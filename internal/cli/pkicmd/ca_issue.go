@@ -56,7 +56,7 @@ func (o *issueFlags) flags(cmd *cobra.Command) {
 	f.StringVar(&o.profile, "profile", "", "certificate profile; not needed for the cluster's built-in issuers, which have only one each")
 	f.StringVar(&o.subject, "subject", "", "subject of the certificate, such as /O=Example/CN=name")
 	f.StringSliceVar(&o.hosts, "host", nil, "host names, IP addresses and SPIFFE IDs, comma-separated or repeated")
-	f.StringVar(&o.life, "ttl", "", "lifetime of the certificate, such as 90d (default: from the policy); holders cannot renew a certificate with less than the default")
+	f.StringVar(&o.life, "ttl", "", "lifetime of the certificate, such as 90d (default: from the policy); a certificate with a shorter lifetime than the default cannot be renewed")
 	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.StringVar(&o.token, "token-file", "", "file with a request token from \"holdfast ca grant\", or - for standard input; replaces the client context and certificate")
 	f.StringVar(&o.oidcToken, "oidc-token-file", "", "file with an OIDC token that a grant trusts, such as a Kubernetes service account token, or - for standard input; requires --origin")
@@ -68,9 +68,9 @@ func newCAIssue() *cobra.Command {
 	var o issueFlags
 	var name, kind, out string
 	cmd := &cobra.Command{
-		Use: "issue NAME --profile PROFILE --name COMMON-NAME", Short: "Generate a key locally and issue a certificate for it", Args: cobra.ExactArgs(1),
-		Long: `Generate a private key on this host, request a certificate for it from the CA
-NAME, and write these files to the --out directory:
+		Use: "issue CA --profile PROFILE --name COMMON-NAME", Short: "Generate a key locally and issue a certificate for it", Args: cobra.ExactArgs(1),
+		Long: `Generate a private key on this host, request a certificate for it from a CA,
+and write these files to the --out directory:
 
   key.pem      The private key, which never leaves this host.
   cert.pem     The certificate, followed by the CA certificate if the CA is an
@@ -116,7 +116,7 @@ The profiles are:
 			if err := files.Write(key, []byte(answer.Certificate), []byte(answer.CA), origin); err != nil {
 				return cmdutil.UnwrittenCertificate(err, args[0], answer.Serial)
 			}
-			if origin == nil { // the member runs an earlier release or has no public port
+			if origin == nil { // not renewable, or the member runs an earlier release or has no public port
 				if err := os.Remove(filepath.Join(out, certagent.OriginFile)); err != nil {
 					return err
 				}
@@ -125,8 +125,14 @@ The profiles are:
 			for i, name := range names {
 				names[i] = filepath.Join(out, name)
 			}
-			if err := o.report(cmd, answer, strings.Join(names, ", ")); err != nil || origin == nil || o.output == "json" {
+			if err := o.report(cmd, answer, strings.Join(names, ", ")); err != nil || o.output == "json" {
 				return err
+			}
+			if origin == nil {
+				if o.life != "" {
+					fmt.Fprintln(cmd.ErrOrStderr(), "note: this certificate cannot be renewed, so renew.yaml was not written; renewal requires at least the CA's default lifetime")
+				}
+				return nil
 			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "renew it with: holdfast ca renew %s, or automatically with: holdfast cert agent %s\n", out, out)
 			return err
@@ -237,7 +243,7 @@ func newCASign() *cobra.Command {
 	var o issueFlags
 	var file, out string
 	cmd := &cobra.Command{
-		Use: "sign NAME --csr FILE --profile PROFILE", Short: "Issue a certificate for an existing CSR", Args: cobra.ExactArgs(1),
+		Use: "sign CA --csr FILE --profile PROFILE", Short: "Issue a certificate for an existing CSR", Args: cobra.ExactArgs(1),
 		Long: `Issue a certificate for a PKCS #10 certificate signing request (CSR) in PEM or
 DER format. Use --csr - to read standard input. Only the CSR is sent to the
 cluster, even if the file contains other data.
@@ -284,12 +290,19 @@ same certificate. The profiles are:
 	return cmd
 }
 
+// isBuiltinIssuer reports whether name is one of the cluster's own issuers, or a generation of one.
+// Members enforce the revocations of these issuers without a CRL.
+func isBuiltinIssuer(name string) bool {
+	name, _, _ = strings.Cut(name, ".")
+	return slices.Contains([]string{"member", "admin", "client", "agent", "kms"}, name)
+}
+
 func newCARevoke() *cobra.Command {
 	var t authorityTarget
 	var b admintypes.RevokeBody
 	var file string
 	cmd := &cobra.Command{
-		Use: "revoke NAME [SERIAL]", Short: "Revoke certificates and close their connections", Args: cobra.RangeArgs(1, 2),
+		Use: "revoke CA [SERIAL]", Short: "Revoke certificates and close their connections", Args: cobra.RangeArgs(1, 2),
 		PostRunE: t.checkRevocation,
 		Long: `Revoke certificates of a CA by serial number, by file or by common name. When
 the command returns, the revocation is committed: requests that use the
@@ -341,6 +354,8 @@ admin created.`,
 			printRevoked(cmd.OutOrStdout(), answer.Revoked)
 			if len(answer.Revoked) == 0 {
 				fmt.Fprintln(cmd.OutOrStdout(), "nothing to revoke: every certificate with that name is already revoked or has expired")
+			} else if !isBuiltinIssuer(args[0]) {
+				fmt.Fprintf(cmd.ErrOrStderr(), "note: relying parties that read a CRL file need the new CRL: holdfast ca crl %s --out FILE\n", args[0])
 			}
 			return printRemaining(cmd.OutOrStdout(), remaining)
 		},
