@@ -161,7 +161,7 @@ fails exists holdfast ca export web --out web.age
 says 'authority export*web, recipients' holdfast audit show
 holdfast ca revoke web --name late; holdfast ca crl web --out new.crl
 head -c -1 web.age > cut.age; holdfast backup all.age
-fails damaged there ca import web cut.age --code-file code --as-of-copy
+fails corrupt there ca import web cut.age --code-file code --as-of-copy
 fails 'does not open' there ca import web web.age --code-file other --as-of-copy
 fails 'holdfast restore' there ca import web all.age --code-file code
 fails 'holdfast ca import' holdfast backup verify web.age --code-file code
