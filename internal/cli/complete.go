@@ -29,10 +29,10 @@ func newCompletion() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "completion bash|zsh|fish|powershell",
 		Short: "Print the completion script for a shell",
-		Long: `Print the shell completion script for holdfast. It completes commands and flags,
-including those of ctl, and the names of contexts, CAs, profiles, certificates
-and members. Names are fetched from the cluster of the client context if it
-responds within a second.
+		Long: `Print the shell completion script for holdfast. The script completes commands,
+flags (also for ctl), and the names of contexts, CAs, profiles, certificates and
+members. Names are fetched from the cluster of the client context with a timeout
+of one second.
 
 To install the script for new shells, run the command for your shell.
 

@@ -24,11 +24,11 @@ func NewBackup() *cobra.Command {
 		Use: "backup TO", Short: "Back up the cluster, once or on a schedule", Args: cobra.ExactArgs(1),
 		Long: `Write a full backup of the cluster to a new file. The backup contains keys with
 their revisions and leases, users, Consul KV entries, services, CAs, revocations
-and KMS keys. Clients can continue to work during the backup.
+and KMS keys. The cluster continues to serve requests during the backup.
 
-TO is a file that does not exist yet, a directory, s3://BUCKET/PREFIX, or - for
-standard output. A backup never overwrites a file. If the file name looks like a
-command, write ./NAME.
+The destination (TO) is a new file, a directory, s3://BUCKET/PREFIX, or - for
+standard output. A backup never overwrites a file. If the file name could be
+mistaken for a subcommand, prefix it with "./".
 
 The file is encrypted for the cluster's backup recovery code and for every
 --recipient. Create the code once with "holdfast backup recovery create". To
@@ -45,7 +45,7 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 				return err
 			}
 			if output == "json" && args[0] == "-" {
-				return cmdutil.UsageError(errors.New("--output json needs standard output, so TO cannot be -"))
+				return cmdutil.UsageError(errors.New("--output json cannot be used when the backup is written to standard output"))
 			}
 			members, err := t.Client()
 			if err != nil {
@@ -84,7 +84,7 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 	t.AddUserFlag(cmd)
 	f := cmd.Flags()
 	f.StringArrayVar(&recipients, "recipient", nil, "also encrypt the backup for this age public key (age1…; repeatable)")
-	f.BoolVar(&local, "local", false, "back up one member's state without requiring quorum; the latest writes may be missing")
+	f.BoolVar(&local, "local", false, "back up the local state of a single member without requiring quorum; recent writes may be missing")
 	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.AddCommand(newBackupRecovery(), newBackupSchedule(), newBackupStatus(), newBackupList(), newBackupVerify(), newBackupPrune())
 	return cmd

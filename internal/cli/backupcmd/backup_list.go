@@ -29,11 +29,12 @@ func newBackupList() *cobra.Command {
 backups, the time ranges available for point-in-time recovery, any gaps, and the
 recovery code or recipients that can decrypt each range.
 
-FROM is a directory or s3://BUCKET/PREFIX. Without FROM, a cluster member lists
-the destination of the backup schedule.
+The location (FROM) is a directory or s3://BUCKET/PREFIX, and defaults to the
+destination of the backup schedule, which is listed by a member.
 
-No key is needed. The command checks only that all files of a range exist. To
-check their contents, use "holdfast backup verify".`,
+Listing backups does not require a decryption key. The command checks only that
+all files of a range exist. To check their contents, use
+"holdfast backup verify".`,
 		Example: `  holdfast backup list
   holdfast backup list s3://backups/production`,
 		RunE: func(cmd *cobra.Command, args []string) error {

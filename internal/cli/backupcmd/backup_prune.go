@@ -29,23 +29,24 @@ func newBackupPrune() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "prune FROM --cluster ID", Short: "Delete the scheduled backups of a previous cluster", Args: cobra.ExactArgs(1),
 		Long: `Delete the scheduled backups that a previous cluster left at a destination. A
-restore or failover creates a cluster with a new ID, and retention never deletes
-the files of another cluster. To see the IDs, run "holdfast backup list".
+restore or failover creates a cluster with a new ID, and the retention policy
+does not apply to the files of another cluster. To see the IDs, run
+"holdfast backup list".
 
-The command shows what it will delete and asks for confirmation. It refuses to
-delete the newest backups at the destination, the backups of the cluster created
-by the last failover or restore, and the backups of the cluster in the current
-context. Manual backups are never deleted.`,
+The command lists the backups to be deleted and prompts for confirmation. The
+command refuses to delete the newest backups at the destination, the backups of
+the cluster created by the last failover or restore, and the backups of the
+cluster in the current context. Manual backups are never deleted.`,
 		Example: "  holdfast backup prune s3://backups/production --cluster 6451068f441d1f91",
 		RunE:    func(cmd *cobra.Command, args []string) error { return p.run(cmd, args[0]) },
 	}
 	p.t.AddFlags(cmd)
 	p.t.AddUserFlag(cmd)
 	f := cmd.Flags()
-	f.StringVar(&p.cluster, "cluster", "", "ID of the cluster whose backups to delete")
-	f.StringVar(&p.history, "history", "", "delete only this history of the cluster")
+	f.StringVar(&p.cluster, "cluster", "", "ID of the cluster to delete backups for")
+	f.StringVar(&p.history, "history", "", "delete only the backups with this history ID")
 	f.BoolVar(&p.yes, "yes", false, "do not ask for confirmation; required without a terminal")
-	f.BoolVar(&p.force, "force", false, "delete the backups even if they are the newest or the cluster is still running")
+	f.BoolVar(&p.force, "force", false, "delete the backups even if they are the most recent backups or the cluster is still running")
 	cmdutil.AddOutputFlag(cmd, &p.output)
 	return cmd
 }
@@ -119,19 +120,19 @@ func (p *pruneFlags) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cl
 	case len(newest.Full()) == 0:
 		return cmdutil.WithHint(errors.New("the newest backups at the destination have no usable full backup yet"), hint)
 	case !slices.Contains(toDelete, cluster.Newest()) && len(cluster.Newest().Full()) == 0:
-		return cmdutil.WithHint(errors.New("the newest history of that cluster has no usable full backup yet"), hint)
+		return cmdutil.WithHint(errors.New("the newest history of the specified cluster has no usable full backup yet"), hint)
 	case !slices.Contains(toDelete, cluster.Newest()):
 		return nil
 	}
 	if former := plan.Predecessor(cluster); former != nil {
-		return cmdutil.WithHint(fmt.Errorf("that cluster is the successor of cluster %s after a failover or restore, so it may have the newest data", node.HexID(former.ID)), hint)
+		return cmdutil.WithHint(fmt.Errorf("the specified cluster is the successor of cluster %s after a failover or restore and may contain the newest data", node.HexID(former.ID)), hint)
 	}
 	// Two running clusters may share a destination, so ask the current cluster if it is reachable.
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	var s backup.Status
 	if cmdutil.Call(ctx, &p.t, "backup/schedule", nil, &s) == nil && s.Cluster == node.HexID(cluster.ID) && s.Schedule != nil {
-		return cmdutil.WithHint(errors.New("that cluster is running and has a backup schedule"), hint)
+		return cmdutil.WithHint(errors.New("the specified cluster is running and has a backup schedule"), hint)
 	}
 	return nil
 }

@@ -22,9 +22,9 @@ func newBackupRecovery() *cobra.Command {
 	var yes bool
 	create := &cobra.Command{
 		Use: "create", Short: "Create the backup recovery code and print it once", Args: cobra.NoArgs,
-		Long: `Create the cluster's backup recovery code and print it. The code is not stored
-anywhere. Anyone who has both the code and a backup can read all of the
-cluster's data. Older backups still require the previous code.
+		Long: `Create the cluster's backup recovery code and print it. The cluster does not
+store the code. Anyone who has both the code and a backup can read all of the
+cluster's data. Existing backups must still be decrypted with the previous code.
 
 The new code takes effect only after it has been written to the output. On a
 terminal, the command asks for confirmation before it replaces a code.

@@ -34,19 +34,20 @@ func newBackupSchedule() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "schedule [TO]", Short: "Schedule continuous backups for point-in-time recovery", Args: cobra.MaximumNArgs(1),
 		Long: `Schedule automatic full and incremental backups for point-in-time recovery with
-"holdfast restore TO --at TIME". TO is a directory that all members share, or
-s3://BUCKET/PREFIX. Specify "none" to remove the schedule and keep the backups.
+"holdfast restore TO --at TIME". The destination (TO) is a directory that is
+shared by all members, or s3://BUCKET/PREFIX. Specify "none" to remove the
+schedule and keep the backups.
 
 If a schedule exists, the command changes only the settings that you specify,
 and prints the changes. The defaults apply only to a new schedule.
 
-If TO is an S3 URL, the command reads the credentials, endpoint, region and CA
-bundle from its environment or AWS profile. They are encrypted and stored with
-the schedule. If the command finds no credentials, the stored credentials are
-kept. They are never sent to a different endpoint.
+For an S3 destination, the command reads the credentials, endpoint, region and
+CA bundle from its environment or AWS profile. These settings are encrypted and
+stored with the schedule. If the command finds no credentials, the stored
+credentials are kept. Stored credentials are never sent to a different endpoint.
 
-Members of "holdfast etcd" and "holdfast consul agent" write files only for an
-authenticated caller. Use a client certificate, --user, or a Unix socket
+Members of "holdfast etcd" and "holdfast consul agent" require an authenticated
+client to schedule backups. Use a client certificate, --user, or a Unix socket
 (--endpoints unix:///PATH).`,
 		Example: `  holdfast backup schedule s3://backups/production --keep 90d
   holdfast backup schedule /mnt/backups --every 6h
@@ -64,10 +65,10 @@ authenticated caller. Use a client certificate, --user, or a Unix socket
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	f := cmd.Flags()
-	cmdutil.DurationVar(f, &o.every, "every", backup.DefaultEvery, "time between full backups")
-	cmdutil.DurationVar(f, &o.log, "log-every", backup.DefaultLog, "time between incremental backups; roughly the window of data loss if all members are lost")
+	cmdutil.DurationVar(f, &o.every, "every", backup.DefaultEvery, "interval between full backups")
+	cmdutil.DurationVar(f, &o.log, "log-every", backup.DefaultLog, "interval between incremental backups, which approximates the recovery point objective (RPO)")
 	cmdutil.DurationVar(f, &o.keep, "keep", backup.DefaultKeep, "retention period for point-in-time recovery")
-	f.StringArrayVar(&o.recipients, "recipient", nil, "also encrypt for this age public key (repeatable); replaces the stored recipients, and \"none\" clears them")
+	f.StringArrayVar(&o.recipients, "recipient", nil, "additional age public key to encrypt backups for (repeatable); replaces the stored recipients, and \"none\" clears the list")
 	f.BoolVar(&o.memberCredentials, "member-credentials", false, "use the S3 credentials in the environment of each member")
 	cmdutil.AddOutputFlag(cmd, &o.output)
 	return cmd

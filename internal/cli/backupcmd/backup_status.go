@@ -24,9 +24,9 @@ func newBackupStatus() *cobra.Command {
 restored from an unbroken chain of files at the destination. Members cannot
 decrypt backups. To check the contents, use "holdfast backup verify".
 
-Use --check for monitoring and scripts. It makes a member read the destination
-immediately, prints only the problems, and exits with status 1 if there are any.
-A missing schedule counts as a problem.`,
+Use --check for monitoring and scripts. With --check, a member scans the
+destination immediately. The command prints only problems, and exits with status
+1 if a problem is found. A missing schedule counts as a problem.`,
 		Example: `  holdfast backup status
 
   # For monitoring: exit with 1 if there is a problem.
@@ -45,7 +45,7 @@ A missing schedule counts as a problem.`,
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	cmdutil.AddOutputFlag(cmd, &output)
-	cmd.Flags().BoolVar(&check, "check", false, "check the files at the destination, print only problems, and exit with status 1 if there are any")
+	cmd.Flags().BoolVar(&check, "check", false, "check the files at the destination, print only problems, and exit with status 1 if a problem is found")
 	return cmd
 }
 
@@ -53,7 +53,7 @@ func checkBackups(cmd *cobra.Command, t *cmdutil.Target, output string) error {
 	var c backup.Checked
 	err := askDestination(cmd.Context(), t, "backup/check", &c)
 	if errors.Is(err, admintypes.ErrNoRoute) {
-		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot check its backups"), "upgrade it, or run: holdfast backup verify FROM")
+		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot check its backups"), "upgrade the member, or run: holdfast backup verify FROM")
 	}
 	if err != nil {
 		return err

@@ -20,11 +20,11 @@ func newBackupVerify() *cobra.Command {
 		Use: "verify FROM", Short: "Check that a backup can be restored, without restoring it", Args: cobra.ExactArgs(1),
 		Long: `Verify a backup by reading every file that "holdfast restore" would use with the
 same arguments. The command checks that the key decrypts each file, that the
-cluster signed it, and that no file is missing or corrupt. It writes nothing.
+cluster signed it, and that no file is missing or corrupt. No files are written.
 
-For scheduled backups, it reads the latest full backup before the point in time
-and the incremental backups that follow. To find gaps at other times, use
-"holdfast backup list".`,
+For scheduled backups, the command reads the latest full backup before the point
+in time and the incremental backups that follow. To find gaps at other times,
+use "holdfast backup list".`,
 		Example: `  holdfast backup verify s3://backups/production --code-file code
   holdfast backup verify /mnt/backups --at "yesterday 14:00" --code-file code`,
 		RunE: func(cmd *cobra.Command, args []string) error {

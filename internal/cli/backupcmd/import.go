@@ -34,11 +34,11 @@ type firstMember struct{ as, dataDir, name, host, kek, peerURLs string }
 
 func (t *firstMember) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&t.as, "as", "etcd", "command that will start the member: etcd, or server (which creates its own CA)")
-	f.StringVar(&t.dataDir, "data-dir", "", "data directory to create (default: the default of the command selected by --as)")
+	f.StringVar(&t.as, "as", "etcd", "server mode of the new member: etcd or server (server mode creates its own CA)")
+	f.StringVar(&t.dataDir, "data-dir", "", "data directory to create (default: depends on --as)")
 	f.StringVar(&t.name, "name", "", "name of the new member")
-	f.StringVar(&t.host, "advertise-host", "", "with --as server: name or address at which other hosts reach this host (default: its first address)")
-	f.StringVar(&t.peerURLs, "peer-urls", "", "with --as etcd: the member's --initial-advertise-peer-urls")
+	f.StringVar(&t.host, "advertise-host", "", "hostname or IP address to advertise to other hosts; requires --as server (default: the host's first address)")
+	f.StringVar(&t.peerURLs, "peer-urls", "", "peer URLs to advertise, as in --initial-advertise-peer-urls; requires --as etcd")
 	f.StringVar(&t.kek, "seal-kek", "", "location of the key encryption key (KEK), as for \"holdfast server --seal-kek\"")
 }
 
@@ -64,12 +64,12 @@ func newImportEtcd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "etcd [FROM]", Short: "Create a new cluster from etcd's data", Args: cobra.MaximumNArgs(1),
 		Long: `Migrate from etcd by creating the first member of a new cluster in an empty data
-directory. FROM is a file written by "etcdctl snapshot save", or the data
-directory of a stopped etcd. The source is not modified.
+directory. The source (FROM) is a file written by "etcdctl snapshot save", or
+the data directory of a stopped etcd. The source is not modified.
 
-Every import creates a separate cluster, so run it on only one host. To keep
-etcd's membership, do not import. Instead, stop etcd on all members and start
-"holdfast etcd" on the same directories, or on the directories written by
+Every import creates a separate cluster, so run the import on only one host. To
+keep etcd's membership, do not import. Instead, stop etcd on all members and
+start "holdfast etcd" on the same directories, or on the directories written by
 "etcdutl snapshot restore".
 
 Keys are imported with their revisions, versions, leases and uncompacted
@@ -109,7 +109,7 @@ member add", or with "holdfast token create" if you used --as server.`,
 	}
 	t.flags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&walDir, "wal-dir", "", "without --from: the --wal-dir of the stopped etcd, if it used that flag")
+	f.StringVar(&walDir, "wal-dir", "", "WAL directory of the stopped etcd, if etcd was started with --wal-dir; ignored with --from")
 	f.StringVar(&from, "from", "", "client URLs of a running etcd, comma-separated")
 	old.AddTLSFlags(cmd)
 	for _, name := range []string{"cacert", "client-cert", "client-key"} {
@@ -117,7 +117,7 @@ member add", or with "holdfast token create" if you used --as server.`,
 	}
 	cmdutil.AddResultFlag(cmd)
 	old.AddUserFlag(cmd)
-	cmdutil.DurationVar(f, &idle, "when-idle", 0, "with --from: cut over when etcd has had no writes for this long, such as 10s, instead of waiting for Enter")
+	cmdutil.DurationVar(f, &idle, "when-idle", 0, "with --from, cut over automatically after this period without writes, such as 10s, instead of waiting for Enter")
 	return cmd
 }
 

@@ -199,11 +199,11 @@ func inLocation(wall time.Time, location *time.Location, abbreviation string) (t
 	}
 	switch {
 	case len(found) == 2:
-		return wall, fmt.Errorf("that local time occurred twice: write %s or %s", found[0].Format(time.RFC3339), found[1].Format(time.RFC3339))
+		return wall, fmt.Errorf("the local time occurred twice and is ambiguous: write %s or %s", found[0].Format(time.RFC3339), found[1].Format(time.RFC3339))
 	case len(found) == 1:
 		return found[0], nil
 	case abbreviation != "":
 		return wall, fmt.Errorf("%s is not this host's time zone on that date: write the offset instead, such as +01:00", abbreviation)
 	}
-	return wall, errors.New("that local time was skipped when the clocks changed: add an offset, such as +01:00")
+	return wall, errors.New("the local time was skipped by a daylight saving time transition: add an offset, such as +01:00")
 }

@@ -69,26 +69,27 @@ func NewRestore() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "restore FROM", Short: "Restore a backup or a point in time as a new cluster", Args: cobra.ExactArgs(1),
 		Long: `Restore a backup, or perform point-in-time recovery, by creating the first
-member of a new cluster in an empty data directory. FROM is a file, - for
-standard input, or the directory or s3://BUCKET/PREFIX of a backup schedule.
-With scheduled backups, --at selects any time within the retention period. The
-only key that you need is the cluster's backup recovery code.
+member of a new cluster in an empty data directory. The source (FROM) is a file,
+- for standard input, or the directory or s3://BUCKET/PREFIX of a backup
+schedule. With scheduled backups, --at selects any time within the retention
+period. Only the cluster's backup recovery code is required to decrypt the
+backup.
 
 The new cluster has a different ID, so its members and the members of the
-previous cluster reject each other. Clients keep their certificates. Keys,
-users, services and CAs are restored to the selected point in time. Revisions
-jump far ahead, so that watchers notice that they must read the data again.
-Existing join tokens become invalid.
+previous cluster reject each other. Client certificates remain valid. Keys,
+users, services and CAs are restored to the selected point in time. The revision
+is increased by a large offset to force watchers to resynchronize. Existing join
+tokens become invalid.
 
 Some state is never rolled back: KMS keys, the recovery code, certificate
 records, and all revocations, including removed users and permissions. This
 state is carried over from all later backups that can be read. The command
-reports what it carried over, what it could not read, and the remaining steps.
+reports the preserved state, any unreadable backups, and the remaining steps.
 
-After the restore, start the member and let other members join it. On a host
-with the package, --service also starts the member. It stops holdfast.service
-only after the whole backup has been restored, and keeps the previous data
-directory under a different name.
+After the restore, start the member and let other members join it. If Holdfast
+was installed from a package, --service also starts the member. holdfast.service
+is stopped only after the backup has been fully restored. The previous data
+directory is renamed and preserved.
 
 A backup of Consul agents is restored as the data directory of a server. Start
 the server with its usual configuration:
@@ -116,7 +117,7 @@ the server with its usual configuration:
 	o.flags(cmd)
 	m.define(cmd.Flags())
 	f := cmd.Flags()
-	f.BoolVar(&forService, "service", false, "restore for holdfast.service with its settings, user and key encryption key (KEK), and start it (requires root)")
+	f.BoolVar(&forService, "service", false, "restore with the settings, user and key encryption key (KEK) of holdfast.service, and start the service (requires root)")
 	f.BoolVar(&replace, "replace", false, clustercmd.ReplaceUsage)
 	how.define(cmd)
 	return cmd
@@ -127,10 +128,10 @@ type restoredMember struct{ file, dataDir, name, host, kek, peerURLs string }
 
 func (m *restoredMember) define(f *pflag.FlagSet) {
 	f.StringVar(&m.file, "config", "", "\"holdfast server\" YAML configuration file for the new member; flags override it")
-	f.StringVar(&m.dataDir, "data-dir", "", "data directory to create (default: holdfast.data, or for \"holdfast etcd\" NAME.etcd; required for \"holdfast consul agent\")")
+	f.StringVar(&m.dataDir, "data-dir", "", "data directory to create (default: holdfast.data, or for \"holdfast etcd\" NAME.etcd); required for backups of Consul agents")
 	f.StringVar(&m.name, "name", "", "name of the new member")
-	f.StringVar(&m.host, "advertise-host", "", "name or address at which other hosts reach this host (default: its first address)")
-	f.StringVar(&m.peerURLs, "peer-urls", "", "for a \"holdfast etcd\" cluster: the member's --initial-advertise-peer-urls")
+	f.StringVar(&m.host, "advertise-host", "", "hostname or IP address to advertise to other hosts (default: the host's first address)")
+	f.StringVar(&m.peerURLs, "peer-urls", "", "peer URLs to advertise, as in --initial-advertise-peer-urls; applies only to \"holdfast etcd\" clusters")
 	f.StringVar(&m.kek, "seal-kek", "", "location of the key encryption key (KEK), as for \"holdfast server --seal-kek\"")
 }
 
@@ -138,7 +139,7 @@ func (m *restoredMember) define(f *pflag.FlagSet) {
 // nil unless --service is set.
 func (m *restoredMember) config(mode config.Mode, s *serviceRestore) (*config.Config, error) {
 	if mode != config.ModeServer && (s != nil || m.file != "") {
-		return nil, cmdutil.WithHint(fmt.Errorf("this is a backup of `holdfast %s`, but --service and --config are for `holdfast server`", mode), "restore it with --data-dir instead")
+		return nil, cmdutil.WithHint(fmt.Errorf("this is a backup of `holdfast %s`, but --service and --config are for `holdfast server`", mode), "restore the backup with --data-dir instead")
 	}
 	if s != nil {
 		return s.Config, nil

@@ -29,7 +29,7 @@ type restoreFlags struct {
 func (f *restoreFlags) define(cmd *cobra.Command) {
 	set := cmd.Flags()
 	set.StringArrayVar(&f.crls, "crl", nil, "file containing a CRL from the previous cluster that is newer than the backup (repeatable)")
-	set.BoolVar(&f.skip, "skip-later-revocations", false, "do not carry over revocations made after the restore point, to undo a mistake; KMS keys are always carried over")
+	set.BoolVar(&f.skip, "skip-later-revocations", false, "do not reapply revocations made after the restore point; KMS keys created after that point are always preserved")
 	cmdutil.AddOutputFlag(cmd, &f.output)
 }
 

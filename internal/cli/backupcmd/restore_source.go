@@ -32,8 +32,8 @@ func (k *KeyFlags) AddFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringArrayVar(&k.codeFiles, "code-file", nil, "file containing a backup recovery code (repeatable; default: HOLDFAST_BACKUP_CODE, or a prompt)")
 	f.StringArrayVar(&k.identities, "identity", nil, "file containing a recipient's age identity from age-keygen, to use instead of the recovery code (repeatable)")
-	f.StringVar(&k.signer, "signed-by", "", "with --identity: the key that must have signed the backup, as printed by \"holdfast backup recovery show\"")
-	f.BoolVar(&k.anySigner, "any-signer", false, "with --identity: accept a backup with any signature")
+	f.StringVar(&k.signer, "signed-by", "", "expected signing key of the backup, as printed by \"holdfast backup recovery show\"; requires --identity")
+	f.BoolVar(&k.anySigner, "any-signer", false, "accept a backup signed by any key; requires --identity")
 }
 
 // Given reports whether any of the flags is set.
@@ -72,7 +72,7 @@ func (k *KeyFlags) Keys(cmd *cobra.Command, stdinTaken bool) (out backupfile.Key
 		// Reject a mistyped code here, or it would look like a valid code that does not match a
 		// later file.
 		if _, err := seal.RecoveryKEK(code); err != nil {
-			return out, cmdutil.WithHint(fmt.Errorf("--code-file %s: %w", name, err), "put one code in each file, and repeat --code-file for multiple codes")
+			return out, cmdutil.WithHint(fmt.Errorf("--code-file %s: %w", name, err), "store one code in each file, and repeat --code-file for multiple codes")
 		}
 		codes = append(codes, code)
 	}
@@ -132,9 +132,9 @@ func (o *sourceFlags) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&o.at, "at", "", `point in time to restore: a revision, or a time such as "5m ago", "2026-12-22 14:00" (local) or 2026-12-22T14:00:00Z (default: the newest state)`)
 	f.StringVar(&o.cluster, "cluster", "", "ID of the cluster, if the destination contains backups of several clusters")
-	f.StringVar(&o.history, "history", "", "ID of a history, as shown by \"holdfast backup list\" (default: the history that contains the point in time)")
-	f.BoolVar(&o.stopAtGap, "stop-at-gap", false, "if a file is missing or corrupt, accept the newest state before it")
-	f.Int64Var(&o.minRevision, "min-revision", 0, "reject a backup that ends before this revision")
+	f.StringVar(&o.history, "history", "", "ID of the backup history to use, as shown by \"holdfast backup list\" (default: the history that contains the point in time)")
+	f.BoolVar(&o.stopAtGap, "stop-at-gap", false, "stop at the first missing or corrupt file and use the last recoverable state")
+	f.Int64Var(&o.minRevision, "min-revision", 0, "fail if the last revision in the backup is lower than this revision")
 }
 
 // options builds the restore options from the flags, and reads the keys that they specify. Progress

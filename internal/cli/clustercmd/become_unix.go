@@ -15,5 +15,5 @@ func becomeEtcdctl(args, env []string) error {
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("starting etcdctl: %w", syscall.Exec(self, append([]string{"etcdctl"}, args...), env))
+	return fmt.Errorf("failed to start etcdctl: %w", syscall.Exec(self, append([]string{"etcdctl"}, args...), env))
 }

@@ -25,15 +25,15 @@ client certificate. "holdfast server" writes a context for the user who starts
 it, and renews the certificate while it runs.
 
 Without --context, commands use the current context. The first context that is
-written becomes the current context. It remains current until you select another
-with "holdfast context use", or until a new server uses the same addresses.
+written becomes the current context. The current context changes only when you
+run "holdfast context use", or when a new server starts on the same addresses.
 
 Contexts are stored in the user's configuration directory ($XDG_CONFIG_HOME or
 ~/.config). If root has no contexts, commands run by root use the contexts of
 the packaged service in ` + contexts.ServiceDir + `.
 
-If a service user has no home directory, the server logs the directory that it
-uses instead. To list the contexts there, run:
+If a service user has no home directory, the server logs the path of a fallback
+directory. To list the contexts in that directory, run:
 
   XDG_CONFIG_HOME=DIR holdfast context list`,
 		Example: `  holdfast context list

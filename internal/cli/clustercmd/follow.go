@@ -41,14 +41,14 @@ mutual TLS and then receives every write, usually within a second. The copy is
 encrypted at rest with this host's own key. The standby is not a member: the
 cluster does not wait for it, and it does not count toward quorum.
 
-The standby needs an admin certificate for the cluster. It also needs the flags
-of the member that it becomes after "holdfast follow take-over". After a
-failover, the same command line starts that member.
+The standby requires an admin certificate for the cluster. Also specify the
+server flags to use after "holdfast follow take-over" promotes the standby to a
+member. After a failover, the same command line starts the promoted member.
 
 To fail back, stop the members of the previous cluster and run this command with
---replace on each of their hosts. It moves the member's data aside and follows
-the new cluster. When you then fail over to one of these hosts, the other hosts
-join it.`,
+--replace on each of their hosts. The command renames the existing data
+directory and starts replicating from the new cluster. When you then promote one
+of these standbys, the other standbys join the promoted member.`,
 		Args: cobra.NoArgs,
 		Example: `  # On a member's host, issue a certificate and copy it to the standby's host.
   holdfast ca issue admin --name standby --out standby
@@ -71,8 +71,8 @@ join it.`,
 	f.define(cmd.Flags(), c)
 	hideStartFlags(cmd)
 	t.AddFlags(cmd)
-	cmd.Flags().BoolVar(&t.replace, "replace", false, "after a failover, move an old member's data directory aside and follow the new cluster")
-	cmd.Flags().BoolVar(&t.service, "service", false, "copy the cluster, start holdfast.service as its standby, and exit (requires root)")
+	cmd.Flags().BoolVar(&t.replace, "replace", false, "after a failover, rename the existing data directory and replicate from the new cluster")
+	cmd.Flags().BoolVar(&t.service, "service", false, "copy the cluster's data, start holdfast.service as a standby, and exit (requires root)")
 	return cmd
 }
 
@@ -157,13 +157,13 @@ func newForgetStandby() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "forget NAME", Short: "Stop monitoring a decommissioned standby", Args: cobra.ExactArgs(1),
-		Long: `Remove the standby NAME from the cluster's list of standbys, so that "holdfast
-status" no longer reports it as missing. If the standby is still following the
-cluster, it is registered again. If its certificate is no longer needed, also
-revoke it with "holdfast ca revoke".
+		Long: `Remove the specified standby from the cluster's list of standbys, so that
+"holdfast status" no longer reports it as missing. If the standby is still
+following the cluster, it is registered again. If the standby's certificate is
+no longer needed, revoke it with "holdfast ca revoke".
 
-After a failover, run "holdfast follow forget former" on the new cluster to
-declare that the previous cluster will never return.`,
+After a failover, run "holdfast follow forget former" on the new cluster to mark
+the previous cluster as permanently decommissioned.`,
 		Example: "  holdfast follow forget site-b",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			members, err := t.Client()

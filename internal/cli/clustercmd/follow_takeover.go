@@ -27,17 +27,19 @@ func newTakeOver() *cobra.Command {
 		Use: "take-over", Short: "Fail over to the standby on this host", Args: cobra.NoArgs,
 		Long: `Fail over to the standby on this host. The command checks that the new member
 can start, makes the followed cluster read-only, receives its last writes, and
-starts the standby as the first member of a new cluster. It succeeds once that
-member has accepted a write. No write is lost, and revisions and watches
-continue. After a failure or Ctrl-C, the followed cluster accepts writes again.
+starts the standby as the first member of a new cluster. The failover is
+complete once the new member has accepted a write. No writes are lost, revisions
+are preserved, and watches can resume. If the command fails or is interrupted,
+the followed cluster accepts writes again.
 
 If the followed cluster is unreachable, the command changes nothing, because
 that cluster may still be accepting writes. If the cluster is lost, repeat the
-command with --lost. In that case, its last writes may be missing, revisions
-jump far ahead, and the previous cluster is made read-only if it returns.
+command with --lost. With --lost, the most recent writes may be lost, and the
+revision is increased by a large offset. The previous cluster is made read-only
+if it becomes reachable again.
 
-Clients keep their certificates but need the new addresses. Other members join
-with a token from the new cluster.`,
+Client certificates remain valid, but clients must be configured with the new
+endpoints. Other members join with a token from the new cluster.`,
 		Example: "  holdfast follow take-over --data-dir standby.data --code-file recovery-code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := l.config(cmd)
@@ -147,11 +149,11 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 func newReseed() *cobra.Command {
 	var l localFlags
 	cmd := &cobra.Command{
-		Use: "reseed", Short: "Move the standby's data aside and copy the cluster again", Args: cobra.NoArgs,
-		Long: `Move the data of the standby on this host aside, and copy the cluster again. Use
-this command when the standby has diverged, or to follow the new cluster after a
-failover or a restore. It has no effect on a standby that is following its
-cluster.
+		Use: "reseed", Short: "Resynchronize a standby and keep its previous data", Args: cobra.NoArgs,
+		Long: `Rename the data directory of the local standby, and resynchronize the standby
+from the cluster. Use this command when the standby has diverged, or to follow
+the new cluster after a failover or a restore. The command has no effect if the
+standby is replicating normally.
 
 The previous copy is never deleted. To read it, use "holdfast follow salvage".`,
 		Example: "  holdfast follow reseed --data-dir standby.data",
@@ -211,10 +213,11 @@ func newSalvage() *cobra.Command {
 	var f serverFlags
 	cmd := &cobra.Command{
 		Use: "salvage", Short: "Serve a standby's previous copy as a read-only cluster", Args: cobra.NoArgs,
-		Long: `Serve a copy that "holdfast follow reseed" moved aside, until you press Ctrl-C.
-The copy becomes a separate, read-only cluster that accepts the certificates of
-the followed cluster. You can read lost writes from it and write them to the
-followed cluster again. This command does not change the followed cluster.
+		Long: `Serve a data directory that was moved by "holdfast follow reseed". The command
+runs until it is interrupted. The copy becomes a separate, read-only cluster
+that accepts the certificates of the followed cluster. Use this cluster to
+recover lost writes and reapply them to the followed cluster. This command does
+not change the followed cluster.
 
 By default, the peer and public listeners use free loopback ports.`,
 		Example: `  holdfast follow salvage --data-dir standby.data.replaced-20260102T030405Z \

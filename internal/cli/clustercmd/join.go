@@ -25,17 +25,19 @@ func NewJoin() *cobra.Command {
 		Use:   "join [TOKEN]",
 		Short: "Move a running, unused member into another cluster",
 		Long: `Move the running member on this host into another cluster. Use this command when
-a package or systemd unit has started the member and it has bootstrapped its own
-cluster, which is still unused. The member's command line does not change.
+a member that was started by a package or systemd unit has bootstrapped its own
+cluster, and that cluster is still unused. The member's startup flags do not
+need to be changed.
 
-You can also pass the token in HOLDFAST_JOIN or as an argument. Note that other
-users of the host can see arguments.
+You can also pass the token in HOLDFAST_JOIN or as an argument. Command-line
+arguments are visible to other users on the host.
 
-The member first checks that its own cluster is empty and that the other cluster
-accepts it. If not, the command reports the reason and changes nothing. The
-member then restarts within the same process and joins the other cluster. It
-keeps its key encryption key (KEK), its recovery codes and its audit log. The
-client context switches to the new cluster.`,
+The member first checks that its own cluster is empty and that the target
+cluster accepts the join request. If either check fails, the command returns an
+error without making changes. Otherwise, the member restarts in-process and
+joins the target cluster. The member keeps its key encryption key (KEK), its
+recovery codes and its audit log. The client context switches to the new
+cluster.`,
 		Args: cobra.MaximumNArgs(1),
 		Example: `  # On a member of the cluster to join:
   holdfast token create > token

@@ -29,7 +29,7 @@ func newMemberRemove() *cobra.Command {
 		Use: "remove NAME|ID", Short: "Remove a member from the cluster permanently", Args: cobra.ExactArgs(1),
 		Long: `Remove a member from the cluster permanently, as "holdfast ctl member remove"
 does. A running member exits, and its data directory cannot be used again. The
-cluster refuses a removal that would leave it without a quorum.`,
+removal is rejected if it would break quorum.`,
 		Example: `  holdfast member remove node-3
   holdfast member remove 8e9e05c52164694d`,
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -15,20 +15,21 @@ func NewReadOnly() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "read-only", Short: "Make the cluster read-only, or writable again",
 		Long: `Make the cluster read-only, or writable again. In a read-only cluster, keys,
-leases, Consul KV entries, services, sessions and users cannot change. Reads,
-certificate operations, rotations, backups and membership changes still work.
+leases, Consul KV entries, services, sessions and users cannot be modified.
+Reads, certificate operations, rotations, backups and membership changes still
+work.
 
 A failover with "holdfast follow take-over" makes the previous cluster
-read-only. When a cluster becomes writable again, its leases and sessions
-restart with their full TTL.`,
+read-only. When a cluster becomes writable again, the TTLs of all leases and
+sessions are reset.`,
 		Example: `  holdfast read-only on
   holdfast read-only off`,
 	}
 	cmd.AddCommand(newReadOnlyChange(true, "on", "Reject writes from clients"))
 	off := newReadOnlyChange(false, "off", "Accept writes from clients")
 	off.Long = `Accept writes from clients again. After a failover, the previous cluster rejects
-this command while a successor cluster is reachable, because clients could write
-to both. If the successor is unreachable, it is made read-only when it returns.`
+this command while a successor cluster is reachable, to prevent split-brain. An
+unreachable successor cluster is made read-only when it becomes reachable again.`
 	cmd.AddCommand(off)
 	return cmd
 }
@@ -64,7 +65,7 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	if !on {
-		cmd.Flags().BoolVar(&change.Force, "force", false, "accept writes even if the successor cluster also accepts writes")
+		cmd.Flags().BoolVar(&change.Force, "force", false, "enable writes even if the successor cluster is writable")
 	}
 	return cmd
 }

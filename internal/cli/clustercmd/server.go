@@ -40,10 +40,10 @@ func NewServer() *cobra.Command {
 		Use:   "server",
 		Short: "Start a member with mutual TLS and encryption at rest",
 		Long: `Start a secure cluster member. With an empty data directory, the member creates
-its own certificate authority (CA). It uses TLS on every port, requires mutual
-TLS on every port that serves data, and encrypts all data at rest. It also
-writes a client context for the user who started it, so that "holdfast ctl" and
-"holdfast status" work immediately.
+its own certificate authority (CA). The member uses TLS on every port, requires
+mutual TLS on every port that serves data, and encrypts all data at rest. The
+member also writes a client context for the current user, so "holdfast ctl" and
+"holdfast status" require no further configuration.
 
 To add a member, run "holdfast token create" on an existing member, and start
 the new member with that token.
@@ -61,8 +61,8 @@ The key encryption key (KEK) for the data directory is stored in the user's
 configuration directory, unless --seal-kek specifies another location.
 
 All settings can be stored in a YAML file (--config), which is parsed strictly.
-Flags override the file. --print-config validates the effective configuration
-and prints every key and its value in the same format.`,
+Flags take precedence over values in the file. --print-config validates the
+effective configuration and prints every key and its value in the same format.`,
 		Args: cobra.NoArgs,
 		Example: `  # Bootstrap a cluster, or restart this member.
   holdfast server
@@ -121,9 +121,9 @@ func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 	fl.StringVar(&c.Name, "name", c.Name, "name of this member (default: the host name)")
 	fl.Lookup("name").DefValue = "" // the help becomes a man page, so it must not depend on the host
 	fl.StringVar(&c.DataDir, "data-dir", c.DataDir, "path to the data directory")
-	fl.StringVar(&c.Join, "join", "", "join token for an existing cluster (prefer --join-file or HOLDFAST_JOIN, because other users can see arguments)")
+	fl.StringVar(&c.Join, "join", "", "join token for an existing cluster (prefer --join-file or HOLDFAST_JOIN, because arguments are visible to other users)")
 	fl.StringVar(&c.JoinFile, "join-file", "", "file containing the join token; not needed after the member has joined")
-	fl.StringVar(&c.Bootstrap.InitialCluster, "peers", "", "current addresses of the other members, needed only if all of them have moved at once: NAME=https://HOST:2380,...")
+	fl.StringVar(&c.Bootstrap.InitialCluster, "peers", "", "peer URLs of the other members (NAME=https://HOST:2380,...); required only if all members have moved to new addresses at the same time")
 	fl.StringVar(&f.listenClient, "listen-client", c.Listen.Client.String(), "URLs to listen on for client traffic")
 	fl.StringVar(&f.listenPeer, "listen-peer", c.Listen.Peer.String(), "URLs to listen on for peer traffic")
 	fl.StringVar(&f.listenPublic, "listen-public", c.Listen.Public.String(), "URLs to listen on for public requests, such as joining")
@@ -132,17 +132,17 @@ func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 	fl.StringVar(&f.listenPKI, "listen-pki", "", "http:// URLs that serve CRLs, CA certificates and OCSP without authentication (default: disabled)")
 	fl.StringVar(&c.Listen.DNS, "listen-dns", "", "HOST:PORT on which to serve the catalog over DNS (default: disabled)")
 	fl.StringVar(&c.Listen.Gossip, "listen-gossip", "", "HOST:PORT for encrypted gossip with other members and agents (default: disabled)")
-	fl.StringArrayVar(&f.listenCFSSL, "listen-cfssl", nil, "NAME=URL: serve the CA NAME as the external CA of a Docker swarm (repeatable)")
-	fl.StringVar(&c.Advertise.Host, "advertise-host", "", "name or address at which other hosts reach this host; added to its certificates (default: the host's first address)")
+	fl.StringArrayVar(&f.listenCFSSL, "listen-cfssl", nil, "serve a CA as the external CA of a Docker swarm, specified as NAME=URL (repeatable)")
+	fl.StringVar(&c.Advertise.Host, "advertise-host", "", "hostname or IP address to advertise to other hosts and include in the member's certificates (default: the host's first address)")
 	fl.StringVar(&c.Seal.KEK, "seal-kek", "", "location of the key encryption key (KEK): file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH or credential:NAME")
-	fl.StringVar(&c.Seal.EncryptionConfig, "encryption-provider-config", "", "Kubernetes EncryptionConfiguration file for encrypting values; applies to all members (starting without the flag withdraws this member's configuration)")
+	fl.StringVar(&c.Seal.EncryptionConfig, "encryption-provider-config", "", "path to a Kubernetes EncryptionConfiguration file that applies to all members; restarting without this flag removes this member's configuration")
 	fl.StringVar(&c.Seal.EncryptionPrefix, "encryption-etcd-prefix", c.Seal.EncryptionPrefix, "key prefix to which the EncryptionConfiguration applies")
 	fl.StringArrayVar(&c.Audit.To, "audit-to", nil, "destination to stream the audit log to: syslog:, syslog+tls://HOST:PORT, file:///PATH or https://HOST/PATH (repeatable)")
-	cmdutil.DurationVar(fl, &c.TLS.StaleTrust, "stale-trust", 0, "serve only admins and health checks after this long without a leader, because the member may have missed revocations; 0 means no limit")
-	fl.StringVar(&c.SkipEntry, "skip-entry", "", "skip the log entry INDEX:HASH that crashes members; start every member once with this flag")
-	fl.BoolVar(&c.Bootstrap.ForceNewCluster, "force-new-cluster", false, "form a one-member cluster from this member's data after quorum is permanently lost; takes effect only once, and is rejected while another member is reachable")
+	cmdutil.DurationVar(fl, &c.TLS.StaleTrust, "stale-trust", 0, "maximum time without a leader before the member treats its revocation data as stale and serves only admins and health checks; 0 means no limit")
+	fl.StringVar(&c.SkipEntry, "skip-entry", "", "Raft log entry (INDEX:HASH) to skip when applying the entry crashes members; must be set once on every member")
+	fl.BoolVar(&c.Bootstrap.ForceNewCluster, "force-new-cluster", false, "force a new single-member cluster from this member's data after permanent quorum loss; applied only once, and rejected if another member is reachable")
 	fl.StringVar(&c.Tracing.Endpoint, "tracing-endpoint", "", "send OpenTelemetry request traces to this collector (OTLP over gRPC): https://HOST:4317, or http:// on this host (default: disabled)")
-	fl.UintVar(&c.Tracing.SamplingRate, "tracing-sampling-rate", 0, "number of requests per million that start a trace; requests that are part of a client's trace are always recorded")
+	fl.UintVar(&c.Tracing.SamplingRate, "tracing-sampling-rate", 0, "number of requests to sample per million; requests that are part of a client's trace are always sampled")
 	fl.StringVar(&c.Log.Level, "log-level", c.Log.Level, "log level: debug, info, warn or error")
 	fl.StringVar(&c.Log.Format, "log-format", c.Log.Format, "log format: text or json")
 }
@@ -334,7 +334,7 @@ func awaitShutdown(n *node.Node, log *slog.Logger) error {
 	select {
 	case <-n.Done():
 	case <-time.After(10 * time.Second):
-		return errors.New("the member is exiting after a failure, and timed out closing its files")
+		return errors.New("the member is exiting after a failure; timed out closing its files")
 	}
 	err := n.Wait()
 	if errors.Is(err, node.ErrRemoved) {

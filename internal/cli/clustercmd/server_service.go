@@ -20,7 +20,7 @@ import (
 type serviceFlags struct{ service, replace, orStandby bool }
 
 // ReplaceUsage is the usage text of the --replace flag.
-const ReplaceUsage = "with --service, move the service's current data to DATA-DIR.replaced-TIME without prompting"
+const ReplaceUsage = "with --service, rename the existing data directory to DATA-DIR.replaced-TIME without prompting"
 
 // ErrReplaceAlone is returned for --replace without --service.
 var ErrReplaceAlone = cmdutil.UsageError(errors.New("--replace requires --service"))
@@ -28,14 +28,14 @@ var ErrReplaceAlone = cmdutil.UsageError(errors.New("--replace requires --servic
 func (s *serviceFlags) define(fl *pflag.FlagSet) {
 	fl.BoolVar(&s.service, "service", false, "apply --force-new-cluster or --join-file to holdfast.service, wait until it is ready, and exit (requires root)")
 	fl.BoolVar(&s.replace, "replace", false, ReplaceUsage)
-	fl.BoolVar(&s.orStandby, "or-standby", false, "if the data directory belongs to a standby, run the standby, as \"holdfast follow\" does")
+	fl.BoolVar(&s.orStandby, "or-standby", false, "run as a standby, like \"holdfast follow\", if the data directory contains standby data")
 }
 
 // change runs `holdfast server --service`. flags holds the values from the command line.
 func (s *serviceFlags) change(cmd *cobra.Command, flags *config.Config) error {
 	switch force := flags.Bootstrap.ForceNewCluster; {
 	case force == (flags.JoinFile != ""):
-		return cmdutil.UsageError(errors.New("--service requires either --force-new-cluster or --join-file; to just start the service, run `systemctl start holdfast`"))
+		return cmdutil.UsageError(errors.New("--service requires either --force-new-cluster or --join-file; to start the service normally, run `systemctl start holdfast`"))
 	case force && s.replace:
 		return cmdutil.UsageError(errors.New("--force-new-cluster keeps the member's data: omit --replace"))
 	case force:
@@ -83,7 +83,7 @@ func (p *Service) force(cmd *cobra.Command) error {
 		}))
 	}
 	if err != nil {
-		return cmdutil.WithHint(fmt.Errorf("the service was started with --force-new-cluster, but did not become ready as the only member: %v", err), "check it with `holdfast status` and `journalctl -u holdfast`")
+		return cmdutil.WithHint(fmt.Errorf("the service was started with --force-new-cluster, but did not become ready as the only member: %v", err), "check the service with `holdfast status` and `journalctl -u holdfast`")
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is running the only member of cluster %s, at revision %d\nwrites that existed only on the other members are lost\n%s",
 		service.Name, alone.Cluster, alone.Revision, AddMembersHint)

@@ -59,7 +59,7 @@ func WithService(cmd *cobra.Command, allowed []string, f func(*Service) error) (
 	defer func() { err = errors.Join(err, unit.Close()) }()
 	p := &Service{Unit: unit}
 	if p.Config, p.orStandby, err = unitConfig(unit.Args[1:], unit.WorkingDir); err != nil {
-		return fmt.Errorf("reading the settings of %s: %v", service.Name, err) // not a usage error of this command
+		return fmt.Errorf("failed to read the settings of %s: %v", service.Name, err) // not a usage error of this command
 	}
 	return f(p)
 }
@@ -89,7 +89,7 @@ func unitConfig(args []string, dir string) (c *config.Config, orStandby bool, er
 	// A ~ refers to the home directory of the unit's user, but this command runs as root.
 	if err := c.EachPath(func(path *string) error {
 		if _, err := os.Stat(absolute(*path)); err != nil && strings.HasPrefix(*path, "~") {
-			return fmt.Errorf("%s depends on the user who reads it; use an absolute path", *path)
+			return fmt.Errorf("%s depends on the current user; use an absolute path", *path)
 		}
 		return nil
 	}); err != nil {
@@ -194,7 +194,7 @@ func (p *Service) useKey(ctx context.Context) error {
 		return os.Setenv("CREDENTIALS_DIRECTORY", dir)
 	case (kind == "file" || kind == "passphrase-file") && filepath.IsAbs(at) && !datadir.Within(p.Config.DataDir, at):
 		if _, err := os.Stat(at); err != nil { // the service could not read a key created by root
-			return fmt.Errorf("checking the key encryption key (KEK) of %s: %w", service.Name, err)
+			return fmt.Errorf("failed to check the key encryption key (KEK) of %s: %w", service.Name, err)
 		}
 		return nil
 	}
@@ -218,7 +218,7 @@ func (r *Replacement) Commit(ctx context.Context, once service.Once, observe fun
 	if r.previous != "" {
 		done += ", and the previous data is in " + r.previous
 	}
-	return cmdutil.WithHint(fmt.Errorf("%s, but the service did not become ready: %v", done, err), "check it with `systemctl status holdfast` and `journalctl -u holdfast`")
+	return cmdutil.WithHint(fmt.Errorf("%s, but the service did not become ready: %v", done, err), "check the service with `systemctl status holdfast` and `journalctl -u holdfast`")
 }
 
 // awaitService calls observe until it succeeds. If joinTimeout elapses first, it returns the last

@@ -22,7 +22,7 @@ func NewStatus() *cobra.Command {
 		Use:   "status",
 		Short: "Show the health of the cluster and any problems",
 		Long: `Show the health of the cluster. The output starts with any problems and their
-remedies, followed by:
+recommended fixes, followed by:
 
   - the members, which of them are reachable, and how many more can fail
   - the leader, the revision and the database size
@@ -30,12 +30,12 @@ remedies, followed by:
   - the certificates and their expiry dates
   - any insecure settings
 
-The queried member also contacts the other members. If it cannot reach any of
-them, the command tries the other endpoints.
+The queried member also probes the other members. If none of the other members
+is reachable, the command tries the other endpoints.
 
-Use --check for monitoring and scripts. It prints only the problems, and exits
-with status 1 if there are any or if no member responds. --output json prints
-the full status with stable field names.`,
+Use --check for monitoring and scripts. With --check, the command prints only
+problems, and exits with status 1 if a problem is found or no member responds.
+--output json prints the full status with stable field names.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast status
 
@@ -67,7 +67,7 @@ the full status with stable field names.`,
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	cmdutil.AddOutputFlag(cmd, &output)
-	cmd.Flags().BoolVar(&check, "check", false, "print only problems, and exit with status 1 if there are any")
+	cmd.Flags().BoolVar(&check, "check", false, "print only problems, and exit with status 1 if a problem is found")
 	return cmd
 }
 

@@ -34,12 +34,12 @@ If the new host is already running an unused member, join it with:
 
   holdfast join --token-file token
 
-The server also accepts --join TOKEN, but other users of that host can see
-arguments.
+The server also accepts --join TOKEN, but command-line arguments are visible to
+other users on the host.
 
 If a member is unreachable, a host that joins with the same name or address
 replaces that member permanently. This command warns about each unreachable
-member. A member's name is its host name, unless --name overrides it.`,
+member. The member name defaults to the hostname and can be set with --name.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast token create --ttl 12h > token
 

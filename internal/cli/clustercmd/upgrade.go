@@ -50,8 +50,8 @@ For a cluster of Consul agents, specify the HTTP address of a server, such as
 	cmdutil.AddResultFlag(status)
 	finish := &cobra.Command{
 		Use: "finish", Short: "Raise the feature level now, which prevents a downgrade", Args: cobra.NoArgs,
-		Long: `Finish a rolling upgrade by raising the feature level now. Every member must be
-running this version. Afterward, the cluster uses the new features, and the
+		Long: `Finish a rolling upgrade by raising the feature level now. All members must be
+running the new version. Afterward, the cluster uses the new features, and the
 earlier version rejects the members' data directories. This command requires
 admin permissions.`,
 		Example: "  holdfast upgrade finish",

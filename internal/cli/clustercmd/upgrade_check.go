@@ -20,8 +20,8 @@ func newUpgradeCheck() *cobra.Command {
 		Long: `Check that the cluster will keep quorum while one member restarts during a
 rolling upgrade. The command exits with status 1 if another member is
 unreachable and the cluster cannot tolerate one more failure. A cluster of one
-or two members always pauses during a restart, so that alone does not fail the
-check.
+or two members is always unavailable during a restart; this expected downtime
+does not fail the check.
 
 The packages run this check before they restart a member with a new version.
 With --wait, the command waits for unreachable members, which may be restarting
@@ -80,5 +80,5 @@ func checkSafeRestart(s *node.Status) error {
 		return nil // this includes a cluster that has already lost quorum
 	}
 	return cmdutil.WithHint(fmt.Errorf("%d of %d voting members are reachable and quorum requires %d: restarting a member would stop writes", q.Answer, q.Voters, q.Needed),
-		"bring the unreachable members back first; run `holdfast status` to list them")
+		"restore the unreachable members first; run `holdfast status` to list them")
 }

@@ -57,7 +57,7 @@ func NewCodeChange(cmd *cobra.Command, t *Target, path string, yes bool) *CodeCh
 
 // AddYesFlag adds --yes to a command that replaces the recovery code of backups.
 func AddYesFlag(cmd *cobra.Command, yes *bool) {
-	cmd.Flags().BoolVar(yes, "yes", false, "replace the recovery code without asking")
+	cmd.Flags().BoolVar(yes, "yes", false, "replace the recovery code without prompting for confirmation")
 }
 
 // Run calls Prepare and then Apply.

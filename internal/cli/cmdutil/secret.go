@@ -74,7 +74,7 @@ func PrintCredential(ctx context.Context, w io.Writer, what, text string) error 
 	if err := WriteSecret(ctx, w, text); err != nil {
 		return WithHint(
 			fmt.Errorf("the %s was created, but could not be written: %w", what, err),
-			"it cannot be shown again; fix the output destination and run the command again to create a new one",
+			"the secret cannot be shown again; fix the output destination and run the command again to create a new secret",
 		)
 	}
 	return nil

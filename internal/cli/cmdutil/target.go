@@ -34,7 +34,7 @@ type Target struct {
 // AddTLSFlags.
 func (t *Target) AddFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&t.Context, "context", "", "client context (default: the current context)")
+	f.StringVar(&t.Context, "context", "", "name of the client context to use (default: the current context)")
 	f.StringVar(&t.Endpoints, "endpoints", "", "comma-separated client URLs (default: from the context)")
 	t.AddTLSFlags(cmd)
 	for _, name := range []string{"context", "endpoints", "cacert", "client-cert", "client-key"} {
@@ -49,8 +49,8 @@ func (t *Target) AddFlags(cmd *cobra.Command) {
 func (t *Target) AddTLSFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&t.CAFile, "cacert", "", "CA bundle for verifying server certificates")
-	f.StringVar(&t.CertFile, "client-cert", "", "client certificate")
-	f.StringVar(&t.KeyFile, "client-key", "", "private key of the client certificate")
+	f.StringVar(&t.CertFile, "client-cert", "", "path to the client certificate file")
+	f.StringVar(&t.KeyFile, "client-key", "", "path to the client private key file")
 	if f.Lookup("cert") == nil {
 		AddFlagAlias(f, "cert", "client-cert")
 	}

@@ -199,7 +199,7 @@ func consulAgent(args []string, std streams) error {
 	}
 	if result.Scratch != "" {
 		if err := os.Mkdir(result.Scratch, 0o700); err != nil {
-			return fmt.Errorf("creating a temporary directory for -dev: %w", err)
+			return fmt.Errorf("failed to create a temporary directory for -dev: %w", err)
 		}
 		defer os.RemoveAll(result.Scratch)
 	}

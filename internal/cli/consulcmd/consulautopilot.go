@@ -24,7 +24,7 @@ const autopilotPath = "/v1/operator/autopilot/"
 func consulAutopilot(args []string, std streams) error {
 	return runGroup("operator autopilot", args, std, []consulCommand{
 		{"get-config", "show the Autopilot configuration", consulGetAutopilot},
-		{"health", "show each server's health; exit with 2 if one is unhealthy", consulAutopilotHealth},
+		{"health", "show server health; exit with 2 if any server is unhealthy", consulAutopilotHealth},
 		{"set-config", "change the Autopilot configuration", consulSetAutopilot},
 		{"state", "show the health of the cluster and of each server", consulAutopilotState},
 	})
@@ -46,7 +46,7 @@ func consulGetAutopilot(args []string, std streams) error {
 	}
 	var a autopilotConfig
 	if err := c.getJSON(autopilotPath+"configuration", &a); err != nil {
-		return fmt.Errorf("querying the Autopilot configuration: %w", err)
+		return fmt.Errorf("failed to query the Autopilot configuration: %w", err)
 	}
 	fmt.Fprintf(std.out, "CleanupDeadServers = %t\nLastContactThreshold = %s\nMaxTrailingLogs = %d\nMinQuorum = %d\nServerStabilizationTime = %s\n",
 		a.CleanupDeadServers, a.LastContactThreshold, a.MaxTrailingLogs, a.MinQuorum, a.ServerStabilizationTime)
@@ -60,9 +60,9 @@ func consulSetAutopilot(args []string, std streams) error {
 	var a autopilotConfig
 	var changes []func()
 	changeFlag(set, &changes, &a.CleanupDeadServers, parseSwitch, "cleanup-dead-servers", "`true|false`: remove a dead server when a new server replaces it")
-	changeFlag(set, &changes, &a.LastContactThreshold, parsePeriod, "last-contact-threshold", "maximum `duration` that a healthy server may go without responding to heartbeats")
+	changeFlag(set, &changes, &a.LastContactThreshold, parsePeriod, "last-contact-threshold", "maximum `duration` without a heartbeat response before a server is considered unhealthy")
 	changeFlag(set, &changes, &a.MaxTrailingLogs, parseCount, "max-trailing-logs", "maximum `number` of log entries by which a healthy server may trail the leader")
-	changeFlag(set, &changes, &a.MinQuorum, parseCount, "min-quorum", "minimum `number` of voters; dead servers are not removed below it")
+	changeFlag(set, &changes, &a.MinQuorum, parseCount, "min-quorum", "minimum `number` of voters to retain when removing dead servers")
 	changeFlag(set, &changes, &a.ServerStabilizationTime, parsePeriod, "server-stabilization-time", "`duration` for which a new server must be healthy before it becomes a voter")
 	const enterprise = "Consul Enterprise setting; it is stored but has no effect"
 	text := func(s string) (string, error) { return s, nil }
@@ -74,7 +74,7 @@ func consulSetAutopilot(args []string, std streams) error {
 	}
 	c.stale = false // the update must start from the current configuration
 	if err := c.getJSON(autopilotPath+"configuration", &a); err != nil {
-		return fmt.Errorf("querying the Autopilot configuration: %w", err)
+		return fmt.Errorf("failed to query the Autopilot configuration: %w", err)
 	}
 	for _, change := range changes {
 		change()
@@ -85,7 +85,7 @@ func consulSetAutopilot(args []string, std streams) error {
 	}
 	answer, err := c.call(http.MethodPut, autopilotPath+"configuration", url.Values{"cas": {strconv.FormatUint(a.ModifyIndex, 10)}}, body)
 	if err != nil {
-		return fmt.Errorf("setting the Autopilot configuration: %w", err)
+		return fmt.Errorf("failed to set the Autopilot configuration: %w", err)
 	}
 	if string(bytes.TrimSpace(answer)) != "true" {
 		return cmdutil.WithHint(errors.New("another client changed the configuration concurrently"), "run the command again")
@@ -146,7 +146,7 @@ type autopilotServer struct {
 // response into into. With -format=json, it also prints the response and returns false for pretty.
 func queryAutopilot(name string, args []string, std streams, into any) (pretty bool, err error) {
 	set, c := clientFlags("operator autopilot " + name)
-	format := set.String("format", "pretty", "pretty or json")
+	format := set.String("format", "pretty", "output format: pretty or json")
 	if err := parse(set, args, std, "operator autopilot "+name+" [flags]", 0, 0); err != nil {
 		return false, err
 	}
@@ -161,7 +161,7 @@ func queryAutopilot(name string, args []string, std streams, into any) (pretty b
 		err = json.Unmarshal(data, into)
 	}
 	if err != nil {
-		return false, fmt.Errorf("querying the Autopilot %s: %w", name, err)
+		return false, fmt.Errorf("failed to query the Autopilot %s: %w", name, err)
 	}
 	if *format == "json" {
 		return false, cmdutil.PrintJSON(std.out, json.RawMessage(data))

@@ -60,7 +60,7 @@ func clientFlags(name string) (*flag.FlagSet, *consulClient) {
 	set.StringVar(&c.certFile, "client-cert", c.certFile, "client certificate file")
 	set.StringVar(&c.keyFile, "client-key", c.keyFile, "private key of the client certificate")
 	set.StringVar(&c.serverName, "tls-server-name", c.serverName, "server name to expect in the agent's certificate")
-	set.StringVar(&c.datacenter, "datacenter", "", "data center to query; Holdfast supports only one")
+	set.StringVar(&c.datacenter, "datacenter", "", "data center to query; Holdfast supports only a single data center")
 	set.BoolVar(&c.stale, "stale", false, "allow any server to respond, not only the leader")
 	set.StringVar(&c.caPath, "ca-path", c.caPath, "directory of CA certificates, instead of -ca-file")
 	set.StringVar(&c.token, "token", "", "ACL token for a Consul agent; Holdfast agents ignore it (default: CONSUL_HTTP_TOKEN)")
@@ -351,7 +351,7 @@ func consulKeygen(args []string, std streams) error {
 
 func consulVersion(args []string, std streams, revision string) error {
 	set := flag.NewFlagSet("consul version", flag.ContinueOnError)
-	format := set.String("format", "pretty", "pretty or json")
+	format := set.String("format", "pretty", "output format: pretty or json")
 	if err := parse(set, args, std, "version [-format pretty|json]", 0, 0); err != nil {
 		return err
 	}
@@ -370,8 +370,8 @@ func consulVersion(args []string, std streams, revision string) error {
 func consulValidate(args []string, std streams) error {
 	set := flag.NewFlagSet("consul validate", flag.ContinueOnError)
 	quiet := set.Bool("quiet", false, "print nothing if the configuration is valid")
-	plaintext := set.Bool("insecure-allow-plaintext", false, "validate as if the agent were started with this flag")
-	format := set.String("config-format", "", "json or hcl (default: determined by the file extension)")
+	plaintext := set.Bool("insecure-allow-plaintext", false, "validate as if the agent were started with -insecure-allow-plaintext")
+	format := set.String("config-format", "", "configuration file format: json or hcl (default: determined by the file extension)")
 	if err := parse(set, args, std, "validate [-quiet] [-config-format FORMAT] [-insecure-allow-plaintext] PATH...", 1, -1); err != nil {
 		return err
 	}

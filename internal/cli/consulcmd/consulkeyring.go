@@ -22,8 +22,8 @@ type keyringResponse struct {
 // cluster.
 func consulKeyring(args []string, std streams) error {
 	set, c := clientFlags("keyring")
-	install := set.String("install", "", "install this key on every agent, so that agents can decrypt with it")
-	use := set.String("use", "", "make this installed key the primary key, which agents encrypt with")
+	install := set.String("install", "", "install a new encryption key on all agents")
+	use := set.String("use", "", "set the primary encryption key; the key must already be installed")
 	remove := set.String("remove", "", "remove this key, which must not be the primary key")
 	list := set.Bool("list", false, "list the installed keys and the number of agents that have each key")
 	primary := set.Bool("list-primary", false, "list the primary keys")

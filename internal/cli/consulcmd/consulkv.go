@@ -46,9 +46,9 @@ func (o *kvOptions) define(set *flag.FlagSet) {
 	set.StringVar(&o.separator, "separator", "/", "with -keys and without -recurse, list keys only up to this separator (get)")
 	set.BoolVar(&o.detailed, "detailed", false, "also print the indexes, flags and session (get)")
 	set.BoolVar(&o.base64, "base64", false, "treat the value as base64-encoded (get, put)")
-	set.Uint64Var(&o.flags, "flags", 0, "number to store with the value (put)")
-	set.BoolVar(&o.acquire, "acquire", false, "acquire the lock on the key for -session (put)")
-	set.BoolVar(&o.release, "release", false, "release the lock that -session holds on the key (put)")
+	set.Uint64Var(&o.flags, "flags", 0, "unsigned integer to store with the value (put)")
+	set.BoolVar(&o.acquire, "acquire", false, "acquire a lock on the key; requires -session (put)")
+	set.BoolVar(&o.release, "release", false, "release the lock on the key; requires -session (put)")
 	set.StringVar(&o.session, "session", "", "ID of a session, for -acquire and -release (put)")
 }
 

@@ -90,9 +90,9 @@ func consulLock(args []string, std streams) error {
 	timeout := func(text string) (err error) { o.Timeout, err = userfile.ParseDuration(text); return err }
 	set.Func("timeout", "maximum `duration` to wait for the lock (default: no limit)", timeout)
 	set.Func("try", "deprecated: use -timeout `duration`", timeout)
-	childCode := set.Bool("child-exit-code", false, "exit with 2 if the command fails")
+	childCode := set.Bool("child-exit-code", false, "exit with status 2 if the child process fails")
 	passStdin := set.Bool("pass-stdin", false, "pass standard input to the command")
-	verbose := set.Bool("verbose", false, "print each step")
+	verbose := set.Bool("verbose", false, "enable verbose output")
 	if err := parse(set, args, std, "lock [flags] PREFIX COMMAND...", 0, -1); err != nil {
 		return err
 	}

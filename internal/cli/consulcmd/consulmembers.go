@@ -33,11 +33,11 @@ func (m consulMember) status() string {
 func consulMembers(args []string, std streams) error {
 	set, c := clientFlags("members")
 	detailed := set.Bool("detailed", false, "show all tags")
-	wan := set.Bool("wan", false, "on a server, list the servers as NODE.DATACENTER")
+	wan := set.Bool("wan", false, "list the servers in the WAN pool as NODE.DATACENTER; requires a server agent")
 	pattern := set.String("status", "", "list only members whose status matches this regular expression")
 	q := url.Values{}
 	queryFlag(set, q, "filter", "filter the results with this `expression`")
-	queryFlag(set, q, "segment", "network `segment` to list; Holdfast supports only one")
+	queryFlag(set, q, "segment", "network `segment` to list; Holdfast supports only the default segment")
 	if err := parse(set, args, std, "members [flags]", 0, 0); err != nil {
 		return err
 	}

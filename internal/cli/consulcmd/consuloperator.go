@@ -78,8 +78,8 @@ func consulListPeers(args []string, std streams) error {
 
 func consulRemovePeer(args []string, std streams) error {
 	set, c := clientFlags("operator raft remove-peer")
-	address := set.String("address", "", "the IP:PORT of the server, as list-peers shows it")
-	id := set.String("id", "", "the ID of the server, as list-peers shows it")
+	address := set.String("address", "", "address (IP:PORT) of the server to remove, as shown by list-peers")
+	id := set.String("id", "", "ID of the server to remove, as shown by list-peers")
 	if err := parse(set, args, std, "operator raft remove-peer -address IP:PORT | -id ID", 0, 0); err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func consulTransferLeader(args []string, std streams) error {
 		query.Set("id", *id)
 	}
 	if _, err := c.call(http.MethodPost, "/v1/operator/raft/transfer-leader", query, nil); err != nil {
-		return fmt.Errorf("transferring leadership: %w", err)
+		return fmt.Errorf("failed to transfer leadership: %w", err)
 	}
 	fmt.Fprintln(std.out, "Success")
 	return nil

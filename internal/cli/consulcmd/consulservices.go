@@ -39,12 +39,12 @@ func loadServices(paths []string, std streams) ([]agent.ServiceDefinition, error
 func servicesRegister(args []string, std streams) (err error) {
 	set, c := clientFlags("services register")
 	s := agent.ServiceDefinition{Meta: map[string]string{}, TaggedAddresses: map[string]catalog.Address{}}
-	set.StringVar(&s.Name, "name", "", "service name, instead of files")
+	set.StringVar(&s.Name, "name", "", "name of the service to register; cannot be combined with files")
 	set.StringVar(&s.ID, "id", "", "service ID (default: the service name)")
 	set.StringVar(&s.Address, "address", "", "service address (default: the node's address)")
 	set.IntVar(&s.Port, "port", 0, "service port")
 	set.StringVar(&s.SocketPath, "socket", "", "Unix socket of the service, instead of an address and port")
-	set.StringVar(&s.Kind, "kind", "", "service kind in Consul's service mesh; Holdfast agents reject it")
+	set.StringVar(&s.Kind, "kind", "", "service kind in Consul's service mesh; not supported by Holdfast agents")
 	set.Func("tag", "service `tag`; may be repeated", func(tag string) error { s.Tags = append(s.Tags, tag); return nil })
 	pairFlag(set, "meta", "metadata", func(key, value string) error { s.Meta[key] = value; return nil })
 	pairFlag(set, "tagged-address", "additional address with the value HOST[:PORT]", func(key, value string) (err error) {
@@ -90,7 +90,7 @@ func servicesRegister(args []string, std streams) (err error) {
 
 func servicesDeregister(args []string, std streams) (err error) {
 	set, c := clientFlags("services deregister")
-	id := set.String("id", "", "service ID, instead of files")
+	id := set.String("id", "", "ID of the service to deregister; cannot be combined with files")
 	if err := parse(set, args, std, "services deregister [flags] [FILE...]", 0, -1); err != nil {
 		return err
 	}
@@ -126,7 +126,7 @@ func consulMaint(args []string, std streams) error {
 	disable := set.Bool("disable", false, "disable maintenance mode")
 	service := set.String("service", "", "service ID (default: the entire node)")
 	q := url.Values{}
-	queryFlag(set, q, "reason", "`text` that describes the reason, with -enable")
+	queryFlag(set, q, "reason", "`text` describing the reason for maintenance; requires -enable")
 	if err := parse(set, args, std, "maint [flags]", 0, 0); err != nil {
 		return err
 	}

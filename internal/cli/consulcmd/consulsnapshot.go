@@ -84,7 +84,7 @@ func (c *consulClient) saveSnapshot(name string, std streams) (err error) {
 	defer func() { err = errors.Join(err, ignoreNotExist(os.Remove(part.Name()))) }()
 	_, err = io.Copy(part, answer.Body)
 	if err = errors.Join(err, part.Sync(), part.Close()); err != nil {
-		return fmt.Errorf("receiving the snapshot: %w", err)
+		return fmt.Errorf("failed to receive the snapshot: %w", err)
 	}
 	s, err := readSnapshot(part.Name())
 	if err != nil {

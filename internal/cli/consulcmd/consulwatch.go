@@ -17,13 +17,13 @@ import (
 func consulWatch(args []string, std streams) error {
 	set, c := clientFlags("watch")
 	handler := childFlags(set, std)
-	kind := set.String("type", "", "key, keyprefix, services, nodes, service, checks or event")
+	kind := set.String("type", "", "watch type: key, keyprefix, services, nodes, service, checks or event")
 	params := url.Values{}
 	for name, what := range map[string]string{
 		"key": "key to watch (type key)", "prefix": "key prefix to watch (type keyprefix)", "service": "service to watch (types service, checks)",
 		"tag": "watch only instances with this tag; may be repeated (type service)", "passingonly": "if true, watch only healthy instances (type service)",
 		"state": "watch only checks in this state (type checks)", "name": "watch only events with this name (type event)",
-		"filter": "filter the results with this expression (types services, nodes, service, checks)",
+		"filter": "filter expression to apply to the results (types services, nodes, service, checks)",
 	} {
 		set.Func(name, what, func(text string) error {
 			if name != "tag" {

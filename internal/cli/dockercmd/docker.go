@@ -43,14 +43,15 @@ engine and also closes the open streams of revoked clients.`,
 
 // rulesHelp is the help text for --rules. A test parses its example.
 const rulesHelp = `Without --rules, every client with a valid certificate has full access. The
-rules file has one rule per user, who is identified by the certificate's common
-name. SIGHUP reloads the file.
+rules file contains one rule per user. Users are identified by the common name
+of their certificate. SIGHUP reloads the file.
 
 ` + indentedRules + `
 read-only allows the requests made by ps, images, inspect, logs, stats, events
-and info. It does not allow reading container files or swarm keys. In a path, *
-matches one segment and ** matches one or more, as in POST /images/**/push. A
-user who may create containers or exec in them has root access to the host.`
+and info. Container files and swarm keys are not accessible with read-only. In a
+path, * matches one segment and ** matches one or more, as in POST
+/images/**/push. A user who may create containers or exec in them has root
+access to the host.`
 
 const indentedRules = `  users:
     ann: all
@@ -68,8 +69,8 @@ type followFlags struct {
 }
 
 func (f *followFlags) flags(cmd *cobra.Command) {
-	cmdutil.DurationVar(cmd.Flags(), &f.grace, "grace", crlwatch.Limit, "how long to keep accepting clients while the cluster is unreachable")
-	cmd.Flags().StringVar(&f.rules, "rules", "", "YAML file with the access rules for each user")
+	cmdutil.DurationVar(cmd.Flags(), &f.grace, "grace", crlwatch.Limit, "grace period during which clients are accepted while the cluster is unreachable")
+	cmd.Flags().StringVar(&f.rules, "rules", "", "path to a YAML file containing per-user access rules")
 }
 
 func (f *followFlags) check() error {
@@ -177,26 +178,27 @@ Enable the plugin in /etc/docker/daemon.json, and restart the engine:
 
   {"authorization-plugins": ["holdfast"]}
 
-dockerd then neither starts nor responds without the plugin, so the unit
-holdfast-docker-authz starts before docker.service. If the plugin cannot run,
-remove that line and restart docker.
+Once the plugin is enabled, dockerd cannot start or serve requests without the
+plugin. The holdfast-docker-authz unit is therefore ordered before
+docker.service. If the plugin fails to start, remove the setting from
+daemon.json and restart dockerd.
 
-The plugin polls the cluster's public ports for signed CRLs twice a second,
-which requires no permissions or certificate. If the cluster is unreachable for
+The plugin polls the cluster's public ports for signed CRLs twice per second.
+Polling does not require authentication. If the cluster is unreachable for
 longer than --grace, TLS clients are rejected. Requests on the engine's local
 socket are always allowed, and are logged.
 
-The plugin cannot stop a running request, such as "docker events", but
-"holdfast proxy" can. Current engines pass BuildKit's gRPC requests to the
-builder without consulting any plugin, so only "holdfast proxy" prevents revoked
-clients from building.
+Unlike "holdfast proxy", the plugin cannot terminate in-flight requests such as
+"docker events". Current engines pass BuildKit's gRPC requests to the builder
+without consulting any plugin, so only "holdfast proxy" prevents revoked clients
+from building.
 
 ` + rulesHelp,
 		Example: `  holdfast docker authz /etc/docker/tls
   holdfast docker authz /etc/docker/tls --rules /etc/docker/rules.yaml`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runDockerAuthz(cmd, &f, listen, args) },
 	}
-	cmd.Flags().StringVar(&listen, "listen", "unix:///run/docker/plugins/holdfast.sock", "socket that dockerd connects to; its file name is the plugin's name")
+	cmd.Flags().StringVar(&listen, "listen", "unix:///run/docker/plugins/holdfast.sock", "socket to listen on for dockerd; the file name determines the plugin name")
 	f.flags(cmd)
 	return cmd
 }

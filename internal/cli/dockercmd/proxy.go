@@ -37,21 +37,20 @@ func NewProxy() *cobra.Command {
 	var f proxyFlags
 	cmd := &cobra.Command{
 		Use: "proxy DIR --listen HOST:PORT --to ADDRESS", Short: "Serve a local socket over mutual TLS, with revocation checks", Args: cobra.ExactArgs(1),
-		Long: `Run a mutual TLS proxy in front of a program that does not verify client
-certificates, or does not verify them fully. The proxy forwards any protocol to
-a Unix socket or a port on this host. DIR contains the proxy's certificate, as
-written by "holdfast ca issue --out DIR". Clients need a certificate from the
-same CA.
+		Long: `Run a mutual TLS proxy in front of a backend that does not fully verify client
+certificates. The proxy forwards any protocol to a Unix socket or a port on this
+host. DIR contains the proxy's certificate, as written by
+"holdfast ca issue --out DIR". Clients need a certificate from the same CA.
 
 When a certificate is revoked, the proxy closes its connections within a second,
-including streams. It also closes them when the certificate expires. If the
-cluster is unreachable for longer than --grace, the proxy rejects new clients
-and closes existing connections. HTTP/1.1 clients receive the reason. The proxy
-loads renewed certificates without a restart; run "holdfast cert agent DIR" to
-renew them.
+including streams. Connections are also closed when the client certificate
+expires. If the cluster is unreachable for longer than --grace, the proxy
+rejects new clients and closes existing connections. HTTP/1.1 clients receive an
+error response with the reason. The proxy loads renewed certificates without a
+restart; run "holdfast cert agent DIR" to renew them.
 
-The program behind the proxy cannot identify clients, so its own socket must not
-be accessible to others. With --rules, the proxy parses Docker API requests and
+The service behind the proxy cannot identify clients, so restrict access to the
+service's socket. With --rules, the proxy parses Docker API requests and
 authorizes each request.
 
 ` + rulesHelp,
@@ -62,9 +61,9 @@ authorizes each request.
 		RunE: func(cmd *cobra.Command, args []string) error { return runProxy(cmd, &f, args[0]) },
 	}
 	s := cmd.Flags()
-	s.StringVar(&f.listen, "listen", "", "HOST:PORT on which to accept clients")
-	s.StringVar(&f.to, "to", "", "address of the program behind the proxy: unix:///PATH, or a loopback HOST:PORT")
-	s.StringArrayVar(&f.clients, "clients", nil, "`directory` with the ca.pem and renew.yaml of another CA whose clients are also accepted (repeatable)")
+	s.StringVar(&f.listen, "listen", "", "address to listen on for client connections (HOST:PORT)")
+	s.StringVar(&f.to, "to", "", "address of the backend behind the proxy: unix:///PATH, or a loopback HOST:PORT")
+	s.StringArrayVar(&f.clients, "clients", nil, "`directory` containing the ca.pem and renew.yaml of an additional client CA to trust (repeatable)")
 	s.StringArrayVar(&f.names, "name", nil, "client common name to accept (repeatable; default: all)")
 	f.flags(cmd)
 	return cmd

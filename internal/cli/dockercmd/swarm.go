@@ -35,15 +35,15 @@ func newSwarmBootstrap() *cobra.Command {
 	var dir, cluster, endpoint, output string
 	cmd := &cobra.Command{
 		Use: "bootstrap NAME --url URL", Short: "Prepare an engine to create a swarm with a Holdfast CA", Args: cobra.ExactArgs(1),
-		Long: `Prepare a Docker engine so that its new swarm uses the CA NAME from the start.
+		Long: `Prepare a Docker engine to initialize a swarm that uses the specified CA.
 
-On its own, "docker swarm init" ignores --external-ca and creates its own CA. It
-accepts an external CA only if the engine's directory already contains the
-certificates of the CA and the first manager. This command writes
+By default, "docker swarm init" ignores --external-ca and creates its own CA.
+Docker accepts an external CA only if the engine's directory already contains
+the certificates of the CA and the first manager. This command writes
 swarm-root-ca.crt, swarm-node.crt and swarm-node.key with mode 0600.
 
-Run it as root on the engine's host while the engine is not in a swarm, and then
-run the docker command that it prints.`,
+Run this command as root on the Docker host before the engine is part of a
+swarm. Then run the docker command shown in the output.`,
 		Example: "  holdfast swarm bootstrap swarm --url https://ca.example.com:8888",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if endpoint == "" {

@@ -61,20 +61,20 @@ func newSwarmMove() *cobra.Command {
 	var urls []string
 	cmd := &cobra.Command{
 		Use: "move NAME --url URL", Short: "Migrate an existing swarm to a Holdfast CA", Args: cobra.ExactArgs(1),
-		Long: `Migrate an existing swarm to the CA NAME while its services keep running. Run
-the command as root on a manager, with an admin certificate for the cluster. The
+		Long: `Migrate an existing swarm to the specified CA without service downtime. Run the
+command as root on a manager, with an admin certificate for the cluster. The
 managers must be able to reach the URL that is set with
 "holdfast server --listen-cfssl". Repeat --url for each member that serves the
 CA. The swarm tries the next URL when a member does not respond.
 
-Every node receives a new certificate, which takes seconds. The swarm trusts
-both CAs until the last node has its new certificate. A node that is down only
-delays completion; start it, or remove it with "docker node rm --force". The
-command waits for completion. If you interrupt it, the migration continues, and
-you can run the command again to resume waiting. The migration changes the
-swarm's join tokens.
+Every node receives a new certificate, typically within seconds. The swarm
+trusts both CAs until the last node has its new certificate. The migration does
+not complete while any node is down. Start the node, or remove it with
+"docker node rm --force". The command waits for completion. If the command is
+interrupted, the migration continues, and you can run the command again to
+resume waiting. The migration changes the swarm's join tokens.
 
-If the swarm already uses the CA, the command updates its URLs.`,
+If the swarm already uses the CA, the command updates the CA URLs.`,
 		Example: `  holdfast swarm move swarm --url https://a.example.com:8888 \
       --url https://b.example.com:8888`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -104,14 +104,14 @@ func newSwarmLeave() *cobra.Command {
 	var shared bool
 	cmd := &cobra.Command{
 		Use: "leave NAME", Short: "Return a swarm to Docker's built-in CA", Args: cobra.ExactArgs(1),
-		Long: `Migrate a swarm from the CA NAME back to Docker's built-in CA while its services
-keep running. Run the command as root on a manager, with an admin certificate
-for the cluster. As with "holdfast swarm move", every node receives a new
-certificate, and the command waits for the last node. The CA NAME then revokes
-the certificates that it issued to the nodes.
+		Long: `Migrate a swarm from the specified CA back to Docker's built-in CA without
+service downtime. Run the command as root on a manager, with an admin
+certificate for the cluster. As with "holdfast swarm move", every node receives
+a new certificate, and the command waits for the last node. The previous node
+certificates are then revoked.
 
-A CA can be rotated only while no swarm uses it. Run this command, then
-"holdfast rotate ca NAME", and then move the swarm back.`,
+A CA cannot be rotated while it is in use by a swarm. To rotate the CA, run this
+command, then "holdfast rotate ca NAME", and then move the swarm back.`,
 		Example: "  holdfast swarm leave swarm",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := m.open(cmd, args[0]); err != nil {
@@ -120,7 +120,7 @@ A CA can be rotated only while no swarm uses it. Run this command, then
 			return m.moveAway(cmd, shared)
 		},
 	}
-	cmd.Flags().BoolVar(&shared, "shared", false, "proceed even if other swarms use the same CA, which lets this swarm's managers take control of them")
+	cmd.Flags().BoolVar(&shared, "shared", false, "proceed even if other swarms use the same CA; this swarm's managers can then take control of those swarms")
 	m.flags(cmd)
 	return cmd
 }
@@ -163,7 +163,7 @@ func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
 	usesCA := certs.KeyDigest(s.Root) == key
 	switch {
 	case usesCA && s.Rotating:
-		return swarm.ErrRefused.WithHint("the swarm is migrating to its own CA; run `holdfast swarm leave %s` to wait until it finishes", m.name)
+		return swarm.ErrRefused.WithHint("the swarm is migrating to its own CA; run `holdfast swarm leave %s` to wait for the migration to complete", m.name)
 	case usesCA && slices.Equal(urls, s.URLs):
 	case usesCA:
 		if err := m.explainRejection(ctx, m.manager.UseAuthority(ctx, s, s.RootPEM, urls), urls, s.RootPEM); err != nil {

@@ -27,7 +27,7 @@ import (
 func NewCA() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ca", Short: "Manage certificate authorities (CAs), CRLs and ACME",
-		Long: `Manage the cluster's certificate authorities (CAs). Their keys are encrypted at
+		Long: `Manage the cluster's certificate authorities (CAs). CA keys are encrypted at
 rest and never leave the cluster unencrypted. Every certificate is recorded in
 the replicated log before it is issued. Revoking a certificate immediately
 closes its connections on every member.
@@ -96,9 +96,10 @@ type of CA:
                 certificate signing request (CSR), and "holdfast ca accept"
                 installs the signed certificate
 
-The policy determines which certificates the CA may issue. It is read from a
-YAML or JSON file, in which unknown keys are errors. Flags override the file.
-The default is OpenSSL's policy_anything plus minimum requirements:
+The policy determines which certificates the CA may issue. The policy is read
+from a YAML or JSON file. Unknown keys are rejected. Flags take precedence over
+values in the file. The default policy extends OpenSSL's policy_anything with
+minimum requirements:
 
 ` + indent(policyExample) + `
 Each subject field has one of three rules: match (must equal the CA's own
@@ -119,12 +120,13 @@ The file can define custom profiles. Specify key usages by OpenSSL name or OID:
       max-life: 30d
 
 --permit and --exclude add name constraints to the CA certificate. Clients
-enforce these constraints, so they apply even if the CA key is stolen. They
-cannot be changed later. dns:example.com matches that host and its subdomains,
-and ip:10.0.0.0/8 matches a network. email:example.com and uri:example.com match
-the mailboxes and URIs of one host; add a leading dot to match its subdomains
-instead. A name type without --permit is unconstrained. To forbid all IP
-addresses, use --exclude ip:0.0.0.0/0,ip:::/0.`
+enforce these constraints, so they apply even if the CA key is stolen. Name
+constraints cannot be changed after the CA is created. dns:example.com matches
+that host and its subdomains, and ip:10.0.0.0/8 matches a network.
+email:example.com and uri:example.com match the mailboxes and URIs of one host;
+add a leading dot to match its subdomains instead. If --permit is not set for a
+name type, all names of that type are permitted. To forbid all IP addresses, use
+--exclude ip:0.0.0.0/0,ip:::/0.`
 }
 
 func newCAInit() *cobra.Command {
@@ -208,13 +210,13 @@ func newCAInit() *cobra.Command {
 	f.StringVar((*string)(&b.Mode), "mode", string(pkitypes.ModeInternal), "type of CA: internal, self-signed or external")
 	f.StringVar(&b.Subject, "subject", "", "subject of the CA, such as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: /CN=NAME)")
 	f.StringVar(&b.Key, "key", "p256", "key type of the CA: "+strings.Join(certs.KeyKinds(), ", "))
-	f.StringVar(&life, "ttl", "", "lifetime of the CA certificate, such as 3650d (default: 5 years for internal, 10 for self-signed)")
+	f.StringVar(&life, "ttl", "", "lifetime of the CA certificate, such as 3650d (default: 5 years for an internal CA, 10 years for a self-signed CA)")
 	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.StringArrayVar(&b.CRLURLs, "crl-url", nil, "CRL URL to include in issued certificates (repeatable)")
 	f.StringArrayVar(&b.IssuerURLs, "issuer-url", nil, "URL of the CA certificate (DER) to include in issued certificates (repeatable)")
 	f.StringArrayVar(&b.OCSPURLs, "ocsp-url", nil, "OCSP responder URL to include in issued certificates (repeatable)")
-	f.StringVar(&pkiURL, "pki-url", "", "http://HOST:PORT of the members' PKI listener (holdfast server --listen-pki); sets --crl-url, --issuer-url and --ocsp-url")
-	f.StringVar(&crlLife, "crl-ttl", "", "lifetime of a CRL, which is reissued after half of this time (default: 7d)")
+	f.StringVar(&pkiURL, "pki-url", "", "base URL (http://HOST:PORT) of the members' PKI listener (holdfast server --listen-pki); sets --crl-url, --issuer-url and --ocsp-url")
+	f.StringVar(&crlLife, "crl-ttl", "", "validity period of CRLs; a CRL is reissued halfway through this period (default: 7d)")
 	cmdutil.AddFlagAlias(f, "crl-life", "crl-ttl")
 	f.StringSliceVar(&b.Names.Permitted, "permit", nil, "name constraint that permits only these dns:, ip:, email: or uri: names (repeatable)")
 	f.StringSliceVar(&b.Names.Excluded, "exclude", nil, "name constraint that excludes these names (repeatable)")

@@ -27,9 +27,10 @@ Caddy obtain certificates by proving that they control a host name. ACME is
 disabled until you pass --on. Without flags, the command shows the settings and
 the directory URLs for clients.
 
-Only the settings that you specify change, and --off keeps the others for the
-next --on. --network and --profile replace the stored list. To remove a setting,
-use --external=false, --network none, --profile none or --resolver none.`,
+Settings that are not specified remain unchanged. Disabling ACME with --off
+preserves the settings. --network and --profile replace the stored list. To
+remove a setting, use --external=false, --network none, --profile none or
+--resolver none.`,
 		Example: `  # Serve ACME, and write the root that clients such as Caddy must trust.
   holdfast ca acme web --on --root-out root.pem
 
@@ -90,12 +91,12 @@ use --external=false, --network none, --profile none or --resolver none.`,
 	fl := cmd.Flags()
 	fl.BoolVar(&f.on, "on", false, "enable ACME")
 	fl.BoolVar(&f.off, "off", false, "disable ACME, but keep the accounts and settings")
-	fl.BoolVar(&f.external, "external", false, "require an admin-created key for new accounts (external account binding)")
-	fl.StringArrayVar(&f.networks, "network", nil, "network that names must resolve to (repeatable; none allows all but loopback, link-local and metadata addresses)")
-	fl.StringVar(&f.resolver, "resolver", "", "IP:PORT of the DNS server used to validate names (none uses each member's system resolver)")
-	fl.StringSliceVar(&f.profiles, "profile", nil, "profiles that clients can order; the first is the default (none allows only server)")
+	fl.BoolVar(&f.external, "external", false, "require external account binding (EAB) for new ACME accounts")
+	fl.StringArrayVar(&f.networks, "network", nil, "CIDR range that hostnames must resolve to (repeatable); \"none\" allows all addresses except loopback, link-local and metadata addresses")
+	fl.StringVar(&f.resolver, "resolver", "", "DNS server (IP:PORT) used to validate hostnames; \"none\" selects each member's system resolver")
+	fl.StringSliceVar(&f.profiles, "profile", nil, "profiles that ACME clients can request; the first profile is the default, and \"none\" allows only the server profile")
 	fl.StringVar(&rootOut, "root-out", "", rootOutHelp)
-	fl.BoolVar(&key, "new-key", false, "create an external account binding key for one account")
+	fl.BoolVar(&key, "new-key", false, "create an external account binding key for a single account")
 	t.flags(cmd)
 	return cmd
 }
@@ -162,7 +163,7 @@ func newACMEKey(cmd *cobra.Command, t *authorityTarget, path string) (err error)
 	return cmdutil.PrintCredential(cmd.Context(), cmd.OutOrStdout(), "account key", text)
 }
 
-const rootOutHelp = "write the roots that ACME clients need for the public port to this new `file`"
+const rootOutHelp = "write the root certificates that ACME clients must trust to this new `file`"
 
 // writeRoots writes the roots that ACME clients must trust to file, if --root-out was set.
 func writeRoots(file *cmdutil.PendingFiles, served *adminapi.ACMEAnswer) error {

@@ -45,9 +45,9 @@ func newCACerts() *cobra.Command {
 	var connected bool
 	cmd := &cobra.Command{
 		Use: "certs [NAME]", Short: "List issued certificates", Args: cobra.MaximumNArgs(1),
-		Long: `List the certificates that the CA NAME has issued, ordered by serial number.
-Without NAME, list the certificates of all CAs. --output json includes the
-certificates themselves.
+		Long: `List the certificates issued by the specified CA, ordered by serial number. If
+no CA is specified, the certificates of all CAs are listed. --output json
+includes the certificates themselves.
 
 --output openssl-index prints an "openssl ca" database (index.txt) for use with
 "openssl ca -status" and "openssl ocsp -index". If a subject has more than one

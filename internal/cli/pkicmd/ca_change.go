@@ -32,8 +32,8 @@ that --set and "holdfast ca init --policy" accept.
 
 Existing certificates remain valid after a change. Renewals are checked against
 the current policy, so a certificate with a name that is no longer allowed
-cannot be renewed. A file replaces the whole policy, and omitted keys take the
-defaults of a new CA. Each change is recorded in the audit log.`,
+cannot be renewed. --set replaces the entire policy, and omitted keys are reset
+to their defaults. Each change is recorded in the audit log.`,
 		Example: `  # Edit the policy, see which certificates it would refuse, and apply it.
   holdfast ca policy web > web.yaml
   holdfast ca policy web --set web.yaml --dry-run
@@ -75,7 +75,7 @@ defaults of a new CA. Each change is recorded in the audit log.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&set, "set", "", "YAML or JSON file with the new policy, or - for standard input")
-	f.BoolVar(&dry, "dry-run", false, "list the valid certificates that the new policy would reject, without changing it")
+	f.BoolVar(&dry, "dry-run", false, "list the valid certificates that the new policy would reject, without applying the policy")
 	p.valueFlags(cmd)
 	t.flags(cmd)
 	return cmd
@@ -165,7 +165,7 @@ func newCAEnd() *cobra.Command {
 		Long: `Disable a CA, so that it no longer issues or renews certificates. Existing
 certificates remain valid until they expire and can still be revoked. The
 certificate revocation list (CRL) is reissued until the CA certificate expires.
-Nothing is deleted, and --undo enables the CA again.`,
+Nothing is deleted, and the CA can be re-enabled with --undo.`,
 		Example: `  holdfast ca end web
 
   # Let the CA issue certificates again.
@@ -186,7 +186,7 @@ Nothing is deleted, and --undo enables the CA again.`,
 			return err
 		},
 	}
-	cmd.Flags().BoolVar(&undo, "undo", false, "enable a disabled CA again")
+	cmd.Flags().BoolVar(&undo, "undo", false, "re-enable a disabled CA")
 	t.flags(cmd)
 	return cmd
 }

@@ -28,7 +28,7 @@ func newCACRL() *cobra.Command {
 		Use: "crl NAME", Short: "Print or write the certificate revocation list (CRL) of a CA", Args: cobra.ExactArgs(1),
 		Long: `Print the certificate revocation list (CRL) of a CA, or write it to --out,
 replacing the file atomically. If a revocation is missing from the CRL, the CRL
-is reissued first. The public port also serves it in DER format at
+is reissued first. The public port also serves the CRL in DER format at
 /v1/crl/NAME.crl, without requiring a client certificate.
 
 --output selects the format:

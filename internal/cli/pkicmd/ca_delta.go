@@ -23,12 +23,13 @@ can fetch the full CRL every few days and the delta CRL as often as they need.
 With --on, the full CRL includes the URL of the delta CRL. The full CRL still
 contains every revocation, and certificates do not change.
 
-OpenSSL requires -extended_crl and -use_deltas. Without -extended_crl, it
-mistakes a delta CRL for a full CRL and accepts certificates that were revoked
-earlier. Do not give a delta CRL to nginx, haproxy or curl, and leave delta CRLs
+OpenSSL requires -extended_crl and -use_deltas. Without -extended_crl, OpenSSL
+treats a delta CRL as a full CRL and accepts certificates that were revoked
+earlier. Do not use delta CRLs with nginx, haproxy or curl, and leave delta CRLs
 disabled if such programs fetch CRLs over an untrusted network.
 
-The URLs change only with --pki-url, and --off keeps them for the next --on.`,
+Use --pki-url to change the delta CRL URLs. Disabling delta CRLs with --off
+preserves the URLs.`,
 		Example: `  holdfast ca delta web --on
   holdfast ca crl web --delta --out delta.pem`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -73,7 +74,7 @@ The URLs change only with --pki-url, and --off keeps them for the next --on.`,
 	f := cmd.Flags()
 	f.BoolVar(&s.On, "on", false, "publish delta CRLs and include their URLs in the full CRL")
 	f.BoolVar(&off, "off", false, "stop publishing delta CRLs")
-	f.StringArrayVar(&s.PKIURLs, "pki-url", nil, "http://HOST:PORT at which members serve CRLs (repeatable; initially, or with none, taken from the CA's CRL URLs)")
+	f.StringArrayVar(&s.PKIURLs, "pki-url", nil, "base URL (http://HOST:PORT) at which members serve CRLs (repeatable); if never set or \"none\", derived from the CA's CRL URLs")
 	t.flags(cmd)
 	return cmd
 }

@@ -24,10 +24,11 @@ RFC 7030), which network devices, strongSwan and others use to obtain and renew
 certificates. EST is disabled until you pass --on. Without flags, the command
 shows the settings and the URLs for clients.
 
-To renew a certificate, a client authenticates with that certificate and needs
-no token.
+To renew a certificate, a client authenticates with its current certificate
+instead of a token.
 
-Only the settings that you specify change, and --off keeps the profile.`,
+Settings that are not specified remain unchanged. Disabling EST with --off
+preserves the profile setting.`,
 		Example: `  # Enable EST. Initial enrollments use the server profile.
   holdfast ca est web --on
 
@@ -69,7 +70,7 @@ Only the settings that you specify change, and --off keeps the profile.`,
 	f := cmd.Flags()
 	f.BoolVar(&on, "on", false, "enable EST")
 	f.BoolVar(&off, "off", false, "disable EST; issued certificates remain valid")
-	f.StringVar(&profile, "profile", "", "profile for initial enrollments; if the grant does not allow it, the grant's first profile is used (initially: server)")
+	f.StringVar(&profile, "profile", "", "profile for initial enrollments; falls back to the grant's first profile if the grant does not allow this profile (default: unchanged, or server if never set)")
 	t.flags(cmd)
 	return cmd
 }

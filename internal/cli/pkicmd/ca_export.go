@@ -29,16 +29,17 @@ func newCAExport() *cobra.Command {
 		Use: "export NAME --out FILE", Short: "Export an encrypted offline backup of a CA", Args: cobra.ExactArgs(1),
 		Long: `Export an encrypted offline backup of a named CA. The export contains the CA's
 key, certificate chain, policy, issued certificates and revocations.
-"holdfast ca import" imports it into any cluster.
+"holdfast ca import" can import the export into any cluster.
 
-The member encrypts the export in the age format, like a backup. It can be
-decrypted with the cluster's backup recovery code (see
+The member encrypts the export in the age format, like a backup. The export can
+be decrypted with the cluster's backup recovery code (see
 "holdfast backup recovery create") or by any --recipient. Anyone who can decrypt
-it can sign as the CA. The audit log records the requester and the recipients.`,
+the export has access to the CA's private key. The audit log records the
+requester and the recipients.`,
 		Example: "  holdfast ca export web --out web.age",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if out == "" || out == "-" || blobstore.IsURL(out) {
-				return cmdutil.UsageError(errors.New("--out FILE must name a new file on this host"))
+				return cmdutil.UsageError(errors.New("--out FILE must specify a new local file"))
 			}
 			if _, err := os.Lstat(out); err == nil {
 				return fmt.Errorf("%s exists, and %w", out, cmdutil.ErrFileExists)

@@ -28,32 +28,37 @@ func newCAGrant() *cobra.Command {
 		Use: "grant NAME --to WHO", Short: "Allow a host, job or team to request certificates", Args: cobra.ExactArgs(1),
 		Long: `Create a grant, which allows a host, job or team to request certificates from
 one CA without being an admin. The command prints a request token only once,
-because the cluster stores only its hash. Transfer it securely, as a file.
+because the cluster stores only its hash. Transfer the token as a file over a
+secure channel.
 
-With --client, there is no token. WHO is the common name of a client certificate
-("holdfast ca issue client --name WHO"), and its holder runs "holdfast ca issue"
-as an admin would.
+With --client, no token is created. --to specifies the common name of a client
+certificate ("holdfast ca issue client --name WHO"), and that client can then
+request certificates with "holdfast ca issue".
 
 With --cfssl, the command prints a cfssl configuration with a secret auth key
-instead. The holder of the key may also revoke the certificates issued with it.
+instead. The auth key also authorizes revocation of the certificates issued with
+that key.
 
-With --oidc-issuer, there is no secret. Instead, workloads present an OIDC
+With --oidc-issuer, no secret is created. Instead, workloads present an OIDC
 token, such as a Kubernetes service account token or a CI job token. The command
-prints the file for --origin, which tells them how to reach the cluster. {CLAIM}
-in --name and --host is replaced with that claim of the token.
+prints a file with the cluster's connection settings, which workloads pass to
+--origin. {CLAIM} in --name and --host is replaced with that claim of the token.
 
-A grant can only narrow the CA's policy, which is checked again on each request.
-By default, a grant allows the hosts, profiles and lifetimes that the policy
-allows when the grant is created. The common name must be WHO or one of the
-certificate's hosts, unless --name allows others. In a client certificate, the
-common name identifies a user, so a host is accepted as the common name only if
---host names its domain. All other subject fields are fixed: --subject sets
-them, and fields that must match the CA's are filled in automatically. --subject
-'/serialNumber=FOC*' lets devices keep a matching serial number.
+A grant cannot allow more than the CA's policy. The policy is evaluated on every
+request. By default, a grant allows the hosts, profiles and lifetimes that the
+policy allows when the grant is created. The common name must be the value of
+--to or one of the certificate's hostnames, unless --name allows additional
+names. The common name of a client certificate is used as a username. Client
+certificates can therefore use a hostname as the common name only if its domain
+is explicitly listed in --host. All other subject fields are set by --subject
+and cannot be overridden. Fields that must match the CA's subject are filled in
+automatically. --subject '/serialNumber=FOC*' allows devices to request any
+serialNumber that matches the pattern.
 
-Holders renew their certificates without the token, even after the grant
-expires, but not after it is revoked. If --max-ttl is shorter than the CA's
-default lifetime, holders cannot renew and must request new certificates.`,
+Certificate renewal does not require the token. Certificates can be renewed
+after the grant expires, but not after the grant is revoked. If --max-ttl is
+shorter than the CA's default lifetime, holders cannot renew and must request
+new certificates.`,
 		Example: `  # Create a token, and request a certificate with it.
   holdfast ca grant web --to ci --profile server --host '*.ci.example.com' \
       --max-ttl 7d > token
@@ -100,15 +105,15 @@ default lifetime, holders cannot renew and must request new certificates.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&b.To, "to", "", "name of the grant's holder")
-	f.BoolVar(&b.Client, "client", false, "treat --to as the common name of a client certificate, and create no token")
+	f.BoolVar(&b.Client, "client", false, "authenticate the holder with a client certificate instead of a token; --to specifies the common name")
 	f.BoolVar(&b.CFSSL, "cfssl", false, "print a cfssl configuration with an auth key instead of a token")
 	f.StringSliceVar(&b.Limits.Profiles, "profile", nil, "allowed profiles, comma-separated or repeated (default: from the policy)")
-	f.StringSliceVar(&b.Limits.Hosts, "host", nil, "allowed host and address patterns, such as *.example.com or 10.0.0.0/8, or in policy syntax (default: from the policy)")
-	f.StringSliceVar(&b.Limits.Names, "name", nil, "common names allowed in addition to the hosts; * matches any text (default: WHO)")
-	f.StringVar(&b.Limits.Subject, "subject", "", "fixed subject fields other than the common name, such as /O=Example/OU=ci")
+	f.StringSliceVar(&b.Limits.Hosts, "host", nil, "allowed hostname and IP address patterns, such as *.example.com or 10.0.0.0/8; policy syntax is also accepted (default: from the policy)")
+	f.StringSliceVar(&b.Limits.Names, "name", nil, "additional common names to allow besides the hostnames; * is a wildcard (default: the value of --to)")
+	f.StringVar(&b.Limits.Subject, "subject", "", "subject fields to set in all issued certificates, excluding the common name, such as /O=Example/OU=ci")
 	f.StringVar(&maxLife, "max-ttl", "", "maximum lifetime of a certificate (default: from the policy)")
 	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
-	f.StringVar(&life, "ttl", "30d", "how long the grant is valid, at most 3650d")
+	f.StringVar(&life, "ttl", "30d", "lifetime of the grant, at most 3650d")
 	f.IntVar(&b.Uses, "uses", 0, "maximum number of certificates to issue (default: unlimited)")
 	oidc.flags(cmd)
 	t.flags(cmd)
@@ -143,7 +148,7 @@ func printGrant(cmd *cobra.Command, t *authorityTarget, g *adminapi.GrantAnswer)
 	if cmdutil.Call(ctx, &t.Target, "ca/grants/"+url.PathEscape(g.ID)+"/revoke", struct{}{}, new(authority.Grant)) != nil {
 		return cmdutil.WithHint(err, "revoking the grant also failed; run: holdfast ca revoke-grant "+g.ID)
 	}
-	return cmdutil.WithHint(err, "the grant was revoked; correct the output and run the command again")
+	return cmdutil.WithHint(err, "the grant was revoked; fix the output destination and run the command again")
 }
 
 // cfsslConfig returns a cfssl configuration that uses the members as remote signers. cfssl tries
@@ -244,10 +249,10 @@ func newCARevokeGrant() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "revoke-grant ID", Short: "Revoke a grant and, optionally, its certificates", Args: cobra.ExactArgs(1),
 		PostRunE: t.checkRevocation,
-		Long: `Revoke a grant. It can no longer be used to request certificates, and the
-certificates issued with it can no longer be renewed. They remain valid until
-they expire, unless you pass --certificates, which revokes them and all of their
-renewals.`,
+		Long: `Revoke a grant. A revoked grant can no longer be used to request certificates,
+and the certificates issued with it can no longer be renewed. Existing
+certificates remain valid until they expire. Use --certificates to also revoke
+these certificates and their renewals.`,
 		Example: "  holdfast ca revoke-grant 93b1d07c55e2a6f1 --certificates",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if reason != "" && !issued {

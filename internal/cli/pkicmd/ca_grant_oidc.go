@@ -26,9 +26,9 @@ func (f *oidcFlags) flags(cmd *cobra.Command) {
 	s := cmd.Flags()
 	s.StringVar(&f.issuer, "oidc-issuer", "", "trust OIDC tokens from the issuer at this `URL` instead of creating a secret")
 	s.StringVar(&f.audience, "audience", "", "audience that OIDC tokens must contain")
-	s.StringArrayVar(&f.claims, "claim", nil, "required token claim, as `CLAIM=PATTERN`; * matches any text (once per claim; all must match)")
-	s.StringVar(&f.caFile, "oidc-ca", "", "`file` with the CA certificate of the issuer's server (default: the members' system roots)")
-	s.StringVar(&f.keysFile, "oidc-jwks", "", "`file` with the issuer's public keys, if members cannot fetch them")
+	s.StringArrayVar(&f.claims, "claim", nil, "required token claim, as `CLAIM=PATTERN`, where * is a wildcard (repeatable; all claims must match)")
+	s.StringVar(&f.caFile, "oidc-ca", "", "`file` containing the CA certificate used to verify the OIDC issuer (default: the members' system roots)")
+	s.StringVar(&f.keysFile, "oidc-jwks", "", "`file` containing the issuer's public keys (JWKS), for issuers that the members cannot reach")
 }
 
 // read returns the issuer that the flags describe, or nil if --oidc-issuer is not set.

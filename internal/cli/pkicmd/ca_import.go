@@ -57,12 +57,13 @@ source can be an "openssl ca" or easy-rsa directory, PEM files, a PKCS #12 file
 or an export. Clients do not need to trust a new root.
 
 Subject rules and lifetimes are read from openssl.cnf, and flags override them.
-CRL numbering continues where it left off. The command prints a note for
+CRL numbering continues from the last CRL number. The command prints a note for
 anything that it does not import, and it does not modify the source files.
 
 The CA becomes available once all of its records are in the cluster. If the
 import is interrupted, run the command again. If the CA already exists, the
-command adds missing certificates and revocations, and never removes any.`,
+command adds missing certificates and revocations. Existing records are never
+removed.`,
 		Example: `  # Check an openssl ca or easy-rsa directory offline, and then import it.
   holdfast ca import corp /root/ca --dry-run
   holdfast ca import corp /root/ca
@@ -81,23 +82,23 @@ command adds missing certificates and revocations, and never removes any.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&c.from.Config, "config", "", "configuration file of openssl ca (default: found in DIR)")
+	f.StringVar(&c.from.Config, "config", "", "path to the OpenSSL configuration file (default: detected in the CA directory)")
 	f.StringVar(&c.from.Section, "section", "", "section of the configuration file, as in openssl ca -name (default: default_ca)")
-	f.StringVar(&c.from.Cert, "cert", "", "file with the CA certificate")
-	f.StringVar(&c.from.Key, "key", "", "file with the CA's private key")
-	f.StringVar(&c.from.Chain, "chain", "", "file with the certificate chain of an intermediate CA")
-	f.StringVar(&c.passwordFile, "password-file", "", "file whose first line is the key's password, or - for standard input (default: prompt)")
-	f.StringArrayVar(&c.from.Lists, "crl", nil, "file with a CRL of the CA, whose entries are also imported as revocations (repeatable)")
-	f.StringArrayVar(&c.from.Issued, "issued", nil, "file with issued certificates that are not in the index (repeatable)")
+	f.StringVar(&c.from.Cert, "cert", "", "path to the CA certificate file")
+	f.StringVar(&c.from.Key, "key", "", "path to the CA private key file")
+	f.StringVar(&c.from.Chain, "chain", "", "path to the certificate chain file of an intermediate CA")
+	f.StringVar(&c.passwordFile, "password-file", "", "read the private key password from the first line of this file, or - for standard input (default: prompt)")
+	f.StringArrayVar(&c.from.Lists, "crl", nil, "CRL file from which to import additional revocations (repeatable)")
+	f.StringArrayVar(&c.from.Issued, "issued", nil, "file containing issued certificates that are not listed in the OpenSSL index (repeatable)")
 	f.Int64Var(&c.from.NextList, "crl-number", 0, "number of the next CRL (default: continue the existing sequence)")
-	f.BoolVar(&c.from.Renewable, "renewable", false, "let holders of currently valid certificates renew them without an admin")
+	f.BoolVar(&c.from.Renewable, "renewable", false, "allow currently valid certificates to be renewed without admin credentials")
 	f.BoolVar(&c.asOfCopy, "as-of-copy", false, "import an export without a newer --crl; certificates revoked after the export become valid again")
-	f.BoolVar(&c.dryRun, "dry-run", false, "only read the files and show what would be imported")
+	f.BoolVar(&c.dryRun, "dry-run", false, "show what would be imported without making changes")
 	f.StringArrayVar(&c.urls.CRLURLs, "crl-url", nil, "CRL URL to include in new certificates (repeatable; default: unchanged)")
 	f.StringArrayVar(&c.urls.IssuerURLs, "issuer-url", nil, "URL of the CA certificate to include in new certificates (repeatable; default: unchanged)")
 	f.StringArrayVar(&c.urls.OCSPURLs, "ocsp-url", nil, "OCSP responder URL to include in new certificates (repeatable; default: unchanged)")
-	f.StringVar(&c.pkiURL, "pki-url", "", "http://HOST:PORT of the members' PKI listener (holdfast server --listen-pki); sets --crl-url, --issuer-url and --ocsp-url")
-	f.StringVar(&c.crlLife, "crl-ttl", "", "lifetime of a CRL (default: unchanged, or 7d)")
+	f.StringVar(&c.pkiURL, "pki-url", "", "base URL (http://HOST:PORT) of the members' PKI listener (holdfast server --listen-pki); sets --crl-url, --issuer-url and --ocsp-url")
+	f.StringVar(&c.crlLife, "crl-ttl", "", "validity period of CRLs (default: the imported value, or 7d if not set)")
 	cmdutil.AddFlagAlias(f, "crl-life", "crl-ttl")
 	c.keys.AddFlags(cmd)
 	c.policy.flags(cmd)

@@ -53,14 +53,14 @@ type issueFlags struct {
 
 func (o *issueFlags) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.profile, "profile", "", "certificate profile; not needed for the cluster's built-in issuers, which have only one each")
+	f.StringVar(&o.profile, "profile", "", "certificate profile; optional for the cluster's built-in issuers, which each have a single profile")
 	f.StringVar(&o.subject, "subject", "", "subject of the certificate, such as /O=Example/CN=name")
 	f.StringSliceVar(&o.hosts, "host", nil, "host names, IP addresses and SPIFFE IDs, comma-separated or repeated")
-	f.StringVar(&o.life, "ttl", "", "lifetime of the certificate, such as 90d (default: from the policy); holders cannot renew a certificate with less than the default")
+	f.StringVar(&o.life, "ttl", "", "lifetime of the certificate, such as 90d (default: from the policy); certificates with a lifetime shorter than the default cannot be renewed")
 	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
-	f.StringVar(&o.token, "token-file", "", "file with a request token from \"holdfast ca grant\", or - for standard input; replaces the client context and certificate")
-	f.StringVar(&o.oidcToken, "oidc-token-file", "", "file with an OIDC token that a grant trusts, such as a Kubernetes service account token, or - for standard input; requires --origin")
-	f.StringVar(&o.origin, "origin", "", "with --oidc-token-file, the file printed by \"holdfast ca grant\" that describes how to reach the cluster")
+	f.StringVar(&o.token, "token-file", "", "file containing a request token from \"holdfast ca grant\", or - for standard input; used instead of the client context and certificate")
+	f.StringVar(&o.oidcToken, "oidc-token-file", "", "file containing an OIDC token, such as a Kubernetes service account token, or - for standard input; requires --origin")
+	f.StringVar(&o.origin, "origin", "", "file containing the cluster's connection settings, as printed by \"holdfast ca grant\"; requires --oidc-token-file")
 	o.authorityTarget.flags(cmd)
 }
 
@@ -68,9 +68,9 @@ func newCAIssue() *cobra.Command {
 	var o issueFlags
 	var name, kind, out string
 	cmd := &cobra.Command{
-		Use: "issue NAME --profile PROFILE --name COMMON-NAME", Short: "Generate a key locally and issue a certificate for it", Args: cobra.ExactArgs(1),
-		Long: `Generate a private key on this host, request a certificate for it from the CA
-NAME, and write these files to the --out directory:
+		Use: "issue NAME --profile PROFILE --name COMMON-NAME", Short: "Generate a private key locally and issue a certificate", Args: cobra.ExactArgs(1),
+		Long: `Generate a private key on this host, request a certificate from the specified
+CA, and write these files to the --out directory:
 
   key.pem      The private key, which never leaves this host.
   cert.pem     The certificate, followed by the CA certificate if the CA is an
@@ -278,8 +278,8 @@ same certificate. The profiles are:
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&file, "csr", "", "file with the CSR, or - for standard input")
-	f.StringVar(&out, "out", "", "new file for the certificate (default: print it)")
+	f.StringVar(&file, "csr", "", "path to the CSR file, or - for standard input")
+	f.StringVar(&out, "out", "", "new file to write the certificate to (default: standard output)")
 	o.flags(cmd)
 	return cmd
 }
@@ -293,19 +293,19 @@ func newCARevoke() *cobra.Command {
 		PostRunE: t.checkRevocation,
 		Long: `Revoke certificates of a CA by serial number, by file or by common name. When
 the command returns, the revocation is committed: requests that use the
-certificate are rejected, every member closes its connections, and the
-certificate revocation list (CRL) is reissued. Revoking a certificate again has
-no effect. --force is required if the revocation would leave no admin or would
-break quorum.
+certificate are rejected, all members close connections that use the
+certificate, and the certificate revocation list (CRL) is reissued. Revoking an
+already revoked certificate has no effect. --force is required if the revocation
+would leave no admin or would break quorum.
 
 The reasons are unspecified, keyCompromise, CACompromise, affiliationChanged,
 superseded, cessationOfOperation, privilegeWithdrawn and AACompromise.
 Revocation is permanent, and a certificate cannot be put on hold.
 
 A certificate's predecessors and renewals are revoked with it, unless the reason
-is superseded. A key that is revoked for keyCompromise is never certified again.
-After revoking an admin certificate, the command lists the credentials that the
-admin created.`,
+is superseded. After a revocation with the reason keyCompromise, certificate
+requests for the same key are rejected. After revoking an admin certificate, the
+command lists the credentials that the admin created.`,
 		Example: `  # Revoke all certificates of a lost laptop.
   holdfast ca revoke vpn --name ann-laptop --reason keyCompromise
 
@@ -349,7 +349,7 @@ admin created.`,
 	f.StringVar(&file, "cert", "", "PEM file with the certificate to revoke")
 	f.StringVar(&b.CommonName, "name", "", "revoke every certificate with this common name")
 	f.StringVar(&b.Reason, "reason", "", "revocation reason (default: unspecified)")
-	f.BoolVar(&b.Force, "force", false, "revoke even if this leaves no admin or breaks quorum")
+	f.BoolVar(&b.Force, "force", false, "force the revocation even if it removes the last admin or breaks quorum")
 	t.flags(cmd)
 	return cmd
 }

@@ -102,7 +102,7 @@ func newCALogVerify() *cobra.Command {
 	var t authorityTarget
 	var update bool
 	cmd := &cobra.Command{
-		Use: "verify FILE", Short: "Verify that the log has only grown since a checkpoint", Args: cobra.ExactArgs(1),
+		Use: "verify FILE", Short: "Verify that the log is consistent with a saved checkpoint", Args: cobra.ExactArgs(1),
 		Example: "  holdfast ca log verify checkpoint --update",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			v, err := viewLog(cmd, &t, args[0], true)
@@ -163,7 +163,7 @@ cannot omit an entry without being detected.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&since, "since", "", "checkpoint file to verify the log against; only newer entries are printed")
+	cmd.Flags().StringVar(&since, "since", "", "verify the log against this checkpoint file and print only newer entries")
 	cmd.Flags().BoolVar(&update, "update", false, "after verifying, replace the --since file with the new checkpoint")
 	t.flags(cmd)
 	return cmd
@@ -227,11 +227,12 @@ func newCALogProve() *cobra.Command {
 	var kept, saved string
 	cmd := &cobra.Command{
 		Use: "prove FILE", Short: "Prove that a certificate is in the log", Args: cobra.ExactArgs(1),
-		Long: `Prove that the first certificate in FILE is in the certificate log. This shows
-that the certificate was issued, not that it is still valid.
+		Long: `Prove that the first certificate in FILE is in the certificate log. An inclusion
+proof shows only that the certificate was issued, and does not indicate whether
+the certificate is still valid.
 
---output json prints the inclusion proof. Anyone with a checkpoint of the log
-can verify the proof later, without access to the cluster.`,
+--output json prints the inclusion proof. The proof can be verified offline
+against a checkpoint of the log.`,
 		Example: `  holdfast ca log prove db/cert.pem --checkpoint checkpoint
 
   # Save a proof, and verify it later without the cluster.
@@ -273,7 +274,7 @@ can verify the proof later, without access to the cluster.`,
 // verifySavedProof verifies the inclusion proof in file.
 func verifySavedProof(file, keptFile string, cert *x509.Certificate) (in certlog.Checkpoint, e certlog.Entry, err error) {
 	if keptFile == "" {
-		return in, e, cmdutil.UsageError(errors.New("--proof requires --checkpoint FILE to identify the trusted log, because anyone can create a log"))
+		return in, e, cmdutil.UsageError(errors.New("--proof requires --checkpoint FILE to identify the trusted log"))
 	}
 	kept, err := readCheckpoint(keptFile)
 	if err != nil {

@@ -27,7 +27,7 @@ func readPassword(cmd *cobra.Command, file string, prompts ...string) (string, e
 		}
 		return certagent.Password(text)
 	case !term.IsTerminal(int(os.Stdin.Fd())):
-		return "", errors.New("a password is required, but there is no terminal to prompt on; use --password-file FILE")
+		return "", errors.New("a password is required, but no terminal is available; use --password-file FILE")
 	}
 	word := ""
 	for i, prompt := range prompts {
@@ -51,10 +51,10 @@ func newCAPKCS12() *cobra.Command {
 		Use: "pkcs12 DIR|CERT --out FILE", Short: "Write a certificate and its key as a PKCS #12 file", Args: cobra.ExactArgs(1),
 		Long: `Write an issued certificate with its key and chain as a PKCS #12 file (.p12,
 .pfx) for Java, Windows and browsers. The command can also write the trusted CAs
-as a Java trust store. It does not contact the cluster.
+as a Java trust store. The command does not contact the cluster.
 
-DIR is a directory written by "holdfast ca issue --out DIR". For any other
-certificate, specify its file, and pass the key with --key.
+DIR is a directory written by "holdfast ca issue --out DIR". Alternatively,
+specify a certificate file and pass the private key with --key.
 
 After "holdfast ca renew", run this command again with --replace. The
 certificate agent performs both steps automatically.`,
@@ -100,11 +100,11 @@ certificate agent performs both steps automatically.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&p.KeyStore, "out", "", "file to write the key and its certificates to")
+	f.StringVar(&p.KeyStore, "out", "", "output file for the private key and certificate chain")
 	f.StringVar(&p.TrustStore, "truststore", "", "file to write the trusted CA certificates to")
-	f.StringVar(&key, "key", "", "file with the private key, if CERT does not contain it")
-	f.StringVar(&caFile, "ca", "", "file with the certificates for --truststore (default: ca.pem in DIR)")
-	f.StringVar(&passwordFile, "password-file", "", "file whose first line is the password, or - for standard input (default: prompt)")
+	f.StringVar(&key, "key", "", "path to the private key file, if the key is not in the certificate file")
+	f.StringVar(&caFile, "ca", "", "file containing the CA certificates to include in the trust store (default: ca.pem in DIR)")
+	f.StringVar(&passwordFile, "password-file", "", "read the password from the first line of this file, or - for standard input (default: prompt)")
 	f.BoolVar(&p.Legacy, "legacy", false, "use 3DES and SHA-1, for programs that do not support AES in PKCS #12")
 	f.BoolVar(&replace, "replace", false, "overwrite existing files")
 	cmdutil.AddOutputFlag(cmd, &output)

@@ -47,15 +47,15 @@ type policyFlags struct {
 }
 
 func (p *policyFlags) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&p.file, "policy", "", "YAML or JSON file with the policy")
+	cmd.Flags().StringVar(&p.file, "policy", "", "path to the policy file (YAML or JSON)")
 	p.valueFlags(cmd)
 }
 
 // valueFlags defines the flags that set individual policy values.
 func (p *policyFlags) valueFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringArrayVar(&p.fields, "field", nil, "rule for a subject field, such as stateOrProvinceName=supplied (repeatable; other fields keep their rules; FIELD=none removes a rule)")
-	f.StringArrayVar(&p.sans, "san", nil, "pattern of names that are allowed in certificates (repeatable; replaces the list; none clears it)")
+	f.StringArrayVar(&p.fields, "field", nil, "rule for a subject field, such as stateOrProvinceName=supplied (repeatable); FIELD=none removes a rule, and other rules are unchanged")
+	f.StringArrayVar(&p.sans, "san", nil, "allowed subject alternative name pattern (repeatable); replaces the existing list, and \"none\" clears the list")
 	f.BoolVar(&p.wildcards, "wildcards", false, "allow wildcard names such as *.example.com")
 	f.StringSliceVar(&p.keys, "allow-key", nil, "allowed key types: rsa, p256, p384, p521, ed25519 (replaces the list)")
 	f.IntVar(&p.minRSABits, "min-rsa-bits", 0, "minimum size of RSA keys, at least 2048")
@@ -64,7 +64,7 @@ func (p *policyFlags) valueFlags(cmd *cobra.Command) {
 	cmdutil.AddFlagAlias(f, "life", "cert-ttl")
 	f.StringVar(&p.maxTTL, "max-ttl", "", "maximum lifetime of a certificate")
 	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
-	f.StringVar(&p.grace, "renew-grace", "", "how long after expiry the holder can still renew a certificate; 0 disables this (default: 400d)")
+	f.StringVar(&p.grace, "renew-grace", "", "grace period during which an expired certificate can be renewed; 0 disables the grace period (default: 400d)")
 	f.StringSliceVar(&p.profiles, "profiles", nil, "allowed profiles (replaces the list): "+strings.Join(certs.FormNames(), ", "))
 }
 

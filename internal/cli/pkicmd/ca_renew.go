@@ -18,26 +18,26 @@ func newCARenew() *cobra.Command {
 	var key, origin, output string
 	var newKey bool
 	cmd := &cobra.Command{
-		Use: "renew DIR|CERT", Short: "Renew a certificate on its host, without an admin", Args: cobra.ExactArgs(1),
+		Use: "renew DIR|CERT", Short: "Renew a local certificate without admin credentials", Args: cobra.ExactArgs(1),
 		Long: `Renew a certificate and replace its file. The private key authenticates the
 request, so no admin or client context is needed.
 
-DIR is a directory written by "holdfast ca issue --out DIR". For any other
-certificate, specify its file, and pass the key with --key. The file renew.yaml
-next to the certificate describes how to reach the CA.
+DIR is a directory written by "holdfast ca issue --out DIR". Alternatively,
+specify a certificate file and pass the private key with --key. The file
+renew.yaml next to the certificate contains the connection settings for the CA.
 "holdfast ca show NAME --output renew" prints that file.
 
-The new certificate has the same names, profile and lifetime, as far as the CA's
-current policy allows. The previous certificate remains valid until it expires.
-An expired certificate can be renewed for 400 days, unless the policy sets
-another limit. The following certificates cannot be renewed:
+The new certificate has the same names, profile and lifetime, subject to the
+CA's current policy. The previous certificate remains valid until it expires. An
+expired certificate can be renewed for 400 days, unless the policy sets another
+limit. The following certificates cannot be renewed:
 
   - expired admin certificates
   - revoked certificates, and their predecessors and renewals
   - certificates issued for less than the CA's default lifetime
 
-The program that uses the files must reload them. "holdfast cert agent"
-automates both renewal and reloading.`,
+Applications must reload the certificate files after a renewal.
+"holdfast cert agent" automates both renewal and reloading.`,
 		Example: `  holdfast ca renew /etc/nginx/tls
   holdfast ca renew site.crt --key site.key --new-key`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -63,8 +63,8 @@ automates both renewal and reloading.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&key, "key", "", "file with the private key, if CERT does not contain it")
-	f.StringVar(&origin, "origin", "", "file that describes where to renew the certificate (default: renew.yaml next to the certificate)")
+	f.StringVar(&key, "key", "", "path to the private key file, if the key is not in the certificate file")
+	f.StringVar(&origin, "origin", "", "file containing the connection settings for renewal (default: renew.yaml in the certificate's directory)")
 	f.BoolVar(&newKey, "new-key", false, "generate a new key of the same type")
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd

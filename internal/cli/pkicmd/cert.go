@@ -58,15 +58,15 @@ func newCertAgent() *cobra.Command {
 from files, such as etcd, Consul, dockerd, nginx, haproxy and kube-apiserver.
 DIR is a directory written by "holdfast ca issue --out DIR".
 
-The agent renews a certificate after two thirds of its lifetime, even if it
-expired while the host was down. It also updates ca.pem when the trusted CAs
-change. After a change, it replaces each file atomically and then runs the
-reload command, retrying until it succeeds. While the cluster is unreachable,
-the files are left unchanged. The agent needs no credentials other than the
-certificates that it renews.
+The agent renews a certificate after two thirds of its lifetime, and also renews
+certificates that expired while the host was down. The agent updates ca.pem when
+the trusted CAs change. After a change, the agent replaces each file atomically
+and then runs the reload command, retrying until it succeeds. While the cluster
+is unreachable, the files are left unchanged. The agent needs no credentials
+other than the certificates that it renews.
 
-To manage several certificates, use --config FILE. SIGHUP reloads the file. It
-has these keys:
+To manage several certificates, use --config FILE. SIGHUP reloads the file. The
+following keys are supported:
 
 ` + indent(agentExample),
 		Example: `  holdfast cert agent /etc/nginx/tls --reload "nginx -s reload"
@@ -77,15 +77,15 @@ has these keys:
 	s := cmd.Flags()
 	s.StringVar(&f.file, "config", "", "YAML file that lists the certificates to manage, instead of DIR")
 	s.StringArrayVar(&f.copies, "copy", nil, "additional file to write, as `KIND=FILE`, where KIND is cert, key, ca, combined, pkcs12 or truststore (repeatable)")
-	s.StringVar(&f.cert.PasswordFile, "password-file", "", "file whose first line is the password for the pkcs12 and truststore copies")
+	s.StringVar(&f.cert.PasswordFile, "password-file", "", "read the password for the pkcs12 and truststore files from the first line of this file")
 	s.BoolVar(&f.cert.Legacy, "legacy", false, "use 3DES and SHA-1, for programs that do not support AES in PKCS #12")
-	s.StringVar(&f.cert.Owner, "owner", "", "owner of the files that the program reads (default: unchanged)")
-	s.StringVar(&f.cert.Group, "group", "", "group of the files that the program reads")
-	s.StringVar(&f.cert.Mode, "mode", "", "mode of the files that the program reads, such as 0640")
-	s.StringVar(&f.reload, "reload", "", "command to run after a change; it is split at spaces and run without a shell")
-	s.StringVar(&f.cert.ReloadShell, "reload-shell", "", "command to run with /bin/sh -c after a change")
+	s.StringVar(&f.cert.Owner, "owner", "", "owner of the certificate and key files (default: unchanged)")
+	s.StringVar(&f.cert.Group, "group", "", "group of the certificate and key files")
+	s.StringVar(&f.cert.Mode, "mode", "", "permissions of the certificate and key files, such as 0640")
+	s.StringVar(&f.reload, "reload", "", "command to run after the files change; arguments are split on spaces, and no shell is used")
+	s.StringVar(&f.cert.ReloadShell, "reload-shell", "", "command to run with /bin/sh -c after the files change")
 	s.BoolVar(&f.cert.NewKey, "new-key", false, "generate a new key for each renewal")
-	s.StringVar(&f.renewBefore, "renew-before", "", "renew when this much lifetime remains, such as 30d, if that is earlier than the default")
+	s.StringVar(&f.renewBefore, "renew-before", "", "time before expiry at which to renew the certificate, such as 30d; ignored if the default renewal time is earlier")
 	s.StringVar(&f.metrics, "metrics", "", "loopback HOST:PORT on which to serve /metrics (default: off)")
 	return cmd
 }

@@ -25,8 +25,8 @@ import (
 func NewCredential() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "credential", Aliases: []string{"credentials"}, Short: "List and revoke certificates, tokens and other credentials",
-		Long: `List and revoke everything that grants access: certificates, join tokens,
-grants, cfssl keys, ACME accounts and their keys, KMS identities, and standbys.`,
+		Long: `List and revoke credentials: certificates, join tokens, grants, cfssl keys, ACME
+accounts and their keys, KMS identities, and standbys.`,
 		Example: `  holdfast credential list
   holdfast credential revoke join-token/5f0c1e9a7b3d2c41`,
 	}
@@ -69,7 +69,7 @@ The kinds are:
 		},
 	}
 	cmd.Flags().StringVar(&kind, "kind", "", "list only credentials of this kind")
-	cmd.Flags().StringVar(&by, "by", "", "list only credentials whose creator has this name")
+	cmd.Flags().StringVar(&by, "by", "", "list only credentials created by this user")
 	t.flags(cmd)
 	return cmd
 }
@@ -134,8 +134,8 @@ certificate also revokes its predecessors and renewals, and closes their
 connections. Revoking a standby revokes its admin certificate.
 
 Certificates obtained with a revoked grant or ACME account can no longer be
-renewed. They remain valid until they expire, unless you pass --certificates to
-revoke them too.`,
+renewed. These certificates remain valid until they expire. Use --certificates
+to also revoke the certificates.`,
 		Example: `  holdfast credential revoke join-token/5f0c1e9a7b3d2c41
   holdfast credential revoke grant/93b1d07c55e2a6f1 --certificates`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -157,8 +157,8 @@ revoke them too.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&r.reason, "reason", "", "revocation reason in the CRL, such as keyCompromise (default: unspecified)")
-	f.BoolVar(&r.certificates, "certificates", false, "also revoke the certificates of a grant or an ACME account")
-	f.BoolVar(&r.force, "force", false, "revoke even the last admin certificate")
+	f.BoolVar(&r.certificates, "certificates", false, "also revoke all certificates issued to the grant or ACME account")
+	f.BoolVar(&r.force, "force", false, "allow revoking the last admin certificate")
 	r.t.flags(cmd)
 	return cmd
 }

@@ -25,10 +25,10 @@ func NewRotate() *cobra.Command {
 		Use: "rotate", Short: "Rotate CAs, the cluster secret and other keys without downtime",
 		Long: `Rotate the cluster's CAs, secret and other keys without downtime.
 
---all rotates everything, including the KMS keys for Kubernetes API servers
-("holdfast kms rotate" rotates only those keys). With --code-out, it also
-rotates the backup keys. Add --dry-run to see the plan first. Docker swarms and
-external CAs require manual steps, which the command lists.`,
+--all rotates all CAs and keys, including the KMS keys for Kubernetes API
+servers ("holdfast kms rotate" rotates only those keys). With --code-out, the
+backup keys are also rotated. Add --dry-run to see the plan first. Docker swarms
+and external CAs require manual steps, which the command lists.`,
 		Args: cobra.NoArgs,
 		Example: `  # Rotate everything, once a year or after a member was compromised.
   holdfast rotate --all --dry-run
@@ -79,10 +79,10 @@ func newRotateStatus() *cobra.Command {
 	var t authorityTarget
 	cmd := &cobra.Command{
 		Use: "status [NAME]", Short: "Show the progress of CA rotations", Args: cobra.MaximumNArgs(1),
-		Long: `Show the progress of CA rotations and what each one is waiting for. Without
-NAME, the command shows the cluster CA, followed by every other CA that is being
-rotated. With NAME, it shows only that CA. --output json describes a single CA:
-NAME, or the cluster CA by default.`,
+		Long: `Show the progress of CA rotations and any conditions that block them. By
+default, the command shows the cluster CA, followed by every other CA that is
+being rotated. If a CA is specified, only that CA is shown. --output json always
+describes a single CA, which defaults to the cluster CA.`,
 		Example: `  holdfast rotate status
 
   # List the certificates that have not been renewed yet.
@@ -111,7 +111,7 @@ NAME, or the cluster CA by default.`,
 			return printSecretStatus(cmd.Context(), &t.Target, cmd.OutOrStdout())
 		},
 	}
-	cmd.Flags().BoolVar(&holders, "holders", false, "list the certificates that would be rejected after --finish, or the swarms that must leave the CA first")
+	cmd.Flags().BoolVar(&holders, "holders", false, "list the certificates that --finish would invalidate, or the swarms that block the rotation")
 	t.flags(cmd)
 	return cmd
 }
@@ -181,9 +181,9 @@ func newRotateCA() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ca [NAME]", Short: "Rotate the cluster's root and issuers, or a named CA", Args: cobra.MaximumNArgs(1),
 		Long: `Rotate the cluster CA: the root and the issuers that sign the certificates of
-members, admins, clients, agents and KMS plugins. With NAME, rotate that
-internal or self-signed CA instead, keeping its subject and policy. A rotation
-has three phases:
+members, admins, clients, agents and KMS plugins. If an internal or self-signed
+CA is specified, that CA is rotated instead, and its subject and policy are
+preserved. A rotation has three phases:
 
   staged     The new CAs exist, and every member accepts their certificates.
              From this point, ca.pem contains both roots.
@@ -193,25 +193,27 @@ has three phases:
 
 The leader advances to the next phase automatically when no client would lose
 access: every reachable member has adopted the current phase, and all
-certificates issued to others before that phase have expired. If only the
-cluster itself holds certificates, the rotation takes seconds. A member that is
-down during the rotation catches up automatically.
+certificates issued to clients before that phase have expired. If no
+certificates have been issued to clients, the rotation completes within seconds.
+A member that is unavailable during the rotation catches up when it reconnects.
 
---apply and --finish do not wait for other certificate holders. Renew their
-certificates first, or they lose access. "holdfast cert agent" keeps ca.pem up
-to date on the hosts where it runs.
+--apply and --finish do not wait for other certificate holders. Clients that
+have not renewed their certificates lose access. "holdfast cert agent" keeps
+ca.pem up to date on the hosts where it runs.
 
-ACME, EST and cfssl clients keep the cluster's root in a file. The public port
-serves them the previous root until --finish, so first give them the output of
+ACME, EST and cfssl clients trust a local copy of the cluster's root
+certificate. The public port serves the previous root until you run --finish.
+Before you run --finish, configure these clients to trust the output of
 "holdfast ca show root --output public".
 
-The NAME "services" refers to the root of the internal CAs. The new services
+The CA name "services" refers to the root of the internal CAs. The new services
 root signs the CAs that are created or rotated afterwards. The previous root is
-retired when no CA remains under it, or with --finish.
+retired when it has no remaining intermediate CAs, or when you run --finish.
 
-With --issuers, the root is kept, so clients need no new ca.pem and the staged
-phase does not wait for them. This works only on the member that has the root
-key, which is the member that bootstrapped the cluster or last rotated the root.`,
+With --issuers, the root is kept, so ca.pem does not change and the staged phase
+does not wait for clients. --issuers requires a connection to the member that
+stores the root key, which is the member that bootstrapped the cluster or last
+rotated the root.`,
 		Example: `  # Rotate the cluster's root and issuers.
   holdfast rotate ca
 
@@ -253,8 +255,8 @@ key, which is the member that bootstrapped the cluster or last rotated the root.
 		},
 	}
 	f := cmd.Flags()
-	f.BoolVar(&issuers, "issuers", false, "keep the root and rotate only the issuers under it")
-	f.BoolVar(&apply, "apply", false, "start signing with the new keys now, even if some holders may not trust them yet")
+	f.BoolVar(&issuers, "issuers", false, "rotate only the intermediate CAs and keep the root CA")
+	f.BoolVar(&apply, "apply", false, "start signing with the new keys immediately, even if some clients do not trust the new CA yet")
 	f.BoolVar(&finish, "finish", false, "reject the previous certificates now, even if some are still in use")
 	f.BoolVar(&cancel, "cancel", false, "cancel a staged rotation and discard its new keys")
 	t.flags(cmd)

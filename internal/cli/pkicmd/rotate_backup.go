@@ -15,16 +15,16 @@ func newRotateBackup() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "backup", Short: "Rotate the backup keys and create a new recovery code", Args: cobra.NoArgs,
 		Long: `Rotate the keys that encrypt and sign backups, and print the new recovery code.
-The code is not stored anywhere else, and no other code can decrypt new backups.
+The cluster does not store the code. Previous codes cannot decrypt new backups.
 Older backups still require the code that was current when they were taken, so
 keep that code until they are deleted.
 
 A backup schedule takes a new full backup immediately, and standbys continue to
 replicate. If you decrypt backups with --identity, pass the new signer to
---signed-by. "holdfast backup recovery show" prints it.
+--signed-by. To print the signer, run "holdfast backup recovery show".
 
-The keys change only after the new code has been written. On a terminal, the
-command asks for confirmation before it replaces a code.`,
+The keys are rotated only after the new code has been written successfully. On a
+terminal, the command asks for confirmation before it replaces a code.`,
 		Example: "  holdfast rotate backup --code-out new-code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			file, err := cmdutil.CreateFile(out, 0o600)
@@ -50,7 +50,7 @@ command asks for confirmation before it replaces a code.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&out, "code-out", "", "new `FILE` for the recovery code, instead of printing it")
+	cmd.Flags().StringVar(&out, "code-out", "", "write the recovery code to this new `FILE` instead of standard output")
 	cmdutil.AddYesFlag(cmd, &yes)
 	t.flags(cmd)
 	t.AddUserFlag(cmd)

@@ -19,16 +19,17 @@ func newRotateSecret() *cobra.Command {
 	var t authorityTarget
 	cmd := &cobra.Command{
 		Use: "secret", Short: "Rotate the secret that encrypts the cluster's keys", Args: cobra.NoArgs,
-		Long: `Rotate the cluster secret. Every member has this secret. In the replicated
-state, it encrypts the CA keys, the KMS keys for API servers, encryption
+		Long: `Rotate the cluster secret. The secret is shared by all members and encrypts the
+following replicated data: the CA keys, the KMS keys for API servers, encryption
 configurations, the gossip key and backup credentials.
 
-Members exchange the new secret over their peer connections, and then everything
-is re-encrypted. This takes seconds. A member that is down receives the secret
-when it returns. Members keep the previous secret to decrypt older backups.
+Members exchange the new secret over their peer connections, and then re-encrypt
+the data. The rotation completes within seconds. An unavailable member receives
+the new secret when it reconnects. Members keep the previous secret to decrypt
+older backups.
 
-If a member was compromised, rotate the secret first. The attacker also had
-access to the keys that it encrypts, so rotate those keys too, with
+If a member was compromised, rotate the secret first. The keys that the secret
+encrypts must also be considered compromised. Rotate these keys with
 "holdfast rotate --all".`,
 		Example: "  holdfast rotate secret",
 		RunE: func(cmd *cobra.Command, _ []string) error {

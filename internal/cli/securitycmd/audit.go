@@ -29,8 +29,8 @@ func NewAudit() *cobra.Command {
 		Use: "audit", Short: "Read and verify the audit log",
 		Long: `Read and verify the audit log. Each member keeps its own audit log of denied
 requests, logins, and changes to permissions, keys and members. These commands
-read the logs of all members at the given endpoints. Only admins may read an
-audit log, and each read is itself recorded.
+read the logs of all members at the given endpoints. Reading an audit log
+requires admin permissions and is recorded as an audit event.
 
 For a cluster of Consul agents, specify the HTTP address of each server:
 
@@ -93,7 +93,7 @@ func findAuditMembers(ctx context.Context, t *cmdutil.Target) (found []auditMemb
 }
 
 // errAuditIncomplete reports that the output is incomplete. The causes have already been printed.
-var errAuditIncomplete = errors.New("the output is incomplete: the audit logs listed above are missing")
+var errAuditIncomplete = errors.New("the output is incomplete: failed to retrieve the audit logs listed above")
 
 func printMissing(w io.Writer, missing []error) error {
 	if len(missing) == 0 {
@@ -113,11 +113,11 @@ func newAuditShow() *cobra.Command {
 		Use: "show", Short: "Print the audit logs of all members, oldest event first", Args: cobra.NoArgs,
 		Long: `Print the audit logs of all members at the given endpoints, sorted by time. Each
 line shows the time, the member and sequence number, the actor, the action, its
-subject and the outcome. The outcome "asked" means that the event was recorded
-before the action was carried out.
+subject and the outcome. The outcome "asked" indicates an event that was logged
+before the action was performed.
 
 With --output json, each line is a JSON object signed by the member. To verify
-such a file on any host, run ` + "`holdfast audit verify FILE`" + `.
+the saved output on any host, run ` + "`holdfast audit verify FILE`" + `.
 
 The exit code is 1 if a member does not respond.`,
 		Example: `  # Show the last two hours of all members, oldest first.
@@ -150,8 +150,8 @@ The exit code is 1 if a member does not respond.`,
 	}
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
-	cmd.Flags().StringVar(&since, "since", "", "start at this sequence number, time (2026-01-31 14:00, or RFC 3339) or age (2h, 7d)")
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "keep printing new events; without --since, start with the last ten")
+	cmd.Flags().StringVar(&since, "since", "", "show events since this sequence number, timestamp (2026-01-31 14:00, or RFC 3339) or relative duration (2h, 7d)")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream new events; without --since, the last 10 events are printed first")
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }

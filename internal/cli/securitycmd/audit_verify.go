@@ -30,17 +30,17 @@ func newAuditVerify() *cobra.Command {
 		Long: `Verify that audit logs are complete and have not been tampered with.
 
 Without FILE, each member at the given endpoints verifies its entire audit log.
-It checks that every file is authentic and continues the previous file, that no
-sequence number is missing, and that the log ends with the last event that the
-member wrote. Log rotation deletes the oldest files, so a log may start at a
-number above 1.
+The member checks that every file is authentic and is chained to the previous
+file, that no sequence number is missing, and that the log ends with the last
+event that the member wrote. Log rotation deletes the oldest files, so a log may
+start at a number above 1.
 
 With FILE (- for standard input), the command verifies events that members have
-exported. It checks that each event is signed by its member, that no number is
-missing between the first and the last, and that no number has two different
-events. Events may be repeated or out of order, and unrelated lines are ignored.
-A file cannot reveal events that are missing before its first or after its last
-number, so compare the last number with the member's.
+exported. The command checks the signature of each event, and reports gaps in
+the sequence numbers and conflicting events with the same sequence number.
+Events may be repeated or out of order, and unrelated lines are ignored.
+Truncation at the start or end of a file cannot be detected, so compare the last
+sequence number in the file with the last sequence number on the member.
 
 The verification keys are fetched from the members. To verify offline, use
 --keys with a file written by ` + "`holdfast audit keys`" + `.
@@ -80,7 +80,7 @@ The exit code is 1 if verification fails.`,
 	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
-	cmd.Flags().StringVar(&keys, "keys", "", "file with the members' public keys, as printed by \"holdfast audit keys\" (default: fetch them from the members)")
+	cmd.Flags().StringVar(&keys, "keys", "", "file containing the members' public keys, as printed by \"holdfast audit keys\" (default: fetched from the members)")
 	return cmd
 }
 
@@ -91,9 +91,8 @@ func newAuditKeys() *cobra.Command {
 		Long: `Print the public key of each member's audit log, with the member's ID and name.
 Store the keys together with the exported events.
 
-A new member has a new key, and so does a member that has started a new audit
-log. Add these keys to your file. The exit code is 1 if a member does not
-respond.`,
+A new key is generated when a member is added or starts a new audit log. Append
+new keys to the saved key file. The exit code is 1 if a member does not respond.`,
 		Example: `  holdfast audit keys > audit.keys
   holdfast audit verify --keys audit.keys /var/log/holdfast-audit.log`,
 		RunE: func(cmd *cobra.Command, _ []string) error {

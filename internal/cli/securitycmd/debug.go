@@ -19,11 +19,11 @@ import (
 func NewDebug() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "debug", Short: "Inspect a data directory, or compare the data of members",
-		Long: `Inspect the data directory of a stopped member, or see how running members store
-their data.
+		Long: `Inspect the data directory of a stopped member, or the stored data of running
+members.
 
-Output from a data directory is decrypted, so protect it like the data itself.
-Secrets that the cluster encrypts separately stay encrypted.`,
+Output from a data directory is decrypted, and must be treated as sensitive.
+Secrets that have an additional layer of encryption remain encrypted.`,
 		Example: `  holdfast debug scrub --data-dir holdfast.data
   holdfast debug hashes`,
 	}
@@ -51,8 +51,9 @@ func newDebugRows() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "raw-get [HEX-PREFIX]", Short: "Print raw rows from the storage engine in hexadecimal", Args: cobra.MaximumNArgs(1),
 		Long: `Print raw rows from the storage engine, with keys and values in hexadecimal.
-With HEX-PREFIX, only keys with that prefix are printed. docs/formats describes
-the rows. Raft log entries since the last flush are not included.
+With HEX-PREFIX, only keys with that prefix are printed. The row format is
+documented in docs/formats. Raft log entries since the last flush are not
+included.
 
 With --stored KEY instead of --data-dir, the command shows how a running member
 stores the latest version of that key. A value that is encrypted by an
@@ -90,7 +91,7 @@ encryption configuration is shown as ciphertext.`,
 	cmdutil.AddResultFlag(cmd)
 	o.flags(cmd, "the data directory")
 	t.AddFlags(cmd)
-	cmd.Flags().StringVar(&name, "stored", "", "show how a running member stores this key")
+	cmd.Flags().StringVar(&name, "stored", "", "print the stored representation of this key on a running member")
 	cmd.Flags().IntVar(&limit, "limit", 1000, "maximum number of rows")
 	return cmd
 }
@@ -139,10 +140,10 @@ func newDebugScrub() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "scrub", Short: "Check a data directory for corrupt files", Args: cobra.NoArgs,
 		Long: `Verify every encrypted file in the data directory: tables, Raft log, audit log,
-markers and keyring. The command changes nothing.
+markers and keyring. The data directory is not modified.
 
-For each corrupt file, it prints one line with the path, offset, kind and
-reason. The exit code is 1 if any file is corrupt.`,
+For each corrupt file, the command prints one line with the path, offset, kind
+and reason. The exit code is 1 if any file is corrupt.`,
 		Example: "  holdfast debug scrub --data-dir holdfast.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			damaged := []map[string]any{}

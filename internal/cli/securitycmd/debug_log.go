@@ -53,14 +53,14 @@ func newDebugLog() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "raft-log", Short: "Print the Raft log as JSON, one request per line", Args: cobra.NoArgs,
 		Long: `Print the Raft log as JSON, in the order in which it is applied. The command
-does not change the data directory. If the member is running, the output shows
-the log as of one moment during the command.
+does not change the data directory. If the member is running, the output is a
+point-in-time snapshot of the log.
 
 --format json (the default) prints one line per request, even if an entry
 contains several requests. Keys and values are base64-encoded.
 
---format etcd-requests prints one line per entry. "requests" contains what etcd
-would store in its own log: base64-encoded etcdserverpb.InternalRaftRequest
+--format etcd-requests prints one line per entry. "requests" contains the
+requests in etcd's log format: base64-encoded etcdserverpb.InternalRaftRequest
 messages, in apply order. "internal" lists the other requests in the entry,
 which do not affect the etcd key space.
 
@@ -96,7 +96,7 @@ Both formats have these fields:
 	}
 	cmdutil.AddResultFlag(cmd, "json")
 	o.flags(cmd, "the data directory")
-	cmd.Flags().StringVar(&format, "format", "json", "json or etcd-requests")
+	cmd.Flags().StringVar(&format, "format", "json", "output format: json or etcd-requests")
 	return cmd
 }
 

@@ -80,9 +80,9 @@ func newEncryptionAudit() *cobra.Command {
 reads the latest version of every key at a single revision, and decrypts each
 value to check it.
 
-A value is "stale" if writing it now would encrypt it differently. Values that
-cannot be read are listed with the reason and an example key. If there are any,
-the exit code is 1.`,
+A value is "stale" if it is not stored with the currently configured provider
+and key. Values that cannot be read are listed with the reason and an example
+key. The exit code is 1 if any value is unreadable.`,
 		Example: "  holdfast seal encryption audit",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			a, err := auditAll(cmd.Context(), &t)
@@ -110,19 +110,20 @@ func newEncryptionForget() *cobra.Command {
 	var unknown bool
 	cmd := &cobra.Command{
 		Use: "forget", Short: "Delete the record of a previous encryption configuration", Args: cobra.NoArgs,
-		Long: `Delete the record that the cluster has had an encryption configuration. While
-the record exists, the store rejects any value that names one of the recorded
+		Long: `Delete the cluster's record of previous encryption configurations. While the
+record exists, the store rejects any value that references one of the recorded
 keys but cannot be decrypted.
 
 The command fails while a member declares a configuration, or while any value
-encrypted by the store remains. Before you run it, make "identity: {}" the first
-provider in the file, run "holdfast seal reencrypt", and restart every member
-without the file.
+encrypted by the store remains. Before you run the command, make "identity: {}"
+the first provider in the file, run "holdfast seal reencrypt", and restart every
+member without the file.
 
 Use --unknown-keys if the store rejects values that kube-apiserver encrypted.
 Every value whose key is not in the active configuration is then served as
-stored. The active configuration stays active, and no value is changed. If the
-store did encrypt such a value, start a member with its key to read it again.`,
+stored. The active configuration and the stored values are not modified. To read
+a value that the store encrypted with a removed key, start a member with that
+key.`,
 		Example: `  holdfast seal encryption forget
 
   # If the store rejects values that kube-apiserver has encrypted:
@@ -144,7 +145,7 @@ store did encrypt such a value, start a member with its key to read it again.`,
 		},
 	}
 	cmdutil.AddResultFlag(cmd)
-	cmd.Flags().BoolVar(&unknown, "unknown-keys", false, "serve values as stored if their key is not in the active configuration")
+	cmd.Flags().BoolVar(&unknown, "unknown-keys", false, "return values without decrypting them if their key is not in the active configuration")
 	t.AddFlags(cmd)
 	return cmd
 }
@@ -157,7 +158,7 @@ func forgetKeys(cmd *cobra.Command, t *cmdutil.Target) (inForce bool, err error)
 	}
 	a, err := auditAll(cmd.Context(), t)
 	if err != nil {
-		return false, fmt.Errorf("the unknown keys were forgotten, but checking the values failed: %w", err)
+		return false, fmt.Errorf("the unknown keys were forgotten, but the stored values could not be verified: %w", err)
 	}
 	if err := a.print(cmdutil.Notes(cmd)); err != nil {
 		return false, err
@@ -269,16 +270,17 @@ func newReencrypt() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "reencrypt", Short: "Re-encrypt values with the active encryption configuration", Args: cobra.NoArgs,
-		Long: `Re-encrypt every value that the active encryption configuration would encrypt
-differently: plaintext values, and values that do not use the first provider and
-its first key. Run this command after a key rotation.
+		Long: `Re-encrypt every value that does not match the active encryption configuration:
+plaintext values, and values that do not use the first provider and its first
+key. Run this command after a key rotation.
 
 A value is not overwritten if a client changes it concurrently. Leases are
 preserved, and watchers see a modification with an unchanged value. You can stop
 the command and run it again at any time.
 
-Finally, the command checks every value again. It reports that previous keys can
-be removed from the file only if all values are readable and none is stale.`,
+Finally, the command checks every value again. If no value is unreadable or
+stale, the command reports that the previous keys can be removed from the
+configuration file.`,
 		Example: "  holdfast seal reencrypt",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return reencrypt(cmd, &t) },
 	}

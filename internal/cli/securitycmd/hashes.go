@@ -30,8 +30,8 @@ revision that all members have applied. If all members have applied the same
 Raft log entries, the complete state is compared too, including users, roles and
 members.
 
-Each member reads all of its data. Only admins may run this command. The exit
-code is 1 if the members differ.`,
+The check performs a full scan on each member. Only admins may run this command.
+The exit code is 1 if the members differ.`,
 		Example: "  holdfast debug hashes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			members, err := t.Client()

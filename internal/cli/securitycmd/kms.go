@@ -30,9 +30,9 @@ func NewKMS() *cobra.Command {
 	var f kmsFlags
 	cmd := &cobra.Command{
 		Use: "kms --listen unix:///PATH --identity DIR", Short: "Run the Kubernetes KMS v2 plugin, and manage its keys",
-		Long: `Run a Kubernetes KMS v2 plugin on a Unix socket. The keys stay on the members,
-where they are replicated and encrypted at rest. The plugin holds none of these
-keys and forwards each request over mutual TLS. Add the socket to the
+		Long: `Run a Kubernetes KMS v2 plugin on a Unix socket. The keys are stored on the
+members, where they are replicated and encrypted at rest. The plugin does not
+store keys and forwards each request over mutual TLS. Add the socket to the
 EncryptionConfiguration of kube-apiserver:
 
   providers:
@@ -42,13 +42,13 @@ EncryptionConfiguration of kube-apiserver:
         endpoint: unix:///run/holdfast/kms.sock
 
 First, use an admin's client context to create an identity, which is a
-certificate that may only use the KMS keys. The plugin renews the certificate,
-and automatically follows membership changes, CA rotations and failovers. The
-package includes the systemd unit holdfast-kms.service.
+certificate that is authorized only for KMS operations. The plugin renews the
+certificate, and automatically follows membership changes, CA rotations and
+failovers. The package includes the systemd unit holdfast-kms.service.
 
 Only the socket's owner and root can connect. The plugin does not replace a
-socket that another process is serving. unix:///@NAME selects the Linux abstract
-socket namespace, where connections from other users are also rejected.`,
+socket that is in use by another process. unix:///@NAME selects the Linux
+abstract socket namespace, where connections from other users are also rejected.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast kms enroll control-plane-1 --out /etc/holdfast/kms
   holdfast kms --listen unix:///run/holdfast/kms.sock \
@@ -145,8 +145,8 @@ func newKMSEnroll() *cobra.Command {
 this host, requests a certificate with the kms role, and writes identity.pem,
 ca.pem, endpoints and renew.yaml to DIR (mode 0700).
 
-The certificate may only use the KMS keys and renew itself. The command requires
-an admin's client context.`,
+The certificate is authorized only for KMS operations and its own renewal. The
+command requires an admin's client context.`,
 		Example: "  holdfast kms enroll control-plane-1 --out /etc/holdfast/kms",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if out == "" {

@@ -25,7 +25,7 @@ func (o *offlineFlags) flags(cmd *cobra.Command, usage string) {
 	f := cmd.Flags()
 	f.StringVar(&o.dataDir, "data-dir", "", usage)
 	f.StringVar(&o.kek, "seal-kek", "", "location of the key encryption key (KEK) (default: the member's default location)")
-	f.StringVar(&o.mode, "made-by", "", "command that created the directory, server or etcd; determines the default KEK location (default: try both)")
+	f.StringVar(&o.mode, "made-by", "", "command that created the data directory (server or etcd), used to locate the default KEK (default: try both)")
 }
 
 // open opens the data directory. Without --made-by, it tries both default locations of the key
@@ -68,7 +68,7 @@ authenticated with keys from its keyring (the file KEYRING).
 
 The keyring is encrypted with a key encryption key (KEK), which is kept outside
 the directory. The KEK can be a file, an environment variable, a passphrase, a
-systemd credential, or a recovery code on paper.`,
+systemd credential, or an offline recovery code.`,
 		Example: `  holdfast seal status
   holdfast seal recovery create > code`,
 	}
@@ -81,9 +81,10 @@ func newSealStatus() *cobra.Command {
 	var o offlineFlags
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show how a data directory is encrypted at rest", Args: cobra.NoArgs,
-		Long: `Show which key encryption key (KEK) unlocks a data directory, and which threats
-it protects against. By default, the command queries a running member. With
---data-dir, it reads the data directory of a stopped member.`,
+		Long: `Show which key encryption key (KEK) unlocks a data directory, and the level of
+protection that the KEK provides. By default, the command queries a running
+member. With --data-dir, the command reads the data directory of a stopped
+member.`,
 		Example: `  holdfast seal status
 
   # For a stopped member:
@@ -134,11 +135,11 @@ func newSealRecovery() *cobra.Command {
 	create := &cobra.Command{
 		Use: "create", Short: "Create a recovery code for a member's keyring", Args: cobra.NoArgs,
 		Long: `Create a recovery code for a member's keyring. By default, the command uses the
-running member in the client context. With --data-dir, it uses the data
+running member in the client context. With --data-dir, the command uses the data
 directory of a stopped member.
 
-The code is printed once and is not stored. It takes effect only after it has
-been printed successfully. Earlier codes remain valid.
+The code is printed once and is not stored. The code is activated only after it
+has been printed successfully. Earlier codes remain valid.
 
 To unlock a data directory with the code, write the code to a file and start the
 member with --seal-kek recovery-file:PATH.`,

@@ -30,32 +30,32 @@ func NewBench() *cobra.Command {
 latency. If the server runs on this host, its resource usage is reported too.
 
 Without --rate, the benchmark is a closed loop: each client sends a request,
-waits for the response, and then sends the next request. A server that stalls
-therefore receives fewer requests, and only a few of them reflect the stall in
-their latency.
+waits for the response, and then sends the next request. A stalled server
+receives fewer requests, so the reported latency understates stalls (coordinated
+omission).
 
 With --rate, the benchmark is an open loop: requests are scheduled at that rate,
-and latency is measured from the scheduled time. Every request that is scheduled
-during a stall therefore reflects it. The report shows how many requests started
-late because all clients or this host were busy. Requests that could not be
-started at all count as failed.
+and latency is measured from the scheduled time. The reported latency therefore
+includes server stalls. The report shows how many requests started late because
+all clients or this host were busy. Requests that could not be started at all
+count as failed.
 
-Failures are counted by kind, and their latency is reported separately. Failed
-requests are not retried, except that gRPC retries a request that never left
-this process or that the server did not process. Responses are validated
-wherever the workload knows the correct result. The exit code is 1 if a response
-was incorrect or no request succeeded.
+Failures are counted by error type, and their latency is reported separately.
+Failed requests are not retried, except that gRPC retries a request that never
+left this process or that the server did not process. Responses are validated
+whenever the expected result is known. The exit code is 1 if a response was
+incorrect or no request succeeded.
 
 Server statistics are read from /proc, for --server-pid or for the processes
-that listen on the loopback endpoints. Bytes to storage are the bytes that a
-process asked the kernel to write, and are 0 on a tmpfs. A load generator on the
-same machine competes with the server for CPU. In that case, CPU per request is
-more meaningful than throughput.
+that listen on the loopback endpoints. "Bytes to storage" is the number of bytes
+that a process submitted to the storage layer, and is always 0 on tmpfs. A load
+generator on the same machine competes with the server for CPU. In that case,
+CPU per request is more meaningful than throughput.
 
 Each key consists of --prefix, the workload name, a slash and digits. The keys
-are deleted at the end unless --keep is set. The writes are real and count
-against the quota until they are compacted. On a production cluster, monitor the
-quota and the effect on other clients.`,
+are deleted at the end unless --keep is set. Benchmark writes are persisted and
+count against the quota until they are compacted. On a production cluster,
+monitor the quota and the effect on other clients.`,
 		Example: `  # Run 64 clients for 10 seconds against the cluster of the current context.
   holdfast bench put
 
@@ -102,8 +102,8 @@ func newBenchLoad(b benchLoad) *cobra.Command {
 	r.target.AddFlags(cmd)
 	f.IntVar(&r.Clients, "clients", 0, "number of concurrent clients; with --rate, the maximum number of requests in flight (default 64, or 1000 with --rate)")
 	f.IntVar(&r.Conns, "conns", 0, "number of connections that the clients share (default: one per 8 clients, at most 100)")
-	f.Float64Var(&r.Rate, "rate", 0, "requests per second, in an open loop (default: a closed loop)")
-	cmdutil.DurationVar(f, &r.Timeout, "timeout", 5*time.Second, "time after which a request counts as failed")
+	f.Float64Var(&r.Rate, "rate", 0, "target request rate per second for an open-loop benchmark (default: closed loop)")
+	cmdutil.DurationVar(f, &r.Timeout, "timeout", 5*time.Second, "timeout for each request")
 	f.StringVar(&r.Prefix, "prefix", "holdfast-bench/", "prefix for all keys that the benchmark uses")
 	f.BoolVar(&r.Keep, "keep", false, "do not delete the written keys")
 	f.IntSliceVar(&r.ServerPIDs, "server-pid", nil, "PID of a local process whose CPU, memory and disk writes are reported; may be repeated (default: the processes that listen on loopback endpoints)")
@@ -111,7 +111,7 @@ func newBenchLoad(b benchLoad) *cobra.Command {
 	cmdutil.AddOutputFlag(cmd, &r.output)
 	f.BoolVar(&r.progress, "progress", false, "print progress every second, even if stderr is not a terminal")
 	if !b.once {
-		cmdutil.DurationVar(f, &r.Length, "duration", 10*time.Second, "length of the measurement")
+		cmdutil.DurationVar(f, &r.Length, "duration", 10*time.Second, "length of the measurement phase")
 		f.Int64Var(&r.Total, "total", 0, "number of requests to measure, without a time limit (instead of --duration)")
 		cmdutil.DurationVar(f, &r.WarmUp, "warmup", 2*time.Second, "length of the warm-up phase, which is excluded from the results")
 	}
@@ -258,13 +258,14 @@ func newBenchFloor() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "floor",
 		Short: "Run a no-op etcd endpoint as a baseline for benchmarks",
-		Long: `Run a no-op endpoint that responds to etcd put and range requests. It stores no
-keys, and every range request returns the same value. Its cost per request is
-the minimum for any server built on grpc-go, so any additional cost of a real
-server is the cost of its store.
+		Long: `Run a no-op endpoint that responds to etcd put and range requests. The endpoint
+does not store keys, and every range request returns the same value. Use the
+endpoint as a baseline to separate the per-request overhead of grpc-go from the
+cost of the storage layer.
 
-The endpoint cannot count, list, compare or watch. "bench put", "bench range"
-and "bench mixed" work, but other workloads report incorrect responses.`,
+The endpoint does not support counts, lists, transactions or watches. "bench
+put", "bench range" and "bench mixed" work, but other workloads report incorrect
+responses.`,
 		Args: cobra.NoArgs,
 		Example: `  holdfast bench floor --listen 127.0.0.1:9999 &
   holdfast bench put --endpoints http://127.0.0.1:9999`,
@@ -280,7 +281,7 @@ and "bench mixed" work, but other workloads report incorrect responses.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&listen, "listen", "127.0.0.1:9999", "HOST:PORT")
-	f.StringVar(&cert, "cert", "", "server certificate (default: no TLS)")
+	f.StringVar(&cert, "cert", "", "path to the server certificate file (default: no TLS)")
 	f.StringVar(&key, "key", "", "private key of the server certificate")
 	f.StringVar(&ca, "client-ca", "", "CA for verifying client certificates (default: no client certificate is required)")
 	cmdutil.SizeVar(f, &size, "value-size", 256, "size of the value that every range request returns")

@@ -16,7 +16,7 @@ type benchLoad struct {
 }
 
 func benchKeys(f *pflag.FlagSet, o *loadgen.Options, keys, size int) {
-	f.IntVar(&o.Keys, "keys", keys, "number of keys; each request picks one at random")
+	f.IntVar(&o.Keys, "keys", keys, "number of keys; each request uses a random key")
 	cmdutil.SizeVar(f, &o.ValueSize, "value-size", size, "size of each value; values are incompressible")
 }
 
@@ -42,8 +42,8 @@ var benchRange = benchLoad{
 	load: loadgen.LoadRange, use: "range", short: "Benchmark single-key reads",
 	example: "range --clients 1 --total 10000",
 	long: `Benchmark single-key reads, which are linearizable unless --serializable is set.
-The keys are written first. A missing key, or a value of the wrong size, counts
-as an incorrect response.`,
+The keys are created before the measurement starts. A missing key, or a value of
+the wrong size, counts as an incorrect response.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 10_000, 256)
 		benchSerializable(f, o)
@@ -57,9 +57,9 @@ var benchList = benchLoad{
 all keys, and then reads pages of --limit keys at the revision of the count.
 Each page starts after the last key of the previous page.
 
-The keys are written first. Each page is one request, and counts are measured
-separately. If the pages do not add up to the count, the list counts as an
-incorrect response.`,
+The keys are created before the measurement starts. Each page is one request,
+and counts are measured separately. If the total number of listed keys differs
+from the count, the list is reported as an incorrect response.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 10_000, 256)
 		f.IntVar(&o.Limit, "limit", 500, "number of keys per page")
@@ -71,7 +71,7 @@ var benchMixed = benchLoad{
 	load: loadgen.LoadMixed, use: "mixed", short: "Benchmark a mix of single-key reads and puts",
 	example: "mixed --read-ratio 0.9",
 	long: `Benchmark single-key reads and puts, mixed according to --read-ratio and
-measured separately. The keys are written first.`,
+measured separately. The keys are created before the measurement starts.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 10_000, 256)
 		f.Float64Var(&o.ReadRatio, "read-ratio", 0.75, "fraction of requests that are reads, from 0 to 1")
@@ -132,27 +132,27 @@ var benchConnect = benchLoad{
 	load: loadgen.LoadConnect, use: "connect", short: "Benchmark new connections with full TLS handshakes",
 	example: "connect --clients 8",
 	long: `Benchmark new connections. Each connection performs a full TLS handshake (mutual
-TLS if a client certificate is given) and reads one key. It then closes with a
-reset, which frees its port immediately.
+TLS if a client certificate is given) and reads one key. The connection is then
+closed with a TCP reset to release the local port immediately.
 
 In the report, "connect" covers all of these steps, and "handshake" covers only
-the TLS handshake. Before the measurement, --conns connections check that the
-endpoints respond.`,
+the TLS handshake. Before the measurement, the command opens the number of
+connections set by --conns to check that the endpoints respond.`,
 	flags: func(*pflag.FlagSet, *loadgen.Options) {},
 }
 
 var benchLeaseGrant = benchLoad{
 	load: loadgen.LoadLeaseGrant, use: "grant", short: "Benchmark lease grants",
 	example: "lease grant --ttl 60",
-	long:    `Benchmark lease grants. The leases are left to expire.`,
+	long:    `Benchmark lease grants. The leases are not revoked and expire after their TTL.`,
 	flags:   func(f *pflag.FlagSet, o *loadgen.Options) { benchTTL(f, o, 60) },
 }
 
 var benchLeaseKeepAlive = benchLoad{
 	load: loadgen.LoadLeaseKeepAlive, use: "keepalive", short: "Benchmark lease keep-alives",
 	example: "lease keepalive --leases 1000",
-	long: `Benchmark lease keep-alives. Each client renews one lease after another on its
-own stream. A lease that expires before its renewal counts as an incorrect
+	long: `Benchmark lease keep-alives. Each client renews leases sequentially on a
+dedicated stream. A lease that expires before its renewal counts as an incorrect
 response.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchTTL(f, o, 60)
@@ -163,8 +163,8 @@ response.`,
 var benchLeaseRevoke = benchLoad{
 	load: loadgen.LoadLeaseRevoke, use: "revoke", short: "Benchmark lease revocations", once: true,
 	example: "lease revoke --leases 10000",
-	long: `Benchmark lease revocations. The command revokes leases with one key each until
-none is left. There is no warm-up.`,
+	long: `Benchmark lease revocations. The command revokes a fixed number of leases, each
+with one attached key. There is no warm-up phase.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchTTL(f, o, 600)
 		f.IntVar(&o.Leases, "leases", 10_000, "total number of leases")
@@ -172,12 +172,12 @@ none is left. There is no warm-up.`,
 }
 
 var benchLeaseExpire = benchLoad{
-	load: loadgen.LoadLeaseExpire, use: "expire", short: "Measure how promptly leases expire", once: true,
+	load: loadgen.LoadLeaseExpire, use: "expire", short: "Measure lease expiration latency", once: true,
 	example: "lease expire --leases 10000 --ttl 5",
-	long: `Measure how promptly leases expire. The command grants each lease, attaches a
-key to it, and never renews it. In the report, "expiry" is the time from the end
-of the TTL, counted from the grant response, until a watcher sees the key
-deleted.
+	long: `Measure lease expiration latency. The command grants each lease, attaches a key,
+and lets the lease expire. In the report, "expiry" is the delay between the end
+of the TTL and the delivery of the delete event to a watcher. The TTL is
+measured from the grant response.
 
 A response counts as incorrect if a key is deleted less than one TTL after the
 grant request, or if it still exists two minutes after the TTL has elapsed.`,

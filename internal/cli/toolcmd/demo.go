@@ -33,8 +33,8 @@ func NewDemo() *cobra.Command {
 		Short: "Try Holdfast with a temporary cluster",
 		Long: `Start a secure server in an empty temporary directory, write and read a key over
 mutual TLS, print how to connect, and run until you press Ctrl-C. The directory
-and its encryption key are then deleted. Your own client contexts are not
-changed. The demo uses the default ports if they are free, and other free ports
+and its encryption key are then deleted. Existing client contexts are not
+modified. The demo uses the default ports if they are free, and other free ports
 otherwise.
 
 With --members 3, the demo starts a cluster with one process per member and
@@ -54,7 +54,7 @@ member is restarted after ten seconds.`,
 		},
 	}
 	cmd.Flags().IntVar(&members, "members", members, "number of members")
-	cmd.Flags().BoolVar(&once, "once", false, "exit after reading the key")
+	cmd.Flags().BoolVar(&once, "once", false, "exit after writing and reading the sample key")
 	return cmd
 }
 
@@ -168,7 +168,7 @@ func demoKey(ctx context.Context, out io.Writer, userDir string) error {
 		return err
 	}
 	if len(got.Kvs) != 1 {
-		return errors.New("the key that was just written was not found")
+		return errors.New("failed to read back the sample key: key not found")
 	}
 	fmt.Fprintf(out, `
 Wrote the key greeting over mutual TLS (revision %d) and read it back: %q

@@ -142,7 +142,7 @@ func (d *demoCluster) add(ctx context.Context, i int) (*demoMember, *demoProcess
 		create.Env = append(os.Environ(), "XDG_CONFIG_HOME="+d.members[0].home)
 		token, err := create.Output()
 		if err != nil {
-			return nil, nil, fmt.Errorf("creating a join token for %s: %w", m.name, err)
+			return nil, nil, fmt.Errorf("failed to create a join token for %s: %w", m.name, err)
 		}
 		env = append(env, "HOLDFAST_JOIN="+strings.TrimSpace(string(token)))
 	}

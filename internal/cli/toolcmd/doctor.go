@@ -20,11 +20,12 @@ func NewDoctor() *cobra.Command {
 		Short: "Audit the security of etcd, Consul, Docker, Kubernetes or Holdfast",
 		Long: `Audit the security configuration of an existing setup. The command reads systemd
 units, manifests, Compose files, scripts, configuration files and certificates.
-For each finding, it reports the location, why it matters, the line to change,
-and how Holdfast handles it. It does not change or execute anything.
+For each finding, the command reports the location, the impact, the suggested
+fix, and the corresponding Holdfast behavior. The command does not modify or
+execute any files.
 
-Input that could affect the result but cannot be read or resolved is reported as
-not checked. Pass files that belong together in a single command.
+Relevant input that cannot be read or resolved is reported as "not checked".
+Specify all related files in a single invocation.
 
 Exit codes:
   0  All input was understood, and there are no findings.
@@ -64,8 +65,8 @@ Without FILE, the command checks the following on this host:
 
   %s
 
-Use --accept to name findings whose risk you accept. They are still listed, but
-do not affect the exit code.`, system, locations),
+Use --accept to mark findings as accepted risks. Accepted findings are still
+listed, but do not affect the exit code.`, system, locations),
 		Example: fmt.Sprintf("  holdfast doctor %s\n  holdfast doctor %[1]s --root /mnt/image -o json", system),
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -105,7 +106,7 @@ do not affect the exit code.`, system, locations),
 	}
 	if system == "etcd" || system == "kubernetes" {
 		etcd.AddTLSFlags(cmd)
-		cmd.Flags().Lookup("cacert").Usage = "etcd's CA, used to count the Secrets that etcd stores in plaintext"
+		cmd.Flags().Lookup("cacert").Usage = "CA certificate of etcd, used to connect and count unencrypted Secrets"
 	}
 	return cmd
 }
