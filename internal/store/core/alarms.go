@@ -76,10 +76,10 @@ func (a *Alarms) tickQuota(now time.Time) {
 	a.proposeInternal(&state.AlarmChange{Alarm: state.Alarm{Member: a.member, Kind: state.AlarmNoSpace}, Raise: true}, a.logFailure("the NOSPACE alarm for an exceeded quota"))
 }
 
-// inherit takes ownership of a NOSPACE alarm that this member raised before it restarted. It is
-// called once all proposals from before the restart have been applied. The alarm is treated as a
-// full-disk alarm, because otherwise a member that stopped with a full disk would never clear it. A
-// quota alarm still remains for as long as the quota is exceeded.
+// inherit takes ownership of a NOSPACE alarm that this member raised before it restarted. inherit
+// is called once all proposals from before the restart have been applied. The alarm is treated as a
+// full-disk alarm so that a member that stopped with a full disk eventually clears the alarm. The
+// alarm remains active while the quota is exceeded.
 func (a *Alarms) inherit() {
 	g := a.acquire()
 	defer g.release()
@@ -92,8 +92,8 @@ func (a *Alarms) inherit() {
 const diskInterval = time.Second
 
 // tickDisk raises NOSPACE while the disk still has space for a compaction, its output tables and
-// the Raft log. It clears the alarm once twice the reserve is free, unless the quota is also
-// exceeded.
+// the Raft log. tickDisk clears the alarm when the free space reaches twice the reserve, unless the
+// quota is exceeded.
 func (a *Alarms) tickDisk(now time.Time) {
 	if a.cleared.Swap(false) {
 		a.full, a.clearing = false, false

@@ -208,8 +208,8 @@ func (c *currentMachine) pin() (*pinned, error) {
 	return &pinned{g: g, snap: snap, state: pinnedState(g.machine, snap.Info())}, nil
 }
 
-// pinnedState describes a snapshot of m. It uses the members' current addresses instead of the
-// addresses in the snapshot, because that is where the members are reachable now.
+// pinnedState describes a snapshot of m. The result contains the members' current addresses,
+// because the addresses in the snapshot may be outdated.
 func pinnedState(m *state.Machine, info state.SnapshotInfo) replica.State {
 	s := replica.State{Applied: info.Index, Durable: info.Index}
 	add := func(ids []uint64, learner bool) {
@@ -299,8 +299,8 @@ func (s *staged) State() replica.State {
 	return st
 }
 
-// Apply implements replica.Staged. It ignores the side effects of the entries, because they were
-// handled when the member applied the same entries to its previous state.
+// Apply implements replica.Staged. Side effects are ignored because the member already handled them
+// when applying the same entries to its previous state.
 func (s *staged) Apply(entries []replica.Entry) error {
 	run := make([]state.Entry, 0, len(entries))
 	for i, e := range entries {
@@ -337,7 +337,7 @@ func (s *staged) Install() error {
 	if c.opt.OnRevoked != nil {
 		c.opt.OnRevoked(nil)
 	}
-	c.Pins.expire(time.Time{}) // pinned states would keep the old generation from draining
+	c.Pins.expire(time.Time{}) // release pinned states so that the old generation can drain
 	previous.retire()
 	<-previous.drained
 	return closeMachine(previous.machine)

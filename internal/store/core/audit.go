@@ -27,10 +27,10 @@ type auditTrail struct {
 	prefixes [][]byte // reads and writes of SpaceEtcd keys with these prefixes are audited
 }
 
-// maxAuditNameBytes is the maximum number of bytes of a key or user name in an audit event. Keys
-// and user names have no length limit, but an event must fit the size limit of log collectors.
-// Otherwise a client could use one long key to stall the collectors or to push all other events out
-// of the audit log.
+// maxAuditNameBytes is the maximum length in bytes of a key or user name in an audit event. Keys
+// and user names have no length limit, but log collectors limit the size of an event. Without
+// truncation, a single long key could stall the collectors or evict all other events from the audit
+// log.
 const maxAuditNameBytes = 4 << 10
 
 func truncateName(name string) string {
@@ -73,8 +73,8 @@ func (a *auditTrail) commitAudit(who policy.Principal, action, subject string) e
 	return nil
 }
 
-// RecordControl records an administrative operation on behalf of another package. If it fails, the
-// caller must not perform the operation.
+// RecordControl records an administrative operation on behalf of another package. If RecordControl
+// returns an error, the caller must not perform the operation.
 func (a *auditTrail) RecordControl(who policy.Principal, action, subject string) error {
 	return a.commitAudit(who, action, subject)
 }

@@ -176,8 +176,8 @@ func (m *Membership) RunAutopilot(ctx context.Context, gossip autopilot.Gossip) 
 }
 
 // Autopilot returns the leader's view of the servers and the Autopilot configuration. If stale is
-// set, this member responds from its local state; the result then lacks last contact and health
-// unless this member is the leader.
+// set, this member responds from its local state. A stale response from a follower omits last
+// contact and health.
 func (m *Membership) Autopilot(ctx context.Context, who policy.Principal, stale bool) (autopilot.Cluster, error) {
 	var c autopilot.Cluster
 	if err := m.control(who, policy.MemberList, ""); err != nil {
@@ -233,8 +233,8 @@ func (m *Membership) surveyHere(ctx context.Context) ([]byte, error) {
 }
 
 // RemoveServer asks the leader to remove a member, unless the removal would break quorum. If the
-// member is the leader, it transfers leadership first. Removing a member that was already removed
-// is not an error.
+// member to be removed is the leader, leadership is transferred first. Removing a member that was
+// already removed is not an error.
 func (m *Membership) RemoveServer(ctx context.Context, who policy.Principal, id uint64) error {
 	if err := m.control(who, policy.MemberRemove, ""); err != nil {
 		return err

@@ -13,8 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// autopilotKey is the key of the Autopilot configuration in SpaceSystem. It is an ordinary key, so
-// members running earlier versions store it too.
+// autopilotKey is the key of the Autopilot configuration in SpaceSystem. The configuration is
+// stored under an ordinary key so that members running earlier versions also replicate it.
 const autopilotKey = "autopilot"
 
 // storedAutopilot returns the cluster's Autopilot configuration, or the initial configuration if
@@ -70,8 +70,8 @@ func (m *Membership) storeInitial(ctx context.Context, c *autopilot.Cluster) err
 	return err
 }
 
-// SetAutopilot replaces the Autopilot configuration. If cas is not nil, it does so only if cas
-// matches the current ModifyIndex. It requires permission to remove members, because the
+// SetAutopilot replaces the Autopilot configuration. If cas is not nil, the update succeeds only if
+// cas matches the current ModifyIndex. The caller needs permission to remove members, because the
 // configuration determines which members are removed.
 func (m *Membership) SetAutopilot(ctx context.Context, who policy.Principal, config autopilot.Config, cas *uint64) (written bool, err error) {
 	if m.pilot == nil {

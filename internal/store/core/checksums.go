@@ -29,8 +29,9 @@ type Checksums struct {
 	compareAt time.Time     // next comparison; used only by compareIfDue
 }
 
-// Hashes returns the checksum of every space at the revision given in at, or at the latest revision
-// for spaces that are not in at. It does not contact other members, and it reads all data twice.
+// Hashes returns the checksum of every space. The at parameter specifies the revision of each space
+// and defaults to the latest revision. Hashes reads all data twice and does not contact other
+// members.
 func (s *Checksums) Hashes(ctx context.Context, who policy.Principal, at map[mvcc.SpaceID]int64) (Hashes, error) {
 	var h Hashes
 	if err := s.checkRunning(ctx); err != nil {

@@ -67,7 +67,7 @@ func (k *compactor) sample(now time.Time, leads bool) {
 	if k.compactAt.IsZero() {
 		k.compactAt = now.Add(how.Period)
 	}
-	old := 0 // number of samples older than the period; the newest is the target
+	old := 0 // number of samples older than the period; the newest of these is the compaction target
 	for old < len(k.samples) && now.Sub(k.samples[old].at) >= how.Period {
 		old++
 	}

@@ -21,11 +21,11 @@ func (p *leaderProof) valid(term uint64, now time.Time, life time.Duration) bool
 	return p.term == term && now.Sub(p.at) < life
 }
 
-// confirm returns once it is certain that no other leader was elected before the call. It returns
-// immediately if this member does not consider itself the leader. After confirm, the next leader
-// either knows of every lease or session renewal that this member acknowledges, or grants more
-// time. The confirming members do not elect another leader within an election timeout, so a
-// confirmation is reused for half of that time.
+// confirm blocks until a quorum confirms that no other leader was elected before the call. If this
+// member does not consider itself the leader, confirm returns immediately. A lease or session
+// renewal acknowledged after confirm is either known to the next leader or covered by that leader's
+// grace period. A confirmation is reused for half an election timeout, because the confirming
+// members do not elect another leader within an election timeout.
 func (r *readRounds) confirm(ctx context.Context) error {
 	now := r.clock()
 	if seen := r.lastStatus.Load(); seen.Self && r.proof.valid(seen.Term, now, r.election/2) {
@@ -46,9 +46,9 @@ func (r *readRounds) confirm(ctx context.Context) error {
 	return nil
 }
 
-// confirmRefusal calls check, which decides based on this member's applied state. If check fails,
-// this member may just be lagging: the caller may have created the object in question through
-// another member. In that case confirmRefusal waits until all previously acknowledged entries are
+// confirmRefusal calls check, which evaluates a request against this member's applied state. The
+// check can fail on a lagging member if the client created the requested object through another
+// member. After a failed check, confirmRefusal therefore waits until all acknowledged entries are
 // applied and calls check again. A request that passes the first check needs no Raft round trip.
 func (r *readRounds) confirmRefusal(ctx context.Context, check func() error) error {
 	err := check()

@@ -44,8 +44,8 @@ func (c *consensus) NoLeaderSince() (since time.Time, ok bool) {
 }
 
 // Learner reports whether this member is a learner. A restarted voter briefly appears to be a
-// learner if its log starts before its promotion, so the status cached at the last tick is trusted
-// only if it shows a voter.
+// learner while replaying entries that precede its promotion. The cached Raft status is therefore
+// used only if it reports a voter.
 func (c *consensus) Learner() bool {
 	return c.lastStatus.Load().Learner && c.observe(c.clock()).Learner
 }
@@ -63,8 +63,8 @@ func (c *consensus) observe(now time.Time) replica.Status {
 }
 
 // onLeader runs local if this member is the leader, and otherwise calls method on the leader. While
-// there is no reachable leader, onLeader retries at every tick until the request times out. It must
-// therefore be used only for idempotent calls.
+// no leader is reachable, onLeader retries at every tick until the request times out. Because of
+// these retries, the call must be idempotent.
 func (c *consensus) onLeader(ctx context.Context, method string, payload []byte, local func() ([]byte, error)) ([]byte, error) {
 	start := c.clock()
 	for {
@@ -97,8 +97,8 @@ func (c *consensus) onLeader(ctx context.Context, method string, payload []byte,
 	}
 }
 
-// timeoutError returns etcd's error for a request that began at start and has timed out. lost
-// indicates that it is unknown whether the request will be applied.
+// timeoutError returns etcd's error for a request that began at start and has timed out. The lost
+// parameter indicates that the outcome of the request is unknown.
 func (c *consensus) timeoutError(start time.Time, lost bool) error {
 	s := c.replog.Status()
 	if lost || !s.LeaderSince.IsZero() && start.Before(s.LeaderSince) && start.After(s.LeaderSince.Add(-2*c.election)) {

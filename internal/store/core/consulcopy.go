@@ -51,9 +51,9 @@ func (c *Copies) confirmLeader(ctx context.Context) error {
 }
 
 // CopyConsul calls read with a consistent snapshot of all KV entries, the catalog and the sessions.
-// The snapshot contains all writes acknowledged before the call or, if stale is set, the writes
-// that this member has applied. It requires full access to Consul's spaces. read must return when
-// its context is canceled.
+// The snapshot contains all writes acknowledged before the call. If stale is set, the snapshot
+// contains only the writes that this member has applied. The caller needs full access to Consul's
+// spaces. The read function must return when its context is canceled.
 func (c *Copies) CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error {
 	how := copyOptions{name: nameConsulCopy, confirm: c.confirmLeader, permit: func() error { return c.permitConsul(who, nameConsulCopy) }}
 	if stale {
@@ -68,7 +68,8 @@ func (c *Copies) CopyConsul(ctx context.Context, who policy.Principal, stale boo
 	})
 }
 
-// MayRestoreConsul checks that who may call RestoreConsul and that all members support it.
+// MayRestoreConsul checks that the principal may call RestoreConsul and that all members support
+// restoring Consul snapshots.
 func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) error {
 	if err := c.checkRead(ctx, false); err != nil {
 		return err

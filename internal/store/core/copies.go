@@ -81,8 +81,8 @@ func (c *Copies) copySnapshot(ctx context.Context, who policy.Principal, how cop
 	return errors.Join(read(ctx, s), s.Close())
 }
 
-// confirmLatest waits until this member has applied all acknowledged writes. If no quorum can
-// confirm that, it logs a warning and returns nil.
+// confirmLatest waits until this member has applied all acknowledged writes. If no quorum is
+// available, confirmLatest logs a warning and returns nil.
 func (c *Copies) confirmLatest(ctx context.Context) error {
 	var err error = ErrNoLeader
 	if c.replog.Status().Leader != 0 { // without a leader, linearize would block
@@ -129,8 +129,7 @@ func (c *Copies) CopyState(ctx context.Context, who policy.Principal, begin func
 }
 
 // whileCurrent is a writer that fails once the state machine is replaced or the context is done.
-// This matters because installing a new state machine waits for all readers of the old state
-// machine.
+// Failing early avoids blocking Install, which waits for all readers of the old state machine.
 type whileCurrent struct {
 	w   io.Writer
 	log *consensus

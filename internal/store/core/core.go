@@ -25,7 +25,8 @@ type Recorder interface {
 	Commit(e audit.Event) error
 	// Note queues an event to be written soon. It does not wait for the disk.
 	Note(e audit.Event)
-	// Err returns nil if the audit log is writable, and otherwise the reason why it is not.
+	// Err returns the error that prevents writing to the audit log, or nil if the audit log is
+	// writable.
 	Err() error
 }
 
@@ -78,11 +79,10 @@ func (l Limits) withDefaults() Limits {
 // Options configures a Core. Machine, NewEngine, Member, Boot, Clock, Rand and Audit are required.
 type Options struct {
 	Machine *state.Machine
-	// OpenState opens the state machine stored in e after a snapshot has been received. If it is
-	// nil, state.Open is used.
+	// OpenState opens the state machine stored in e after a snapshot has been received. If
+	// OpenState is nil, state.Open is used.
 	OpenState func(e *storage.Engine) (*state.Machine, error)
-	// NewEngine creates an engine in a directory that does not exist yet. It is used to receive a
-	// snapshot.
+	// NewEngine creates the engine for a received snapshot. The directory must not exist yet.
 	NewEngine func(dir string) (*storage.Engine, error)
 
 	Member uint64 // ID of this member
@@ -109,7 +109,7 @@ type Options struct {
 	Autopilot *autopilot.Config
 
 	AuthToken  string                            // like etcd's --auth-token: "simple" (the default) or "jwt,sign-method=…,pub-key=…,priv-key=…,ttl=…"
-	ReadFile   func(name string) ([]byte, error) // reads the key files named in AuthToken; if nil, AuthToken must name none
+	ReadFile   func(name string) ([]byte, error) // reads the key files specified in AuthToken; if nil, AuthToken must not specify key files
 	TokenTTL   time.Duration                     // sliding TTL of simple tokens; default 300s
 	BcryptCost int                               // default 10
 
@@ -119,24 +119,24 @@ type Options struct {
 	Compaction         AutoCompaction
 	SweepRows          int           // compacted rows per sweep step; 0 adapts to the write rate, or means 1000 if SweepPause is set
 	SweepPause         time.Duration // pause between sweep steps; if 0, the sweep pauses only briefly under write load
-	// FreeDisk returns the free bytes on the disk of the data directory. If it is nil, no alarm is
-	// raised for a full disk.
+	// FreeDisk returns the number of free bytes on the disk that holds the data directory. If
+	// FreeDisk is nil, no alarm is raised for a full disk.
 	FreeDisk      func() (int64, error)
 	AuditPrefixes [][]byte // reads and writes of SpaceEtcd keys with these prefixes are audited
 
 	// Tracer, if not nil, receives the events of traced requests.
 	Tracer Tracer
 
-	// OnRevoked is called with newly revoked certificates. After the state machine has been
-	// replaced, it is called with nil, and every certificate must be rechecked. It runs on the
-	// applier and must not block.
+	// OnRevoked is called with newly revoked certificates. A nil argument means that the state
+	// machine was replaced and every certificate must be rechecked. OnRevoked runs on the applier
+	// and must not block.
 	OnRevoked func(certs []policy.Certificate)
 	// OnMembers is called when the member list changes. It runs on the applier and must not block.
 	OnMembers func(members []state.Member)
 }
 
-// AutoCompaction configures automatic compaction as in etcd. If Revisions is not 0, that many
-// revisions are retained. Otherwise the revisions younger than Period are retained.
+// AutoCompaction configures automatic compaction as in etcd. A nonzero Revisions specifies the
+// number of revisions to retain. If Revisions is 0, revisions newer than Period are retained.
 type AutoCompaction struct {
 	Period    time.Duration
 	Revisions int64
@@ -295,7 +295,7 @@ func (c *Core) Close() {
 }
 
 // Release waits for all readers of the state machine to finish and returns the state machine. The
-// caller is responsible for closing its engine. The Raft log must be stopped and Close must be
+// caller must close the state machine's engine. The Raft log must be stopped and Close must be
 // called before Release.
 func (c *Core) Release() *state.Machine {
 	c.Pins.expire(time.Time{})

@@ -111,8 +111,8 @@ func (e encrypter) ops(ops []state.Op) ([]state.Op, error) {
 	return out, nil
 }
 
-// decryptValue returns the plaintext of a stored value. If decryption fails, it returns an error,
-// never the ciphertext.
+// decryptValue returns the plaintext of a stored value. If decryption fails, decryptValue returns
+// an error and never the ciphertext.
 func decryptValue(e *state.Encryption, kv *mvcc.KV) ([]byte, error) {
 	if kv.Value == nil {
 		return nil, nil // only the key was requested
@@ -166,7 +166,7 @@ func readOnce(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, err
 		switch {
 		case requested.Order != mvcc.SortNone:
 			q.Limit = 0
-		case requested.Limit > 0: // as in etcd, one key beyond the limit is sorted too if no sort order is given
+		case requested.Limit > 0: // as in etcd, sort one key beyond the limit if no sort order is specified
 			q.Limit++
 		}
 	}
@@ -174,7 +174,7 @@ func readOnce(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, err
 	if err != nil {
 		return page, err
 	}
-	e := m.Encryption() // loaded after the read, so it is at least as new as every value in the page
+	e := m.Encryption() // load the configuration after the read so that it covers every value in the page
 	if e == nil {
 		return space.Read(m.Engine(), requested)
 	}

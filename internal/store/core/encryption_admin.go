@@ -280,9 +280,9 @@ var ErrNoEncryption = fault.New(fault.Conflict, "no encryption configuration has
 // unreadable.
 var ErrKeyNameTaken = fault.New(fault.Conflict, "the encryption configuration would make values encrypted by kube-apiserver unreadable")
 
-// CheckEncryption returns the Set that will be active once a member declares next. It returns
-// ErrKeyNameTaken if that Set cannot decrypt a client-encrypted value that is currently served
-// unchanged.
+// CheckEncryption returns the Set that will be active once a member declares the configuration
+// next. ErrKeyNameTaken is returned if the new Set cannot decrypt a client-encrypted value that is
+// currently served unchanged.
 func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, next *k8sencrypt.Set) (*k8sencrypt.Set, error) {
 	if who.Kind() != policy.System {
 		return nil, state.ErrPermissionDenied

@@ -79,9 +79,9 @@ func (c *expiryClock[K, V]) clearLocked() {
 }
 
 // load reads the next page of leases or sessions that were created before this member became the
-// leader. read must return them in ID order, and the page may begin with the ID passed as after.
-// load holds the lock while read runs, so that the effects of an applied entry cannot come between
-// reading a row and starting its timer.
+// leader. The read function must return rows in ID order, and the page may begin with the ID passed
+// as after. The lock is held while read runs, so that no applied entry takes effect between reading
+// a row and starting its timer.
 func (c *expiryClock[K, V]) load(read func(after K, limit int) ([]lifetime[K], error)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,8 +127,8 @@ func (c *expiryClock[K, V]) dropLocked(id K) {
 	}
 }
 
-// startLocked starts a timer for an ID that has none. It returns nil for a lease or session that
-// never expires.
+// startLocked starts a timer for an ID that does not have a timer yet. It returns nil for a lease
+// or session that never expires.
 func (c *expiryClock[K, V]) startLocked(l lifetime[K], now time.Time) *expiryTimer[K, V] {
 	if l.ttl <= 0 {
 		return nil
@@ -165,9 +165,9 @@ func (c *expiryClock[K, V]) findLocked(id K, row func(id K) (lifetime[K], error)
 	return c.startLocked(l, c.from), nil
 }
 
-// expired returns up to limit expired IDs whose expiry is not yet being proposed. It returns none
-// while maxExpiriesInFlight proposals are pending. The caller must propose the expiry of these IDs
-// as the leader of term, and then call decided with the result.
+// expired returns up to limit expired IDs whose expiry is not yet being proposed. No IDs are
+// returned while maxExpiriesInFlight proposals are pending. The caller must propose the expiry of
+// the returned IDs as the leader of term, and then pass the result to decided.
 func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -45,8 +45,8 @@ func (c *currentMachine) acquire() *generation {
 			}
 		}
 		if g == c.current.Load() {
-			// The generation was retired without a successor, so Release was called. Callers that
-			// arrive after that must not read from storage.
+			// The generation was retired without a successor, which means that Release was called.
+			// Callers must not read from storage after Release.
 			g.refs.Add(1)
 			return g
 		}

@@ -77,8 +77,8 @@ func (j *Janitor) Defragment(ctx context.Context, who policy.Principal) error {
 	}
 }
 
-// rewrite compacts the storage tables of the current state machine. It returns early if the state
-// machine is replaced, because Install waits for it.
+// rewrite compacts the storage tables of the current state machine. If the state machine is
+// replaced, rewrite returns early to avoid blocking Install.
 func (j *Janitor) rewrite(ctx context.Context) (retired bool, err error) {
 	g := j.acquire()
 	defer g.release()

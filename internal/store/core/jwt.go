@@ -190,8 +190,7 @@ func (t *jwtTokens) sign(user string, revision uint64, now time.Time) (string, e
 	return token, nil
 }
 
-// verify returns the user and auth revision in a token if its signature is valid and it has not
-// expired.
+// verify checks the signature and expiry of a token and returns the token's user and auth revision.
 func (t *jwtTokens) verify(token string, now time.Time) (user string, revision uint64, ok bool) {
 	claims := jwt.MapClaims{}
 	parsed, err := jwt.ParseWithClaims(token, claims, func(*jwt.Token) (any, error) { return t.verifyKey, nil },

@@ -30,7 +30,7 @@ type answerCache struct {
 type cachedAnswer struct {
 	cache   *answerCache
 	query   catalog.Query
-	machine *state.Machine // source of the answer; answers from a corrupt state must not outlive its replacement
+	machine *state.Machine // source of the answer; replacing a corrupt state machine invalidates its cached answers
 	answer  datedAnswer
 	validAt atomic.Int64 // catalog revision at which the answer is known to be valid
 	bytes   int          // guarded by cache.mu
@@ -72,7 +72,7 @@ func (k *answerCache) insert(m *state.Machine, q catalog.Query, s datedAnswer) *
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if old := k.entries[q]; old != nil {
-		if old.machine == m && old.answer.Index >= s.Index { // a concurrent caller has already cached it
+		if old.machine == m && old.answer.Index >= s.Index { // a concurrent caller has already cached the answer
 			return old
 		}
 		k.dropLocked(old)
@@ -116,9 +116,9 @@ func (a *cachedAnswer) share(space *mvcc.Space) datedAnswer {
 	return s
 }
 
-// Encoded returns the result of encode, or the cached result of an earlier call with the same form
-// if the answer has not changed since. form must identify everything other than the answer's rows
-// that affects the encoding. The caller must not modify the returned bytes.
+// Encoded returns the result of encode. The result is cached per form until the answer changes. The
+// form parameter must identify every input to the encoding other than the answer's rows. The caller
+// must not modify the returned bytes.
 func (a *Answer) Encoded(form string, encode func() ([]byte, error)) ([]byte, error) {
 	k := a.cached
 	if k == nil {

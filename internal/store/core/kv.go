@@ -122,9 +122,9 @@ func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, 
 // firstChunk is the number of keys in the first message of a range stream.
 const firstChunk = 10
 
-// RangeStream reads a range in chunks of about chunkBytes. All chunks are read at the same
-// revision, which is the revision in the query if it is set and the latest revision otherwise. Only
-// the last chunk has More and Count set, and they describe the whole range.
+// RangeStream reads a range in chunks of about chunkBytes. All chunks are read at the revision
+// specified in the query, which defaults to the latest revision. More and Count are set only in the
+// last chunk and describe the whole range.
 func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeRequest, chunkBytes int64, send func(page mvcc.Page, last bool) error) error {
 	q := r.Query
 	if !r.Chunkable() {

@@ -81,9 +81,9 @@ func (l *leadership) ticked(lost bool) {
 	}
 }
 
-// LeaderLost returns a channel that is closed when there has been no leader for three election
-// timeouts, or no connection to the leader for ten. Call it for each new stream, because the closed
-// channel is replaced when a leader is available again.
+// LeaderLost returns a channel that is closed after three election timeouts without a leader, or
+// after ten election timeouts without a connection to the leader. Call LeaderLost for each new
+// stream, because the closed channel is replaced when a leader is available again.
 func (l *leadership) LeaderLost() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -140,14 +140,14 @@ func (l *Leases) renewLocal(ctx context.Context, who policy.Principal, id int64)
 	}
 }
 
-// renewOnce renews a lease based on this member's applied state. That includes the permission
-// check, which depends on the keys attached to the lease.
+// renewOnce renews a lease based on this member's applied state. The permission check also uses the
+// applied state, because permissions depend on the keys attached to the lease.
 func (l *Leases) renewOnce(who policy.Principal, id int64) (renewed, error) {
 	err := l.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.AuthorizeLeaseRenewal(who, id); err != nil {
 			return err
 		}
-		return m.CheckWritable() // after a failover the lease lives in the new cluster, and clients must notice that
+		return m.CheckWritable() // fail after a failover, so that clients renew the lease in the new cluster
 	})
 	if err != nil {
 		return renewed{}, err
@@ -300,8 +300,8 @@ func (l *Leases) serveLease(ctx context.Context, from policy.Principal, payload 
 	return nil, errMalformedCall
 }
 
-// Leases lists the IDs of the leases in this member's applied state. As in etcd, it needs no
-// quorum, like a serializable read. It requires read permission on every key that is attached to a
+// Leases lists the IDs of the leases in this member's applied state. As in etcd, listing leases
+// does not require a quorum. The caller needs read permission on every key that is attached to a
 // lease.
 func (l *Leases) Leases(ctx context.Context, who policy.Principal) ([]int64, error) {
 	if err := l.checkRunning(ctx); err != nil {

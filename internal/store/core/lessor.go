@@ -74,9 +74,8 @@ func (l *lessor) plan(t *leaseTimer, now time.Time) {
 	}
 }
 
-// applyEffects updates the timers after applied entries have changed leases. It ignores
-// checkpoints, because only the leader proposes them and already tracks them in due and
-// confirmUndo.
+// applyEffects updates the timers after applied entries have changed leases. Checkpoints are
+// ignored because the leader already tracks its own checkpoints in due and confirmUndo.
 func (l *lessor) applyEffects(effects []state.LeaseEffect, now time.Time) {
 	for _, e := range effects {
 		switch e.Op {
@@ -89,10 +88,10 @@ func (l *lessor) applyEffects(effects []state.LeaseEffect, now time.Time) {
 	}
 }
 
-// renewed is the result of a renewal. ttl is 0 if the lease is unknown or has expired. If
-// checkpointSeq is not 0, a checkpoint in the Raft log has shortened the lease, and the caller must
-// write a new checkpoint and call confirmUndo before it acknowledges the renewal. Otherwise the
-// next leader, which sees only the log, would expire the lease early.
+// renewed is the result of a renewal. ttl is 0 if the lease is unknown or has expired. A nonzero
+// checkpointSeq means that a checkpoint in the Raft log has shortened the lease. The caller must
+// then write a new checkpoint and call confirmUndo before acknowledging the renewal. Without the
+// new checkpoint, the next leader would expire the lease early.
 type renewed struct {
 	ttl                 int64
 	checkpointSeq, term uint64

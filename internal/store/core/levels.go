@@ -19,20 +19,20 @@ import (
 // can still be downgraded.
 const defaultLevelDelay = 24 * time.Hour
 
-// upgradeKey is a key in SpaceSystem that exists if the cluster has, or once had, members running
-// an earlier version. It is an ordinary key, so those members store it too, and it survives leader
-// changes and a restart of all members.
+// upgradeKey is a key in SpaceSystem that exists if any member runs or has run an earlier version.
+// Because upgradeKey is an ordinary key, members running earlier versions also replicate it. The
+// key survives leader changes and a restart of all members.
 const upgradeKey = "upgrade"
 
-// upgradeRow is the value of upgradeKey. If there is no row for a level, every version that the
-// cluster has ever run supports that level, so there is no earlier version to downgrade to.
+// upgradeRow is the value of upgradeKey. If a feature level has no row, every version that the
+// cluster has run supports that level, and no downgrade window is needed.
 type upgradeRow struct {
 	Level uint32 `json:"level"`           // level that the upgraded members support
-	Since int64  `json:"since,omitempty"` // when the leader first saw that all members support it, in Unix milliseconds, or 0
+	Since int64  `json:"since,omitempty"` // when the leader first saw that all members support Level, in Unix milliseconds, or 0
 }
 
-// Upgrade describes a pending increase of the feature level. The zero value means that none is
-// pending.
+// Upgrade describes a pending increase of the feature level. The zero value means that no increase
+// is pending.
 type Upgrade struct {
 	Level   uint32         // the new level
 	Until   time.Time      // when the level will be raised; zero until all members support it
@@ -145,8 +145,8 @@ func (l *Levels) mixed(m *state.Machine) bool {
 }
 
 // prepare is called before this member publishes its feature level. If the level is new and some
-// members run an earlier version, prepare writes the upgrade row, because the leader may also run
-// that version and be unable to write it. This restarts the downgrade window.
+// members run an earlier version, prepare writes the upgrade row, because a leader running an
+// earlier version cannot write the row. Writing the row restarts the downgrade window.
 func (l *Levels) prepare(ctx context.Context) error {
 	if err := l.linearize(ctx); err != nil { // this member's last publish may not have been applied locally yet
 		return err
@@ -167,8 +167,8 @@ func (l *Levels) prepare(ctx context.Context) error {
 }
 
 // tick runs on the leader and raises the feature level to the highest level that all members
-// support. It does so immediately if the cluster has never had members running an earlier version.
-// Otherwise it waits for delay after the last member was upgraded.
+// support. The level is raised immediately if no member has ever run an earlier version. Otherwise,
+// the level is raised when the configured delay has elapsed since the last member was upgraded.
 func (l *Levels) tick(now time.Time) {
 	g := l.acquire()
 	defer g.release()

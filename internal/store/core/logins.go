@@ -87,9 +87,9 @@ func (l *Logins) checkPassword(ctx context.Context, view *state.AuthView, name, 
 		return state.User{}, nil, err
 	}
 	defer p.leave()
-	// Concurrent guesses all pass the first check before any of them has failed. To throttle them,
-	// a failure is recorded before its slot is released, and the next holder of the slot checks
-	// again.
+	// Concurrent password guesses can all pass the first throttling check. Each failure is
+	// therefore recorded before its slot is released, and the next holder of the slot repeats the
+	// check.
 	if !p.allowed(name, l.clock()) {
 		return state.User{}, nil, ErrTooManyRequests
 	}
@@ -164,7 +164,7 @@ func (l *Logins) applyEffects(logTime int64, e *state.Effects, m *state.Machine)
 	if e.LoggedOut {
 		l.tokens.clear()
 	}
-	l.tokens.learn(e.Logins, l.clock()) // first, because a later entry may invalidate these tokens
+	l.tokens.learn(e.Logins, l.clock()) // add the tokens first, because a later entry may invalidate them
 	if usersChanged(e) {
 		l.tokens.dropInvalid(m.Auth())
 	}
@@ -300,7 +300,7 @@ func bit(b bool) int {
 	return 0
 }
 
-// askForToken asks another member for the user of a token. It stores the response together with the
+// askForToken asks another member for the user of a token. The response is cached together with the
 // other fields of s.
 func (l *Logins) askForToken(ctx context.Context, member uint64, token string, s session) (string, *state.AuthView, error) {
 	before := l.authView().Revision()
@@ -313,7 +313,7 @@ func (l *Logins) askForToken(ctx context.Context, member uint64, token string, s
 	}
 	s.revision, s.user = binary.BigEndian.Uint64(answer), string(answer[8:])
 	if s.revision < before && !s.foreign {
-		return "", nil, errTokenUnknown // that member is lagging and may have missed a change that invalidated the token
+		return "", nil, errTokenUnknown // the queried member is lagging and may have missed a change that invalidated the token
 	}
 	view := l.authView()
 	if view.Revision() < s.revision { // this member is lagging behind the other member

@@ -61,10 +61,10 @@ func newLookups(b *base, h *hubs) *Lookups {
 	}
 }
 
-// Lookup runs a query. While it blocks, it holds no storage snapshot and is woken only by changes
-// to the keys that the answer depends on. It fails early if ctx is done, the Core is closed, or who
-// loses permission to read the answer. Unless Serializable is set, it also fails when the
-// LeaderLost channel is closed.
+// Lookup runs a query. A blocked lookup holds no storage snapshot and is woken only by changes to
+// the keys that the answer depends on. Lookup returns an error if ctx is done, the Core is closed,
+// or the principal loses permission to read the answer. Unless Serializable is set, Lookup also
+// fails when the LeaderLost channel is closed.
 func (l *Lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequest) (Answer, error) {
 	found, err := l.lookup(ctx, who, &r)
 	if err != nil {
@@ -96,9 +96,9 @@ type datedAnswer struct {
 	cached    *cachedAnswer
 }
 
-// index returns the index to report to the caller. If the answer depends on several keys, one of
-// them may have been deleted and its tombstone compacted, so the index is never lower than the
-// compact revision.
+// index returns the index to report to the caller. For an answer that depends on several keys, the
+// index is at least the compact revision, because the tombstone of a deleted key may have been
+// compacted.
 func (s *datedAnswer) index() uint64 {
 	if s.exact {
 		return s.Index
@@ -133,8 +133,8 @@ func (l *Lookups) readAuthorized(who policy.Principal, q catalog.Query, shared *
 	return s, err
 }
 
-// querySpace returns the space that an answer depends on, and whether it depends on a single key in
-// that space. It is consistent with catalog.Watched but does not build the keys.
+// querySpace returns the space that an answer depends on and reports whether the answer depends on
+// a single key. The result is consistent with catalog.Watched, but no keys are built.
 func querySpace(q catalog.Query) (space mvcc.SpaceID, exact bool) {
 	switch q.Kind {
 	case catalog.QueryPair:
@@ -199,7 +199,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 	// reading and waiting.
 	for {
 		rechecked, installs := l.rechecked(), l.installs.Load()
-		if err := l.checkRunning(ctx); err != nil { // catches a Close that has already closed the previous channel
+		if err := l.checkRunning(ctx); err != nil { // detect a Close call that closed the previous channel
 			return Answer{}, err
 		}
 		unchanged, err := l.unchanged(who, r, w)
@@ -225,7 +225,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 				if s := l.replog.Status(); !reachesLeader(&s) {
 					return Answer{}, ErrNoLeader
 				}
-				lost, tick = nil, l.leadership.next() // there is a leader again, but Tick has not seen it yet
+				lost, tick = nil, l.leadership.next() // Tick has not observed the new leader yet
 			case <-tick:
 				lost, tick = l.LeaderLost(), nil
 			case <-ctx.Done():

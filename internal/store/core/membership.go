@@ -242,8 +242,8 @@ func (m *Membership) checkConf(ctx context.Context, who policy.Principal, change
 	if !errors.Is(err, state.ErrNotEnoughStarted) {
 		return m.confirmRefusal(ctx, check)
 	}
-	// If too few members have started, there is often no quorum to confirm it. In that case, return
-	// the error without confirmation.
+	// If too few members have started, a quorum is often unavailable. Return the error without
+	// confirmation if no quorum responds.
 	confirmCtx, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
 	if _, unconfirmed := m.replog.ReadIndex(confirmCtx); unconfirmed != nil {

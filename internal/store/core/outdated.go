@@ -2,13 +2,14 @@ package core
 
 import "holdfast.dev/holdfast/internal/store/state"
 
-// backupLevel is the feature level published by the first release that takes backups and replaces
-// lost members. That release does both at lower feature levels too, but a leader running an earlier
-// release does neither.
+// backupLevel is the feature level published by the first release that supports backups and the
+// replacement of lost members. Backups and member replacement also work at lower feature levels,
+// but not while the leader runs an earlier release.
 const backupLevel uint32 = 3
 
 // Outdated returns a voter that runs a release older than backupLevel and could therefore become an
-// outdated leader. It ignores the member except. ok is false if there is no such voter.
+// outdated leader. The except parameter specifies a member ID to ignore. ok is false if no voter is
+// outdated.
 func (b *base) Outdated(except uint64) (member state.Member, ok bool) {
 	g := b.acquire()
 	defer g.release()

@@ -18,9 +18,9 @@ import (
 )
 
 // If every member's state is partly corrupt, no member can send a complete snapshot. A member that
-// needs a snapshot then composes it from the rows that the members, including itself, can still
-// read. All rows must come from the same index, so the members pin their states after applying the
-// same entry and then send the rows in pages.
+// needs a snapshot instead composes the snapshot from the readable rows of all members, including
+// its own rows. All rows must come from the same index, so each member pins its state after
+// applying the same entry. The rows are sent in pages.
 
 // The peer methods for composing a snapshot. See docs/formats/peer-calls.md for their formats.
 const (
@@ -94,7 +94,7 @@ func (p *Pins) hold(s *pinned, now time.Time) {
 	defer p.mu.Unlock()
 	index := s.snap.Info().Index
 	if p.entries[index] != nil {
-		_ = s.Close() // read-only, so the error does not matter
+		_ = s.Close() // the snapshot is read-only, so the error can be ignored
 		return
 	}
 	if p.entries == nil {
@@ -103,14 +103,14 @@ func (p *Pins) hold(s *pinned, now time.Time) {
 	p.entries[index] = &pinnedEntry{s, now.Add(pinTTL)}
 }
 
-// expire releases the pinned states that have not been read recently. If now is the zero time, it
-// releases all of them.
+// expire releases the pinned states that have not been read recently. If now is the zero time, all
+// pinned states are released.
 func (p *Pins) expire(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for index, s := range p.entries {
 		if now.IsZero() || now.After(s.until) {
-			_ = s.Close() // read-only, so the error does not matter
+			_ = s.Close() // the snapshot is read-only, so the error can be ignored
 			delete(p.entries, index)
 		}
 	}

@@ -16,10 +16,10 @@ const (
 	abandoned
 )
 
-// waiter is a request that is waiting to be applied. It is either in the queue or in one batch of
-// the ring, and the code that removes it from there must answer it. A waiter is reused after its
-// result has been read. An abandoned waiter is left to the garbage collector, because the queue or
-// the ring still points to it.
+// waiter is a request that is waiting to be applied. A waiter is either in the queue or in one
+// batch of the ring. Code that removes a waiter from the queue or the ring must answer the waiter.
+// A waiter is reused after its result has been read. An abandoned waiter is left to the garbage
+// collector, because the queue or the ring still references it.
 type waiter struct {
 	call             state.Call
 	size             int64
@@ -33,10 +33,10 @@ type waiter struct {
 	internalProposal               // used instead of done for internally generated requests
 }
 
-// internalProposal holds the waiter fields for internally generated requests. The callback then is
-// called from the applier, Tick or the Raft loop. If term is not 0, the request may be appended
-// only by this member as the leader of that term. It is never forwarded to another leader, whose
-// expiry clocks have different deadlines.
+// internalProposal holds the waiter fields for internally generated requests. The callback is
+// invoked from the applier, Tick or the Raft loop. If term is not 0, the request may be appended
+// only while this member is the leader of that term. A request with a term is never forwarded,
+// because another leader's expiry clocks have different deadlines.
 type internalProposal struct {
 	then func(r state.Result)
 	term uint64
@@ -62,16 +62,16 @@ type proposals struct {
 
 type slot struct {
 	seq     uint64
-	lost    bool // it is unknown whether the batch will be applied
+	lost    bool // the outcome of the batch is unknown
 	waiters []*waiter
 }
 
-// ringSlots limits the number of batches in flight. There are usually only a few. If the ring wraps
-// around, the oldest batches are treated as lost.
+// ringSlots limits the number of batches in flight. Usually only a few batches are in flight. If
+// the ring wraps around, the oldest batches are treated as lost.
 const ringSlots = 1024
 
-// A large request gets a longer timeout, because networks and disks may be slow: largeTime more for
-// every largeBytes. Requests queued behind it get the same extra time.
+// The timeout of a request is extended by largeTime for every largeBytes of its size, to allow for
+// slow networks and disks. Requests queued behind a large request get the same extension.
 const (
 	largeBytes = 1 << 20
 	largeTime  = 100 * time.Millisecond
@@ -251,7 +251,7 @@ func (p *proposals) encode(seq uint64, waiters []*waiter) ([]byte, error) {
 	for _, w := range waiters {
 		calls = append(calls, w.call)
 	}
-	// Member and Boot never change. Seq does, and is guarded by the lock.
+	// Member and Boot are immutable. Seq is guarded by the lock.
 	data, err := state.EncodeBatch(state.Proposal{Member: p.name.Member, Boot: p.name.Boot, Seq: seq}, calls)
 	clear(calls)
 	p.calls = calls[:0]
@@ -295,8 +295,8 @@ func (p *proposals) applied(batches []state.AppliedBatch) {
 	}
 }
 
-// Lost implements replica.Source. A dropped batch is put back at the head of the queue. If it is
-// unknown whether a batch will be applied, its waiters continue to wait.
+// Lost implements replica.Source. A dropped batch is requeued at the head of the queue. If the
+// outcome of a batch is unknown, its waiters continue to wait.
 func (b *base) Lost(data []byte, err error) {
 	batch, derr := state.DecodeBatch(data)
 	if derr != nil {

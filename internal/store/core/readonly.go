@@ -11,18 +11,17 @@ import (
 
 var errReadOnlyNeedsUpgrade = fault.New(fault.Conflict, "cannot make the cluster read-only until the upgrade is finished")
 
-// ErrAlreadyFailedOver is returned for a failover to a second cluster after another cluster has
-// already taken over, because clients could then write to both. Clients of other versions compare
-// its text.
+// ErrAlreadyFailedOver is returned for an attempt to fail over to a second cluster, which would
+// leave two writable clusters. Clients of other versions match on the error text.
 var ErrAlreadyFailedOver = fault.New(fault.Conflict, "another cluster has taken over already")
 
 // ErrOtherCluster is returned to a client that expects a different cluster at this member's
-// address. Its kind makes clients try the next address.
+// address. The error kind, fault.Unavailable, causes clients to try the next address.
 var ErrOtherCluster = fault.New(fault.Unavailable, "this member belongs to another cluster")
 
-// CheckCluster rejects a request that is meant for another cluster. An id of 0 matches any cluster.
-// After a failover, the new cluster has the certificates and often the addresses of the previous
-// cluster, so only the ID distinguishes them.
+// CheckCluster rejects a request that is intended for another cluster. An id of 0 matches any
+// cluster. After a failover, only the cluster ID distinguishes the new cluster from the previous
+// cluster, because the certificates and often the addresses are reused.
 func (c *Core) CheckCluster(id uint64) error {
 	g := c.acquire()
 	defer g.release()
@@ -32,8 +31,8 @@ func (c *Core) CheckCluster(id uint64) error {
 	return nil
 }
 
-// ReadOnly returns the current read-only state, or nil if the cluster accepts writes. It requires
-// permission to change that state. The read is linearizable.
+// ReadOnly returns the current read-only state, or nil if the cluster accepts writes. The caller
+// needs permission to change the read-only state. The read is linearizable.
 func (c *Core) ReadOnly(ctx context.Context, who policy.Principal, cluster uint64) (*state.ReadOnly, error) {
 	if err := c.mayMakeReadOnly(ctx, who, cluster); err != nil {
 		return nil, err

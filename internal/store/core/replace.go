@@ -61,7 +61,7 @@ func (m *Membership) ReplaceMember(ctx context.Context, who policy.Principal, na
 		return added, nil, false, err
 	}
 	old := predecessor(members, name, peerURLs)
-	if old.ID == 0 || old.Learner && old.Name == "" { // a newly added learner is silent too, but is not lost
+	if old.ID == 0 || old.Learner && old.Name == "" { // a newly added learner has not started yet and is not considered lost
 		return added, members, false, nil
 	}
 	if old.ID == m.member || !m.connectedSince(old.ID).IsZero() { // two hosts may share a name; a duplicate address is rejected later, as usual
@@ -80,7 +80,7 @@ func (m *Membership) ReplaceMember(ctx context.Context, who policy.Principal, na
 	if err := checkPeerURLs(peerURLs); err != nil {
 		return added, members, true, err
 	}
-	if old.Learner { // it was lost before it caught up, possibly while replacing another member
+	if old.Learner { // the learner was lost before catching up, possibly while replacing another member
 		first, ok := replacedBy(members, old.ID)
 		if members, err = m.MemberRemove(ctx, who, old.ID); err != nil || !ok {
 			return added, members, false, err

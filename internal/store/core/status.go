@@ -44,17 +44,17 @@ func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error)
 	return s, nil
 }
 
-// Examine calls f with this member's state machine. It checks no permissions, because it is for the
-// member's own use. After Close, the state contains every acknowledged write and receives no
-// further writes.
+// Examine calls f with this member's state machine. Examine is for internal use by the member and
+// does not check permissions. After Close, the state contains every acknowledged write and receives
+// no further writes.
 func (c *Core) Examine(f func(*state.Machine) error) error {
 	g := c.acquire()
 	defer g.release()
 	return f(g.machine)
 }
 
-// Storage returns the metrics of the storage engine and of one space. It checks no permissions,
-// because the member calls it for its own metrics.
+// Storage returns the metrics of the storage engine and of one space. Storage is for internal use
+// by the member and does not check permissions.
 func (c *Core) Storage(space mvcc.SpaceID) (storage.Metrics, mvcc.Metrics) {
 	g := c.acquire()
 	defer g.release()

@@ -29,11 +29,11 @@ type sweepPace struct {
 }
 
 // next returns the number of rows for the next step and reports whether there are concurrent
-// writes. Each change leaves one row for a later sweep, so a step covers twice as many rows as
-// there were changes since the last step. This lets the sweep keep up however rarely it runs.
+// writes. Each change leaves one row for a later sweep. A step covers two rows per change since the
+// last step, so that the sweep keeps up with writes regardless of how often it runs.
 func (p *sweepPace) next(now time.Time, changes uint64) (rows int, busy bool) {
 	var newChanges uint64
-	if p.begun && changes > p.changes { // the count restarts at 0 when the state is replaced
+	if p.begun && changes > p.changes { // the count restarts at 0 when the state machine is replaced
 		newChanges, p.busyUntil = changes-p.changes, now.Add(busyWindow)
 	}
 	p.begun, p.changes = true, changes
@@ -55,9 +55,9 @@ func (j *Janitor) sweepAll(ctx context.Context, space mvcc.SpaceID, pause time.D
 	}
 }
 
-// sweepStep deletes a batch of rows and reports whether more remain from the compaction at revision
-// until. If there are concurrent writes, it then pauses for as long as it worked, so that writers
-// get the engine half of the time.
+// sweepStep deletes a batch of rows and reports whether more rows remain from the compaction at
+// revision until. Under concurrent writes, each step is followed by a pause of equal duration, so
+// that the engine is available to writers half of the time.
 func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64, pace *sweepPace) (more bool, err error) {
 	select {
 	case j.stepSem <- struct{}{}:

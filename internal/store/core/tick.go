@@ -14,7 +14,7 @@ func (c *Core) Tick(now time.Time) {
 	c.readOnly.Store(g.machine.ReadOnly() != nil)
 	g.release()
 	s := c.observe(now)
-	// Deferred so that callers waiting for the tick see its results.
+	// Notify waiting callers last, so that they observe the results of this tick.
 	defer c.leadership.ticked(c.leadership.isLost(now, &s, c.election))
 	c.expireProposals()
 	c.readRounds.expire(now)

@@ -73,8 +73,8 @@ func (t *tokenStore) hasRoomLocked(now time.Time) bool {
 	return len(t.sessions) < t.limit
 }
 
-// add stores a token if there is room. If there is not, this member asks another member again the
-// next time the token is used.
+// add stores a token unless the store is full. A token that is not stored is looked up on another
+// member the next time the token is used.
 func (t *tokenStore) add(hash tokenHash, s session) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -104,9 +104,9 @@ func (t *tokenStore) learn(tokens []state.LoginEffect, now time.Time) {
 	}
 }
 
-// isExpired reports whether a token has expired. A restarting member replays entries that contain
-// old logins, and recognizes them by the time in the Raft log. It allows twice the TTL for these
-// logins, because leaders' clocks differ.
+// isExpired reports whether a token has expired. Old logins that are replayed after a restart are
+// detected by their Raft log timestamps. Replayed logins are allowed twice the TTL to account for
+// clock skew between leaders.
 func (t *tokenStore) isExpired(s *session, now time.Time) bool {
 	past := time.Duration(t.logTime.Load()-s.log) * time.Millisecond
 	return !now.Before(s.expires) || !s.used && s.log != 0 && past >= 2*t.ttl
@@ -153,7 +153,7 @@ func (t *tokenStore) dropInvalid(view *state.AuthView) {
 }
 
 // lastView returns the view of the auth store that the tokens were last checked against. Responses
-// to other members are valid at its revision.
+// to other members are valid at the revision of this view.
 func (t *tokenStore) lastView() *state.AuthView {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -11,9 +11,9 @@ import (
 type Tracer interface {
 	// Traced reports whether the request with this context is traced.
 	Traced(ctx context.Context) bool
-	// Proposed is called when a proposal completes. queued is when the request was queued, and
-	// taken is when the Raft log took it, or zero if it never did. index is the index of its entry,
-	// or 0 if unknown.
+	// Proposed is called when a proposal completes. queued is the time at which the request was
+	// queued. taken is the time at which the Raft log accepted the request, or zero if the request
+	// was never accepted. index is the index of the request's entry, or 0 if unknown.
 	Proposed(ctx context.Context, index uint64, queued, taken time.Time, log replica.Status)
 	// Confirmed is called when a linearizable read that has been waiting since began may proceed.
 	Confirmed(ctx context.Context, began time.Time)

@@ -97,8 +97,8 @@ func (s watchedSpace) Authorize(who policy.Principal, span storage.Span) error {
 	return err
 }
 
-// authorize checks permissions at the current auth revision. Authentication may have been enabled
-// since the stream was opened, in which case a certificate now acts as a user.
+// authorize checks permissions at the current auth revision. If authentication was enabled after
+// the stream was opened, the client certificate identifies the user.
 func (s watchedSpace) authorize(who policy.Principal, span storage.Span) error {
 	if who.User() == "" {
 		identified, err := s.Identify(who, "")
