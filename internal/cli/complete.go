@@ -31,8 +31,8 @@ func newCompletion() *cobra.Command {
 		Short: "Print the completion script for a shell",
 		Long: `Print the shell completion script for holdfast. The script completes commands,
 flags (also for ctl), and the names of contexts, CAs, profiles, certificates and
-members. Names are fetched from the cluster of the client context with a timeout
-of one second.
+members. Names are fetched from the cluster in the client context, with a
+one-second timeout.
 
 To install the script for new shells, run the command for your shell.
 
@@ -83,11 +83,12 @@ PowerShell:
 // candidate may be followed by a tab and a description.
 type completer func(ctx context.Context, cmd *cobra.Command, args []string) []string
 
-// completionTimeout is the timeout for a completion. It is short because the shell blocks until the
-// completion returns.
+// completionTimeout is the timeout for a completion. The timeout is short because the shell blocks
+// until the completion returns.
 const completionTimeout = 800 * time.Millisecond
 
-// cobraFunc adapts f to cobra. After an error or a timeout, it returns no completions.
+// cobraFunc adapts f to cobra. After an error or a timeout, the returned function offers no
+// completions.
 func (f completer) cobraFunc() cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 		ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
@@ -161,8 +162,8 @@ func addCompletions(root *cobra.Command) {
 	add(root)
 }
 
-// flagChoices returns the allowed values of a flag whose usage only lists them, such as "text or
-// json". It returns nil for any other usage.
+// flagChoices returns the allowed values of a flag whose usage string is a list of values, such as
+// "text or json". flagChoices returns nil for any other usage string.
 func flagChoices(usage string) []string {
 	words := strings.Split(strings.ReplaceAll(usage, " or ", ", "), ", ")
 	if len(words) < 2 || slices.ContainsFunc(words, func(w string) bool {
@@ -185,8 +186,8 @@ func completeContexts(context.Context, *cobra.Command, []string) (out []string) 
 }
 
 // fetchForCompletion requests path from the cluster of the selected client context, and reports
-// whether it succeeded. It sends no request if --endpoints is set, because that flag refers to a
-// different cluster.
+// whether the request succeeded. No request is sent if --endpoints is set, because that flag refers
+// to a different cluster.
 func fetchForCompletion(ctx context.Context, cmd *cobra.Command, path string, into any) bool {
 	if f := cmd.Flags().Lookup("endpoints"); f != nil && f.Changed {
 		return false
@@ -305,8 +306,8 @@ func completeConsul(context.Context, *cobra.Command, []string) []string {
 	return consulcmd.Completions()
 }
 
-// completeCtl delegates completion to etcdctl. It also completes member IDs, which etcdctl does
-// not.
+// completeCtl delegates completion to etcdctl. Unlike etcdctl, completeCtl also completes member
+// IDs.
 func completeCtl(_ *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 	defer cancel()
@@ -354,7 +355,7 @@ func memberArgument(args []string) int {
 }
 
 // memberIDs returns the IDs and names of the members. flags are the etcdctl flags on the command
-// line. It never logs in as a user, because etcdctl might prompt for a password.
+// line. memberIDs never authenticates as a user, because etcdctl might prompt for a password.
 func memberIDs(ctx context.Context, context string, flags []string) (out []string) {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, "ETCDCTL_USER=") || strings.HasPrefix(v, "ETCDCTL_WRITE_OUT=")

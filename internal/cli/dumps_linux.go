@@ -2,10 +2,10 @@ package cli
 
 import "syscall"
 
-// disableCoreDumps disables core dumps of this process, because its memory contains keys. The
-// kernel then writes no core file, passes no dump to a collector, and allows only root to read the
-// process memory. Errors are ignored because they should not prevent startup. Child processes may
-// enable core dumps again.
+// disableCoreDumps disables core dumps of this process, because its memory contains keys. With core
+// dumps disabled, the kernel writes no core file, passes no dump to a collector, and allows only
+// root to read the process memory. Errors are ignored so that a failure does not prevent startup.
+// Child processes may enable core dumps again.
 func disableCoreDumps() {
 	limit := syscall.Rlimit{}
 	if err := syscall.Getrlimit(syscall.RLIMIT_CORE, &limit); err == nil {

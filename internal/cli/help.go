@@ -79,7 +79,7 @@ func printHelp(w io.Writer, cmd *cobra.Command) {
 }
 
 // isGroup reports whether cmd only groups subcommands and has no action of its own. cmdutil.NewRoot
-// hides the flags in the usage line of such commands.
+// hides the flags in the usage line of command groups.
 func isGroup(cmd *cobra.Command) bool { return cmd.HasSubCommands() && cmd.DisableFlagsInUseLine }
 
 // flagSections returns the part of the help that lists the flags of cmd.
@@ -134,8 +134,8 @@ func hangingIndent(label, text string, column int) string {
 	return b.String() + line + "\n"
 }
 
-// unbreakableWords splits text at the spaces where a line may wrap. It keeps a short default, such
-// as "(default 14d)", together.
+// unbreakableWords splits text at the spaces where a line may wrap. A short default value, such as
+// "(default 14d)", is never split.
 func unbreakableWords(text string) (words []string) {
 	const maxDefault = 30
 	for word := range strings.FieldsSeq(text) {

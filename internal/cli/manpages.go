@@ -13,8 +13,9 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// newManPages returns the hidden command that packagers use to generate man pages. It does not use
-// cobra's generator, which treats help text as Markdown and would reflow tables and examples.
+// newManPages returns the hidden command that packagers use to generate man pages. Cobra's
+// generator is not used, because it treats help text as Markdown and would reflow tables and
+// examples.
 func newManPages() *cobra.Command {
 	return &cobra.Command{
 		Use: "man-pages DIR", Short: "Write a man page for each command into a directory", Args: cobra.ExactArgs(1), Hidden: true,

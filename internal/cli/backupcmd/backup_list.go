@@ -29,11 +29,11 @@ func newBackupList() *cobra.Command {
 backups, the time ranges available for point-in-time recovery, any gaps, and the
 recovery code or recipients that can decrypt each range.
 
-The location (FROM) is a directory or s3://BUCKET/PREFIX, and defaults to the
-destination of the backup schedule, which is listed by a member.
+The location (FROM) is a directory or s3://BUCKET/PREFIX. If FROM is omitted, a
+member lists the destination of the backup schedule.
 
 Listing backups does not require a decryption key. The command checks only that
-all files of a range exist. To check their contents, use
+all files of a range exist. To verify the contents of the files, use
 "holdfast backup verify".`,
 		Example: `  holdfast backup list
   holdfast backup list s3://backups/production`,

@@ -26,11 +26,11 @@ func newBackupRecovery() *cobra.Command {
 store the code. Anyone who has both the code and a backup can read all of the
 cluster's data. Existing backups must still be decrypted with the previous code.
 
-The new code takes effect only after it has been written to the output. On a
+The new code takes effect only after it has been printed successfully. On a
 terminal, the command asks for confirmation before it replaces a code.
 
-A member's data directory has a separate recovery code. To create that code, use
-"holdfast seal recovery create".`,
+A member's data directory has a separate recovery code. To create a data
+directory recovery code, use "holdfast seal recovery create".`,
 		Example: "  holdfast backup recovery create > code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := cmdutil.NewCodeChange(cmd, &t, cmdutil.PathBackupCode, yes).Run(cmd.Context()); err != nil {

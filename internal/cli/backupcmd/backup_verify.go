@@ -19,8 +19,9 @@ func newBackupVerify() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "verify FROM", Short: "Check that a backup can be restored, without restoring it", Args: cobra.ExactArgs(1),
 		Long: `Verify a backup by reading every file that "holdfast restore" would use with the
-same arguments. The command checks that the key decrypts each file, that the
-cluster signed it, and that no file is missing or corrupt. No files are written.
+same arguments. The command checks that the key decrypts each file, that each
+file is signed by the cluster, and that no file is missing or corrupt. No files
+are written.
 
 For scheduled backups, the command reads the latest full backup before the point
 in time and the incremental backups that follow. To find gaps at other times,

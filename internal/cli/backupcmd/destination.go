@@ -17,7 +17,7 @@ import (
 var errNoDestination = errors.New("invalid backup destination")
 
 // checkDestination returns a usage error with a suggestion if arg is a mistyped URL. Every command
-// that takes a backup destination calls it.
+// that takes a backup destination calls checkDestination.
 func checkDestination(arg string) error {
 	if err := blobstore.CheckDestination(arg); err != nil {
 		return cmdutil.UsageError(fmt.Errorf("%w: %s", errNoDestination, fault.From(err).Hint))
@@ -71,9 +71,9 @@ func isDirectory(cmd *cobra.Command, path string) bool {
 	return err == nil && info.IsDir()
 }
 
-// checkBackupDestination checks the argument of `holdfast backup`. It rejects only words that are
-// probably meant as commands, because scripts use bare words as file names and would otherwise be
-// left without backups.
+// checkBackupDestination checks the argument of `holdfast backup`. Only arguments that resemble
+// subcommands are rejected. Other arguments are accepted as file names, so that existing backup
+// scripts continue to work.
 func checkBackupDestination(cmd *cobra.Command, arg string) error {
 	if err := checkDestination(arg); err != nil {
 		return err

@@ -68,9 +68,9 @@ directory. The source (FROM) is a file written by "etcdctl snapshot save", or
 the data directory of a stopped etcd. The source is not modified.
 
 Every import creates a separate cluster, so run the import on only one host. To
-keep etcd's membership, do not import. Instead, stop etcd on all members and
-start "holdfast etcd" on the same directories, or on the directories written by
-"etcdutl snapshot restore".
+preserve etcd's cluster membership, migrate in place instead: stop etcd on all
+members and start "holdfast etcd" on the same directories, or on the directories
+written by "etcdutl snapshot restore".
 
 Keys are imported with their revisions, versions, leases and uncompacted
 history, so watchers can resume from their last revision. Users keep their
@@ -80,8 +80,9 @@ With --from, the command copies a running etcd while its clients continue to
 write, and reports the replication lag. To cut over, stop the writers, press
 Enter, and start the new member.
 
-Other members then join with empty data directories. Add them with "etcdctl
-member add", or with "holdfast token create" if you used --as server.`,
+After the import, other members join with empty data directories. Add each
+member with "etcdctl member add", or with "holdfast token create" if you used
+--as server.`,
 		Example: `  # Import a snapshot, and then start the member.
   holdfast import etcd backup.db --data-dir infra0.holdfast --name infra0 \
       --peer-urls https://10.0.1.10:2380

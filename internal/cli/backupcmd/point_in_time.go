@@ -186,7 +186,7 @@ func parseAny(text string, layouts ...string) (time.Time, bool) {
 }
 
 // inLocation returns the instant at which clocks in location showed the wall-clock time wall, which
-// is passed as a UTC value. If abbreviation is not empty, it selects one of the location's zones.
+// is passed as a UTC value. A non-empty abbreviation selects the matching time zone of location.
 func inLocation(wall time.Time, location *time.Location, abbreviation string) (time.Time, error) {
 	var found []time.Time
 	for _, near := range []time.Time{wall.AddDate(0, 0, -1), wall.AddDate(0, 0, 1)} { // covers both sides of an offset change

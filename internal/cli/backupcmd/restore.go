@@ -75,20 +75,20 @@ schedule. With scheduled backups, --at selects any time within the retention
 period. Only the cluster's backup recovery code is required to decrypt the
 backup.
 
-The new cluster has a different ID, so its members and the members of the
-previous cluster reject each other. Client certificates remain valid. Keys,
-users, services and CAs are restored to the selected point in time. The revision
-is increased by a large offset to force watchers to resynchronize. Existing join
-tokens become invalid.
+The new cluster has a different ID, so members of the new and previous clusters
+cannot communicate. Client certificates remain valid. Keys, users, services and
+CAs are restored to the selected point in time. The revision is increased by a
+large offset to force watchers to resynchronize. Existing join tokens become
+invalid.
 
 Some state is never rolled back: KMS keys, the recovery code, certificate
 records, and all revocations, including removed users and permissions. This
 state is carried over from all later backups that can be read. The command
 reports the preserved state, any unreadable backups, and the remaining steps.
 
-After the restore, start the member and let other members join it. If Holdfast
-was installed from a package, --service also starts the member. holdfast.service
-is stopped only after the backup has been fully restored. The previous data
+After the restore, start the member and add the other members. If Holdfast was
+installed from a package, --service also starts the member. holdfast.service is
+stopped only after the backup has been fully restored. The previous data
 directory is renamed and preserved.
 
 A backup of Consul agents is restored as the data directory of a server. Start

@@ -42,9 +42,9 @@ func (s *serviceRestore) printStarted(w io.Writer, _ *config.Config) error {
 	return err
 }
 
-// refuseUnusableRestore returns an error if the service could not open the restored data. That
-// happens when the restore writes to the data directory of unit with the default KEK instead of the
-// unit's credential. unit may be nil.
+// refuseUnusableRestore returns an error if the service could not open the restored data. The data
+// is unusable if the restore writes to the data directory of unit with the default KEK instead of
+// the unit's credential. unit may be nil.
 func refuseUnusableRestore(c, unit *config.Config) error {
 	if c.Seal.KEK != "" || !clustercmd.IsServiceDir(c.DataDir, unit) {
 		return nil

@@ -14,7 +14,8 @@ import (
 )
 
 // printKeyLocation prints the location of a new data directory's KEK. Operators often restore as
-// root and then hand the directory to a service user, whose default key location is different.
+// root and then transfer ownership of the directory to a service user, whose default key location
+// is different.
 func printKeyLocation(w io.Writer, c *config.Config) error {
 	d, err := datadir.OpenExisting(c, datadir.System(slog.New(slog.DiscardHandler)))
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 )
 
 // becomeEtcdctl replaces this process with the same binary running as etcdctl. The etcdctl package
-// sets global variables, so it needs a process of its own.
+// sets global variables, so etcdctl must run in a separate process.
 func becomeEtcdctl(args, env []string) error {
 	self, err := os.Executable()
 	if err != nil {

@@ -22,7 +22,7 @@ func NewContext() *cobra.Command {
 		Use: "context", Short: "Select the cluster that commands connect to",
 		Long: `Manage client contexts. A context contains the endpoints of a cluster and a
 client certificate. "holdfast server" writes a context for the user who starts
-it, and renews the certificate while it runs.
+the server. The running server renews the context's certificate automatically.
 
 Without --context, commands use the current context. The first context that is
 written becomes the current context. The current context changes only when you
@@ -124,9 +124,9 @@ func newContextRemove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "remove NAME", Short: "Remove a context and its certificate", Args: cobra.ExactArgs(1),
 		Long: `Remove a context, including its certificate and key, from this host. The
-certificate remains valid until it expires or you revoke it with "holdfast ca
-revoke". If a server is running as this user, it recreates its context within a
-minute.`,
+certificate remains valid until it expires or you revoke it with
+"holdfast ca revoke". If a server is running as the current user, the server
+recreates its context within one minute.`,
 		Example: "  holdfast context remove 6451068f441d1f91",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeContext(cmd, args[0], contexts.Remove, "removed context %s (endpoints: %s)\n")

@@ -23,16 +23,18 @@ func NewCtl() *cobra.Command {
 	return &cobra.Command{
 		Use:   "ctl [etcdctl's commands and flags]",
 		Short: "Run etcdctl with the current client context",
-		Long: `Run any etcdctl command. Endpoints and certificates come from the client context
-that "holdfast server" wrote, unless flags or ETCDCTL_* variables override them.
-To use a different context, pass --context NAME as the first argument. To see
-the available contexts, run "holdfast context list".
+		Long: `Run any etcdctl command. Endpoints and certificates are read from the client
+context created by "holdfast server". Flags and ETCDCTL_* variables take
+precedence over the context. To use a different context, pass --context NAME as
+the first argument. To see the available contexts, run "holdfast context list".
 
-The context's certificates are used only for servers of its own cluster. For any
-other server, --endpoints HOST:PORT connects without TLS, as etcdctl does.
+The context's certificates are used only for servers in the context's cluster.
+For any other server, --endpoints HOST:PORT connects without TLS, as etcdctl
+does.
 
---client-cert and --client-key replace only the context's client certificate.
-With etcdctl's own --cert and --key, the context's CA is not used either.`,
+--client-cert and --client-key replace only the context's client certificate. If
+etcdctl's --cert and --key flags are specified, the context's client certificate
+and CA are not used.`,
 		DisableFlagParsing: true,
 		Example: `  holdfast ctl put foo bar
   holdfast ctl get --prefix "" --keys-only
@@ -139,10 +141,10 @@ func etcdctlSetting(flag string, args, env []string) (value string, ok bool) {
 	return value, ok
 }
 
-// belongsToContext reports whether the endpoints belong to the context's cluster. They do if the
-// context lists one of them, or if the first reachable server presents a certificate from that
-// cluster. The client certificate is never sent to any other server. If no server is reachable,
-// belongsToContext returns true and leaves it to etcdctl to report the error.
+// belongsToContext reports whether the endpoints belong to the context's cluster. The result is
+// true if the context lists any of the endpoints, or if the first reachable server presents a
+// certificate from that cluster. The client certificate is never sent to any other server. If no
+// server is reachable, belongsToContext returns true so that etcdctl reports the connection error.
 func belongsToContext(own contexts.Context, endpoints []string) bool {
 	host := func(endpoint string) string {
 		_, rest, ok := strings.Cut(endpoint, "://")

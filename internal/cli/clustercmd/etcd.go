@@ -43,7 +43,7 @@ func NewEtcd(revision string) *cobra.Command {
 	}
 }
 
-// RunEtcd runs `etcd` with its arguments. It writes all messages to the log, in etcd's format.
+// RunEtcd runs `etcd` with its arguments. All messages are logged in etcd's format.
 func RunEtcd(args []string, revision string) int {
 	if len(args) > 0 && (args[0] == "gateway" || args[0] == "grpc-proxy") {
 		fmt.Fprintf(os.Stderr, "error: %q is not in this build\nhint: use a TCP load balancer, or configure clients with all endpoints\n", args[0])

@@ -38,17 +38,17 @@ func newStandbyRun() *cobra.Command {
 		Short: "Run a standby that replicates a cluster for failover",
 		Long: `Run a standby for failover. The standby copies a "holdfast server" cluster over
 mutual TLS and then receives every write, usually within a second. The copy is
-encrypted at rest with this host's own key. The standby is not a member: the
-cluster does not wait for it, and it does not count toward quorum.
+encrypted at rest with a key that is local to this host. Replication is
+asynchronous. The standby is not a member, so it does not count toward quorum.
 
 The standby requires an admin certificate for the cluster. Also specify the
 server flags to use after "holdfast follow take-over" promotes the standby to a
 member. After a failover, the same command line starts the promoted member.
 
 To fail back, stop the members of the previous cluster and run this command with
---replace on each of their hosts. The command renames the existing data
-directory and starts replicating from the new cluster. When you then promote one
-of these standbys, the other standbys join the promoted member.`,
+--replace on each member's host. The command renames the existing data directory
+and starts replicating from the new cluster. When you then promote one of these
+standbys, the other standbys join the promoted member.`,
 		Args: cobra.NoArgs,
 		Example: `  # On a member's host, issue a certificate and copy it to the standby's host.
   holdfast ca issue admin --name standby --out standby
@@ -159,8 +159,9 @@ func newForgetStandby() *cobra.Command {
 		Use: "forget NAME", Short: "Stop monitoring a decommissioned standby", Args: cobra.ExactArgs(1),
 		Long: `Remove the specified standby from the cluster's list of standbys, so that
 "holdfast status" no longer reports it as missing. If the standby is still
-following the cluster, it is registered again. If the standby's certificate is
-no longer needed, revoke it with "holdfast ca revoke".
+replicating from the cluster, the standby is registered again automatically. If
+the standby's certificate is no longer needed, revoke it with
+"holdfast ca revoke".
 
 After a failover, run "holdfast follow forget former" on the new cluster to mark
 the previous cluster as permanently decommissioned.`,

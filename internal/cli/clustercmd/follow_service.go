@@ -114,7 +114,7 @@ func (p *Service) resolve(ctx context.Context, env node.Env, from *node.RemoteCl
 	return next, nil
 }
 
-// copyCluster runs a standby until it has a complete copy. It returns on the first error.
+// copyCluster runs a standby until it has a complete copy. copyCluster returns on the first error.
 func copyCluster(ctx context.Context, o standby.Options, progress io.Writer) (err error) {
 	f, err := standby.New(o)
 	if err != nil {
@@ -173,9 +173,9 @@ func copyCredentials(from *node.RemoteCluster, dir string) error {
 	return nil
 }
 
-// defaultsToService reports whether a local standby command should act on the service. It should if
-// no data directory is specified, the default directory does not exist, and the package is
-// installed.
+// defaultsToService reports whether a local standby command should act on the service. The result
+// is true if no data directory is specified, the default directory does not exist, and the package
+// is installed.
 func defaultsToService(cmd *cobra.Command) bool {
 	if cmd.Flags().Changed("data-dir") || cmd.Flags().Changed("config") {
 		return false
@@ -186,8 +186,9 @@ func defaultsToService(cmd *cobra.Command) bool {
 
 var errServiceStopped = cmdutil.WithHint(errors.New("the standby of "+service.Name+" is not running"), "start it first: systemctl start holdfast")
 
-// askLocal is like standby.Ask. If the service's standby is stopped, it returns errServiceStopped
-// instead of standby.ErrNotRunning, because only the service has the right user and key.
+// askLocal is like standby.Ask. If the service's standby is stopped, askLocal returns
+// errServiceStopped instead of standby.ErrNotRunning, because only the service has the right user
+// and key.
 func askLocal(ctx context.Context, dir, path string, body, into any) error {
 	err := standby.Ask(ctx, dir, path, body, into)
 	if errors.Is(err, standby.ErrNotRunning) && IsServiceDir(dir, ServiceDefaults()) {

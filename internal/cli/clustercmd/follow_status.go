@@ -25,8 +25,8 @@ type localFlags struct {
 	output string
 }
 
-// define registers the server flags. Most are hidden because they apply only if the standby is
-// stopped.
+// define registers the server flags. Most server flags are hidden because they apply only if the
+// standby is stopped.
 func (l *localFlags) define(cmd *cobra.Command) {
 	l.given = config.Server()
 	l.server.define(cmd.Flags(), l.given)

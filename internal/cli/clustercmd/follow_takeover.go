@@ -26,17 +26,17 @@ func newTakeOver() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "take-over", Short: "Fail over to the standby on this host", Args: cobra.NoArgs,
 		Long: `Fail over to the standby on this host. The command checks that the new member
-can start, makes the followed cluster read-only, receives its last writes, and
-starts the standby as the first member of a new cluster. The failover is
-complete once the new member has accepted a write. No writes are lost, revisions
-are preserved, and watches can resume. If the command fails or is interrupted,
-the followed cluster accepts writes again.
+can start, makes the primary cluster read-only, and replicates the remaining
+writes. The command then starts the standby as the first member of a new
+cluster. The failover is complete once the new member has accepted a write. No
+writes are lost, revisions are preserved, and watches can resume. If the command
+fails or is interrupted, the primary cluster accepts writes again.
 
-If the followed cluster is unreachable, the command changes nothing, because
-that cluster may still be accepting writes. If the cluster is lost, repeat the
-command with --lost. With --lost, the most recent writes may be lost, and the
-revision is increased by a large offset. The previous cluster is made read-only
-if it becomes reachable again.
+If the primary cluster is unreachable, the command exits without making changes,
+because the cluster may still be accepting writes. If the cluster has failed
+permanently, repeat the command with --lost. With --lost, the most recent writes
+may be lost, and the revision is increased by a large offset. The previous
+cluster is made read-only if it becomes reachable again.
 
 Client certificates remain valid, but clients must be configured with the new
 endpoints. Other members join with a token from the new cluster.`,
@@ -71,8 +71,8 @@ endpoints. Other members join with a token from the new cluster.`,
 	return cmd
 }
 
-// askStandby sends a request to the running standby. If the standby is stopped, askStandby runs it
-// for the duration of call instead.
+// askStandby sends a request to the running standby. If the standby is stopped, askStandby starts a
+// temporary standby for the duration of call.
 func askStandby[T any](cmd *cobra.Command, c *config.Config, path string, body any, call func(*standby.Follower) (*T, error)) (answer *T, running bool, err error) {
 	answer = new(T)
 	err = askLocal(cmd.Context(), c.DataDir, path, body, answer)
@@ -128,7 +128,7 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 		fmt.Fprintln(w, "nothing was lost; the previous cluster is read-only. Stop it soon, because clients that know both addresses will use both clusters")
 	case t.Diverged:
 		fmt.Fprintln(w, "the previous cluster has a different history: writes that it acknowledged after the clusters diverged are missing here. "+
-			"It will be made read-only as soon as it is reachable, and you can read those writes there")
+			"The previous cluster will be made read-only as soon as it is reachable, and the missing writes can then be read from it")
 	default:
 		fmt.Fprintf(w, "writes that the previous cluster acknowledged since %s may be lost. If it returns, it will be made read-only\n", t.Covered.Format(time.RFC3339))
 	}
@@ -156,7 +156,8 @@ from the cluster. Use this command when the standby has diverged, or to follow
 the new cluster after a failover or a restore. The command has no effect if the
 standby is replicating normally.
 
-The previous copy is never deleted. To read it, use "holdfast follow salvage".`,
+The previous data directory is never deleted. To read its data, use
+"holdfast follow salvage".`,
 		Example: "  holdfast follow reseed --data-dir standby.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := l.config(cmd)
@@ -215,10 +216,10 @@ func newSalvage() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "salvage", Short: "Serve a standby's previous copy as a read-only cluster", Args: cobra.NoArgs,
 		Long: `Serve a data directory that was moved by "holdfast follow reseed". The command
-runs until it is interrupted. The copy becomes a separate, read-only cluster
-that accepts the certificates of the followed cluster. Use this cluster to
-recover lost writes and reapply them to the followed cluster. This command does
-not change the followed cluster.
+runs until it is interrupted. The data is served as a separate, read-only
+cluster that accepts the certificates of the primary cluster. Use the read-only
+cluster to recover lost writes and reapply them to the primary cluster. This
+command does not change the primary cluster.
 
 By default, the peer and public listeners use free loopback ports.`,
 		Example: `  holdfast follow salvage --data-dir standby.data.replaced-20260102T030405Z \

@@ -103,7 +103,7 @@ func joinToken(file string, args []string, stdin io.Reader) (string, error) {
 }
 
 // joinTimeout is how long to wait for a member to become ready in its new cluster. The member
-// itself gives up after a minute if no other member can reach it.
+// aborts the join after one minute if it is unreachable from the other members.
 const joinTimeout = 90 * time.Second
 
 // awaitJoined waits until the member is ready in its new cluster.
@@ -123,14 +123,14 @@ func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAns
 		select {
 		case <-ctx.Done():
 			return cmdutil.WithHint(fmt.Errorf("the member has joined the cluster but is not ready yet: %w", cmp.Or(last, ctx.Err())),
-				"check the member's log, and make sure that the other members can reach this host on its peer port (2380). The member continues automatically when they can, or at its next start")
+				"check the member's log, and make sure that the other members can reach this host on its peer port (2380). The member continues automatically when the port is reachable, or at the next start")
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
 }
 
-// joinedStatus returns the status of the new cluster. It returns an error until the member has
-// written a context for that cluster and has become a voter.
+// joinedStatus returns the status of the new cluster. An error is returned until the member has
+// written a context for the new cluster and has become a voter.
 func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*node.Status, error) {
 	c, err := cmdutil.CurrentContext(joined.Cluster)
 	if err != nil {

@@ -18,7 +18,7 @@ func NewMember() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "member", Short: "List and remove the members of the cluster",
 		Long: `List and remove the members of the cluster. To add a member, create a token with
-"holdfast token create" and start the new member with it.`,
+"holdfast token create" and start the new member with the token.`,
 		Example: `  holdfast member list
   holdfast member remove node-3`,
 	}

@@ -26,9 +26,10 @@ func newMemberRemove() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "remove NAME|ID", Short: "Remove a member from the cluster permanently", Args: cobra.ExactArgs(1),
-		Long: `Remove a member from the cluster permanently, as "holdfast ctl member remove"
-does. A running member exits, and its data directory cannot be used again. The
-removal is rejected if it would break quorum.`,
+		Long: `Remove a member from the cluster permanently. This command is equivalent to
+"holdfast ctl member remove". The removed member exits if it is running, and its
+data directory cannot be used again. The removal is rejected if it
+would break quorum.`,
 		Example: `  holdfast member remove node-3
   holdfast member remove 8e9e05c52164694d`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -61,8 +62,8 @@ removal is rejected if it would break quorum.`,
 	return cmd
 }
 
-// findMember returns the only member that has the given name or hexadecimal ID. Leading zeros of an
-// ID are optional, because etcdctl omits them.
+// findMember returns the unique member that has the given name or hexadecimal ID. Leading zeros of
+// an ID are optional, because etcdctl omits them.
 func findMember(members []node.StatusMember, nameOrID string) (node.StatusMember, error) {
 	id, notID := strconv.ParseUint(nameOrID, 16, 64)
 	found := slices.DeleteFunc(slices.Clone(members), func(m node.StatusMember) bool {
@@ -121,7 +122,7 @@ func explainRemoval(err error) error {
 	hint := "check whether the member was removed: holdfast member list"
 	// The etcd protocol identifies these errors by their text, so the text is stable.
 	if text := err.Error(); strings.Contains(text, "unhealthy cluster") || strings.Contains(text, "not enough started members") {
-		hint = "the remaining members must form a quorum and must have been connected for a few seconds; check them with `holdfast member list`"
+		hint = "the remaining members must form a quorum and must have been connected for a few seconds; check the members with `holdfast member list`"
 	}
 	return cmdutil.WithHint(fmt.Errorf("cannot remove the member: %w", err), hint)
 }

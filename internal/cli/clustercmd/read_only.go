@@ -14,10 +14,10 @@ import (
 func NewReadOnly() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "read-only", Short: "Make the cluster read-only, or writable again",
-		Long: `Make the cluster read-only, or writable again. In a read-only cluster, keys,
+		Long: `Enable or disable read-only mode for the cluster. In a read-only cluster, keys,
 leases, Consul KV entries, services, sessions and users cannot be modified.
-Reads, certificate operations, rotations, backups and membership changes still
-work.
+Reads, certificate operations, rotations, backups and membership changes are
+still allowed.
 
 A failover with "holdfast follow take-over" makes the previous cluster
 read-only. When a cluster becomes writable again, the TTLs of all leases and

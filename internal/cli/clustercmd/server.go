@@ -139,7 +139,7 @@ func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 	fl.StringVar(&c.Seal.EncryptionPrefix, "encryption-etcd-prefix", c.Seal.EncryptionPrefix, "key prefix to which the EncryptionConfiguration applies")
 	fl.StringArrayVar(&c.Audit.To, "audit-to", nil, "destination to stream the audit log to: syslog:, syslog+tls://HOST:PORT, file:///PATH or https://HOST/PATH (repeatable)")
 	cmdutil.DurationVar(fl, &c.TLS.StaleTrust, "stale-trust", 0, "maximum time without a leader before the member treats its revocation data as stale and serves only admins and health checks; 0 means no limit")
-	fl.StringVar(&c.SkipEntry, "skip-entry", "", "Raft log entry (INDEX:HASH) to skip when applying the entry crashes members; must be set once on every member")
+	fl.StringVar(&c.SkipEntry, "skip-entry", "", "Raft log entry (INDEX:HASH) to skip because it causes members to crash; must be set once on every member")
 	fl.BoolVar(&c.Bootstrap.ForceNewCluster, "force-new-cluster", false, "force a new single-member cluster from this member's data after permanent quorum loss; applied only once, and rejected if another member is reachable")
 	fl.StringVar(&c.Tracing.Endpoint, "tracing-endpoint", "", "send OpenTelemetry request traces to this collector (OTLP over gRPC): https://HOST:4317, or http:// on this host (default: disabled)")
 	fl.UintVar(&c.Tracing.SamplingRate, "tracing-sampling-rate", 0, "number of requests to sample per million; requests that are part of a client's trace are always sampled")
@@ -163,7 +163,7 @@ func runServer(cmd *cobra.Command, c *config.Config, f *serverFlags, orStandby b
 }
 
 // prepare validates the configuration and opens the log for a member that is about to start. With
-// --print-config, it prints the configuration and returns a nil log.
+// --print-config, prepare prints the configuration and returns a nil log.
 func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Config, *logs.Log, error) {
 	final, err := f.loadWithEnv(cmd, c)
 	if err != nil {
@@ -287,8 +287,8 @@ func (f *serverFlags) load(cmd *cobra.Command, flags *config.Config) (*config.Co
 	return c, nil
 }
 
-// serve runs a member until ctx is canceled or the member stops. It restarts a member that stops in
-// order to join another cluster.
+// serve runs a member until ctx is canceled or the member stops. If the member stops in order to
+// join another cluster, serve restarts the member.
 func serve(ctx context.Context, c *config.Config, env node.Env) error {
 	defer gctune.Pace()()
 	for {
@@ -309,7 +309,7 @@ func serve(ctx context.Context, c *config.Config, env node.Env) error {
 	}
 }
 
-// AwaitMember waits until the member has stopped. It stops the member when ctx is canceled.
+// AwaitMember waits until the member has stopped. Canceling ctx stops the member.
 func AwaitMember(ctx context.Context, n *node.Node, log *slog.Logger) error {
 	ready := n.Ready()
 	for {

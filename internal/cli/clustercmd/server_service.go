@@ -109,8 +109,8 @@ to add a host, run "holdfast token create > token" here, and on that host:
 
 // join starts the service as a new member of the cluster that issued token.
 func (p *Service) join(cmd *cobra.Command, r *Replacement, token string) error {
-	// The token applies to only one start, and Ctrl-C or a reboot can cause a start without it.
-	// Reserve the directory so that such a start does not bootstrap a new cluster.
+	// The join token is passed only to the first start of the service. Reserve the data directory
+	// so that a restart after Ctrl-C or a reboot does not bootstrap a new cluster.
 	data, err := datadir.Open(r.Config, datadir.System(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		return err

@@ -29,7 +29,8 @@ const (
 	packagedKey    = "/etc/holdfast/sealing.key"
 )
 
-// Service is the member or standby that holdfast.service runs. Commands with --service change it.
+// Service is the member or standby that holdfast.service runs. Commands that are run with --service
+// modify the Service.
 type Service struct {
 	*service.Unit
 	Config    *config.Config // derived from the unit's command line
@@ -162,7 +163,8 @@ type Replacement struct {
 	previous string         // location of the previous data, if any; set by Commit
 }
 
-// Replace calls f with an empty data directory. The service is not changed unless f commits it.
+// Replace calls f with an empty data directory. The service is not changed unless f commits the
+// directory.
 func (p *Service) Replace(cmd *cobra.Command, agreed bool, f func(*Replacement) error) (err error) {
 	if p.Config.Joins() {
 		return cmdutil.WithHint(errors.New("the service is configured to join a cluster"), "remove the join token from its configuration; a member does not need the token after joining")
@@ -221,8 +223,8 @@ func (r *Replacement) Commit(ctx context.Context, once service.Once, observe fun
 	return cmdutil.WithHint(fmt.Errorf("%s, but the service did not become ready: %v", done, err), "check the service with `systemctl status holdfast` and `journalctl -u holdfast`")
 }
 
-// awaitService calls observe until it succeeds. If joinTimeout elapses first, it returns the last
-// error.
+// awaitService calls observe until it succeeds. If joinTimeout elapses first, awaitService returns
+// the last error.
 func awaitService(ctx context.Context, observe func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()

@@ -12,8 +12,8 @@ func NewStandby() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "standby", Short: "Run a standby for disaster recovery, and fail over to it",
 		Long: `Run a standby for disaster recovery and failover. A standby keeps a copy of a
-cluster at another site. It is not a member and does not count toward quorum. A
-promoted standby becomes the first member of a new cluster.
+cluster at another site. A standby is not a member and does not count toward
+quorum. A promoted standby becomes the first member of a new cluster.
 
 These commands are aliases of "holdfast follow" and its subcommands.`,
 		Example: `  holdfast standby run --context production --data-dir standby.data

@@ -24,7 +24,7 @@ func NewStatus() *cobra.Command {
 		Long: `Show the health of the cluster. The output starts with any problems and their
 recommended fixes, followed by:
 
-  - the members, which of them are reachable, and how many more can fail
+  - the members, their reachability, and the remaining failure tolerance
   - the leader, the revision and the database size
   - the state of encryption at rest
   - the certificates and their expiry dates
@@ -216,7 +216,7 @@ func printCertificates(tw *tabwriter.Writer, s *node.Status, now time.Time) {
 	}
 }
 
-// formatBytes formats a size in binary units. It returns "none" for a negative size.
+// formatBytes formats a size in binary units. A negative size is formatted as "none".
 func formatBytes(n int64) string {
 	if n < 0 {
 		return "none"

@@ -30,8 +30,8 @@ func NewToken() *cobra.Command {
 a single-use secret that admits one member. The cluster stores only a hash of
 the secret. Copy the token to the new host securely, as a file.
 
-If the new host is already running an unused member, join it with
-"holdfast join --token-file FILE".
+If the new host is already running an unused member, add that member to the
+cluster with "holdfast join --token-file FILE".
 
 The server also accepts --join TOKEN, but command-line arguments are visible to
 other users on the host.

@@ -51,7 +51,7 @@ too.`,
 }
 
 // awaitSafeRestart polls the status at intervals of pause until the cluster can tolerate the loss
-// of one member. If limit elapses first, it returns the last error.
+// of one member. If limit elapses first, awaitSafeRestart returns the last error.
 func awaitSafeRestart(ctx context.Context, limit, pause time.Duration, ask func(context.Context) (node.Status, error)) error {
 	end := time.After(limit)
 	for {

@@ -11,7 +11,7 @@ const aliasAnnotation = "holdfast/alias-of"
 
 // Alias turns cmd, which must be a new instance of the command at the path original, into an alias
 // at the path alias. Paths omit the program name, as in "ca issue". Unlike a cobra alias, the
-// result can have a different parent, and it has its own completions and man page.
+// result can have a different parent and has its own completions and man page.
 func Alias(cmd *cobra.Command, original, alias string) *cobra.Command {
 	cut := strings.LastIndex(alias, " ") + 1
 	cmd.Use = alias[cut:] + strings.TrimPrefix(cmd.Use, cmd.Name())

@@ -9,7 +9,7 @@ import (
 )
 
 // ContextDirs returns the directories that commands search for client contexts, starting with the
-// user's own. For root, it also returns the directory of the packaged service, unless
+// user's own. For root, the result also includes the directory of the packaged service, unless
 // XDG_CONFIG_HOME is set.
 func ContextDirs() (dirs []string) {
 	if own, err := contexts.UserDir(); err == nil {
@@ -51,8 +51,8 @@ func PrintContextSwitch(w io.Writer, previous string) {
 }
 
 // ExplainServiceContext replaces the error of a failed context change with an explanation and a
-// hint if the context belongs to the service. Root must not write that file, because the service
-// could then no longer read it.
+// hint if the context belongs to the service. Root must not write the service's context file,
+// because the file would become unreadable by the service.
 func ExplainServiceContext(err error, name string, dirs []string) error {
 	if len(dirs) < 2 {
 		return err

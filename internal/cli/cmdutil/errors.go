@@ -19,8 +19,8 @@ func (h *hintedError) Unwrap() error { return h.error }
 // WithHint returns err with a hint that tells the user what to do about it.
 func WithHint(err error, hint string) error { return &hintedError{err, hint} }
 
-// ExitCode is an error that only sets the exit code. A command returns it after it has printed its
-// own messages.
+// ExitCode is an error that only sets the exit code. A command returns an ExitCode after printing
+// its own messages.
 type ExitCode int
 
 // Error implements the error interface.
@@ -34,7 +34,8 @@ type usageError struct{ error }
 
 func (usageError) Is(target error) bool { return target == ErrUsage }
 
-// UsageError marks err as an error about flags or arguments. The command then exits with code 2.
+// UsageError marks err as an error about flags or arguments. A command that returns a usage error
+// exits with code 2.
 func UsageError(err error) error { return usageError{err} }
 
 // PrintError prints an error and its hint.

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// AddFlagAlias defines alias as a hidden second name for the flag name. Setting the alias sets that
-// flag, so callers only need to call Changed for one name.
+// AddFlagAlias defines alias as a hidden second name for the flag name. Setting the alias sets the
+// original flag, so callers only need to call Changed for one name.
 func AddFlagAlias(f *pflag.FlagSet, alias, name string) {
 	flag := f.Lookup(name)
 	uses := &countedValue{Value: flag.Value}

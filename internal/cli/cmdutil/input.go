@@ -44,8 +44,8 @@ var (
 		pki-url resolver url`)
 )
 
-// checkInput runs before every command. It expands ~ in flags and arguments that are paths, and
-// rejects IP addresses with leading zeros.
+// checkInput runs before every command. checkInput expands ~ in flags and arguments that are paths,
+// and rejects IP addresses with leading zeros.
 func checkInput(cmd *cobra.Command, args []string) (err error) {
 	if err := checkFlagAliases(cmd.Flags()); err != nil {
 		return err

@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// PendingFiles are files that a command creates before it requests their content. This ensures that
-// a certificate is only issued if it can be saved.
+// PendingFiles are files that a command creates before it requests their content. Creating the
+// files first ensures that a certificate is only issued if it can be saved.
 type PendingFiles struct {
 	Files []*os.File
 	dirs  []string // directories created for the files, innermost first
@@ -20,8 +20,8 @@ type PendingFiles struct {
 // ErrFileExists is returned if a file that a command would create already exists.
 var ErrFileExists = errors.New("will not be overwritten: choose another name, or move the file")
 
-// CreateFiles creates the named files in dir, and fails if any of them exists. If mkdir is set, it
-// first creates dir and its parents. The caller must then call Write or Discard.
+// CreateFiles creates the named files in dir, and fails if any of them exists. If mkdir is set, dir
+// and its parents are created first. The caller must call Write or Discard on the result.
 func CreateFiles(dir string, mkdir bool, mode os.FileMode, names ...string) (_ *PendingFiles, err error) {
 	n := &PendingFiles{}
 	defer func() {
@@ -53,8 +53,8 @@ func CreateFiles(dir string, mkdir bool, mode os.FileMode, names ...string) (_ *
 	return n, nil
 }
 
-// CreateFile is like CreateFiles for a single file in an existing directory. If name is empty, it
-// creates no file.
+// CreateFile is like CreateFiles for a single file in an existing directory. If name is empty, no
+// file is created.
 func CreateFile(name string, mode os.FileMode) (*PendingFiles, error) {
 	if name == "" {
 		return &PendingFiles{}, nil
@@ -79,7 +79,7 @@ func (n *PendingFiles) Write(contents ...[]byte) error {
 	return n.Keep()
 }
 
-// Keep closes the files. A later call to Discard does not delete them.
+// Keep closes the files. A later call to Discard does not delete the files.
 func (n *PendingFiles) Keep() error {
 	for _, f := range n.Files {
 		if err := f.Close(); err != nil {
@@ -117,8 +117,8 @@ func UnwrittenCertificate(err error, authority, which string) error {
 	return WithHint(err, fmt.Sprintf("the certificate was still issued; to revoke it, run: holdfast ca revoke %s %s", authority, which))
 }
 
-// WriteSynced is like os.WriteFile with mode 0600, but also syncs the file. Use it for the only
-// copy of a key.
+// WriteSynced is like os.WriteFile with mode 0600, but also syncs the file. Use WriteSynced when
+// the file is the only copy of a key.
 func WriteSynced(name string, data []byte) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -128,9 +128,9 @@ func WriteSynced(name string, data []byte) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// SyncParent syncs the directory that contains name, to make the new directory entry durable. It
-// does nothing on Windows, which cannot sync directories, or if the directory is not readable. In
-// those cases, only the file itself is synced.
+// SyncParent syncs the directory that contains name, to make the new directory entry durable.
+// SyncParent is a no-op if the directory is not readable, and on Windows, which cannot sync
+// directories.
 func SyncParent(name string) error {
 	d, err := os.Open(filepath.Dir(name))
 	if errors.Is(err, fs.ErrPermission) {

@@ -7,8 +7,9 @@ import (
 	"sync"
 )
 
-// checkedOutput wraps the standard output of a command. It records the first write error, so that
-// the command does not exit with 0 after losing output. It is safe for concurrent use.
+// checkedOutput wraps the standard output of a command. The first write error is recorded, so that
+// the command does not exit with status 0 after a failed write. A checkedOutput is safe for
+// concurrent use.
 type checkedOutput struct {
 	w io.Writer
 
@@ -32,8 +33,8 @@ func (o *checkedOutput) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// Exit returns the final exit code of a command. If code is 0 but a write failed, it prints the
-// error and returns 1. Otherwise it returns code.
+// Exit returns the final exit code of a command. If code is 0 but a write failed, Exit prints the
+// error and returns 1. In all other cases, Exit returns code unchanged.
 func (o *checkedOutput) Exit(code int, stderr io.Writer) int {
 	o.mu.Lock()
 	defer o.mu.Unlock()

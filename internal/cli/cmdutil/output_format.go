@@ -11,7 +11,8 @@ import (
 )
 
 // AddOutputFlag defines -o and --output, and wraps cmd.RunE to reject values that are not in
-// formats. The first format is the default. If no formats are given, they are text and json.
+// formats. The first format is the default. If no formats are given, formats defaults to text and
+// json.
 func AddOutputFlag(cmd *cobra.Command, output *string, formats ...string) {
 	if len(formats) == 0 {
 		formats = []string{"text", "json"}
@@ -52,8 +53,8 @@ func PrintResult(cmd *cobra.Command, v any, format string, args ...any) error {
 	return err
 }
 
-// PrintIfJSON prints v if the output format is json. It is for commands that have already written
-// their text to Notes.
+// PrintIfJSON prints v if the output format is json. PrintIfJSON is intended for commands that have
+// already written their text to Notes.
 func PrintIfJSON(cmd *cobra.Command, v any) error { return PrintResult(cmd, v, "") }
 
 // Notes returns the writer for text that accompanies the result: standard error if the result is
@@ -65,7 +66,7 @@ func Notes(cmd *cobra.Command) io.Writer {
 	return cmd.OutOrStdout()
 }
 
-// PrintJSON prints v as indented JSON. Every command prints its JSON result with it.
+// PrintJSON prints v as indented JSON. All commands use PrintJSON for JSON output.
 func PrintJSON(w io.Writer, v any) error {
 	enc := JSONLines(w)
 	enc.SetIndent("", "  ")

@@ -8,11 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pipeReadTimeout is the timeout of awaitReader. It is needed because some programs read a
+// pipeReadTimeout is the timeout of awaitReader. A timeout is required because some programs read a
 // command's output only after the command has exited.
 const pipeReadTimeout = 2 * time.Second
 
-// awaitReader waits until the pipe is empty. It fails if the reader closes the pipe before that.
+// awaitReader waits until the pipe is empty. An error is returned if the reader closes the pipe
+// before reading all data.
 func awaitReader(pipe *os.File) error {
 	fd := int(pipe.Fd())
 	state := []unix.PollFd{{Fd: int32(fd)}} // POLLERR is reported without being requested

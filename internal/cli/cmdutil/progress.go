@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Progress reports the number of bytes transferred. It updates continuously on a terminal, and
-// prints a line every 5 seconds otherwise.
+// Progress reports the number of bytes transferred. The report is updated continuously on a
+// terminal, and is printed every 5 seconds on other outputs.
 type Progress struct {
 	w           io.Writer
 	verb        string

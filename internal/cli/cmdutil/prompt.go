@@ -17,8 +17,8 @@ import (
 var errPromptInterrupted = errors.New("interrupted at the prompt")
 
 // AskSecret reads a line from a terminal without echoing it. Ctrl-C cancels ctx but does not
-// interrupt the read. The reading goroutine is then abandoned, because the process is about to
-// exit.
+// interrupt the read. On cancellation, the reading goroutine is abandoned, because the process is
+// about to exit.
 func AskSecret(ctx context.Context, terminal *os.File, w io.Writer, prompt string) ([]byte, error) {
 	fd := int(terminal.Fd())
 	before, err := term.GetState(fd)
@@ -56,8 +56,8 @@ func OnTerminal(cmd *cobra.Command) bool {
 // ErrDeclined is returned if the user answers a confirmation with no.
 var ErrDeclined = errors.New("not confirmed: nothing was changed")
 
-// Confirm asks a question on the terminal and returns an error unless the answer is yes. Without a
-// terminal it asks nothing and returns nil.
+// Confirm asks a question on the terminal and returns an error unless the answer is yes. If no
+// terminal is available, Confirm returns nil without prompting.
 func Confirm(cmd *cobra.Command, question string) error {
 	if !OnTerminal(cmd) {
 		return nil

@@ -31,8 +31,9 @@ const (
 // interrupted.
 const WithdrawTimeout = 15 * time.Second
 
-// CodeChange creates a recovery code. It checks the preconditions, writes the code out, commits it,
-// and verifies that it is active. Every command that creates a recovery code uses it.
+// CodeChange creates a recovery code. A CodeChange checks the preconditions, writes the code,
+// commits the change, and verifies that the code is active. Every command that creates a recovery
+// code uses CodeChange.
 type CodeChange struct {
 	cmd  *cobra.Command
 	path string // one of the routes above
@@ -68,8 +69,8 @@ func (c *CodeChange) Run(ctx context.Context) error {
 	return c.Apply(ctx)
 }
 
-// Prepare checks that the change can succeed and asks the admin for confirmation. It changes
-// nothing.
+// Prepare checks that the change can succeed and asks the admin for confirmation. Prepare has no
+// side effects.
 func (c *CodeChange) Prepare(ctx context.Context) error {
 	err := c.Call(ctx, c.path+"/prepare", admintypes.CodeStep{}, &c.before)
 	if c.legacy = errors.Is(err, admintypes.ErrNoRoute); c.legacy {
@@ -144,8 +145,8 @@ func (c *CodeChange) Apply(ctx context.Context) error {
 	return c.resolveCommit(ctx, key.ID(), err)
 }
 
-// resolveCommit determines whether a commit that failed with cause took effect. If it did not,
-// settle ensures that it cannot take effect later.
+// resolveCommit determines whether a commit that failed with cause took effect. If the commit was
+// not applied, settle prevents the commit from being applied later.
 func (c *CodeChange) resolveCommit(ctx context.Context, id string, cause error) error {
 	fmt.Fprintln(c.cmd.ErrOrStderr(), "the change was not confirmed; checking which recovery code is active")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), WithdrawTimeout)
@@ -158,7 +159,7 @@ func (c *CodeChange) resolveCommit(ctx context.Context, id string, cause error) 
 		}
 		return WithHint(
 			fmt.Errorf("cannot tell whether the new recovery code is or will become active: %v; the check also failed: %v", cause, err),
-			fmt.Sprintf("keep both the new code (%s) and the previous code; when the cluster is available again, run `%s` to see which is active", id, show),
+			fmt.Sprintf("keep both the new code (%s) and the previous code; when the cluster is available again, run `%s` to see which code is active", id, show),
 		)
 	}
 	if slices.Contains(after.InForce, id) {

@@ -66,7 +66,8 @@ func strictArgs(c *cobra.Command) {
 				return nil
 			}
 			// Some commands, such as `holdfast backup TO`, take arguments and also have
-			// subcommands. Their first argument counts as a typo only if it resembles a subcommand.
+			// subcommands. The first argument of these commands is treated as a typo only if it
+			// resembles a subcommand.
 			takesArgs := len(args) > 0 && inner(cmd, args[:1]) == nil
 			if cmd.HasSubCommands() && len(args) > 0 && (!takesArgs || isMistypedCommand(cmd, args[0])) {
 				return UnknownCommand(cmd, args)
@@ -82,7 +83,8 @@ func strictArgs(c *cobra.Command) {
 	}
 }
 
-// IsHelpArgument reports whether arg asks for help. It is for commands that parse their own flags.
+// IsHelpArgument reports whether arg is a help request. IsHelpArgument is intended for commands
+// that parse their own flags.
 func IsHelpArgument(arg string) bool {
 	return arg == "-h" || arg == "-help" || arg == "--help" || arg == "help"
 }

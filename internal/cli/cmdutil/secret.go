@@ -14,9 +14,8 @@ import (
 // ErrInterrupted is returned if a signal interrupts a command.
 var ErrInterrupted = errors.New("interrupted")
 
-// WriteSecret writes text, which contains a secret that is shown only once. It returns nil only if
-// the text was delivered as far as the writer can tell: a regular file was synced, or a pipe was
-// not closed with the text unread.
+// WriteSecret writes text, which contains a secret that is shown only once. WriteSecret returns an
+// error if a regular file cannot be synced, or if a pipe is closed before the text is read.
 func WriteSecret(ctx context.Context, w io.Writer, text string) error {
 	if ctx.Err() != nil {
 		return ErrInterrupted
@@ -68,8 +67,8 @@ func isNullDevice(w io.Writer) bool {
 }
 
 // PrintCredential prints a new credential, such as a token, with WriteSecret. Unlike a recovery
-// code, a credential does not replace anything, so the cluster creates it before it is printed. The
-// argument what names the credential in error messages.
+// code, a credential does not replace anything, so the credential can safely be created before it
+// is printed. The what parameter describes the credential in error messages.
 func PrintCredential(ctx context.Context, w io.Writer, what, text string) error {
 	if err := WriteSecret(ctx, w, text); err != nil {
 		return WithHint(

@@ -33,8 +33,8 @@ func SettingChanges(before, after []Setting) (lines []string) {
 	return lines
 }
 
-// PrintChanges prints the lines that SettingChanges returned. The argument what names the settings,
-// such as "the backup schedule". With --output json, w is standard error.
+// PrintChanges prints the lines that SettingChanges returned. The what parameter describes the
+// settings, such as "the backup schedule". With --output json, w is standard error.
 func PrintChanges(w io.Writer, what string, lines []string) {
 	if len(lines) == 0 {
 		fmt.Fprintf(w, "nothing changed in %s\n", what)

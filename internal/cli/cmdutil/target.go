@@ -30,8 +30,8 @@ type Target struct {
 	client *adminclient.Client // cached result of Client
 }
 
-// AddFlags defines the connection flags. Call it after the command's own flags are defined: see
-// AddTLSFlags.
+// AddFlags defines the connection flags. AddFlags must be called after the command's own flags are
+// defined. See AddTLSFlags.
 func (t *Target) AddFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&t.Context, "context", "", "name of the client context to use (default: the current context)")
@@ -44,8 +44,8 @@ func (t *Target) AddFlags(cmd *cobra.Command) {
 	f.Lookup("client-cert").Usage += " (default: from the context)"
 }
 
-// AddTLSFlags defines --cacert, --client-cert and --client-key. It also defines --cert and --key as
-// hidden aliases, unless the command already uses those names for another purpose.
+// AddTLSFlags defines --cacert, --client-cert and --client-key. The flags --cert and --key are also
+// defined as hidden aliases, unless the command already uses those names for another purpose.
 func (t *Target) AddTLSFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&t.CAFile, "cacert", "", "CA bundle for verifying server certificates")
@@ -131,13 +131,14 @@ func (t *Target) Client() (*adminclient.Client, error) {
 	return t.client, err
 }
 
-// ClientFor returns a client for the members in c. It authenticates as --user if that flag is set.
+// ClientFor returns a client for the members in c. The client authenticates as --user if that flag
+// is set.
 func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
 	o := ClientOptions(c)
 	if c.Name != "" {
-		// Reload the credentials on demand: a member replaces them in each phase of a CA rotation,
-		// and the phases may be seconds apart. Look the context up by name, so that the command
-		// stays with its cluster if the current context changes.
+		// Reload the credentials on demand, because a member replaces them in each phase of a CA
+		// rotation, and the phases may be seconds apart. Look up the context by name, so that the
+		// command keeps using the same cluster if the current context changes.
 		same := *t
 		same.Context = c.Name
 		o.CurrentTLS = func() authn.Outbound {
@@ -164,14 +165,14 @@ func OutboundTLS(c contexts.Context) authn.Outbound {
 	return authn.Outbound{CertFile: c.CertFile, KeyFile: c.KeyFile, CAFile: c.CAFile}
 }
 
-// ClientEnv returns the TLS environment for commands. It discards log output, because commands
+// ClientEnv returns the TLS environment for commands. Log output is discarded, because commands
 // print their errors instead.
 func ClientEnv() authn.Env {
 	return authn.Env{Now: Now, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler)}
 }
 
 // Now returns the time that commands use to validate certificates. Builds with fault injection can
-// shift it.
+// offset the returned time.
 func Now() time.Time { return faultinject.Step(time.Now()) }
 
 // Resolve returns the client context, with its values overridden by the flags.

@@ -155,8 +155,8 @@ func Run(args []string, revision string) (status int) {
 	return 127
 }
 
-// runGroup runs the subcommand that args names. If args is empty, it prints the help and fails, as
-// Consul does.
+// runGroup runs the subcommand specified by args. If args is empty, runGroup prints the help and
+// fails, as Consul does.
 func runGroup(group string, args []string, std streams, commands []consulCommand) error {
 	if len(args) > 0 && !slices.Contains([]string{"-h", "-help", "--help", "help"}, args[0]) {
 		for _, c := range commands {
@@ -248,8 +248,8 @@ func consulAgent(args []string, std streams) error {
 // most 10 seconds.
 const consulStopTimeout = 8 * time.Second
 
-// awaitConsul waits until the agent has stopped. Meanwhile, it handles the signals that stop the
-// agent or reload its configuration.
+// awaitConsul waits until the agent has stopped. While waiting, awaitConsul handles the signals
+// that stop the agent or reload its configuration.
 func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signal, log *slog.Logger) error {
 	ready := a.Ready()
 	for {
@@ -281,9 +281,10 @@ func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signa
 	}
 }
 
-// awaitStop waits until the agent has stopped, the timeout expires, or a second signal arrives. It
-// ignores SIGHUP and any signal that immediately follows the first, because timeout(1) and many
-// supervisors signal both the process and its group, and closing a terminal also sends SIGHUP.
+// awaitStop waits until the agent has stopped, the timeout expires, or a second signal arrives. A
+// signal that immediately follows the first signal is ignored, because timeout(1) and many
+// supervisors signal both the process and its process group. SIGHUP is ignored because it is also
+// sent when a terminal is closed.
 func awaitStop(stop context.Context, done <-chan error, signals <-chan os.Signal) error {
 	start := time.Now()
 	for {

@@ -142,8 +142,9 @@ type autopilotServer struct {
 	Meta                                     map[string]string
 }
 
-// queryAutopilot implements the common part of the state and health commands. It decodes the
-// response into into. With -format=json, it also prints the response and returns false for pretty.
+// queryAutopilot implements the common part of the state and health commands. The decoded response
+// is stored in the into parameter. With -format=json, queryAutopilot also prints the response and
+// returns false for pretty.
 func queryAutopilot(name string, args []string, std streams, into any) (pretty bool, err error) {
 	set, c := clientFlags("operator autopilot " + name)
 	format := set.String("format", "pretty", "output format: pretty or json")

@@ -134,8 +134,8 @@ func catalogServices(args []string, std streams) error {
 	return printColumns(std.out, 6, rows)
 }
 
-// serviceTags returns the tags of each service, by service name. If node is set, it returns only
-// the services on that node.
+// serviceTags returns the tags of each service, by service name. If node is set, only the services
+// on that node are returned.
 func (c *consulClient) serviceTags(node string, q url.Values) (map[string][]string, error) {
 	if node == "" {
 		return callJSON[map[string][]string](c, http.MethodGet, "/v1/catalog/services", q, nil)

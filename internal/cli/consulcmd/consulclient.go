@@ -55,7 +55,7 @@ func clientFlags(name string) (*flag.FlagSet, *consulClient) {
 		c.skipVerify = !v
 	}
 	set := flag.NewFlagSet("consul "+name, flag.ContinueOnError)
-	set.StringVar(&c.address, "http-addr", c.address, "the agent's address: HOST:PORT, http://…, https://… or unix://PATH")
+	set.StringVar(&c.address, "http-addr", c.address, "address of the agent: HOST:PORT, http://…, https://… or unix://PATH")
 	set.StringVar(&c.caFile, "ca-file", c.caFile, "CA file for verifying the agent's certificate")
 	set.StringVar(&c.certFile, "client-cert", c.certFile, "client certificate file")
 	set.StringVar(&c.keyFile, "client-key", c.keyFile, "private key of the client certificate")
@@ -130,8 +130,8 @@ func (c *consulClient) open() error {
 	return nil
 }
 
-// findToken determines the ACL token. Flags take precedence over environment variables, and in both
-// cases a token file takes precedence over a literal token.
+// findToken determines the ACL token. Flags take precedence over environment variables. Within each
+// source, a token file takes precedence over a literal token.
 func (c *consulClient) findToken() (err error) {
 	if c.token == "" && c.tokenFile == "" {
 		c.token, c.tokenFile = os.Getenv("CONSUL_HTTP_TOKEN"), os.Getenv("CONSUL_HTTP_TOKEN_FILE")
@@ -208,8 +208,8 @@ func callJSON[T any](c *consulClient, method, path string, query url.Values, bod
 	return consulclient.Decode[T](data)
 }
 
-// checkReachable returns an error if the agent does not respond. Commands that would otherwise keep
-// waiting call it first.
+// checkReachable returns an error if the agent does not respond. Commands that retry indefinitely
+// call checkReachable first.
 func (c *consulClient) checkReachable(std streams) error {
 	if _, err := c.call(http.MethodGet, "/v1/agent/self", nil, nil); err != nil {
 		return std.failWith("Error querying Consul agent", err)

@@ -22,8 +22,8 @@ import (
 const childGrace = 5 * time.Second
 
 // WrapperArgs returns the arguments of `consul` and reports whether the command line runs lock or
-// watch. These commands run the user's programs, which must inherit the user's umask and resource
-// limits. They hold no keys, so they do not need the usual process hardening.
+// watch. The lock and watch commands run the user's programs, which must inherit the user's umask
+// and resource limits. Neither command holds keys, so process hardening is not required.
 func WrapperArgs(line []string) (args []string, ok bool) {
 	switch {
 	case strings.TrimSuffix(filepath.Base(line[0]), ".exe") == "consul":

@@ -65,8 +65,8 @@ func runSnapshot(args []string, std streams) error {
 	}
 }
 
-// saveSnapshot writes a snapshot to a file. The file gets its final name only after it is complete
-// and its checksums are verified.
+// saveSnapshot writes a snapshot to a file. The file is renamed to its final name only after the
+// snapshot is complete and its checksums are verified.
 func (c *consulClient) saveSnapshot(name string, std streams) (err error) {
 	answer, err := c.send(http.MethodGet, "/v1/snapshot", nil)
 	if err != nil {

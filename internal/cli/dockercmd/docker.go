@@ -34,7 +34,7 @@ func NewDocker() *cobra.Command {
 		Long: `Protect Docker Engine with certificates from a named CA.
 "holdfast ca issue --profile docker-engine" issues the engine's certificate, and
 "holdfast swarm" manages the CA of a swarm. "holdfast proxy" runs in front of an
-engine and also closes the open streams of revoked clients.`,
+engine and closes open streams when a client certificate is revoked.`,
 		Example: "  holdfast docker authz /etc/docker/tls",
 	}
 	cmd.AddCommand(newDockerAuthz())
@@ -50,8 +50,8 @@ of their certificate. SIGHUP reloads the file.
 read-only allows the requests made by ps, images, inspect, logs, stats, events
 and info. Container files and swarm keys are not accessible with read-only. In a
 path, * matches one segment and ** matches one or more, as in POST
-/images/**/push. A user who may create containers or exec in them has root
-access to the host.`
+/images/**/push. A user who can create containers or run commands in containers
+has root access to the host.`
 
 const indentedRules = `  users:
     ann: all
@@ -142,8 +142,8 @@ func (f *followFlags) follower(paths []string, log *slog.Logger, changed func())
 // firstResponseTimeout is how long to wait for the cluster's first response before serving.
 const firstResponseTimeout = 3 * time.Second
 
-// runFollower starts following CRLs in the background until ctx is done. It returns after the
-// cluster's first response, or after firstResponseTimeout.
+// runFollower starts following CRLs in the background until ctx is done. runFollower returns after
+// the cluster's first response, or after firstResponseTimeout.
 func (f *followFlags) runFollower(ctx context.Context, work *sync.WaitGroup, follower *crlwatch.Follower, log *slog.Logger) {
 	for _, tracker := range f.trackers {
 		work.Go(func() { tracker.Run(ctx, log) })
@@ -166,8 +166,8 @@ func newDockerAuthz() *cobra.Command {
 		Use: "authz DIR...", Short: "Run a dockerd plugin that rejects revoked clients", Args: cobra.MinimumNArgs(1),
 		Long: `Run a Docker Engine authorization plugin that rejects TLS clients whose
 certificates are revoked or expired. dockerd does not read certificate
-revocation lists (CRLs), but it consults the plugin for every request, and
-docker shows the reason for a rejection.
+revocation lists (CRLs), but calls the plugin for every request. The docker CLI
+displays the reason for a rejection.
 
 DIR contains the engine's certificate, as written by "holdfast ca issue
 --profile docker-engine --out DIR". Clients must have certificates from the same
@@ -189,9 +189,9 @@ longer than --grace, TLS clients are rejected. Requests on the engine's local
 socket are always allowed, and are logged.
 
 Unlike "holdfast proxy", the plugin cannot terminate in-flight requests such as
-"docker events". Current engines pass BuildKit's gRPC requests to the builder
-without consulting any plugin, so only "holdfast proxy" prevents revoked clients
-from building.
+"docker events". Current versions of Docker Engine pass BuildKit's gRPC requests
+to the builder without calling authorization plugins. To prevent revoked clients
+from running builds, use "holdfast proxy".
 
 ` + rulesHelp,
 		Example: `  holdfast docker authz /etc/docker/tls

@@ -42,12 +42,13 @@ certificates. The proxy forwards any protocol to a Unix socket or a port on this
 host. DIR contains the proxy's certificate, as written by
 "holdfast ca issue --out DIR". Clients need a certificate from the same CA.
 
-When a certificate is revoked, the proxy closes its connections within a second,
-including streams. Connections are also closed when the client certificate
-expires. If the cluster is unreachable for longer than --grace, the proxy
-rejects new clients and closes existing connections. HTTP/1.1 clients receive an
-error response with the reason. The proxy loads renewed certificates without a
-restart; run "holdfast cert agent DIR" to renew them.
+When a certificate is revoked, the proxy closes all connections that use the
+certificate within one second, including streams. Connections are also closed
+when the client certificate expires. If the cluster is unreachable for longer
+than --grace, the proxy rejects new clients and closes existing connections.
+HTTP/1.1 clients receive an error response with the reason. The proxy loads
+renewed certificates without a restart; run "holdfast cert agent DIR" to renew
+the certificates automatically.
 
 The service behind the proxy cannot identify clients, so restrict access to the
 service's socket. With --rules, the proxy parses Docker API requests and

@@ -42,8 +42,8 @@ Docker accepts an external CA only if the engine's directory already contains
 the certificates of the CA and the first manager. This command writes
 swarm-root-ca.crt, swarm-node.crt and swarm-node.key with mode 0600.
 
-Run this command as root on the Docker host before the engine is part of a
-swarm. Then run the docker command shown in the output.`,
+Run this command as root on the Docker host before the engine joins a swarm.
+Then run the docker command shown in the output.`,
 		Example: "  holdfast swarm bootstrap swarm --url https://ca.example.com:8888",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if endpoint == "" {

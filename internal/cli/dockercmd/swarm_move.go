@@ -26,8 +26,8 @@ import (
 
 const cfsslSign = "/api/v1/cfssl/sign"
 
-// mover migrates a swarm to or from a Holdfast CA. It talks to the cluster, which authorizes the
-// migration, and to a manager of the swarm.
+// mover migrates a swarm to or from a Holdfast CA. A mover connects to a swarm manager and to the
+// cluster, which authorizes the migration.
 type mover struct {
 	cmdutil.Target
 	name     string // name of the CA
@@ -68,8 +68,8 @@ managers must be able to reach the URL that is set with
 CA. The swarm tries the next URL when a member does not respond.
 
 Every node receives a new certificate, typically within seconds. The swarm
-trusts both CAs until the last node has its new certificate. The migration does
-not complete while any node is down. Start the node, or remove it with
+trusts both CAs until every node has a new certificate. The migration does not
+complete while any node is down. Start any unavailable node, or remove it with
 "docker node rm --force". The command waits for completion. If the command is
 interrupted, the migration continues, and you can run the command again to
 resume waiting. The migration changes the swarm's join tokens.
@@ -107,8 +107,8 @@ func newSwarmLeave() *cobra.Command {
 		Long: `Migrate a swarm from the specified CA back to Docker's built-in CA without
 service downtime. Run the command as root on a manager, with an admin
 certificate for the cluster. As with "holdfast swarm move", every node receives
-a new certificate, and the command waits for the last node. The previous node
-certificates are then revoked.
+a new certificate, and the command waits until all nodes are migrated. The
+previous node certificates are then revoked.
 
 A CA cannot be rotated while it is in use by a swarm. To rotate the CA, run this
 command, then "holdfast rotate ca NAME", and then move the swarm back.`,
@@ -233,8 +233,8 @@ func (m *mover) moveAway(cmd *cobra.Command, shared bool) error {
 	return cmdutil.PrintResult(cmd, result, "swarm %s now has its own CA; its join tokens have changed\n", s.ID)
 }
 
-// wait blocks until every node has a certificate from a root that satisfies isTarget. It prints the
-// progress while it waits.
+// wait blocks until every node has a certificate from a root that satisfies isTarget. Progress is
+// printed while waiting.
 func (m *mover) wait(ctx context.Context, isTarget func(root *x509.Certificate) bool) (*swarm.Swarm, error) {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
@@ -259,7 +259,7 @@ func (m *mover) wait(ctx context.Context, isTarget func(root *x509.Certificate) 
 		}
 		select {
 		case <-ctx.Done():
-			return nil, fmt.Errorf("the migration continues without this command; run it again to wait for completion: %w", ctx.Err())
+			return nil, fmt.Errorf("the migration continues in the background; run the command again to wait for completion: %w", ctx.Err())
 		case <-tick.C:
 		}
 	}
@@ -287,11 +287,11 @@ func migrationProgress(s *swarm.Swarm) string {
 }
 
 // explainRejection adds a diagnosis to err if Docker rejected the external CA. For an unreachable
-// CA, it includes the result of connecting to each URL from this host.
+// CA, the diagnosis includes the result of connecting to each URL from this host.
 func (m *mover) explainRejection(ctx context.Context, err error, urls []string, root string) error {
 	switch {
 	case swarm.RefusedAs(err, "from one external CA to a different"):
-		return swarm.ErrRefused.WithHint("the swarm uses another external CA; return it to its built-in CA first. If that CA is in this cluster, run: holdfast swarm leave NAME")
+		return swarm.ErrRefused.WithHint("the swarm uses another external CA; migrate the swarm to its built-in CA first. If the external CA is in this cluster, run: holdfast swarm leave NAME")
 	case swarm.RefusedAs(err, swarm.NotCrossSigned):
 		return swarm.ErrRefused.WithHint("%s. Check the logs of the members that serve %s for the reason", fault.From(err).Hint, m.name)
 	case !swarm.RefusedAs(err, swarm.Unreachable):
@@ -305,7 +305,7 @@ func (m *mover) explainRejection(ctx context.Context, err error, urls []string, 
 		}
 		seen = append(seen, strings.TrimSuffix(u, cfsslSign)+": "+text)
 	}
-	return swarm.ErrRefused.WithHint("the swarm's leader cannot connect to the CA. %s. Check that a member serves it (holdfast server --listen-cfssl %s=URL)", strings.Join(seen, "; "), m.name)
+	return swarm.ErrRefused.WithHint("the swarm's leader cannot connect to the CA. %s. Check that a member serves the CA (holdfast server --listen-cfssl %s=URL)", strings.Join(seen, "; "), m.name)
 }
 
 // probeCA connects to an external CA as a swarm manager would, trusting only root.

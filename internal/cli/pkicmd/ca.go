@@ -30,7 +30,7 @@ func NewCA() *cobra.Command {
 		Long: `Manage the cluster's certificate authorities (CAs). CA keys are encrypted at
 rest and never leave the cluster unencrypted. Every certificate is recorded in
 the replicated log before it is issued. Revoking a certificate immediately
-closes its connections on every member.
+closes the connections that use the certificate on every member.
 
 The cluster's built-in issuers are also CAs. For example,
 "holdfast ca issue client --name alice" issues a certificate for a client of the
@@ -86,9 +86,9 @@ func readCertificates(flag, file string) ([]*x509.Certificate, error) {
 }
 
 func caInitHelp() string {
-	return `Create a certificate authority (CA). Its key is generated in the cluster, is
-encrypted at rest, and never leaves the cluster unencrypted. --mode selects the
-type of CA:
+	return `Create a certificate authority (CA). The CA's private key is generated in the
+cluster, is encrypted at rest, and never leaves the cluster unencrypted. --mode
+selects the type of CA:
 
   internal      an intermediate CA under the cluster's services root, which is
                 created together with the first internal CA
@@ -120,14 +120,14 @@ The file can define custom profiles. Specify key usages by OpenSSL name or OID:
       life: 7d
       max-life: 30d
 
---permit and --exclude add name constraints to the CA certificate. Clients
-enforce these constraints, so they apply even if the CA key is stolen. Name
+--permit and --exclude add name constraints to the CA certificate. Name
+constraints are enforced by clients and apply even if the CA key is stolen. Name
 constraints cannot be changed after the CA is created. dns:example.com matches
 that host and its subdomains, and ip:10.0.0.0/8 matches a network.
 email:example.com and uri:example.com match the mailboxes and URIs of one host;
-add a leading dot to match its subdomains instead. If --permit is not set for a
-name type, all names of that type are permitted. To forbid all IP addresses, use
---exclude ip:0.0.0.0/0,ip:::/0.`
+add a leading dot to match the subdomains of that host instead. If --permit is
+not set for a name type, all names of that type are permitted. To forbid all IP
+addresses, use --exclude ip:0.0.0.0/0,ip:::/0.`
 }
 
 func newCAInit() *cobra.Command {
@@ -271,9 +271,9 @@ certificate first, followed by its chain. Only certificates are sent to the
 cluster, even if the file contains other data.
 
 The cluster checks the key, CA:TRUE, keyUsage (keyCertSign and cRLSign), path
-lengths, signatures, key identifiers, name constraints and validity. You can
-install a renewed certificate for the same key and subject in the same way,
-provided that previously issued certificates still verify against it.`,
+lengths, signatures, key identifiers, name constraints and validity. This
+command can also install a renewed CA certificate with the same key and subject.
+Previously issued certificates must verify against the renewed certificate.`,
 		Example: "  holdfast ca accept corp --cert chain.pem",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if file == "" {
@@ -350,7 +350,7 @@ func newCAShow() *cobra.Command {
   pem      the CA certificate
   chain    the CA certificate and its chain up to the root
   csr      the certificate signing request (CSR) of an external CA
-  renew    the file renew.yaml, which tells a host where to renew certificates
+  renew    the connection settings for certificate renewal (renew.yaml)
   spiffe   the SPIFFE trust bundle
 
 "holdfast ca show root --output public" prints the roots that ACME, EST and
@@ -388,7 +388,7 @@ cfssl clients must trust to connect to the public port.`,
 				return cmdutil.PrintJSON(w, bundle)
 			case "renew":
 				if i.Renew == nil {
-					return fmt.Errorf("%s does not let holders renew their certificates, or the responding member has no public port", i.Name)
+					return fmt.Errorf("%s does not allow certificate renewal, or the responding member has no public port", i.Name)
 				}
 				text, err := i.Renew.Text()
 				if err != nil {

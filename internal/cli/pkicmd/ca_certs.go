@@ -47,12 +47,12 @@ func newCACerts() *cobra.Command {
 		Use: "certs [CA]", Short: "List issued certificates", Args: cobra.MaximumNArgs(1),
 		Long: `List the certificates issued by the specified CA, ordered by serial number. If
 no CA is specified, the certificates of all CAs are listed. --output json
-includes the certificates themselves.
+includes the full certificates.
 
 --output openssl-index prints an "openssl ca" database (index.txt) for use with
 "openssl ca -status" and "openssl ocsp -index". If a subject has more than one
-certificate, for example after a renewal, these commands also need a file
-index.txt.attr that contains the line "unique_subject = no".`,
+certificate, for example after a renewal, the OpenSSL commands also require an
+index.txt.attr file that contains the line "unique_subject = no".`,
 		Example: `  holdfast ca certs web
 
   # List valid certificates that expire within 30 days, even if renewed.
@@ -119,8 +119,8 @@ index.txt.attr that contains the line "unique_subject = no".`,
 	return cmd
 }
 
-// fetchConnections returns the open connections of all members. It prints a warning for each member
-// that did not report its connections.
+// fetchConnections returns the open connections of all members. A warning is printed for each
+// member that did not report its connections.
 func fetchConnections(cmd *cobra.Command, t *cmdutil.Target) (*admintypes.Connected, error) {
 	var live admintypes.Connected
 	if err := cmdutil.Call(cmd.Context(), t, "connections", nil, &live); err != nil {

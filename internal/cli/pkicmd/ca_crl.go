@@ -26,15 +26,15 @@ func newCACRL() *cobra.Command {
 	var delta bool
 	cmd := &cobra.Command{
 		Use: "crl CA", Short: "Print or write the certificate revocation list (CRL) of a CA", Args: cobra.ExactArgs(1),
-		Long: `Print the certificate revocation list (CRL) of a CA, or write it to --out,
-replacing the file atomically. If a revocation is missing from the CRL, the CRL
-is reissued first. The public port also serves the CRL in DER format at
-/v1/crl/CA.crl, without requiring a client certificate.
+		Long: `Print the certificate revocation list (CRL) of a CA, or write the CRL to the
+file specified by --out. The file is replaced atomically. If a revocation is
+missing from the CRL, the CRL is reissued first. The public port also serves the
+CRL in DER format at /v1/crl/CA.crl, without requiring a client certificate.
 
 --output selects the format:
 
-  pem   Use this format for nginx, haproxy and OpenSSL. These programs need a
-        CRL for every CA in the chain, so if the CA is under the cluster's root,
+  pem   Use this format for nginx, haproxy and OpenSSL. These programs require a
+        CRL for every CA in the chain. If the CA is under the cluster's root,
         the root's CRL is appended. During a rotation, the previous CA's CRL is
         appended too.
   der   Use this format for etcd, Java and Windows. The output is a single CRL.
@@ -109,8 +109,8 @@ as DER if its name ends in .crl or .der.`,
 }
 
 // checkSingleCRL returns an error if overwriting out would drop the revocations of the CA's
-// previous key, because a DER file holds only one CRL. If out is missing or empty, it prints a
-// warning instead.
+// previous key, because a DER file holds only one CRL. If out is missing or empty, checkSingleCRL
+// prints a warning instead.
 func checkSingleCRL(cmd *cobra.Command, t *cmdutil.Target, name, out string) error {
 	var i, previous pkitypes.Info
 	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(name, ""), nil, &i); err != nil || i.Former == "" {
@@ -149,7 +149,7 @@ func existingContent(file string) []byte {
 }
 
 // defaultCRLFormat returns the default CRL format for file. An existing file keeps its format,
-// because other programs depend on it.
+// because other programs depend on that format.
 func defaultCRLFormat(file string) string {
 	switch content := existingContent(file); {
 	case bytes.Contains(content, []byte("-----BEGIN")):

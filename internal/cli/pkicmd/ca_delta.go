@@ -19,14 +19,14 @@ func newCADelta() *cobra.Command {
 		Use: "delta CA", Short: "Show or change the delta CRL settings of a CA", Args: cobra.ExactArgs(1),
 		Long: `Show or change whether a CA publishes delta certificate revocation lists (CRLs).
 A delta CRL contains only recent revocations. Clients that support delta CRLs
-can fetch the full CRL every few days and the delta CRL as often as they need.
-With --on, the full CRL includes the URL of the delta CRL. The full CRL still
+can fetch the full CRL every few days and the delta CRL more frequently. With
+--on, the full CRL includes the URL of the delta CRL. The full CRL still
 contains every revocation, and certificates do not change.
 
 OpenSSL requires -extended_crl and -use_deltas. Without -extended_crl, OpenSSL
 treats a delta CRL as a full CRL and accepts certificates that were revoked
-earlier. Do not use delta CRLs with nginx, haproxy or curl, and leave delta CRLs
-disabled if such programs fetch CRLs over an untrusted network.
+earlier. Do not use delta CRLs with nginx, haproxy or curl. Leave delta CRLs
+disabled if nginx, haproxy or curl fetches CRLs over an untrusted network.
 
 Use --pki-url to change the delta CRL URLs. Disabling delta CRLs with --off
 preserves the URLs.`,
@@ -74,7 +74,7 @@ preserves the URLs.`,
 	f := cmd.Flags()
 	f.BoolVar(&s.On, "on", false, "publish delta CRLs and include their URLs in the full CRL")
 	f.BoolVar(&off, "off", false, "stop publishing delta CRLs")
-	f.StringArrayVar(&s.PKIURLs, "pki-url", nil, "base URL (http://HOST:PORT) at which members serve CRLs (repeatable); if never set or \"none\", derived from the CA's CRL URLs")
+	f.StringArrayVar(&s.PKIURLs, "pki-url", nil, "base URL (http://HOST:PORT) at which members serve CRLs (repeatable); if unset or \"none\", the URL is derived from the CA's CRL URLs")
 	t.flags(cmd)
 	return cmd
 }

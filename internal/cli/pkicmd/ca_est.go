@@ -19,10 +19,10 @@ func newCAEST() *cobra.Command {
 	var profile string
 	cmd := &cobra.Command{
 		Use: "est CA", Short: "Show or change the EST settings of a CA", Args: cobra.ExactArgs(1),
-		Long: `Show or change a CA's settings for Enrollment over Secure Transport (EST,
-RFC 7030), which network devices, strongSwan and others use to obtain and renew
-certificates. EST is disabled until you pass --on. Without flags, the command
-shows the settings and the URLs for clients.
+		Long: `Show or change a CA's settings for Enrollment over Secure Transport (EST, RFC
+7030), which network devices, strongSwan and other clients use to obtain and
+renew certificates. EST is disabled until you pass --on. Without flags, the
+command shows the settings and the URLs for clients.
 
 To renew a certificate, a client authenticates with its current certificate
 instead of a token.
@@ -70,7 +70,7 @@ preserves the profile setting.`,
 	f := cmd.Flags()
 	f.BoolVar(&on, "on", false, "enable EST")
 	f.BoolVar(&off, "off", false, "disable EST; issued certificates remain valid")
-	f.StringVar(&profile, "profile", "", "profile for initial enrollments; falls back to the grant's first profile if the grant does not allow this profile (default: unchanged, or server if never set)")
+	f.StringVar(&profile, "profile", "", "profile for initial enrollments. If the grant does not allow this profile, the grant's first profile is used (default: the current setting, or server)")
 	t.flags(cmd)
 	return cmd
 }

@@ -28,8 +28,8 @@ func newCAExport() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export CA --out FILE", Short: "Export an encrypted offline backup of a CA", Args: cobra.ExactArgs(1),
 		Long: `Export an encrypted offline backup of a named CA. The export contains the CA's
-key, certificate chain, policy, issued certificates and revocations.
-"holdfast ca import" can import the export into any cluster.
+key, certificate chain, policy, issued certificates and revocations. To import
+the file into any cluster, use "holdfast ca import".
 
 The member encrypts the export in the age format, like a backup. The export can
 be decrypted with the cluster's backup recovery code (see

@@ -27,9 +27,9 @@ func newCAGrant() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "grant CA --to WHO", Short: "Allow a host, job or team to request certificates", Args: cobra.ExactArgs(1),
 		Long: `Create a grant, which allows a host, job or team to request certificates from
-one CA without being an admin. The command prints a request token only once,
-because the cluster stores only its hash. Transfer the token as a file over a
-secure channel.
+one CA without admin permissions. The command prints a request token only once,
+because the cluster stores only a hash of the token. Transfer the token as a
+file over a secure channel.
 
 With --client, no token is created. --to specifies the common name of a client
 certificate ("holdfast ca issue client --name WHO"), and that client can then
@@ -42,18 +42,19 @@ that key.
 With --oidc-issuer, no secret is created. Instead, workloads present an OIDC
 token, such as a Kubernetes service account token or a CI job token. The command
 prints a file with the cluster's connection settings, which workloads pass to
---origin. {CLAIM} in --name and --host is replaced with that claim of the token.
+--origin. {CLAIM} in --name and --host is replaced with the value of the
+corresponding token claim.
 
-A grant cannot allow more than the CA's policy. The policy is evaluated on every
+A grant is always limited by the CA's policy. The policy is evaluated on every
 request. By default, a grant allows the hosts, profiles and lifetimes that the
 policy allows when the grant is created. The common name must be the value of
 --to or one of the certificate's hostnames, unless --name allows additional
-names. The common name of a client certificate is used as a username. Client
-certificates can therefore use a hostname as the common name only if its domain
-is explicitly listed in --host. All other subject fields are set by --subject
-and cannot be overridden. Fields that must match the CA's subject are filled in
-automatically. --subject '/serialNumber=FOC*' allows devices to request any
-serialNumber that matches the pattern.
+names. The common name of a client certificate is used as a username. To prevent
+impersonation, a client certificate can use a hostname as its common name only
+if --host explicitly lists the hostname's domain. All other subject fields are
+set by --subject and cannot be overridden. Fields that must match the CA's
+subject are filled in automatically. --subject '/serialNumber=FOC*' allows
+devices to request any serialNumber that matches the pattern.
 
 Certificate renewal does not require the token. Certificates can be renewed
 after the grant expires, but not after the grant is revoked. If --max-ttl is
@@ -120,8 +121,9 @@ new certificates.`,
 	return cmd
 }
 
-// printGrant prints the secret of a new grant. If printing fails, it revokes the grant, because
-// part of the secret may have been written and the grant would otherwise be listed as usable.
+// printGrant prints the secret of a new grant. If printing fails, printGrant revokes the grant,
+// because part of the secret may have been written and the grant would otherwise be listed as
+// usable.
 func printGrant(cmd *cobra.Command, t *authorityTarget, g *adminapi.GrantAnswer) (err error) {
 	text := g.Token + "\n"
 	switch {
@@ -152,7 +154,7 @@ func printGrant(cmd *cobra.Command, t *authorityTarget, g *adminapi.GrantAnswer)
 }
 
 // cfsslConfig returns a cfssl configuration that uses the members as remote signers. cfssl tries
-// them in order until one responds.
+// the members in order until a member responds.
 func cfsslConfig(g *adminapi.GrantAnswer) any {
 	type object = map[string]any
 	return object{
@@ -250,7 +252,7 @@ func newCARevokeGrant() *cobra.Command {
 		Use: "revoke-grant ID", Short: "Revoke a grant and, optionally, its certificates", Args: cobra.ExactArgs(1),
 		PostRunE: t.checkRevocation,
 		Long: `Revoke a grant. A revoked grant can no longer be used to request certificates,
-and the certificates issued with it can no longer be renewed. Existing
+and the certificates issued with the grant can no longer be renewed. Existing
 certificates remain valid until they expire. Use --certificates to also revoke
 these certificates and their renewals.`,
 		Example: "  holdfast ca revoke-grant 93b1d07c55e2a6f1 --certificates",
@@ -282,8 +284,9 @@ these certificates and their renewals.`,
 	return cmd
 }
 
-// revokeGrant revokes a grant. If certificates is true, it also revokes the certificates issued
-// with the grant, one page at a time. On error, it returns those revoked so far.
+// revokeGrant revokes a grant. If certificates is true, revokeGrant also revokes the certificates
+// issued with the grant, one page at a time. On error, the result contains the certificates revoked
+// so far.
 func revokeGrant(ctx context.Context, t *cmdutil.Target, id string, certificates bool, reason string) (*authority.Grant, []pkitypes.Revoked, error) {
 	path, g, all := "ca/grants/"+url.PathEscape(id), new(authority.Grant), []pkitypes.Revoked{}
 	if err := cmdutil.Call(ctx, t, path+"/revoke", struct{}{}, g); err != nil {

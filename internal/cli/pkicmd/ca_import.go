@@ -56,9 +56,9 @@ func newCAImport() *cobra.Command {
 source can be an "openssl ca" or easy-rsa directory, PEM files, a PKCS #12 file
 or an export. Clients do not need to trust a new root.
 
-Subject rules and lifetimes are read from openssl.cnf, and flags override them.
-CRL numbering continues from the last CRL number. The command prints a note for
-anything that it does not import, and it does not modify the source files.
+Subject rules and lifetimes are read from openssl.cnf, and can be overridden
+with flags. CRL numbering continues from the last CRL number. The command prints
+a note for each item that it does not import. The source files are not modified.
 
 The CA becomes available once all of its records are in the cluster. If the
 import is interrupted, run the command again. If the CA already exists, the
@@ -92,7 +92,7 @@ removed.`,
 	f.StringArrayVar(&c.from.Issued, "issued", nil, "file containing issued certificates that are not listed in the OpenSSL index (repeatable)")
 	f.Int64Var(&c.from.NextList, "crl-number", 0, "number of the next CRL (default: continue the existing sequence)")
 	f.BoolVar(&c.from.Renewable, "renewable", false, "allow currently valid certificates to be renewed without admin credentials")
-	f.BoolVar(&c.asOfCopy, "as-of-copy", false, "import an export without a newer --crl; certificates revoked after the export become valid again")
+	f.BoolVar(&c.asOfCopy, "as-of-copy", false, "import an exported CA without requiring a newer CRL (--crl); certificates revoked after the export become valid again")
 	f.BoolVar(&c.dryRun, "dry-run", false, "show what would be imported without making changes")
 	f.StringArrayVar(&c.urls.CRLURLs, "crl-url", nil, "CRL URL to include in new certificates (repeatable; default: unchanged)")
 	f.StringArrayVar(&c.urls.IssuerURLs, "issuer-url", nil, "URL of the CA certificate to include in new certificates (repeatable; default: unchanged)")

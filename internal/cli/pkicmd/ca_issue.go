@@ -76,10 +76,11 @@ CA, and write these files to the --out directory:
   cert.pem     The certificate, followed by the CA certificate if the CA is an
                intermediate.
   ca.pem       The trust anchor for this CA only, so that certificates from
-               other CAs are rejected. It is self-signed, so OpenSSL, nginx,
-               haproxy, Python, Java, Go and curl accept it as is.
-  renew.yaml   Where to renew the certificate. Renew it on this host with
-               "holdfast ca renew DIR", or automatically with
+               other CAs are rejected. The trust anchor is self-signed, so
+               OpenSSL, nginx, haproxy, Python, Java, Go and curl accept it
+               without further configuration.
+  renew.yaml   The settings for renewing the certificate. Renew on this host
+               with "holdfast ca renew DIR", or automatically with
                "holdfast cert agent DIR".
 
 The files are created with mode 0600, and existing files are never overwritten.
@@ -218,8 +219,8 @@ func (o *issueFlags) sign(cmd *cobra.Command, authority string, csr []byte, b ad
 	return &answer, cmdutil.Call(cmd.Context(), &o.Target, cmdutil.AuthorityPath(authority, "/sign"), b, &answer)
 }
 
-// report prints a summary of the issued certificate. If where is empty, it prints the certificate
-// itself.
+// report prints a summary of the issued certificate. If where is empty, the full certificate is
+// printed.
 func (o *issueFlags) report(cmd *cobra.Command, a *admintypes.SignAnswer, where string) error {
 	for _, n := range a.Notes {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: "+n)
@@ -309,16 +310,16 @@ the command returns, the revocation is committed: requests that use the
 certificate are rejected, all members close connections that use the
 certificate, and the certificate revocation list (CRL) is reissued. Revoking an
 already revoked certificate has no effect. --force is required if the revocation
-would leave no admin or would break quorum.
+would remove the last admin or would break quorum.
 
-The reasons are unspecified, keyCompromise, CACompromise, affiliationChanged,
+Valid reasons are unspecified, keyCompromise, CACompromise, affiliationChanged,
 superseded, cessationOfOperation, privilegeWithdrawn and AACompromise.
 Revocation is permanent, and a certificate cannot be put on hold.
 
-A certificate's predecessors and renewals are revoked with it, unless the reason
-is superseded. After a revocation with the reason keyCompromise, certificate
-requests for the same key are rejected. After revoking an admin certificate, the
-command lists the credentials that the admin created.`,
+Revoking a certificate also revokes its predecessors and renewals, unless the
+reason is superseded. After a revocation with the reason keyCompromise,
+certificate requests for the same key are rejected. After revoking an admin
+certificate, the command lists the credentials that the admin created.`,
 		Example: `  # Revoke all certificates of a lost laptop.
   holdfast ca revoke vpn --name ann-laptop --reason keyCompromise
 

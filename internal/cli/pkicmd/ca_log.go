@@ -51,7 +51,7 @@ type logView struct {
 	saved, current certlog.Checkpoint
 }
 
-// viewLog fetches the current checkpoint. If given is true, it verifies the log against the
+// viewLog fetches the current checkpoint. If given is true, viewLog verifies the log against the
 // checkpoint in file. given is a separate parameter so that an empty file name, for example from an
 // unset shell variable, does not disable the check.
 func viewLog(cmd *cobra.Command, t *authorityTarget, file string, given bool) (v logView, err error) {
@@ -134,8 +134,8 @@ func newCALogList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list", Short: "Verify and print the entries of the log", Args: cobra.NoArgs,
 		Long: `Print the entries of the certificate log in order, one per line, even with
---output json. Each entry is verified before it is printed, and the cluster
-cannot omit an entry without being detected.`,
+--output json. Each entry is verified before it is printed. Verification fails
+if the cluster omits an entry.`,
 		Example: `  # List the certificates that were issued after the checkpoint.
   holdfast ca log list --since checkpoint`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -204,7 +204,7 @@ func describeEntry(e certlog.Entry) loggedCertificate {
 	return l
 }
 
-// String formats the entry as one line. Names are quoted so that they cannot forge another line.
+// String formats the entry as one line. Names are quoted to prevent log injection.
 func (l loggedCertificate) String() string {
 	if l.Note != "" {
 		return fmt.Sprintf("%d  %s", l.Index, l.Note)

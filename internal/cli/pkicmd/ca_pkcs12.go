@@ -16,8 +16,8 @@ import (
 	"holdfast.dev/holdfast/internal/clients/certagent"
 )
 
-// readPassword returns the first line of file, or reads a password from the terminal. It shows each
-// prompt in turn, and all answers must match.
+// readPassword returns the first line of file, or reads a password from the terminal. The prompts
+// are shown in order, and all answers must match.
 func readPassword(cmd *cobra.Command, file string, prompts ...string) (string, error) {
 	switch {
 	case file != "" && (file != "-" || !term.IsTerminal(int(os.Stdin.Fd()))):
@@ -57,7 +57,8 @@ DIR is a directory written by "holdfast ca issue --out DIR". Alternatively,
 specify a certificate file and pass the private key with --key.
 
 After "holdfast ca renew", run this command again with --replace. The
-certificate agent performs both steps automatically.`,
+certificate agent can renew the certificate and update the PKCS #12 file
+automatically.`,
 		Example: `  holdfast ca pkcs12 db --out db.p12 --truststore trust.p12
 
   # Renew the certificate and rewrite both files automatically.

@@ -13,7 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// policyExample is certs.DefaultPolicy in file form. A test checks that they are equal.
+// policyExample is certs.DefaultPolicy in file form. A test checks that policyExample matches the
+// default policy.
 const policyExample = `subject:
   countryName: optional
   stateOrProvinceName: optional

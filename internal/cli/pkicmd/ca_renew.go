@@ -20,12 +20,12 @@ func newCARenew() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "renew DIR|CERT", Short: "Renew a local certificate without admin credentials", Args: cobra.ExactArgs(1),
 		Long: `Renew a certificate and replace its file. The private key authenticates the
-request, so no admin or client context is needed.
+request, so neither admin permissions nor a client context is required.
 
 DIR is a directory written by "holdfast ca issue --out DIR". Alternatively,
 specify a certificate file and pass the private key with --key. The file
 renew.yaml next to the certificate contains the connection settings for the CA.
-"holdfast ca show NAME --output renew" prints that file.
+"holdfast ca show NAME --output renew" prints the contents of renew.yaml.
 
 The new certificate has the same names, profile and lifetime, subject to the
 CA's current policy. The previous certificate remains valid until it expires. An

@@ -24,7 +24,7 @@ func NewCert() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cert", Short: "Issue, list, renew and revoke certificates",
 		Long: `Issue, list, renew and revoke certificates, or renew them automatically with an
-agent. To manage the CAs that issue them, use "holdfast ca".`,
+agent. To manage the issuing CAs, use "holdfast ca".`,
 		Example: `  holdfast cert issue client --name alice --out alice
   holdfast cert list --expiring 30d
   holdfast cert revoke client --name alice`,
@@ -61,9 +61,9 @@ DIR is a directory written by "holdfast ca issue --out DIR".
 The agent renews a certificate after two thirds of its lifetime, and also renews
 certificates that expired while the host was down. The agent updates ca.pem when
 the trusted CAs change. After a change, the agent replaces each file atomically
-and then runs the reload command, retrying until it succeeds. While the cluster
-is unreachable, the files are left unchanged. The agent needs no credentials
-other than the certificates that it renews.
+and then runs the reload command, which is retried until it succeeds. While the
+cluster is unreachable, the files are left unchanged. The agent requires no
+credentials other than the certificates that it renews.
 
 To manage several certificates, use --config FILE. SIGHUP reloads the file. The
 following keys are supported:
@@ -90,7 +90,8 @@ following keys are supported:
 	return cmd
 }
 
-// agentExample is the example configuration in the help text. A test parses it.
+// agentExample is the example configuration in the help text. A test verifies that the example is
+// valid.
 const agentExample = `metrics: 127.0.0.1:2382         # loopback only; off by default
 certificates:
   - dir: /etc/holdfast/web      # written by "holdfast ca issue --out DIR"
@@ -177,7 +178,7 @@ func runCertAgent(cmd *cobra.Command, f *agentFlags, args []string) error {
 }
 
 // runAgentOnce runs an agent until ctx is done, or until a signal arrives and the configuration is
-// reloaded successfully. In the second case, it returns the new configuration.
+// reloaded successfully. After a reload, runAgentOnce returns the new configuration.
 func runAgentOnce(ctx context.Context, c *certagent.Config, log *slog.Logger, hangup <-chan os.Signal, read func() (*certagent.Config, error)) (*certagent.Config, error) {
 	a, err := certagent.New(c, cmdutil.HostEnv(), log)
 	if err != nil {

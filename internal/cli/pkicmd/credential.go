@@ -129,9 +129,10 @@ func newCredentialRevoke() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "revoke ID", Short: "Revoke a credential", Args: cobra.ExactArgs(1),
 		PostRunE: r.t.checkRevocation,
-		Long: `Revoke a credential by the ID that "holdfast credential list" shows. Revoking a
-certificate also revokes its predecessors and renewals, and closes their
-connections. Revoking a standby revokes its admin certificate.
+		Long: `Revoke a credential by ID, as shown by "holdfast credential list". Revoking a
+certificate also revokes its predecessors and renewals, and closes all
+connections that use those certificates. Revoking a standby revokes its admin
+certificate.
 
 Certificates obtained with a revoked grant or ACME account can no longer be
 renewed. These certificates remain valid until they expire. Use --certificates
@@ -163,7 +164,7 @@ to also revoke the certificates.`,
 	return cmd
 }
 
-// run revokes the credential. It returns a description of any effect other than the revocations in
+// run revokes the credential. The result describes any effect other than the revocations in
 // r.Revoked.
 func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 	ctx, t := cmd.Context(), &r.t.Target
@@ -257,7 +258,7 @@ func revokeCertificates(ctx context.Context, t *cmdutil.Target, name string, b a
 }
 
 // checkRevocation returns an error if the revocation was made on a cluster that has failed over to
-// another cluster. It ignores a failed request, because the command may have revoked its own
+// another cluster. Request failures are ignored, because the command may have revoked its own
 // certificate.
 func (t *authorityTarget) checkRevocation(cmd *cobra.Command, _ []string) error {
 	var trust pkitypes.Trust

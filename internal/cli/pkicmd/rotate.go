@@ -26,9 +26,10 @@ func NewRotate() *cobra.Command {
 		Long: `Rotate the cluster's CAs, secret and other keys without downtime.
 
 --all rotates all CAs and keys, including the KMS keys for Kubernetes API
-servers ("holdfast kms rotate" rotates only those keys). With --code-out, the
-backup keys are also rotated. Add --dry-run to see the plan first. Docker swarms
-and external CAs require manual steps, which the command lists.`,
+servers. To rotate only the KMS keys, use "holdfast kms rotate". With
+--code-out, the backup keys are also rotated. Add --dry-run to see the plan
+first. Docker swarms and external CAs require manual steps, which the command
+lists.`,
 		Args: cobra.NoArgs,
 		Example: `  # Rotate everything, once a year or after a member was compromised.
   holdfast rotate --all --dry-run
@@ -48,7 +49,7 @@ and external CAs require manual steps, which the command lists.`,
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "start rotating every CA and key that can be rotated")
-	cmd.Flags().BoolVar(&plan.dryRun, "dry-run", false, "show what --all would do, without changing anything")
+	cmd.Flags().BoolVar(&plan.dryRun, "dry-run", false, "print the rotation plan for --all without making changes")
 	cmd.Flags().StringVar(&plan.codeOut, "code-out", "", "with --all, also rotate the backup keys and write the new recovery code to this new `FILE`")
 	cmdutil.AddYesFlag(cmd, &plan.yes)
 	t.flags(cmd)
@@ -164,8 +165,8 @@ func printOtherRotations(ctx context.Context, t *cmdutil.Target, w io.Writer) er
 	return nil
 }
 
-// rotatingAuthorities returns the names of the CAs that have a staged or previous generation. It
-// omits the cluster's built-in issuers.
+// rotatingAuthorities returns the names of the CAs that have a staged or previous generation. The
+// cluster's built-in issuers are omitted.
 func rotatingAuthorities(all []pkitypes.Info) (names []string) {
 	for _, i := range all {
 		if name, _, other := strings.Cut(i.Name, "."); other && i.Mode != pkitypes.ModeRole {
@@ -185,10 +186,10 @@ members, admins, clients, agents and KMS plugins. If an internal or self-signed
 CA is specified, that CA is rotated instead, and its subject and policy are
 preserved. A rotation has three phases:
 
-  staged     The new CAs exist, and every member accepts their certificates.
-             From this point, ca.pem contains both roots.
-  applied    The new CAs sign, and members have new certificates. The previous
-             certificates are still accepted.
+  staged     The new CAs exist, and every member trusts the new CAs. Starting
+             with this phase, ca.pem contains both roots.
+  applied    The new CAs issue certificates, and members have new certificates.
+             The previous certificates are still accepted.
   finished   The previous certificates are rejected.
 
 The leader advances to the next phase automatically when no client would lose
@@ -212,8 +213,8 @@ retired when it has no remaining intermediate CAs, or when you run --finish.
 
 With --issuers, the root is kept, so ca.pem does not change and the staged phase
 does not wait for clients. --issuers requires a connection to the member that
-stores the root key, which is the member that bootstrapped the cluster or last
-rotated the root.`,
+stores the root key. The root key is stored on the member that bootstrapped the
+cluster or last rotated the root.`,
 		Example: `  # Rotate the cluster's root and issuers.
   holdfast rotate ca
 
@@ -264,8 +265,9 @@ rotated the root.`,
 }
 
 // awaitAdoption waits up to settleTime for the reachable members to adopt the current phase.
-// Advancing earlier would invalidate their certificates and the admin contexts on their hosts. It
-// also gives programs on other hosts time to catch up. It stores the last response in last.
+// Advancing earlier would invalidate the members' certificates and the admin contexts on the
+// members' hosts. The wait also gives programs on other hosts time to catch up. The last response
+// is stored in last.
 func awaitAdoption(ctx context.Context, t *cmdutil.Target, path string, last *pkitypes.Rotation) error {
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
@@ -364,7 +366,7 @@ func printPhase(w io.Writer, r *pkitypes.Rotation, args []string) {
 	if r.Until == nil || time.Now().After(*r.Until) {
 		return
 	}
-	next, need, advice := "--apply", "trust the new CA", "renew them, or copy the new ca.pem to every host that has the previous one"
+	next, need, advice := "--apply", "trust the new CA", "renew the certificates, or copy the new ca.pem to every host that has the previous file"
 	if r.Phase == pkitypes.Applied {
 		next, need, advice = "--finish", "be accepted afterwards", "renew the certificates that `"+strings.Replace(command, " ca", " status", 1)+" --holders` lists"
 	}
@@ -382,13 +384,13 @@ func newRotateGossip() *cobra.Command {
 		Use: "gossip", Short: "Rotate the gossip encryption key of members and agents", Args: cobra.NoArgs,
 		Long: `Rotate the gossip encryption key. The command installs a new key on every agent,
 makes it the primary key, and removes the previous key. If some agents are
-unreachable, the previous key is kept for them until you run --finish.
+unreachable, the previous key is kept for those agents until you run --finish.
 
 Agents keep the new key across restarts, even if their configuration contains
 the previous key. New agents, and agents that were unreachable when the previous
-key was removed, need the current key, which "holdfast consul keygen -cluster"
-prints. For a cluster that runs "holdfast consul agent", use
-"holdfast consul keyring" instead.`,
+key was removed, require the current key. To print the key, run
+"holdfast consul keygen -cluster". For a cluster that runs
+"holdfast consul agent", use "holdfast consul keyring" instead.`,
 		Example: "  holdfast rotate gossip",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var answer admintypes.GossipRotation
@@ -411,8 +413,9 @@ prints. For a cluster that runs "holdfast consul agent", use
 	return cmd
 }
 
-// rotateGossip rotates the gossip key or, if finish is true, removes the previous keys. The request
-// fails until gossip detects an agent that has just stopped, so it is retried for up to settleTime.
+// rotateGossip rotates the gossip key or, if finish is true, removes the previous keys. If an agent
+// has just stopped, the request fails until gossip detects the failure. The request is therefore
+// retried for up to settleTime.
 func rotateGossip(ctx context.Context, t *cmdutil.Target, finish bool, answer *admintypes.GossipRotation) error {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()

@@ -184,8 +184,8 @@ func swarmSteps(name string, swarms []string) string {
 }
 
 // planBackups plans to rotate the backup keys only if --code-out is set, because all later backups
-// would be unusable if the new recovery code were not saved. It returns an error if the admin does
-// not confirm the new code.
+// would be unusable if the new recovery code were not saved. planBackups returns an error if the
+// admin does not confirm the new code.
 func (p *rotationPlan) planBackups(ctx context.Context) error {
 	const what = "keys of backups"
 	var s backup.Status

@@ -16,8 +16,8 @@ func newRotateBackup() *cobra.Command {
 		Use: "backup", Short: "Rotate the backup keys and create a new recovery code", Args: cobra.NoArgs,
 		Long: `Rotate the keys that encrypt and sign backups, and print the new recovery code.
 The cluster does not store the code. Previous codes cannot decrypt new backups.
-Older backups still require the code that was current when they were taken, so
-keep that code until they are deleted.
+Existing backups require the code that was active at the time of the backup.
+Keep each previous code until its backups are deleted.
 
 A backup schedule takes a new full backup immediately, and standbys continue to
 replicate. If you decrypt backups with --identity, pass the new signer to

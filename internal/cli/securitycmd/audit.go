@@ -112,9 +112,9 @@ func newAuditShow() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "show", Short: "Print the audit logs of all members, oldest event first", Args: cobra.NoArgs,
 		Long: `Print the audit logs of all members at the given endpoints, sorted by time. Each
-line shows the time, the member and sequence number, the actor, the action, its
-subject and the outcome. The outcome "asked" indicates an event that was logged
-before the action was performed.
+line shows the time, the member and sequence number, the actor, the action, the
+target of the action and the outcome. The outcome "asked" indicates an event
+that was logged before the action was performed.
 
 With --output json, each line is a JSON object signed by the member. To verify
 the saved output on any host, run ` + "`holdfast audit verify FILE`" + `.
@@ -186,8 +186,8 @@ type auditEvent struct {
 }
 
 // mergeAudits reads the audit logs of all members concurrently and calls f for each event in time
-// order. With AuditQuery.Follow, it uses arrival order instead. failed contains an error for each
-// log that could not be read to the end.
+// order. With AuditQuery.Follow, events are delivered in arrival order. failed contains an error
+// for each log that could not be read to the end.
 func mergeAudits(ctx context.Context, members []auditMember, q admintypes.AuditQuery, f func(auditEvent) error) (failed []error, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -241,7 +241,7 @@ func mergeAudits(ctx context.Context, members []auditMember, q admintypes.AuditQ
 	return failed, err
 }
 
-// read sends the member's events to a channel. With AuditQuery.Follow, it reconnects after a
+// read sends the member's events to a channel. With AuditQuery.Follow, read reconnects after a
 // failure and resumes after the last event received.
 func (m auditMember) read(ctx context.Context, q admintypes.AuditQuery, to chan<- auditEvent) error {
 	for {

@@ -247,7 +247,7 @@ func addLines(stdin io.Reader, name string, proof *audit.Proof, refused func(num
 		}
 	}
 	if err = lines.Err(); errors.Is(err, bufio.ErrTooLong) {
-		err = fmt.Errorf("the line is %w: the limit is %d MiB; check that it is the right file", userfile.ErrTooLarge, userfile.MaxConfig>>20)
+		err = fmt.Errorf("the line is %w: the limit is %d MiB; check that the correct file was specified", userfile.ErrTooLarge, userfile.MaxConfig>>20)
 	}
 	if err != nil {
 		return n, fmt.Errorf("%s: line %d: %w", name, n+1, err)

@@ -66,15 +66,16 @@ which do not affect the etcd key space.
 
 Both formats have these fields:
 
-  missing    The entries from "index" to this number are not in the log. They
-             were deleted after a snapshot, or the member received a snapshot
-             instead of them.
-  committed  The entry is committed according to this log. The member may have
-             learned of more committed entries from the leader.
-  refused    The request is in the log but is not applied. It is a "duplicate"
-             of an earlier batch, or a "removed member" proposed it after its
-             removal. The log does not show whether a removal was itself
-             rejected because too few members would have remained.`,
+  missing    The entries from "index" to this number are not in the log.
+             The entries were compacted after a snapshot, or were replaced by a
+             snapshot from the leader.
+  committed  The entry is committed according to this log. The member's actual
+             commit index may be higher.
+  refused    The request is in the log but is not applied. The value is
+             "duplicate" if the request repeats an earlier batch, or
+             "removed member" if the proposer had already been removed. The log
+             does not show whether a member removal was rejected for leaving
+             too few members.`,
 		Example: "  holdfast debug raft-log --data-dir holdfast.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.dataDir == "" {
@@ -100,7 +101,7 @@ Both formats have these fields:
 	return cmd
 }
 
-// readLog calls f for each entry of the Raft log. Without --made-by, it tries both default
+// readLog calls f for each entry of the Raft log. Without --made-by, readLog tries both default
 // locations of the key encryption key (KEK).
 func (o *offlineFlags) readLog(stderr io.Writer, f func(replica.Logged) error) error {
 	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})

@@ -145,13 +145,13 @@ key.`,
 		},
 	}
 	cmdutil.AddResultFlag(cmd)
-	cmd.Flags().BoolVar(&unknown, "unknown-keys", false, "return values without decrypting them if their key is not in the active configuration")
+	cmd.Flags().BoolVar(&unknown, "unknown-keys", false, "skip decryption of values whose encryption key is not in the active configuration")
 	t.AddFlags(cmd)
 	return cmd
 }
 
-// forgetKeys makes the store forget the keys that are not in the active configuration, and then
-// prints an audit of the values. It reports whether a configuration is active.
+// forgetKeys deletes the store's record of the keys that are not in the active configuration, and
+// then prints an audit of the values. forgetKeys reports whether a configuration is active.
 func forgetKeys(cmd *cobra.Command, t *cmdutil.Target) (inForce bool, err error) {
 	if err := cmdutil.Call(cmd.Context(), t, "encryption/forget-keys", struct{}{}, &struct{}{}); err != nil {
 		return false, err

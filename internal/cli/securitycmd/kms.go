@@ -181,9 +181,9 @@ func newKMSRotate() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "rotate", Short: "Rotate the KMS key", Args: cobra.NoArgs,
-		Long: `Rotate the KMS key: create a new key and make it the current key on all members
-at once. API servers detect the new key within a minute and use it for new
-writes. Existing values remain readable.`,
+		Long: `Rotate the KMS key. The command creates a new key and activates it on all
+members at once. API servers detect the new key within a minute and use it for
+new writes. Existing values remain readable.`,
 		Example: "  holdfast kms rotate",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s pkitypes.KeyStatus

@@ -17,8 +17,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// Names of the files in an identity directory. The certificate and its key share one file, so that
-// a renewal replaces both atomically.
+// Names of the files in an identity directory. The certificate and its key are stored in a single
+// file, so that a renewal is atomic.
 const (
 	identityFile  = "identity.pem"
 	caFile        = "ca.pem"

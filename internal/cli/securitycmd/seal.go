@@ -28,7 +28,7 @@ func (o *offlineFlags) flags(cmd *cobra.Command, usage string) {
 	f.StringVar(&o.mode, "made-by", "", "command that created the data directory (server or etcd), used to locate the default KEK (default: try both)")
 }
 
-// open opens the data directory. Without --made-by, it tries both default locations of the key
+// open opens the data directory. Without --made-by, open tries both default locations of the key
 // encryption key (KEK).
 func (o *offlineFlags) open(stderr io.Writer) (*datadir.Dir, error) {
 	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})
@@ -81,8 +81,8 @@ func newSealStatus() *cobra.Command {
 	var o offlineFlags
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show how a data directory is encrypted at rest", Args: cobra.NoArgs,
-		Long: `Show which key encryption key (KEK) unlocks a data directory, and the level of
-protection that the KEK provides. By default, the command queries a running
+		Long: `Show the key encryption key (KEK) that unlocks a data directory, and the level
+of protection that the KEK provides. By default, the command queries a running
 member. With --data-dir, the command reads the data directory of a stopped
 member.`,
 		Example: `  holdfast seal status

@@ -27,7 +27,8 @@ func NewBench() *cobra.Command {
 		Use:   "bench",
 		Short: "Measure the throughput and latency of an etcd v3 endpoint",
 		Long: `Benchmark an etcd v3 endpoint of Holdfast or etcd, and report its throughput and
-latency. If the server runs on this host, its resource usage is reported too.
+latency. If the server runs on this host, the server's resource usage is also
+reported.
 
 Without --rate, the benchmark is a closed loop: each client sends a request,
 waits for the response, and then sends the next request. A stalled server
@@ -41,16 +42,16 @@ all clients or this host were busy. Requests that could not be started at all
 count as failed.
 
 Failures are counted by error type, and their latency is reported separately.
-Failed requests are not retried, except that gRPC retries a request that never
-left this process or that the server did not process. Responses are validated
-whenever the expected result is known. The exit code is 1 if a response was
-incorrect or no request succeeded.
+The benchmark does not retry failed requests. However, gRPC transparently
+retries requests that were never sent or that the server did not process.
+Responses are validated whenever the expected result is known. The exit code is
+1 if a response was incorrect or no request succeeded.
 
 Server statistics are read from /proc, for --server-pid or for the processes
 that listen on the loopback endpoints. "Bytes to storage" is the number of bytes
 that a process submitted to the storage layer, and is always 0 on tmpfs. A load
-generator on the same machine competes with the server for CPU. In that case,
-CPU per request is more meaningful than throughput.
+generator on the same machine competes with the server for CPU. For local
+benchmarks, CPU time per request is more meaningful than throughput.
 
 Each key consists of --prefix, the workload name, a slash and digits. The keys
 are deleted at the end unless --keep is set. Benchmark writes are persisted and
@@ -211,8 +212,9 @@ func explainBench(err error) error {
 	return err
 }
 
-// benchProgress shows the progress of a run. On a terminal, it updates a single line. Otherwise it
-// prints a line at the start of each phase and, with --progress, one line per second.
+// benchProgress shows the progress of a run. On a terminal, benchProgress updates a single line. On
+// other outputs, benchProgress prints a line at the start of each phase and, with --progress, one
+// line per second.
 type benchProgress struct {
 	w           io.Writer
 	terminal    bool

@@ -31,8 +31,8 @@ func benchTTL(f *pflag.FlagSet, o *loadgen.Options, ttl int64) {
 var benchPut = benchLoad{
 	load: loadgen.LoadPut, use: "put", short: "Benchmark puts",
 	example: "put --rate 2000 --duration 30s",
-	long: `Benchmark puts. Each request writes a value of --value-size bytes to one of
---keys keys.`,
+	long: `Benchmark puts. Each request writes a value of --value-size bytes to a random
+key. --keys specifies the number of keys.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 10_000, 256)
 	},
@@ -82,10 +82,10 @@ measured separately. The keys are created before the measurement starts.`,
 var benchCAS = benchLoad{
 	load: loadgen.LoadCAS, use: "cas", short: "Benchmark compare-and-swap under contention",
 	example: "cas --keys 4 --clients 16",
-	long: `Benchmark compare-and-swap under contention. Many clients update a few keys,
-each with a transaction that writes only if the key has not changed since the
-client last read it. Otherwise the transaction returns the current value, and
-the client retries immediately.
+	long: `Benchmark compare-and-swap under contention. Many clients update a few keys.
+Each update is a transaction that writes only if the key has not changed since
+the last read. On a conflict, the transaction returns the current value, and the
+client retries immediately.
 
 A successful update counts as one request whose latency includes all attempts.
 Retries are also counted separately.`,
@@ -97,9 +97,9 @@ Retries are also counted separately.`,
 var benchLarge = benchLoad{
 	load: loadgen.LoadLarge, use: "large", short: "Benchmark reads and puts of large values",
 	example: "large --value-size 512KiB --clients 4",
-	long: `Benchmark large values, by default with half puts and half reads. Both etcd and
-Holdfast reject requests over 1.5 MiB by default (--max-request-bytes). Such
-requests are reported as failures.`,
+	long: `Benchmark large values. By default, the workload is 50% puts and 50% reads. Both
+etcd and Holdfast reject requests over 1.5 MiB by default (--max-request-bytes).
+Rejected requests are reported as failures.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 32, 1<<20)
 		f.Float64Var(&o.ReadRatio, "read-ratio", 0.5, "fraction of requests that are reads, from 0 to 1")
@@ -112,12 +112,12 @@ var benchWatch = benchLoad{
 	example: "watch --watchers 1000 --rate 200",
 	long: `Benchmark watch fan-out: clients put keys, and watchers receive each write.
 Delivery latency is the time from sending the put until the watcher receives the
-event, so it includes the write.
+event, including the write latency.
 
 --clients, --conns and --rate apply to the puts. The watchers share one stream
 per connection, as in etcd's client. With --groups, the watchers and writes are
-spread over that many prefixes, and each write goes to the watchers of one
-prefix.
+spread over the specified number of prefixes. Each write is delivered to the
+watchers of one prefix.
 
 An event that is duplicated, out of order or lost counts as an incorrect
 response.`,
@@ -180,7 +180,7 @@ of the TTL and the delivery of the delete event to a watcher. The TTL is
 measured from the grant response.
 
 A response counts as incorrect if a key is deleted less than one TTL after the
-grant request, or if it still exists two minutes after the TTL has elapsed.`,
+grant request, or if the key still exists two minutes after the TTL has elapsed.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchTTL(f, o, 5)
 		f.IntVar(&o.Leases, "leases", 10_000, "total number of leases")

@@ -31,11 +31,11 @@ func NewDemo() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Try Holdfast with a temporary cluster",
-		Long: `Start a secure server in an empty temporary directory, write and read a key over
-mutual TLS, print how to connect, and run until you press Ctrl-C. The directory
-and its encryption key are then deleted. Existing client contexts are not
-modified. The demo uses the default ports if they are free, and other free ports
-otherwise.
+		Long: `Start a secure server in an empty temporary directory. The demo uses mutual TLS
+to write and read a key, prints connection instructions, and runs until you
+press Ctrl-C. The directory and its encryption key are deleted on exit. Existing
+client contexts are not modified. The demo uses the default ports if they are
+free, and other free ports otherwise.
 
 With --members 3, the demo starts a cluster with one process per member and
 writes to it continuously. Kill a member to see how the writes are affected. The

@@ -27,10 +27,8 @@ execute any files.
 Relevant input that cannot be read or resolved is reported as "not checked".
 Specify all related files in a single invocation.
 
-Exit codes:
-  0  All input was understood, and there are no findings.
-  1  There are findings.
-  2  The command line is invalid, or some input was not checked.
+Exit codes: 0 All input was checked, and there are no findings. 1 There are
+findings. 2 The command line is invalid, or some input was not checked.
 
 docs/guides/doctor.md lists all findings.`,
 		Example: `  holdfast doctor etcd                          # this host
@@ -100,7 +98,7 @@ listed, but do not affect the exit code.`, system, locations),
 	}
 	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.Flags().StringSliceVar(&o.Accept, "accept", nil, "comma-separated names of findings to accept; may be repeated")
-	cmd.Flags().StringVar(&o.Root, "root", "", "root directory of another host's files, such as a mounted disk or an image")
+	cmd.Flags().StringVar(&o.Root, "root", "", "path to the root file system of another host, such as a mounted disk or an image")
 	if system != "holdfast" {
 		cmd.Flags().StringSliceVar(&o.Endpoints.URLs, "endpoints", nil, "servers to probe for unauthenticated access; no other server is contacted")
 	}
