@@ -60,8 +60,9 @@ func marshalWire(m wireMessage) mem.BufferSlice {
 }
 
 // responsePool is the buffer pool for large responses. gRPC's default pool has no size classes
-// between 32 KiB and 1 MiB and zeroes the whole buffer on each use. With that pool, each page of a
-// list would zero a megabyte and hold it until the client had read the page.
+// between 32 KiB and 1 MiB and zeroes the whole buffer on each use. With the default pool, each
+// page of a list response would zero a 1 MiB buffer and retain the buffer until the client had read
+// the page.
 var responsePool = mem.NewTieredBufferPool(4<<10, 8<<10, 16<<10, 32<<10, 64<<10, 96<<10, 128<<10, 192<<10, 256<<10, 384<<10, 512<<10, 768<<10, 1<<20)
 
 // fill returns the n bytes produced by write, using a pooled buffer if n is large.
@@ -171,7 +172,7 @@ type wireRequest interface {
 }
 
 // The call types are the requests with hand-written decoders, in the form that handlers receive.
-// Each is decoded, owns a copy of its bytes and records its wire size.
+// Each value holds the decoded request, a copy of the request bytes and the wire size.
 type (
 	rangeCall struct{ rangeRequest }
 	putCall   struct {

@@ -3,8 +3,8 @@
 // The package translates etcd requests into calls to package core, and translates the results back,
 // using the exact texts, codes, headers and bytes that etcd clients expect.
 //
-// It identifies the caller, but leaves permission checks and key semantics to core, and does not
-// access the layers below core. TLS and listeners belong to packages authn and node.
+// The package identifies the caller, but leaves permission checks and key semantics to core, and
+// does not access the layers below core. TLS and listeners belong to packages authn and node.
 //
 // # Invariants
 //

@@ -150,8 +150,8 @@ func (q queue) follow(ctx context.Context, r watch.Request, each func(*watch.Eve
 	}
 }
 
-// leave deletes the caller's key if its creation revision is still rev. It does not use the
-// caller's context, because it is also called after that context is canceled.
+// leave deletes the caller's key if its creation revision is still rev. The caller's context is not
+// used, because leave is also called after that context is canceled.
 func (q queue) leave(ctx context.Context, key []byte, rev int64) (*state.TxnResult, error) {
 	del := state.Op{Delete: &state.Delete{Space: mvcc.SpaceEtcd, Span: storage.KeySpan(key)}}
 	return q.txn(context.WithoutCancel(ctx), createdAt(key, rev), []state.Op{del}, nil)

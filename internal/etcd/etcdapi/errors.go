@@ -180,11 +180,11 @@ func clusterByReason(reason string) error {
 }
 
 // errMemberCorrupt makes clients retry on another member. Only this member's copy of the data is
-// corrupt, and the member will replace it.
+// corrupt, and the member will replace its copy.
 var errMemberCorrupt = status.Error(codes.Unavailable, "etcdserver: this member's copy of the data is corrupt")
 
-// unknown returns err with the code Unknown. etcd returns two of its errors this way because it
-// uses their client-side form, which has no code.
+// unknown returns err with the code Unknown. etcd returns two errors with the code Unknown, because
+// the server uses their client-side form, which has no code.
 func unknown(err error) error { return status.Error(codes.Unknown, status.Convert(err).Message()) }
 
 // byKind returns the gRPC code for a fault that has no etcd equivalent. ok is false for an unknown

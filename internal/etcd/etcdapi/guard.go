@@ -262,7 +262,7 @@ func (s countedStream) RecvMsg(m any) error {
 
 // receive runs loop, which reads from a stream or from the store, in a new goroutine. A blocked
 // RecvMsg returns only after the handler has returned, so the handler cannot wait for this
-// goroutine. API.Wait waits for it instead.
+// goroutine. API.Wait waits for the goroutine instead.
 func (a *API) receive(name string, loop func() error) <-chan error {
 	ended := make(chan error, 1)
 	a.goroutines.Go(func() {

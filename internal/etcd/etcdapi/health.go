@@ -89,8 +89,9 @@ func querySet(r *http.Request, name string) map[string]bool {
 	return set
 }
 
-// serveHealth serves /health: it checks alarms, then whether there is a leader, then a read. With
-// ?serializable=true it checks only this member; ?exclude=NOSPACE ignores an alarm.
+// serveHealth serves /health. It checks for alarms, verifies that the cluster has a leader, and
+// performs a read. The parameter ?serializable=true restricts the checks to this member. The
+// parameter ?exclude=NOSPACE ignores the specified alarm.
 func (a *API) serveHealth(w http.ResponseWriter, r *http.Request) {
 	reason := a.unhealthy(r.Context(), querySet(r, "exclude"), r.URL.Query().Get("serializable") == "true")
 	body, err := json.Marshal(struct {

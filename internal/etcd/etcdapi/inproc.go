@@ -16,12 +16,12 @@ import (
 	"holdfast.dev/holdfast/internal/base/limits"
 )
 
-// loopback is a gRPC connection to the API inside the process. The gateway uses it, so that a JSON
-// request goes through the same handlers, interceptors, limits and codec as a gRPC request, with
-// the principal of its own connection.
+// loopback is a gRPC connection to the API inside the process. The gateway uses this connection, so
+// that a JSON request goes through the same handlers, interceptors, limits and codec as a gRPC
+// request, with the principal of its own connection.
 //
-// It uses no network. The handler gets the caller's context, with the outgoing metadata turned into
-// incoming metadata.
+// The connection does not use the network. The handler gets the caller's context, with the outgoing
+// metadata turned into incoming metadata.
 type loopback struct {
 	a       *API
 	unary   map[string]unaryTarget
@@ -53,8 +53,8 @@ func newLoopback(a *API) *loopback {
 	return l
 }
 
-// incoming turns a client's context into a server's: outgoing metadata becomes incoming metadata.
-// Older incoming metadata is dropped.
+// incoming converts a client context to a server context. The outgoing metadata replaces any
+// existing incoming metadata.
 func incoming(ctx context.Context) context.Context {
 	md, _ := metadata.FromOutgoingContext(ctx)
 	return metadata.NewIncomingContext(ctx, md)

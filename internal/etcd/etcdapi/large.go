@@ -10,9 +10,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// This file encodes large single-message responses. Their memory counts against the member's
-// budget. It is reserved before use and released piece by piece as the client reads the response.
-// Small responses do not use this code.
+// This file encodes large single-message responses. Large responses count against the member's
+// memory budget. Memory is reserved before use and released incrementally as the client reads the
+// response. Small responses do not use this code.
 
 // largeBytes is the threshold for a large response, and also the size of its pieces.
 const largeBytes = budget.PieceBytes
@@ -90,8 +90,8 @@ func (l *largeResponse) drop() {
 }
 
 // jsonFactor is the memory that the gateway needs to convert a response to JSON, as a multiple of
-// the response size. It covers the wire encoding, the decoded message and the base64-encoded
-// values.
+// the response size. The factor accounts for the wire encoding, the decoded message and the
+// base64-encoded values.
 const jsonFactor = 5
 
 // forJSON returns the complete response for the gateway and reserves memory for converting it to

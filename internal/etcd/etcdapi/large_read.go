@@ -50,7 +50,7 @@ type pageResponse struct {
 }
 
 // maxUnmeasuredLimit is the largest query limit for which a sorted response is built without being
-// measured first. This benefits locks and elections, which read a single key.
+// measured first. Skipping the measurement benefits locks and elections, which read a single key.
 const maxUnmeasuredLimit = 64
 
 // largeValues reports whether kvs make up a large response. If bounded is set, reading stopped at
@@ -98,8 +98,8 @@ func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.Range
 		if begun == maxRestarts {
 			return nil, core.ErrTimeout
 		}
-		// The client asked for the latest revision, not a specific one, so it must not receive a
-		// compaction error. Start over.
+		// The client requested the latest revision, so the call must not fail with a compaction
+		// error. Restart the read.
 		l = a.newLarge(ctx)
 		if page, err = a.core.Range(ctx, who, r); err != nil {
 			l.drop()

@@ -128,8 +128,8 @@ func (s maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.Has
 	return &pb.HashResponse{Header: s.headerAt(h.Header.Revision).proto(), Hash: h.Hash}, nil
 }
 
-// emptyHash is etcd's hash of an empty store. It is reported in place of Holdfast's value, 0, which
-// JSON would omit.
+// emptyHash is etcd's hash of an empty store. Holdfast's hash of an empty store is 0, which JSON
+// would omit, so emptyHash is reported instead.
 const emptyHash = 1084519789
 
 func (s maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {

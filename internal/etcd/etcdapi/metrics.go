@@ -15,8 +15,8 @@ import (
 // This file counts calls and exports the counts, along with core's statistics, under etcd's metric
 // names.
 
-// method holds the counters of one gRPC method. They are plain atomics, so counting a call costs
-// only a few additions.
+// method holds the counters of one gRPC method. The counters are atomic integers, so counting a
+// call costs only a few additions.
 type method struct {
 	service, short, kind string
 	name                 string // full method name

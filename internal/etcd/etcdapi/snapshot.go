@@ -26,8 +26,8 @@ func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_Sna
 	if err != nil {
 		return err
 	}
-	// Read the store in a separate goroutine, so that it can be released when the state is replaced
-	// even if the client has stopped reading.
+	// Read the store in a separate goroutine, so that the store can be released when the state is
+	// replaced even if the client has stopped reading.
 	messages := make(chan *pb.SnapshotResponse)
 	ended := s.receive(snapshotMethod, func() error {
 		defer close(messages)

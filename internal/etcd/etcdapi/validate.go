@@ -85,8 +85,8 @@ func (r *rangeRequest) checkStream() error {
 const noLimit = 1 << 40
 
 // query translates r, which must have been checked. As in etcd, a sort target other than the key
-// sorts even without an order. But the limit then applies to the sorted range, whereas etcd sorts
-// only the first keys.
+// enables sorting even if no sort order is specified. In that case, Holdfast applies the limit
+// after sorting the whole range, whereas etcd sorts only the first keys.
 func (r *rangeRequest) query() mvcc.Query {
 	q := mvcc.Query{
 		Span: spanOf(r.key, r.end), Revision: r.revision, Limit: r.limit, KeysOnly: r.keysOnly, CountOnly: r.countOnly,
@@ -200,8 +200,8 @@ func (o *requestOp) check(budget int) error {
 
 // checkOverlap rejects a list of operations that writes a key twice. Following etcd's rules, it
 // looks for two puts of the same key, or a put of a key covered by a delete, in the list and its
-// nested transactions. The two branches of a transaction may use the same keys, because only one of
-// them runs, and deletes may overlap. A delete without an upper bound is not checked, because etcd
+// nested transactions. The two branches of a transaction may use the same keys, because only one
+// branch runs. Deletes may overlap. A delete without an upper bound is not checked, because etcd
 // interprets its end as the literal key "\x00" here. Clients can therefore delete everything and
 // write new keys in one transaction.
 func checkOverlap(ops []requestOp) error {

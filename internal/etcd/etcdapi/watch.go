@@ -300,9 +300,9 @@ func (s *watchSession) events(ctx context.Context, stream *watch.Stream) (err er
 
 // deliver writes one message of stream, unless another stream has replaced it. created is the
 // number of watches when the message was received. A progress message does not cover watches that
-// were created later. But the client would apply it to all watches, and after reconnecting it would
-// miss events of the new ones. So in this case deliver drops the message and requests progress
-// again.
+// were created later. However, the client would apply the message to all watches and would miss
+// events of the new watches after reconnecting. If watches were created in the meantime, deliver
+// therefore drops the progress message and requests progress again.
 func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created int64) error {
 	// Encode before locking for the write, because encoding may read a previous version from disk.
 	s.mu.Lock()

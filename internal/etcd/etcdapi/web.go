@@ -93,7 +93,7 @@ func (h *webHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		allowOrigin(w, origin)
 	case origin != "" && !sameOrigin(origin, r.Host):
 		// Preventing the page from reading the response is not enough. The browser would still send
-		// the request, or open the websocket, with its user's certificate.
+		// the request, or open the websocket, with the user's client certificate.
 		http.Error(w, "requests from this origin are not allowed", http.StatusForbidden)
 		return
 	}

@@ -136,8 +136,8 @@ func (s *streamResponseWriter) Write(b []byte) (int, error) { return s.body.Writ
 func (s *streamResponseWriter) WriteHeader(int)             {}
 func (s *streamResponseWriter) Flush()                      {}
 
-// bodyLimit is the maximum size of a JSON request. Base64 and escapes make it larger than the same
-// gRPC message.
+// bodyLimit is the maximum size of a JSON request. Base64 encoding and escaping make a JSON request
+// larger than the equivalent gRPC message.
 func (a *API) bodyLimit() int64 { return 2 * int64(limits.Message(a.o.MaxRequestBytes)) }
 
 // limitBody limits the size of a request's body or, for streams, of each message.

@@ -7,8 +7,8 @@ import (
 )
 
 // This file decodes the most frequent requests from protobuf's wire format. The readers handle only
-// the common cases. In all others (an error, a message in a oneof that occurs twice and has to be
-// merged, deep nesting) they return false, and the codec uses proto.Unmarshal instead. If a reader
+// the common cases. For invalid input, repeated oneof messages that must be merged, or deep
+// nesting, the readers return false, and the codec uses proto.Unmarshal instead. If a reader
 // accepts a request, the result is exactly that of proto.Unmarshal (FuzzRequests).
 //
 // The byte slices of a request point into the buffer it was read from.

@@ -5,8 +5,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// A wireMessage is a response with a hand-written encoding. Its bytes are the same as those of
-// proto.Marshal for the matching etcdserverpb message (TestResponsesMatchProto, FuzzResponses).
+// A wireMessage is a response with a hand-written encoding. The encoding is identical to the output
+// of proto.Marshal for the matching etcdserverpb message (TestResponsesMatchProto, FuzzResponses).
 type wireMessage interface {
 	wireSize() int
 	appendWire(b []byte) []byte
@@ -171,8 +171,8 @@ func (r *txnResponse) appendWire(b []byte) []byte {
 	return b
 }
 
-// watchResponse is etcdserverpb.WatchResponse. Each of its events is already encoded as a whole
-// field (see encodeEvent), and shared by all watchers that receive it.
+// watchResponse is etcdserverpb.WatchResponse. Each event is pre-encoded as a complete field (see
+// encodeEvent). The encoded event is shared by all watchers that receive it.
 type watchResponse struct {
 	header          header
 	id              int64

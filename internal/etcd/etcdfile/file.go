@@ -137,8 +137,8 @@ const (
 	version = 2
 )
 
-// meta returns one of the two meta pages. They have different transaction IDs, and readers use the
-// page with the higher ID.
+// meta returns one of the two meta pages. The meta pages have different transaction IDs, and
+// readers use the page with the higher ID.
 func (f *File) meta(id uint64) []byte {
 	b := appendPageHeader(make([]byte, 0, pageBytes), id, flagMeta, 0, 0)
 	for _, v := range [...]uint32{magic, version, pageBytes, 0} {

@@ -25,7 +25,8 @@ func variable(flag string) string {
 }
 
 // fromEnv sets flags that are not on the command line from ETCD_* variables. A variable that
-// matches no flag may belong to another program or an earlier release, so it is only logged.
+// matches no flag may belong to another program or an earlier release, so such a variable is logged
+// and ignored.
 func (p *parser) fromEnv(env map[string]string) error {
 	used := map[string]bool{"ETCD_CONFIG_FILE": true, "ETCD_UNSUPPORTED_ARCH": true, "ETCD_VERIFY": true}
 	if env["ETCD_VERSION"] != "" {
@@ -83,8 +84,8 @@ func (p *parser) setVariable(name, key, value string) error {
 	return nil
 }
 
-// warnUnknownVariables logs the names of ETCD_* variables that etcd does not recognize either.
-// Their values are not logged, because they may be secrets.
+// warnUnknownVariables logs the names of ETCD_* variables that etcd does not recognize either. The
+// values are not logged, because they may contain secrets.
 func (p *parser) warnUnknownVariables(env map[string]string, used map[string]bool) {
 	gone := map[string]string{}
 	for name, why := range removed() {

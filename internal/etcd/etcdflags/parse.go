@@ -27,8 +27,9 @@ type Options struct {
 	Stderr  io.Writer // receives usage errors
 	// ReadFile reads the configuration file.
 	ReadFile func(path string) ([]byte, error)
-	// DefaultHost returns this host's address on its default route. It is used for advertise URLs
-	// when the listen URL is a wildcard. ok is false if there is none.
+	// DefaultHost returns this host's address on its default route. The address is used for
+	// advertise URLs when the listen URL is a wildcard. ok is false if the host has no such
+	// address.
 	DefaultHost func() (host string, ok bool)
 	// Build is the source revision printed by --version, or empty if it is unknown.
 	Build string
@@ -69,9 +70,10 @@ type parser struct {
 	inspected map[string]Setting // if not nil, keys of the file are collected here instead of being set
 }
 
-// Parse parses args, which excludes the program name, and the environment. If it returns an
+// Parse parses args, which excludes the program name, and the environment. If Parse returns an
 // ExitError, the caller only needs to exit. The caller must log any other error and exit with code 1.
-// The Result is valid even in that case, so that the log can be opened as configured.
+// The Result is valid even if Parse returns an error, so that the log can be opened as
+// configured.
 func Parse(args []string, o Options) (*Result, error) {
 	p := newParser(o)
 	err := p.run(args)
@@ -173,8 +175,8 @@ func (p *parser) run(args []string) error {
 	return err
 }
 
-// VersionText returns the text for --version. It has the same four lines as etcd's, so that scripts
-// and etcd's test suite can parse it.
+// VersionText returns the text for --version. The text has the same four lines as etcd's output,
+// for compatibility with scripts and etcd's test suite.
 func VersionText(build string) string {
 	if build == "" {
 		build = "Not provided (use ./build instead of go build)"

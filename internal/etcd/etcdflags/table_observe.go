@@ -43,17 +43,17 @@ func featureFlags() []flagSpec {
 	return []flagSpec{
 		{name: "corrupt-check-time", section: features, class: honoured, usage: "Duration of time between cluster corruption check passes (0 to disable).", bind: func(c *cfg) binding { return duration(&c.Checks.CorruptCheckInterval) }},
 		{name: "compact-hash-check-time", section: features, class: ignored, def: "1m0s", free: positiveDuration, usage: "Ignored: use --corrupt-check-time, which does not depend on compaction.", why: "--compact-hash-check-time has no effect: --corrupt-check-time compares the members at a common revision"},
-		{name: "compaction-batch-limit", section: features, class: honoured, usage: "Number of rows processed in each compaction batch. If neither this flag nor --compaction-sleep-interval is set, the batch size is 128 rows and grows under heavy write load. An unset value is reported as 1000.", bind: func(c *cfg) binding { return entries(&c.Compaction.BatchLimit, 1000, true) }},
-		{name: "compaction-sleep-interval", section: features, class: honoured, usage: "Sleep interval between compaction batches. If unset, compaction sleeps for the duration of the previous batch, and does not sleep when there are no writes. An unset value is reported as 10ms.", bind: func(c *cfg) binding { return shownAs(&c.Compaction.SleepInterval, 10*time.Millisecond) }},
+		{name: "compaction-batch-limit", section: features, class: honoured, usage: "Number of rows processed in each compaction batch. If neither this flag nor --compaction-sleep-interval is set, the batch size is 128 rows and grows under heavy write load. If the flag is unset, its value is reported as 1000.", bind: func(c *cfg) binding { return entries(&c.Compaction.BatchLimit, 1000, true) }},
+		{name: "compaction-sleep-interval", section: features, class: honoured, usage: "Sleep interval between compaction batches. If unset, compaction sleeps for the duration of the previous batch, and does not sleep when there are no writes. If the flag is unset, its value is reported as 10ms.", bind: func(c *cfg) binding { return shownAs(&c.Compaction.SleepInterval, 10*time.Millisecond) }},
 		{name: "watch-progress-notify-interval", section: features, class: honoured, usage: "Duration of periodical watch progress notification.", bind: func(c *cfg) binding { return duration(&c.Watch.ProgressInterval) }},
 		{name: "warning-apply-duration", section: features, class: honoured, usage: "Warning is generated if requests take more than this duration.", bind: func(c *cfg) binding { return duration(&c.Checks.WarnApply) }},
 		{name: "bootstrap-defrag-threshold-megabytes", section: features, class: ignored, def: "0", free: flagNumber, usage: "Ignored: disk space is reclaimed without defragmentation.", why: "Skipping defragmentation: --bootstrap-defrag-threshold-megabytes has no effect, because disk space is reclaimed in the background"},
 		{name: "max-learners", section: features, class: honoured, usage: "Set the max number of learner members allowed in the cluster membership.", bind: func(c *cfg) binding { return number(&c.Raft.MaxLearners) }},
 		{name: "downgrade-check-time", section: features, class: ignored, def: "5s", free: flagDuration, usage: "Ignored: downgrades are coordinated through the replicated feature level.", why: "--downgrade-check-time has no effect: members follow the replicated feature level"},
-		{name: "snapshot-catchup-entries", section: features, class: honoured, usage: "Number of entries retained after log truncation so that a slow follower can catch up. If unset, up to 128 MiB of entries are retained, although the value is reported as 5000.", bind: func(c *cfg) binding { return entries(&c.Raft.CatchUpEntries, 5000, false) }},
+		{name: "snapshot-catchup-entries", section: features, class: honoured, usage: "Number of entries retained after log truncation so that a slow follower can catch up. If unset, up to 128 MiB of entries are retained, and the flag's value is reported as 5000.", bind: func(c *cfg) binding { return entries(&c.Raft.CatchUpEntries, 5000, false) }},
 
 		{name: "unsafe-no-fsync", section: unsafe, class: ignored, quiet: true, def: "false", free: flagBool, usage: "Ignored: acknowledged writes are always durable.", why: "--unsafe-no-fsync has no effect: acknowledged writes are always durable; for a disposable cluster, put the data directory on a tmpfs"},
-		{name: "force-new-cluster", section: unsafe, class: honoured, usage: "Force the creation of a new one-member cluster from this member's data. Takes effect only once, and fails if another member responds.", bind: func(c *cfg) binding { return boolean(&c.Bootstrap.ForceNewCluster) }},
+		{name: "force-new-cluster", section: unsafe, class: honoured, usage: "Force the creation of a new one-member cluster from this member's data. The flag takes effect only once. Startup fails if another member is reachable.", bind: func(c *cfg) binding { return boolean(&c.Bootstrap.ForceNewCluster) }},
 	}
 }
 
@@ -74,7 +74,7 @@ func ownFlags() []flagSpec {
 		{name: "config-file", section: own, class: action, usage: "Path to the server configuration file, in etcd's format. If set, all other flags and ETCD_* variables are ignored."},
 		{name: "version", section: own, class: action, usage: "Print the version and exit."},
 		{name: "seal-kek", section: own, class: honoured, usage: "Location of the key encryption key (KEK) for the data directory: file:PATH, env:VARIABLE, passphrase-file:PATH, credential:NAME or recovery-file:PATH (default: file:DATA-DIR.kek).", bind: func(c *cfg) binding { return text(&c.Seal.KEK) }},
-		{name: "close-expired-connections", section: own, class: honoured, usage: "Close client connections when the client certificate expires. Such connections remain open in etcd.", bind: func(c *cfg) binding { return boolean(&c.TLS.CloseExpired) }},
+		{name: "close-expired-connections", section: own, class: honoured, usage: "Close client connections when the client certificate expires. By contrast, etcd keeps connections open after the certificate expires.", bind: func(c *cfg) binding { return boolean(&c.TLS.CloseExpired) }},
 		{name: "skip-entry", section: own, class: honoured, usage: "Raft log entry to skip, as INDEX:HASH. To recover from an entry that crashes members, start every member once with this flag.", bind: func(c *cfg) binding { return text(&c.SkipEntry) }},
 		{name: "audit-prefixes", section: own, class: honoured, usage: "Comma-separated list of key prefixes whose reads and writes are recorded in the audit log. Values are not recorded.", bind: func(c *cfg) binding { return list(&c.Audit.Prefixes) }},
 		{name: "audit-to", section: own, class: honoured, usage: "Comma-separated list of destinations to which the audit log is streamed: syslog:, syslog+tls://HOST:PORT, file:///PATH, https://HOST/PATH (docs/security/audit-log.md).", bind: func(c *cfg) binding { return list(&c.Audit.To) }},
@@ -96,8 +96,8 @@ func legacyFlags() []flagSpec {
 	return flags
 }
 
-// alias is the old name of a flag that etcd has renamed. Its value is used for the new name, with a
-// warning.
+// alias is the old name of a flag that etcd has renamed. Setting an alias sets the renamed flag and
+// logs a warning.
 type alias struct{ old, name, gate string }
 
 // aliases returns the experimental flags that etcd 3.7 removed but that existing systemd units may
@@ -127,8 +127,8 @@ func aliases() []alias {
 	)
 }
 
-// removed maps flags from older releases to a message about their replacement. Using such a flag is
-// an error with that message. The corresponding environment variable or configuration file key only
+// removed maps flags from older releases to a message about their replacement. Using a removed flag
+// fails with that message. The corresponding environment variable or configuration file key only
 // causes a warning.
 func removed() map[string]string {
 	return map[string]string{

@@ -100,8 +100,8 @@ func (d *Database) applied() (index uint64, err error) {
 	return index, err
 }
 
-// compactRevision returns the revision below which history has been discarded. etcd records it
-// before it removes the rows, and again afterwards.
+// compactRevision returns the revision below which history has been discarded. etcd records this
+// revision both before and after removing the rows.
 func compactRevision(tx *bolt.Tx) int64 {
 	rev := int64(-1)
 	for _, key := range []string{"scheduledCompactRev", "finishedCompactRev"} {

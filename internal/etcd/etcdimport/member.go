@@ -93,8 +93,8 @@ func (d *Database) describe(dir, walDir string) (*Member, error) {
 }
 
 // members lists the members of the cluster. configured holds the member IDs in the latest Raft
-// snapshot, if there is one. It is needed because a restore by etcd 3.4 leaves the previous
-// cluster's members in the database, although they are not in the Raft configuration.
+// snapshot, if there is one. The IDs are needed because a restore by etcd 3.4 leaves the previous
+// cluster's members in the database, although those members are not in the Raft configuration.
 func (d *Database) members(t *tail, configured []uint64) (members []state.Member, err error) {
 	if t.restored() {
 		for _, a := range t.added {

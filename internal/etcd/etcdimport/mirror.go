@@ -213,7 +213,7 @@ func (m *Mirror) fetchRevision(ctx context.Context) error {
 }
 
 // checkUsers returns an error if etcd's users or roles have changed, which watches do not report.
-// Each check adds an entry to etcd's Raft log, so it is called infrequently.
+// Each check adds an entry to etcd's Raft log, so checkUsers is called infrequently.
 func (m *Mirror) checkUsers(ctx context.Context) error {
 	m.usersCheckedAt = time.Now()
 	auth, err := m.Client.AuthStatus(ctx)
@@ -246,8 +246,8 @@ func (m *Mirror) cutOver(ctx context.Context) (done bool, err error) {
 	return err == nil && m.current == m.f.l.Revision(), err
 }
 
-// syncLeases synchronizes the set of leases with etcd. Their TTLs restart, as they do after a
-// leader change in etcd.
+// syncLeases synchronizes the set of leases with etcd. Lease TTLs are reset, as after a leader
+// change in etcd.
 func (m *Mirror) syncLeases(ctx context.Context) error {
 	list, err := m.Client.Leases(ctx)
 	if err != nil {
@@ -281,7 +281,7 @@ func (m *Mirror) syncLeases(ctx context.Context) error {
 }
 
 // WrittenSince reports whether etcd has accepted writes after revision, at which the copy ended.
-// Such writes exist only in etcd.
+// Writes after that revision exist only in etcd.
 func (m *Mirror) WrittenSince(ctx context.Context, revision int64) (bool, error) {
 	if err := m.fetchRevision(ctx); err != nil || m.current == revision {
 		return false, err

@@ -15,8 +15,9 @@ import (
 )
 
 // etcd 3.4 records the index of an entry only if the entry changes a key or a user. After a clean
-// stop its log can therefore end with entries that look unapplied: leases, deletions of missing
-// keys, transactions whose comparison failed. This file checks whether the database reflects them.
+// shutdown, the log can therefore end with entries that appear to be unapplied, such as lease
+// requests, deletions of missing keys, and transactions whose comparison failed. This file checks
+// whether the database reflects these entries.
 
 // settle returns the index up to which all entries are reflected in the database, and the index of
 // the last later entry that may change data, or 0 if there is none.

@@ -260,7 +260,7 @@ func (t *tail) entry(b []byte) error {
 }
 
 // writesData reports whether a request may change keys, leases or users. Unknown requests are
-// assumed to do so.
+// treated as writes.
 func writesData(request []byte) (writes bool, err error) {
 	old := false
 	err = fields(request, func(n protowire.Number, _ uint64, _ []byte) {

@@ -69,8 +69,8 @@ func checkContacts(list []string) error {
 	return nil
 }
 
-// accountOf returns the account that uses k, or nil if there is none. A key that an account has
-// replaced may be used again: its index row remains and is overwritten.
+// accountOf returns the account that uses k, or nil if there is none. A key can be reused after a
+// key rollover, in which case its stale index row is overwritten.
 func (s *Server) accountOf(c *call, k *key) (row, *account, error) {
 	var id string
 	r, err := s.read(c.ctx, keyRows+c.name+"/"+k.thumbprint(), &id)

@@ -94,8 +94,8 @@ func (s *Server) RevokeKey(ctx context.Context, who policy.Principal, name, id s
 	})
 }
 
-// RevokeAccount revokes an account, so that all its further requests are rejected. Its certificates
-// stay valid.
+// RevokeAccount revokes an account, so that subsequent requests from the account are rejected.
+// Certificates issued to the account remain valid.
 func (s *Server) RevokeAccount(ctx context.Context, who policy.Principal, name, id string) error {
 	if err := s.o.Authority.Administer(who, "acme account revoke", name+", "+id); err != nil {
 		return err

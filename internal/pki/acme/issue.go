@@ -270,9 +270,9 @@ func (s *Server) serveRenewalInfo(c *call, id string) error {
 }
 
 // replaceable returns the row key of the certificate that an order asks to replace, or "" unless
-// this account ordered that certificate from this CA. That case is not an error: a client that
-// passes a new challenge can always order, even if its certificate has expired, predates a
-// rotation, or came from another CA.
+// this account ordered that certificate from this CA. An empty result is not an error. A client
+// that passes a new challenge can always place an order, even if its previous certificate has
+// expired, predates a rotation, or came from another CA.
 func (s *Server) replaceable(c *call, id string) (string, error) {
 	n, cert, err := s.certificateByID(c, id)
 	if errors.As(err, new(*problem)) {

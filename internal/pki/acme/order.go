@@ -188,8 +188,8 @@ func (s *Server) newOrder(c *call, _ string) error {
 	}
 	o.id = timeKey(o.Expires) + "-" + random
 	o.row = row{key: orderRows + o.id}
-	// Concurrent orders from one account conflict on the account's row. The loser rereads the count
-	// and retries.
+	// Concurrent orders from one account conflict on the account's row. On a conflict, the request
+	// rereads the count and retries.
 	for range 20 {
 		if err = s.write(c.ctx, change{o.row, o}, change{c.row, c.account}); !errors.Is(err, errConcurrentUpdate) {
 			break

@@ -121,9 +121,9 @@ func (d dialer) connect(ctx context.Context, host, port string) (net.Conn, error
 }
 
 // reachable reports whether a member may connect to an address on behalf of an untrusted client.
-// Private networks are allowed, because serving them is the purpose of a private CA. Loopback and
-// cloud metadata addresses are not, because their services trust any connection from the member's
-// host.
+// Private networks are allowed, because a private CA serves hosts on such networks. Loopback and
+// cloud metadata addresses are blocked, because the services at these addresses trust any
+// connection from the member's host.
 func reachable(to netip.Addr) bool {
 	for _, p := range blockedNetworks() {
 		if p.Contains(to) {

@@ -47,9 +47,9 @@ func (d *Directory) lookupServed(ctx context.Context, name string, serializable 
 	return nil, pkitypes.ErrNoSuchAuthority.WithHint("CA %s has no such key; it may have been removed by a rotation", base)
 }
 
-// NameAt returns the name of the CA whose CRL or certificate is served at the URL path at. The
-// result is name, unless only the certificates of the previous key contain that path. In that case
-// it is the name of the previous generation.
+// NameAt returns the name of the CA whose CRL or certificate is served at the URL path at. If only
+// certificates signed by the previous key contain the path, NameAt returns the name of the previous
+// generation. Otherwise NameAt returns name.
 func (d *Directory) NameAt(ctx context.Context, name, at string) string {
 	n, err := d.lookup(ctx, name, true)
 	if err != nil || n.hasAddress(at) {

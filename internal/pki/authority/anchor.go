@@ -14,8 +14,8 @@ import (
 // this level, hosts would rewrite ca.pem whenever a different member responds.
 const anchorLevel = state.RotationLevel
 
-// trustAnchor returns the certificate that relying parties of n should trust. It is self-signed so
-// that all TLS libraries accept it as a trust anchor.
+// trustAnchor returns the certificate that relying parties of n should trust. The certificate is
+// self-signed so that all TLS libraries accept it as a trust anchor.
 func (n *CA) trustAnchor() *x509.Certificate {
 	if n.anchor != nil {
 		return n.anchor

@@ -18,8 +18,8 @@ type PublicRefusal struct {
 	Action, Remote, Reason string
 	Credential             string // description of the presented credential, without its secret
 	Certificate            string // ISSUER/SERIAL, if the credential is a certificate of this cluster
-	// Proven is true if the caller holds a credential that an admin issued. Any anonymous client
-	// can cause the other rejections.
+	// Proven is true if the caller holds a credential that an admin issued. If Proven is false, any
+	// anonymous client could have caused the rejection.
 	Proven bool
 }
 
@@ -78,8 +78,8 @@ func (b *base) auditRefusal(ctx context.Context, who policy.Principal, action st
 }
 
 // checkNotFailedOver returns an error for a request on the public port after a failover. This
-// cluster does not learn what its successor revokes, and the successor would have no record of a
-// new certificate.
+// cluster does not receive revocations from its successor, and the successor would have no record
+// of certificates issued here.
 func (b *base) checkNotFailedOver(ctx context.Context) error {
 	if attemptOf(ctx) != nil && b.o.Core.FailedOver() {
 		return pkitypes.ErrTakenOver.WithHint("send the request to the cluster that has taken over")

@@ -83,7 +83,7 @@ type Options struct {
 }
 
 // Authority is one member's instance of the cluster's certificate authority. Its exported fields
-// are the parts listed in the package comment. Callers name the part that they use, as in
+// are the parts listed in the package comment. Callers access methods through these fields, as in
 // a.Signing.Sign. An Authority is safe for concurrent use.
 type Authority struct {
 	*base

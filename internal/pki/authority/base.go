@@ -180,8 +180,8 @@ const (
 	actionAdmit = "join token use"
 )
 
-// Administer returns an error unless who is an admin. Otherwise it writes the action to the audit
-// log before the caller performs it. subject is the object of the action.
+// Administer returns an error unless who is an admin. For an admin, Administer writes the action to
+// the audit log before the caller performs the action. subject is the object of the action.
 func (b *base) Administer(who policy.Principal, action, subject string) error {
 	if err := b.mayAdminister(who, action); err != nil {
 		return err

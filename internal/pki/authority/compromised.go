@@ -27,8 +27,8 @@ func compromisedKey(cert *x509.Certificate) []byte {
 	return []byte(compromisedPrefix + certs.KeyDigest(cert))
 }
 
-// refuseCompromised returns an error if the key of cert is compromised. It reads this member's
-// local state, so the caller's commit must also check the row.
+// refuseCompromised returns an error if the key of cert is compromised. The check uses this
+// member's local state, so the caller's commit must also check the key's row.
 func (rs *records) refuseCompromised(ctx context.Context, cert *x509.Certificate) error {
 	kv, err := rs.getKV(ctx, compromisedKey(cert), true)
 	if err == nil && kv != nil {

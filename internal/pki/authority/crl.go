@@ -56,8 +56,8 @@ type CRLs struct {
 	}
 }
 
-// Get returns the current CRL from this member's local state. It never creates a CRL, because
-// unauthenticated clients can call it. If name ends with DeltaSuffix, it returns the delta CRL.
+// Get returns the current CRL from this member's local state. Get never creates a CRL, because it
+// serves unauthenticated clients. If name ends with DeltaSuffix, Get returns the delta CRL.
 func (rl *CRLs) Get(ctx context.Context, name string) (*CRL, error) {
 	name, delta := strings.CutSuffix(name, pkitypes.DeltaSuffix)
 	n, err := rl.directory.lookupServed(ctx, name, true)
@@ -177,8 +177,8 @@ const omitKeyIDLevel = 3
 // date of the CRL.
 const cappedLevel = state.RotationLevel
 
-// From these feature levels, all members take delta CRLs into account when they number a full CRL,
-// and serve key-specific URLs.
+// From these feature levels, all members account for delta CRLs when assigning a number to a full
+// CRL, and serve key-specific URLs.
 const (
 	deltaLevel = state.SecretLevel
 	keyedLevel = state.SecretLevel

@@ -52,8 +52,8 @@ func (rl *CRLs) renewSmall(ctx context.Context, n *CA) error {
 	return err
 }
 
-// RenewLargeCRLs renews the large full CRLs that Maintain skips. Each takes seconds to sign, so the
-// leader calls it concurrently with Maintain.
+// RenewLargeCRLs renews the large full CRLs that Maintain skips. Signing a large CRL takes several
+// seconds, so the leader runs RenewLargeCRLs concurrently with Maintain.
 func (rl *CRLs) RenewLargeCRLs(ctx context.Context) error {
 	if rl.own.Root() == nil {
 		return nil
@@ -76,7 +76,7 @@ func (rl *CRLs) RenewLargeCRLs(ctx context.Context) error {
 }
 
 // renewCRL signs new CRLs if the current CRLs are due or are missing a revocation that this member
-// has applied. It does not repeat the work for revocations that arrive while it runs.
+// has applied. Revocations that arrive during the call do not trigger another renewal.
 func (rl *CRLs) renewCRL(ctx context.Context, n *CA) error {
 	if n.Certificate() == nil || n.Name == rootName {
 		return nil

@@ -27,8 +27,8 @@ var (
 )
 
 // deltas creates the delta CRLs of one issuer (RFC 5280 section 5.2.4). A delta CRL lists the
-// revocations since a full CRL, called the base. Its entries come from a journal, so the cost does
-// not depend on the size of the full CRL.
+// revocations since a full CRL, called the base. The entries of a delta CRL are read from a
+// journal, so the cost does not depend on the size of the full CRL.
 //
 // Full and delta CRLs share one sequence of CRL numbers. The delta CRL takes the next number, and
 // the full CRL follows with the same number, date and revocations. A delta CRL therefore never
@@ -159,8 +159,8 @@ func (l *crlState) next(now time.Time) *crlRecord {
 	return &crlRecord{Number: after.Number + 1, Made: now.UTC().Truncate(time.Second), This: certs.ListDate(now, after.This), Revision: l.revision, Changes: l.changes}
 }
 
-// enabled reports whether the issuer publishes delta CRLs. An admin must enable them, because
-// OpenSSL can be tricked into accepting a delta CRL as the full CRL.
+// enabled reports whether the issuer publishes delta CRLs. Delta CRLs must be enabled explicitly,
+// because OpenSSL can be tricked into accepting a delta CRL as the full CRL.
 func (d deltas) enabled(l crlState) bool {
 	return l.full != nil && len(l.full.Freshest) > 0 && !d.n.keyless && d.o.Now().Before(d.n.Certificate().NotAfter)
 }
@@ -171,8 +171,8 @@ func (d deltas) served(ctx context.Context) (*crlRecord, error) {
 	if err != nil || !d.enabled(l) || l.delta == nil {
 		return nil, err
 	}
-	// A delta CRL that is older than the full CRL is about to be replaced. Until then, it must not
-	// be served as current.
+	// A delta CRL that is older than the full CRL is about to be replaced. The outdated delta CRL
+	// must not be served as current.
 	if l.delta.Changes < l.full.Changes {
 		return nil, nil
 	}

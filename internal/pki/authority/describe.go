@@ -111,8 +111,8 @@ func (s *Search) selects(r *issuedRecord, now time.Time) bool {
 		(s.By == "" || r.By == s.By || strings.HasPrefix(r.By, s.By+" (") || r.Grant == s.By)
 }
 
-// searchPage is the maximum number of certificates that one call examines. It keeps each call short
-// even if a search matches only a few of a million certificates.
+// searchPage is the maximum number of certificates that one call examines. The limit keeps each
+// call short even if a search matches only a few of a million certificates.
 const searchPage = 20_000
 
 // Index returns a page of the certificates that a CA has issued, starting at the serial number

@@ -111,9 +111,10 @@ func (d *Directory) all(ctx context.Context, serializable bool) ([]*CA, error) {
 }
 
 // Anchors returns the CA certificates that the holder of a certificate issued by n should trust.
-// For a named CA, this is a self-signed certificate of that CA, so that no other CA's certificates
-// are accepted. During a rotation, the certificate of the other generation is included. For a
-// built-in issuer, it is the cluster root, which verifies the members.
+// For a named CA, the trust anchor is a self-signed certificate of that CA, so that no other CA's
+// certificates are accepted. During a rotation, the certificate of the other generation is
+// included. For a built-in issuer, the trust anchor is the cluster root, which is used to verify
+// member certificates.
 func (d *Directory) Anchors(ctx context.Context, n *CA) ([]*x509.Certificate, error) {
 	if n.Mode == pkitypes.ModeRole || n.Name == rootName {
 		return d.own.Roots(), nil
@@ -200,7 +201,7 @@ func (d *Directory) importOf(ctx context.Context, name string, serializable bool
 }
 
 // unfinishedImport returns the import in progress for name, or nil if there is none. If own is not
-// nil, only an import of its key is returned.
+// nil, the import is returned only if it has the same key as own.
 func (d *Directory) unfinishedImport(ctx context.Context, name string, own *x509.Certificate) (*pkitypes.Import, error) {
 	r, err := d.importOf(ctx, name, true)
 	if err != nil || r == nil || r.Finished || own != nil && !bytes.Contains(r.Certificate, own.RawSubjectPublicKeyInfo) {

@@ -26,8 +26,8 @@ import (
 const (
 	reminderPrefix = "ending/"
 	latestPrefix   = "latest/"
-	// minReminderLifetime is the minimum lifetime for which a reminder is written. Shorter
-	// certificates are used for a single job or renewed automatically.
+	// minReminderLifetime is the minimum lifetime for which a reminder is written. Certificates
+	// with shorter lifetimes are used for a single job or renewed automatically.
 	minReminderLifetime = 7 * 24 * time.Hour
 	// remindAfterExpiry is how long a certificate is still reported after it has expired.
 	remindAfterExpiry = 7 * 24 * time.Hour
@@ -50,10 +50,10 @@ type latestRecord struct {
 	NotAfter time.Time `json:"notAfter"`
 }
 
-// warnFrom returns the time at which expiry warnings for a certificate begin. This is a quarter of
-// its lifetime before it expires, but at most 30 days, as for member certificates. A renewed
-// certificate is assumed to be renewed automatically after two thirds of its lifetime, so its
-// warnings begin when a sixth of the lifetime remains.
+// warnFrom returns the time at which expiry warnings for a certificate begin. As for member
+// certificates, warnings begin when a quarter of the lifetime remains, but no earlier than 30 days
+// before expiry. A renewed certificate is assumed to be renewed automatically after two thirds of
+// its lifetime, so its warnings begin when a sixth of the lifetime remains.
 func warnFrom(r *issuedRecord) time.Time {
 	life := r.NotAfter.Sub(r.NotBefore)
 	if r.Line != "" {

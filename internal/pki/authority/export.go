@@ -15,8 +15,9 @@ import (
 const actionExport = "authority export"
 
 // Export writes a named CA as JSON lines: a Portable, then the revocations, then the certificates.
-// The output includes everything that was committed before the call. It contains the private key,
-// so the writer that begin returns must encrypt it. begin is not called if the request is rejected.
+// The output includes everything that was committed before the call. The output contains the
+// private key, so the writer that begin returns must encrypt the data. begin is not called if the
+// request is rejected.
 func (m Mover) Export(ctx context.Context, who policy.Principal, name string, begin func() (io.Writer, error)) error {
 	if err := m.mayAdminister(who, actionExport); err != nil {
 		return err

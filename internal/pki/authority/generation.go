@@ -41,7 +41,7 @@ type Trusted struct {
 	// refer to a retired root.
 	Retired []*x509.Certificate
 	// Links holds cross-certificates from each generation's member issuer to the next, oldest
-	// first. They let a member that was offline verify the current issuer.
+	// first. A member that was offline uses the cross-certificates to verify the current issuer.
 	Links []*x509.Certificate
 }
 
@@ -78,7 +78,7 @@ func (t *Trusted) all() (out []*x509.Certificate) {
 }
 
 // maxLinks limits the number of cross-certificates that members add to their chains. A member that
-// was offline for more rotations than this cannot reconnect.
+// was offline for more than maxLinks rotations cannot reconnect.
 const maxLinks = 5
 
 // loaded is a snapshot of the cluster CA, as read from its rows.
@@ -121,8 +121,8 @@ func (is *ClusterIssuers) Load(ctx context.Context) error {
 	return nil
 }
 
-// load retries until the keys match the certificates. They are written in one transaction, but
-// cannot be read in one.
+// load retries until the keys match the certificates. The keys and certificates are written
+// atomically, but cannot be read atomically.
 func (is *ClusterIssuers) load(ctx context.Context) (l *loaded, err error) {
 	for range 5 {
 		if l, err = is.loadOnce(ctx); !errors.Is(err, pkitypes.ErrConcurrentChange) {
@@ -267,7 +267,7 @@ func (is *ClusterIssuers) Refresh(ctx context.Context) (changed bool, err error)
 }
 
 // AppliedRoot returns the current root from this member's local state. The cached value that Root
-// returns may lag slightly behind it.
+// returns may be slightly stale.
 func (is *ClusterIssuers) AppliedRoot(ctx context.Context) (*x509.Certificate, error) {
 	root, err := is.appliedCertificate(ctx, rootName)
 	if err == nil && root == nil {

@@ -115,8 +115,8 @@ type Grants struct {
 }
 
 // Grant creates a grant to request certificates from a CA. The returned token is empty for client
-// certificate, cfssl and OIDC grants. Otherwise only the token's hash is stored. The grant's limits
-// can only narrow the CA's policy, which is evaluated again for each request.
+// certificate, cfssl and OIDC grants. For token grants, only the token's hash is stored. The
+// grant's limits can only narrow the CA's policy, which is evaluated again for each request.
 func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantRequest) (*Grant, certs.Token, error) {
 	none := certs.Token{}
 	if err := gs.mayAdminister(who, actionGrant); err != nil {
@@ -345,9 +345,9 @@ func (r *grantRecord) auditSuffix() string {
 	return fmt.Sprintf(", for %s with the grant %s", r.To, r.ID)
 }
 
-// recordUse adds the grant's conditions and rows to the issuance of a certificate. Only a grant
-// with a certificate limit is updated each time, so other grants can be used concurrently without
-// conflicts.
+// recordUse adds the grant's conditions and rows to the issuance of a certificate. The grant's row
+// is updated only if the grant has a certificate limit, so unlimited grants can be used
+// concurrently without conflicts.
 func (gs *Grants) recordUse(r *grantRecord, i *issuance, n *CA) error {
 	if r == nil {
 		return nil

@@ -18,8 +18,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// An OIDC grant has no secret. It can be used by any workload that has a matching token signed by
-// the grant's issuer.
+// An OIDC grant has no secret. The grant can be used by any workload that has a matching token
+// signed by the grant's issuer.
 
 const (
 	oidcPrefix = "oidc/"

@@ -6,7 +6,8 @@ import (
 )
 
 // Earlier releases could issue a client certificate for a common name that its grant does not
-// allow. Such certificates cannot be renewed, so an admin must be warned before they expire.
+// allow. Certificates with a disallowed common name cannot be renewed, so an admin must be warned
+// before they expire.
 
 // exceeds reports whether the limits of g prevent the renewal of a certificate issued by n.
 func (r *issuedRecord) exceeds(g *Grant, n *CA) bool {
@@ -18,8 +19,8 @@ func (r *issuedRecord) exceeds(g *Grant, n *CA) bool {
 	return err == nil && g.Limits.AllowRenewal(form, cert) != nil
 }
 
-// ungrantedName returns the common name of a certificate that exceeds the limits of its grant.
-// Otherwise it returns "".
+// ungrantedName returns the common name of a certificate that exceeds the limits of its grant. It
+// returns "" if the certificate is within the limits.
 func (en *Expirations) ungrantedName(ctx context.Context, n *CA, r *issuedRecord) (string, error) {
 	if n == nil || r.Grant == "" {
 		return "", nil

@@ -221,8 +221,8 @@ func (b *importBatch) record(c policy.Certificate, p *pkitypes.PortableRecord) (
 		if dn, err := certs.SubjectOf(leaf); err == nil {
 			r.DN, r.Subject = dn.String(), dn.CommonName()
 		}
-		// An expired certificate is not renewable: it would not be on a CRL even if its holder has
-		// since lost access.
+		// Imported certificates that have expired are not renewable. CRLs omit expired
+		// certificates, so a revocation could go unnoticed.
 		*r.Renewable = p.Renewable && r.Profile != "" && !leaf.IsCA && b.o.Now().Before(leaf.NotAfter)
 	}
 	r.Profile, r.DN, r.By = printable(cmp.Or(r.Profile, profileImported)), printable(r.DN), printable(r.By)

@@ -10,11 +10,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// A host that joins with the name of an unreachable member may be that member's replacement, or it
-// may have the same name by accident, because names default to the host name and cloned machines
-// share it. An admin who creates a token after a member is lost intends to replace that member, and
-// is told that the token will do so. With a token created before the loss, a matching name alone
-// does not replace a member. A matching address does, because two hosts cannot share an address.
+// A host that joins with the name of an unreachable member is not necessarily a replacement for
+// that member. Member names default to the host name, so cloned machines can have the same name. A
+// token that is created after a member becomes unreachable can replace that member, and the admin
+// is notified when creating the token. An older token replaces a member only if the address
+// matches, because two hosts cannot share an address.
 
 // unreachableMembers returns the IDs of the unreachable members, in the format used in a token's
 // row.

@@ -15,8 +15,8 @@ import (
 
 // lineRecord is the row of a renewal line, which consists of a certificate and all of its
 // successive renewals. The row is created by the first renewal. Anyone who had the key of a
-// certificate in the line could have renewed it, so revoking one certificate revokes the whole
-// line.
+// certificate in the line could have renewed that certificate, so revoking one certificate revokes
+// the whole line.
 type lineRecord struct {
 	Ended bool              `json:"ended,omitempty"` // no certificate in the line can be renewed
 	Live  []liveCertificate `json:"live,omitempty"`  // renewals that were valid when the row was last written
@@ -75,9 +75,9 @@ func (l *lineRecord) dropExpired(now time.Time) {
 	l.Live = slices.DeleteFunc(l.Live, func(c liveCertificate) bool { return now.After(c.NotAfter) })
 }
 
-// allowsRenewal reports whether certificates issued by n can be renewed by their holders. This
-// includes the certificates of a previous generation, except for member certificates, which are
-// reissued instead.
+// allowsRenewal reports whether certificates issued by n can be renewed by their holders.
+// Certificates of a previous generation are also renewable, except for member certificates, which
+// are reissued instead.
 func (n *CA) allowsRenewal() bool { return n.certify || n.former && n.role != policy.RoleMember }
 
 // reasonSuperseded is the RFC 5280 reason for a certificate that has been replaced. With this

@@ -89,7 +89,7 @@ func (mc *MemberCertificates) issueTo(ctx context.Context, by policy.Principal, 
 	})
 }
 
-// issueBy signs and records a certificate. If link is not nil, it can mark the certificate as the
+// issueBy signs and records a certificate. If link is not nil, link can mark the certificate as the
 // renewal of another certificate.
 func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authority, by policy.Principal, holder uint64, r certs.Request, link func(*issuance) error) ([]*x509.Certificate, error) {
 	if issuer.Certificate == nil {

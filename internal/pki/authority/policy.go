@@ -23,8 +23,9 @@ const (
 	actionReopen = "authority reopen"
 )
 
-// disabledRecord marks a CA as disabled in its row. The CA's profiles are moved here from the
-// policy, so that members running earlier releases, which ignore this record, also stop issuing.
+// disabledRecord marks a CA as disabled in its row. The CA's profiles are moved from the policy to
+// this record, so that members running earlier releases, which ignore this record, also stop
+// issuing.
 type disabledRecord struct {
 	At       time.Time `json:"at"`
 	By       string    `json:"by"`
@@ -110,8 +111,8 @@ func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name
 }
 
 // Disable stops a CA from issuing certificates. The CA keeps its key and continues to sign CRLs
-// until its own certificate expires, which none of its certificates outlives. If undo is true, the
-// CA is enabled again.
+// until the CA certificate expires. Issued certificates never outlive the CA certificate. If undo
+// is true, the CA is enabled again.
 func (l *Lifecycle) Disable(ctx context.Context, who policy.Principal, name string, undo bool) (*CA, error) {
 	action := actionEnd
 	if undo {

@@ -15,8 +15,8 @@ import (
 
 // ACME, EST and cfssl clients keep the cluster root in a file and are not notified of a new root.
 // The public port therefore keeps serving a certificate that chains to the previous root until an
-// admin finishes the rotation. This does not extend the period in which the previous root is
-// trusted for client certificates.
+// admin finishes the rotation. Serving that certificate does not extend the period in which the
+// previous root is trusted for client certificates.
 
 // previousRoot is the generation of the cluster's CA that the public port still serves.
 type previousRoot struct {
@@ -97,8 +97,8 @@ func (ro *ClusterRotation) pinningClients(ctx context.Context) (clients []string
 }
 
 // keepPrevious decides whether the public port continues to serve a root after it stops signing. If
-// an even older generation is still served, that generation is kept, because clients have not
-// replaced it yet.
+// an even older generation is still served, that generation is kept, because clients still depend
+// on its root.
 func (ro *ClusterRotation) keepPrevious(ctx context.Context, r *rotation) error {
 	if !r.NewRoot || r.Public != nil {
 		return nil

@@ -86,8 +86,9 @@ func (rs *records) revocation(ctx context.Context, issuer, serial string) (*revo
 	return parseRevocation(kv)
 }
 
-// countValid counts the valid certificates that the given issuers have issued, excluding those that
-// the cluster requested for itself. It also returns the latest expiry time among them.
+// countValid counts the valid certificates that the given issuers have issued, excluding
+// certificates that the cluster requested for itself. It also returns the latest expiry time of the
+// counted certificates.
 func (rs *records) countValid(ctx context.Context, issuers map[policy.Role]certs.Authority) (count int, until time.Time, err error) {
 	for role, i := range issuers {
 		if role == policy.RoleMember {

@@ -22,8 +22,8 @@ const (
 	reasonCeased = 5
 )
 
-// SparedAdmin is the admin certificate on the host of a removed member. It is not revoked, because
-// no other admin certificate is valid.
+// SparedAdmin is the admin certificate on the host of a removed member. The certificate is not
+// revoked, because no other admin certificate is valid.
 type SparedAdmin struct {
 	Member string `json:"member"`
 	Serial string `json:"serial"`

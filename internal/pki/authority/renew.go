@@ -22,9 +22,9 @@ const (
 	actionRenew  = "certificate renew"
 	noncePurpose = "renewal nonce"
 	noncePlace   = "public port"
-	// maxNonceAge is the maximum difference between a member's clock and the time in a nonce. It is
-	// half of RepeatWindow, so a request that is retried while its nonce is valid gets the same
-	// certificate as the first attempt.
+	// maxNonceAge is the maximum difference between a member's clock and the time in a nonce. The
+	// value is half of RepeatWindow, so a request that is retried while its nonce is valid gets the
+	// same certificate as the first attempt.
 	maxNonceAge = RepeatWindow / 2
 	// maxCertificateBytes is the maximum size of a presented certificate, which unauthenticated
 	// clients can send. Certificates issued by this package have at most 100 names.
@@ -259,7 +259,7 @@ func (rn *Renewals) certifyRenewal(ctx context.Context, n *CA, form certs.Form, 
 }
 
 // renewable reports whether the holder can renew the certificate. A certificate that was requested
-// with a shorter lifetime than the default is meant to expire, and is not renewable.
+// with a shorter lifetime than the default is considered temporary and is not renewable.
 func (r *issuedRecord) renewable(n *CA) bool {
 	if r.needsProof() != nil {
 		return false

@@ -12,8 +12,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// retiredIssuers returns the rotated issuers whose keys have been deleted. Their certificates can
-// still be renewed, so that hosts that were offline can catch up.
+// retiredIssuers returns the rotated issuers whose keys have been deleted. Certificates from these
+// issuers can still be renewed, so that hosts that were offline during the rotation can obtain new
+// certificates.
 func (d *Directory) retiredIssuers(ctx context.Context) ([]*CA, error) {
 	all := slices.Clone(d.own.current().retired)
 	err := d.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, true, func(kv *mvcc.KV) error {

@@ -102,9 +102,9 @@ type Revoker struct {
 	backfill backfillState // used only by Maintain
 }
 
-// Revoke revokes certificates. When it returns, the revocation is committed: later requests with
-// these certificates are rejected, and each member closes their connections when it applies the log
-// entry. Revoking a certificate twice has no effect.
+// Revoke revokes certificates. When Revoke returns, the revocation is committed and subsequent
+// requests with the revoked certificates are rejected. Each member closes the affected connections
+// when it applies the log entry. Revoking a certificate twice has no effect.
 func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeRequest) ([]pkitypes.Revoked, error) {
 	if err := rv.own.ready(); err != nil {
 		return nil, err
@@ -273,8 +273,9 @@ func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r Revo
 		return nil, false, err
 	}
 	data, err := rv.row(ctx, issuedKey(issuer, serial))
-	// cfssl, step and Go print serial numbers in decimal. Do not try this for short numbers:
-	// openssl assigns those sequentially, so the decimal value would match a different certificate.
+	// cfssl, step and Go print serial numbers in decimal. Do not parse short serial numbers as
+	// decimal: openssl assigns short serial numbers sequentially, so the decimal value would match
+	// a different certificate.
 	if decimal, ok := new(big.Int).SetString(serial, 10); err == nil && data == nil && ok && !decimal.IsInt64() {
 		if data, err = rv.row(ctx, issuedKey(issuer, decimal.Text(16))); data != nil {
 			serial = decimal.Text(16)
@@ -314,8 +315,8 @@ func cleanSerial(s string) (string, error) {
 	return clean, nil
 }
 
-// otherIssuer returns the error for a serial number that n has not issued. If another CA issued it,
-// the hint names that CA.
+// otherIssuer returns the error for a serial number that n has not issued. If another CA issued the
+// serial number, the hint identifies that CA.
 func (rv *Revoker) otherIssuer(ctx context.Context, n *CA, serial string) error {
 	all, err := rv.directory.all(ctx, true)
 	if err != nil {

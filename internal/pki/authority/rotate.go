@@ -40,8 +40,8 @@ type rotation struct {
 	Public     *int           `json:"public,omitempty"`   // generation that the public port still serves; see previous_root.go
 }
 
-// mark returns the value that a member writes once it has adopted a phase. It includes the start
-// time, because a cancelled phase can recur with different certificates.
+// mark returns the value that a member writes once it has adopted a phase. The value includes the
+// start time, because a cancelled phase can recur with different certificates.
 func (r *rotation) mark() string {
 	return fmt.Sprintf("%d %s %d", r.Generation, r.Phase, r.Since.UnixMilli())
 }
@@ -108,8 +108,8 @@ func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keep
 const handoverMargin = 7 * 24 * time.Hour
 
 // limitDeadline caps the deadline so that a staged CA starts signing before the current CA expires,
-// even if certificates are outstanding. Those certificates all expire with the current CA at the
-// latest, and a client that renews in time must get a certificate that outlives it.
+// even if certificates are outstanding. Outstanding certificates expire no later than the current
+// CA. A client that renews in time must receive a certificate that outlives the current CA.
 func (r *rotation) limitDeadline(end time.Time) {
 	if latest := end.Add(-min(handoverMargin, end.Sub(r.Since)/2)).UTC(); r.Until.After(latest) {
 		r.Until = latest
@@ -257,8 +257,8 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 	return ro.step(ctx, l, r, ops)
 }
 
-// Finish retires the previous generation. Its certificates are rejected from then on, and the
-// public port no longer serves its root.
+// Finish retires the previous generation. Certificates of that generation are subsequently
+// rejected, and the public port no longer serves the previous root.
 func (ro *ClusterRotation) Finish(ctx context.Context, who policy.Principal) (*pkitypes.Rotation, error) {
 	if err := ro.begin(ctx, who, "finish"); err != nil {
 		return nil, err
@@ -411,8 +411,8 @@ func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 	return err
 }
 
-// advance performs the next step once it would not lock anyone out: every reachable member has
-// adopted the current phase, and the last client-held certificate has expired.
+// advance performs the next step of the rotation when the step is safe. A step is safe when every
+// reachable member has adopted the current phase, and the last client-held certificate has expired.
 func (ro *ClusterRotation) advance(ctx context.Context) error {
 	r, err := ro.phase(ctx, true)
 	if err != nil || r.Phase == pkitypes.Idle || ro.o.Now().Before(r.Until) {

@@ -19,8 +19,8 @@ import (
 
 const removalKey = "rotation/removed"
 
-// removal is the row that describes the most recently removed member. It lists the keys that were
-// in use at the time, so detecting a later rotation does not depend on clocks.
+// removal is the row that describes the most recently removed member. The row lists the keys that
+// were in use at the time of removal, so detecting a later rotation does not depend on clocks.
 type removal struct {
 	Member string    `json:"member"`
 	At     time.Time `json:"at"`
@@ -93,8 +93,8 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 }
 
 // noteRemoval records the keys that a removed member had access to. held is the heldByKey row of
-// one of its certificates. If that row has been deleted, another caller has already recorded the
-// removal.
+// one of the member's certificates. If that row has been deleted, another caller has already
+// recorded the removal.
 func (rm *Removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint64) error {
 	keys, err := rm.keysInUse(ctx)
 	if err != nil {

@@ -152,8 +152,8 @@ const crlNumberGap = 1_000_000
 func crlFloorKey(issuer string) []byte { return []byte("crl-floor/" + issuer) }
 
 // SkipCRLNumbers returns the rows that make a restored cluster use higher CRL numbers than the
-// original cluster has used since the backup. This is necessary because clients keep the CRL with
-// the highest number.
+// original cluster has used since the backup. Higher numbers are required because clients keep the
+// CRL with the highest number.
 func SkipCRLNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Put, err error) {
 	lists, err := rows(storage.Span{Start: crlKey(""), End: []byte("crl0")})
 	if err != nil {

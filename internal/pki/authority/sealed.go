@@ -146,8 +146,8 @@ func (s *SharedSecrets) resealRow(ctx context.Context, keys Resealer, rows Seale
 }
 
 // resealEncryption re-encrypts the encryption configurations of the members. The most recently
-// written row takes effect, so rewriting the rows is safe only if they are identical. It returns an
-// error until all members declare the same configuration.
+// written row takes effect, so rewriting the rows is safe only if they are identical.
+// resealEncryption returns an error until all members declare the same configuration.
 func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (changed int, err error) {
 	members, err := s.o.Core.Membership.Members(ctx, s.o.System, false)
 	if err != nil {

@@ -301,7 +301,7 @@ type pruneState struct {
 	next string    // request at which to resume; empty starts a new pass
 }
 
-// prunePage is the maximum number of rows that one call of pruneRequests examines. It covers
+// prunePage is the maximum number of rows that one call of pruneRequests examines. The limit covers
 // several seconds of requests at the peak signing rate.
 const prunePage = 20_000
 
@@ -336,7 +336,7 @@ func (s *Signing) pruneRequests(ctx context.Context) error {
 }
 
 // Request is like Sign for the holder of g, whom the caller must have authenticated. who identifies
-// the holder if it has a certificate. If r names a CA, it must be the CA of the grant.
+// the holder if it has a certificate. If r specifies a CA, that CA must match the CA of the grant.
 func (s *Signing) Request(ctx context.Context, who policy.Principal, g *Grant, r SignRequest) (*Signed, error) {
 	if err := s.own.ready(); err != nil {
 		return nil, err

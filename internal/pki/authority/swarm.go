@@ -20,9 +20,9 @@ import (
 
 // A Docker swarm can use a named CA as its external CA. The leading manager requests the node
 // certificates, and authenticates with its own certificate from that CA. While a swarm migrates to
-// the CA, its managers still have certificates from the swarm's previous CA. While a swarm migrates
-// away, it needs its next root to be cross-signed. An admin allows either migration for one swarm
-// and for a limited time.
+// the CA, its managers still have certificates from the swarm's previous CA. Migrating a swarm to
+// another CA requires cross-signing the swarm's next root. Both kinds of migration require admin
+// approval, which applies to one swarm for a limited time.
 
 // Errors related to Docker swarms.
 var (
@@ -32,8 +32,8 @@ var (
 	errUsedBySwarm     = fault.New(fault.Conflict, "a Docker swarm uses this CA")
 )
 
-// swarmMoveLife is how long an admin's permission to migrate lasts. It is long because a single
-// node that is down delays the whole swarm.
+// swarmMoveLife is how long an admin's permission to migrate lasts. The period is long because a
+// single unavailable node delays the migration of the whole swarm.
 const swarmMoveLife = 7 * 24 * time.Hour
 
 const (
@@ -150,8 +150,8 @@ func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitype
 	return false, err
 }
 
-// mayMoveIn returns an error if the swarm could not work with the CA. Otherwise Docker would detect
-// the problem only after some nodes had already migrated.
+// mayMoveIn returns an error if the swarm is incompatible with the CA. Without this check, Docker
+// would detect the problem only after some nodes had already migrated.
 func (sw *Swarms) mayMoveIn(ctx context.Context, n *CA, s pkitypes.SwarmStep) error {
 	own := n.Certificate()
 	if len(s.Roots) == 0 {
@@ -321,8 +321,8 @@ func (r *swarmRecord) certificates() (list []*x509.Certificate, err error) {
 }
 
 // SwarmIssuers returns a CA and the roots of the swarms that are migrating to it, from this
-// member's local state. Clients with a certificate from any of these may send requests, which
-// EnrolNode then authorizes.
+// member's local state. Clients with a certificate from any of these issuers may send requests,
+// which EnrolNode then authorizes.
 func (sw *Swarms) SwarmIssuers(ctx context.Context, name string) (n *CA, roots []*x509.Certificate, err error) {
 	if n, err = sw.directory.lookup(ctx, name, true); err != nil {
 		return nil, nil, err

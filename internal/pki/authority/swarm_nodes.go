@@ -47,8 +47,8 @@ func (sw *Swarms) checkManager(ctx context.Context, n *CA, who policy.Principal,
 }
 
 // refuseDemoted returns an error if the node that presented a manager certificate has since been
-// demoted. The certificate stays valid until it expires, so the node could otherwise use it to
-// request a new manager certificate.
+// demoted. The certificate stays valid until it expires, so without this check the node could use
+// the certificate to request a new manager certificate.
 func (sw *Swarms) refuseDemoted(ctx context.Context, n *CA, presented policy.Certificate, swarm string) (err error) {
 	defer func() {
 		if errors.Is(err, pkitypes.ErrNoSuchCertificate) { // a restored cluster may lack a record
@@ -155,9 +155,9 @@ func (s *Signing) recordNodeCertificate(ctx context.Context, n *CA, r SignReques
 }
 
 // newestOfNode returns the newest certificate of a swarm node, and makes the commit of i
-// conditional on it. record is nil if there is none. A swarm does not read CRLs and keeps
-// requesting certificates for the nodes that it knows, so newestOfNode returns an error for a node
-// whose certificate was revoked.
+// conditional on that certificate. record is nil if the node has no certificate. A swarm does not
+// read CRLs and keeps requesting certificates for the nodes that it knows, so newestOfNode returns
+// an error for a node whose certificate was revoked.
 func (rs *records) newestOfNode(ctx context.Context, n *CA, id string, i *issuance) (newest policy.Certificate, record *issuedRecord, err error) {
 	key := swarmNodeKey(n.Name, id)
 	kv, err := rs.kv(ctx, key)

@@ -10,7 +10,7 @@ import (
 )
 
 // builtinRowPrefixes returns the key prefixes in SpaceCA that do not indicate use of the cluster.
-// They cover the rows that a single-member cluster creates automatically, and rows that are
+// The prefixes cover the rows that a single-member cluster creates automatically, and rows that are
 // meaningless without the cluster, such as tokens and the metadata of manual backups.
 func builtinRowPrefixes() []string {
 	return []string{

@@ -10,7 +10,7 @@
 // together with its entries, so members never publish two different trees of the same size. Entry
 // rows are written only once. Verification depends only on its arguments.
 //
-// The package uses no locks. If two callers append concurrently, one of them finds that the head
+// The package uses no locks. If two callers append concurrently, one caller detects that the head
 // has changed and writes nothing.
 //
 // The rows and messages are described in docs/formats/certificate-log.md.

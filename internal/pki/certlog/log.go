@@ -26,12 +26,12 @@ var (
 )
 
 const (
-	// level is the feature level at which the log is created. Older releases would mistake its rows
-	// for user data.
+	// level is the feature level at which the log is created. Older releases would mistake the
+	// log's rows for user data.
 	level = state.SecretLevel
 	// stepBytes limits the bytes of records that one transaction appends, and maxSteps limits the
-	// transactions per call. This keeps a large backlog from blocking the store or the leader's
-	// other work.
+	// transactions per call. The limits prevent a large backlog from blocking the store or the
+	// leader's other work.
 	stepBytes = 512 << 10
 	maxSteps  = 64
 )
@@ -48,9 +48,9 @@ type Log struct {
 	rows    rows
 	secrets Secrets
 	rand    io.Reader
-	// through is head.Through, or a later revision if no records were written since. It is kept
-	// only in memory, because storing it would create a new revision and an idle cluster would
-	// never stop writing.
+	// through is head.Through, or a later revision if no records were written since. The value is
+	// kept only in memory, because storing the value would create a new revision and an idle
+	// cluster would never stop writing.
 	through atomic.Int64
 }
 

@@ -22,8 +22,8 @@ var (
 const pageBytes = 256 << 10
 
 // Head returns a checkpoint that includes all certificates issued before the call, with a
-// consistency proof from the tree of size since. If the log is smaller than since, there is no
-// proof, and the checkpoint is the client's evidence that the log has shrunk.
+// consistency proof from the tree of size since. If the log is smaller than since, no proof is
+// returned, and the checkpoint serves as evidence that the log has shrunk.
 func (l *Log) Head(ctx context.Context, since int64) (Head, error) {
 	h, err := l.catchUp(ctx, false)
 	if err != nil {
@@ -76,7 +76,7 @@ func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (
 		return Entry{}, err
 	}
 	// Records are keyed by the issuer's key, which the certificate does not contain. There are few
-	// issuers, so try each of them.
+	// issuers, so try each issuer.
 	for rest := recordSpan(); ; {
 		next, err := l.rows.first(ctx, mvcc.Query{Span: rest, KeysOnly: true})
 		if err != nil {

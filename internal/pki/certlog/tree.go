@@ -121,8 +121,8 @@ func (t *tree) at(ctx context.Context, entry int64) (name string, revision int64
 // among the first size entries. Entries are ordered by revision and name, so a binary search avoids
 // the need for an index row per certificate.
 func (t *tree) search(ctx context.Context, size int64, name string, revision int64) (int64, error) {
-	// The entry has either that revision or the revision at the end of its gap. In both cases, it
-	// is the log's first revision at or after the given one.
+	// The entry has either the given revision or the last revision of its gap. In both cases, the
+	// entry's revision is the lowest revision in the log that is not less than the given revision.
 	index, err := t.seek(ctx, size, "", revision)
 	if err != nil || index == size {
 		return -1, err

@@ -83,9 +83,9 @@ type requestInfo struct {
 }
 
 // checkBinding verifies the channel binding of a CSR that has a challengePassword. In EST, this
-// attribute is not a password. It binds the CSR to the TLS connection on which the client
-// authenticated, so that an attacker cannot relay another client's CSR (RFC 7030, section 3.5; RFC
-// 9266 for TLS 1.3).
+// attribute is not a password. The attribute binds the CSR to the TLS connection on which the
+// client authenticated, so that an attacker cannot relay another client's CSR (RFC 7030, section
+// 3.5; RFC 9266 for TLS 1.3).
 func checkBinding(der []byte, cs *tls.ConnectionState) error {
 	text, err := challengePassword(der)
 	if err != nil || text == "" {

@@ -174,8 +174,8 @@ func (s *Server) withToken(c *call, token certs.Token, csr []byte, err error) (s
 	return issued(s.authority.EST.EnrolWithToken(c.r.Context(), c.name, token, csr))
 }
 
-// issued returns the response for an issued certificate. As RFC 7030 requires, it contains only
-// that certificate; clients get the issuers from cacerts.
+// issued returns the response for an issued certificate. As RFC 7030 requires, the response
+// contains only that certificate. Clients obtain the issuer certificates from cacerts.
 func issued(signed *authority.Signed, err error) (string, []byte, error) {
 	if err != nil {
 		return "", nil, err

@@ -12,8 +12,9 @@ import (
 )
 
 // A ciphertext consists of the version, a salt, and the AES-256-GCM output including its tag. The
-// AES key and nonce are derived from the key encryption key (KEK) and the salt. They are therefore
-// unique to each ciphertext, and there is no limit on the number of ciphertexts per KEK.
+// AES key and nonce are derived from the key encryption key (KEK) and the salt. The key and nonce
+// are therefore unique to each ciphertext, and there is no limit on the number of ciphertexts per
+// KEK.
 const (
 	ciphertextVersion = 1
 	saltSize          = 32

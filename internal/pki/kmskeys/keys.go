@@ -163,8 +163,8 @@ func (s *Keys) current(ctx context.Context) (currentKey, *mvcc.KV, error) {
 	}
 }
 
-// replace creates a new current key, provided that row has not changed since it was read. Otherwise
-// done is false.
+// replace creates a new current key, provided that row has not changed since it was read. If row
+// has changed, done is false.
 func (s *Keys) replace(ctx context.Context, previous currentKey, row *mvcc.KV) (done bool, err error) {
 	var random [keySize + 8]byte
 	if _, err := io.ReadFull(s.o.Rand, random[:]); err != nil {
@@ -300,8 +300,8 @@ func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (pkitypes.KeySt
 	return pkitypes.KeyStatus{}, fault.New(fault.Conflict, "the key was rotated concurrently by another request")
 }
 
-// Enrol issues a certificate with the kms role. An admin may request any name. The holder of such a
-// certificate may renew it for the same name.
+// Enrol issues a certificate with the kms role. An admin may request any name. The holder of a kms
+// certificate may renew that certificate for the same name.
 func (s *Keys) Enrol(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolResponse, error) {
 	if err := s.mayUse(who, actionEnrol); err != nil {
 		return pkitypes.EnrolResponse{}, err

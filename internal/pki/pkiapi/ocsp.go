@@ -27,9 +27,9 @@ import (
 )
 
 const (
-	// responseValidity is the validity period of an OCSP response. It is long enough for web
-	// servers that staple responses to survive an overnight outage of the cluster. It also bounds
-	// how long an attacker can replay an old response for a revoked certificate.
+	// responseValidity is the validity period of an OCSP response. The period is long enough for
+	// web servers that staple responses to survive an overnight outage of the cluster. The period
+	// also bounds how long an attacker can replay an old response for a revoked certificate.
 	responseValidity = 24 * time.Hour
 	// backdate is how far thisUpdate is set in the past, because clients with a slow clock reject
 	// responses from the future.
@@ -143,8 +143,8 @@ func requestOf(r *http.Request) ([]byte, error) {
 		}
 		return body, err
 	}
-	// Clients escape the base64 text differently: not at all, only / and +, or = as well. Some also
-	// double the leading slash.
+	// Clients differ in which base64 characters (/, + and =) they percent-encode. Some clients also
+	// send two leading slashes.
 	text, err := url.PathUnescape(strings.TrimLeft(strings.TrimPrefix(r.URL.EscapedPath(), pathOCSP), "/"))
 	if err != nil || len(text) > maxRequest {
 		return nil, errors.Join(err, errors.New("the path is not a valid OCSP request"))
@@ -159,8 +159,8 @@ func parseQuery(der []byte) (ocspQuery, error) {
 	if err != nil {
 		return ocspQuery{}, err
 	}
-	// The library returns only the first certificate of a request. Reject requests for several,
-	// because a client could mistake the response as covering all of them.
+	// The library returns only the first certificate of a request. Reject requests for multiple
+	// certificates, because a client could assume that the response covers every certificate.
 	var whole struct {
 		Body struct {
 			Version int           `asn1:"explicit,tag:0,default:0,optional"`
