@@ -99,8 +99,8 @@ func overSocket(ctx context.Context) bool {
 	return ok && at.Network() == "unix"
 }
 
-// serveBackup streams a backup. If an error occurs after the response has started, it aborts the
-// connection so that the client cannot mistake a truncated backup for a complete one.
+// serveBackup streams a backup. If an error occurs after the response has started, serveBackup
+// aborts the connection so that the client cannot mistake a truncated backup for a complete backup.
 func (b backups) serveBackup(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	request := backup.Request{Recipients: q["recipient"], Local: q.Get("local") == "true"}

@@ -52,8 +52,8 @@ func (a *API) handleLog(mux *http.ServeMux) {
 	})
 }
 
-// queryCount parses the named query parameter as a count. If it is invalid, queryCount writes an
-// error response and returns false.
+// queryCount parses the named query parameter as a count. If the parameter is invalid, queryCount
+// writes an error response and returns false.
 func queryCount(w http.ResponseWriter, r *http.Request, name string) (int64, bool) {
 	n, err := strconv.ParseUint(r.URL.Query().Get(name), 10, 63)
 	if err != nil {

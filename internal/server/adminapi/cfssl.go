@@ -19,8 +19,8 @@ import (
 )
 
 // Docker Swarm uses the cfssl protocol for an external CA. The swarm's leader sends the CSR of a
-// joining node and authenticates with its own node certificate. That certificate was issued by this
-// CA, and its subject identifies the manager role and the swarm.
+// joining node and authenticates with its own node certificate. The node certificate was issued by
+// this CA, and its subject identifies the manager role and the swarm.
 const (
 	cfsslPrefix  = "/api/v1/cfssl/"
 	swarmProfile = "swarm-node"

@@ -80,8 +80,8 @@ func readCFSSL(r *http.Request, into any) error {
 }
 
 func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
-	// cfssl also sends a timestamp and an address. They are ignored because the token does not
-	// authenticate them.
+	// cfssl also sends a timestamp and an address. These fields are ignored because the token does
+	// not authenticate them.
 	var envelope struct{ Token, Request []byte }
 	if err := readCFSSL(r, &envelope); err != nil {
 		return answer, err
@@ -136,8 +136,8 @@ func (r *cfsslRequest) toSignRequest(g *authority.Grant, now time.Time) (out aut
 	return out, err
 }
 
-// profile returns the profile for a request. If the request does not specify one, the first allowed
-// profile is used, in the same way that cfssl has a default profile.
+// profile returns the profile for a request. If the request does not specify a profile, the first
+// allowed profile is used. This behavior corresponds to the default profile in cfssl.
 func (r *cfsslRequest) profile(allowed []string) (string, error) {
 	for _, p := range allowed {
 		if r.Profile == p || r.Profile == "" || r.Profile == "default" {
@@ -219,7 +219,7 @@ func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
 	return cfsslAnswer{Result: struct{}{}}, c.authority.Revoker.RevokeOwn(r.Context(), g, plainKeyID(b.KeyID), serial, reason)
 }
 
-// plainKeyID removes the colons from a key identifier. It also handles the output of `cfssl
+// plainKeyID removes the colons from a key identifier. plainKeyID also handles the output of `cfssl
 // certinfo` 1.2, which prints octets without leading zeros.
 func plainKeyID(text string) string {
 	var b strings.Builder

@@ -60,7 +60,7 @@ func (b backups) serveCodes(mux *http.ServeMux) {
 	}
 }
 
-// keyring is the keyring of a member's data directory. It is implemented by *datadir.Dir.
+// keyring is the keyring of a member's data directory. keyring is implemented by *datadir.Dir.
 type keyring interface {
 	AddRecovery() (code string, err error)
 	AddRecoveryCode(code string) error

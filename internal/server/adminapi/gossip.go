@@ -7,8 +7,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
-// serveGossipRotation rotates the gossip key. With {"finish": true}, it removes the previous keys
-// instead.
+// serveGossipRotation rotates the gossip key. With {"finish": true}, the handler removes the
+// previous keys instead.
 func (a *API) serveGossipRotation(w http.ResponseWriter, r *http.Request) {
 	var body struct {
 		Finish bool `json:"finish"`

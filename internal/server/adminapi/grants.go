@@ -78,8 +78,8 @@ func (a *API) handleGrants(mux *http.ServeMux) {
 	})
 }
 
-// serveRequest issues a certificate to the holder of a request token. It does not require a client
-// certificate.
+// serveRequest issues a certificate to the holder of a request token. serveRequest does not require
+// a client certificate.
 func (a *API) serveRequest(w http.ResponseWriter, r *http.Request) {
 	var b admintypes.RequestBody
 	if !readJSON(w, r, &b) {

@@ -33,7 +33,7 @@ type Options struct {
 	Principal func(context.Context) policy.Principal
 	// Keyring is this member's keyring, for recovery codes.
 	Keyring keyring
-	// Join adds this member to the cluster that issued the token. It calls answer with the result
+	// Join adds this member to the cluster that issued the token. Join calls answer with the result
 	// and then restarts the member.
 	Join func(ctx context.Context, who policy.Principal, token string, answer func(admintypes.JoinedAnswer)) error
 	// ForgetFormer records that the cluster that this one replaced in a failover is permanently
@@ -41,7 +41,7 @@ type Options struct {
 	ForgetFormer func(context.Context) error
 	// SetReadOnly checks the caller's permission and the successor, and then applies the change.
 	SetReadOnly func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (index uint64, err error)
-	// ACME serves ACME on the public port. If it is nil, ACME is disabled.
+	// ACME serves ACME on the public port. If ACME is nil, ACME is disabled.
 	ACME *acme.Server
 	// Backups creates and schedules backups.
 	Backups *backup.Service
@@ -51,7 +51,7 @@ type Options struct {
 	// previous keys.
 	RotateGossipKey func(ctx context.Context, finish bool) (admintypes.GossipRotation, error)
 	// ReplaceSecret rotates the cluster secret, and SecretReplaced reports the progress of the
-	// rotation. They are nil if the members have no cluster secret.
+	// rotation. Both functions are nil if the members have no cluster secret.
 	ReplaceSecret  func(ctx context.Context, who policy.Principal) (admintypes.SecretRotation, error)
 	SecretReplaced func(ctx context.Context) (admintypes.SecretRotation, error)
 	// Connected queries all members for their open connections.
@@ -60,7 +60,7 @@ type Options struct {
 	Status func(ctx context.Context, who policy.Principal) (any, error)
 }
 
-// API is the admin API of one member. It is safe for concurrent use.
+// API is the admin API of one member. API is safe for concurrent use.
 type API struct {
 	o        Options
 	codes    keyringCodes

@@ -39,7 +39,7 @@ func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 }
 
 // writeCRL sends a CRL unless the client already has it. If turns is not nil, sending a large CRL
-// requires a free slot in it.
+// requires a free slot in turns.
 func (a *API) writeCRL(w http.ResponseWriter, r *http.Request, list *authority.CRL, turns chan struct{}) {
 	tag := `"` + strconv.FormatInt(list.Number, 10) + `"`
 	known := r.Header.Get("If-None-Match") == tag

@@ -40,8 +40,8 @@ func (a *API) handleImportExport(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+path+"/export", a.serveExport)
 }
 
-// serveExport streams an encrypted export of a CA. Like serveBackup, it aborts the connection if an
-// error occurs after the response has started.
+// serveExport streams an encrypted export of a CA. Like serveBackup, serveExport aborts the
+// connection if an error occurs after the response has started.
 func (a *API) serveExport(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	for name := range q {

@@ -10,8 +10,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// DescribeUpgrade converts u to its API representation. It returns nil if no upgrade is in
-// progress.
+// DescribeUpgrade converts u to its API representation. DescribeUpgrade returns nil if no upgrade
+// is in progress.
 func DescribeUpgrade(u core.Upgrade) *admintypes.UpgradeInfo {
 	if u.Until.IsZero() && len(u.Waiting) == 0 {
 		return nil

@@ -1,8 +1,8 @@
 // Package auditexport streams a member's audit log to syslog, a file or an HTTP collector.
 //
-// For each target, it reads the audit log from the target's last position, sends the signed lines
-// in order, and records what has been delivered. Package audit manages the log and its rotation,
-// and package config parses the targets.
+// For each target, the package reads the audit log from the target's last position, sends the
+// signed lines in order, and records what has been delivered. Package audit manages the log and its
+// rotation, and package config parses the targets.
 //
 // Events are sent in order and without omissions. After a failure or a crash, the last batch may be
 // sent again. An unresponsive target never blocks the member, because this package is not on the
@@ -53,7 +53,7 @@ type Exporter struct {
 	targets []*target
 }
 
-// New returns an Exporter. Call Run to start it.
+// New returns an Exporter. Call Run to start the export.
 func New(o Options) *Exporter {
 	e := &Exporter{}
 	for _, t := range o.Targets {
@@ -117,7 +117,7 @@ func (e *Exporter) Status() []Status {
 	return out
 }
 
-// sink sends lines to one target. It is used by a single goroutine.
+// sink sends lines to one target. sink is used by a single goroutine.
 type sink interface {
 	// send returns nil if all lines were delivered, as far as the protocol can confirm.
 	send(ctx context.Context, lines [][]byte) error
@@ -184,8 +184,8 @@ func (t *target) run(ctx context.Context) {
 	}
 }
 
-// failed records a failure. It logs the first failure, and later failures only once the backoff has
-// reached its maximum.
+// failed records a failure. The method logs the first failure, and later failures only once the
+// backoff has reached its maximum.
 func (t *target) failed(err error, pause time.Duration) {
 	t.mu.Lock()
 	first := t.err == nil
@@ -214,7 +214,8 @@ func (t *target) delivered(all bool) {
 	}
 }
 
-// deliver sends the audit log, starting at the target's mark. It always returns a non-nil error.
+// deliver sends the audit log, starting at the target's mark. The method always returns a non-nil
+// error.
 func (t *target) deliver(ctx context.Context) error {
 	mark := t.o.Record.Mark(t.name)
 	x, err := t.o.Record.Reader(mark.Segment)
@@ -303,9 +304,9 @@ func (t *target) begin(since time.Time) {
 	t.waiting = since
 }
 
-// missed records that log rotation deleted n events before they were sent. This can only be
-// detected at the first event that is read. The mark is stored immediately so that the loss is
-// reported only once. The resulting audit event is also sent to the target.
+// missed records that log rotation deleted n events before they were sent. The loss can be detected
+// only when the first event is read. The mark is stored immediately so that the loss is reported
+// only once. The resulting audit event is also sent to the target.
 func (t *target) missed(segment uint64, mark *audit.Mark, n uint64) error {
 	t.log.Error("audit events were deleted before they could be sent", "events", n, "after", mark.Seq)
 	subject := fmt.Sprintf("%d to %d, to %s", mark.Seq+1, mark.Seq+n, t.label)

@@ -84,8 +84,8 @@ func syncDir(name string) error {
 }
 
 // endLine ensures that the file ends with a complete line, and returns the file's size. A partial
-// event left by a crash is truncated, because it will be sent again. Any other partial line gets a
-// newline.
+// event left by a crash is truncated, because the event will be sent again. Any other partial line
+// is terminated with a newline.
 func endLine(f *os.File, size int64) (int64, error) {
 	at := max(size-batchBytes, 0)
 	end := make([]byte, size-at)

@@ -87,7 +87,7 @@ type datagramSink struct {
 }
 
 // truncatedSize is the size to which an event is truncated if it is too large for syslog. Only
-// earlier releases recorded such events. Truncation removes the signature.
+// earlier releases recorded oversized events. Truncation removes the signature.
 const truncatedSize = 8 << 10
 
 func (s *datagramSink) send(ctx context.Context, lines [][]byte) (err error) {

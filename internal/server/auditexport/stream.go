@@ -13,8 +13,8 @@ import (
 
 // streamSink sends length-prefixed syslog messages over TCP or TLS (RFC 5425, RFC 6587). Syslog has
 // no acknowledgements, so a batch is considered delivered once the remote kernel has acknowledged
-// every byte and the connection is still open shortly afterwards. This detects a stopped receiver
-// or a network failure, and the batch is then sent again.
+// every byte and the connection is still open shortly afterwards. If this check detects a stopped
+// receiver or a network failure, the batch is sent again.
 type streamSink struct {
 	address, host string
 	trusted       *authn.Outbound // nil without TLS

@@ -23,7 +23,7 @@ type Creator struct {
 	Peers  peerapi.Dialer
 }
 
-// Info identifies this member. It is written once, when the member is created.
+// Info identifies this member. Info is written once, when the member is created.
 type Info struct {
 	Mode    config.Mode `json:"mode"`
 	Cluster uint64      `json:"cluster,string"`

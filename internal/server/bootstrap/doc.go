@@ -2,12 +2,13 @@
 // of a new cluster, as one of the members listed in --initial-cluster, or by joining a running
 // cluster.
 //
-// It chooses the IDs of a new cluster and its members. It finds and contacts running members
-// through a join token, peer URLs, etcd's discovery service or DNS, and it replaces a member that
-// has lost its disk. It also writes the encrypted files of a `holdfast server` member: its
-// certificates and keys, the cluster secret, and the keys of a new CA. Under `holdfast etcd` it
-// decides how to handle etcd's member/ directory and a member that was added again
-// (Findings.Decide), and how members with etcd data directories form one cluster (Creator.Meet).
+// The package chooses the IDs of a new cluster and its members. The package finds and contacts
+// running members through a join token, peer URLs, etcd's discovery service or DNS, and replaces a
+// member that has lost its disk. The package also writes the encrypted files of a `holdfast server`
+// member: its certificates and keys, the cluster secret, and the keys of a new CA. Under `holdfast
+// etcd`, the package decides how to handle etcd's member/ directory and a member that was added
+// again (Findings.Decide), and how members with etcd data directories form one cluster
+// (Creator.Meet).
 //
 // Package node creates the new member's log and state and renews its certificates. Packages
 // authority and core admit members.

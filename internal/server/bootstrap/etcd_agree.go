@@ -179,8 +179,8 @@ func difference(own, other *peerapi.Offer) string {
 	return "has another member's data directory, or uses different member names"
 }
 
-// awaited reports whether the import has to wait for a member. It skips learners, which acknowledge
-// no writes, and members without a name, which were added but never started.
+// awaited reports whether the import has to wait for a member. The function skips learners, which
+// acknowledge no writes, and members without a name, which were added but never started.
 func awaited(m state.Member) bool { return !m.Learner && m.Name != "" }
 
 // seed returns the offer with the highest applied index, or nil if no voter has made an offer.

@@ -13,8 +13,8 @@ import (
 )
 
 // EtcdRecord is what `holdfast etcd` stores about etcd's files and its peers. Every release that
-// imports member/ writes it at its first start, so a missing record means that an earlier release
-// ran last.
+// imports member/ writes the record at first startup, so a missing record means that an earlier
+// release ran last.
 type EtcdRecord struct {
 	Origin    *peerapi.Origin `json:"origin,omitempty"`
 	Importing string          `json:"importing,omitempty"` // fingerprint of a member/ that has not been renamed yet
@@ -121,8 +121,8 @@ func (f *Findings) decideNewFiles() (Action, error) {
 }
 
 // runningVoters returns the number of other voters of this member's cluster that are running, and
-// the size of a quorum. The peers' member lists can differ during a membership change, so it uses
-// the list that is closest to having a quorum.
+// the size of a quorum. The peers' member lists can differ during a membership change, so
+// runningVoters uses the list that is closest to having a quorum.
 func (f *Findings) runningVoters() (running, needed int) {
 	answers := func(url string) bool {
 		s := f.Answers[url]
@@ -219,9 +219,9 @@ func peerURLs(members []state.Member) (urls []string) {
 
 var errEmptyAmongData = fault.New(fault.Conflict, "this data directory is empty, but the other members in --initial-cluster have data")
 
-// amongImported handles an empty data directory whose peers have data from etcd. Such a member must
-// not bootstrap with them, because its initial state would differ from theirs. It returns nil if no
-// peer reports data from etcd.
+// amongImported handles an empty data directory whose peers have data from etcd. A member with an
+// empty directory must not bootstrap with those peers, because the initial states would differ.
+// amongImported returns nil if no peer reports data from etcd.
 func amongImported(own []string, answers map[string]*peerapi.Standing) (*Member, error) {
 	const join = "run `etcdctl member remove` for this member if it is listed, run `etcdctl member add`, and start it with --initial-cluster-state=existing"
 	var f *Member

@@ -18,8 +18,8 @@ import (
 const (
 	meetPause = 200 * time.Millisecond
 	// meetGrace is how long a majority waits for the remaining members, so that a mismatched
-	// snapshot stops all of them. A member that refuses to start also stays up this long, so that
-	// its peers can see the reason.
+	// snapshot stops all members. A member that refuses to start also keeps running for this
+	// duration, so that its peers can retrieve the reason.
 	meetGrace  = 3 * time.Second
 	meetRemind = 30 * time.Second
 )
@@ -168,8 +168,8 @@ func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origi
 }
 
 // Imported returns the member that own becomes in the cluster described by origin. Voters is set if
-// the member loads its own database. Otherwise its data differs from the seed's, and the leader
-// sends it a snapshot.
+// the member loads its own database. If the member's data differs from the seed's data, Voters is
+// not set and the leader sends the member a snapshot.
 func Imported(origin *peerapi.Origin, own *peerapi.Offer) *Member {
 	f := &Member{Info: Info{Cluster: origin.Cluster, Member: own.Member}, Members: origin.Seed.Members, Level: state.StaticLevel}
 	if ids := voters(f.Members); own.Digest == origin.Seed.Digest && slices.Contains(ids, own.Member) {

@@ -14,9 +14,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// existing finds this member in the running cluster to which it was added. Like etcd, it connects
-// to the peer URLs with its peer identity. It cannot use adminclient.Client, which connects to
-// client ports.
+// existing finds this member in the running cluster to which it was added. Like etcd, the method
+// connects to the peer URLs with its peer identity. The method cannot use adminclient.Client, which
+// connects to client ports.
 func (cr *Creator) existing(ctx context.Context) (*Member, error) {
 	peers, err := config.ParseInitialCluster(cr.Config.Bootstrap.InitialCluster)
 	if err != nil {

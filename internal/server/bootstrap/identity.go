@@ -21,11 +21,11 @@ const (
 	secretName   = "secret"
 	issuersName  = "seed"
 	joiningName  = "joining"
-	// RootKeyFile contains the cluster's root key. It exists on the member that created the
+	// RootKeyFile contains the cluster's root key. The file exists on the member that created the
 	// cluster.
 	RootKeyFile = "root-key"
-	// NextRootKeyFile contains the key of the next root until that root becomes active. It exists
-	// on the member that created the key.
+	// NextRootKeyFile contains the key of the next root until that root becomes active. The file
+	// exists on the member that created the key.
 	NextRootKeyFile = "root-key-next"
 )
 

@@ -11,8 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Next describes a pending move of a member to another cluster. It contains everything that is
-// needed to create the new member at the next start, without the token and without contacting the
+// Next describes a pending move of a member to another cluster. The record contains all information
+// required to create the new member at the next start, without the token and without contacting the
 // other cluster.
 type Next struct {
 	joiningFile
@@ -23,9 +23,9 @@ type Next struct {
 
 var errTooOld = fault.New(fault.Unsupported, "the other cluster runs a newer version")
 
-// AskNext asks the token's cluster to admit this host as a new member. It stores the new member's
-// keys first, so that the request can be repeated if the response is lost. The current member is
-// not modified.
+// AskNext asks the token's cluster to admit this host as a new member. AskNext stores the new
+// member's keys first, so that the request can be repeated if the response is lost. The current
+// member is not modified.
 func (cr *Creator) AskNext(ctx context.Context, token certs.Token) (*Next, error) {
 	var n Next
 	ok, err := cr.Data.LoadJSON(datadir.NextName, &n)

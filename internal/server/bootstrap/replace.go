@@ -14,8 +14,9 @@ import (
 )
 
 // readmit asks the peers whether they have seen this member before, which means that it has lost
-// its disk. If so, they readmit it as a learner that replaces its previous entry. It returns nil if
-// they have not seen it, if no peer responds, or if peers do not authenticate each other.
+// its disk. The peers readmit a known member as a learner that replaces the previous entry in the
+// member list. The method returns nil if the member is unknown to the peers, if no peer responds,
+// or if peers do not authenticate each other.
 func (cr *Creator) readmit(ctx context.Context, peers []config.Peer, own int) (*Member, error) {
 	if t := cr.Config.TLS.Peer; !t.Given() || t.TrustedCAFile == "" {
 		return nil, nil
@@ -53,9 +54,10 @@ type returning struct {
 }
 
 // round queries each peer in turn. An error is a rejection that may be temporary. A rejection
-// remains in effect until all peers report that they do not know this member, because a peer that
-// is down does not respond and a peer that has just started may have a stale member list. Starting
-// with its previous ID would lock the member out.
+// remains in effect until all peers report that they do not know this member. A single response is
+// insufficient, because a peer that is down does not respond and a peer that has just started may
+// have a stale member list. Starting with the previous member ID would prevent the member from
+// rejoining.
 func (q *returning) round() (*peerapi.Replaced, error) {
 	denied := 0
 	for _, p := range q.peers {

@@ -208,8 +208,8 @@ func (cr *Creator) signingRequest(pem []byte) ([]byte, error) {
 }
 
 // askToJoin sends the join request to the token's endpoints until one of them admits this member.
-// It retries errors that may be temporary, such as unreachable endpoints or a cluster that has just
-// lost a member, for up to JoinTimeout. Other errors are final.
+// askToJoin retries errors that may be temporary, such as unreachable endpoints or a cluster that
+// has just lost a member, for up to JoinTimeout. Other errors are final.
 func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, JoinTimeout)
 	defer cancel()

@@ -11,8 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// adminHandler serves Holdfast's admin API. As with Consul's API, any client that can reach it has
-// full access.
+// adminHandler serves Holdfast's admin API. As with Consul's API, any client that can reach the
+// admin API has full access.
 func (a *Agent) adminHandler() http.Handler {
 	return adminapi.ConsulHandler(authn.PrincipalFromContext, a.ownCore, a.ownBackups, a.ownRecord, a.log)
 }
@@ -33,7 +33,8 @@ func (a *Agent) ownBackups() (*backup.Service, error) {
 	return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no state")
 }
 
-// ownRecord returns the core and the audit log of this server's member. A client agent has neither.
+// ownRecord returns the core and the audit log of this server's member. A client agent has no core
+// and no audit log.
 func (a *Agent) ownRecord() (*core.Core, *audit.Record, error) {
 	if n := a.member.Load(); n != nil {
 		return n.Core(), n.Record(), nil

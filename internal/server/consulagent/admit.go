@@ -22,10 +22,10 @@ var (
 	ErrTaken = fault.New(fault.Conflict, "a member with that name or address already exists")
 )
 
-// admit adds a server as a learner. Autopilot promotes it later. The server must respond at the
-// address in its request, with a server certificate if the cluster requires one, and must confirm
-// that it does not belong to a cluster. This prevents other programs from getting a member
-// replaced.
+// admit adds a server as a learner. Autopilot promotes the learner later. The server must respond
+// at the address in its request, with a server certificate if the cluster requires certificates,
+// and must confirm that it does not belong to a cluster. These checks prevent other programs from
+// causing a member to be replaced.
 func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.JoinRequest) (agentapi.JoinAnswer, error) {
 	n := a.member.Load()
 	if n == nil {
@@ -68,9 +68,9 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 }
 
 // addServer adds a learner, or returns the learner that was already added for the same address. A
-// member that previously ran at that address is removed, because the server there has just
-// confirmed that it has no data. An unreachable member with the same name at another address stays
-// until Autopilot replaces it with the new server.
+// member that previously ran at that address is removed, because the server at that address has
+// just confirmed that it has no data. An unreachable member with the same name at another address
+// stays until Autopilot replaces it with the new server.
 func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL string) (uint64, error) {
 	members, err := n.Core().Membership.Members(ctx, a.system, true)
 	if err != nil {
@@ -102,7 +102,7 @@ func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL strin
 }
 
 // unused reports whether a server can still become the member m. A learner has no name until it has
-// caught up, but its ID cannot be reused once it has connected.
+// caught up, but its ID cannot be reused once the learner has connected.
 func unused(m state.Member, peers []replica.PeerStatus) bool {
 	heard := slices.ContainsFunc(peers, func(p replica.PeerStatus) bool { return p.ID == m.ID && !p.HeardAt.IsZero() })
 	return m.Name == "" && !(m.Learner && heard)

@@ -35,15 +35,15 @@ import (
 
 // Hooks holds the callbacks from a Consul agent to its process.
 type Hooks struct {
-	// Reread reloads the configuration. It is nil if there are no configuration files.
+	// Reread reloads the configuration. Reread is nil if there are no configuration files.
 	Reread func() (*config.Config, error)
-	// SetLevel changes the log level. If it is nil, the level is fixed.
+	// SetLevel changes the log level. If SetLevel is nil, the level is fixed.
 	SetLevel func(name string) error
 }
 
-// Agent is a running `holdfast consul agent`. It runs gossip, its node's services and checks, the
-// HTTP API and DNS. A server also runs a cluster member once it belongs to a cluster. Client agents
-// send RPCs to the servers.
+// Agent is a running `holdfast consul agent`. An agent runs gossip, its node's services and checks,
+// the HTTP API and DNS. A server also runs a cluster member once it belongs to a cluster. Client
+// agents send RPCs to the servers.
 type Agent struct {
 	config *config.Config
 	hooks  Hooks
@@ -101,7 +101,7 @@ const (
 // errLeft is the cancellation cause after a leave request through the API.
 var errLeft = errors.New("left")
 
-// Start opens an agent and runs it. It returns once the sockets are open. The Ready channel is
+// Start opens an agent and runs it. Start returns once the sockets are open. The Ready channel is
 // closed when the agent has found a leader.
 func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*Agent, error) {
 	a := &Agent{
@@ -178,7 +178,7 @@ func (a *Agent) binder() listeners.Binder {
 	}}
 }
 
-// openRPC creates the RPC client for calls to servers. On a server it also opens the RPC and
+// openRPC creates the RPC client for calls to servers. On a server, openRPC also opens the RPC and
 // replication port.
 func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.client = agentapi.NewClient(agentapi.ClientOptions{
@@ -440,7 +440,7 @@ func (a *Agent) Ready() <-chan struct{} { return a.ready }
 // Ending returns a channel that is closed when the agent begins to stop for any reason.
 func (a *Agent) Ending() <-chan struct{} { return a.ctx.Done() }
 
-// Wait blocks until the agent has stopped. It returns nil after Stop, and otherwise the fatal
+// Wait blocks until the agent has stopped. Wait returns nil after Stop, and otherwise the fatal
 // error.
 func (a *Agent) Wait() error {
 	<-a.done
@@ -449,8 +449,8 @@ func (a *Agent) Wait() error {
 	return a.fault
 }
 
-// Stop stops the agent. If leave is set, it first announces that it is leaving permanently, which
-// removes its node from the catalog and, for a server, gives up its vote.
+// Stop stops the agent. If leave is set, the agent first announces that it is leaving permanently.
+// Leaving removes the node from the catalog and removes a server from the voters.
 func (a *Agent) Stop(ctx context.Context, leave bool) error {
 	if leave && a.ctx.Err() == nil {
 		a.log.Info("leaving the cluster", "node", a.config.Name)
@@ -558,7 +558,8 @@ func (a *Agent) insecureSettings() []string {
 	return slices.Compact(out)
 }
 
-// debug returns the parts of the configuration that agent/self shows. It contains no secrets.
+// debug returns the parts of the configuration that agent/self shows. The method contains no
+// secrets.
 func (a *Agent) debug() map[string]any {
 	c := a.config.Consul
 	return map[string]any{

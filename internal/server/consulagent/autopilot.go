@@ -17,8 +17,8 @@ const (
 	autopilotTimeout = 10 * time.Second
 )
 
-// runAutopilot runs Autopilot until the agent stops. It passes the gossip state to this server's
-// member, which, if it is the leader, removes servers that have left or are dead.
+// runAutopilot runs Autopilot until the agent stops. runAutopilot passes the gossip state to this
+// server's member, which, if it is the leader, removes servers that have left or are dead.
 func (a *Agent) runAutopilot() {
 	tick := time.NewTicker(autopilotPeriod)
 	defer tick.Stop()

@@ -47,8 +47,9 @@ func (a *Agent) openMember(ctx context.Context) error {
 	return nil
 }
 
-// startMember runs the member in the data directory. If f is not nil, it first creates that member,
-// setting aside the data of a removed member. It starts nothing if the existing member was removed.
+// startMember runs the member in the data directory. If f is not nil, startMember first creates
+// that member, setting aside the data of a removed member. startMember starts nothing if the
+// existing member was removed.
 func (a *Agent) startMember(ctx context.Context, f *node.NewMember) error {
 	b := node.AgentResources{Data: a.data, Registry: a.registry, Listener: a.peers.listen(), Peer: a.rpc, New: f}
 	if f == nil && a.recovery != nil {
@@ -96,7 +97,7 @@ func (a *Agent) watchMember(n *node.Node) {
 
 func (a *Agent) logRemoved() {
 	a.log.Warn("this server was removed from its cluster and is rejoining as a new member", "hint",
-		"its data is kept until the cluster admits it, and is then set aside. To remove a server permanently, stop it")
+		"this server's data is kept until the cluster admits the server, and is then set aside. To remove a server permanently, stop it")
 }
 
 // voter returns this server's member if it has the state and is a voter, and nil otherwise.
@@ -143,7 +144,7 @@ func (a *Agent) maintainMembership() {
 }
 
 // track locates peers that have moved, and stops the member if its cluster has continued without
-// it. It sends no requests while all servers are connected.
+// it. The method sends no requests while all servers are connected.
 func (a *Agent) track(n *node.Node) error {
 	members, err := n.Core().Membership.Members(a.ctx, a.system, false)
 	if err != nil {
@@ -182,7 +183,8 @@ func (a *Agent) track(n *node.Node) error {
 }
 
 // isRival reports whether other is a server that n's cluster removed and that was then forced to
-// continue alone. Its data predates its removal, so its higher epoch must be ignored.
+// continue alone. The data of such a server predates the removal, so the server's higher epoch must
+// be ignored.
 func isRival(n *node.Node, own, other standing) bool {
 	return other.Cluster == own.Cluster && other.Epoch > own.Epoch && n.Removed(other.Member)
 }
@@ -200,8 +202,8 @@ func leftBehind(own, other standing, mutual bool) bool {
 	return other.Dismissed && other.Epoch >= own.Epoch && !own.Leader
 }
 
-// memberOf returns a server's member ID in the given cluster, or 0. An earlier release does not
-// report its ID, so it is matched by name or address.
+// memberOf returns a server's member ID in the given cluster, or 0. A server that runs an earlier
+// release does not report its ID and is matched by name or address.
 func memberOf(cluster uint64, members []state.Member, s standing) uint64 {
 	if !s.joined {
 		if s.Cluster != cluster {

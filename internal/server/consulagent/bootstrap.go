@@ -16,8 +16,8 @@ import (
 // This file gets a server without a member into a cluster by executing the decisions made in
 // formation.go.
 
-// ErrNoCluster is returned by a server that does not belong to a cluster yet. It has the same
-// reason as agentapi.ErrNotMember, so errors.Is treats the two as equal.
+// ErrNoCluster is returned by a server that does not belong to a cluster yet. ErrNoCluster has the
+// same reason as agentapi.ErrNotMember, so errors.Is treats the two as equal.
 var ErrNoCluster = fault.New(fault.Unavailable, "this server belongs to no cluster yet")
 
 // formationName names the encrypted file that stores a server's formationState.
@@ -52,9 +52,9 @@ func (a *Agent) storeFormation(p formationState) error {
 	return nil
 }
 
-// expected returns the other servers that must respond before this server bootstraps. These are the
-// servers in gossip that have not left, including failed servers, and remembered servers that are
-// not in gossip.
+// expected returns the other servers that must respond before this server bootstraps. The result
+// contains the servers in gossip that have not left, including failed servers, and remembered
+// servers that are not in gossip.
 func (a *Agent) expected(p *formationState) (out []contact) {
 	known := map[string]bool{a.config.Name: true}
 	for _, m := range a.discovery.Load().Agent().Members() {

@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// holdTime is how long a server without a cluster holds a request. It corresponds to Consul's
+// holdTime is how long a server without a cluster holds a request. holdTime corresponds to Consul's
 // rpc_hold_timeout.
 const holdTime = 7 * time.Second
 
@@ -25,9 +25,9 @@ type clusterDirectory interface {
 	RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error)
 }
 
-// askMember calls a member. If the request fails because there is no leader, it returns Consul's
-// error for that case, which makes clients retry. A write keeps its original error if a leader may
-// have received it.
+// askMember calls a member. If the request fails because there is no leader, askMember returns the
+// corresponding Consul error, which causes clients to retry. A write keeps its original error if a
+// leader may have received the write.
 func askMember[T any](a *Agent, n *node.Node, write bool, call func(clusterDirectory) (T, error)) (T, error) {
 	began := a.env.Now()
 	result, err := call(n.Core().Directory())
@@ -71,8 +71,8 @@ func askOwn[T any](a *Agent, write bool, call func(clusterDirectory) (T, error))
 	return result, agentapi.ErrNotMember
 }
 
-// agentDirectory is the directory of a Consul agent. It uses the local member if that member can
-// serve requests, and other servers otherwise.
+// agentDirectory is the directory of a Consul agent. agentDirectory uses the local member if that
+// member can serve requests, and other servers otherwise.
 type agentDirectory struct{ a *Agent }
 
 // Discover implements discovery.Directory.
@@ -90,8 +90,8 @@ func (s agentDirectory) RenewSession(ctx context.Context, who policy.Principal, 
 	return askAny(ctx, s.a, false, func(d clusterDirectory) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
 }
 
-// Servers implements discovery.Directory. It never waits for a cluster, and returns an empty list
-// if there is none.
+// Servers implements discovery.Directory. Servers never waits for a cluster, and returns an empty
+// list if there is none.
 func (s agentDirectory) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	if !s.a.config.Consul.Server {
 		return s.a.client.ServersNow(ctx)
@@ -103,8 +103,8 @@ func (s agentDirectory) Servers(ctx context.Context, who policy.Principal) ([]co
 	return servers, err
 }
 
-// serverDirectory is the directory that serves queries from other agents. It uses only the local
-// member, so that queries are never forwarded in a loop.
+// serverDirectory is the directory that serves queries from other agents. serverDirectory uses only
+// the local member, so that queries are never forwarded in a loop.
 type serverDirectory struct{ a *Agent }
 
 // Discover implements agentapi.Directory.
@@ -122,10 +122,11 @@ func (o serverDirectory) RenewSession(ctx context.Context, who policy.Principal,
 	return askOwn(o.a, false, func(d clusterDirectory) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
 }
 
-// Servers implements agentapi.Directory. It also works on a learner, because other servers call it
-// to find out whether this server belongs to a cluster. ErrNotMember allows a leader to replace the
-// member at this address, and allows a server of an earlier release to bootstrap. A server that has
-// seen a cluster therefore returns that error only while it is asking a leader for admission.
+// Servers implements agentapi.Directory. Servers also works on a learner, because other servers
+// call the method to determine whether this server belongs to a cluster. ErrNotMember allows a
+// leader to replace the member at this address, and allows a server of an earlier release to
+// bootstrap. A server that has seen a cluster therefore returns ErrNotMember only while requesting
+// admission from a leader.
 func (o serverDirectory) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	if n := o.a.member.Load(); n != nil {
 		return n.Core().Servers(ctx, who)

@@ -9,14 +9,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file decides what a server without a member does next. It has no side effects.
+// This file decides what a server without a member does next. The functions in this file have no
+// side effects.
 //
 // A cluster is bootstrapped by a two-phase commit among all servers that can see each other,
 // directly or through another server. The server with the lowest node ID proposes a plan by storing
-// it. Every other server reads the plan and stores it too, which commits that server until the
-// proposer drops the plan. Once all servers have committed, the proposer creates its member and the
-// others follow. As a result, no server is part of two clusters, and every server in the plan is a
-// voter from the first entry.
+// it. Every other server reads the plan and also stores the plan, which commits that server until
+// the proposer drops the plan. Once all servers have committed, the proposer creates its member and
+// the other servers then create their members. As a result, no server is part of two clusters, and
+// every server in the plan is a voter from the first entry.
 
 // plan describes a cluster to bootstrap.
 type plan struct {
@@ -110,7 +111,7 @@ func waitFor(format string, args ...any) decision {
 }
 
 const hintSeen = "this server waits for that cluster and will not bootstrap a new cluster. Start the cluster's servers, or list one of them in retry_join. " +
-	"If all of its data is lost, stop these servers, move their data directories away, restart them and restore a snapshot"
+	"If all of the cluster's data is lost, stop these servers, move their data directories away, restart them and restore a snapshot"
 
 // decideFormation returns the next step, given the responses of the other servers and the known
 // servers that have not responded.
@@ -130,7 +131,7 @@ func decideFormation(own standing, others []standing, silent []contact) decision
 	}
 	if len(silent) > 0 {
 		return waitFor("the server %s is unreachable and may hold a cluster's data. Start it, and check its port and certificate. If it is permanently gone, "+
-			"run `holdfast consul force-leave` with its name. If it is no longer in gossip, stop the waiting servers and move their data directories away", silent[0])
+			"run `holdfast consul force-leave` with the server's name. If the server is no longer in gossip, stop the waiting servers and move their data directories away", silent[0])
 	}
 	all := append([]standing{own}, others...)
 	slices.SortFunc(all, func(x, y standing) int { return cmp.Compare(x.NodeID, y.NodeID) })
@@ -154,9 +155,9 @@ func decideFormation(own standing, others []standing, silent []contact) decision
 	return decision{move: create}
 }
 
-// whyCannotBootstrap explains why the given servers, sorted by node ID, cannot bootstrap. It
-// returns "" if they can. As in Consul, bootstrap on one server overrides bootstrap_expect on the
-// others.
+// whyCannotBootstrap explains why the given servers, sorted by node ID, cannot bootstrap.
+// whyCannotBootstrap returns "" if the servers can bootstrap. As in Consul, bootstrap on one server
+// overrides bootstrap_expect on the other servers.
 func whyCannotBootstrap(all []standing) string {
 	by := map[int][]standing{}
 	expect := 0

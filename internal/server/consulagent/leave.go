@@ -16,8 +16,8 @@ import (
 const resignTime = 4 * time.Second
 
 // resign asks the cluster to remove this server's member before the agent leaves gossip. In a
-// two-server cluster, the remaining server would have no quorum to do so afterwards. The last voter
-// keeps its member and its data.
+// two-server cluster, the remaining server would have no quorum to remove the member afterwards.
+// The last voter keeps its member and its data.
 func (a *Agent) resign(ctx context.Context) {
 	a.leaving.Store(true)
 	n := a.member.Load()
@@ -44,5 +44,5 @@ func (a *Agent) resign(ctx context.Context) {
 			return
 		}
 	}
-	a.log.Warn("this server is leaving without giving up its vote", "error", errors.Join(err, context.Cause(ctx)), "hint", "the leader will remove it if the other servers still have a quorum; otherwise restart this server")
+	a.log.Warn("this server is leaving without giving up its vote", "error", errors.Join(err, context.Cause(ctx)), "hint", "the leader will remove this server if the other servers still have a quorum; otherwise restart this server")
 }

@@ -46,15 +46,15 @@ func (a *Agent) openMetrics(context.Context) error {
 }
 
 // needNoServers is the only holdfast_needs reason that an agent without a member reports. Alert
-// rules match on it.
+// rules match on this value.
 const needNoServers = "no-servers"
 
 // needs exports holdfast_needs for an agent that has no member. If the agent has a member, the
-// member exports it for the whole cluster.
+// member exports the metric for the whole cluster.
 type needs struct{ a *Agent }
 
-// Describe implements prometheus.Collector. It sends no descriptors, because the metric is absent
-// while the agent has a member.
+// Describe implements prometheus.Collector. Describe sends no descriptors, because the metric is
+// absent while the agent has a member.
 func (needs) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.

@@ -19,8 +19,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// agentOperator serves `consul operator` requests from the HTTP API. It uses the local member if
-// that member is a voter, and another server otherwise.
+// agentOperator serves `consul operator` requests from the HTTP API. agentOperator uses the local
+// member if that member is a voter, and another server otherwise.
 type agentOperator struct{ a *Agent }
 
 // Operate implements consulapi.Operator.
@@ -136,8 +136,8 @@ func (a *Agent) removeServer(ctx context.Context, who policy.Principal, n *node.
 }
 
 // removeOwn asks another server to remove n, because n loses its connections before the leader's
-// response would arrive. If n is the leader, it transfers leadership first, which also reveals
-// whether the new leader supports Autopilot.
+// response would arrive. If n is the leader, n transfers leadership first. The transfer also
+// reveals whether the new leader supports Autopilot.
 func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Node) error {
 	c, err := n.Core().Membership.Autopilot(ctx, who, false)
 	if err != nil {
@@ -160,7 +160,7 @@ func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Nod
 }
 
 // describe returns the gossip and catalog information about servers. A name alone does not identify
-// a server, because a dead member and its replacement may share it.
+// a server, because a dead member and its replacement may have the same name.
 func (a *Agent) describe(ctx context.Context, n *node.Node, servers []autopilot.Server) map[uint64]autopilot.Node {
 	members := a.discovery.Load().Agent().Members()
 	nodes := make(map[uint64]autopilot.Node, len(servers))

@@ -64,7 +64,7 @@ func (l *peerListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. It does not close the port.
+// Close implements net.Listener. Close does not close the port.
 func (l *peerListener) Close() error {
 	l.once.Do(func() { close(l.closed) })
 	return nil

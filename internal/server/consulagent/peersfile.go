@@ -49,8 +49,9 @@ For details, see docs/cluster/consul-recovery.md.
 
 var uuid = regexp.MustCompile(`^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$`)
 
-// writePlainFiles writes the node-id file and, on a server, the raft directory. Both exist only for
-// operators: the node ID is stored in an encrypted file, and the Raft log is stored elsewhere.
+// writePlainFiles writes the node-id file and, on a server, the raft directory. The file and the
+// directory exist only for operators: the node ID is stored in an encrypted file, and the Raft log
+// is stored elsewhere.
 func (a *Agent) writePlainFiles(context.Context) error {
 	err := writeIfChanged(a.data.Path(nodeIDName), a.config.Consul.NodeID)
 	if a.config.Consul.Server {
@@ -73,7 +74,7 @@ func writeIfChanged(path, text string) error {
 }
 
 // writtenNodeID returns the ID in the node-id file, which an installer or an operator may have
-// written. It returns "" if the file is missing or was left empty by a crash.
+// written. writtenNodeID returns "" if the file is missing or was left empty by a crash.
 func (a *Agent) writtenNodeID() (string, error) {
 	data, err := userfile.ReadText(a.data.Path(nodeIDName), userfile.MaxSecret)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -18,7 +18,8 @@ import (
 )
 
 // This file recovers a cluster that has lost its majority, using raft/peers.json or
-// -force-new-cluster. It queries the other servers, and package node then forces the new cluster.
+// -force-new-cluster. The agent queries the other servers, and package node then forces the new
+// cluster.
 
 // recovery is the recovery that an operator requested at this start.
 type recovery struct {
@@ -51,7 +52,7 @@ func (a *Agent) openRecovery() error {
 	}
 	switch {
 	case listed != nil && a.data.Fresh():
-		a.log.Warn("ignoring raft/peers.json: this server has no data to recover", "hint", "it will join the recovered cluster as a new server; if it should have data, check data_dir")
+		a.log.Warn("ignoring raft/peers.json: this server has no data to recover", "hint", "this server will join the recovered cluster as a new server; if the server should have data, check data_dir")
 		if listed[0].ID != "" { // only a recovery lists node IDs; old installers write addresses before the first start
 			if err := a.storeFormation(formationState{Seen: true}); err != nil {
 				return err
@@ -77,8 +78,9 @@ func (a *Agent) openRecovery() error {
 	return nil
 }
 
-// startRecovered starts the existing member once the recovery is decided. The file is renamed last.
-// That is safe, because after a crash the next start finds nothing left to force.
+// startRecovered starts the existing member once the recovery is decided. The peers.json file is
+// renamed last. A crash before the rename is harmless, because the next startup finds that the
+// recovery is already complete.
 func (a *Agent) startRecovered() error {
 	err := a.startMember(a.ctx, nil)
 	if err != nil {

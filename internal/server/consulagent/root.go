@@ -22,8 +22,8 @@ const connectKeyName = "connect-key"
 const connectLife = 10 * 365 * 24 * time.Hour
 
 // roots returns the certificates for connect/ca/roots, which are the CA certificates that agents
-// use to verify each other. Without TLS it returns a placeholder root that this server created,
-// because clients wait until there is a root. The placeholder never issues certificates.
+// use to verify each other. Without TLS, the method returns a placeholder root that this server
+// created, because clients wait until there is a root. The placeholder never issues certificates.
 func (a *Agent) roots(context.Context) (consulapi.Roots, error) {
 	out := consulapi.Roots{Index: 1}
 	var cluster uint64

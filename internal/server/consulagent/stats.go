@@ -10,7 +10,7 @@ import (
 )
 
 // addStats adds this agent's role and Raft status to the Stats in agent/self, which `consul info`
-// prints. It uses only local information.
+// prints. addStats uses only local information.
 func (a *Agent) addStats(stats map[string]map[string]string) {
 	consul := stats["consul"]
 	consul["acl"] = "disabled"

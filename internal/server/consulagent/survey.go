@@ -21,7 +21,7 @@ import (
 
 // This file queries servers for their membership status. Gossip only supplies addresses. Every
 // decision is based on RPC responses, because the RPC verifies the responding server's certificate.
-// The call has no side effects on that server. Its format is described in
+// The call has no side effects on that server. The format of the call is described in
 // docs/formats/agent-rpc.md.
 
 // maxServers limits the lists in a response and the number of servers that one survey queries.
@@ -37,8 +37,8 @@ type contact struct {
 
 func (c contact) String() string { return fmt.Sprintf("%q (%s)", c.Name, c.Address) }
 
-// identity identifies a member of a cluster, and is the request body of a survey. It is zero if the
-// server has no member.
+// identity identifies a member of a cluster, and is the request body of a survey. The value is zero
+// if the server has no member.
 type identity struct {
 	Cluster uint64 `json:"cluster,string,omitempty"`
 	Member  uint64 `json:"member,string,omitempty"`
@@ -112,8 +112,9 @@ func (a *Agent) serveStanding(who policy.Principal, question []byte) ([]byte, er
 	return json.Marshal(a.standing(asker))
 }
 
-// standing describes this server. It reads the member last, because a plan or a recovery is cleared
-// only after its member has started. That order ensures that a response never lacks both.
+// standing describes this server. The method reads the member last, because a plan or a recovery is
+// cleared only after its member has started. This order ensures that a response always includes
+// either the pending operation or the resulting member.
 func (a *Agent) standing(asker identity) standing {
 	if s := a.recovering.Load(); s != nil {
 		return *s
@@ -190,7 +191,7 @@ func (c *claims) list(now time.Time) (out []contact) {
 }
 
 // survey queries servers concurrently and returns one response for each other server that responds.
-// It queries each address once, and skips this server's own address.
+// The method queries each address once, and skips this server's own address.
 func (a *Agent) survey(ctx context.Context, own identity, servers []contact) []standing {
 	asked := map[string]bool{a.contact().Address: true}
 	answers := make([]*standing, len(servers))

@@ -8,10 +8,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file decides what a server does with raft/peers.json. It has no side effects.
+// This file decides what a server does with raft/peers.json. The functions in this file have no
+// side effects.
 //
-// The survivors' logs differ, so only one of them can be forced. The survivors wait for each other,
-// the server with the newest log continues alone, and the others join it as new members.
+// The logs of the surviving servers differ, so only one server can force a new cluster. The
+// survivors wait for each other, the server with the newest log continues alone, and the other
+// servers join that server as new members.
 
 // verdict is the outcome for one server.
 type verdict int
@@ -24,7 +26,7 @@ const (
 )
 
 // decideRecovery returns the verdict for the stopped member own, and the reason for it. The members
-// argument is its member list, and listed contains the other servers in its raft/peers.json.
+// argument is the member list of own, and listed contains the other servers in raft/peers.json.
 func decideRecovery(own standing, members []state.Member, listed []listedServer, others []standing) (verdict, string) {
 	peers := slices.DeleteFunc(slices.Clone(others), func(s standing) bool { return memberOf(own.Cluster, members, s) == 0 })
 	if i := slices.IndexFunc(peers, func(s standing) bool { return s.Epoch > own.Epoch && s.Recovering == nil }); i >= 0 {
@@ -42,7 +44,7 @@ func decideRecovery(own standing, members []state.Member, listed []listedServer,
 	for _, l := range listed {
 		i := slices.IndexFunc(others, func(s standing) bool { return l.is(s.contact) })
 		if i < 0 {
-			return undecided, fmt.Sprintf("the server %s is unreachable and may have newer data: start it with the same file. If it is lost or its id is wrong, correct the file and restart", l)
+			return undecided, fmt.Sprintf("the server %s is unreachable and may have newer data: start it with the same file. If the server is lost or its id is wrong, correct the file and restart", l)
 		}
 		switch s := others[i]; {
 		case s.earlier && s.joined:
@@ -64,9 +66,9 @@ func decideRecovery(own standing, members []state.Member, listed []listedServer,
 	return undecided, fmt.Sprintf("waiting for the server %s, which has the newest data", best.contact)
 }
 
-// quorumAnswers explains why the cluster needs no recovery, or returns "" if it does. Stopped
-// members count toward the quorum only if some voter is running, because a file on every survivor
-// shows that the recovery is intended.
+// quorumAnswers explains why the cluster needs no recovery, or returns "" if recovery is required.
+// Stopped members count toward the quorum only if some voter is running, because a file on every
+// survivor shows that the recovery is intended.
 func quorumAnswers(own standing, members []state.Member, peers []standing) string {
 	if i := slices.IndexFunc(peers, func(s standing) bool { return s.Leader }); i >= 0 {
 		return fmt.Sprintf("the server %s has a leader", peers[i].contact)

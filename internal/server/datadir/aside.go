@@ -17,8 +17,9 @@ import (
 
 const (
 	asidePrefix = "replaced-"
-	// movingName is the subdirectory that a member's files are moved into. Once it exists, the move
-	// always completes: after a crash, the next Open or SetAside finishes it.
+	// movingName is the subdirectory that a member's files are moved into. Once the subdirectory
+	// exists, the move always completes: after a crash, the next Open or SetAside finishes the
+	// move.
 	movingName = asidePrefix + "partly"
 	// reservedName is a marker file that prevents a new cluster from being created in a directory
 	// without a member.
@@ -38,7 +39,7 @@ func IsSetAside(dir string) bool {
 // if it contains other files such as the KEK.
 //
 // Nothing is deleted. Both directories keep the keyring, so the same keys and recovery codes unlock
-// them. Afterwards dir is reserved; see Dir.Reserve.
+// both directories. Afterwards dir is reserved; see Dir.Reserve.
 func SetAside(dir string, now time.Time) (aside string, err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return "", err
@@ -159,8 +160,9 @@ func reserve(fsys vfs.FS, dir string) error {
 	return errors.Join(parent.Sync(), parent.Close())
 }
 
-// RefuseReserved returns an error if the directory is reserved. Call it before creating an empty
-// cluster. The instead argument is a hint that tells the operator how to populate the directory.
+// RefuseReserved returns an error if the directory is reserved. Call RefuseReserved before creating
+// an empty cluster. The instead argument is a hint that tells the operator how to populate the
+// directory.
 func (d *Dir) RefuseReserved(instead string) error {
 	if reserved, err := d.exists(reservedName); err != nil || !reserved {
 		return err

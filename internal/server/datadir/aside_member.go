@@ -15,8 +15,8 @@ import (
 const MemberName = "member"
 
 // SetAsideMember is like Dir.SetAside, but for a directory that outlives its member, such as a
-// Consul agent's. The small encrypted files are copied instead of moved, and remain in use. It does
-// nothing if the directory has no member.
+// Consul agent's. The small encrypted files are copied instead of moved, and remain in use.
+// SetAsideMember does nothing if the directory has no member.
 func (d *Dir) SetAsideMember(now time.Time) error {
 	if member, err := replica.Exists(d.env.FS, d.dir); err != nil || !member {
 		return err

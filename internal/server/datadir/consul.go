@@ -8,8 +8,8 @@ import (
 )
 
 // checkConsulFiles checks the unrelated files in the data directory of a Consul agent. Installers
-// put binaries, certificates and configuration there, so everything is tolerated except existing
-// data that a new, empty agent would appear to have lost.
+// put binaries, certificates and configuration in that directory, so most files are allowed. Only
+// existing data that a new agent would ignore causes an error.
 func (d *Dir) checkConsulFiles(c *config.Consul, names, foreign []string) error {
 	exists := func(elem ...string) bool {
 		_, err := d.env.FS.Stat(d.Path(d.env.FS.PathJoin(elem...)))

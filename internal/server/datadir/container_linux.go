@@ -14,7 +14,7 @@ type mount struct {
 	kind   string // file system type, such as ext4
 }
 
-// mountTable lists the mounts of this process. A later mount hides an earlier one.
+// mountTable lists the mounts of this process. A later mount hides an earlier mount.
 type mountTable []mount
 
 // parseMounts parses the contents of /proc/self/mountinfo, skipping incomplete lines.
@@ -35,8 +35,8 @@ func below(dir, path string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
 
-// of returns the mount that contains path. It returns the zero mount if there is none, as can
-// happen in a chroot.
+// of returns the mount that contains path. The method returns the zero mount if there is none, as
+// can happen in a chroot.
 func (t mountTable) of(path string) (found mount) {
 	for _, m := range t {
 		if below(m.point, path) && len(m.point) >= len(found.point) {

@@ -1,9 +1,9 @@
-// Package datadir opens a data directory. It manages the directory's lock, its keyring, the key
-// encryption key (KEK) that unlocks the keyring, and its small encrypted files.
+// Package datadir opens a data directory. The package manages the directory's lock, its keyring,
+// the key encryption key (KEK) that unlocks the keyring, and its small encrypted files.
 //
 // The package checks a directory's contents before anything is written to it, finds or creates the
 // KEK, reads and writes encrypted files by name, and opens a stopped member's directory for
-// inspection. It does not interpret the files.
+// inspection. The package does not interpret the files.
 //
 // Nothing is created in a directory with unknown contents, and a new key is never created in a
 // location that is less durable than the data.
@@ -59,14 +59,14 @@ var (
 type Env struct {
 	FS  vfs.FS
 	Log *slog.Logger
-	// UserConfigDir is the directory where `holdfast server` stores its KEK. It is empty if the
-	// user has no such directory.
+	// UserConfigDir is the directory where `holdfast server` stores its KEK. UserConfigDir is empty
+	// if the user has no such directory.
 	UserConfigDir string
-	// Mounts checks the location of a new key, like the package-level Mounts. If it is nil, any
+	// Mounts checks the location of a new key, like the package-level Mounts. If Mounts is nil, any
 	// location is accepted.
 	Mounts func(data, keys string) (apart, lost bool, err error)
-	// ShowRecoveryCode displays a new recovery code on a terminal. If it is nil, no code is
-	// created.
+	// ShowRecoveryCode displays a new recovery code on a terminal. If ShowRecoveryCode is nil, no
+	// code is created.
 	ShowRecoveryCode func(code string)
 }
 
@@ -79,7 +79,7 @@ func System(log *slog.Logger) Env {
 	return Env{FS: faultinject.FS(vfs.Default), Log: log, UserConfigDir: user, Mounts: Mounts}
 }
 
-// Dir is an open data directory. It is locked, and its keyring is open.
+// Dir is an open data directory. The directory is locked, and its keyring is open.
 type Dir struct {
 	env   Env
 	dir   string // absolute path
@@ -104,8 +104,8 @@ func (d *Dir) Fresh() bool { return d.fresh }
 // Key returns the location of the KEK that unlocked the keyring.
 func (d *Dir) Key() Key { return d.key }
 
-// Open locks the data directory and opens or creates its keyring. It creates nothing in a directory
-// with unknown contents.
+// Open locks the data directory and opens or creates its keyring. Open creates nothing in a
+// directory with unknown contents.
 func Open(c *config.Config, env Env) (*Dir, error) {
 	dir, err := filepath.Abs(c.DataDir)
 	if err != nil {
@@ -207,9 +207,9 @@ func (d *Dir) HasAuditRecord() bool {
 	})
 }
 
-// makeRing creates the keyring. On a terminal it also creates a recovery code and displays it once.
-// If the KEK already existed, a previous member's data may have been lost, so it logs a warning
-// unless the member is joining a cluster.
+// makeRing creates the keyring. On a terminal, makeRing also creates a recovery code and displays
+// the code once. If the KEK already existed, a previous member's data may have been lost, so a
+// warning is logged unless the member is joining a cluster.
 func (d *Dir) makeRing(places []Key, c *config.Config) error {
 	found := slices.ContainsFunc(places, Key.exists)
 	kek, err := d.makeKEK(places)
@@ -243,7 +243,7 @@ func (d *Dir) makeRing(places []Key, c *config.Config) error {
 	}
 	if found && !d.key.configured && c.Join == "" && c.JoinFile == "" && !c.Bootstrap.Restore && !d.hasEtcd() {
 		d.env.Log.Warn("the data directory is empty but its key encryption key (KEK) exists, so it previously held a member", "data-dir", d.dir,
-			"hint", "if its disk is not mounted, stop this process and mount it. If its data is lost and other members have a copy, stop this process, empty the directory and join as a new member")
+			"hint", "if the data disk is not mounted, stop this process and mount the disk. If the data is lost and other members have a copy, stop this process, empty the directory and join as a new member")
 	}
 	return nil
 }

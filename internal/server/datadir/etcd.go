@@ -40,12 +40,13 @@ type EtcdFiles struct {
 	Path string
 	// Fingerprint stays the same when the files are copied, and changes when etcd runs on them.
 	Fingerprint string
-	// Made is when the directory was last written. Placed is when it was last moved or touched.
+	// Made is when the directory was last written. Placed is when the directory was last moved or
+	// touched.
 	Made, Placed time.Time
 }
 
-// EtcdFiles describes etcd's member/ subdirectory. It returns nil if there is none or it has no
-// data.
+// EtcdFiles describes etcd's member/ subdirectory. EtcdFiles returns nil if the subdirectory does
+// not exist or contains no data.
 func (d *Dir) EtcdFiles() (*EtcdFiles, error) {
 	if !d.hasEtcd() {
 		return nil, nil
@@ -68,8 +69,8 @@ func (d *Dir) EtcdFiles() (*EtcdFiles, error) {
 	return f, nil
 }
 
-// LastRun returns when the directory's member was last opened, by any version, and when it last
-// wrote to its log. Both times are zero if there is no member.
+// LastRun returns when the directory's member was last opened, by any version, and when the member
+// last wrote to its log. Both times are zero if there is no member.
 func (d *Dir) LastRun() (opened, wrote time.Time) {
 	if info, err := d.env.FS.Stat(d.Path("CURRENT")); err == nil {
 		opened = info.ModTime()
@@ -84,7 +85,7 @@ func (d *Dir) LastRun() (opened, wrote time.Time) {
 }
 
 // RetireEtcd renames etcd's files, including the write-ahead log in walDir, so that neither etcd
-// nor Holdfast starts from them again. It is safe to call again after a crash.
+// nor Holdfast starts from them again. It is safe to call RetireEtcd again after a crash.
 func (d *Dir) RetireEtcd(walDir string, now time.Time) error {
 	member := d.Path(etcdName)
 	if walDir != "" && !Within(member, walDir) {
@@ -124,7 +125,7 @@ func retire(path string, stay bool, now time.Time) error {
 }
 
 // RetiredEtcd lists the paths that RetireEtcd has renamed and that still exist. For a symbolic
-// link, it also lists the target.
+// link, the result also includes the target.
 func (d *Dir) RetiredEtcd(walDir string) (paths []string) {
 	places := []string{d.Path(etcdName)}
 	if walDir != "" && !Within(places[0], walDir) {

@@ -12,8 +12,8 @@ import (
 
 const (
 	// fillingName is a marker file that exists while a restore or import is populating the
-	// directory. Without it, a member could start with partial or no data after the command was
-	// killed.
+	// directory. Without the marker, a member could start with partial or no data after the command
+	// was killed.
 	fillingName = "FILLING"
 	// legacyFillingName is the marker that earlier builds created in SealedFiles.
 	legacyFillingName = "filling"
@@ -30,9 +30,9 @@ func (d *Dir) exists(elem ...string) (bool, error) {
 	return err == nil, err
 }
 
-// checkFilling rejects a partially populated directory. For a restore or import, it instead marks
-// the directory before anything else is written, and removes the remains of any previous attempt. A
-// member that was moving to another cluster resumes automatically.
+// checkFilling rejects a partially populated directory. For a restore or import, checkFilling
+// instead marks the directory before anything else is written, and removes the remains of any
+// previous attempt. A member that was moving to another cluster resumes automatically.
 func (d *Dir) checkFilling(fill bool) error {
 	marked, err := d.exists(fillingName)
 	former := false
@@ -70,9 +70,9 @@ func (d *Dir) checkFilling(fill bool) error {
 func (d *Dir) Renewed() bool { return d.renewed }
 
 // Renew removes the member from the directory so that another member can be created in it. The
-// caller must call Filled when that is done, and must call Renew again after a crash. Renew keeps
-// the keyring, the audit log, which the new member continues, and the file that describes the new
-// member.
+// caller must call Filled after creating the new member, and must call Renew again after a crash.
+// Renew keeps the keyring, the audit log, which the new member continues, and the file that
+// describes the new member.
 func (d *Dir) Renew() error {
 	if !d.renewed {
 		if err := d.markFilling(); err != nil {
@@ -106,8 +106,8 @@ func (d *Dir) markFilling() error {
 	return errors.Join(f.Sync(), f.Close(), d.sync())
 }
 
-// clear removes a member's files, except those named in keep. It also keeps the keyring, which is
-// always complete and may contain a recovery code.
+// clear removes a member's files, except those named in keep. The method also keeps the keyring,
+// which is always complete and may contain a recovery code.
 func (d *Dir) clear(keep ...string) error {
 	names, err := d.env.FS.List(d.dir)
 	if err != nil {

@@ -99,8 +99,8 @@ func (k Key) exists() bool {
 	return k.provider != "file" || err == nil
 }
 
-// makeKEK opens the KEK for a new keyring. If there is no KEK, it creates one in the first location
-// that is writable and as durable as the data.
+// makeKEK opens the KEK for a new keyring. If there is no KEK, makeKEK creates a KEK in the first
+// location that is writable and as durable as the data.
 func (d *Dir) makeKEK(places []Key) (seal.KEK, error) {
 	if i := slices.IndexFunc(places, Key.exists); i >= 0 {
 		d.key = places[i]
@@ -140,9 +140,9 @@ func (k Key) checkDurable(dir string) error {
 	return fmt.Errorf("%s is on a separate volume, but %s will be lost with the container or at the next reboot", dir, filepath.Dir(k.at))
 }
 
-// openRing unlocks the keyring with a key from one of the given locations. If no key exists there
-// or none matches, the data directory may have been renamed, so it also tries the other keys in the
-// default locations.
+// openRing unlocks the keyring with a key from one of the given locations. If those locations
+// contain no matching key, openRing also tries the other keys in the default locations, because the
+// data directory may have been renamed.
 func (d *Dir) openRing(places []Key) error {
 	var first error
 	for _, k := range places {

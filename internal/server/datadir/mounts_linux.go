@@ -17,7 +17,7 @@ const (
 // Mounts compares the file systems of the data and keys directories. The apart result reports
 // whether they are on different devices. The lost result reports whether files in keys can be lost,
 // with the container or at the next reboot, while files in data survive. For a directory that does
-// not exist yet, it checks the nearest existing parent.
+// not exist yet, Mounts checks the nearest existing parent.
 func Mounts(data, keys string) (apart, lost bool, err error) {
 	dataDev, dataKind, err := device(data)
 	if err != nil {

@@ -76,13 +76,13 @@ func (f ownFS) List(dir string) ([]string, error) {
 }
 
 // checkNames checks the directory's file names before anything is written to it. Unrelated files
-// are tolerated if the directory has a member. Otherwise they suggest that this is the wrong
-// directory, and it returns an error.
+// are tolerated if the directory has a member. If the directory has no member, unrelated files
+// cause an error, because the path is probably wrong.
 //
-// It ignores files that the configuration refers to, and hidden files such as those in a new home
-// directory or a repository. etcd installers create files (version.txt, name) before the first
-// start, so `holdfast etcd` ignores all regular files. It does not ignore directories, because one
-// of them may contain the member.
+// checkNames ignores files that the configuration refers to, and hidden files such as those in a
+// new home directory or a repository. etcd installers create files (version.txt, name) before the
+// first start, so `holdfast etcd` ignores all regular files. checkNames does not ignore
+// directories, because a subdirectory may contain the member.
 func (d *Dir) checkNames(c *config.Config) error {
 	names, err := d.env.FS.List(d.dir)
 	if err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 // OpenExisting opens the data directory of a stopped member, to inspect it or to change its keys.
-// It creates nothing.
+// OpenExisting creates nothing.
 func OpenExisting(c *config.Config, env Env) (*Dir, error) {
 	env.ShowRecoveryCode = nil
 	names, err := env.FS.List(c.DataDir)
@@ -71,8 +71,8 @@ func (d *Dir) ReadAudit(f func(audit.Event) error) (audit.Report, error) {
 	return audit.Read(d.env.FS, d.ring, d.AuditDir(), f)
 }
 
-// ReadLog calls f for every entry in the Raft log of a data directory. It is read-only, so the
-// member may be running.
+// ReadLog calls f for every entry in the Raft log of a data directory. ReadLog does not modify the
+// directory and can be called while the member is running.
 func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 	dir, err := filepath.Abs(c.DataDir)
 	if err != nil {
@@ -89,7 +89,7 @@ func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 	return replica.ReadLog(env.FS, dir, d.ring, f)
 }
 
-// Scrub verifies every encrypted file, reading at most bytesPerSecond. It modifies nothing.
+// Scrub verifies every encrypted file, reading at most bytesPerSecond. Scrub modifies nothing.
 func (d *Dir) Scrub(ctx context.Context, bytesPerSecond int, report func(seal.Finding)) error {
 	return seal.Scrub(ctx, ownFS{d.env.FS, d.dir}, d.ring, d.dir, bytesPerSecond, report)
 }

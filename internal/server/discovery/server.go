@@ -31,8 +31,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Directory gives access to the replicated discovery data. It is implemented by core and by the
-// agentapi client.
+// Directory gives access to the replicated discovery data. Directory is implemented by core and by
+// the agentapi client.
 type Directory interface {
 	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
 	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
@@ -139,8 +139,8 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 	return f, f.bindDNS(ctx)
 }
 
-// withAdmin serves admin under its path prefix. It avoids http.ServeMux, which would clean paths
-// that may contain KV keys.
+// withAdmin serves admin under its path prefix. withAdmin avoids http.ServeMux, which would clean
+// paths that may contain KV keys.
 func withAdmin(api, admin http.Handler) http.Handler {
 	if admin == nil {
 		return api
@@ -320,8 +320,8 @@ const nodeIDName = "node-id"
 // formerIDsName names the encrypted file that stores the node's previous IDs, one per line.
 const formerIDsName = "node-id-former"
 
-// NodeID returns the node's UUID. It uses the configured ID if there is one, then the stored ID,
-// and otherwise generates a random ID.
+// NodeID returns the node's UUID. The configured ID takes precedence over the stored ID. If neither
+// ID exists, NodeID generates a random ID.
 func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error) {
 	data, ok, err := h.Load(nodeIDName)
 	if err != nil {

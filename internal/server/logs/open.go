@@ -43,16 +43,16 @@ func (l *Log) Close() error {
 	return err
 }
 
-// syslogTag is the program name in syslog. It is the same as Consul's, so that existing filters
-// match the agent.
+// syslogTag is the program name in syslog. The name is the same as in Consul, so that existing
+// filters match the agent.
 const syslogTag = "consul"
 
 // Streams holds the standard streams and the clock of a process.
 type Streams struct {
 	Stdout, Stderr io.Writer
 	Now            func() time.Time // for the names and ages of rotated files
-	// SyslogSocket is the unix socket of the syslog daemon. If it is empty, the system default is
-	// used.
+	// SyslogSocket is the unix socket of the syslog daemon. If SyslogSocket is empty, the system
+	// default is used.
 	SyslogSocket string
 }
 

@@ -42,7 +42,8 @@ func (r *rotatingFile) open() error {
 	return nil
 }
 
-// Write appends one line. If the current file would exceed its size limit, Write rotates it first.
+// Write appends one line. If the current file would exceed its size limit, Write rotates the file
+// first.
 func (r *rotatingFile) Write(line []byte) (int, error) {
 	if r.size > 0 && r.size+int64(len(line)) > int64(r.rule.MaxSize)<<20 {
 		if err := r.rotate(); err != nil {

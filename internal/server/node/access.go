@@ -59,7 +59,7 @@ func (a *access) dismissed(member uint64) bool {
 	return a.core != nil && slices.Contains(a.core.RemovedMembers(), member)
 }
 
-// revoked reports whether cert is revoked. It is called for every handshake that presents a
+// revoked reports whether cert is revoked. The method is called for every handshake that presents a
 // certificate, and costs one point read.
 func (a *access) revoked(cert policy.Certificate) (bool, error) {
 	if a.core == nil {

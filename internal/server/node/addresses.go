@@ -17,9 +17,10 @@ import (
 )
 
 // addresses locates members whose addresses have changed. The member list is stored in the Raft
-// log, so it has only the old address of a member that has moved, and a member that was down has
-// missed any address changes. Each member therefore includes its address in its status requests,
-// and its peers try that address too. Such connections are authenticated like any other.
+// log, so the list contains only the old address of a member that has moved, and a member that was
+// down has missed any address changes. Each member therefore includes its address in its status
+// requests, and its peers also try that address. Connections to a reported address are
+// authenticated as usual.
 type addresses struct {
 	config   *config.Config
 	disk     *disk
@@ -58,8 +59,8 @@ func (a *addresses) entry(id uint64) (state.Member, bool) {
 }
 
 // dial connects to a member at listed, its address in the member list, or at another address that
-// it may have moved to. Each call tries one address, in round-robin order. Package replica keeps
-// calling it until the member responds.
+// it may have moved to. Each call tries one address, in round-robin order. Package replica calls
+// dial repeatedly until the member responds.
 func (a *addresses) dial(ctx context.Context, member uint64, listed string) (net.Conn, error) {
 	candidates := []string{listed}
 	for _, u := range a.alternatives(member) {
@@ -118,8 +119,8 @@ func (a *addresses) move(ctx context.Context) error {
 
 // freeAddress resolves the deadlock between members that have swapped addresses: neither entry can
 // be updated while the other entry still has the wanted address. If the other member has also
-// moved, this member releases its old address in the member list so that another member can take
-// it.
+// moved, this member releases its old address in the member list so that another member can use
+// that address.
 func (a *addresses) freeAddress(ctx context.Context, own state.Member, want []string) error {
 	members, err := a.core.Membership.Members(ctx, system, false)
 	if err != nil {
@@ -152,7 +153,7 @@ func hasMoved(now, listed []string) bool { return !slices.Contains(listed, now[0
 const oldAddressTimeout = time.Second
 
 // checkOldAddresses returns an error if this member is still running at a listed address that the
-// configuration no longer uses, which means that this data directory is a copy. Other members would
+// configuration no longer uses. In that case, this data directory is a copy. Other members would
 // also reject the copy, but a single-member cluster needs this check.
 func (a *addresses) checkOldAddresses(ctx context.Context) error {
 	own, ok := a.ownEntry()

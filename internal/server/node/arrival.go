@@ -14,8 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// startup makes a started member ready to serve. It waits for a leader and for the member's state,
-// and then publishes the member.
+// startup makes a started member ready to serve. startup waits for a leader and for the member's
+// state, and then publishes the member.
 type startup struct {
 	config             *config.Config
 	now                func() time.Time
@@ -109,14 +109,14 @@ func (a *startup) checkReached(waited time.Duration) error {
 		"or set --advertise-host to an address that the peers can reach, and then restart the member to resume the join", HexID(a.disk.store.Member()), a.config.Advertise.Peer, bootstrap.JoinTimeout)
 }
 
-// reached reports whether another member has ever connected to this member. That can be true even
+// reached reports whether another member has ever connected to this member. A peer can connect even
 // while the cluster has no leader to send the state.
 func reached(s replica.Status) bool {
 	return s.Applied > 0 || !s.LeaderContact.IsZero() || slices.ContainsFunc(s.Peers, func(p replica.PeerStatus) bool { return p.Reaches })
 }
 
-// step publishes this member's name and client URLs if it has not done so yet. It then requests
-// promotion, if the member should become a voter, and calls prepare.
+// step publishes this member's name and client URLs if it has not done so yet. The method then
+// requests promotion, if the member should become a voter, and calls prepare.
 func (a *startup) step(published *bool, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(a.life.ctx, timeout)
 	defer cancel()
@@ -145,8 +145,8 @@ func (a *startup) step(published *bool, timeout time.Duration) error {
 		a.promotionRequested = false
 		a.life.log.Info("promoted to a voting member")
 	}
-	// The Raft status lags behind the state. Until it shows this member as a voter, core still
-	// rejects requests as it does on a learner.
+	// The Raft status lags behind the state. Until the Raft status shows this member as a voter,
+	// core still rejects requests as if the member were a learner.
 	for a.replica.Status().Learner || a.core.Learner() {
 		select {
 		case <-ctx.Done():

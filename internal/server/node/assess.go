@@ -58,8 +58,8 @@ func (o *overview) assess(s *Status, cs core.Status) {
 	}
 }
 
-// recoveryAdvice recommends creating a recovery code unless some member has one. One code is
-// enough, because every member's data directory contains all the data.
+// recoveryAdvice recommends creating a recovery code unless a member already has a recovery code.
+// One code is enough, because every member's data directory contains all the data.
 func recoveryAdvice(s *Status, reports map[string]*memberReport) []StatusNeed {
 	for _, r := range reports {
 		if r.RecoveryCode {
@@ -190,7 +190,7 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 	}
 	switch {
 	case s.CutOff:
-		add(needReach, fmt.Sprintf("%s cannot reach any other member: either it is isolated or they are all down. This status may be out of date; %s", s.nameOf(s.Member), s.Quorum.Text),
+		add(needReach, fmt.Sprintf("%s cannot reach any other member: either this member is isolated or all other members are down. This status may be out of date; %s", s.nameOf(s.Member), s.Quorum.Text),
 			"query another member (--endpoints %s). If none responds, start them. %s", strings.Join(clientsOf(s), ","), lostQuorumHint)
 	case s.Quorum.CanLose < 0:
 		add(needQuorum, s.Quorum.Text, "start the members listed below. %s", lostQuorumHint)
@@ -214,10 +214,10 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 		switch {
 		case r.Repair != nil && r.Repair.Waits:
 			add(needState, fmt.Sprintf("the state of %s is corrupt, and it has been waiting for an intact copy from another member for %s", s.nameOf(m.ID), time.Duration(r.Repair.Since)*time.Second),
-				"check its log for the cause, start the other members, and upgrade any that run an earlier release; the repair then continues automatically")
+				"check that member's log for the cause, start the other members, and upgrade any members that run an earlier release; the repair then continues automatically")
 		case r.Repair != nil: // no action needed
 		case r.Damage > 0:
-			add(needFiles, fmt.Sprintf("corrupt files on %s: %d", s.nameOf(m.ID), r.Damage), "check its log for the file names, and replace the member before it needs those files")
+			add(needFiles, fmt.Sprintf("corrupt files on %s: %d", s.nameOf(m.ID), r.Damage), "check that member's log for the file names, and replace the member before it needs those files")
 		}
 		needs = append(needs, auditNeeds(s.nameOf(m.ID), r.Audit)...)
 		for _, c := range r.Certificates {
@@ -299,8 +299,8 @@ func replacementHint(s *Status, m StatusMember) string {
 
 // expiring returns a warning if a certificate has less than a quarter of its lifetime or 30 days
 // left, whichever is shorter. Automatically renewed certificates are renewed after two thirds of
-// their lifetime, so they are reported only when a sixth is left, which means that renewal has
-// failed.
+// their lifetime, so a warning is returned for them only when one sixth of the lifetime remains,
+// which indicates a failed renewal.
 func expiring(c StatusCertificate, now time.Time) (what, remedy string) {
 	left, life := c.NotAfter.Sub(now), c.NotAfter.Sub(c.NotBefore)
 	if c.RenewsItself && left > life/6 || left > min(life/4, 30*24*time.Hour) {

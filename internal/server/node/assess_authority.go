@@ -15,8 +15,8 @@ import (
 // client that trusts the CA has to be updated.
 const authorityWarning = 90 * 24 * time.Hour
 
-// expiringAuthorities lists the CAs that expire soon. It reads the local state, so it works without
-// a quorum.
+// expiringAuthorities lists the CAs that expire soon. expiringAuthorities reads the local state, so
+// it works without a quorum.
 func (o *overview) expiringAuthorities(ctx context.Context) (needs []StatusNeed) {
 	if o.authority == nil || o.authority.ClusterIssuers.Root() == nil {
 		return nil
@@ -46,7 +46,7 @@ func expiringAuthority(a *authority.CA, now time.Time) (StatusNeed, bool) {
 	name, _, _ := strings.Cut(a.Name, ".")
 	switch a.Mode {
 	case pkitypes.ModeRoot:
-		need.Remedy = "rotate it with `holdfast rotate ca services`, then rotate each internal CA, because they expire with it"
+		need.Remedy = "rotate the CA with `holdfast rotate ca services`, then rotate each internal CA, because internal CAs expire with this CA"
 	case pkitypes.ModeRole:
 		need.Remedy = "this is the cluster's own CA: rotate it with `holdfast rotate ca`, which does not disconnect any client"
 	case pkitypes.ModeExternal:
@@ -81,7 +81,7 @@ func (o *overview) assessRemoved(ctx context.Context, s *Status) {
 		s.Needs = append(s.Needs, StatusNeed{
 			Reason: needRemovedHost,
 			What:   fmt.Sprintf("ACME, EST and cfssl clients still trust the previous root, so the host of removed member %s can impersonate the public port", e.Member),
-			Remedy: "run `holdfast rotate ca --finish` once these clients have the current root, and then remove the previous root from them; `holdfast rotate status` lists them",
+			Remedy: "run `holdfast rotate ca --finish` once these clients have the current root, and then remove the previous root from the clients; `holdfast rotate status` lists the clients",
 		})
 	}
 	s.Advice = append(s.Advice, rotationAdvice(e))
@@ -97,7 +97,7 @@ func rotationAdvice(e *pkitypes.ExposedKeys) StatusNeed {
 	}
 	advice := StatusNeed{
 		What:   fmt.Sprintf("the member %s was removed on %s and had access to keys that are still valid: %s", e.Member, e.At.Format(time.DateOnly), what),
-		Remedy: "run `holdfast rotate --all` unless you are sure that its disk and memory cannot be compromised; `holdfast rotate status` shows the progress",
+		Remedy: "run `holdfast rotate --all` unless you are sure that the removed member's disk and memory cannot be compromised; `holdfast rotate status` shows the progress",
 	}
 	if len(e.Credentials) > 0 {
 		advice.Remedy += ". Also replace these credentials and revoke them with `holdfast credential revoke ID`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
@@ -109,7 +109,7 @@ func rotationAdvice(e *pkitypes.ExposedKeys) StatusNeed {
 const maxExpiringIssued = 10
 
 // expiringIssued lists up to maxExpiringIssued issued certificates that expire soon and have not
-// been renewed. It reads the local state, so it works without a quorum.
+// been renewed. expiringIssued reads the local state, so it works without a quorum.
 func (o *overview) expiringIssued(ctx context.Context) (needs []StatusNeed) {
 	if o.authority == nil {
 		return nil

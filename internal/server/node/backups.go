@@ -40,8 +40,8 @@ func (n *Node) openBackups(context.Context) error {
 // Backups returns the member's backup service.
 func (n *Node) Backups() *backup.Service { return n.backups }
 
-// replicaLog implements backup.Log. It looks up the replica on each call, because the replica is
-// opened after the backup service.
+// replicaLog implements backup.Log. replicaLog looks up the replica on each call, because the
+// replica is opened after the backup service.
 type replicaLog struct{ replica func() *replica.Replica }
 
 // ReadIndex implements backup.Log.
@@ -59,7 +59,7 @@ func (l replicaLog) Hold(index uint64) { l.replica().Hold(index) }
 func (l replicaLog) Status() replica.Status { return l.replica().Status() }
 
 // runBackups runs the backup schedule while this member is the leader. If rootKey is set and this
-// member has the cluster's root key, it also adds that key to the backups.
+// member has the cluster's root key, runBackups also adds that key to the backups.
 func runBackups(b *backup.Service, rootKey bool, life *lifetime) {
 	if !life.awaitReady() {
 		return
@@ -122,8 +122,8 @@ func outdatedNeed(m state.Member) StatusNeed {
 	}
 }
 
-// backupAdvice reports gaps and abandoned histories in earlier backups. Neither puts current writes
-// at risk.
+// backupAdvice reports gaps and abandoned histories in earlier backups. These conditions do not put
+// current writes at risk.
 func backupAdvice(p *backup.Progress) (advice []StatusNeed) {
 	if p != nil && p.Gap != nil {
 		advice = append(advice, StatusNeed{

@@ -24,9 +24,10 @@ type AgentResources struct {
 	Listener net.Listener    // peer connections from the port shared with agents; closed by the member
 	Peer     *authn.Identity // TLS identity of that port, or nil without TLS
 	New      *NewMember      // member to create, setting aside any existing member; nil starts the existing member
-	// Recover decides, before the existing member runs, whether it continues as a single-member
-	// cluster. It may wait for other servers. It is required with --force-new-cluster. Otherwise it
-	// may be nil, and the member starts normally.
+	// Recover decides, before the existing member runs, whether the member continues as a
+	// single-member cluster. The function may block while waiting for other servers. Recover is
+	// required with --force-new-cluster. Without that flag, Recover may be nil, in which case the
+	// member starts normally.
 	Recover func(context.Context, Survivor) (alone bool, err error)
 }
 
@@ -77,7 +78,7 @@ func (n *Node) Removed(member uint64) bool { return n.core.Removed(member) }
 func (n *Node) Last() replica.Position { return n.disk.store.Last() }
 
 // AddPeerURL records a peer URL to try for a member in addition to its URLs in the member list.
-// Connections to it are authenticated like any other.
+// Connections to the added URL are authenticated as usual.
 func (n *Node) AddPeerURL(member uint64, peerURL string) {
 	n.contacts.update(member, func(c *contact) { c.found = peerURL })
 }

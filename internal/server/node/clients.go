@@ -22,8 +22,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// clientSide holds all client-facing servers. It is nil for the member of a Consul agent, whose
-// clients connect through the agent.
+// clientSide holds all client-facing servers. clientSide is nil for the member of a Consul agent,
+// whose clients connect through the agent.
 type clientSide struct {
 	config *config.Config
 	core   *core.Core
@@ -55,8 +55,8 @@ func warnAfter(d time.Duration) time.Duration {
 	return d
 }
 
-// bindClients opens the client, metrics and public sockets and builds their servers. It does not
-// start serving.
+// bindClients opens the client, metrics and public sockets and builds their servers. bindClients
+// does not start serving.
 func (n *Node) bindClients(ctx context.Context) error {
 	c := n.config
 	f := &clientSide{config: c, core: n.core, binder: n.binder(), life: n.life, requestsClientCert: n.authority.EST.ServesEST, opened: make(chan struct{})}

@@ -18,10 +18,10 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
-// contextDir returns the directory for the client contexts of the user running this member. That is
-// the user's configuration directory or, for a service user without a home, a directory next to the
-// data directory. It checks that the directory is writable, to avoid issuing a certificate that
-// cannot be saved.
+// contextDir returns the directory for the client contexts of the user running this member. The
+// result is the user's configuration directory or, for a service user without a home, a directory
+// next to the data directory. contextDir checks that the directory is writable, to avoid issuing a
+// certificate that cannot be saved.
 func (r *renewal) contextDir() (string, error) {
 	user := r.env.UserConfigDir
 	if user != "" && datadir.Within(r.data.Root(), user) { // the data directory must not contain plaintext files

@@ -61,7 +61,7 @@ func (d *disk) open(ctx context.Context, create func(context.Context) (*bootstra
 			return d.errOtherMode(d.info.Mode)
 		}
 		if d.data.Fresh() {
-			return datadir.ErrDamaged.WithHint("%s belongs to member %x but contains no Raft log or state, and Holdfast will not reinitialize it. Remove the member from its cluster, move the directory away and join as a new member", d.data.Root(), d.info.Member)
+			return datadir.ErrDamaged.WithHint("%s belongs to member %x but contains no Raft log or state, and Holdfast will not reinitialize the directory. Remove the member from its cluster, move the directory away and join as a new member", d.data.Root(), d.info.Member)
 		}
 	}
 	if !ok && d.data.HasAuditRecord() { // memberInfo is written before the audit log is created
@@ -106,8 +106,8 @@ func (d *disk) errOtherMode(made config.Mode) error {
 		WithHint("%s was created by `holdfast %s`, which has different access rules: start the member with that command", d.data.Root(), made)
 }
 
-// keepInfo writes memberInfo if it does not exist, either because the member is new or because it
-// crashed between creating its log and writing the file.
+// keepInfo writes memberInfo if it does not exist, either because the member is new or because the
+// member crashed between creating its log and writing the file.
 func (d *disk) keepInfo() error {
 	if d.info.Mode != "" {
 		return nil

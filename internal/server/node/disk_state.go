@@ -15,8 +15,9 @@ import (
 )
 
 // openState opens the state directory named by the log's marker file. Regardless of memberInfo,
-// `holdfast etcd` never opens a state created by `holdfast server`, because it would serve the data
-// in plaintext to any client. The reverse is rejected too.
+// `holdfast etcd` never opens a state created by `holdfast server`, because the data would be
+// served in plaintext to any client. Likewise, `holdfast server` never opens a state created by
+// `holdfast etcd`.
 func (d *disk) openState(o state.Options) (*state.Machine, error) {
 	engine, err := d.openEngine(d.store.StateDir())
 	if err != nil {
@@ -107,7 +108,7 @@ func (d *disk) openRecord() (*audit.Record, error) {
 func (d *disk) free() (int64, error) { return freeSpace(d.env.FS, d.data.Root()) }
 
 // freeSpace returns the free space on the file system that contains dir. Some FUSE file systems
-// report a size of 0, which means that the free space is unknown, not that they are full.
+// report a size of 0, which means that the free space is unknown, not that the file system is full.
 func freeSpace(fs vfs.FS, dir string) (int64, error) {
 	u, err := fs.GetDiskUsage(dir)
 	if err == nil && u.TotalBytes == 0 {

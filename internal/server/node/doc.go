@@ -1,10 +1,10 @@
-// Package node runs one cluster member. It opens the member's components in order, connects them,
-// runs them, and closes them in reverse order. The binary, Consul agents and whole-cluster tests
-// all use it to start members.
+// Package node runs one cluster member. The package opens the member's components in order,
+// connects them, runs them, and closes them in reverse order. The binary, Consul agents and
+// whole-cluster tests all use it to start members.
 //
 // The package defines the startup order: configuration, data directory, key, keyring, Raft log,
-// state, core, identities and listeners. It also creates members from existing data (import and
-// restore), runs the additional services (discovery and CFSSL), declares the encryption
+// state, core, identities and listeners. The package also creates members from existing data
+// (import and restore), runs the additional services (discovery and CFSSL), declares the encryption
 // configuration, drives the clock loop and performs the graceful shutdown. Package bootstrap
 // decides what to do with an empty data directory, core and state make all decisions about data,
 // replica implements consensus, the API packages implement the protocols, and certs defines the

@@ -34,8 +34,8 @@ type encryption struct {
 // declares when it is started without a configuration file.
 const keptEncryptionName = "encryption"
 
-// openEncryption reads the encryption configuration. It runs before anything else is opened, so
-// that an invalid file fails the start before a cluster is created.
+// openEncryption reads the encryption configuration. openEncryption runs before anything else is
+// opened, so that an invalid file fails the start before a cluster is created.
 func openEncryption(c config.Seal, log *slog.Logger) (*encryption, error) {
 	e := &encryption{log: log, file: c.EncryptionConfig}
 	name := c.EncryptionConfig
@@ -89,8 +89,9 @@ func (e *encryption) use(row []byte) error {
 	return nil
 }
 
-// keepInForce stores the active encryption configuration and makes this member declare it. A
-// removed member may have been the one that declared it, and values cannot be read without it.
+// keepInForce stores the active encryption configuration and makes this member declare it. The
+// member that originally declared the configuration may have been removed, and encrypted values
+// cannot be read without the configuration.
 func (e *encryption) keepInForce(d *datadir.Dir, c *core.Core) error {
 	if e.row != nil {
 		return nil
@@ -148,8 +149,9 @@ func (e *encryption) declare(ctx context.Context, c *core.Core, member uint64, b
 	return nil
 }
 
-// declaration adds to txn the writes that declare this member's configuration, unless its row is up
-// to date. It first checks that the configuration does not make any client's value unreadable.
+// declaration adds to txn the writes that declare this member's configuration, unless the member's
+// row is up to date. The method first checks that the configuration does not make any client's
+// value unreadable.
 func (e *encryption) declaration(ctx context.Context, c *core.Core, box *seal.Boxes, key []byte, rows []mvcc.KV, txn *state.Txn) error {
 	if len(rows) > 0 {
 		have, err := box.Open(state.EncryptionPurpose(), string(key), rows[0].Value)

@@ -9,7 +9,7 @@ import (
 )
 
 // publicEndpoints returns the endpoints for join tokens. A listener on a single address may not be
-// reachable under the host's name, so its address is added.
+// reachable under the host's name, so the listen address is also included.
 func publicEndpoints(c *config.Config) []string {
 	var out, own []string
 	for _, u := range c.Listen.Public {

@@ -19,14 +19,14 @@ type Env struct {
 	Log  *slog.Logger
 	Now  func() time.Time // wall clock with a monotonic reading
 	Rand io.Reader        // cryptographically secure
-	// UserConfigDir is the directory for the key of `holdfast server` and for client contexts. It
-	// is empty if the user has no such directory.
+	// UserConfigDir is the directory for the key of `holdfast server` and for client contexts.
+	// UserConfigDir is empty if the user has no such directory.
 	UserConfigDir string
-	// Mounts checks the file systems of the data directory and of a new key. If it is nil, any key
-	// location is accepted.
+	// Mounts checks the file systems of the data directory and of a new key. If Mounts is nil, any
+	// key location is accepted.
 	Mounts func(data, keys string) (apart, lost bool, err error)
-	// ShowRecoveryCode displays a recovery code once on a terminal. If it is nil, no code is
-	// created.
+	// ShowRecoveryCode displays a recovery code once on a terminal. If ShowRecoveryCode is nil, no
+	// code is created.
 	ShowRecoveryCode func(code string)
 }
 
@@ -44,8 +44,8 @@ func (e Env) DataDir() datadir.Env {
 // now returns the host's current time. Fault injection builds can step this clock.
 func now() time.Time { return faultinject.Step(time.Now()) }
 
-// lanHost returns an address of this host for networks without a default route. It reports false if
-// the host has only loopback addresses.
+// lanHost returns an address of this host for networks without a default route. lanHost reports
+// false if the host has only loopback addresses.
 func lanHost() (host string, ok bool) {
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
@@ -72,7 +72,7 @@ func firstHost(addresses []net.Addr) (host string, ok bool) {
 }
 
 // DefaultHost returns this host's address on its default route, or false if there is no default
-// route. It sends no packets.
+// route. DefaultHost sends no packets.
 func DefaultHost() (host string, ok bool) {
 	c, err := net.Dial("udp", "192.0.2.1:9")
 	if err != nil {

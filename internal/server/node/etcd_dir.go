@@ -28,9 +28,9 @@ import (
 const (
 	etcdRecordName = "etcd" // encrypted file that stores the bootstrap.EtcdRecord
 
-	// importedIndex is the log index of an imported state. It is not 1, because a member that
-	// bootstraps an empty state from etcd's flags can get the same IDs, and Raft would assume that
-	// both members have the same data at index 1.
+	// importedIndex is the log index of an imported state. The index is not 1, because a member
+	// that bootstraps an empty state from etcd's flags can get the same IDs, and Raft would assume
+	// that both members have the same data at index 1.
 	importedIndex = 2
 )
 
@@ -317,6 +317,6 @@ func (e *etcdDir) warnIfAlone(c *core.Core) {
 	if s := c.State(); len(peers) > 1 && len(s.Members) == 1 && s.Applied > 0 && !b.ForceNewCluster {
 		e.disk.env.Log.Warn("this member is running as a single-member cluster, without the other members listed in --initial-cluster", "initial-cluster", b.InitialCluster,
 			"hint", "the flag only applies to an empty data directory. If the other members should belong to this cluster, add each with `etcdctl member add` and start it "+
-				"with an empty data directory; otherwise remove them from the flag")
+				"with an empty data directory; otherwise remove those members from the flag")
 	}
 }

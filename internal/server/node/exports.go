@@ -38,8 +38,8 @@ const (
 	auditMissedShown = 24 * time.Hour // how long the status reports events that were deleted unsent
 )
 
-// auditReport describes problems with a member's audit log export. It contains no strings; see
-// decodeReport for the reason.
+// auditReport describes problems with a member's audit log export. auditReport contains no strings;
+// see decodeReport for the reason.
 type auditReport struct {
 	Late    int64  `json:"late,omitempty"`    // age of the oldest pending event, in seconds
 	Pending uint64 `json:"pending,omitempty"` // largest backlog of any target
@@ -86,7 +86,7 @@ func auditNeeds(name string, r *auditReport) (needs []StatusNeed) {
 		needs = append(needs, StatusNeed{
 			Reason: needAuditMissed,
 			What:   fmt.Sprintf("%d audit events on %s were deleted before they could be sent", r.Missed, name),
-			Remedy: "the events are lost unless a backup of its data directory contains them; this problem is reported for one day",
+			Remedy: "the events are lost unless a backup of the member's data directory contains them; this problem is reported for one day",
 		})
 	}
 	return needs

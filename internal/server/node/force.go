@@ -21,8 +21,8 @@ import (
 )
 
 // forcedName names the encrypted file which records that --force-new-cluster has been applied. The
-// flag is easily left in a unit file, so it is ignored until the member has been started once
-// without it.
+// flag is easily left in a unit file, so the flag is ignored until the member has been started once
+// without the flag.
 const forcedName = "forced"
 
 var errOthersAnswer = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster is running")
@@ -48,8 +48,8 @@ type forcedStart struct {
 }
 
 // run makes this member the only member of its cluster if --force-new-cluster or its Consul agent
-// requests it. The member keeps its data, all other members are removed, and a learner becomes a
-// voter. Every entry in the log is treated as committed.
+// requests a forced recovery. The member keeps its data, all other members are removed, and a
+// learner becomes a voter. Every entry in the log is treated as committed.
 func (s *forcedStart) run(ctx context.Context) error {
 	asked, data := s.disk.config.Bootstrap.ForceNewCluster, s.disk.data
 	_, done, err := data.Load(forcedName)
@@ -83,7 +83,7 @@ func (s *forcedStart) run(ctx context.Context) error {
 }
 
 // decide reports whether the member may continue alone. A Consul agent queries the other servers
-// itself, because it can find them through gossip.
+// itself, because the agent can discover servers through gossip.
 func (s *forcedStart) decide(ctx context.Context, known *knownMembers, flag bool) (bool, error) {
 	store := s.disk.store
 	if s.recover != nil {
@@ -189,8 +189,9 @@ func (s *forcedStart) refuseWhileOthersAnswer(ctx context.Context, others map[ui
 	}
 }
 
-// answersAt reports whether a member of this cluster is running at url. Under `holdfast server` its
-// certificate is sufficient proof, and is all that a peer reveals after it has removed this member.
+// answersAt reports whether a member of this cluster is running at url. Under `holdfast server` the
+// peer's certificate is sufficient proof. A peer that has removed this member reveals only its
+// certificate.
 func (s *forcedStart) answersAt(ctx context.Context, member uint64, url string) bool {
 	conn, err := s.peers.Dial(ctx, member, url)
 	if err != nil {

@@ -90,15 +90,15 @@ func ownName(c *config.Config, cluster uint64) string {
 	return successorName(c.Advertise.Client.String(), cluster)
 }
 
-// locateTimeout is how long Locate waits for a response. It allows for the time that a status
-// request spends waiting for members that are down.
+// locateTimeout is how long Locate waits for a response. The timeout includes the time that a
+// status request spends waiting for members that are down.
 const locateTimeout = 5 * time.Second
 
 var errDifferentCluster = fault.New(fault.Unavailable, "a different cluster is running at that address")
 
-// Locate queries all addresses concurrently. It returns the first status that match accepts and the
-// address that sent it. If there is no match and TLS authentication failed with a server that did
-// respond, the error is of kind fault.Denied.
+// Locate queries all addresses concurrently. Locate returns the first status that match accepts and
+// the address that sent it. If there is no match and TLS authentication failed with a server that
+// did respond, the error is of kind fault.Denied.
 func (f *RemoteCluster) Locate(ctx context.Context, env Env, match func(*Status) bool) (*Status, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
@@ -147,7 +147,7 @@ func (s *Status) ClientURLs() (urls []string) {
 }
 
 // Refuses reports whether err shows that the cluster is running and rejected a request. A server
-// with an unknown root CA does not count, because it could belong to any cluster.
+// with an unknown root CA is ignored, because that server could belong to any cluster.
 func (*RemoteCluster) Refuses(err error) bool {
 	var refusal *fault.Error
 	return errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && !errors.As(err, new(x509.UnknownAuthorityError))

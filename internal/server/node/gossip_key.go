@@ -17,9 +17,9 @@ var errNoGossip = fault.New(fault.Conflict, "gossip is not enabled on this membe
 
 const gossipKeyBytes = 32
 
-// rotateGossipKey installs a new gossip key on every agent and makes it the primary key. It also
-// removes the previous keys, unless an agent is unreachable and would be unable to rejoin. If
-// finish is set, no key is created and the previous keys are always removed.
+// rotateGossipKey installs a new gossip key on every agent and makes it the primary key.
+// rotateGossipKey also removes the previous keys, unless an agent is unreachable and would be
+// unable to rejoin. If finish is set, no key is created and the previous keys are always removed.
 func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer admintypes.GossipRotation, err error) {
 	d := n.discoveryServer.Load()
 	if d == nil || n.config.Listen.Gossip == "" {

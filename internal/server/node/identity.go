@@ -29,7 +29,7 @@ type side struct {
 	identity **authn.Identity
 }
 
-// sides lists all sides. Under `holdfast server`, each of them has an identity.
+// sides lists all sides. Under `holdfast server`, each side has an identity.
 func (i *identities) sides() []side {
 	return []side{{authn.ClientSide, &i.client}, {authn.PeerSide, &i.peer}, {authn.MetricsSide, &i.metrics}, {authn.PublicSide, &i.public}, {authn.DiscoverySide, &i.discovery}}
 }
@@ -86,7 +86,8 @@ func (s pemStore) Load(name string) ([]byte, error) {
 // Save implements authn.Store.
 func (s pemStore) Save(name string, pem []byte) error { return s.data.Store(name, pem) }
 
-// LogInsecureSettings logs insecure settings at startup. The status shows them too.
+// LogInsecureSettings logs insecure settings at startup. Insecure settings are also shown in the
+// status.
 func LogInsecureSettings(log *slog.Logger, weaknesses []string) {
 	for _, w := range weaknesses {
 		log.Warn("weakened: " + w)

@@ -42,7 +42,7 @@ func Import(ctx context.Context, c *config.Config, env Env, source string, fill 
 }
 
 // filledMember is the first member of a new cluster whose state comes from a backup or from another
-// store. It is not running.
+// store. The member is not running.
 type filledMember struct {
 	disk    *disk
 	creator *bootstrap.Creator

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 )
 
-// lifetime tracks the lifecycle of a running member. Components use it to wait until the member is
-// ready or stops, and to report fatal errors.
+// lifetime tracks the lifecycle of a running member. Components use a lifetime to wait until the
+// member is ready or stops, and to report fatal errors.
 type lifetime struct {
 	log    *slog.Logger
 	ctx    context.Context //nolint:containedctx // canceled when the member stops
@@ -44,7 +44,7 @@ func (l *lifetime) fail(err error) {
 	l.cancel(err)
 }
 
-// beginStop marks the member as stopping. It reports whether this is the first call.
+// beginStop marks the member as stopping. beginStop reports whether this is the first call.
 func (l *lifetime) beginStop() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -59,7 +59,7 @@ func (l *lifetime) isStopping() bool {
 	return l.stopping
 }
 
-// awaitReady waits until the member is ready. It returns false if the member stops first.
+// awaitReady waits until the member is ready. awaitReady returns false if the member stops first.
 func (l *lifetime) awaitReady() bool {
 	select {
 	case <-l.ready:
@@ -76,7 +76,7 @@ func (l *lifetime) watchGate(err error) {
 	}
 }
 
-// watchWeb is like watchGate, but for a server behind a gate. It ignores shutdown errors.
+// watchWeb is like watchGate, but for a server behind a gate. watchWeb ignores shutdown errors.
 func (l *lifetime) watchWeb(err error) {
 	if errors.Is(err, http.ErrServerClosed) || errors.Is(err, net.ErrClosed) || errors.Is(err, grpc.ErrServerStopped) {
 		return

@@ -60,8 +60,8 @@ type memberCollector struct {
 	needs *needCounts
 }
 
-// Describe implements prometheus.Collector. It sends no descriptors, because the set of metrics
-// depends on the membership.
+// Describe implements prometheus.Collector. Describe sends no descriptors, because the set of
+// metrics depends on the membership.
 func (m memberCollector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.

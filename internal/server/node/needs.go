@@ -6,7 +6,8 @@ import (
 )
 
 // Reasons for the problems in the status, which are also the labels of the holdfast_needs metric.
-// Alert rules match on them, so they must not change. They are listed in docs/cluster/alerts.md.
+// Alert rules match on these values, so the values must not change. The reasons are listed in
+// docs/cluster/alerts.md.
 const (
 	needReach         = "cut-off"
 	needQuorum        = "no-quorum"

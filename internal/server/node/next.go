@@ -37,8 +37,8 @@ func (d *disk) next(o replica.StoreOptions) (*bootstrap.Next, error) {
 	return nil, bootstrap.ForgetNext(d.data)
 }
 
-// becomeNext replaces this member, whose cluster is empty, with a member of another cluster. If it
-// is interrupted by a crash, the next start repeats it.
+// becomeNext replaces this member, whose cluster is empty, with a member of another cluster. If a
+// crash interrupts the replacement, the operation is repeated at the next startup.
 func (d *disk) becomeNext(o replica.StoreOptions, next *bootstrap.Next) error {
 	if next == nil {
 		return nil

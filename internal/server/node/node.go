@@ -101,7 +101,7 @@ type Node struct {
 // ErrRemoved is returned by Wait if the cluster has removed this member.
 var ErrRemoved = replica.ErrRemoved
 
-// Start opens a member and runs it. It returns once the member's listeners are open. The Ready
+// Start opens a member and runs it. Start returns once the member's listeners are open. The Ready
 // channel is closed when the member is ready to serve. Canceling ctx affects only the startup.
 func Start(ctx context.Context, c *config.Config, env Env) (*Node, error) {
 	deriveServer(c)
@@ -243,9 +243,9 @@ func (n *Node) openStore(ctx context.Context) error {
 	return n.etcd.open(ctx, create)
 }
 
-// tryPorts returns an error if the member's ports cannot be opened. A new member must check this
-// before it joins. Otherwise its token would be used up, and the cluster would be left with a
-// member that never starts.
+// tryPorts returns an error if the member's ports cannot be opened. A new member must check its
+// ports before joining. Otherwise, the join token would be consumed, and the cluster would be left
+// with a member that never starts.
 func (n *Node) tryPorts(ctx context.Context) error {
 	l := n.config.Listen
 	for _, urls := range []config.URLs{l.Peer, l.Client, l.HTTP, l.Metrics, l.Public, l.PKI} {
@@ -286,9 +286,9 @@ func (n *Node) openPKI(context.Context) (err error) {
 	return n.encryption.loadKept(n.data)
 }
 
-// openCore opens the state and the audit log, and creates core on top of them. It writes memberInfo
-// before creating the audit log, so an audit log without memberInfo means that memberInfo was
-// deleted.
+// openCore opens the state and the audit log, and creates core on top of them. openCore writes
+// memberInfo before creating the audit log, so an audit log without memberInfo means that
+// memberInfo was deleted.
 func (n *Node) openCore(context.Context) error {
 	var o state.Options
 	if n.pki != nil {
@@ -426,14 +426,14 @@ func (n *Node) Done() <-chan struct{} { return n.done }
 // follows, unless the shutdown hangs on a failing disk.
 func (n *Node) Ending() <-chan struct{} { return n.life.ctx.Done() }
 
-// Wait blocks until the member has stopped. It returns nil after Stop, and otherwise ErrRemoved or
-// the error that stopped the member.
+// Wait blocks until the member has stopped. Wait returns nil after Stop, and otherwise ErrRemoved
+// or the error that stopped the member.
 func (n *Node) Wait() error {
 	<-n.done
 	return n.fault
 }
 
-// Status returns the member's status. It requires the same permission as etcd's Status RPC.
+// Status returns the member's status. Status requires the same permission as etcd's Status RPC.
 func (n *Node) Status(ctx context.Context, who policy.Principal) (*Status, error) {
 	return n.overview.status(ctx, who)
 }

@@ -100,8 +100,8 @@ func (p *peerSide) close() error {
 }
 
 // identify returns the principal of a peer connection. Under `holdfast server` the certificate must
-// contain the cluster ID and the member ID. etcd's certificates contain neither, so in that mode
-// every peer that passes the gate is trusted.
+// contain the cluster ID and the member ID. etcd's certificates contain neither ID, so under
+// `holdfast etcd` every peer that passes the gate is trusted.
 func (p *peerSide) identify(c net.Conn, member uint64) (policy.Principal, error) {
 	live, ok := authn.Inspect(c)
 	if !ok {
@@ -124,8 +124,8 @@ func (p *peerSide) identify(c net.Conn, member uint64) (policy.Principal, error)
 var errPeerCertExpired = fault.New(fault.Unavailable, "the certificate of the calling member has expired").WithHint("the calling member renews its certificate automatically once the cluster has a leader; if the error persists, check for clock skew between the members")
 
 // permitCall restricts a member with an expired certificate to the calls that it needs for renewal:
-// finding its peers, getting a snapshot and a vote, and decrypting the issuer's key. Such a member
-// cannot forward client requests.
+// finding its peers, getting a snapshot and a vote, and decrypting the issuer's key. A member with
+// an expired certificate cannot forward client requests.
 func permitCall(c net.Conn, method string) error {
 	if method == methodReport || method == methodSecret || core.NeededForCatchUp(method) || !authn.Unrenewed(c) {
 		return nil

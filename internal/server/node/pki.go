@@ -72,8 +72,8 @@ func openPKI(c *config.Config, d *disk, env authn.Env) (*pki, error) {
 var errOtherCluster = fault.New(fault.Conflict, "the join token and the data directory belong to different clusters")
 
 // refuseOtherCluster refuses to start an existing member with the join token of another cluster. A
-// token of the member's own cluster is accepted even if it was used or deleted, because tokens are
-// often left in the unit file after joining.
+// token of the member's own cluster is accepted even if the token was used or deleted, because
+// tokens are often left in the unit file after joining.
 func refuseOtherCluster(c *config.Config, d *disk, env authn.Env, t *authority.Trusted) error {
 	text, err := c.JoinToken()
 	if err != nil {
@@ -90,7 +90,7 @@ func refuseOtherCluster(c *config.Config, d *disk, env authn.Env, t *authority.T
 }
 
 // tokenProbeTimeout is how long a starting member waits for a response from the endpoints in its
-// join token. It is short because the token is usually left over from the original join.
+// join token. The timeout is short because the token is usually left over from the original join.
 const tokenProbeTimeout = 2 * time.Second
 
 // refuseRestored refuses to start a member if the endpoints in its token now belong to a cluster

@@ -24,7 +24,7 @@ const (
 
 // refusals writes rejected handshakes to the audit log. Handshakes with and without a certificate
 // have separate budgets, so that a flood of anonymous attempts cannot hide a rejected certificate.
-// Each event includes the number of rejections suppressed before it.
+// Each event includes the number of rejections suppressed since the previous event.
 type refusals struct {
 	note func(audit.Event)
 	now  func() time.Time
@@ -60,7 +60,8 @@ func (b *refusalBudget) take(now time.Time) (missed int, ok bool) {
 	return missed, true
 }
 
-// add records one rejection. It is called on the accept path, so it does not wait for the disk.
+// add records one rejection. The method is called while accepting connections and therefore does
+// not block on disk I/O.
 func (r *refusals) add(f authn.Refusal) {
 	now := r.now()
 	kind := 0

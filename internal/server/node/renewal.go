@@ -180,8 +180,8 @@ func (r *renewal) maintain() {
 	})
 }
 
-// renewLargeCRLs signs large CRLs on the leader, separately from maintain so that they do not delay
-// it.
+// renewLargeCRLs signs large CRLs on the leader. The method runs separately from maintain, so that
+// signing does not delay other maintenance tasks.
 func (r *renewal) renewLargeCRLs() {
 	if !r.replica.Status().Self || r.renewingCRLs.Swap(true) {
 		return
@@ -237,8 +237,8 @@ func (r *renewal) renew(ctx context.Context, now time.Time) error {
 }
 
 // renewForNames replaces certificates that lack any of this member's currently configured names or
-// addresses. The new certificates also contain the previous names, so clients can keep using those
-// until the next renewal.
+// addresses. The new certificates also contain the previous names, so clients can keep using the
+// previous names until the next renewal.
 func (r *renewal) renewForNames(ctx context.Context) {
 	id := r.pki.current()
 	lacking := missingNames(id.Serve.Chain[0], bootstrap.Hosts(r.config))

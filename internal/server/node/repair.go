@@ -37,8 +37,8 @@ func (d *corruptFiles) set(paths map[string]bool) {
 	d.files = maps.Clone(paths)
 }
 
-// count returns the number of corrupt files. It excludes files that were deleted along with the
-// state that they belonged to.
+// count returns the number of corrupt files. The method excludes files that were deleted along with
+// the state that they belonged to.
 func (d *corruptFiles) count() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()

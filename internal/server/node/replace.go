@@ -51,7 +51,7 @@ func (l lostMembers) Members(ctx context.Context) ([]state.Member, error) {
 }
 
 // Replace readmits a member that the cluster has previously seen with a different data directory.
-// It returns a zero ID if there is no such member.
+// Replace returns a zero ID if there is no such member.
 func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name string, peerURLs []string) (uint64, []state.Member, error) {
 	members, err := l.core.Membership.Members(ctx, system, false) // local read: a bootstrapping cluster may need the caller for its quorum
 	if err != nil {
@@ -73,7 +73,7 @@ func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name str
 	}
 	added, all, found, err := l.core.Membership.ReplaceMember(ctx, system, name, peerURLs)
 	if err == nil && !found {
-		err = fault.New(fault.Conflict, "the member cannot be replaced").WithHint("%s is still responding or has never been ready. If it is lost, remove it with `etcdctl member remove %s`", describe(members[i]), HexID(members[i].ID))
+		err = fault.New(fault.Conflict, "the member cannot be replaced").WithHint("%s is still responding or has never been ready. If that member is lost, remove it with `etcdctl member remove %s`", describe(members[i]), HexID(members[i].ID))
 	}
 	return added.ID, all, err
 }

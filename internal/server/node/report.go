@@ -39,7 +39,7 @@ const (
 	maxAddresses  = 16
 )
 
-// introduction is the request for a report. It contains the sender's address.
+// introduction is the request for a report. introduction contains the sender's address.
 type introduction struct {
 	PeerURLs []string `json:"peerURLs"`
 }
@@ -117,7 +117,8 @@ type reports struct {
 	returned   chan struct{} // signaled when an unreachable member sends a request; capacity 1
 }
 
-// keep requests reports periodically until the member stops. It calls updated after each round.
+// keep requests reports periodically until the member stops. The method calls updated after each
+// round.
 func (r *reports) keep(updated func()) {
 	paceReports(r.life.ctx, r.life.ready, r.returned, func() {
 		r.askAll(r.life.ctx)
@@ -126,9 +127,9 @@ func (r *reports) keep(updated func()) {
 }
 
 // paceReports calls round every reportEvery, or sooner after a signal on returned, until ctx is
-// canceled. Until a round has started with the member ready, it pauses for only reportPause,
-// because peers may need to learn this member's address and an earlier round may have missed
-// running members.
+// canceled. Until a round has started with the member ready, the interval is only reportPause. The
+// shorter interval is used because peers may need this member's address, and an earlier round may
+// have missed running members.
 func paceReports(ctx context.Context, ready, returned <-chan struct{}, round func()) {
 	for {
 		var rest time.Duration
@@ -234,8 +235,8 @@ func decodeReport(data []byte) (*memberReport, error) {
 	return r, nil
 }
 
-// validEndpoints returns the valid HOST:PORT values among the first maxAddresses addresses. They
-// are passed on to hosts along with their certificates.
+// validEndpoints returns the valid HOST:PORT values among the first maxAddresses addresses. The
+// endpoints are sent to client hosts together with issued certificates.
 func validEndpoints(addresses []string) []string {
 	return slices.DeleteFunc(addresses[:min(len(addresses), maxAddresses)], func(p string) bool {
 		host, port, err := net.SplitHostPort(p)

@@ -21,8 +21,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// revisionGap is added to the backup's revision in a restored cluster. It exceeds the number of
-// revisions that any cluster can have written since its backup.
+// revisionGap is added to the backup's revision in a restored cluster. The gap exceeds the number
+// of revisions that any cluster can have written since its backup.
 const revisionGap = 1_000_000_000
 
 // Restored describes the result of a restore.
@@ -47,8 +47,8 @@ type RestoreOptions struct {
 	SkipLaterRevocations bool     // ignore revocations in later backups
 }
 
-// Restore creates the first member of a new cluster from a backup, in an empty data directory. It
-// does not start the member. The options may be nil.
+// Restore creates the first member of a new cluster from a backup, in an empty data directory.
+// Restore does not start the member. The options may be nil.
 func Restore(ctx context.Context, c *config.Config, env Env, from *restore.Source, o *RestoreOptions) (r *Restored, err error) {
 	n, err := openForFilling(c, env)
 	if err != nil {
@@ -85,7 +85,7 @@ type conversion struct {
 }
 
 // convertState turns the state in e into the state of a new cluster, and creates the files of its
-// only member. It is safe to call again after an interruption.
+// only member. It is safe to call convertState again after an interruption.
 func (n *filledMember) convertState(e *storage.Engine, f *bootstrap.Member, r *Restored, how conversion) error {
 	if made := config.Mode(r.Info.Mode); made != n.disk.config.Mode {
 		return fault.New(fault.Invalid, "the backup is from a different server mode").WithHint("the backup was created by `holdfast %s`", made)
@@ -173,7 +173,7 @@ func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
 }
 
 // firstEntry applies the first entry of the new cluster. The entry deletes the previous cluster's
-// join tokens and standby records, and advances the CRL numbers. It also deletes the backup
+// join tokens and standby records, and advances the CRL numbers. The entry also deletes the backup
 // schedule, except in a failover.
 func (n *filledMember) firstEntry(m *state.Machine, member uint64, how conversion) error {
 	gone := []storage.Span{authority.TokenSpan(), backup.StandbySpan()}

@@ -124,7 +124,7 @@ func (n *Node) runClock() {
 	}
 }
 
-// housekeep deletes compacted data and compares hashes. It runs in its own goroutine.
+// housekeep deletes compacted data and compares hashes. The method runs in its own goroutine.
 func (n *Node) housekeep() {
 	if err := n.core.Janitor.Housekeep(n.life.ctx); err != nil && n.life.ctx.Err() == nil {
 		n.log.Error("housekeeping stopped", "error", err)

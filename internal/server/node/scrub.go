@@ -14,8 +14,8 @@ const scrubPause = time.Hour
 // scrub periodically reads every encrypted file at a limited rate, to detect corruption before the
 // data is needed. Corruption is logged, counted in a metric and shown in the status. If a state
 // file is corrupt, the member replaces its state with a copy from another member. If any other file
-// is corrupt, the member keeps running. Corrupt data is never served, because reading it stops the
-// member.
+// is corrupt, the member keeps running. Corrupt data is never served, because reading corrupt data
+// stops the member.
 func (r *repairs) scrub(metrics *prometheus.Registry) {
 	gauge := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "holdfast_damaged_files", Help: "The number of files in the data directory that failed verification in the last scrub.",
@@ -55,4 +55,4 @@ func (r *repairs) scrubOnce() {
 }
 
 const scrubHint = "the member will exit when it needs the corrupt data. Before that happens, remove it from its cluster, move the data directory away and join it as a new member. " +
-	"If it is the only member, add a second member first, or copy the data with a client"
+	"If this member is the only member, add a second member first, or copy the data with a client"

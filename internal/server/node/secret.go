@@ -73,8 +73,8 @@ func (s *clusterSecret) learn(sent []byte) error {
 	return err
 }
 
-// exchange synchronizes the secrets of this member and another member. It returns the name of the
-// other member's active secret.
+// exchange synchronizes the secrets of this member and another member. The method returns the name
+// of the other member's active secret.
 func (s *clusterSecret) exchange(ctx context.Context, member uint64) (seals string, err error) {
 	answer, err := s.replica.Load().Call(ctx, member, methodSecret, s.keys.Keys())
 	if err != nil {
@@ -87,7 +87,7 @@ func (s *clusterSecret) exchange(ctx context.Context, member uint64) (seals stri
 	return theirs.ActiveName(), s.learn(answer)
 }
 
-// exchangeAll exchanges secrets with every other member. It returns the members that are
+// exchangeAll exchanges secrets with every other member. exchangeAll returns the members that are
 // unreachable and the members whose active secret differs from this member's.
 func (s *clusterSecret) exchangeAll(ctx context.Context) (away, others []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -115,8 +115,8 @@ func (s *clusterSecret) exchangeAll(ctx context.Context) (away, others []string,
 	return away, others, nil
 }
 
-// exchangeIfReachable retries until the member responds or is considered unreachable. For a short
-// time after a member exits, neither is true.
+// exchangeIfReachable retries until the member responds or is considered unreachable. A member that
+// has just exited does not respond but is not yet considered unreachable.
 func (s *clusterSecret) exchangeIfReachable(ctx context.Context, m state.Member) (seals string, answers bool, err error) {
 	for m.Name != "" && !slices.ContainsFunc(s.core.Membership.Disconnected(), func(x state.Member) bool { return x.ID == m.ID }) {
 		if seals, err = s.exchange(ctx, m.ID); err == nil {
@@ -131,8 +131,8 @@ func (s *clusterSecret) exchangeIfReachable(ctx context.Context, m state.Member)
 	return "", false, nil
 }
 
-// rotate starts a rotation by creating a new cluster secret. Every member then switches to it in
-// follow.
+// rotate starts a rotation by creating a new cluster secret. Every member then switches to the new
+// secret in the follow method.
 func (s *clusterSecret) rotate(ctx context.Context, who policy.Principal) (answer admintypes.SecretRotation, err error) {
 	status, err := s.core.Status(ctx, system)
 	if err != nil {
@@ -211,8 +211,8 @@ func (s *clusterSecret) follow(ctx context.Context) error {
 	return nil
 }
 
-// reseal re-encrypts everything that is encrypted with a previous secret. It runs on the leader,
-// once every reachable member uses the new secret.
+// reseal re-encrypts everything that is encrypted with a previous secret. The method runs on the
+// leader, once every reachable member uses the new secret.
 func (s *clusterSecret) reseal(ctx context.Context) error {
 	row, revision, err := s.authority.SecretRow(ctx, true)
 	if err != nil || row == nil || row.Done || row.Key != s.keys.ActiveName() || !s.replica.Load().Status().Self {
@@ -272,7 +272,7 @@ func (s *clusterSecret) run() {
 }
 
 // unseal decrypts rows that Apply needs. Every member must reach the same result, so a member that
-// was down during a rotation blocks until a peer sends it the new secret.
+// was down during a rotation blocks until a peer sends the new secret.
 func (s *clusterSecret) unseal(purpose, place string, sealed []byte) ([]byte, error) {
 	plain, err := s.keys.Open(purpose, place, sealed)
 	for waits := 0; err != nil; waits++ {
@@ -297,7 +297,8 @@ func (s *clusterSecret) unseal(purpose, place string, sealed []byte) ([]byte, er
 	return plain, err
 }
 
-// askPeers exchanges secrets with each connected peer. It reports whether all peers responded.
+// askPeers exchanges secrets with each connected peer. askPeers reports whether all peers
+// responded.
 func (s *clusterSecret) askPeers(r *replica.Replica) (all bool) {
 	all = true
 	for _, p := range r.Status().Peers {

@@ -113,8 +113,9 @@ func (s *signing) open(ctx context.Context, d *signingListener) error {
 	return nil
 }
 
-// certify gets a certificate for d unless its current certificate is still usable. This keeps an
-// endpoint whose port is in use from requesting a certificate on every attempt.
+// certify gets a certificate for d unless its current certificate is still usable. Reusing the
+// certificate prevents an endpoint whose port is in use from requesting a certificate on every
+// attempt.
 func (s *signing) certify(ctx context.Context, d *signingListener) error {
 	named, roots, err := s.authority.Swarms.SwarmIssuers(ctx, d.name)
 	if err != nil {
@@ -173,7 +174,8 @@ func (s *signing) issue(ctx context.Context, d *signingListener) (pair authn.Pai
 	return authn.Pair{Chain: signed.Chain[:1], Key: key}, nil
 }
 
-// close closes every endpoint. It closes the gates first, so that no new connections are accepted.
+// close closes every endpoint. The method closes the gates first, so that no new connections are
+// accepted.
 func (s *signing) close() {
 	for _, d := range s.listeners {
 		for _, g := range d.gates {

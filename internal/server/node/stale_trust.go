@@ -28,8 +28,8 @@ func (s staleTrust) confirm() {
 	})
 }
 
-// cut closes client connections whenever the revocation data becomes stale. It runs until the
-// member stops.
+// cut closes client connections whenever the revocation data becomes stale. The method runs until
+// the member stops.
 func (s staleTrust) cut() {
 	stale := true
 	s.life.every(clockPeriod, func(context.Context) {
@@ -49,6 +49,6 @@ func (s staleTrust) cut() {
 func staleTrustNeed(name string) StatusNeed {
 	return StatusNeed{
 		What:   "member " + name + " is serving only admins and health checks, because no leader has confirmed its revocations within --stale-trust",
-		Remedy: "reconnect it to a majority of the members, or restart it without --stale-trust",
+		Remedy: "reconnect this member to a majority of the members, or restart the member without --stale-trust",
 	}
 }

@@ -25,7 +25,7 @@ import (
 
 // Standby manages the data directory of a standby. The directory holds a copy of another cluster's
 // state, encrypted with this host's key and kept up to date from that cluster's Raft log. TakeOver
-// turns it into the first member of a new cluster.
+// converts the standby into the first member of a new cluster.
 //
 // A Standby must be used from one goroutine. The exceptions are ServeMetrics, Broken, the Check
 // methods and the methods that access standbyNotes.
@@ -76,8 +76,8 @@ func (d *disk) refuseStandby() error {
 		"To add this host to a cluster as a member, move the directory away and run `holdfast server --join-file TOKEN`")
 }
 
-// HoldsStandby reports whether dir is the data directory of a standby. It works while the standby
-// is running.
+// HoldsStandby reports whether dir is the data directory of a standby. HoldsStandby works while the
+// standby is running.
 func HoldsStandby(dir string) (bool, error) {
 	_, err := os.Stat(filepath.Join(dir, datadir.SealedFiles, datadir.StandbyName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -178,8 +178,8 @@ func (s *Standby) openState() error {
 	return nil
 }
 
-// Interrupted reports whether an earlier TakeOver was interrupted. If so, the failover cannot be
-// undone, and TakeOver must be called again before any other operation.
+// Interrupted reports whether an earlier TakeOver was interrupted. An interrupted failover cannot
+// be undone, and TakeOver must be called again before any other operation.
 func (s *Standby) Interrupted() bool { return s.takeOverStarted }
 
 // PreviousCluster returns the cluster that was passed to the interrupted TakeOver.
@@ -213,7 +213,7 @@ func (s *Standby) Recipient() (string, error) {
 }
 
 // keys returns the keys that decrypt and verify data from the cluster. The key that signed the
-// initial state must sign all later data, until it designates a successor key.
+// initial state must sign all later data, until that key designates a successor key.
 func (s *Standby) keys() (backupfile.Keys, error) {
 	k, _, err := backupfile.IdentityKeys(s.f.Identity)
 	k.Signer, k.Successors = s.f.Signer, true
@@ -234,7 +234,7 @@ func (s *Standby) ReadOnly() (on bool, successor string) {
 	return true, s.machine.ReadOnly().Successor
 }
 
-// IsOwn reports whether successor names the cluster that this standby becomes in a failover. It
+// IsOwn reports whether successor names the cluster that this standby becomes in a failover. IsOwn
 // ignores the address, which may have changed.
 func (s *Standby) IsOwn(successor string) bool {
 	return s.n.disk.store != nil && new(RemoteCluster).Successor(successor).Cluster == s.n.disk.store.Cluster()
@@ -319,8 +319,8 @@ var errOnlyServer = fault.New(fault.Unsupported, "a standby can only follow a cl
 // errNewerCluster means that this version cannot apply the followed cluster's log entries.
 var errNewerCluster = fault.New(fault.Unsupported, "the followed cluster runs a newer version")
 
-// Apply reads and applies one file of log entries. It returns the time up to which the standby has
-// all acknowledged writes.
+// Apply reads and applies one file of log entries. Apply returns the time up to which the standby
+// has all acknowledged writes.
 func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 	keys, err := s.keys()
 	if err != nil {
@@ -365,8 +365,8 @@ func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 	return r.Info.Time, s.sweep()
 }
 
-// learn stores the secrets and the signer that arrived with a file of log entries. It must be
-// called before those entries are applied.
+// learn stores the secrets and the signer that arrived with a file of log entries. The method must
+// be called before those entries are applied.
 func (s *Standby) learn(sent backupfile.Secrets, signer []byte) error {
 	changed, err := s.loaded.AddSecrets(sent)
 	if err != nil || !changed && bytes.Equal(signer, s.f.Signer) {

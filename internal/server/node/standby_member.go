@@ -24,7 +24,7 @@ type StoppedMember struct {
 }
 
 // clusterView is the member's last known view of its cluster, stored in an encrypted file. The
-// stored state cannot provide this, because it is incomplete until the log is replayed.
+// stored state cannot provide this view, because the state is incomplete until the log is replayed.
 type clusterView struct {
 	Members   []string `json:"members,omitempty"`   // client URLs, if there is more than one member
 	Successor string   `json:"successor,omitempty"` // the cluster that has taken over
@@ -89,9 +89,9 @@ func InspectMember(c *config.Config, env Env) (m *StoppedMember, err error) {
 	return m, err
 }
 
-// wasStandby reports whether `holdfast follow` created the member. Earlier releases recorded that
-// only in the first audit event. If that event has been deleted, wasStandby returns true so that
-// the member still starts as it did under those releases.
+// wasStandby reports whether `holdfast follow` created the member. Earlier releases recorded the
+// member's origin only in the first audit event. If that event has been deleted, wasStandby returns
+// true so that the member still starts as in earlier releases.
 func (d *disk) wasStandby() (bool, error) {
 	if exists, err := d.data.LoadJSON(lineageName, new(lineage)); err != nil || exists || !d.data.HasAuditRecord() {
 		return exists, err
@@ -127,8 +127,8 @@ func (d *disk) left() uint64 {
 }
 
 // CheckWritable waits until the member is serving and then commits a test write. Alarms and
-// read-only mode reject that write just as they reject a client's. Its condition is always false,
-// so it changes neither a key nor the revision.
+// read-only mode reject the test write like any client write. The condition of the test write is
+// always false, so the write changes neither a key nor the revision.
 func (n *Node) CheckWritable(ctx context.Context) error {
 	l := n.config.Listen
 	discovers := len(l.Consul) > 0 || l.DNS != "" || l.Gossip != ""

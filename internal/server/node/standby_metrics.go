@@ -21,8 +21,8 @@ import (
 )
 
 // ServeMetrics serves h on the member's metrics ports until ctx is canceled. An HTTPS port behaves
-// as it does on a member. It uses the issuers and revocations in the copy, so the standby must have
-// a copy first.
+// as it does on a member. The port uses the issuers and revocations in the standby's copy of the
+// state, so the initial copy must be complete.
 func (s *Standby) ServeMetrics(ctx context.Context, h http.Handler) (err error) {
 	c, env := s.n.disk.config, s.n.disk.env
 	registry := authn.NewRegistry()
@@ -103,8 +103,9 @@ func (s *Standby) row(key []byte) ([]byte, error) {
 	return kvs[0].Value, nil
 }
 
-// serverIdentity issues a server certificate from the CA in the copy, as a failover does. It
-// returns current unless that certificate is due for renewal or the CA has been rotated.
+// serverIdentity issues a server certificate from the CA in the copy, as a failover does.
+// serverIdentity returns current unless that certificate is due for renewal or the CA has been
+// rotated.
 func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 	s.machineMu.RLock()
 	defer s.machineMu.RUnlock()

@@ -34,7 +34,7 @@ var (
 )
 
 // CheckStart returns an error if the standby, once promoted to a member, would fail to start or
-// would reject writes. It has no side effects.
+// would reject writes. CheckStart has no side effects.
 func (s *Standby) CheckStart(ctx context.Context) error {
 	d := s.n.disk
 	if err := s.checkPorts(ctx); err != nil {
@@ -111,8 +111,8 @@ func (s *Standby) checkPorts(ctx context.Context) error {
 	return nil
 }
 
-// Salvage converts the standby into the only member of a separate, read-only cluster. It does not
-// affect the followed cluster.
+// Salvage converts the standby into the only member of a separate, read-only cluster. Salvage does
+// not affect the followed cluster.
 func (s *Standby) Salvage() (*Restored, error) {
 	return s.convert(conversion{readOnlyFor: successorName(s.f.From.Endpoints[0], s.f.Info.Cluster)}, nil, nil)
 }
@@ -121,12 +121,12 @@ func (s *Standby) Salvage() (*Restored, error) {
 var ErrNoCopy = fault.New(fault.Conflict, "the standby has not received a full copy of the cluster's state yet")
 
 // TakeOver converts the standby into the first member of a new cluster, which `holdfast server` can
-// then start. If TakeOver is interrupted, it must be called again.
+// then start. If TakeOver is interrupted, the caller must call TakeOver again.
 //
 // The previous cluster, former, is remembered until it is known to be read-only. A nil former means
-// that it is already read-only and that the standby has all its writes, so revisions continue
-// without a gap. If code is the cluster's backup recovery code, the new member also gets the
-// cluster's root key.
+// that the previous cluster is already read-only and that the standby has all its writes, so
+// revisions continue without a gap. If code is the cluster's backup recovery code, the new member
+// also gets the cluster's root key.
 func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*Restored, error) {
 	if err := s.n.disk.data.StoreJSON(lineageName, lineage{Former: s.f.Info.Cluster, Left: s.From().Left}); err != nil {
 		return nil, err

@@ -116,7 +116,7 @@ type StatusCertificate struct {
 	RenewsItself bool      `json:"renewsItself"`
 }
 
-// overview serves status requests. It never modifies the cluster.
+// overview serves status requests. overview never modifies the cluster.
 type overview struct {
 	*self
 	core               *core.Core
@@ -128,7 +128,7 @@ type overview struct {
 	refusedBeforeStart uint64 // commands rejected because of a bug before this start
 }
 
-// status returns the member's status. It requires the same permission as etcd's Status RPC.
+// status returns the member's status. The method requires the same permission as etcd's Status RPC.
 func (o *overview) status(ctx context.Context, who policy.Principal) (*Status, error) {
 	cs, err := o.core.Status(ctx, who)
 	if err != nil {

@@ -10,9 +10,9 @@ import (
 // errStopped is the cancellation cause of the member's context after Stop.
 var errStopped = errors.New("stopped")
 
-// Stop gracefully stops the member. It stops accepting connections, transfers leadership, finishes
-// in-flight requests and closes all components. It returns when the member has stopped, or shortly
-// after ctx is canceled.
+// Stop gracefully stops the member. Stop stops accepting connections, transfers leadership,
+// finishes in-flight requests and closes all components. Stop returns when the member has stopped,
+// or shortly after ctx is canceled.
 func (n *Node) Stop(ctx context.Context) error {
 	if n.life.beginStop() {
 		n.log.Info("closing server", "name", n.config.Name, "data-dir", n.data.Root())

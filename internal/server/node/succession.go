@@ -35,7 +35,7 @@ type lineage struct {
 }
 
 // successionRow records a cluster's predecessors and its successor. The row is replicated, so it
-// outlives the member that performed the failover, and a later failover inherits it.
+// outlives the member that performed the failover. A later failover inherits the row.
 type successionRow struct {
 	Cluster   uint64          `json:"cluster"`             // owner of the row; a restored cluster ignores it
 	Ancestors []uint64        `json:"ancestors,omitempty"` // oldest first
@@ -50,8 +50,8 @@ type succession struct {
 	core *core.Core
 }
 
-// load returns the row, merged with the files that a failover left in the data directory. It also
-// returns the stored row, which is zero if there is none.
+// load returns the row, merged with the files that a failover left in the data directory. The
+// method also returns the stored row, which is zero if there is none.
 func (c succession) load(ctx context.Context, serializable bool) (row successionRow, stored mvcc.KV, err error) {
 	q := mvcc.Query{Span: storage.KeySpan([]byte(successionKey)), NoCount: true}
 	page, err := c.core.Range(ctx, system, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: serializable, Query: q})
@@ -118,8 +118,8 @@ func (c succession) update(ctx context.Context, change func(*successionRow)) err
 	}
 }
 
-// run loops until the member stops. On the leader, it makes previous clusters read-only when they
-// return and keeps the successor's addresses up to date.
+// run loops until the member stops. On the leader, the loop makes previous clusters read-only when
+// they return and keeps the successor's addresses up to date.
 func (c succession) run(life *lifetime, leads func() bool) {
 	if !life.awaitReady() {
 		return
@@ -150,7 +150,8 @@ func (c succession) run(life *lifetime, leads func() bool) {
 }
 
 // withCredentials returns f with the certificate of this member's own client context. The member
-// renews that certificate, and related clusters accept it because they have the same issuers.
+// renews that certificate. Related clusters accept the certificate because they have the same
+// issuers.
 func (c succession) withCredentials(f RemoteCluster) *RemoteCluster {
 	for _, dir := range []string{c.disk.env.UserConfigDir, c.disk.data.Root() + ".config"} {
 		if dir == "" {
@@ -195,7 +196,7 @@ func (c succession) fence(ctx context.Context, row *successionRow, f RemoteClust
 			return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
 		}
 		f.Rival = s.ReadOnly.Successor
-		env.Log.Error("another cluster has also taken over from the previous cluster; clients may write to both", "other", f.Rival)
+		env.Log.Error("another cluster has also taken over from the previous cluster; clients may write to both clusters", "other", f.Rival)
 	case err == nil:
 		err := c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
 		env.Log.Warn("the previous cluster came back and is now read-only; writes that it accepted since the failover are not in this cluster",
@@ -256,8 +257,8 @@ func (c succession) locateSuccessor(ctx context.Context, f *RemoteCluster) (*Sta
 	return c.withCredentials(*f).Locate(ctx, c.disk.env, func(s *Status) bool { return f.Is(s) || s.Succeeds(c.disk.store.Cluster()) })
 }
 
-// watchSuccessor records the successor's members, so that it can still be found after its
-// membership changes.
+// watchSuccessor records the successor's members, so that the successor can still be found after
+// its membership changes.
 func (c succession) watchSuccessor(ctx context.Context, row *successionRow) error {
 	own, err := c.core.Status(ctx, system)
 	if err != nil || own.ReadOnly == nil || own.ReadOnly.Successor == "" {
@@ -308,8 +309,8 @@ func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r adm
 	return c.core.SetReadOnly(ctx, who, r.Cluster, &state.SetReadOnly{On: r.On, Successor: r.Successor})
 }
 
-// dismiss returns an error if the successor is reachable. Otherwise it arranges for the successor
-// to be made read-only when it returns.
+// dismiss returns an error if the successor is reachable. An unreachable successor is made
+// read-only when it becomes reachable again.
 func (c succession) dismiss(ctx context.Context, name string) error {
 	row, _, err := c.load(ctx, false)
 	if err != nil {
@@ -366,14 +367,14 @@ func (c succession) assess(ctx context.Context, s *Status) {
 			continue
 		default:
 			need.What = "the previous cluster (" + at + ") has been unreachable since the failover; if it comes back, clients could still write to it"
-			need.Remedy = "this cluster will make it read-only as soon as it responds. If it is permanently gone, run `holdfast follow forget former`"
+			need.Remedy = "this cluster will make the previous cluster read-only as soon as it responds. If the previous cluster is permanently gone, run `holdfast follow forget former`"
 		}
 		s.Needs = append(s.Needs, need)
 	}
 }
 
-// forget records that the previous clusters will never come back. It first makes a final attempt to
-// set them read-only, in case one has just returned.
+// forget records that the previous clusters will never come back. The method first makes a final
+// attempt to make the previous clusters read-only, in case a cluster has just become reachable.
 func (c succession) forget(ctx context.Context) error {
 	row, _, err := c.load(ctx, false)
 	if err != nil {

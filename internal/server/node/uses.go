@@ -14,7 +14,7 @@ import (
 )
 
 // uses describes, for messages, the data that users and programs have stored in the cluster of m.
-// The result is empty if no such data remains. Data that a single-member cluster writes
+// The result is empty if no user data remains. Data that a single-member cluster writes
 // automatically is ignored. The name argument is the member's name.
 func uses(m *state.Machine, name string) (found []string, err error) {
 	add := func(n int, one, many string) {
@@ -44,8 +44,8 @@ func uses(m *state.Machine, name string) (found []string, err error) {
 // maxUses is the maximum number of items listed in a message.
 const maxUses = 10
 
-// authorityUses appends the items in the CA's rows to found, up to maxUses in total. It reads one
-// page at a time, because there can be a million rows.
+// authorityUses appends the items in the CA's rows to found, up to maxUses in total. authorityUses
+// reads one page at a time, because there can be a million rows.
 func authorityUses(m *state.Machine, found []string) ([]string, error) {
 	q := mvcc.Query{Limit: 500, NoCount: true}
 	for {
@@ -76,8 +76,8 @@ func authorityUses(m *state.Machine, found []string) ([]string, error) {
 // in memory.
 const maxCatalogRows = 10_000
 
-// catalogUses counts the Consul data. It ignores the member's own node and the consul service,
-// which the member registers itself.
+// catalogUses counts the Consul data. catalogUses ignores the member's own node and the consul
+// service, which the member registers itself.
 func catalogUses(m *state.Machine, name string, add func(n int, one, many string)) error {
 	if rows := m.Space(mvcc.SpaceConsulKV).Keys() + m.Space(mvcc.SpaceCatalog).Keys(); rows > maxCatalogRows {
 		add(int(rows), "", "%d rows in the Consul KV store and catalog")

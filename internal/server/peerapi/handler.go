@@ -11,13 +11,14 @@ import (
 
 // Cluster is a running member's view of its cluster.
 type Cluster interface {
-	// Members lists the members. It returns an error if this member does not currently know them.
+	// Members lists the members. Members returns an error if this member does not currently have
+	// the member list.
 	Members(ctx context.Context) ([]state.Member, error)
 	// Standing describes the cluster to a starting member.
 	Standing(ctx context.Context) (*Standing, error)
 	// Replace readmits, on behalf of who, a member that the cluster has previously seen with a
-	// different data directory. It returns the member's new ID and the member list. The ID is 0 if
-	// there is no such member.
+	// different data directory. Replace returns the member's new ID and the member list. The ID is
+	// 0 if there is no such member.
 	Replace(ctx context.Context, who policy.Principal, name string, peerURLs []string) (uint64, []state.Member, error)
 }
 

@@ -61,8 +61,8 @@ func decodeReplaceAnswer(data []byte) (member uint64, members []state.Member, er
 }
 
 // serveReplace handles a member that starts with an empty directory. Status 204 means that the
-// cluster has not seen the member before, so it should start as configured. Status 503 means that
-// it should retry later.
+// cluster has not seen the member before, so the member should start as configured. Status 503
+// means that the member should retry later.
 func (h *handler) serveReplace(w http.ResponseWriter, r *http.Request) {
 	who := authn.PrincipalFromContext(r.Context())
 	if _, proven := who.Certificate(); !proven { // plaintext and auto-TLS connections do not prove an identity
@@ -99,9 +99,9 @@ type Replaced struct {
 	Members         []state.Member
 }
 
-// Replace asks a running member to readmit this member, which has an empty disk. It returns nil if
-// the cluster has not seen this member before. Any error other than ErrNoResponse is a rejection
-// that may be temporary.
+// Replace asks a running member to readmit this member, which has an empty disk. Replace returns
+// nil if the cluster has not seen this member before. Any error other than ErrNoResponse is a
+// rejection that may be temporary.
 func (d Dialer) Replace(ctx context.Context, u url.URL, name string, peerURLs []string) (*Replaced, error) {
 	ctx, cancel := context.WithTimeout(ctx, replaceTime)
 	defer cancel()

@@ -18,7 +18,7 @@ import (
 // it. The new data is therefore placed in a directory that only root can enter, and is accessed
 // through a file descriptor for that directory.
 type Stage struct {
-	// Dir is the path to write the new data to. It is valid only in this process.
+	// Dir is the path to write the new data to. The path is valid only in this process.
 	Dir string
 	// Credentials is a similar directory for the client certificate of a standby.
 	Credentials string
@@ -32,7 +32,8 @@ type Stage struct {
 
 var errDataDir = fault.New(fault.Conflict, "the data directory of "+Name+" cannot be replaced")
 
-// Stage creates an empty data directory that can replace dataDir. Close removes it.
+// Stage creates an empty data directory that can replace dataDir. Close removes the staged
+// directory.
 func (u *Unit) Stage(dataDir string) (*Stage, error) {
 	target, err := filepath.EvalSymlinks(dataDir)
 	if errors.Is(err, fs.ErrNotExist) && !exists(dataDir) {
@@ -109,7 +110,8 @@ func exists(path string) bool {
 func (s *Stage) privateName() string      { return s.pinned(s.target + ".preparing") }
 func (s *Stage) named(what string) string { return s.target + "." + what + "-" + s.stamp }
 
-// CredentialsTarget returns where Commit puts the files in Credentials. The unit can write there.
+// CredentialsTarget returns where Commit puts the files in Credentials. The returned directory is
+// writable by the unit.
 func (s *Stage) CredentialsTarget() string { return filepath.Join(s.unit.home, "standby-"+s.stamp) }
 
 // Close removes any staged files that were not committed.
@@ -158,8 +160,9 @@ func (s *Stage) chownAndSync(path string) error {
 }
 
 // Commit stops the unit, replaces its data directory with the staged directory, and starts the
-// unit. It returns the new path of the previous directory, or "" if there was none. It returns
-// ErrStillStarting if the new data is in place but ctx was canceled before the unit became ready.
+// unit. Commit returns the new path of the previous directory, or "" if there was none. Commit
+// returns ErrStillStarting if the new data is in place but ctx was canceled before the unit became
+// ready.
 func (s *Stage) Commit(ctx context.Context, once Once) (previous string, err error) {
 	err = filepath.WalkDir(s.Dir, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil {
@@ -222,8 +225,8 @@ func (s *Stage) Commit(ctx context.Context, once Once) (previous string, err err
 // directory.
 const contextsFile = "holdfast/client.yaml"
 
-// renameContexts renames a file in ConfigDir. It does not follow links that point outside the
-// parent of ConfigDir.
+// renameContexts renames a file in ConfigDir. renameContexts does not follow links that point
+// outside the parent of ConfigDir.
 func (u *Unit) renameContexts(from, to string) error {
 	root, err := os.OpenRoot(filepath.Dir(u.ConfigDir))
 	if err != nil {

@@ -1,9 +1,9 @@
 // Package service replaces the data and settings of holdfast.service, the systemd unit that the
 // packages install.
 //
-// It reads the unit's user, command line and credentials, gives root a directory in which to stage
-// new data, and swaps that data in. The caller produces the data and checks that the member is
-// serving.
+// The package reads the unit's user, command line and credentials, gives root a directory in which
+// to stage new data, and swaps that data in. The caller produces the data and checks that the
+// member is serving.
 //
 // The unit is not stopped until the new data is complete. Previous data is renamed, never deleted,
 // and is put back if the unit fails to start.
@@ -163,8 +163,8 @@ func (u *Unit) credentials() string { return filepath.Join(u.scratch(), "credent
 
 var errNoCredential = fault.New(fault.NotFound, "the key encryption key (KEK) of "+Name+" cannot be read")
 
-// Credential copies one of the unit's credentials, as systemd does at startup. It returns the
-// directory to use as $CREDENTIALS_DIRECTORY, which exists until Close.
+// Credential copies one of the unit's credentials, as systemd does at startup. Credential returns
+// the directory to use as $CREDENTIALS_DIRECTORY, which exists until Close.
 func (u *Unit) Credential(ctx context.Context, name string) (string, error) {
 	c, ok := u.file.credentials[name]
 	if !ok || name != filepath.Base(name) || !filepath.IsAbs(c.path) {

@@ -41,7 +41,7 @@ type credential struct {
 	encrypted bool
 }
 
-// parseUnitFile reads the output of `systemctl cat`. A later setting overrides an earlier one.
+// parseUnitFile reads the output of `systemctl cat`. A later setting overrides an earlier setting.
 func parseUnitFile(text string) unitFile {
 	f := unitFile{credentials: map[string]credential{}}
 	var continued string

@@ -140,7 +140,7 @@ var (
 )
 
 // Ask sends a request to the standby that is running in dir: a GET if body is nil, and a POST
-// otherwise. It returns ErrNotRunning if dir belongs to a stopped standby. When ctx is canceled,
+// otherwise. Ask returns ErrNotRunning if dir belongs to a stopped standby. When ctx is canceled,
 // Ask withdraws a POST by half-closing the connection, and waits for the standby to report the
 // outcome.
 func Ask(ctx context.Context, dir, path string, body, into any) error {

@@ -17,7 +17,8 @@ import (
 type Options struct {
 	Config *config.Config // configuration of the member that the standby becomes
 	Env    node.Env
-	// From is the cluster to follow. If it is nil, the standby follows the same cluster as before.
+	// From is the cluster to follow. If From is nil, the standby follows the same cluster as
+	// before.
 	From *node.RemoteCluster
 	// Replace lets Run set a former member's data aside.
 	Replace bool
@@ -53,7 +54,7 @@ const (
 	copyPause  = 30 * time.Second
 )
 
-// New opens or creates the data directory of a standby. It returns node.ErrIsMember if the
+// New opens or creates the data directory of a standby. New returns node.ErrIsMember if the
 // directory belongs to a member.
 func New(o Options) (*Follower, error) {
 	dir, err := node.OpenStandby(o.Config, o.Env, o.From)
@@ -128,7 +129,7 @@ func (f *Follower) setState(state, reason, hint string) {
 
 func (f *Follower) setDiverged(reason string) {
 	const hint = "the copy is preserved, because it may be the only record of writes that the cluster has lost. " +
-		"Run `holdfast follow reseed` to set it aside and copy the cluster again; it also prints the command that makes those writes readable"
+		"Run `holdfast follow reseed` to set the copy aside and copy the cluster again; the output also includes the command that makes those writes readable"
 	f.log.Error("the standby has stopped following", "reason", reason, "hint", hint)
 	f.setState(StateDiverged, reason, hint)
 }
@@ -177,8 +178,8 @@ func (f *Follower) ask(r request) outcome {
 // errSetAside is returned by Run when a new standby has replaced the data directory.
 var errSetAside = errors.New("the standby's copy was set aside")
 
-// Run follows the cluster until the data directory belongs to a member, and returns that member. It
-// returns nil if ctx is canceled first. Run closes the directory.
+// Run follows the cluster until the data directory belongs to a member, and returns that member.
+// Run returns nil if ctx is canceled first. Run closes the directory.
 func (f *Follower) Run(ctx context.Context) (*Member, error) {
 	defer close(f.ended)
 	done := make(chan outcome, 1)

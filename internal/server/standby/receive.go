@@ -14,8 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// keepFollowing follows the cluster and reconnects as needed. It returns nil when ctx is canceled,
-// or an error if the standby cannot continue.
+// keepFollowing follows the cluster and reconnects as needed. keepFollowing returns nil when ctx is
+// canceled, or an error if the standby cannot continue.
 func (f *Follower) keepFollowing(ctx context.Context) error {
 	for f.dir.Diverged() == "" {
 		err := f.follow(ctx)
@@ -52,7 +52,8 @@ func (f *Follower) keepFollowing(ctx context.Context) error {
 	return nil
 }
 
-// copyError is an error during a full copy. The standby waits longer before it retries.
+// copyError is an error during a full copy. The standby waits longer before retrying after a
+// copyError.
 type copyError struct{ error }
 
 func (e copyError) Unwrap() error { return e.error }

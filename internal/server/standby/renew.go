@@ -30,7 +30,7 @@ const (
 )
 
 // keepAccess keeps the standby's certificate, the cluster's roots and the members' addresses up to
-// date until ctx is canceled. It queries the cluster as soon as the copy shows a change.
+// date until ctx is canceled. keepAccess queries the cluster as soon as the copy shows a change.
 func (f *Follower) keepAccess(ctx context.Context) {
 	if faultinject.StaleStandbyTrust.Planted() {
 		return
@@ -80,7 +80,8 @@ func (a *access) authn() authn.Env {
 	return authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.env.Log}
 }
 
-// refresh updates the files. It returns the members' client URLs if the cluster is reachable.
+// refresh updates the files. The method returns the members' client URLs if the cluster is
+// reachable.
 func (a *access) refresh(ctx context.Context, from *node.RemoteCluster) (members []string, err error) {
 	status, address, err := from.Locate(ctx, a.env, from.Is)
 	if status != nil {
@@ -143,8 +144,8 @@ func adopt(ctx context.Context, member *adminclient.Client, store certagent.Stor
 	return leaf.CheckSignatureFrom(chain[0]) != nil, store.Adopt(&info)
 }
 
-// reissue requests a certificate on a client port, using admin permissions. It is the fallback for
-// standbys that cannot reach a public port or whose certificate is not renewable.
+// reissue requests a certificate on a client port, using admin permissions. The function is the
+// fallback for standbys that cannot reach a public port or whose certificate is not renewable.
 func reissue(ctx context.Context, env node.Env, member *adminclient.Client, store certagent.Store, leaf *x509.Certificate, key crypto.Signer) (*admintypes.SignAnswer, error) {
 	csr, err := x509.CreateCertificateRequest(env.Rand, &x509.CertificateRequest{RawSubject: leaf.RawSubject}, key)
 	if err != nil {

@@ -18,7 +18,7 @@ type Reseeded struct {
 	Cluster  string `json:"cluster,omitempty"`  // the cluster that is now followed
 }
 
-// Reseed asks Run to set the copy aside, so that the standby copies the cluster again. It does
+// Reseed asks Run to set the copy aside, so that the standby copies the cluster again. Reseed does
 // nothing while the standby is following a cluster that has no successor.
 func (f *Follower) Reseed(ctx context.Context) (*Reseeded, error) {
 	o := f.ask(request{ctx: ctx, reseed: true})
@@ -59,7 +59,8 @@ func (f *Follower) reseed(ctx context.Context) (*Reseeded, error) {
 }
 
 // joinSibling continues a failback. Once another host of the same previous cluster has taken over,
-// the standby sets its copy aside in order to join that host. Until then it returns nil.
+// the standby sets its copy aside in order to join that host. The method returns nil until that
+// failover has occurred.
 func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 	from := f.dir.From()
 	by := from.Successor(f.Status().Successor)
@@ -92,7 +93,7 @@ func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 var errNotSetAside = fault.New(fault.Conflict, "the data directory is not a copy that was set aside")
 
 // Salvage turns a copy that was set aside into a separate, read-only cluster, which the caller
-// starts. It returns the copy's revision.
+// starts. Salvage returns the copy's revision.
 func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 	if !datadir.IsSetAside(o.Config.DataDir) {
 		return 0, errNotSetAside.WithHint("run `holdfast follow reseed`, which sets the standby's copy aside and prints its path")

@@ -16,8 +16,8 @@ type Member struct {
 	Join string     // if not empty, the member's join token
 }
 
-// Run runs the standby until the data directory belongs to a member, and returns that member. It
-// returns nil if ctx is canceled first. It calls ready once the standby has started.
+// Run runs the standby until the data directory belongs to a member, and returns that member. Run
+// returns nil if ctx is canceled first. Run calls ready once the standby has started.
 func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 	for {
 		f, err := New(o)
@@ -62,8 +62,8 @@ var (
 )
 
 // checkMember decides what `holdfast follow` does with a member's data directory, and reports
-// whether to start the member. If it returns false and no error, the directory now belongs to a
-// standby.
+// whether to start the member. If checkMember returns false and no error, the directory now belongs
+// to a standby.
 func checkMember(ctx context.Context, o Options) (start bool, err error) {
 	m, err := node.InspectMember(o.Config, o.Env)
 	if err != nil {
@@ -118,8 +118,8 @@ func Resolve(ctx context.Context, env node.Env, from *node.RemoteCluster, left u
 }
 
 // failedBack reports whether the cluster that sent s resulted from a failback of the cluster with
-// the ID left. That is the case if it runs on one of that cluster's hosts and another cluster
-// served in between.
+// the ID left. A failback is detected if the sending cluster runs on a host of the cluster left and
+// a different cluster was active in the meantime.
 func failedBack(s *node.Status, left uint64, siblings []string) bool {
 	return s.Succeeds(left) && s.TookOverFrom[len(s.TookOverFrom)-1] != node.HexID(left) &&
 		slices.ContainsFunc(s.ClientURLs(), func(u string) bool { return slices.Contains(siblings, u) })
@@ -137,7 +137,7 @@ func successorOf(s *node.Status) string {
 const maxTakeOvers = 8
 
 // current finds the cluster to follow: the cluster at the addresses in from, or its last reachable
-// successor. It skips the cluster with the ID except.
+// successor. The function skips the cluster with the ID except.
 func current(ctx context.Context, env node.Env, from *node.RemoteCluster, except uint64) (*node.RemoteCluster, *node.Status, error) {
 	other := func(s *node.Status) bool { return s.Cluster != node.HexID(except) }
 	s, address, err := from.Locate(ctx, env, func(s *node.Status) bool { return other(s) && successorOf(s) == "" })

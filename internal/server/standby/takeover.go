@@ -17,8 +17,8 @@ import (
 type TakeOver struct {
 	// Lost accepts the loss of any writes that the standby has not received.
 	Lost bool `json:"lost,omitempty"`
-	// Code is the cluster's backup recovery code, which decrypts the cluster's root key. If it is
-	// empty, the new cluster runs without that key.
+	// Code is the cluster's backup recovery code, which decrypts the cluster's root key. If Code is
+	// empty, the new cluster runs without the root key.
 	Code string `json:"code,omitempty"`
 }
 
@@ -221,8 +221,8 @@ func unanswered(err error) bool {
 
 var errNoProgress = errors.New("no data received")
 
-// await waits until ok accepts the status. It returns errNoProgress if no entry arrives within the
-// timeout.
+// await waits until ok accepts the status. The method returns errNoProgress if no entry arrives
+// within the timeout.
 func (f *Follower) await(ctx context.Context, timeout time.Duration, ok func(*Status) bool) error {
 	silent := time.NewTimer(timeout)
 	defer silent.Stop()
@@ -275,8 +275,8 @@ func (f *Follower) withdraw(ctx context.Context) error {
 	return err
 }
 
-// commit converts the copy, starts the member and waits for its first write. On failure it rolls
-// back to the previous cluster if possible. It closes the directory.
+// commit converts the copy, starts the member and waits for its first write. On failure, the method
+// rolls back to the previous cluster if possible. The method closes the directory.
 func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.Node, error) {
 	restored, err := f.dir.TakeOver(a.former, a.code())
 	var member *node.Node
@@ -301,7 +301,7 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 }
 
 // resume finishes a failover whose conversion was interrupted by a crash, unless the previous
-// cluster has since been made writable. It closes the directory.
+// cluster has since been made writable. The method closes the directory.
 func (f *Follower) resume(ctx context.Context) (*TakenOver, *node.Node, error) {
 	f.log.Warn("resuming an interrupted failover")
 	former, err := f.dir.PreviousCluster()
@@ -338,8 +338,9 @@ func stop(member *node.Node) error {
 	return member.Stop(ctx)
 }
 
-// confirm returns an error if the previous cluster is no longer read-only for this standby. That
-// can happen because `holdfast read-only off` succeeds until the new member is reachable.
+// confirm returns an error if the previous cluster is no longer read-only for this standby. The
+// cluster can become writable again because `holdfast read-only off` succeeds until the new member
+// is reachable.
 func (f *Follower) confirm(ctx context.Context, a *attempt) error {
 	if !a.readOnlyConfirmed {
 		return nil
@@ -351,8 +352,8 @@ func (f *Follower) confirm(ctx context.Context, a *attempt) error {
 	return nil
 }
 
-// rollBack rolls back a failover that failed after the conversion began. It moves the directory
-// aside first, so that a restart cannot bring up a second writable cluster.
+// rollBack rolls back a failover that failed after the conversion began. rollBack moves the
+// directory aside first, so that a restart cannot bring up a second writable cluster.
 func (f *Follower) rollBack(ctx context.Context, a *attempt, cause error) error {
 	const startAgain = "The standby has taken over, but no cluster accepts writes: fix the cause and run `holdfast follow` again"
 	if !a.readOnlyConfirmed {

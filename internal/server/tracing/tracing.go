@@ -31,7 +31,7 @@ type Options struct {
 	Now         func() time.Time
 }
 
-// Tracer creates the spans of one member. It is safe for concurrent use.
+// Tracer creates the spans of one member. Tracer is safe for concurrent use.
 type Tracer struct {
 	o        Options
 	provider *sdk.TracerProvider
@@ -105,7 +105,7 @@ type carrier func(key string) string
 // Get implements propagation.TextMapCarrier.
 func (c carrier) Get(key string) string { return c(key) }
 
-// Set implements propagation.TextMapCarrier. It does nothing.
+// Set implements propagation.TextMapCarrier. Set does nothing.
 func (carrier) Set(string, string) {}
 
 // Keys implements propagation.TextMapCarrier.
