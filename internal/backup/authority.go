@@ -12,9 +12,9 @@ import (
 
 const actionAuthority = "authority export"
 
-// BeginAuthority starts an export file for one CA. It requires the same permission as a backup and
-// encrypts the file for the same recipients, so an export never discloses a key that a backup would
-// not.
+// BeginAuthority starts an export file for one CA. An export requires the same permission as a
+// backup and is encrypted for the same recipients. An export therefore discloses keys only to
+// parties that can already read them from a backup.
 func (s *Service) BeginAuthority(ctx context.Context, who policy.Principal, name string, recipients []string, w io.Writer) (io.WriteCloser, error) {
 	if err := s.allow(who, actionAuthority, fmt.Sprintf("%s, recipients %q", name, recipients)); err != nil {
 		return nil, err

@@ -15,10 +15,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Files can disappear without the cluster noticing: a disk may be unmounted, members may see
-// different directories at the same path, or a lifecycle rule may expire objects. The leader
-// therefore does not assume that the files it wrote still exist. It lists the destination and
-// reports only what the listing confirms.
+// Backup files can disappear without notice: a disk may be unmounted, members may see different
+// directories at the same path, or a lifecycle rule may expire objects. The leader therefore does
+// not assume that previously written files still exist. Instead, the leader lists the destination
+// and reports only the files in the listing.
 
 // checks holds the state used to rate-limit listings of a destination.
 type checks struct {

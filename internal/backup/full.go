@@ -104,8 +104,8 @@ func (s *Service) writeTo(ctx context.Context, store blobstore.Store, r Request,
 	defer cancel(nil)
 	header := make(chan backupfile.Info, 1)
 	out, in := io.Pipe()
-	// The state is pinned while it is being written, which prevents the state machine from being
-	// replaced or closed. A stalled destination must not keep it pinned forever.
+	// The state is pinned during the write, which prevents the state machine from being replaced or
+	// closed. A stalled destination must not keep the state pinned indefinitely.
 	defer context.AfterFunc(ctx, func() { out.CloseWithError(context.Cause(ctx)) })()
 	stuck := time.AfterFunc(stuckAfter, func() { cancel(errStuck) })
 	defer stuck.Stop()

@@ -17,7 +17,8 @@ type Progress struct {
 	// Base is the full backup that the chain starts with, and Index the newest entry in the chain.
 	Base  string `json:"base,omitempty"`
 	Index uint64 `json:"index,omitempty"`
-	// Broken is when the chain was found to be broken. It is reset once a new chain exists.
+	// Broken is the time at which a break in the backup chain was detected. The field is reset when
+	// a new chain has been created.
 	Broken time.Time `json:"broken,omitzero"`
 
 	Failed string    `json:"failed,omitempty"`

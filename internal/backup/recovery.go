@@ -121,8 +121,8 @@ func (c CodeChange) Commit(ctx context.Context, who policy.Principal, ticket, co
 	return rows.inForce, err
 }
 
-// Withdraw invalidates all tickets. When it returns, a concurrent Commit has either taken effect,
-// in which case inForce shows it, or will never take effect.
+// Withdraw invalidates all tickets. After Withdraw returns, a concurrent Commit has either taken
+// effect or will never take effect. The result of a successful Commit is visible through inForce.
 func (c CodeChange) Withdraw(ctx context.Context, who policy.Principal, _ string) (inForce []string, err error) {
 	if err := c.Service.allow(who, "backup recovery code withdraw", ""); err != nil {
 		return nil, err

@@ -50,9 +50,10 @@ type rootKey struct {
 // rotationRow is owned by package authority. It changes whenever a root CA changes.
 const rotationRow = "rotation/ca"
 
-// KeepRootKey stores an encrypted copy of the root CA key, which only one member holds, in the
-// replicated state so that every backup includes it. It does the same for the key of a staged root.
-// It is called periodically and writes only when the recovery code has changed.
+// KeepRootKey stores an encrypted copy of the root CA key in the replicated state, so that every
+// backup includes the key even though only one member holds it. The key of a staged root is stored
+// in the same way. KeepRootKey is called periodically and writes only when the recovery code has
+// changed.
 func (s *Service) KeepRootKey(ctx context.Context) error {
 	if err := s.keepKey(ctx, RootKeyRow, s.o.RootKey); err != nil {
 		return err

@@ -67,8 +67,9 @@ type ScheduleRequest struct {
 	Log        int64    `json:"log,omitempty"`
 	Keep       int64    `json:"keep,omitempty"`
 	Recipients []string `json:"recipients,omitempty"`
-	// Credentials holds environment variables. They are stored with the schedule if the cluster can
-	// store secrets. Otherwise each member must have them in its own environment.
+	// Credentials holds environment variables. The variables are stored with the schedule if the
+	// cluster can store secrets. Otherwise, the variables must be set in the environment of each
+	// member.
 	Credentials map[string]string `json:"credentials,omitempty"`
 	// OverSocket is true if the request arrived over a Unix socket, where file permissions control
 	// access.
@@ -101,9 +102,9 @@ func (r ScheduleRequest) replace(have stored) (draft, error) {
 	return draft{view: view, settings: r.Credentials, probe: true}, nil
 }
 
-// errUnknownCaller is returned to an unauthenticated caller. Without RBAC, such a caller may read
-// and write all data, as in etcd and Consul. It may not set a schedule, because a schedule makes
-// the members write files with their own credentials.
+// errUnknownCaller is returned to an unauthenticated caller. Without RBAC, an unauthenticated
+// caller may read and write all data, as in etcd and Consul. Setting a schedule still requires
+// authentication, because the members write scheduled backups with their own credentials.
 var errUnknownCaller = fault.New(fault.Denied, "authentication is required to set a backup schedule, because it makes the members write files")
 
 var errOutdatedLeader = fault.New(fault.Conflict, "the cluster has to be upgraded before backups can be scheduled")
@@ -206,8 +207,8 @@ func (s *Service) openSettings(row *mvcc.KV) (settings blobstore.Settings, err e
 	return settings, err
 }
 
-// writeSchedule writes both rows atomically, unless either has changed since have was read. It
-// writes even an unchanged schedule, because the new revision makes the leader recheck the
+// writeSchedule writes both rows atomically, unless either row has changed since have was read. An
+// unchanged schedule is also written, because the new revision makes the leader recheck the
 // destination.
 func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have stored, want draft) (done bool, err error) {
 	schedule := want.view.schedule()

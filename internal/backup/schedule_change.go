@@ -129,8 +129,8 @@ func (v *ScheduleView) schedule() *Schedule {
 
 func seconds(d time.Duration) int64 { return int64(d / time.Second) }
 
-// duration converts seconds to a Duration. It saturates, because an overflow could turn a long
-// retention period into a short one.
+// duration converts seconds to a Duration. The result saturates, because an overflow could shorten
+// a long retention period.
 func duration(n int64) time.Duration {
 	return time.Duration(min(max(n, 0), seconds(math.MaxInt64))) * time.Second
 }
@@ -187,9 +187,10 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*blobstore.Report
 
 var errKeepNeeded = fault.New(fault.Conflict, "the retention policy could delete existing backups of this cluster at the destination")
 
-// checkImpliedKeep rejects a retention period that the admin did not specify for this destination
-// if it would delete backups left by an earlier schedule. Retention always keeps the newest full
-// backup from before the period, so files are deleted only if there are at least two such backups.
+// checkImpliedKeep rejects an implicit retention period that would delete backups left by an
+// earlier schedule. A period is implicit if the admin did not specify it for this destination.
+// Retention always keeps the newest full backup that predates the period, so files are deleted only
+// if at least two full backups predate the period.
 func (s *Service) checkImpliedKeep(ctx context.Context, store blobstore.Store, keep time.Duration) error {
 	files, err := store.List(ctx)
 	if err != nil {

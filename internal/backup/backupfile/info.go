@@ -36,8 +36,8 @@ type Info struct {
 	Signer   ed25519.PublicKey `json:"signer"`
 	Code     string            `json:"-"` // ID of the recovery code that decrypts the file, if any; set only by ReadInfo
 
-	// Digest and Origin complete the state.Position of the newest entry. They are 0 below feature
-	// level 7.
+	// Digest and Origin complete the state.Position of the newest entry. Both fields are 0 below
+	// feature level 7.
 	Digest     uint64   `json:"digest,string,omitempty"`
 	Origin     uint64   `json:"origin,string,omitempty"`
 	History    History  `json:"history,omitempty"`    // scheduled backups only

@@ -27,7 +27,7 @@ func (h *History) sort() {
 	slices.SortStableFunc(h.logs, func(a, b *File) int { return cmp.Compare(a.From, b.From) })
 }
 
-// Last returns the file with the newest entry. It may be unusable.
+// Last returns the file with the newest entry. The returned file may be unusable.
 func (h *History) Last() *File { return h.Files[len(h.Files)-1] }
 
 // Until returns the latest time of any file.
@@ -132,8 +132,8 @@ type Gap struct {
 	UntilIndex uint64    `json:"untilIndex"`
 }
 
-// Gaps returns the parts of h between its spans and after the last one. What precedes the first
-// span is not a gap: retention removes it.
+// Gaps returns the parts of h between its spans and after the last span. The period before the
+// first span is not a gap, because retention deletes the oldest files.
 func (h *History) Gaps() (gaps []Gap) {
 	spans := h.Spans()
 	if len(spans) == 0 {

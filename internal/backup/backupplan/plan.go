@@ -84,8 +84,8 @@ func Read(ctx context.Context, store blobstore.Store, after string, written ...b
 	}
 }
 
-// inaccessible returns an error if none of the files could be opened. That indicates a problem with
-// the destination or the credentials rather than with the files.
+// inaccessible returns an error if none of the files could be opened. A failure to open every file
+// indicates a problem with the destination or the credentials.
 func inaccessible(files []*File) error {
 	if len(files) == 0 || slices.ContainsFunc(files, func(f *File) bool { return f.Problem == nil || corruptOrGone(f.Problem) }) {
 		return nil
@@ -140,8 +140,8 @@ func newCluster(id uint64, histories []*History) *Cluster {
 		h.sort()
 	}
 	slices.SortFunc(histories, func(a, b *History) int { return cmp.Compare(a.ID, b.ID) })
-	// Older releases do not support histories. If such a release was the last leader, after a
-	// downgrade or during an upgrade, its files are the newest.
+	// Older releases do not support histories. If the last leader ran an older release, after a
+	// downgrade or during an upgrade, the files written by that leader are the newest.
 	if old, last := histories[0], histories[len(histories)-1]; old.ID == 0 && old.Last().Index > last.Last().Index && old.Until().After(last.Until()) {
 		histories = append(histories[1:], old)
 	}
@@ -171,8 +171,9 @@ func (c *Cluster) History(id backupfile.History) *History {
 }
 
 // withoutHeader returns the files whose headers are needed but have not been read: the full
-// backups, the last file of each unconfirmed span, and up to depth-1 files before that file. The
-// latter need not be in the span's chain, because any of them could replace an unusable last file.
+// backups, the last file of each unconfirmed span, and up to depth-1 preceding files. The preceding
+// files need not be in the span's chain, because any preceding file could replace an unusable last
+// file.
 func (p *Plan) withoutHeader(depth int) (files []*File) {
 	for _, c := range p.Clusters {
 		for _, h := range c.Histories {

@@ -83,8 +83,8 @@ func Remove(ctx context.Context, store blobstore.Store, files []*File, removed f
 		}
 	}
 	if protected > 0 {
-		// A retained full backup needs the incremental backups after it. Those are newer, so they
-		// are locked for longer anyway.
+		// A retained full backup requires the subsequent incremental backups. The incremental
+		// backups are newer, so their locks already expire later.
 		return protected + len(logs), nil
 	}
 	err = parallel(logs, remove)

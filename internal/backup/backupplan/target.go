@@ -144,12 +144,12 @@ func (p *Plan) laterRelatives(c *Cluster) (later []*Cluster) {
 }
 
 // Successor returns the last cluster that was created from c by a restore or failover, or nil if
-// there is none. The times of the newest files cannot be used for this, because the original
-// cluster keeps taking scheduled backups for as long as it runs.
+// there is none. The timestamps of the newest files do not identify the successor, because the
+// original cluster keeps taking scheduled backups while it is running.
 func (p *Plan) Successor(c *Cluster) *Cluster {
 	for _, next := range slices.Backward(p.laterRelatives(c)) {
-		// Once retention has removed its oldest files, a predecessor can also appear to begin
-		// later, but its revisions are lower.
+		// A predecessor can also appear to begin later after retention has removed its oldest
+		// files. However, a predecessor has lower revisions.
 		if next.firstRevision() >= c.firstRevision() {
 			return next
 		}

@@ -64,11 +64,11 @@ func ListAfter(ctx context.Context, s Store, prefix, after string) ([]Object, er
 	return slices.DeleteFunc(list, func(o Object) bool { return o.Name <= after || !strings.HasPrefix(o.Name, prefix) }), err
 }
 
-// RemoveUnfinished removes the leftovers of interrupted Put calls: multipart uploads in a bucket,
-// or temporary files in a directory. It cannot distinguish an abandoned write from one in progress,
-// so it removes only those for which abandoned returns true, and returns their number. The Object
-// passed to abandoned has the file's intended name and the time of the last write (for a bucket,
-// the first write).
+// RemoveUnfinished removes data left by interrupted Put calls: multipart uploads in a bucket, or
+// temporary files in a directory. An abandoned write is indistinguishable from a write in progress,
+// so a write is removed only if abandoned returns true. RemoveUnfinished returns the number of
+// removed writes. The Object passed to abandoned has the file's intended name and the time of the
+// last write (for a bucket, the first write).
 func RemoveUnfinished(ctx context.Context, s Store, abandoned func(Object) bool) (int, error) {
 	if s, ok := s.(interface {
 		removeUnfinished(context.Context, func(Object) bool) (int, error)

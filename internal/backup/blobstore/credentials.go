@@ -143,9 +143,9 @@ func (s Settings) WithoutKeys() Settings {
 	return out
 }
 
-// Pinned returns s with the endpoint fixed to the value that it has for the destination under
-// getenv. This prevents a later change to a member's environment from sending the stored key to
-// another endpoint.
+// Pinned returns s with the endpoint set to the value that getenv currently yields for the
+// destination. Pinning prevents the stored key from being sent to another endpoint if a member's
+// environment changes.
 func (s Settings) Pinned(dest string, getenv func(string) string) Settings {
 	if _, q := bucketOf(dest); !s.HasKeys() || s.has(endpointGroup) || q.Get("endpoint") != "" {
 		return s

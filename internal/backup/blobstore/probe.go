@@ -40,8 +40,9 @@ type BucketReport struct {
 	Overwrite Outcome `json:"overwrite"`
 	// Versioning is true if the store assigned a version ID to the file.
 	Versioning bool `json:"versioning"`
-	// ObjectLock is the retention mode of the file, or else the bucket's default mode. It is empty
-	// if there is none or the credentials are not allowed to read either.
+	// ObjectLock is the retention mode of the file, or the bucket's default mode if the file has no
+	// mode. ObjectLock is empty if no mode is set or the credentials lack permission to read the
+	// mode.
 	ObjectLock  string    `json:"objectLock,omitempty"`
 	LockedUntil time.Time `json:"lockedUntil,omitzero"`
 	// AbortUploads is the outcome of listing multipart uploads and aborting one.

@@ -75,7 +75,7 @@ func readAWSFile(getenv func(string) string, variable, name string) (sections, e
 // value is named PARENT.KEY.
 type sections map[string]map[string]string
 
-// parseAWSFile parses the AWS dialect of INI. Errors never quote the text, because it contains
+// parseAWSFile parses the AWS dialect of INI. Errors never quote the file's content, which includes
 // secrets.
 func parseAWSFile(text string) (sections, error) {
 	out := sections{}

@@ -133,10 +133,10 @@ func (l *Later) replay(e backupfile.Entry, batch state.Batch, calls []state.Call
 	return err == nil, err
 }
 
-// matchesShadow reports whether every row version that the conditions of calls refer to has existed
-// in the shadow. If not, the shadow has diverged from the cluster's history and would reject
-// transactions that actually succeeded. This can happen with files from releases without a history
-// digest.
+// matchesShadow reports whether every row version referenced by the conditions of calls has existed
+// in the shadow. A false result means that the shadow has diverged from the cluster's history and
+// would reject transactions that actually succeeded. The shadow can diverge if the files were
+// written by a release without history digests.
 func (l *Later) matchesShadow(calls []state.Call) (bool, error) {
 	for _, call := range calls {
 		txn, ok := call.Request.(*state.Txn)

@@ -116,9 +116,9 @@ func (c *carry) gossipKey(r change) error {
 	return nil
 }
 
-// recoveryCode carries over a later recovery code together with the backup signing key. It does so
-// only if the code is known to have taken effect, because the code of a failed request was never
-// shown to the admin.
+// recoveryCode carries over a later recovery code together with the backup signing key. The code is
+// carried over only if it is known to have taken effect, because the code of a failed request was
+// never shown to the admin.
 func (c *carry) recoveryCode(r change) error {
 	have, after, err := versions[struct {
 		Code    string

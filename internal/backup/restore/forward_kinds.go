@@ -58,9 +58,9 @@ var rowKinds = []rowKind{
 	{prefix: "delta/", merge: (*carry).crlNumber},
 	{prefix: "crl-floor/", merge: (*carry).crlNumber},
 
-	// These rows are reverted, and the report lists what to repeat. A CA rotation is a sequence of
-	// steps that involves hosts outside the cluster, and a changed setting may be the very thing
-	// that the restore is meant to undo.
+	// These rows are reverted, and the report lists the operations to repeat. A CA rotation is not
+	// carried over, because its steps involve hosts outside the cluster. Settings are not carried
+	// over, because the purpose of the restore may be to undo a configuration change.
 	{prefix: "rotation/ca", merge: (*carry).clusterCARotation},
 	{prefix: "rotation/services", merge: (*carry).servicesRotation},
 	{prefix: "acme/settings/", merge: (*carry).enrollmentSettings, tracked: true},
@@ -68,7 +68,7 @@ var rowKinds = []rowKind{
 
 	// These rows are reverted together with the rotation that they belong to.
 	{prefix: "root/"}, {prefix: "secret/issuer/"}, {prefix: "secret/root/"}, {prefix: "secret/authority/"},
-	{prefix: "backup/root-key"}, // the member re-encrypts it for the current recovery code
+	{prefix: "backup/root-key"}, // the member re-encrypts the root key for the current recovery code
 
 	// These rows are reverted together with the data that they describe or encrypt.
 	{prefix: "secret/encryption/"}, {prefix: "encryption/"},

@@ -92,7 +92,7 @@ func (c *carry) removes(change *state.AuthChange) (what topic, name string, ok b
 	rootUser, rootRole := v.Enabled() && change.User == state.RootName, v.Enabled() && change.Role == state.RootName
 	switch change.Op {
 	case state.AuthEnable:
-		if !v.Enabled() { // do not enable it, because the users that it needs may be missing
+		if !v.Enabled() { // do not enable authentication, because the required users may be missing
 			c.reportUndone("authentication", "", "user authentication was enabled after the restore point, and is disabled again", "holdfast ctl auth enable")
 		}
 	case state.UserDelete:

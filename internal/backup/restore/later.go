@@ -71,8 +71,8 @@ func (l *Loaded) addState(r *backupfile.Reader) error {
 	return l.withSecrets(r.Secrets, func() error { return l.Later.AddState(r) })
 }
 
-// laterWalk reads the files of one history after the restore point. It prefers incremental backups,
-// and reads a full backup only to make up for entries that it could not read.
+// laterWalk reads the files of one history after the restore point. Incremental backups are
+// preferred. A full backup is read only if some log entries are unreadable.
 type laterWalk struct {
 	s    *Source
 	l    *Loaded

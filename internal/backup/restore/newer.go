@@ -9,8 +9,8 @@ import (
 )
 
 // noteNewer warns about backups at the destination that are newer than all scheduled backups of the
-// selected cluster. It does so only if the target is the newest state or a time after those
-// backups.
+// selected cluster. The warning is issued only if the target is the newest state or a time after
+// those backups.
 func (s *Source) noteNewer(ctx context.Context) error {
 	t, until := s.o.target(), s.history.Until()
 	if !t.Latest() && !t.Time.After(until) {

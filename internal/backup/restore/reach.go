@@ -123,8 +123,8 @@ func (s *Source) checkReached(p *player) error {
 	return nil
 }
 
-// noteClockChange warns if the requested time occurs again after the restored state. The clock was
-// either fast before that point or slow after it, and the files do not show which.
+// noteClockChange warns if the requested time occurs again after the restored state. The files do
+// not indicate whether the clock was fast before the restore point or slow after the restore point.
 func (s *Source) noteClockChange(p *player) {
 	if s.o.Time.IsZero() || !p.past {
 		return

@@ -15,8 +15,8 @@ type Server struct {
 
 	// Answered is set if the server has responded to the current leader and is still connected.
 	Answered bool
-	// Silent is how long the server has been missing heartbeats. It restarts at 0 with every new
-	// leader, which cannot know how long the server was unreachable before.
+	// Silent is how long the server has been missing heartbeats. The value is reset to 0 after a
+	// leader change, because the new leader has no record of earlier heartbeats.
 	Silent time.Duration
 	// Index is the last entry that the server is known to have.
 	Index uint64
@@ -100,12 +100,12 @@ func (c *Cluster) responsive(s Server) bool {
 	return s.Leader || s.Answered && s.Silent <= c.Election
 }
 
-// minDeadTime is the minimum silence before a server is considered dead. It is longer than a
-// process restart.
+// minDeadTime is the minimum time without a response before a server is considered dead. The value
+// exceeds the duration of a process restart.
 const minDeadTime = 10 * time.Second
 
-// dead reports whether s has been unresponsive long enough to be replaced. A learner gets more
-// time, because it is added before it starts and its absence does not affect the quorum.
+// dead reports whether s has been unresponsive long enough to be replaced. Learners have a longer
+// timeout, because a learner is added before it starts and does not count toward quorum.
 func (c *Cluster) dead(s Server) bool {
 	limit := max(minDeadTime, 3*c.Election, c.Config.LastContactThreshold)
 	if !s.Voter {

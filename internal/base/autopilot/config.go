@@ -21,8 +21,9 @@ type Config struct {
 	// voter.
 	ServerStabilizationTime time.Duration `json:"server_stabilization_time"`
 
-	// These are Consul Enterprise settings. As in Consul's community edition, they are stored but
-	// have no effect, because configuration management tools expect to read back what they wrote.
+	// These fields are Consul Enterprise settings. As in Consul's community edition, the settings
+	// have no effect. The values are stored because configuration management tools expect to read
+	// them back.
 	RedundancyZoneTag       string `json:"redundancy_zone_tag,omitempty"`
 	DisableUpgradeMigration bool   `json:"disable_upgrade_migration,omitempty"`
 	UpgradeVersionTag       string `json:"upgrade_version_tag,omitempty"`
@@ -33,7 +34,8 @@ func Defaults() Config {
 	return Config{CleanupDeadServers: true, LastContactThreshold: 200 * time.Millisecond, MaxTrailingLogs: 250, ServerStabilizationTime: 10 * time.Second}
 }
 
-// maxTag is the maximum length of a tag. Tags name node metadata keys, so they share that limit.
+// maxTag is the maximum length of a tag. A tag specifies a node metadata key, so the limit for
+// metadata keys applies.
 const maxTag = 128
 
 var errConfig = fault.New(fault.Invalid, "invalid Autopilot configuration")

@@ -59,9 +59,10 @@ func (c *Cluster) Promotion(id uint64) ([]Change, error) {
 	return []Change{remove, promote}, nil
 }
 
-// predecessor returns the unresponsive voter that a learner would replace. It prefers a voter with
-// the same name, which means that the learner is that server after losing its data. Otherwise it
-// picks the voter that has been unresponsive the longest.
+// predecessor returns the unresponsive voter that a learner would replace. A voter with the same
+// name as the learner is preferred, because a matching name indicates that the server has rejoined
+// after losing its data. Otherwise, predecessor returns the voter that has been unresponsive the
+// longest.
 func (c *Cluster) predecessor(learner Server) (Server, bool) {
 	silent := c.unresponsive()
 	if i := slices.IndexFunc(silent, func(s Server) bool { return s.Voter && sameName(s, learner) }); i >= 0 {

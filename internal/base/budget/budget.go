@@ -237,7 +237,8 @@ func (b *Budget) grantLocked() {
 	}
 }
 
-// Complete marks the response as complete. From now on, the client is expected to read it.
+// Complete marks the response as complete. After Complete is called, the client is expected to read
+// the response.
 func (a *Answer) Complete() {
 	b := a.b
 	b.mu.Lock()

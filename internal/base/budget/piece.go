@@ -10,9 +10,9 @@ import (
 // PieceBytes is the size of pooled memory pieces. Responses should allocate pieces of this size.
 const PieceBytes = 1 << 20
 
-// Piece is a chunk of a response's memory, allocated outside the Go heap. On the heap, it would let
-// the heap grow by twice its size before the next garbage collection, and the process would retain
-// that memory for minutes after the response was read.
+// Piece is a chunk of a response's memory, allocated outside the Go heap. A heap allocation would
+// let the heap grow by twice the chunk's size before the next garbage collection. The process would
+// retain that memory for minutes after the response was read.
 type Piece struct {
 	answer   *Answer
 	region   []byte
@@ -21,9 +21,10 @@ type Piece struct {
 	released atomic.Bool
 }
 
-// NewPiece returns an empty slice with capacity n, which the response must already have reserved.
+// NewPiece returns an empty slice with capacity n. The response must already have reserved n bytes.
 // Calling Put on the returned Piece frees the memory and the reservation. If the pointer to the
-// slice is leaked, for example because the connection failed, the garbage collector frees them.
+// slice is leaked, for example because the connection failed, the garbage collector frees the
+// memory and the reservation.
 func (a *Answer) NewPiece(n int) (*[]byte, *Piece) {
 	p := &Piece{answer: a, region: a.b.spare.take(n), bytes: int64(n)}
 	region := p.region

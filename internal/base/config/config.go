@@ -30,8 +30,8 @@ type Mode string
 // Server modes.
 const (
 	ModeServer Mode = "server" // secure by default, with a built-in CA and mutual TLS everywhere
-	ModeEtcd   Mode = "etcd"   // drop-in for etcd, with its flags and defaults; everything is allowed while auth is disabled
-	ModeConsul Mode = "consul" // drop-in for a Consul agent, with its keys and defaults; everything is allowed while ACLs are disabled
+	ModeEtcd   Mode = "etcd"   // drop-in replacement for etcd, with etcd's flags and defaults; all requests are allowed while authentication is disabled
+	ModeConsul Mode = "consul" // drop-in replacement for a Consul agent, with Consul's keys and defaults; all requests are allowed while ACLs are disabled
 )
 
 // Config is the configuration of one member.

@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/autopilot"
 )
 
-// Consul is the configuration of `holdfast consul agent`. Package consulconf fills it from Consul's
-// own keys and flags.
+// Consul is the configuration of `holdfast consul agent`. Package consulconf populates the struct
+// from Consul's configuration keys and flags.
 type Consul struct {
 	// Datacenter is the name of this data center. Default: dc1.
 	Datacenter string
@@ -47,13 +47,13 @@ type Consul struct {
 	// Sockets sets the owner and mode of Unix sockets.
 	Sockets Sockets
 
-	// Retry lists the agents to join. They are retried until one responds.
+	// Retry lists the agents to join. Join attempts are retried until an agent responds.
 	Retry []string
 	// RetryInterval is the interval between join attempts.
 	RetryInterval time.Duration
 
-	// GossipKey is a base64-encoded key of 16, 24 or 32 bytes. If it is empty, the key stored by an
-	// earlier start is used; if there is none, gossip is unencrypted.
+	// GossipKey is a base64-encoded key of 16, 24 or 32 bytes. If GossipKey is empty, the key
+	// stored by an earlier start is used. If no key is stored, gossip is unencrypted.
 	GossipKey string
 	// GossipSealed requires encrypted gossip. It is set if other hosts can reach the gossip port
 	// and plaintext was not explicitly allowed.
@@ -104,8 +104,8 @@ type Consul struct {
 	// unchanged. If it is 0, changes are synced immediately.
 	UpdateInterval time.Duration
 
-	// Connect enables the connect/ca/roots endpoint. ConnectID is the trust domain that it reports;
-	// if empty, it is derived from the cluster.
+	// Connect enables the connect/ca/roots endpoint. ConnectID is the trust domain that the
+	// endpoint reports. If ConnectID is empty, the trust domain is derived from the cluster.
 	Connect   bool
 	ConnectID string
 

@@ -71,7 +71,8 @@ func (f *file) warnings() (warnings []string) {
 }
 
 // locate adds the file name, line and key to a validation error, provided that the file alone
-// causes the error. It blames the first key whose removal eliminates or changes the error.
+// causes the error. The error is attributed to the first key whose removal eliminates or changes
+// the error.
 func (f *file) locate(err error) error {
 	causes := func(settings []setting) bool {
 		c := Server()

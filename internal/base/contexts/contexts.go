@@ -220,9 +220,10 @@ func (f File) put(dir string, c Context) error {
 	return f.write(dir)
 }
 
-// shouldBecomeCurrent reports whether c should become the current context. It should if there is no
-// current context, or if c has the same address as the current context, whose member must then be
-// gone. Starting a second server on the host does not change the current context.
+// shouldBecomeCurrent reports whether c should become the current context. The result is true if
+// there is no current context, or if c has the same address as the current context. A matching
+// address implies that the previous member no longer exists. Starting a second server on the host
+// does not change the current context.
 func (f File) shouldBecomeCurrent(c Context) bool {
 	i := slices.IndexFunc(f.Contexts, func(o Context) bool { return o.Name == f.Current })
 	if i < 0 {
@@ -273,8 +274,8 @@ func Remove(dir, name string) (Context, error) {
 	return c, os.RemoveAll(filepath.Join(dir, "holdfast", "contexts", c.Name))
 }
 
-// Replace removes the context of a cluster that no longer exists. If it was the current context,
-// the successor's context becomes current.
+// Replace removes the context of a cluster that no longer exists. If the removed context was
+// current, the context of the successor cluster becomes current.
 func Replace(dir, gone, successor string) error {
 	f, err := Load(dir)
 	if err != nil || !slices.ContainsFunc(f.Contexts, func(c Context) bool { return c.Name == gone }) {

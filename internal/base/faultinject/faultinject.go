@@ -7,8 +7,8 @@
 // no environment variables or files.
 package faultinject
 
-// Bug is a deliberate bug that can be enabled in a fault injection build. Each one models a bug
-// that another system has had, or that a small mistake could introduce here.
+// Bug is a deliberate bug that can be enabled in a fault injection build. Each Bug models a known
+// defect of another system or a plausible programming error in Holdfast.
 type Bug string
 
 // Bugs that the simulation must detect.

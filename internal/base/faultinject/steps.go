@@ -14,11 +14,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// killVariable is the environment variable that names the kill file. Once that file exists and
-// contains a number n, the process removes it and kills itself instead of performing its nth step
-// from then on. A step is a file modification; in a run of identical modifications, such as the
-// writes to a large file, only the first two count. This lets a test kill a program at each of its
-// steps in turn.
+// killVariable is the environment variable that specifies the path of the kill file. When the kill
+// file exists and contains a number n, the process removes the file and kills itself before the nth
+// subsequent step. A step is a file modification. In a sequence of identical modifications, such as
+// the writes to a large file, only the first two are counted. Tests use the kill file to crash a
+// program at each step in turn.
 const killVariable = "HOLDFAST_LAB_KILL"
 
 // FS wraps fs so that each modification counts as a step. It returns fs unchanged if killVariable

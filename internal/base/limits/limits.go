@@ -37,8 +37,8 @@ const DefaultQuota = 2 << 30
 
 const _ = uint(SealedFrame - Entry - overhead) // fails to compile if an entry does not fit in a log frame
 
-// Queue returns the number of bytes of requests that may wait for the log, given the maximum
-// request size. The queue always fits several requests of that size.
+// Queue returns the maximum total size, in bytes, of the requests queued for the log, given the
+// maximum request size. The queue always has capacity for several maximum-size requests.
 func Queue(request int64) int64 { return max(64<<20, 4*request) }
 
 // Message returns the maximum size of a client's gRPC message, given the maximum request size. It

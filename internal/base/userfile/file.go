@@ -74,7 +74,8 @@ func Read(r io.Reader, name string, limit int64) ([]byte, error) {
 			chunk = info.Size() + 1
 		}
 	}
-	// Chunks are joined only at the end, so an endless pipe costs no more memory than the limit.
+	// Chunks are concatenated only at the end, so memory use stays within the limit even for
+	// unbounded input.
 	var chunks [][]byte
 	for left := limit + 1; left > 0; chunk = min(2*chunk+512, 4<<20) {
 		buf := make([]byte, min(chunk, left))
@@ -136,8 +137,8 @@ func ReadSecret(name string) (string, error) {
 	return Trim(string(text)), err
 }
 
-// Trim removes white space and byte-order marks around a token. These also occur in variables and
-// arguments that were set with $(cat FILE).
+// Trim removes white space and byte-order marks around a token. These characters also occur in
+// environment variables and arguments that were set with $(cat FILE).
 func Trim(text string) string {
 	return strings.TrimFunc(text, func(c rune) bool { return unicode.IsSpace(c) || c == '\ufeff' })
 }

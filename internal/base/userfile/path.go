@@ -56,7 +56,7 @@ func holdsData(path string) bool {
 	if _, err := os.Lstat(path); err != nil {
 		first, _, _ := strings.Cut(path, "/")
 		_, outer := os.Lstat(first)
-		return outer == nil && os.IsPermission(err) // assume that it holds data, to avoid starting empty elsewhere
+		return outer == nil && os.IsPermission(err) // assume that an unreadable path contains data, to avoid starting with an empty directory at another path
 	}
 	entries, err := os.ReadDir(path)
 	return err != nil || len(entries) > 0

@@ -53,8 +53,8 @@ func TextOrBinary(data []byte) []byte {
 	return data
 }
 
-// withoutCR removes all CRs at the end of each line. A file that was converted twice has two per
-// line.
+// withoutCR removes all carriage returns at the end of each line. A file that was converted to CRLF
+// twice has two carriage returns per line.
 func withoutCR(data []byte) []byte {
 	out := make([]byte, 0, len(data))
 	for line := range bytes.Lines(data) {

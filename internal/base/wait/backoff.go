@@ -19,7 +19,7 @@ func (b Backoff) Delay(n int) time.Duration {
 }
 
 // Jittered returns a random delay from the upper half of Delay(n), so that callers that failed
-// together do not retry together. It calls intn once, which must behave like rand.IntN.
+// together do not retry together. The function intn is called once and must behave like rand.IntN.
 func (b Backoff) Jittered(n int, intn func(int) int) time.Duration {
 	half := b.Delay(n) / 2
 	return half + time.Duration(intn(int(half)))

@@ -6,10 +6,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Advance raises a space's revision without a write and compacts the space at that revision. It is
-// used on a state that was restored from a backup and is not being served yet. Clients may have
-// seen revisions that the backup lacks, so the next revision must be higher than all of them, and a
-// watch from an older revision must fail so that the client relists.
+// Advance raises a space's revision without a write and compacts the space at the new revision.
+// Advance is used on a state that was restored from a backup and is not being served yet. Clients
+// may have seen revisions that are missing from the backup, so the next revision must exceed all of
+// those revisions. The compaction makes watches from older revisions fail, which forces clients to
+// relist.
 func Advance(r storage.Reader, b *storage.Batch, id SpaceID, revision int64) error {
 	m := freshMeta()
 	var buf [3]byte

@@ -11,9 +11,9 @@ import (
 const maxEventRows = 20_000
 
 // After skipping quietRows log rows for other keys, Events searches the versions of the span for
-// its next change, provided that the span has at most quietKeys keys. After an outage, thousands of
-// clients resume watches on a few keys each, and every one of them would otherwise scan the entire
-// log since its last revision.
+// the next change, provided that the span has at most quietKeys keys. This optimization matters
+// after an outage, when thousands of clients resume watches on a few keys each. Without the search,
+// each watch would scan the entire log since its last revision.
 const (
 	quietRows = 256
 	quietKeys = 256

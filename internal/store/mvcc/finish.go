@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Compact makes revisions below rev unreadable. It returns ErrCompacted if they already are, and
-// ErrFutureRevision if rev is in the future.
+// Compact makes revisions below rev unreadable. It returns ErrCompacted if those revisions have
+// already been compacted, and ErrFutureRevision if rev is in the future.
 func (w *Writer) Compact(rev int64) error {
 	switch {
 	case rev <= w.m.compacted:

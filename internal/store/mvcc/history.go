@@ -147,8 +147,8 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 	return h.collectDeleted(w, keep)
 }
 
-// collectDeleted adds the deletions at the compact revision. A watch may start at that revision,
-// but their tombstones may already have been swept.
+// collectDeleted adds the deletions at the compact revision. A watch may start at the compact
+// revision, but the tombstones of these deletions may already have been swept.
 func (h *History) collectDeleted(w *window, keep func(c *Change, dst []byte) ([]byte, error)) error {
 	if h.compacted < 0 {
 		return nil

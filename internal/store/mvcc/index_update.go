@@ -122,9 +122,9 @@ func (u *indexUpdate) updateLevel(level int, deltas []delta) (up []delta, err er
 	return up, nil
 }
 
-// covers reports whether the node with bound b covers d, given that no earlier node does. On level
-// 0, a delta is located at a key. On higher levels, it is located at the upper bound of a node on
-// the level below.
+// covers reports whether the node with bound b covers d, assuming that no earlier node covers d. On
+// level 0, a delta is located at a key. On higher levels, a delta is located at the upper bound of
+// a node on the level below.
 func covers(level int, b bound, d *delta) bool {
 	switch {
 	case b.last:

@@ -18,8 +18,8 @@ type Version struct {
 }
 
 // Loader populates a new space with versions from another store, in revision order, before the
-// space is served. Versions may be missing up to the compact revision, but not after it. Added
-// versions become visible to readers after Flush.
+// space is served. The history must be complete after the compact revision; earlier versions may be
+// missing. Added versions become visible to readers after Flush.
 type Loader struct {
 	e   *storage.Engine
 	s   *Space
@@ -93,8 +93,8 @@ func (l *Loader) reachCompacted() {
 	m.compacted, m.freed, l.w.dirty = l.compacted, m.garbage, true
 }
 
-// load writes a version with its original revisions. If whole is set, it must be the direct
-// successor of the key's current version.
+// load writes a version with its original revisions. If whole is set, the version must be the
+// direct successor of the key's current version.
 func (w *Writer) load(v *Version, whole bool) error {
 	n, err := w.touch(v.Key, false)
 	if err != nil {

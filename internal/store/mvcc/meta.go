@@ -8,7 +8,7 @@ import (
 
 const metaVersion = 1
 
-// meta is the only row that is read to open a space. It is the same on every member.
+// meta is the only row that is read when a space is opened. The row is identical on every member.
 type meta struct {
 	revision  int64
 	compacted int64 // -1 if never compacted

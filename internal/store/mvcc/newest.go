@@ -43,8 +43,8 @@ type cached struct {
 
 func (c *newestCache) setup(revision int64) { c.seed, c.revision = maphash.MakeSeed(), revision }
 
-// get looks up the latest version of key. If withValue is set, it succeeds only if the value is
-// cached too, and returns a copy that the caller owns.
+// get looks up the latest version of key. If withValue is set, the lookup succeeds only if the
+// value is also cached, and the caller owns the returned copy.
 func (c *newestCache) get(key []byte, withValue bool) (rec record, ok bool) {
 	hash := maphash.Bytes(c.seed, key)
 	c.mu.RLock()

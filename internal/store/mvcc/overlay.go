@@ -7,8 +7,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/ordered"
 )
 
-// overlay holds the pending changes of one batch, indexed by key. Later requests in the batch
-// consult it before the engine. Its memory is reused by the next batch.
+// overlay holds the pending changes of one batch, indexed by key. Later requests in the batch check
+// the overlay before reading from the engine. The next batch reuses the overlay's memory.
 type overlay struct {
 	entries  []touched
 	versions []version

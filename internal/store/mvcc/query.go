@@ -103,8 +103,8 @@ func (p *Page) take(q *Query, key []byte, rec *record) {
 	p.KVs = []KV{kv}
 }
 
-// strip clears the fields that a keys-only response omits. etcd serves such a query from its index,
-// which has no leases, unless the query sorts by value.
+// strip clears the fields that a keys-only response omits. Unless the query sorts by value, etcd
+// serves a keys-only query from its index, which does not store leases.
 func (q *Query) strip(kv *KV) {
 	kv.Value = nil
 	if q.Target != SortByValue {

@@ -38,8 +38,8 @@ func (sc *scanner) start(span storage.Span) {
 	sc.started, sc.err = false, nil
 }
 
-// stepsBeforeSeek is how many newer versions of a key are skipped one by one before the scanner
-// seeks the visible one.
+// stepsBeforeSeek is the number of newer versions of a key that the scanner skips individually
+// before seeking to the visible version.
 const stepsBeforeSeek = 2
 
 // next moves to the next key that has a version at rev.
@@ -57,8 +57,8 @@ func (sc *scanner) next() bool {
 	for steps := 0; ok; {
 		row := sc.it.Key()
 		if mod, _ := versionStamp(row); mod > sc.rev {
-			// The next row may belong to the next key, in which case it is that key's latest
-			// version.
+			// If the next row belongs to the next key, the row holds the latest version of that
+			// key.
 			if steps < stepsBeforeSeek {
 				steps++
 				ok = sc.it.Next()

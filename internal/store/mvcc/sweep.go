@@ -4,10 +4,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Sweep removes rows that the published compaction has made unreachable. It processes at most
-// budget rows of the revision log and reports whether work remains. It may run concurrently with
-// readers and a Writer. Its progress is stored in the engine and is local to this member; no result
-// depends on it.
+// Sweep removes rows that the published compaction has made unreachable. Sweep processes at most
+// budget rows of the revision log and reports whether work remains. Sweep may run concurrently with
+// readers and a Writer. Its progress is stored in the engine, is local to this member, and does not
+// affect query results.
 func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
 	s.sweepMu.Lock()
 	defer s.sweepMu.Unlock()
@@ -23,7 +23,7 @@ func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
 		return false, err
 	}
 	target := compacted
-	if mark.rev != 0 && mark.target > mark.cut { // finish the current target first; chasing every new compaction might never remove the log rows
+	if mark.rev != 0 && mark.target > mark.cut { // finish the current target first; restarting for every new compaction could delay the removal of log rows indefinitely
 		target = mark.target
 	}
 	b := e.NewBatch()

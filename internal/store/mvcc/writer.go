@@ -49,9 +49,9 @@ type revisionEnd struct {
 	garbage int64 // meta.garbage after the revision
 }
 
-// NewWriter returns a writer that builds on the engine's latest state and writes into b. A space
-// has only one writer at a time. Because the next writer reuses its memory, call NewWriter again
-// only after Publish or after discarding the batch.
+// NewWriter returns a writer that starts from the engine's latest state and writes into b. A space
+// has only one writer at a time. Successive writers share memory, so call NewWriter again only
+// after calling Publish or discarding the batch.
 func (s *Space) NewWriter(r storage.Reader, b *storage.Batch) *Writer {
 	w := &s.writer
 	w.close()

@@ -28,7 +28,7 @@ import (
 type Corruption struct {
 	Dir    string
 	Err    error
-	Needed bool // the corrupt data was requested, so the member must stop unless it gets a new state
+	Needed bool // the corrupt data was requested, so the member must stop unless the state is replaced
 }
 
 // errMarkedCorrupt is the cause reported when a repair from an earlier run is resumed.
@@ -81,9 +81,9 @@ func (k *Keeper) Open(s *Start) (m *state.Machine, stateless bool, err error) {
 
 var errOlder = fault.New(fault.Corrupt, "the state is older than the beginning of the log")
 
-// open opens the state, and returns an error if the state is too old for the log to continue from
-// it. This can indicate corruption: a bit flip at the end of the engine's manifest looks like a
-// crash before the last tables were written.
+// open opens the state, and returns an error if the state is too old for log replay. An outdated
+// state can indicate corruption, because a bit flip at the end of the engine's manifest is
+// indistinguishable from a crash before the last tables were written.
 func (s *Start) open() (*state.Machine, error) {
 	m, err := s.Open()
 	if errors.Is(err, state.ErrNotBootstrapped) {

@@ -22,14 +22,14 @@ func (m *Member) SetAcked(acked position) (lacks bool) {
 	return false
 }
 
-// lacksAcked reports whether the log is missing an entry that this member has acknowledged, which
-// happens when the data directory is restored from an older copy. Such a member must not vote for a
-// candidate that is also missing the entry.
+// lacksAcked reports whether the log is missing an entry that this member has acknowledged. Entries
+// can be missing if the data directory was restored from an older copy. A member that is missing
+// such an entry must not vote for a candidate that is also missing the entry.
 func (m *Member) lacksAcked() bool { return position{m.last, m.lastTerm}.before(m.acked) }
 
-// abstains reports whether this member must ignore an election message. It must do so if both it
-// and the candidate are missing an acknowledged entry, or if it has just restarted raft and no
-// longer knows which leader it was following.
+// abstains reports whether this member must ignore an election message. The message must be ignored
+// if both this member and the candidate are missing an acknowledged entry, or if this member has
+// just restarted raft and no longer knows its previous leader.
 func (m *Member) abstains(msg *pb.Message) bool {
 	switch msg.GetType() {
 	case pb.MsgVote, pb.MsgPreVote:

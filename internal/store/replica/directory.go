@@ -28,9 +28,9 @@ type directories struct {
 type directoryFile struct {
 	own  uint64
 	peer map[uint64]uint64 // directory ID by member ID
-	// acked is the latest entry that this member has acknowledged, according to a peer, but that is
-	// missing because the data directory is an older copy. It is zero if no peer has reported such
-	// an entry.
+	// acked is the latest entry that this member has acknowledged but that is missing from the log
+	// because the data directory is an older copy. The value is reported by a peer, and is zero if
+	// no peer has reported a missing entry.
 	acked position
 }
 

@@ -293,8 +293,8 @@ func viewLog(l logLocation) (*logView, []string, error) {
 	return v, paths, err
 }
 
-// freeze copies a segment that the member may still be writing. It copies backward from the end:
-// because the member writes sequentially, everything before the last copied byte of data is then
+// freeze copies a segment that the member may still be writing. The segment is copied backward from
+// the end. Because the member writes sequentially, all data that precedes the last copied byte is
 // complete.
 func freeze(fs vfs.FS, dir, path string) (vfs.FS, error) {
 	in, err := fs.Open(path)
@@ -327,9 +327,9 @@ func freeze(fs vfs.FS, dir, path string) (vfs.FS, error) {
 	return mem, errors.Join(err, out.Close())
 }
 
-// A fault injection build can retain trimmed segments. They are moved to a separate directory and
-// named like temporary files so that the scrubber skips them. They would fail verification there,
-// because their encryption is bound to the original path.
+// A fault injection build can retain trimmed segments. Retained segments are moved to a separate
+// directory and named like temporary files so that the scrubber skips them. A moved segment would
+// fail verification, because its encryption is bound to the original path.
 const (
 	keptName   = "kept"
 	keptSuffix = ".tmp"

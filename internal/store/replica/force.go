@@ -69,9 +69,10 @@ func (s *Store) Last() Position {
 }
 
 // epochShift is the bit offset of the epoch within a term. The epoch counts how many times a new
-// cluster was forced from one member. Every raft message carries a term, and a member persists the
-// term before it responds, so any member that has heard from a leader knows that leader's epoch. No
-// cluster holds 2^32 elections in one epoch.
+// cluster was forced from a single member. Every raft message carries a term, and a member persists
+// the term before responding, so any member that has received a message from a leader knows the
+// leader's epoch. The term is not expected to overflow into the epoch, which would take 2^32
+// elections.
 const epochShift = 32
 
 func epochOf(term uint64) uint64 { return term >> epochShift }

@@ -22,7 +22,7 @@ import (
 // send no introduction, which is represented by the zero value.
 type introduction struct {
 	directory uint64
-	run       uint64   // random per start; two concurrent values indicate two processes
+	run       uint64   // random ID generated at each start; used to detect duplicate processes
 	acked     position // latest entry acknowledged by the receiver
 	term      uint64   // sender's term, including its epoch (see force.go); 0 if it has none or its release omits it
 }
@@ -119,7 +119,7 @@ func (t *transport) checkIntroduction(member uint64, i introduction) verdict {
 	case faultinject.TrustDisk.Planted():
 		return verdictAccepted
 	case i.directory == 0 && known.Directory != 0:
-		return refusedDirectory // a recorded ID means the peer once ran a newer release, so this is an older release on a new disk
+		return refusedDirectory // the ID was recorded by a newer release, so the peer must be running an older release on a new disk
 	case i.directory == 0:
 		return verdictAccepted
 	}
@@ -133,10 +133,9 @@ func (t *transport) checkIntroduction(member uint64, i introduction) verdict {
 }
 
 // pinDirectory stores a peer's directory ID after both sides have accepted each other. The ID is
-// persisted before any message from the peer is processed. A rejected member stores nothing: it may
-// have been reinitialized, and it must accept the new IDs of its peers if they are reinitialized
-// too. An older release sends no ID and may be running on a different disk from the one whose ID is
-// stored.
+// persisted before any message from the peer is processed. A rejected member stores no IDs, because
+// the member may have been reinitialized and must accept new IDs if its peers are reinitialized
+// too. A peer that runs an older release sends no ID, so its disk may not match the stored ID.
 func (t *transport) pinDirectory(member uint64, i introduction) verdict {
 	members := t.r.o.Machine.State().Members
 	indexOf := func(id uint64) int { return slices.IndexFunc(members, func(p Peer) bool { return p.ID == id }) }
@@ -189,10 +188,10 @@ func (l *link) responds() bool {
 	return err == nil
 }
 
-// RunsAt reports whether the process at the other end of conn is running as this store's member. It
-// is called before starting a member that forms a quorum on its own: if the data directory is a
-// copy, no peer would stop that member from accepting writes. RunsAt cannot tell an older release
-// of this member from any other server.
+// RunsAt reports whether the process at the other end of conn is running as this store's member.
+// RunsAt is called before starting a member that forms a quorum on its own, because no peer would
+// prevent such a member from accepting writes to a copied data directory. RunsAt cannot detect a
+// process that runs an older release.
 func (s *Store) RunsAt(conn net.Conn) bool { return s.probe(conn) == refusedDuplicate }
 
 // AnswersAt reports whether any member of this store's cluster is at the other end of conn.

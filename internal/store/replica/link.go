@@ -30,7 +30,7 @@ const (
 	maxBusyCalls   = 256     // concurrent calls served per peer
 	maxMethod      = 128
 	callTimeout    = 30 * time.Second // for calls without a deadline
-	callSlack      = time.Second      // makes the caller time out before the callee, because its error is more informative
+	callSlack      = time.Second      // makes the caller time out before the callee, because the caller's error is more informative
 	pingEvery      = 2 * time.Second
 	linkDeadline   = 10 * time.Second // a peer that sends or reads nothing for this long is considered dead
 )
@@ -352,7 +352,7 @@ func (l *link) dispatch(t frameType, payload []byte) error {
 		f := &Forward{To: l.member, Ticket: r.Uvarint(), Data: r.B}
 		if r.Bad || f.Ticket <= l.ticket {
 			// If the same proposal arrived twice, one copy could be accepted and the other
-			// rejected, and the sender would wrongly conclude that it was dropped.
+			// rejected. The sender would then wrongly conclude that the proposal was dropped.
 			return fmt.Errorf("forward: %w", errMalformed)
 		}
 		l.ticket = f.Ticket

@@ -50,12 +50,12 @@ type raftLog struct {
 	cache    []*pb.Entry
 	cacheLen int64 // bytes in cache
 	snapshot *pb.Snapshot
-	conf     *pb.ConfState // the machine's configuration at start
+	conf     *pb.ConfState // the state machine's configuration at startup
 	counters logCounters
 }
 
 type logLimits struct {
-	segment, keep, cache      int64  // bytes
+	segment, keep, cache      int64  // sizes in bytes
 	frame                     int64  // maximum frame size in bytes, unless a single entry is larger
 	keepEntries, flushEntries uint64 // if 0, only the byte limits apply
 }
@@ -443,9 +443,9 @@ func (l *raftLog) cutTermsLocked(index uint64) {
 	l.terms = slices.Insert(slices.Clone(l.terms), 0, position{index + 1, next})
 }
 
-// bytesLocked returns the size of the log. A finished segment counts with its preallocated size.
-// Every restart finishes a segment, so a crash-looping member would otherwise fill its disk with a
-// log that appears empty.
+// bytesLocked returns the size of the log, including the preallocated space of finished segments.
+// Preallocated space is counted because every restart finishes a segment, so a crash-looping member
+// could fill its disk with nearly empty segments.
 func (l *raftLog) bytesLocked() (n int64) {
 	for i, s := range l.segments {
 		if i < len(l.segments)-1 {
@@ -464,7 +464,7 @@ func (l *raftLog) newest() uint64 {
 	return l.segments[len(l.segments)-1].number
 }
 
-// size returns the bytes on disk and the counters.
+// size returns the size of the log on disk and the log's counters.
 func (l *raftLog) size() (disk int64, c logCounters) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -65,10 +65,10 @@ type Member struct {
 	out          Effects
 }
 
-// pendingVote holds back a candidate's vote requests until its own term and vote are durable. Raft
-// would send them immediately, so a candidate could become leader without having persisted
-// anything. After a crash it could then be elected again in the same term and send different
-// entries with the same indexes and term.
+// pendingVote defers a candidate's vote requests until the candidate's term and vote are durable.
+// By default, raft sends vote requests immediately, so a candidate could become leader without
+// having persisted anything. After a crash, the candidate could be elected again in the same term
+// and send different entries with the same indexes and term.
 type pendingVote struct {
 	vote     *pb.Message // the append that persists the term and vote
 	requests []*pb.Message
@@ -145,9 +145,10 @@ func NewMember(c MemberConfig) (*Member, error) {
 	}
 	rn, err := raft.NewRawNode(&raft.Config{
 		ID: c.ID, Storage: c.Storage, Applied: c.Applied, Logger: c.Logger,
-		// Member.Tick implements the election timer. Raft's own timer never fires, because
-		// followers advance raft's clock only through TickQuiesced. That timer cannot be used
-		// because its jitter comes from crypto/rand, and no other source can be injected.
+		// Member.Tick implements the election timer. Raft's built-in timer never fires, because
+		// followers advance raft's clock only through TickQuiesced. The built-in timer is
+		// unsuitable because its jitter comes from crypto/rand, and no other source can be
+		// injected.
 		ElectionTick: c.ElectionTicks, HeartbeatTick: 1,
 		AsyncStorageWrites: true, PreVote: true, CheckQuorum: true, StepDownOnRemoval: true,
 		ReadOnlyOption: raft.ReadOnlySafe, DisableProposalForwarding: true,
@@ -185,8 +186,9 @@ func (m *Member) Tick() {
 }
 
 // Campaign starts an election immediately if this member is a voter and is eligible to lead. A
-// member with an empty log is not eligible: it lacks the cluster's initial state, which is not part
-// of any log, and a majority of such members could otherwise elect it.
+// member with an empty log is not eligible, because it lacks the cluster's initial state, which is
+// not part of any log. Without this rule, a majority of empty members could elect a leader that has
+// no state.
 func (m *Member) Campaign() {
 	m.resetTimer()
 	if m.role == raft.StateLeader || !slices.Contains(m.conf.GetVoters(), m.cfg.ID) || m.last == 0 || m.lacksAcked() {
@@ -384,9 +386,9 @@ func (m *Member) stepLocal(r *pb.Message) {
 	}
 }
 
-// Applied is called after a message from Effects.Apply has been applied, with the machine's
-// decisions on any configuration changes in it. It reports whether the configuration changed. An
-// error is fatal: it means that the machine accepted an impossible change.
+// Applied is called after a message from Effects.Apply has been applied, with the state machine's
+// decisions on any configuration changes in the message. Applied reports whether the configuration
+// changed. An error is fatal and indicates that the state machine accepted an invalid change.
 func (m *Member) Applied(msg *pb.Message, decisions []Decision) (changed bool, err error) {
 	entries := msg.GetEntries()
 	for _, e := range entries {
@@ -441,8 +443,8 @@ func (m *Member) applyConf(e *pb.Entry, decisions []Decision) (bool, error) {
 	return true, nil
 }
 
-// electSoon shortens the election timeout after the leader has been removed. A removed leader will
-// not return, so there is no reason to wait for it.
+// electSoon shortens the election timeout after the leader has been removed, because a removed
+// leader never resumes sending heartbeats.
 func (m *Member) electSoon() {
 	if err := m.rn.ForgetLeader(); err != nil {
 		m.cfg.Logger.Warningf("forget the leader: %v", err)

@@ -37,8 +37,8 @@ type StoreOptions struct {
 type Bootstrap struct {
 	Cluster, Member uint64
 	// Voters is the configuration at index 1, term 1, and must be the same on all initial members.
-	// It is empty for a member that joins an existing cluster, which starts with an empty log and
-	// receives a snapshot.
+	// Voters is empty for a member that joins an existing cluster. A joining member starts with an
+	// empty log and receives a snapshot.
 	Voters []uint64
 	// Index, if greater than 1, is the index of the initial state.
 	Index uint64

@@ -70,8 +70,9 @@ func (m *Member) append(from uint64, data []byte) (position, bool) {
 }
 
 // appended returns the index and term of the entry that raft has just appended on this leader. Raft
-// does not report them, but they can be computed: raft appends nothing else between two Ready
-// batches, and it would have rejected the entry if this member were not the leader.
+// does not report these values, so appended computes them. The result is exact because raft appends
+// no other entries between two Ready batches and rejects proposals unless this member is the
+// leader.
 func (m *Member) appended() position {
 	m.props.fresh++
 	return position{m.last + uint64(m.props.fresh), m.term}

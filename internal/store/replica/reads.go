@@ -24,8 +24,9 @@ func (m *Member) startReads() {
 	if len(m.reads.waiting) == 0 || len(m.reads.rounds) >= maxReadRounds || m.lead == 0 {
 		return
 	}
-	// Raft responds to a sole voter immediately, even before it has committed an entry in its term.
-	// Until then, however, the voter may not know about every write acknowledged before a restart.
+	// Raft responds to a sole voter immediately, even before the voter has committed an entry in
+	// its term. Until that first commit, the voter may not know about every write acknowledged
+	// before a restart.
 	if m.role == raft.StateLeader && (m.termStart == 0 || m.commit < m.termStart) {
 		return
 	}

@@ -82,8 +82,8 @@ func (s *Store) recoverLog() error {
 		}
 	}
 	l.hard.commit = max(l.hard.commit, confs.committed)
-	// The replayed data may never have been synced. Sync it now, because it is treated as durable
-	// from here on and the next segment's header attests to it.
+	// Sync the replayed data, which may never have been synced. Subsequent code treats the data as
+	// durable, and the next segment's header attests to the data.
 	if err := readers[len(readers)-1].MakeDurable(s.fs); err != nil {
 		return fmt.Errorf("failed to sync the recovered log: %w", err)
 	}
@@ -210,8 +210,8 @@ func (s *Store) removeLeftovers() error {
 	return nil
 }
 
-// check returns an error if the log and the state are inconsistent. The error says which of them is
-// too old.
+// check returns an error if the log and the state are inconsistent. The error indicates whether the
+// log or the state is out of date.
 func (l *raftLog) check(applied uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -61,7 +61,7 @@ type repair struct {
 	stalled   atomic.Bool   // entries cannot be applied, because the state is corrupt or absent
 	needed    atomic.Bool   // the member must stop soon unless it gets a new state
 	hold      atomic.Uint64 // entries above this index are retained during the repair
-	lastStall atomic.Uint64 // index of the last stall; a second stall there means that a new state does not help
+	lastStall atomic.Uint64 // index of the last stall; a second stall at the same index means that replacing the state did not help
 
 	since      time.Time // guarded by Replica.mu, as is waitReason; zero if no repair is in progress
 	waitReason string
@@ -96,7 +96,7 @@ func (s *Store) MarkedCorrupt() bool {
 }
 
 // CanReplayFrom reports whether the log contains the entries that follow a state at the given
-// index. If it does not, that state is older than the state the member last had.
+// index. A false result means that the state is older than the member's most recent state.
 func (s *Store) CanReplayFrom(applied uint64) bool {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
@@ -104,9 +104,9 @@ func (s *Store) CanReplayFrom(applied uint64) bool {
 }
 
 // Repair starts replacing this member's corrupt state with a copy from another member, and returns
-// without waiting. Setting needed means that the corrupt data has been requested, so the member
-// must stop if it cannot get a new state. Repair returns false if there are no other members or if
-// Options.Repairs is false.
+// without waiting. The needed argument indicates that the corrupt data has been requested, in which
+// case the member stops if no replacement is available. Repair returns false if there are no other
+// members or if Options.Repairs is false.
 func (r *Replica) Repair(reason error, needed bool) bool {
 	if !r.o.Repairs || r.Status().alone() && !r.o.StateCorrupt {
 		return false
@@ -132,9 +132,9 @@ func (r *Replica) Repair(reason error, needed bool) bool {
 // alone reports whether the cluster has no other member.
 func (s Status) alone() bool { return len(s.Peers) == 0 }
 
-// stall reports whether the member can keep running even though entries cannot be applied. This is
-// the case if the state is corrupt and another member may have an intact copy. It is called by the
-// goroutine that applies entries.
+// stall reports whether the member can keep running even though entries cannot be applied. The
+// member can keep running if the state is corrupt and another member may have an intact copy. stall
+// is called by the goroutine that applies entries.
 func (r *Replica) stall(err error) bool {
 	at := r.applied.Load() + 1
 	if !errors.Is(err, storage.ErrCorrupt) || r.repair.lastStall.Swap(at) == at || !r.Repair(err, true) {
@@ -402,8 +402,8 @@ func (r *Replica) restartRaft(repaired bool) error {
 	return nil
 }
 
-// startWithoutState creates a paused Member that waits for a state. It neither votes nor accepts
-// entries, because it does not know the cluster membership.
+// startWithoutState creates a paused Member that waits for a state. The paused Member does not vote
+// or accept entries, because the cluster membership is unknown.
 func (r *Replica) startWithoutState() error {
 	r.repair.stalled.Store(true)
 	r.repair.paused = true

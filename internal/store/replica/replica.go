@@ -367,8 +367,8 @@ func (r *Replica) pull() (bytes int) {
 	return bytes
 }
 
-// reachesLeader reports whether a proposal can be sent to the leader. While it cannot, requests
-// wait in Source.
+// reachesLeader reports whether a proposal can be sent to the leader. Requests remain queued in
+// Source while the leader is unreachable.
 func (r *Replica) reachesLeader() bool {
 	return r.member.Leads() || r.peers.link(r.member.lead) != nil
 }

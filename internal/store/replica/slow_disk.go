@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// diskWatch detects a leader whose disk slows down the cluster. Such a leader keeps sending
-// heartbeats, so the followers would never replace it.
+// diskWatch detects a leader whose disk slows down the cluster. A leader with a slow disk keeps
+// sending heartbeats, so the followers never start an election.
 type diskWatch struct {
 	began atomic.Pointer[time.Time] // start of the append in progress; nil if there is none
 	took  atomic.Int64              // duration of the last sync, in nanoseconds

@@ -435,9 +435,9 @@ func (r *Replica) stepStaged(m *pb.Message) {
 	}
 }
 
-// install switches to a received state. The appender calls it while the applier is idle. The order
-// of the steps makes it crash-safe: the state is already durable, then the marker is pointed to it,
-// the log is reset, the machine switches over, and finally the previous state is removed.
+// install switches to a received state, which must already be durable. The appender calls install
+// while the applier is idle. For crash safety, install performs these steps in order: update the
+// marker, reset the log, switch the state machine, and remove the previous state.
 func (r *Replica) install(w *appendWork) (State, error) {
 	rec := w.received
 	if rec == nil {
@@ -458,7 +458,7 @@ func (r *Replica) install(w *appendWork) (State, error) {
 
 	// gofail: var raftBeforeApplySnap struct{}
 	if w.message == nil && r.log.contains(rec.head.position) {
-		// Keep the log: it continues after a state that replaces a corrupt state.
+		// Keep the log, because its entries are still valid after a corrupt state is replaced.
 	} else if err := r.log.reset(rec.head.position, hardOf(w.message)); err != nil {
 		return State{}, err
 	}

@@ -12,8 +12,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// Wall is a Clock that uses the system clock.
-// Only tests use it, in many packages.
+// Wall is a Clock that uses the system clock. Wall is exported for use by tests in other packages.
 type Wall struct{}
 
 // Now implements Clock.
@@ -22,8 +21,8 @@ func (Wall) Now() time.Time { return time.Now() }
 // After implements Clock.
 func (Wall) After(d time.Duration) <-chan time.Time { return time.After(d) }
 
-// Status returns the member's status. It is at most one tick old, except for Leadership, which is
-// current.
+// Status returns the member's status. The Leadership field is current; the other fields are at most
+// one tick old.
 func (r *Replica) Status() Status {
 	r.mu.Lock()
 	s := r.status
@@ -37,7 +36,7 @@ func (r *Replica) Status() Status {
 	return s
 }
 
-// publish updates Status. The loop calls it.
+// publish updates the value returned by Status. publish is called from the loop.
 func (r *Replica) publish() {
 	m := r.member
 	s := Status{

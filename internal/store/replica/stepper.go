@@ -246,7 +246,7 @@ func Connect(dialer, acceptor *Stepper) (at, to *Wire, err error) {
 	if p == nil || p.leaving {
 		return nil, nil, ErrUnknownMember
 	}
-	near, far := net.Pipe() // only Identify uses it; nothing is written to it
+	near, far := net.Pipe() // used only by Identify; never written to
 	who, err := from.r.o.Identify(near, id)
 	if err != nil {
 		return nil, nil, err

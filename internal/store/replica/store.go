@@ -37,7 +37,7 @@ type marker struct {
 	id       logID
 	state    uint64   // number of the state directory
 	start    position // the entry before the log's first entry, as of when the state was created or received
-	segment  uint64   // the newest segment when the marker was written; it or a later segment must exist
+	segment  uint64   // the newest segment when the marker was written; this segment or a later segment must exist
 	voters   []uint64
 	learners []uint64
 }
@@ -190,7 +190,7 @@ func newStore(o StoreOptions) *Store {
 
 func (s *Store) newLog(o StoreOptions) *raftLog {
 	limits := logLimits{segment: o.SegmentBytes, keep: o.KeepBytes, cache: o.CacheBytes, frame: limits.SealedFrame}
-	const never = 1 << 62 // users set the maximum integer to mean never; cap it so that adding an index cannot overflow
+	const never = 1 << 62 // users specify the maximum integer to disable the limit; cap the value so that adding an index cannot overflow
 	limits.keepEntries, limits.flushEntries = min(o.KeepEntries, never), min(o.FlushEntries, never)
 	if roll := limits.rollEntries(); roll > 0 {
 		limits.flushEntries = cmp.Or(limits.flushEntries, 10_000)            // etcd's --snapshot-count
@@ -224,8 +224,8 @@ func (s *Store) stateDir(number uint64) string {
 // StateDir returns the directory of the valid state. It may be called from any goroutine.
 func (s *Store) StateDir() string { return s.stateDir(s.state.Load()) }
 
-// Cluster returns the cluster ID. Like Member, it is safe for concurrent use, because it reads the
-// ID from the log and not from the marker, which is replaced with every new state.
+// Cluster returns the cluster ID. Like Member, Cluster is safe for concurrent use. The ID is read
+// from the log, because the marker is replaced whenever a new state is installed.
 func (s *Store) Cluster() uint64 { return s.log.id.cluster }
 
 // Member returns this member's ID.

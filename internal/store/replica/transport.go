@@ -26,10 +26,9 @@ const (
 )
 
 // transport manages the connections to the other members. Each member dials the advertised
-// addresses of every peer and sends its messages over that outbound link. An inbound link is used
-// only to respond to requests that arrived on it, unless the peer's address is unknown, in which
-// case it carries all traffic. This lets a member that has just joined participate before it knows
-// any addresses.
+// addresses of every peer and sends its messages over the outbound link. An inbound link normally
+// carries only incoming requests and their responses. If the peer's address is unknown, the inbound
+// link carries all traffic, so that a new member can participate before it knows any addresses.
 type transport struct {
 	r        *Replica
 	self     uint64

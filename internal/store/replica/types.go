@@ -73,9 +73,9 @@ type Machine interface {
 	// Snapshot pins the state at its applied index. It must not block Apply for long.
 	Snapshot() (Snapshot, error)
 	// Stage builds a separate state in dir, which does not exist yet, from the output of
-	// Snapshot.WriteTo. It flushes and syncs that state, including the directory, and leaves the
-	// current state unchanged. It runs concurrently with Apply. If it fails, the caller removes
-	// dir.
+	// Snapshot.WriteTo. Stage flushes and syncs the new state, including the directory, and leaves
+	// the current state unchanged. Stage runs concurrently with Apply. If Stage fails, the caller
+	// removes dir.
 	Stage(dir string, r io.Reader) (Staged, error)
 }
 
@@ -95,7 +95,7 @@ type Peer struct {
 
 	Directory uint64 // ID of the member's data directory; 0 if the cluster has not recorded it yet
 	// Acked and AckedTerm identify the latest entry that the member is known to have persisted. In
-	// a PeerStatus they reflect the leader's current knowledge.
+	// a PeerStatus, these fields hold the values currently known to the leader.
 	Acked, AckedTerm uint64
 }
 
@@ -150,8 +150,8 @@ const (
 	Update
 )
 
-// Change is a membership change. Data is replicated with it and passed to the machine as
-// Entry.Conf.
+// Change is a membership change. The Data field is replicated with the change and passed to the
+// state machine as Entry.Conf.
 type Change struct {
 	Kind   ChangeKind
 	Member uint64

@@ -107,10 +107,10 @@ func (r *Replica) appliedTo(index uint64) {
 	})
 }
 
-// updateSolo records whether reads can skip the quorum round. They can while this member is the
-// only voter, is the leader, and has applied an entry from its own term, and therefore every
-// previously acknowledged write. No other member can commit anything without this member's vote,
-// which is cast on the loop only after the flag is cleared.
+// updateSolo records whether reads can skip the quorum round. Reads can skip the round while this
+// member is the only voter, is the leader, and has applied an entry from its own term. Applying
+// such an entry implies that every previously acknowledged write has been applied. No other member
+// can commit an entry without this member's vote, and the loop clears the flag before voting.
 func (r *Replica) updateSolo() { r.solo.Store(r.member.soleVoter() && r.member.leadership().Self) }
 
 // confID identifies a proposed configuration change by the proposer's run ID and a sequence number.
@@ -188,8 +188,8 @@ func (r *Replica) proposeHere(ctx context.Context, c Change) (uint64, error) {
 	}
 }
 
-// proposeConfs proposes the queued changes. Raft accepts only one at a time, so the others stay
-// queued.
+// proposeConfs proposes the queued membership changes. Raft accepts only one change at a time, so
+// the remaining changes stay queued.
 func (r *Replica) proposeConfs() {
 	r.confQueue = slices.DeleteFunc(r.confQueue, func(w *confWaiter) bool {
 		select {

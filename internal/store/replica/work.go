@@ -90,8 +90,8 @@ func (r *Replica) runBarrierWork(w *appendWork) error {
 	if w.do != nil {
 		return w.do()
 	}
-	// Wait for the applier twice. It reports results only after finishing a whole batch of work, so
-	// only the second wait guarantees that all earlier results have been sent to the loop.
+	// Wait for the applier twice. The applier reports results only after finishing a whole batch of
+	// work, so only the second wait guarantees that all earlier results have been sent to the loop.
 	for range 2 {
 		idle := make(chan struct{})
 		r.applies.put(applyWork{do: func() { close(idle) }, quiet: true})
@@ -361,7 +361,7 @@ func (r *Replica) trim() {
 			r.box.put(event{do: func() {
 				r.flushing = false
 				if limits.keepEntries > 0 {
-					r.trimLog() // do not flush again yet: a corrupt state never reports a durable index, however often it is flushed
+					r.trimLog() // delay the next flush, because a corrupt state never reports a durable index
 				}
 			}})
 		})

@@ -18,10 +18,10 @@ const (
 // index or filter block.
 const shardBytes = 16 << 20
 
-// blockCache is a block cache that grows with the size of the tables. Every seek needs their index
-// and filter blocks, which are about 1% of their size. If those blocks do not fit, reading one key
-// loads and decrypts hundreds of kilobytes. Pebble's cache has a fixed size, so it is created at
-// its maximum and the part that is not needed yet is reserved.
+// blockCache is a block cache that grows with the size of the tables. Every seek needs the index
+// and filter blocks, which make up about 1% of the table size. If these blocks do not fit in the
+// cache, reading one key loads and decrypts hundreds of kilobytes. Pebble's cache cannot be
+// resized, so blockCache creates the cache at the maximum size and reserves the unused portion.
 type blockCache struct {
 	*pebble.Cache
 

@@ -90,10 +90,10 @@ type Options struct {
 	Logger *slog.Logger // defaults to slog.Default()
 
 	// OnFatal is called at most once, when the engine can no longer guarantee durability or
-	// correctness. It should terminate the process. It runs on an engine goroutine and must not
-	// call the engine. That goroutine may then block forever while holding Pebble's locks, so any
-	// other call, including Close, may block too, and the owner must not wait for such calls. If
-	// OnFatal is nil, the engine panics.
+	// correctness. OnFatal should terminate the process. It runs on an engine goroutine and must
+	// not call the engine. After OnFatal returns, the goroutine may block forever while holding
+	// Pebble's locks. Any other engine call, including Close, may therefore block, and the owner
+	// must not wait for engine calls to return. If OnFatal is nil, the engine panics.
 	OnFatal func(error)
 
 	// OnCorrupt is called whenever stored data fails verification. Operations that need that data

@@ -57,9 +57,9 @@ type pace struct {
 
 func newPace(now time.Time, applied int64) pace { return pace{since: now, appliedBefore: applied} }
 
-// shouldPause records n more written bytes and reports whether the writer should pause. It does not
-// pause if no batches are being applied, or if batches arrive at more than half the rate at which
-// the table grows, because they would soon stall.
+// shouldPause records n more written bytes and reports whether the writer should pause. The writer
+// does not pause if no batches are being applied. The writer also does not pause if batches arrive
+// at more than half the rate at which the table grows, because pausing would cause a write stall.
 func (p *pace) shouldPause(now time.Time, n, applied int64) bool {
 	p.written += n
 	incoming := applied - p.appliedBefore

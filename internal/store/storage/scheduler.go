@@ -18,9 +18,10 @@ const (
 	compactionPoll = 100 * time.Millisecond
 )
 
-// scheduler runs as many compactions as Pebble requests, with two exceptions. It suspends
-// compactions for a while after one encounters a corrupt block. It also runs none until the engine
-// is open, because pebble.Open would spend seconds waiting for compactions left over from a crash.
+// scheduler runs as many compactions as Pebble requests, with two exceptions. Compactions are
+// suspended temporarily after a compaction encounters a corrupt block. Compactions are also
+// deferred until the engine is open, because pebble.Open would otherwise wait for seconds on
+// compactions left over from a crash.
 type scheduler struct {
 	db      pebble.DBForCompaction
 	wake    chan struct{}
@@ -66,8 +67,9 @@ func (s *scheduler) flushed() {
 }
 
 // checkCapacity returns an error if no more batches can be applied because failing compactions have
-// left no capacity for new tables. Pebble would block the batch forever, which would also block the
-// installation of a replacement state, since that happens between batches.
+// left no capacity for new tables. Without this check, Pebble would block the batch forever. A
+// blocked batch would also prevent the installation of a replacement state, which happens between
+// batches.
 func (s *scheduler) checkCapacity(db *pebble.DB) error {
 	if !s.grown.Swap(false) || db.Metrics().Levels[0].Sublevels < stopSublevels-stopMemTables {
 		return nil

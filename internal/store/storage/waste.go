@@ -16,10 +16,11 @@ const (
 	rowBytes     = 512
 	minWaste     = 1000      // a scan with less waste is ignored
 	wasteFactor  = 8         // a scan that reads fewer rows than this per visible row is ignored
-	compactWaste = 1_000_000 // total waste that triggers compaction of a span; a few tenths of a second
+	compactWaste = 1_000_000 // total waste that triggers compaction of a span; equivalent to a few tenths of a second of scanning
 	wasteSpans   = 64        // number of spans tracked
-	// After such a compaction, the tracker waits this many times as long as the compaction took. An
-	// open snapshot pins the deleted rows no matter how often they are compacted.
+	// wasteCooldown is the pause after a compaction of deleted rows, as a multiple of the
+	// compaction's duration. The pause is needed because repeated compactions cannot remove rows
+	// that an open snapshot pins.
 	wasteCooldown = 10
 )
 
@@ -30,9 +31,9 @@ func (it *Iterator) BeginWalk() {
 }
 
 // Walked reports that the moves since BeginWalk scanned forward from start, up to at most limit.
-// Deleted rows stay in the tables until a compaction happens to reach them, which can take a long
-// time in a store with few writes, and every scan has to skip them until then. The engine therefore
-// compacts spans in which scans keep skipping deleted rows, as is typical for queues and locks.
+// Every scan must skip deleted rows until a compaction removes them, which can take a long time in
+// a store with few writes. The engine therefore compacts spans in which scans repeatedly skip
+// deleted rows. This access pattern is typical of queues and locks.
 func (it *Iterator) Walked(start, limit []byte) {
 	stats := it.it.Stats()
 	seen := uint64(stats.ForwardStepCount[pebble.InterfaceCall] + stats.ForwardSeekCount[pebble.InterfaceCall])

@@ -24,8 +24,8 @@ import (
 type S3 struct {
 	// Condition selects how If-None-Match is handled: "" (honor it), "ignore" or "reject".
 	Condition string
-	// Locked is the error code returned for overwrites and deletions. If it is empty, both are
-	// allowed.
+	// Locked is the error code returned for overwrites and deletions. If Locked is empty,
+	// overwrites and deletions are allowed.
 	Locked string
 	// Denied lists the actions that the credentials lack, such as "DeleteObject".
 	Denied []string
