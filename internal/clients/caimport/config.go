@@ -28,8 +28,8 @@ type config struct {
 	bytes, includes int
 }
 
-// setting is one configuration value. Its error is reported only if the value is used, because
-// files often reference environment variables that are set only when creating a CSR.
+// setting is one configuration value. An error in a setting is reported only if the value is used,
+// because files often reference environment variables that are set only when creating a CSR.
 type setting struct {
 	value string
 	err   error

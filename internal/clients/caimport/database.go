@@ -57,7 +57,7 @@ func (s *Source) openDatabase(l layout) error {
 	}
 	if l.index == "" {
 		if len(s.lists)+len(s.o.Lists) == 0 {
-			s.note("no index or CRL was found, so NOTHING IS REVOKED by this import. Specify the openssl ca directory, or pass its latest CRL with --crl FILE")
+			s.note("no index or CRL was found, so NOTHING IS REVOKED by this import. Specify the openssl ca directory, or pass the latest CRL with --crl FILE")
 		}
 		if len(s.o.Issued) == 0 {
 			s.note("no index was found: existing certificates remain valid, but are not listed and are unknown to OCSP. Use --issued FILE to record them")
@@ -215,14 +215,14 @@ func (s *Source) report() error {
 		tally
 		what, then string
 	}{
-		{f.missing, "certificates without a file", "They are recorded using the data in the index"},
-		{f.unreadable, "certificates whose file cannot be read or verified", "They are recorded using the data in the index"},
-		{f.foreign, "certificates whose file has a different issuer or serial number", "They are recorded using the data in the index"},
-		{f.onHold, "certificates on hold", "They are revoked permanently, without a reason code"},
+		{f.missing, "certificates without a file", "These certificates are recorded using the data in the index"},
+		{f.unreadable, "certificates whose file cannot be read or verified", "These certificates are recorded using the data in the index"},
+		{f.foreign, "certificates whose file has a different issuer or serial number", "These certificates are recorded using the data in the index"},
+		{f.onHold, "certificates on hold", "These certificates are revoked permanently, without a reason code"},
 		{f.withCompromiseTime, "revocations that include a time of compromise", "Only the revocation time and reason are kept"},
-		{f.subordinateCAs, "subordinate CA certificates", "They remain valid and can be revoked, but Holdfast does not issue such certificates. Keep the CA key to renew them"},
-		{f.issuerSerialBound, "certificates that reference their issuer's serial number", "OpenSSL cannot verify them with the ca.pem from holdfast ca issue. Keep your existing CA file, which also verifies new certificates"},
-		{f.noProfile, "certificates whose extended key usages match no profile", "They cannot be renewed; issue new certificates instead"},
+		{f.subordinateCAs, "subordinate CA certificates", "These certificates remain valid and can be revoked, but Holdfast does not issue certificates of this type. Keep the CA key to renew them"},
+		{f.issuerSerialBound, "certificates that reference their issuer's serial number", "OpenSSL cannot verify these certificates with the ca.pem from holdfast ca issue. Keep your existing CA file, which also verifies new certificates"},
+		{f.noProfile, "certificates whose extended key usages match no profile", "These certificates cannot be renewed; issue new certificates instead"},
 	} {
 		if n.count > 0 {
 			s.note("%s: %d, such as %s. %s", n.what, n.count, strings.ToUpper(n.example), n.then)

@@ -115,7 +115,7 @@ func findConfig(dir string) (string, error) {
 
 // relocation returns a function that resolves the paths in a configuration. These paths may be
 // relative to the directory where openssl ran, or may refer to another host. Files in dir take
-// precedence, because dir may be a copy whose original still exists with different contents.
+// precedence, because dir may be a copy of a directory that still exists with different contents.
 func relocation(dir, database, certificate string) func(string) string {
 	below := func(home, name string) (string, bool) {
 		rel, err := filepath.Rel(home, name)

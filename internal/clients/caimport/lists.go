@@ -110,7 +110,7 @@ func (s *Source) addCRL(name string, l *parsedCRL) error {
 		}
 	}
 	if held > 0 {
-		s.note("certificates on hold in %s: %d. They are revoked permanently, without a reason code", name, held)
+		s.note("certificates on hold in %s: %d. These certificates are revoked permanently, without a reason code", name, held)
 	}
 	if l.number == nil {
 		return nil

@@ -220,7 +220,7 @@ func (s *Source) chain(known []*x509.Certificate, dir string) ([]*x509.Certifica
 			return nil, fmt.Errorf("%s does not contain the certificate of the parent CA %q", s.o.Chain, last.Issuer)
 		}
 		if at < 0 {
-			s.note("the certificate of the parent CA %q was not found, so its constraints are not checked. Specify it with --chain FILE", last.Issuer)
+			s.note("the certificate of the parent CA %q was not found, so its constraints are not checked. Specify the parent certificate with --chain FILE", last.Issuer)
 			break
 		}
 		chain = append(chain, known[at])

@@ -66,9 +66,9 @@ func (a *Agent) newKeeper(c Certificate, s Store) *keeper {
 	return k
 }
 
-// Run renews the certificates until ctx is done. It calls ready once every certificate has been
-// checked and, if necessary, renewed. A program that starts after that sees the most recent files
-// available.
+// Run renews the certificates until ctx is done. Run calls ready once every certificate has been
+// checked and, if necessary, renewed. Programs that start after ready is called read the most
+// recent available files.
 func (a *Agent) Run(ctx context.Context, ready func()) {
 	var first, work sync.WaitGroup
 	first.Add(len(a.keepers))
@@ -88,7 +88,7 @@ func (a *Agent) Run(ctx context.Context, ready func()) {
 type keeper struct {
 	Certificate
 	store      Store
-	attributes Attributes // owner and mode of the files that the program reads
+	attributes Attributes // owner and mode of the certificate and key files
 	tracker    *Tracker
 	port       ClientPort // set only by NewOwn
 	issuer     string     // set together with port
@@ -132,9 +132,9 @@ func (k *keeper) keep(ctx context.Context, looked func()) {
 	}
 }
 
-// pause polls the cluster until rest has elapsed or the cluster reports a change that the files do
-// not reflect. loaded indicates whether the program has reloaded the files. pause returns false if
-// ctx is done.
+// pause polls the cluster until the rest interval has elapsed or the cluster reports a change that
+// the files do not reflect. The loaded argument specifies whether the application has reloaded the
+// files. pause returns false if ctx is done.
 func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
 	for end := time.Now().Add(rest); ; {
 		if loaded && k.adopted != nil && k.lastLogged[stepWrite].text == "" {
@@ -150,7 +150,8 @@ func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) boo
 	}
 }
 
-// learned passes a response from the cluster to the program, and returns any error from storing it.
+// learned passes a response from the cluster to the application, and returns an error if the
+// response cannot be stored.
 func (k *keeper) learned(t *pkitypes.Trust) error {
 	if k.port == nil || t.Cluster == "" || t.Stale || t.TakenOver {
 		return k.tracker.Unsaved()
@@ -248,8 +249,8 @@ func isRefusal(err error) bool {
 	return errors.As(err, &refusal) && (refusal.Kind == fault.Denied || refusal.Kind == fault.NotFound || refusal.Kind == fault.Exhausted)
 }
 
-// copy updates the copies from the store. It writes the key before the certificate. If the key is
-// unchanged, the two files match at all times.
+// copy updates the copies from the store. The key is written before the certificate. If the key is
+// unchanged, the key and certificate files always match.
 func (k *keeper) copy(h *keyPair) error {
 	chain, err := userfile.ReadFile(k.store.Cert, pemfile.MaxSize)
 	if err != nil {
@@ -274,7 +275,7 @@ func (k *keeper) copy(h *keyPair) error {
 	return k.copyPKCS12(h)
 }
 
-// digest returns a hash of all files that the program may read.
+// digest returns a hash of all files that the application may read.
 func (k *keeper) digest() (string, error) {
 	h := sha256.New()
 	names := []string{k.store.Cert, k.store.Key, k.store.CA}

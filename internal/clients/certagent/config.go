@@ -38,7 +38,7 @@ type Certificate struct {
 	Legacy       bool   `yaml:"legacy"`        // see PKCS12
 }
 
-// Copies lists additional paths at which a program expects the files.
+// Copies lists additional paths at which an application expects the certificate and key files.
 type Copies struct {
 	Cert     string `yaml:"cert"`
 	Key      string `yaml:"key"`

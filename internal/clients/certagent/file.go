@@ -19,8 +19,9 @@ type Attributes struct {
 }
 
 // replace atomically replaces the contents of a file, and reports whether anything changed. An
-// existing file keeps its owner and mode unless a overrides them. The default mode for a new file
-// is fresh. If name is a symbolic link, its target is replaced.
+// existing file keeps its owner and mode unless the attributes in a override them. The fresh
+// argument specifies the default mode for a new file. If name is a symbolic link, its target is
+// replaced.
 func replace(name string, data []byte, a Attributes, fresh fs.FileMode) (bool, error) {
 	if behind, err := filepath.EvalSymlinks(name); err == nil {
 		name = behind
@@ -49,7 +50,7 @@ func replace(name string, data []byte, a Attributes, fresh fs.FileMode) (bool, e
 	return true, write(name, data, a, mode)
 }
 
-// owned reports whether a file has the owner that a specifies.
+// owned reports whether a file has the owner specified in a.
 func owned(info fs.FileInfo, a Attributes) bool {
 	uid, gid, ok := ownerOf(info)
 	return !a.Owned || ok && uid == a.UID && gid == a.GID

@@ -13,9 +13,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// ClientPort connects to a cluster's client port with the program's own certificate. It is the
-// fallback for hosts that cannot reach the public ports, and for directories that predate
-// renew.yaml.
+// ClientPort connects to a cluster's client port with the program's own certificate. The client
+// port is the fallback for hosts that cannot reach the public ports, and for directories that
+// predate renew.yaml.
 type ClientPort interface {
 	// Trust returns the same trust data as the public ports.
 	Trust(ctx context.Context) (pkitypes.Trust, error)

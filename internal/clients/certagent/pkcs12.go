@@ -83,8 +83,8 @@ func (p PKCS12) trusted(h *keyPair, caFile string) ([]byte, error) {
 }
 
 // encoder returns an encoder whose salts are derived from the private key and the file's contents.
-// The salts are unpredictable but deterministic, so a file is rewritten and its program reloaded
-// only when the contents change.
+// The salts are unpredictable but deterministic, so the file is rewritten and the application is
+// reloaded only when the contents change.
 func (p PKCS12) encoder(h *keyPair, content []byte) *pkcs12.Encoder {
 	salts := sha3.NewSHAKE256()
 	fmt.Fprintf(salts, "holdfast pkcs12 salts %t %q %q %q", p.Legacy, h.keyText, p.Password, content)

@@ -120,8 +120,8 @@ func parse(text, keyText []byte) (*keyPair, error) {
 }
 
 // issuedAt estimates when a certificate was issued. NotBefore is backdated by up to an hour, which
-// matters for a certificate that is valid for only a few hours. The file's modification time is
-// used to narrow the estimate within that hour.
+// is significant for short-lived certificates. The file's modification time is used to refine the
+// estimate.
 func issuedAt(leaf *x509.Certificate, written time.Time) time.Time {
 	latest := leaf.NotBefore.Add(time.Hour)
 	switch {
@@ -154,9 +154,9 @@ func ReadOrigin(name string) (pkitypes.Origin, error) {
 	return o, nil
 }
 
-// Renew replaces the certificate with a new certificate for the same names. If newKey is true, it
-// generates a new key of the same type. Otherwise it reuses the key, so that the certificate and
-// key files match at all times.
+// Renew replaces the certificate with a new certificate for the same names. If newKey is true,
+// Renew generates a new key of the same type. Otherwise the existing key is reused, so that the
+// certificate and key files match at all times.
 func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintypes.SignAnswer, error) {
 	h, err := s.load()
 	if err != nil {

@@ -22,9 +22,9 @@ import (
 const trackEvery = 5 * time.Second
 
 // Tracker tracks a cluster's members, its roots, and its successor after a failover, on behalf of a
-// host-side program. It stores this information in renew.yaml, and keeps using it from memory if
-// the file cannot be written. Several programs may share the file. A Tracker is safe for concurrent
-// use.
+// host-side program. The tracked state is stored in renew.yaml. If the file cannot be written, the
+// Tracker continues with its in-memory state. Several programs may share the file. A Tracker is
+// safe for concurrent use.
 type Tracker struct {
 	env  authn.Env
 	file string
@@ -97,8 +97,8 @@ func (t *Tracker) Unsaved() error {
 }
 
 // CheckIn reports the host's CA bundle to the cluster, so that a rotation can identify hosts that
-// are out of date. It sends nothing if the files are unchanged and the last report is recent, or if
-// the program cannot read the key. It must be called from a single goroutine.
+// are out of date. No report is sent if the files are unchanged and the last report is recent, or
+// if the program cannot read the key. CheckIn must be called from a single goroutine.
 func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	origin, err := t.Origin()
 	if err != nil {
@@ -130,8 +130,8 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 }
 
 // Run polls the cluster until ctx is done, and checks in with the certificate in the same directory
-// as the file. It is intended for programs that need only Origin and that report an unreachable
-// cluster on their own.
+// as the file. Run is intended for programs that need only Origin and that report an unreachable
+// cluster themselves.
 func (t *Tracker) Run(ctx context.Context, log *slog.Logger) {
 	warned := false
 	for again := true; again; again = wait.For(ctx, trackEvery) {

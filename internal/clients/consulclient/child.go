@@ -22,8 +22,8 @@ type Command struct {
 	Stdout, Stderr io.Writer
 }
 
-// Child is a running child process. It stays in its parent's process group, so it can use the
-// terminal and receives signals sent to the group.
+// Child is a running child process. The child stays in its parent's process group, so it can use
+// the terminal and receives signals sent to the group.
 type Child struct {
 	process *os.Process
 	done    chan struct{}

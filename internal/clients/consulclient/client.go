@@ -1,9 +1,10 @@
 // Package consulclient implements the long-running clients of Consul's HTTP API, `consul lock` and
 // `consul watch`.
 //
-// It manages sessions, locks, semaphores, blocking queries and the child processes of both
-// commands. Locks and semaphores use the same KV layout as Consul's Go client, so the two can share
-// a lock. The caller handles flags, and provides connections and TLS through an Agent.
+// The package manages sessions, locks, semaphores, blocking queries and the child processes of both
+// commands. Locks and semaphores use the same KV layout as Consul's Go client, so locks are
+// interoperable with that client. The caller handles flags, and provides connections and TLS
+// through an Agent.
 //
 // A lock that cannot be confirmed is treated as lost. A lock is released only after the child
 // process has exited.
@@ -91,8 +92,8 @@ func get(ctx context.Context, agent Agent, path string, query url.Values, index 
 	return a, nil
 }
 
-// write sends a write request and decodes the response. It ignores cancellation of ctx, so that the
-// caller always knows what to undo.
+// write sends a write request and decodes the response. Cancellation of ctx is ignored, so that the
+// caller always learns whether the write must be undone.
 func write[T any](ctx context.Context, agent Agent, method, path string, query url.Values, body []byte) (result T, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()

@@ -159,7 +159,7 @@ func (l *Lock) entries(ctx context.Context, index uint64, wait time.Duration) ([
 	return entries, a.Index, err
 }
 
-// main returns the main entry. Its ModifyIndex is 0 if it does not exist.
+// main returns the main entry. If the entry does not exist, its ModifyIndex is 0.
 func (l *Lock) main(entries []Pair) Pair {
 	if i := slices.IndexFunc(entries, func(p Pair) bool { return p.Key == l.o.Key() }); i >= 0 {
 		return entries[i]

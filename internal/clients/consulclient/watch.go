@@ -83,8 +83,8 @@ type consulError string
 func (t consulError) Error() string { return string(t) }
 
 // Next returns the view as compact JSON, along with its index. The first call returns immediately,
-// and later calls block until the view changes. On a temporary error, Next calls retrying and tries
-// again.
+// and later calls block until the view changes. On a temporary error, Next calls the retrying
+// function and retries the request.
 func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, after time.Duration)) (view []byte, index uint64, err error) {
 	backoff := wait.Backoff{First: retryPause, Limit: maxBackoff}
 	for failures := 0; ; {

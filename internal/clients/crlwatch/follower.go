@@ -47,8 +47,8 @@ type Source interface {
 
 // Options configures a Follower. All fields except Changed are required.
 type Options struct {
-	// Origins return the location of each CA. They are called before every poll, because cluster
-	// membership can change.
+	// Origins return the location of each CA. The functions are called before every poll, because
+	// cluster membership can change.
 	Origins []func() (pkitypes.Origin, error)
 	Open    func(pkitypes.Origin) Source
 	Limit   time.Duration
@@ -127,8 +127,8 @@ func (f *Follower) Check(c policy.Certificate) error {
 	return nil
 }
 
-// unreachableError returns ErrClusterUnreachable. Clients see this error, so the cause is only
-// logged.
+// unreachableError returns ErrClusterUnreachable. The error is returned to clients, so the
+// underlying cause appears only in the log.
 func unreachableError(since time.Duration) error {
 	return ErrClusterUnreachable.WithHint("no response for %s", since.Round(time.Second))
 }
@@ -245,8 +245,8 @@ func (f *Follower) session(ctx context.Context, l *caState, looked func()) error
 	return nil
 }
 
-// update fetches any changes to the named CRL. If delta CRLs are enabled, it fetches the full CRL
-// only when their base changes.
+// update fetches any changes to the named CRL. If delta CRLs are enabled, the full CRL is fetched
+// only when the base CRL changes.
 func (f *Follower) update(ctx context.Context, l *caState, name string, deltas bool, certificates []*x509.Certificate) error {
 	now := l.lists[name]
 	defer func() { l.lists[name] = now }()

@@ -5,7 +5,8 @@
 // revoked, or has an unknown revocation status. Package crlwatch tracks revocations. The caller
 // creates the socket and loads the files.
 //
-// The plugin fails closed, with a reason that the Docker client displays. Requests without a
-// certificate come from the engine's local socket, and access to that socket is already equivalent
-// to root. Such requests are logged and allowed, even while the cluster is unreachable.
+// The plugin fails closed. Each denial includes a reason, which the Docker client displays.
+// Requests without a certificate come from the engine's local socket, and access to that socket is
+// already equivalent to root. Requests from the local socket are logged and allowed, even while the
+// cluster is unreachable.
 package dockerauthz

@@ -34,8 +34,8 @@ type call struct {
 	path   []string // path segments; "*" matches one segment, "**" matches one or more
 }
 
-// readOnly lists the calls that inspect the engine's state. It excludes reads that expose files
-// from containers or images, swarm keys, or a terminal (attach/ws is a GET).
+// readOnly lists the calls that inspect the engine's state. The list excludes requests that expose
+// files from containers or images, swarm keys, or a terminal (attach/ws is a GET).
 var readOnly = mustCalls(
 	"/version", "/info", "/events", "/system/df",
 	"/containers/json", "/containers/*/json", "/containers/*/top", "/containers/*/logs", "/containers/*/stats", "/containers/*/changes", "/exec/*/json",

@@ -55,8 +55,8 @@ func addressesOf(list string) []address {
 	return out
 }
 
-// local reports whether the address is reachable only from this host. If the host is a variable, it
-// is assumed to be reachable from other hosts.
+// local reports whether the address is reachable only from this host. If the host is a variable,
+// the address is assumed to be reachable from other hosts.
 func (a address) local() bool {
 	switch a.scheme {
 	case "unix", "unixs", "fd", "npipe":

@@ -41,8 +41,8 @@ func isCompose(doc *yaml.Node) bool {
 	return false
 }
 
-// servicesOf returns the services in a Compose file. In format version 1, they are at the top
-// level.
+// servicesOf returns the services in a Compose file. In format version 1, services are defined at
+// the top level.
 func servicesOf(doc *yaml.Node) *yaml.Node {
 	if services := in(doc, "services"); services != nil {
 		return services

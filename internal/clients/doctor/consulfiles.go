@@ -43,9 +43,10 @@ func namesAgent(s map[string]consulconf.Setting) bool {
 	return has(s, "data_dir") || has(s, "node_name")
 }
 
-// agents groups configuration files by agent. All files belong to one agent unless several of them
-// set a node name or data directory. In that case the files are grouped by directory, and if a
-// directory is still ambiguous, each of its files is a separate agent.
+// agents groups configuration files by agent. All files belong to one agent unless multiple files
+// set a node name or data directory. If multiple files set these keys, the files are grouped by
+// directory. If a directory is still ambiguous, each file in the directory is treated as a separate
+// agent.
 func (c consul) agents(x *audit, names []string) (groups [][]string) {
 	count := func(names []string) (n int) {
 		for _, name := range names {
@@ -125,8 +126,8 @@ func (c consul) siblings(x *audit, p *process, name string) {
 // decisiveKey matches the keys that affect the findings for an agent.
 var decisiveKey = regexp.MustCompile(`^(data_dir|server|encrypt.*|ca_file|verify_.*|tls\..*|acl\.(enabled|default_policy)|acl_(datacenter|default_policy)|client_addr|bind_addr|serf_lan|(ports|addresses)\.https?|enable_script_checks)$`)
 
-// unknownKey returns a key that is unknown to Consul. Such a key suggests that the file belongs to
-// a program with a similar format, such as Nomad.
+// unknownKey returns a key that is unknown to Consul. An unknown key suggests that the file belongs
+// to a program with a similar format, such as Nomad.
 func unknownKey(s map[string]consulconf.Setting) string {
 	for _, key := range sortedKeys(s) {
 		if s[key].Unknown {

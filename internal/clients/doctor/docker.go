@@ -75,8 +75,8 @@ func (d docker) variables(x *audit, p *process) {
 	}
 }
 
-// owns recognizes daemon.json by its name or its keys. The hosts key alone is not enough, because
-// cfssl CSR files have it too.
+// owns recognizes daemon.json by its name or its keys. The hosts key alone is not sufficient,
+// because cfssl CSR files also contain a hosts key.
 func (docker) owns(x *audit, name string, doc *yaml.Node) (func(), bool) {
 	own := strings.HasPrefix(filepath.Base(name), "daemon.json")
 	for key, value := range pairs(doc) {

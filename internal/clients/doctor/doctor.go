@@ -1,14 +1,14 @@
 // Package doctor checks the security configuration of etcd, Consul, Docker Engine, a Kubernetes
 // control plane or Holdfast.
 //
-// It finds the relevant command lines, environment variables and files, and reports each finding
-// with its location, its risk and a suggested fix. The caller handles output and exit codes. Use
-// `holdfast status` to check a running member.
+// The package finds the relevant command lines, environment variables and files, and reports each
+// finding with its location, its risk and a suggested fix. The caller handles output and exit
+// codes. Use `holdfast status` to check a running member.
 //
 // A parser for each format (unit.go, compose.go, pod.go, dockerfile.go, shell.go) converts a file
 // to a set of processes. launch.go traces each process through shells, wrappers and images to a
-// program, which the checker for that system then evaluates. rules.go contains the table of
-// findings.
+// program. The checker for the program's system then evaluates the program's settings. rules.go
+// contains the table of findings.
 //
 // The package does not modify files or run programs, and contacts only the endpoints that the
 // caller specifies. Any relevant input that cannot be read or resolved produces a finding, so an
@@ -218,8 +218,8 @@ type system interface {
 	// variables checks a process for which only environment variables are known, if they belong to
 	// the system.
 	variables(x *audit, p *process)
-	// owns reports whether a document uses one of the system's own formats. If so, it also returns
-	// a function that checks the document.
+	// owns reports whether a document uses one of the system's own formats. For a recognized
+	// document, owns also returns a function that checks the document.
 	owns(x *audit, name string, doc *yaml.Node) (examine func(), ok bool)
 }
 

@@ -260,9 +260,10 @@ func (m *member) suggestFix(pairs ...string) func(*Finding) {
 	return change(strings.Join(out, "  "))
 }
 
-// asVariable reports whether a fix should set a flag through its environment variable. This is the
-// case if the flag already comes from a variable, or if it is unset and the related listen URLs
-// come from a variable. etcd fails to start if a setting is given both as a flag and as a variable.
+// asVariable reports whether a fix should set a flag through its environment variable. The result
+// is true if the flag is already set by a variable, or if the flag is unset and the related listen
+// URLs are set by a variable. etcd fails to start if a setting is given both as a flag and as a
+// variable.
 func (m *member) asVariable(name string) bool {
 	s, ok := m.settings.Set[name]
 	if !ok {

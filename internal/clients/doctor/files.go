@@ -15,7 +15,8 @@ import (
 )
 
 // rank determines the order in which files are checked. A file is checked before the files that it
-// references, so that they are evaluated as part of its process instead of in isolation.
+// references, so that referenced files are evaluated in the context of a process instead of in
+// isolation.
 type rank int
 
 const (
@@ -29,7 +30,7 @@ const (
 )
 
 // enqueue queues a file to be checked at the given rank. The file is skipped if another input has
-// used it by then.
+// already consumed the file.
 func (x *audit) enqueue(r rank, name string, examine func()) {
 	x.queued[r] = append(x.queued[r], func() {
 		if !x.used[name] {
@@ -147,8 +148,8 @@ func (x *audit) entriesIn(dir string) []fs.DirEntry {
 	return entries
 }
 
-// file queues a file to be checked. If the check produces no result, it reports a finding for a
-// file that the user passed explicitly or that contains one of the system's settings.
+// file queues a file to be checked. If the check produces no result, a finding is reported when the
+// file was passed explicitly or contains one of the system's settings.
 func (x *audit) file(name string, data []byte, asked bool) {
 	r, examine := x.readerOf(name, data, asked)
 	x.enqueue(r, name, func() {

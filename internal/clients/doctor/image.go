@@ -133,8 +133,8 @@ func (x *audit) unknownImage(p *process, c container) {
 }
 
 // imageProgram is a placeholder entry point for an image that runs its main program unless another
-// command is given. Depending on the release, that program is either the entry point or the default
-// command.
+// command is given. Depending on the release, the main program is either the entry point or the
+// default command.
 const imageProgram = "the image's program"
 
 func programScript(program string) func(*audit, *process, []word) bool {

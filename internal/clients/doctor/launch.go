@@ -205,7 +205,7 @@ func (x *audit) installsChart(args []word) bool {
 }
 
 // opaque handles an unknown command. If the arguments contain one of the system's programs or
-// settings, they are still evaluated, although the command may add further settings.
+// settings, the arguments are still evaluated, although the command may add further settings.
 func (x *audit) opaque(p *process, words []word) {
 	name := commandName(words[0])
 	for i, w := range words[1:] {

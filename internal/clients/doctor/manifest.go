@@ -42,8 +42,8 @@ func template(data []byte) int {
 	return 0
 }
 
-// rendered reports whether a file is free of template syntax. If it is not, rendered adds a finding
-// for the first such line.
+// rendered reports whether a file is free of template syntax. Otherwise rendered adds a finding for
+// the first line that contains template syntax.
 func (x *audit) rendered(name string, data []byte) bool {
 	line := template(data)
 	if line > 0 {

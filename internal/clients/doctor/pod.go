@@ -78,8 +78,8 @@ type pod struct {
 	spec            *yaml.Node
 }
 
-// object returns the keys of a ConfigMap or Secret. If several objects match, it prefers an object
-// in the same file, and then an object in the same directory.
+// object returns the keys of a ConfigMap or Secret. If several objects match, objects in the same
+// file take precedence, followed by objects in the same directory.
 func (d pod) object(kind string, name *yaml.Node) (keys map[string]string, ok bool) {
 	for _, near := range []func(string) bool{
 		func(file string) bool { return file == d.file },

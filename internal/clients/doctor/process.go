@@ -36,8 +36,8 @@ func newProcess(at location, v *view) *process {
 	return &process{at: at, env: map[string]word{}, certain: map[string]bool{}, view: v}
 }
 
-// hostProcess returns a process that runs outside any container. It sees the files written by other
-// commands in the same input file.
+// hostProcess returns a process that runs outside any container. The process can read the files
+// written by other commands in the same input file.
 func (x *audit) hostProcess(at location) *process {
 	file := x.onDisk(at).file
 	if x.views[file] == nil {
@@ -165,8 +165,8 @@ func variableName(text string) string {
 	return "an expression"
 }
 
-// reportGaps reports the missing information about a process. what is a noun phrase that identifies
-// the process in messages.
+// reportGaps reports the missing information about a process. The what argument is a noun phrase
+// that identifies the process in messages.
 func (x *audit) reportGaps(p *process, what string) {
 	for _, kind := range [][3]string{
 		{notRead, "some settings for %s are in %s", "; pass that file as an argument too"},

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// rule is one row in the table of findings. It provides default texts, which an individual finding
-// may override with more specific texts.
+// rule is one row in the table of findings. A rule provides default messages, which individual
+// findings may override.
 type rule struct {
 	name     string
 	systems  string // systems that the rule applies to

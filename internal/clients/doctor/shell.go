@@ -14,8 +14,8 @@ import (
 // maxScript is the maximum size of a script that doctor parses.
 const maxScript = 256 << 10
 
-// shell traces a script without executing it. If a condition cannot be evaluated, it follows every
-// branch, and variables that differ between the branches become unknown.
+// shell traces a script without executing it. If a condition cannot be evaluated, every branch is
+// traced. Variables whose values differ between branches are treated as unknown.
 type shell struct {
 	x         *audit
 	p         *process        // its env also includes unexported variables
@@ -128,8 +128,8 @@ func parseScript(text string) (*syntax.File, error) {
 }
 
 // depthLimitReader is a reader that fails when the call stack is too deep. The parser is recursive
-// and has no nesting limit, but it reads its input in small chunks as it descends, so the reader
-// can enforce a limit.
+// and has no nesting limit. Because the parser reads its input in small chunks while recursing, the
+// reader can enforce a depth limit.
 type depthLimitReader struct{ io.Reader }
 
 func (r depthLimitReader) Read(p []byte) (int, error) {

@@ -140,7 +140,7 @@ func (x *audit) unit(name string, data []byte) {
 }
 
 // process returns a process with the unit's environment. Environment files override Environment=.
-// They are reread for each command, because an earlier command may write them.
+// Environment files are reread for each command, because an earlier command may modify them.
 func (u *unit) process(at location) *process {
 	p := u.x.hostProcess(at)
 	for _, e := range u.entries["Service.WorkingDirectory"] {
@@ -194,7 +194,7 @@ func (u *unit) specifiers(text string) string {
 
 var wholeVariable = regexp.MustCompile(`^\$(?:([A-Za-z_]\w*)|\{([A-Za-z_]\w*)\})$`)
 
-// commandsOf returns the commands in a setting. They are separated by a standalone semicolon.
+// commandsOf returns the commands in a setting. Commands are separated by a standalone semicolon.
 func commandsOf(e entry) [][]word {
 	commands := [][]word{nil}
 	for _, w := range e.value.words() {

@@ -19,7 +19,7 @@ type view struct {
 }
 
 // mount describes what is mounted at a path. If several mounts cover a path, the longest match
-// takes precedence, and then the most recent mount.
+// takes precedence. Ties are resolved in favor of the most recent mount.
 type mount struct {
 	inside  string
 	outside string // source file, directory or embedded file; empty if unavailable
@@ -112,9 +112,9 @@ func (x *audit) onHost(path string) string {
 	return filepath.Join(x.o.Root, path)
 }
 
-// matchArgument returns the command-line argument that corresponds to a path. The argument must be
-// the only one with the same base name, or the only such argument that also has the same parent
-// directory name or is in the same directory as from.
+// matchArgument returns the command-line argument that corresponds to a path. An argument matches
+// if no other argument has the same base name. If several arguments have that base name, exactly
+// one must have the same parent directory name or be in the same directory as from.
 func (x *audit) matchArgument(ref string, from location) (string, bool) {
 	file := x.onDisk(from).file
 	all := slices.DeleteFunc(slices.Clone(x.argsByBaseName[filepath.Base(ref)]), func(name string) bool { return name == file })
@@ -145,7 +145,7 @@ func (x *audit) maybeOtherHost(name string, from location) bool {
 	return filepath.IsAbs(name) && x.installed(name) && !x.installed(x.onDisk(from).file) && !slices.Contains(x.argsByBaseName[filepath.Base(name)], name)
 }
 
-// absent reports whether a file is known not to exist. This cannot be determined from a working
+// absent reports whether a file is known not to exist. Absence cannot be determined from a working
 // copy.
 func (x *audit) absent(p *process, ref word) bool {
 	_, _, covered := p.view.covering(p.path(ref.text))
@@ -153,8 +153,8 @@ func (x *audit) absent(p *process, ref word) bool {
 	return !found && !covered && !p.view.inside && !unresolved(ref.text) && !strings.Contains(ref.text, "*") && x.installed(x.onDisk(ref.at).file)
 }
 
-// readRequired returns a configuration file that a process requires. If the file is unavailable, it
-// records a gap for the process.
+// readRequired returns a configuration file that a process requires. If the file is unavailable,
+// readRequired records the file as missing input for the process.
 func (x *audit) readRequired(p *process, ref word) (name string, data []byte, ok bool) {
 	name, ok = x.locate(p, ref)
 	if !ok {

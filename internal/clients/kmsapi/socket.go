@@ -36,8 +36,8 @@ func ParseSocket(endpoint string) (address string, err error) {
 }
 
 // Listen creates the socket and its directory. Only the socket's owner can connect. Listen replaces
-// a stale socket file, but no other kind of file. Abstract sockets have no permissions, so for them
-// the listener accepts connections only from root and the current user.
+// a stale socket file, but no other kind of file. Abstract sockets have no permissions, so a
+// listener on an abstract socket accepts connections only from root and the current user.
 func Listen(ctx context.Context, address string) (net.Listener, error) {
 	var config net.ListenConfig
 	if address[0] == '@' {

@@ -64,8 +64,8 @@ func (d *dialer) connect(ctx context.Context, i int, prefix string) (*grpc.Clien
 	return cc, nil
 }
 
-// firstResponseTimeout is the minimum timeout for the initial request. It keeps a short --timeout
-// from failing a run that opens a thousand connections at once.
+// firstResponseTimeout is the minimum timeout for the initial request. The minimum prevents a short
+// --timeout from failing a run that opens a thousand connections at once.
 const firstResponseTimeout = 10 * time.Second
 
 // connectAll opens the connections that the clients share.

@@ -57,7 +57,7 @@ type Progress struct {
 }
 
 // Run runs a workload. If observe is not nil, Run calls it at the start of each phase, and once per
-// second during the warm-up and the measurement. These calls are never concurrent. If ctx is
+// second during the warm-up and the measurement. Calls to observe are never concurrent. If ctx is
 // canceled, the current phase stops and the report covers the results so far.
 func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error) {
 	if err := o.Validate(); err != nil {
@@ -280,7 +280,7 @@ type client struct {
 }
 
 // send sends one request, subject to the timeout. A per-request context deadline would cost more
-// than the rest of the client's work, and would also be sent to the server. Instead, many requests
+// than all other work in the client, and would also be sent to the server. Instead, many requests
 // share one context, which the watchdog cancels when a request takes too long.
 func (c *client) send(ctx context.Context, p *phase, at time.Duration) (int, error) {
 	c.mu.Lock()
@@ -334,8 +334,8 @@ func (p *phase) watchdog(ctx context.Context, clients []*client) {
 	}
 }
 
-// failureBackoff is how long a closed-loop client waits after a failure. Without it, the client
-// would send 100,000 requests per second to a server that is down.
+// failureBackoff is how long a closed-loop client waits after a failure. Without a backoff, the
+// client would send 100,000 requests per second to a server that is down.
 const failureBackoff = 10 * time.Millisecond
 
 // closedLoop runs the clients in a closed loop: each client waits for a response before it sends

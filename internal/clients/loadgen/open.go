@@ -12,7 +12,8 @@ const lateAfter = time.Millisecond
 
 // openLoop starts requests at a fixed rate, regardless of earlier responses. If all clients are
 // busy, a request is queued, and its latency is measured from its scheduled time. When the schedule
-// ends, queued requests may still start for one request timeout. Any that remain count as failed.
+// ends, queued requests may still start for one request timeout. Requests that remain queued after
+// the timeout count as failed.
 func (p *phase) openLoop(ctx context.Context, clients []*client) *Open {
 	due := p.schedule()
 	slots := make(chan time.Duration, len(clients)) // scheduled start times

@@ -61,8 +61,8 @@ type Options struct {
 	settle time.Duration // overrides settleTimeout in tests if nonzero
 }
 
-// requestLimit is the largest ValueSize that Validate accepts. gRPC's message size limit is much
-// higher, and etcd's is lower.
+// requestLimit is the largest ValueSize that Validate accepts. The limit is below gRPC's message
+// size limit and above etcd's request size limit.
 const requestLimit = 64 << 20
 
 // Validate returns an error if the options are invalid. Errors refer to options by their flag

@@ -23,8 +23,8 @@ type Usage struct {
 	// excluding memory-mapped files, such as a database.
 	RSSBytes  int64 `json:"rssBytes"`
 	AnonBytes int64 `json:"anonBytes"`
-	// PeakRSSBytes is the peak resident memory. It covers the measurement if PeakOfRun is set, and
-	// the lifetime of the process otherwise.
+	// PeakRSSBytes is the peak resident memory. If PeakOfRun is set, the peak covers the
+	// measurement period. Otherwise the peak covers the lifetime of the process.
 	PeakRSSBytes int64 `json:"peakRSSBytes"`
 	PeakOfRun    bool  `json:"peakOfRun"`
 	// WrittenBytes is the number of bytes that the process wrote to storage. It is nil if the

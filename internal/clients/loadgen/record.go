@@ -166,8 +166,8 @@ func latencyOf(h *hdrhistogram.Histogram) *Latency {
 		P999: ms(h.ValueAtQuantile(99.9)), Max: ms(h.Max()), Mean: h.Mean() / 1e6}
 }
 
-// recorderRef points to the recorder of the current phase. Watch streams need it because they run
-// independently of the clients.
+// recorderRef points to the recorder of the current phase. Watch streams use the reference because
+// they run independently of the clients.
 type recorderRef struct{ p atomic.Pointer[recorder] }
 
 func (h *recorderRef) set(r *recorder) { h.p.Store(r) }

@@ -216,8 +216,9 @@ func (l *watchLoad) settle(ctx context.Context) error {
 	}
 }
 
-// missing returns how many deliveries of acknowledged writes are missing. If writes have failed, it
-// is a lower bound, because deliveries of writes with an unknown outcome are counted too.
+// missing returns how many deliveries of acknowledged writes are missing. If writes have failed,
+// the result is a lower bound, because deliveries of writes with an unknown outcome are also
+// counted.
 func (l *watchLoad) missing() (n int64) {
 	for _, st := range l.streams {
 		for w, g := range st.groupOf {

@@ -22,7 +22,7 @@ const (
 )
 
 // hijacks reports whether the engine may respond with status 200 and then use the connection as a
-// bidirectional stream. httputil.ReverseProxy supports such streams only after status 101.
+// bidirectional stream. httputil.ReverseProxy supports bidirectional streams only after status 101.
 func hijacks(r *http.Request) bool {
 	return r.Method == http.MethodPost && r.Header.Get("Upgrade") == "" && hijacking.MatchString(r.URL.Path)
 }

@@ -20,8 +20,8 @@ type Options struct {
 	Network  string // network of the service: tcp or unix
 	Address  string
 	Check    func(policy.Certificate) error // returns nil to accept the certificate
-	// Allow authorizes each request. If it is set, the service must speak HTTP and clients must use
-	// HTTP/1.1.
+	// Allow authorizes each request. If Allow is set, the service must use HTTP and clients must
+	// use HTTP/1.1.
 	Allow func(user, method, uri string) bool
 	Now   func() time.Time
 	Log   *slog.Logger
@@ -39,8 +39,8 @@ func New(o Options) *Proxy { return &Proxy{o: o, web: make(chan net.Conn)} }
 const (
 	dialLimit = 10 * time.Second
 	// halfCloseTimeout is how long the client may keep sending after the service has closed its
-	// side. There is no such limit in the other direction, because `docker exec -i` closes its
-	// input long before the output ends.
+	// side. No timeout applies in the other direction, because `docker exec -i` closes its input
+	// long before the output ends.
 	halfCloseTimeout = time.Minute
 	checkEvery       = time.Second
 )
@@ -72,7 +72,7 @@ func (p *Proxy) Serve(ctx context.Context) error {
 	return p.o.Gate.Serve()
 }
 
-// watch rechecks all open connections once per second. This catches conditions that trigger no
+// watch rechecks all open connections once per second. Polling detects conditions that trigger no
 // event, such as an unresponsive cluster or an expired certificate.
 func (p *Proxy) watch(ctx context.Context) {
 	tick := time.NewTicker(checkEvery)

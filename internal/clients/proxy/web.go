@@ -17,8 +17,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/listeners"
 )
 
-// serveAsHTTP passes a connection to the HTTP server, either to tell the client why it is rejected
-// or to authorize each request. Clients that negotiated a protocol other than HTTP/1.1 are simply
+// serveAsHTTP passes a connection to the HTTP server, either to report the reason for a rejection
+// or to authorize each request. Clients that negotiated a protocol other than HTTP/1.1 are
 // disconnected, because there is no common way to send them an error. The Docker client does not
 // negotiate a protocol.
 func (p *Proxy) serveAsHTTP(ctx context.Context, c net.Conn) {

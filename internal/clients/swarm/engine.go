@@ -230,7 +230,7 @@ func (m *Manager) UseAuthority(ctx context.Context, s *Swarm, root string, urls 
 // UseOwn configures a swarm to generate and use its own CA.
 func (m *Manager) UseOwn(ctx context.Context, s *Swarm) error {
 	// Docker assumes that an external CA without a certificate belongs to the new root, and would
-	// keep sending requests to it.
+	// continue to send requests to the external CA.
 	return m.change(ctx, s, external(s.RootPEM, s.URLs), "", true)
 }
 
@@ -273,8 +273,8 @@ func (m *Manager) change(ctx context.Context, s *Swarm, external []externalCA, r
 }
 
 // update sends the settings, and retries while the external CA is not ready. Docker probes the
-// external CA only once, but a member's endpoint needs a moment to start serving a new CA, pick up
-// a certificate after a rotation, or admit the managers of a migrating swarm. Retrying is safe
+// external CA only once. A member's endpoint may need time to start serving a new CA, load a
+// certificate after a rotation, or admit the managers of a migrating swarm. Retrying is safe
 // because a rejected update changes nothing.
 func (m *Manager) update(ctx context.Context, s *Swarm) error {
 	backoff := wait.Backoff{First: 100 * time.Millisecond, Limit: time.Second}

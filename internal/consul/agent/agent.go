@@ -19,8 +19,8 @@ import (
 type Agent struct {
 	o Options
 
-	// syncing is a one-slot semaphore that serializes catalog writes for this node. It is held
-	// while the channel contains a value.
+	// syncing is a one-slot semaphore that serializes catalog writes for this node. The semaphore
+	// is held while the channel contains a value.
 	syncing chan struct{}
 	// compared is true once this node has been read from the catalog since the agent started. It is
 	// guarded by syncing.
@@ -139,8 +139,8 @@ func (a *Agent) Run(parent context.Context) error {
 	return context.Cause(ctx)
 }
 
-// Close releases the resources that New opened. It is needed only if Run was never called, and is a
-// no-op after Run.
+// Close releases the resources that New opened. Calling Close is required only if Run was never
+// called. Close is a no-op after Run.
 func (a *Agent) Close() error {
 	if a.gossip == nil {
 		return nil

@@ -92,8 +92,8 @@ func decodeStrict(data []byte, into any) error {
 func normalizeKey(key string) string { return strings.ToLower(strings.ReplaceAll(key, "_", "")) }
 
 // isZeroJSON reports whether a JSON value has no effect: null, false, 0, "", an empty array, or an
-// object that contains only such values. A nested object counts as zero only if nested is set,
-// because {"SidecarService":{}} does request a sidecar.
+// object that contains only zero values. A nested object counts as zero only if nested is set,
+// because {"SidecarService":{}} requests a sidecar.
 func isZeroJSON(data json.RawMessage, nested bool) bool {
 	if len(data) == 0 {
 		return true

@@ -1,11 +1,11 @@
 // Package agent implements a service discovery agent. The agent manages the services and health
-// checks of its node, runs the checks, syncs both to the catalog (anti-entropy), and takes part in
-// gossip.
+// checks of its node, runs the checks, syncs services and checks to the catalog (anti-entropy), and
+// participates in gossip.
 //
 // The agent persists locally registered definitions and check results, and restores them after a
-// restart. It also forwards user events. The agent on the leader reconciles the state of gossip
-// members with the catalog. HTTP, DNS, configuration files, permissions, sessions and the catalog
-// itself belong to other packages.
+// restart. The agent also forwards user events. The agent on the leader reconciles the state of
+// gossip members with the catalog. HTTP, DNS, configuration files, permissions, sessions and the
+// catalog itself are implemented in other packages.
 //
 // # Invariants
 //
@@ -14,14 +14,15 @@
 //     entries that the leader writes (serfHealth and the "consul" service).
 //   - A check is critical until its first result, unless its definition sets another initial
 //     status. The last result survives restarts, re-registration and changes of the check type.
-//   - A service never appears in the catalog without its checks, and is never deregistered as
-//     critical until a check has actually returned that result.
+//   - A service never appears in the catalog without its checks. A service is deregistered as
+//     critical only after a check has run and returned a critical status.
 //   - A script runs only if scripts are explicitly enabled for the source of its definition (API or
 //     configuration).
-//   - When a key is set, gossip neither sends nor accepts plaintext. The files of serf and
-//     memberlist are not used. Members and keys are saved in Store, which encrypts them at rest.
+//   - When a gossip key is set, gossip neither sends nor accepts plaintext. The on-disk state files
+//     of serf and memberlist are not used. Members and keys are saved in Store, which encrypts them
+//     at rest.
 //   - If only the output of a check changes, the catalog is updated at most once per
-//     UpdateInterval. The output of a first failure is written immediately.
+//     UpdateInterval. The output of a check's first failure is written immediately.
 //
 // # Lock order
 //

@@ -251,8 +251,9 @@ func (g *gossip) handleEvent(e serf.Event) {
 }
 
 // join contacts the StartJoin addresses, and then retries the RetryJoin addresses until an agent
-// responds. Previously known members are tried only if no configured address responds. Trying them
-// first could merge two clusters if the agent has been moved from one to the other.
+// responds. Previously known members are tried only if no configured address responds. Contacting
+// previously known members first could merge two clusters if the agent has been moved between
+// clusters.
 func (g *gossip) join(ctx context.Context) error {
 	if len(g.o.StartJoin) > 0 {
 		if _, err := g.serf.Join(g.o.StartJoin, true); err != nil {
@@ -372,8 +373,8 @@ func (g *gossip) NotifyMerge(members []*serf.Member) error {
 	return nil
 }
 
-// reportNameConflict logs an error if m is a different agent with the same node name. This happens
-// when two agents on one host use the default name.
+// reportNameConflict logs an error if m is a different agent with the same node name. A conflict
+// typically occurs when two agents on the same host use the default name.
 func (g *gossip) reportNameConflict(m *serf.Member) {
 	id := g.o.Tags["id"]
 	if m.Name != g.a.o.Node.Name || id == "" || m.Tags["id"] == "" || m.Tags["id"] == id || m.Status == serf.StatusLeft || g.nameConflict.Swap(true) {
@@ -383,9 +384,9 @@ func (g *gossip) reportNameConflict(m *serf.Member) {
 		"hint", "node names must be unique in a cluster; start the second agent with a different -node (node_name)")
 }
 
-// leave announces to the other members that this agent is leaving. It does nothing if another agent
-// has the same name. Members are identified by name, so the announcement would remove that agent's
-// node, services and sessions from the catalog.
+// leave announces to the other members that this agent is leaving. leave is a no-op if another
+// agent has the same name. Members are identified by name, so the announcement would remove the
+// other agent's node, services and sessions from the catalog.
 func (g *gossip) leave() error {
 	if g.nameConflict.Load() {
 		return nil

@@ -9,8 +9,8 @@ import (
 )
 
 // hookedTransport calls beforeSend before each packet. Serf changes the keyring and acknowledges
-// the change without notifying its caller, so this is the only point at which the keys can be
-// persisted before the acknowledgment.
+// the change without notifying its caller, so beforeSend is the only opportunity to persist the
+// keys before the acknowledgment.
 type hookedTransport struct {
 	*memberlist.NetTransport
 	beforeSend func()

@@ -15,7 +15,7 @@ import (
 // Directory gives an agent access to the replicated catalog, in this process or on a server over
 // RPC. It is safe for concurrent use.
 type Directory interface {
-	// Discover proposes operations atomically. If they are not applied, the outcome lists the
+	// Discover proposes operations atomically. If the proposal is rejected, the outcome lists the
 	// operations that failed.
 	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
 	// Lookup runs a query, optionally blocking until its result changes.
@@ -24,9 +24,9 @@ type Directory interface {
 
 // Store persists small named documents, encrypted at rest.
 type Store interface {
-	// Load returns a document; ok is false if there is none.
+	// Load returns a document. The ok result is false if the document does not exist.
 	Load(name string) (data []byte, ok bool, err error)
-	// Save replaces a document; it is durable when Save returns.
+	// Save replaces a document. The document is durable when Save returns.
 	Save(name string, data []byte) error
 	// Delete removes a document. Deleting a missing document is not an error.
 	Delete(name string) error
@@ -55,12 +55,12 @@ type Options struct {
 	Scripts      bool // enable_script_checks: all definitions may run commands
 	LocalScripts bool // enable_local_script_checks: only the definitions in Services and Checks may run commands
 
-	// Secure performs the TLS handshake on a connection opened by a check. If it is nil, TLS checks
-	// are rejected.
+	// Secure performs the TLS handshake on a connection opened by a check. If Secure is nil, TLS
+	// checks are rejected.
 	Secure func(ctx context.Context, c net.Conn, t TLSTarget) (net.Conn, error)
 
-	// Services and Checks are the definitions from the configuration. They are not persisted, and
-	// Reload replaces them.
+	// Services and Checks are the definitions from the configuration. These definitions are not
+	// persisted and are replaced by Reload.
 	Services []ServiceDefinition
 	Checks   []CheckDefinition
 
@@ -70,12 +70,12 @@ type Options struct {
 	ScriptTimeout  time.Duration // timeout for commands that do not set their own; defaults to 30 seconds
 
 	Server bool // the agent is a server and advertises that in its gossip tags
-	// IsLeader reports whether the local server is the leader, in which case the agent reconciles
-	// gossip with the catalog. If it is nil, the agent never reconciles.
+	// IsLeader reports whether the local server is the leader. Only the agent on the leader
+	// reconciles gossip members with the catalog. If IsLeader is nil, the agent never reconciles.
 	IsLeader func() bool
 	// RaftMembers returns the node names of the Raft members, so that a server is not deregistered
-	// while it is a voter. It is called only while IsLeader returns true. If it is nil, no node is
-	// treated as a server.
+	// while it is a voter. RaftMembers is called only while IsLeader returns true. If RaftMembers
+	// is nil, no node is treated as a server.
 	RaftMembers func(ctx context.Context) ([]string, error)
 }
 

@@ -57,8 +57,8 @@ func (a *Agent) Join(addrs []string) (int, error) {
 }
 
 // Leave announces that this agent is leaving and stops anti-entropy, so that the leader can
-// deregister the node. It takes at most a few seconds, even if ctx is never done. Run continues
-// until its own context is done.
+// deregister the node. Leave returns within a few seconds, even if ctx is never canceled. Run
+// continues until its own context is done.
 func (a *Agent) Leave(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -79,8 +79,8 @@ func (a *Agent) Leave(ctx context.Context) error {
 	return err
 }
 
-// ForceLeave changes the state of a failed member to left. With prune, gossip also removes it from
-// the list of members.
+// ForceLeave changes the state of a failed member to left. If prune is true, the member is also
+// removed from the member list.
 func (a *Agent) ForceLeave(node string, prune bool) error {
 	if a.gossip == nil {
 		return noGossip()
@@ -114,8 +114,8 @@ func (a *Agent) RemoveKey(key string) (KeyringAnswer, error) {
 	return a.keyringOpWithKey(key, (*serf.KeyManager).RemoveKey)
 }
 
-// AdoptKey makes key the primary key of this agent only. It is used when the agent has missed a
-// rotation that the other members have completed.
+// AdoptKey makes key the primary key of this agent only. Call AdoptKey when the agent has missed a
+// key rotation.
 func (a *Agent) AdoptKey(key []byte) error {
 	if a.gossip == nil || a.gossip.ring == nil || bytes.Equal(a.gossip.ring.GetPrimaryKey(), key) {
 		return nil
@@ -130,8 +130,8 @@ func (a *Agent) keyringOpWithKey(key string, do func(*serf.KeyManager, string) (
 	return a.keyringOp(func(k *serf.KeyManager) (*serf.KeyResponse, error) { return do(k, key) })
 }
 
-// keyringOp runs a keyring operation on all members. If the operation fails on some members, it
-// returns both the responses and an error.
+// keyringOp runs a keyring operation on all members. If the operation fails on some members,
+// keyringOp returns both the responses and an error.
 func (a *Agent) keyringOp(do func(*serf.KeyManager) (*serf.KeyResponse, error)) (KeyringAnswer, error) {
 	if a.gossip == nil {
 		return KeyringAnswer{}, noGossip()

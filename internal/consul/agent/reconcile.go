@@ -155,7 +155,7 @@ func (r *reconciler) servers(ctx context.Context) (map[string]bool, error) {
 }
 
 // members proposes the catalog changes for the given members. If the catalog rejects one member,
-// the others are still written.
+// the remaining members are still written.
 func (r *reconciler) members(ctx context.Context, members []serf.Member, servers map[string]bool) error {
 	type change struct {
 		name string
@@ -252,8 +252,8 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 }
 
 // mayReplace reports whether member may replace node, which has the same name but a different ID.
-// This happens when an agent loses its data directory and returns with a new ID. The member may
-// replace the node if the node has failed or if both have the same address.
+// The IDs differ when an agent loses its data directory and returns with a new ID. The member may
+// replace the node if the node has failed or if the member and the node have the same address.
 func mayReplace(member, node *catalog.Node, checks []catalog.Check) bool {
 	if member.ID == "" || node.ID == "" || strings.EqualFold(member.ID, node.ID) {
 		return false
@@ -299,9 +299,9 @@ func health(node, status, output string, existing []catalog.Check) []catalog.Op 
 }
 
 // reap handles nodes that were once gossip members but are now missing, for example because they
-// died while no server was running. It marks them critical after a delay and deregisters them
-// later. The delay is needed because a leader that has just started does not know all members yet.
-// Voting servers are never deregistered.
+// died while no server was running. Missing nodes are marked critical after a delay and are
+// deregistered later. The delay is needed because a newly started leader has not yet discovered all
+// members. Voting servers are never deregistered.
 func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers map[string]bool) error {
 	member := map[string]bool{}
 	for _, m := range members {

@@ -15,9 +15,9 @@ import (
 const syncTimeout = 10 * time.Second
 
 // RegisterService adds or replaces a service and its checks. If replaceChecks is set, the service's
-// other checks are removed. The service is in the catalog when RegisterService returns, unless the
-// catalog is unreachable, in which case anti-entropy writes it later. A check inherits the status
-// of an existing check with the same ID.
+// other checks are removed. The service is in the catalog when RegisterService returns. If the
+// catalog is unreachable, anti-entropy syncs the service later. A check inherits the status of an
+// existing check with the same ID.
 func (a *Agent) RegisterService(ctx context.Context, def ServiceDefinition, replaceChecks bool) error {
 	s, checks, err := a.service(def, false)
 	if err != nil {

@@ -2,8 +2,8 @@ package agent
 
 import "time"
 
-// resultKind is the document kind for check results. It is "ttl" because older versions stored
-// results only for TTL checks.
+// resultKind is the document kind for check results. The value is "ttl" because older versions
+// stored results only for TTL checks.
 const resultKind = "ttl"
 
 // observation is the last result of a check. It restores the check's status after a restart.
@@ -26,10 +26,10 @@ func (a *Agent) markResultLocked(c *check) {
 	c.hasResult = true
 }
 
-// persistResult persists the result of a check if its status differs from the stored status. For a
-// TTL check it also persists the expiry time once it has advanced by a quarter of the TTL, so after
-// a restart the check may expire up to that much early. If all is set, a changed output is
-// persisted too.
+// persistResult persists the result of a check if its status differs from the stored status. The
+// expiry time of a TTL check is persisted whenever it has advanced by a quarter of the TTL. After a
+// restart, a TTL check may therefore expire up to a quarter of its TTL early. If all is set,
+// changes to the output are also persisted.
 func (a *Agent) persistResult(c *check, all bool) error {
 	now := observation{Status: c.c.Status, Output: c.c.Output, Since: a.o.Now(), Expires: c.expires, Service: &c.def.ServiceID}
 	later := now.Expires.Sub(c.stored.Expires)

@@ -49,7 +49,7 @@ const (
 )
 
 // Event is a user event. The agent generates the ID. LTime is the Lamport time at which the event
-// was fired; it is 0 in the result of FireEvent.
+// was fired. LTime is 0 in the result of FireEvent.
 type Event struct {
 	ID            string
 	Name          string

@@ -73,8 +73,8 @@ func (a *Agent) syncLoop(ctx context.Context) {
 	}
 }
 
-// intervalScale returns the sync interval multiplier for a cluster of the given size. It grows by
-// one each time the size doubles above 128.
+// intervalScale returns the sync interval multiplier for a cluster of the given size. The
+// multiplier increases by one each time the cluster size doubles beyond 128 nodes.
 func intervalScale(nodes int) int {
 	if nodes <= scaleAbove {
 		return 1
@@ -116,9 +116,9 @@ func (a *Agent) lockSync(ctx context.Context) error {
 	}
 }
 
-// syncChanges writes pending changes to the catalog. If no full sync has run yet, it runs one
-// instead, because the agent's stale tags could otherwise overwrite tags that were changed in the
-// catalog.
+// syncChanges writes pending changes to the catalog. If no full sync has run yet, syncChanges runs
+// a full sync instead, because the agent's stale tags could otherwise overwrite tags that were
+// changed in the catalog.
 func (a *Agent) syncChanges(ctx context.Context) error {
 	if err := a.lockSync(ctx); err != nil {
 		return err
@@ -183,8 +183,8 @@ func (a *Agent) checkUnit(c *check) unit {
 	}}
 }
 
-// nextBatch returns the number of units in the next proposal. It may exceed syncBatch, because a
-// service and its checks are never split across proposals.
+// nextBatch returns the number of units in the next proposal. The result may exceed syncBatch,
+// because a service and its checks are never split across proposals.
 func nextBatch(units []unit) int {
 	n := min(syncBatch, len(units))
 	for n < len(units) && units[n].follows {
@@ -193,9 +193,9 @@ func nextBatch(units []unit) int {
 	return n
 }
 
-// write proposes units, preceded by the node in case it was removed from the catalog. If the
-// catalog rejects a unit, the others are still written. If node is set, the node is written even
-// when there are no units.
+// write proposes units. The node is registered first, in case it was removed from the catalog. If
+// the catalog rejects a unit, the remaining units are still written. If node is set, the node is
+// written even when there are no units.
 func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
 	if len(units) == 0 && node {
 		return a.propose(ctx, nil)
@@ -282,7 +282,7 @@ func (a *Agent) propose(ctx context.Context, batch []unit) error {
 
 // changeID updates this node's ID in the catalog if the catalog has a previous ID. The catalog
 // reassigns a name to another ID only if the node's serfHealth check is critical, so the batch
-// first marks the check critical. This also invalidates the node's sessions.
+// first marks the check critical. Marking the check critical also invalidates the node's sessions.
 func (a *Agent) changeID(ctx context.Context) error {
 	node := a.o.Node
 	found, err := a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: node.Name}})

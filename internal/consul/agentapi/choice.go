@@ -20,11 +20,11 @@ type health struct {
 	until    time.Time // the server is skipped until this time
 }
 
-// choice selects the server to call. It sticks to the server that responded last. If that server
-// fails, it picks at random among the servers that have not failed recently, which spreads the
-// failed server's agents over the others.
+// choice selects the server to call. The server that responded most recently is preferred. If the
+// preferred server fails, a replacement is chosen at random from the servers that have not failed
+// recently. Random selection distributes the load across the remaining servers.
 //
-// adminclient.Client uses simpler rules, because it makes single interactive requests. Here,
+// adminclient.Client uses simpler rules, because it makes single interactive requests. In contrast,
 // thousands of agents send requests continuously, and their writes must not be applied twice.
 type choice struct {
 	now  func() time.Time

@@ -34,11 +34,11 @@ const (
 type ClientOptions struct {
 	// Servers returns the known servers as host:port. It is called before every attempt.
 	Servers func() []string
-	// Dial opens a connection to a server. If the cluster uses TLS, it performs mutual
+	// Dial opens a connection to a server. If the cluster uses TLS, Dial performs mutual
 	// authentication and offers Protocol through ALPN.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Plain is true if Dial returns unencrypted connections. It is used only to improve error
-	// messages, because a TLS server closes such connections without responding.
+	// Plain is true if Dial returns unencrypted connections. Plain is used only to improve error
+	// messages, because a TLS server closes plaintext connections without responding.
 	Plain bool
 	// Intn returns a random number in [0, n). It must be safe for concurrent use.
 	Intn  func(n int) int
@@ -92,8 +92,8 @@ func (c *Client) Close() {
 	c.transport.CloseIdleConnections()
 }
 
-// Discover applies operations atomically on a server. Once a server may have received the call, it
-// is not retried, and a failure is reported as ErrUnknownOutcome.
+// Discover applies operations atomically on a server. A failed call that may have reached a server
+// is not retried and returns ErrUnknownOutcome.
 func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
 	if err := requireFullAccess(who); err != nil {
 		return catalog.Outcome{}, err
@@ -159,8 +159,9 @@ func (c *Client) Servers(ctx context.Context, who policy.Principal) (servers []c
 	return servers, err
 }
 
-// Join requests cluster membership. It is not retried once a server may have received it. The
-// caller may retry safely, because a second request with the same node ID has no effect.
+// Join requests cluster membership. A request that may have reached a server is not retried
+// automatically. The caller may retry safely, because a second request with the same node ID has no
+// effect.
 func (c *Client) Join(ctx context.Context, j JoinRequest) (JoinAnswer, error) {
 	body, err := c.invoke(ctx, rpcRequest{path: pathJoin, body: appendJoin(nil, j), write: true})
 	if err != nil {
@@ -367,7 +368,7 @@ func plain(err error) string {
 }
 
 // exchange sends a request and reads the whole response. If receive is set, a successful result is
-// streamed to it instead.
+// streamed to receive instead of being buffered.
 func (c *Client) exchange(r *http.Request, receive func(*bufio.Reader) error) ([]byte, error) {
 	response, err := c.transport.RoundTrip(r)
 	if err != nil {

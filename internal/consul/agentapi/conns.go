@@ -48,9 +48,9 @@ func (c *openConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write writes to the connection. A server that rejects this agent sends an alert and closes, so a
-// write can fail before any read has seen the alert. Write then reads it, because net/http closes
-// the connection as soon as a write fails.
+// Write writes to the connection. A server that rejects this agent sends an alert and closes the
+// connection, so a write can fail before any read has seen the alert. After a failed write, Write
+// reads the alert, because net/http closes the connection as soon as a write fails.
 func (c *openConn) Write(b []byte) (int, error) {
 	n, err := c.Conn.Write(b)
 	if err != nil && !c.answered.Load() && c.SetReadDeadline(time.Now().Add(alertWait)) == nil {

@@ -1,11 +1,11 @@
 // Package agentapi implements the RPC between client agents, which hold no replicated state, and
-// servers. It covers catalog and KV queries and writes, session renewal, listing the servers, and
-// join requests from new servers.
+// servers. The RPC covers catalog and KV queries and writes, session renewal, listing the servers,
+// and join requests from new servers.
 //
 // Server handles connections that its caller has accepted and authenticated. Client calls one of
-// several servers over connections that its caller dials. Both use HTTP/2 with hand-written binary
-// bodies (docs/formats/agent-rpc.md). TLS and authentication belong to package authn, permissions
-// to package core, and gossip to package agent.
+// several servers over connections that its caller dials. Client and Server use HTTP/2 with
+// hand-written binary bodies (docs/formats/agent-rpc.md). Package authn implements TLS and
+// authentication, package core enforces permissions, and package agent implements gossip.
 //
 // # Invariants
 //
@@ -24,8 +24,8 @@ package agentapi
 
 import "holdfast.dev/holdfast/internal/base/fault"
 
-// Protocol is the ALPN name of this RPC. Its connections begin with the HTTP/2 preface, so on a
-// port without TLS the first byte distinguishes them from the peer protocol.
+// Protocol is the ALPN name of this RPC. RPC connections begin with the HTTP/2 preface. On a port
+// without TLS, the first byte distinguishes RPC connections from peer connections.
 const Protocol = "holdfast-agent/1"
 
 // Errors of the RPC layer. Calls can also return errors from package core and the packages below

@@ -37,9 +37,9 @@ const (
 	pingTimeout     = 15 * time.Second // for the reply to a ping
 	streamsLimit    = 1 << 10          // concurrent calls per connection
 
-	// Bodies are read before authorization. Any number of bodies up to smallBody bytes may be read
-	// concurrently, but at most largeBodies larger ones. This keeps a client from exhausting memory
-	// by sending many bodies slowly.
+	// Bodies are read before authorization. At most largeBodies bodies larger than smallBody bytes
+	// are read concurrently; smaller bodies are not limited. The limit prevents a client from
+	// exhausting memory by sending many bodies slowly.
 	smallBody   = 64 << 10
 	largeBodies = 32
 )
@@ -47,19 +47,20 @@ const (
 // ServerOptions configure a Server.
 type ServerOptions struct {
 	Directory Directory
-	// Principal returns the principal of an accepted connection. If it is nil, every connection is
-	// policy.Nobody.
+	// Principal returns the principal of an accepted connection. If Principal is nil, every
+	// connection is treated as policy.Nobody.
 	Principal func(net.Conn) policy.Principal
-	// Join admits a new member if the principal is allowed to join. If it is nil, all join requests
-	// are rejected.
+	// Join admits a new member if the principal is allowed to join. If Join is nil, all join
+	// requests are rejected.
 	Join func(ctx context.Context, who policy.Principal, j JoinRequest) (JoinAnswer, error)
-	// Standing responds to another server that asks whether this server belongs to a cluster. If it
-	// is nil, the call is not registered.
+	// Standing reports to another server whether this server belongs to a cluster. If Standing is
+	// nil, the call is not registered.
 	Standing func(who policy.Principal, question []byte) ([]byte, error)
-	// Snapshots saves and restores snapshots of the Consul state. If it is nil, all snapshot
+	// Snapshots saves and restores snapshots of the Consul state. If Snapshots is nil, all snapshot
 	// requests are rejected.
 	Snapshots Snapshots
-	// Operator handles `consul operator` requests. If it is nil, they are rejected.
+	// Operator handles `consul operator` requests. If Operator is nil, all operator requests are
+	// rejected.
 	Operator Operator
 	Log      *slog.Logger
 
@@ -95,8 +96,8 @@ type caller struct {
 	stopping context.Context
 }
 
-// Serve handles connections from l until ctx is done or l fails. It closes l and returns after all
-// calls have finished. It may be called for several listeners.
+// Serve handles connections from l until ctx is done or l fails. Serve closes l and returns after
+// all calls have finished. Serve may be called for multiple listeners.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	stopping, stop := context.WithCancel(ctx) // cancels blocking queries
 	defer stop()

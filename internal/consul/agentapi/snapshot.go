@@ -166,8 +166,8 @@ func (r *streamRequest) Read(b []byte) (int, error) {
 // longer than a single read.
 func (r *streamRequest) Close() error { return r.control.SetReadDeadline(time.Time{}) }
 
-// sentFile is a file that can be sent only once. The transport may still try to read it after the
-// call has returned.
+// sentFile is a file that can be sent only once. The transport may still try to read the file after
+// the call has returned.
 type sentFile struct {
 	io.ReadCloser
 	begun, over atomic.Bool

@@ -9,7 +9,7 @@ import (
 )
 
 // This file contains the calls that a server handles from memory, even without a cluster or a
-// leader. They are not retried.
+// leader. These calls are not retried.
 
 const (
 	pathStanding = "/agent/1/standing"
@@ -50,7 +50,7 @@ func (c *Client) ServersAt(ctx context.Context, address string) ([]core.Server, 
 }
 
 // ServersNow is like Servers, but tries each server at most once and never backs off. The list is
-// empty if servers respond but none of them belongs to a cluster.
+// empty if servers respond but no responding server belongs to a cluster.
 func (c *Client) ServersNow(ctx context.Context) ([]core.Server, error) {
 	last, answered := error(ErrNoServers), false
 	for _, address := range c.choice.order(c.o.Servers()) {

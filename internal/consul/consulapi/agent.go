@@ -32,8 +32,8 @@ func (c *call) agentMetrics() error {
 	return nil
 }
 
-// agentSelf returns a description of this agent. The only configuration that it exposes is the
-// result of Options.Debug.
+// agentSelf returns a description of this agent. The response exposes no configuration other than
+// the result of Options.Debug.
 func (c *call) agentSelf() error {
 	a := c.api
 	shown := map[string]any{}
@@ -234,7 +234,7 @@ func (c *call) agentServices() error {
 	return c.ok(out)
 }
 
-// agentService returns one service. With ?hash, it blocks until the service changes.
+// agentService returns one service. If ?hash is set, the request blocks until the service changes.
 func (c *call) agentService() error {
 	if err := c.parseWaiting(); err != nil {
 		return err

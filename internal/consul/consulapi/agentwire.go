@@ -42,8 +42,8 @@ func (a *API) wireOwnService(s *catalog.Service) agentService {
 	return out
 }
 
-// contentHash returns the hash for ?hash=. It matches Consul's algorithm, a 64-bit FNV over field
-// names and values. The order of fields does not matter, but the order of tags does.
+// contentHash returns the hash for ?hash=. As in Consul, the hash is a 64-bit FNV hash of field
+// names and values. The hash depends on the order of tags but not on the order of fields.
 func (s *agentService) contentHash() string {
 	fields := map[string]uint64{
 		"Kind": hashText(s.Kind), "ID": hashText(s.ID), "Service": hashText(s.Service), "Tags": hashList(s.Tags), "Meta": 0,

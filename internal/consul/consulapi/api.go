@@ -42,33 +42,36 @@ type Options struct {
 	Server     bool   // this agent is a server
 
 	// DefaultPolicy is the value of X-Consul-Default-ACL-Policy: "allow" if ACLs are disabled and
-	// all clients have full permissions, or "deny" if permissions come from certificates. If it is
-	// empty, the header is omitted.
+	// all clients have full permissions, or "deny" if permissions come from certificates. If
+	// DefaultPolicy is empty, the header is omitted.
 	DefaultPolicy string
 	// Debug, if not nil, returns the DebugConfig for agent/self. The result must not contain
 	// secrets.
 	Debug func() map[string]any
-	// Roots returns the root certificates for connect/ca/roots. If it is nil, Connect is disabled.
+	// Roots returns the root certificates for connect/ca/roots. If Roots is nil, Connect is
+	// disabled.
 	Roots func(ctx context.Context) (Roots, error)
-	// Reload reloads the configuration, as SIGHUP does. If it is nil, reload requests are rejected.
+	// Reload reloads the configuration, as SIGHUP does. If Reload is nil, reload requests are
+	// rejected.
 	Reload func(ctx context.Context) error
 	// Snapshots saves and restores snapshots of the Consul state.
 	Snapshots Snapshots
-	// Operator serves operator/raft and operator/autopilot. If it is nil, those requests are
-	// rejected.
+	// Operator serves operator/raft and operator/autopilot. If Operator is nil, operator requests
+	// are rejected.
 	Operator Operator
 	// Stats, if not nil, adds entries to the Stats of agent/self.
 	Stats func(stats map[string]map[string]string)
-	// Metrics records and serves this agent's metrics. If it is nil, agent/metrics is rejected.
+	// Metrics records and serves this agent's metrics. If Metrics is nil, requests to agent/metrics
+	// are rejected.
 	Metrics Metrics
 	// Tracer, if not nil, creates a span for each request.
 	Tracer Tracer
-	// Left, if not nil, is called after agent/leave has removed the agent from the cluster. If it
+	// Left, if not nil, is called after agent/leave has removed the agent from the cluster. If Left
 	// is nil, the process keeps running.
 	Left func()
 
-	// MaxWaiting limits the concurrent blocking queries per client, and MaxWaitingAll limits them
-	// across all clients. The defaults are 8192 and 65536.
+	// MaxWaiting limits the concurrent blocking queries per client, and MaxWaitingAll limits the
+	// total across all clients. The defaults are 8192 and 65536.
 	MaxWaiting    int
 	MaxWaitingAll int
 }

@@ -215,9 +215,9 @@ func (c *call) body(limit int64) ([]byte, error) {
 // errBusy is returned for a large body while too many other large bodies are being read.
 var errBusy = refuse(http.StatusTooManyRequests, "Too many large requests at once: this agent reads at most %d bodies larger than 64 KiB concurrently", largeBodies)
 
-// longBody reads the rest of a large body whose first bytes are in begun. It limits both the number
-// of concurrent reads and their duration. Bodies are read before authorization, so a client could
-// otherwise exhaust memory by sending many of them slowly.
+// longBody reads the rest of a large body whose first bytes are in begun. The number and duration
+// of concurrent reads are limited. Bodies are read before authorization, so a client could
+// otherwise exhaust memory by sending many large bodies slowly.
 func (c *call) longBody(begun []byte, rest io.Reader) ([]byte, error) {
 	timeout := time.NewTimer(bodyTimeout)
 	defer timeout.Stop()

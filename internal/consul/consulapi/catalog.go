@@ -120,9 +120,9 @@ func (c *call) catalogServices() error {
 const maxCacheKey = 1 << 10
 
 // writeInstances responds with the instances of the requested service, filtered by tags, node
-// metadata and ?filter. All endpoints use the same order. wire converts the instances to response
-// entries. form identifies that conversion in the cache key, so that identical requests share one
-// encoded response.
+// metadata and ?filter. All endpoints use the same instance order. The wire function converts the
+// instances to response entries. The form argument identifies the conversion in the cache key, so
+// that identical requests share one encoded response.
 func writeInstances[T any](c *call, form string, wire func([]catalog.Instance) []T) error {
 	found, err := c.lookup(catalog.Query{Kind: catalog.QueryInstances, Name: c.name})
 	if err != nil {

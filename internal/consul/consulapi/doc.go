@@ -1,10 +1,11 @@
 // Package consulapi implements Consul's HTTP API.
 //
-// It decodes each request as Consul does and passes it to a Directory (KV store, catalog and
-// sessions) or to the local agent. It responds with Consul's JSON, headers, status codes and error
-// messages. Permissions are enforced by package core, indexes and blocking by the Directory, health
-// checks and gossip by package agent, and listeners and TLS by packages authn and node. The package
-// has no key schema of its own. docs/compat/consul.md lists the supported endpoints.
+// Requests are decoded as in Consul and passed to a Directory (KV store, catalog and sessions) or
+// to the local agent. Responses use Consul's JSON, headers, status codes and error messages.
+// Package core enforces permissions, and the Directory implements indexes and blocking queries.
+// Package agent implements health checks and gossip. Packages authn and node provide listeners and
+// TLS. The package has no key schema of its own. docs/compat/consul.md lists the supported
+// endpoints.
 //
 // # Invariants
 //
@@ -12,8 +13,8 @@
 //     X-Consul-LastContact.
 //   - catalog/service and health/service return the instances of a service in the same order: by
 //     node, then by service ID.
-//   - No parameter or field is silently ignored: it either takes effect or causes an error. The
-//     error for an unsupported Consul feature names the feature.
+//   - Every parameter and field either takes effect or causes an error. Errors for unsupported
+//     Consul features identify the feature.
 //   - Request bodies are limited in size. Blocking queries last at most wait + wait/16, and their
 //     number is limited per client.
 //   - A token (?token=, X-Consul-Token, Authorization) is never logged or echoed in a response.

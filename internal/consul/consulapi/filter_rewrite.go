@@ -25,8 +25,8 @@ func invalidSelector(s grammar.Selector) error {
 	return invalidBody("Selector %q is not valid", s.String())
 }
 
-// precedence returns the precedence of an expression. It is used to omit unnecessary parentheses,
-// because each pair makes the library's parser backtrack four times.
+// precedence returns the precedence of an expression. The precedence is used to omit unnecessary
+// parentheses, because each pair of parentheses makes the library's parser backtrack four times.
 func precedence(e grammar.Expression) int {
 	switch e := e.(type) {
 	case *grammar.BinaryExpression:

@@ -61,8 +61,8 @@ func (c *call) kvGet() error {
 	return c.ok(out)
 }
 
-// rawValue writes the raw bytes of a value. The headers prevent a browser from rendering them as a
-// page from this origin.
+// rawValue writes the raw bytes of a value. The response headers prevent browsers from rendering
+// the value as a page from this origin.
 func (c *call) rawValue(value []byte) error {
 	h := c.w.Header()
 	h.Set("Content-Type", "text/plain")

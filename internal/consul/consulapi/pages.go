@@ -11,7 +11,7 @@ import (
 // RefusePages protects the handler of an unauthenticated port against DNS rebinding. Requests from
 // a browser are served only if the Host header is an IP address, localhost or one of names.
 // Otherwise a malicious site could point its own name at this host, and the browser would treat the
-// site and this port as the same origin. Other clients may use any name.
+// site and this port as the same origin. Non-browser clients may use any host name.
 func RefusePages(h http.Handler, names ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fromBrowser(r.Header) && !ownHost(r.Host, names) {

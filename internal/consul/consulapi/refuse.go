@@ -27,8 +27,8 @@ func refuse(status int, format string, args ...any) error {
 	return &httpError{status, fmt.Sprintf(format, args...)}
 }
 
-// fail writes an error response. Consul clients retry after status 500, so temporary faults use
-// that status. Other faults use the status for their kind.
+// fail writes an error response. Consul clients retry after status 500, so temporary faults are
+// returned with status 500. Other faults are mapped to a status by kind.
 func (c *call) fail(err error) {
 	var r *httpError
 	if errors.As(err, &r) {

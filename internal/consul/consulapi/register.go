@@ -79,8 +79,8 @@ type checkBody struct {
 	ModifyIndex uint64
 }
 
-// definition tells external programs how to run a catalog check. Holdfast only stores and returns
-// it.
+// definition tells external programs how to run a catalog check. Holdfast stores and returns the
+// definition without interpreting it.
 type definition struct {
 	Interval                               readable            `json:",omitempty"`
 	Timeout                                readable            `json:",omitempty"`

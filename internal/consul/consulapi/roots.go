@@ -37,7 +37,7 @@ type root struct {
 const rootsEvery = time.Second
 
 // roots returns the root certificates for verifying services. No CA issues service certificates
-// yet, so this is the cluster's own root.
+// yet, so roots returns the cluster's own root certificate.
 func (c *call) roots() error {
 	if c.api.o.Roots == nil {
 		return refuse(http.StatusInternalServerError, "Connect must be enabled in order to use this endpoint")
@@ -84,7 +84,8 @@ func (c *call) roots() error {
 	return c.ok(out)
 }
 
-// newerRoots returns the roots. For a blocking query, it first waits for them to change.
+// newerRoots returns the roots. For a blocking query, newerRoots first waits for the roots to
+// change.
 func (c *call) newerRoots() (Roots, error) {
 	have, err := c.api.o.Roots(c.r.Context())
 	if err != nil || c.read.index == 0 || have.Index > c.read.index {

@@ -144,8 +144,8 @@ func (c *checkIDs) UnmarshalJSON(data []byte) error {
 }
 
 // nodeChecks returns the checks that a session depends on, apart from ServiceChecks. serfHealth is
-// included by default, so that the session is invalidated when its node fails. It is omitted if
-// NodeChecks is set without it or if Checks is explicitly empty.
+// included by default, so that the session is invalidated when its node fails. serfHealth is
+// omitted if NodeChecks is set and does not list serfHealth, or if Checks is explicitly empty.
 func (r *sessionRequest) nodeChecks() []string {
 	ids := slices.Clone(r.NodeChecks.ids)
 	if !r.NodeChecks.present && (!r.Checks.present || len(r.Checks.ids) > 0) {

@@ -19,8 +19,7 @@ type Snapshots interface {
 	// the snapshot's index, before writing any data.
 	SaveSnapshot(ctx context.Context, who policy.Principal, stale bool, begin func(index uint64) io.Writer) error
 	// RestoreSnapshot replaces the Consul state with the contents of a snapshot, and closes file as
-	// soon as it has been read. It returns a description of the records that were skipped because
-	// Holdfast does not support them.
+	// soon as it has been read. The result describes any unsupported records that were skipped.
 	RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (leftOut string, err error)
 }
 
@@ -28,8 +27,8 @@ type Snapshots interface {
 const stallTimeout = time.Minute
 
 // snapshotSave streams a snapshot of the Consul state. If an error occurs after the first bytes
-// were sent, it aborts the connection, so that the client cannot mistake a partial snapshot for a
-// complete one.
+// were sent, the connection is aborted, so that the client cannot mistake a partial snapshot for a
+// complete snapshot.
 func (c *call) snapshotSave() error {
 	stale, err := c.flag("stale")
 	if err != nil {

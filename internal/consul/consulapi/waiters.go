@@ -50,8 +50,8 @@ func (c *call) client() string {
 }
 
 // jittered adds up to wait/32 of jitter, so that queries that started together do not return
-// together. Consul adds up to wait/16, and clients such as Patroni do not allow for much more.
-// Using half of that leaves the rest for network latency.
+// together. Consul adds up to wait/16, and clients such as Patroni time out soon after that limit.
+// Adding only half as much jitter leaves a margin for network latency.
 func (a *API) jittered(wait time.Duration) time.Duration {
 	span := uint64(wait / 32)
 	var b [8]byte

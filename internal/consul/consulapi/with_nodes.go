@@ -15,18 +15,19 @@ type resultWithNodes struct {
 	own         [2]uint64                // the individual indexes of the result and the node list
 }
 
-// lookupWithNodes runs q and lists the nodes. It serves results that are filtered by node metadata
-// and therefore depend on both. A blocking query waits until either changes.
+// lookupWithNodes runs q and lists the nodes. Results that are filtered by node metadata depend on
+// both the query and the node list. A blocking query returns when the query result or the node list
+// changes.
 func (c *call) lookupWithNodes(q catalog.Query) (core.Answer, map[string]*catalog.Node, error) {
 	p, err := c.readWithNodes(q)
 	if err != nil || c.read.index == 0 || p.Index > c.read.index {
 		return p.Answer, p.nodes, err
 	}
 	// Wait on each query from its own index, not from the request's index, which is the higher of
-	// the two. Once the request's index is compacted, the directory returns an older result
-	// immediately because it may have missed a deletion, and the client would spin. If both indexes
-	// are now below the request's index, such a deletion may really have happened, so use the
-	// request's index.
+	// the two query indexes. Once the request's index is compacted, the directory returns an older
+	// result immediately because it may have missed a deletion, and the client would spin. If both
+	// indexes are now below the request's index, a deletion may have occurred, so use the request's
+	// index.
 	from := p.own
 	if p.Index < c.read.index {
 		from = [2]uint64{c.read.index, c.read.index}
@@ -51,9 +52,9 @@ func (c *call) readWithNodes(q catalog.Query) (resultWithNodes, error) {
 		if again, err = now(q); err != nil {
 			break
 		}
-		// If the result did not change while the nodes were read, the two are consistent. If the
-		// catalog keeps changing, return the older index. A watcher may then wake up spuriously,
-		// but it never misses a change.
+		// If the result did not change while the nodes were read, the result is consistent with the
+		// node list. If the catalog keeps changing, return the older index. A watcher may wake up
+		// spuriously but never misses a change.
 		settled := again.Index == found.Index
 		if !settled && tries < 8 {
 			found = again

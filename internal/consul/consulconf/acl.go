@@ -9,8 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// ErrACL means that the configuration requires ACLs. An agent that ignored the setting would allow
-// every request.
+// ErrACL means that the configuration requires ACLs. Ignoring the ACL settings would allow every
+// request.
 var ErrACL = fault.New(fault.Unsupported, "ACLs are not supported in this build, and the agent will not run without the access control that its configuration requires")
 
 // localConfig is the environment variable that the entrypoint of Consul's container image writes to
@@ -42,11 +42,12 @@ func (a aclSettings) enablingKey() string {
 }
 
 // off reports whether ACLs are explicitly disabled. acl.enabled = false overrides every other key
-// except acl_datacenter, because Consul releases disagree about which of the two takes precedence.
+// except acl_datacenter, because Consul releases disagree about which of these two keys takes
+// precedence.
 func (a aclSettings) off() bool { return a.enabled != nil && !*a.enabled && a.datacenter == nil }
 
-// checkIgnoredSource records whether a source that the agent ignores requires ACLs. The read
-// function parses that source.
+// checkIgnoredSource records whether an ignored configuration source requires ACLs. The read
+// function parses the source.
 func (r *reader) checkIgnoredSource(source string, read func(*reader) error) {
 	other := newReader()
 	_ = read(other) // an error in one key must not hide the other keys
@@ -55,8 +56,8 @@ func (r *reader) checkIgnoredSource(source string, read func(*reader) error) {
 	}
 }
 
-// skipHidden handles a hidden file in a configuration directory. Consul reads such files, but
-// Holdfast skips them because editors and archivers leave them behind.
+// skipHidden handles a hidden file in a configuration directory. Consul reads hidden files, but
+// Holdfast skips them because they are often created by editors and archive tools.
 func (r *reader) skipHidden(name string, o Options) {
 	r.warn("", fmt.Sprintf("%s is skipped because it is hidden; remove the leading dot from the file name to load it", name))
 	r.checkIgnoredSource(name, func(other *reader) error { return other.read(name, o) })

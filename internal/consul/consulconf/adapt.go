@@ -12,7 +12,7 @@ import (
 )
 
 // Consul accepts some definitions in configuration files that its HTTP API would reject. This file
-// converts them to equivalent valid definitions and emits a warning for each change.
+// converts those definitions to valid equivalents and emits a warning for each change.
 
 // adapt converts the agent's service and check definitions to valid definitions and stores them in
 // c.
@@ -56,7 +56,7 @@ func (r *reader) reserved(id string) bool {
 }
 
 // adaptService adapts a service and its checks. seen contains the IDs of the checks that are
-// defined later; this service's check IDs are added to it.
+// defined later. adaptService adds the IDs of the service's checks to seen.
 func (r *reader) adaptService(s *agent.ServiceDefinition, seen map[string]bool) {
 	r.dropToken(&s.Token)
 	if net.ParseIP(s.Address).IsUnspecified() {

@@ -21,7 +21,7 @@ func autopilotDefaults() autopilotSettings {
 }
 
 func autopilotKeys() []key {
-	const initial = ". Sets only the initial value; use `consul operator autopilot set-config` for later changes"
+	const initial = ". This key sets only the initial value; use `consul operator autopilot set-config` to change the value later"
 	return []key{
 		{name: "autopilot.cleanup_dead_servers", class: supported, what: "whether to remove a dead server when a replacement joins; default true" + initial, bind: func(s *settings) any { return &s.autopilot.cleanup }},
 		{name: "autopilot.last_contact_threshold", class: supported, what: "the maximum time without leader contact before a server is considered unhealthy; default 200ms" + initial, bind: func(s *settings) any { return &s.autopilot.contact }},

@@ -399,11 +399,11 @@ func keysPage() string {
 	var b strings.Builder
 	b.WriteString(`# Consul configuration keys
 
-This page describes how ` + "`holdfast consul agent`" + ` handles each Consul configuration key and flag. An unknown key prevents startup, and the error names the key. The page is generated from the tables in internal/consul/consulconf, and a test keeps it up to date.
+This page describes how ` + "`holdfast consul agent`" + ` handles each Consul configuration key and flag. If the configuration contains an unknown key, the agent reports the key and exits. This page is generated from the tables in internal/consul/consulconf.
 
-- Files are JSON or HCL, depending on the extension: ` + "`.json`, `.hcl`" + `. Files and directories are merged in command-line order. Later values override earlier values, lists are concatenated, and maps are merged. Flags override files.
-- If a key occurs twice in one file, the agent uses the last value and logs a warning. A repeated ACL key in JSON is refused, unless ` + "`acl.enabled` is `false` after merging" + `.
-- Hidden files in a directory are skipped with a warning. The agent refuses to start if a hidden file requires ACLs. The same applies to the CONSUL_LOCAL_CONFIG variable of Consul's container image.
+- The file extension determines whether a file is parsed as JSON or HCL: ` + "`.json`, `.hcl`" + `. Files and directories are merged in command-line order. Later values override earlier values, lists are concatenated, and maps are merged. Flags override files.
+- If a key occurs twice in one file, the agent uses the last value and logs a warning. The agent refuses to start if a JSON file contains a duplicate ACL setting, unless ` + "`acl.enabled` is `false` in the merged configuration" + `.
+- Hidden files in a configuration directory are skipped with a warning. The agent refuses to start if a hidden file enables ACLs. The agent also refuses to start if ACLs are enabled in CONSUL_LOCAL_CONFIG, the environment variable used by Consul's container image.
 - Keys are case-insensitive. A block may be written as a one-element list.
 - An address may be given as a [go-sockaddr template](https://pkg.go.dev/github.com/hashicorp/go-sockaddr/template).
 - ` + "`holdfast consul validate`" + ` rejects the same configurations as the agent.
@@ -424,10 +424,10 @@ This page describes how ` + "`holdfast consul agent`" + ` handles each Consul co
 		fmt.Fprintf(&b, "\n## %s\n\n| Key | %s |\n|---|---|\n", s.title, s.column)
 		writeKeys(&b, slices.DeleteFunc(slices.Clone(keys), func(k key) bool { return k.class != s.class }))
 	}
-	b.WriteString("\n## Service and check definitions\n\nThe values of `service`, `services`, `check` and `checks` use the same keys as registrations in the HTTP API, in either spelling (`TaggedAddresses`, `tagged_addresses`).\n" +
-		"An unknown key prevents startup, as does a key for a feature that this build does not support (service mesh, Docker checks).\n" +
-		"As in Consul, the agent still starts if a service has the ID `consul` (the service is skipped), a definition has a `token` (the token is ignored), or two checks share an ID (the last definition is used). Each case causes a warning.\n")
-	b.WriteString("\n## Flags\n\n`holdfast consul agent -help` describes all flags. The following flags set a key that is described above:\n\n| Flag | Key |\n|---|---|\n")
+	b.WriteString("\n## Service and check definitions\n\nThe values of `service`, `services`, `check` and `checks` use the same keys as registrations in the HTTP API. Both CamelCase and snake_case are accepted (`TaggedAddresses`, `tagged_addresses`).\n" +
+		"The agent refuses to start if a definition contains an unknown key or uses an unsupported feature (service mesh, Docker checks).\n" +
+		"As in Consul, the agent still starts if a service has the ID `consul` (the service is skipped), a definition has a `token` (the token is ignored), or two checks share an ID (the last definition is used). The agent logs a warning for each such definition.\n")
+	b.WriteString("\n## Flags\n\n`holdfast consul agent -help` describes all flags. The following flags correspond to configuration keys:\n\n| Flag | Key |\n|---|---|\n")
 	others := "\nThe following flags have no equivalent key:\n\n| Flag | Description |\n|---|---|\n"
 	for _, f := range describedFlags() {
 		if f.key == "" {

@@ -105,8 +105,8 @@ func completeWeights(service map[string]any) {
 	}
 }
 
-// coerce converts between a single value and a one-element list to match the type t. The two look
-// the same in HCL, and tools that convert HCL to JSON write each block as a list.
+// coerce converts between a single value and a one-element list to match the type t. HCL does not
+// distinguish between the two forms, and tools that convert HCL to JSON write each block as a list.
 func coerce(v any, t reflect.Type) any {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()

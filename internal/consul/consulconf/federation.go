@@ -9,8 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// federation rejects a server that is configured to join another datacenter. Federation keys that
-// would not reach another datacenter cause only a warning.
+// federation rejects a server that is configured to join another datacenter. Federation settings
+// that do not refer to another datacenter produce only a warning.
 func (r *reader) federation(s *settings, c *config.Config, _ Options) error {
 	const why = "WAN federation is not supported in this build"
 	a := c.Consul

@@ -273,8 +273,8 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 	return ErrPlaintext.WithHint("enable encryption for %s. Alternatively, bind all listeners to 127.0.0.1, or pass -insecure-allow-plaintext", strings.Join(clear, "; "))
 }
 
-// hasKeyring reports whether an agent has run in the data directory before. If so, the directory
-// may contain a gossip key, which only the agent can decrypt.
+// hasKeyring reports whether an agent has run in the data directory before. A previously used
+// directory may contain a gossip key, which only the agent can decrypt.
 func hasKeyring(dataDir string, o Options) bool {
 	entries, err := o.ReadDir(dataDir)
 	return err == nil && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "KEYRING" })

@@ -141,11 +141,11 @@ func ownFlags() []flagSpec {
 			r.settings.sealKEK = v
 			return nil
 		}},
-		{name: "skip-entry", what: "Holdfast only: the log entry to skip, as INDEX:HASH; to recover from an entry that crashes the servers, start every server once with this flag", set: func(r *reader, v string) error {
+		{name: "skip-entry", what: "Holdfast only: the log entry to skip, as INDEX:HASH; if applying an entry crashes the servers, restart each server once with this flag", set: func(r *reader, v string) error {
 			r.settings.skipEntry = v
 			return nil
 		}},
-		{name: "force-new-cluster", on: true, what: "Holdfast only, for servers: create a new cluster from this server's data after permanent loss of quorum. Takes effect only once, and fails if another server responds", set: func(r *reader, v string) (err error) {
+		{name: "force-new-cluster", on: true, what: "Holdfast only, for servers: create a new cluster from this server's data after permanent loss of quorum. The flag takes effect only once. Startup fails if another server is reachable", set: func(r *reader, v string) (err error) {
 			r.settings.forceNewCluster, err = strconv.ParseBool(v)
 			return err
 		}},

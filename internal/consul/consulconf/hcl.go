@@ -112,7 +112,8 @@ func hclObject(list *ast.ObjectList, notes *[]string) (map[string]any, error) {
 }
 
 // elements returns the elements of a value for merging. When a key is repeated, blocks and lists
-// are concatenated, but a scalar replaces the previous value. gathers is false for a scalar.
+// are concatenated, but a scalar replaces the previous value. The gathers result is false for a
+// scalar.
 func elements(v any) (all []any, gathers bool) {
 	switch v := v.(type) {
 	case []any:

@@ -21,9 +21,9 @@ type Setting struct {
 }
 
 // Inspect returns the settings that `consul agent` would have with these arguments, indexed by
-// dotted key name. It does not validate them, so that callers can examine the configuration of any
-// Consul release. Service and check definitions are omitted. Only the ReadFile, ReadDir and Format
-// options are used. An error means that a file cannot be read.
+// dotted key name. The settings are not validated, so that callers can examine the configuration of
+// any Consul release. Service and check definitions are omitted. Only the ReadFile, ReadDir and
+// Format options are used. Inspect returns an error if a file cannot be read.
 func Inspect(args []string, o Options) (map[string]Setting, error) {
 	r := newReader()
 	r.inspected = map[string]Setting{}

@@ -33,14 +33,15 @@ type Options struct {
 	Stderr   io.Writer
 	ReadFile func(string) ([]byte, error)
 	ReadDir  func(string) ([]fs.DirEntry, error)
-	// Getenv returns an environment variable. If it is nil, the environment is treated as empty.
+	// Getenv returns an environment variable. If Getenv is nil, the environment is treated as
+	// empty.
 	Getenv func(string) string
 	// DefaultHost returns the address of this host on its default route.
 	DefaultHost func() (host string, ok bool)
 	// Template evaluates a go-sockaddr template and returns the addresses.
 	Template func(string) (string, error)
-	// Format is the format of all files, json or hcl. If it is empty, the file extension determines
-	// the format.
+	// Format is the format of all files, json or hcl. If Format is empty, the file extension
+	// determines the format.
 	Format string
 	// AllowPlaintext is the equivalent of the -insecure-allow-plaintext flag for ParseFiles.
 	AllowPlaintext bool

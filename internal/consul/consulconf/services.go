@@ -9,7 +9,7 @@ import (
 )
 
 // Services returns the services defined in the given files and directories, for `consul services`.
-// Validation is left to the agent that receives them.
+// The receiving agent validates the definitions.
 func Services(paths []string, o Options) (services []agent.ServiceDefinition, warnings []string, err error) {
 	r := newReader()
 	if err := r.paths(paths, o); err != nil {

@@ -126,7 +126,7 @@ func agentKeys() []key {
 		{name: "tagged_addresses", class: supported, what: "additional node addresses for the catalog", bind: func(s *settings) any { return &s.taggedAddresses }},
 		{name: "disable_host_node_id", class: silent, what: "the node ID is always random and never derived from the host's hardware"},
 		{name: "datacenter", class: supported, what: "the datacenter name; default dc1", bind: func(s *settings) any { return &s.datacenter }},
-		{name: "primary_datacenter", class: supported, what: "a value other than the local datacenter is ignored with a warning, because WAN federation is not supported in this build", bind: func(s *settings) any { return &s.primaryDatacenter }},
+		{name: "primary_datacenter", class: supported, what: "any name other than that of the local datacenter is ignored with a warning, because WAN federation is not supported in this build", bind: func(s *settings) any { return &s.primaryDatacenter }},
 		{name: "data_dir", class: supported, what: "the data directory, which is encrypted at rest; the key encryption key (KEK) is the file DATA_DIR.kek unless -seal-kek is set", bind: func(s *settings) any { return &s.dataDir }},
 		{name: "server", class: supported, what: "run as a server, which holds a replica of the cluster state", bind: func(s *settings) any { return &s.server }},
 		{name: "bootstrap", class: supported, what: "if this server has no data, bootstrap a single-server cluster that other servers can join", bind: func(s *settings) any { return &s.bootstrap }},
@@ -145,7 +145,7 @@ func agentKeys() []key {
 		{name: "reap", class: silent, what: "the agent always reaps its child processes"},
 		{name: "reporting.*", class: silent, what: "Holdfast sends no reports"},
 		{name: "disable_coordinates", class: silent, what: "agents do not compute network coordinates"},
-		{name: "protocol", class: silent, what: "gossip always uses Consul protocol versions 2 to 3"},
+		{name: "protocol", class: silent, what: "gossip always uses Consul protocol versions 2 and 3"},
 	}
 }
 
@@ -180,22 +180,22 @@ func addressKeys() []key {
 		{name: "serf_lan_allowed_cidrs", class: refused, what: "access to gossip is controlled by the gossip key; use a firewall to restrict addresses"},
 		{name: "serf_wan", class: silent, what: "there is no WAN gossip pool"},
 		{name: "serf_wan_allowed_cidrs", class: silent, what: "there is no WAN gossip pool"},
-		{name: "advertise_addr_wan", class: supported, what: "the node's tagged address named wan", bind: func(s *settings) any { return &s.advertiseMore.wan }},
-		{name: "advertise_addr_ipv4", class: supported, what: "the node's tagged address named lan_ipv4, returned for DNS A queries", bind: func(s *settings) any { return &s.advertiseMore.v4 }},
-		{name: "advertise_addr_ipv6", class: supported, what: "the node's tagged address named lan_ipv6, returned for DNS AAAA queries", bind: func(s *settings) any { return &s.advertiseMore.v6 }},
-		{name: "advertise_addr_wan_ipv4", class: supported, what: "the node's tagged address named wan_ipv4", bind: func(s *settings) any { return &s.advertiseMore.wanV4 }},
-		{name: "advertise_addr_wan_ipv6", class: supported, what: "the node's tagged address named wan_ipv6", bind: func(s *settings) any { return &s.advertiseMore.wanV6 }},
+		{name: "advertise_addr_wan", class: supported, what: "the node's wan tagged address", bind: func(s *settings) any { return &s.advertiseMore.wan }},
+		{name: "advertise_addr_ipv4", class: supported, what: "the node's lan_ipv4 tagged address, returned for DNS A queries", bind: func(s *settings) any { return &s.advertiseMore.v4 }},
+		{name: "advertise_addr_ipv6", class: supported, what: "the node's lan_ipv6 tagged address, returned for DNS AAAA queries", bind: func(s *settings) any { return &s.advertiseMore.v6 }},
+		{name: "advertise_addr_wan_ipv4", class: supported, what: "the node's wan_ipv4 tagged address", bind: func(s *settings) any { return &s.advertiseMore.wanV4 }},
+		{name: "advertise_addr_wan_ipv6", class: supported, what: "the node's wan_ipv6 tagged address", bind: func(s *settings) any { return &s.advertiseMore.wanV6 }},
 		{name: "advertise_reconnect_timeout", class: ignored, what: "a failed agent is always removed from the member list after 72h"},
 		{name: "translate_wan_addrs", class: ignored, only: []any{false}, what: "this key applies only to WAN federation, which is not supported in this build"},
-		{name: "use_streaming_backend", class: silent, what: "blocking queries are always notified only when their result changes"},
+		{name: "use_streaming_backend", class: silent, what: "blocking queries are always woken only when their result changes"},
 	}
 }
 
 func joinKeys() []key {
-	const wan = "WAN federation is not supported in this build. A server rejects this key unless the addresses are also listed in retry_join"
+	const wan = "WAN federation is not supported in this build. A server refuses to start unless every address in this key is also listed in retry_join"
 	return []key{
 		{name: "start_join", class: renamed, what: "use retry_join", bind: func(s *settings) any { return &s.retryJoin }},
-		{name: "retry_join", class: supported, what: "the addresses of agents to join, as HOST, HOST:PORT or a template. Attempts are retried until an agent responds", bind: func(s *settings) any { return &s.retryJoin }},
+		{name: "retry_join", class: supported, what: "the addresses of agents to join, as HOST, HOST:PORT or a template. The agent retries until a join succeeds", bind: func(s *settings) any { return &s.retryJoin }},
 		{name: "retry_interval", class: supported, what: "the time between join attempts; default 30s", bind: func(s *settings) any { return &s.retryInterval }},
 		{name: "retry_max", class: ignored, only: []any{json.Number("0")}, what: "join attempts are retried indefinitely"},
 		{name: "retry_interval_wan", class: silent, what: "there is no WAN gossip pool"},
@@ -204,7 +204,7 @@ func joinKeys() []key {
 		{name: "primary_gateways_interval", class: silent, what: "WAN federation is not supported in this build"},
 		{name: "start_join_wan", class: conditional, what: wan, bind: func(s *settings) any { return &s.startJoinWAN }},
 		{name: "retry_join_wan", class: conditional, what: wan, bind: func(s *settings) any { return &s.retryJoinWAN }},
-		{name: "rejoin_after_leave", class: supported, what: "rejoin previously known members after a leave, in addition to the retry_join addresses; always enabled on servers", bind: func(s *settings) any { return &s.rejoin }},
+		{name: "rejoin_after_leave", class: supported, what: "after leaving the cluster, contact previously known members at startup in addition to the retry_join addresses; always enabled on servers", bind: func(s *settings) any { return &s.rejoin }},
 		{name: "encrypt", class: supported, what: "the gossip key: 16, 24 or 32 bytes in base64 (`holdfast consul keygen` generates a key)", bind: func(s *settings) any { return &s.encrypt }},
 		{name: "encrypt_verify_incoming", class: ignored, only: []any{true}, what: "an agent with a gossip key accepts only encrypted gossip; configure the key on every agent"},
 		{name: "encrypt_verify_outgoing", class: ignored, only: []any{true}, what: "an agent with a gossip key sends only encrypted gossip; configure the key on every agent"},
@@ -218,7 +218,7 @@ func logKeys() []key {
 		{name: "log_json", class: supported, what: "log one JSON object per line", bind: func(s *settings) any { return &s.logJSON }},
 		{name: "log_file", class: supported, what: "an additional file to write logs to; if the path ends with /, the file name defaults to holdfast.log", bind: func(s *settings) any { return &s.logFile }},
 		{name: "log_rotate_bytes", class: supported, what: "the size at which log_file is rotated, rounded up to whole MiB", bind: func(s *settings) any { return &s.logRotateBytes }},
-		{name: "log_rotate_max_files", class: supported, what: "the number of rotated log files to keep; 0 keeps all files", bind: func(s *settings) any { return &s.logRotateMax }},
+		{name: "log_rotate_max_files", class: supported, what: "the number of rotated log files to keep; 0 means unlimited", bind: func(s *settings) any { return &s.logRotateMax }},
 		{name: "log_rotate_duration", class: ignored, what: "log_file is rotated only by size (log_rotate_bytes)"},
 		{name: "enable_syslog", class: supported, what: "also log to the local syslog", bind: func(s *settings) any { return &s.syslog }},
 		{name: "syslog_facility", class: supported, what: "the syslog facility, such as LOCAL0 (default) to LOCAL7, DAEMON, USER or AUTH", bind: func(s *settings) any { return &s.syslogFacility }},

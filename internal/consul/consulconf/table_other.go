@@ -2,9 +2,9 @@ package consulconf
 
 func raftKeys() []key {
 	return []key{
-		{name: "performance.raft_multiplier", class: supported, what: "a scaling factor for Raft timing, from 1 to 10. The election timeout is 1s and the heartbeat interval is 100ms, each multiplied by this factor; default 1 (0 selects the default)", bind: func(s *settings) any { return &s.raftMultiplier }},
+		{name: "performance.raft_multiplier", class: supported, what: "a scaling factor for Raft timing, from 1 to 10; default 1 (0 selects the default). The election timeout (1s) and the heartbeat interval (100ms) are multiplied by this factor", bind: func(s *settings) any { return &s.raftMultiplier }},
 		{name: "performance.leave_drain_time", class: ignored, what: "the agent drains in-flight requests for up to one second before it exits"},
-		{name: "performance.rpc_hold_timeout", class: ignored, what: "requests wait for a leader until the client cancels them"},
+		{name: "performance.rpc_hold_timeout", class: ignored, what: "a request blocks until a leader is elected or the client cancels the request"},
 		{name: "raft_protocol", class: silent, what: "servers use Holdfast's own replication protocol"},
 		{name: "raft_snapshot_interval", class: silent, what: "the Raft log is truncated based on its size"},
 		{name: "raft_snapshot_threshold", class: silent, what: "the Raft log is truncated based on its size"},
@@ -17,8 +17,8 @@ func raftKeys() []key {
 		{name: "reconnect_timeout_wan", class: silent, what: "there is no WAN gossip pool"},
 		{name: "gossip_lan.*", class: ignored, what: "gossip always uses Consul's default timing"},
 		{name: "gossip_wan.*", class: silent, what: "there is no WAN gossip pool"},
-		{name: "non_voting_server", class: ignored, only: []any{false}, what: "a server becomes a voter once it has caught up"},
-		{name: "read_replica", class: ignored, only: []any{false}, what: "a server becomes a voter once it has caught up"},
+		{name: "non_voting_server", class: ignored, only: []any{false}, what: "a server becomes a voter after catching up with the leader"},
+		{name: "read_replica", class: ignored, only: []any{false}, what: "a server becomes a voter after catching up with the leader"},
 		{name: "session_ttl_min", class: ignored, only: []any{"", "10s"}, what: "the minimum TTL of a session is always 10s; shorter TTLs are rejected"},
 	}
 }
@@ -30,7 +30,7 @@ func otherKeys() []key {
 		gone   = "the Atlas service has been discontinued"
 	)
 	return []key{
-		{name: "connect.enabled", class: supported, what: "enable /v1/agent/connect/ca/roots; default true. The endpoint returns the certificates in ca_file. A server without ca_file returns a generated root certificate. No other service mesh feature is supported in this build", bind: func(s *settings) any { return &s.connect }},
+		{name: "connect.enabled", class: supported, what: "enable /v1/agent/connect/ca/roots; default true. The endpoint returns the certificates in ca_file. If ca_file is not set, the server returns a generated root certificate. No other service mesh feature is supported in this build", bind: func(s *settings) any { return &s.connect }},
 		{name: "connect.ca_config.cluster_id", class: supported, what: "the trust domain that /v1/agent/connect/ca/roots reports; default: derived from the cluster ID", bind: func(s *settings) any { return &s.connectID }},
 		{name: "connect.*", class: ignored, what: mesh},
 		{name: "xds.*", class: ignored, what: mesh},

@@ -41,7 +41,7 @@ func tlsKeys() []key {
 			key{name: p + "tls_min_version", class: supported, what: "the minimum TLS version: TLSv1_2 (default) or TLSv1_3; older versions are treated as TLSv1_2, with a warning", bind: func(s *settings) any { return &at(s).minVersion }},
 			key{name: p + "tls_cipher_suites", class: supported, what: "comma-separated TLS 1.2 cipher suites, using Go's names; insecure suites are ignored with a warning", bind: func(s *settings) any { return &at(s).suites }},
 			key{name: p + "ca_path", class: supported, what: "a directory of PEM files, used if ca_file is not set; hidden files and subdirectories are skipped", bind: func(s *settings) any { return &at(s).caPath }},
-			key{name: p + "verify_outgoing", class: supported, what: "require servers to present a certificate signed by a CA in ca_file. If ca_file is set, servers are verified even when this key is false, because Holdfast never falls back to plaintext", bind: func(s *settings) any { return &at(s).verifyOutgoing }},
+			key{name: p + "verify_outgoing", class: supported, what: "require servers to present a certificate signed by a CA in ca_file. If ca_file is set, server certificates are verified even when this key is false, because Holdfast never falls back to plaintext", bind: func(s *settings) any { return &at(s).verifyOutgoing }},
 		)
 		if b.rpc {
 			keys = append(keys, key{name: p + "verify_server_hostname", class: supported, what: "verify that server certificates are valid for server.DATACENTER.DOMAIN; applies to connections from both clients and servers", bind: func(s *settings) any { return &at(s).verifyName }})
@@ -54,10 +54,10 @@ func tlsKeys() []key {
 func aclKeys() []key {
 	const (
 		off  = "ACLs are disabled"
-		deny = "ACLs are not yet supported in this build. Values other than allow are rejected unless acl.enabled is false"
+		deny = "ACLs are not yet supported in this build. Any policy other than allow is rejected unless acl.enabled is false"
 	)
 	return []key{
-		{name: "acl.enabled", class: conditional, what: "ACLs are not yet supported in this build, so the value true is rejected. The value false overrides all other ACL keys except acl_datacenter", bind: func(s *settings) any { return &s.acl.enabled }},
+		{name: "acl.enabled", class: conditional, what: "ACLs are not yet supported in this build, so the value true is rejected. Setting this key to false overrides all other ACL keys except acl_datacenter", bind: func(s *settings) any { return &s.acl.enabled }},
 		{name: "acl.default_policy", class: conditional, what: deny, bind: func(s *settings) any { return &s.acl.policy }},
 		{name: "acl.down_policy", class: ignored, what: off},
 		{name: "acl.policy_ttl", class: ignored, what: off},
@@ -87,7 +87,7 @@ func aclKeys() []key {
 		{name: "http_config.response_headers", class: supported, what: "headers to add to every HTTP API response", bind: func(s *settings) any { return &s.headers }},
 		{name: "http_config.*", class: ignored, what: "these keys configure Consul features that Holdfast does not support"},
 		{name: "limits.*", class: ignored, what: "Holdfast uses fixed limits that are not configurable"},
-		{name: "disable_http_unprintable_char_filter", class: ignored, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
-		{name: "disable_kv_key_validation", class: ignored, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
+		{name: "disable_http_unprintable_char_filter", class: ignored, only: []any{false}, what: "KV keys are always validated according to Consul's default rules"},
+		{name: "disable_kv_key_validation", class: ignored, only: []any{false}, what: "KV keys are always validated according to Consul's default rules"},
 	}
 }

@@ -90,12 +90,12 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 		switch {
 		case side.to != &a.RPCFiles:
 		case plainRPC(t, a.Server):
-			r.warn("", "RPC is unencrypted: TLS requires ca_file, and on a server also cert_file and key_file")
+			r.warn("", "RPC is unencrypted: TLS requires ca_file on every agent, and cert_file and key_file on servers")
 			t = config.ConsulTLS{}
 		case a.Server && t.Given() && t.CertFile == "":
 			return fmt.Errorf("%s: a server needs cert_file and key_file for TLS", side.name)
 		case t.CAFile != "" && !t.VerifyOutgoing:
-			r.warn("", "verify_outgoing is off, but servers are still verified: Holdfast never falls back to plaintext when ca_file is set")
+			r.warn("", "verify_outgoing is off, but server certificates are still verified: Holdfast never falls back to plaintext when ca_file is set")
 		}
 		*side.to = t
 	}
@@ -120,7 +120,8 @@ func (r *reader) secureSuites(list string) (secure []string) {
 }
 
 // plainRPC reports whether the files in t are insufficient to secure RPC and no key requires RPC to
-// be secured. Such files are meant for HTTPS, and Consul also leaves RPC unencrypted in this case.
+// be secured. In that case the files are used only for HTTPS and RPC remains unencrypted, as in
+// Consul.
 func plainRPC(t config.ConsulTLS, server bool) bool {
 	return t.Given() && !t.VerifyIncoming && !t.VerifyOutgoing && t.ServerName == "" && (t.CAFile == "" || server && t.CertFile == "")
 }

@@ -54,7 +54,7 @@ type meta struct {
 type Source struct {
 	Index, Term uint64
 	Time        time.Time
-	// Each calls its argument for every operation, as catalog.Copy does. Write calls it twice,
+	// Each calls its argument for every operation, as catalog.Copy does. Write calls Each twice,
 	// because the archive stores the size of the state before the state itself.
 	Each func(func(*catalog.Op) error) error
 }

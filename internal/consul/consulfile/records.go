@@ -28,7 +28,7 @@ var unsupportedTables = map[byte]string{
 const meshServices = "mesh services"
 
 // filter drops service mesh services, their checks, and the sessions that depend on those checks.
-// They are meaningless without the mesh.
+// These records have no use without the service mesh.
 type filter struct {
 	node     string
 	services map[string]bool

@@ -122,8 +122,8 @@ func unknown(below bool) sections {
 // endsIn reports whether name is a subdomain of end.
 func endsIn(name, end string) bool { return strings.HasSuffix(lower(name), "."+end) }
 
-// lookup queries the directory with a stale read. If the result is older than MaxStale, it repeats
-// the query as a consistent read.
+// lookup queries the directory with a stale read. If the result is older than MaxStale, lookup
+// repeats the query as a consistent read.
 func (s *Server) lookup(ctx context.Context, kind catalog.Kind, name string) (core.Answer, error) {
 	r := core.LookupRequest{Query: catalog.Query{Kind: kind, Name: name}, Serializable: s.o.MaxStale > 0}
 	found, err := s.o.Directory.Lookup(ctx, s.o.Who, r)
@@ -227,7 +227,7 @@ func addressRecords(owner, address string, qtype uint16, ttl uint32) []dns.RR {
 	return nil
 }
 
-// follow builds a response from records. If they consist of a CNAME, it adds the target's records
+// follow builds a response from records. If the answer is a CNAME, follow adds the target's records
 // from the catalog or a recursor.
 func (s *Server) follow(ctx context.Context, records []dns.RR, qtype uint16, depth int) sections {
 	if len(records) != 1 || qtype == dns.TypeCNAME || depth >= maxChain {
@@ -291,8 +291,8 @@ func (s *Server) service(ctx context.Context, p queryName, owner string, qtype u
 	return orNoData(f), nil
 }
 
-// addressOf returns an instance's address for the given record type. It falls back to the node's
-// address if the instance has none.
+// addressOf returns an instance's address for the given record type. If the instance has no
+// address, addressOf returns the node's address.
 func addressOf(i *catalog.Instance, qtype uint16) string {
 	address, own, node := i.Service.Address, i.Service.TaggedAddresses, i.Node.TaggedAddresses
 	if ip, ok := parseAddress(address); address == "" || ok && ip.IsUnspecified() {
@@ -317,8 +317,8 @@ func ofFamily(qtype uint16, address, v4, v6 string) string {
 	return address
 }
 
-// serviceTTL returns the TTL for a service. An exact name match takes precedence, then the longest
-// matching prefix, then *.
+// serviceTTL returns the TTL for a service. An exact name match takes precedence over the longest
+// matching prefix, which takes precedence over the * wildcard.
 func (s *Server) serviceTTL(name string) time.Duration {
 	best, longest := time.Duration(0), -1
 	for pattern, ttl := range s.o.ServiceTTL {

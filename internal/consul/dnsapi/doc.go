@@ -2,10 +2,10 @@
 // lookups, service lookups by name and tag, RFC 2782 lookups, address names and reverse lookups.
 //
 // The server parses names, selects healthy instances and builds responses that fit the client's
-// size limit. It forwards queries for other domains to recursors, if any are configured. DNS has no
-// authentication, so any client that can reach the port may query it; the catalog is read as
+// size limit. Queries for other domains are forwarded to recursors, if any are configured. DNS has
+// no authentication, so any client that can reach the port can send queries. The catalog is read as
 // Options.Who. The package does not implement health checks, caching, prepared queries, DNSSEC or
-// zone transfers, and it holds no locks.
+// zone transfers. The package uses no locks.
 //
 // # Invariants
 //
@@ -19,6 +19,6 @@
 //     so that each remaining SRV record keeps its address.
 //   - Concurrent queries and TCP connections are limited. Above the limit, UDP queries are dropped
 //     and TCP connections are closed.
-//   - Reads are stale reads, so DNS works without a leader. If a result is older than MaxStale, the
-//     leader is queried.
+//   - Lookups use stale reads, so DNS works without a leader. If a result is older than MaxStale,
+//     the leader is queried.
 package dnsapi

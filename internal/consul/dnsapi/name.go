@@ -31,7 +31,7 @@ type queryName struct {
 }
 
 // below reports whether name is domain or a subdomain of it, and returns the number of labels
-// before the domain. Both must be fully qualified. The comparison ignores case.
+// before the domain. Both names must be fully qualified. The comparison ignores case.
 func below(name, domain string) (labels int, ok bool) {
 	all, own := dns.CountLabel(name), dns.CountLabel(domain)
 	if all < own || dns.CompareDomainName(name, domain) != own {
@@ -141,8 +141,8 @@ func (p *queryName) service(what []string) {
 	}
 }
 
-// hexAddress parses a hex-encoded address. Responses use such names for instances that have no
-// other name.
+// hexAddress parses a hex-encoded address. Responses use hex-encoded names for instances that have
+// no host name.
 func (p *queryName) hexAddress(what []string) {
 	if len(what) != 1 {
 		return
@@ -194,8 +194,8 @@ func aboveReverse(name string) bool {
 	return false
 }
 
-// parseAddress parses a registered IP address, which may be in brackets. It drops the IPv6 zone,
-// which is meaningless on other hosts.
+// parseAddress parses a registered IP address, which may be in brackets. The IPv6 zone is dropped
+// because it is meaningless on other hosts.
 func parseAddress(text string) (netip.Addr, bool) {
 	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
 	return ip.Unmap().WithZone(""), err == nil

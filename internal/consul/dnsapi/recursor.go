@@ -21,9 +21,9 @@ func recursorAddress(text string) (string, error) {
 	return "", ErrOptions.WithHint("specify each recursor as an IP address with an optional port: 10.0.0.1, 10.0.0.1:53, [::1]:53")
 }
 
-// forward relays m to a recursor. It passes on the client's EDNS settings for DNSSEC and client
-// subnet, and returns the recursor's. Without the DO bit the response would have no signatures, and
-// a validating client would reject every signed name.
+// forward relays m to a recursor. The EDNS settings for DNSSEC and client subnet are forwarded in
+// both directions. Without the DO bit the response would have no signatures, and a validating
+// client would reject every signed name.
 func (s *Server) forward(ctx context.Context, m, r *dns.Msg, network string) {
 	question := &dns.Msg{Question: m.Question}
 	question.Id = uint16(s.o.Intn(1 << 16))
@@ -73,8 +73,8 @@ func (s *Server) recurse(ctx context.Context, name string, qtype uint16) section
 	return f
 }
 
-// exchange tries the recursors in turn until one responds. If a UDP response is truncated, it
-// retries over TCP.
+// exchange tries the recursors in turn until one responds. If a UDP response is truncated, the
+// query is retried over TCP.
 func (s *Server) exchange(ctx context.Context, question *dns.Msg, network string) *dns.Msg {
 	for _, address := range s.o.Recursors {
 		client, asked := dns.Client{Net: network, UDPSize: maxUDP, Timeout: s.o.RecursorTime}, question

@@ -142,9 +142,9 @@ func New(o Options) (*Server, error) {
 	return s, nil
 }
 
-// Serve handles queries on both sockets until ctx is done or either socket fails. It closes the
-// sockets and returns after all queries have been answered. It may be called for several pairs of
-// sockets.
+// Serve handles queries on both sockets until ctx is done or either socket fails. Serve closes the
+// sockets and returns after all queries have been answered. Serve may be called for multiple pairs
+// of sockets.
 func (s *Server) Serve(ctx context.Context, udp net.PacketConn, tcp net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -46,7 +46,8 @@ func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, maxSize int) {
 	n := largestFitting(len(r.Answer), func(n int) bool { return firstAnswers(r, n).Len() <= size })
 	*r = *firstAnswers(r, n)
 	// A client can use any subset of a service's addresses, and HAProxy ignores an address response
-	// with TC set. For addresses, TC is therefore set only when Consul would set it.
+	// with TC set. Address responses therefore have TC set only under the same conditions as in
+	// Consul.
 	someAddresses := r.Authoritative && 0 < n && n < len(all) && isAddress(all[n-1]) && isAddress(all[n])
 	r.Truncated = r.Truncated || s.o.Truncate || !someAddresses
 	if r.Len() > size {
@@ -54,8 +55,8 @@ func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, maxSize int) {
 	}
 }
 
-// addExtra adds as many additional records to m as fit alongside its OPT record. It does not set TC
-// if some do not fit.
+// addExtra adds as many additional records to m as fit alongside its OPT record. Omitting
+// additional records does not set TC.
 func addExtra(m *dns.Msg, records []dns.RR, size int) {
 	opt, all := m.Extra, slices.DeleteFunc(slices.Clone(records), isOPT)
 	n := largestFitting(len(all), func(n int) bool {
@@ -65,8 +66,9 @@ func addExtra(m *dns.Msg, records []dns.RR, size int) {
 	m.Extra = slices.Concat(all[:n], opt)
 }
 
-// largestFitting returns the largest number up to n for which fits returns true. fits must be
-// monotonic: if a number fits, so do all smaller numbers. Zero always fits.
+// largestFitting returns the largest number up to n for which fits returns true. The fits function
+// must be monotonic: if fits(i) is true, fits(j) must be true for all j < i. fits(0) is assumed to
+// be true.
 func largestFitting(n int, fits func(int) bool) int {
 	return sort.Search(n, func(i int) bool { return !fits(i + 1) })
 }

@@ -1,11 +1,11 @@
-// Package telemetry collects the metrics of a Consul agent, using Consul's names and units. It
-// provides the two formats of /v1/agent/metrics, JSON and Prometheus.
+// Package telemetry collects the metrics of a Consul agent, using Consul's names and units. The
+// package provides the JSON and Prometheus formats of /v1/agent/metrics.
 //
-// The package applies the configured prefix, host name and filter to metric names. It keeps the
-// last minute in memory for the JSON format, and all retained metrics for Prometheus. Package
-// consulagent and the gossip library, which reports to the process-wide sink, decide what is
-// measured. Package consulapi decides who may read the metrics.
+// The package applies the configured prefix, host name and filter to metric names. The JSON format
+// covers the last minute, and the Prometheus format covers all retained metrics. Measurements come
+// from package consulagent and from the gossip library, which reports to the process-wide sink.
+// Package consulapi controls access to the metrics.
 //
-// A metric name is used only with the meaning that Consul's documentation gives it. NaN values
-// never appear in the JSON format.
+// Each metric has the meaning defined in Consul's documentation. NaN values never appear in the
+// JSON format.
 package telemetry

@@ -30,8 +30,8 @@ type Metrics struct {
 }
 
 // New returns the metrics for the agent in this process. The gossip library supports only one sink
-// per process, so it reports to the most recently created Metrics. others returns additional
-// metrics to serve alongside Consul's in the Prometheus format.
+// per process, so gossip metrics go to the most recently created Metrics. The others function
+// returns additional metrics to serve in the Prometheus format.
 func New(c config.Telemetry, now func() time.Time, others func() []prometheus.Gatherer) (*Metrics, error) {
 	m := &Metrics{memory: metrics.NewInmemSink(interval, kept), now: now}
 	sinks := metrics.FanoutSink{nanFilter{m.memory}}
