@@ -17,7 +17,7 @@ import (
 var errAuditTruncated = fault.New(fault.Unavailable, "the audit log stream ended unexpectedly").WithHint("run the command again")
 
 // Audit reads the audit log of the first member that responds, and calls f for each line. With
-// AuditQuery.Follow, it returns when ctx is done or the member stops.
+// AuditQuery.Follow, Audit returns when ctx is done or the member stops.
 func (c *Client) Audit(ctx context.Context, q admintypes.AuditQuery, f func(line []byte) error) (admintypes.AuditReport, error) {
 	lines := &auditLines{f: f}
 	err := c.Copy(ctx, "audit?"+q.Encode(), func() (io.Writer, error) { return lines, nil })

@@ -26,27 +26,28 @@ type Options struct {
 	// Endpoints are the URLs of client ports: https://HOST:PORT, http://HOST:PORT or unix://PATH.
 	// The default scheme is http.
 	Endpoints []string
-	// TLS configures https endpoints. Its files are read for each request, because they may have
-	// been renewed.
+	// TLS configures https endpoints. The TLS files are read for each request, because the
+	// certificate may have been renewed.
 	TLS authn.Outbound
-	// CurrentTLS, if not nil, is called for each request and overrides TLS. It supports credentials
-	// whose file names change on renewal, such as those of a client context.
+	// CurrentTLS, if not nil, is called for each request and overrides TLS. CurrentTLS supports
+	// credentials whose file names change on renewal, such as those of a client context.
 	CurrentTLS func() authn.Outbound
-	// User and Password are the credentials of an etcd user. If they are empty, the client
-	// certificate identifies the caller.
+	// User and Password are the credentials of an etcd user. If User and Password are empty, the
+	// client certificate identifies the caller.
 	User, Password string
 	Env            authn.Env
 }
 
-// Client sends a request to the members of a cluster in turn until one responds. It is used by the
-// commands, by `holdfast kms` and by joining members. It follows these rules:
+// Client sends a request to the members of a cluster in turn until one responds. Client is used by
+// the commands, by `holdfast kms` and by joining members. The following rules apply:
 //
-//   - It starts with the endpoint that responded last, and tries the others in the order given in
-//     Options.
+//   - The client starts with the endpoint that responded last, and tries the remaining endpoints in
+//     the order given in Options.
 //   - An error that every member would return is final. The client tries the next endpoint if a
 //     member is unreachable, times out, sends an invalid response, or returns an error that may be
 //     specific to that member (see isFinal).
-//   - Each member gets the same timeout, usually 10 seconds. The context limits the total time.
+//   - The same timeout applies to each member, usually 10 seconds. The context limits the total
+//     time.
 //   - A request is retried even if a member may have received it. Reads have no side effects.
 //     Signing, joining and committing a recovery code detect duplicate requests. An extra token or
 //     key is harmless. If the response to creating a CA is lost, the next member reports that the
@@ -102,9 +103,9 @@ func (c *Client) Call(ctx context.Context, path string, body, into any) error {
 }
 
 // Copy sends a GET request for path, like Call. When a member starts to respond, Copy calls begin
-// and copies the response to the writer that begin returns. After that point it does not try other
-// members. There is no limit on size or duration, but Copy fails if the member sends nothing for a
-// minute.
+// and copies the response to the writer that begin returns. Once the response has started, Copy
+// does not retry on other members. There is no limit on size or duration, but Copy fails if the
+// member sends nothing for a minute.
 func (c *Client) Copy(ctx context.Context, path string, begin func() (io.Writer, error)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -151,7 +152,7 @@ func (r notifyingReader) Read(p []byte) (int, error) {
 var errCutOff = errors.New("the member cannot reach the other members")
 
 // Status returns the status of the first member that is connected to the other members. If no
-// member is connected, it returns the first response.
+// member is connected, Status returns the first response received.
 func (c *Client) Status(ctx context.Context, into any) error {
 	var answer []byte
 	err := c.call(ctx, clientRequest{path: admintypes.AdminPrefix + admintypes.PathStatus, limit: maxResponseBytes, decode: func(data []byte) error {
@@ -347,7 +348,8 @@ func (c *Client) open(endpoint string) (member *http.Client, base string, err er
 	return member, u.Scheme + "://" + u.Host, nil
 }
 
-// login returns the user's token for an endpoint. Like etcd's clients, it logs in only once.
+// login returns the user's token for an endpoint. Like etcd's clients, login authenticates only
+// once and caches the token.
 func (c *Client) login(ctx context.Context, member *http.Client, endpoint, base string) (string, error) {
 	c.mu.Lock()
 	token := c.tokens[endpoint]

@@ -20,8 +20,9 @@ const (
 
 var errNotCurrent = fault.New(fault.Unavailable, "the member may not know the latest revocations, because it has no leader, its cluster was replaced in a failover, or it runs an earlier release")
 
-// CRLClient polls CRLs from the public ports of a cluster over a persistent connection. It needs no
-// client certificate, because CRLs are public and signed. It is not safe for concurrent use.
+// CRLClient polls CRLs from the public ports of a cluster over a persistent connection. Polling
+// requires no client certificate, because CRLs are public and signed. A CRLClient is not safe for
+// concurrent use.
 type CRLClient struct {
 	public *Renewer
 	web    *http.Client

@@ -14,8 +14,9 @@ import (
 // the Raft log.
 const joinTimeout = 30 * time.Second
 
-// Join sends a join request to the endpoints in a token. Like a Client, it tries them in turn, each
-// at most once. A server must present a certificate that chains to the root pinned by the token.
+// Join sends a join request to the endpoints in a token. Like a Client, Join tries each endpoint in
+// order, at most once. A server must present a certificate that chains to the root pinned by the
+// token.
 func Join(ctx context.Context, env authn.Env, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinResponse, error) {
 	c := New(Options{Endpoints: token.Endpoints, Env: env})
 	c.timeout, c.pins = joinTimeout, token.PinsRoot

@@ -33,8 +33,8 @@ func (f *KeyClient) use(o Options) {
 }
 
 // Follow switches to the client URLs that the cluster has reported, and returns the resulting
-// endpoints. If keep is set, the endpoint that responded last stays first, because it may be the
-// only one that this host can reach.
+// endpoints. If keep is set, the endpoint that responded last stays first, because the other
+// endpoints may be unreachable from this host.
 func (f *KeyClient) Follow(reported []string, keep bool) []string {
 	c := f.members.Load()
 	o := c.o

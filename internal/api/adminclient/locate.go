@@ -24,12 +24,11 @@ type located struct {
 }
 
 // Locate fetches the trust bundle for a host from the origin's cluster, or from its successor after
-// a failover. It also returns the origin, updated with what it has learned, even if it returns an
-// error.
+// a failover. Locate also returns the updated origin, even on error.
 //
 // A response from a member without a leader is never accepted. A standby's response is accepted
 // only if the origin's cluster has failed over to it. Standbys are queried even while the members
-// respond, because a partitioned cluster does not know about the failover. The previous cluster's
+// respond, because a partitioned cluster is not notified of the failover. The previous cluster's
 // response is accepted only if an admin has undone the failover.
 func Locate(ctx context.Context, env authn.Env, o pkitypes.Origin) (pkitypes.Trust, pkitypes.Origin, error) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -61,8 +60,9 @@ func Locate(ctx context.Context, env authn.Env, o pkitypes.Origin) (pkitypes.Tru
 		"the successor cluster is not responding at %q; ask an admin of that cluster to generate a new renew.yaml: holdfast ca show %s --output renew", o.Standbys, o.Authority)
 }
 
-// Learn returns o updated with a member's response. If answered is not empty, it is the address of
-// that member, and it is kept even if the cluster knows the member by a different address.
+// Learn returns o updated with a member's response. If answered is not empty, answered is the
+// address of the responding member. This address is retained even if the member advertises a
+// different address.
 func Learn(o pkitypes.Origin, t *pkitypes.Trust, answered string) pkitypes.Origin {
 	if len(t.Roots) > 0 {
 		o.Roots = t.Roots

@@ -20,8 +20,8 @@ import (
 
 var errForeignRoot = fault.New(fault.Unavailable, "the server does not belong to the cluster that issued the certificate")
 
-// Renewer renews certificates through the public ports of a cluster. It needs only the certificate
-// being renewed.
+// Renewer renews certificates through the public ports of a cluster. The only credential required
+// is the certificate being renewed.
 type Renewer struct {
 	members *Client
 	origin  pkitypes.Origin
@@ -67,7 +67,7 @@ func (r *Renewer) Renew(ctx context.Context, cert *x509.Certificate, key crypto.
 }
 
 // renewAt gets the nonce from the same member that receives the request, so the members' clocks do
-// not need to agree.
+// not need to be synchronized.
 func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certificate, key crypto.Signer, csr []byte, answer *admintypes.SignAnswer) error {
 	var n admintypes.NonceAnswer
 	err := r.members.try(ctx, member, publicRequest(admintypes.PathRenew, nil, &n))

@@ -22,8 +22,8 @@ func RequestAsWorkload(ctx context.Context, env authn.Env, o pkitypes.Origin, b 
 	return answer, NewRenewer(env, o).members.call(ctx, publicRequest(admintypes.PathRequest, b, answer))
 }
 
-// Request uses a request token to obtain a certificate. Like a Client, it tries the token's
-// endpoints in turn. A server must present a certificate that chains to the root pinned by the
+// Request uses a request token to obtain a certificate. Like a Client, Request tries the token's
+// endpoints in order. A server must present a certificate that chains to the root pinned by the
 // token.
 func Request(ctx context.Context, env authn.Env, token certs.Token, b admintypes.RequestBody) (*admintypes.SignAnswer, error) {
 	c := New(Options{Endpoints: token.Endpoints, Env: env})

@@ -48,10 +48,10 @@ type RevokeAnswer struct {
 
 // Connected lists the certificates that have open connections to the members.
 type Connected struct {
-	// Certificates holds the connections by CA and serial number. Between members, the CA is
-	// identified by the digest of the issuer's key.
+	// Certificates holds the connections by CA and serial number. In requests between members, the
+	// CA is identified by the digest of the issuer's key.
 	Certificates map[string]map[string][]pkitypes.Connections `json:"certificates"`
-	// Missing maps each member that did not report its connections to the reason.
+	// Missing maps each member that did not report its connections to the cause of the failure.
 	Missing map[string]string `json:"missing,omitempty"`
 }
 
@@ -67,7 +67,7 @@ type RevokeCredentialBody struct {
 // GrantBody is the request to create a grant for a CA.
 type GrantBody struct {
 	To     string          `json:"to"`
-	Client bool            `json:"client,omitempty"` // To is the common name of a client certificate; otherwise the response contains a token
+	Client bool            `json:"client,omitempty"` // if true, To is the common name of a client certificate; if false, the response contains a token
 	CFSSL  bool            `json:"cfssl,omitempty"`  // return a cfssl auth key instead of a token
 	OIDC   *idtoken.Issuer `json:"oidc,omitempty"`   // holders present tokens from this issuer; the response contains no secret
 	Limits certs.Limits    `json:"limits"`

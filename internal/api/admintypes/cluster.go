@@ -48,8 +48,8 @@ type JoinClusterRequest struct {
 // JoinedAnswer describes a member that has moved to another cluster.
 type JoinedAnswer struct {
 	Left    string `json:"left"`    // the cluster that the member left
-	Cluster string `json:"cluster"` // the cluster that it joined
-	Member  string `json:"member"`  // its member ID in the new cluster
+	Cluster string `json:"cluster"` // the cluster that the member joined
+	Member  string `json:"member"`  // the member's ID in the new cluster
 }
 
 // UpgradeInfo describes an upgrade in progress. Level is 0 if there is none.
@@ -57,7 +57,7 @@ type UpgradeInfo struct {
 	Level   uint32     `json:"level,omitempty"`   // the new feature level
 	Until   *time.Time `json:"until,omitempty"`   // members can be downgraded until this time
 	Waiting []string   `json:"waiting,omitempty"` // IDs of members that have not announced support for the level
-	Names   []string   `json:"names,omitempty"`   // their names, in the same order; empty for a member that has never started
+	Names   []string   `json:"names,omitempty"`   // names of the members in Waiting, in the same order; empty for a member that has never started
 }
 
 // UpgradeStatus contains the current feature level and any upgrade in progress.

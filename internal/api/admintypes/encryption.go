@@ -4,16 +4,16 @@ package admintypes
 type EncryptionStatus struct {
 	Declared bool   `json:"declared"`         // whether a configuration was ever declared
 	InForce  int64  `json:"inForce"`          // revision of the active configuration, or 0 if there is none
-	Member   string `json:"member,omitempty"` // the member that declared it
+	Member   string `json:"member,omitempty"` // the member that declared the active configuration
 	Members  int    `json:"members"`          // number of members that declare a configuration
 	Same     int    `json:"same"`             // number of members that declare the active configuration
-	Prefix   string `json:"prefix,omitempty"` // prefix of the keys that it covers
+	Prefix   string `json:"prefix,omitempty"` // key prefix to which the configuration applies
 	Failure  string `json:"failure,omitempty"`
 }
 
 // StepRequest is the request for one step of an audit or re-encryption. The step starts at the key
-// From, or at the first key if From is empty. It reads at Revision, or at the latest revision if
-// Revision is 0.
+// From, or at the first key if From is empty. The step reads at Revision, or at the latest revision
+// if Revision is 0.
 type StepRequest struct {
 	From     []byte `json:"from,omitempty"`
 	Revision int64  `json:"revision,omitempty"`

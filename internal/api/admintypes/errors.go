@@ -9,8 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// ErrNoFormer means that there is no previous cluster to forget. Its kind makes clients try the
-// next member, because in earlier releases only the member that performed the failover knows the
+// ErrNoFormer means that there is no previous cluster to forget. The error kind causes clients to
+// try the next member. In earlier releases, only the member that performed the failover records the
 // previous cluster.
 var ErrNoFormer = fault.New(fault.Unavailable, "this member waits for no former cluster")
 

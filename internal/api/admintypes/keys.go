@@ -25,7 +25,7 @@ type KeyAnswer struct {
 type GossipRotation struct {
 	Agents int      `json:"agents"`           // number of agents that use the new key
 	Away   []string `json:"away,omitempty"`   // agents that did not respond
-	Former int      `json:"former,omitempty"` // number of previous keys kept for those agents
+	Former int      `json:"former,omitempty"` // number of previous keys kept for the agents in Away
 }
 
 // RecoveryAnswer contains a recovery code, which is a secret.

@@ -27,7 +27,7 @@ const (
 )
 
 // HeaderCurrent is set on a CRL response if the member has a leader and its cluster has not been
-// replaced in a failover. Without it, the CRL may be missing recent revocations.
+// replaced in a failover. If the header is absent, the CRL may be missing recent revocations.
 const HeaderCurrent = "Holdfast-Current"
 
 // QueryPresent requests the CRL of the current signing key, even at a URL that appears in

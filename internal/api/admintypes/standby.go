@@ -1,6 +1,6 @@
 package admintypes
 
-// ForgetRequest names a standby that is permanently gone.
+// ForgetRequest identifies a standby that has been permanently removed.
 type ForgetRequest struct {
 	Standby string `json:"standby"`
 }
@@ -23,5 +23,5 @@ type ReadOnlyChange struct {
 	On        bool
 	Successor string // if On, the cluster to fail over to
 	Force     bool   // if not On, proceed even if the successor responds
-	Withdraw  string // if not On, proceed only if this names the successor, which is abandoning its failover
+	Withdraw  string // if not On, proceed only if Withdraw matches the successor, which is aborting its failover
 }

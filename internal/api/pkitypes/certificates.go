@@ -12,11 +12,11 @@ type IssuedInfo struct {
 	Subject   string     `json:"subject"`
 	Names     []string   `json:"names,omitempty"`
 	Profile   string     `json:"profile"`
-	Member    string     `json:"member,omitempty"` // the member that holds the certificate, or whose host does
+	Member    string     `json:"member,omitempty"` // the member that holds the certificate or on whose host the certificate is stored
 	NotBefore time.Time  `json:"notBefore"`
 	NotAfter  time.Time  `json:"notAfter"`
 	By        string     `json:"by"`
-	Grant     string     `json:"grant,omitempty"` // ID of the grant under which it was issued
+	Grant     string     `json:"grant,omitempty"` // ID of the grant under which the certificate was issued
 	RevokedAt *time.Time `json:"revokedAt,omitempty"`
 	Reason    string     `json:"reason,omitempty"`
 	RevokedBy string     `json:"revokedBy,omitempty"`
@@ -68,7 +68,7 @@ type Credential struct {
 	Renewable bool      `json:"renewable,omitempty"`
 	Member    string    `json:"member,omitempty"` // the member whose host holds the credential
 	Serial    string    `json:"serial,omitempty"` // serial number of a standby's admin certificate
-	Shared    bool      `json:"shared,omitempty"` // every member can read its secret
+	Shared    bool      `json:"shared,omitempty"` // whether every member can read the credential's secret
 }
 
 // CredentialQuery selects credentials. The zero value selects all credentials except the
@@ -76,7 +76,7 @@ type Credential struct {
 type CredentialQuery struct {
 	Kind   string
 	By     string   // the name of the creator
-	Admins []string // serial numbers of admin certificates; selects what they or their renewals created
+	Admins []string // serial numbers of admin certificates; selects credentials created with these certificates or their renewals
 	Shared bool     // select only credentials with Credential.Shared set
 	From   string   // CredentialPage.Next of the previous page
 }

@@ -4,8 +4,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// ErrTakenOver is returned to certificate holders after a failover. Its kind makes clients try
-// another address.
+// ErrTakenOver is returned to certificate holders after a failover. The error kind causes clients
+// to try another address.
 var ErrTakenOver = fault.New(fault.Unavailable, "another cluster has taken over from this cluster")
 
 // General errors of the CA.

@@ -11,8 +11,8 @@ import (
 // CheckInInterval is the interval at which a host checks in when nothing has changed.
 const CheckInInterval = time.Hour
 
-// CheckIn is a host's report of what it trusts. It is authenticated like a renewal, with Trusted in
-// place of the CSR.
+// CheckIn is a host's report of its installed trust anchors. A check-in is authenticated like a
+// renewal, with Trusted in place of the CSR.
 type CheckIn struct {
 	Certificate []byte `json:"certificate"` // DER
 	Trusted     []byte `json:"trusted"`     // Trust.Digest of the trust anchors that the host has stored
@@ -61,7 +61,8 @@ func (o Origin) Text() ([]byte, error) {
 	return append([]byte("# Renewal settings for this certificate. Renew it with `holdfast ca renew`, or automatically with `holdfast cert agent`. Not secret.\n"), text...), err
 }
 
-// Trust contains what a host needs to keep trusting a CA and the members. It is public.
+// Trust contains the trust anchors that a host needs to verify a CA and the members. The contents
+// are not secret.
 type Trust struct {
 	CA    string   `json:"ca"`    // PEM trust anchors for relying parties, as in ca.pem
 	Roots []string `json:"roots"` // see Origin.Roots
@@ -72,12 +73,12 @@ type Trust struct {
 	// Deltas contains the names in Lists that also have a delta CRL.
 	Deltas []string `json:"deltas,omitempty"`
 	// Replaced contains the PEM-encoded certificates of previous generations of this CA. A
-	// certificate issued by one of them should be renewed now. They must not be used as trust
-	// anchors.
+	// certificate issued by a previous generation should be renewed immediately. The certificates
+	// in Replaced must not be used as trust anchors.
 	Replaced string `json:"replaced,omitempty"`
 
 	// The remaining fields tell the host how to reach the cluster. Earlier releases do not send
-	// them.
+	// these fields.
 
 	Cluster   string   `json:"cluster,omitempty"`
 	Members   []string `json:"members,omitempty"`   // see Origin.Roots
@@ -87,6 +88,6 @@ type Trust struct {
 	Ancestors []string `json:"ancestors,omitempty"` // IDs of the clusters from which this cluster failed over
 	Stale     bool     `json:"stale,omitempty"`     // the member has no leader, so this response may be out of date
 	TakenOver bool     `json:"takenOver,omitempty"` // this cluster has been replaced in a failover
-	Successor string   `json:"successor,omitempty"` // ID of the cluster that replaced it
+	Successor string   `json:"successor,omitempty"` // ID of the cluster that replaced this cluster
 	Dismissed []string `json:"dismissed,omitempty"` // lost successors, from which an admin has failed back to this cluster
 }

@@ -39,7 +39,7 @@ type Revoked struct {
 	At      time.Time `json:"at"`
 	Reason  string    `json:"reason"`
 	Already bool      `json:"already,omitempty"` // the certificate was already revoked
-	// Expired is true for a certificate that had expired but was still renewable. It is not added
-	// to a CRL.
+	// Expired is true for a certificate that had expired but was still renewable. An expired
+	// certificate is not added to a CRL.
 	Expired bool `json:"expired,omitempty"`
 }

@@ -8,8 +8,8 @@ import (
 // Phase is the phase of a CA rotation.
 type Phase string
 
-// The phases of a rotation, in order. Each step is one transaction, which the leader performs
-// automatically once it would not lock out any member or client.
+// The phases of a rotation, in order. Each step is one transaction. The leader performs a step
+// automatically once the step would not lock out any member or client.
 const (
 	Idle    Phase = ""        // no rotation is in progress
 	Staged  Phase = "staged"  // the next generation is trusted, but does not sign yet

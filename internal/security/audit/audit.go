@@ -1,11 +1,11 @@
 // Package audit implements each member's append-only audit log. The log records denied requests,
-// logins, and changes to permissions, keys and members. If configured, it also records reads and
+// logins, and changes to permissions, keys and members. The log can optionally record reads and
 // writes of keys.
 //
-// The package writes events in order to a chain of sealed streams, tells the caller when an event
-// is durable, and rotates the files. It reads and verifies the log, even while the log is being
-// written, and formats events as signed lines for export. Package core decides what is audited, and
-// package auditexport sends events to other hosts.
+// The package writes events in order to a chain of sealed streams, notifies the caller when an
+// event is durable, and rotates the files. The package also reads and verifies the log, even while
+// the log is being written, and formats events as signed lines for export. Package core decides
+// what is audited, and package auditexport sends events to other hosts.
 //
 // Events are numbered consecutively, even across restarts. Rotation removes only the oldest events,
 // so any other gap indicates tampering. An event never contains a value written by a user, but it
@@ -227,8 +227,8 @@ type batch struct {
 	last          bool // final batch before Close
 }
 
-// run is the writer goroutine. It writes all pending events as one frame, syncs once, and passes
-// the result to the callers of Commit.
+// run is the writer goroutine. The goroutine writes all pending events as one frame, syncs once,
+// and passes the result to the callers of Commit.
 func (r *Record) run() {
 	defer close(r.closed)
 	for range r.wake {
@@ -388,9 +388,9 @@ func (r *Record) startSegment() error {
 	return nil
 }
 
-// findEnd returns the end of the log and the next sequence number. It removes a file that a crash
-// left without any frame. After restarts, the newest files may contain no events, in which case the
-// sequence number comes from an earlier file.
+// findEnd returns the end of the log and the next sequence number. A file that contains no frames
+// after a crash is removed. After restarts, the newest files may contain no events, in which case
+// the sequence number comes from an earlier file.
 func (r *Record) findEnd(paths []string) (prev seal.PrevSegment, seq uint64, err error) {
 	for n := 1; ; n *= 2 {
 		prev, seq, err = r.findEndIn(paths[max(0, len(paths)-n):])
@@ -403,7 +403,8 @@ func (r *Record) findEnd(paths []string) (prev seal.PrevSegment, seq uint64, err
 	}
 }
 
-// findEndIn is like findEnd, but reads only the given files. seq is 0 if they contain no events.
+// findEndIn is like findEnd, but reads only the given files. seq is 0 if the files contain no
+// events.
 func (r *Record) findEndIn(paths []string) (prev seal.PrevSegment, seq uint64, err error) {
 	readers, stale, err := seal.OpenChain(r.o.FS, r.o.Ring, paths)
 	if err != nil {

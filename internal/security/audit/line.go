@@ -90,7 +90,7 @@ const (
 )
 
 // printable escapes all characters in JSON text that are not printable ASCII, because syslog may
-// alter or drop them.
+// alter or drop such characters.
 func printable(text []byte) []byte {
 	plain := func(c byte) bool { return c >= ' ' && c <= '~' }
 	clean := true

@@ -14,7 +14,7 @@ import (
 var ErrRotated = fault.New(fault.Unavailable, "old audit log files were removed during the read").WithHint("retry the read")
 
 // Reader reads the durable part of an audit log that is still being written, and verifies it as
-// Read does. It also detects a truncated log, because the Record knows how much it has written. A
+// Read does. A Reader also detects truncation, because the Record tracks the length of the log. A
 // Reader is not safe for concurrent use.
 type Reader struct {
 	record *Record
@@ -28,7 +28,7 @@ type Reader struct {
 }
 
 // Reader returns a Reader that starts at the given segment, or at the oldest segment if the given
-// one does not exist. The caller must close the Reader.
+// segment does not exist. The caller must close the Reader.
 func (r *Record) Reader(segment uint64) (*Reader, error) {
 	for attempt := 0; ; attempt++ {
 		paths, err := list(r.o.FS, r.o.Dir)
@@ -180,8 +180,8 @@ func (x *Reader) take(frame []byte) (list []Event, err error) {
 	return list, nil
 }
 
-// extend determines how far x.s may be read. If x.s is not the newest segment, its end is recorded
-// in the following segment.
+// extend determines how far x.s may be read. If x.s is not the newest segment, the end of x.s is
+// recorded in the following segment.
 func (x *Reader) extend() error {
 	end, _ := x.record.newest()
 	number := x.s.Segment()

@@ -12,8 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// Mark is a subscriber's read position in the audit log. It persists across restarts. Files that a
-// subscriber has not read are retained longer; see Options.MaxBytes.
+// Mark is a subscriber's read position in the audit log. The position persists across restarts.
+// Files that a subscriber has not read are retained longer; see Options.MaxBytes.
 type Mark struct {
 	Segment  uint64    `json:"segment"` // the file that holds the next event, or an earlier file
 	Seq      uint64    `json:"seq"`     // sequence number of the last event read
@@ -33,7 +33,7 @@ func markPath(o Options, subscriber string) string {
 }
 
 // readMarks loads the marks of all subscribers. If a mark is unreadable, the subscriber starts from
-// the beginning, because duplicate events are better than missed events.
+// the beginning, because duplicate events are preferable to missed events.
 func readMarks(o Options) map[string]Mark {
 	marks := map[string]Mark{}
 	for _, name := range o.Subscribers {

@@ -13,8 +13,8 @@ import (
 type Proof struct {
 	// Key returns the public key of an audit log, or nil if the key is unknown.
 	Key func(record string) ed25519.PublicKey
-	// Other counts the lines that contain no complete signed event. If such a line was an event,
-	// its sequence number shows up as missing.
+	// Other counts the lines that contain no complete signed event. The sequence number of a
+	// truncated event is reported as missing.
 	Other int
 
 	records map[string]*proven

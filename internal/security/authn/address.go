@@ -71,8 +71,8 @@ func (a *addressChecker) check(ctx context.Context, leaf *x509.Certificate, remo
 	return nil
 }
 
-// store caches k. If the cache is full, it evicts expired entries, or all entries if that is not
-// enough.
+// store caches k. If the cache is full, store evicts expired entries. If the cache is still full,
+// store clears the cache.
 func (a *addressChecker) store(key string, k lookup, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

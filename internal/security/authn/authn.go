@@ -1,12 +1,13 @@
-// Package authn authenticates connections, either mapping each to a Principal or rejecting it. It
-// is the only package that builds a tls.Config (see defaults.go) or reads the certificates that
-// peers present, and one of only two packages that create Principals.
+// Package authn authenticates connections, mapping each accepted connection to a Principal. This is
+// the only package that builds a tls.Config (see defaults.go) or reads the certificates that peers
+// present, and one of only two packages that create Principals.
 //
 // An Identity holds the TLS settings for one Side, taken from etcd's flags or from certificates
-// that Holdfast issued. It verifies peers and hot-reloads certificates, keys, CA bundles and CRLs.
-// A Gate accepts connections, limits concurrent handshakes, and hands each connection to the gRPC,
-// HTTP or peer server. The Registry tracks live connections so that a revocation can close them.
-// The package also schedules gRPC readers so that one busy connection cannot starve the others.
+// that Holdfast issued. The Identity verifies peers and hot-reloads certificates, keys, CA bundles
+// and CRLs. A Gate accepts connections, limits concurrent handshakes, and hands each connection to
+// the gRPC, HTTP or peer server. The Registry tracks live connections so that a revocation can
+// close them. The package also schedules gRPC readers so that one busy connection cannot starve the
+// others.
 //
 // Certificates are issued by package certs, permissions are checked by policy and core, and
 // passwords and tokens are handled by core. This package does not serve requests.
@@ -40,8 +41,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Side identifies the kind of traffic that a listener or an Identity handles. It determines which
-// principals connections get and how the listener is named in messages.
+// Side identifies the kind of traffic that a listener or an Identity handles. The side determines
+// which principals are assigned to connections and how the listener is named in messages.
 type Side uint8
 
 // Sides. The zero value is invalid.
@@ -51,7 +52,7 @@ const (
 	PeerSide           // member to member: etcd's peer URLs
 	MetricsSide        // health and metrics for monitoring
 	PublicSide         // `holdfast server` endpoints that need no client certificate; principals are policy.Nobody
-	SigningSide        // clients that use a named CA's certificate to request certificates from it; principals have no role
+	SigningSide        // certificate requests authenticated by a certificate from a named CA; principals have no role
 	DiscoverySide      // Consul's HTTP API
 	PKISide            // signed objects such as CRLs, served publicly in plaintext; principals are policy.Nobody
 )
@@ -104,12 +105,12 @@ type Config struct {
 	MaxVersion           string   // same values as MinVersion; empty means no limit
 
 	// RootsFile is a PEM bundle that is used only to verify servers, so clients need no
-	// certificate. It is mutually exclusive with TrustedCAFile, which verifies both servers and
-	// clients.
+	// certificate. RootsFile is mutually exclusive with TrustedCAFile, which verifies both servers
+	// and clients.
 	RootsFile string
 	// ServerName, if set, is the name that server certificates must contain instead of the dialed
-	// host. On the peer side, the certificates of connecting members must contain it too. AnyServer
-	// accepts any server whose certificate was issued by the CA.
+	// host. On the peer side, the certificates of connecting members must also contain ServerName.
+	// AnyServer accepts any server whose certificate was issued by the CA.
 	ServerName string
 	AnyServer  bool
 	// DialsOnly indicates that no listener uses this configuration, so Weaknesses omits findings
@@ -118,7 +119,7 @@ type Config struct {
 	// RefuseWeak rejects RSA keys shorter than 2048 bits and SHA-1 or MD5 signatures, both in local
 	// files and in peer certificates.
 	RefuseWeak bool
-	// Flag maps the name of an etcd client flag to the setting name that the user wrote, for use in
+	// Flag maps the name of an etcd client flag to the name of the user-facing setting, for use in
 	// messages. If nil, etcd's names are used.
 	Flag func(name string) string
 
@@ -130,9 +131,9 @@ type Issued struct {
 	Cluster uint64
 	Server  Pair // for incoming connections
 	Client  Pair // for outgoing connections; may be empty
-	// Previous, if set, is presented instead of Server to clients that trust a root from a file. It
-	// chains to the root that was in use before a rotation. It applies only to PublicSide and is
-	// never used to verify clients.
+	// Previous, if set, is presented instead of Server to clients that trust a root from a file.
+	// The certificate chains to the root that was in use before a rotation. Previous applies only
+	// to PublicSide and is never used to verify clients.
 	Previous Pair
 
 	// Issuers lists the only issuers that this side accepts, each with the role that its
@@ -144,11 +145,12 @@ type Issued struct {
 	// NoClientCert disables client certificates. It is allowed only on PublicSide.
 	NoClientCert bool
 	// Pinned reports whether the replicated state lists key (the SHA-256 of a SubjectPublicKeyInfo)
-	// as belonging to a current member. If so, the member's certificate is accepted even after it
-	// expires. Pinned applies to the peer side. If it is nil, no key is pinned.
+	// as belonging to a current member. A member certificate with a pinned key is accepted even
+	// after the certificate expires. Pinned applies only to the peer side. If Pinned is nil, no key
+	// is pinned.
 	Pinned func(member uint64, key [32]byte) bool
-	// Retired lists roots and member issuers that no longer sign certificates. Their certificates
-	// are still accepted for pinned keys.
+	// Retired lists roots and member issuers that no longer sign certificates. A certificate from a
+	// retired issuer is accepted only if the certificate's key is pinned.
 	Retired []*x509.Certificate
 }
 
@@ -186,16 +188,17 @@ type Env struct {
 	Registry *Registry
 	Resolver Resolver // required on the peer side when addresses are checked
 	// Revoked is called for each certificate of an accepted chain except the trust anchor, after
-	// the connection has been added to the registry. It should cost a single point read. An error
-	// rejects the connection. Nil means that the cluster has no revocations.
+	// the connection has been added to the registry. The function should perform at most one point
+	// read. If Revoked returns an error, the connection is rejected. If Revoked is nil, no
+	// revocation check is performed.
 	Revoked func(policy.Certificate) (bool, error)
-	// Removed reports whether a member has been removed from the cluster. Although its
-	// certificates are revoked, its peer connection is still passed on, without a principal (see
-	// Live.Removed), so that the member can be notified of its removal. If nil, removed members are
-	// not notified.
+	// Removed reports whether a member has been removed from the cluster. The certificates of a
+	// removed member are revoked. The member's peer connection is nevertheless accepted without a
+	// principal (see Live.Removed), so that the member can be notified of its removal. If nil,
+	// removed members are not notified.
 	Removed func(member uint64) bool
 	// Accepted, if not nil, is called for each incoming connection that presents a client
-	// certificate. It must not block.
+	// certificate. The function must not block.
 	Accepted func(policy.Certificate)
 }
 

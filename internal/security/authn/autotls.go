@@ -17,10 +17,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// loadSelfSigned returns the auto-tls certificate. It reuses the stored certificate if that is
-// within the first two thirds of its lifetime and covers every host. Otherwise it generates and
-// stores a new certificate. If that fails, it returns an error, and a running Identity keeps its
-// current certificate.
+// loadSelfSigned returns the auto-tls certificate. The stored certificate is reused if it is within
+// the first two thirds of its lifetime and covers every host. Otherwise, loadSelfSigned generates
+// and stores a new certificate. On error, a running Identity keeps its current certificate.
 func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed bool, err error) {
 	store, name := i.config.AutoTLSStore, i.config.Side.String()+"-auto-tls.pem"
 	kept, loadErr := i.storedSelfSigned(store, name)

@@ -8,8 +8,9 @@ import (
 	"sync/atomic"
 )
 
-// conn wraps the socket of every accepted or dialed connection. A single goroutine owns it until
-// the handshake completes. After that, live, chain and identity are immutable.
+// conn wraps the socket of every accepted or dialed connection. A single goroutine owns the conn
+// until the handshake completes. After the handshake, the fields live, chain and identity are
+// immutable.
 type conn struct {
 	net.Conn
 	registry *Registry
@@ -101,8 +102,8 @@ func PeerIdentity(c net.Conn) (cluster, member uint64, ok bool) {
 	return own.cluster, own.live.Member, true
 }
 
-// Unrenewed reports whether the peer is a member that presented an expired certificate and has no
-// newer key in the Raft log yet.
+// Unrenewed reports whether the peer is a member that presented an expired certificate and whose
+// new key has not yet been committed to the Raft log.
 func Unrenewed(c net.Conn) bool {
 	own, ok := underlying(c)
 	return ok && own.live.Expired && own.identity.current.Load().pinned(own.chain[0])

@@ -151,7 +151,7 @@ func (r *revocations) warnings(anchors []*x509.Certificate, now time.Time) []str
 		switch {
 		case named && !signed:
 			out = append(out, fmt.Sprintf("the CRL of %q is ignored: it is not signed by the CA of that name", l.list.Issuer))
-		case !named && len(l.serials) > 0: // an empty CRL, such as a root's, has no effect anyway
+		case !named && len(l.serials) > 0: // an empty CRL, such as the root CRL, has no effect
 			out = append(out, fmt.Sprintf("the CRL of %q has no CA in the bundle: it applies only to certificates that are presented together with that issuer", l.list.Issuer))
 		}
 		if end := l.list.NextUpdate; !end.IsZero() && now.After(end) {
@@ -163,7 +163,7 @@ func (r *revocations) warnings(anchors []*x509.Certificate, now time.Time) []str
 }
 
 // mergeNewer returns the CRLs of next. If old has a newer CRL from the same signer, mergeNewer
-// keeps that CRL instead and returns a note for the log.
+// keeps the newer CRL and returns a note for the log.
 func mergeNewer(old, next *revocations, anchors []*x509.Certificate) (*revocations, []string) {
 	if old == nil || next == nil {
 		return next, nil
@@ -204,9 +204,9 @@ func delta(l *x509.RevocationList) bool {
 	return false
 }
 
-// older reports whether the first CRL is older than the second, meaning that its number or date is
-// lower and neither is higher. A CA that has lost its counter restarts with a low number and the
-// current date, so such a CRL is not considered older.
+// older reports whether the first CRL is older than the second. A CRL is older if its number or
+// date is lower and neither value is higher. A CRL with a lower number but a later date is not
+// older, because the CA may have reset its CRL counter.
 func older(a, than *x509.RevocationList) bool {
 	number := 0
 	if a.Number != nil && than.Number != nil {

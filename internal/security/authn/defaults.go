@@ -43,7 +43,7 @@ func serverConfig(now func() time.Time, s settings, m *material, protocols []str
 		CipherSuites:           s.suites,
 		Certificates:           m.server,
 		ClientAuth:             auth,
-		ClientCAs:              m.anchors, // only to tell the client which issuers are accepted
+		ClientCAs:              m.anchors, // used only to advertise the accepted issuers to the client
 		NextProtos:             protocols,
 		SessionTicketsDisabled: true,
 	}
@@ -51,7 +51,7 @@ func serverConfig(now func() time.Time, s settings, m *material, protocols []str
 
 // clientConfig builds the configuration of one outgoing connection. verify is installed as
 // VerifyConnection and replaces Go's built-in verification, which would run before the chain size
-// check and would not see reloaded files.
+// check and would ignore reloaded files.
 func clientConfig(now func() time.Time, s settings, m *material, verify func(tls.ConnectionState) error) *tls.Config {
 	c := &tls.Config{
 		Time:                   now,

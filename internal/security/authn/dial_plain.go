@@ -13,7 +13,7 @@ type PlainTarget struct {
 
 // DialPlain connects to a peer without TLS, as `holdfast etcd` does for http peer URLs. Neither end
 // is authenticated, so any server at that address is treated as a member. The cluster's status
-// reports this as an insecure setting.
+// reports plaintext peer traffic as an insecure setting.
 func DialPlain(ctx context.Context, dialer *net.Dialer, t PlainTarget) (net.Conn, error) {
 	if dialer == nil {
 		dialer = &net.Dialer{}

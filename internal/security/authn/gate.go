@@ -35,26 +35,28 @@ type GateOptions struct {
 	Routes Routes
 	TLS    *Identity // nil disables TLS on this socket
 	Plain  bool      // accept plaintext; if TLS is also set, the first byte of a connection selects the mode
-	// Open is set by `holdfast etcd`. A client without a certificate is then policy.Anonymous
-	// instead of policy.Nobody, so it has all permissions while authentication is disabled, as in
-	// etcd. On the peer side, every accepted connection is treated as a member.
+	// Open is set by `holdfast etcd`. If Open is true, a client without a certificate is
+	// policy.Anonymous instead of policy.Nobody. Anonymous clients have all permissions while
+	// authentication is disabled, as in etcd. On the peer side, every accepted connection is
+	// treated as a member.
 	Open bool
-	// RequestCert reports whether to request an optional client certificate. It applies only to the
-	// public side. The gate does not verify the certificate or derive a principal from it; see
-	// UnverifiedCertFromContext. If nil, no certificate is requested.
+	// RequestCert reports whether to request an optional client certificate. RequestCert applies
+	// only to the public side. The gate does not verify the certificate or derive a principal from
+	// it; see UnverifiedCertFromContext. If nil, no certificate is requested.
 	RequestCert func(context.Context) bool
 	Registry    *Registry
 	Log         *slog.Logger
 	Now         func() time.Time
 
 	// Refused, if not nil, is called for every rejected handshake, with or without a certificate,
-	// so that it can be audited. Unauthenticated clients can trigger any number of calls.
+	// so that the rejection can be audited. Unauthenticated clients can trigger any number of
+	// calls.
 	Refused func(Refusal)
 
 	MaxHandshakes, MaxHandshakesPerAddress int // default to 512 and 128
-	// MaxConnections limits the open connections on this socket. It defaults to 512 on the public
-	// side and to unlimited elsewhere. Any client can connect to the public side and could
-	// otherwise exhaust the file descriptors that the other ports need.
+	// MaxConnections limits the open connections on this socket. The default is 512 on the public
+	// side and unlimited on other sides. The limit prevents unauthenticated clients from exhausting
+	// the file descriptors of the process.
 	MaxConnections int
 }
 
@@ -138,13 +140,13 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 // that is not in Routes is already closed.
 func (g *Gate) GRPC() net.Listener { return g.routes[0] }
 
-// Web returns the listener for an http.Server that uses ConnContext. It receives HTTP/1.1
+// Web returns the listener for an http.Server that uses ConnContext. The listener receives HTTP/1.1
 // connections, and HTTP/2 connections from clients that also offer http/1.1. The handler must pass
 // requests with content type application/grpc to the gRPC server's ServeHTTP.
 func (g *Gate) Web() net.Listener { return g.routes[1] }
 
-// Peer returns the listener for the peer transport. The dialing side must send first. Its first
-// byte must not be a capital letter, which would be mistaken for an HTTP method.
+// Peer returns the listener for the peer transport. The dialing side must send first. The first
+// byte must not be an uppercase letter, or the connection is detected as HTTP.
 func (g *Gate) Peer() net.Listener { return g.routes[2] }
 
 // Agent returns the listener for the agent RPC.
@@ -183,8 +185,8 @@ func plaintextRisk(side Side, unix bool) string {
 	return "an attacker on the network can read and modify all traffic"
 }
 
-// Serve accepts connections until Close is called or the socket fails permanently. It returns nil
-// after Close. In either case the caller must call Close, which waits for running handshakes.
+// Serve accepts connections until Close is called or the socket fails permanently. Serve returns
+// nil after Close. The caller must always call Close, which waits for running handshakes.
 func (g *Gate) Serve() error {
 	g.mu.Lock()
 	if g.stopped {
@@ -208,8 +210,8 @@ func (g *Gate) Serve() error {
 			if errors.Is(err, net.ErrClosed) {
 				return fmt.Errorf("%s socket %s: %w", g.options.Side, g.Addr(), err)
 			}
-			// The process is out of file descriptors, or the client has already disconnected.
-			// Neither is fatal.
+			// The process is out of file descriptors, or the client has already disconnected. Both
+			// errors are temporary.
 			g.options.Log.Warn("cannot accept a connection", "side", g.options.Side.String(), "error", err)
 			wait.For(g.ctx, backoff.Delay(failures))
 			failures++
@@ -235,8 +237,8 @@ func (g *Gate) Serve() error {
 
 var errOverflow = errors.New("too many connections are waiting for their handshake")
 
-// rejectIfFull closes c and returns true if the connection limit has been reached. Otherwise it
-// counts c as open.
+// rejectIfFull closes c and returns true if the connection limit has been reached. Otherwise,
+// rejectIfFull increments the count of open connections.
 func (g *Gate) rejectIfFull(c *conn) bool {
 	if g.options.MaxConnections <= 0 {
 		return false
@@ -437,7 +439,7 @@ func (g *Gate) principal(p *verifiedPeer, to *route) policy.Principal {
 
 // checkRoute rejects a certificate that is valid but not intended for the chosen protocol. On a
 // port shared by members and agents, an issued certificate is valid for only one of the two
-// protocols. If Config.ServerName is set, that name distinguishes servers from agents.
+// protocols. If Config.ServerName is set, the server name distinguishes servers from agents.
 func (g *Gate) checkRoute(p *verifiedPeer, to *route) error {
 	if g.options.Routes&ServePeer == 0 {
 		return nil

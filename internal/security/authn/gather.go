@@ -11,8 +11,8 @@ import (
 const recordBytes = 16 << 10
 
 // coalescingConn is a TLS connection that sends all records of a Write in one system call.
-// crypto/tls makes one call per record, which accounts for a fifth of the cost of a list response
-// or a large batch of events.
+// crypto/tls makes one system call per record, which accounts for 20% of the cost of sending a list
+// response or a large batch of events.
 type coalescingConn struct {
 	net.Conn
 	below *conn
@@ -52,9 +52,9 @@ func (g *coalescingConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close interrupts a write that is blocked on the client. crypto/tls does this only for writes that
-// it knows are in progress. Otherwise it first sends an alert, which would block behind the
-// buffered records.
+// Close interrupts a write that is blocked on the client. crypto/tls interrupts only its own
+// in-progress writes. If no such write exists, crypto/tls first sends an alert, which would block
+// behind the buffered records.
 func (g *coalescingConn) Close() error {
 	if g.state.Swap(gatherClosed) == gatherWriting {
 		return g.below.Close()
@@ -63,7 +63,7 @@ func (g *coalescingConn) Close() error {
 }
 
 // records buffers the records that TLS writes to a socket. The reading goroutine may also write an
-// alert or a key update, and those writes stay in order.
+// alert or a key update. The order of all writes is preserved.
 type records struct {
 	mu      sync.Mutex // held while writing to the socket
 	pending *[]byte    // nil when not buffering

@@ -13,9 +13,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// Identity is the current TLS state of one side: its certificates, trusted CAs and CRLs. It reloads
-// files that have changed, checking them on each Tick and, at most once per second, during
-// handshakes. It is safe for concurrent use.
+// Identity is the current TLS state of one side: its certificates, trusted CAs and CRLs. Modified
+// files are reloaded on each Tick and, at most once per second, during handshakes. An Identity is
+// safe for concurrent use.
 type Identity struct {
 	config   Config
 	env      Env
@@ -31,7 +31,7 @@ type Identity struct {
 	lastAutoTLSError string
 }
 
-// New reads the files that config names. It returns an error if config or a file is invalid.
+// New reads the files specified in config. It returns an error if config or a file is invalid.
 func New(config Config, env Env) (*Identity, error) {
 	s, err := config.check()
 	if err != nil {
@@ -151,7 +151,7 @@ func (i *Identity) firstReadLocked(now time.Time) error {
 }
 
 // Tick reloads changed files, renews the self-signed certificate when it is due, and closes
-// connections that would no longer be accepted. Call it about once per second.
+// connections that would no longer be accepted. Tick should be called about once per second.
 func (i *Identity) Tick(now time.Time) {
 	i.mu.Lock()
 	changed := i.reloadLocked(now)
@@ -161,8 +161,8 @@ func (i *Identity) Tick(now time.Time) {
 	}
 }
 
-// fresh returns the TLS material for a handshake. It first reloads changed files, unless they were
-// checked within the last second.
+// fresh returns the TLS material for a handshake. Modified files are reloaded first, unless the
+// files were checked within the last second.
 func (i *Identity) fresh() *material {
 	if len(i.parts) > 0 && i.mu.TryLock() {
 		now, changed := i.env.Now(), false

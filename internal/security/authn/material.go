@@ -29,8 +29,8 @@ type material struct {
 	memberIssuers  *x509.CertPool // current and retired member issuers, for pinned keys
 }
 
-// fileGroup is a group of files that are loaded together. It records their sizes and modification
-// times only after a successful load, so a group that failed is retried on every check.
+// fileGroup is a group of files that are loaded together. File sizes and modification times are
+// recorded only after a successful load, so a failed load is retried on every check.
 type fileGroup struct {
 	what  string // name of the setting, for messages
 	files []string

@@ -45,9 +45,9 @@ func OutboundConfig(o Outbound, env Env) (*tls.Config, error) {
 	return config, nil
 }
 
-// SecureForeign performs a client TLS handshake on a connection to a server outside the cluster.
-// The server's certificate must be valid for t.Host unless o.SkipVerify is set. On error, the
-// caller must close the connection.
+// SecureForeign performs a client TLS handshake on a connection to an external server. The server's
+// certificate must be valid for t.Host unless o.SkipVerify is set. On error, the caller must close
+// the connection.
 func SecureForeign(ctx context.Context, c net.Conn, o Outbound, t Target, env Env) (net.Conn, error) {
 	config, err := OutboundConfig(o, env)
 	if err != nil {

@@ -21,8 +21,8 @@ var (
 //
 // Either the server's chain must end in a trusted root, or link certificates (see certs.NewLink)
 // must lead from a member issuer under a trusted root to the current member issuer. The chain is
-// verified for the host in address. The connection is not added to a shared registry, because it is
-// used for only one exchange.
+// verified for the host in address. The connection is not added to a shared registry, because the
+// connection is used for only one exchange.
 func DialPinned(ctx context.Context, env Env, address string, pins func(root []byte) bool) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -50,8 +50,8 @@ func DialPinned(ctx context.Context, env Env, address string, pins func(root []b
 }
 
 // followsLinks reports whether a ClientHello was sent by DialPinned, in this or an earlier release.
-// Such a client finds the current root through the link certificates and might no longer accept the
-// previous root. General-purpose clients differ in that they also offer TLS 1.2, HTTP/2, or more
+// DialPinned finds the current root through the link certificates and might no longer accept the
+// previous root. Unlike DialPinned, general-purpose clients also offer TLS 1.2, HTTP/2, or more
 // cipher suites.
 func followsLinks(hello *tls.ClientHelloInfo) bool {
 	return slices.Equal(hello.SupportedVersions, []uint16{tls.VersionTLS13}) && slices.Equal(hello.SupportedProtos, []string{protocolHTTP}) && len(hello.CipherSuites) <= 3

@@ -41,8 +41,8 @@ type Reader interface {
 	Closed() bool
 }
 
-// ReaderFromContext returns the connection of a request. It works in the same handlers as
-// PrincipalFromContext and returns nil elsewhere.
+// ReaderFromContext returns the connection of a request. ReaderFromContext returns nil outside the
+// handlers that PrincipalFromContext supports.
 func ReaderFromContext(ctx context.Context) Reader {
 	if c, ok := ctx.Value(connKey{}).(*conn); ok {
 		return c
@@ -64,7 +64,7 @@ func SubjectFromContext(ctx context.Context) (name pkix.Name, ok bool) {
 
 // UnverifiedCertFromContext returns the certificate that the client presented on the public side,
 // or nil. The client has proved possession of the key, but the certificate has not been verified.
-// The caller must verify it before use.
+// The caller must verify the certificate before use.
 func UnverifiedCertFromContext(ctx context.Context) *x509.Certificate {
 	if c, ok := ctx.Value(connKey{}).(*conn); ok {
 		return c.unverifiedCert
@@ -86,8 +86,8 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 }
 
 // PrincipalFromContext returns the caller's principal in the handlers of a gRPC server that uses
-// Credentials or an HTTP server that uses ConnContext. Elsewhere it returns the zero Principal,
-// which has no permissions.
+// Credentials or an HTTP server that uses ConnContext. In any other context, PrincipalFromContext
+// returns the zero Principal, which has no permissions.
 func PrincipalFromContext(ctx context.Context) policy.Principal {
 	if p, ok := ctx.Value(principalKey{}).(policy.Principal); ok {
 		return p
@@ -100,8 +100,8 @@ func PrincipalFromContext(ctx context.Context) policy.Principal {
 	return policy.Principal{}
 }
 
-// Credentials returns the transport credentials for a gRPC server behind a gate. They reuse the
-// result of the gate's handshake and reject connections that did not come through a gate.
+// Credentials returns the transport credentials for a gRPC server behind a gate. The credentials
+// reuse the result of the gate's handshake and reject connections that did not come through a gate.
 func Credentials() credentials.TransportCredentials { return gateCredentials{} }
 
 type gateCredentials struct{}

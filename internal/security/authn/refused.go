@@ -9,8 +9,8 @@ import (
 )
 
 // refusalLog logs one line per rejected connection, limited to refusalsPerSecond so that
-// unauthenticated clients cannot fill the disk. The next line that is logged reports how many were
-// suppressed.
+// unauthenticated clients cannot fill the disk. The next log line reports the number of suppressed
+// lines.
 type refusalLog struct {
 	log       *slog.Logger
 	now       func() time.Time

@@ -57,8 +57,8 @@ func (r *Registry) CutAll(match func(Live) bool) int {
 }
 
 // cutExpired implements CloseExpired and returns the connections that it closed. Member connections
-// stay open, because members use them to renew their certificates. The call is cheap unless a
-// certificate has expired.
+// stay open, because members need these connections to renew their certificates. The call is
+// inexpensive unless a certificate has expired.
 func (r *Registry) cutExpired(now time.Time) (cut []Live) {
 	var victims []*conn
 	r.mu.Lock()

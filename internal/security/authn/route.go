@@ -71,8 +71,8 @@ func (r *route) deliver(ctx context.Context, c net.Conn) error {
 func (g *Gate) serves(r Routes) bool { return g.options.Routes&r != 0 }
 
 // protocols returns the ALPN protocols that the gate supports, given the client's offer. Streams
-// are not translated, so the server behind the gate receives whatever protocol the client speaks.
-// HTTP/1.1 is preferred for streams because every web server understands it.
+// are not translated, so the server behind the gate receives the client's protocol unchanged.
+// HTTP/1.1 is preferred for streams because every web server supports HTTP/1.1.
 func (g *Gate) protocols(offered []string) []string {
 	switch {
 	case g.serves(ServeStream) && slices.Contains(offered, protocolHTTP):
@@ -120,7 +120,7 @@ const (
 )
 
 // plainRoute selects the route for a plaintext connection. If the gate has several routes, the
-// first bytes of the connection decide.
+// protocol is detected from the first bytes of the connection.
 func (g *Gate) plainRoute(ctx context.Context, c *conn) (*route, error) {
 	switch g.options.Routes {
 	case ServeGRPC:

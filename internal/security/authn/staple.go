@@ -19,8 +19,8 @@ func (i *Identity) Staple(leaf *x509.Certificate, answer []byte, until time.Time
 	i.staple.Store(&staple{leaf, answer, until})
 }
 
-// stapled returns the server certificate of m with its OCSP response. It omits a response that is
-// expired or for another certificate, because strict clients would reject it.
+// stapled returns the server certificate of m with its OCSP response. An expired or mismatched OCSP
+// response is omitted, because strict clients would reject the handshake.
 func (i *Identity) stapled(m *material) []tls.Certificate {
 	s := i.staple.Load()
 	if s == nil || !s.leaf.Equal(m.server[0].Leaf) || !i.env.Now().Before(s.until) {

@@ -10,12 +10,12 @@ import (
 )
 
 // yieldingConn wraps a gRPC connection so that its reader yields the processor after a number of
-// frames, or sooner if many goroutines are runnable. It must be used only by the goroutine that
-// reads the connection.
+// frames, or sooner if many goroutines are runnable. A yieldingConn must be used only by the
+// goroutine that reads the connection.
 //
 // A frame of a few bytes can start a goroutine. A reader that always finds more frames would start
 // thousands of goroutines before any of them runs, which consumes memory and starves other
-// connections. A client could cause this by rapidly opening and resetting streams.
+// connections. A client could trigger this starvation by rapidly opening and resetting streams.
 type yieldingConn struct {
 	net.Conn
 	queue *runQueue
@@ -41,7 +41,8 @@ func newYieldingConn(c net.Conn) *yieldingConn {
 	return &yieldingConn{Conn: c, queue: queue, yield: runtime.Gosched, left: uint32(len(http2Preface))}
 }
 
-// Read reads from the connection. If enough frames have been read, it yields first.
+// Read reads from the connection. If the frame limit has been reached, Read first yields the
+// processor.
 func (t *yieldingConn) Read(b []byte) (int, error) {
 	if t.frames-t.lastCheck >= framesPerCheck {
 		if t.lastCheck = t.frames; t.frames >= framesPerTurn || t.queue.long() {
@@ -59,9 +60,9 @@ func (t *yieldingConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// runQueue reports whether unusually many goroutines are waiting for a processor. If readers
-// yielded frequently even when the queue is short, small requests would take 10% longer, because
-// fewer responses would be written together.
+// runQueue reports whether unusually many goroutines are waiting for a processor. Frequent yielding
+// with a short run queue would increase the latency of small requests by 10%, because fewer
+// responses would be batched.
 type runQueue struct {
 	start     time.Time
 	lastCheck atomic.Int64 // nanoseconds after start

@@ -13,8 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// verifiedPeer is the peer's identity according to its verified chain. It can be trusted only after
-// the handshake completes.
+// verifiedPeer is the peer's identity according to its verified chain. The identity can be trusted
+// only after the handshake completes.
 type verifiedPeer struct {
 	chain           []*x509.Certificate // from leaf to anchor
 	names           []policy.Certificate
@@ -106,10 +106,10 @@ func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x5
 	return p, nil
 }
 
-// verifyLate verifies a connection between two members when one of them has been offline for a long
+// verifyLate verifies a connection between two members when one member has been offline for a long
 // time. The returning member presents a certificate that has expired or comes from a retired
-// issuer, which is accepted because its key is pinned. In the other direction, the returning member
-// finds the current issuer through the link certificates in its peer's chain.
+// issuer. The certificate is accepted because its key is pinned. The returning member finds the
+// current issuer through the link certificates in its peer's chain.
 func (m *material) verifyLate(presented []*x509.Certificate, now time.Time, opts x509.VerifyOptions) [][]*x509.Certificate {
 	leaf := presented[0]
 	if m.pinned(leaf) {

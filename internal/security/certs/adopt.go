@@ -10,8 +10,8 @@ import (
 )
 
 // CheckImported validates the chain of an imported CA, which starts with the CA's own certificate.
-// Unlike CheckChain, it accepts a CA certificate without keyUsage, because `openssl req -x509`
-// creates such certificates and they are already in use.
+// Unlike CheckChain, CheckImported accepts a CA certificate without keyUsage, because `openssl req
+// -x509` creates CA certificates without keyUsage.
 func CheckImported(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) error {
 	if KindOf(key) == "" {
 		return ErrBadChain.WithHint("a CA key must be RSA or ECDSA; use your existing CA to sign a new intermediate CA instead (holdfast ca init NAME --mode external)")
@@ -32,14 +32,15 @@ func CheckImported(now time.Time, chain []*x509.Certificate, key crypto.PublicKe
 }
 
 // SignedBy reports whether issuer signed c. SHA-1 signatures are accepted, because the function
-// determines a certificate's origin, not whether to trust it.
+// only identifies the issuer and makes no trust decision.
 func SignedBy(c, issuer *x509.Certificate) bool {
 	return (bytes.Equal(c.RawIssuer, issuer.RawSubject) || SameName(c.RawIssuer, issuer.RawSubject)) &&
 		issuer.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
 }
 
 // NewRenewalRequest creates a CSR that asks the parent CA to renew a CA's certificate. The subject
-// is copied byte for byte, because issued certificates refer to their issuer by those bytes.
+// is copied byte for byte, because issued certificates identify their issuer by the encoded
+// subject.
 func NewRenewalRequest(src Source, key crypto.Signer, own *x509.Certificate) ([]byte, error) {
 	extensions, err := requestExtensions()
 	if err != nil {
@@ -70,7 +71,7 @@ func Classify(c *x509.Certificate) (profile string, names []string) {
 }
 
 // FitsAnchor reports whether OpenSSL would accept an anchor created for issuer as the issuer of c.
-// That is not the case if c refers to the serial number of its issuer's certificate.
+// OpenSSL rejects the anchor if c identifies its issuer by serial number.
 func FitsAnchor(c, issuer *x509.Certificate) bool {
 	anchor := *issuer
 	anchor.SerialNumber = new(big.Int).Not(issuer.SerialNumber)

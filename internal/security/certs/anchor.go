@@ -10,7 +10,7 @@ import (
 
 // NewAnchor creates a self-signed trust anchor for an intermediate CA, with the CA's name, key,
 // constraints and validity period. Clients that trust the anchor accept only certificates issued by
-// that CA. This also works for clients such as OpenSSL that require a root.
+// that CA. The anchor is also accepted by clients that require a self-signed root, such as OpenSSL.
 func NewAnchor(src Source, own *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {
 	return newAnchor(src, own, key, 0)
 }

@@ -1,19 +1,20 @@
 // Package certs creates certificates, CRLs and join tokens, using pure functions over a
 // crypto.Signer.
 //
-// It defines the contents of every certificate that Holdfast issues: roots, one issuer per role,
-// named CAs, and leaves described by a Profile or Form. It also checks CSRs against policies and
-// handles the text formats of PEM, names and URIs. Package authority stores keys, permissions and
-// the record of issued certificates. Package authn verifies presented certificates.
+// The package defines the contents of every certificate that Holdfast issues: roots, one issuer per
+// role, named CAs, and leaves described by a Profile or Form. The package also checks CSRs against
+// policies and handles the text formats of PEM, names and URIs. Package authority stores keys,
+// permissions and the record of issued certificates. Package authn verifies presented certificates.
 //
 // The package uses no clock, random source, goroutines or files of its own. A Source supplies the
 // time and random bytes. The profile, the policy and the caller determine a certificate's contents.
-// Only the public key is taken from a CSR and, for named CAs, the subject and names that the policy
-// allows. No policy can allow a weak key, a CSR signed with a broken hash, or a CA certificate.
+// Only the public key is copied from a CSR. Named CAs also copy the subject and names that the
+// policy allows. No policy can allow a weak key, a CSR signed with a broken hash, or a CA
+// certificate.
 //
-// Each issuer serves one role, and its key usages invalidate certificates for any other role. For
-// example, no client accepts a server certificate from a client issuer. CAs that issue leaves have
-// path length 0. No certificate outlives its issuer.
+// Each issuer serves one role, and the issuer's extended key usages prevent its certificates from
+// being used in any other role. For example, no client accepts a server certificate from a client
+// issuer. CAs that issue leaves have path length 0. No certificate outlives its issuer.
 package certs
 
 import (
@@ -111,9 +112,9 @@ func NewIssuer(src Source, root Authority, role policy.Role, key crypto.PublicKe
 }
 
 // NewLink creates a link certificate, in which the previous member issuer cross-signs the key of
-// next, its successor. Only members accept links; for any other verifier, the path length is
-// exceeded. The link is valid as long as next, because a member may return after the issuer that it
-// knows has expired.
+// next, its successor. Only members accept link certificates. Other verifiers reject the link
+// because it violates the path length constraint. The link expires together with next, because a
+// member may reconnect after the previous issuer has expired.
 func NewLink(src Source, by Authority, next *x509.Certificate) (*x509.Certificate, error) {
 	if by.Role != policy.RoleMember {
 		return nil, ErrAuthority
@@ -171,8 +172,8 @@ func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by cryp
 		t.NotBefore = src.Now.Add(-Backdate)
 	}
 	// crypto/x509 omits the authority key identifier if subject and issuer are equal. During a
-	// rotation, two CAs share a name, and without the identifier OpenSSL would mistake one for the
-	// issuer of the other.
+	// rotation, two CAs share a name, and without the identifier OpenSSL would mistake one CA for
+	// the issuer of the other CA.
 	t.AuthorityKeyId = parent.SubjectKeyId
 	if t != parent {
 		if parent.NotAfter.Before(t.NotAfter) {

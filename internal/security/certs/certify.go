@@ -62,8 +62,8 @@ func (p *Policy) Certify(src Source, by Authority, o Order) (*Certificate, error
 	if out.Leaf, err = sign(src, t, by.Certificate, o.Request.PublicKey, by.Signer); err != nil {
 		return nil, err
 	}
-	// Catch usages that the parent certificates forbid, and name constraints that clients interpret
-	// differently.
+	// Detect usages that the parent certificates forbid, and name constraints that clients
+	// interpret differently.
 	if err := by.Paths.check(src.Now, o.Form, out.Leaf, above); err != nil {
 		return nil, ErrPolicy.WithHint("clients would reject the certificate, because it violates a constraint of the CA or of a parent CA: %v", err)
 	}
@@ -241,10 +241,10 @@ func (p *Policy) validity(now time.Time, life time.Duration) (begin, end time.Ti
 
 func extensionID(last int) asn1.ObjectIdentifier { return asn1.ObjectIdentifier{2, 5, 29, last} }
 
-// omittedExtensions returns notes on the CSR extensions that the profile does not allow. They are
-// ignored rather than rejected, because tools copy their whole configuration into a CSR. Only the
-// names are taken from the extensions. A request for a CA certificate is rejected, however, because
-// a leaf certificate would be useless to the requester.
+// omittedExtensions returns notes on the CSR extensions that the profile does not allow. Disallowed
+// extensions are ignored rather than rejected, because tools copy their whole configuration into a
+// CSR. Only the names are taken from the extensions. A request for a CA certificate is rejected,
+// however, because a leaf certificate would be useless to the requester.
 func omittedExtensions(csr *x509.CertificateRequest, f Form, usage x509.KeyUsage) (notes []string, err error) {
 	var beyond []string
 	for _, e := range csr.Extensions {

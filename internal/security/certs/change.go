@@ -46,8 +46,8 @@ func (p *Policy) values() (map[string]json.RawMessage, error) {
 	return values, json.Unmarshal(text, &values)
 }
 
-// ReissueProblem explains why the policy would not reissue a certificate unchanged. It returns ""
-// if the policy would.
+// ReissueProblem explains why the policy would not reissue a certificate unchanged. The result is
+// "" if the certificate can be reissued unchanged.
 func (p *Policy) ReissueProblem(now time.Time, issuer, leaf *x509.Certificate, form Form) string {
 	p = p.For(form.Name)
 	if life := leaf.NotAfter.Sub(leaf.NotBefore) - longBackdate; life > time.Duration(p.MaxLife) {

@@ -10,8 +10,8 @@ import (
 )
 
 // allowCommonName checks the common name of a server certificate that has no DNS name against the
-// policy's host patterns. In that case OpenSSL, GnuTLS and Java match the common name against the
-// dialed host.
+// policy's host patterns. If a certificate has no DNS name, OpenSSL, GnuTLS and Java match the
+// common name against the dialed host.
 func (p *Policy) allowCommonName(dn DN, n altNames, f Form) error {
 	host, ok := commonHost(dn, n)
 	if !ok || !slices.Contains(f.usages, x509.ExtKeyUsageServerAuth) {
@@ -36,7 +36,8 @@ func (p *Policy) allowCommonName(dn DN, n altNames, f Form) error {
 }
 
 // commonHost returns the common name and reports whether clients would match it against the dialed
-// host. They do so if there is no DNS name and the common name could be a host name.
+// host. Clients fall back to the common name if the certificate has no DNS name and the common name
+// is a valid host name.
 func commonHost(dn DN, n altNames) (string, bool) {
 	host := strings.TrimSuffix(dn.CommonName(), ".")
 	if len(n.dns) > 0 || host == "" {

@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// Constraints are the name constraints of a CA (RFC 5280 section 4.2.1.10). They are part of the
-// CA's certificate, so clients enforce them regardless of the CA's policy. Each constraint consists
-// of a kind and a name:
+// Constraints are the name constraints of a CA (RFC 5280 section 4.2.1.10). Name constraints are
+// part of the CA's certificate, so clients enforce the constraints regardless of the CA's policy.
+// Each constraint consists of a kind and a name:
 //
 //	dns:example.com        that host and its subdomains
 //	ip:10.0.0.0/8          addresses in that network
@@ -33,15 +33,15 @@ type Constraints struct {
 	copied []pkix.Extension // see SameConstraints
 }
 
-// SameConstraints returns the constraints for a certificate that replaces c. They are copied byte
-// for byte, because an external certificate may have constraints that cannot be expressed here,
-// such as directory names.
+// SameConstraints returns the constraints for a certificate that replaces c. The constraints are
+// copied byte for byte, because an external certificate may have constraints that Constraints
+// cannot represent, such as directory names.
 func SameConstraints(c *x509.Certificate) Constraints {
 	return Constraints{copied: slices.DeleteFunc(slices.Clone(c.Extensions), func(e pkix.Extension) bool { return !e.Id.Equal(extensionID(30)) })}
 }
 
 // Kinds of names in constraints. constraintTags maps them to GeneralName tags. Other kinds, such as
-// directory names, are known only by their tag.
+// directory names, are identified only by their tag.
 const (
 	kindEmail = "email"
 	kindDNS   = "dns"

@@ -12,8 +12,8 @@ import (
 )
 
 // KeyKinds returns the key types that a CA can have. Ed25519 is not included, because OpenSSL 1.0,
-// Docker Swarm and others do not accept it for a CA, and because it cannot sign a large CRL as a
-// stream.
+// Docker Swarm and other clients do not support Ed25519 CAs. Ed25519 also does not support
+// streaming signatures, which large CRLs require.
 func KeyKinds() []string { return []string{"p256", "p384", "p521", "rsa2048", "rsa3072", "rsa4096"} }
 
 // GenerateKeyOf generates a key of the given kind, which must be in KeyKinds.

@@ -237,8 +237,8 @@ func letters(s string) bool {
 }
 
 // encode returns the DER encoding of dn. Each field is a separate RDN and has the string type that
-// OpenSSL uses, because `openssl ca` also compares the types when the fields of a CSR must match
-// its own.
+// OpenSSL uses. The string type matters because `openssl ca` compares types when it matches a CSR's
+// subject against the CA's subject.
 func (dn DN) encode() ([]byte, error) {
 	seq := pkix.RDNSequence{}
 	for _, f := range dn {

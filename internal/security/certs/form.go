@@ -76,9 +76,9 @@ func FormNames() (names []string) {
 	return names
 }
 
-// encrypts reports whether the profile needs key encipherment. It is used by TLS 1.2 servers
-// without Diffie-Hellman and for email. RFC 5280 section 4.2.1.12 does not associate it with any
-// other usage.
+// encrypts reports whether the profile needs key encipherment. Key encipherment is used by TLS 1.2
+// servers without Diffie-Hellman and for email. RFC 5280 section 4.2.1.12 does not associate key
+// encipherment with any other usage.
 func (f Form) encrypts() bool {
 	return slices.Contains(f.usages, x509.ExtKeyUsageServerAuth) || slices.Contains(f.usages, x509.ExtKeyUsageEmailProtection)
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // ErrLimits is returned for a request that exceeds the requester's limits, even if the CA's policy
-// allows it for others. The hint gives the details.
+// allows the request. The hint gives the details.
 var ErrLimits = fault.New(fault.Denied, "the grant does not allow this request")
 
 // Limits restrict a CA's policy for one requester. A certificate must satisfy both the policy and
@@ -185,7 +185,7 @@ func (l *Limits) allow(form Form, dn DN, names altNames) error {
 
 // hostMayBeUser reports whether one of a certificate's alternative names may also be its common
 // name. Servers treat a client's common name as a user name, and any word is a valid host name. A
-// pattern that allows every host must therefore not allow every user.
+// pattern that allows every host must therefore not implicitly allow every user name.
 func (l *Limits) hostMayBeUser(form Form, name string, names altNames) bool {
 	has := func(u x509.ExtKeyUsage) bool { return slices.Contains(form.usages, u) }
 	isDNS := slices.ContainsFunc(names.dns, func(host string) bool { return strings.EqualFold(name, host) })
@@ -197,8 +197,8 @@ func (l *Limits) hostMayBeUser(form Form, name string, names altNames) bool {
 }
 
 // AllowRenewal returns an error unless the limits allow the names and profile of cert. Earlier
-// releases issued client certificates with a qualified host name as the common name. These remain
-// renewable if a server certificate could have that common name.
+// releases issued client certificates with a qualified host name as the common name. Such client
+// certificates remain renewable if the limits allow the same common name in a server certificate.
 func (l *Limits) AllowRenewal(form Form, cert *x509.Certificate) error {
 	dn, err := SubjectOf(cert)
 	if err != nil {
@@ -228,8 +228,8 @@ func MatchText(pattern, text string) bool {
 	return strings.HasSuffix(rest, parts[len(parts)-1])
 }
 
-// life caps the lifetime given by the policy at l.MaxLife. It rejects an explicit request for a
-// longer lifetime.
+// life caps the lifetime given by the policy at l.MaxLife. An explicit request for a longer
+// lifetime is rejected.
 func (l *Limits) life(requested, given time.Duration) (time.Duration, error) {
 	if requested > time.Duration(l.MaxLife) {
 		return 0, ErrLimits.WithHint("the requested lifetime is %s, but the grant allows %s at most", Duration(requested), l.MaxLife)

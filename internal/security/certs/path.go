@@ -70,9 +70,9 @@ func allowsOtherUsages(authority, below *x509.Certificate) error {
 }
 
 // verifiableCopy returns a copy of c that crypto/x509 can verify. The copy ignores directory name
-// constraints, which crypto/x509 does not support and allowsSubject checks instead. The validity
-// periods of the issuer's parents are also ignored, because clients may have newer certificates for
-// the same keys.
+// constraints, which crypto/x509 does not support. Directory name constraints are checked by
+// allowsSubject. The validity periods of the issuer's parents are also ignored, because clients may
+// have newer certificates for the same keys.
 func verifiableCopy(c *x509.Certificate, now time.Time, above bool) *x509.Certificate {
 	out := *c
 	out.UnhandledCriticalExtensions = slices.DeleteFunc(slices.Clone(c.UnhandledCriticalExtensions), func(id asn1.ObjectIdentifier) bool { return id.Equal(extensionID(30)) })
@@ -99,7 +99,7 @@ func withSubjectNames(leaf *x509.Certificate) *x509.Certificate {
 }
 
 // checkAuthorityKeyID returns an error if the authority key identifier of c does not match parent,
-// because OpenSSL compares them.
+// because OpenSSL requires the identifiers to match.
 func checkAuthorityKeyID(c, parent *x509.Certificate) error {
 	if len(c.AuthorityKeyId) > 0 && len(parent.SubjectKeyId) > 0 && !bytes.Equal(c.AuthorityKeyId, parent.SubjectKeyId) {
 		return fmt.Errorf("the certificate of %q identifies its issuer by the key identifier %X, but %q has %X", c.Subject, c.AuthorityKeyId, parent.Subject, parent.SubjectKeyId)
@@ -227,9 +227,9 @@ func beginsWith(name, base pkix.RDNSequence) bool {
 	return len(name) >= len(base) && slices.EqualFunc(name[:len(base)], base, func(a, b pkix.RelativeDistinguishedNameSET) bool { return slices.EqualFunc(a, b, same) })
 }
 
-// StrictFaults lists what the CA certificates in chain lack to pass strict verification, as used by
-// Python 3.13 and later. Strict clients reject every certificate issued under such a CA, although
-// most other clients accept them.
+// StrictFaults lists the defects that cause the CA certificates in chain to fail strict
+// verification, as performed by Python 3.13 and later. Strict clients reject every certificate
+// issued under a defective CA, although most other clients accept the certificates.
 func StrictFaults(chain []*x509.Certificate) (faults []string) {
 	for _, c := range chain {
 		var missing []string

@@ -16,8 +16,8 @@ type Paths struct {
 }
 
 // check is a cached CheckPath for a leaf from Certify, whose signature crypto/x509 has just
-// verified. For such leaves, the result depends only on usages, time and names. Names matter only
-// if the chain has name constraints or the leaf has the same subject as a CA.
+// verified. For a leaf from Certify, the result depends only on usages, time and names. Names
+// matter only if the chain has name constraints or the leaf has the same subject as a CA.
 func (p *Paths) check(now time.Time, f Form, leaf *x509.Certificate, chain []*x509.Certificate) error {
 	namesMatter := func(c *x509.Certificate) bool {
 		return slices.Equal(c.RawSubject, leaf.RawSubject) || slices.ContainsFunc(c.Extensions, func(e pkix.Extension) bool { return e.Id.Equal(extensionID(30)) })

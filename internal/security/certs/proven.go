@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Some clients, such as ACME clients, prove only that they control certain host names. Their
-// certificates contain those names, and a subject derived solely from the names and the CA.
+// Some clients, such as ACME clients, prove only that they control certain host names. A
+// certificate for such a client contains the validated host names, and a subject derived solely
+// from the names and the CA.
 
 // CheckProven returns an error if the policy requires more than a client can establish by proving
 // control of host names.

@@ -13,8 +13,8 @@ const (
 	remedyCommand = remedyIntro + "holdfast ca policy NAME "
 )
 
-// remedy returns a hint suffix that suggests the command to change the policy using flags. A policy
-// does not know the name of its CA, so WithName fills it in later.
+// remedy returns a hint suffix that suggests the command to change the policy using flags. A Policy
+// does not store the CA name, so WithName inserts the name later.
 func remedy(flags string) string {
 	if flags == "" {
 		return ""
@@ -45,8 +45,8 @@ func WithName(err error, name string) error {
 	}
 }
 
-// listFlag returns a flag that adds one value to a list. The flag replaces the whole list, so it
-// repeats the current values.
+// listFlag returns a flag that adds one value to a list. The flag replaces the whole list, so the
+// result includes the current values.
 func listFlag(name string, present []string, more string) string {
 	return name + " " + strings.Join(append(slices.Clone(present), more), ",")
 }

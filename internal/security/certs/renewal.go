@@ -18,15 +18,16 @@ import (
 )
 
 // DefaultRenewGrace is the default time after expiry during which a certificate can still be
-// renewed. It lets a host that was offline for a year recover automatically.
+// renewed. The default lets a host that was offline for a year recover automatically.
 const DefaultRenewGrace = 400 * day
 
 // ErrNoProof is returned for a renewal that was not signed by the holder of the current
 // certificate.
 var ErrNoProof = fault.New(fault.Denied, "the renewal is not signed with the key of the current certificate")
 
-// renewalContext is the prefix of the message signed for a renewal. As in TLS 1.3, it starts with
-// 64 spaces, so that a handshake signature can never be used as a renewal signature, or vice versa.
+// renewalContext is the prefix of the message signed for a renewal. As in TLS 1.3, the prefix
+// starts with 64 spaces, so that a handshake signature can never be used as a renewal signature, or
+// vice versa.
 var renewalContext = []byte(strings.Repeat(" ", 64) + "Holdfast certificate renewal v1\x00")
 
 // renewalText returns the message that a certificate's holder signs to renew it.
@@ -107,8 +108,8 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 }
 
 // sameSubject reports whether a renewal requests only the subject that its certificate already has.
-// Devices resend their original CSR, so fields that were dropped or filled in at first issuance are
-// tolerated.
+// Devices resend their original CSR, so fields that were removed or added at initial issuance are
+// ignored.
 func sameSubject(requested, has DN, rules map[string]Rule) bool {
 	return !slices.ContainsFunc(requested, func(f DNField) bool {
 		omitted := rules[f.Name] == "" && len(has.Get(f.Name)) == 0

@@ -101,8 +101,8 @@ func ParseRequest(data []byte) (*x509.CertificateRequest, error) {
 	if err != nil {
 		return nil, bad("%v", err)
 	}
-	// Check the key first: if both the key and the hash are weak, the sender must start over with a
-	// new key.
+	// Check the key first. If both the key and the hash are weak, the sender must generate a new
+	// key.
 	if err := CheckKey(csr.PublicKey); err != nil {
 		return nil, fmt.Errorf("%w: %w", err, ErrRequest)
 	}

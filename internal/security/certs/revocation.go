@@ -42,8 +42,8 @@ func EntriesOf(revoked []Revocation) Entries {
 	}
 }
 
-// List is a CRL. Its entries are streamed as often as needed and never stored, so memory use does
-// not grow with their number.
+// List is a CRL. The entries are streamed on demand and never buffered, so memory use is
+// independent of the number of entries.
 type List struct {
 	Issuer     *x509.Certificate
 	Number     *big.Int // CRL number; must increase with each CRL from the same issuer
@@ -58,8 +58,8 @@ type List struct {
 
 // ListDate returns the thisUpdate for a CRL created now, where last is the thisUpdate of the
 // previous CRL. The date is backdated like a certificate's NotBefore, because a client whose clock
-// is behind rejects a CRL from the future, and with it every certificate. The result is later than
-// last, unless that would be later than now.
+// is behind rejects a CRL from the future and then fails to verify any certificate. The result is
+// later than last, but never later than now.
 func ListDate(now, last time.Time) time.Time {
 	now = now.UTC().Truncate(time.Second)
 	date := now.Add(-longBackdate)
@@ -82,8 +82,8 @@ type Signature struct {
 // errEntriesChanged is returned if the entries have changed since the CRL was signed.
 var errEntriesChanged = errors.New("the CRL entries have changed since they were signed")
 
-// Sign signs the CRL. It reads the entries twice, first to compute their length and then to hash
-// them.
+// Sign signs the CRL. Sign reads the entries twice, first to compute the encoded length and then to
+// compute the hash.
 func (l *List) Sign(rand io.Reader, signer crypto.Signer, lines Entries) (Signature, error) {
 	if l.Issuer == nil || l.Issuer.KeyUsage&x509.KeyUsageCRLSign == 0 && (l.Issuer.KeyUsage != 0 || !l.Issuer.IsCA) { // a CA without keyUsage may sign anything
 		return Signature{}, fmt.Errorf("cannot sign the CRL: %w", ErrAuthority)
@@ -109,8 +109,8 @@ func (l *List) Sign(rand io.Reader, signer crypto.Signer, lines Entries) (Signat
 	return s, err
 }
 
-// Write writes the CRL as DER. If the entries have changed since signing, Write may detect this and
-// return an error only after writing them.
+// Write writes the CRL as DER. If the entries have changed since signing, Write may return an error
+// only after the entries have been written.
 func (l *List) Write(w io.Writer, s Signature, lines Entries) error {
 	alg, sum, err := l.digest()
 	if err != nil {

@@ -77,8 +77,8 @@ func (d Duration) String() string {
 }
 
 // DefaultPolicy returns the policy of a new CA, which also supplies the defaults for policy files.
-// It follows OpenSSL's policy_anything and allows any host name or address except wildcards, with
-// the key types and profiles used for TLS.
+// The default policy follows OpenSSL's policy_anything and allows any host name or address except
+// wildcards, with the key types and profiles used for TLS.
 func DefaultPolicy() Policy {
 	p := Policy{
 		Subject: map[string]Rule{}, SANs: []string{"dns:**", "ip:0.0.0.0/0", "ip:::/0"},
@@ -94,7 +94,7 @@ func DefaultPolicy() Policy {
 
 // RolePolicy returns the policy and the single profile that a role's issuer applies to requested
 // certificates, which are client certificates with a common name. ok is false for RoleNone, and for
-// members, which get their certificates when they join.
+// members, which receive their certificates when they join.
 func RolePolicy(role policy.Role, name string) (p Policy, form Form, ok bool) {
 	if role == policy.RoleNone || role == policy.RoleMember {
 		return Policy{}, Form{}, false

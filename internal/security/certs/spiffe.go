@@ -48,8 +48,8 @@ func parseWorkloadID(text string) (*url.URL, error) {
 	return &url.URL{Scheme: "spiffe", Host: domain, Path: "/" + path}, nil
 }
 
-// parseNames is like parseHosts, but also accepts SPIFFE IDs. It must not be used for names that a
-// client proves through ACME.
+// parseNames is like parseHosts, but also accepts SPIFFE IDs. parseNames must not be used for names
+// that a client proves through ACME.
 func parseNames(names []string) (altNames, error) {
 	var hosts []string
 	var ids []*url.URL

@@ -5,17 +5,19 @@ import (
 	"crypto/x509"
 )
 
-// NewSwarmRoot creates the root certificate that a Docker swarm uses for a CA. It is self-signed
-// and has the CA's name, key and constraints. Unlike the anchor for other relying parties, it
-// allows one subordinate CA. When a swarm migrates to another CA, its new root is cross-signed by
-// the previous root, and the nodes rely on that certificate during the transition.
+// NewSwarmRoot creates the root certificate that a Docker swarm uses for a CA. The root is
+// self-signed and has the CA's name, key and constraints. Unlike the anchor for other relying
+// parties, the swarm root allows one subordinate CA. When a swarm migrates to another CA, its new
+// root is cross-signed by the previous root, and the nodes rely on the cross-signed certificate
+// during the transition.
 func NewSwarmRoot(src Source, own *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {
 	return newAnchor(src, own, key, 1)
 }
 
 // NewSwarmCA cross-signs the new root of a swarm that is migrating to another CA, using the name
-// and key in the CSR. Only the swarm accepts certificates issued under the result. For other
-// relying parties that trust the signing CA, the path length is exceeded.
+// and key in the CSR. Only the swarm accepts certificates issued under the cross-signed root. Other
+// relying parties reject the chain because it violates the path length constraint of the signing
+// CA.
 func NewSwarmCA(src Source, by Authority, request *x509.CertificateRequest) (*x509.Certificate, error) {
 	if by.Certificate == nil || !by.Certificate.IsCA {
 		return nil, ErrAuthority

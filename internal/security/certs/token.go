@@ -42,7 +42,7 @@ var ErrToken = errors.New("not a join token")
 var ErrRequestToken = errors.New("not a request token")
 
 // Token is either a join token, which lets one machine join a cluster once, or a request token,
-// which lets its holder request certificates from a CA. It contains the fingerprint of the
+// which lets its holder request certificates from a CA. A Token contains the fingerprint of the
 // cluster's root and a secret whose hash the cluster stores. Printing a Token shows only its ID.
 // Use Text to get the full token.
 type Token struct {
@@ -142,8 +142,8 @@ func ParseRequestToken(text string) (Token, error) {
 }
 
 // ParseRequestPassword parses a request token that is used as a password. The endpoint list, from
-// the @ onward, may be missing, because some programs truncate long passwords. In that case the
-// checksum is not verified.
+// the @ onward, may be missing, because some programs truncate long passwords. If the endpoint list
+// is missing, the checksum is not verified.
 func ParseRequestPassword(text string) (Token, error) {
 	payload, short := strings.CutPrefix(text, requestPrefix)
 	if b, err := tokenEncoding().DecodeString(payload); short && err == nil && len(b) == tokenPayload && b[0] == tokenVersion {

@@ -58,8 +58,7 @@ func (c Claims) match(name, pattern string) bool {
 }
 
 // Expand replaces each {CLAIM} in a template. A value may contain only ASCII letters, digits,
-// hyphens and the given punctuation, so that a workload cannot choose more than its own part of a
-// name.
+// hyphens and the given punctuation, so that a workload cannot inject additional name components.
 func Expand(template, punctuation string, claim func(name string) (string, bool)) (string, error) {
 	var out strings.Builder
 	for {

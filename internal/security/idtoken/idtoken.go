@@ -1,9 +1,9 @@
 // Package idtoken verifies OpenID Connect (OIDC) tokens, such as those issued to Kubernetes service
 // accounts and CI jobs.
 //
-// It describes trusted issuers, caches their signing keys, checks a token's signature, validity
-// period, audience and claims, and substitutes claims into names. Package authority decides what a
-// verified workload may do.
+// The package describes trusted issuers, caches their signing keys, checks a token's signature,
+// validity period, audience and claims, and substitutes claims into names. Package authority
+// decides what a verified workload may do.
 //
 // Only issuers configured by an admin are contacted, always over HTTPS and at a limited rate.
 // Tokens are never logged or quoted. An issuer without a claim condition is rejected, because

@@ -11,8 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// HTTP server limits. Each open stream costs a goroutine and memory for its headers, so the number
-// of streams per connection is limited. Operators can raise the limit.
+// HTTP server limits. Each open stream requires a goroutine and memory for its headers, so the
+// number of streams per connection is limited. Operators can raise the limit.
 const (
 	WebStreams        = 10_000
 	publicStreams     = 16 // for public listeners, whose clients are not authenticated
@@ -20,8 +20,8 @@ const (
 	publicHeaderBytes = 16 << 10
 )
 
-// DebugLogger returns a logger for net/http that logs at debug level, because its messages about
-// broken connections are of no use to operators.
+// DebugLogger returns a logger for net/http that logs at debug level, because net/http messages
+// about broken connections are not actionable.
 func DebugLogger(l *slog.Logger) *log.Logger { return slog.NewLogLogger(l.Handler(), slog.LevelDebug) }
 
 // RoutesOf returns the listener that route selects from each gate.

@@ -20,11 +20,11 @@ const (
 	Request
 	PrivateKey
 	PublicKey
-	Parameters // key parameters, which the key itself also contains
+	Parameters // key parameters, which are also encoded in the key
 
 	unknown Kind = 0
-	// Known is the set of all kinds. Use it for files that may contain any known block in addition
-	// to the wanted blocks.
+	// Known is the set of all kinds. Use Known for files that may contain any known block in
+	// addition to the wanted blocks.
 	Known = Certificate | RevocationList | Request | PrivateKey | PublicKey | Parameters
 )
 
@@ -122,7 +122,7 @@ func (b Block) Text() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: label, Bytes: b.Bytes})
 }
 
-// labelOf returns the PEM label for k. If k combines several kinds, it uses the first.
+// labelOf returns the PEM label for k. If k combines several kinds, labelOf uses the first kind.
 func labelOf(k Kind) string {
 	for i, label := range []string{"CERTIFICATE", "X509 CRL", "CERTIFICATE REQUEST", "PRIVATE KEY", "PUBLIC KEY"} {
 		if k&(1<<i) != 0 {

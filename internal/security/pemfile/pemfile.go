@@ -1,14 +1,14 @@
 // Package pemfile parses PEM (RFC 7468) certificates, keys, CSRs and CRLs from files and messages.
 //
-// The parser either reads every block or returns an error that names the offending line. It also
-// checks which kinds of blocks may accompany the wanted kind. No other package may parse PEM,
+// The parser either reads every block or returns an error that names the offending line. The parser
+// also checks which kinds of blocks may accompany the wanted kind. No other package may parse PEM,
 // because encoding/pem silently skips malformed blocks, so a missing CRL or CA would go unnoticed.
 // Except in KeyPair, the contents of blocks are left to the caller.
 //
-// All functions are pure. They accept byte-order marks, UTF-16, indentation, blank lines and any
-// line endings. They ignore text between blocks and lines that start with #. Input is limited to
-// MaxSize bytes, and time and memory use are linear in its size. Errors quote only a block's label,
-// because any other text may be part of a key.
+// All functions are pure. The functions accept byte-order marks, UTF-16, indentation, blank lines
+// and any line endings. Text between blocks and lines that start with # are ignored. Input is
+// limited to MaxSize bytes, and time and memory use are linear in its size. Errors quote only a
+// block's label, because any other text may be part of a key.
 package pemfile
 
 import (
@@ -21,7 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// MaxSize is the maximum input size in bytes. It is enough for a CRL with a million entries.
+// MaxSize is the maximum input size in bytes. The limit accommodates a CRL with a million entries.
 const MaxSize = 64 << 20
 
 // Block is a decoded PEM block.

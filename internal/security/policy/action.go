@@ -38,9 +38,9 @@ const (
 	numActions
 )
 
-// Class determines who may perform an Action while user authentication is enabled. While it is
-// disabled, etcd's rule applies: clients of a listener that follows "auth off = all" may do
-// everything, and other clients may do nothing.
+// Class determines who may perform an Action while user authentication is enabled. While
+// authentication is disabled, clients of a listener that follows etcd's "auth off = all" rule have
+// all permissions, and other clients have no permissions.
 type Class uint8
 
 // Classes. The zero value denies all access.

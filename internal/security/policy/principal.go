@@ -1,5 +1,5 @@
 // Package policy defines the authorization model: principals, roles, and permissions on key spans.
-// It makes decisions without looking up any state, and imports only the standard library.
+// The package is stateless and imports only the standard library.
 //
 // The zero Principal and the zero PermissionSet permit nothing. A span is always half-open, [Start,
 // End), where a nil End means no upper bound. Below the protocol layer there is no alternative
@@ -38,17 +38,17 @@ const (
 	RoleKMS // may use only the cluster's key management service (`holdfast kms`)
 )
 
-// Principal is the identity of a caller. Only authn and clustertest may create principals, which
-// archtest enforces. Other packages just pass them along.
+// Principal is the identity of a caller. Only packages authn and clustertest may create principals.
+// This restriction is enforced by archtest.
 type Principal struct {
 	kind   Kind
 	role   Role
 	name   string // common name of the certificate, or a description for System and Member
 	issuer string // lower-case hex SHA-256 of the issuer's SubjectPublicKeyInfo; empty without a certificate
 	serial string // lower-case hex serial number; empty without a certificate
-	open   bool   // the listener follows the "auth off = all" rule (holdfast etcd)
+	open   bool   // whether the listener grants full access while authentication is disabled (holdfast etcd)
 
-	user     string // from the token or common name; set by core; empty while user authentication is disabled
+	user     string // user name from the token or common name, set by package core; empty while authentication is disabled
 	userRev  uint64 // revision of the user store at which user was checked
 	viaToken bool   // user came from a token, not from the certificate
 }

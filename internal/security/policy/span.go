@@ -6,8 +6,8 @@ import (
 )
 
 // Span is a half-open range of keys [Start, End). A nil End means no upper bound; an empty non-nil
-// End makes the span empty. It has the same fields as storage.Span, so that Go can convert one to
-// the other.
+// End makes the span empty. Span has the same fields as storage.Span, so the two types are
+// convertible.
 type Span struct {
 	Start, End []byte
 }
@@ -45,7 +45,7 @@ func NewPermissionSet(spans ...Span) PermissionSet {
 	return PermissionSet{spans: merged}
 }
 
-// Contains reports whether every key of s is in the set. It returns false for an empty span,
+// Contains reports whether every key of s is in the set. Contains returns false for an empty span,
 // because even a request that covers no keys requires a permission.
 func (p PermissionSet) Contains(s Span) bool {
 	if s.Empty() {

@@ -44,7 +44,7 @@ func (b *Boxes) all() []*Box {
 	return slices.Clone(b.boxes)
 }
 
-// Add adds any of keys that b does not have yet, for decryption only. It reports whether a key was
+// Add adds the keys that are not already in b, for decryption only. Add reports whether any key was
 // added.
 func (b *Boxes) Add(keys []byte) (added bool, err error) {
 	if len(keys)%keySize != 0 {
@@ -110,8 +110,8 @@ func (b *Boxes) Open(purpose, place string, sealed []byte) ([]byte, error) {
 	return nil, first
 }
 
-// Reseal re-encrypts a value with the active key. changed is false if the value already used that
-// key.
+// Reseal re-encrypts a value with the active key. changed is false if the value was already
+// encrypted with the active key.
 func (b *Boxes) Reseal(purpose, place string, sealed []byte) (out []byte, changed bool, err error) {
 	newest := b.active()
 	if _, err := newest.Open(purpose, place, sealed); err == nil {
@@ -125,8 +125,8 @@ func (b *Boxes) Reseal(purpose, place string, sealed []byte) (out []byte, change
 	return out, err == nil, err
 }
 
-// Name returns 16 hexadecimal digits that identify the box's key without revealing anything about
-// it.
+// Name returns 16 hexadecimal digits that identify the box's key without revealing any key
+// material.
 func (b *Box) Name() string {
 	print, err := expand(b.key.Reveal(), "name", 8)
 	if err != nil {

@@ -6,14 +6,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// OpenChain opens consecutive segments, oldest first, and checks that each refers to its
+// OpenChain opens consecutive segments, oldest first, and checks that each segment refers to its
 // predecessor. Every reader except the last stops at the end recorded in the next segment. The torn
 // tail of an earlier crash is therefore skipped, and reading a truncated or replaced segment to its
 // end returns ErrTampered.
 //
 // If a crash interrupted the creation of the last segment, that segment contains no frames and is
-// not included in readers. Its path is returned as stale, and the caller must remove the file
-// before creating the segment again.
+// not included in readers. The path of the incomplete segment is returned as stale, and the caller
+// must remove the file before creating the segment again.
 func OpenChain(fs vfs.FS, ring *Keyring, paths []string) (readers []*StreamReader, stale string, err error) {
 	defer func() {
 		if err == nil {

@@ -7,12 +7,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// MakeDir creates dir and any missing parents, and syncs their directory entries. Without that, a
-// crash could lose a directory along with its synced contents.
+// MakeDir creates dir and any missing parents, and syncs their directory entries. Without the sync,
+// a crash could lose a directory along with its synced contents.
 //
-// If dir already exists, its entry is synced too, because the process that created it may have died
-// before doing so. That step is skipped if the parent directory is not readable, since another user
-// must then have created dir.
+// If dir already exists, its entry is synced too, because the process that created it may have
+// crashed before syncing. The sync is skipped if the parent directory is not readable, which
+// implies that another user created dir.
 func MakeDir(fsys vfs.FS, dir string) error {
 	var made []string // innermost first
 	for at := dir; ; at = fsys.PathDir(at) {

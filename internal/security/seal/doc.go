@@ -2,20 +2,20 @@
 // The package provides the key hierarchy, the sealed file formats, and the encrypting file system
 // that Pebble runs on.
 //
-// It contains the key encryption key (KEK) providers, each in its own source file, as well as the
-// KEYRING file, write-once objects (format 1), append-only streams (format 2), small sealed files,
-// and the scrubber. Other packages choose a server's KEK, manage the secrets that members share,
-// and implement the Kubernetes formats. Callers must lock the data directory (LOCK) before using
-// the keyring.
+// The package also contains the key encryption key (KEK) providers, each in its own source file, as
+// well as the KEYRING file, write-once objects (format 1), append-only streams (format 2), small
+// sealed files, and the scrubber. Other packages choose a server's KEK, manage the secrets that
+// members share, and implement the Kubernetes formats. Callers must lock the data directory (LOCK)
+// before using the keyring.
 //
-// Every sealed file is self-describing. Its key is derived from the keyring, the file's header, and
-// the file's place, which is its path relative to the keyring's directory. There is no file
-// registry, and a file without metadata is never treated as plaintext. Data is authenticated before
-// it is returned to a caller. No (key, nonce) pair is used twice: each object is written once under
-// its own key, and streams use a random nonce for every frame.
+// Every sealed file is self-describing. A file's key is derived from the keyring, the file's
+// header, and the file's place, which is its path relative to the keyring's directory. There is no
+// file registry, and a file without metadata is never treated as plaintext. Data is authenticated
+// before it is returned to a caller. No (key, nonce) pair is used twice: each object is written
+// once under its own key, and streams use a random nonce for every frame.
 //
-// A crash may leave an unfinished object, or a torn tail in the newest stream segment. Both are
-// distinguished from tampering, and neither loses synced data. After a failed write or sync, the
+// A crash may leave an unfinished object, or a torn tail in the newest stream segment. Crash damage
+// is distinguished from tampering and never affects synced data. After a failed write or sync, the
 // file handle is unusable.
 //
 // Keyring.change is acquired before Keyring.mu. Keyring.mu and FS.mu are leaf locks. A StreamWriter

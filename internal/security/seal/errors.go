@@ -6,8 +6,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Errors returned for sealed data. Use errors.Is to test for them. All are permanent, so retrying
-// the read does not help.
+// Errors returned for sealed data. Use errors.Is to test for them. These errors are permanent and
+// must not be retried.
 var (
 	// ErrTampered means that the checksums are valid but authentication failed. The data was
 	// modified deliberately, encrypted with a different key, or moved from another location.

@@ -14,11 +14,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// FS is the encrypting file system that Pebble runs on. It seals everything that Pebble writes to
+// FS is the encrypting file system that Pebble runs on. FS encrypts all data that Pebble writes to
 // the inner file system, in a format chosen by file name. An unrecognized name is an error and
 // never results in plaintext.
 //
-// FS implements every method explicitly. If it embedded the inner file system, a method added by a
+// FS implements every method explicitly. If FS embedded the inner file system, a method added by a
 // later Pebble release would write plaintext.
 type FS struct {
 	inner vfs.FS
@@ -131,8 +131,8 @@ func (s *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, erro
 	return &objectFile{w: w, ring: s.ring, place: sf.place, marker: sf.kind == kindMarker}, nil
 }
 
-// Link always fails, because a sealed file is bound to its path. On this error Pebble copies the
-// file instead, and the copy is sealed for its new path.
+// Link always fails, because a sealed file is bound to its path. When Link fails, Pebble falls back
+// to copying the file, and the copy is sealed for its new path.
 func (s *FS) Link(oldname, newname string) error {
 	if _, err := s.resolve("link", oldname); err != nil {
 		return err
@@ -143,7 +143,7 @@ func (s *FS) Link(oldname, newname string) error {
 	return fmt.Errorf("link %s to %s: %w: an encrypted file is bound to its path", oldname, newname, vfs.ErrUnsupported)
 }
 
-// Open opens a sealed file for reading. It authenticates the header, the key commitment and the
+// Open opens a sealed file for reading. Open authenticates the header, the key commitment and the
 // length before returning. A stream is verified in full.
 func (s *FS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	sf, err := s.resolve("open", name)
@@ -257,9 +257,9 @@ func (s *FS) Lock(name string) (io.Closer, error) {
 	return s.inner.Lock(name)
 }
 
-// List returns the entries of a directory. It authenticates markers, because their names carry
-// data, and omits markers that a crash left unfinished. It returns an error if a marker is forged,
-// or if the directory has tables but no MANIFEST marker.
+// List returns the entries of a directory. Markers are authenticated, because marker names encode
+// data. Markers left incomplete by a crash are omitted. List returns an error if a marker is
+// forged, or if the directory has tables but no MANIFEST marker.
 func (s *FS) List(dir string) ([]string, error) {
 	names, err := s.inner.List(dir)
 	if err != nil {
@@ -308,7 +308,8 @@ func (s *FS) PathDir(p string) string { return s.inner.PathDir(p) }
 // GetDiskUsage returns the disk usage of the underlying device.
 func (s *FS) GetDiskUsage(p string) (vfs.DiskUsage, error) { return s.inner.GetDiskUsage(p) }
 
-// Unwrap returns the inner file system. Pebble uses it to find the operating system's file system.
+// Unwrap returns the inner file system. Pebble calls Unwrap to find the operating system's file
+// system.
 func (s *FS) Unwrap() vfs.FS { return s.inner }
 
 // sizedInfo wraps the FileInfo of an inner file to report the plaintext size.

@@ -32,8 +32,8 @@ type objectFile struct {
 
 var _ vfs.File = (*objectFile)(nil)
 
-// Close finalizes and closes the file. It also syncs a marker, because Pebble syncs only the
-// marker's directory.
+// Close finalizes and closes the file. If the file is a marker, Close also syncs the file, because
+// Pebble syncs only the marker's directory.
 func (f *objectFile) Close() error {
 	if f.closed {
 		return fmt.Errorf("close %s: the file is already closed", f.w.path)
@@ -85,8 +85,8 @@ func (f *objectFile) Sync() error { return f.w.sync(f.w.file.Sync) }
 // SyncData finalizes the file and makes it durable.
 func (f *objectFile) SyncData() error { return f.w.sync(f.w.file.SyncData) }
 
-// SyncTo starts writing the complete chunks before length to the device. It neither finalizes the
-// file nor guarantees durability.
+// SyncTo starts writing the complete chunks before length to the device. SyncTo neither finalizes
+// the file nor guarantees durability.
 func (f *objectFile) SyncTo(length int64) (bool, error) {
 	if err := f.w.flush(); err != nil {
 		return false, err
@@ -99,9 +99,9 @@ func (f *objectFile) SyncTo(length int64) (bool, error) {
 // Prefetch does nothing, because a file that is being written is already cached.
 func (f *objectFile) Prefetch(int64, int64) error { return nil }
 
-// Fd returns the descriptor of the inner file. If there is none, it returns an invalid descriptor
-// other than InvalidFd. Given InvalidFd, Pebble would call Sync while it is still writing, which
-// would finalize the file.
+// Fd returns the descriptor of the inner file. If the inner file has no descriptor, Fd returns an
+// invalid descriptor other than InvalidFd. If Fd returned InvalidFd, Pebble would call Sync before
+// the last write and finalize the file prematurely.
 func (f *objectFile) Fd() uintptr {
 	if fd := f.w.file.Fd(); fd != vfs.InvalidFd {
 		return fd
@@ -181,8 +181,8 @@ func (f *readFile) Prefetch(offset, length int64) error {
 	return f.inner.Prefetch(from, f.physical(offset+length-1)+sealedChunk-from)
 }
 
-// Fd returns the descriptor of the inner file, for access pattern hints. Reading from it yields
-// ciphertext.
+// Fd returns the descriptor of the inner file, for access pattern hints. Reads from the descriptor
+// return ciphertext.
 func (f *readFile) Fd() uintptr { return f.inner.Fd() }
 
 // streamFile is a format 2 file that is being written. Each Write produces one or more frames.
@@ -247,7 +247,7 @@ func (f *streamFile) SyncData() error { return f.sync(nil) }
 func (f *streamFile) SyncTo(int64) (bool, error) { return true, f.sync(nil) }
 
 // sync makes the written frames durable, and then appends an unsynced empty frame that records the
-// sync. Once that frame reaches the disk, corruption of the last synced frame can no longer be
+// sync. Once the empty frame reaches the disk, corruption of the last synced frame can no longer be
 // mistaken for a torn tail. If metadata is not nil, it is called after the data has been synced.
 func (f *streamFile) sync(metadata func() error) error {
 	if f.clean {
@@ -297,8 +297,8 @@ func (s *FS) openStreamFile(sf sealedFile) (vfs.File, error) {
 		return &readFile{inner: f, name: sf.path, src: x, physical: x.physical}, nil
 	}
 	if errors.Is(err, ErrIncomplete) {
-		// Pebble refers to a stream only after syncing it, so this stream is either unused or
-		// corrupt.
+		// Pebble references a stream only after the stream has been synced, so an incomplete stream
+		// is either unused or corrupt.
 		return nil, corruptAt(ErrCorrupt, sf.path, 0, "the stream was never started")
 	}
 	if err != nil {

@@ -22,7 +22,8 @@ const (
 	// Format 3 is reserved for objects with stored random nonces, for strict FIPS 140 modes.
 )
 
-// class gives files with different purposes different keys. The values are stored on disk.
+// class identifies the purpose of a file, so that each purpose uses a separate key. The values are
+// stored on disk.
 type class uint8
 
 const (
@@ -93,7 +94,7 @@ func parseHeader(file string, b []byte) (h header, err error) {
 
 // placeBelow returns the place that a file's key is bound to, which is the clean, slash-separated
 // path of name relative to dir. For a file that Pebble writes under a temporary name and then
-// renames, it uses the final name.
+// renames, placeBelow uses the final name.
 func placeBelow(dir, name string) (string, bool) {
 	d, p := path.Clean(filepath.ToSlash(dir)), path.Clean(filepath.ToSlash(name))
 	switch {

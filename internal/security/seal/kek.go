@@ -18,11 +18,11 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// KEK is a key encryption key. It wraps and unwraps small secrets, like a Kubernetes KMS v2 plugin.
-// If a KEK has a String method, error messages include its result, which should describe the key's
-// source without revealing the key.
+// KEK is a key encryption key. A KEK wraps and unwraps small secrets, like a Kubernetes KMS v2
+// plugin. If a KEK has a String method, error messages include the result of String. The string
+// should describe the key's source without revealing the key.
 type KEK interface {
-	// ID identifies the key as a provider name, a colon, and a value unique to the key. It is
+	// ID identifies the key as a provider name, a colon, and a value unique to the key. The ID is
 	// stored with the wrapped secret.
 	ID() string
 	// Wrap encrypts plaintext and binds it to aad.
@@ -194,9 +194,9 @@ func formatKey(key []byte) string {
 
 var errKeyText = errors.New("expected one line: " + keyTextPrefix + "…, or 32 random bytes as base64 or as 64 hexadecimal digits (openssl rand -base64 32)")
 
-// parseKey parses a key from text. It ignores blank lines and lines that start with #, and exactly
-// one line must remain. It rejects 32 raw bytes, because they cannot be distinguished from a
-// 32-character passphrase.
+// parseKey parses a key from text. Blank lines and lines that start with # are ignored, and exactly
+// one line must remain. A raw 32-byte key is rejected, because raw bytes cannot be distinguished
+// from a 32-character passphrase.
 func parseKey(text []byte) ([]byte, error) {
 	if text = userfile.TextOrBinary(text); len(text) > keyTextMax {
 		return nil, fmt.Errorf("the input is too long for a key (%d bytes): %w", len(text), errKeyText)

@@ -5,8 +5,8 @@ import (
 	"os"
 )
 
-// EnvKEK reads the key from an environment variable. The variable stays set, so callers that start
-// child processes have to clear it.
+// EnvKEK reads the key from an environment variable. EnvKEK does not unset the variable, so callers
+// must unset it before starting child processes.
 func EnvKEK(name string) (KEK, error) {
 	if name == "" {
 		return nil, fmt.Errorf("the name of the key's environment variable is empty")

@@ -25,8 +25,9 @@ type fileKEK struct {
 	inside bool // the file may be inside the data directory; see KeepInside
 }
 
-// KeepInside allows the key file of kek to be inside the data directory that it protects. It is for
-// operators who have no other persistent storage and have explicitly chosen this location.
+// KeepInside allows the key file of kek to be inside the data directory that it protects.
+// KeepInside is intended for operators who have no other persistent storage and have explicitly
+// chosen this location.
 func KeepInside(kek KEK) KEK {
 	f, ok := kek.(*fileKEK)
 	if !ok {
@@ -40,9 +41,10 @@ func KeepInside(kek KEK) KEK {
 // readable by others or owned by another non-root user is rejected.
 //
 // Group permissions are handled specially for Kubernetes. Whenever a pod with an fsGroup starts,
-// the group is granted access to all files on its volumes, so FileKEK removes that access from a
-// file that the process owns. Secrets are mounted as root-owned, group-readable files, which are
-// accepted because a non-root process could not read them otherwise.
+// the group is granted access to all files on its volumes. FileKEK therefore removes the group
+// permissions from a key file that the process owns. Secrets are mounted as root-owned,
+// group-readable files, which are accepted because a non-root process could not read them
+// otherwise.
 func FileKEK(path string, create bool) (KEK, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
@@ -96,9 +98,9 @@ func readKeyFile(path string) ([]byte, error) {
 	return userfile.Read(f, "key file "+path, userfile.MaxSecret)
 }
 
-// makeKeyFile writes a new key to a temporary file and hard-links it to path. This ensures that
-// path is either missing or complete, and that a file created concurrently by another process is
-// not overwritten.
+// makeKeyFile writes a new key to a temporary file and hard-links it to path. The hard link ensures
+// that path is either missing or complete, and that a file created concurrently by another process
+// is not overwritten.
 func makeKeyFile(path string) error {
 	key := make([]byte, keySize)
 	_, _ = rand.Read(key)

@@ -23,8 +23,8 @@ const (
 	argonMemory = 64 << 10 // KiB
 	argonLanes  = 4
 
-	// These limit the cost parameters accepted from a wrapped key, which are used before they can
-	// be authenticated.
+	// Upper bounds for the cost parameters of a wrapped key. The bounds are needed because the
+	// parameters are used before they can be authenticated.
 	argonMaxPasses = 16
 	argonMaxMemory = 1 << 20 // KiB
 	argonMaxLanes  = 16
@@ -46,8 +46,8 @@ type passphraseKEK struct {
 // passphrase.
 //
 // Earlier versions used the file's raw bytes, including any byte-order mark, CRs or UTF-16
-// encoding. Keys that they wrapped can still be unwrapped with the same file, even after its
-// byte-order mark has been removed.
+// encoding. Keys wrapped by earlier versions can still be unwrapped with the same file, even after
+// its byte-order mark has been removed.
 func PassphraseKEK(file Secret) (KEK, error) {
 	trim := func(b []byte) []byte { return bytes.TrimRight(b, "\r\n") }
 	stored, clean := trim(file.Reveal()), trim(userfile.TextOrBinary(file.Reveal()))
@@ -78,8 +78,8 @@ func (k *passphraseKEK) ID() string { return "passphrase" }
 // String describes the kind of key.
 func (k *passphraseKEK) String() string { return "passphrase (key passphrase)" }
 
-// Wrap encrypts plaintext with a key derived from the passphrase and a fresh salt. It uses the form
-// of the passphrase that last unwrapped a key, so that an earlier version can still unwrap the
+// Wrap encrypts plaintext with a key derived from the passphrase and a fresh salt. Wrap uses the
+// passphrase encoding that last unwrapped a key, so that an earlier version can still unwrap the
 // result after a downgrade.
 func (k *passphraseKEK) Wrap(ctx context.Context, plaintext, aad []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {

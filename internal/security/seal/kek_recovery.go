@@ -34,7 +34,8 @@ func recoverySum(raw []byte) string {
 
 // NewRecoveryCode returns a random recovery code that is meant to be written down, and the KEK
 // derived from it. The code has nine groups of four characters, and the last group is a checksum.
-// Pass kek to CreateKeyring or AddSlot, show the code once, and store neither.
+// Pass kek to CreateKeyring or AddSlot, and display the code once. Do not store the code or the
+// KEK.
 func NewRecoveryCode() (code Secret, kek KEK, err error) {
 	raw := make([]byte, recoveryBytes)
 	_, _ = rand.Read(raw)
@@ -54,7 +55,7 @@ func NewRecoveryCode() (code Secret, kek KEK, err error) {
 // Recovery reports whether s is the slot of a recovery code.
 func (s Slot) Recovery() bool { return strings.HasPrefix(s.KEKID, recoveryKind+":") }
 
-// RecoveryKEK derives the KEK from a recovery code as typed by a user. It ignores case and
+// RecoveryKEK derives the KEK from a recovery code as typed by a user. The parser ignores case and
 // grouping, and accepts O for 0 and I or L for 1.
 func RecoveryKEK(code Secret) (KEK, error) {
 	var letters []byte

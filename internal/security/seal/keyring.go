@@ -28,9 +28,9 @@ const (
 	lockName    = "LOCK"
 )
 
-// Keyring is the unlocked KEYRING of a data directory. It holds the root keys and the keys derived
-// from them, and is safe for concurrent use. The caller must hold the directory's LOCK, so that no
-// other process modifies the KEYRING concurrently.
+// Keyring is the unlocked KEYRING of a data directory. A Keyring holds the root keys and their
+// derived keys, and is safe for concurrent use. The caller must hold the directory's LOCK, so that
+// no other process modifies the KEYRING concurrently.
 type Keyring struct {
 	fs   vfs.FS
 	dir  string
@@ -107,8 +107,8 @@ func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	return k, nil
 }
 
-// OpenKeyring unlocks the KEYRING in dir with the first of keks that matches one of its slots. It
-// never creates any files.
+// OpenKeyring unlocks the KEYRING in dir with the first of keks that matches one of its slots.
+// OpenKeyring never creates any files.
 func OpenKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	k := newKeyring(fs, dir)
 	raw, err := readLimited(fs, k.path, maxKeyringSize)
@@ -364,12 +364,12 @@ func deriveGeneration(root []byte) (*generation, error) {
 	return g, nil
 }
 
-// store writes f to disk as the KEYRING and makes it current. It writes and syncs a temporary file,
-// reads it back, renames it, and syncs the directory. It then reads the KEYRING again and unlocks
-// it with each of keks.
+// store writes f to disk as the KEYRING and makes it current. A temporary file is written, synced,
+// read back and renamed, and the directory is synced. Finally, store verifies that the KEYRING can
+// be unlocked with each of keks.
 //
 // On error, the previous keyring stays in use, and the disk holds either the previous keyring or f.
-// Every KEK that unlocked the previous keyring unlocks both, unless its slot was removed.
+// Every KEK that unlocked the previous keyring also unlocks f, unless the KEK's slot was removed.
 func (k *Keyring) store(f *ringFile, keks ...KEK) error {
 	body := f.encode()
 	mac, err := k.mac(body)

@@ -18,8 +18,8 @@ func (k *Keyring) Generation() uint32 {
 	return k.file.active
 }
 
-// Fingerprint returns 16 hexadecimal digits that identify the root key without revealing anything
-// about it.
+// Fingerprint returns 16 hexadecimal digits that identify the root key without revealing any key
+// material.
 func (k *Keyring) Fingerprint() string {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
@@ -96,8 +96,8 @@ func (k *Keyring) newHeader(format uint8, c class, number uint64) header {
 	return h
 }
 
-// sequence returns the KEYRING's sequence number, which increases with every rewrite. Every file
-// records it, so that a rollback to an older KEYRING is detected.
+// sequence returns the KEYRING's sequence number, which increases with every rewrite. Every sealed
+// file records the sequence number, so that a rollback to an older KEYRING is detected.
 func (k *Keyring) sequence() uint64 {
 	k.mu.RLock()
 	defer k.mu.RUnlock()

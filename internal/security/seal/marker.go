@@ -44,7 +44,7 @@ func (s *FS) checkMarkers(dir string, names []string) ([]string, error) {
 	if tables == "" || s.tableDirs[s.inner.PathDir(s.inner.PathJoin(dir, tables))] {
 		return kept, nil
 	}
-	// Pebble makes its markers durable before its first table, and removes a marker only after its
+	// Pebble syncs its markers before creating the first table, and removes a marker only after its
 	// successor is durable.
 	if !have[manifestMarker] { // Pebble would create a new, empty database
 		return nil, corruptAt(ErrTampered, dir, 0, "the directory contains the table %s, but the marker that names the MANIFEST is missing", tables)
@@ -57,9 +57,9 @@ func (s *FS) checkMarkers(dir string, names []string) ([]string, error) {
 	return kept, nil
 }
 
-// checkMarker reports whether the marker at path is complete. After a crash between its creation
-// and its sync, a marker may be empty, be truncated, or end in zeros. In that case Pebble still has
-// the previous marker.
+// checkMarker reports whether the marker at path is complete. After a crash that occurs before the
+// sync, a marker may be empty, be truncated, or end in zeros. If a marker is incomplete, the
+// previous marker still exists.
 func (s *FS) checkMarker(path string) (whole bool, err error) {
 	sf, err := s.resolve("read", path)
 	if err != nil {

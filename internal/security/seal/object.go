@@ -100,8 +100,8 @@ type chunkReader struct {
 	pool  *scratchPool
 }
 
-// newChunkReader returns a reader for the message in src between the offsets start and physical. It
-// decrypts the last chunk, which authenticates the length of the message.
+// newChunkReader returns a reader for the message in src between the offsets start and physical.
+// The last chunk is decrypted to authenticate the length of the message.
 func newChunkReader(src io.ReaderAt, path string, key *chunkKey, start, physical int64, pool *scratchPool) (*chunkReader, error) {
 	size, ok := plainSize(physical - start)
 	if !ok {
@@ -272,9 +272,9 @@ func sealContext(preamble []byte, place string) []byte {
 	return append(append(make([]byte, 0, headerSize+len(place)), preamble[:headerSize]...), place...)
 }
 
-// objectWriter encrypts one write-once file. Its key is unique to the file, so nonces can be a
-// counter that starts at zero. Nothing can be appended once the file is finalized. It is not safe
-// for concurrent use.
+// objectWriter encrypts one write-once file. Each file has a unique key, so the nonce is a counter
+// that starts at zero. A finalized file cannot be appended to. An objectWriter is not safe for
+// concurrent use.
 type objectWriter struct {
 	file  vfs.File
 	path  string

@@ -45,8 +45,8 @@ func (r *readAhead) ReadAt(p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// fill decrypts a batch of chunks, starting with the chunk that contains offset at. It reports
-// whether all of them are valid.
+// fill decrypts a batch of chunks, starting with the chunk that contains offset at. fill reports
+// whether all chunks in the batch are valid.
 func (r *readAhead) fill(at int64) bool {
 	if r.buf == nil {
 		r.buf = aheadPool.Get().(*[aheadBytes]byte)

@@ -27,13 +27,13 @@ type Finding struct {
 }
 
 // Scrub verifies every sealed file under dir, which is the keyring's directory or a subdirectory of
-// it. It checks the KEYRING, every chunk of every object, and every frame of every stream up to the
-// end recorded in the next segment. It skips files that are being written through this keyring,
-// temporary files left by a crash, and the torn tail of a stream.
+// it. Scrub checks the KEYRING, every chunk of every object, and every frame of every stream up to
+// the end recorded in the next segment. Scrub skips files that are being written through this
+// keyring, temporary files left by a crash, and the torn tail of a stream.
 //
-// Scrub reads at most rate bytes per second, or 16 MiB per second if rate is 0. It passes each
-// finding to report and continues. It returns an error only if ctx is done or a directory cannot be
-// listed.
+// Scrub reads at most rate bytes per second, or 16 MiB per second if rate is 0. Each finding is
+// passed to report and does not stop the scan. Scrub returns an error only if ctx is done or a
+// directory cannot be listed.
 func Scrub(ctx context.Context, fs vfs.FS, ring *Keyring, dir string, rate int, report func(Finding)) error {
 	if rate <= 0 {
 		rate = defaultScrubRate
@@ -113,8 +113,8 @@ func (s *scrubber) dir(dir string) error {
 // extension returns what follows the last dot of a name.
 func extension(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
-// file verifies one file. If the file is a segment, next is the path of the following segment. It
-// returns an error only if ctx is done.
+// file verifies one file. If the file is a segment, next is the path of the following segment. An
+// error is returned only if ctx is done.
 func (s *scrubber) file(path, name, next string) error {
 	if name == lockName || strings.HasSuffix(name, tempSuffix) {
 		return nil

@@ -11,9 +11,9 @@ import (
 const redacted = "[secret]"
 
 // Secret holds bytes that must not be printed. Formatting, logging and marshaling all produce a
-// placeholder. The bytes are kept in a closure, because fmt cannot call methods on an unexported
-// struct field and would print the field's contents instead, sometimes even through a pointer. The
-// zero Secret is empty.
+// placeholder. The bytes are kept in a closure. Package fmt cannot call methods on an unexported
+// struct field and would otherwise print the field's contents, in some cases even through a
+// pointer. The zero Secret is empty.
 type Secret struct{ bytes func() []byte }
 
 // NewSecret returns a Secret that holds a copy of b.

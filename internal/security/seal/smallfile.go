@@ -15,8 +15,8 @@ const (
 
 // WriteFile atomically replaces the sealed file at path, which must be under the keyring's
 // directory. The file is durable when WriteFile returns, and can be decrypted only at that path. A
-// rollback to an older version of the file is not detected. If that matters, store a counter both
-// in the file and elsewhere.
+// rollback to an older version of the file is not detected. To detect rollbacks, store a counter
+// both in the file and in a separate location.
 func WriteFile(fs vfs.FS, ring *Keyring, path string, data []byte) error {
 	if len(data) > maxSmallFile {
 		return fmt.Errorf("write %s: %d bytes exceed the size limit for small files", path, len(data))

@@ -36,8 +36,8 @@ const (
 	frame0Fixed   = 1 + 8 + 8 + tagSize + 8 + 8 // version, previous segment, its end, its tag, keyring sequence, zeroed bytes
 
 	sectorSize = 512
-	// maxContext keeps the preamble and frame 0 within one sector, so that a crash leaves both or
-	// neither.
+	// maxContext keeps the preamble and frame 0 within one sector, so that they are written
+	// atomically.
 	maxContext = 256
 	// windowSize is the number of bytes read from a stream at once.
 	windowSize = 256 << 10
@@ -146,7 +146,8 @@ func (k *streamKey) open(dst, frame []byte, ref *FrameRef) ([]byte, error) {
 	return k.aead.Open(dst, nil, frame[frameHead:], aad[:])
 }
 
-// frame0 is the first frame of a segment. It describes the segment and the end of the previous one.
+// frame0 is the first frame of a segment. The frame describes the segment and records the end of
+// the previous segment.
 type frame0 struct {
 	prev     PrevSegment
 	sequence uint64 // keyring sequence number
@@ -181,7 +182,7 @@ func parseFrame0(b []byte) (f frame0, ok bool) {
 }
 
 // lostSector reports whether piece, which starts at offset, contains an all-zero sector. A crash
-// leaves such a sector when a write to a zeroed region does not reach the disk.
+// leaves an all-zero sector when a write to a zeroed region does not reach the disk.
 func lostSector(piece []byte, offset int64) bool {
 	for len(piece) > 0 {
 		n := min(sectorSize-offset%sectorSize, int64(len(piece)))

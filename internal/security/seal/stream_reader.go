@@ -33,9 +33,9 @@ type StreamReader struct {
 }
 
 // OpenStream opens a segment and checks its header and first frame. newest indicates that no later
-// segment exists. In that case a crash may have torn the tail, and Next stops where the torn part
-// begins. Use OpenChain to read several segments, because in an older segment a torn tail can be
-// distinguished from corruption only by consulting the next segment.
+// segment exists. The newest segment may end in a torn write after a crash, and Next stops at the
+// start of the torn write. Use OpenChain to read several segments, because in an older segment a
+// torn tail can be distinguished from corruption only by consulting the next segment.
 func OpenStream(fs vfs.FS, ring *Keyring, path string, newest bool) (*StreamReader, error) {
 	place, err := ring.place(path)
 	if err != nil {
@@ -101,8 +101,8 @@ func newStreamReader(ring *Keyring, f vfs.File, path, place string, c class) (*S
 }
 
 // neverStarted reports whether the file contains only zeros after the first frame's position.
-// CreateStream makes the first frame durable before any other frame is written, so such a segment
-// never held data.
+// CreateStream makes the first frame durable before any other frame is written, so a segment
+// without a first frame has never contained data.
 func neverStarted(f vfs.File) (bool, error) {
 	var start [preambleSize + frameHead]byte
 	n, err := f.ReadAt(start[:], 0)
@@ -167,10 +167,10 @@ func (r *StreamReader) peek(off, n int64) ([]byte, error) {
 	return r.window[:min(n, int64(got))], nil
 }
 
-// Next returns the next frame's payload, which the caller owns, and its location. It returns io.EOF
-// at the logical end of the segment. That is the end recorded in the next segment, the end of the
-// written data, or the point where a crash tore the newest segment. After ErrCorrupt or
-// ErrTampered, the reader is unusable.
+// Next returns the next frame's payload, which the caller owns, and its location. Next returns
+// io.EOF at the logical end of the segment. The logical end is the end recorded in the next
+// segment, the end of the written data, or the start of a torn write in the newest segment. After
+// ErrCorrupt or ErrTampered, the reader is unusable.
 func (r *StreamReader) Next() ([]byte, FrameRef, error) {
 	if r.err != nil {
 		return nil, FrameRef{}, r.err
@@ -235,9 +235,9 @@ func (r *StreamReader) next() ([]byte, FrameRef, error) {
 	return payload, ref, nil
 }
 
-// mark handles a complete frame that is not followed by a valid mark. The frame is accepted if that
-// region was not zeroed beforehand and no later frame records it as synced, because the bytes are
-// then stale disk contents. Otherwise the file is corrupt.
+// mark handles a complete frame that is not followed by a valid mark. The frame is accepted if the
+// region was not zero-filled and no later frame records the frame as synced. Under these
+// conditions, the invalid mark is stale disk data. Otherwise the file is corrupt.
 func (r *StreamReader) mark(end int64, body int) error {
 	later, _, err := r.attestedLater()
 	if err != nil {
@@ -253,8 +253,9 @@ func (r *StreamReader) mark(end int64, body int) error {
 // for a torn tail and an error for corruption. piece is the part of the frame that could be read,
 // and short means that the end of the frame is missing.
 //
-// In a zeroed region, a crash leaves zeros in the sectors that were not written. A frame that has
-// its end and no all-zero sector was therefore written completely and corrupted later.
+// In a zeroed region, a crash leaves zeros in the sectors that were not written. A frame that is
+// not truncated and contains no all-zero sector was therefore written completely and corrupted
+// later.
 func (r *StreamReader) tail(piece []byte, short bool) error {
 	corrupt := func(why string) error {
 		return corruptAt(ErrCorrupt, r.path, r.offset, "frame %d fails its checksum %s", r.number, why)
@@ -278,8 +279,8 @@ func (r *StreamReader) tail(piece []byte, short bool) error {
 }
 
 // attestedLater searches beyond the bad frame at r.offset for an intact frame that records the bad
-// frame as synced. It returns the offset of that frame, or -1, and whether the rest of the file is
-// blank. If the search exceeds its work limit, the bad frame is treated as corrupt.
+// frame as synced. The results are the offset of the intact frame, or -1, and whether the rest of
+// the file is blank. If the search exceeds its work limit, the bad frame is treated as corrupt.
 func (r *StreamReader) attestedLater() (at int64, blank bool, err error) {
 	blank = true
 	budget := 64*(r.size-r.offset) + 1<<30 // maximum number of bytes to checksum
@@ -329,9 +330,9 @@ func (r *StreamReader) attestedLater() (at int64, blank bool, err error) {
 	return -1, blank, nil
 }
 
-// EndAt sets the expected end of the stream. Next returns io.EOF there, or ErrTampered if the
-// stream ends differently. This allows the durable part of a segment to be read while the segment
-// is being written. Calling EndAt again with a later end lets Next continue.
+// EndAt sets the expected end of the stream. Next returns io.EOF at the expected end, or
+// ErrTampered if the actual end does not match. EndAt allows the durable part of a segment to be
+// read while the segment is being written. Calling EndAt again with a later end lets Next continue.
 func (r *StreamReader) EndAt(end PrevSegment) error {
 	if end.Segment != r.segment {
 		return fmt.Errorf("read %s: the specified end position belongs to segment %d, not to segment %d", r.path, end.Segment, r.segment)
@@ -357,8 +358,8 @@ func (r *StreamReader) End() (PrevSegment, error) {
 	}
 }
 
-// MakeDurable makes the stream durable up to its End. Call it before a new segment records that
-// end.
+// MakeDurable makes the stream durable up to its End. MakeDurable must be called before the end
+// position is recorded in a new segment.
 func (r *StreamReader) MakeDurable(fs vfs.FS) error {
 	if !r.done || r.err != nil {
 		return fmt.Errorf("cannot sync %s: the stream has not been read to the end", r.path)

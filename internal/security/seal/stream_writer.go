@@ -45,9 +45,9 @@ type StreamWriter struct {
 const keepBuffer = 4 << 20
 
 // CreateStream starts a segment in a new file at path, which must be under the keyring's directory.
-// When it returns, the header, the first frame, the preallocated zeros and the directory entry are
-// durable. After an earlier crash, either the file does not exist or OpenStream returns
-// ErrIncomplete.
+// When CreateStream returns, the header, the first frame, the preallocated zeros and the directory
+// entry are durable. If a crash interrupts CreateStream, either the file does not exist or
+// OpenStream returns ErrIncomplete.
 func CreateStream(fs vfs.FS, ring *Keyring, path string, o StreamOptions) (*StreamWriter, error) {
 	place, err := ring.place(path)
 	if err != nil {
@@ -94,8 +94,8 @@ func CreateStream(fs vfs.FS, ring *Keyring, path string, o StreamOptions) (*Stre
 }
 
 // PrepareStream creates a durable, zero-filled file of the given size for use as
-// StreamOptions.Prepared, replacing any existing file. It may be called from another goroutine
-// while the previous segment is still being written.
+// StreamOptions.Prepared, replacing any existing file. PrepareStream may be called from another
+// goroutine while the previous segment is still being written.
 func PrepareStream(fs vfs.FS, path string, size int64) error {
 	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
