@@ -11,7 +11,7 @@ import (
 var ErrDecode = errors.New("catalog: malformed encoding")
 
 // DecodeOps decodes the output of AppendOps and rejects any other input. KV values and check
-// definitions alias b. It never allocates more than a small multiple of len(b).
+// definitions alias b. Allocations are bounded by a small multiple of len(b).
 func DecodeOps(b []byte) ([]Op, error) {
 	d := decoder{wire.Reader{B: b}}
 	ops := decodeList(&d, 2, (*decoder).op)
@@ -63,8 +63,8 @@ func DecodeOutcome(b []byte) (Outcome, error) {
 	return o, d.end("outcome")
 }
 
-// The minimum encoded sizes of these types. They are used to bound the length of a list by the size
-// of the input.
+// The minimum encoded size of each type. The decoder uses these sizes to bound list lengths by the
+// size of the input.
 const (
 	smallestPair    = 7
 	smallestNode    = 9

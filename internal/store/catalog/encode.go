@@ -15,9 +15,9 @@ const (
 	maxQuery = QuerySessions
 )
 
-// AppendOps appends the Raft log encoding of ops. If the field that a verb requires is not set, its
-// zero value is encoded. Fields that the verb does not use are omitted. Use WellFormed to detect
-// such operations.
+// AppendOps appends the Raft log encoding of ops. A required field that is not set is encoded as
+// its zero value. Fields that the verb does not use are omitted. Use WellFormed to detect
+// operations with missing or unused fields.
 func AppendOps(b []byte, ops []Op) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ops)))
 	for i := range ops {

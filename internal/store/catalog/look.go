@@ -82,8 +82,8 @@ func Look(r storage.Reader, kv, cat *mvcc.Space, q Query) (Answer, error) {
 	return l.Answer, nil
 }
 
-// lookPair answers a single-key KV query, which is the most frequent query. It needs one read, or
-// two if the key does not exist.
+// lookPair answers a single-key KV query, which is the most frequent query. The lookup requires one
+// read, or two reads if the key does not exist.
 func lookPair(r storage.Reader, kv *mvcc.Space, key string) (Answer, error) {
 	span := storage.KeySpan([]byte(key))
 	page, err := kv.Read(r, mvcc.Query{Span: span, NoCount: true})
@@ -162,7 +162,7 @@ func (l *answerBuilder) pairs(prefix string) (err error) {
 }
 
 // keys lists the distinct keys with the given prefix, each truncated after the first separator that
-// follows the prefix. After a truncated key, it skips all keys that begin with it.
+// follows the prefix. The scan skips all remaining keys that begin with a truncated key.
 func (l *answerBuilder) keys(prefix, separator string) error {
 	span := tree(prefix)
 	for !span.Empty() {
@@ -209,8 +209,8 @@ func (l *answerBuilder) node(name string) error {
 	return err
 }
 
-// serviceNames reads the tags of each service. It also reads the services and their nodes, which
-// filters need.
+// serviceNames reads the tags of each service. The services and their nodes are also read for use
+// by filters.
 func (l *answerBuilder) serviceNames() (err error) {
 	if l.Services, err = listOf(l.space, prefixSpan([]byte{tableService}), readService); err != nil {
 		return err
@@ -285,8 +285,8 @@ func (l *answerBuilder) instances(name string) error {
 // separately for each service.
 const maxBatchedChecks = 64
 
-// nodeCheckSet holds the checks on a node, keyed by folded service ID. If there are more than
-// maxBatchedChecks, it holds only the node-level checks.
+// nodeCheckSet holds the checks on a node, keyed by case-folded service ID. If the node has more
+// than maxBatchedChecks checks, the set holds only the node-level checks.
 type nodeCheckSet struct {
 	node string
 	all  bool

@@ -5,8 +5,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// SessionsAfter returns up to limit sessions whose IDs are greater than after, sorted by ID. A new
-// leader uses it to read all sessions page by page.
+// SessionsAfter returns up to limit sessions that follow the specified ID, sorted by ID. A new
+// leader calls SessionsAfter to page through all sessions.
 func SessionsAfter(r storage.Reader, cat *mvcc.Space, after string, limit int) ([]Session, error) {
 	span := rows(tableSession)
 	if after != "" {

@@ -243,8 +243,8 @@ func (a *application) delayActive(until int64) bool {
 	return until > a.time && (a.level < levelConsulRules || until-a.time <= maxLockDelay/millisecond)
 }
 
-// setDelay prevents the key from being locked before until. It extends an existing delay but never
-// shortens it.
+// setDelay prevents the key from being locked before the specified time. An existing delay can be
+// extended but is never shortened.
 func (a *application) setDelay(key string, until int64) error {
 	old, ok, err := a.delay(key)
 	if err != nil || ok && old >= until && a.delayActive(old) {

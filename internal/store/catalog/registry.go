@@ -148,8 +148,7 @@ func (a *application) deleteNode(n *Node) error {
 	if err := a.endSessionsOf(tableNodeSess, fold(n.Name)); err != nil {
 		return err
 	}
-	// Delete all checks first, because finding them separately for each service would also require
-	// reading the index.
+	// Delete all checks first to avoid an additional index lookup for each service.
 	checks, err := a.checksOf(n.Name)
 	if err != nil {
 		return err

@@ -122,9 +122,9 @@ func (a *application) replacePairs(ops []Op) (at int, err error) {
 // copyPageRows is the number of rows that Copy reads per page.
 const copyPageRows = 256
 
-// Copy calls f with the operations that recreate both spaces, in the order that Replace expects:
-// each node followed by its services and checks, then all sessions, then all KV entries. It stops
-// if f returns an error. It holds only a few pages of rows in memory.
+// Copy calls f with the operations that recreate the KV and catalog spaces, in the order that
+// Replace expects: each node followed by its services and checks, then all sessions, then all KV
+// entries. Copy stops if f returns an error. Only a few pages of rows are held in memory.
 func Copy(r storage.Reader, kv, cat *mvcc.Space, f func(*Op) error) error {
 	err := eachRow(r, cat, rows(tableNode), func(row *mvcc.KV) error {
 		n, err := readNode(row)

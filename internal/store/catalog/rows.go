@@ -45,9 +45,9 @@ const anyState = "any"
 
 const rowVersion = 1
 
-// fold returns the form of a name that is used in row keys. As in DNS, the names and IDs of nodes,
-// services and checks are case-insensitive for ASCII letters. Other letters are left unchanged,
-// because their lower case depends on a build's Unicode tables, which may differ between members.
+// fold returns the case-folded form of a name for use in row keys. As in DNS, the names and IDs of
+// nodes, services and checks are case-insensitive for ASCII letters. Non-ASCII letters are left
+// unchanged, because Unicode case tables may differ between the builds that members run.
 func fold(name string) string {
 	for i := 0; i < len(name); i++ {
 		if c := name[i]; c >= 'A' && c <= 'Z' {
@@ -245,7 +245,7 @@ func keyParts(key []byte, n int) ([]string, error) {
 }
 
 // SessionChange reports whether a SpaceCatalog event creates or deletes a session. For a creation,
-// it returns the session. For a deletion, only the session's ID is set.
+// the full session is returned. For a deletion, only the session's ID is set.
 func SessionChange(e *mvcc.Event) (s Session, ended, ok bool, err error) {
 	if len(e.KV.Key) == 0 || e.KV.Key[0] != tableSession {
 		return Session{}, false, false, nil

@@ -125,8 +125,8 @@ func (a *application) endSession(id string) error {
 		}
 	}
 	a.sessionChanged(&s)
-	// The locks do not count against the row limit until they are removed, because it must be
-	// possible to invalidate a session regardless of how many locks it holds.
+	// Locks do not count against the row limit until they are removed, so that a session with any
+	// number of locks can be invalidated.
 	locks, err := a.cat.collect(rows(tableLock, id), true)
 	if err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Limits on how much a member reads for one batch. The outcome of Apply depends on them, so they
+// Limits on how much data a member reads for one batch. The limits affect the outcome of Apply and
 // must be the same on all members.
 const (
 	MaxResultBytes = 16 << 20 // total size of the keys and values in the results
@@ -20,8 +20,8 @@ const (
 	pageBytes      = 1 << 20
 )
 
-// stage collects the changes that a batch makes to one space. They are passed to the Writer only by
-// flush, so they can be discarded until then.
+// stage collects the changes that a batch makes to one space. The changes can be discarded until
+// flush passes them to the Writer.
 type stage struct {
 	w      *mvcc.Writer
 	rows   map[string]staged
@@ -30,8 +30,8 @@ type stage struct {
 	visits *int // number of rows that the batch may still read
 
 	// cached holds the writer's rows for previously read spans that have at most firstRows rows.
-	// These rows do not change before flush. The cache also avoids repeatedly skipping the same
-	// deleted rows, which no limit accounts for.
+	// Cached rows do not change before flush. The cache also avoids repeated scans over the same
+	// deleted rows, which do not count against any limit.
 	cached map[[2]string][]mvcc.KV
 }
 
@@ -131,9 +131,9 @@ func (s *stage) each(span storage.Span, fn func(kv *mvcc.KV) bool) error {
 	return s.walk(span, false, fn)
 }
 
-// walk implements each. Every row counts against visits. If deleting is set, only rows that the
-// batch has already deleted count. This is for callers that delete every row that they find, so
-// that each row counts only once.
+// walk implements the each method. By default, every row counts against the visit limit. If
+// deleting is set, only rows that the batch has already deleted are counted. Callers that delete
+// every visited row set deleting so that each row is counted only once.
 func (s *stage) walk(span storage.Span, deleting bool, fn func(kv *mvcc.KV) bool) error {
 	visit := func(kv *mvcc.KV, live bool) (more bool, err error) {
 		if !deleting || !live {

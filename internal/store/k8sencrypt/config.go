@@ -32,8 +32,8 @@ type rule struct {
 	providers []provider
 }
 
-// text is a YAML scalar that must be a string. A number is an error, as in JSON. A date is
-// accepted, because Kubernetes treats it as a string.
+// text is a YAML scalar that must be a string. A number is an error, as in JSON. Dates are accepted
+// because Kubernetes treats dates as strings.
 type text string
 
 // UnmarshalYAML implements yaml.Unmarshaler.

@@ -6,7 +6,8 @@ import (
 )
 
 // KeyPrefixes returns the sorted value prefixes of the encryption keys in s, such as
-// "k8s:enc:aesgcm:v1:key1:". For a Set returned by WithPassthrough, it includes the previous keys.
+// "k8s:enc:aesgcm:v1:key1:". For a Set returned by WithPassthrough, the result includes the
+// prefixes of the previous keys.
 func (s *Set) KeyPrefixes() []string {
 	prefixes := append([]string{}, s.own...)
 	for _, list := range s.rules {
@@ -21,7 +22,8 @@ func (s *Set) KeyPrefixes() []string {
 }
 
 // AnyKey returns the argument to WithPassthrough for a store whose previous keys are unknown. With
-// it, only values from a kms provider count as foreign, because the store has no such provider.
+// this argument, only values from a kms provider are treated as foreign, because the store does not
+// support kms providers.
 func AnyKey() []string {
 	return []string{kindCBC.prefix(), kindGCM.prefix(), kindSecretbox.prefix()}
 }

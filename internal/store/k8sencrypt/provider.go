@@ -20,8 +20,8 @@ const (
 	kindSecretbox
 )
 
-// encPrefix is the prefix of every encrypted value. The identity provider refuses to read such
-// values.
+// encPrefix is the prefix of every encrypted value. The identity provider rejects values with this
+// prefix.
 const encPrefix = "k8s:enc:"
 
 // prefix returns the prefix of values stored by a provider of this kind.
@@ -56,8 +56,8 @@ type sealer interface {
 	open(body, path []byte) ([]byte, error)
 }
 
-// Decryption errors. They match kube-apiserver's messages exactly, because operators search for
-// them.
+// Decryption errors. The messages match kube-apiserver's messages exactly, so that operators can
+// search for the text.
 var (
 	errShort      = errors.New("the stored data was shorter than the required size")
 	errBlockSize  = errors.New("the stored data is not a multiple of the block size")
@@ -167,8 +167,8 @@ func (c cbc) open(body, _ []byte) ([]byte, error) {
 	return plain[:size], nil
 }
 
-// box implements NaCl secretbox. The body consists of the nonce and the box. It detects tampering
-// but does not bind a value to its store key.
+// box implements NaCl secretbox. The body consists of the nonce and the box. Secretbox detects
+// tampering but does not bind a value to its store key.
 type box struct{ key [32]byte }
 
 const boxNonce = 24

@@ -13,9 +13,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// Parse parses and validates a configuration in YAML or JSON. It uses the same libraries as
-// kube-apiserver's strict decoder, so it accepts the same files and interprets them in the same
-// way. It also accepts, with a warning, files that are valid only in YAML 1.2. Errors give the
+// Parse parses and validates a configuration in YAML or JSON. Parse uses the same libraries as
+// kube-apiserver's strict decoder and therefore accepts and interprets files as kube-apiserver
+// does. Files that are valid only in YAML 1.2 are accepted with a warning. Errors include the
 // location in the file and never include a secret.
 func Parse(data []byte) (*Config, error) {
 	data, err := userfile.Text(data)
@@ -26,7 +26,7 @@ func Parse(data []byte) (*Config, error) {
 		return nil, errors.New("the encryption configuration is empty")
 	}
 	c := &Config{}
-	if !isJSON(data) { // the canonical form, which members parse when they apply the log, is JSON
+	if !isJSON(data) { // members parse the canonical form, which is JSON, when applying the log
 		docs, err := userfile.YAML(data)
 		if errors.Is(err, userfile.ErrTooLarge) {
 			return nil, fmt.Errorf("invalid encryption configuration: %w", err)
@@ -70,7 +70,7 @@ func (c *Config) Canonical() []byte {
 	file := c.file
 	file.Kind, file.APIVersion = configKind, configVersion
 	data, err := json.Marshal(file)
-	if err != nil { // strings and pointers to them always marshal
+	if err != nil { // marshaling strings and string pointers cannot fail
 		return nil
 	}
 	return escape(data)

@@ -39,8 +39,8 @@ func cleanPrefix(prefix string) []byte {
 	return []byte("/" + trimmed + "/")
 }
 
-// resourceOf returns the resource of a key, given the key without its prefix. It returns false if
-// the key does not belong to an API object; such values are never encrypted.
+// resourceOf returns the resource of a key whose prefix has been removed. It returns false if the
+// key does not belong to an API object. Only the values of API objects are encrypted.
 func resourceOf(rest []byte) (GroupResource, bool) {
 	first, after, _ := bytes.Cut(rest, []byte{'/'})
 	second, _, _ := bytes.Cut(after, []byte{'/'})

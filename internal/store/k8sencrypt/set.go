@@ -9,7 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Reasons why no provider can read a stored value. They match kube-apiserver's messages exactly.
+// Errors for a stored value that no provider can read. The messages match kube-apiserver's messages
+// exactly.
 const (
 	reasonIdentity = "identity transformer tried to read encrypted data"
 	reasonNoPrefix = "no matching prefix found"
@@ -78,8 +79,8 @@ func (s *Set) providers(key []byte) []provider {
 }
 
 // WritePrefix returns the prefix of the values that Encrypt produces for key, such as
-// "k8s:enc:aesgcm:v1:key1:", or "" for plain text.
-// Only tests call it, including the Kubernetes compatibility tests.
+// "k8s:enc:aesgcm:v1:key1:", or "" for plaintext. WritePrefix is used only in tests, including the
+// Kubernetes compatibility tests.
 func (s *Set) WritePrefix(key []byte) string {
 	list := s.providers(key)
 	if len(list) == 0 || list[0].kind == kindIdentity {
@@ -88,8 +89,8 @@ func (s *Set) WritePrefix(key []byte) string {
 	return list[0].kind.prefix() + list[0].keys[0].name + ":"
 }
 
-// Encrypt returns the form in which plain is stored under key. It uses the first key of the first
-// provider.
+// Encrypt returns the stored representation of plain for the given store key. The value is
+// encrypted with the first encryption key of the first provider.
 func (s *Set) Encrypt(rand io.Reader, key, plain []byte) ([]byte, error) {
 	if !s.Covers(key) || s.Foreign(plain) {
 		return plain, nil

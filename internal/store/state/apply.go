@@ -176,7 +176,7 @@ func (a *application) commit() error {
 		// gofail: var compactAfterCommitScheduledCompact struct{}
 	}
 	if a.encryptionOwned {
-		m.encryption.Store(a.encryption) // must precede any read of a value encrypted with it
+		m.encryption.Store(a.encryption) // publish the configuration before any value encrypted with it can be read
 	}
 	// gofail: var beforeWritebackBuf struct{}
 	for id, w := range a.writers {
@@ -285,8 +285,8 @@ func (a *application) entry(e *Entry) error {
 	return nil
 }
 
-// admit reports whether a proposal should be applied: it must not be a duplicate or come from a
-// removed member.
+// admit reports whether a proposal should be applied. Duplicate proposals and proposals from
+// removed members are not applied.
 func (a *application) admit(p Proposal) bool {
 	if _, removed := slices.BinarySearch(a.cluster.removed, p.Member); removed {
 		return false
@@ -327,8 +327,8 @@ func (a *application) leaseKeys(id int64) ([][]byte, error) {
 	return a.writer(mvcc.SpaceEtcd).LeaseKeys(id)
 }
 
-// checkRevoked rejects a principal whose certificate was revoked earlier in the log. It costs one
-// read per principal in a batch, unless the batch writes to SpaceCA.
+// checkRevoked rejects a principal whose certificate was revoked earlier in the log. The check
+// requires one read per principal in a batch, unless the batch writes to SpaceCA.
 func (a *application) checkRevoked(who *policy.Principal, principalIndex int) (*fault.Error, error) {
 	if !a.m.revoked {
 		return nil, nil

@@ -192,7 +192,7 @@ func (a *application) authEdit() *AuthView {
 	return a.auth
 }
 
-// commitAuth writes the auth store's row. If bump is set, it first increments the revision.
+// commitAuth writes the auth store's row. If bump is set, the auth revision is incremented first.
 func (a *application) commitAuth(bump bool) {
 	v := a.authEdit()
 	if bump {

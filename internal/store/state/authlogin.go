@@ -23,7 +23,7 @@ type Login struct {
 
 // LoginToken describes a simple token without containing the token itself.
 type LoginToken struct {
-	Hash     [sha256.Size]byte // hash of the token, so that it cannot be recovered from the log
+	Hash     [sha256.Size]byte // hash of the token, so that the token cannot be recovered from the log
 	User     string
 	Revision uint64 // auth revision that the token was checked against
 	Idle     uint64 // seconds since the token was last used

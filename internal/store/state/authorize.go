@@ -7,10 +7,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Authorize is the central permission check. It returns nil if who may send r, and otherwise a
-// fault with the reason. It checks all nested operations, including those in a branch that will not
-// run. Package core calls it before proposing a request and for a read-only Txn, and Apply checks
-// again in log order. An error that is not a fault is a storage error.
+// Authorize is the central permission check. It returns a fault if the principal is not allowed to
+// send r. All nested operations are checked, including operations in a branch that will not run.
+// Package core calls Authorize before proposing a request or running a read-only Txn. Apply repeats
+// the check in log order. An error that is not a fault is a storage error.
 func (m *Machine) Authorize(who policy.Principal, r Request) error {
 	a := authorizer{auth: m.auth.Load(), secure: m.Secure(), facts: m}
 	return asError(a.request(&who, r))
@@ -43,8 +43,8 @@ func (m *Machine) AuthorizeLeaseKeys(who policy.Principal, id int64) error {
 	return asError(a.attached(&who, id, wantRead))
 }
 
-// AuthorizeLeaseRenewal returns a fault unless who may renew a lease. Renewal requires write
-// permission on the attached keys, because it extends their lifetime.
+// AuthorizeLeaseRenewal returns a fault if the principal may not renew a lease. Renewal extends the
+// lifetime of the attached keys and therefore requires write permission on those keys.
 func (m *Machine) AuthorizeLeaseRenewal(who policy.Principal, id int64) error {
 	a := authorizer{auth: m.auth.Load(), facts: m}
 	if f := a.auth.control(&who, policy.LeaseRenew, ""); f != nil {
@@ -53,8 +53,8 @@ func (m *Machine) AuthorizeLeaseRenewal(who policy.Principal, id int64) error {
 	return asError(a.attached(&who, id, wantWrite))
 }
 
-// asError returns err if it is not nil, and otherwise f. It avoids converting a nil *fault.Error to
-// a non-nil error.
+// asError returns err if err is not nil, and otherwise f. A nil *fault.Error is returned as a nil
+// error.
 func asError(f *fault.Error, err error) error {
 	if err != nil {
 		return err
@@ -66,7 +66,8 @@ func asError(f *fault.Error, err error) error {
 }
 
 // authzData provides the stored data, other than the auth store, that permission checks depend on.
-// Machine reads it from the published state, and application reads it from the batch being built.
+// The Machine implementation reads the published state, and the application implementation reads
+// the batch being built.
 type authzData interface {
 	leaseKeys(id int64) ([][]byte, error)         // the keys attached to a lease
 	catalogRow(key []byte) (mvcc.KV, bool, error) // a catalog row, used to find the node that owns it
@@ -91,7 +92,8 @@ func (a *authorizer) request(who *policy.Principal, r Request) (*fault.Error, er
 	return r.authorize(*a, *who) // passed by value, because pointers would escape to the heap
 }
 
-// adminOrMember allows only admins and members. It guards the spaces that clients cannot see.
+// adminOrMember allows only admins and members. This check protects the spaces that are hidden from
+// clients.
 func adminOrMember(who *policy.Principal) *fault.Error {
 	if who.IsAdmin() || who.Kind() == policy.Member {
 		return nil
@@ -117,7 +119,7 @@ func (a *authorizer) keys(who *policy.Principal, space mvcc.SpaceID, span storag
 	return adminOrMember(who)
 }
 
-// key authorizes access to one key. It builds a span only if necessary.
+// key authorizes access to one key. A span is built only if necessary.
 func (a *authorizer) key(who *policy.Principal, space mvcc.SpaceID, key []byte, want accessType) *fault.Error {
 	if space == mvcc.SpaceEtcd && a.auth.enabled && !who.IsAdmin() {
 		return a.auth.keys(who, storage.KeySpan(key), want)

@@ -37,8 +37,8 @@ type user struct {
 	merged atomic.Pointer[mergedPermissions]
 }
 
-// mergedPermissions is the union of the permissions of a user's roles. It remains valid as long as
-// the role pointers are unchanged.
+// mergedPermissions is the union of the permissions of a user's roles. The union remains valid as
+// long as the role pointers are unchanged.
 type mergedPermissions struct {
 	from        []*role // one entry per role of the user; nil if the role does not exist
 	read, write policy.PermissionSet
@@ -49,7 +49,7 @@ type role struct {
 	perms []Permission // sorted by start and then by end
 }
 
-// User is the exported representation of a user. Formatting it never prints the password hash.
+// User is the exported representation of a user. Formatting a User never prints the password hash.
 type User struct {
 	Name       string
 	Roles      []string // sorted; must not be modified

@@ -14,8 +14,9 @@ import (
 // that several members hold at the same index. The rows are transferred in pages. A page has the
 // same format as a frame of the snapshot stream, except that its first row contains the full key.
 
-// Page returns about 256 KiB of the rows that follow the key after. An empty page marks the end. If
-// a row cannot be read, Page returns the rows before it, or the error if there are no such rows.
+// Page returns about 256 KiB of rows, starting after the specified key. An empty page marks the end
+// of the snapshot. If a row cannot be read, Page returns the preceding rows. The read error is
+// returned only if the first row of the page is unreadable.
 func (s *Snapshot) Page(after []byte) ([]byte, error) {
 	var span storage.Span
 	if len(after) > 0 {

@@ -8,10 +8,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The control state is the state without client keys, leases and the catalog. It consists of the
-// machine's metadata, SpaceCA and SpaceSystem. Requests on the control state never depend on client
-// data, so a machine that runs on a copy of it produces the same results for those requests as the
-// cluster did. A restore uses this to determine what happened after the recovery point.
+// The control state is the state without client keys, leases and the catalog. The control state
+// consists of the machine's metadata, SpaceCA and SpaceSystem. Requests on the control state never
+// depend on client data, so replaying them on a copy of the control state reproduces the cluster's
+// results. A restore replays these requests to determine what happened after the recovery point.
 
 func isControlRow(key []byte) bool {
 	return key[0] == machineSpace || !isClientSpace(mvcc.SpaceID(key[0]))

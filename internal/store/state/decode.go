@@ -29,8 +29,9 @@ type BatchCall struct {
 	Request Request
 }
 
-// DecodeBatch decodes the output of EncodeBatch. It accepts only the canonical encoding, so
-// encoding the result reproduces data. It never allocates more than a small multiple of len(data).
+// DecodeBatch decodes the output of EncodeBatch. Only the canonical encoding is accepted, so
+// encoding the result reproduces the input. Allocations are bounded by a small multiple of
+// len(data).
 func DecodeBatch(data []byte) (Batch, error) {
 	if len(data) < timeEnd {
 		return Batch{}, fmt.Errorf("%w: invalid batch size of %d bytes", ErrDecode, len(data))

@@ -21,7 +21,7 @@ const (
 
 // ErrEncode is returned for input that cannot be encoded: a nil request, an operation with more
 // than one field set, a transaction that is nested too deeply, or a proposal without a member or
-// sequence number. Validate rejects all such requests.
+// sequence number. Validate rejects every request that cannot be encoded.
 var ErrEncode = errors.New("cannot encode request")
 
 // EncodeBatch encodes calls for the log. Bytes [1:9] are zero until StampBatch sets them.
@@ -58,8 +58,8 @@ func EncodeBatch(p Proposal, calls []Call) ([]byte, error) {
 	return b, nil
 }
 
-// principalTable returns the distinct principals of calls in order of appearance. If there is more
-// than one, it also returns each call's index into that table.
+// principalTable returns the distinct principals of calls in order of appearance. If there are
+// several principals, principalTable also returns the index of each call's principal.
 func principalTable(calls []Call) ([]policy.Principal, []uint32) {
 	if len(calls) == 0 {
 		return nil, nil
@@ -153,7 +153,8 @@ func appendStrings(b []byte, list []string) []byte {
 	return b
 }
 
-// Encodings of the end of a span. They share a varint with the length of the span's start.
+// Encodings of the end of a span. The encoding is packed into the same varint as the length of the
+// span's start.
 const (
 	spanSingle = iota // the start is followed by a zero byte, so that both start and end can alias the entry
 	spanOpen

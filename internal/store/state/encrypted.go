@@ -18,9 +18,9 @@ import (
 const kindEncrypted requestKind = 13
 
 // Encrypted is a write to SpaceEtcd whose values the proposer encrypted with the configuration that
-// was active at Epoch. Apply rejects it with ErrEncryptionChanged if a different configuration has
-// become active, and likewise rejects a plaintext write while a configuration is active. As a
-// result, no value is ever stored under an outdated configuration.
+// was active at Epoch. Apply rejects the write with ErrEncryptionChanged if a different
+// configuration has become active. Apply also rejects plaintext writes while a configuration is
+// active. These checks ensure that no value is stored under an outdated configuration.
 type Encrypted struct {
 	Epoch   int64   // SpaceCA revision of the active configuration; 0 if there was none
 	Request Request // a *Put or *Txn on SpaceEtcd
@@ -119,15 +119,15 @@ func (e *Encrypted) apply(a *application) (any, *fault.Error, error) {
 	return a.applyPath(w, t, path)
 }
 
-// ErrSecretPending is returned by Options.Unseal for a row that this member cannot decrypt yet,
-// although other members may be able to. An entry that depends on the row is not applied, because
-// rejecting it here would lose a write that the other members apply.
+// ErrSecretPending is returned by Options.Unseal for a row that this member cannot decrypt yet. An
+// entry that depends on the row is left unapplied. Rejecting the entry would lose a write on this
+// member, because other members may be able to decrypt the row.
 var ErrSecretPending = errors.New("this member has not yet received the current cluster secret from another member")
 
 // Errors for encrypted writes.
 var (
-	// ErrEncryptionChanged means that nothing was written. Package core encrypts the request again
-	// and retries it.
+	// ErrEncryptionChanged indicates that the encryption configuration changed and nothing was
+	// written. Package core re-encrypts and retries the request.
 	ErrEncryptionChanged = fault.New(fault.Conflict, "the encryption configuration has changed meanwhile")
 	// ErrEncryptionUnreadable is returned for every request that involves SpaceEtcd values while
 	// the configuration cannot be decrypted.
@@ -141,13 +141,13 @@ var (
 
 // Encryption is the encryption configuration at one position in the log. It is immutable.
 type Encryption struct {
-	// Epoch is the revision of the row that holds the active configuration. It is 0 if every member
+	// Epoch is the revision of the row that holds the active configuration, or 0 if every member
 	// has withdrawn its configuration.
 	Epoch int64
-	// Set encrypts and decrypts values. If no configuration is active, it stores everything in
-	// plaintext and fails to read values that the store encrypted. Values encrypted by clients pass
-	// through unchanged. Set is nil if the row cannot be decrypted; in that case Err holds the
-	// reason, and no SpaceEtcd values are served.
+	// Set encrypts and decrypts values. If no configuration is active, new values are stored in
+	// plaintext, and values that the store encrypted earlier cannot be read. Values encrypted by
+	// clients pass through unchanged. If the configuration row cannot be decrypted, Set is nil, Err
+	// holds the reason, and no SpaceEtcd values are served.
 	Set *k8sencrypt.Set
 	Err error
 	// Member is the ID of the member that declared the active configuration.
@@ -196,8 +196,9 @@ func EncryptionKey(member uint64) []byte { return fmt.Appendf(nil, EncryptionRow
 // configuration has been declared.
 func EncryptionPrefixKey() []byte { return []byte(encryptionPrefixKey) }
 
-// EncryptionRecord returns the writes that accompany every declaration. They record the prefix of
-// set, and record its encryption keys as the complete list of keys that the store may have used.
+// EncryptionRecord returns the writes that accompany every declaration of an encryption
+// configuration. The writes record the prefix and the encryption keys of set. The recorded keys are
+// treated as the complete list of keys that the store may have used.
 func EncryptionRecord(set *k8sencrypt.Set) []Op {
 	return []Op{
 		{Put: &Put{Space: mvcc.SpaceCA, Key: EncryptionPrefixKey(), Value: set.Prefix()}},
@@ -356,8 +357,8 @@ func comparesValues(t *Txn) bool {
 	return false
 }
 
-// errUnreadable marks a value that cannot be decrypted. It rejects the request and is not a storage
-// failure.
+// errUnreadable marks a value that cannot be decrypted. This error rejects the request and is not
+// treated as a storage failure.
 var errUnreadable = errors.New("value cannot be decrypted")
 
 // decryptedView wraps a view and decrypts its values for comparisons.
@@ -414,8 +415,8 @@ func Covers(set *k8sencrypt.Set, span storage.Span) bool {
 }
 
 // EncryptionInForce returns the active configuration as it was declared (an EncryptionRow in JSON),
-// or nil if there is none. A restored cluster needs it, because the declaring member does not exist
-// in that cluster.
+// or nil if no configuration is active. A restore needs the configuration because the declaring
+// member does not exist in the restored cluster.
 func (m *Machine) EncryptionInForce() ([]byte, error) {
 	e := m.Encryption()
 	if e == nil || e.Epoch == 0 {

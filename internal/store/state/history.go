@@ -21,7 +21,8 @@ import (
 // Position identifies a log entry together with the history that leads to it.
 type Position struct {
 	Index, Term uint64
-	// Digest covers every entry since the cluster reached HistoryLevel. It is 0 before that.
+	// Digest covers every entry since the cluster reached HistoryLevel. Below HistoryLevel, Digest
+	// is 0.
 	Digest uint64
 	// Origin is the Digest after the first non-empty entry of Term, and 0 before that entry. The
 	// entry contains a random number, so Origin distinguishes two leaders that won the same term.
@@ -55,8 +56,8 @@ func (p Position) extend(e *Entry) Position {
 	return next
 }
 
-// advance moves the application past e. When e starts a term, it stores where the previous term
-// ended, so that a position can still be checked after the log has been truncated.
+// advance moves the applied position past e. If e starts a new term, advance stores the last
+// position of the previous term, so that the position can be verified after the log is truncated.
 func (a *application) advance(e *Entry) {
 	last := a.clock.Position
 	if a.cluster.level < HistoryLevel {
@@ -86,8 +87,8 @@ func (m *Machine) Head() (Head, error) {
 	return Head{s.info.Position(), s.info.Revision}, s.Close()
 }
 
-// EndOfTerm returns the position of the last entry of a completed term. It returns the zero
-// Position if no such term has been recorded since the cluster reached HistoryLevel.
+// EndOfTerm returns the position of the last entry of a completed term. The zero Position is
+// returned if the term has not been recorded since the cluster reached HistoryLevel.
 func (m *Machine) EndOfTerm(term uint64) (Position, error) {
 	value, ok, err := m.engine.Get(termKey(term), nil)
 	if err != nil || !ok {

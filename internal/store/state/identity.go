@@ -36,7 +36,7 @@ func ClusterID(members []uint64) uint64 {
 	return nonZero(sum[:])
 }
 
-// nonZero converts a hash to an ID. It maps 0, which means "no member", to 1.
+// nonZero converts a hash to an ID. Because ID 0 means "no member", a hash of 0 is mapped to 1.
 func nonZero(sum []byte) uint64 {
 	return max(binary.BigEndian.Uint64(sum), 1)
 }

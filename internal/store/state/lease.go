@@ -182,7 +182,7 @@ func (r *LeaseRevoke) apply(a *application) (any, *fault.Error, error) {
 }
 
 // LeaseCheckpoint records the remaining TTL of leases in seconds, so that a new leader does not
-// reset them to their full TTL.
+// reset the leases to their full TTL.
 type LeaseCheckpoint struct {
 	Remaining map[int64]int64
 }

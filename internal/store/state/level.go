@@ -14,15 +14,16 @@ const (
 	FirstLevel uint32 = 1
 	MaxLevel   uint32 = 7 // the highest level that this build supports
 
-	// StaticLevel is the initial level of a cluster created with --initial-cluster. In such a
-	// cluster, each initial member creates the initial state independently. All members must create
-	// the same state even if some run an earlier release, so StaticLevel must never change. The
-	// leader raises the level once all members have published the levels that they support.
+	// StaticLevel is the initial feature level of a cluster created with --initial-cluster. Each
+	// initial member creates the initial state independently. StaticLevel must never change,
+	// because members running different releases must create the same initial state. The leader
+	// raises the level once all members have published their supported levels.
 	StaticLevel uint32 = 2
 
 	levelReads uint32 = 2 // first level that enforces MaxTxnRead and MaxEntryRead
 	// LargeRequestLevel is the first level at which a request may be larger than
-	// limits.FirstMaxRequest. Members that do not support this level reject such an entry.
+	// limits.FirstMaxRequest. Members that do not support LargeRequestLevel reject entries that
+	// contain a larger request.
 	LargeRequestLevel uint32 = 3
 	// RotationLevel is the first level at which the cluster CA can be rotated. Members that do not
 	// support this level would continue to use the previous CA.
@@ -37,8 +38,8 @@ const (
 
 const kindRaiseLevel requestKind = 11
 
-// RaiseLevel raises the cluster's feature level. It is rejected until every member has published
-// support for Level.
+// RaiseLevel raises the cluster's feature level. The request is rejected unless every member has
+// published support for Level.
 type RaiseLevel struct {
 	Level uint32
 }
@@ -92,7 +93,7 @@ func (v *clusterView) lowestLevel() uint32 {
 }
 
 // LowestLevel returns the highest feature level that all members support, or 0 if a member has not
-// published its level. If the result is above FeatureLevel, RaiseLevel can raise the cluster to it.
+// published its level. The result is the highest level that RaiseLevel accepts.
 func (m *Machine) LowestLevel() uint32 { return m.cluster.Load().lowestLevel() }
 
 // Supports reports whether the cluster's feature level allows r to be proposed.

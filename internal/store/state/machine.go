@@ -40,19 +40,19 @@ import (
 
 // Options configures a Machine.
 type Options struct {
-	// MaxLevel is the highest feature level that this machine supports. Zero means the constant
-	// MaxLevel. Tests lower it.
+	// MaxLevel is the highest feature level that this machine supports. If zero, the constant
+	// MaxLevel is used. Tests set a lower value.
 	MaxLevel uint32
-	// Unseal decrypts a replicated secret of this cluster. Tools that apply no entries may leave it
-	// nil, in which case the machine cannot use an encryption configuration.
+	// Unseal decrypts a replicated secret of this cluster. Tools that apply no entries may leave
+	// Unseal nil. If Unseal is nil, the machine cannot use an encryption configuration.
 	Unseal func(purpose, place string, sealed []byte) ([]byte, error)
-	// TestHook is nil except in tests. While a command is being applied, it is called with each key
-	// that the command has written, and with the peer URLs of each membership change. Tests make it
-	// panic to simulate a bug in a command.
+	// TestHook is nil except in tests. While a command is being applied, the hook is called with
+	// each key that the command has written and with the peer URLs of each membership change. Tests
+	// panic in the hook to simulate a bug in a command.
 	TestHook func(name []byte)
 }
 
-// Fatal errors of a machine. They are never returned as the result of a request.
+// Fatal state machine errors. These errors are never returned as the result of a request.
 var (
 	ErrNotBootstrapped = errors.New("state: the storage engine contains no state")
 	errBootstrapped    = errors.New("state: the storage engine already contains a state")
@@ -140,8 +140,8 @@ func Bootstrap(e *storage.Engine, cluster uint64, members []Member, level uint32
 	return nil
 }
 
-// Open returns the machine whose state is stored in e. It reads the members, users and roles, so
-// its cost does not depend on the number of keys.
+// Open returns the machine whose state is stored in e. Open loads metadata such as members, users
+// and roles, and its cost does not depend on the number of keys.
 func Open(e *storage.Engine, o Options) (*Machine, error) {
 	if o.MaxLevel == 0 {
 		o.MaxLevel = MaxLevel
@@ -154,8 +154,8 @@ func Open(e *storage.Engine, o Options) (*Machine, error) {
 	return m, nil
 }
 
-// load reads the rows that the machine keeps in memory. It is also used to restore them after a
-// panic in Apply.
+// load reads the rows that the machine keeps in memory. It also restores the in-memory state after
+// a panic in Apply.
 func (m *Machine) load() error {
 	e := m.engine
 	view, clock, err := loadCluster(e)
@@ -238,7 +238,8 @@ func (m *Machine) FeatureLevel() uint32 { return m.cluster.Load().level }
 // Secure reports whether the cluster was created with authenticated peers.
 func (m *Machine) Secure() bool { return m.cluster.Load().secure }
 
-// Members returns all members, sorted by ID. The caller must not modify their slices.
+// Members returns all members, sorted by ID. The caller must not modify the slices in the returned
+// members.
 func (m *Machine) Members() []Member { return m.cluster.Load().list() }
 
 func (v *clusterView) list() []Member {
@@ -268,8 +269,8 @@ func (m *Machine) MemberLevel(id uint64) uint32 {
 	return row.level
 }
 
-// ConfState returns the sorted IDs of the voters and of the learners. Raft uses them as its initial
-// configuration.
+// ConfState returns the sorted IDs of the voters and of the learners. Raft uses these IDs as its
+// initial configuration.
 func (m *Machine) ConfState() (voters, learners []uint64) { return m.cluster.Load().confState() }
 
 func (v *clusterView) confState() (voters, learners []uint64) {

@@ -19,8 +19,8 @@ type Member struct {
 	Learner    bool
 }
 
-// ConfChange is a membership change. It is stored in its own log entry, as the context of a Raft
-// configuration change, and Apply validates it again.
+// ConfChange is a membership change. Each change is stored in its own log entry, as the context of
+// a Raft configuration change. Apply revalidates the change.
 type ConfChange struct {
 	Op     ConfOp
 	Member Member
@@ -36,8 +36,8 @@ const (
 	ConfPromote
 )
 
-// ConfCommand is the context of a Raft configuration change. It includes the limits, so that
-// members with different flags reach the same result.
+// ConfCommand is the context of a Raft configuration change. The command includes the limits so
+// that members with different flags reach the same result.
 type ConfCommand struct {
 	Proposal    Proposal
 	Who         policy.Principal
@@ -251,7 +251,7 @@ func (v *clusterView) checkURLs(target *Member) *fault.Error {
 }
 
 // started returns the number of voters that have published their name, and the total number of
-// voters. It ignores the member except.
+// voters. The except parameter specifies a member ID to ignore.
 func (v *clusterView) started(except uint64) (running, voters int) {
 	for i := range v.members {
 		m := &v.members[i]

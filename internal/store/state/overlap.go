@@ -31,8 +31,8 @@ func writesOf(ops []Op) (writes, *fault.Error) {
 	for i := range ops {
 		switch op := &ops[i]; {
 		case op.Delete != nil:
-			// As in etcd, a delete with no upper bound is not checked, because clients delete
-			// everything and rewrite it in one transaction.
+			// As in etcd, a delete with no upper bound is not checked, because clients may delete
+			// and rewrite all keys in one transaction.
 			if op.Delete.Span.End != nil {
 				w.dels = append(w.dels, policy.Span(op.Delete.Span))
 			}

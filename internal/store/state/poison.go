@@ -105,9 +105,9 @@ func loadRefusals(r storage.Reader) (*Refusals, error) {
 }
 
 // fixedPanic describes a panic in an earlier build that is fixed in this build. Members running the
-// earlier build reject the command, so this build must reject it too until the feature level rules
-// those members out. This is unnecessary below levelRefusals, where members running the earlier
-// build stop and therefore cannot diverge.
+// earlier build reject the command. This build must also reject the command until the feature level
+// excludes the earlier build. Below levelRefusals, rejection is unnecessary because members running
+// the earlier build stop and cannot diverge.
 type fixedPanic struct {
 	level uint32 // first level that the earlier build does not support; the command is applied from this level
 	// panics reports whether the earlier build would panic. It is called after all checks, just
@@ -195,7 +195,8 @@ func (o *Outcome) clone() Outcome {
 	return c
 }
 
-// applyAll applies the entries in one batch. If that panics, it applies them one at a time.
+// applyAll applies the entries in one batch. If the batch panics, the entries are reapplied
+// individually.
 func (m *Machine) applyAll(entries []Entry, out *Outcome) error {
 	before := out.clone()
 	s, err := m.attempt(entries, out, nil)
@@ -214,7 +215,7 @@ func (m *Machine) applyAll(entries []Entry, out *Outcome) error {
 	return nil
 }
 
-// applySingle applies one entry and rejects the commands in it that panic.
+// applySingle applies one entry and rejects any command that panics.
 func (m *Machine) applySingle(entry []Entry, out *Outcome) error {
 	var known []*commandPanic
 	var last *commandPanic
@@ -243,9 +244,9 @@ func (m *Machine) applySingle(entry []Entry, out *Outcome) error {
 	}
 }
 
-// attempt applies entries in one storage batch, rejecting the commands listed in known. If it
-// recovers a panic that depends only on the state and the commands, it returns that panic, and the
-// caller must restore out and reload the machine.
+// attempt applies entries in one storage batch, rejecting the commands listed in known. A panic
+// that depends only on the state and the commands is recovered and returned. After a recovered
+// panic, the caller must restore the out parameter and reload the machine.
 func (m *Machine) attempt(entries []Entry, out *Outcome, known []*commandPanic) (s *commandPanic, err error) {
 	a := m.newApplication(out)
 	a.knownPanics = known
@@ -276,8 +277,8 @@ func (m *Machine) attempt(entries []Entry, out *Outcome, known []*commandPanic) 
 	return nil, err
 }
 
-// panicStack inspects the stack of the current panic and returns it up to the call of attempt. ours
-// is false if the panic originated in the storage layer.
+// panicStack returns the stack trace of the current panic, up to the call to attempt. The ours
+// result is false if the panic originated in the storage layer.
 func panicStack() (place []string, ours bool) {
 	pcs := make([]uintptr, 1<<14) // more frames than the deepest transaction needs
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs)])
@@ -300,8 +301,9 @@ func panicStack() (place []string, ours bool) {
 	}
 }
 
-// isStorageFunc reports whether a function belongs to the storage layer. Spans and batches are
-// excluded, because they exist only in memory, and a batch panics if a command overflows it.
+// isStorageFunc reports whether a function belongs to the storage layer. Span and batch functions
+// are excluded because they operate only on memory. For example, a command can cause a panic by
+// overflowing a batch.
 func isStorageFunc(function string) bool {
 	const internalPrefix = "holdfast.dev/holdfast/internal/"
 	if strings.HasPrefix(function, internalPrefix+"store/storage.Span.") || strings.HasPrefix(function, internalPrefix+"store/storage.KeySpan") || strings.Contains(function, ".(*Batch).") {

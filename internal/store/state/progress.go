@@ -20,8 +20,8 @@ type Progress struct {
 	Term      uint64 // term of that entry; never decreases
 }
 
-// MemberProgress records the leader's knowledge of what the members have persisted. It lets members
-// detect a member that returns with an empty data directory or an older copy of its data directory.
+// MemberProgress records the members' replication progress as observed by the leader. The record is
+// used to detect a member that restarts with an empty or outdated data directory.
 type MemberProgress struct {
 	Members []Progress
 }

@@ -88,8 +88,8 @@ func (a *authorizer) put(who *policy.Principal, space mvcc.SpaceID, p *Put) (*fa
 		return ErrSecretsRefused, nil
 	}
 	if p.Lease != 0 && space == mvcc.SpaceEtcd {
-		// A caller without write permission on the lease's keys may not revoke the lease, and must
-		// not attach more keys to it either.
+		// Attaching a key to a lease, like revoking the lease, requires write permission on all
+		// keys attached to the lease.
 		if f, err := a.attached(who, p.Lease, wantWrite); f != nil || err != nil {
 			return f, err
 		}

@@ -9,9 +9,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The results of log commands are limited in size, because every member builds them and a small
-// request can read the same keys many times. The limits are part of a command's semantics and must
-// be the same on all members.
+// The results of log commands are limited in size, because every member builds each result and a
+// small request can read the same keys many times. The limits are part of a command's semantics and
+// must be the same on all members.
 const (
 	MaxTxnRead   = 128 << 20 // bytes of keys and values in the result of one Txn, or of one Delete with PrevKV
 	MaxEntryRead = 256 << 20 // bytes of keys and values in the results of all requests in one log entry
@@ -31,7 +31,7 @@ func pageBytes(kvs []mvcc.KV) int64 {
 	return sum
 }
 
-// readLimits holds MaxTxnRead and MaxEntryRead. Tests lower them.
+// readLimits holds MaxTxnRead and MaxEntryRead. Tests set lower values.
 type readLimits struct {
 	txn, entry int64
 }
@@ -60,9 +60,9 @@ func (a *application) checkConsulTxn(r *ConsulTxn) *fault.Error {
 	return nil
 }
 
-// checkPath checks the operations of t along path, and that their results fit the remaining limit.
-// It skips measuring the results if they would fit even if every operation returned the whole
-// space.
+// checkPath validates the operations of t along path and checks that their results fit the
+// remaining limit. The results are not measured if the limit is large enough for every operation to
+// return the whole space.
 func (a *application) checkPath(c *pathCheck, w *mvcc.Writer, t *Txn, path []bool) (*fault.Error, error) {
 	if a.cluster.level >= levelReads {
 		left, full := a.resultBudget()
@@ -201,9 +201,9 @@ func (c *pathCheck) remove(d *Delete) (*fault.Error, error) {
 	return c.reads.take(pageBytes(page.KVs) + c.writtenBytes(d.Span)), nil
 }
 
-// find measures the result of a range. Before the first change, it reads and caches the actual
-// result. After n changes, the result can contain only keys that were put and versions returned by
-// a read whose limit is raised by n.
+// find measures the result of a range. Before the first change, find reads and caches the actual
+// result. After n changes, the result can contain only newly written keys and the versions returned
+// by a read whose limit is increased by n.
 func (c *pathCheck) find(q *mvcc.Query) (*fault.Error, error) {
 	before := *q
 	if c.changed > 0 {
@@ -257,9 +257,9 @@ func (r *readBudget) keep(q *mvcc.Query, page *mvcc.Page) {
 	r.pages[q] = page
 }
 
-// page returns the result of q, or a fault if it exceeds the budget. It never holds more than the
-// budget in memory. Because sorting needs the whole span at once, it measures the span before it
-// sorts.
+// page returns the result of q, or a fault if the result exceeds the budget. Memory use never
+// exceeds the budget. Because sorting loads the whole span, the span is measured before it is
+// sorted.
 func (r *readBudget) page(v view, q mvcc.Query) (mvcc.Page, *fault.Error, error) {
 	if !q.CountOnly && (q.Target != mvcc.SortByKey || q.Order == mvcc.SortDescend) && !q.Span.SingleKey() {
 		all := mvcc.Query{Span: q.Span, Revision: q.Revision, NoCount: true, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue}

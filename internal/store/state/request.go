@@ -25,8 +25,8 @@ type loggedCommand interface {
 	encode(b []byte) ([]byte, error) // appends everything except the type number
 }
 
-// appliedCommand holds the methods that evaluate a command. The machine calls them in this order,
-// and only apply may modify the state.
+// appliedCommand holds the methods that evaluate a command. The machine calls the methods in the
+// order listed. Only apply may modify the state.
 type appliedCommand interface {
 	// authorize returns a fault unless who may send the command. Callers without an identity
 	// (policy.Nobody) have already been rejected.
@@ -48,8 +48,8 @@ type appliedCommand interface {
 // requestKind is the type number of a command in the log. Numbers must never be changed or reused.
 type requestKind uint8
 
-// Size returns an upper bound on the bytes that r adds to a batch. It is used for limits and
-// batching.
+// Size returns an upper bound on the number of bytes that r adds to a batch. The size is used for
+// limits and batching.
 func Size(r Request) int {
 	if r == nil {
 		return 0

@@ -27,7 +27,7 @@ const (
 	tableRole    = 'O' // name -> role
 	tableWindow  = 'W' // member, boot -> sequence numbers seen
 
-	tableRefusals = 'p' // single row: number of commands rejected with ErrPoison, and the latest such entry
+	tableRefusals = 'p' // single row: number of commands rejected with ErrPoison, and the entry of the latest rejection
 	tableSkipped  = 'S' // index -> hash of a skipped entry
 	tableProgress = 'P' // ID -> the member's persisted progress
 	tableTerm     = 'T' // term -> tableApplied row after the last entry of that term
@@ -89,8 +89,9 @@ func windowKey(member, boot uint64) []byte {
 	return binary.BigEndian.AppendUint64(idKey(tableWindow, member), boot)
 }
 
-// AppliedKey returns the key of the row that records the last applied entry. To find where the log
-// must begin, read it with storage.Engine.Durable and pass the value to DecodeApplied.
+// AppliedKey returns the key of the row that records the last applied entry. To determine where the
+// Raft log must begin, read the row with storage.Engine.Durable and pass the value to
+// DecodeApplied.
 func AppliedKey() []byte { return appliedKey() }
 
 // DecodeApplied decodes the row stored under AppliedKey.

@@ -19,8 +19,8 @@ var (
 	errSkipped = fault.New(fault.Unsupported, "the entry was skipped")
 )
 
-// UnappliableError is returned for an entry that a member can neither apply nor skip. It stops the
-// member.
+// UnappliableError is returned for an entry that a member can neither apply nor skip. The member
+// stops on this error.
 type UnappliableError struct {
 	Entry EntryID
 	Cause error
@@ -43,9 +43,9 @@ func (e *UnappliableError) Unwrap() []error {
 	return []error{next.WithHint("the entry crashes every member; start each member once with --skip-entry %s to skip it", e.Entry), e.Cause}
 }
 
-// Skip makes the machine skip an entry that it has not applied yet. Every member must skip the same
-// entry. If the entry has already been skipped, Skip does nothing and returns true. It must not be
-// called concurrently with Apply.
+// Skip makes the machine skip an entry that has not been applied yet. Every member must skip the
+// same entry. If the entry has already been skipped, Skip does nothing and returns true. Skip must
+// not be called concurrently with Apply.
 func (m *Machine) Skip(id EntryID) (already bool, err error) {
 	if id.Index > m.Applied() {
 		m.skip = id

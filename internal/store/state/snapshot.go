@@ -27,7 +27,7 @@ const (
 	loadBytes  = 1 << 20   // size at which a batch of rows is stored
 )
 
-// Errors from reading a snapshot stream. After any of them, the engine must be discarded.
+// Errors from reading a snapshot stream. The engine must be discarded after any of these errors.
 var (
 	errStream         = errors.New("state: snapshot stream is corrupt")
 	errEngineNotEmpty = errors.New("state: cannot load a snapshot into a non-empty engine")
@@ -40,7 +40,7 @@ type SnapshotInfo struct {
 	Level            uint32
 	Voters, Learners []uint64 // sorted
 
-	// The fields below are not part of the stream header. They are derived from the rows.
+	// The following fields are derived from the rows and are not part of the stream header.
 	Revision int64 // revision of SpaceEtcd
 	Time     int64 // latest time in any entry, in Unix milliseconds
 
@@ -92,8 +92,8 @@ func (s *Snapshot) Info() SnapshotInfo { return s.info }
 // Close releases the snapshot.
 func (s *Snapshot) Close() error { return s.rows.Close() }
 
-// WriteSnapshot writes the current state to w.
-// Only tests call it, including those of package restore.
+// WriteSnapshot writes the current state to w. WriteSnapshot is used only in tests, including the
+// tests of package restore.
 func (m *Machine) WriteSnapshot(w io.Writer) (SnapshotInfo, error) {
 	s, err := m.NewSnapshot()
 	if err != nil {
@@ -134,7 +134,7 @@ func decodeInfo(b []byte) (SnapshotInfo, error) {
 	return i, nil
 }
 
-// streamWriter writes length-prefixed frames. The final digest covers everything that precedes it.
+// streamWriter writes length-prefixed frames. The final digest covers all preceding bytes.
 type streamWriter struct {
 	w      io.Writer
 	digest hash.Hash
@@ -307,8 +307,8 @@ func isEmpty(e *storage.Engine) (bool, error) {
 	return !some, it.Close()
 }
 
-// loader writes rows into an engine. It writes the cluster row only after it has verified the
-// trailer, because Open finds no state without that row.
+// loader writes rows into an engine. The cluster row is written only after the trailer is verified,
+// because Open treats an engine without a cluster row as empty.
 type loader struct {
 	e       *storage.Engine
 	b       *storage.Batch
@@ -404,7 +404,7 @@ func (s *streamReader) header() (SnapshotInfo, error) {
 	return decodeInfo(frame)
 }
 
-// frame returns the next frame, which is empty at the end of the stream. It allocates memory for
+// frame returns the next frame. An empty frame marks the end of the stream. Memory is allocated for
 // the bytes actually received, not for the declared length.
 func (s *streamReader) frame() ([]byte, error) {
 	n, err := binary.ReadUvarint(s)
@@ -462,7 +462,7 @@ func (s *streamReader) trailer() error {
 
 // Hash returns a checksum of the machine's metadata and of all readable data in every space.
 // Members that have applied the same entries have the same hash, regardless of how the entries were
-// grouped. It reads the entire state.
+// grouped. Computing the hash requires reading the entire state.
 func (m *Machine) Hash() (sum [sha256.Size]byte, err error) {
 	rows := m.engine.NewSnapshot()
 	h := sha256.New()

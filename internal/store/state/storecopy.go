@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// StoreCopy is the etcd data in a snapshot, as etcd clients see it: SpaceEtcd with its values in
-// plaintext, users, roles, members and alarms. It is valid until the snapshot is closed.
+// StoreCopy is the client-visible etcd data in a snapshot: SpaceEtcd with plaintext values, users,
+// roles, members and alarms. A StoreCopy is valid until the snapshot is closed.
 type StoreCopy struct {
 	SnapshotInfo
 	CompactRevision int64 // -1 if never compacted

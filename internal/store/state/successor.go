@@ -14,8 +14,8 @@ func SuccessorURL(successor uint64) string {
 	return fmt.Sprintf("%s%016x%s", successorPrefix, successor, successorSuffix)
 }
 
-// Successor returns the ID encoded in a SuccessorURL among peerURLs. ok is false if there is no
-// such URL.
+// Successor returns the ID encoded in a SuccessorURL among peerURLs. ok is false if peerURLs
+// contains no SuccessorURL.
 func Successor(peerURLs []string) (id uint64, ok bool) {
 	for _, u := range peerURLs {
 		hex, found := strings.CutPrefix(strings.TrimSuffix(u, successorSuffix), successorPrefix)

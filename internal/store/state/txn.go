@@ -14,8 +14,8 @@ const kindTxn requestKind = 3
 
 const maxDepth = 1000 // maximum nesting depth of transactions
 
-// Txn is an etcd transaction. If every Compare is true, Success runs; otherwise Failure runs. It
-// creates at most one revision.
+// Txn is an etcd transaction. If every Compare is true, Success runs; otherwise Failure runs. A
+// transaction creates at most one revision.
 type Txn struct {
 	Space            mvcc.SpaceID
 	Compare          []Compare
@@ -397,8 +397,8 @@ func opsCost(ops []Op) int64 {
 	return sum
 }
 
-// apply chooses the branches based on the state before the transaction, checks all their
-// operations, and then runs them. After the first write, only storage can fail.
+// apply selects the branches based on the state before the transaction, validates all selected
+// operations, and then runs the operations. After the first write, only storage errors can occur.
 func (t *Txn) apply(a *application) (any, *fault.Error, error) {
 	w := a.writer(t.Space)
 	path, err := choose(w, t, nil)

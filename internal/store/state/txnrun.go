@@ -25,8 +25,8 @@ func (a *application) applyPath(w *mvcc.Writer, t *Txn, path []bool) (any, *faul
 	return result, nil, nil
 }
 
-// view reads the current state. It is a Writer in Apply and a snapshotView in a read-only
-// transaction.
+// view reads the current state. Apply uses a Writer as the view, and read-only transactions use a
+// snapshotView.
 type view interface {
 	Read(q mvcc.Query) (mvcc.Page, error)
 	Get(key []byte, withValue bool) (mvcc.KV, bool, error)

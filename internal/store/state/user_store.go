@@ -16,7 +16,7 @@ type UserStore struct {
 	Roles    map[string][]Permission
 }
 
-// StoredUser is a user with a bcrypt password hash. Formatting it never prints the hash.
+// StoredUser is a user with a bcrypt password hash. Formatting a StoredUser never prints the hash.
 type StoredUser struct {
 	Name       string
 	Hash       []byte

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// windowSize is the number of recent sequence numbers remembered per boot. An older proposal is
-	// dropped, because it cannot be checked for duplication. Its caller has long since received a
-	// result or given up.
+	// windowSize is the number of recent sequence numbers tracked per boot. A proposal older than
+	// the window cannot be deduplicated and is dropped. The caller of a proposal that old has
+	// already received a result or timed out.
 	windowSize = 1024
 	// bootsKept is the number of boots remembered per member. More than two are needed only if a
 	// member restarts again while proposals from its earlier boots are still in flight.
@@ -69,8 +69,8 @@ func (w *window) admit(seq uint64) bool {
 // windows holds the windows of all members, sorted by member and boot.
 type windows []*window
 
-// admit records p, which comes from the entry at index, and reports whether it is new. It deletes
-// the rows of evicted boots in b.
+// admit records proposal p from the entry at index and reports whether p is new. The rows of
+// evicted boots are deleted in batch b.
 func (ws *windows) admit(p Proposal, index uint64, b *storage.Batch) bool {
 	first, _ := slices.BinarySearchFunc(*ws, p.Member, func(w *window, m uint64) int { return compareUint64(w.member, m) })
 	end := first
@@ -99,8 +99,8 @@ func (ws *windows) admit(p Proposal, index uint64, b *storage.Batch) bool {
 	return w.admit(p.Seq)
 }
 
-// forget drops the windows of a removed member. They are no longer needed, because all proposals
-// from a removed member are rejected.
+// forget drops the windows of a removed member. The windows are no longer needed, because all
+// proposals from a removed member are rejected.
 func (ws *windows) forget(member uint64, b *storage.Batch) {
 	*ws = slices.DeleteFunc(*ws, func(w *window) bool {
 		if w.member != member {

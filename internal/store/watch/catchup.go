@@ -6,8 +6,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// catchUp reads some of the revisions that w has missed into the backlog. It returns a message only
-// if it cancels w.
+// catchUp reads some of the revisions that w has missed into the backlog. A message is returned
+// only if w is canceled.
 func (s *Stream) catchUp(w *watcher) (*Message, error) {
 	published := s.hub.published.Load()
 	s.mu.Lock()

@@ -11,17 +11,17 @@ import (
 // Some WebSocket clients accept only 1 MiB, and JSON encoding makes their values a third larger.
 const messageBytes = 256 << 10
 
-// backlog is a sequence of complete revisions that Recv has dequeued for a watch. It is delivered
-// before anything else on the stream.
+// backlog is a sequence of complete revisions that Recv has dequeued for a watch. The backlog is
+// delivered before any other message on the stream.
 type backlog struct {
 	w       *watcher
 	events  []*Event
 	through int64 // the watch has no other events up to this revision
 }
 
-// deliver returns the first message in s.backlog, decrypted, and leaves the remainder in the
-// backlog. If a value cannot be decrypted, it cancels the watch and returns a message with the
-// reason.
+// deliver decrypts and returns the first message in s.backlog, and leaves the remaining events in
+// the backlog. If a value cannot be decrypted, deliver cancels the watch and returns a message with
+// the reason.
 func (s *Stream) deliver() (*Message, error) {
 	b := s.backlog
 	s.backlog = backlog{}
@@ -48,9 +48,9 @@ func (s *Stream) deliver() (*Message, error) {
 	return &Message{ID: b.w.id, Kind: Events, Events: first, Revision: first[n-1].KV.ModRevision}, nil
 }
 
-// nextMessageLen returns the number of events that fit in the next message, and decrypts them if
-// decrypter is not nil. It reads only the previous versions that it needs, because the previous
-// versions of a whole queue may not fit in memory.
+// nextMessageLen returns the number of events that fit in the next message, and decrypts those
+// events if decrypter is not nil. Previous versions are read on demand, because the previous
+// versions for a whole queue may not fit in memory.
 func (b *backlog) nextMessageLen(decrypter func(*mvcc.KV) ([]byte, error)) (int, error) {
 	if decrypter == nil && b.events[0].KV.ModRevision == b.events[len(b.events)-1].KV.ModRevision {
 		return len(b.events), nil

@@ -23,7 +23,8 @@ type Event struct {
 	wire       [2][]byte
 }
 
-// Prev returns the previous version of the key, or nil if there was none or it has been compacted.
+// Prev returns the previous version of the key, or nil if that version does not exist or has been
+// compacted.
 func (e *Event) Prev() (*mvcc.KV, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -36,8 +37,8 @@ func (e *Event) prevLocked() (*mvcc.KV, error) {
 	}
 	lookup, at := e.source.KeyAt, e.PrevRevision
 	if at == e.KV.ModRevision {
-		// The previous version was written in the same transaction, so no client has seen it.
-		// Return the version from before the transaction instead.
+		// The previous version was written in the same transaction and was never visible to
+		// clients. Return the version from before the transaction instead.
 		lookup = e.source.KeyBefore
 	}
 	kv, ok, err := lookup(e.KV.Key, at)

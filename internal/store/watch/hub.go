@@ -23,14 +23,14 @@ type Source interface {
 	// KeyAt returns the decrypted version of key that was written at revision. It returns false if
 	// that version has been compacted.
 	KeyAt(key []byte, revision int64) (mvcc.KV, bool, error)
-	// KeyBefore returns the latest decrypted version of key that is older than revision. It returns
-	// false if there is no such version or it has been compacted.
+	// KeyBefore returns the latest decrypted version of key that is older than revision. KeyBefore
+	// returns false if that version does not exist or has been compacted.
 	KeyBefore(key []byte, revision int64) (mvcc.KV, bool, error)
 	// Decrypter returns a function that decrypts a stored value, or nil if values are stored in
 	// plaintext.
 	Decrypter() func(kv *mvcc.KV) ([]byte, error)
-	// Authorize returns an error unless who currently has permission to read the keys in span. It
-	// records a denial in the audit log.
+	// Authorize returns an error unless the principal currently has permission to read the keys in
+	// span. Denials are recorded in the audit log.
 	Authorize(who policy.Principal, span storage.Span) error
 }
 
@@ -266,8 +266,8 @@ func (h *Hub) Recheck() {
 	h.wakeAll()
 }
 
-// Reset is called by the applier after the space has been replaced with a space that is at
-// revision. Watchers read the events that they have not yet received from the new space.
+// Reset is called by the applier after the space has been replaced, with the revision of the new
+// space. Watchers read any undelivered events from the new space.
 func (h *Hub) Reset(revision int64) {
 	h.recent.forget()
 	served := h.published.Swap(revision)

@@ -2,8 +2,8 @@ package watch
 
 import "holdfast.dev/holdfast/internal/store/storage"
 
-// Subscription wakes a caller when any of a set of keys changes. It does not report which key
-// changed or how, so the caller must read the keys.
+// Subscription wakes a caller when any key in a set changes. The notification does not describe the
+// change, so the caller must reread the keys.
 type Subscription struct {
 	hub       *Hub
 	woken     chan struct{} // capacity 1

@@ -25,7 +25,8 @@ type recent struct {
 	left  int64 // bytes that may still be added once no watch is lagging
 }
 
-// add caches the events of a Dispatch. lagging reports whether a watch has missed any of them.
+// add caches the events of a Dispatch call. The lagging parameter indicates whether a watch has
+// missed any of the events.
 func (r *recent) add(revs []mvcc.RevisionEvents, source Source, lagging bool) {
 	if lagging {
 		r.left = recentBytes
@@ -61,9 +62,9 @@ func (r *recent) forget() {
 	r.events, r.bytes, r.first, r.last, r.left = nil, 0, 0, 0, 0
 }
 
-// read returns the events for w in complete revisions, starting at from and ending no later than
-// to. It also returns the first revision that it did not examine. It returns false if revision from
-// is not cached.
+// read returns the events for w in the inclusive revision range [from, to], in complete revisions.
+// read may stop early and returns the first revision that was not examined. The boolean result is
+// false if the start revision is not cached.
 func (r *recent) read(w *watcher, from, to int64) (events []*Event, next int64, ok bool) {
 	r.mu.Lock()
 	all, first, last := r.events, r.first, r.last

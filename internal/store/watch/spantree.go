@@ -46,7 +46,7 @@ func compareEnds(a, b []byte) int {
 	return bytes.Compare(a, b)
 }
 
-// mix is the output function of splitmix64. It turns a counter into well-distributed priorities.
+// mix is the output function of splitmix64, which maps a counter to well-distributed priorities.
 func mix(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
@@ -122,7 +122,7 @@ func (t *spanTree) unsubscribe(w *notifier) {
 	t.root = t.delete(t.root, w.span, func(n *spanNode) { n.notifiers.remove(w) })
 }
 
-// delete calls take on the node for span and removes the node if that leaves it empty.
+// delete calls take on the node for span and removes the node if the node becomes empty.
 func (t *spanTree) delete(n *spanNode, span storage.Span, take func(*spanNode)) *spanNode {
 	if n == nil {
 		return nil

@@ -65,7 +65,7 @@ type watcher struct {
 	prev            bool
 	notify          bool
 	batch           []*Event // events for this watcher in the current Dispatch; used only by the applier
-	pending         []*Event // stream.mu guards this field and those below
+	pending         []*Event // stream.mu guards this field and the following fields
 	queued          bool     // the watcher is in stream.ready
 	lagging         bool     // new events are not queued; Recv reads them from the space
 	next            int64    // if lagging, the next revision to read
@@ -194,9 +194,9 @@ func (s *Stream) removeLocked(w *watcher) {
 	s.hub.remove(w)
 }
 
-// RequestProgress requests a progress message with ID -1. All watches on the stream have been
-// served up to that message's revision. The message is sent once no watch is lagging. It is not
-// sent if the stream has no watches, or has a watch that starts at a future revision.
+// RequestProgress requests a progress message with ID -1. The message indicates that all watches on
+// the stream have been served up to its revision. The message is sent once no watch is lagging. No
+// message is sent if the stream has no watches or has a watch that starts at a future revision.
 func (s *Stream) RequestProgress() {
 	s.mu.Lock()
 	s.progressWanted = true
@@ -229,8 +229,8 @@ func pendingBytes(events []*Event) (n int64) {
 }
 
 // push moves the events that the applier has collected in w.batch to the queue. If the client is
-// reading too slowly, push drops them, and Recv rereads them later. It reports whether it dropped
-// the events.
+// reading too slowly, the events are dropped and later reread by Recv. push reports whether the
+// events were dropped.
 func (s *Stream) push(w *watcher) (dropped bool) {
 	events := w.batch
 	w.batch = nil
@@ -272,8 +272,8 @@ func (s *Stream) push(w *watcher) (dropped bool) {
 	return false
 }
 
-// fallBehind marks every watch as lagging, so that it reads the events after served and up to
-// revision from the space.
+// fallBehind marks every watch as lagging. Each watch then reads the events in the range (served,
+// revision] from the space.
 func (s *Stream) fallBehind(served, revision int64) {
 	s.mu.Lock()
 	for _, id := range s.idsLocked() {
@@ -354,8 +354,8 @@ func (s *Stream) laggingLocked() *watcher {
 	return nil
 }
 
-// popLocked dequeues the next item. It returns the item if it is a complete message, and otherwise
-// moves its events to the backlog.
+// popLocked dequeues the next item. A complete message is returned directly. The events of any
+// other item are moved to the backlog.
 func (s *Stream) popLocked() *Message {
 	for len(s.ready) > 0 {
 		it := s.ready[0]
@@ -371,7 +371,7 @@ func (s *Stream) popLocked() *Message {
 			}
 			if it.msg.Kind == Progress && it.msg.Revision < s.delivered {
 				// Newer events have already been delivered. A client that reconnected from this
-				// revision would receive them twice.
+				// revision would receive duplicate events.
 				s.progressWanted = true
 				s.progressLocked()
 				continue
@@ -433,8 +433,8 @@ func (s *Stream) progressLocked() {
 	s.ready = append(s.ready, item{msg: &Message{ID: -1, Kind: Progress, Revision: revision}})
 }
 
-// tick queues a progress notification for each watch that requested them and has had no events
-// since its last notification.
+// tick queues a progress notification for each watch that has progress notifications enabled and
+// has received no events since its last notification.
 func (s *Stream) tick(now time.Time, revision int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
