@@ -31,7 +31,7 @@ func TestGuessedWordIsNoPath(t *testing.T) {
 		"backup schedule s3:b":            "did you mean s3://b?",
 		"backup schedule":                 "holdfast backup status",
 		"backup schedule none --keep 1d":  "cannot be combined with other settings",
-		"backup - -o json":                "cannot be -",
+		"backup - -o json":                "written to standard output",
 	} {
 		root := cmdutil.NewRoot(NewBackup())
 		root.SetArgs(strings.Fields(line))

@@ -125,8 +125,8 @@ func TestRefused(t *testing.T) {
 	other := newAuthority()
 	for _, c := range []struct{ file, text, want string }{
 		{"db/index.txt", "", "index.txt"},
-		{"db/index.txt", strings.ReplaceAll(testIndex, "\t", "  "), "line 1: 1 fields"},
-		{"db/index.txt", strings.ReplaceAll(testIndex, "\n", "\r"), "line 1: 16 fields"},
+		{"db/index.txt", strings.ReplaceAll(testIndex, "\t", "  "), "line 1: found 1 fields"},
+		{"db/index.txt", strings.ReplaceAll(testIndex, "\n", "\r"), "line 1: found 16 fields"},
 		{"db/index.txt", testIndex + "R\t3001", "line 4"},
 		{"db/index.txt", strings.Replace(testIndex, "R\t", "V\t", 1), "line 2: the status is V"},
 		{"db/index.txt", strings.Replace(testIndex, "V\t", "R\t", 1), "line 1: invalid revocation time"},

@@ -29,7 +29,7 @@ func TestNothingIsReinterpretedSilently(t *testing.T) {
 	for file, want := range map[string]string{
 		"quota-backend-bytes: 1.5":                     "whole number of bytes",
 		"max-concurrent-streams: 4294967296":           "out of range",
-		"heartbeat-interval: 1500us":                   "whole milliseconds",
+		"heartbeat-interval: 1500us":                   "a whole number of milliseconds",
 		"election-timeout: 01750":                      "octal number for 1000",
 		"watch-progress-notify-interval: 5":            "means nanoseconds",
 		"data-dir: ~":                                  "means null",

@@ -33,7 +33,7 @@ func DescribeUse(kv *mvcc.KV, system string) (string, error) {
 	kind, name, _ := strings.Cut(key, "/")
 	switch kind {
 	case "authority":
-		return "the authority " + name, nil
+		return "the CA " + name, nil
 	case "issued":
 		var r issuedRecord
 		if err := json.Unmarshal(kv.Value, &r); err != nil {

@@ -81,7 +81,7 @@ func TestSnapshot(t *testing.T) {
 
 	for what, bad := range map[string][]byte{"nothing": nil, "text": []byte("hello"), "a half": saved[:len(saved)/2], "all but the end": saved[:len(saved)-1]} {
 		for _, at := range []*consulRun{one, agent} {
-			if resp, text := at.snapshot(t, "PUT", "", bad); resp.StatusCode != http.StatusBadRequest || !strings.Contains(string(text), "damaged") {
+			if resp, text := at.snapshot(t, "PUT", "", bad); resp.StatusCode != http.StatusBadRequest || !strings.Contains(string(text), "corrupt") {
 				t.Errorf("%s as a snapshot for %s: %s %s", what, at.c.Name, resp.Status, text)
 			}
 		}

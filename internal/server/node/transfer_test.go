@@ -107,7 +107,7 @@ func TestTransferRefused(t *testing.T) {
 		{"kms/rotate", "{}", "keys for API servers"},
 		{"backup/recovery", "{}", "a recovery code for its backups"},
 		{"backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":60,"keep":86400}`, t.TempDir()), "a backup schedule"},
-		{"ca/authorities", `{"name":"web","mode":"internal"}`, "the authority web"},
+		{"ca/authorities", `{"name":"web","mode":"internal"}`, "the CA web"},
 	} {
 		if status, text := two.adminAnswer(http.MethodPost, use.path, use.body); status != http.StatusOK {
 			t.Fatalf("%s: %d %s", use.path, status, text)
