@@ -264,7 +264,7 @@ func TestRefused(t *testing.T) {
 		{file("digest.db", digest), ErrCorrupt, "digest"},
 		{filepath.Join(dir, "v2"), ErrOldAPI, "etcdctl migrate"},
 		{filepath.Join(dir, "empty"), ErrNotEtcd, "member/snap"},
-		{holes.write(t, filepath.Join(dir, "holes.db")), ErrCorrupt, "revision 10.0 after 8.0"},
+		{holes.write(t, filepath.Join(dir, "holes.db")), ErrCorrupt, "revision 10.0 follows revision 8.0"},
 		{bad.write(t, filepath.Join(dir, "bad.db")), ErrCorrupt, "bucket key"},
 		{rootless.write(t, filepath.Join(dir, "rootless.db")), state.ErrRootRoleNotExist, ""},
 	} {
