@@ -90,6 +90,7 @@ var unfuzzed = map[string]string{
 	"(*internal/consul/agent.Agent).FireEvent":             "compiles patterns only to refuse them; what comes from others is compiled in receive, which has a target",
 	"(*internal/consul/agent.Agent).probeHTTP":             "an address that definitions were checked for (agent.FuzzDefinition), parsed once more to hide its password",
 	"(internal/cli/cmdutil.aliasValue).Set":                commandLine,
+	"(*internal/cli/cmdutil.countedValue).Set":             commandLine,
 	"internal/cli/consulcmd.parseClientArgs":               commandLine,
 	"internal/cli/consulcmd.readDataArg":                   handsOn,
 	"internal/cli/consulcmd.readSnapshot":                  handsOn,
