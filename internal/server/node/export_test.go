@@ -4,8 +4,10 @@ import (
 	"context"
 	"crypto/x509"
 	"net/http"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -91,6 +93,13 @@ func (s *Standby) RowsForTest() (n int, err error) {
 
 // LoseKeyForTest gets a peer certificate and does not store it, as a member that is killed at that moment.
 func (n *Node) LoseKeyForTest(ctx context.Context) error {
+	// Like a real renewal, this must not overlap with the periodic check, which releases the held pin.
+	for n.renewal.busy.Swap(true) {
+		if !wait.For(ctx, time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+	defer n.renewal.busy.Store(false)
 	_, err := n.renewal.issue(ctx, certs.PeerProfile)
 	return err
 }
