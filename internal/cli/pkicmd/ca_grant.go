@@ -19,14 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
-func newCAGrant() *cobra.Command {
-	var t authorityTarget
-	var b admintypes.GrantBody
-	var life, maxLife string
-	var oidc oidcFlags
-	cmd := &cobra.Command{
-		Use: "grant CA --to WHO", Short: "Allow a host, job or team to request certificates", Args: cobra.ExactArgs(1),
-		Long: `Create a grant, which allows a host, job or team to request certificates from
+const grantHelp = `Create a grant, which allows a host, job or team to request certificates from
 one CA without admin permissions. The command prints a request token only once,
 because the cluster stores only a hash of the token. Transfer the token as a
 file over a secure channel.
@@ -59,7 +52,16 @@ devices to request any serialNumber that matches the pattern.
 Certificate renewal does not require the token. Certificates can be renewed
 after the grant expires, but not after the grant is revoked. If --max-ttl is
 shorter than the CA's default lifetime, holders cannot renew and must request
-new certificates.`,
+new certificates.`
+
+func newCAGrant() *cobra.Command {
+	var t authorityTarget
+	var b admintypes.GrantBody
+	var life, maxLife string
+	var oidc oidcFlags
+	cmd := &cobra.Command{
+		Use: "grant CA --to WHO", Short: "Allow a host, job or team to request certificates", Args: cobra.ExactArgs(1),
+		Long: grantHelp,
 		Example: `  # Create a token, and request a certificate with it.
   holdfast ca grant web --to ci --profile server --host '*.ci.example.com' \
       --max-ttl 7d > token
