@@ -11,7 +11,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"math/big"
-	mathrand "math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -20,6 +19,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // world is a kind of server and the certificates that its callers have.
@@ -91,22 +92,18 @@ func (l *lockedBuffer) Write(p []byte) (int, error) {
 
 func (l *lockedBuffer) String() string { l.mu.Lock(); defer l.mu.Unlock(); return l.b.String() }
 
-// freePorts chooses ports below those that the kernel takes for outgoing connections, one of which may come before the server.
-func freePorts(n int) (ports []int, err error) {
-	for range 1000 {
-		if len(ports) == n {
-			return ports, nil
+// freePorts reserves n ports until the process exits. The worlds start concurrently, so without a
+// reservation two of them could choose the same port before either server listens on it.
+func freePorts(n int) ([]int, error) {
+	ports := make([]int, n)
+	for i := range ports {
+		port, _, err := testkit.ClaimPort()
+		if err != nil {
+			return nil, err
 		}
-		port := 30_000 + mathrand.IntN(2_700)
-		l, listenErr := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if listenErr != nil {
-			err = listenErr
-			continue
-		}
-		defer l.Close() // so that none comes twice
-		ports = append(ports, port)
+		ports[i] = port
 	}
-	return nil, fmt.Errorf("no %d free ports: %w", n, err)
+	return ports, nil
 }
 
 // memory is a directory that is not on a disk, where there is one: cases wait for each write.
