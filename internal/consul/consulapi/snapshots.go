@@ -22,7 +22,7 @@ import (
 type Store interface {
 	CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error
 	MayRestoreConsul(ctx context.Context, who policy.Principal) error
-	RestoreConsul(ctx context.Context, who policy.Principal, ops []catalog.Op) error
+	RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (revoked int, err error)
 }
 
 // errRestoring rejects a concurrent restore, because each restore holds its whole snapshot in
@@ -82,7 +82,7 @@ func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Princip
 	if err := file.Close(); err != nil {
 		return "", err
 	}
-	if err := into.RestoreConsul(ctx, who, s.Ops); err != nil {
+	if _, err := into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops}); err != nil {
 		return "", err
 	}
 	var left []string

@@ -62,6 +62,7 @@ type Event struct {
 	Action      string    `json:"action"`            // the requested action; values are stable across releases
 	Who         string    `json:"who,omitempty"`     // the principal
 	User        string    `json:"user,omitempty"`    // the user that the principal acted as
+	Token       string    `json:"token,omitempty"`   // accessor ID of the principal's ACL token; never the secret
 	Certificate string    `json:"cert,omitempty"`    // issuer/serial of the principal's certificate
 	Subject     string    `json:"subject,omitempty"` // the user, role, member, certificate or key that the event is about
 	Outcome     string    `json:"outcome"`           // "asked", "done", or the reason for the denial

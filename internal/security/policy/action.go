@@ -35,6 +35,22 @@ const (
 	FinishUpgrade        // raise the feature level without waiting for the automatic raise
 	MakeReadOnly         // turn read-only mode on or off
 	AuditRead            // read a member's audit log
+
+	CARead           // read CAs, certificates, grants, credentials and connections
+	CAManage         // create and configure named CAs, and their profiles and grants
+	CAIssue          // issue certificates from named CAs
+	CARevoke         // revoke certificates and credentials of named CAs
+	CATransfer       // export or import the private key of a CA
+	ClusterCA        // issue or revoke certificates of the cluster's issuers
+	JoinManage       // create or revoke join tokens, and move a member to another cluster
+	KeyRotate        // rotate or read the cluster CA, the cluster secret, the gossip key or a recovery code
+	KMSUse           // encrypt and decrypt with KMS keys
+	EncryptionManage // manage KMS keys and the encryption configuration
+	BackupTake       // take a backup for the configured recipients
+	BackupManage     // choose the recipients, destination and schedule of backups
+	Follow           // stream the state to a standby, and fail over
+	AccessRead       // list subjects, and check permissions
+	AccessManage     // add and remove subjects
 	numActions
 )
 
@@ -50,6 +66,9 @@ const (
 	ClassSelf       // users with the root role, and the user that the action concerns
 	ClassUser       // every user
 	ClassOpen       // any potential user, because the action is needed before authentication
+	// ClassAdmin actions require a built-in role. Neither etcd's root role nor disabled
+	// authentication grants them.
+	ClassAdmin
 )
 
 var actions = [numActions]struct {
@@ -84,6 +103,22 @@ var actions = [numActions]struct {
 	FinishUpgrade: {"upgrade finish", ClassRoot},
 	MakeReadOnly:  {"read-only", ClassRoot},
 	AuditRead:     {"audit read", ClassRoot},
+
+	CARead:           {"ca read", ClassAdmin},
+	CAManage:         {"ca manage", ClassAdmin},
+	CAIssue:          {"ca issue", ClassAdmin},
+	CARevoke:         {"ca revoke", ClassAdmin},
+	CATransfer:       {"ca transfer", ClassAdmin},
+	ClusterCA:        {"cluster ca use", ClassAdmin},
+	JoinManage:       {"join manage", ClassAdmin},
+	KeyRotate:        {"key rotate", ClassAdmin},
+	KMSUse:           {"kms use", ClassAdmin},
+	EncryptionManage: {"encryption manage", ClassAdmin},
+	BackupTake:       {"backup take", ClassAdmin},
+	BackupManage:     {"backup manage", ClassAdmin},
+	Follow:           {"follow", ClassAdmin},
+	AccessRead:       {"access read", ClassAdmin},
+	AccessManage:     {"access manage", ClassAdmin},
 }
 
 // Class returns the class of principals that may perform a. Unknown actions are always denied.
@@ -92,6 +127,32 @@ func (a Action) Class() Class {
 		return ClassNone
 	}
 	return actions[a].class
+}
+
+// EquivalentToAdmin reports whether a caller that may perform a can obtain all permissions.
+func (a Action) EquivalentToAdmin() bool {
+	switch a {
+	case ClusterCA, JoinManage, KeyRotate, BackupManage, Follow, AccessManage:
+		return true
+	}
+	return false
+}
+
+// UnderACLs returns the ACL permission that a requires from a Consul token. The space is NoSpace if
+// no token may perform a.
+func (a Action) UnderACLs() (Verb, Space) {
+	switch a {
+	case MemberList, StatusRead, AlarmList:
+		return Read, Operator
+	case MemberAdd, MemberRemove, MemberUpdate, MemberPromote, MoveLeader:
+		return Write, Operator
+	case AccessRead:
+		return Read, ACL
+	}
+	if c := a.Class(); c == ClassRoot || c == ClassSelf {
+		return Write, ACL // such actions expose or replace all data, including every token
+	}
+	return NoVerb, NoSpace
 }
 
 // String returns the name of a as used in logs and audit events.

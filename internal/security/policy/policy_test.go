@@ -123,6 +123,8 @@ func TestClasses(t *testing.T) {
 		ClassSelf: "user get, role get",
 		ClassUser: "member list, alarm list, status, lease grant, lease renew, lease read",
 		ClassOpen: "auth status, authenticate, health",
+		ClassAdmin: "ca read, ca manage, ca issue, ca revoke, ca transfer, cluster ca use, join manage, key rotate, kms use, " +
+			"encryption manage, backup take, backup manage, follow, access read, access manage",
 	}
 	got := map[Class][]string{}
 	for _, a := range Actions() {
@@ -146,6 +148,7 @@ func FuzzDecodePrincipal(f *testing.F) {
 	for _, p := range []Principal{
 		{}, NewAnonymous(), NewSystem("expiry"), NewMember("m1", cert),
 		NewHolder("alice", cert, RoleClient, true).WithUser("alice", 300, true),
+		NewAnonymous().WithSecret("s", ACLDeny).WithToken("t"), NewHolder("n1", cert, RoleAgent, true).WithAgentSecret("", ACLAllow),
 	} {
 		f.Add(p.AppendBinary(nil))
 	}

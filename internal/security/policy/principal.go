@@ -1,5 +1,6 @@
-// Package policy defines the authorization model: principals, roles, and permissions on key spans.
-// The package is stateless and imports only the standard library.
+// Package policy defines the authorization model and its one decision function, [Decide]. The model
+// covers certificates and their built-in roles, etcd's users and roles, subjects, and Consul's ACL
+// tokens. The package is stateless and imports only the standard library.
 //
 // The zero Principal and the zero PermissionSet permit nothing. A span is always half-open, [Start,
 // End), where a nil End means no upper bound. Below the protocol layer there is no alternative
@@ -38,6 +39,17 @@ const (
 	RoleKMS // may use only the cluster's key management service (`holdfast kms`)
 )
 
+// ACLMode states whether Consul's ACLs apply to a caller, and with which default policy. It is a
+// setting of the server that accepted the request. The values are stored in the Raft log and must
+// never change.
+type ACLMode uint8
+
+const (
+	ACLOff   ACLMode = iota
+	ACLDeny          // default_policy = "deny"
+	ACLAllow         // default_policy = "allow"
+)
+
 // Principal is the identity of a caller. Only packages authn and clustertest may create principals.
 // This restriction is enforced by archtest.
 type Principal struct {
@@ -51,6 +63,10 @@ type Principal struct {
 	user     string // user name from the token or common name, set by package core; empty while authentication is disabled
 	userRev  uint64 // revision of the user store at which user was checked
 	viaToken bool   // user came from a token, not from the certificate
+
+	acl    ACLMode
+	token  string // accessor ID of the caller's ACL token; empty until the secret has been resolved
+	secret string // the ACL secret that the caller presented; never encoded or printed
 }
 
 // Certificate identifies a certificate by issuer and serial number.
@@ -86,6 +102,54 @@ func (p Principal) WithUser(user string, rev uint64, viaToken bool) Principal {
 	return p
 }
 
+// WithSecret returns p as a caller that is subject to Consul's ACLs and has presented secret. An
+// empty secret selects the anonymous token. The result has lost all other permissions of p, and has
+// none until package core resolves the secret. If mode is ACLOff, p is returned unchanged.
+func (p Principal) WithSecret(secret string, mode ACLMode) Principal {
+	if p.kind == Nobody || mode == ACLOff {
+		return p
+	}
+	if p.kind != Holder {
+		p.kind = Anonymous
+	}
+	return Principal{kind: p.kind, name: p.name, issuer: p.issuer, serial: p.serial, acl: mode, secret: secret}
+}
+
+// WithAgentSecret is like WithSecret, but for a request that an agent makes on its own behalf. If p
+// has a certificate that was issued for one node, the result keeps that node's identity.
+func (p Principal) WithAgentSecret(secret string, mode ACLMode) Principal {
+	q := p.WithSecret(secret, mode)
+	if p.kind == Holder && p.role == RoleAgent {
+		q.role = RoleAgent
+	}
+	return q
+}
+
+// WithToken returns p acting as the ACL token that its secret was resolved to. It has no effect
+// unless p is subject to ACLs.
+func (p Principal) WithToken(accessor string) Principal {
+	if p.acl != ACLOff {
+		p.token = accessor
+	}
+	return p
+}
+
+// WithoutSecret returns p as it appears in the Raft log.
+func (p Principal) WithoutSecret() Principal {
+	p.secret = ""
+	return p
+}
+
+// ACL returns whether Consul's ACLs apply to p, and with which default policy.
+func (p Principal) ACL() ACLMode { return p.acl }
+
+// Token returns the accessor ID of p's ACL token, or "" if it has none or the secret is unresolved.
+func (p Principal) Token() string { return p.token }
+
+// Secret returns the ACL secret that p presented. It may be used only to look up the token or to
+// forward the request to a server.
+func (p Principal) Secret() string { return p.secret }
+
 // Kind returns how p was identified.
 func (p Principal) Kind() Kind { return p.kind }
 
@@ -113,13 +177,17 @@ func (p Principal) Certificate() (cert Certificate, ok bool) {
 // rule.
 func (p Principal) OpenWhenAuthOff() bool { return p.open && (p.kind == Anonymous || p.kind == Holder) }
 
-// IsAdmin reports whether p has all permissions, regardless of the user store.
+// IsAdmin reports whether p is the system or has an admin certificate. To check a permission, call
+// Decide instead.
 func (p Principal) IsAdmin() bool {
 	return p.kind == System || p.kind == Holder && p.role == RoleAdmin
 }
 
 // String returns the name of p as used in logs and audit events. It contains no secrets.
 func (p Principal) String() string {
+	if p.token != "" {
+		return fmt.Sprintf("%s (token %s)", p.name, p.token)
+	}
 	if p.user != "" && p.user != p.name {
 		return fmt.Sprintf("%s (user %s)", p.name, p.user)
 	}
@@ -129,11 +197,14 @@ func (p Principal) String() string {
 	return p.name
 }
 
+// GoString keeps the ACL secret out of %#v.
+func (p Principal) GoString() string { return "policy.Principal(" + p.String() + ")" }
+
 // ErrMalformedPrincipal is returned by DecodePrincipal.
 var ErrMalformedPrincipal = errors.New("malformed principal")
 
 // AppendBinary appends the Raft log encoding of p to b: kind, role, flags, four length-prefixed
-// strings, and the user revision as a varint.
+// strings, and the user revision as a varint. If ACLs apply, the token's accessor ID follows.
 func (p Principal) AppendBinary(b []byte) []byte {
 	var flags byte
 	if p.open {
@@ -142,35 +213,51 @@ func (p Principal) AppendBinary(b []byte) []byte {
 	if p.viaToken {
 		flags |= 2
 	}
-	b = append(b, byte(p.kind), byte(p.role), flags)
+	b = append(b, byte(p.kind), byte(p.role), flags|byte(p.acl)<<2)
 	for _, s := range [...]string{p.name, p.issuer, p.serial, p.user} {
 		b = binary.AppendUvarint(b, uint64(len(s)))
 		b = append(b, s...)
 	}
-	return binary.AppendUvarint(b, p.userRev)
+	if b = binary.AppendUvarint(b, p.userRev); p.acl == ACLOff {
+		return b
+	}
+	return append(binary.AppendUvarint(b, uint64(len(p.token))), p.token...)
 }
 
 // DecodePrincipal decodes a principal encoded by AppendBinary and returns the rest of b.
 func DecodePrincipal(b []byte) (p Principal, rest []byte, err error) {
-	if len(b) < 3 || b[0] > byte(System) || b[1] > byte(RoleKMS) || b[2] > 3 {
+	if len(b) < 3 || b[0] > byte(System) || b[1] > byte(RoleKMS) || b[2]>>2 > byte(ACLAllow) {
 		return Principal{}, nil, ErrMalformedPrincipal
 	}
 	p.kind, p.role, p.open, p.viaToken = Kind(b[0]), Role(b[1]), b[2]&1 != 0, b[2]&2 != 0
-	b = b[3:]
+	p.acl, b = ACLMode(b[2]>>2), b[3:]
+	var ok bool
 	for _, s := range [...]*string{&p.name, &p.issuer, &p.serial, &p.user} {
-		n, w := shortUvarint(b)
-		if w <= 0 || n > uint64(len(b)-w) {
+		if *s, b, ok = cutString(b); !ok {
 			return Principal{}, nil, ErrMalformedPrincipal
 		}
-		*s = string(b[w : w+int(n)])
-		b = b[w+int(n):]
 	}
 	rev, w := shortUvarint(b)
 	if w <= 0 {
 		return Principal{}, nil, ErrMalformedPrincipal
 	}
-	p.userRev = rev
-	return p, b[w:], nil
+	if p.userRev, b = rev, b[w:]; p.acl == ACLOff {
+		return p, b, nil
+	}
+	// WithSecret leaves no other source of permissions.
+	restricted := (p.kind == Anonymous || p.kind == Holder) && (p.role == RoleNone || p.role == RoleAgent) && !p.open
+	if p.token, b, ok = cutString(b); !ok || !restricted {
+		return Principal{}, nil, ErrMalformedPrincipal
+	}
+	return p, b, nil
+}
+
+func cutString(b []byte) (s string, rest []byte, ok bool) {
+	n, w := shortUvarint(b)
+	if w <= 0 || n > uint64(len(b)-w) {
+		return "", nil, false
+	}
+	return string(b[w : w+int(n)]), b[w+int(n):], true
 }
 
 // shortUvarint is like binary.Uvarint, but accepts only the shortest form, so that each principal

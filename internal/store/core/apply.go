@@ -77,8 +77,11 @@ func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effe
 	c.Leases.applyEffects(e.Leases)
 	c.Sessions.applyEffects(e.Sessions)
 	c.Logins.applyEffects(logTime, e, machine)
-	if usersChanged(e) {
+	if usersChanged(e) || e.AccessNarrowed {
 		c.permissionsChanged()
+	}
+	if e.AccessChanged {
+		c.Access.notify()
 	}
 	if e.Members && c.opt.OnMembers != nil {
 		c.opt.OnMembers(machine.Members())

@@ -41,7 +41,7 @@ func truncateName(name string) string {
 }
 
 func (a *auditTrail) event(who policy.Principal, action, subject, outcome string) audit.Event {
-	e := audit.Event{Time: a.clock(), Action: action, Who: who.Name(), User: truncateName(who.User()), Subject: truncateName(subject), Outcome: outcome}
+	e := audit.Event{Time: a.clock(), Action: action, Who: who.Name(), User: truncateName(who.User()), Token: who.Token(), Subject: truncateName(subject), Outcome: outcome}
 	if cert, ok := who.Certificate(); ok {
 		e.Certificate = cert.Issuer + "/" + cert.Serial
 	}
@@ -61,7 +61,11 @@ func (a *auditTrail) refused(who policy.Principal, action string, err error) {
 		return
 	}
 	a.stats.refusals.Add(1)
-	a.audit.Note(a.event(who, action, "", f.Reason))
+	subject := ""
+	if who.Token() != "" {
+		subject = f.Hint // names the missing permission
+	}
+	a.audit.Note(a.event(who, action, subject, f.Reason))
 }
 
 // commitAudit records an administrative operation before it is performed. If commitAudit fails, the

@@ -55,6 +55,7 @@ type base struct {
 	readRounds     // linearizable reads
 	proposals      proposals
 	trust          trust
+	usage          tokenUsage
 	usesJWT        bool // set by newLogins if tokens are JWTs, which are valid for one auth revision only
 }
 
@@ -372,9 +373,9 @@ func (b *base) readStale(who policy.Principal, f func(m *state.Machine, who poli
 			g.release()
 			return ErrStopped
 		}
-		before := g.machine.Auth()
+		before := g.machine.ReadPermissions()
 		err := f(g.machine, who)
-		authChanged := g.machine.Auth() != before
+		authChanged := g.machine.ReadPermissions() != before
 		g.release()
 		if !authChanged && err == nil {
 			return nil

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -8,7 +9,6 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -27,14 +27,17 @@ const restoreTimeout = 5 * time.Minute
 
 const nameConsulCopy = "consul snapshot"
 
-// permitConsul checks that who has full access to Consul's spaces, which is required to read all KV
-// entries.
-func (c *Copies) permitConsul(who policy.Principal, action string) error {
-	err := c.read(who, func(m *state.Machine, who policy.Principal) error {
-		return m.AuthorizeLookup(who, catalog.Query{Kind: catalog.QueryPairs})
-	})
+// permitConsul resolves the token of who and checks that who may write ACLs, because a snapshot
+// contains every secret.
+func (c *Copies) permitConsul(ctx context.Context, who *policy.Principal, action string) error {
+	err := c.resolve(ctx, who)
+	if err == nil {
+		err = c.read(*who, func(m *state.Machine, who policy.Principal) error {
+			return m.AuthorizeResource(who, policy.Write, policy.Resource{Space: policy.ACL})
+		})
+	}
 	if err != nil {
-		c.refused(who, action, err)
+		c.refused(*who, action, err)
 	}
 	return err
 }
@@ -50,12 +53,15 @@ func (c *Copies) confirmLeader(ctx context.Context) error {
 	return c.linearize(ctx)
 }
 
-// CopyConsul calls read with a consistent snapshot of all KV entries, the catalog and the sessions.
-// The snapshot contains all writes acknowledged before the call. If stale is set, the snapshot
+// CopyConsul calls read with a consistent snapshot of all KV entries, the catalog, the sessions and
+// the ACL objects. The snapshot contains all writes acknowledged before the call. If stale is set, the snapshot
 // contains only the writes that this member has applied. The caller needs full access to Consul's
 // spaces. The read function must return when its context is canceled.
 func (c *Copies) CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error {
-	how := copyOptions{name: nameConsulCopy, confirm: c.confirmLeader, permit: func() error { return c.permitConsul(who, nameConsulCopy) }}
+	how := copyOptions{name: nameConsulCopy, confirm: c.confirmLeader, permit: func() error { return c.permitConsul(ctx, &who, nameConsulCopy) }}
+	if err := how.permit(); err != nil { // resolves the token, which the audit event names
+		return err
+	}
 	if stale {
 		how.confirm = func(context.Context) error { return nil }
 	}
@@ -74,7 +80,7 @@ func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) err
 	if err := c.checkRead(ctx, false); err != nil {
 		return err
 	}
-	if err := c.permitConsul(who, state.Name(&state.ConsulRestore{})); err != nil {
+	if err := c.permitConsul(ctx, &who, state.Name(&state.ConsulRestore{})); err != nil {
 		return err
 	}
 	g := c.acquire()
@@ -86,27 +92,34 @@ func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) err
 }
 
 // RestoreConsul atomically replaces all KV entries, the catalog and the sessions with the contents
-// of ops. See catalog.Replace.
-func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, ops []catalog.Op) error {
+// of r, and the ACL objects if r has any. It returns the number of tokens that were not restored
+// because they have been deleted in this cluster.
+func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (revoked int, err error) {
 	if err := c.MayRestoreConsul(ctx, who); err != nil {
-		return err
+		return 0, err
 	}
-	if err := checkSessions(ops); err != nil {
-		return err
+	if err := cmp.Or(c.resolve(ctx, &who), checkSessions(r.Ops)); err != nil {
+		return 0, err
 	}
-	r := &state.ConsulRestore{Ops: ops}
+	subject := fmt.Sprintf("%d nodes, services, checks, sessions and KV entries", len(r.Ops))
+	if r.ACLs != nil {
+		if err := c.awaitLevel(ctx); err != nil {
+			return 0, err
+		}
+		subject += ", and all ACL objects"
+	}
 	if state.Size(r) > limits.FirstMaxRequest {
-		return errRestoreLarge
+		return 0, errRestoreLarge
 	}
-	if err := c.recordControl(who, r, fmt.Sprintf("%d nodes, services, checks, sessions and KV entries", len(ops))); err != nil {
-		return err
+	if err := c.recordControl(who, r, subject); err != nil {
+		return 0, err
 	}
-	out, err := call[*catalog.Outcome](c.base, ctx, who, r)
+	out, err := call[*state.ConsulRestoreResult](c.base, ctx, who, r)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	for _, f := range out.Failures {
-		return errRestoreRefused.WithHint("snapshot entry %d: %s", f.Op+1, f.What)
+		return 0, errRestoreRefused.WithHint("snapshot entry %d: %s", f.Op+1, f.What)
 	}
-	return nil
+	return out.Revoked, nil
 }

@@ -155,6 +155,7 @@ type Core struct {
 	Sessions   *Sessions
 	Users      *Users
 	Logins     *Logins
+	Access     *Access
 	Membership *Membership
 	Levels     *Levels
 	Lookups    *Lookups
@@ -247,6 +248,7 @@ func New(o Options) (*Core, error) {
 		StreamBytes: c.limits.StreamBytes, ProgressInterval: o.ProgressInterval, Clock: c.clock, Random: c.random.number, Logger: c.log,
 	})
 	c.Lookups = newLookups(c.base, c.hubs)
+	c.Access = &Access{base: c.base, lookups: c.Lookups, changed: make(chan struct{})}
 	c.Alarms = &Alarms{base: c.base, freeDisk: o.FreeDisk}
 	c.Checksums = &Checksums{base: c.base, interval: o.CorruptInterval}
 	c.Janitor = newJanitor(c.base, &o, c.Checksums.compareIfDue)

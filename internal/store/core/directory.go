@@ -28,6 +28,11 @@ func (d Directory) RenewSession(ctx context.Context, who policy.Principal, id st
 	return d.c.Sessions.RenewSession(ctx, who, id)
 }
 
+// Identify calls [Core.Identify].
+func (d Directory) Identify(ctx context.Context, who policy.Principal, serializable bool) (Caller, error) {
+	return d.c.Identify(ctx, who, serializable)
+}
+
 // Servers calls [Core.Servers].
 func (d Directory) Servers(ctx context.Context, who policy.Principal) ([]Server, error) {
 	return d.c.Servers(ctx, who)

@@ -2,6 +2,7 @@ package core
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -26,15 +27,34 @@ const (
 // Discover atomically applies a batch of operations to Consul's catalog and KV store. A failed
 // operation is reported as a Failure in the outcome, not as an error. The caller must not modify
 // ops afterwards.
+//
+// If ACL rules deny some operations, Discover returns both an error and an outcome whose Failures
+// list those operations. Results that the principal may not read are removed.
 func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
 	if err := checkSessions(ops); err != nil {
 		return catalog.Outcome{}, err
 	}
-	out, err := call[*catalog.Outcome](c.base, ctx, who, &state.ConsulTxn{Ops: ops})
-	if err != nil {
+	r := &state.ConsulTxn{Ops: ops}
+	if err := c.resolve(ctx, &who); err != nil {
+		c.refused(who, state.Name(r), err)
 		return catalog.Outcome{}, err
 	}
-	return *out, nil
+	out, err := call[*catalog.Outcome](c.base, ctx, who, r)
+	if err != nil && !errors.Is(err, state.ErrPermissionDenied) {
+		return catalog.Outcome{}, err
+	}
+	g := c.acquire()
+	defer g.release()
+	caller := Caller{Who: who, View: g.machine.PolicyView()}
+	if err == nil {
+		out.Filter(caller.MayRead)
+		return *out, nil
+	}
+	var denied catalog.Outcome
+	if (who.ACL() != policy.ACLOff || caller.View.Subject(&who) != nil) && !c.stopped.Load() {
+		denied.Failures, _ = g.machine.DeniedOps(who, ops) // without the list, err still describes the first denial
+	}
+	return denied, err
 }
 
 // checkSessions rejects sessions with an invalid TTL. The state machine has no clock and does not

@@ -17,7 +17,7 @@
 // # Parts
 //
 // [Core] is divided into parts. Each part is an exported type and a named field of Core: [Leases],
-// [Sessions], [Users], [Logins], [Membership], [Levels], [Lookups], [Alarms], [Janitor],
+// [Sessions], [Users], [Logins], [Access], [Membership], [Levels], [Lookups], [Alarms], [Janitor],
 // [Checksums], [Encryption], [Copies] and [Pins]. The parts are not embedded, so callers name the
 // part that they use, as in c.Leases.LeaseGrant. Core drives the parts with the current time (Tick)
 // and the effects of applied entries (Apply), and implements the operations that involve several
@@ -26,7 +26,7 @@
 // Each part holds its own state and embeds base, which reads the state machine, proposes to the
 // Raft log, checks permissions and writes the audit log. base does not depend on any part. The
 // parts do not depend on each other, except that the watch hubs use Logins to identify a watcher,
-// and Lookups waits on the hubs.
+// Lookups waits on the hubs, and Access shares the limit of blocking reads with Lookups.
 //
 // # Invariants
 //

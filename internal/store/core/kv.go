@@ -40,9 +40,9 @@ func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) 
 	// This loop is base.read inlined, so that a single-key read does not allocate here.
 	for attempt := 1; ; attempt++ {
 		g := c.acquire()
-		before := g.machine.Auth()
+		before := g.machine.ReadPermissions()
 		page, err := readPage(g.machine, who, &r)
-		authChanged := g.machine.Auth() != before
+		authChanged := g.machine.ReadPermissions() != before
 		g.release()
 		if authChanged || err != nil {
 			var again bool

@@ -28,6 +28,9 @@ type LookupRequest struct {
 	Serializable bool          // read this member's applied state without contacting the cluster
 	MinIndex     uint64        // if 0, the lookup does not block
 	Wait         time.Duration // if 0, the lookup does not block; capped at 10m37.5s
+	// ListPolicy makes a KV prefix query require the list permission on the prefix, as Consul's
+	// enable_key_list_policy does. The server sets it from its own configuration.
+	ListPolicy bool
 }
 
 // Answer is the result of a LookupRequest. Callers with the same query may share the elements of
@@ -36,6 +39,11 @@ type Answer struct {
 	catalog.Answer
 	KnownLeader bool          // whether this member knows a leader
 	LastContact time.Duration // time since the last contact with a leader; 0 on the leader and for linearizable requests
+	// Hidden is a space in which the caller lacks a read permission, if something was removed from
+	// the answer for that reason. It is meant for the agent's log.
+	Hidden policy.Space
+	// Filtered reports that something was removed, and that the caller may be told so.
+	Filtered bool
 
 	cached *cachedAnswer // nil if the answer is not cached
 }
@@ -61,12 +69,12 @@ func newLookups(b *base, h *hubs) *Lookups {
 	}
 }
 
-// Lookup runs a query. A blocked lookup holds no storage snapshot and is woken only by changes to
+// Lookup runs a query, and removes from the answer what the principal may not read. A blocked lookup holds no storage snapshot and is woken only by changes to
 // the keys that the answer depends on. Lookup returns an error if ctx is done, the Core is closed,
 // or the principal loses permission to read the answer. Unless Serializable is set, Lookup also
 // fails when the LeaderLost channel is closed.
 func (l *Lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequest) (Answer, error) {
-	found, err := l.lookup(ctx, who, &r)
+	found, err := l.lookup(ctx, &who, &r)
 	if err != nil {
 		l.refused(who, "lookup", err)
 		return Answer{}, err
@@ -74,14 +82,17 @@ func (l *Lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequ
 	return found, nil
 }
 
-func (l *Lookups) lookup(ctx context.Context, who policy.Principal, r *LookupRequest) (Answer, error) {
+func (l *Lookups) lookup(ctx context.Context, who *policy.Principal, r *LookupRequest) (Answer, error) {
 	if err := l.checkRead(ctx, r.Serializable); err != nil {
 		return Answer{}, err
 	}
-	if r.MinIndex > 0 && r.Wait > 0 {
-		return l.await(ctx, who, r)
+	if err := l.resolve(ctx, who); err != nil {
+		return Answer{}, err
 	}
-	seen, err := l.readAuthorized(who, r.Query, nil)
+	if r.MinIndex > 0 && r.Wait > 0 {
+		return l.await(ctx, *who, r)
+	}
+	seen, err := l.readAuthorized(*who, r, nil)
 	if err != nil {
 		return Answer{}, err
 	}
@@ -94,6 +105,8 @@ type datedAnswer struct {
 	exact     bool // the answer depends on a single key, whose latest version shows whether it has changed
 	compacted uint64
 	cached    *cachedAnswer
+	hidden    policy.Space // see Answer.Hidden
+	filtered  bool         // see Answer.Filtered
 }
 
 // index returns the index to report to the caller. For an answer that depends on several keys, the
@@ -113,12 +126,26 @@ func (s *datedAnswer) newer(index uint64) bool {
 	return s.index() > index || s.Index < index && index < s.compacted
 }
 
-// readAuthorized reads the answer to q. If shared is not nil, callers with the same query at the
-// same revision share one read.
-func (l *Lookups) readAuthorized(who policy.Principal, q catalog.Query, shared *flights) (s datedAnswer, err error) {
+// authorize returns an error unless who may make the request.
+func (r *LookupRequest) authorize(m *state.Machine, who policy.Principal) error {
+	if q := &r.Query; r.ListPolicy && (q.Kind == catalog.QueryPairs || q.Kind == catalog.QueryKeys) {
+		return m.AuthorizeResource(who, policy.List, policy.Resource{Space: policy.Key, Name: q.Name})
+	}
+	return m.AuthorizeLookup(who, r.Query)
+}
+
+// readAuthorized reads the part of the answer that who may see. If shared is not nil, callers with
+// the same query at the same revision share one read, and each caller filters its own copy.
+func (l *Lookups) readAuthorized(who policy.Principal, r *LookupRequest, shared *flights) (s datedAnswer, err error) {
 	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
-		if err := m.AuthorizeLookup(who, q); err != nil {
+		before := m.Access()
+		if err := r.authorize(m, who); err != nil {
 			return err
+		}
+		q, caller := r.Query, Caller{Who: who, View: m.PolicyView()}
+		all := caller.seesAll(q)
+		if !all {
+			q.Separator = "" // rules apply to whole keys
 		}
 		switch {
 		case q.Kind == catalog.QueryInstances:
@@ -127,6 +154,12 @@ func (l *Lookups) readAuthorized(who policy.Principal, q catalog.Query, shared *
 			s, err = shared.do(m, q)
 		default:
 			s, err = readAnswer(m, q)
+		}
+		if err == nil && m.Access() != before { // the answer may be newer than the permissions
+			err, caller.View, all = r.authorize(m, who), m.PolicyView(), false
+		}
+		if err == nil && !all {
+			caller.filter(r.Query, &s)
 		}
 		return err
 	})
@@ -167,21 +200,26 @@ func readAnswer(m *state.Machine, q catalog.Query) (s datedAnswer, err error) {
 
 // answerOf adds this member's information about the leader to an answer.
 func (l *Lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
-	f := Answer{Answer: s.Answer, KnownLeader: true, cached: s.cached}
+	f := Answer{Answer: s.Answer, Hidden: s.hidden, Filtered: s.filtered, cached: s.cached}
 	f.Index = s.index()
-	if !r.Serializable {
-		return f
+	f.KnownLeader, f.LastContact = l.leaderContact(r.Serializable)
+	return f
+}
+
+// leaderContact reports whether this member knows a leader, and how stale a read may be.
+func (b *base) leaderContact(serializable bool) (known bool, since time.Duration) {
+	if !serializable {
+		return true, 0
 	}
-	raft := l.lastStatus.Load()
-	f.KnownLeader = raft.Leader != 0
-	if raft.Leader != l.member {
+	raft := b.lastStatus.Load()
+	if raft.Leader != b.member {
 		heard := raft.LeaderContact
 		if heard.IsZero() {
-			heard = l.began
+			heard = b.began
 		}
-		f.LastContact = max(l.clock().Sub(heard), 0)
+		since = max(b.clock().Sub(heard), 0)
 	}
-	return f
+	return raft.Leader != 0, since
 }
 
 // await blocks until the answer is newer than r.MinIndex or r.Wait elapses.
@@ -207,7 +245,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 			return Answer{}, err
 		}
 		if over := !l.clock().Before(w.deadline.at); over || !unchanged {
-			s, err := l.readAuthorized(who, r.Query, &l.flights)
+			s, err := l.readAuthorized(who, r, &l.flights)
 			if err != nil {
 				return Answer{}, err
 			}
@@ -231,7 +269,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 			case <-ctx.Done():
 				return Answer{}, ctx.Err()
 			}
-			if err := l.reauthorize(ctx, who, r.Query); err != nil {
+			if err := l.reauthorize(ctx, who, r); err != nil {
 				return Answer{}, err
 			}
 		}
@@ -245,7 +283,7 @@ func (l *Lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLo
 	id, exact := querySpace(r.Query)
 	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
 		unchanged = false
-		if err := m.AuthorizeLookup(who, r.Query); err != nil || !exact {
+		if err := r.authorize(m, who); err != nil || !exact {
 			return err
 		}
 		space := m.Space(id)
@@ -259,8 +297,11 @@ func (l *Lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLo
 }
 
 // reauthorize checks that who may still read the answer after waiting.
-func (l *Lookups) reauthorize(ctx context.Context, who policy.Principal, q catalog.Query) error {
+func (l *Lookups) reauthorize(ctx context.Context, who policy.Principal, r *LookupRequest) error {
 	if err := l.checkRunning(ctx); err != nil {
+		return err
+	}
+	if err := l.resolve(ctx, &who); err != nil {
 		return err
 	}
 	if cert, ok := who.Certificate(); ok {
@@ -272,5 +313,5 @@ func (l *Lookups) reauthorize(ctx context.Context, who policy.Principal, q catal
 			return state.ErrRevoked
 		}
 	}
-	return l.read(who, func(m *state.Machine, who policy.Principal) error { return m.AuthorizeLookup(who, q) })
+	return l.read(who, func(m *state.Machine, who policy.Principal) error { return r.authorize(m, who) })
 }

@@ -20,14 +20,17 @@ type Server struct {
 }
 
 // Servers lists the members. It does not contact other members, so agents can find the servers
-// while there is no leader. It requires permission to list the catalog's nodes.
+// while there is no leader. It requires permission to list the catalog's nodes. As in Consul, it
+// requires no token if ACLs apply.
 func (c *Core) Servers(ctx context.Context, who policy.Principal) ([]Server, error) {
 	if err := c.checkRunning(ctx); err != nil {
 		return nil, err
 	}
 	var members []state.Member
 	err := c.readStale(who, func(m *state.Machine, who policy.Principal) error {
-		members = m.Members()
+		if members = m.Members(); who.ACL() != policy.ACLOff {
+			return nil
+		}
 		return m.AuthorizeLookup(who, catalog.Query{Kind: catalog.QueryNodes})
 	})
 	if err != nil {

@@ -125,6 +125,10 @@ func (s *Sessions) RenewSession(ctx context.Context, who policy.Principal, id st
 	if s.Learner() {
 		return catalog.Session{}, ErrLearner
 	}
+	if err := s.resolve(ctx, &who); err != nil {
+		s.refused(who, "session renew", err)
+		return catalog.Session{}, err
+	}
 	answer, err := s.onLeader(ctx, methodSession, encodeRenewal(id, who), func() ([]byte, error) { return s.renewHere(ctx, who, id) })
 	if err != nil {
 		s.refused(who, "session renew", err)

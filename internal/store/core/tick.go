@@ -27,6 +27,7 @@ func (c *Core) Tick(now time.Time) {
 	if c.stopped.Load() {
 		return
 	}
+	c.Access.tick(now, s.Self)
 	c.Alarms.tickQuota(now)
 	c.Alarms.tickDisk(now)
 	for i := range c.compactors {

@@ -23,16 +23,24 @@ type waitingLookup struct {
 	deadline timer[*waitingLookup]
 }
 
+// admit counts a blocking read, unless too many are waiting.
+func (l *Lookups) admit() error {
+	if l.count.Add(1) > int64(l.limits.Waiters) {
+		l.count.Add(-1)
+		l.stats.tooMany.Add(1)
+		return errTooManyWaiters
+	}
+	return nil
+}
+
 // enter subscribes a lookup to the keys that its answer depends on.
 func (l *Lookups) enter(r *LookupRequest) (*waitingLookup, error) {
 	id, spans := catalog.Watched(r.Query)
 	if spaceUnknown(id) || len(spans) == 0 {
 		return nil, errUnknownQuery
 	}
-	if l.count.Add(1) > int64(l.limits.Waiters) {
-		l.count.Add(-1)
-		l.stats.tooMany.Add(1)
-		return nil, errTooManyWaiters
+	if err := l.admit(); err != nil {
+		return nil, err
 	}
 	w := &waitingLookup{spans: spans}
 	w.deadline.value, w.deadline.at = w, l.clock().Add(min(r.Wait, maxWait))

@@ -58,7 +58,7 @@ func (r *AlarmChange) decode(d *decoder) Request {
 }
 
 func (*AlarmChange) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
-	return a.auth.control(&who, policy.AlarmSet, ""), nil
+	return a.control(&who, policy.AlarmSet), nil
 }
 
 func (r *AlarmChange) validate() *fault.Error {

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -26,6 +27,7 @@ type application struct {
 
 	auth         *AuthView
 	authOwned    bool
+	access       *access.View
 	cluster      *clusterView
 	clusterOwned bool
 	alarmed      [AlarmCorrupt + 1]bool // whether an alarm of each kind is raised
@@ -71,7 +73,7 @@ func (m *Machine) newApplication(out *Outcome) *application {
 	m.batch.Reset()
 	// gofail: var afterStartDBTxn struct{}
 	a := &application{
-		m: m, batch: m.batch, clock: m.clock, auth: m.auth.Load(), cluster: m.cluster.Load(),
+		m: m, batch: m.batch, clock: m.clock, auth: m.auth.Load(), access: m.access.Load(), cluster: m.cluster.Load(),
 		encryption: m.encryption.Load(), refusals: *m.refusals.Load(), out: out, commandIndex: noCommand,
 	}
 	a.updateAlarmed()
@@ -189,6 +191,9 @@ func (a *application) commit() error {
 	if a.authOwned {
 		m.auth.Store(a.auth)
 	}
+	if a.access != m.access.Load() {
+		m.access.Store(a.access)
+	}
 	if a.clusterOwned {
 		m.cluster.Store(a.cluster)
 	}
@@ -303,7 +308,7 @@ func (a *application) call(who *policy.Principal, c *BatchCall) (any, *fault.Err
 	if c.Request.level() > a.cluster.level {
 		return nil, ErrFeatureLevel, nil
 	}
-	authz := authorizer{auth: a.auth, secure: a.cluster.secure, facts: a}
+	authz := a.authorizer()
 	if f, err := authz.request(who, c.Request); f != nil || err != nil {
 		return nil, f, err
 	}

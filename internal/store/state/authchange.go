@@ -117,7 +117,7 @@ func (c *AuthChange) decode(d *decoder) Request {
 }
 
 func (*AuthChange) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
-	return a.auth.control(&who, policy.AuthAdmin, ""), nil
+	return a.control(&who, policy.AuthAdmin), nil
 }
 
 func (c *AuthChange) validate() *fault.Error {

@@ -3,54 +3,76 @@ package state
 import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Authorize is the central permission check. It returns a fault if the principal is not allowed to
-// send r. All nested operations are checked, including operations in a branch that will not run.
-// Package core calls Authorize before proposing a request or running a read-only Txn. Apply repeats
-// the check in log order. An error that is not a fault is a storage error.
+// Authorize returns a fault if the principal is not allowed to send r. It determines the resources
+// of the request, and policy.Decide decides each of them. All nested operations are checked,
+// including operations in a branch that will not run. Package core calls Authorize before proposing
+// a request or running a read-only Txn. Apply repeats the check in log order. An error that is not a
+// fault is a storage error.
 func (m *Machine) Authorize(who policy.Principal, r Request) error {
-	a := authorizer{auth: m.auth.Load(), secure: m.Secure(), facts: m}
+	a := m.authorizer()
+	a.secure = m.Secure()
 	return asError(a.request(&who, r))
 }
 
 // AuthorizeRead returns a fault unless who may read, watch and count the keys in span.
 func (m *Machine) AuthorizeRead(who policy.Principal, space mvcc.SpaceID, span storage.Span) error {
-	a := authorizer{auth: m.auth.Load()}
-	return asError(a.keys(&who, space, span, wantRead), nil)
+	a := m.authorizer()
+	return asError(a.keys(&who, space, span, policy.Read), nil)
 }
 
 // AuthorizeControl returns a fault unless who may perform an action that does not concern keys.
 func (m *Machine) AuthorizeControl(who policy.Principal, action policy.Action) error {
-	return asError(m.auth.Load().control(&who, action, ""), nil)
+	return m.AuthorizeSubject(who, action, "")
 }
 
 // AuthorizeSubject is like AuthorizeControl, but for an action on the user or role named subject.
 // Users may read their own user record and roles.
 func (m *Machine) AuthorizeSubject(who policy.Principal, action policy.Action, subject string) error {
-	return asError(m.auth.Load().control(&who, action, subject), nil)
+	a := m.authorizer()
+	return asError(a.check(&who, policy.Do, &policy.Resource{Space: policy.Control, Action: action, Name: subject}), nil)
 }
 
 // AuthorizeLeaseKeys returns a fault unless who may list the keys attached to a lease, which
 // requires read permission on each key.
 func (m *Machine) AuthorizeLeaseKeys(who policy.Principal, id int64) error {
-	a := authorizer{auth: m.auth.Load(), facts: m}
-	if f := a.auth.control(&who, policy.LeaseRead, ""); f != nil {
+	a := m.authorizer()
+	if f := a.control(&who, policy.LeaseRead); f != nil {
 		return f
 	}
-	return asError(a.attached(&who, id, wantRead))
+	return asError(a.attached(&who, id, policy.Read))
 }
 
 // AuthorizeLeaseRenewal returns a fault if the principal may not renew a lease. Renewal extends the
 // lifetime of the attached keys and therefore requires write permission on those keys.
 func (m *Machine) AuthorizeLeaseRenewal(who policy.Principal, id int64) error {
-	a := authorizer{auth: m.auth.Load(), facts: m}
-	if f := a.auth.control(&who, policy.LeaseRenew, ""); f != nil {
+	a := m.authorizer()
+	if f := a.control(&who, policy.LeaseRenew); f != nil {
 		return f
 	}
-	return asError(a.attached(&who, id, wantWrite))
+	return asError(a.attached(&who, id, policy.Write))
+}
+
+// PolicyView returns the current input of policy.Decide. Its time is 0, because the machine has no
+// clock. Package core checks the expiry of tokens before it asks for a decision.
+func (m *Machine) PolicyView() policy.View {
+	return policy.View{Users: m.auth.Load(), Grants: m.access.Load()}
+}
+
+// ReadPermissions identifies the state of the permissions that apply to etcd keys. If the value is
+// the same before and after a read, those permissions did not change during the read.
+type ReadPermissions struct {
+	users    *AuthView
+	subjects uint64
+}
+
+// ReadPermissions returns the current ReadPermissions.
+func (m *Machine) ReadPermissions() ReadPermissions {
+	return ReadPermissions{m.auth.Load(), m.access.Load().SubjectChanges()}
 }
 
 // asError returns err if err is not nil, and otherwise f. A nil *fault.Error is returned as a nil
@@ -65,12 +87,12 @@ func asError(f *fault.Error, err error) error {
 	return nil
 }
 
-// authzData provides the stored data, other than the auth store, that permission checks depend on.
-// The Machine implementation reads the published state, and the application implementation reads
-// the batch being built.
+// authzData provides the stored data, other than permissions, that permission checks depend on. The
+// Machine implementation reads the published state, and the application implementation reads the
+// batch being built.
 type authzData interface {
-	leaseKeys(id int64) ([][]byte, error)         // the keys attached to a lease
-	catalogRow(key []byte) (mvcc.KV, bool, error) // a catalog row, used to find the node that owns it
+	catalog.RowReader
+	leaseKeys(id int64) ([][]byte, error) // the keys attached to a lease
 }
 
 func (m *Machine) leaseKeys(id int64) ([][]byte, error) {
@@ -79,12 +101,18 @@ func (m *Machine) leaseKeys(id int64) ([][]byte, error) {
 
 // authorizer holds the inputs of a permission check.
 type authorizer struct {
-	auth   *AuthView
+	view   policy.View
 	secure bool
 	facts  authzData
 }
 
-// request is the central permission check. It delegates to the authorize method of the request.
+func (m *Machine) authorizer() authorizer { return authorizer{view: m.PolicyView(), facts: m} }
+
+func (a *application) authorizer() authorizer {
+	return authorizer{view: policy.View{Users: a.auth, Grants: a.access, Now: a.clock.time}, secure: a.cluster.secure, facts: a}
+}
+
+// request delegates to the authorize method of the request.
 func (a *authorizer) request(who *policy.Principal, r Request) (*fault.Error, error) {
 	if r == nil || who.Kind() == policy.Nobody {
 		return ErrPermissionDenied, nil
@@ -92,15 +120,27 @@ func (a *authorizer) request(who *policy.Principal, r Request) (*fault.Error, er
 	return r.authorize(*a, *who) // passed by value, because pointers would escape to the heap
 }
 
-// adminOrMember allows only admins and members. This check protects the spaces that are hidden from
-// clients.
-func adminOrMember(who *policy.Principal) *fault.Error {
-	if who.IsAdmin() || who.Kind() == policy.Member {
+// check returns a fault unless policy.Decide allows the request.
+func (a *authorizer) check(who *policy.Principal, verb policy.Verb, r *policy.Resource) *fault.Error {
+	d := policy.Decide(&a.view, who, verb, r)
+	if d.Allowed {
 		return nil
 	}
-	return ErrPermissionDenied
+	return Denial(&a.view, who, verb, r, d)
 }
 
+// control authorizes an action that does not concern keys.
+func (a *authorizer) control(who *policy.Principal, action policy.Action) *fault.Error {
+	return a.check(who, policy.Do, &policy.Resource{Space: policy.Control, Action: action})
+}
+
+// internal authorizes direct access to the spaces that are hidden from clients.
+func (a *authorizer) internal(who *policy.Principal) *fault.Error {
+	return a.check(who, policy.Write, &policy.Resource{Space: policy.Internal})
+}
+
+// systemOnly restricts a command to the background work of members. No permission can grant such a
+// command.
 func systemOnly(who *policy.Principal) *fault.Error {
 	if who.Kind() == policy.System {
 		return nil
@@ -109,27 +149,24 @@ func systemOnly(who *policy.Principal) *fault.Error {
 }
 
 // keys authorizes access to a key range in any space.
-func (a *authorizer) keys(who *policy.Principal, space mvcc.SpaceID, span storage.Span, want accessType) *fault.Error {
-	if who.Kind() == policy.Nobody {
-		return ErrPermissionDenied
+func (a *authorizer) keys(who *policy.Principal, space mvcc.SpaceID, span storage.Span, verb policy.Verb) *fault.Error {
+	if space != mvcc.SpaceEtcd {
+		return a.internal(who)
 	}
-	if space == mvcc.SpaceEtcd {
-		return a.auth.keys(who, span, want)
-	}
-	return adminOrMember(who)
+	return a.check(who, verb, &policy.Resource{Space: policy.EtcdKey, Span: policy.Span(span)})
 }
 
-// key authorizes access to one key. A span is built only if necessary.
-func (a *authorizer) key(who *policy.Principal, space mvcc.SpaceID, key []byte, want accessType) *fault.Error {
-	if space == mvcc.SpaceEtcd && a.auth.enabled && !who.IsAdmin() {
-		return a.auth.keys(who, storage.KeySpan(key), want)
+// key authorizes access to one key.
+func (a *authorizer) key(who *policy.Principal, space mvcc.SpaceID, key []byte, verb policy.Verb) *fault.Error {
+	if space != mvcc.SpaceEtcd {
+		return a.internal(who)
 	}
-	return a.keys(who, space, storage.Span{Start: key}, want)
+	return a.check(who, verb, &policy.Resource{Space: policy.EtcdKey, Span: policy.Span{Start: key}, OneKey: true})
 }
 
 // attached authorizes access to all keys attached to a lease.
-func (a *authorizer) attached(who *policy.Principal, lease int64, want accessType) (*fault.Error, error) {
-	if !a.auth.enabled || who.IsAdmin() || a.auth.isRoot(who) {
+func (a *authorizer) attached(who *policy.Principal, lease int64, verb policy.Verb) (*fault.Error, error) {
+	if a.view.Unrestricted(who) {
 		return nil, nil
 	}
 	keys, err := a.facts.leaseKeys(lease)
@@ -137,58 +174,9 @@ func (a *authorizer) attached(who *policy.Principal, lease int64, want accessTyp
 		return nil, err
 	}
 	for _, key := range keys {
-		if f := a.auth.keys(who, storage.KeySpan(key), want); f != nil {
+		if f := a.key(who, mvcc.SpaceEtcd, key, verb); f != nil {
 			return f, nil
 		}
 	}
 	return nil, nil
-}
-
-func (v *AuthView) isRoot(who *policy.Principal) bool {
-	u, f := v.actingUser(who)
-	return f == nil && u != nil && u.root && !stale(who, u)
-}
-
-// stale reports whether the token of who predates the user's current password or the user itself,
-// which may have been deleted and recreated.
-func stale(who *policy.Principal, u *user) bool { return who.UserRevision() < u.since }
-
-// control authorizes an action that does not concern keys.
-func (v *AuthView) control(who *policy.Principal, action policy.Action, subject string) *fault.Error {
-	class := action.Class()
-	switch {
-	case class == policy.ClassNone || who.Kind() == policy.Nobody:
-		return ErrPermissionDenied
-	case who.IsAdmin():
-		return nil
-	case class == policy.ClassOpen:
-		if who.Kind() == policy.Holder && !mayActAsUser(who) {
-			return ErrPermissionDenied
-		}
-		return nil
-	case who.Kind() == policy.Member:
-		if action == policy.MemberList || action == policy.StatusRead || action == policy.AlarmList {
-			return nil
-		}
-		return ErrPermissionDenied
-	case !v.enabled:
-		return whenAuthOff(who)
-	}
-	u, f := v.actingUser(who)
-	if f != nil {
-		return f
-	}
-	if u == nil {
-		return ErrUserNotFound
-	}
-	if stale(who, u) {
-		return ErrAuthOldRevision
-	}
-	if class == policy.ClassUser || u.root {
-		return nil
-	}
-	if action == policy.UserRead && subject == u.name || action == policy.RoleRead && subject != "" && u.has(subject) {
-		return nil
-	}
-	return ErrPermissionDenied
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -40,8 +39,8 @@ type user struct {
 // mergedPermissions is the union of the permissions of a user's roles. The union remains valid as
 // long as the role pointers are unchanged.
 type mergedPermissions struct {
-	from        []*role // one entry per role of the user; nil if the role does not exist
-	read, write policy.PermissionSet
+	policy.Account
+	from []*role // one entry per role of the user; nil if the role does not exist
 }
 
 type role struct {
@@ -154,13 +153,18 @@ func (v *AuthView) role(name string) *role {
 	return nil
 }
 
-// permissions returns the merged permissions of u's roles in this view.
-func (v *AuthView) permissions(u *user) *mergedPermissions {
-	merged := u.merged.Load()
-	if merged != nil && v.current(u, merged) {
-		return merged
+// Account implements policy.Users. It returns the merged permissions of a user's roles, or nil if
+// the user does not exist.
+func (v *AuthView) Account(name string) *policy.Account {
+	u := v.user(name)
+	if u == nil {
+		return nil
 	}
-	merged = &mergedPermissions{from: make([]*role, len(u.roles))}
+	merged := u.merged.Load()
+	if merged != nil && (u.root || v.current(u, merged)) { // the root role makes all others irrelevant
+		return &merged.Account
+	}
+	merged = &mergedPermissions{Account: policy.Account{Since: u.since, Roles: u.roles, Root: u.root}, from: make([]*role, len(u.roles))}
 	var read, write []policy.Span
 	for i, name := range u.roles {
 		r := v.role(name)
@@ -177,9 +181,9 @@ func (v *AuthView) permissions(u *user) *mergedPermissions {
 			}
 		}
 	}
-	merged.read, merged.write = policy.NewPermissionSet(read...), policy.NewPermissionSet(write...)
+	merged.Read, merged.Write = policy.NewPermissionSet(read...), policy.NewPermissionSet(write...)
 	u.merged.Store(merged)
-	return merged
+	return &merged.Account
 }
 
 func (v *AuthView) current(u *user, merged *mergedPermissions) bool {
@@ -189,76 +193,6 @@ func (v *AuthView) current(u *user, merged *mergedPermissions) bool {
 		}
 	}
 	return true
-}
-
-// accessType is the type of key access that a request needs.
-type accessType uint8
-
-const (
-	wantRead accessType = iota
-	wantWrite
-)
-
-// keys checks whether who may read or write a key range of SpaceEtcd.
-func (v *AuthView) keys(who *policy.Principal, span storage.Span, want accessType) *fault.Error {
-	if who.IsAdmin() {
-		return nil
-	}
-	if !v.enabled {
-		return whenAuthOff(who)
-	}
-	u, f := v.actingUser(who)
-	if f != nil {
-		return f
-	}
-	if who.UserRevision() < v.revision {
-		return ErrAuthOldRevision
-	}
-	if u == nil {
-		return ErrPermissionDenied
-	}
-	if u.root {
-		return nil
-	}
-	set := &v.permissions(u).read
-	if want == wantWrite {
-		set = &v.permissions(u).write
-	}
-	if !set.Contains(policy.Span(span)) {
-		return ErrPermissionDenied
-	}
-	return nil
-}
-
-// whenAuthOff applies etcd's rule that everything is allowed while authentication is disabled, but
-// only to eligible callers.
-func whenAuthOff(who *policy.Principal) *fault.Error {
-	if who.OpenWhenAuthOff() {
-		return nil
-	}
-	return ErrPermissionDenied
-}
-
-// actingUser returns the user that who acts as, or nil if that user does not exist.
-func (v *AuthView) actingUser(who *policy.Principal) (*user, *fault.Error) {
-	if !mayActAsUser(who) {
-		return nil, ErrPermissionDenied
-	}
-	if who.User() == "" {
-		return nil, ErrUserEmpty
-	}
-	return v.user(who.User()), nil
-}
-
-// mayActAsUser reports whether principals of this kind can act as a user.
-func mayActAsUser(who *policy.Principal) bool {
-	switch who.Kind() {
-	case policy.Anonymous:
-		return who.OpenWhenAuthOff()
-	case policy.Holder:
-		return who.OpenWhenAuthOff() || who.Role() == policy.RoleClient
-	}
-	return false
 }
 
 // encode returns the row of a user.

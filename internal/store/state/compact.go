@@ -39,9 +39,9 @@ func (r *Compact) decode(d *decoder) Request {
 
 func (r *Compact) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
 	if r.Space == mvcc.SpaceEtcd {
-		return a.auth.control(&who, policy.CompactSpace, ""), nil
+		return a.control(&who, policy.CompactSpace), nil
 	}
-	return adminOrMember(&who), nil
+	return a.internal(&who), nil
 }
 
 func (r *Compact) validate() *fault.Error { return checkSpace(r.Space) }

@@ -3,28 +3,69 @@ package state
 import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-const kindConsulRestore requestKind = 16
+const (
+	kindConsulRestore     requestKind = 16
+	kindConsulRestoreACLs requestKind = 19 // a ConsulRestore that also replaces the ACL objects
+)
 
 // ConsulRestore replaces all Consul KV entries and the entire catalog with the contents of Ops; see
-// catalog.Replace. Its result is a *catalog.Outcome, even if an operation failed and nothing was
-// changed.
+// catalog.Replace. Its result is a *ConsulRestoreResult, even if an operation failed and nothing
+// was changed.
 type ConsulRestore struct {
 	Ops []catalog.Op
+	// ACLs, if not nil, is applied together with Ops. It may contain only Clear and Import
+	// operations on Consul's ACL objects.
+	ACLs *access.Change
 }
 
-func (*ConsulRestore) kind() requestKind   { return kindConsulRestore }
-func (*ConsulRestore) level() uint32       { return 4 }
+// ConsulRestoreResult is the result of a ConsulRestore.
+type ConsulRestoreResult struct {
+	catalog.Outcome
+	Revoked int // tokens that were not restored because they have been deleted in this cluster
+}
+
+func (r *ConsulRestore) kind() requestKind {
+	if r.ACLs != nil {
+		return kindConsulRestoreACLs
+	}
+	return kindConsulRestore
+}
+
+func (r *ConsulRestore) level() uint32 {
+	if r.ACLs != nil {
+		return AccessLevel
+	}
+	return 4
+}
+
 func (*ConsulRestore) name() string        { return "consul snapshot restore" }
 func (*ConsulRestore) space() mvcc.SpaceID { return mvcc.SpaceConsulKV } // also affects SpaceCatalog
 
-func (r *ConsulRestore) size() int { return 16 + catalog.OpsSize(r.Ops) }
+func (r *ConsulRestore) size() int {
+	n := 16 + catalog.OpsSize(r.Ops)
+	if r.ACLs != nil {
+		n += 16 + len(access.AppendChange(nil, r.ACLs))
+	}
+	return n
+}
 
 func (r *ConsulRestore) encode(b []byte) ([]byte, error) {
-	return appendBytes(b, catalog.AppendOps(nil, r.Ops)), nil
+	if b = appendBytes(b, catalog.AppendOps(nil, r.Ops)); r.ACLs != nil {
+		b = appendBytes(b, access.AppendChange(nil, r.ACLs))
+	}
+	return b, nil
+}
+
+func (r *ConsulRestore) decodeWithACLs(d *decoder) Request {
+	r.decode(d)
+	ch := d.accessChange()
+	r.ACLs = &ch
+	return r
 }
 
 func (r *ConsulRestore) decode(d *decoder) Request {
@@ -41,7 +82,15 @@ func (r *ConsulRestore) validate() *fault.Error {
 			return ErrMalformed
 		}
 	}
-	return nil
+	if r.ACLs == nil {
+		return nil
+	}
+	for _, op := range r.ACLs.Ops {
+		if op.Verb != access.Clear && op.Verb != access.Import || op.Object != nil && op.Object.Kind() > access.KindToken {
+			return ErrMalformed
+		}
+	}
+	return r.ACLs.Validate()
 }
 
 func (r *ConsulRestore) cost() int64 {
@@ -49,27 +98,40 @@ func (r *ConsulRestore) cost() int64 {
 }
 
 func (*ConsulRestore) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
-	return a.consulAccess(&who, policy.RoleNone), nil
+	return a.allConsul(&who), nil
 }
 
 func (r *ConsulRestore) apply(a *application) (any, *fault.Error, error) {
+	var acls *access.Result
+	if r.ACLs != nil {
+		var f *fault.Error
+		if acls, f = a.access.Apply(r.ACLs, a.clock.time); f != nil {
+			return nil, f, nil
+		}
+	}
 	outcome, err := catalog.Replace(a.writer(mvcc.SpaceConsulKV), a.writer(mvcc.SpaceCatalog), catalog.Batch{Ops: r.Ops, Time: a.clock.time, Level: a.cluster.level})
 	if err != nil {
 		return nil, nil, err
 	}
-	return &outcome, nil, nil
+	result := &ConsulRestoreResult{Outcome: outcome}
+	if acls != nil && len(outcome.Failures) == 0 {
+		a.storeAccess(acls)
+		result.Revoked = acls.Revoked
+	}
+	return result, nil, nil
 }
 
 // ConsulCopy is the Consul data in a snapshot. It is valid until the snapshot is closed.
 type ConsulCopy struct {
 	SnapshotInfo
-	Modified uint64 // at least the revision of the latest change
+	Modified uint64       // at least the revision of the latest change
+	Access   *access.View // the ACL objects
 
 	rows             *Snapshot
 	kv, catalogSpace *mvcc.Space
 }
 
-// ConsulCopy returns the KV entries, catalog and sessions in the snapshot.
+// ConsulCopy returns the KV entries, catalog, sessions and ACL objects in the snapshot.
 func (s *Snapshot) ConsulCopy() (*ConsulCopy, error) {
 	c := &ConsulCopy{SnapshotInfo: s.info, rows: s}
 	var err error
@@ -79,7 +141,10 @@ func (s *Snapshot) ConsulCopy() (*ConsulCopy, error) {
 	if c.catalogSpace, err = mvcc.OpenSpace(s.rows, mvcc.SpaceCatalog); err != nil {
 		return nil, err
 	}
-	c.Modified = uint64(max(1, c.kv.Revision(), c.catalogSpace.Revision()))
+	if c.Access, err = loadAccess(s.rows); err != nil {
+		return nil, err
+	}
+	c.Modified = max(c.Access.Revision(), uint64(max(c.kv.Revision(), c.catalogSpace.Revision())))
 	return c, nil
 }
 

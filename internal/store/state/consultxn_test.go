@@ -129,8 +129,8 @@ func TestConsulTxnRights(t *testing.T) {
 				want = want || w == who
 			}
 			early := b.machine.Authorize(p, r)
-			a := application{m: b.machine, batch: b.machine.batch, auth: b.machine.auth.Load()}
-			rights := authorizer{auth: a.auth, facts: &a}
+			a := application{m: b.machine, batch: b.machine.batch, auth: b.machine.auth.Load(), access: b.machine.Access(), cluster: b.machine.cluster.Load()}
+			rights := a.authorizer()
 			late, err := rights.request(&p, r)
 			if err != nil {
 				t.Fatal(err)

@@ -185,6 +185,10 @@ func (d *decoder) request() Request {
 		return new(ConsulRestore).decode(d)
 	case kindSetReadOnly:
 		return new(SetReadOnly).decode(d)
+	case kindAccessChange:
+		return new(AccessChange).decode(d)
+	case kindConsulRestoreACLs:
+		return new(ConsulRestore).decodeWithACLs(d)
 	default:
 		d.Fail()
 		return nil

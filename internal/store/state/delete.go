@@ -48,11 +48,11 @@ func (r *Delete) authorize(a authorizer, who policy.Principal) (*fault.Error, er
 }
 
 func (a *authorizer) delete(who *policy.Principal, space mvcc.SpaceID, d *Delete) *fault.Error {
-	if f := a.keys(who, space, d.Span, wantWrite); f != nil {
+	if f := a.keys(who, space, d.Span, policy.Write); f != nil {
 		return f
 	}
 	if d.PrevKV {
-		return a.keys(who, space, d.Span, wantRead)
+		return a.keys(who, space, d.Span, policy.Read)
 	}
 	return nil
 }

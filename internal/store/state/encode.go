@@ -64,27 +64,27 @@ func principalTable(calls []Call) ([]policy.Principal, []uint32) {
 	if len(calls) == 0 {
 		return nil, nil
 	}
-	table := []policy.Principal{calls[0].Who}
+	table := []policy.Principal{calls[0].Who.WithoutSecret()}
 	var index []uint32
 	var seen map[policy.Principal]uint32
 	last := uint32(0)
 	for i := range calls {
 		if calls[i].Who != table[last] {
-			at, ok := findPrincipal(table, seen, calls[i].Who)
+			who := calls[i].Who.WithoutSecret() // principals that have the same encoding must be equal
+			at, ok := findPrincipal(table, seen, who)
 			if !ok {
 				at = uint32(len(table))
-				table = append(table, calls[i].Who)
+				table = append(table, who)
 				if len(table) > linearSearchPrincipals && seen == nil {
 					seen = make(map[policy.Principal]uint32, 2*len(table))
 					for j, p := range table {
 						seen[p] = uint32(j)
 					}
 				} else if seen != nil {
-					seen[calls[i].Who] = at
+					seen[who] = at
 				}
 			}
-			last = at
-			if index == nil {
+			if last = at; index == nil && at != 0 {
 				index = make([]uint32, len(calls))
 			}
 		}

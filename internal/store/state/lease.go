@@ -47,7 +47,7 @@ func (r *LeaseGrant) decode(d *decoder) Request {
 }
 
 func (*LeaseGrant) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
-	return a.auth.control(&who, policy.LeaseCreate, ""), nil
+	return a.control(&who, policy.LeaseCreate), nil
 }
 
 func (r *LeaseGrant) validate() *fault.Error {
@@ -121,11 +121,11 @@ func (r *LeaseRevoke) authorize(a authorizer, who policy.Principal) (*fault.Erro
 	if r.Expired {
 		return systemOnly(&who), nil
 	}
-	if f := a.auth.control(&who, policy.LeaseCreate, ""); f != nil {
+	if f := a.control(&who, policy.LeaseCreate); f != nil {
 		return f, nil
 	}
 	for _, id := range r.IDs {
-		if f, err := a.attached(&who, id, wantWrite); f != nil || err != nil {
+		if f, err := a.attached(&who, id, policy.Write); f != nil || err != nil {
 			return f, err
 		}
 	}

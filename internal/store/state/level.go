@@ -12,7 +12,7 @@ import (
 // Feature levels. A command is rejected while the cluster's level is below the command's level.
 const (
 	FirstLevel uint32 = 1
-	MaxLevel   uint32 = 7 // the highest level that this build supports
+	MaxLevel   uint32 = 8 // the highest level that this build supports
 
 	// StaticLevel is the initial feature level of a cluster created with --initial-cluster. Each
 	// initial member creates the initial state independently. StaticLevel must never change,
@@ -34,6 +34,9 @@ const (
 	// HistoryLevel is the first level at which the state keeps a digest of its history. See
 	// Position.
 	HistoryLevel uint32 = 7
+	// AccessLevel is the first level with subjects and Consul's ACLs. Members that do not support
+	// this level cannot decode a principal that has an ACL token.
+	AccessLevel uint32 = 8
 )
 
 const kindRaiseLevel requestKind = 11

@@ -1,8 +1,8 @@
 // Package state implements the deterministic state machine. It applies every request in the Raft
 // log, in log order, and reports the results and effects.
 //
-// The package defines the command format in the log, the central permission check, request
-// validation, and the semantics of etcd's requests on top of package mvcc. It manages leases,
+// The package defines the command format in the log, the permissions that each request needs,
+// request validation, and the semantics of etcd's requests on top of package mvcc. It manages leases,
 // alarms, users, roles, members and the feature level, and defines the snapshot stream that
 // transfers the entire state to another member. It uses no clocks, randomness, goroutines, files or
 // network connections. Proposing requests, waiting for their results and watching keys belong to
@@ -34,6 +34,7 @@ import (
 	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -85,6 +86,7 @@ type Machine struct {
 	applied atomic.Uint64
 	cluster atomic.Pointer[clusterView]
 	auth    atomic.Pointer[AuthView]
+	access  atomic.Pointer[access.View]
 	unseal  func(purpose, place string, sealed []byte) ([]byte, error)
 
 	encryption atomic.Pointer[Encryption]
@@ -169,6 +171,10 @@ func (m *Machine) load() error {
 	if err != nil {
 		return err
 	}
+	grants, err := loadAccess(e)
+	if err != nil {
+		return err
+	}
 	if m.windows, err = loadWindows(e); err != nil {
 		return err
 	}
@@ -196,6 +202,7 @@ func (m *Machine) load() error {
 	m.applied.Store(clock.Index)
 	m.cluster.Store(view)
 	m.auth.Store(auth)
+	m.access.Store(grants)
 	m.refusals.Store(refusals)
 	return nil
 }

@@ -143,7 +143,8 @@ func (a *application) checkChange(c *ConfCommand) (*fault.Error, error) {
 	if f, err := a.checkRevoked(&c.Who, 0); f != nil || err != nil {
 		return f, err
 	}
-	if f := a.auth.control(&c.Who, c.Change.Op.action(), ""); f != nil {
+	authz := a.authorizer()
+	if f := authz.control(&c.Who, c.Change.Op.action()); f != nil {
 		return f, nil
 	}
 	return a.cluster.check(c), nil

@@ -46,22 +46,24 @@ type AppliedConf struct {
 // Effects lists the changes that other components of the member must react to. All slices are in
 // log order.
 type Effects struct {
-	Leases       []LeaseEffect // leases that were granted, revoked or checkpointed
-	AlarmsSet    []Alarm
-	AlarmsUnset  []Alarm
-	AuthRevision uint64                      // new auth revision, or 0 if unchanged
-	AuthEnabled  *bool                       // set if user authentication was enabled or disabled
-	LoggedOut    bool                        // authentication was disabled, which invalidates all logins that precede the entries in Logins
-	Logins       []LoginEffect               // valid simple tokens
-	Members      bool                        // the member list changed
-	Removed      []uint64                    // members that were removed
-	Revoked      []policy.Certificate        // certificates whose revocation record was written
-	Imported     map[policy.Certificate]bool // the subset of Revoked that came from a bulk import
-	Unrevoked    []policy.Certificate        // certificates whose revocation record was deleted
-	Level        uint32                      // new feature level, or 0 if unchanged
-	Compacted    []Compaction
-	Sessions     []SessionEffect // sessions that were created or destroyed
-	Refused      []Refusal       // commands rejected with ErrPoison, and skipped entries
+	Leases         []LeaseEffect // leases that were granted, revoked or checkpointed
+	AlarmsSet      []Alarm
+	AlarmsUnset    []Alarm
+	AuthRevision   uint64                      // new auth revision, or 0 if unchanged
+	AuthEnabled    *bool                       // set if user authentication was enabled or disabled
+	AccessChanged  bool                        // a subject or ACL object changed
+	AccessNarrowed bool                        // a subject or token may have lost a permission
+	LoggedOut      bool                        // authentication was disabled, which invalidates all logins that precede the entries in Logins
+	Logins         []LoginEffect               // valid simple tokens
+	Members        bool                        // the member list changed
+	Removed        []uint64                    // members that were removed
+	Revoked        []policy.Certificate        // certificates whose revocation record was written
+	Imported       map[policy.Certificate]bool // the subset of Revoked that came from a bulk import
+	Unrevoked      []policy.Certificate        // certificates whose revocation record was deleted
+	Level          uint32                      // new feature level, or 0 if unchanged
+	Compacted      []Compaction
+	Sessions       []SessionEffect // sessions that were created or destroyed
+	Refused        []Refusal       // commands rejected with ErrPoison, and skipped entries
 }
 
 // LeaseOp is the type of a lease change.

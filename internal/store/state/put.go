@@ -81,7 +81,7 @@ func (p *Put) authorize(a authorizer, who policy.Principal) (*fault.Error, error
 }
 
 func (a *authorizer) put(who *policy.Principal, space mvcc.SpaceID, p *Put) (*fault.Error, error) {
-	if f := a.key(who, space, p.Key, wantWrite); f != nil {
+	if f := a.key(who, space, p.Key, policy.Write); f != nil {
 		return f, nil
 	}
 	if space == mvcc.SpaceCA && !a.secure && bytes.HasPrefix(p.Key, []byte(secretPrefix)) {
@@ -90,12 +90,12 @@ func (a *authorizer) put(who *policy.Principal, space mvcc.SpaceID, p *Put) (*fa
 	if p.Lease != 0 && space == mvcc.SpaceEtcd {
 		// Attaching a key to a lease, like revoking the lease, requires write permission on all
 		// keys attached to the lease.
-		if f, err := a.attached(who, p.Lease, wantWrite); f != nil || err != nil {
+		if f, err := a.attached(who, p.Lease, policy.Write); f != nil || err != nil {
 			return f, err
 		}
 	}
 	if p.PrevKV {
-		return a.key(who, space, p.Key, wantRead), nil
+		return a.key(who, space, p.Key, policy.Read), nil
 	}
 	return nil, nil
 }

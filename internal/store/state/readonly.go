@@ -132,7 +132,7 @@ func (a *application) checkReadOnly(r Request) *fault.Error {
 // attributes are not client data.
 func changesData(r Request) bool {
 	switch r := r.(type) {
-	case *AuthChange, *ConsulTxn, *ConsulRestore, *LeaseGrant, *LeaseRevoke, *LeaseCheckpoint, *Encrypted:
+	case *AuthChange, *AccessChange, *ConsulTxn, *ConsulRestore, *LeaseGrant, *LeaseRevoke, *LeaseCheckpoint, *Encrypted:
 		return true
 	case *Put, *Delete:
 		return isClientSpace(r.space())

@@ -28,13 +28,13 @@ func universe() []string {
 	return keys
 }
 
-func (o *oracle) may(user string, key string, want accessType) bool {
+func (o *oracle) may(user string, key string, want policy.Verb) bool {
 	for _, r := range o.users[user] {
 		if r == RootName {
 			return true
 		}
 		for _, p := range o.roles[r] {
-			if p.Span.Contains([]byte(key)) && (want == wantRead && p.Read || want == wantWrite && p.Write) {
+			if p.Span.Contains([]byte(key)) && (want == policy.Read && p.Read || want == policy.Write && p.Write) {
 				return true
 			}
 		}
@@ -42,7 +42,7 @@ func (o *oracle) may(user string, key string, want accessType) bool {
 	return false
 }
 
-func (o *oracle) all(user string, s storage.Span, want accessType) bool {
+func (o *oracle) all(user string, s storage.Span, want policy.Verb) bool {
 	if slices.Contains(o.users[user], RootName) {
 		return true
 	}
@@ -65,15 +65,15 @@ func (o *oracle) allows(user string, r Request) bool {
 	case *Put:
 		return o.put(user, r)
 	case *Delete:
-		return o.all(user, r.Span, wantWrite) && (!r.PrevKV || o.all(user, r.Span, wantRead))
+		return o.all(user, r.Span, policy.Write) && (!r.PrevKV || o.all(user, r.Span, policy.Read))
 	case *Txn:
 		for _, c := range r.Compare {
-			if !o.all(user, c.Span, wantRead) {
+			if !o.all(user, c.Span, policy.Read) {
 				return false
 			}
 		}
 		for _, op := range slices.Concat(r.Success, r.Failure) {
-			if op.Range != nil && !o.all(user, op.Range.Span, wantRead) || op.Put != nil && !o.put(user, op.Put) ||
+			if op.Range != nil && !o.all(user, op.Range.Span, policy.Read) || op.Put != nil && !o.put(user, op.Put) ||
 				op.Delete != nil && !o.allows(user, op.Delete) || op.Txn != nil && !o.allows(user, op.Txn) {
 				return false
 			}
@@ -88,11 +88,11 @@ func (o *oracle) allows(user string, r Request) bool {
 }
 
 func (o *oracle) put(user string, p *Put) bool {
-	return o.may(user, string(p.Key), wantWrite) && (!p.PrevKV || o.may(user, string(p.Key), wantRead)) && o.lease(user, p.Lease)
+	return o.may(user, string(p.Key), policy.Write) && (!p.PrevKV || o.may(user, string(p.Key), policy.Read)) && o.lease(user, p.Lease)
 }
 
 func (o *oracle) lease(user string, id int64) bool {
-	return !slices.ContainsFunc(o.leases[id], func(key string) bool { return !o.may(user, key, wantWrite) })
+	return !slices.ContainsFunc(o.leases[id], func(key string) bool { return !o.may(user, key, policy.Write) })
 }
 
 // TestRightsAgainstOracle draws users, roles and requests of every shape and depth; the choke point and a key-by-key oracle

@@ -25,6 +25,7 @@ const (
 	tableAlarm   = 'A' // kind, member -> empty
 	tableUser    = 'U' // name -> user
 	tableRole    = 'O' // name -> role
+	tableAccess  = 'X' // kind, key -> subject or ACL object; see package access
 	tableWindow  = 'W' // member, boot -> sequence numbers seen
 
 	tableRefusals = 'p' // single row: number of commands rejected with ErrPoison, and the entry of the latest rejection

@@ -263,7 +263,7 @@ func (t *Txn) authorize(a authorizer, who policy.Principal) (*fault.Error, error
 
 func (a *authorizer) txn(who *policy.Principal, space mvcc.SpaceID, t *Txn) (*fault.Error, error) {
 	for i := range t.Compare {
-		if f := a.keys(who, space, t.Compare[i].Span, wantRead); f != nil {
+		if f := a.keys(who, space, t.Compare[i].Span, policy.Read); f != nil {
 			return f, nil
 		}
 	}
@@ -283,16 +283,16 @@ func (a *authorizer) txn(who *policy.Principal, space mvcc.SpaceID, t *Txn) (*fa
 // empty authorizes a transaction without operations, whose result still reveals the revision.
 func (a *authorizer) empty(who *policy.Principal, space mvcc.SpaceID) *fault.Error {
 	if space == mvcc.SpaceEtcd {
-		return a.auth.control(who, policy.StatusRead, "")
+		return a.control(who, policy.StatusRead)
 	}
-	return adminOrMember(who)
+	return a.internal(who)
 }
 
 func (a *authorizer) op(who *policy.Principal, space mvcc.SpaceID, op *Op) (*fault.Error, error) {
 	// Check every field that is set, even though Validate rejects more than one, so that security
 	// does not depend on the order of the checks.
 	if op.Range != nil {
-		if f := a.keys(who, space, op.Range.Span, wantRead); f != nil {
+		if f := a.keys(who, space, op.Range.Span, policy.Read); f != nil {
 			return f, nil
 		}
 	}

@@ -1,0 +1,116 @@
+package state
+
+import (
+	"fmt"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const kindAccessChange requestKind = 18
+
+// AccessChange atomically changes subjects or Consul's ACL objects. Its result is an
+// *access.Result.
+type AccessChange struct {
+	access.Change
+}
+
+func (*AccessChange) kind() requestKind   { return kindAccessChange }
+func (*AccessChange) level() uint32       { return AccessLevel }
+func (*AccessChange) name() string        { return "access change" }
+func (*AccessChange) space() mvcc.SpaceID { return 0 } // revoking access must succeed during an alarm
+func (*AccessChange) cost() int64         { return 0 }
+
+func (r *AccessChange) size() int { return 16 + len(access.AppendChange(nil, &r.Change)) }
+
+func (r *AccessChange) encode(b []byte) ([]byte, error) {
+	return appendBytes(b, access.AppendChange(nil, &r.Change)), nil
+}
+
+func (r *AccessChange) decode(d *decoder) Request {
+	r.Change = d.accessChange()
+	return r
+}
+
+func (d *decoder) accessChange() access.Change {
+	ch, err := access.DecodeChange(d.Bytes())
+	if err != nil {
+		d.Fail()
+	}
+	return ch
+}
+
+func (r *AccessChange) authorize(a authorizer, who policy.Principal) (*fault.Error, error) {
+	if len(r.Ops) == 0 {
+		return systemOnly(&who), nil
+	}
+	for i := range r.Ops {
+		if f := a.accessOp(&who, &r.Ops[i]); f != nil {
+			return f, nil
+		}
+	}
+	return nil, nil
+}
+
+func (a *authorizer) accessOp(who *policy.Principal, op *access.Op) *fault.Error {
+	switch op.Verb {
+	case access.Create, access.Update, access.Delete, access.Check:
+		if op.Object != nil && op.Object.Kind() == access.KindSubject {
+			return a.control(who, policy.AccessManage)
+		}
+		return a.allConsul(who)
+	case access.Bootstrap: // the store accepts only the first caller
+		if who.ACL() != policy.ACLOff {
+			return nil
+		}
+	case access.Logout:
+		if op.Object != nil && who.Token() != "" && op.Object.Key() == who.Token() {
+			return nil
+		}
+	}
+	return systemOnly(who)
+}
+
+func (r *AccessChange) validate() *fault.Error { return r.Validate() }
+
+func (r *AccessChange) apply(a *application) (any, *fault.Error, error) {
+	result, f := a.access.Apply(&r.Change, a.clock.time)
+	if f != nil {
+		return nil, f, nil
+	}
+	a.storeAccess(result)
+	return result, nil, nil
+}
+
+// storeAccess writes the result of a change to the batch.
+func (a *application) storeAccess(r *access.Result) {
+	for _, row := range r.Rows {
+		key := append([]byte{machineSpace, tableAccess}, row.Key...)
+		if row.Value == nil {
+			a.batch.Delete(key)
+		} else {
+			a.batch.Set(key, row.Value)
+		}
+	}
+	e := &a.out.Effects
+	e.AccessChanged = e.AccessChanged || r.View.Revision() != a.access.Revision()
+	e.AccessNarrowed = e.AccessNarrowed || r.Narrowed
+	a.access = r.View
+}
+
+func loadAccess(r storage.Reader) (*access.View, error) {
+	return access.Load(func(add func(value []byte) error) error {
+		return readRows(r, tableAccess, func(_, value []byte) error {
+			if err := add(value); err != nil {
+				return fmt.Errorf("%w: %w", ErrBadRow, err)
+			}
+			return nil
+		})
+	})
+}
+
+// Access returns an immutable view of the current subjects and ACL objects.
+func (m *Machine) Access() *access.View { return m.access.Load() }
