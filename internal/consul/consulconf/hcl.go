@@ -2,85 +2,26 @@ package consulconf
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strconv"
 
-	"github.com/hashicorp/hcl"
 	"github.com/hashicorp/hcl/hcl/ast"
-	"github.com/hashicorp/hcl/hcl/parser"
-	"github.com/hashicorp/hcl/hcl/scanner"
 	"github.com/hashicorp/hcl/hcl/token"
 
-	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/consul/hclparse"
 )
 
 // fromHCL parses an HCL version 1 file into the same types that encoding/json produces. notes
 // contains warnings with their line numbers.
 func fromHCL(data []byte) (top map[string]any, notes []string, err error) {
-	defer func() {
-		// The library panics on some invalid values that its parser accepts, such as a number with
-		// too many digits.
-		if r := recover(); r != nil {
-			top, notes, err = nil, nil, fmt.Errorf("cannot parse a value: %v", r)
-		}
-	}()
-	if err := checkHCLNesting(data); err != nil {
-		return nil, nil, err
-	}
-	file, err := hcl.ParseBytes(data)
-	if at, ok := errors.AsType[*parser.PosError](err); ok {
-		return nil, nil, fmt.Errorf("line %d: %w%s", at.Pos.Line, at.Err, hclAdvice(at.Err))
-	}
+	err = hclparse.Parse(data, func(list *ast.ObjectList) (err error) {
+		top, err = hclObject(list, &notes)
+		return err
+	})
 	if err != nil {
 		return nil, nil, err
 	}
-	list, ok := file.Node.(*ast.ObjectList)
-	if !ok {
-		return nil, nil, errors.New("expected key-value pairs")
-	}
-	top, err = hclObject(list, &notes)
-	return top, notes, err
-}
-
-// hclAdvice returns a hint about the likely cause of a scanner error, because the error does not
-// name the offending character.
-func hclAdvice(err error) string {
-	switch err.Error() {
-	case "illegal char escape":
-		return ` (write each backslash twice, as in "C:\\data")`
-	case "illegal char":
-		return ` (write key = "text", with straight double quotes and ordinary spaces)`
-	}
-	return ""
-}
-
-// checkHCLNesting enforces the nesting limits before parsing, because the parser recurses for each
-// level.
-func checkHCLNesting(data []byte) error {
-	s := scanner.New(data)
-	s.Error = func(token.Pos, string) {} // the parser reports the error
-	var size userfile.Nesting
-	depth, labels := 0, 0
-	for t := s.Scan(); t.Type != token.EOF; t = s.Scan() {
-		switch t.Type {
-		case token.COMMENT:
-		case token.IDENT, token.STRING: // a "b" "c" { } has three levels
-			labels++
-		case token.LBRACE, token.LBRACK:
-			depth, labels = depth+1, 0
-		case token.RBRACE, token.RBRACK:
-			depth, labels = max(depth-1, 0), 0
-			continue
-		case token.ASSIGN, token.COMMA:
-			labels = 0
-			continue
-		}
-		if err := size.Add(t.Pos.Line, depth+labels); err != nil {
-			return err
-		}
-	}
-	return nil
+	return top, notes, nil
 }
 
 func hclObject(list *ast.ObjectList, notes *[]string) (map[string]any, error) {

@@ -40,7 +40,7 @@ var restrictedImports = []restrictedImport{
 	{"go.opentelemetry.io/otel", []string{"server/tracing"}, "only tracing creates spans"},
 	{"github.com/hashicorp/go-metrics", []string{"consul/telemetry", "consul/agent"}, "it provides Consul's metric names; the agent only labels the gossip metrics"},
 	{"github.com/hashicorp/memberlist", []string{"consul/agent"}, "only the agent gossips"},
-	{"github.com/hashicorp/hcl", []string{"consul/consulconf"}, "HCL is Consul's configuration syntax"},
+	{"github.com/hashicorp/hcl", []string{"consul/hclparse", "consul/consulconf", "consul/aclrules"}, "HCL is the syntax of Consul's configuration and ACL rules"},
 	{"github.com/hashicorp/go-sockaddr", []string{"consul/consulconf"}, "address templates belong to Consul's configuration"},
 	{"google.golang.org/grpc", []string{"etcd/etcdimport", "clients/loadgen", "clients/kmsapi", "etcd/etcdapi", "etcd/etcdapi/lockpb", "security/authn", "server/node", "consul/agent", "server/tracing"}, "only protocol servers and clients use gRPC, and authn passes them completed handshakes"},
 	{"github.com/go-jose/go-jose", []string{"pki/acme", "security/idtoken"}, "only ACME and OIDC use JOSE"},
