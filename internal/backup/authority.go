@@ -16,7 +16,7 @@ const actionAuthority = "authority export"
 // backup and is encrypted for the same recipients. An export therefore discloses keys only to
 // parties that can already read them from a backup.
 func (s *Service) BeginAuthority(ctx context.Context, who policy.Principal, name string, recipients []string, w io.Writer) (io.WriteCloser, error) {
-	if err := s.allow(who, actionAuthority, fmt.Sprintf("%s, recipients %q", name, recipients)); err != nil {
+	if err := s.allow(who, policy.CATransfer, actionAuthority, fmt.Sprintf("%s, recipients %q", name, recipients)); err != nil {
 		return nil, err
 	}
 	o, err := s.fileOptions(ctx, Request{Recipients: recipients})

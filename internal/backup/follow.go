@@ -59,7 +59,7 @@ const (
 // yet, followed by incremental backups. Each incremental backup carries the time up to which the
 // standby has all acknowledged writes. Follow calls flush after each file.
 func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequest, w io.Writer, flush func() error) error {
-	if err := s.allow(who, actionFollow, fmt.Sprintf("standby %q", r.Standby)); err != nil {
+	if err := s.allow(who, policy.Follow, actionFollow, fmt.Sprintf("standby %q", r.Standby)); err != nil {
 		return err
 	}
 	if r.Standby == "" || r.Standby == FormerName || len(r.Standby) > 64 || !utf8.ValidString(r.Standby) || strings.ContainsRune(r.Standby, '/') {
@@ -256,7 +256,7 @@ func (s *Service) Standbys(ctx context.Context) ([]Standby, error) {
 
 // ForgetStandby deletes the record of a standby that no longer exists.
 func (s *Service) ForgetStandby(ctx context.Context, who policy.Principal, name string) error {
-	if err := s.allow(who, "forget standby", fmt.Sprintf("%q", name)); err != nil {
+	if err := s.allow(who, policy.Follow, "forget standby", fmt.Sprintf("%q", name)); err != nil {
 		return err
 	}
 	res, err := s.o.Core.Delete(ctx, s.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(standbyPrefix + name))})

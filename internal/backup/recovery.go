@@ -70,7 +70,7 @@ func (s *Service) codeRows(ctx context.Context) (r codeRows, err error) {
 // begin checks that the caller is authorized and that the change is currently possible, and records
 // the action in the audit log.
 func (c CodeChange) begin(ctx context.Context, who policy.Principal, action string) (codeRows, error) {
-	if err := c.Service.allow(who, action, ""); err != nil {
+	if err := c.Service.allow(who, policy.BackupManage, action, ""); err != nil {
 		return codeRows{}, err
 	}
 	if c.Rotate {
@@ -124,7 +124,7 @@ func (c CodeChange) Commit(ctx context.Context, who policy.Principal, ticket, co
 // Withdraw invalidates all tickets. After Withdraw returns, a concurrent Commit has either taken
 // effect or will never take effect. The result of a successful Commit is visible through inForce.
 func (c CodeChange) Withdraw(ctx context.Context, who policy.Principal, _ string) (inForce []string, err error) {
-	if err := c.Service.allow(who, "backup recovery code withdraw", ""); err != nil {
+	if err := c.Service.allow(who, policy.BackupManage, "backup recovery code withdraw", ""); err != nil {
 		return nil, err
 	}
 	if err := c.Service.put(ctx, withdrawnRow, []byte("{}")); err != nil {

@@ -136,7 +136,7 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 	if to == "" {
 		subject = "to the same destination"
 	}
-	if err := s.allow(who, actionSchedule, subject); err != nil {
+	if err := s.allow(who, policy.BackupManage, actionSchedule, subject); err != nil {
 		return nil, err
 	}
 	if _, hasCert := who.Certificate(); s.o.Secrets == nil && !hasCert && who.User() == "" && !overSocket {
@@ -239,7 +239,7 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 
 // removeSchedule removes the schedule. Existing backups are kept.
 func (s *Service) removeSchedule(ctx context.Context, who policy.Principal) error {
-	if err := s.allow(who, actionSchedule, "none"); err != nil {
+	if err := s.allow(who, policy.BackupManage, actionSchedule, "none"); err != nil {
 		return err
 	}
 	var ops []state.Op

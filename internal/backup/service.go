@@ -113,18 +113,14 @@ const (
 	actionSchedule = "backup schedule"
 )
 
-// errNotAdmin uses etcd's message for a missing permission.
-var errNotAdmin = fault.New(fault.Denied, "permission denied")
-
-// allow authorizes a backup operation. It requires an admin or, in clusters without admins, read
+// allow authorizes a backup operation. It requires right or, in clusters without admins, read
 // permission on all keys.
-func (s *Service) allow(who policy.Principal, action, subject string) error {
+func (s *Service) allow(who policy.Principal, right policy.Action, action, subject string) error {
 	if s.o.Secrets == nil {
 		return s.o.Core.Administer(who, policy.SnapshotRead, action, subject)
 	}
-	if !who.IsAdmin() && who.Kind() != policy.System {
-		s.o.Core.RecordRefusal(who, action, errNotAdmin)
-		return errNotAdmin
+	if err := s.o.Core.Require(who, right, action); err != nil {
+		return err
 	}
 	return s.o.Core.RecordControl(who, action, subject)
 }
@@ -248,9 +244,22 @@ type Request struct {
 	history backupfile.History // set for scheduled backups only
 }
 
-// Write writes a full backup to w. The backup is a consistent snapshot of the state.
+// Write writes a full backup to w. The backup is a consistent snapshot of the state. A caller that
+// may not choose recipients gets a backup for the recovery code and the recipients of the schedule.
 func (s *Service) Write(ctx context.Context, who policy.Principal, r Request, w io.Writer) (backupfile.Info, error) {
-	if err := s.allow(who, actionCreate, fmt.Sprintf("recipients %q", r.Recipients)); err != nil {
+	right := policy.BackupTake
+	if len(r.Recipients) > 0 {
+		right = policy.BackupManage // a recipient can read all keys and secrets
+	} else if s.o.Secrets != nil && s.o.Core.Allows(who, policy.BackupTake) && !s.o.Core.Allows(who, policy.BackupManage) {
+		schedule, err := s.Scheduled(ctx)
+		if err != nil {
+			return backupfile.Info{}, err
+		}
+		if schedule != nil {
+			r.Recipients = schedule.Recipients
+		}
+	}
+	if err := s.allow(who, right, actionCreate, fmt.Sprintf("recipients %q", r.Recipients)); err != nil {
 		return backupfile.Info{}, err
 	}
 	return s.write(ctx, r, w, func(backupfile.Info) {})

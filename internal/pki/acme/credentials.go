@@ -81,7 +81,8 @@ func (s *Server) updateRow(ctx context.Context, key string, v any, missing error
 
 // RevokeKey revokes an external account key that has not been used.
 func (s *Server) RevokeKey(ctx context.Context, who policy.Principal, name, id string) error {
-	if err := s.o.Authority.Administer(who, "acme external account revoke", name+", "+id); err != nil {
+	ctx, err := s.o.Authority.AdministerCA(ctx, who, policy.CARevoke, name, "acme external account revoke", name+", "+id)
+	if err != nil {
 		return err
 	}
 	var e external
@@ -97,7 +98,8 @@ func (s *Server) RevokeKey(ctx context.Context, who policy.Principal, name, id s
 // RevokeAccount revokes an account, so that subsequent requests from the account are rejected.
 // Certificates issued to the account remain valid.
 func (s *Server) RevokeAccount(ctx context.Context, who policy.Principal, name, id string) error {
-	if err := s.o.Authority.Administer(who, "acme account revoke", name+", "+id); err != nil {
+	ctx, err := s.o.Authority.AdministerCA(ctx, who, policy.CARevoke, name, "acme account revoke", name+", "+id)
+	if err != nil {
 		return err
 	}
 	var a account

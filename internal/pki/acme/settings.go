@@ -57,7 +57,7 @@ func (s *Server) settings(ctx context.Context, name string) (*Settings, row, err
 	return out, r, err
 }
 
-// Settings returns the ACME settings of a CA. The caller must be an admin.
+// Settings returns the ACME settings of a CA.
 func (s *Server) Settings(ctx context.Context, who policy.Principal, name string) (*Settings, error) {
 	if err := s.o.Authority.MayRead(who); err != nil {
 		return nil, err
@@ -71,7 +71,8 @@ func (s *Server) Settings(ctx context.Context, who policy.Principal, name string
 
 // Change replaces the ACME settings of a CA.
 func (s *Server) Change(ctx context.Context, who policy.Principal, name string, to Settings) error {
-	if err := s.o.Authority.Administer(who, actionSettings, fmt.Sprintf("%s: %+v", name, to)); err != nil {
+	ctx, err := s.o.Authority.AdministerCA(ctx, who, policy.CAManage, name, actionSettings, fmt.Sprintf("%s: %+v", name, to))
+	if err != nil {
 		return err
 	}
 	n, err := s.o.Authority.Directory.Lookup(ctx, name)
@@ -123,7 +124,7 @@ func (s *Server) NewExternalKey(ctx context.Context, who policy.Principal, name 
 	if err != nil {
 		return nil, err
 	}
-	if err := s.o.Authority.Administer(who, actionExternal, name+", "+id); err != nil {
+	if ctx, err = s.o.Authority.AdministerCA(ctx, who, policy.CAManage, name, actionExternal, name+", "+id); err != nil {
 		return nil, err
 	}
 	if now, _, err := s.settings(ctx, name); err != nil || !now.On {

@@ -84,8 +84,8 @@ func (s *Server) write(ctx context.Context, changes ...change) error {
 		}
 		txn.Success = append(txn.Success, state.Op{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(c.row.key), Value: data}})
 	}
-	res, err := s.o.Core.Txn(ctx, s.o.System, txn, false)
-	if err == nil && !res.Succeeded {
+	done, err := s.o.Authority.Transact(ctx, txn.Compare, txn.Success)
+	if err == nil && !done {
 		err = errConcurrentUpdate
 	}
 	return err

@@ -112,7 +112,7 @@ func TestOnlyAdmins(t *testing.T) {
 		_, sign := h.Signing.Sign(ctx, who, SignRequest{Authority: "web", Profile: "server", CSR: h.request("a.example")})
 		_, revoke := h.Revoker.Revoke(ctx, who, RevokeRequest{Authority: "web", Serial: "01"})
 		_, token := h.Joining.CreateToken(ctx, who, time.Hour)
-		for what, err := range map[string]error{"create": create, "accept": accept, "sign": sign, "revoke": revoke, "token": token, "read": h.MayRead(who), "administer": h.Administer(who, "x", "y")} {
+		for what, err := range map[string]error{"create": create, "accept": accept, "sign": sign, "revoke": revoke, "token": token, "read": h.MayRead(who), "administer": h.Administer(who, policy.KeyRotate, "x", "y")} {
 			if fault.From(err) == nil || fault.From(err).Kind != fault.Denied {
 				t.Errorf("%s may %s: %v", name, what, err)
 			}

@@ -73,44 +73,32 @@ func (b *base) scan(ctx context.Context, span storage.Span, serializable bool, e
 }
 
 // commit writes rows on behalf of who if the conditions hold. It writes nothing if the certificate
-// of who has been revoked in the meantime.
+// of who has been revoked in the meantime, or if who has lost its permission; see Transact.
 func (b *base) commit(ctx context.Context, who policy.Principal, conditions []state.Compare, puts ...*state.Put) (bool, error) {
-	txn := &state.Txn{Space: mvcc.SpaceCA, Compare: conditions}
-	cert, holds := who.Certificate()
-	if holds {
-		txn.Compare = append(slices.Clone(conditions), absent(state.RevokedKey(cert)))
+	if cert, holds := who.Certificate(); holds {
+		conditions = append(slices.Clone(conditions), absent(state.RevokedKey(cert)))
 	}
+	var ops []state.Op
 	for _, p := range puts {
-		txn.Success = append(txn.Success, state.Op{Put: p})
+		ops = append(ops, state.Op{Put: p})
 	}
-	res, err := b.o.Core.Txn(ctx, b.o.System, txn, false)
-	if err != nil || res.Succeeded {
-		return err == nil, err
+	if done, err := b.Transact(ctx, conditions, ops); err != nil || done {
+		return done, err
 	}
-	if holds {
-		gone, err := b.row(ctx, state.RevokedKey(cert))
-		if err != nil {
-			return false, err
-		}
-		if gone != nil {
-			b.auditRefusal(ctx, who, actionIssue, state.ErrRevoked)
-			return false, state.ErrRevoked
-		}
-	}
-	return false, nil
+	return false, b.checkNotRevoked(ctx, who, actionIssue)
 }
 
 // remove deletes the given rows, skipping any that have changed since they were read.
 func (b *base) remove(ctx context.Context, rows []*mvcc.KV) error {
 	for some := range slices.Chunk(rows, scanPage) {
-		txn := &state.Txn{Space: mvcc.SpaceCA}
+		var ops []state.Op
 		for _, kv := range some {
-			txn.Success = append(txn.Success, state.Op{Txn: &state.Txn{
+			ops = append(ops, state.Op{Txn: &state.Txn{
 				Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(kv.Key, kv.ModRevision)},
 				Success: []state.Op{{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(kv.Key)}}},
 			}})
 		}
-		if _, err := b.o.Core.Txn(ctx, b.o.System, txn, false); err != nil {
+		if _, err := b.Transact(ctx, nil, ops); err != nil {
 			return err
 		}
 	}
@@ -179,24 +167,3 @@ const (
 	actionToken = "join token create"
 	actionAdmit = "join token use"
 )
-
-// Administer returns an error unless who is an admin. For an admin, Administer writes the action to
-// the audit log before the caller performs the action. subject is the object of the action.
-func (b *base) Administer(who policy.Principal, action, subject string) error {
-	if err := b.mayAdminister(who, action); err != nil {
-		return err
-	}
-	return b.o.Core.RecordControl(who, action, subject)
-}
-
-// mayAdminister returns an error and writes an audit event unless who is an admin.
-func (b *base) mayAdminister(who policy.Principal, action string) error {
-	if !who.IsAdmin() {
-		b.o.Core.RecordRefusal(who, action, errNotAdmin)
-		return errNotAdmin
-	}
-	return nil
-}
-
-// MayRead returns an error unless who may read CAs and the certificates that they have issued.
-func (b *base) MayRead(who policy.Principal) error { return b.mayAdminister(who, actionRead) }

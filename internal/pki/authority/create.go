@@ -93,7 +93,8 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 	if err := l.own.ready(); err != nil {
 		return nil, err
 	}
-	if err := l.mayAdminister(who, actionCreate); err != nil {
+	ctx, err := l.permit(ctx, who, policy.CAManage, actionCreate)
+	if err != nil {
 		return nil, err
 	}
 	if err := r.check(); err != nil {
@@ -199,7 +200,8 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 	if err := l.own.ready(); err != nil {
 		return nil, err
 	}
-	if err := l.mayAdminister(who, actionAccept); err != nil {
+	ctx, err := l.permitOn(ctx, who, policy.CAManage, name, actionAccept)
+	if err != nil {
 		return nil, err
 	}
 	n, err := l.directory.Lookup(ctx, name)

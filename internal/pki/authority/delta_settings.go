@@ -76,9 +76,10 @@ func deltaDirectories(s pkitypes.DeltaSettings, n *CA, stored []string) (dirs []
 	return dirs, checkURLs("PKI", s.PKIURLs)
 }
 
-// SetDelta changes the delta CRL settings of a CA. who must be an admin.
+// SetDelta changes the delta CRL settings of a CA.
 func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string, s pkitypes.DeltaSettings) (*CA, error) {
-	if err := rl.mayAdminister(who, actionDelta); err != nil {
+	ctx, err := rl.permitOn(ctx, who, policy.CAManage, name, actionDelta)
+	if err != nil {
 		return nil, err
 	}
 	n, err := rl.directory.Lookup(ctx, name)

@@ -70,6 +70,8 @@
 //
 //   - A certificate is returned only after its record is committed. The commit fails if any row
 //     that the decision was based on has changed.
+//   - The request of a subject commits nothing after the loss of its permission has been
+//     acknowledged; see permit.go.
 //   - A revocation is written once and never undone.
 //   - All members produce byte-identical CRLs.
 //   - A join token admits exactly one key. The holder of that key may retry its request until it

@@ -56,7 +56,8 @@ func (e *EST) EST(ctx context.Context, name string) (pkitypes.ESTSettings, error
 
 // ChangeEST changes the EST settings of a CA. An empty profile leaves the stored profile unchanged.
 func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, to pkitypes.ESTSettings) error {
-	if err := e.mayAdminister(who, actionEST); err != nil {
+	ctx, err := e.permitOn(ctx, who, policy.CAManage, name, actionEST)
+	if err != nil {
 		return err
 	}
 	n, err := e.directory.Lookup(ctx, name)

@@ -19,7 +19,7 @@ const actionExport = "authority export"
 // private key, so the writer that begin returns must encrypt the data. begin is not called if the
 // request is rejected.
 func (m Mover) Export(ctx context.Context, who policy.Principal, name string, begin func() (io.Writer, error)) error {
-	if err := m.mayAdminister(who, actionExport); err != nil {
+	if err := m.o.Core.Require(who, policy.CATransfer, actionExport); err != nil {
 		return err
 	}
 	n, err := m.directory.Lookup(ctx, name)

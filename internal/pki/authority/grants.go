@@ -119,7 +119,8 @@ type Grants struct {
 // grant's limits can only narrow the CA's policy, which is evaluated again for each request.
 func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantRequest) (*Grant, certs.Token, error) {
 	none := certs.Token{}
-	if err := gs.mayAdminister(who, actionGrant); err != nil {
+	ctx, err := gs.permitOn(ctx, who, policy.CAManage, r.Authority, actionGrant)
+	if err != nil {
 		return nil, none, err
 	}
 	n, err := gs.directory.Lookup(ctx, r.Authority)
@@ -421,7 +422,8 @@ func (gs *Grants) Grants(ctx context.Context, authority, from string) (*GrantPag
 // RevokeGrant revokes a grant. The grant can no longer be used, and the certificates issued under
 // it can no longer be renewed.
 func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id string) (*Grant, error) {
-	if err := gs.mayAdminister(who, actionRevokeGrant); err != nil {
+	ctx, err := gs.permit(ctx, who, policy.CARevoke, actionRevokeGrant)
+	if err != nil {
 		return nil, err
 	}
 	for range 100 { // each concurrent issuance may modify the row

@@ -99,7 +99,7 @@ func openPortable(p *pkitypes.Portable, name string, now time.Time) ([]*x509.Cer
 // Begin starts an import of the given number of records. It aborts any unfinished import under the
 // same name, but keeps the records that the aborted import has written.
 func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *pkitypes.Portable, records int64) (*pkitypes.Import, error) {
-	if err := cmp.Or(m.mayAdminister(who, actionImport), m.own.ready()); err != nil {
+	if err := cmp.Or(m.o.Core.Require(who, policy.CATransfer, actionImport), m.own.ready()); err != nil {
 		return nil, err
 	}
 	s, err := m.o.Core.Status(ctx, m.o.System)
@@ -172,7 +172,7 @@ func (m Mover) findExisting(ctx context.Context, name string, own *x509.Certific
 // step commits the conditions and rows that plan returns, together with plan's changes to the
 // import row. plan returns errStop if the step has already been performed.
 func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, plan func(*importRow) ([]state.Compare, []*state.Put, error)) (*pkitypes.Import, error) {
-	if err := m.mayAdminister(who, actionImport); err != nil {
+	if err := m.o.Core.Require(who, policy.CATransfer, actionImport); err != nil {
 		return nil, err
 	}
 	for range 20 {

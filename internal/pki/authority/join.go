@@ -46,7 +46,7 @@ type Joining struct {
 
 // CreateToken creates a join token with the given lifetime. The cluster stores only its hash.
 func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life time.Duration) (certs.Token, error) {
-	if err := j.mayAdminister(who, actionToken); err != nil {
+	if err := j.o.Core.Require(who, policy.JoinManage, actionToken); err != nil {
 		return certs.Token{}, err
 	}
 	root := j.own.Root()
@@ -78,7 +78,7 @@ func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 // RevokeToken expires a join token immediately. It does not remove a member that has already joined
 // with the token.
 func (j *Joining) RevokeToken(ctx context.Context, who policy.Principal, id string) error {
-	if err := j.Administer(who, "join token revoke", id); err != nil {
+	if err := j.Administer(who, policy.JoinManage, "join token revoke", id); err != nil {
 		return err
 	}
 	number, err := strconv.ParseUint(id, 16, 64)

@@ -79,7 +79,8 @@ func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *CA, r a
 // ChangePolicy replaces the policy of a CA. Existing certificates stay valid, and renewals follow
 // the new policy. If revision is not 0, it must match the CA's current Info.Revision.
 func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name string, p certs.Policy, revision int64) (*CA, error) {
-	if err := l.mayAdminister(who, actionPolicy); err != nil {
+	ctx, err := l.permitOn(ctx, who, policy.CAManage, name, actionPolicy)
+	if err != nil {
 		return nil, err
 	}
 	if err := l.checkPolicy(ctx, &p); err != nil {
@@ -118,7 +119,8 @@ func (l *Lifecycle) Disable(ctx context.Context, who policy.Principal, name stri
 	if undo {
 		action = actionReopen
 	}
-	if err := l.mayAdminister(who, action); err != nil {
+	ctx, err := l.permitOn(ctx, who, policy.CAManage, name, action)
+	if err != nil {
 		return nil, err
 	}
 	n, err := l.changeable(ctx, name)

@@ -109,7 +109,8 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 	if err := rv.own.ready(); err != nil {
 		return nil, err
 	}
-	if err := rv.mayAdminister(who, actionRevoke); err != nil {
+	ctx, err := rv.permitOn(ctx, who, policy.CARevoke, r.Authority, actionRevoke)
+	if err != nil {
 		return nil, err
 	}
 	reason, err := certs.ParseReason(r.Reason)

@@ -46,7 +46,8 @@ func (rv *Revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial
 // RevokeGranted revokes the certificates that were issued under a revoked grant, including their
 // renewals. Each call processes one page.
 func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, from, reason string) (*pkitypes.RevokedPage, error) {
-	if err := rv.mayAdminister(who, actionRevoke); err != nil {
+	ctx, err := rv.permit(ctx, who, policy.CARevoke, actionRevoke)
+	if err != nil {
 		return nil, err
 	}
 	grant, err := rv.grants.FindGrant(ctx, id)

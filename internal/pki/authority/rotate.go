@@ -122,9 +122,14 @@ func (ro *ClusterRotation) begin(ctx context.Context, who policy.Principal, what
 	if err := ro.own.ready(); err != nil {
 		return err
 	}
-	if err := ro.Administer(who, actionReplace, what); err != nil {
+	if err := ro.Administer(who, policy.KeyRotate, actionReplace, what); err != nil {
 		return err
 	}
+	return ro.prepare(ctx)
+}
+
+// prepare returns an error unless the cluster can perform a rotation step now.
+func (ro *ClusterRotation) prepare(ctx context.Context) error {
 	if err := ro.requireLevel(ctx, state.RotationLevel); err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -30,7 +29,14 @@ type NamedRotation struct {
 
 // Rotate performs one step of a CA's rotation.
 func (nr *NamedRotation) Rotate(ctx context.Context, who policy.Principal, s pkitypes.RotationStep) (*pkitypes.Rotation, error) {
-	if err := nr.ownRotation.begin(ctx, who, s.String()); err != nil {
+	if err := nr.own.ready(); err != nil {
+		return nil, err
+	}
+	ctx, err := nr.AdministerCA(ctx, who, policy.CAManage, s.Name, actionReplace, s.String())
+	if err != nil {
+		return nil, err
+	}
+	if err := nr.ownRotation.prepare(ctx); err != nil {
 		return nil, err
 	}
 	n, err := nr.directory.Lookup(ctx, s.Name)
@@ -238,8 +244,8 @@ func (nr *NamedRotation) putNamed(ctx context.Context, n *CA, revision int64, op
 		}
 		ops = append(ops, state.Op{Put: row})
 	}
-	res, err := nr.o.Core.Txn(ctx, nr.o.System, &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(authorityKey(n.Name), revision)}, Success: ops}, false)
-	if err == nil && !res.Succeeded {
+	done, err := nr.Transact(ctx, []state.Compare{unchanged(authorityKey(n.Name), revision)}, ops)
+	if err == nil && !done {
 		err = pkitypes.ErrConcurrentChange
 	}
 	if err == nil {

@@ -64,9 +64,10 @@ type Signing struct {
 	pruning      pruneState // used only by Maintain
 }
 
-// Sign issues a certificate to an admin, or to the holder of a client certificate that has a grant.
-// It checks the request against the CA's policy and commits the record before it returns the
-// certificate. A request that is repeated within RepeatWindow returns the same certificate.
+// Sign issues a certificate to a caller that may use the CA, or to the holder of a client
+// certificate that has a grant. It checks the request against the CA's policy and commits the
+// record before it returns the certificate. A request that is repeated within RepeatWindow returns
+// the same certificate.
 func (s *Signing) Sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
 	if err := s.own.ready(); err != nil {
 		return nil, err
@@ -77,7 +78,8 @@ func (s *Signing) Sign(ctx context.Context, who policy.Principal, r SignRequest)
 		}
 		return s.Request(ctx, who, g, r)
 	}
-	if err := s.mayAdminister(who, actionIssue); err != nil {
+	ctx, err := s.permitOn(ctx, who, policy.CAIssue, r.Authority, actionIssue)
+	if err != nil {
 		return nil, err
 	}
 	return s.sign(ctx, who, r)

@@ -76,12 +76,8 @@ type Swarms struct {
 	revoker   *Revoker
 }
 
-// swarmAuthority looks up a CA and returns an error unless who is an admin and a swarm can use the
-// CA.
-func (sw *Swarms) swarmAuthority(ctx context.Context, who policy.Principal, name string) (*CA, error) {
-	if err := sw.mayAdminister(who, actionSwarm); err != nil {
-		return nil, err
-	}
+// swarmAuthority looks up a CA and returns an error unless a swarm can use the CA.
+func (sw *Swarms) swarmAuthority(ctx context.Context, name string) (*CA, error) {
 	n, err := sw.directory.Lookup(ctx, name)
 	switch {
 	case err != nil:
@@ -97,7 +93,11 @@ func (sw *Swarms) swarmAuthority(ctx context.Context, who policy.Principal, name
 // SwarmRoot returns the certificate that a swarm uses as its root. Each call creates a new
 // certificate for the same key and subject.
 func (sw *Swarms) SwarmRoot(ctx context.Context, who policy.Principal, name string) (*x509.Certificate, error) {
-	n, err := sw.swarmAuthority(ctx, who, name)
+	ctx, err := sw.permitOn(ctx, who, policy.CAManage, name, actionSwarm)
+	if err != nil {
+		return nil, err
+	}
+	n, err := sw.swarmAuthority(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,10 @@ func (sw *Swarms) SwarmRoot(ctx context.Context, who policy.Principal, name stri
 // MoveSwarm grants or withdraws a swarm's permission to migrate. more is true if a departed swarm
 // still has certificates to revoke, in which case the caller must call MoveSwarm again.
 func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitypes.SwarmStep) (more bool, err error) {
-	n, err := sw.swarmAuthority(ctx, who, s.Authority)
+	if ctx, err = sw.permitOn(ctx, who, policy.CAManage, s.Authority, actionSwarm); err != nil {
+		return false, err
+	}
+	n, err := sw.swarmAuthority(ctx, s.Authority)
 	if err != nil {
 		return false, err
 	}

@@ -18,7 +18,7 @@ var ErrEncryptionInUse = fault.New(fault.Conflict, "the encryption configuration
 // member still declares a configuration or any value is still encrypted by the store. Afterwards,
 // values that clients encrypted themselves are stored and returned unchanged.
 func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error {
-	if err := s.mayAdminister(who, "encryption forget"); err != nil {
+	if err := s.mayManage(who, "encryption forget"); err != nil {
 		return err
 	}
 	e, err := s.o.Core.Encryption.Encryption(ctx, who)
@@ -73,7 +73,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 // served unchanged. No values are modified, so declaring the keys again reverses the operation.
 func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) error {
 	const action = "encryption forget keys"
-	if err := s.mayAdminister(who, action); err != nil {
+	if err := s.mayManage(who, action); err != nil {
 		return err
 	}
 	mark, err := s.row(ctx, state.EncryptionPrefixKey(), false)

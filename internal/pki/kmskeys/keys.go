@@ -97,7 +97,7 @@ func keyRow(id string) []byte { return []byte(KeyPrefix + id) }
 func (s *Keys) mayUse(who policy.Principal, action string) error {
 	err := error(nil)
 	switch cert, ok := who.Certificate(); {
-	case !who.IsAdmin() && (who.Kind() != policy.Holder || who.Role() != policy.RoleKMS):
+	case !s.o.Core.Allows(who, policy.KMSUse):
 		err = errNotAllowed.WithHint("the key management service requires a certificate with the kms role; run `holdfast kms enroll`")
 	case ok:
 		if err := s.o.Core.CheckTrust(who); err != nil {
@@ -121,11 +121,10 @@ func (s *Keys) mayUse(who policy.Principal, action string) error {
 	return nil
 }
 
-// mayAdminister returns an error unless who is an admin.
-func (s *Keys) mayAdminister(who policy.Principal, action string) error {
-	if !who.IsAdmin() {
-		s.o.Core.RecordRefusal(who, action, errNotAllowed)
-		return errNotAllowed
+// mayManage returns an error unless who may manage the keys and the encryption configuration.
+func (s *Keys) mayManage(who policy.Principal, action string) error {
+	if err := s.o.Core.Require(who, policy.EncryptionManage, action); err != nil {
+		return err
 	}
 	return s.mayUse(who, action)
 }
@@ -278,7 +277,7 @@ func (s *Keys) Decrypt(ctx context.Context, who policy.Principal, sealed pkitype
 
 // Rotate creates a new current key. Previous keys remain available to Decrypt.
 func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (pkitypes.KeyStatus, error) {
-	if err := s.mayAdminister(who, actionRotate); err != nil {
+	if err := s.mayManage(who, actionRotate); err != nil {
 		return pkitypes.KeyStatus{}, err
 	}
 	if err := s.o.Core.RecordControl(who, actionRotate, ""); err != nil {
@@ -306,7 +305,7 @@ func (s *Keys) Enrol(ctx context.Context, who policy.Principal, r pkitypes.Enrol
 	if err := s.mayUse(who, actionEnrol); err != nil {
 		return pkitypes.EnrolResponse{}, err
 	}
-	if !who.IsAdmin() {
+	if !s.o.Core.Allows(who, policy.ClusterCA) {
 		if r.Name != "" && r.Name != who.Name() {
 			err := errNotAllowed.WithHint("a certificate with the kms role can be renewed only for its own name")
 			s.o.Core.RecordRefusal(who, actionEnrol, err)

@@ -87,7 +87,7 @@ func (k *keyringCodes) ticket() string { return fmt.Sprintf("%s/%d", k.member(),
 
 // Prepare implements codeKeeper.
 func (k *keyringCodes) Prepare(_ context.Context, who policy.Principal) (string, []string, error) {
-	if err := k.o.Authority.Administer(who, "recovery code prepare", k.member()); err != nil {
+	if err := k.o.Authority.Administer(who, policy.KeyRotate, "recovery code prepare", k.member()); err != nil {
 		return "", nil, err
 	}
 	k.mu.Lock()
@@ -97,10 +97,10 @@ func (k *keyringCodes) Prepare(_ context.Context, who policy.Principal) (string,
 
 // allow authorizes the caller and checks that this member issued the ticket.
 func (k *keyringCodes) allow(who policy.Principal, action, ticket string) error {
-	if who.IsAdmin() && !strings.HasPrefix(ticket, k.member()+"/") {
+	if k.o.Core.Allows(who, policy.KeyRotate) && !strings.HasPrefix(ticket, k.member()+"/") {
 		return errOtherKeyring
 	}
-	return k.o.Authority.Administer(who, action, k.member())
+	return k.o.Authority.Administer(who, policy.KeyRotate, action, k.member())
 }
 
 // Commit implements codeKeeper.

@@ -7,6 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // handleStandbys registers these routes:
@@ -29,7 +30,7 @@ func (a *API) handleStandbys(mux *http.ServeMux) {
 			answerJSON(w, struct{}{}, a.o.Backups.ForgetStandby(r.Context(), who, req.Standby))
 			return
 		}
-		err := a.o.Authority.Administer(who, "forget the former cluster", "")
+		err := a.o.Authority.Administer(who, policy.Follow, "forget the former cluster", "")
 		if err == nil {
 			err = a.o.ForgetFormer(r.Context())
 		}

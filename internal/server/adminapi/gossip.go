@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // serveGossipRotation rotates the gossip key. With {"finish": true}, the handler removes the
@@ -16,7 +17,7 @@ func (a *API) serveGossipRotation(w http.ResponseWriter, r *http.Request) {
 	if !readJSON(w, r, &body) {
 		return
 	}
-	err := a.o.Authority.Administer(a.o.Principal(r.Context()), "gossip key replace", "")
+	err := a.o.Authority.Administer(a.o.Principal(r.Context()), policy.KeyRotate, "gossip key replace", "")
 	var answer admintypes.GossipRotation
 	if err == nil {
 		answer, err = a.o.RotateGossipKey(r.Context(), body.Finish)
@@ -27,7 +28,7 @@ func (a *API) serveGossipRotation(w http.ResponseWriter, r *http.Request) {
 // serveGossipKey returns the gossip key to an admin, for use in agent configurations.
 func (a *API) serveGossipKey(w http.ResponseWriter, r *http.Request) {
 	who := a.o.Principal(r.Context())
-	err := a.o.Authority.Administer(who, "gossip key read", "for agents")
+	err := a.o.Authority.Administer(who, policy.KeyRotate, "gossip key read", "for agents")
 	var key []byte
 	if err == nil {
 		key, err = a.o.Authority.SharedSecrets.GossipKey(r.Context())

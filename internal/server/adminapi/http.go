@@ -203,7 +203,7 @@ func (a *API) AdminHandler() http.Handler {
 	serveCodeSteps(mux, "recovery", a.o.Principal, func() (codeKeeper, error) { return &a.codes, nil })
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"recovery", func(w http.ResponseWriter, r *http.Request) {
 		who := a.o.Principal(r.Context())
-		err := a.o.Authority.Administer(who, actionRecovery, fmt.Sprintf("member %x", a.o.Member))
+		err := a.o.Authority.Administer(who, policy.KeyRotate, actionRecovery, fmt.Sprintf("member %x", a.o.Member))
 		if err != nil {
 			answerJSON(w, nil, err)
 			return

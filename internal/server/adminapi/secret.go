@@ -6,6 +6,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // serveReplaceSecret rotates the cluster secret.
@@ -16,7 +17,7 @@ func (a *API) serveReplaceSecret(w http.ResponseWriter, r *http.Request) {
 	}
 	a.answerSecret(w, r, func(ctx context.Context) (admintypes.SecretRotation, error) {
 		who := a.o.Principal(ctx)
-		if err := a.o.Authority.Administer(who, "cluster secret replace", ""); err != nil {
+		if err := a.o.Authority.Administer(who, policy.KeyRotate, "cluster secret replace", ""); err != nil {
 			return admintypes.SecretRotation{}, err
 		}
 		return a.o.ReplaceSecret(ctx, who)

@@ -59,7 +59,7 @@ func (t *transfer) join(ctx context.Context, who policy.Principal, text string, 
 	if err != nil {
 		return errBadToken.WithHint("%v. Create a token with `holdfast token create` on a member of the cluster that you want to join", err)
 	}
-	if err := t.authority.Administer(who, "join another cluster", token.String()); err != nil {
+	if err := t.authority.Administer(who, policy.JoinManage, "join another cluster", token.String()); err != nil {
 		return err
 	}
 	if t.busy.Swap(true) {

@@ -80,22 +80,17 @@ func inspect(set *k8sencrypt.Set, key, stored []byte) (plain []byte, stale bool,
 // reach it as Core.Encryption.
 type Encryption struct{ *base }
 
-// requireAdmin checks that who is an admin, because only admins may manage the encryption
-// configuration.
-func (e *Encryption) requireAdmin(ctx context.Context, who policy.Principal, action string) error {
+// mayManage checks that who may manage the encryption configuration.
+func (e *Encryption) mayManage(ctx context.Context, who policy.Principal, action string) error {
 	if err := e.checkRunning(ctx); err != nil {
 		return err
 	}
-	if !who.IsAdmin() {
-		e.refused(who, action, state.ErrPermissionDenied)
-		return state.ErrPermissionDenied
-	}
-	return nil
+	return e.Require(who, policy.EncryptionManage, action)
 }
 
 // Encryption returns this member's encryption configuration, or nil if none has ever been declared.
 func (e *Encryption) Encryption(ctx context.Context, who policy.Principal) (*state.Encryption, error) {
-	if err := e.requireAdmin(ctx, who, "encryption status"); err != nil {
+	if err := e.mayManage(ctx, who, "encryption status"); err != nil {
 		return nil, err
 	}
 	return e.current.Load().machine.Encryption(), nil
@@ -104,7 +99,7 @@ func (e *Encryption) Encryption(ctx context.Context, who policy.Principal) (*sta
 // Stored returns a key of SpaceEtcd with its raw, undecrypted value, or nil if the key does not
 // exist.
 func (e *Encryption) Stored(ctx context.Context, who policy.Principal, key []byte) (*mvcc.KV, error) {
-	if err := e.requireAdmin(ctx, who, "encryption stored value"); err != nil {
+	if err := e.mayManage(ctx, who, "encryption stored value"); err != nil {
 		return nil, err
 	}
 	if len(key) == 0 {
@@ -143,7 +138,7 @@ func encryptionSpan(set *k8sencrypt.Set, from []byte) storage.Span {
 // key if from is nil. A revision of 0 means the latest revision. Pass the same revision to every
 // step to get consistent counts.
 func (e *Encryption) AuditEncryption(ctx context.Context, who policy.Principal, from []byte, revision int64) (*EncryptionStep, error) {
-	if err := e.requireAdmin(ctx, who, "encryption audit"); err != nil {
+	if err := e.mayManage(ctx, who, "encryption audit"); err != nil {
 		return nil, err
 	}
 	step, _, err := e.scanStored(ctx, from, revision)
@@ -192,7 +187,7 @@ func (e *Encryption) scanStored(ctx context.Context, from []byte, revision int64
 // rewrites each stale key in the next page, unless the key is modified concurrently. Keys keep
 // their leases. It is safe to repeat a step or to restart from any key.
 func (e *Encryption) Reencrypt(ctx context.Context, who policy.Principal, from []byte) (*EncryptionStep, error) {
-	if err := e.requireAdmin(ctx, who, "encryption rewrite"); err != nil {
+	if err := e.mayManage(ctx, who, "encryption rewrite"); err != nil {
 		return nil, err
 	}
 	step, stale, err := e.scanStored(ctx, from, 0)
