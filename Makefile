@@ -13,11 +13,11 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 
 .PHONY: build run generate docs clean help vet lint test-quick test engine-tools \
 	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench install package release \
-	package-test test-package $(ALIASES) $(ALIASES:%=test-%)
+	package-test test-package test-consul-clients $(ALIASES) $(ALIASES:%=test-%)
 
 # These targets compile with the flags of the release binary, so that they share its build cache.
 LIKE_BUILD := docs vet lint test test-quick test-lifecycle test-upgrade test-simulate \
-	test-conformance-quick test-conformance-consul-quick
+	test-conformance-quick test-conformance-consul-quick test-consul-clients
 $(LIKE_BUILD): export CGO_ENABLED := 0
 $(LIKE_BUILD): export GOFLAGS := $(GOFLAGS) -trimpath
 
@@ -113,6 +113,12 @@ test-conformance-consul: build ## Run Consul's client tests and OpenTofu's consu
 # Covers KV, sessions, locks, semaphores, transactions, status and events.
 test-conformance-consul-quick: build ## Run the Consul client tests that CI runs
 	$(CONSUL)
+
+# Builds consul-template from its Go module. Requires OpenTofu's tofu in PATH, and Debian's patroni,
+# postgresql and python3-consul.
+test-consul-clients: build ## Run real Consul clients with least-privilege ACL tokens
+	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/consul/template install tool
+	cd test && PATH=$(CURDIR)/bin:$$PATH HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_CLIENTS=1 $(GOTEST) -count=1 -v ./clients
 
 test-conformance-k8s: build ## Test encryption and KMS v2 against Kubernetes' packages
 	cd test/compat/k8s && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 ./...

@@ -1,0 +1,105 @@
+package clients
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// nobody is the user and group of PostgreSQL if the test runs as root, which PostgreSQL refuses.
+const nobody = 65534
+
+// database is a Patroni member with its PostgreSQL server.
+type database struct {
+	*process
+	name string
+	port int
+}
+
+// startPatroni starts a member of the cluster "demo".
+func startPatroni(s *site, name, token string) *database {
+	installed, _ := filepath.Glob("/usr/lib/postgresql/*/bin") // the pattern is valid
+	if len(installed) == 0 {
+		s.t.Fatal("PostgreSQL is not installed; run `apt-get install postgresql`")
+	}
+	bin, home, port := installed[0], s.path(name), testkit.FreePort(s.t)
+	check(s.t, os.Mkdir(home, 0o700))
+	var user *syscall.Credential
+	if os.Getuid() == 0 {
+		user = &syscall.Credential{Uid: nobody, Gid: nobody}
+		check(s.t, os.Chown(home, nobody, nobody))
+	}
+	api, listen := fmt.Sprint("127.0.0.1:", testkit.FreePort(s.t)), fmt.Sprint("127.0.0.1:", port)
+	config := s.writeJSON(name+".yml", object{
+		"scope": "demo", "name": name, "restapi": object{"listen": api, "connect_address": api}, "watchdog": object{"mode": "off"},
+		"consul": object{"host": s.address(), "token": token, "register_service": true, "service_check_interval": "1s"},
+		"bootstrap": object{
+			"dcs":    object{"ttl": 60, "loop_wait": 1, "retry_timeout": 20},
+			"initdb": []any{"no-sync", object{"auth": "trust"}},
+		},
+		"postgresql": object{
+			"listen": listen, "connect_address": listen, "bin_dir": bin, "data_dir": home + "/data", "pgpass": home + "/pgpass",
+			"authentication": object{"superuser": object{"username": "postgres"}, "replication": object{"username": "replicator"}},
+			"parameters":     object{"unix_socket_directories": home, "fsync": "off", "shared_buffers": "8MB"},
+			"basebackup":     []any{"no-sync", object{"checkpoint": "fast"}},
+		},
+	})
+	// PostgreSQL outlives a Patroni process that was killed.
+	s.t.Cleanup(func() {
+		stop := s.command(bin+"/pg_ctl", "stop", "-m", "immediate", "-D", home+"/data")
+		stop.SysProcAttr.Credential = user
+		_ = stop.Run() // PostgreSQL may not be running
+	})
+	cmd := s.command("patroni", config)
+	cmd.SysProcAttr.Credential = user
+	return &database{s.start(cmd), name, port}
+}
+
+// awaitRole waits until a member has a role, and until the catalog lists it as healthy in that role.
+func (d *database) awaitRole(s *site, role string) (err error) {
+	s.await(d.name+" is a running "+role, func() bool {
+		if log := d.log.String(); d.exited() || strings.Contains(log, "Permission denied") {
+			err = errors.New(log)
+		}
+		// Patroni 4 has renamed the role.
+		member := strings.Replace(s.value("service/demo/members/"+d.name), `"role":"master"`, `"role":"primary"`, 1)
+		return err != nil || strings.Contains(member, `"state":"running"`) && strings.Contains(member, `"role":"`+role+`"`)
+	})
+	if err != nil {
+		return err
+	}
+	// Patroni registers its service before it updates its key.
+	var services object
+	if s.must(http.MethodGet, "agent/services", nil, &services); services["demo/"+d.name] == nil {
+		return fmt.Errorf("%s is running, but its service is not registered", d.name)
+	}
+	s.await("the catalog lists "+d.name, func() bool { return slices.Equal(s.instances("demo?passing&tag="+role), []int{d.port}) })
+	return nil
+}
+
+// failOverPatroni starts a primary and a replica, and stops the primary. The replica must take over.
+func failOverPatroni(s *site, token string) error {
+	first := startPatroni(s, "pg1", token)
+	if err := first.awaitRole(s, "primary"); err != nil {
+		return err
+	}
+	second := startPatroni(s, "pg2", token)
+	if err := second.awaitRole(s, "replica"); err != nil {
+		return err
+	}
+	check(s.t, first.Process.Signal(syscall.SIGTERM))
+	if err := errors.Join(s.wait(first.process), second.awaitRole(s, "primary")); err != nil {
+		return err
+	}
+	if leader := s.value("service/demo/leader"); leader != second.name {
+		return fmt.Errorf("the leader key names %q after the failover", leader)
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+package clients
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+)
+
+// renderTemplate lets consul-template render a file, and follow changes to a key and a service.
+func renderTemplate(s *site, token string) error {
+	register := func(node string, port int) {
+		s.must(http.MethodPut, "catalog/register", object{"Node": node, "Address": "127.0.0.1", "Service": object{"Service": "db", "Port": port}}, nil)
+	}
+	register("db1", 5432)
+	s.must(http.MethodPut, "kv/config/web/greeting", "hello", nil)
+	s.must(http.MethodPut, "kv/config/web/pool/size", "4", nil)
+	source := s.write("template", `{{ key "config/web/greeting" }};{{ range ls "config/web/pool" }}{{ .Key }};{{ end }}`+
+		`{{ range service "db" }}{{ .Node }}:{{ .Port }};{{ end }}`)
+	p := s.start(s.client(token, "consul-template", "-consul-retry=false", "-template", source+":"+s.path("output")))
+
+	var rendered string
+	renders := func(want string) error {
+		previous := rendered
+		s.await("the output changes", func() bool {
+			text, _ := os.ReadFile(s.path("output")) // missing until the first rendering
+			rendered = string(text)
+			return rendered != previous || p.exited()
+		})
+		if rendered != want {
+			return fmt.Errorf("consul-template has rendered %q instead of %q\n%s", rendered, want, &p.log)
+		}
+		return nil
+	}
+	if err := renders("hello;size;db1:5432;"); err != nil {
+		return err
+	}
+	s.must(http.MethodPut, "kv/config/web/greeting", "welcome", nil)
+	if err := renders("welcome;size;db1:5432;"); err != nil {
+		return err
+	}
+	register("db2", 5433)
+	return renders("welcome;size;db1:5432;db2:5433;")
+}
+
+// runPython runs testdata/client.py with the interpreter that sees Debian's packages.
+func runPython(s *site, token string) error {
+	script, err := filepath.Abs("testdata/client.py")
+	check(s.t, err)
+	s.must(http.MethodPut, "kv/other/secret", "hidden from the script's list", nil)
+	cmd := s.command("/usr/bin/python3", script, strconv.Itoa(s.port), token)
+	input, err := cmd.StdinPipe()
+	check(s.t, err)
+	p := s.start(cmd)
+	s.await("the catalog contains the service", func() bool {
+		return p.exited() || strings.Contains(p.log.String(), "registered") && len(s.instances("app")) == 1
+	})
+	_, _ = io.WriteString(input, "\n") // the script may have exited
+	return s.wait(p)
+}
+
+// applyOpenTofu applies a configuration in two workspaces, with state locking. The configuration
+// needs no provider.
+func applyOpenTofu(s *site, token string) error {
+	s.write("main.tf", `
+terraform {
+  backend "consul" { path = "tofu/web" }
+}
+resource "terraform_data" "example" { input = "applied in ${terraform.workspace}" }
+`)
+	for _, line := range []string{"init", "apply -auto-approve", "workspace new staging", "apply -auto-approve", "plan -detailed-exitcode"} {
+		cmd := s.client(token, "tofu", strings.Fields(line)...)
+		cmd.Env = append(cmd.Env, "TF_CLI_ARGS=-no-color", "TF_INPUT=0")
+		if err := s.wait(s.start(cmd)); err != nil {
+			return err
+		}
+	}
+	for key, want := range map[string]string{"tofu/web": "applied in default", "tofu/web-env:staging": "applied in staging"} {
+		if state := s.value(key); !strings.Contains(state, want) {
+			return fmt.Errorf("%s lacks %q: %s", key, want, state)
+		}
+	}
+	return nil
+}
