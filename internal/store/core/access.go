@@ -22,12 +22,19 @@ var ErrAccessNeedsUpgrade = fault.New(fault.Unavailable, "access rules are not a
 // reach it as Core.Access.
 type Access struct {
 	*base
-	lookups *Lookups // blocking reads count toward its limit
+	lookups blockedReads
 
 	mu      sync.Mutex    // leaf lock
 	changed chan struct{} // closed when the access revision changes
 
 	nextAt time.Time // time of the next background work; used only by tick
+}
+
+// blockedReads limits the number of blocking reads, and wakes them when permissions change.
+type blockedReads interface {
+	admit() error
+	release()
+	rechecked() <-chan struct{}
 }
 
 // AccessRequest is a read of the access store. If both MinIndex and Wait are set, the read blocks
@@ -70,7 +77,7 @@ func (a *Access) await(ctx context.Context, who *policy.Principal, r *AccessRequ
 	if err := a.lookups.admit(); err != nil {
 		return answer, err
 	}
-	defer a.lookups.count.Add(-1)
+	defer a.lookups.release()
 	var lost <-chan struct{}
 	if !r.Serializable {
 		lost = a.LeaderLost()

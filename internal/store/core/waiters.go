@@ -33,6 +33,9 @@ func (l *Lookups) admit() error {
 	return nil
 }
 
+// release ends a blocking read that admit has counted.
+func (l *Lookups) release() { l.count.Add(-1) }
+
 // enter subscribes a lookup to the keys that its answer depends on.
 func (l *Lookups) enter(r *LookupRequest) (*waitingLookup, error) {
 	id, spans := catalog.Watched(r.Query)
@@ -57,7 +60,7 @@ func (l *Lookups) leave(w *waitingLookup) {
 	l.mu.Lock()
 	l.deadlines.remove(&w.deadline)
 	l.mu.Unlock()
-	l.count.Add(-1)
+	l.release()
 }
 
 // rechecked returns a channel that the next call of recheck closes.

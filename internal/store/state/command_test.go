@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -41,6 +42,8 @@ func examples() []example {
 		{&MemberProgress{Members: []Progress{{Member: 2, Directory: 5, Index: 300, Term: 4}}}, "0e0100000000000000020000000000000005ac0204"},
 		{&Login{Tokens: []LoginToken{{Hash: [32]byte{1}, User: "u", Revision: 3, Idle: 8}}}, "0f01010000000000000000000000000000000000000000000000000000000000000001750308"},
 		{&ConsulRestore{Ops: []catalog.Op{{Verb: catalog.KVSet, Pair: &catalog.Pair{Key: "k", Value: []byte("v"), LockIndex: 2}}}}, "100b0101016b01760000020000"},
+		{accessChange(access.Delete, access.Named(access.KindSubject, "s")), "120d00010300070173000000000000"},
+		{&ConsulRestore{ACLs: &access.Change{Ops: []access.Op{{Verb: access.Clear}}}}, "130100050001090000"},
 		{&SetReadOnly{On: true, Successor: "s"}, "11010173"},
 	}
 }
