@@ -107,7 +107,6 @@ const (
 	maxBody     = 1 << 20   // size of any other body, in bytes
 	smallBody   = 64 << 10  // size from which bodies are subject to the largeBodies limit
 	maxOps      = 128       // operations per transaction
-	maxFilter   = 16 << 10  // size of a filter expression, in bytes
 	maxWait     = 10 * time.Minute
 	defaultWait = 5 * time.Minute
 

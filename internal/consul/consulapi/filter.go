@@ -2,48 +2,27 @@ package consulapi
 
 import (
 	"net/http"
-	"reflect"
-	"unicode/utf8"
 
-	"github.com/hashicorp/go-bexpr"
-	"github.com/hashicorp/go-bexpr/grammar"
+	"holdfast.dev/holdfast/internal/consul/selector"
 )
 
 // filter is a compiled ?filter expression. A nil filter matches everything.
-type filter struct{ by *bexpr.Evaluator }
+type filter struct{ by *selector.Evaluator }
 
 // compile parses a filter for values of the same type as like.
 func compile(expression string, like any) (*filter, error) {
 	if expression == "" {
 		return nil, nil
 	}
-	if len(expression) > maxFilter {
-		return nil, refuse(http.StatusBadRequest, "Invalid filter: the expression is longer than %d bytes", maxFilter)
+	if err := selector.CheckText(expression); err != nil {
+		return nil, refuse(http.StatusBadRequest, "Invalid filter: %v", err)
 	}
-	if !utf8.ValidString(expression) {
-		return nil, refuse(http.StatusBadRequest, "Invalid filter: the expression is not valid UTF-8")
-	}
-	tree, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxExpressions))
-	if err == nil {
-		s := rewriter{in: reflect.TypeOf(like)}
-		spelled := ""
-		if spelled, err = s.format(tree.(grammar.Expression), nil); s.names > 0 {
-			expression = spelled
-		}
-	}
-	var by *bexpr.Evaluator
-	if err == nil {
-		by, err = bexpr.CreateEvaluator(expression, bexpr.WithMaxExpressions(maxExpressions))
-	}
+	by, err := selector.Compile(expression, like)
 	if err != nil {
 		return nil, refuse(http.StatusInternalServerError, "Failed to create boolean expression evaluator: %v", err)
 	}
 	return &filter{by}, nil
 }
-
-// maxExpressions bounds the work of parsing one filter. Each level of nested parentheses quadruples
-// the work. Six levels are always within the limit.
-const maxExpressions = 2_000_000
 
 // matches reports whether v matches the filter.
 func (f *filter) matches(v any) (bool, error) {

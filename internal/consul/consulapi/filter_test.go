@@ -111,7 +111,7 @@ func TestFiltersThatAreNone(t *testing.T) {
 			t.Errorf("%s: %d %s", filter, a.status, a.body)
 		}
 	}
-	if a := l.get("/v1/catalog/nodes?filter=" + strings.Repeat("a", maxFilter+1)); a.status != 400 {
+	if a := l.get("/v1/catalog/nodes?filter=" + strings.Repeat("a", 16<<10+1)); a.status != 400 {
 		t.Errorf("a long filter: %d", a.status)
 	}
 	if a := l.get("/v1/catalog/nodes?filter=Node==%22%92%22"); a.status != 400 || !strings.Contains(a.body, "UTF-8") {
@@ -181,7 +181,7 @@ func FuzzFilter(f *testing.F) {
 	v := instance{Node: node{Node: "n", Meta: map[string]string{"a": "b"}}, Checks: []check{{Status: "passing"}}}
 	f.Fuzz(func(t *testing.T, expression string) {
 		size := len(expression)
-		// Each parenthesis around the rest costs many times as much, up to maxExpressions: docs/compat/consul.md.
+		// Each parenthesis around the rest costs many times as much, up to a limit: docs/compat/consul.md.
 		if n := strings.Count(expression, "("); n > 2 {
 			size = 1 << 20
 		} else {

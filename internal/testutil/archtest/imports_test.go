@@ -36,7 +36,7 @@ var restrictedImports = []restrictedImport{
 	{"go.etcd.io/etcd/server", nil, "it registers the same protobuf names as lockpb, so a binary that links both panics at startup"},
 	{"go.etcd.io/etcd/etcdctl", []string{"cli/..."}, "etcdctl's commands run in a separate process"},
 	{"github.com/hashicorp/serf", []string{"consul/agent"}, "only the agent gossips"},
-	{"github.com/hashicorp/go-bexpr", []string{"consul/consulapi"}, "filters belong to Consul's HTTP API"},
+	{"github.com/hashicorp/go-bexpr", []string{"consul/selector"}, "only selector compiles the expressions of filters and binding rules, with limits"},
 	{"go.opentelemetry.io/otel", []string{"server/tracing"}, "only tracing creates spans"},
 	{"github.com/hashicorp/go-metrics", []string{"consul/telemetry", "consul/agent"}, "it provides Consul's metric names; the agent only labels the gossip metrics"},
 	{"github.com/hashicorp/memberlist", []string{"consul/agent"}, "only the agent gossips"},

@@ -1,4 +1,4 @@
-package consulapi
+package selector
 
 import (
 	"fmt"
@@ -18,11 +18,25 @@ import (
 type rewriter struct {
 	in    reflect.Type
 	names int // number of variables introduced; 0 if the expression needs no rewriting
+
+	paths [][]string // the selectors that were resolved
+}
+
+// fieldNamed returns the type of the field that an expression refers to by name. The tag bexpr
+// renames a field, or hides it if the tag is "-".
+func fieldNamed(in reflect.Type, name string) (reflect.Type, bool) {
+	for field := range in.Fields() {
+		if name != "-" && name != "" && field.Tag.Get("bexpr") == name {
+			return field.Type, true
+		}
+	}
+	field, ok := in.FieldByName(name)
+	return field.Type, ok && field.Tag.Get("bexpr") == ""
 }
 
 // invalidSelector returns Consul's error for an invalid selector.
 func invalidSelector(s grammar.Selector) error {
-	return invalidBody("Selector %q is not valid", s.String())
+	return fmt.Errorf("Selector %q is not valid", s.String())
 }
 
 // precedence returns the precedence of an expression. The precedence is used to omit unnecessary
@@ -110,15 +124,16 @@ func (s *rewriter) resolveSelector(sel grammar.Selector, bound []string) (int, e
 	if len(sel.Path) == 0 || slices.Contains(bound, sel.Path[0]) {
 		return 0, nil
 	}
+	s.paths = append(s.paths, sel.Path)
 	in, list := s.in, 0
 	for i, part := range sel.Path {
 		switch in.Kind() {
 		case reflect.Struct:
-			field, ok := in.FieldByName(part)
-			if !ok || field.Tag.Get("bexpr") == "-" {
+			field, ok := fieldNamed(in, part)
+			if !ok {
 				return 0, invalidSelector(sel)
 			}
-			in = field.Type
+			in = field
 		case reflect.Map:
 			in = in.Elem()
 		case reflect.Slice:
@@ -128,9 +143,7 @@ func (s *rewriter) resolveSelector(sel grammar.Selector, bound []string) (int, e
 			}
 			field, ok := in, in.Kind() == reflect.Struct
 			if ok {
-				var f reflect.StructField
-				f, ok = in.FieldByName(part)
-				field, ok = f.Type, ok && f.Tag.Get("bexpr") != "-"
+				field, ok = fieldNamed(in, part)
 			}
 			if !ok {
 				return 0, invalidSelector(sel)
