@@ -31,9 +31,10 @@ func (c Claims) find(name string) any {
 
 // Text returns the value of a string, number or boolean claim, such as kubernetes.io/namespace, as
 // text.
-func (c Claims) Text(name string) (string, bool) { return textOf(c.find(name)) }
+func (c Claims) Text(name string) (string, bool) { return TextOf(c.find(name)) }
 
-func textOf(v any) (string, bool) {
+// TextOf returns a string, number or boolean from Claims as text.
+func TextOf(v any) (string, bool) {
 	switch v := v.(type) {
 	case string:
 		return v, true
@@ -52,7 +53,7 @@ func (c Claims) match(name, pattern string) bool {
 		values = []any{c.find(name)}
 	}
 	return slices.ContainsFunc(values, func(v any) bool {
-		text, ok := textOf(v)
+		text, ok := TextOf(v)
 		return ok && certs.MatchText(pattern, text)
 	})
 }

@@ -5,9 +5,12 @@
 // validity period, audience and claims, and substitutes claims into names. Package authority
 // decides what a verified workload may do.
 //
-// Only issuers configured by an admin are contacted, always over HTTPS and at a limited rate.
-// Tokens are never logged or quoted. An issuer without a claim condition is rejected, because
-// public issuers sign tokens for all their customers.
+// A Trust describes the signers that a Consul auth method accepts. It shares the key cache with
+// Issuer, but follows Consul's rules for claims.
+//
+// Only servers configured by an admin are contacted, and at a limited rate. They are contacted over
+// HTTPS, unless a Trust has an http URL. Tokens are never logged or quoted. An issuer without a
+// claim condition is rejected, because public issuers sign tokens for all their customers.
 package idtoken
 
 import (
@@ -16,6 +19,7 @@ import (
 	"errors"
 	"maps"
 	"net/url"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -103,15 +107,16 @@ func Peek(token string) (issuer, subject string, err error) {
 
 // Verifier verifies tokens and caches the keys of their issuers. It is safe for concurrent use.
 type Verifier struct {
-	env authn.Env
+	env      authn.Env
+	checking chan struct{} // limits the concurrent signature checks of VerifyTrusted
 
 	mu      sync.Mutex
-	issuers map[[2]string]*remoteKeys // by URL and CA
+	issuers map[keySource]*remoteKeys
 }
 
 // NewVerifier returns a Verifier. env must provide a clock.
 func NewVerifier(env authn.Env) *Verifier {
-	return &Verifier{env: env, issuers: map[[2]string]*remoteKeys{}}
+	return &Verifier{env: env, checking: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), issuers: map[keySource]*remoteKeys{}}
 }
 
 // Verify returns a token's claims if the issuer signed the token and all conditions are met.

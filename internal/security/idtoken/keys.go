@@ -1,6 +1,7 @@
 package idtoken
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -60,11 +61,29 @@ func (v *Verifier) keys(ctx context.Context, i *Issuer, renew bool) (*oidc.Stati
 	if i.Keys != "" {
 		return parseKeys([]byte(i.Keys))
 	}
+	keys, err := v.remote(ctx, keySource{url: i.URL, ca: i.CA}, renew)
+	if err != nil {
+		return nil, ErrKeys.WithHint("%v; if members cannot reach the issuer without credentials, add the issuer's keys to the grant (--oidc-jwks)", err)
+	}
+	return keys, nil
+}
+
+// keySource is a server that publishes keys.
+type keySource struct {
+	url       string
+	ca        string // PEM bundle; empty means the system roots
+	direct    bool   // url is the key set itself, not an issuer with a discovery document
+	plaintext bool   // http URLs are allowed
+}
+
+// remote returns the keys of a source. If renew is set, it fetches them again unless it has done so
+// recently.
+func (v *Verifier) remote(ctx context.Context, from keySource, renew bool) (*oidc.StaticKeySet, error) {
 	v.mu.Lock()
-	r := v.issuers[[2]string{i.URL, i.CA}]
+	r := v.issuers[from]
 	if r == nil {
 		r = new(remoteKeys)
-		v.issuers[[2]string{i.URL, i.CA}] = r
+		v.issuers[from] = r
 	}
 	v.mu.Unlock()
 	if keys := r.cached(v.env.Now(), keysTTL); keys != nil && !renew {
@@ -74,7 +93,7 @@ func (v *Verifier) keys(ctx context.Context, i *Issuer, renew bool) (*oidc.Stati
 	defer r.fetching.Unlock()
 	now := v.env.Now()
 	if (renew || r.cached(now, keysTTL) == nil) && now.Sub(r.tried).Abs() > minFetchInterval {
-		keys, err := v.fetch(context.WithoutCancel(ctx), i) // the result serves other requests too
+		keys, err := v.fetch(context.WithoutCancel(ctx), from) // the result serves other requests too
 		if r.tried, r.failure = v.env.Now(), err; err == nil {
 			r.mu.Lock()
 			r.keys, r.fetched = keys, now
@@ -84,7 +103,7 @@ func (v *Verifier) keys(ctx context.Context, i *Issuer, renew bool) (*oidc.Stati
 	if keys := r.cached(now, keysMaxStale); keys != nil {
 		return keys, nil
 	}
-	return nil, ErrKeys.WithHint("%v; if members cannot reach the issuer without credentials, add the issuer's keys to the grant (--oidc-jwks)", r.failure)
+	return nil, cmp.Or(r.failure, errors.New("the cached keys are too old"))
 }
 
 // cached returns the cached keys, or nil if they are older than age.
@@ -102,34 +121,39 @@ func (v *Verifier) CheckReachable(ctx context.Context, i *Issuer) error {
 	if i.Keys != "" {
 		return nil
 	}
-	if _, err := v.fetch(ctx, i); err != nil {
+	if _, err := v.fetch(ctx, keySource{url: i.URL, ca: i.CA}); err != nil {
 		return ErrIssuer.WithHint("cannot fetch the issuer's signing keys: %v. Pass --oidc-ca if the issuer uses a private CA, or --oidc-jwks if members cannot fetch the keys without credentials", err)
 	}
 	return nil
 }
 
-// fetch reads the issuer's discovery document, and then its keys.
-func (v *Verifier) fetch(ctx context.Context, i *Issuer) (*oidc.StaticKeySet, error) {
+// fetch reads the discovery document of a source, if it has one, and then its keys.
+func (v *Verifier) fetch(ctx context.Context, from keySource) (*oidc.StaticKeySet, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	var trust authn.Outbound
-	if i.CA != "" {
-		trust.CAs = []byte(i.CA)
+	if from.ca != "" {
+		trust.CAs = []byte(from.ca)
 	}
 	config, err := authn.OutboundConfig(trust, v.env)
 	if err != nil {
 		return nil, err
 	}
-	client := &http.Client{Transport: limitedTransport{&http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}}}
-	provider, err := oidc.NewProvider(oidc.ClientContext(ctx, client), i.URL)
-	if err != nil {
-		return nil, err
-	}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}
+	client := &http.Client{Transport: limitedTransport{transport, from.plaintext}}
 	var discovered struct {
 		Keys string `json:"jwks_uri"`
 	}
-	if err := provider.Claims(&discovered); err != nil {
-		return nil, err
+	if from.direct {
+		discovered.Keys = from.url
+	} else {
+		provider, err := oidc.NewProvider(oidc.ClientContext(ctx, client), from.url)
+		if err != nil {
+			return nil, err
+		}
+		if err := provider.Claims(&discovered); err != nil {
+			return nil, err
+		}
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, discovered.Keys, nil)
 	if err != nil {
@@ -147,13 +171,16 @@ func (v *Verifier) fetch(ctx context.Context, i *Issuer) (*oidc.StaticKeySet, er
 	return parseKeys(data)
 }
 
-// limitedTransport is an HTTPS-only transport. It limits the size of responses and hides the bodies
-// of error responses from callers.
-type limitedTransport struct{ next http.RoundTripper }
+// limitedTransport requires HTTPS unless plaintext is set. It limits the size of responses and
+// hides the bodies of error responses from callers.
+type limitedTransport struct {
+	next      http.RoundTripper
+	plaintext bool
+}
 
 // RoundTrip implements http.RoundTripper.
 func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if r.URL.Scheme != "https" {
+	if r.URL.Scheme != "https" && !b.plaintext {
 		return nil, errors.New("the URL must use https")
 	}
 	response, err := b.next.RoundTrip(r)
