@@ -64,7 +64,7 @@ var rejected = map[string]string{
 	`service "a" { policy = "read" intentions = "all" }`: "invalid intentions",
 	`acl "a" { policy = "read" }`:                        "takes no label",
 	"acl = \"read\"\noperator =":                         "line 2: the rule is incomplete",
-	`key { "a" { policy = "write" } "b" } }`:             "incomplete",
+	`key "a" { policy = "write" deny = } }`:              "incomplete",
 	"\n\nkey \"a\" { policy = deny }":                    "line 3",
 	"{\"acl\":\"read\"\n\"operator\":\"deny\"}":          "line 2",
 	`{"acl":"read"} {"acl":"deny"}`:                      "line 1",

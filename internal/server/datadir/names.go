@@ -95,6 +95,7 @@ func (d *Dir) checkNames(c *config.Config) error {
 		case slices.Contains(names, keyringName) && (name == etcdName || strings.HasPrefix(name, retiredPrefix) || strings.HasPrefix(name, asidePrefix)):
 		case name == etcdName && importsEtcd(c):
 		case c.Consul != nil && (name == "node-id" || name == "raft"): // a Consul agent writes them for operators
+		case c.Consul != nil && name == "acl-bootstrap-reset": // an operator writes it for the agent
 		case !ownName(name):
 			if !slices.ContainsFunc(c.Files(), func(path string) bool { return Within(d.env.FS.PathJoin(d.dir, name), path) }) {
 				foreign = append(foreign, name)

@@ -1,0 +1,267 @@
+package aclapi
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// Bounds of the parameter wait, as in Consul.
+const (
+	defaultWait = 5 * time.Minute
+	maxWait     = 10 * time.Minute
+)
+
+// call holds the state of one request.
+type call struct {
+	*Service
+	ctx    context.Context
+	core   *core.Core
+	who    policy.Principal
+	name   string // the ID or name in the path
+	query  url.Values
+	body   []byte
+	header map[string]string // of the response
+
+	// These fields are set once the caller has been authorized.
+	view   *access.View
+	caller core.Caller
+}
+
+// reading returns a handler that requires acl:read, and that supports blocking queries.
+func reading(h handler) handler {
+	return func(c *call) (any, error) {
+		if err := c.await(false); err != nil {
+			return nil, err
+		}
+		return h(c)
+	}
+}
+
+// writing returns a handler that requires acl:write. The permission is checked again when the
+// change is applied.
+func writing(h handler) handler {
+	return func(c *call) (any, error) {
+		if _, err := c.load(core.AccessRequest{Self: true}); err != nil {
+			return nil, err
+		}
+		if err := c.checkWrite(); err != nil {
+			c.core.RecordRefusal(c.caller.Who, "access change", err)
+			return nil, err
+		}
+		return h(c)
+	}
+}
+
+func (c *call) checkWrite() error {
+	return c.caller.Check(policy.Write, policy.Resource{Space: policy.ACL})
+}
+
+// load authorizes the caller and sets c.view.
+func (c *call) load(r core.AccessRequest) (core.AccessAnswer, error) {
+	answer, err := c.core.Access.Read(c.ctx, c.who, r)
+	c.view, c.caller = answer.View, answer.Caller
+	return answer, err
+}
+
+// loadAnonymously is like load, but ignores the caller's token. The view must not be revealed.
+func (c *call) loadAnonymously(stale bool) (core.AccessAnswer, error) {
+	c.who = c.who.WithSecret("", c.who.ACL())
+	return c.load(core.AccessRequest{Self: true, Serializable: stale})
+}
+
+// awaitsBootstrap reports whether the ACL system is known not to have been bootstrapped.
+func (c *call) awaitsBootstrap() bool {
+	if c.core == nil {
+		return false
+	}
+	_, err := c.loadAnonymously(true)
+	return err == nil && c.view.BootstrapIndex() == 0
+}
+
+// await is like load, but applies the query options of a read and sets the query metadata. If self
+// is set, any valid token is sufficient.
+func (c *call) await(self bool) error {
+	r, maxStale, malformed := parseReadOptions(c.query)
+	var jitter [1]byte // keeps clients that began to wait together from returning together
+	if r.MinIndex > 0 {
+		if _, err := io.ReadFull(c.o.Rand, jitter[:]); err != nil {
+			return fmt.Errorf("choosing a wait time: %w", err)
+		}
+	}
+	r.Self, r.Wait = self, r.Wait+r.Wait/16/256*time.Duration(jitter[0])
+	answer, err := c.load(r)
+	if err == nil && maxStale > 0 && answer.LastContact > maxStale {
+		answer, err = c.load(core.AccessRequest{Self: self})
+	}
+	if err := cmp.Or(err, malformed); err != nil {
+		return err
+	}
+	c.setMeta(&answer)
+	return nil
+}
+
+func (c *call) setMeta(a *core.AccessAnswer) {
+	c.header["X-Consul-Index"] = strconv.FormatUint(a.View.Revision(), 10)
+	c.header["X-Consul-Knownleader"] = strconv.FormatBool(a.KnownLeader)
+	c.header["X-Consul-Lastcontact"] = strconv.FormatInt(a.LastContact.Milliseconds(), 10)
+}
+
+// parseReadOptions parses the query options of a read. After an error, r does not block.
+func parseReadOptions(query url.Values) (r core.AccessRequest, maxStale time.Duration, _ error) {
+	fail := func(text string) (core.AccessRequest, time.Duration, error) {
+		return core.AccessRequest{}, 0, refuse(http.StatusBadRequest, "%s", text)
+	}
+	var err error
+	if r.Wait, err = time.ParseDuration(cmp.Or(query.Get("wait"), "0")); err != nil || r.Wait < 0 {
+		return fail("Invalid wait time")
+	}
+	if r.MinIndex, err = strconv.ParseUint(cmp.Or(query.Get("index"), "0"), 10, 64); err != nil {
+		return fail("Invalid index")
+	}
+	if maxStale, err = time.ParseDuration(cmp.Or(query.Get("max_stale"), "0")); err != nil || maxStale < 0 {
+		return fail("Invalid max_stale value")
+	}
+	switch {
+	case query.Has("stale") && query.Has("consistent"):
+		return fail("Cannot specify ?stale with ?consistent, conflicting semantics.")
+	case query.Get("filter") != "":
+		return fail(`Invalid query parameter: "filter" - this endpoint does not support filtering`)
+	case query.Has("consistent"):
+		maxStale = 0
+	}
+	r.Wait, r.Serializable = min(cmp.Or(r.Wait, defaultWait), maxWait), query.Has("stale") || maxStale > 0
+	return r, maxStale, nil
+}
+
+// decode decodes the body into v, which may have an embedded tenancy. An empty body leaves v
+// unchanged. Unknown fields are errors, because a misspelled field could have limited a token.
+func (c *call) decode(v any) error {
+	if len(bytes.TrimSpace(c.body)) == 0 {
+		return nil
+	}
+	if err := decodeStrictly(c.body, v); err != nil {
+		return badRequest("Request decode failed: %v", err)
+	}
+	if t, ok := v.(interface{ isDefault() bool }); ok && !t.isDefault() {
+		return badRequest(`namespaces and partitions are an Enterprise feature; only "default" is supported`)
+	}
+	return nil
+}
+
+func decodeStrictly(data []byte, v any) error {
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(v); err != nil {
+		return err
+	}
+	if _, err := dec.Token(); err != io.EOF {
+		return errors.New("unexpected data after the JSON value")
+	}
+	return nil
+}
+
+func (c *call) respond(v any) (Response, error) {
+	var b bytes.Buffer
+	enc := json.NewEncoder(&b)
+	enc.SetEscapeHTML(false)
+	pretty := c.query.Has("pretty")
+	if pretty {
+		enc.SetIndent("", "    ")
+	}
+	if err := enc.Encode(v); err != nil {
+		return Response{}, fmt.Errorf("encoding the response: %w", err)
+	}
+	if !pretty {
+		b.Truncate(b.Len() - len("\n"))
+	}
+	c.header["Content-Type"] = "application/json"
+	return Response{Status: http.StatusOK, Header: c.header, Body: b.Bytes()}, nil
+}
+
+// apply commits one operation, and sets c.view to its result. It returns the stored object, if any.
+func (c *call) apply(op access.Op) (access.Object, error) {
+	result, err := c.core.Access.Change(c.ctx, c.who, access.Change{Datacenter: c.o.Datacenter, Ops: []access.Op{op}})
+	switch {
+	case err == nil:
+		c.view = result.View
+		return result.Objects[0], nil
+	case errors.Is(err, access.ErrNotFound):
+		return nil, missing(op.Object.Kind())
+	case errors.Is(err, access.ErrInvalid), errors.Is(err, access.ErrExists), errors.Is(err, access.ErrChanged):
+		return nil, invalid("%s", fault.From(err).Hint)
+	}
+	return nil, err
+}
+
+// store creates o, or replaces the object with the key of o. It returns the stored object.
+func store[T access.Object](c *call, o T, replace bool) (stored T, err error) {
+	op := access.Op{Verb: access.Create, Object: o}
+	if replace {
+		op.Verb = access.Update
+	}
+	result, err := c.apply(op)
+	if err != nil {
+		return stored, err
+	}
+	return result.(T), nil
+}
+
+// find returns the object that the path names.
+func find[T interface {
+	comparable
+	access.Object
+}](c *call) (o T, err error) {
+	if c.name == "" {
+		return o, badRequest("Missing %s ID or name", o.Kind())
+	}
+	if found := access.Get[T](c.view, c.name); found != o {
+		return found, nil
+	}
+	return o, missing(o.Kind())
+}
+
+// remove deletes the object that the path names, if it exists.
+func (c *call) remove(kind access.Kind) (any, error) {
+	if c.name == "" {
+		return nil, badRequest("Missing %s ID or name", kind)
+	}
+	_, err := c.apply(access.Op{Verb: access.Delete, Object: access.Named(kind, c.name)})
+	return true, err
+}
+
+// targetID returns the ID of the object that a PUT request stores: the ID in the path, or a new ID.
+// inBody is the ID in the request's body.
+func (c *call) targetID(kind access.Kind, inBody string) (string, error) {
+	switch {
+	case c.name == "" && inBody != "":
+		return "", badRequest("Cannot specify the ID when creating a new %s", kind)
+	case c.name == "":
+		return c.newUUID()
+	case inBody != "" && inBody != c.name:
+		return "", badRequest("the %s ID in the URL and in the payload do not match", kind)
+	}
+	return c.name, nil
+}
+
+func (s *Service) newUUID() (string, error) {
+	var b [16]byte
+	if _, err := io.ReadFull(s.o.Rand, b[:]); err != nil {
+		return "", fmt.Errorf("generating a UUID: %w", err)
+	}
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:]), nil
+}
