@@ -109,11 +109,31 @@ type Consul struct {
 	Connect   bool
 	ConnectID string
 
+	// ACL configures Consul's ACLs.
+	ACL ConsulACL
+
 	// Telemetry configures which metrics the agent collects.
 	Telemetry Telemetry
 
 	// Services and Checks are definitions in the JSON format of the HTTP API.
 	Services, Checks []json.RawMessage
+}
+
+// ConsulACL holds the ACL settings of a Consul agent. The zero value disables ACLs.
+type ConsulACL struct {
+	Enabled bool
+	// DefaultPolicy is allow or deny.
+	DefaultPolicy string
+	// DownPolicy is extend-cache, async-cache, deny or allow.
+	DownPolicy string
+	// KeyListPolicy requires the list permission for reading a KV prefix.
+	KeyListPolicy bool
+	// PersistTokens stores the tokens that are set through the HTTP API.
+	PersistTokens bool
+	// InitialManagement is the secret of the management token that a server creates.
+	InitialManagement string
+	// Tokens holds the secrets of the agent's tokens, by slot name.
+	Tokens map[string]string
 }
 
 // HTTPRules are restrictions and headers for all callers of an agent's HTTP API.

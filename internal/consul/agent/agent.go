@@ -25,14 +25,17 @@ type Agent struct {
 	// compared is true once this node has been read from the catalog since the agent started. It is
 	// guarded by syncing.
 	compared bool
-	kick     chan struct{} // wakes the sync loop; capacity 1
+	// nodeRejected is true while the catalog rejects this node, for example because another node
+	// has its name. It is guarded by syncing.
+	nodeRejected bool
+	kick         chan struct{} // wakes the sync loop; capacity 1
 
 	mu struct {
 		sync.Mutex
 		services     map[string]*service
 		checks       map[string]*check
-		goneServices map[string]bool // to be removed from the catalog
-		goneChecks   map[string]bool
+		goneServices map[string]credential // to be removed from the catalog; the value is what it was synced with
+		goneChecks   map[string]credential
 		changed      chan struct{}   // closed and replaced on every change
 		running      context.Context // non-nil only while Run is running
 		left         bool            // set by Leave; stops all catalog writes
@@ -82,8 +85,8 @@ func New(o Options) (*Agent, error) {
 	a := &Agent{o: o, syncing: make(chan struct{}, 1), kick: make(chan struct{}, 1), events: newRing()}
 	a.mu.services = map[string]*service{}
 	a.mu.checks = map[string]*check{}
-	a.mu.goneServices = map[string]bool{}
-	a.mu.goneChecks = map[string]bool{}
+	a.mu.goneServices = map[string]credential{}
+	a.mu.goneChecks = map[string]credential{}
 	a.mu.changed = make(chan struct{})
 	if err := a.restoreAll(); err != nil {
 		return nil, err

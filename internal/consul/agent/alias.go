@@ -48,11 +48,12 @@ func (a *Agent) runAlias(ctx context.Context, c *check) {
 func (a *Agent) followRemote(ctx context.Context, c *check) {
 	var index uint64
 	for ctx.Err() == nil {
-		checks, err := a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{
+		who := a.principal(a.checkCredential(c))
+		checks, err := a.o.Directory.Lookup(ctx, who, core.LookupRequest{
 			Query: catalog.Query{Kind: catalog.QueryNodeChecks, Name: c.def.AliasNode}, MinIndex: index, Wait: aliasWait})
 		var node core.Answer
 		if err == nil {
-			node, err = a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: c.def.AliasNode}})
+			node, err = a.o.Directory.Lookup(ctx, who, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: c.def.AliasNode}})
 		}
 		if err != nil {
 			index = 0

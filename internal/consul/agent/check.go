@@ -169,7 +169,7 @@ func truncateOutput(output string, size int) string {
 
 // UpdateTTL sets the status of a TTL check and resets its TTL. status must be passing, warning or
 // critical.
-func (a *Agent) UpdateTTL(ctx context.Context, id, status, output string) error {
+func (a *Agent) UpdateTTL(ctx context.Context, by Requester, id, status, output string) error {
 	if !validStatus(status) {
 		return invalid("Invalid check status: '%s'", status)
 	}
@@ -178,6 +178,10 @@ func (a *Agent) UpdateTTL(ctx context.Context, id, status, output string) error 
 	if !ok {
 		a.mu.Unlock()
 		return unknownCheck(id)
+	}
+	if err := a.permitOwnerLocked(by, c.c.ServiceID); err != nil {
+		a.mu.Unlock()
+		return err
 	}
 	if c.c.Type != typeTTL {
 		a.mu.Unlock()

@@ -27,7 +27,7 @@ func TestTTL(t *testing.T) {
 			}
 		}
 		expect("to begin with", Critical, "")
-		if err := a.UpdateTTL(t.Context(), "service:web", Passing, "ok"); err != nil {
+		if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Passing, "ok"); err != nil {
 			t.Fatal(err)
 		}
 		if c := d.check("node-01", "service:web"); c.Status != Passing || c.Output != "ok" {
@@ -35,7 +35,7 @@ func TestTTL(t *testing.T) {
 		}
 		pass(9900 * time.Millisecond)
 		expect("just before", Passing, "ok")
-		if err := a.UpdateTTL(t.Context(), "service:web", Warning, "meh"); err != nil {
+		if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Warning, "meh"); err != nil {
 			t.Fatal(err)
 		}
 		pass(9900 * time.Millisecond)
@@ -44,7 +44,7 @@ func TestTTL(t *testing.T) {
 		expect("expired", Critical, "TTL expired (last output before timeout follows): meh")
 		pass(time.Hour)
 		expect("long expired", Critical, "TTL expired (last output before timeout follows): meh")
-		if err := a.UpdateTTL(t.Context(), "service:web", Passing, ""); err != nil {
+		if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Passing, ""); err != nil {
 			t.Fatal(err)
 		}
 		expect("back", Passing, "")
@@ -63,7 +63,7 @@ func TestOutputsAreThrottled(t *testing.T) {
 		d.written()
 		begin := time.Now()
 		for time.Since(begin) < 20*time.Minute {
-			if err := a.UpdateTTL(t.Context(), "service:web", Passing, time.Now().String()); err != nil {
+			if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Passing, time.Now().String()); err != nil {
 				t.Fatal(err)
 			}
 			pass(time.Second)
@@ -73,18 +73,18 @@ func TestOutputsAreThrottled(t *testing.T) {
 			t.Errorf("1200 outputs of one status in 20 minutes wrote %d times", n)
 		}
 		last := time.Now().String()
-		if err := a.UpdateTTL(t.Context(), "service:web", Warning, last); err != nil {
+		if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Warning, last); err != nil {
 			t.Fatal(err)
 		}
 		if c := d.check("node-01", "service:web"); c.Status != Warning || c.Output != last {
 			t.Errorf("a changed status did not come at once: %+v", c)
 		}
-		if err := a.UpdateTTL(t.Context(), "service:web", Warning, "the last word"); err != nil {
+		if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Warning, "the last word"); err != nil {
 			t.Fatal(err)
 		}
 		begin = time.Now()
 		for time.Since(begin) < 8*time.Minute {
-			if err := a.UpdateTTL(t.Context(), "service:web", Warning, "the last word"); err != nil {
+			if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Warning, "the last word"); err != nil {
 				t.Fatal(err)
 			}
 			pass(30 * time.Second)
@@ -107,7 +107,7 @@ func TestOutputsAtOnce(t *testing.T) {
 		defer stop()
 		registered(t, a, `{"Name":"web","Check":{"TTL":"1m","Status":"passing"}}`)
 		for _, output := range []string{"one", "two", "three"} {
-			if err := a.UpdateTTL(t.Context(), "service:web", Passing, output); err != nil {
+			if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Passing, output); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
@@ -128,7 +128,7 @@ func TestFirstFailureSaysWhy(t *testing.T) {
 		defer stop()
 		registered(t, a, `{"Name":"web","Check":{"TTL":"1m"}}`)
 		for _, output := range []string{"no disk", "no disk, no net"} {
-			if err := a.UpdateTTL(t.Context(), "service:web", Critical, output); err != nil {
+			if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Critical, output); err != nil {
 				t.Fatal(err)
 			}
 			synctest.Wait()
@@ -148,7 +148,7 @@ func TestThresholds(t *testing.T) {
 		{`{"Name":"c","TCP":"x:1","Interval":"1s","FailuresBeforeCritical":4,"FailuresBeforeWarning":2,"Status":"passing"}`, "fffffp", "pwwffp"},
 	} {
 		a := build(t, options(t, openDirectory(t), "node-01"))
-		if err := a.RegisterCheck(t.Context(), checkOf(t, c.def)); err != nil {
+		if err := a.RegisterCheck(t.Context(), configuration{}, checkOf(t, c.def)); err != nil {
 			t.Fatal(err)
 		}
 		var got strings.Builder
@@ -174,7 +174,7 @@ func TestProbesRunOnTheirInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, d, "node-01")
 		a := build(t, o)
-		if err := a.RegisterCheck(t.Context(), checkOf(t, `{"Name":"c","TCP":"x:1","Interval":"10s"}`)); err != nil {
+		if err := a.RegisterCheck(t.Context(), configuration{}, checkOf(t, `{"Name":"c","TCP":"x:1","Interval":"10s"}`)); err != nil {
 			t.Fatal(err)
 		}
 		var first []time.Duration
@@ -218,7 +218,7 @@ func TestCriticalServicesAreReaped(t *testing.T) {
 		registered(t, a, `{"Name":"doomed","Check":{"TTL":"10s","Status":"passing","DeregisterCriticalServiceAfter":"2m"}}`)
 		registered(t, a, `{"Name":"hasty","Check":{"TTL":"10s","Status":"passing","DeregisterCriticalServiceAfter":"1s"}}`)
 		registered(t, a, `{"Name":"kept","Check":{"TTL":"10s"}}`)
-		if err := a.RegisterCheck(t.Context(), checkOf(t, `{"Name":"node's","TTL":"10s","DeregisterCriticalServiceAfter":"1m"}`)); err != nil {
+		if err := a.RegisterCheck(t.Context(), configuration{}, checkOf(t, `{"Name":"node's","TTL":"10s","DeregisterCriticalServiceAfter":"1m"}`)); err != nil {
 			t.Fatal(err)
 		}
 		existing := func(name string) bool { synctest.Wait(); return d.service("node-01", name) != nil }
@@ -245,31 +245,31 @@ func TestMaintenance(t *testing.T) {
 	a := build(t, o)
 	registered(t, a, `{"Name":"web","Tags":["v1"],"Check":{"TTL":"1h"}}`)
 	for range 2 {
-		if err := a.ServiceMaintenance(t.Context(), "web", true, "why"); err != nil {
+		if err := a.ServiceMaintenance(t.Context(), configuration{}, "web", true, "why"); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if c := d.check("node-01", "_service_maintenance:web"); c == nil || c.Name != "Service Maintenance Mode" || c.Notes != "why" || c.Status != Critical || c.Type != "maintenance" || c.ServiceName != "web" {
 		t.Errorf("%+v", c)
 	}
-	if err := a.NodeMaintenance(t.Context(), true, ""); err != nil {
+	if err := a.NodeMaintenance(t.Context(), configuration{}, true, ""); err != nil {
 		t.Fatal(err)
 	}
 	if c := d.check("node-01", "_node_maintenance"); c == nil || c.Name != "Node Maintenance Mode" || !strings.Contains(c.Notes, "no reason was provided") {
 		t.Errorf("%+v", c)
 	}
 	// Registering the service again, and a restart, leave it in maintenance.
-	if err := a.RegisterService(t.Context(), serviceOf(t, `{"Name":"web","Port":1}`), true); err != nil {
+	if err := a.RegisterService(t.Context(), configuration{}, serviceOf(t, `{"Name":"web","Port":1}`), true); err != nil {
 		t.Fatal(err)
 	}
 	a = build(t, o)
 	if local(t, a, "_service_maintenance:web").Status != Critical || local(t, a, "_node_maintenance").Status != Critical || len(a.Checks()) != 2 {
 		t.Errorf("%+v", a.Checks())
 	}
-	if err := a.NodeMaintenance(t.Context(), false, ""); err != nil {
+	if err := a.NodeMaintenance(t.Context(), configuration{}, false, ""); err != nil {
 		t.Fatal(err)
 	}
-	if err := a.ServiceMaintenance(t.Context(), "web", false, ""); err != nil {
+	if err := a.ServiceMaintenance(t.Context(), configuration{}, "web", false, ""); err != nil {
 		t.Fatal(err)
 	}
 	if checks := d.look(catalog.QueryNodeChecks, "node-01").Checks; len(checks) != 0 {
@@ -298,7 +298,7 @@ func TestAliasOfThisNode(t *testing.T) {
 		stop := start(t, a)
 		defer stop()
 		registered(t, a, `{"Name":"proxy","Check":{"CheckID":"alias","AliasService":"web"}}`)
-		if err := a.RegisterCheck(t.Context(), checkOf(t, `{"Name":"another","AliasService":"web"}`)); err != nil {
+		if err := a.RegisterCheck(t.Context(), configuration{}, checkOf(t, `{"Name":"another","AliasService":"web"}`)); err != nil {
 			t.Fatal(err)
 		}
 		expect := func(status, output string) {
@@ -313,11 +313,11 @@ func TestAliasOfThisNode(t *testing.T) {
 		expect(Passing, "No checks found.")
 		registered(t, a, `{"Name":"web","Check":{"TTL":"1h","Status":"warning"}}`)
 		expect(Warning, `Aliased check "Service 'web' check" failing: `)
-		if err := a.UpdateTTL(t.Context(), "service:web", Passing, ""); err != nil {
+		if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Passing, ""); err != nil {
 			t.Fatal(err)
 		}
 		expect(Passing, "All checks passing.")
-		if err := a.NodeMaintenance(t.Context(), true, "x"); err != nil {
+		if err := a.NodeMaintenance(t.Context(), configuration{}, true, "x"); err != nil {
 			t.Fatal(err)
 		}
 		expect(Critical, `Aliased check "Node Maintenance Mode" failing: `)
@@ -350,7 +350,7 @@ func TestAliasOfAnotherNode(t *testing.T) {
 		if expect2 != Passing {
 			t.Errorf("without a catalog the alias became %s", expect2)
 		}
-		if err := other.UpdateTTL(t.Context(), "service:web", Warning, ""); err != nil {
+		if err := other.UpdateTTL(t.Context(), configuration{}, "service:web", Warning, ""); err != nil {
 			t.Fatal(err)
 		}
 		pass(2 * time.Minute)

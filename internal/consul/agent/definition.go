@@ -28,13 +28,13 @@ type ServiceDefinition struct {
 	Locality          *Locality                  `json:",omitempty"` // informational; stored in catalog.Service.Extra under "Locality"
 	Check             *CheckDefinition           `json:",omitempty"`
 	Checks            []CheckDefinition          `json:",omitempty"`
+	Token             string                     `json:",omitempty"` // ACL token with which the service and its checks are synced
 
 	// These fields belong to unsupported features. They are parsed only to report a clear error.
 	Kind      string          `json:",omitempty"`
 	Proxy     json.RawMessage `json:",omitempty"`
 	Connect   json.RawMessage `json:",omitempty"`
 	Ports     json.RawMessage `json:",omitempty"`
-	Token     string          `json:",omitempty"`
 	Namespace string          `json:",omitempty"` // only "default" is accepted
 	Partition string          `json:",omitempty"` // only "default" is accepted
 }
@@ -54,6 +54,7 @@ type CheckDefinition struct {
 	Notes     string `json:",omitempty"`
 	ServiceID string `json:",omitempty"` // empty for a node-level check
 	Status    string `json:",omitempty"` // initial status; defaults to critical
+	Token     string `json:",omitempty"` // ACL token with which the check is synced; defaults to its service's
 
 	TTL           Duration            `json:",omitempty"`
 	HTTP          string              `json:",omitempty"`
@@ -92,7 +93,6 @@ type CheckDefinition struct {
 	H2PING            string `json:",omitempty"`
 	H2PingUseTLS      bool   `json:",omitempty"`
 	OSService         string `json:",omitempty"`
-	Token             string `json:",omitempty"`
 	Namespace         string `json:",omitempty"`
 	Partition         string `json:",omitempty"`
 }

@@ -108,7 +108,7 @@ func TestRefusedDefinitions(t *testing.T) {
 		{`{"Name":"x","Proxy":{"DestinationServiceName":"y"}}`, fault.Unsupported, "Proxy requires the service mesh, which Holdfast does not support"},
 		{`{"Name":"x","Ports":[{"Name":"a","Port":1}]}`, fault.Unsupported, "Ports (multiple named ports per service) is not supported: register one service for each port"},
 		{`{"Name":"x","Namespace":"team"}`, fault.Invalid, `Invalid service: namespaces are a feature of Consul Enterprise; only "default" is supported`},
-		{`{"Name":"x","Token":"secret"}`, fault.Unsupported, "Invalid service: a token in the definition is not supported: this build has no Consul ACLs"},
+		{`{"Name":"x","Check":{"TTL":"1s","Token":"secret"}}`, fault.Invalid, "Invalid check: a check in a service definition cannot have its own token; set the token of the service"},
 		{`{"Name":"x","Weights":{"Passing":0,"Warning":1}}`, fault.Invalid, "Invalid Weights: Passing must be greater than 0"},
 		{`{"Name":"x","SocketPath":"/s","Port":1}`, fault.Invalid, "SocketPath is mutually exclusive with Address and Port"},
 		{`{"Name":"x","Address":"0.0.0.0"}`, fault.Invalid, "Invalid service address"},
@@ -116,7 +116,7 @@ func TestRefusedDefinitions(t *testing.T) {
 		{`{"Name":"x","Port":65536}`, fault.Invalid, "Invalid service: port 65536 is not between 0 and 65535"},
 		{`{"Name":"x","Meta":{"a b":"c"}}`, fault.Invalid, "Invalid Service Meta: Couldn't load metadata pair ('a b', 'c'): Key contains invalid characters"},
 	} {
-		err := a.RegisterService(t.Context(), serviceOf(t, c.def), false)
+		err := a.RegisterService(t.Context(), configuration{}, serviceOf(t, c.def), false)
 		var refused *Error
 		if !errors.As(err, &refused) || refused.Kind != c.kind || refused.Text != c.text || fault.From(err).Kind != c.kind {
 			t.Errorf("%s\n got %v\nwant %s", c.def, err, c.text)
@@ -140,21 +140,21 @@ func TestRefusedChecks(t *testing.T) {
 		`{"Name":"serfHealth","TTL":"1s"}`:             `Invalid check: the ID "serfHealth" is reserved for the built-in node health check`,
 		`{"Name":"c"}`:                                 "Invalid check: TTL must be > 0 for TTL checks",
 	} {
-		if err := a.RegisterCheck(t.Context(), checkOf(t, def)); err == nil || err.Error() != text {
+		if err := a.RegisterCheck(t.Context(), configuration{}, checkOf(t, def)); err == nil || err.Error() != text {
 			t.Errorf("%s: %v", def, err)
 		}
 	}
 	for text, err := range map[string]error{
-		`Unknown service ID "none". Ensure that the service ID is passed, not the service name.`: a.DeregisterService(t.Context(), "none"),
-		`Unknown check ID "nope". Ensure that the check ID is passed, not the check name.`:       a.UpdateTTL(t.Context(), "nope", Passing, ""),
-		`Unknown check ID "gone". Ensure that the check ID is passed, not the check name.`:       a.DeregisterCheck(t.Context(), "gone"),
-		`Invalid check status: 'fluffy'`: a.UpdateTTL(t.Context(), "x", "fluffy", ""),
+		`Unknown service ID "none". Ensure that the service ID is passed, not the service name.`: a.DeregisterService(t.Context(), configuration{}, "none"),
+		`Unknown check ID "nope". Ensure that the check ID is passed, not the check name.`:       a.UpdateTTL(t.Context(), configuration{}, "nope", Passing, ""),
+		`Unknown check ID "gone". Ensure that the check ID is passed, not the check name.`:       a.DeregisterCheck(t.Context(), configuration{}, "gone"),
+		`Invalid check status: 'fluffy'`: a.UpdateTTL(t.Context(), configuration{}, "x", "fluffy", ""),
 	} {
 		if err == nil || err.Error() != text {
 			t.Errorf("got %v, want %s", err, text)
 		}
 	}
-	if err := a.ServiceMaintenance(t.Context(), "none", true, ""); fault.From(err).Kind != fault.NotFound {
+	if err := a.ServiceMaintenance(t.Context(), configuration{}, "none", true, ""); fault.From(err).Kind != fault.NotFound {
 		t.Error(err)
 	}
 }
@@ -170,7 +170,7 @@ func TestScriptsNeedToBeAskedFor(t *testing.T) {
 		o := options(t, openDirectory(t), "node-01")
 		o.Scripts, o.LocalScripts = c.scripts, c.localScripts
 		a := build(t, o)
-		if err := a.RegisterService(t.Context(), script, false); (err == nil) != c.remote {
+		if err := a.RegisterService(t.Context(), configuration{}, script, false); (err == nil) != c.remote {
 			t.Errorf("%+v: over the network: %v", c, err)
 		}
 		o.Store, o.Services = newShelf(), []ServiceDefinition{script}

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"context"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -39,17 +38,16 @@ func (r *ring) add(e Event) {
 	r.changed = make(chan struct{})
 }
 
-func (r *ring) list(name string) (events []Event, index uint64, changed <-chan struct{}) {
+func (r *ring) list(name string) (events []Event, changed <-chan struct{}) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	events, index = []Event{}, 1
+	events = []Event{}
 	for _, e := range r.events {
 		if name == "" || e.Name == name {
 			events = append(events, e)
-			index = eventIndex(e.ID)
 		}
 	}
-	return events, index, r.changed
+	return events, r.changed
 }
 
 // eventIndex returns the index that Consul's clients compute from an event's ID: the XOR of the two
@@ -147,25 +145,14 @@ func (a *Agent) matches(e Event) bool {
 	return false
 }
 
-// Events returns up to 256 of the most recent events, oldest first, and the index of the last
-// event. If name is not empty, only events with that name are returned.
-func (a *Agent) Events(name string) ([]Event, uint64) {
-	events, index, _ := a.events.list(name)
-	return events, index
-}
+// Events returns up to 256 of the most recent events, oldest first, and a channel that is closed
+// when the next event arrives. If name is not empty, only events with that name are returned.
+func (a *Agent) Events(name string) ([]Event, <-chan struct{}) { return a.events.list(name) }
 
-// AwaitEvents waits until the index of Events(name) differs from index or ctx is done, and then
-// returns the result of Events.
-func (a *Agent) AwaitEvents(ctx context.Context, name string, index uint64) ([]Event, uint64) {
-	for {
-		events, now, changed := a.events.list(name)
-		if now != index {
-			return events, now
-		}
-		select {
-		case <-ctx.Done():
-			return events, now
-		case <-changed:
-		}
+// EventsIndex returns the index of a list of events, which is derived from the last event.
+func EventsIndex(events []Event) uint64 {
+	if len(events) == 0 {
+		return 1
 	}
+	return eventIndex(events[len(events)-1].ID)
 }

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -25,39 +24,35 @@ func TestEventIndex(t *testing.T) {
 func TestRing(t *testing.T) {
 	t.Parallel()
 	a := &Agent{events: newRing()}
-	if events, index := a.Events(""); len(events) != 0 || index != 1 {
+	if events, index := indexed(a, ""); len(events) != 0 || index != 1 {
 		t.Errorf("empty: %v %d", events, index)
 	}
 	id := func(i int) string { return fmt.Sprintf("00000000-0000-0000-0000-%012x", i) }
 	for i := 1; i <= 300; i++ {
 		a.events.add(Event{ID: id(i), Name: []string{"even", "odd"}[i%2]})
 	}
-	events, index := a.Events("")
+	events, index := indexed(a, "")
 	if len(events) != 256 || events[0].ID != id(45) || events[255].ID != id(300) || index != 300 {
 		t.Errorf("%d events from %s to %s, index %d", len(events), events[0].ID, events[len(events)-1].ID, index)
 	}
-	if events, index = a.Events("odd"); len(events) != 128 || index != 299 {
+	if events, index = indexed(a, "odd"); len(events) != 128 || index != 299 {
 		t.Errorf("%d odd events, index %d", len(events), index)
 	}
-	type answer struct {
-		n     int
-		index uint64
+	_, changed := a.Events("odd")
+	a.events.add(Event{ID: id(302), Name: "even"})
+	select {
+	case <-changed:
+	default:
+		t.Error("a new event did not close the channel")
 	}
-	got := make(chan answer, 1)
-	go func() {
-		events, index := a.AwaitEvents(context.Background(), "odd", 299)
-		got <- answer{len(events), index}
-	}()
-	a.events.add(Event{ID: id(302), Name: "even"}) // does not wake who waits for odd ones
-	a.events.add(Event{ID: id(303), Name: "odd"})
-	if g := <-got; g.index != 303 {
-		t.Errorf("woken with %+v", g)
+	if _, index := indexed(a, "odd"); index != 299 {
+		t.Errorf("another event moved the index to %d", index)
 	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, index := a.AwaitEvents(ctx, "", 303); index != 303 {
-		t.Errorf("index %d", index)
-	}
+}
+
+func indexed(a *Agent, name string) ([]Event, uint64) {
+	events, _ := a.Events(name)
+	return events, EventsIndex(events)
 }
 
 func TestEventsTravel(t *testing.T) {
@@ -144,7 +139,7 @@ func FuzzReceive(f *testing.F) {
 		a := &Agent{o: o, events: newRing()}
 		a.mu.services = map[string]*service{}
 		a.receive(name, 1, data)
-		if events, index := a.Events(""); len(events) > 1 || index == 0 {
+		if events, index := indexed(a, ""); len(events) > 1 || index == 0 {
 			t.Errorf("%v %d", events, index)
 		}
 	})

@@ -291,7 +291,7 @@ func local(t *testing.T, a *Agent, id string) CheckState {
 
 func registered(t *testing.T, a *Agent, def string) {
 	t.Helper()
-	if err := a.RegisterService(t.Context(), serviceOf(t, def), false); err != nil {
+	if err := a.RegisterService(t.Context(), configuration{}, serviceOf(t, def), false); err != nil {
 		t.Fatal(err)
 	}
 }

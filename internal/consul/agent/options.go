@@ -7,6 +7,7 @@ import (
 	"net"
 	"time"
 
+	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -45,10 +46,12 @@ type Options struct {
 	FormerIDs []string     // previous node IDs, which the catalog may still contain
 	Directory Directory
 	Who       policy.Principal // the principal for reading and writing the catalog
-	Store     Store
-	Log       *slog.Logger
-	Now       func() time.Time
-	Rand      io.Reader // source of jitter and IDs, including event IDs
+	// Tokens holds the agent's ACL tokens. If Tokens is nil, everything is synced as Who.
+	Tokens *agenttoken.Slots
+	Store  Store
+	Log    *slog.Logger
+	Now    func() time.Time
+	Rand   io.Reader // source of jitter and IDs, including event IDs
 
 	Gossip *GossipOptions // nil disables gossip
 

@@ -57,7 +57,9 @@ func (a *Agent) loadDocument(name string, into any) (ok bool, err error) {
 // persistService persists a service definition. It is called before the registration takes effect.
 func (a *Agent) persistService(s *service) error {
 	old := a.mu.services[s.s.ID]
-	if err := a.save(documentName("service", s.s.ID), s.def); err != nil {
+	def := s.def
+	def.Token = a.storedToken(def.Token)
+	if err := a.save(documentName("service", s.s.ID), def); err != nil {
 		return err
 	}
 	if old != nil && !old.local {
@@ -68,7 +70,9 @@ func (a *Agent) persistService(s *service) error {
 
 func (a *Agent) persistCheck(c *check) error {
 	old := a.mu.checks[c.def.ID]
-	if err := a.save(documentName("check", c.def.ID), c.def); err != nil {
+	def := *c.def
+	def.Token = a.storedToken(def.Token)
+	if err := a.save(documentName("check", c.def.ID), def); err != nil {
 		return err
 	}
 	if old != nil && !old.local {

@@ -21,19 +21,19 @@ func TestRegistrationsSurviveARestart(t *testing.T) {
 		registered(t, a, `{"Name":"web","Port":80,"Tags":["x"],"Checks":[{"TTL":"1m"},{"TCP":"127.0.0.1:1","Interval":"1000h","Header":{"Authorization":["secret"]}}]}`)
 		registered(t, a, `{"Name":"late","Check":{"TTL":"1m"}}`)
 		registered(t, a, `{"Name":"gone"}`)
-		if err := a.RegisterCheck(t.Context(), checkOf(t, `{"Name":"mem","TTL":"1h"}`)); err != nil {
+		if err := a.RegisterCheck(t.Context(), configuration{}, checkOf(t, `{"Name":"mem","TTL":"1h"}`)); err != nil {
 			t.Fatal(err)
 		}
 		for _, id := range []string{"service:web:1", "service:late"} {
-			if err := a.UpdateTTL(t.Context(), id, Passing, "alive"); err != nil {
+			if err := a.UpdateTTL(t.Context(), configuration{}, id, Passing, "alive"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := a.DeregisterService(t.Context(), "gone"); err != nil {
+		if err := a.DeregisterService(t.Context(), configuration{}, "gone"); err != nil {
 			t.Fatal(err)
 		}
 		pass(30 * time.Second)
-		if err := a.UpdateTTL(t.Context(), "service:web:1", Passing, "alive"); err != nil {
+		if err := a.UpdateTTL(t.Context(), configuration{}, "service:web:1", Passing, "alive"); err != nil {
 			t.Fatal(err)
 		}
 		stop()
@@ -92,7 +92,7 @@ func TestNothingIsAcknowledgedThatIsNotKept(t *testing.T) {
 	o := options(t, d, "node-01")
 	a := build(t, o)
 	o.Store.(*shelf).bad = true
-	err := a.RegisterService(t.Context(), serviceOf(t, `{"Name":"web"}`), false)
+	err := a.RegisterService(t.Context(), configuration{}, serviceOf(t, `{"Name":"web"}`), false)
 	if fault.From(err).Kind != fault.Unavailable || d.service("node-01", "web") != nil {
 		t.Errorf("%v", err)
 	}
@@ -113,7 +113,7 @@ func TestSignsOfLifeCountUnkept(t *testing.T) {
 		registered(t, a, `{"Name":"web","Check":{"TTL":"1h"}}`)
 		o.Store.(*shelf).bad = true
 		for _, status := range []string{Passing, Critical} {
-			if err := a.UpdateTTL(t.Context(), "service:web", status, ""); fault.From(err).Kind != fault.Unavailable {
+			if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", status, ""); fault.From(err).Kind != fault.Unavailable {
 				t.Errorf("%v", err)
 			}
 			synctest.Wait()
@@ -130,7 +130,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	o := options(t, openDirectory(t), "node-01")
 	a := build(t, o)
 	registered(t, a, `{"Name":"web","Check":{"TTL":"1h"}}`)
-	if err := a.UpdateTTL(t.Context(), "service:web", Passing, "x"); err != nil {
+	if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Passing, "x"); err != nil {
 		t.Fatal(err)
 	}
 	names := o.Store.(*shelf).names()
@@ -142,7 +142,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 			t.Errorf("the name of a document tells what it holds: %s", n)
 		}
 	}
-	if err := a.DeregisterService(t.Context(), "web"); err != nil {
+	if err := a.DeregisterService(t.Context(), configuration{}, "web"); err != nil {
 		t.Fatal(err)
 	}
 	if names := o.Store.(*shelf).names(); !slices.Equal(names, []string{"agent-index"}) {

@@ -1,12 +1,14 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -18,12 +20,13 @@ const syncTimeout = 10 * time.Second
 // other checks are removed. The service is in the catalog when RegisterService returns. If the
 // catalog is unreachable, anti-entropy syncs the service later. A check inherits the status of an
 // existing check with the same ID.
-func (a *Agent) RegisterService(ctx context.Context, def ServiceDefinition, replaceChecks bool) error {
+func (a *Agent) RegisterService(ctx context.Context, by Requester, def ServiceDefinition, replaceChecks bool) error {
+	def.Token = cmp.Or(def.Token, by.Token())
 	s, checks, err := a.service(def, false)
 	if err != nil {
 		return err
 	}
-	if err := a.addService(def, s, checks, false, replaceChecks); err != nil {
+	if err := a.addService(by, def, s, checks, false, replaceChecks); err != nil {
 		return err
 	}
 	a.syncNow(ctx)
@@ -31,14 +34,20 @@ func (a *Agent) RegisterService(ctx context.Context, def ServiceDefinition, repl
 }
 
 // addService adds a validated definition.
-func (a *Agent) addService(def ServiceDefinition, s *catalog.Service, checks []*CheckDefinition, local, replaceChecks bool) error {
+func (a *Agent) addService(by Requester, def ServiceDefinition, s *catalog.Service, checks []*CheckDefinition, local, replaceChecks bool) error {
 	def.ID, def.Check, def.Checks = s.ID, nil, nil
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if s.ID == ConsulService {
 		return invalid("Invalid service: the ID %q is reserved for Consul servers", s.ID)
 	}
+	if err := cmp.Or(by.MayWrite(policy.Service, s.Name), a.permitServiceLocked(by, s.ID)); err != nil {
+		return err
+	}
 	for _, c := range checks {
+		if err := a.permitCheckLocked(by, c.ID); err != nil {
+			return err
+		}
 		if existing, ok := a.mu.checks[c.ID]; ok && existing.c.ServiceID != s.ID {
 			return invalid("Invalid check: the ID %q is already used by a check of another service or of the node", c.ID)
 		}
@@ -100,9 +109,12 @@ func unknownCheck(id string) *Error {
 }
 
 // DeregisterService removes a service and its checks.
-func (a *Agent) DeregisterService(ctx context.Context, id string) error {
+func (a *Agent) DeregisterService(ctx context.Context, by Requester, id string) error {
 	a.mu.Lock()
-	err := a.dropServiceLocked(id)
+	err := a.permitServiceLocked(by, id)
+	if err == nil {
+		err = a.dropServiceLocked(id)
+	}
 	a.mu.Unlock()
 	if err != nil {
 		return err
@@ -112,7 +124,8 @@ func (a *Agent) DeregisterService(ctx context.Context, id string) error {
 }
 
 func (a *Agent) dropServiceLocked(id string) error {
-	if _, ok := a.mu.services[id]; !ok {
+	s, ok := a.mu.services[id]
+	if !ok {
 		return unknownService(id)
 	}
 	if err := a.forgetService(id); err != nil {
@@ -126,22 +139,22 @@ func (a *Agent) dropServiceLocked(id string) error {
 		}
 	}
 	delete(a.mu.services, id)
-	a.mu.goneServices[id] = true
+	a.mu.goneServices[id] = a.credentialOf(s.def.Token, s.local, false)
 	a.changedLocked()
 	return nil
 }
 
 // RegisterCheck adds or replaces a check. The check inherits the status of an existing check with
 // the same ID, even if the type differs.
-func (a *Agent) RegisterCheck(ctx context.Context, def CheckDefinition) error {
-	if err := a.registerCheck(def, false); err != nil {
+func (a *Agent) RegisterCheck(ctx context.Context, by Requester, def CheckDefinition) error {
+	if err := a.registerCheck(by, def, false); err != nil {
 		return err
 	}
 	a.syncNow(ctx)
 	return nil
 }
 
-func (a *Agent) registerCheck(def CheckDefinition, local bool) error {
+func (a *Agent) registerCheck(by Requester, def CheckDefinition, local bool) error {
 	def.ID = def.id()
 	if def.Name == "" {
 		return invalid("Missing check name")
@@ -159,6 +172,13 @@ func (a *Agent) registerCheck(def CheckDefinition, local bool) error {
 	defer a.mu.Unlock()
 	if def.ServiceID != "" && a.mu.services[def.ServiceID] == nil {
 		return &Error{Kind: fault.NotFound, Text: fmt.Sprintf("ServiceID %q does not exist", def.ServiceID), Hint: "register the service first"}
+	}
+	if err := cmp.Or(a.permitOwnerLocked(by, def.ServiceID), a.permitCheckLocked(by, def.ID)); err != nil {
+		return err
+	}
+	def.Token = cmp.Or(def.Token, by.Token())
+	if s := a.mu.services[def.ServiceID]; s != nil && local {
+		def.Token = cmp.Or(def.Token, s.def.Token)
 	}
 	if err := a.addCheckLocked(&def, local); err != nil {
 		return err
@@ -217,13 +237,16 @@ func (a *Agent) newCheck(def *CheckDefinition, local bool) *check {
 }
 
 // DeregisterCheck removes a check.
-func (a *Agent) DeregisterCheck(ctx context.Context, id string) error {
+func (a *Agent) DeregisterCheck(ctx context.Context, by Requester, id string) error {
 	a.mu.Lock()
 	if _, ok := a.mu.checks[id]; !ok {
 		a.mu.Unlock()
 		return unknownCheck(id)
 	}
-	err := a.dropCheckLocked(id)
+	err := a.permitCheckLocked(by, id)
+	if err == nil {
+		err = a.dropCheckLocked(id)
+	}
 	if err == nil {
 		a.changedLocked()
 	}
@@ -240,39 +263,47 @@ func (a *Agent) dropCheckLocked(id string) error {
 		return err
 	}
 	a.stopLocked(a.mu.checks[id])
+	a.mu.goneChecks[id] = a.checkCredential(a.mu.checks[id])
 	delete(a.mu.checks, id)
-	a.mu.goneChecks[id] = true
 	return nil
 }
 
 // ServiceMaintenance enables or disables maintenance mode for a service. An empty reason is
 // replaced by Consul's default text.
-func (a *Agent) ServiceMaintenance(ctx context.Context, id string, on bool, reason string) error {
+func (a *Agent) ServiceMaintenance(ctx context.Context, by Requester, id string, on bool, reason string) error {
 	if reason == "" {
 		reason = "Maintenance mode is enabled for this service, but no reason was provided. This is a default message."
 	}
-	a.mu.Lock()
-	defer a.syncNow(ctx)
-	defer a.mu.Unlock()
-	if a.mu.services[id] == nil {
-		return unknownService(id)
-	}
-	return a.maintainLocked(&CheckDefinition{ID: ServiceMaintenanceID + id, Name: maintenanceService, ServiceID: id, Notes: reason}, on)
+	return a.maintain(ctx, by, &CheckDefinition{ID: ServiceMaintenanceID + id, Name: maintenanceService, ServiceID: id, Notes: reason}, on)
 }
 
 // NodeMaintenance enables or disables maintenance mode for the node.
-func (a *Agent) NodeMaintenance(ctx context.Context, on bool, reason string) error {
+func (a *Agent) NodeMaintenance(ctx context.Context, by Requester, on bool, reason string) error {
 	if reason == "" {
 		reason = "Maintenance mode is enabled for this node, but no reason was provided. This is a default message."
 	}
+	return a.maintain(ctx, by, &CheckDefinition{ID: NodeMaintenanceID, Name: maintenanceNode, Notes: reason}, on)
+}
+
+func (a *Agent) maintain(ctx context.Context, by Requester, def *CheckDefinition, on bool) error {
+	def.Token = by.Token()
 	a.mu.Lock()
-	defer a.syncNow(ctx)
-	defer a.mu.Unlock()
-	return a.maintainLocked(&CheckDefinition{ID: NodeMaintenanceID, Name: maintenanceNode, Notes: reason}, on)
+	err := a.maintainLocked(by, def, on)
+	a.mu.Unlock()
+	if err == nil {
+		a.syncNow(ctx)
+	}
+	return err
 }
 
 // maintainLocked adds or removes a maintenance check, which is always critical and has no probe.
-func (a *Agent) maintainLocked(def *CheckDefinition, on bool) error {
+func (a *Agent) maintainLocked(by Requester, def *CheckDefinition, on bool) error {
+	if def.ID != NodeMaintenanceID && a.mu.services[def.ServiceID] == nil {
+		return unknownService(def.ServiceID)
+	}
+	if err := a.permitOwnerLocked(by, def.ServiceID); err != nil {
+		return err
+	}
 	_, existing := a.mu.checks[def.ID]
 	if existing == on {
 		return nil
@@ -290,14 +321,14 @@ func (a *Agent) configure(services []ServiceDefinition, checks []CheckDefinition
 	for _, def := range services {
 		s, list, err := a.service(def, true)
 		if err == nil {
-			err = a.addService(def, s, list, true, false) // Reload has already removed checks that are no longer defined
+			err = a.addService(configuration{}, def, s, list, true, false) // Reload has already removed checks that are no longer defined
 		}
 		if err != nil {
 			return fmt.Errorf("service %q in the configuration: %w", def.Name, err)
 		}
 	}
 	for _, def := range checks {
-		if err := a.registerCheck(def, true); err != nil {
+		if err := a.registerCheck(configuration{}, def, true); err != nil {
 			return fmt.Errorf("check %q in the configuration: %w", def.Name, err)
 		}
 	}

@@ -80,7 +80,7 @@ func TestShorterTTLHoldsAfterARestart(t *testing.T) {
 			return build(t, o)
 		}
 		live := func(a *Agent) {
-			if err := a.UpdateTTL(t.Context(), "alive", Passing, ""); err != nil {
+			if err := a.UpdateTTL(t.Context(), configuration{}, "alive", Passing, ""); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -171,7 +171,7 @@ func TestAnotherKindOfCheckKeepsWhatIsKnown(t *testing.T) {
 		stop := start(t, a)
 		defer stop()
 		registered(t, a, `{"Name":"web","Check":{"TTL":"10s"}}`)
-		if err := a.UpdateTTL(t.Context(), "service:web", Passing, "fine"); err != nil {
+		if err := a.UpdateTTL(t.Context(), configuration{}, "service:web", Passing, "fine"); err != nil {
 			t.Fatal(err)
 		}
 		registered(t, a, `{"Name":"web","Check":{"TCP":"127.0.0.1:1","Interval":"1000h"}}`)
@@ -248,10 +248,10 @@ func TestMaintenanceOfAServiceOfTheConfiguration(t *testing.T) {
 	services := []ServiceDefinition{serviceOf(t, `{"Name":"web","Port":80,"Check":{"CheckID":"own","TTL":"1h"}}`)}
 	o.Services = services
 	a := build(t, o)
-	if err := a.ServiceMaintenance(t.Context(), "web", true, "disk"); err != nil {
+	if err := a.ServiceMaintenance(t.Context(), configuration{}, "web", true, "disk"); err != nil {
 		t.Fatal(err)
 	}
-	if err := a.RegisterCheck(t.Context(), checkOf(t, `{"Name":"extra","ServiceID":"web","TTL":"1h"}`)); err != nil {
+	if err := a.RegisterCheck(t.Context(), configuration{}, checkOf(t, `{"Name":"extra","ServiceID":"web","TTL":"1h"}`)); err != nil {
 		t.Fatal(err)
 	}
 	all := []string{"_service_maintenance:web", "extra", "own"}
@@ -282,7 +282,7 @@ func TestMaintenanceOfAServiceOfTheConfiguration(t *testing.T) {
 	o.Services = services
 	a = build(t, o)
 	expect("with the file again", all)
-	if err := a.ServiceMaintenance(t.Context(), "web", false, ""); err != nil {
+	if err := a.ServiceMaintenance(t.Context(), configuration{}, "web", false, ""); err != nil {
 		t.Fatal(err)
 	}
 	a = build(t, o)
@@ -299,7 +299,7 @@ func TestNoServiceIsSeenWithoutItsChecks(t *testing.T) {
 		o.Services = append(o.Services, serviceOf(t, `{"Name":"`+name+`","Checks":[{"TTL":"1h"},{"TTL":"1h"}]}`))
 	}
 	a := build(t, o)
-	if err := a.NodeMaintenance(t.Context(), true, "x"); err != nil {
+	if err := a.NodeMaintenance(t.Context(), configuration{}, true, "x"); err != nil {
 		t.Fatal(err)
 	}
 	if len(d.writes) < 3 {

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -27,6 +29,9 @@ type unit struct {
 	op      catalog.Op
 	written func() // called under mu after a successful write
 	follows bool   // must be in the same proposal as the previous unit
+	as      credential
+	// fallback is tried if as is denied. It lets a service leave the catalog with its own token.
+	fallback credential
 }
 
 // syncLoop runs the anti-entropy loop. It writes changes immediately, runs a full sync
@@ -38,6 +43,7 @@ func (a *Agent) syncLoop(ctx context.Context) {
 	defer late.Stop()
 	failed := 0 // consecutive failures
 	var failures failureLog
+	tokens := a.o.Tokens.Changed()
 	for {
 		var err error
 		fullSync := false
@@ -54,6 +60,10 @@ func (a *Agent) syncLoop(ctx context.Context) {
 				d := a.o.SyncInterval * time.Duration(intervalScale(len(a.Members())))
 				full.Reset(d + a.stagger(d/16))
 			}
+		case <-tokens:
+			tokens, failed = a.o.Tokens.Changed(), 0
+			full.Reset(0)
+			continue
 		case <-a.kick:
 			err = a.syncChanges(ctx)
 		case <-late.C:
@@ -63,12 +73,15 @@ func (a *Agent) syncLoop(ctx context.Context) {
 			failures.report(a.o.Log, err, fullSync, "the catalog does not know this agent's current state because the sync failed; retrying", "the catalog is in sync with this agent again")
 		}
 		if err != nil && ctx.Err() == nil {
-			d := wait.Backoff{First: syncSoon, Limit: syncRetry}.Delay(failed)
-			full.Reset(d + a.stagger(d))
-			failed++
-		} else {
-			failed = 0
+			if fullSync || failed == 0 { // frequent changes must not postpone the full sync
+				d := wait.Backoff{First: syncSoon, Limit: syncRetry}.Delay(failed)
+				full.Reset(d + a.stagger(d))
+				failed++
+			}
+			late.Stop() // the full sync also writes deferred output
+			continue
 		}
+		failed = 0
 		late.Reset(a.nextDeferred())
 	}
 }
@@ -143,11 +156,11 @@ func (a *Agent) units() []unit {
 	node := a.o.Node.Name
 	for _, id := range sortedKeys(a.mu.goneServices) {
 		units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceDelete, Service: &catalog.Service{Node: node, ID: id}},
-			written: func() { delete(a.mu.goneServices, id) }})
+			fallback: a.mu.goneServices[id], written: func() { delete(a.mu.goneServices, id) }})
 	}
 	for _, id := range sortedKeys(a.mu.goneChecks) {
 		units = append(units, unit{what: "check " + id, op: catalog.Op{Verb: catalog.CheckDelete, Check: &catalog.Check{Node: node, ID: id}},
-			written: func() { delete(a.mu.goneChecks, id) }})
+			fallback: a.mu.goneChecks[id], written: func() { delete(a.mu.goneChecks, id) }})
 	}
 	now := a.o.Now()
 	late := map[string][]unit{} // checks by service
@@ -161,7 +174,8 @@ func (a *Agent) units() []unit {
 		first := len(units)
 		if s := a.mu.services[id]; !s.synced {
 			copied := s.s
-			units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceSet, Service: &copied}, written: func() { s.synced, s.tagsChanged = true, false }})
+			units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceSet, Service: &copied},
+				as: a.credentialOf(s.def.Token, s.local, false), written: func() { s.synced, s.tagsChanged = true, false }})
 		}
 		units = append(units, late[id]...)
 		for i := first + 1; i < len(units); i++ {
@@ -174,7 +188,7 @@ func (a *Agent) units() []unit {
 // checkUnit returns the unit that writes the current state of a check.
 func (a *Agent) checkUnit(c *check) unit {
 	copied, rev := c.c, c.rev
-	return unit{what: "check " + c.def.ID, op: catalog.Op{Verb: catalog.CheckSet, Check: &copied}, written: func() {
+	return unit{what: "check " + c.def.ID, op: catalog.Op{Verb: catalog.CheckSet, Check: &copied}, as: a.checkCredential(c), written: func() {
 		c.synced = c.rev == rev || sameCheck(&c.c, &copied, true)
 		c.deferUntil = time.Time{}
 		if c.synced && c.c.Output != copied.Output { // the output changed while the write was in flight
@@ -183,95 +197,123 @@ func (a *Agent) checkUnit(c *check) unit {
 	}}
 }
 
-// nextBatch returns the number of units in the next proposal. The result may exceed syncBatch,
-// because a service and its checks are never split across proposals.
+// nextBatch returns the number of units in the next proposal, which all have the same credential.
+// The result may exceed syncBatch, because a service and its checks are not split across proposals
+// unless their credentials differ.
 func nextBatch(units []unit) int {
-	n := min(syncBatch, len(units))
-	for n < len(units) && units[n].follows {
+	n := 1
+	for n < len(units) && units[n].as == units[0].as && (n < syncBatch || units[n].follows) {
 		n++
 	}
 	return n
 }
 
 // write proposes units. The node is registered first, in case it was removed from the catalog. If
-// the catalog rejects a unit, the remaining units are still written. If node is set, the node is
-// written even when there are no units.
+// the catalog rejects or denies a unit, the remaining units are still written. If node is set, the
+// node is written even when there are no units.
 func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
-	if len(units) == 0 && node {
-		return a.propose(ctx, nil)
-	}
 	var first error
+	if node && (len(units) == 0 || units[0].as.token) { // only the agent's identity updates the node
+		if first = a.propose(ctx, nil); !continues(first) {
+			return first
+		}
+	}
 	for len(units) > 0 {
 		n := nextBatch(units)
 		batch := units[:n]
 		units = units[n:]
 		err := a.propose(ctx, batch)
-		if refused, ok := err.(*rejectedError); ok && len(batch) > 1 && !refused.node {
-			err = a.writeEach(ctx, batch)
+		if refused, ok := err.(*rejectedError); ok && !refused.node && (len(batch) > 1 || refused.denied && batch[0].fallback.token) {
+			err = a.writeEach(ctx, batch, refused.denied)
 		}
-		if _, ok := err.(*rejectedError); err != nil && !ok {
+		if !continues(err) {
 			return err
 		}
-		if first == nil {
-			first = err
-		}
+		first = cmp.Or(first, err)
 	}
 	return first
 }
 
-// writeEach proposes each unit of a rejected batch separately.
-func (a *Agent) writeEach(ctx context.Context, batch []unit) error {
+// continues reports whether other units can still be written after a proposal has returned err.
+func continues(err error) bool {
+	_, rejected := err.(*rejectedError)
+	return err == nil || rejected
+}
+
+// writeEach proposes each unit of a rejected batch separately. If the batch was denied, a service
+// stays together with its checks.
+func (a *Agent) writeEach(ctx context.Context, batch []unit, denied bool) error {
 	var first error
-	for _, u := range batch {
-		err := a.propose(ctx, []unit{u})
-		if _, ok := err.(*rejectedError); err != nil && !ok {
+	for len(batch) > 0 {
+		n := 1
+		for denied && n < len(batch) && batch[n].follows {
+			n++
+		}
+		err := a.propose(ctx, batch[:n])
+		if refused, ok := err.(*rejectedError); ok && refused.denied && batch[0].fallback.token {
+			u := batch[0]
+			if u.as = u.fallback; a.propose(ctx, []unit{u}) == nil {
+				err = nil
+			}
+		}
+		if !continues(err) {
 			return err
 		}
-		if first == nil {
-			first = err
-		}
+		first, batch = cmp.Or(first, err), batch[n:]
 	}
 	return first
 }
 
 // rejectedError is the error returned when the catalog rejects a batch.
 type rejectedError struct {
-	what string // the rejected service, check or node
-	text string // the catalog's reason
-	node bool   // the node itself was rejected, so its services need not be tried
+	what   string // the rejected service, check or node
+	text   string // the catalog's reason
+	node   bool   // the node itself was rejected, so its services need not be tried
+	denied bool   // the credential lacks a permission, or its token is unknown
 }
 
 func (r *rejectedError) Error() string {
 	return fmt.Sprintf("the catalog rejected %s: %s", r.what, r.text)
 }
 
+// propose writes a batch whose units all have the same credential. The first operation is normally
+// the node. A token needs no permission on the node as long as the node is registered.
 func (a *Agent) propose(ctx context.Context, batch []unit) error {
 	node := a.o.Node
+	var as credential
+	if len(batch) > 0 {
+		as = batch[0].as
+	}
 	ops := make([]catalog.Op, 0, len(batch)+1)
-	ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node})
+	if !as.token || batch[0].op.Verb.Grows() {
+		ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node, SkipNodeUpdate: as.token && !a.nodeRejected})
+	}
+	skipped := len(ops)
 	for _, u := range batch {
 		ops = append(ops, u.op)
 	}
-	outcome, err := a.o.Directory.Discover(ctx, a.o.Who, ops)
-	if err != nil {
-		return err
+	outcome, err := a.o.Directory.Discover(ctx, a.principal(as), ops)
+	if err == nil && len(outcome.Failures) > 0 && outcome.Failures[0].Op < skipped && len(a.o.FormerIDs) > 0 {
+		if err = a.changeID(ctx); err == nil {
+			outcome, err = a.o.Directory.Discover(ctx, a.principal(as), ops)
+		}
 	}
-	if len(outcome.Failures) > 0 && outcome.Failures[0].Op == 0 && len(a.o.FormerIDs) > 0 {
-		if err := a.changeID(ctx); err != nil {
-			return err
-		}
-		if outcome, err = a.o.Directory.Discover(ctx, a.o.Who, ops); err != nil {
-			return err
-		}
+	if err != nil && len(batch) > 0 {
+		return a.denied(err, batch[0].what, as)
+	}
+	if err != nil {
+		return a.denied(err, "node "+node.Name, as)
 	}
 	if len(outcome.Failures) > 0 {
 		f := outcome.Failures[0]
-		r := &rejectedError{what: "node " + node.Name, text: f.What, node: f.Op == 0}
-		if f.Op > 0 && f.Op <= len(batch) {
-			r.what = batch[f.Op-1].what
+		r := &rejectedError{what: "node " + node.Name, text: f.What, node: f.Op < skipped}
+		if i := f.Op - skipped; i >= 0 && i < len(batch) {
+			r.what = batch[i].what
 		}
+		a.nodeRejected = a.nodeRejected || r.node
 		return r
 	}
+	a.nodeRejected = a.nodeRejected && skipped == 0
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, u := range batch {
@@ -308,29 +350,44 @@ func (a *Agent) syncFull(ctx context.Context) error {
 	return a.compareAndWrite(ctx)
 }
 
-func (a *Agent) compareAndWrite(ctx context.Context) error {
-	node, err := a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: a.o.Node.Name}})
+// readOwn queries this node with the agent's identity. If that identity is refused, the error is a
+// *rejectedError and the whole answer counts as hidden.
+func (a *Agent) readOwn(ctx context.Context, kind catalog.Kind) (core.Answer, error) {
+	found, err := a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: kind, Name: a.o.Node.Name}})
 	if err != nil {
-		return err
+		return core.Answer{Hidden: policy.Node}, a.denied(err, "a read of node "+a.o.Node.Name, credential{})
 	}
-	checks, err := a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNodeChecks, Name: a.o.Node.Name}})
-	if err != nil {
+	return found, nil
+}
+
+func (a *Agent) compareAndWrite(ctx context.Context) error {
+	node, refused := a.readOwn(ctx, catalog.QueryNode)
+	if !continues(refused) {
+		return refused
+	}
+	checks, err := a.readOwn(ctx, catalog.QueryNodeChecks)
+	if !continues(err) {
 		return err
 	}
 	a.mu.Lock()
 	left := a.mu.left
-	a.compareServicesLocked(node.Services)
-	a.compareChecksLocked(checks.Checks)
+	a.compareServicesLocked(node.Services, node.Hidden != policy.NoSpace)
+	a.compareChecksLocked(checks.Checks, checks.Hidden != policy.NoSpace)
 	a.mu.Unlock()
 	a.compared = true
 	if left {
 		return nil
 	}
 	wrong := len(node.Nodes) == 0 || !sameNode(&node.Nodes[0], &a.o.Node)
-	return a.write(ctx, a.units(), wrong)
+	if err := a.write(ctx, a.units(), wrong); err != nil {
+		return err
+	}
+	return refused
 }
 
-func (a *Agent) compareServicesLocked(existing []catalog.Service) {
+// compareServicesLocked finds the services that differ from the catalog. If partial is set, the
+// catalog may also have services that the agent may not read.
+func (a *Agent) compareServicesLocked(existing []catalog.Service, partial bool) {
 	seen := map[string]bool{}
 	for i := range existing {
 		remote := &existing[i]
@@ -349,22 +406,24 @@ func (a *Agent) compareServicesLocked(existing []catalog.Service) {
 			}
 			local.synced = sameService(&local.s, remote)
 		case remote.ID != ConsulService: // the leader manages the consul service
-			a.mu.goneServices[remote.ID] = true
+			if _, known := a.mu.goneServices[remote.ID]; !known {
+				a.mu.goneServices[remote.ID] = credential{}
+			}
 		}
 	}
 	for id, s := range a.mu.services {
-		if !seen[id] {
+		if !seen[id] && !(partial && s.s.EnableTagOverride) { // a blind write would replace the catalog's tags
 			s.synced = false
 		}
 	}
 	for id := range a.mu.goneServices {
-		if !seen[id] {
+		if !seen[id] && !partial {
 			delete(a.mu.goneServices, id)
 		}
 	}
 }
 
-func (a *Agent) compareChecksLocked(existing []catalog.Check) {
+func (a *Agent) compareChecksLocked(existing []catalog.Check, partial bool) {
 	seen := map[string]bool{}
 	for i := range existing {
 		remote := &existing[i]
@@ -372,7 +431,9 @@ func (a *Agent) compareChecksLocked(existing []catalog.Check) {
 		if local, ok := a.mu.checks[remote.ID]; ok {
 			local.synced = sameCheck(&local.c, remote, !local.deferUntil.IsZero())
 		} else if remote.ID != SerfHealth && remote.ServiceID != ConsulService {
-			a.mu.goneChecks[remote.ID] = true
+			if _, known := a.mu.goneChecks[remote.ID]; !known {
+				a.mu.goneChecks[remote.ID] = credential{}
+			}
 		}
 	}
 	for id, c := range a.mu.checks {
@@ -381,7 +442,7 @@ func (a *Agent) compareChecksLocked(existing []catalog.Check) {
 		}
 	}
 	for id := range a.mu.goneChecks {
-		if !seen[id] {
+		if !seen[id] && !partial {
 			delete(a.mu.goneChecks, id)
 		}
 	}

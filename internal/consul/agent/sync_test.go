@@ -64,14 +64,14 @@ func TestRegistrationsAreInTheCatalogAtOnce(t *testing.T) {
 	if c := d.check("node-01", "service:web2-1:2"); c == nil || !slices.Equal(c.ServiceTags, []string{"new"}) {
 		t.Errorf("a check that the new definition does not name: %+v", c)
 	}
-	if err := a.RegisterService(t.Context(), serviceOf(t, def), true); err != nil {
+	if err := a.RegisterService(t.Context(), configuration{}, serviceOf(t, def), true); err != nil {
 		t.Fatal(err)
 	}
 	if c := d.check("node-01", "service:web2-1:2"); c != nil || d.check("node-01", "mine") == nil {
 		t.Errorf("after replacing the checks: %+v", c)
 	}
 
-	if err := a.DeregisterService(t.Context(), "web2-1"); err != nil {
+	if err := a.DeregisterService(t.Context(), configuration{}, "web2-1"); err != nil {
 		t.Fatal(err)
 	}
 	if d.service("node-01", "web2-1") != nil || d.check("node-01", "mine") != nil || len(a.Services()) != 1 || len(a.Checks()) != 1 {
@@ -83,7 +83,7 @@ func TestACheckBelongsToOneService(t *testing.T) {
 	t.Parallel()
 	a := build(t, options(t, openDirectory(t), "node-01"))
 	registered(t, a, `{"Name":"one","Check":{"CheckID":"c","TTL":"1h"}}`)
-	if err := a.RegisterService(t.Context(), serviceOf(t, `{"Name":"two","Check":{"CheckID":"c","TTL":"1h"}}`), false); err == nil {
+	if err := a.RegisterService(t.Context(), configuration{}, serviceOf(t, `{"Name":"two","Check":{"CheckID":"c","TTL":"1h"}}`), false); err == nil {
 		t.Error("a second service took the check of the first")
 	}
 	if _, ok := a.Service("two"); ok {
@@ -327,7 +327,7 @@ func TestReload(t *testing.T) {
 	o.Checks = []CheckDefinition{checkOf(t, `{"Name":"gone too","TTL":"1h"}`)}
 	a := build(t, o)
 	registered(t, a, `{"Name":"dynamic"}`)
-	if err := a.UpdateTTL(t.Context(), "service:stays", Passing, "fine"); err != nil {
+	if err := a.UpdateTTL(t.Context(), configuration{}, "service:stays", Passing, "fine"); err != nil {
 		t.Fatal(err)
 	}
 	if err := a.Reload(t.Context(), []ServiceDefinition{{Name: "stays", Check: &CheckDefinition{TTL: -1}}}, nil); err == nil {

@@ -94,7 +94,10 @@ func (a *Agent) service(def ServiceDefinition, local bool) (*catalog.Service, []
 	seen := map[string]bool{}
 	for i := range given {
 		c := given[i]
-		c.ServiceID = def.ID
+		if c.Token != "" && c.Token != def.Token {
+			return nil, nil, invalid("Invalid check: a check in a service definition cannot have its own token; set the token of the service")
+		}
+		c.ServiceID, c.Token = def.ID, def.Token
 		c.ID = c.id()
 		if c.ID == "" {
 			c.ID = "service:" + def.ID
@@ -127,7 +130,7 @@ func prefixed(words string, err *Error) *Error {
 }
 
 func validateService(def ServiceDefinition) error {
-	if err := validateTenancy("service", def.Namespace, def.Partition, def.Token); err != nil {
+	if err := validateTenancy("service", def.Namespace, def.Partition); err != nil {
 		return err
 	}
 	switch {
@@ -168,14 +171,12 @@ func validateService(def ServiceDefinition) error {
 	return validateMeta(def.Meta)
 }
 
-func validateTenancy(what, namespace, partition, token string) error {
+func validateTenancy(what, namespace, partition string) error {
 	switch {
 	case namespace != "" && namespace != "default":
 		return invalid("Invalid %s: namespaces are a feature of Consul Enterprise; only \"default\" is supported", what)
 	case partition != "" && partition != "default":
 		return invalid("Invalid %s: partitions are a feature of Consul Enterprise; only \"default\" is supported", what)
-	case token != "":
-		return unsupported("Invalid %s: a token in the definition is not supported: this build has no Consul ACLs", what)
 	}
 	return nil
 }
@@ -266,7 +267,7 @@ func (c *CheckDefinition) kind() string {
 
 // check validates a definition whose ID and Name are set, and fills in its defaults.
 func (a *Agent) check(c *CheckDefinition, local bool) *Error {
-	if err := validateTenancy("check", c.Namespace, c.Partition, c.Token); err != nil {
+	if err := validateTenancy("check", c.Namespace, c.Partition); err != nil {
 		return err.(*Error)
 	}
 	if kind := c.unsupportedKind(); kind != "" {

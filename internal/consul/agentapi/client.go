@@ -40,6 +40,8 @@ type ClientOptions struct {
 	// Plain is true if Dial returns unencrypted connections. Plain is used only to improve error
 	// messages, because a TLS server closes plaintext connections without responding.
 	Plain bool
+	// AgentToken returns the ACL token for calls that the agent makes as the system. It may be nil.
+	AgentToken func() string
 	// Intn returns a random number in [0, n). It must be safe for concurrent use.
 	Intn  func(n int) int
 	Now   func() time.Time
@@ -95,11 +97,14 @@ func (c *Client) Close() {
 // Discover applies operations atomically on a server. A failed call that may have reached a server
 // is not retried and returns ErrUnknownOutcome.
 func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
-	if err := requireFullAccess(who); err != nil {
+	if err := requireForwardable(who); err != nil {
 		return catalog.Outcome{}, err
 	}
-	body, err := c.invoke(ctx, rpcRequest{path: pathDiscover, body: catalog.AppendOps(nil, ops), write: true})
+	body, err := c.invoke(ctx, rpcRequest{path: pathDiscover + "?" + queryDetails, who: who, body: catalog.AppendOps(nil, ops), write: true})
 	if err != nil {
+		if denied, ok := errors.AsType[*deniedOps](err); ok {
+			return denied.outcome, denied.fault
+		}
 		return catalog.Outcome{}, err
 	}
 	outcome, err := catalog.DecodeOutcome(body)
@@ -111,13 +116,13 @@ func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catal
 
 // Lookup queries the catalog or the KV store.
 func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (found core.Answer, err error) {
-	if err := requireFullAccess(who); err != nil {
+	if err := requireForwardable(who); err != nil {
 		return core.Answer{}, err
 	}
 	r.Wait = min(max(r.Wait, 0), maxWait)
 	until := c.o.Now().Add(r.Wait)
 	_, err = c.invoke(ctx, rpcRequest{
-		path: pathLookup, until: until,
+		path: pathLookup + "?" + queryDetails, who: who, until: until,
 		buildBody: func() ([]byte, time.Duration) { // a retried blocking query waits only for the remaining time
 			q := r
 			if r.Wait > 0 {
@@ -133,10 +138,10 @@ func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 // RenewSession renews a session. Renewal is idempotent, so the call is retried on another server
 // like a query.
 func (c *Client) RenewSession(ctx context.Context, who policy.Principal, id string) (s catalog.Session, err error) {
-	if err := requireFullAccess(who); err != nil {
+	if err := requireForwardable(who); err != nil {
 		return catalog.Session{}, err
 	}
-	_, err = c.invoke(ctx, rpcRequest{path: pathRenew, body: appendText(nil, id), decode: func(body []byte) error {
+	_, err = c.invoke(ctx, rpcRequest{path: pathRenew, who: who, body: appendText(nil, id), decode: func(body []byte) error {
 		a, err := catalog.DecodeAnswer(body)
 		if err != nil || len(a.Sessions) != 1 {
 			return ErrBadAnswer
@@ -149,7 +154,7 @@ func (c *Client) RenewSession(ctx context.Context, who policy.Principal, id stri
 
 // Servers returns the members of the cluster.
 func (c *Client) Servers(ctx context.Context, who policy.Principal) (servers []core.Server, err error) {
-	if err := requireFullAccess(who); err != nil {
+	if err := requireForwardable(who); err != nil {
 		return nil, err
 	}
 	_, err = c.invoke(ctx, rpcRequest{path: pathServers, decode: func(body []byte) (err error) {
@@ -184,19 +189,12 @@ func (c *Client) Free(ctx context.Context, address string) (bool, error) {
 	return false, err
 }
 
-// requireFullAccess returns an error unless the principal has full permissions, because servers
-// authorize only the agent and not its callers.
-func requireFullAccess(who policy.Principal) error {
-	if who.Kind() == policy.System || who.OpenWhenAuthOff() {
-		return nil
-	}
-	return ErrNotAllowed.WithHint("a client agent cannot forward the caller's identity; send the request to a server")
-}
-
 // rpcRequest describes one call and its retry policy.
 type rpcRequest struct {
 	path      string
+	who       policy.Principal // the zero value for calls that need no token
 	body      []byte
+	wait      time.Duration                            // how long the server may block, unless buildBody is set
 	buildBody func() (body []byte, wait time.Duration) // if not nil, builds the body for every attempt
 	until     time.Time                                // deadline of a blocking query
 	write     bool                                     // do not retry once a server may have received the call
@@ -291,7 +289,7 @@ func callerError(ctx context.Context, err error) error {
 
 // attempt calls one server. Every error is either a *failure or a fault returned by the server.
 func (c *Client) attempt(ctx context.Context, address string, q rpcRequest) ([]byte, error) {
-	body, wait := q.body, time.Duration(0)
+	body, wait := q.body, q.wait
 	if q.buildBody != nil {
 		body, wait = q.buildBody()
 	}
@@ -313,6 +311,7 @@ func (c *Client) attempt(ctx context.Context, address string, q rpcRequest) ([]b
 		r.Body, r.ContentLength = q.file, -1
 	}
 	r.Header.Set("Content-Type", contentType)
+	c.present(r.Header, q.who)
 	answer, err := c.exchange(r, q.receive)
 	if errors.Is(err, errUnknownCall) {
 		return nil, &failure{err: err, notStarted: true}
@@ -402,6 +401,12 @@ func (c *Client) exchange(r *http.Request, receive func(*bufio.Reader) error) ([
 func (c *Client) decodeResponse(q rpcRequest, answer []byte) ([]byte, error) {
 	r := reader{wire.Reader{B: answer}}
 	switch head := r.Byte(); {
+	case head == answerDenied:
+		denied, err := decodeDenied(r.B)
+		if err != nil {
+			return nil, &failure{err: ErrUnknownOutcome}
+		}
+		return nil, &failure{err: denied}
 	case r.Bad || head > answerRefused:
 		if q.write {
 			return nil, &failure{err: ErrUnknownOutcome}

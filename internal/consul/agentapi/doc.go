@@ -1,6 +1,6 @@
 // Package agentapi implements the RPC between client agents, which hold no replicated state, and
 // servers. The RPC covers catalog and KV queries and writes, session renewal, listing the servers,
-// and join requests from new servers.
+// ACL requests, resolving tokens, and join requests from new servers.
 //
 // Server handles connections that its caller has accepted and authenticated. Client calls one of
 // several servers over connections that its caller dials. Client and Server use HTTP/2 with
@@ -15,11 +15,12 @@
 //   - If a caller disconnects, the server cancels its query.
 //   - A write that may have reached a server is never retried, and fails with ErrUnknownOutcome. A
 //     query is retried on another server.
+//   - A call carries the caller's token. The server's ACL mode decides whether the token matters.
 //   - Errors are sent with their kind, reason and hint. The text of an internal error is not sent.
 //
 // # Lock order
 //
-// choice.mu and conns.mu are leaf locks.
+// choice.mu, conns.mu and Resolver.mu are leaf locks.
 package agentapi
 
 import "holdfast.dev/holdfast/internal/base/fault"

@@ -19,14 +19,14 @@ var errNoOperator = fault.New(fault.Unsupported, "only servers started with `hol
 
 // Operate sends a `consul operator` request to a server.
 func (c *Client) Operate(ctx context.Context, who policy.Principal, r autopilot.Request) (answer autopilot.Answer, err error) {
-	if err := requireFullAccess(who); err != nil {
+	if err := requireForwardable(who); err != nil {
 		return answer, err
 	}
 	body, err := json.Marshal(r)
 	if err != nil {
 		return answer, err
 	}
-	_, err = c.invoke(ctx, rpcRequest{path: pathOperate, body: body, write: !r.Verb.Reads(), decode: func(body []byte) (err error) {
+	_, err = c.invoke(ctx, rpcRequest{path: pathOperate, who: who, body: body, write: !r.Verb.Reads(), decode: func(body []byte) (err error) {
 		answer, err = decodeOperated(body)
 		return err
 	}})

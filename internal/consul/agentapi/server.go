@@ -62,7 +62,11 @@ type ServerOptions struct {
 	// Operator handles `consul operator` requests. If Operator is nil, all operator requests are
 	// rejected.
 	Operator Operator
-	Log      *slog.Logger
+	// ACL is this server's ACL mode, which applies to the calls of all agents. Unless ACL is
+	// policy.ACLOff, ACLs is required.
+	ACL  policy.ACLMode
+	ACLs ACLs
+	Log  *slog.Logger
 
 	MaxActive   int // concurrent calls across all connections; defaults to 1,024
 	MaxBlocking int // blocking queries across all connections; defaults to 16,384
@@ -90,9 +94,12 @@ func NewServer(o ServerOptions) *Server {
 
 type callerKey struct{}
 
-// caller holds the values shared by all calls on one connection.
+// caller describes the origin of a call. A connection's context holds a caller in which only who
+// and stopping are set, and callerOf completes it for each call.
 type caller struct {
-	who      policy.Principal
+	who      policy.Principal // subject to ACLs if they are enabled
+	conn     policy.Principal // of the connection, for calls that need no token
+	details  bool             // see queryDetails
 	stopping context.Context
 }
 
@@ -177,6 +184,7 @@ func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
 	for path, c := range map[string]call{
 		pathDiscover: s.discover, pathRenew: s.renew, pathServers: s.servers, pathJoin: s.join, pathLookup: s.lookup, pathOperate: s.operate,
+		pathIdentify: s.identify, pathACL: s.acl,
 	} {
 		mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, c) })
 	}
@@ -196,7 +204,7 @@ func (r refusal) Unwrap() error { return r.err }
 
 // serve performs the steps that are common to all calls.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
-	from, _ := r.Context().Value(callerKey{}).(caller)
+	from := s.callerOf(r)
 	if from.who.Kind() == policy.Nobody {
 		s.answer(w, nil, refusal{ErrUnauthenticated})
 		return
@@ -293,13 +301,15 @@ func (s *Server) answer(w http.ResponseWriter, result []byte, err error) {
 	head := []byte{answerDone}
 	var unstarted refusal
 	switch {
+	case len(result) > 0 && err != nil && fault.From(err).Kind == fault.Denied:
+		head = appendFault([]byte{answerDenied}, err)
 	case errors.As(err, &unstarted):
-		head = appendFault([]byte{answerRefused}, unstarted.err)
+		head, result = appendFault([]byte{answerRefused}, unstarted.err), nil
 	case err != nil:
 		if fault.From(err).Kind == fault.Internal {
 			s.o.Log.Error("agent RPC failed", "error", err)
 		}
-		head = appendFault([]byte{answerFault}, err)
+		head, result = appendFault([]byte{answerFault}, err), nil
 	}
 	w.Header().Set("Content-Type", contentType)
 	w.Header().Set("Content-Length", strconv.Itoa(len(head)+len(result)))
@@ -321,7 +331,7 @@ func (s *Server) discover(ctx context.Context, from caller, body []byte) (result
 	}
 	err = s.work(ctx, func(ctx context.Context) error {
 		outcome, err := s.o.Directory.Discover(ctx, from.who, ops)
-		if err == nil {
+		if err == nil || from.details && len(outcome.Failures) > 0 {
 			result = catalog.AppendOutcome(nil, &outcome)
 		}
 		return err
@@ -336,6 +346,9 @@ func (s *Server) lookup(ctx context.Context, from caller, body []byte) (result [
 	}
 	look := func(ctx context.Context) error {
 		found, err := s.o.Directory.Lookup(ctx, from.who, q)
+		if !from.details {
+			found.Filtered, found.Hidden = false, policy.NoSpace
+		}
 		if err == nil {
 			result = appendFound(nil, &found)
 		}
@@ -345,16 +358,21 @@ func (s *Server) lookup(ctx context.Context, from caller, body []byte) (result [
 		err = s.work(ctx, look)
 		return result, err
 	}
+	err = s.block(ctx, from, q.Wait, look)
+	return result, err
+}
+
+// block calls f, which may wait for the given time, while holding a token of s.blocking.
+func (s *Server) block(ctx context.Context, from caller, wait time.Duration, f func(context.Context) error) error {
 	release, err := s.begin(s.blocking, "are waiting in blocking queries")
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer release()
-	ctx, cancel := context.WithTimeout(ctx, q.Wait+callTime)
+	ctx, cancel := context.WithTimeout(ctx, wait+callTime)
 	defer cancel()
 	defer context.AfterFunc(from.stopping, cancel)()
-	err = look(ctx)
-	return result, err
+	return f(ctx)
 }
 
 func (s *Server) renew(ctx context.Context, from caller, body []byte) (result []byte, err error) {
@@ -378,7 +396,7 @@ func (s *Server) servers(ctx context.Context, from caller, body []byte) (result 
 		return nil, refusal{ErrMalformed}
 	}
 	err = s.work(ctx, func(ctx context.Context) error {
-		servers, err := s.o.Directory.Servers(ctx, from.who)
+		servers, err := s.o.Directory.Servers(ctx, from.conn)
 		if err == nil {
 			result = appendServers(nil, servers)
 		}
@@ -396,7 +414,7 @@ func (s *Server) join(ctx context.Context, from caller, body []byte) (result []b
 		return nil, refusal{ErrNoJoin}
 	}
 	err = s.work(ctx, func(ctx context.Context) error {
-		answer, err := s.o.Join(ctx, from.who, j)
+		answer, err := s.o.Join(ctx, from.conn, j)
 		if err == nil {
 			result = appendJoinAnswer(nil, &answer)
 		}

@@ -31,12 +31,12 @@ var (
 
 // SaveSnapshot streams a snapshot from a server to the writer that begin returns.
 func (c *Client) SaveSnapshot(ctx context.Context, who policy.Principal, stale bool, begin func(index uint64) io.Writer) error {
-	if err := requireFullAccess(who); err != nil {
+	if err := requireForwardable(who); err != nil {
 		return err
 	}
 	begun := false
 	_, err := c.invoke(ctx, rpcRequest{
-		path: pathSave, body: []byte{flagByte(stale)}, nonRetryable: func() bool { return begun },
+		path: pathSave, who: who, body: []byte{flagByte(stale)}, nonRetryable: func() bool { return begun },
 		receive: func(b *bufio.Reader) error {
 			index, err := binary.ReadUvarint(b)
 			if err != nil {
@@ -52,18 +52,18 @@ func (c *Client) SaveSnapshot(ctx context.Context, who policy.Principal, stale b
 
 // RestoreSnapshot uploads a snapshot to a server, which replaces the Consul state with it.
 func (c *Client) RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (skipped string, err error) {
-	if err := requireFullAccess(who); err != nil {
+	if err := requireForwardable(who); err != nil {
 		return "", err
 	}
 	f := &sentFile{ReadCloser: file}
 	defer f.Close()
-	body, err := c.invoke(ctx, rpcRequest{path: pathRestore, file: f, nonRetryable: f.begun.Load, write: true})
+	body, err := c.invoke(ctx, rpcRequest{path: pathRestore, who: who, file: f, nonRetryable: f.begun.Load, write: true})
 	return string(body), err
 }
 
 // admitStream admits a call with a streamed request or response.
 func (s *Server) admitStream(r *http.Request) (from caller, release func(), err error) {
-	from, _ = r.Context().Value(callerKey{}).(caller)
+	from = s.callerOf(r)
 	switch {
 	case from.who.Kind() == policy.Nobody:
 		return from, nil, refusal{ErrUnauthenticated}

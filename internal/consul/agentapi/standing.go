@@ -20,7 +20,7 @@ const (
 
 func (s *Server) standing(ctx context.Context, from caller, body []byte) (result []byte, err error) {
 	err = s.work(ctx, func(context.Context) (err error) {
-		result, err = s.o.Standing(from.who, body)
+		result, err = s.o.Standing(from.conn, body)
 		return err
 	})
 	return result, err

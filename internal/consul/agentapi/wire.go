@@ -30,6 +30,7 @@ const (
 	answerDone    = 0 // the call's result follows
 	answerFault   = 1 // a fault follows; a write may have happened
 	answerRefused = 2 // a fault follows; the server did not start processing the call
+	answerDenied  = 3 // a fault follows, and then an outcome that lists the denied operations
 )
 
 // Message size limits.
@@ -133,15 +134,16 @@ func decodeLookup(b []byte) (core.LookupRequest, error) {
 }
 
 func appendFound(b []byte, f *core.Answer) []byte {
-	b = append(b, flagByte(f.KnownLeader))
+	b = append(b, foundFlags(f))
 	b = binary.AppendUvarint(b, uint64(max(f.LastContact, 0)))
 	return catalog.AppendAnswer(b, &f.Answer)
 }
 
 func decodeFound(b []byte) (core.Answer, error) {
 	r := reader{wire.Reader{B: b}}
-	f := core.Answer{KnownLeader: r.flag(), LastContact: r.duration()}
-	if r.Bad {
+	var f core.Answer
+	valid := setFoundFlags(&f, r.Byte())
+	if f.LastContact = r.duration(); r.Bad || !valid {
 		return core.Answer{}, ErrBadAnswer
 	}
 	var err error
@@ -227,4 +229,15 @@ func decodeFault(b []byte) (*fault.Error, error) {
 		return nil, ErrBadAnswer
 	}
 	return f, nil
+}
+
+// decodeDenied decodes the body of an answerDenied response.
+func decodeDenied(b []byte) (*deniedOps, error) {
+	r := reader{wire.Reader{B: b}}
+	f := &fault.Error{Kind: fault.Kind(r.Byte()), Reason: r.text(), Hint: r.text()}
+	if r.Bad || f.Kind != fault.Denied || f.Reason == "" {
+		return nil, ErrBadAnswer
+	}
+	outcome, err := catalog.DecodeOutcome(r.B)
+	return &deniedOps{f, outcome}, err
 }

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // agentMetrics returns this agent's metrics in JSON or Prometheus format.
@@ -98,6 +99,9 @@ func (c *call) agentMembers() error {
 	}
 	out := []member{}
 	for _, m := range c.api.o.Agent.Members() {
+		if !c.shows(policy.Node, m.Name) {
+			continue
+		}
 		if wan {
 			if !c.api.o.Server || m.Tags["role"] != "consul" {
 				continue
@@ -177,6 +181,14 @@ func (c *call) agentReload() error {
 	return c.done()
 }
 
+// change applies a change to the agent's services or checks, and writes the response.
+func (c *call) change(apply func() error) error {
+	if err := c.confirmed(apply); err != nil {
+		return err
+	}
+	return c.done()
+}
+
 // enabled parses ?enable, which the maintenance endpoints require.
 func (c *call) enabled() (bool, error) {
 	v := c.query.Get("enable")
@@ -195,10 +207,7 @@ func (c *call) agentMaintenance() error {
 	if err != nil {
 		return err
 	}
-	if err := c.api.o.Agent.NodeMaintenance(c.r.Context(), on, c.query.Get("reason")); err != nil {
-		return err
-	}
-	return c.done()
+	return c.change(func() error { return c.api.o.Agent.NodeMaintenance(c.r.Context(), c, on, c.query.Get("reason")) })
 }
 
 func (c *call) agentServiceMaintenance() error {
@@ -209,10 +218,9 @@ func (c *call) agentServiceMaintenance() error {
 	if err != nil {
 		return err
 	}
-	if err := c.api.o.Agent.ServiceMaintenance(c.r.Context(), c.name, on, c.query.Get("reason")); err != nil {
-		return err
-	}
-	return c.done()
+	return c.change(func() error {
+		return c.api.o.Agent.ServiceMaintenance(c.r.Context(), c, c.name, on, c.query.Get("reason"))
+	})
 }
 
 func (c *call) agentServices() error {
@@ -222,6 +230,9 @@ func (c *call) agentServices() error {
 	}
 	out := map[string]agentService{}
 	for _, s := range c.api.o.Agent.Services() {
+		if !c.shows(policy.Service, s.Name) {
+			continue
+		}
 		w := c.api.wireOwnService(&s.Service)
 		ok, err := f.matches(w)
 		if err != nil {
@@ -257,15 +268,17 @@ func (c *call) agentService() error {
 		if !ok {
 			return refuse(http.StatusNotFound, "unknown service ID: %s", c.name)
 		}
+		if err := c.require(policy.Read, policy.Service, s.Name); err != nil {
+			return err
+		}
 		w := c.api.wireOwnService(&s.Service)
 		w.ContentHash = w.contentHash()
 		if w.ContentHash != known || ctx.Err() != nil {
 			c.w.Header().Set("X-Consul-Contenthash", w.ContentHash)
 			return c.ok(w)
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if err := c.pause(ctx, changed); err != nil {
+			return err
 		}
 	}
 }
@@ -279,23 +292,20 @@ func (c *call) agentServiceRegister() error {
 	if err := c.decode(&def, false); err != nil {
 		return err
 	}
+	if err := c.refuseToken("service", def.Token); err != nil {
+		return err
+	}
 	if isUnspecified(def.Address) {
 		return refuse(http.StatusBadRequest, unspecifiedAddress, def.Address)
 	}
-	if err := c.api.o.Agent.RegisterService(c.r.Context(), def, replace); err != nil {
-		return err
-	}
-	return c.done()
+	return c.change(func() error { return c.api.o.Agent.RegisterService(c.r.Context(), c, def, replace) })
 }
 
 func (c *call) agentServiceDeregister() error {
 	if err := c.needName("Missing service ID"); err != nil {
 		return err
 	}
-	if err := c.api.o.Agent.DeregisterService(c.r.Context(), c.name); err != nil {
-		return err
-	}
-	return c.done()
+	return c.change(func() error { return c.api.o.Agent.DeregisterService(c.r.Context(), c, c.name) })
 }
 
 // localChecks returns the agent's checks, sorted by ID.
@@ -307,8 +317,17 @@ func (c *call) localChecks() []check {
 	return out
 }
 
+// showsCheck reports whether the caller may read a check of this agent. As in Consul, a service's
+// check requires no permission on the node here.
+func (c *call) showsCheck(k *check) bool {
+	if k.ServiceID != "" {
+		return c.shows(policy.Service, k.ServiceName)
+	}
+	return c.shows(policy.Node, k.Node)
+}
+
 func (c *call) agentChecks() error {
-	checks, err := applyFilter(c.query.Get("filter"), c.localChecks())
+	checks, err := applyFilter(c.query.Get("filter"), slices.DeleteFunc(c.localChecks(), func(k check) bool { return !c.showsCheck(&k) }))
 	if err != nil {
 		return err
 	}
@@ -324,20 +343,17 @@ func (c *call) agentCheckRegister() error {
 	if err := c.decode(&def, false); err != nil {
 		return err
 	}
-	if err := c.api.o.Agent.RegisterCheck(c.r.Context(), def); err != nil {
+	if err := c.refuseToken("check", def.Token); err != nil {
 		return err
 	}
-	return c.done()
+	return c.change(func() error { return c.api.o.Agent.RegisterCheck(c.r.Context(), c, def) })
 }
 
 func (c *call) agentCheckDeregister() error {
 	if err := c.needName("Missing check ID"); err != nil {
 		return err
 	}
-	if err := c.api.o.Agent.DeregisterCheck(c.r.Context(), c.name); err != nil {
-		return err
-	}
-	return c.done()
+	return c.change(func() error { return c.api.o.Agent.DeregisterCheck(c.r.Context(), c, c.name) })
 }
 
 func (c *call) agentCheckPass() error { return c.ttl("passing", c.query.Get("note")) }
@@ -359,8 +375,5 @@ func (c *call) ttl(status, output string) error {
 	if err := c.needName("Missing check ID"); err != nil {
 		return err
 	}
-	if err := c.api.o.Agent.UpdateTTL(c.r.Context(), c.name, status, output); err != nil {
-		return err
-	}
-	return c.done()
+	return c.change(func() error { return c.api.o.Agent.UpdateTTL(c.r.Context(), c, c.name, status, output) })
 }

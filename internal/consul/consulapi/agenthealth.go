@@ -2,7 +2,10 @@ package consulapi
 
 import (
 	"net/http"
+	"slices"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // localHealth is the health of one local service.
@@ -28,7 +31,10 @@ func (c *call) localHealths(match func(s *agentService) bool) []localHealth {
 				h.Checks = append(h.Checks, k)
 			}
 		}
-		h.AggregatedStatus = aggregated(h.Checks)
+		h.AggregatedStatus = aggregated(h.Checks) // hidden checks count, so that a load balancer sees the true status
+		if c.caller.MayRead(policy.Service, w.Service) {
+			h.Checks = slices.DeleteFunc(h.Checks, func(k check) bool { return !c.showsCheck(&k) })
+		}
 		out = append(out, h)
 	}
 	return out
@@ -74,12 +80,18 @@ func (c *call) agentHealthByID() error {
 	if len(found) == 0 {
 		return c.writeHealth(http.StatusNotFound, headerText("ServiceId "+c.name+" not found"), "ServiceId "+c.name+" not found", nil)
 	}
+	if err := c.require(policy.Read, policy.Service, found[0].Service.Service); err != nil {
+		return err
+	}
 	status := found[0].AggregatedStatus
 	return c.writeHealth(healthCode(status), status, status, found[0])
 }
 
 func (c *call) agentHealthByName() error {
 	if err := c.needName("Missing service Name"); err != nil {
+		return err
+	}
+	if err := c.require(policy.Read, policy.Service, c.name); err != nil {
 		return err
 	}
 	found := c.localHealths(func(s *agentService) bool { return s.Service == c.name })

@@ -60,6 +60,7 @@ func ignoreWriteError(error) error { return nil }
 
 // meta sets the query metadata headers of a read response.
 func (c *call) meta(f core.Answer) {
+	c.noteHidden(f.Hidden, f.Filtered)
 	c.metaOf(f.Index, f.KnownLeader, f.LastContact)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -21,6 +22,7 @@ type Directory interface {
 	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
 	RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error)
 	Servers(ctx context.Context, who policy.Principal) ([]core.Server, error)
+	Identify(ctx context.Context, who policy.Principal, serializable bool) (core.Caller, error)
 }
 
 // Options configure an API. Directory, Agent, Principal, Rand and Log are required.
@@ -32,8 +34,13 @@ type Options struct {
 	// Admit, if not nil, can reject a caller before the endpoint runs, including endpoints that
 	// never query the directory.
 	Admit func(policy.Principal) error
-	Rand  io.Reader // for session IDs and jitter
-	Log   *slog.Logger
+	// Refused, if not nil, records that an endpoint of this agent denied a request.
+	Refused func(who policy.Principal, action string, err error)
+	// Tokens holds the agent's ACL mode and tokens. If ACLs are enabled, ACLs is required.
+	Tokens *agenttoken.Slots
+	ACLs   ACLs
+	Rand   io.Reader // for session IDs and jitter
+	Log    *slog.Logger
 
 	Node       string // this agent's node name, which is the default for sessions
 	NodeID     string
@@ -41,8 +48,8 @@ type Options struct {
 	Version    string // reported by agent/self
 	Server     bool   // this agent is a server
 
-	// DefaultPolicy is the value of X-Consul-Default-ACL-Policy: "allow" if ACLs are disabled and
-	// all clients have full permissions, or "deny" if permissions come from certificates. If
+	// DefaultPolicy is the value of X-Consul-Default-ACL-Policy. Without ACLs, it is "allow" if all
+	// clients have full permissions, or "deny" if permissions come from certificates. If
 	// DefaultPolicy is empty, the header is omitted.
 	DefaultPolicy string
 	// Debug, if not nil, returns the DebugConfig for agent/self. The result must not contain
@@ -120,6 +127,7 @@ type API struct {
 	exact    map[string]*endpoint
 	prefixes []*endpoint // longest path first
 	waiters  waiters
+	hidden   HiddenLog
 	large    chan struct{} // semaphore for large bodies that are being read
 }
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -24,8 +25,13 @@ type call struct {
 	endpoint string // the path in the route table
 	name     string // the rest of the path, unescaped
 	query    url.Values
-	who      policy.Principal
-	read     queryOptions // set by parseReading
+	who      policy.Principal // for the directory; its secret is unresolved
+	token    string           // the ACL secret in the request, if tokens are used
+	slot     agenttoken.Slot  // the slot that supplied the secret of who, if the request has none
+	caller   core.Caller      // set by identify
+	denial   error            // the last permission check of this agent that failed
+	hid      bool             // a list of this agent was filtered
+	read     queryOptions     // set by parseReading
 }
 
 // queryOptions holds the query options of a read.
@@ -52,6 +58,7 @@ func (c *call) open() error {
 			return err
 		}
 	}
+	c.presentToken()
 	dc := c.query.Get("dc")
 	if long := c.query.Get("datacenter"); long != "" { // takes precedence over ?dc
 		dc = long

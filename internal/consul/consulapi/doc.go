@@ -2,7 +2,8 @@
 //
 // Requests are decoded as in Consul and passed to a Directory (KV store, catalog and sessions) or
 // to the local agent. Responses use Consul's JSON, headers, status codes and error messages.
-// Package core enforces permissions, and the Directory implements indexes and blocking queries.
+// The Directory enforces the permissions for its data, and implements indexes and blocking queries.
+// This package enforces the permissions for the agent's own endpoints (permissions.go).
 // Package agent implements health checks and gossip. Packages authn and node provide listeners and
 // TLS. The package has no key schema of its own. docs/compat/consul.md lists the supported
 // endpoints.

@@ -3,9 +3,11 @@ package consulapi
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // event is the JSON representation of a user event.
@@ -31,6 +33,9 @@ func (c *call) eventFire() error {
 	if err := c.needName("Missing name"); err != nil {
 		return err
 	}
+	if err := c.require(policy.Write, policy.Event, c.name); err != nil {
+		return err
+	}
 	payload, err := c.body(maxBody)
 	if err != nil {
 		return err
@@ -54,8 +59,7 @@ func (c *call) eventList() error {
 			return refuse(http.StatusBadRequest, "Invalid query parameter: %q - events can be filtered only by name", param)
 		}
 	}
-	name := c.query.Get("name")
-	events, index := c.api.o.Agent.Events(name)
+	events, index, changed := c.visibleEvents()
 	if c.read.index > 0 && index == c.read.index {
 		release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
 		if err != nil {
@@ -64,7 +68,12 @@ func (c *call) eventList() error {
 		defer release()
 		ctx, cancel := context.WithTimeout(c.r.Context(), c.api.jittered(c.read.wait))
 		defer cancel()
-		events, index = c.api.o.Agent.AwaitEvents(ctx, name, index)
+		for index == c.read.index && ctx.Err() == nil {
+			if err := c.pause(ctx, changed); err != nil {
+				return err
+			}
+			events, index, changed = c.visibleEvents()
+		}
 	}
 	out := make([]event, len(events))
 	for i := range events {
@@ -72,4 +81,12 @@ func (c *call) eventList() error {
 	}
 	c.w.Header().Set("X-Consul-Index", strconv.FormatUint(max(index, 1), 10))
 	return c.ok(out)
+}
+
+// visibleEvents returns the requested events that the caller may read, their index, and a channel
+// that is closed when the next event arrives.
+func (c *call) visibleEvents() ([]agent.Event, uint64, <-chan struct{}) {
+	events, changed := c.api.o.Agent.Events(c.query.Get("name"))
+	events = slices.DeleteFunc(events, func(e agent.Event) bool { return !c.shows(policy.Event, e.Name) })
+	return events, agent.EventsIndex(events), changed
 }

@@ -168,6 +168,11 @@ func (d *directory) RenewSession(ctx context.Context, who policy.Principal, id s
 	return found.Sessions[0], nil
 }
 
+// Identify knows no subjects and no tokens.
+func (d *directory) Identify(_ context.Context, who policy.Principal, _ bool) (core.Caller, error) {
+	return core.Caller{Who: who}, nil
+}
+
 // Servers are three.
 func (d *directory) Servers(_ context.Context, who policy.Principal) ([]core.Server, error) {
 	d.mu.Lock()

@@ -15,20 +15,20 @@ type Operator interface {
 	Operate(ctx context.Context, who policy.Principal, r autopilot.Request) (autopilot.Answer, error)
 }
 
-// operatorRoutes adds the endpoints behind `consul operator`. Changes require the same permissions
-// as force-leave.
+// operatorRoutes adds the endpoints behind `consul operator`. The server that handles a request
+// checks its token.
 func (a *API) operatorRoutes() {
 	if a.o.Operator == nil {
 		return
 	}
 	const raft, pilot = "/v1/operator/raft/", "/v1/operator/autopilot/"
-	a.on(http.MethodGet, raft+"configuration", reads((*call).raftConfiguration))
-	a.on(http.MethodDelete, raft+"peer", requireFullAccess((*call).raftRemovePeer))
-	a.on(http.MethodPost, raft+"transfer-leader", requireFullAccess((*call).raftTransferLeader))
-	a.on(http.MethodGet, pilot+"configuration", reads((*call).autopilotGet))
-	a.on(http.MethodPut, pilot+"configuration", requireFullAccess((*call).autopilotSet))
-	a.on(http.MethodGet, pilot+"health", reads((*call).autopilotHealth))
-	a.on(http.MethodGet, pilot+"state", reads((*call).autopilotState))
+	a.on(http.MethodGet, raft+"configuration", needsWithoutACLs(policy.Browse, policy.Node, (*call).raftConfiguration))
+	a.on(http.MethodDelete, raft+"peer", needsWithoutACLs(policy.Write, policy.Operator, (*call).raftRemovePeer))
+	a.on(http.MethodPost, raft+"transfer-leader", needsWithoutACLs(policy.Write, policy.Operator, (*call).raftTransferLeader))
+	a.on(http.MethodGet, pilot+"configuration", needsWithoutACLs(policy.Browse, policy.Node, (*call).autopilotGet))
+	a.on(http.MethodPut, pilot+"configuration", needsWithoutACLs(policy.Write, policy.Operator, (*call).autopilotSet))
+	a.on(http.MethodGet, pilot+"health", needsWithoutACLs(policy.Browse, policy.Node, (*call).autopilotHealth))
+	a.on(http.MethodGet, pilot+"state", needsWithoutACLs(policy.Browse, policy.Node, (*call).autopilotState))
 }
 
 // operate forwards a request to the servers. An unknown server is reported with Consul's status

@@ -7,7 +7,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // httpError is an error with an HTTP status code and a Consul-compatible message.
@@ -58,7 +60,14 @@ func (c *call) fail(err error) {
 	if f.Kind == fault.Internal || f.Kind == fault.Corrupt {
 		c.api.o.Log.Error("Consul API request failed", "method", c.r.Method, "endpoint", c.endpoint, "error", err)
 	}
-	writeText(c.w, statusOf(f.Kind), textOf(f))
+	if c.denial != nil && c.api.o.Refused != nil {
+		c.api.o.Refused(c.caller.Who, c.r.Method+" "+c.endpoint, c.denial)
+	}
+	text := textOf(f)
+	if c.slot != agenttoken.None && isDenied(f) {
+		text += " (the request has no token, so " + c.slot.Describe() + " was used)"
+	}
+	writeText(c.w, statusOf(f.Kind), text)
 }
 
 // statusOf returns the HTTP status for each kind of fault.
@@ -73,12 +82,15 @@ func statusOf(k fault.Kind) int {
 	}
 }
 
-// textOf returns the response text for a fault. Consul clients match on "Permission denied" and "No
-// cluster leader".
+// textOf returns the response text for a fault. Consul clients match on "Permission denied", "ACL
+// not found" and "No cluster leader".
 func textOf(f *fault.Error) string {
 	text := f.Reason
 	switch f.Kind {
 	case fault.Denied, fault.Unauthenticated:
+		if f.Is(state.ErrTokenNotFound) {
+			break
+		}
 		text = "Permission denied"
 		if f.Reason != "permission denied" {
 			text += ": " + f.Reason

@@ -2,6 +2,7 @@ package consulapi
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -72,7 +73,7 @@ func TestRightsAtTheAgent(t *testing.T) {
 			if may := a.status != 403; may != (x.may >= e.needs) {
 				t.Errorf("%s: %s %s: %d %s", name, e.method, e.path, a.status, a.body)
 			}
-			if a.status == 403 && a.body != "Permission denied" {
+			if a.status == 403 && !strings.HasPrefix(a.body, "Permission denied") {
 				t.Errorf("%s: %s", name, a.body)
 			}
 		}

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 const (
@@ -47,18 +48,19 @@ func (a *API) routes() {
 	a.on(get, "/v1/snapshot", (*call).snapshotSave)
 	a.on(put, "/v1/snapshot", (*call).snapshotRestore)
 
-	a.on(put, "/v1/event/fire/", requireFullAccess((*call).eventFire))
-	a.on(get, "/v1/event/list", reads((*call).eventList))
+	a.on(put, "/v1/event/fire/", needs(policy.Browse, policy.Event, (*call).eventFire))
+	a.on(get, "/v1/event/list", needs(policy.Browse, policy.Event, (*call).eventList))
 
-	a.on(get, keyringPath, requireFullAccess((*call).keyringList)) // the response contains the keys
-	a.on(http.MethodPost, keyringPath, requireFullAccess(keyringChange((*agent.Agent).InstallKey)))
-	a.on(put, keyringPath, requireFullAccess(keyringChange((*agent.Agent).UseKey)))
-	a.on(del, keyringPath, requireFullAccess(keyringChange((*agent.Agent).RemoveKey)))
+	a.on(get, keyringPath, needs(policy.Read, policy.Keyring, (*call).keyringList)) // the response contains the keys
+	a.on(http.MethodPost, keyringPath, needs(policy.Write, policy.Keyring, keyringChange((*agent.Agent).InstallKey)))
+	a.on(put, keyringPath, needs(policy.Write, policy.Keyring, keyringChange((*agent.Agent).UseKey)))
+	a.on(del, keyringPath, needs(policy.Write, policy.Keyring, keyringChange((*agent.Agent).RemoveKey)))
 
 	a.on(get, "/v1/connect/ca/roots", (*call).roots)
 	a.on(get, "/v1/agent/connect/ca/roots", (*call).roots)
 
 	a.agentRoutes()
+	a.aclRoutes()
 	a.operatorRoutes()
 	a.refusedRoutes()
 }
@@ -67,41 +69,37 @@ func (a *API) routes() {
 func (a *API) agentRoutes() {
 	const get, put = http.MethodGet, http.MethodPut
 
-	a.on(get, "/v1/agent/self", reads((*call).agentSelf))
-	a.on(get, "/v1/agent/version", reads((*call).agentVersion))
-	a.on(get, "/v1/agent/metrics", reads((*call).agentMetrics))
-	a.on(get, "/v1/agent/members", reads((*call).agentMembers))
-	a.on(put, "/v1/agent/join/", requireNodeWrite((*call).agentJoin))
-	a.on(put, "/v1/agent/leave", requireNodeWrite((*call).agentLeave))
-	a.on(put, "/v1/agent/force-leave/", requireFullAccess((*call).agentForceLeave))
-	a.on(put, "/v1/agent/reload", requireNodeWrite((*call).agentReload))
-	a.on(put, "/v1/agent/maintenance", requireNodeWrite((*call).agentMaintenance))
+	a.on(get, "/v1/agent/self", needs(policy.Read, policy.Agent, (*call).agentSelf))
+	a.on(get, "/v1/agent/version", needsWithoutACLs(policy.Browse, policy.Node, (*call).agentVersion))
+	a.on(get, "/v1/agent/metrics", needs(policy.Read, policy.Agent, (*call).agentMetrics))
+	a.on(get, "/v1/agent/members", needs(policy.Browse, policy.Node, (*call).agentMembers))
+	a.on(put, "/v1/agent/join/", needs(policy.Write, policy.Agent, (*call).agentJoin))
+	a.on(put, "/v1/agent/leave", needs(policy.Write, policy.Agent, (*call).agentLeave))
+	a.on(put, "/v1/agent/force-leave/", needs(policy.Write, policy.Operator, (*call).agentForceLeave))
+	a.on(put, "/v1/agent/reload", needs(policy.Write, policy.Agent, (*call).agentReload))
+	a.on(put, "/v1/agent/maintenance", registers((*call).agentMaintenance))
 
-	a.on(get, "/v1/agent/services", reads((*call).agentServices))
-	a.on(get, "/v1/agent/service/", reads((*call).agentService))
-	a.on(put, "/v1/agent/service/register", requireNodeWrite((*call).agentServiceRegister))
-	a.on(put, "/v1/agent/service/deregister/", requireNodeWrite((*call).agentServiceDeregister))
-	a.on(put, "/v1/agent/service/maintenance/", requireNodeWrite((*call).agentServiceMaintenance))
+	a.on(get, "/v1/agent/services", needs(policy.Browse, policy.Service, (*call).agentServices))
+	a.on(get, "/v1/agent/service/", needs(policy.Browse, policy.Service, (*call).agentService))
+	a.on(put, "/v1/agent/service/register", registers((*call).agentServiceRegister))
+	a.on(put, "/v1/agent/service/deregister/", registers((*call).agentServiceDeregister))
+	a.on(put, "/v1/agent/service/maintenance/", registers((*call).agentServiceMaintenance))
 
-	a.on(get, "/v1/agent/checks", reads((*call).agentChecks))
-	a.on(put, "/v1/agent/check/register", requireNodeWrite((*call).agentCheckRegister))
-	a.on(put, "/v1/agent/check/deregister/", requireNodeWrite((*call).agentCheckDeregister))
-	a.on(put, "/v1/agent/check/pass/", requireNodeWrite((*call).agentCheckPass))
-	a.on(put, "/v1/agent/check/warn/", requireNodeWrite((*call).agentCheckWarn))
-	a.on(put, "/v1/agent/check/fail/", requireNodeWrite((*call).agentCheckFail))
-	a.on(put, "/v1/agent/check/update/", requireNodeWrite((*call).agentCheckUpdate))
+	a.on(get, "/v1/agent/checks", needs(policy.Browse, policy.Service, (*call).agentChecks))
+	a.on(put, "/v1/agent/check/register", registers((*call).agentCheckRegister))
+	a.on(put, "/v1/agent/check/deregister/", registers((*call).agentCheckDeregister))
+	a.on(put, "/v1/agent/check/pass/", registers((*call).agentCheckPass))
+	a.on(put, "/v1/agent/check/warn/", registers((*call).agentCheckWarn))
+	a.on(put, "/v1/agent/check/fail/", registers((*call).agentCheckFail))
+	a.on(put, "/v1/agent/check/update/", registers((*call).agentCheckUpdate))
 
-	a.on(get, "/v1/agent/health/service/id/", reads((*call).agentHealthByID))
-	a.on(get, "/v1/agent/health/service/name/", reads((*call).agentHealthByName))
+	a.on(get, "/v1/agent/health/service/id/", needs(policy.Browse, policy.Service, (*call).agentHealthByID))
+	a.on(get, "/v1/agent/health/service/name/", needs(policy.Browse, policy.Service, (*call).agentHealthByName))
 }
 
 // refusedRoutes adds the Consul endpoints that this build does not support. They return a
 // descriptive error instead of status 404.
 func (a *API) refusedRoutes() {
-	aclOff := func(*call) error { return refuse(http.StatusUnauthorized, "ACL support disabled") }
-	a.on(anyMethod, "/v1/acl/", aclOff)
-	a.on(anyMethod, "/v1/agent/token/", aclOff)
-
 	for what, paths := range map[string][]string{
 		"prepared queries":          {"/v1/query", "/v1/query/"},
 		"the service mesh":          {"/v1/connect/", "/v1/agent/connect/", "/v1/catalog/connect/", "/v1/health/connect/", "/v1/health/ingress/", "/v1/catalog/gateway-services/", "/v1/discovery-chain/", "/v1/exported-services", "/v1/internal/"},

@@ -219,7 +219,7 @@ func (c *call) txn() error {
 	}
 	status := http.StatusOK
 	out, err := c.discover(ops...)
-	if err != nil {
+	if err != nil && (!isDenied(err) || len(out.Failures) == 0) { // denied operations are listed like other failures
 		return err
 	}
 	for _, f := range out.Failures {

@@ -65,6 +65,10 @@ func (r *reader) adaptService(s *agent.ServiceDefinition, seen map[string]bool) 
 	}
 	replaced := func(k *agent.CheckDefinition) bool {
 		r.adaptCheck(k)
+		if k.Token != "" && k.Token != s.Token {
+			r.warn("", "token has no effect in a check within a service: the service's token is used")
+		}
+		k.Token = ""
 		id := cmp.Or(k.ID, k.CheckID)
 		if seen[id] {
 			r.warn("", fmt.Sprintf("two checks have the id %q: the last definition is used, and the earlier check is removed from service %q. Check IDs must be unique", id, s.Name))
@@ -96,7 +100,7 @@ func (r *reader) adaptCheck(k *agent.CheckDefinition) {
 }
 
 func (r *reader) dropToken(token *string) {
-	if *token != "" {
+	if *token != "" && !r.settings.acl.on() {
 		r.warn("", "token has no effect in a service or check: ACLs are disabled")
 		*token = ""
 	}

@@ -29,7 +29,8 @@ var (
 
 // finish derives the configuration from the settings and validates it.
 func (r *reader) finish(o Options) (*Result, error) {
-	if err := r.refuseACLs(o); err != nil {
+	acl, err := r.acls(o)
+	if err != nil {
 		return nil, err
 	}
 	s := r.settings
@@ -43,6 +44,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 	c.DataDir = s.dataDir
 	c.Seal.KEK, c.SkipEntry, c.Audit.To = s.sealKEK, s.skipEntry, s.auditTo
 	a := c.Consul
+	a.ACL = acl
 	if len(s.auditTo) > 0 && !s.server {
 		return nil, errors.New("-audit-to requires server mode: only servers have an audit log")
 	}

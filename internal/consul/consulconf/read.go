@@ -23,8 +23,9 @@ type reader struct {
 	source   *source            // the file being read; nil for flags
 	sources  map[string]*source // the file that last set each key
 
-	ignoredACL string   // a key that requires ACLs in an ignored source
-	skipped    []string // files in configuration directories that were skipped because of their extension
+	ignoredACLs []ignoredACLs
+	repeatedACL string   // describes an ACL key that occurs twice in a file
+	skipped     []string // files in configuration directories that were skipped because of their extension
 
 	inspected map[string]Setting // if non-nil, values are collected here instead of being applied
 }

@@ -24,6 +24,10 @@ func Services(paths []string, o Options) (services []agent.ServiceDefinition, wa
 	}
 	seen := map[string]bool{}
 	for i := range slices.Backward(services) {
+		if services[i].Token != "" {
+			r.warn("", "token has no effect in a service that is registered with this command: the command's token is used")
+			services[i].Token = ""
+		}
 		r.adaptService(&services[i], seen)
 	}
 	if len(services) == 0 {

@@ -115,7 +115,7 @@ func defaults() *settings {
 
 // table returns all known keys.
 func table() []key {
-	return slices.Concat(agentKeys(), addressKeys(), joinKeys(), tlsKeys(), logKeys(), dnsKeys(), checkKeys(), aclKeys(), raftKeys(), autopilotKeys(), otherKeys())
+	return slices.Concat(agentKeys(), addressKeys(), joinKeys(), tlsKeys(), logKeys(), dnsKeys(), checkKeys(), aclKeys(), httpKeys(), raftKeys(), autopilotKeys(), otherKeys())
 }
 
 func agentKeys() []key {

@@ -51,37 +51,8 @@ func tlsKeys() []key {
 		key{name: "tls.grpc.*", class: ignored, what: "there is no gRPC port, because the service mesh is not supported in this build"})
 }
 
-func aclKeys() []key {
-	const (
-		off  = "ACLs are disabled"
-		deny = "ACLs are not yet supported in this build. Any policy other than allow is rejected unless acl.enabled is false"
-	)
+func httpKeys() []key {
 	return []key{
-		{name: "acl.enabled", class: conditional, what: "ACLs are not yet supported in this build, so the value true is rejected. Setting this key to false overrides all other ACL keys except acl_datacenter", bind: func(s *settings) any { return &s.acl.enabled }},
-		{name: "acl.default_policy", class: conditional, what: deny, bind: func(s *settings) any { return &s.acl.policy }},
-		{name: "acl.down_policy", class: ignored, what: off},
-		{name: "acl.policy_ttl", class: ignored, what: off},
-		{name: "acl.token_ttl", class: ignored, what: off},
-		{name: "acl.role_ttl", class: ignored, what: off},
-		{name: "acl.disabled_ttl", class: ignored, what: off},
-		{name: "acl.enable_key_list_policy", class: ignored, what: off},
-		{name: "acl.enable_token_replication", class: ignored, what: off},
-		{name: "acl.enable_token_persistence", class: ignored, what: off},
-		{name: "acl.tokens.*", class: ignored, what: off},
-		{name: "acl.msp_disable_bootstrap", class: ignored, what: off},
-		{name: "acl_default_policy", class: conditional, what: deny, bind: func(s *settings) any { return &s.acl.oldPolicy }},
-		{name: "acl_disabled_ttl", class: ignored, what: off},
-		{name: "acl_enable_key_list_policy", class: ignored, what: off},
-		{name: "acl_down_policy", class: ignored, what: off},
-		{name: "acl_ttl", class: ignored, what: off},
-		{name: "acl_token", class: ignored, what: off},
-		{name: "acl_agent_token", class: ignored, what: off},
-		{name: "acl_agent_master_token", class: ignored, what: off},
-		{name: "acl_master_token", class: ignored, what: off},
-		{name: "acl_replication_token", class: ignored, what: off},
-		{name: "acl_enforce_version_8", class: ignored, what: off},
-		{name: "enable_acl_replication", class: ignored, what: off},
-		{name: "acl_datacenter", class: conditional, what: "this key is rejected because it enables ACLs, which are not yet supported in this build", bind: func(s *settings) any { return &s.acl.datacenter }},
 		{name: "http_config.block_endpoints", class: supported, what: "HTTP API path prefixes to block; matching requests return 403", bind: func(s *settings) any { return &s.blocked }},
 		{name: "http_config.allow_write_http_from", class: supported, what: "the networks (CIDR) from which the HTTP API accepts writes; default: all", bind: func(s *settings) any { return &s.writesFrom }},
 		{name: "http_config.response_headers", class: supported, what: "headers to add to every HTTP API response", bind: func(s *settings) any { return &s.headers }},

@@ -28,3 +28,22 @@ func ConsulHandler(principal func(context.Context) policy.Principal, member func
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+admintypes.PathJoinCluster, func(w http.ResponseWriter, _ *http.Request) { writeFault(w, errConsulJoin) })
 	return mux
 }
+
+type identifiedKey struct{}
+
+// Identified returns a handler that calls identify once per request, and then serves the request
+// with the handler that build returns. The argument of build returns the identified principal.
+func Identified(identify func(*http.Request) (policy.Principal, error), build func(principal func(context.Context) policy.Principal) http.Handler) http.Handler {
+	next := build(func(ctx context.Context) policy.Principal {
+		who, _ := ctx.Value(identifiedKey{}).(policy.Principal)
+		return who
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		who, err := identify(r)
+		if err != nil {
+			writeFault(w, err)
+			return
+		}
+		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), identifiedKey{}, who)))
+	})
+}

@@ -1,20 +1,42 @@
 package consulagent
 
 import (
+	"context"
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// adminHandler serves Holdfast's admin API. As with Consul's API, any client that can reach the
-// admin API has full access.
+// adminHandler serves Holdfast's admin API. Without ACLs, any client that can reach the admin API
+// has full access, as with Consul's API. With ACLs, the request's token determines the permissions.
 func (a *Agent) adminHandler() http.Handler {
-	return adminapi.ConsulHandler(authn.PrincipalFromContext, a.ownCore, a.ownBackups, a.ownRecord, a.log)
+	if !a.acl.tokens.Enabled() {
+		return adminapi.ConsulHandler(authn.PrincipalFromContext, a.ownCore, a.ownBackups, a.ownRecord, a.log)
+	}
+	return adminapi.Identified(a.identifyAdmin, func(principal func(context.Context) policy.Principal) http.Handler {
+		return adminapi.ConsulHandler(principal, a.ownCore, a.ownBackups, a.ownRecord, a.log)
+	})
+}
+
+// identifyAdmin resolves the token of a request to the admin API.
+func (a *Agent) identifyAdmin(r *http.Request) (policy.Principal, error) {
+	secret := consulapi.TokenOf(r.Header)
+	if secret == "" {
+		secret = a.acl.tokens.Get(agenttoken.Default)
+	}
+	who := a.acl.tokens.Present(authn.PrincipalFromContext(r.Context()), secret)
+	n := a.member.Load()
+	if n == nil {
+		return who, nil // the unresolved token has no permissions, and the handler explains that there is no member
+	}
+	return a.resolved(r.Context(), n, who, true)
 }
 
 // ownCore returns the core of this server's member. A client agent has none.

@@ -37,6 +37,8 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 		return agentapi.JoinAnswer{}, fault.New(fault.Denied, "only servers can join the cluster")
 	case err != nil || at.Port() == 0 || at.Addr().IsUnspecified() || j.Name == "":
 		return agentapi.JoinAnswer{}, ErrBadServer.WithHint("the server must have a name and an RPC address of the form IP:PORT")
+	case a.acl.tokens.Enabled() && !a.knownToGossip(j):
+		return agentapi.JoinAnswer{}, ErrBadServer.WithHint("ACLs are enabled, so the server must first be a member of the gossip pool")
 	}
 	a.admitMu.Lock()
 	defer a.admitMu.Unlock()

@@ -58,6 +58,7 @@ type Agent struct {
 	registry  *authn.Registry
 	rpc, web  *authn.Identity // nil if that listener has no TLS
 	gates     []*authn.Gate   // the RPC and replication port; empty on a client agent
+	acl       aclState
 	serving   *agentapi.Server
 	client    *agentapi.Client
 	snapshots consulapi.Snapshots              // forwards to a server on a client agent
@@ -109,7 +110,7 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 		ready: make(chan struct{}), done: make(chan struct{}), contacted: make(chan struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openMetrics, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.writePid} {
+	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openMetrics, a.openACLs, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.writePid} {
 		if err := step(ctx); err != nil {
 			a.cancel(err)
 			return nil, errors.Join(node.Advise(err), a.closeParts())
@@ -182,8 +183,9 @@ func (a *Agent) binder() listeners.Binder {
 // replication port.
 func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.client = agentapi.NewClient(agentapi.ClientOptions{
-		Servers: a.otherServers, Dial: a.dialRPC, Plain: a.rpc == nil, Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
+		Servers: a.otherServers, Dial: a.dialRPC, AgentToken: a.agentToken, Plain: a.rpc == nil, Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
 	})
+	a.acl.resolver = agentapi.NewResolver(agentapi.ResolverOptions{Client: a.client, DownPolicy: a.downPolicy()})
 	if !a.config.Consul.Server {
 		a.snapshots = a.client
 		return nil
@@ -197,7 +199,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.snapshots = consulapi.NewLocalSnapshots(a.snapshotStore, a.log)
 	a.serving = agentapi.NewServer(agentapi.ServerOptions{
 		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf,
-		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, Log: a.log,
+		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, ACL: a.acl.tokens.Mode(), ACLs: serverDirectory{a}, Log: a.log,
 	})
 	return err
 }
@@ -280,13 +282,14 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 		FormerIDs: formers, Scripts: c.Scripts, LocalScripts: c.LocalScripts, Services: c.Services, Checks: c.Checks, UpdateInterval: c.UpdateInterval,
 		DNS: c.DNS, Failed: func(err error) { a.fail(err) }, Rules: c.Rules, Admin: a.adminHandler(),
 		DNSOptions: a.measureDNS(dnsSettings(c)),
-		API:        consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "allow", Debug: a.debug, Left: func() { a.cancel(errLeft) }, Snapshots: a.snapshots, Metrics: a.metrics},
+		API:        consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: a.defaultPolicy(), Debug: a.debug, Left: func() { a.cancel(errLeft) }, Snapshots: a.snapshots, Metrics: a.metrics},
 		HTTP: []discovery.HTTP{
 			{URLs: c.HTTP, Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, Plain: true, Open: true}, Streams: listeners.WebStreams, Opened: func(path string) error { return ownSocket(path, c.Sockets) }},
 			{URLs: c.HTTPS, Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, TLS: a.web, Open: true}, Streams: listeners.WebStreams},
 		},
 	}
 	o.API.Operator, o.API.Stats = agentOperator{a}, a.addStats
+	o.Tokens, o.API.ACLs, o.API.Refused = a.acl.tokens, agentDirectory{a}, a.recordRefusal
 	if a.hooks.Reread != nil {
 		o.API.Reload = a.Reload
 	}
@@ -361,6 +364,9 @@ func (a *Agent) run() {
 		a.owned.Go(a.runAutopilot)
 		a.owned.Go(func() { a.ended(a.peers.serve()) })
 		a.membershipWork.Go(a.maintainMembership)
+	}
+	if a.acl.service != nil {
+		a.owned.Go(a.prepareACLs)
 	}
 	a.owned.Go(a.awaitLeader)
 	a.owned.Go(a.watchTLS)
@@ -514,8 +520,8 @@ func ignoreRemoved(err error) error {
 // ErrNoReload means that a reload was refused.
 var ErrNoReload = fault.New(fault.Invalid, "the configuration cannot be reloaded")
 
-// Reload rereads the configuration and applies changes to services, checks, the log level and TLS
-// files. Other changes require a restart.
+// Reload rereads the configuration and applies changes to services, checks, ACL tokens, the log
+// level and TLS files. Other changes require a restart.
 func (a *Agent) Reload(ctx context.Context) error {
 	if a.hooks.Reread == nil {
 		return ErrNoReload.WithHint("the agent was started without configuration files")
@@ -524,6 +530,7 @@ func (a *Agent) Reload(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("reload: %w", err)
 	}
+	a.reloadTokens(&c.Consul.ACL)
 	if err := a.discovery.Load().Reload(ctx, c.Consul.Services, c.Consul.Checks); err != nil {
 		return fmt.Errorf("reload: %w", err)
 	}
@@ -533,13 +540,13 @@ func (a *Agent) Reload(ctx context.Context) error {
 		}
 	}
 	a.tickTLS()
-	a.log.Info("reloaded services, checks, the log level and TLS files; other changes require a restart")
+	a.log.Info("reloaded services, checks, ACL tokens, the log level and TLS files; other changes require a restart")
 	return nil
 }
 
 // insecureSettings lists the settings that are less secure than Holdfast's defaults.
 func (a *Agent) insecureSettings() []string {
-	out := []string{"Consul's access rules apply: ACLs are disabled, so any client that can reach the HTTP API or the RPC port has full access"}
+	out := a.insecureACLSettings()
 	for _, i := range []*authn.Identity{a.rpc, a.web} {
 		if i != nil {
 			out = append(out, i.Weaknesses()...)
@@ -568,6 +575,7 @@ func (a *Agent) debug() map[string]any {
 		"LeaveOnTerm": c.LeaveOnTerm, "SkipLeaveOnInt": !c.LeaveOnInt, "NodeID": c.NodeID, "NodeName": a.config.Name, "ServerMode": c.Server, "SerfPortLAN": c.GossipPort, "ServerPort": c.RPCPort,
 		"SerfAdvertiseAddrLAN": "tcp://" + net.JoinHostPort(c.Host, strconv.Itoa(c.GossipPort)),
 		"EncryptedGossip":      a.discovery.Load().Agent().Encrypted(), "EncryptedRPC": a.rpc != nil, "Weakenings": a.insecureSettings(),
+		"ACLsEnabled": c.ACL.Enabled, "ACLResolverSettings": map[string]any{"ACLsEnabled": c.ACL.Enabled, "ACLDefaultPolicy": a.defaultPolicy(), "ACLDownPolicy": a.downPolicy()},
 		"ConsulConfig": "docs/compat/consul-config.md",
 	}
 }

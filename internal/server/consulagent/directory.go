@@ -28,9 +28,9 @@ type clusterDirectory interface {
 // askMember calls a member. If the request fails because there is no leader, askMember returns the
 // corresponding Consul error, which causes clients to retry. A write keeps its original error if a
 // leader may have received the write.
-func askMember[T any](a *Agent, n *node.Node, write bool, call func(clusterDirectory) (T, error)) (T, error) {
+func askMember[T any](ctx context.Context, a *Agent, n *node.Node, write bool, call func(clusterDirectory) (T, error)) (T, error) {
 	began := a.env.Now()
-	result, err := call(n.Core().Directory())
+	result, err := onceReady(ctx, a, func() (T, error) { return call(n.Core().Directory()) })
 	if err != nil && fault.From(err).Kind == fault.Unavailable {
 		if s := n.Raft(); s.Leader == 0 && !(write && s.NoLeaderSince.After(began)) {
 			err = core.ErrNoLeader
@@ -44,7 +44,7 @@ func askAny[T any](ctx context.Context, a *Agent, write bool, call func(clusterD
 	server := a.config.Consul.Server
 	for waited := time.Duration(0); ; waited += leaderPeriod {
 		if n := a.voter(); n != nil {
-			return askMember(a, n, write, call)
+			return askMember(ctx, a, n, write, call)
 		}
 		if !server || a.member.Load() != nil || a.leaderSeen.Load() {
 			break
@@ -64,9 +64,9 @@ func askAny[T any](ctx context.Context, a *Agent, write bool, call func(clusterD
 }
 
 // askOwn calls this server's member, unless it is still a learner.
-func askOwn[T any](a *Agent, write bool, call func(clusterDirectory) (T, error)) (result T, err error) {
+func askOwn[T any](ctx context.Context, a *Agent, write bool, call func(clusterDirectory) (T, error)) (result T, err error) {
 	if n := a.voter(); n != nil {
-		return askMember(a, n, write, call)
+		return askMember(ctx, a, n, write, call)
 	}
 	return result, agentapi.ErrNotMember
 }
@@ -82,7 +82,7 @@ func (s agentDirectory) Discover(ctx context.Context, who policy.Principal, ops 
 
 // Lookup implements discovery.Directory.
 func (s agentDirectory) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
-	return askAny(ctx, s.a, false, func(d clusterDirectory) (core.Answer, error) { return d.Lookup(ctx, who, r) })
+	return askAny(ctx, s.a, false, func(d clusterDirectory) (core.Answer, error) { return d.Lookup(ctx, who, s.a.withListPolicy(r)) })
 }
 
 // RenewSession implements discovery.Directory.
@@ -109,17 +109,17 @@ type serverDirectory struct{ a *Agent }
 
 // Discover implements agentapi.Directory.
 func (o serverDirectory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
-	return askOwn(o.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
+	return askOwn(ctx, o.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
 }
 
 // Lookup implements agentapi.Directory.
 func (o serverDirectory) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
-	return askOwn(o.a, false, func(d clusterDirectory) (core.Answer, error) { return d.Lookup(ctx, who, r) })
+	return askOwn(ctx, o.a, false, func(d clusterDirectory) (core.Answer, error) { return d.Lookup(ctx, who, o.a.withListPolicy(r)) })
 }
 
 // RenewSession implements agentapi.Directory.
 func (o serverDirectory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
-	return askOwn(o.a, false, func(d clusterDirectory) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
+	return askOwn(ctx, o.a, false, func(d clusterDirectory) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
 }
 
 // Servers implements agentapi.Directory. Servers also works on a learner, because other servers

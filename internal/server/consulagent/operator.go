@@ -55,6 +55,14 @@ func (o serverOperator) Operate(ctx context.Context, who policy.Principal, r aut
 var errVerb = fault.New(fault.Unsupported, "this server does not support the operator request").WithHint("upgrade the servers before the client agents")
 
 func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node, r autopilot.Request) (answer autopilot.Answer, err error) {
+	if who, err = a.resolved(ctx, n, who, r.Stale); err != nil {
+		return answer, err
+	}
+	if !r.Verb.Reads() && who.ACL() != policy.ACLOff { // before the request can fail for another reason
+		if err := n.Core().Permit(who, policy.MemberRemove); err != nil {
+			return answer, err
+		}
+	}
 	if r.Verb == autopilot.SetConfig {
 		answer.Done, err = n.Core().Membership.SetAutopilot(ctx, who, r.Config, r.CAS)
 		return answer, err
@@ -155,7 +163,14 @@ func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Nod
 			return err
 		}
 	}
+	own := who.Kind() == policy.System
+	if own && a.acl.tokens.Enabled() {
+		return a.removeWithoutToken(ctx, n)
+	}
 	_, err = a.client.Operate(ctx, who, autopilot.Request{Verb: autopilot.RemovePeer, ID: node.HexID(n.MemberID())})
+	if own && err != nil && fault.From(err).Kind == fault.Denied { // the other server already has ACLs
+		return a.removeWithoutToken(ctx, n)
+	}
 	return err
 }
 

@@ -13,7 +13,7 @@ import (
 // prints. addStats uses only local information.
 func (a *Agent) addStats(stats map[string]map[string]string) {
 	consul := stats["consul"]
-	consul["acl"] = "disabled"
+	consul["acl"] = a.aclStatus()
 	if !a.config.Consul.Server {
 		consul["known_servers"] = strconv.Itoa(len(a.serversSeen()))
 		return

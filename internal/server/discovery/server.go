@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/consul/dnsapi"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -38,6 +39,7 @@ type Directory interface {
 	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
 	RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error)
 	Servers(ctx context.Context, who policy.Principal) ([]core.Server, error)
+	Identify(ctx context.Context, who policy.Principal, serializable bool) (core.Caller, error)
 }
 
 // Options configures a Server.
@@ -47,7 +49,8 @@ type Options struct {
 	Now       func() time.Time
 	Rand      io.Reader
 	Directory Directory
-	Who       policy.Principal // principal for the agent's catalog writes and for DNS reads
+	Who       policy.Principal  // principal for the agent's catalog writes and for DNS reads
+	Tokens    *agenttoken.Slots // nil if ACL tokens have no effect
 	Binder    listeners.Binder
 
 	Node      catalog.Node
@@ -113,7 +116,7 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 		return f, err
 	}
 	f.agent, err = agent.New(agent.Options{
-		Node: o.Node, FormerIDs: o.FormerIDs, Directory: o.Directory, Who: o.Who, Store: agentStore{o.Data}, Log: o.Log, Now: o.Now, Rand: o.Rand,
+		Node: o.Node, FormerIDs: o.FormerIDs, Directory: o.Directory, Who: o.Who, Tokens: o.Tokens, Store: agentStore{o.Data}, Log: o.Log, Now: o.Now, Rand: o.Rand,
 		Gossip: o.Gossip, Scripts: o.Scripts, LocalScripts: o.LocalScripts, Secure: f.secure, Services: services, Checks: checks,
 		UpdateInterval: o.UpdateInterval, Server: o.Server, IsLeader: o.Leader, RaftMembers: o.Members,
 	})
@@ -123,6 +126,7 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 	api := o.API
 	answers := cmp.Or(o.Answers, budget.New(budget.Options{}))
 	api.Directory, api.Agent, api.Principal, api.Rand, api.Log = bounded{o.Directory}, f.agent, authn.PrincipalFromContext, o.Rand, o.Log
+	api.Tokens = o.Tokens
 	api.Node, api.NodeID, api.Datacenter, api.Server = o.Node.Name, o.Node.ID, o.Node.Datacenter, o.Server
 	// Prevent other sites' web pages from acting with the permissions of the browser's user.
 	handler := http.NewCrossOriginProtection().Handler(withAdmin(answers.Handler(listeners.ReaderOf, consulapi.New(api).Handler()), o.Admin))
@@ -180,6 +184,9 @@ func (f *Server) bindDNS(ctx context.Context) error {
 	}
 	o := f.o.DNSOptions
 	o.Directory, o.Who, o.Log, o.Now = f.o.Directory, f.o.Who, f.o.Log, f.o.Now
+	if f.o.Tokens.Used() {
+		o.Directory = &dnsDirectory{o: &f.o}
+	}
 	o.Datacenter, o.Intn = f.o.Node.Datacenter, rand.IntN
 	var err error
 	if f.names, err = dnsapi.New(o); err != nil {

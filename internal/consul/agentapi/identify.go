@@ -1,0 +1,278 @@
+package agentapi
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+const pathIdentify = "/agent/1/identify"
+
+// Limits for resolving tokens.
+const (
+	// identifyTime is shorter than quickCallTimeout, so that a server without a leader still responds.
+	identifyTime = 2 * time.Second
+	freshFor     = 500 * time.Millisecond // age after which a cached token is resolved again
+	maxCached    = 16 << 20               // total size of the cached tokens, in bytes
+	cachedBytes  = 1 << 10                // size of a cached token without its rules
+	maxResolving = 512                    // distinct tokens that are resolved concurrently
+)
+
+// ErrTokenUnresolved is returned if no server responds and the down policy denies the request.
+var ErrTokenUnresolved = fault.New(fault.Denied, "no server is available to resolve the token").
+	WithHint("acl.down_policy denies the request; the agent's own endpoints still accept acl.tokens.agent_recovery")
+
+// identity is a server's description of a token.
+type identity struct {
+	mode  policy.ACLMode // if ACLOff, token is empty
+	token policy.OneToken
+	size  int       // of the encoding
+	asked time.Time // when the call began
+}
+
+func (s *Server) identify(ctx context.Context, from caller, body []byte) (result []byte, err error) {
+	r := reader{wire.Reader{B: body}}
+	serializable := r.flag()
+	switch {
+	case !r.Done():
+		return nil, refusal{ErrMalformed}
+	case s.o.ACL == policy.ACLOff:
+		return []byte{byte(policy.ACLOff)}, nil
+	}
+	err = s.work(ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, identifyTime)
+		defer cancel()
+		caller, err := s.o.ACLs.Identify(ctx, from.who, serializable)
+		if err != nil {
+			return err
+		}
+		grant := caller.View.Grants.OfToken(caller.Who.Token())
+		if grant == nil { // deleted since it was resolved
+			return state.ErrTokenNotFound
+		}
+		result = access.AppendGrant(appendText([]byte{byte(s.o.ACL)}, caller.Who.Token()), grant)
+		return nil
+	})
+	return result, err
+}
+
+func decodeIdentity(b []byte) (*identity, error) {
+	r := reader{wire.Reader{B: b}}
+	id := &identity{mode: policy.ACLMode(r.Byte()), size: cachedBytes + len(b)}
+	if id.mode == policy.ACLOff && r.Done() {
+		return id, nil
+	}
+	id.token.Accessor = r.text()
+	if r.Bad || id.mode != policy.ACLDeny && id.mode != policy.ACLAllow || id.token.Accessor == "" {
+		return nil, ErrBadAnswer
+	}
+	var err error
+	if id.token.Grant, err = access.DecodeGrant(r.B); err != nil {
+		return nil, ErrBadAnswer
+	}
+	return id, nil
+}
+
+// identify asks each server at most once about the token of who. answered is false if no server
+// that belongs to a cluster has responded.
+func (c *Client) identify(ctx context.Context, who policy.Principal, serializable bool) (id *identity, answered bool, err error) {
+	err = ErrNoServers
+	for _, address := range c.choice.order(c.o.Servers()) {
+		limited, cancel := context.WithTimeout(ctx, quickCallTimeout)
+		body, failed := c.attempt(limited, address, rpcRequest{path: pathIdentify, who: who, body: []byte{flagByte(serializable)}})
+		cancel()
+		switch {
+		case failed == nil:
+			c.choice.succeeded(address)
+			id, err = decodeIdentity(body)
+			return id, true, err
+		case errors.Is(failed, errUnknownCall): // a release without ACLs
+			return &identity{size: cachedBytes}, true, nil
+		case !retryable(failed, false):
+			return nil, true, callerError(ctx, failed)
+		}
+		c.choice.failed(address)
+		silent := errors.Is(failed, ErrNoAnswer) || errors.Is(failed, ErrNotMember) || errors.Is(failed, ErrStopping)
+		if !silent || !answered {
+			answered, err = !silent, callerError(ctx, failed)
+		}
+	}
+	return nil, answered, err
+}
+
+// ResolverOptions configure a Resolver.
+type ResolverOptions struct {
+	Client *Client
+	// DownPolicy applies while no server responds: "extend-cache" or "async-cache" keeps using
+	// cached tokens, "allow" allows everything, and any other value denies everything.
+	DownPolicy string
+}
+
+// Resolver resolves tokens for the endpoints of an agent that has no replicated state. It caches a
+// token for half a second, and never caches that a token is unknown.
+type Resolver struct {
+	o    ResolverOptions
+	log  *slog.Logger
+	seen atomic.Int32 // the last ACL mode that a server reported, plus one
+
+	mu      sync.Mutex
+	cached  map[tokenKey]*identity
+	bytes   int
+	pending map[tokenKey]*resolution
+	running int
+}
+
+// tokenKey is the digest of a secret, so that the time of a lookup reveals nothing about secrets.
+type tokenKey [sha256.Size]byte
+
+// resolution is a call that concurrent requests with the same token share.
+type resolution struct {
+	done         chan struct{}
+	asked        time.Time
+	serializable bool
+
+	id       *identity
+	answered bool
+	err      error
+}
+
+// NewResolver returns a resolver with an empty cache.
+func NewResolver(o ResolverOptions) *Resolver {
+	return &Resolver{o: o, log: o.Client.o.Log, cached: map[tokenKey]*identity{}, pending: map[tokenKey]*resolution{}}
+}
+
+// Identify returns the permissions of who, which must carry a secret. If serializable is set, the
+// result may come from the cache.
+func (r *Resolver) Identify(ctx context.Context, who policy.Principal, serializable bool) (core.Caller, error) {
+	if who.ACL() == policy.ACLOff {
+		return core.Caller{Who: who}, nil
+	}
+	key, began := tokenKey(sha256.Sum256([]byte(who.Secret()))), r.o.Client.o.Now()
+	for {
+		id, call, err := r.lookUp(ctx, key, who, serializable)
+		if err != nil {
+			return core.Caller{}, err
+		}
+		if id != nil {
+			return r.caller(who, id)
+		}
+		select {
+		case <-call.done:
+		case <-ctx.Done():
+			return core.Caller{}, context.Cause(ctx)
+		}
+		switch {
+		case call.err == nil:
+			return r.caller(who, call.id)
+		case !call.answered:
+			return r.down(key, who)
+		case !errors.Is(call.err, state.ErrTokenNotFound) || !call.asked.Before(began):
+			return core.Caller{}, call.err
+		}
+		// The shared call began before this request, and the token may have been created since.
+	}
+}
+
+// lookUp returns a fresh cached token, or else the call that resolves the token.
+func (r *Resolver) lookUp(ctx context.Context, key tokenKey, who policy.Principal, serializable bool) (*identity, *resolution, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.o.Client.o.Now()
+	if id := r.cached[key]; id != nil && serializable && now.Sub(id.asked) < freshFor {
+		return id, nil, nil
+	}
+	if call := r.pending[key]; call != nil && (serializable || !call.serializable) {
+		return nil, call, nil
+	}
+	if r.running >= maxResolving && r.cached[key] == nil { // unknown tokens must not crowd out known tokens
+		return nil, nil, ErrBusy.WithHint("this agent is already resolving %d tokens", maxResolving)
+	}
+	call := &resolution{done: make(chan struct{}), asked: now, serializable: serializable}
+	r.pending[key] = call
+	r.running++
+	go r.resolve(context.WithoutCancel(ctx), key, who, call) // ends after one attempt per server, or when the client is closed
+	return nil, call, nil
+}
+
+func (r *Resolver) resolve(ctx context.Context, key tokenKey, who policy.Principal, call *resolution) {
+	defer close(call.done)
+	call.id, call.answered, call.err = r.o.Client.identify(ctx, who, call.serializable)
+	if call.err == nil {
+		if mode := int32(call.id.mode) + 1; r.seen.Swap(mode) != mode && call.id.mode == policy.ACLOff {
+			r.log.Warn("ACLs are enabled on this agent but disabled on a server, so this agent allows all requests", "hint", "set acl.enabled on every server")
+		}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.running--; r.pending[key] == call {
+		delete(r.pending, key)
+	} else if call.err == nil { // a later call has replaced this one
+		return
+	}
+	if call.err == nil || errors.Is(call.err, state.ErrTokenNotFound) {
+		r.forget(key)
+	}
+	if call.err != nil {
+		return
+	}
+	for other := range r.cached {
+		if r.bytes+call.id.size <= maxCached {
+			break
+		}
+		r.forget(other)
+	}
+	call.id.asked = call.asked
+	r.cached[key], r.bytes = call.id, r.bytes+call.id.size
+}
+
+func (r *Resolver) forget(key tokenKey) {
+	if id := r.cached[key]; id != nil {
+		r.bytes -= id.size
+		delete(r.cached, key)
+	}
+}
+
+// down applies the down policy. An uncached token gets the default policy, which is deny if either
+// this agent or the last server that responded says so.
+func (r *Resolver) down(key tokenKey, who policy.Principal) (core.Caller, error) {
+	switch r.o.DownPolicy {
+	case "allow":
+		return r.caller(who, &identity{})
+	case "extend-cache", "async-cache":
+		r.mu.Lock()
+		id := r.cached[key]
+		r.mu.Unlock()
+		switch {
+		case id != nil:
+			return r.caller(who, id)
+		case who.ACL() == policy.ACLAllow && r.seen.Load() != int32(policy.ACLDeny)+1:
+			return r.caller(who, &identity{})
+		}
+	}
+	return core.Caller{}, ErrTokenUnresolved
+}
+
+// caller returns who with the permissions of id. Without ACLs, the caller may do everything except
+// manage ACLs, which only a server can authorize.
+func (r *Resolver) caller(who policy.Principal, id *identity) (core.Caller, error) {
+	mode, token := id.mode, &id.token
+	if mode == policy.ACLOff {
+		mode, token = policy.ACLAllow, &policy.OneToken{Accessor: access.AnonymousID, Grant: &policy.Grant{}}
+	}
+	now := r.o.Client.o.Now().UnixMilli()
+	if expires := token.Grant.Expires; expires != 0 && expires <= now {
+		return core.Caller{}, state.ErrTokenNotFound
+	}
+	return core.Caller{Who: who.WithSecret(who.Secret(), mode).WithToken(token.Accessor), View: policy.View{Grants: token, Now: now}}, nil
+}
