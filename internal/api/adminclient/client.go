@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -35,7 +36,9 @@ type Options struct {
 	// User and Password are the credentials of an etcd user. If User and Password are empty, the
 	// client certificate identifies the caller.
 	User, Password string
-	Env            authn.Env
+	// ConsulToken is the ACL token for the admin API of a Consul agent. Other members ignore it.
+	ConsulToken string
+	Env         authn.Env
 }
 
 // Client sends a request to the members of a cluster in turn until one responds. Client is used by
@@ -279,14 +282,19 @@ func (c *Client) try(ctx context.Context, endpoint string, q clientRequest) erro
 	if err != nil {
 		return err
 	}
-	token := ""
+	header := http.Header{}
+	if c.o.ConsulToken != "" {
+		header.Set("X-Consul-Token", c.o.ConsulToken)
+	}
 	if c.o.User != "" {
-		if token, err = c.login(ctx, member, endpoint, base); err != nil {
+		token, err := c.login(ctx, member, endpoint, base)
+		if err != nil {
 			return err
 		}
+		header.Set("Authorization", token)
 	}
 	if q.copy != nil {
-		return copyFrom(ctx, member, base+q.path, token, q.copy)
+		return copyFrom(ctx, member, base+q.path, header, q.copy)
 	}
 	if q.long {
 		var cancel context.CancelCauseFunc
@@ -297,7 +305,7 @@ func (c *Client) try(ctx context.Context, endpoint string, q clientRequest) erro
 		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connecting.Stop() }})
 		member.Timeout = crlTimeout
 	}
-	status, answer, err := exchange(ctx, member, base+q.path, token, q.body, q.limit)
+	status, answer, err := exchange(ctx, member, base+q.path, header, q.body, q.limit)
 	if err != nil {
 		return err
 	}
@@ -361,7 +369,7 @@ func (c *Client) login(ctx context.Context, member *http.Client, endpoint, base 
 		Name     string `json:"name"`
 		Password string `json:"password"`
 	}{c.o.User, c.o.Password}
-	status, data, err := exchange(ctx, member, base+"/v3/auth/authenticate", "", user, maxResponseBytes)
+	status, data, err := exchange(ctx, member, base+"/v3/auth/authenticate", nil, user, maxResponseBytes)
 	if err != nil {
 		return "", err
 	}
@@ -383,14 +391,12 @@ func (c *Client) login(ctx context.Context, member *http.Client, endpoint, base 
 
 // copyFrom is like exchange, but for a response of any size and duration. The usual timeout applies
 // only until the response headers arrive.
-func copyFrom(ctx context.Context, member *http.Client, from, token string, take func(io.Reader) error) error {
+func copyFrom(ctx context.Context, member *http.Client, from string, header http.Header, take func(io.Reader) error) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
 	if err != nil {
 		return err
 	}
-	if token != "" {
-		r.Header.Set("Authorization", token)
-	}
+	maps.Copy(r.Header, header)
 	if t, ok := member.Transport.(*http.Transport); ok {
 		t.ResponseHeaderTimeout, member.Timeout = member.Timeout, 0
 	}
@@ -427,7 +433,7 @@ func send(member *http.Client, r *http.Request) (*http.Response, error) {
 }
 
 // exchange sends a request and returns at most limit bytes of the response.
-func exchange(ctx context.Context, member *http.Client, to, token string, body any, limit int64) (status int, answer []byte, err error) {
+func exchange(ctx context.Context, member *http.Client, to string, header http.Header, body any, limit int64) (status int, answer []byte, err error) {
 	method, payload := http.MethodGet, io.Reader(nil)
 	if body != nil {
 		data, err := json.Marshal(body)
@@ -443,9 +449,7 @@ func exchange(ctx context.Context, member *http.Client, to, token string, body a
 	if body != nil {
 		r.Header.Set("Content-Type", "application/json")
 	}
-	if token != "" {
-		r.Header.Set("Authorization", token)
-	}
+	maps.Copy(r.Header, header)
 	response, err := send(member, r)
 	if err != nil {
 		return 0, nil, err

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -152,7 +153,20 @@ func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
 	if o.User, o.Password, err = t.Login(); err != nil {
 		return nil, err
 	}
+	if c.Name == "" { // a client context never refers to a Consul agent
+		if o.ConsulToken, err = consulToken(); err != nil {
+			return nil, err
+		}
+	}
 	return adminclient.New(o), nil
+}
+
+// consulToken returns the ACL token from the environment variables that Consul's clients read.
+func consulToken() (string, error) {
+	if name := os.Getenv("CONSUL_HTTP_TOKEN_FILE"); name != "" {
+		return userfile.ReadSecret(name)
+	}
+	return strings.TrimSpace(os.Getenv("CONSUL_HTTP_TOKEN")), nil
 }
 
 // ClientOptions returns the client options for the members in c.

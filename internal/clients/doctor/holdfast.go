@@ -71,7 +71,7 @@ func (x *audit) keysBelow(dir string, depth int) {
 
 // notInHoldfast lists the findings that do not apply to Holdfast, because it rejects, lacks or
 // compensates for the setting.
-var notInHoldfast = []string{"consul-acl-off", "consul-gossip-verify-off", "consul-verify-outgoing-off", "etcd-auth-implied", "etcd-auth-public-cas"}
+var notInHoldfast = []string{"consul-gossip-verify-off", "consul-verify-outgoing-off", "etcd-auth-implied", "etcd-auth-public-cas"}
 
 // evaluate checks a holdfast command.
 func (h holdfast) evaluate(x *audit, p *process) {

@@ -4,8 +4,11 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/base/config"
 )
 
 // parseDir parses a configuration directory with the given files, and one more file that makes it complete. The name "-hcl" stands for the
@@ -66,7 +69,7 @@ func TestACLsNeverRunOpen(t *testing.T) {
 		{localConfig: on},
 		{localConfig: `{"acl_datacenter": "dc1"}`, "a.json": `{"acl": {"default_policy": "allow"}}`},
 	} {
-		if _, err := parseDir(t, files); !errors.Is(err, ErrACL) {
+		if r, err := parseDir(t, files); !errors.Is(err, ErrACL) && (err != nil || !r.Config.Consul.ACL.Enabled) {
 			t.Errorf("%q: %v", files, err)
 		}
 	}
@@ -100,6 +103,58 @@ func TestACLsOff(t *testing.T) {
 			t.Errorf("%q: %v", c.files, err)
 		} else if said := strings.Join(r.Warnings, "\n"); !strings.Contains(said, c.warning) || c.warning == "" && said != "" || r.Config.Consul.Server {
 			t.Errorf("%q: warnings %q, want %q", c.files, said, c.warning)
+		}
+	}
+}
+
+func TestACLKeys(t *testing.T) {
+	t.Parallel()
+	want := config.ConsulACL{
+		Enabled: true, DefaultPolicy: "deny", DownPolicy: "deny", KeyListPolicy: true, InitialManagement: "HUSH-m",
+		Tokens: map[string]string{"default": "HUSH-d", "agent": "HUSH-a", "agent_recovery": "HUSH-r"},
+	}
+	const current = `{"acl": {"enabled": true, "default_policy": "deny", "down_policy": "deny", "enable_key_list_policy": true,
+		"tokens": {"initial_management": "HUSH-m", "default": "HUSH-d", "agent": "HUSH-a", "agent_recovery": "HUSH-r"}}}`
+	for _, files := range []map[string]string{
+		{"a.json": current},
+		{"a.json": current, localConfig: current},
+		{"a.json": current, "b.json": `{"acl_token": "HUSH-old", "acl": {"tokens": {"master": "HUSH-old", "agent_master": "HUSH-old"}}}`},
+		{"a.json": `{"acl_datacenter": "dc1", "acl_default_policy": "deny", "acl_down_policy": "deny", "acl_enable_key_list_policy": true,
+			"acl_master_token": "HUSH-m", "acl_token": "HUSH-d", "acl_agent_token": "HUSH-a", "acl_agent_master_token": "HUSH-r"}`},
+	} {
+		r, err := parseDir(t, files)
+		if err != nil {
+			t.Errorf("%q: %v", files, err)
+		} else if got := r.Config.Consul.ACL; !reflect.DeepEqual(got, want) || strings.Contains(strings.Join(r.Warnings, " "), "HUSH") {
+			t.Errorf("%q: %+v, warnings %q", files, got, r.Warnings)
+		}
+	}
+	r, err := parseDir(t, map[string]string{"a.hcl": `acl { enabled = true, token_ttl = "1m" } service { name = "db", token = "HUSH" }`})
+	if err != nil || !strings.Contains(string(r.Config.Consul.Services[0]), "HUSH") || !strings.Contains(strings.Join(r.Warnings, " "), "acl.token_ttl has no effect") {
+		t.Errorf("a service with a token: %+v, %v", r, err)
+	}
+}
+
+func TestACLSettingsAreNotLost(t *testing.T) {
+	t.Parallel()
+	const on, deny = `{"acl": {"enabled": true}}`, `{"acl": {"default_policy": "deny"}}`
+	for _, files := range []map[string]string{
+		{"a.json": deny},
+		{"a.json": on, ".b.json": deny},
+		{"a.json": on, localConfig: deny},
+		{"a.json": on, localConfig: `{"acl": {"enable_key_list_policy": true}}`},
+		{"a.json": on, localConfig: `{"acl": {"tokens": {"initial_management": "HUSH"}}}`},
+		{"a.json": `{"acl": {"default_policy": "deny"}, "acl": {"enabled": true}}`},
+		{"a.json": `{"acl": {"enabled": true, "default_policy": "allow"}, "acl_default_policy": "deny"}`},
+		{"a.json": `{"acl_datacenter": "dc1", "acl": {"enabled": false}}`},
+	} {
+		if _, err := parseDir(t, files); !errors.Is(err, ErrACL) || strings.Contains(err.Error(), "HUSH") {
+			t.Errorf("%q: %v", files, err)
+		}
+	}
+	for _, keys := range []string{`default_policy = "Deny"`, `down_policy = "never"`, `tokens { initial_management = "anonymous" }`, `tokens { agnet = "x" }`} {
+		if _, err := parseDir(t, map[string]string{"a.hcl": "acl { enabled = true\n" + keys + " }"}); err == nil {
+			t.Errorf("%s is accepted", keys)
 		}
 	}
 }

@@ -98,7 +98,6 @@ func TestRefusals(t *testing.T) {
 		with(`"ports": {"http": 8301}`):                                        "two listeners use port 8301",
 		with(`"ports": {"http": "none"}`):                                      "is not an integer",
 		with(`"ports": {"http": 1.5}`):                                         "is not an integer",
-		with(`"acl": {"enabled": true}`):                                       "acl.enabled is refused",
 		with(`"acl_default_policy": "deny"`):                                   "acl_default_policy is refused",
 		with(`"partition": "x"`):                                               "partition is refused",
 		with(`"encrypt": "short"`):                                             "16, 24 or 32 bytes",
@@ -403,7 +402,7 @@ This page describes how ` + "`holdfast consul agent`" + ` handles each Consul co
 
 - The file extension determines whether a file is parsed as JSON or HCL: ` + "`.json`, `.hcl`" + `. Files and directories are merged in command-line order. Later values override earlier values, lists are concatenated, and maps are merged. Flags override files.
 - If a key occurs twice in one file, the agent uses the last value and logs a warning. The agent refuses to start if a JSON file contains a duplicate ACL setting, unless ` + "`acl.enabled` is `false` in the merged configuration" + `.
-- Hidden files in a configuration directory are skipped with a warning. The agent refuses to start if a hidden file enables ACLs. The agent also refuses to start if ACLs are enabled in CONSUL_LOCAL_CONFIG, the environment variable used by Consul's container image.
+- Hidden files in a configuration directory are skipped with a warning. The agent refuses to start if an [ACL setting](../security/consul-acls.md) would be lost because it is only in a hidden file or in CONSUL_LOCAL_CONFIG, the environment variable used by Consul's container image.
 - Keys are case-insensitive. A block may be written as a one-element list.
 - An address may be given as a [go-sockaddr template](https://pkg.go.dev/github.com/hashicorp/go-sockaddr/template).
 - ` + "`holdfast consul validate`" + ` rejects the same configurations as the agent.

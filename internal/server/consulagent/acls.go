@@ -67,7 +67,10 @@ func (a *Agent) openACLs(context.Context) (err error) {
 		close(a.acl.prepared)
 		return nil
 	}
-	a.acl.service = aclapi.New(aclapi.Options{Core: a.ownCore, Datacenter: c.Datacenter, DataDir: a.data.Root(), Now: a.env.Now, Rand: a.env.Rand, Log: a.log})
+	a.acl.service = aclapi.New(aclapi.Options{
+		Core: a.ownCore, Datacenter: c.Datacenter, DataDir: a.data.Root(), Now: a.env.Now, Rand: a.env.Rand, Log: a.log,
+		Node: a.config.Name, DownPolicy: a.downPolicy(),
+	})
 	return nil
 }
 
