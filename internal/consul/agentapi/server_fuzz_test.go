@@ -27,7 +27,7 @@ func (patient) SetWriteDeadline(time.Time) error { return nil }
 
 // FuzzCalls: whatever an agent sends, a server answers with a result or with a fault that its client reads.
 func FuzzCalls(f *testing.F) {
-	paths := []string{pathDiscover, pathLookup, pathRenew, pathServers, pathJoin, "/other", pathSave, pathRestore}
+	paths := []string{pathDiscover, pathLookup, pathRenew, pathServers, pathJoin, "/other", pathSave, pathRestore, pathIdentify, pathACL}
 	f.Add(uint8(0), contentType, catalog.AppendOps(nil, []catalog.Op{{Verb: catalog.KVSet, Pair: &catalog.Pair{Key: "a"}}}))
 	f.Add(uint8(1), contentType, appendLookup(nil, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: "n"}}))
 	f.Add(uint8(2), contentType, []byte("00000000-0000-0000-0000-000000000000"))
@@ -36,6 +36,8 @@ func FuzzCalls(f *testing.F) {
 	f.Add(uint8(5), "application/json", []byte("{}"))
 	f.Add(uint8(6), contentType, []byte{1})
 	f.Add(uint8(7), contentType, []byte("a file"))
+	f.Add(uint8(8), contentType, []byte{1})
+	f.Add(uint8(9), contentType, []byte("\x03GET\x00\x00"))
 	d := &directory{
 		lookup: func(context.Context, core.LookupRequest) (core.Answer, error) {
 			return core.Answer{Answer: catalog.Answer{Index: 1}}, nil

@@ -8,6 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // Whoever may not change a node in the catalog must not have its agent do it.
@@ -92,5 +93,46 @@ func TestRightsAtTheAgent(t *testing.T) {
 				t.Errorf("nobody: %s %s: %d %s", method, at, a.status, a.body)
 			}
 		}
+	}
+}
+
+// subjects is a directory that knows one subject.
+type subjects struct {
+	Directory
+	grant *policy.Grant
+}
+
+func (s subjects) OfSubject(string) *policy.Grant { return s.grant }
+func (s subjects) OfToken(string) *policy.Grant   { return nil }
+
+func (s subjects) Identify(_ context.Context, who policy.Principal, _ bool) (core.Caller, error) {
+	return core.Caller{Who: who, View: policy.View{Grants: s}}, nil
+}
+
+// TestSubjectAtTheAgent: a subject with a service rule manages that service and nothing else.
+func TestSubjectAtTheAgent(t *testing.T) {
+	t.Parallel()
+	cert := policy.Certificate{Issuer: "aa", Serial: "01"}
+	who, refused := policy.NewHolder("root", cert, policy.RoleAdmin, false), 0
+	l := start(t, func(o *Options) {
+		o.Principal = func(context.Context) policy.Principal { return who }
+		o.Refused = func(policy.Principal, string, error) { refused++ }
+		o.Directory = subjects{o.Directory, &policy.Grant{Rules: policy.NewRules([]policy.Rule{{Space: policy.Service, Name: "web", Access: policy.AllowWrite}})}}
+	})
+	l.do("PUT", "/v1/agent/service/register", `{"Name":"db"}`)
+	who = policy.NewHolder("web", cert, policy.RoleClient, false)
+	for _, x := range []struct {
+		status     int
+		path, body string
+	}{
+		{200, "service/register", `{"Name":"web","Check":{"TTL":"1h"}}`}, {200, "check/pass/service:web", ""},
+		{403, "service/register", `{"Name":"web","ID":"db"}`}, {403, "service/deregister/db", ""}, {403, "maintenance?enable=true", ""}, {403, "leave", ""},
+	} {
+		if a := l.do("PUT", "/v1/agent/"+x.path, x.body); a.status != x.status {
+			t.Errorf("%s %s: %d %s", x.path, x.body, a.status, a.body)
+		}
+	}
+	if a := l.do("GET", "/v1/agent/services", ""); !strings.Contains(a.body, "web") || strings.Contains(a.body, "db") || refused != 4 {
+		t.Errorf("%d refusals were recorded, and the subject sees %s", refused, a.body)
 	}
 }
