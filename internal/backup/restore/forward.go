@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -38,10 +39,11 @@ type Later struct {
 	shadow *state.Machine // control state as of last; nil until needed and during a gap
 	copied int64          // the revision of SpaceCA at which shadow was copied from restored, or 0
 
-	// rows and users are the last known state of the current history, used to detect changes and
-	// deletions.
-	rows  map[string][]byte // the rows of the tracked kinds; nil until they are needed
-	users *state.AuthView
+	// rows, users and access are the last known state of the current history, used to detect changes
+	// and deletions.
+	rows   map[string][]byte // the rows of the tracked kinds; nil until they are needed
+	users  *state.AuthView
+	access *access.View
 
 	found   []changes // oldest first
 	assumed changes   // unconfirmed changes since the current gap began
@@ -53,6 +55,7 @@ type changes struct {
 	certain bool // the changes are known to have taken effect
 	rows    []change
 	users   []state.AuthChange // changes that remove access
+	access  accessStep
 }
 
 // change is a change to one row of SpaceCA. A nil value means that the row does not exist.
@@ -89,7 +92,7 @@ func (l *Later) AddEntry(e backupfile.Entry) error {
 		}
 	}
 	l.last = e.Index
-	calls := batch.ControlCalls()
+	calls := controlCalls(batch)
 	if len(calls) == 0 && e.Conf == nil {
 		return nil
 	}
@@ -102,7 +105,7 @@ func (l *Later) AddEntry(e backupfile.Entry) error {
 			return err
 		}
 	}
-	return l.assume(calls)
+	return l.assume(calls, batch.Time)
 }
 
 // replay applies an entry to the shadow. It returns false without applying anything if the entry
@@ -192,7 +195,7 @@ func (l *Later) AddState(r io.Reader) error {
 func (l *Later) NextHistory() {
 	l.failed = errors.Join(l.failed, l.beginGap())
 	l.keepAssumed()
-	l.last, l.other, l.rows, l.users = 0, true, nil, nil
+	l.last, l.other, l.rows, l.users, l.access = 0, true, nil, nil, nil
 }
 
 // finish releases the resources used for reading. No files can be added afterwards.
@@ -239,7 +242,7 @@ func (l *Later) startFrom(e *storage.Engine) error {
 	if err != nil {
 		return err
 	}
-	l.rows, l.users = map[string][]byte{}, m.Auth()
+	l.rows, l.users, l.access = map[string][]byte{}, m.Auth(), m.Access()
 	for _, kind := range rowKinds {
 		if kind.tracked && err == nil {
 			err = scan(m, kind.span(), func(kv *mvcc.KV) error {
@@ -291,12 +294,14 @@ func (l *Later) compare(m *state.Machine) error {
 			found.rows = append(found.rows, change{key: key, before: before})
 		}
 	}
-	l.found, l.rows, l.users = append(l.found, found), rows, m.Auth()
+	found.access = accessStep{before: l.access, after: m.Access()}
+	l.found, l.rows, l.users, l.access = append(l.found, found), rows, m.Auth(), m.Access()
 	return nil
 }
 
-// assume records the changes that calls would make if they succeeded.
-func (l *Later) assume(calls []state.Call) error {
+// assume records the changes that calls would make if they succeeded. now is the time of their
+// entry.
+func (l *Later) assume(calls []state.Call, now int64) error {
 	if !l.other {
 		if err := l.startFrom(l.restored); err != nil {
 			return err
@@ -305,11 +310,16 @@ func (l *Later) assume(calls []state.Call) error {
 	found := &l.assumed
 	for _, c := range calls {
 		var ops []state.Op
+		var acls *access.Change
 		switch r := c.Request.(type) {
 		case *state.AuthChange:
 			own := *r // copy, to avoid retaining the entry's memory
 			own.Hash, own.Permission.Span = bytes.Clone(r.Hash), cloneSpan(r.Permission.Span)
 			found.users = append(found.users, own)
+		case *state.AccessChange:
+			acls = &r.Change
+		case *state.ConsulRestore:
+			acls = r.ACLs
 		case *state.Put:
 			if r.Space == mvcc.SpaceCA {
 				ops = []state.Op{{Put: r}}
@@ -323,6 +333,11 @@ func (l *Later) assume(calls []state.Call) error {
 		}
 		for _, op := range ops {
 			l.assumeOp(found, op)
+		}
+		if acls != nil {
+			if err := l.assumeAccess(acls, now); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -113,6 +113,7 @@ func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocation
 	if faultinject.RollBackKeys.Planted() {
 		l.found = nil
 	}
+	restored := m.Access()
 	for _, found := range l.found {
 		c.batch, c.certain, c.nextCode = found.rows, found.certain, false
 		for _, row := range found.rows {
@@ -121,7 +122,11 @@ func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocation
 		if err := c.removeAccess(found.users); err != nil {
 			return nil, err
 		}
+		if err := c.carryAccess(found.access); err != nil {
+			return nil, err
+		}
 	}
+	c.reportLostManagement(restored)
 	for _, row := range c.kmsCurrent {
 		c.merge((*carry).chooseKMSKey, row)
 	}

@@ -70,16 +70,22 @@ func (c *carry) removeAccess(list []state.AuthChange) error {
 		if !ok || !c.revoke(what, name) {
 			continue
 		}
-		if c.m.ReadOnly() != nil { // the new cluster starts writable anyway
-			if err := Commit(c.m, c.who, &state.SetReadOnly{}); err != nil {
-				return err
-			}
+		if err := c.makeWritable(); err != nil {
+			return err
 		}
 		if err := Commit(c.m, c.who, &change); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// makeWritable ends read-only mode. The new cluster starts writable anyway.
+func (c *carry) makeWritable() error {
+	if c.m.ReadOnly() == nil {
+		return nil
+	}
+	return Commit(c.m, c.who, &state.SetReadOnly{})
 }
 
 // removes reports whether change removes access and can be applied. It narrows a RoleGrant to the

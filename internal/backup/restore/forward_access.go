@@ -1,0 +1,408 @@
+package restore
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Subjects and Consul's ACL objects that were deleted after the restore point stay deleted, and
+// tokens, subjects and auth methods that were created later are lost.
+//
+// Consul's rules can deny access, so removing a rule or a link can widen a token's permissions, and
+// a mix of earlier and later objects can allow what neither state allows. Every changed ACL object
+// therefore takes its later version, together with the later policies, roles and binding rules that
+// the remaining objects depend on. Each remaining token then has exactly its later permissions.
+
+// accessStep is the access store before and after one part of a history.
+type accessStep struct {
+	before, after *access.View // both are nil if nothing is known about the part
+
+	// incomplete is set if after was derived from requests whose results are unknown, and some of
+	// them could not be evaluated.
+	incomplete bool
+}
+
+// accessPlan collects the operations that carry one accessStep over.
+type accessPlan struct {
+	accessStep
+	c   *carry
+	now *access.View // the restored state, including the earlier steps
+
+	deletes, imports []access.Object
+	planned          map[objectID]bool // true for an import, false for a deletion
+}
+
+type objectID struct {
+	kind access.Kind
+	key  string
+}
+
+func idOf(o access.Object) objectID { return objectID{o.Kind(), o.Key()} }
+
+// carryAccess applies one step to the restored subjects and ACL objects.
+func (c *carry) carryAccess(step accessStep) error {
+	if step.after == nil {
+		return nil
+	}
+	if !c.m.Supports(&state.AccessChange{}) {
+		c.reportAccessUnsupported(step.after)
+		return nil
+	}
+	p := &accessPlan{accessStep: step, c: c, now: c.m.Access(), planned: map[objectID]bool{}}
+	planKind[*access.Subject](p)
+	planKind[*access.Token](p)
+	planKind[*access.BindingRule](p)
+	planKind[*access.AuthMethod](p)
+	planKind[*access.Role](p)
+	planKind[*access.Policy](p)
+	p.addDependencies()
+	if step.incomplete && !c.skip {
+		c.reportUndone("acl-unconfirmed", "", "some ACL changes after an unreadable interval depend on objects from that interval; "+
+			"the affected tokens were deleted where possible, so review the remaining tokens, roles and policies", "holdfast consul acl token list")
+	}
+	requests := slices.Concat(p.requests(), p.revocations(), p.endBootstrap())
+	if len(requests) == 0 {
+		return nil
+	}
+	if err := c.makeWritable(); err != nil {
+		return err
+	}
+	if err := Commit(c.m, c.who, requests...); err != nil {
+		return fmt.Errorf("cannot carry over the later changes to subjects and ACLs (--skip-later-revocations omits them): %w", err)
+	}
+	return nil
+}
+
+// planKind plans the deletions and changes of the restored objects of type T.
+func planKind[T interface {
+	access.Object
+	comparable
+}](p *accessPlan) {
+	var none T
+	for _, have := range access.All[T](p.now) {
+		before, after := access.Get[T](p.before, have.Key()), access.Get[T](p.after, have.Key())
+		switch {
+		case after == none:
+			// A revocation record also proves a deletion in a history whose start is unknown.
+			if before != none || have.Kind() == access.KindToken && access.Get[*access.Revocation](p.after, have.Key()) != nil {
+				p.delete(have)
+			}
+		case before == none:
+		case replaced(before, after, have):
+			p.delete(have)
+		case !sameContents(before, after) && !sameContents(have, after) && !onlyGained(have, after):
+			p.take(after, "changed")
+		}
+	}
+}
+
+func sameContents(a, b access.Object) bool { return a == b || access.Hash(a) == access.Hash(b) }
+
+// replaced reports whether after is a new credential that reuses the key of a deleted credential.
+func replaced(before, after, have access.Object) bool {
+	switch after := after.(type) {
+	case *access.Subject:
+		return after.CreateIndex != before.Meta().CreateIndex
+	case *access.Token:
+		had := have.(*access.Token)
+		return !sameContents(before, after) && (after.SecretID != had.SecretID || after.Expires != had.Expires || after.AuthMethod != had.AuthMethod)
+	}
+	return false
+}
+
+// onlyGained reports whether after is a subject that certainly has every permission of have. Such a
+// subject reverts, because no other object depends on it. In Consul's spaces, only a rule that
+// allows writing cannot take a permission away.
+func onlyGained(have, after access.Object) bool {
+	was, ok := have.(*access.Subject)
+	if !ok {
+		return false
+	}
+	is := after.(*access.Subject)
+	return !slices.ContainsFunc(was.Roles, func(r policy.BuiltinRole) bool { return !slices.Contains(is.Roles, r) }) &&
+		!slices.ContainsFunc(was.Rules, func(r policy.Rule) bool { return !slices.Contains(is.Rules, r) }) &&
+		!slices.ContainsFunc(is.Rules, func(r policy.Rule) bool {
+			return r.Space != policy.EtcdKey && r.Access != policy.AllowWrite && !slices.Contains(was.Rules, r)
+		})
+}
+
+func (p *accessPlan) delete(o access.Object) {
+	if p.planned[idOf(o)] = false; p.c.revoke(accessTopic(o.Kind(), "deleted"), displayName(o)) {
+		p.deletes = append(p.deletes, o)
+	}
+}
+
+// take plans to store the later version of an object. how is "changed" or "added".
+func (p *accessPlan) take(o access.Object, how string) {
+	if p.planned[idOf(o)] = true; p.c.revoke(accessTopic(o.Kind(), how), displayName(o)) {
+		p.imports = append(p.imports, o)
+	}
+}
+
+// accessTopic returns the topic for objects that were "deleted", "changed" or "added".
+func accessTopic(kind access.Kind, how string) topic {
+	name, plural := "acl-"+strings.ReplaceAll(kind.String(), " ", "-"), "ACL "+kind.String()+"s"
+	switch kind {
+	case access.KindSubject:
+		name, plural = "subject", "subjects"
+	case access.KindPolicy:
+		plural = "ACL policies"
+	}
+	switch {
+	case how == "changed":
+		return topic{name + "-changed", "later versions of " + plural}
+	case how == "added":
+		return topic{name + "-added", "new " + plural + " that restored ACL objects depend on"}
+	case kind == access.KindToken:
+		return topic{name, "deleted or expired " + plural}
+	}
+	return topic{name, "deleted " + plural}
+}
+
+// displayName returns the name of a policy or role, and the key of any other object.
+func displayName(o access.Object) string {
+	switch o := o.(type) {
+	case *access.Policy:
+		return o.Name
+	case *access.Role:
+		return o.Name
+	}
+	return o.Key()
+}
+
+// lookUp returns the object with the given ID in v, or nil.
+func lookUp(v *access.View, id objectID) access.Object {
+	switch id.kind {
+	case access.KindPolicy:
+		return orNil(access.Get[*access.Policy](v, id.key))
+	case access.KindRole:
+		return orNil(access.Get[*access.Role](v, id.key))
+	case access.KindAuthMethod:
+		return orNil(access.Get[*access.AuthMethod](v, id.key))
+	case access.KindBindingRule:
+		return orNil(access.Get[*access.BindingRule](v, id.key))
+	case access.KindToken:
+		return orNil(access.Get[*access.Token](v, id.key))
+	case access.KindSubject:
+		return orNil(access.Get[*access.Subject](v, id.key))
+	}
+	return nil
+}
+
+func orNil[T interface {
+	access.Object
+	comparable
+}](o T) access.Object {
+	var none T
+	if o == none {
+		return nil
+	}
+	return o
+}
+
+// remains reports whether an object exists once the plan has been applied.
+func (p *accessPlan) remains(id objectID) bool {
+	if imported, ok := p.planned[id]; ok {
+		return imported
+	}
+	return lookUp(p.now, id) != nil
+}
+
+// addDependencies plans to add the later objects without which a remaining token, or the token of a
+// future login, could lack a rule that denies access. The order follows the direction of the links.
+func (p *accessPlan) addDependencies() {
+	var patterns []*access.BindingRule
+	for _, r := range access.All[*access.BindingRule](p.after) {
+		if p.remains(objectID{access.KindAuthMethod, r.AuthMethod}) {
+			p.need(nil, idOf(r))
+		}
+		if p.remains(idOf(r)) {
+			patterns = append(patterns, r)
+		}
+	}
+	bound := func(o access.Object) {
+		for _, r := range patterns {
+			if r.BindType == o.Kind().String() && mayBind(r.BindName, displayName(o)) {
+				p.need(r, idOf(o))
+			}
+		}
+	}
+	linked := func(from access.Object, kind access.Kind, links []access.Link) {
+		if p.remains(idOf(from)) {
+			for _, l := range links {
+				p.need(from, objectID{kind, l.ID})
+			}
+		}
+	}
+	for _, t := range access.All[*access.Token](p.after) {
+		linked(t, access.KindRole, t.Roles)
+		linked(t, access.KindPolicy, t.Policies)
+	}
+	for _, r := range access.All[*access.Role](p.after) {
+		bound(r)
+		linked(r, access.KindPolicy, r.Policies)
+	}
+	for _, o := range access.All[*access.Policy](p.after) {
+		bound(o)
+	}
+}
+
+// mayBind reports whether the BindName of a binding rule can evaluate to name.
+func mayBind(pattern, name string) bool {
+	fixed, _, hasVariable := strings.Cut(pattern, "${")
+	if hasVariable {
+		name = name[:min(len(name), len(fixed))]
+	}
+	return strings.EqualFold(fixed, name)
+}
+
+// need adds the later object id, which from refers to, if the restored state lacks it. If neither
+// object changed in this step, id belongs to another history and may have been deleted in the
+// restored history, so it is not added.
+func (p *accessPlan) need(from access.Object, id objectID) {
+	o := lookUp(p.after, id)
+	if _, decided := p.planned[id]; decided || o == nil || p.remains(id) {
+		return
+	}
+	if before := lookUp(p.before, id); before == nil || !sameContents(before, o) || from != nil && p.planned[idOf(from)] {
+		p.take(o, "added")
+	}
+}
+
+func accessRequest(ops ...access.Op) *state.AccessChange {
+	return &state.AccessChange{Change: access.Change{Ops: ops}}
+}
+
+// requests returns the deletions and imports of the plan.
+func (p *accessPlan) requests() (out []*state.AccessChange) {
+	for _, o := range p.deletes {
+		out = append(out, accessRequest(access.Op{Verb: access.Delete, Object: access.Named(o.Kind(), o.Key())}))
+	}
+	for _, o := range p.imports { // objects may have exchanged their names
+		if have := lookUp(p.now, idOf(o)); have != nil && displayName(have) != displayName(o) {
+			out = append(out, accessRequest(access.Op{Verb: access.Import, Object: withUniqueName(have)}))
+		}
+	}
+	for _, o := range p.imports {
+		if p.nameIsTaken(o) {
+			name := displayName(o)
+			o = withUniqueName(o)
+			p.c.reportUndone("acl-name", o.Key(), fmt.Sprintf("two histories have an ACL %s named %s; the later %[1]s is now named %[3]s", o.Kind(), name, displayName(o)))
+		}
+		out = append(out, accessRequest(access.Op{Verb: access.Import, Object: o}))
+	}
+	return out
+}
+
+// nameIsTaken reports whether a policy or role that the plan does not affect has the name of o.
+func (p *accessPlan) nameIsTaken(o access.Object) bool {
+	var holder access.Object
+	switch o := o.(type) {
+	case *access.Policy:
+		holder = orNil(p.now.PolicyByName(o.Name))
+	case *access.Role:
+		holder = orNil(p.now.RoleByName(o.Name))
+	}
+	if holder == nil {
+		return false
+	}
+	_, affected := p.planned[idOf(holder)]
+	return !affected
+}
+
+// withUniqueName returns a copy of a policy or role with a name that is derived from its ID.
+func withUniqueName(o access.Object) access.Object {
+	sum := sha256.Sum256([]byte(o.Key()))
+	name, renamed := fmt.Sprintf("restored-%x", sum[:8]), access.Clone(o)
+	switch o := renamed.(type) {
+	case *access.Policy:
+		o.Name = name
+	case *access.Role:
+		o.Name = name
+	}
+	return renamed
+}
+
+// revocationsPerRequest keeps a request far below entryBytes.
+const revocationsPerRequest = 1000
+
+// revocations returns the requests that store the later revocation records, which keep a Consul
+// snapshot from bringing deleted tokens back. They follow the deletions, whose own records count
+// their period from the restore point.
+func (p *accessPlan) revocations() (out []*state.AccessChange) {
+	var ops []access.Op
+	for _, r := range access.All[*access.Revocation](p.after) {
+		if have := access.Get[*access.Revocation](p.now, r.AccessorID); have != nil && have.Until >= r.Until {
+			continue
+		}
+		if p.c.revoke(topic{"acl-revocation", "deleted ACL tokens that a Consul snapshot cannot bring back"}, r.AccessorID) {
+			ops = append(ops, access.Op{Verb: access.Import, Object: r})
+		}
+	}
+	for chunk := range slices.Chunk(ops, revocationsPerRequest) {
+		out = append(out, accessRequest(chunk...))
+	}
+	return out
+}
+
+// endBootstrap returns the request that ends the ACL bootstrap phase, if the phase ended later.
+// Only a token can end the phase, so the request creates an expired token and deletes it.
+func (p *accessPlan) endBootstrap() []*state.AccessChange {
+	if p.now.BootstrapIndex() != 0 || p.after.BootstrapIndex() == 0 {
+		return nil
+	}
+	if !p.c.revoke(topic{"acl-bootstrap", "end of the ACL bootstrap phase"}, "bootstrap") {
+		p.c.reportBootstrapOpen()
+		return nil
+	}
+	if slices.ContainsFunc(p.imports, func(o access.Object) bool { return o.Kind() == access.KindToken && !access.IsBuiltin(o) }) {
+		return nil // importing the token ends the phase
+	}
+	t := &access.Token{AccessorID: "restore: end of bootstrap", SecretID: "restore: never valid", Expires: 1}
+	return []*state.AccessChange{accessRequest(access.Op{Verb: access.Bootstrap, Object: t}, access.Op{Verb: access.Delete, Object: t})}
+}
+
+const bootstrapCommand = "holdfast consul acl bootstrap"
+
+func (c *carry) reportBootstrapOpen() {
+	c.reportUndone("acl-bootstrap", "", "the ACL system was bootstrapped after the restore point; "+
+		"any client that reaches an agent can now bootstrap it and obtain a management token, so bootstrap it immediately", bootstrapCommand)
+}
+
+// reportAccessUnsupported reports the later state that a cluster below state.AccessLevel cannot
+// store. Raising the level would prevent the downgrade that such a restore may be part of.
+func (c *carry) reportAccessUnsupported(after *access.View) {
+	if after.BootstrapIndex() != 0 {
+		c.reportBootstrapOpen()
+	}
+	if after.BootstrapIndex() != 0 || after.Len(access.KindRevocation) > 0 {
+		c.reportUndone("acl", "", "the restore point precedes the cluster's support for ACLs; all ACL objects and the records of deleted tokens are lost")
+	}
+}
+
+// reportLostManagement reports that the carry-over left no way to manage ACLs. restored is the
+// access store at the restore point.
+func (c *carry) reportLostManagement(restored *access.View) {
+	now := c.m.Access()
+	if now.BootstrapIndex() == 0 || hasManager(now) || restored.BootstrapIndex() != 0 && !hasManager(restored) {
+		return
+	}
+	c.reportUndone("acl-management", "", fmt.Sprintf("no restored token can manage ACLs, because tokens that were created after the restore point are lost; "+
+		"unless the servers configure an initial management token, write %d to the file acl-bootstrap-reset in the leader's data directory, and bootstrap again",
+		now.BootstrapIndex()), bootstrapCommand)
+}
+
+// hasManager reports whether some token may write ACLs.
+func hasManager(v *access.View) bool {
+	return slices.ContainsFunc(access.All[*access.Token](v), func(t *access.Token) bool {
+		return slices.ContainsFunc(v.OfToken(t.AccessorID).Rules.All(), func(r policy.Rule) bool {
+			return r.Space == policy.ACL && r.Access == policy.AllowWrite
+		})
+	})
+}
