@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/etcd/etcdapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -57,7 +59,8 @@ does not change the data directory. If the member is running, the output is a
 point-in-time snapshot of the log.
 
 --format json (the default) prints one line per request, even if an entry
-contains several requests. Keys and values are base64-encoded.
+contains several requests. Keys and values are base64-encoded. Password hashes,
+the secrets of ACL tokens and the configuration of auth methods are omitted.
 
 --format etcd-requests prints one line per entry. "requests" contains the
 requests in etcd's log format: base64-encoded etcdserverpb.InternalRaftRequest
@@ -191,17 +194,54 @@ func (p *logPrinter) requests(e replica.Logged) error {
 	line.Time, line.Member, line.Seq = b.Time, fmt.Sprintf("%x", b.Proposal.Member), b.Proposal.Seq
 	line.Refused = p.refused(b.Proposal)
 	for _, c := range b.Calls {
-		line.Who, line.Request, line.Kind = b.Principals[c.Who].String(), c.Request, requestName(c.Request)
-		if a, ok := c.Request.(*state.AuthChange); ok && len(a.Hash) > 0 {
-			shown := *a
-			shown.Hash = []byte("(not shown)")
-			line.Request = &shown
-		}
+		line.Who, line.Request, line.Kind = b.Principals[c.Who].String(), withoutSecrets(c.Request), requestName(c.Request)
 		if err := p.enc.Encode(line); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+const notShown = "(not shown)"
+
+// withoutSecrets returns r without password hashes and token secrets.
+func withoutSecrets(r state.Request) state.Request {
+	switch r := r.(type) {
+	case *state.AuthChange:
+		if len(r.Hash) > 0 {
+			shown := *r
+			shown.Hash = []byte(notShown)
+			return &shown
+		}
+	case *state.AccessChange:
+		return &state.AccessChange{Change: *withoutTokenSecrets(&r.Change)}
+	case *state.ConsulRestore:
+		if r.ACLs != nil {
+			return &state.ConsulRestore{Ops: r.Ops, ACLs: withoutTokenSecrets(r.ACLs)}
+		}
+	}
+	return r
+}
+
+// withoutTokenSecrets also omits the configuration of auth methods, because a method that was
+// imported from Consul can contain a credential.
+func withoutTokenSecrets(ch *access.Change) *access.Change {
+	shown := &access.Change{Datacenter: ch.Datacenter, Ops: slices.Clone(ch.Ops)}
+	for i, op := range shown.Ops {
+		switch o := op.Object.(type) {
+		case *access.Token:
+			if o.SecretID != "" {
+				t := *o
+				t.SecretID, shown.Ops[i].Object = notShown, &t
+			}
+		case *access.AuthMethod:
+			if o.Config != "" {
+				m := *o
+				m.Config, shown.Ops[i].Object = notShown, &m
+			}
+		}
+	}
+	return shown
 }
 
 // requestName returns the name of a request's type.

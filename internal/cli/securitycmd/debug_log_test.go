@@ -3,10 +3,12 @@ package securitycmd
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -72,5 +74,27 @@ func TestLogShowsWhatIsRefused(t *testing.T) {
 		if fmt.Sprint(got) != fmt.Sprint(want) {
 			t.Errorf("%s:\n%q, want\n%q", format, got, want)
 		}
+	}
+}
+
+func TestLogOmitsACLSecrets(t *testing.T) {
+	t.Parallel()
+	change := access.Change{Ops: []access.Op{
+		{Verb: access.Import, Object: &access.Token{AccessorID: "the-accessor", SecretID: "hidden-1"}},
+		{Verb: access.Import, Object: &access.AuthMethod{Name: "the-method", Config: `{"ServiceAccountJWT":"hidden-2"}`}},
+	}}
+	calls := []state.Call{{Request: &state.AccessChange{Change: change}}, {Request: &state.ConsulRestore{ACLs: &change}}}
+	data, err := state.EncodeBatch(state.Proposal{Member: 1, Boot: 1, Seq: 1}, calls)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out bytes.Buffer
+	p := &logPrinter{enc: json.NewEncoder(&out), seen: map[state.Proposal]bool{}}
+	e := replica.Logged{Entry: replica.Entry{Index: 1, Data: data}}
+	if err := errors.Join(p.requests(e), p.entry(e)); err != nil {
+		t.Fatal(err)
+	}
+	if text := out.String(); strings.Contains(text, "hidden") || strings.Count(text, "the-accessor") != 2 || !strings.Contains(text, `["AccessChange","ConsulRestore"]`) {
+		t.Error(text)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
+	accessstore "holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -35,10 +36,22 @@ func uses(m *state.Machine, name string) (found []string, err error) {
 	add(len(leases), "a lease", "%d leases")
 	add(len(m.Auth().Users()), "a user", "%d users")
 	add(len(m.Auth().Roles()), "a role", "%d roles")
+	grants := m.Access()
+	add(grants.Len(accessstore.KindSubject), "a subject", "%d subjects")
+	add(aclObjects(grants), "an ACL object", "%d ACL objects")
 	if err := catalogUses(m, name, add); err != nil {
 		return nil, err
 	}
 	return authorityUses(m, found)
+}
+
+// aclObjects counts the ACL objects that users have created.
+func aclObjects(v *accessstore.View) (n int) {
+	builtin := accessstore.Empty()
+	for _, kind := range []accessstore.Kind{accessstore.KindPolicy, accessstore.KindRole, accessstore.KindAuthMethod, accessstore.KindBindingRule, accessstore.KindToken} {
+		n += v.Len(kind) - builtin.Len(kind)
+	}
+	return n
 }
 
 // maxUses is the maximum number of items listed in a message.
