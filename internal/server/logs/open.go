@@ -77,7 +77,7 @@ func Open(c config.Log, s Streams) (*Log, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	h := &handler{style: st, level: l.level, out: &output{w: w}}
+	h := &handler{style: st, level: l.level, out: &output{w: w}, limits: &limits{budgets: map[limitKey]*budget{}}}
 	if c.Syslog != "" {
 		if h.syslog, err = openSyslog(c.Syslog, syslogTag, s.SyslogSocket); err != nil {
 			return nil, errors.Join(err, l.Close())

@@ -6,7 +6,7 @@
 //
 // Each record is one line and one write. Every JSON line starts with level, ts, caller and msg, in
 // that order. Logging never returns an error to the caller, so a line that cannot be written is
-// lost.
+// lost. Messages that a client can cause at will are rate-limited.
 package logs
 
 import (
@@ -44,6 +44,7 @@ type handler struct {
 	style  style
 	level  slog.Leveler
 	out    *output
+	limits *limits
 	syslog *hostLog // nil if syslog is disabled
 	attrs  []slog.Attr
 	groups []string
@@ -84,12 +85,19 @@ func nest(groups []string, attrs []slog.Attr) []slog.Attr {
 }
 
 func (h *handler) Handle(_ context.Context, r slog.Record) error {
+	suppressed, ok := h.limits.admit(&r)
+	if !ok {
+		return nil
+	}
 	var own []slog.Attr
 	r.Attrs(func(a slog.Attr) bool {
 		own = append(own, a)
 		return true
 	})
 	attrs := slices.Concat(h.attrs, nest(h.groups, own))
+	if suppressed > 0 {
+		attrs = append(attrs, slog.Int("suppressed", suppressed))
+	}
 	line := make([]byte, 0, 256)
 	switch h.style {
 	case styleJSON:
