@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -57,7 +58,7 @@ func (s authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*p
 // Authenticate verifies the user's credentials and returns a token. The call itself does not
 // require a token.
 func (s authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	token, err := s.core.Logins.Authenticate(ctx, s.o.Principal(ctx), r.Name, r.Password)
+	token, err := s.core.Logins.Authenticate(core.WithRemote(ctx, s.remote(ctx)), s.o.Principal(ctx), r.Name, r.Password)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"runtime/debug"
 	"strings"
 	"time"
@@ -44,6 +45,19 @@ func (a *API) identify(ctx context.Context) (policy.Principal, error) {
 		token, _ = firstValue(ctx, rpctypes.TokenFieldNameSwagger)
 	}
 	return a.core.Logins.Identify(a.o.Principal(ctx), strings.TrimPrefix(token, "Bearer "))
+}
+
+// remote returns the address of a call's client, or "" if it is unknown.
+func (a *API) remote(ctx context.Context) string {
+	if a.o.Reader != nil { // a call through the JSON gateway has no gRPC peer
+		if c, ok := a.o.Reader(ctx).(interface{ RemoteAddr() net.Addr }); ok && c.RemoteAddr() != nil {
+			return c.RemoteAddr().String()
+		}
+	}
+	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
+		return p.Addr.String()
+	}
+	return ""
 }
 
 // admit checks a call's metadata before its request is handled.

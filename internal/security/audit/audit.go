@@ -13,6 +13,9 @@
 // counted, and the count is logged as an event. When Commit returns nil, the event is on disk. If
 // the log cannot be written, Commit returns an error and the caller denies the operation.
 //
+// Refusals are rate-limited and summarized, and have their own space, so they never cause the
+// removal of other events.
+//
 // Each Record runs one writer goroutine, which Close waits for. Record.mu is a leaf lock.
 //
 // The files are named DIR/<number>.audit, where number has 16 hexadecimal digits. Each file is a
@@ -21,6 +24,7 @@
 package audit
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -41,6 +45,7 @@ const (
 	DefaultSegmentBytes = 8 << 20
 	DefaultKeepBytes    = 256 << 20
 	DefaultMaxBytes     = 1 << 30
+	DefaultRefusalBytes = 64 << 20
 )
 
 const (
@@ -66,6 +71,9 @@ type Event struct {
 	Certificate string    `json:"cert,omitempty"`    // issuer/serial of the principal's certificate
 	Subject     string    `json:"subject,omitempty"` // the user, role, member, certificate or key that the event is about
 	Outcome     string    `json:"outcome"`           // "asked", "done", or the reason for the denial
+
+	Source   Source `json:"-"` // for refusals only; not stored
+	reserved int64  // space that the refusalLimiter has reserved for the event
 }
 
 // Options configures an audit log. FS, Dir, Ring and Now are required.
@@ -81,6 +89,7 @@ type Options struct {
 	SegmentBytes int64 // file size at which the log is rotated
 	KeepBytes    int64 // total size above which the oldest files are removed
 	MaxBytes     int64 // like KeepBytes, but for files that a subscriber has not read yet
+	RefusalBytes int64 // total size of refusals, which does not count toward the other sizes
 
 	// Subscribers lists the readers whose positions persist across restarts. See Mark.
 	Subscribers []string
@@ -93,22 +102,24 @@ type Record struct {
 	wake   chan struct{} // capacity 1
 	closed chan struct{}
 
-	mu      sync.Mutex
-	buffer  []Event
-	waiting []chan error // one channel per Commit whose event is in buffer
-	lost    lost
-	err     error // result of the last write
-	closing bool
-	marks   map[string]Mark  // read positions by subscriber
-	size    int64            // total size of all files but the newest, as last measured
-	tail    seal.PrevSegment // end of the durable part of the newest file
-	last    uint64           // sequence number of the last durable event
-	grown   chan struct{}    // closed when tail changes; nil if there are no waiters
+	mu       sync.Mutex
+	buffer   []Event
+	waiting  []chan error // one channel per Commit whose event is in buffer
+	lost     lost
+	refusals refusalLimiter
+	err      error // result of the last write
+	closing  bool
+	marks    map[string]Mark  // read positions by subscriber
+	size     int64            // added to the length of the newest file, gives the total size without refusals
+	tail     seal.PrevSegment // end of the durable part of the newest file
+	last     uint64           // sequence number of the last durable event
+	grown    chan struct{}    // closed when tail changes; nil if there are no waiters
 
 	// The fields below are used only by the writer.
 	w       *seal.StreamWriter
 	seq     uint64 // sequence number of the next event
 	retryAt time.Time
+	refused map[uint64]int64 // bytes of refusals, by file number
 }
 
 // Open verifies the newest file of the audit log and starts a new file. It returns an error if the
@@ -129,7 +140,8 @@ func Open(o Options) (*Record, error) {
 	if o.MaxBytes == 0 {
 		o.MaxBytes = max(DefaultMaxBytes, o.KeepBytes)
 	}
-	r := &Record{o: o, wake: make(chan struct{}, 1), closed: make(chan struct{}), marks: readMarks(o)}
+	r := &Record{o: o, wake: make(chan struct{}, 1), closed: make(chan struct{}), marks: readMarks(o), refused: map[uint64]int64{}}
+	r.refusals.Limit = cmp.Or(o.RefusalBytes, DefaultRefusalBytes)
 	var err error
 	if r.signer, err = openSigner(o); err == nil {
 		err = r.startSegment()
@@ -142,17 +154,23 @@ func Open(o Options) (*Record, error) {
 }
 
 // Note queues an event to be written asynchronously. If the queue is full, the event is dropped and
-// counted as lost.
+// counted as lost. An event whose outcome is neither "asked" nor "done" is a refusal, and may only be
+// counted in a summary; see Source.
 func (r *Record) Note(e Event) {
 	r.mu.Lock()
 	if r.closing {
 		r.mu.Unlock()
 		return
 	}
-	if len(r.buffer) >= maxBufferedEvents {
+	switch e = r.stamp(e); {
+	case e.isRefusal() && !r.refusals.admit(&e, r.o.Now()):
+		r.mu.Unlock()
+		return
+	case len(r.buffer) >= maxBufferedEvents:
 		r.lost.overflowed++
-	} else {
-		r.buffer = append(r.buffer, r.stamp(e))
+		r.refusals.reserved -= e.reserved
+	default:
+		r.buffer = append(r.buffer, e)
 	}
 	r.mu.Unlock()
 	r.wakeWriter()
@@ -195,6 +213,9 @@ func (r *Record) Err() error {
 func (r *Record) Close() error {
 	r.mu.Lock()
 	first := !r.closing
+	if first {
+		r.sweepLocked(true)
+	}
 	r.closing = true
 	r.mu.Unlock()
 	r.wakeWriter()
@@ -232,7 +253,14 @@ type batch struct {
 // and passes the result to the callers of Commit.
 func (r *Record) run() {
 	defer close(r.closed)
-	for range r.wake {
+	sweeps := time.NewTicker(sweepEvery)
+	defer sweeps.Stop()
+	for {
+		select {
+		case <-r.wake:
+		case <-sweeps.C:
+			r.sweep()
+		}
 		for {
 			b := r.take()
 			if len(b.events) > 0 {
@@ -294,14 +322,30 @@ func (r *Record) finish() {
 // write appends one frame. After a failure, the current file is abandoned. A new file is created
 // after retryAfter, or immediately for the final batch.
 func (r *Record) write(b batch) error {
+	refused, err := r.append(b)
+	r.settle(b.events, refused)
+	if err != nil {
+		return err
+	}
+	r.seq += uint64(len(b.events))
+	r.publish()
+	file := r.w.End().Segment
+	if r.refused[file] += refused; r.w.Size()-r.refused[file] >= r.o.SegmentBytes {
+		r.rotate()
+	}
+	return nil
+}
+
+// append makes the events of b durable, and returns the space that its refusals occupy.
+func (r *Record) append(b batch) (refused int64, _ error) {
 	if r.w == nil {
 		now := r.o.Now()
 		if now.Before(r.retryAt) && !b.last {
-			return r.err // only the writer goroutine modifies r.err
+			return 0, r.err // only the writer goroutine modifies r.err
 		}
 		r.retryAt = now.Add(retryAfter)
 		if err := r.startSegment(); err != nil {
-			return fmt.Errorf("audit: %w", err)
+			return 0, fmt.Errorf("audit: %w", err)
 		}
 	}
 	payload, err := encode(b.events, r.seq)
@@ -317,14 +361,9 @@ func (r *Record) write(b batch) error {
 			r.o.Logger.Warn("failed to close an audit log file", "error", cerr)
 		}
 		r.w, r.retryAt = nil, r.o.Now().Add(retryAfter)
-		return fmt.Errorf("audit: %w", err)
+		return 0, fmt.Errorf("audit: %w", err)
 	}
-	r.seq += uint64(len(b.events))
-	r.publish()
-	if r.w.Size() >= r.o.SegmentBytes {
-		r.rotate()
-	}
-	return nil
+	return refusalBytes(b.events, payload), nil
 }
 
 // rotate creates the next file. If that fails, the next write tries again.
@@ -343,11 +382,12 @@ func (r *Record) rotate() {
 
 func (r *Record) create(prev seal.PrevSegment) error {
 	number := prev.Segment + 1
-	w, err := seal.CreateStream(r.o.FS, r.o.Ring, r.path(number), seal.StreamOptions{Segment: number, Prev: prev, Preallocate: preallocate})
+	o := seal.StreamOptions{Segment: number, Prev: prev, Preallocate: preallocate, Context: refusalContext(r.refused[prev.Segment])}
+	w, err := seal.CreateStream(r.o.FS, r.o.Ring, r.path(number), o)
 	if err != nil {
 		return err
 	}
-	r.w = w
+	r.w, r.refused[number] = w, 0
 	r.publish()
 	return nil
 }
@@ -422,8 +462,12 @@ func (r *Record) findEndIn(paths []string) (prev seal.PrevSegment, seq uint64, e
 		}
 	}
 	for _, s := range readers {
-		if err := events(s, func(e Event) error { seq = e.Seq + 1; return nil }); err != nil {
+		last, refused, err := scanFile(s)
+		if err != nil {
 			return prev, 0, err
+		}
+		if r.refused[s.Segment()] = refused; last != 0 {
+			seq = last + 1
 		}
 		if prev, err = s.End(); err != nil {
 			return prev, 0, err
@@ -433,40 +477,6 @@ func (r *Record) findEndIn(paths []string) (prev seal.PrevSegment, seq uint64, e
 		err = readers[n-1].MakeDurable(r.o.FS) // the next file will record where this file ends
 	}
 	return prev, seq, err
-}
-
-// prune removes the oldest files until the log is within its size limit.
-func (r *Record) prune() {
-	paths, err := list(r.o.FS, r.o.Dir)
-	if err != nil {
-		r.o.Logger.Warn("failed to list the audit log files", "error", err)
-		return
-	}
-	var total int64
-	sizes := make([]int64, len(paths))
-	for i, p := range paths {
-		info, err := r.o.FS.Stat(p)
-		if err != nil {
-			r.o.Logger.Warn("failed to get the size of an audit log file", "error", err)
-			return
-		}
-		sizes[i] = info.Size()
-		total += info.Size()
-	}
-	held := r.oldestNeededSegment()
-	for i := 0; i < len(paths)-keepFiles && total > r.o.KeepBytes; i++ {
-		if numberOf(paths[i]) >= held && total <= r.o.MaxBytes {
-			break
-		}
-		if err := r.o.FS.Remove(paths[i]); err != nil {
-			r.o.Logger.Warn("failed to remove an old audit log file", "error", err)
-			return
-		}
-		total -= sizes[i]
-	}
-	r.mu.Lock()
-	r.size = total - sizes[len(sizes)-1]
-	r.mu.Unlock()
 }
 
 // numberOf returns the segment number of a path returned by list.

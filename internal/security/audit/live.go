@@ -99,7 +99,7 @@ func (r *Record) Last() uint64 {
 }
 
 // Usage returns the current size of the log and the size to which it may grow while subscribers lag
-// behind.
+// behind. Neither size includes refusals.
 func (r *Record) Usage() (size, limit int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

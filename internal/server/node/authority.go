@@ -19,7 +19,7 @@ func (n *Node) openAuthority(context.Context) error {
 		Core: n.core, System: system, Cluster: n.disk.store.Cluster(), Member: n.disk.store.Member(),
 		Now: n.env.Now, Rand: n.env.Rand, Log: n.log,
 		Endpoints: func() []string { return publicEndpoints(n.config) }, AllEndpoints: n.allPublicEndpoints,
-		Tokens: idtoken.NewVerifier(n.access.authnEnv()), Refused: func(r authority.PublicRefusal) { n.refusals.addPublic(r, n.core.RecordRefused) },
+		Tokens: idtoken.NewVerifier(n.access.authnEnv()), Refused: func(r authority.PublicRefusal) { n.core.RecordRefused(publicRefusal(r)) },
 		Secrets: noSecrets{}, Secret: func() []byte { return nil },
 	}
 	if n.pki != nil {

@@ -37,7 +37,7 @@ func (n *Node) coreOptions(m *state.Machine, so state.Options) (core.Options, er
 		ProgressInterval: c.Watch.ProgressInterval, CheckpointInterval: checkpointInterval, CorruptInterval: c.Checks.CorruptCheckInterval,
 		Compaction: core.AutoCompaction{Period: period, Revisions: revisions},
 		SweepRows:  int(min(c.Compaction.BatchLimit, math.MaxInt32)), SweepPause: c.Compaction.SleepInterval,
-		OnRevoked: n.access.closeRevoked,
+		OnRevoked: n.access.closeRevoked, DelayRefusals: true,
 	}
 	if c.Mode == config.ModeConsul {
 		o.Autopilot = &c.Consul.Autopilot

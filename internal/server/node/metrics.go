@@ -79,6 +79,7 @@ func (m memberCollector) Collect(out chan<- prometheus.Metric) {
 	m.collectStore(e)
 	m.collectPeers(e)
 	m.collectCertificates(e)
+	collectRefusals(e, m.self.record.Refusals())
 	collectExports(e, m.self.exports.Status(), m.self.env.Now())
 	m.needs.collect(e)
 	if b := m.self.backups; b != nil && s.Self {

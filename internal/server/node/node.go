@@ -317,7 +317,7 @@ func (n *Node) openCoreWith(machine *state.Machine, so state.Options) error {
 		return err
 	}
 	n.refusedBeforeStart = machine.Refusals().Count
-	n.refusals = &refusals{note: n.record.Note, now: n.env.Now}
+	n.refusals = &refusals{note: n.record.Note}
 	o, err := n.coreOptions(machine, so)
 	if err != nil {
 		return err

@@ -97,7 +97,6 @@ func (n *Node) closeParts() error {
 		errs = append(errs, n.disk.store.Close())
 	}
 	if n.record != nil {
-		n.refusals.flush()
 		errs = append(errs, n.record.Close())
 	}
 	if n.data != nil && n.agentResources == nil {

@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -65,7 +66,17 @@ func (a *auditTrail) refused(who policy.Principal, action string, err error) {
 	if who.Token() != "" {
 		subject = f.Hint // names the missing permission
 	}
-	a.audit.Note(a.event(who, action, subject, f.Reason))
+	e := a.event(who, action, subject, f.Reason)
+	e.Source = sourceOf(&e)
+	a.audit.Note(e)
+}
+
+// sourceOf returns the source of a refusal whose certificate, user and token have been verified.
+func sourceOf(e *audit.Event) audit.Source {
+	if e.Certificate == "" && e.User == "" && (e.Token == "" || e.Token == access.AnonymousID) {
+		return audit.Source{}
+	}
+	return audit.Source{Standing: audit.Verified, Key: e.Certificate + " " + e.Token + " " + e.User}
 }
 
 // commitAudit records an administrative operation before it is performed. If commitAudit fails, the
@@ -90,7 +101,7 @@ func (a *auditTrail) RecordRefusal(who policy.Principal, action string, err erro
 }
 
 // RecordRefused records a denied request from a caller that has no principal, such as a client that
-// presented only a token.
+// presented only a token. e.Source selects its rate limit.
 func (a *auditTrail) RecordRefused(e audit.Event) {
 	a.stats.refusals.Add(1)
 	a.audit.Note(e)
@@ -127,12 +138,17 @@ func (a *auditTrail) noteRefusal(r *state.Refusal) {
 	a.note("command refused", r.Entry.String(), 0)
 }
 
-func (a *auditTrail) noteLogin(user string, err error) {
-	outcome := outcomeDone
+// noteLogin records a login. The client chooses the user name, so the rate limit of a failed login
+// depends only on where the login came from.
+func (a *auditTrail) noteLogin(from loginSource, user string, err error) {
+	e := audit.Event{Time: a.clock(), Action: "authenticate", User: truncateName(user), Outcome: outcomeDone}
 	if err != nil {
-		outcome = fault.From(err).Reason
+		e.Outcome, e.Source.Key = fault.From(err).Reason, from.client
+		if from.remote != "" {
+			e.Subject = "from " + from.remote
+		}
 	}
-	a.audit.Note(audit.Event{Time: a.clock(), Action: "authenticate", User: truncateName(user), Outcome: outcome})
+	a.audit.Note(e)
 }
 
 func (a *auditTrail) noteConf(conf state.AppliedConf) {
@@ -141,6 +157,7 @@ func (a *auditTrail) noteConf(conf state.AppliedConf) {
 		outcome = fault.From(conf.Err).Reason
 	}
 	e := a.event(a.system, confName(conf.Change.Op), fmt.Sprintf("member %x", conf.Change.Member.ID), outcome)
+	e.Source = audit.Source{Standing: audit.Verified, Key: e.Subject}
 	a.audit.Note(e)
 }
 

@@ -56,6 +56,7 @@ type base struct {
 	proposals      proposals
 	trust          trust
 	usage          tokenUsage
+	delay          refusalDelay
 	usesJWT        bool // set by newLogins if tokens are JWTs, which are valid for one auth revision only
 }
 
@@ -65,6 +66,7 @@ func newBase(env *common, o *Options) *base {
 	b := &base{common: env, consensus: log, auditTrail: &auditTrail{common: env, audit: o.Audit, prefixes: o.AuditPrefixes}}
 	b.readRounds.consensus = log
 	b.trust.limit = o.StaleTrust
+	b.delay.enabled = o.DelayRefusals
 	b.current.Store(newGeneration(o.Machine))
 	b.proposals.setup(state.Proposal{Member: o.Member, Boot: o.Boot}, env.limits.QueueBytes)
 	return b

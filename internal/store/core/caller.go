@@ -103,7 +103,9 @@ func (b *base) resolve(ctx context.Context, who *policy.Principal) error {
 		if err := b.linearize(ctx); err != nil {
 			return err
 		}
-		token, _ = b.findACLToken(who)
+		if token, _ = b.findACLToken(who); token == nil {
+			b.delay.hold(ctx)
+		}
 	}
 	now := b.clock().UnixMilli()
 	if token == nil || token.ExpiredAt(now) {

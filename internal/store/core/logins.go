@@ -47,6 +47,7 @@ func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, p
 	if err := l.audit.Err(); err != nil {
 		return "", l.unwritable(err)
 	}
+	from := loginSourceOf(ctx, who)
 	for range maxAttempts {
 		view := l.authView()
 		if !view.Enabled() {
@@ -55,12 +56,13 @@ func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, p
 		if name == "" {
 			return "", state.ErrUserEmpty
 		}
-		user, now, err := l.checkPassword(ctx, view, name, password)
+		user, now, err := l.checkPassword(ctx, from, view, name, password)
 		switch {
 		case errors.Is(err, state.ErrAuthOldRevision):
 			continue
 		case errors.Is(err, ErrAuthFailed), errors.Is(err, ErrTooManyRequests):
-			l.noteLogin(name, err)
+			l.noteLogin(from, name, err)
+			l.delay.hold(ctx)
 			return "", err
 		case err != nil:
 			return "", err
@@ -69,7 +71,7 @@ func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, p
 		if errors.Is(err, state.ErrAuthOldRevision) {
 			continue
 		}
-		l.noteLogin(name, err)
+		l.noteLogin(from, name, err)
 		return token, err
 	}
 	return "", state.ErrAuthOldRevision
@@ -78,19 +80,21 @@ func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, p
 // checkPassword verifies a password against view. It returns the user and a view of the auth store
 // in which the password is valid. It returns state.ErrAuthOldRevision if a concurrent change to the
 // auth store has invalidated the comparison.
-func (l *Logins) checkPassword(ctx context.Context, view *state.AuthView, name, password string) (state.User, *state.AuthView, error) {
+func (l *Logins) checkPassword(ctx context.Context, from loginSource, view *state.AuthView, name, password string) (state.User, *state.AuthView, error) {
 	p := l.passwords
-	if !p.allowed(name, l.clock()) {
+	if !p.allowed(from, name, l.clock()) {
 		return state.User{}, nil, ErrTooManyRequests
 	}
-	if err := p.enter(ctx); err != nil {
+	t, err := p.enter(ctx, from)
+	if err != nil {
 		return state.User{}, nil, err
 	}
-	defer p.leave()
+	var wasted time.Duration
+	defer func() { p.leave(t, wasted) }()
 	// Concurrent password guesses can all pass the first throttling check. Each failure is
 	// therefore recorded before its slot is released, and the next holder of the slot repeats the
 	// check.
-	if !p.allowed(name, l.clock()) {
+	if !p.allowed(from, name, l.clock()) {
 		return state.User{}, nil, ErrTooManyRequests
 	}
 	user, ok := view.User(name)
@@ -98,12 +102,16 @@ func (l *Logins) checkPassword(ctx context.Context, view *state.AuthView, name, 
 	if ok && !user.NoPassword {
 		hash = user.PasswordHash()
 	}
+	start := l.clock()
 	good := p.matches(hash, password)
+	if !good {
+		wasted = l.clock().Sub(start)
+	}
 	now := l.authView()
 	if now != view && (!good || !samePassword(now, name, hash)) {
 		return state.User{}, nil, state.ErrAuthOldRevision
 	}
-	p.note(name, good, l.clock())
+	p.note(from, name, good, l.clock())
 	if !good {
 		return state.User{}, nil, ErrAuthFailed
 	}
@@ -192,6 +200,7 @@ func (l *Logins) tick(now time.Time) {
 		used = t.usedLocked(now)
 	}
 	t.mu.Unlock()
+	l.passwords.forget(now)
 	for chunk := range slices.Chunk(used, tokensPerLogin) {
 		l.proposeInternal(&state.Login{Tokens: chunk}, func(state.Result) {}) // on failure, a token is reported again after its next use
 	}
@@ -234,6 +243,7 @@ func (l *Logins) Identify(who policy.Principal, token string) (policy.Principal,
 
 func (l *Logins) badToken(who policy.Principal) error {
 	l.refused(who, "token", ErrInvalidToken)
+	l.delay.hold(context.Background())
 	return ErrInvalidToken
 }
 
@@ -251,16 +261,14 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), tokenSearchTimeout)
 	defer cancel()
-	select {
-	case l.tokens.searches <- struct{}{}:
-		defer func() { <-l.tokens.searches }()
-	case <-ctx.Done():
-		return "", nil, ErrTooManyRequests
-	}
 	if !l.sharesLogins() {
 		if _, known := l.memberRow(home); !known || home == l.member {
 			return "", nil, errTokenUnknown
 		}
+		if !l.tokens.beginSearch(ctx) {
+			return "", nil, ErrTooManyRequests
+		}
+		defer l.tokens.endSearch()
 		user, view, err := l.askForToken(ctx, home, token, session{foreign: true, expires: l.clock().Add(tokenCacheTTL)})
 		if err != nil {
 			err = errTokenUnknown // no other member can have the token
@@ -279,6 +287,12 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 		return user, view, nil
 	}
 	others := slices.DeleteFunc(l.memberList(), func(m state.Member) bool { return m.ID == l.member })
+	// Read rounds are shared, so only the calls to other members need a limit. A new token is found
+	// without waiting behind bogus tokens.
+	if !l.tokens.beginSearch(ctx) {
+		return "", nil, ErrTooManyRequests
+	}
+	defer l.tokens.endSearch()
 	slices.SortStableFunc(others, func(a, b state.Member) int { // ask the issuing member first
 		return cmp.Compare(bit(a.ID != home), bit(b.ID != home))
 	})
@@ -292,6 +306,18 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 	}
 	return "", nil, errTokenUnknown
 }
+
+// beginSearch waits until other members may be asked for a token. It returns false if ctx ends first.
+func (t *tokenStore) beginSearch(ctx context.Context) bool {
+	select {
+	case t.searches <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (t *tokenStore) endSearch() { <-t.searches }
 
 func bit(b bool) int {
 	if b {

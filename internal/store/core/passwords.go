@@ -2,12 +2,13 @@ package core
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"maps"
 	"runtime"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -20,24 +21,29 @@ import (
 var errPasswordTooLong = fault.New(fault.Invalid, "password is longer than 72 bytes")
 
 const (
-	freeFailures       = 5                      // failed attempts per user before throttling starts
+	freeFailures       = 5                      // failed attempts before throttling starts
 	firstBackoff       = 200 * time.Millisecond // initial delay, doubled after each further failure
 	maxBackoff         = 5 * time.Second
 	failureRetention   = 10 * time.Minute
-	maxTrackedFailures = 10_000 // maximum number of tracked user names
-	waitersPerSlot     = 1024   // at bcrypt's default cost, the last waiter waits about a minute
+	maxTrackedFailures = 30_000 // entries in passwords.failures
 )
 
-// passwords hashes and verifies passwords with limited concurrency, because bcrypt is deliberately
-// slow and must not occupy every CPU.
+// passwords hashes and verifies passwords. bcrypt is deliberately slow, so hashes take turns in a
+// queue; see passwords_queue.go.
 type passwords struct {
 	cost  int
-	slots chan struct{}
-	queue atomic.Int64 // number of callers waiting for a slot
-	dummy []byte       // hash used for unknown users, so that the response takes equally long
+	dummy []byte // hash used for unknown users, so that the response takes equally long
 
 	mu       sync.Mutex
-	failures map[string]failure
+	failures map[failureKey]failure
+	hashQueue
+}
+
+// failureKey identifies a client, one of its connections, or its attempts for one user. Failures are
+// never counted for a user alone, because any client could then lock that user out.
+type failureKey struct {
+	client, connection string
+	user               [sha256.Size]byte // user names have no length limit
 }
 
 type failure struct {
@@ -54,34 +60,19 @@ func newPasswords(cost int) (*passwords, error) {
 	if cost < bcrypt.MinCost || cost > bcrypt.MaxCost {
 		return nil, errors.New("core: bcrypt cost is out of range")
 	}
-	p := &passwords{cost: cost, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), failures: map[string]failure{}}
+	p := &passwords{cost: cost, failures: map[failureKey]failure{}}
+	p.slots, p.lanes = max(1, runtime.GOMAXPROCS(0)/2), map[failureKey]*lane{}
 	// A well-formed hash is sufficient. Computing a real hash would slow down every start.
 	p.dummy = fmt.Appendf(nil, "$2a$%02d$%s", cost, strings.Repeat(".", 53))
 	return p, nil
 }
 
-// enter waits for a free slot. It fails if too many callers are already waiting, because each
-// waiter holds the memory of a request.
-func (p *passwords) enter(ctx context.Context) error {
-	defer p.queue.Add(-1)
-	if p.queue.Add(1) > int64(waitersPerSlot*cap(p.slots)) {
-		return ErrTooManyRequests
-	}
-	select {
-	case p.slots <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (p *passwords) leave() { <-p.slots }
-
 func (p *passwords) hash(ctx context.Context, password string) ([]byte, error) {
-	if err := p.enter(ctx); err != nil {
+	t, err := p.enter(ctx, loginSource{client: "password changes"})
+	if err != nil {
 		return nil, err
 	}
-	defer p.leave()
+	defer p.leave(t, 0)
 	hash, err := bcrypt.GenerateFromPassword([]byte(password), p.cost)
 	if errors.Is(err, bcrypt.ErrPasswordTooLong) {
 		return nil, errPasswordTooLong
@@ -99,11 +90,12 @@ func (p *passwords) matches(hash []byte, password string) bool {
 	return bcrypt.CompareHashAndPassword(against, []byte(password)) == nil && len(hash) > 0
 }
 
-// allowed reports whether a login attempt for name is currently allowed.
-func (p *passwords) allowed(name string, now time.Time) bool {
+// allowed reports whether a client may currently attempt to log in as name.
+func (p *passwords) allowed(from loginSource, name string, now time.Time) bool {
+	key := from.userKey(name)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	f := p.failures[name]
+	f := p.failures[key]
 	if f.count < freeFailures {
 		return true
 	}
@@ -111,26 +103,44 @@ func (p *passwords) allowed(name string, now time.Time) bool {
 	return now.Sub(f.last) >= delay
 }
 
-func (p *passwords) note(name string, good bool, now time.Time) {
+// note records the result of a login. A success does not clear the failures of the client as a
+// whole, because an attacker may have an account.
+func (p *passwords) note(from loginSource, name string, good bool, now time.Time) {
+	user := from.userKey(name)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if good {
-		delete(p.failures, name)
+		delete(p.failures, user)
 		return
 	}
-	if len(p.failures) >= maxTrackedFailures {
-		p.forgetLocked(now)
-		if len(p.failures) >= maxTrackedFailures {
-			return
+	for _, key := range [...]failureKey{user, from.clientKey(), from.connectionKey()} {
+		f, known := p.failures[key]
+		if !known && len(p.failures) >= maxTrackedFailures {
+			p.evictLocked()
 		}
+		p.failures[key] = failure{count: f.count + 1, last: now}
 	}
-	p.failures[name] = failure{count: p.failures[name].count + 1, last: now}
 }
 
-func (p *passwords) forgetLocked(now time.Time) {
-	for name, f := range p.failures {
-		if now.Sub(f.last) > failureRetention {
-			delete(p.failures, name)
+// evictLocked removes the entry with the fewest failures from a sample, so that filling the table
+// does not end the throttling of a guessed user.
+func (p *passwords) evictLocked() {
+	var fewest failureKey
+	sampled := 0
+	for key, f := range p.failures {
+		if sampled == 0 || f.count < p.failures[fewest].count {
+			fewest = key
+		}
+		if sampled++; sampled == 16 {
+			break
 		}
 	}
+	delete(p.failures, fewest)
+}
+
+// forget removes the failures that are older than failureRetention.
+func (p *passwords) forget(now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.failures, func(_ failureKey, f failure) bool { return now.Sub(f.last) > failureRetention })
 }

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"context"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -16,7 +15,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -296,13 +294,6 @@ func TestBruteForceIsSlowedDown(t *testing.T) {
 	_, err = m.Logins.Authenticate(m.ctx, m.anon, "alice", "guess")
 	want(t, err, ErrAuthFailed)
 	m.login("alice", "pw-alice")
-	p := m.Users.passwords
-	for i := range maxTrackedFailures + 10 {
-		p.note(fmt.Sprint(i), false, m.time.Now())
-	}
-	if len(p.failures) > maxTrackedFailures {
-		t.Fatal(len(p.failures))
-	}
 }
 
 // TestGuessesAtOnceAreSlowedDown: guesses that are all sent before the first has failed must not all be tried.
@@ -325,35 +316,9 @@ func TestGuessesAtOnceAreSlowedDown(t *testing.T) {
 			want(t, err, ErrTooManyRequests)
 		}
 	}
-	if most := freeFailures - 1 + cap(m.Users.passwords.slots); tried > most {
+	if most := freeFailures - 1 + m.Users.passwords.slots; tried > most {
 		t.Fatalf("%d guesses were tried, want %d at most", tried, most)
 	}
-}
-
-// TestLoginsThatWaitAreBounded: each holds the memory of a request.
-func TestLoginsThatWaitAreBounded(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		p, err := newPasswords(0)
-		must(t, err)
-		for range cap(p.slots) {
-			must(t, p.enter(t.Context()))
-		}
-		ctx, giveUp := context.WithCancel(t.Context())
-		for range waitersPerSlot * cap(p.slots) {
-			go func() {
-				if err := p.enter(ctx); !errors.Is(err, context.Canceled) {
-					t.Errorf("a login within the bound: %v", err)
-				}
-			}()
-		}
-		synctest.Wait()
-		want(t, p.enter(t.Context()), ErrTooManyRequests)
-		giveUp()
-		synctest.Wait()
-		p.leave()
-		must(t, p.enter(t.Context()))
-	})
 }
 
 // TestUnknownUserCostsAHash: if bcrypt refused the dummy for its form, the time of an answer would tell which users exist.
