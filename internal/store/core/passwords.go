@@ -90,36 +90,51 @@ func (p *passwords) matches(hash []byte, password string) bool {
 	return bcrypt.CompareHashAndPassword(against, []byte(password)) == nil && len(hash) > 0
 }
 
-// allowed reports whether a client may currently attempt to log in as name.
+// allowed reports whether a client may currently attempt to log in as name. The first attempts of
+// connections have their own backoff, so that a program that retries a wrong password does not lock
+// out the other programs on its host.
 func (p *passwords) allowed(from loginSource, name string, now time.Time) bool {
-	key := from.userKey(name)
+	key, first := from.userKeys(name)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.failures[from.connectionKey()].count == 0 {
+		key = first
+	}
 	f := p.failures[key]
-	if f.count < freeFailures {
+	if f.count < freeFailures || now.Sub(f.last) >= (wait.Backoff{First: firstBackoff, Limit: maxBackoff}).Delay(f.count-freeFailures) {
 		return true
 	}
-	delay := wait.Backoff{First: firstBackoff, Limit: maxBackoff}.Delay(f.count - freeFailures)
-	return now.Sub(f.last) >= delay
+	if key == first {
+		p.countLocked(from.connectionKey(), now)
+	}
+	return false
 }
 
 // note records the result of a login. A success does not clear the failures of the client as a
 // whole, because an attacker may have an account.
 func (p *passwords) note(from loginSource, name string, good bool, now time.Time) {
-	user := from.userKey(name)
+	user, first := from.userKeys(name)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if good {
 		delete(p.failures, user)
+		delete(p.failures, first)
 		return
 	}
-	for _, key := range [...]failureKey{user, from.clientKey(), from.connectionKey()} {
-		f, known := p.failures[key]
-		if !known && len(p.failures) >= maxTrackedFailures {
-			p.evictLocked()
-		}
-		p.failures[key] = failure{count: f.count + 1, last: now}
+	if p.failures[from.connectionKey()].count == 0 {
+		p.countLocked(first, now)
 	}
+	for _, key := range [...]failureKey{user, from.clientKey(), from.connectionKey()} {
+		p.countLocked(key, now)
+	}
+}
+
+func (p *passwords) countLocked(key failureKey, now time.Time) {
+	f, known := p.failures[key]
+	if !known && len(p.failures) >= maxTrackedFailures {
+		p.evictLocked()
+	}
+	p.failures[key] = failure{count: f.count + 1, last: now}
 }
 
 // evictLocked removes the entry with the fewest failures from a sample, so that filling the table

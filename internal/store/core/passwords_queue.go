@@ -46,8 +46,11 @@ func (s loginSource) connectionKey() failureKey {
 	return failureKey{client: s.client, connection: "from " + s.remote}
 }
 
-func (s loginSource) userKey(name string) failureKey {
-	return failureKey{client: s.client, user: sha256.Sum256([]byte(name))}
+// userKeys returns the keys for all attempts of the client to log in as name, and for those attempts
+// whose connection had not failed before.
+func (s loginSource) userKeys(name string) (all, first failureKey) {
+	user := sha256.Sum256([]byte(name))
+	return failureKey{client: s.client, user: user}, failureKey{client: s.client, connection: "new", user: user}
 }
 
 // hashQueue is the part of passwords that assigns slots. It is protected by passwords.mu.

@@ -148,6 +148,22 @@ func TestGuessesDoNotLockTheUserOut(t *testing.T) {
 	}
 }
 
+func TestRetriesDoNotLockOutTheSameHost(t *testing.T) {
+	t.Parallel()
+	p, now := oneSlot(t), time.Now()
+	for range 3 { // twenty connections retry in every backoff period
+		for i := range 20 {
+			if from := (loginSource{"host", fmt.Sprint(i)}); p.allowed(from, "root", now) {
+				p.note(from, "root", false, now)
+			}
+		}
+		now = now.Add(firstBackoff)
+	}
+	if now = now.Add(-firstBackoff); p.allowed(loginSource{"host", "0"}, "root", now) || !p.allowed(loginSource{"host", "good"}, "root", now) {
+		t.Error("want a backoff for the connections that retry, and none for a new connection")
+	}
+}
+
 func TestFullFailureTableKeepsThrottling(t *testing.T) {
 	t.Parallel()
 	p, from, now := oneSlot(t), loginSource{"guesser", "1"}, time.Now()
