@@ -66,6 +66,9 @@ func planOf(seed uint64) plan {
 	if !p.Upgraded && rng.IntN(3) == 0 {
 		p.Knows = 2
 	}
+	if p.Knows >= state.AccessLevel && seed%4 == 0 {
+		p.Clients = append(p.Clients, "subject")
+	}
 	for range rng.IntN(4) {
 		p.Faults = append(p.Faults, scheduled{length(rng, 10*time.Second, p.Duration-time.Minute), "poison", rng.Uint64()})
 	}
