@@ -34,7 +34,12 @@ type loginRequest struct {
 }
 
 func (c *call) login() (any, error) {
-	defer c.logins.Add(-1)
+	refused := false
+	defer func() {
+		if c.logins.Add(-1); refused { // a delayed refusal must not count toward maxLogins
+			c.core.DelayRefusal(c.ctx)
+		}
+	}()
 	if c.logins.Add(1) > maxLogins {
 		return nil, refuse(http.StatusTooManyRequests, "Too many logins at once; try again later")
 	}
@@ -55,6 +60,7 @@ func (c *call) login() (any, error) {
 	}
 	for range loginAttempts {
 		t, err := c.attemptLogin(&r, description)
+		refused = err != nil && fault.From(err).Kind == fault.Denied
 		switch f := fault.From(err); {
 		case err == nil:
 			return c.tokenOf(t), nil

@@ -43,3 +43,7 @@ func (d *refusalDelay) hold(ctx context.Context) {
 		wait.For(ctx, rest)
 	}
 }
+
+// DelayRefusal must be called before another package refuses a bad credential. It returns at once
+// unless bad credentials are flooding the member.
+func (c *Core) DelayRefusal(ctx context.Context) { c.delay.hold(ctx) }
