@@ -75,6 +75,7 @@ func (s streams) failWith(text string, err error) error {
 
 func consulCommands(revision string) []consulCommand {
 	return []consulCommand{
+		{"acl", "manage ACL tokens, policies, roles and auth methods", consulACL},
 		{"agent", "run an agent (see `holdfast consul agent -help`)", consulAgent},
 		{"catalog", "list data centers, nodes or services", consulCatalog},
 		{"event", "fire a user event: -name NAME [PAYLOAD]", consulEvent},
@@ -86,12 +87,15 @@ func consulCommands(revision string) []consulCommand {
 		{"kv", "get, put, delete and list keys", consulKV},
 		{"leave", "leave the cluster gracefully and stop the agent", consulLeave},
 		{"lock", "run a command while holding a lock: PREFIX COMMAND...", consulLock},
+		{"login", "exchange a JWT for an ACL token", consulLogin},
+		{"logout", "delete the ACL token that a login created", consulLogout},
 		{"maint", "enable, disable or show maintenance mode", consulMaint},
 		{"members", "list the agents in the data center", consulMembers},
 		{"operator", "inspect and manage the servers: raft, autopilot", consulOperator},
 		{"reload", "reload the agent's configuration", consulReload},
 		{"services", "register or deregister services with the agent", consulServices},
 		{"snapshot", "save, restore or inspect a snapshot: save|restore|inspect FILE", consulSnapshot},
+		{"tls", "create a CA and certificates for agents", consulTLS},
 		{"validate", "check configuration files and directories: PATH...", consulValidate},
 		{"version", "print the version, as text or with -format=json", func(args []string, std streams) error { return consulVersion(args, std, revision) }},
 		{"watch", "print data, or run a handler when it changes: -type TYPE", consulWatch},
@@ -113,8 +117,8 @@ func consulHelp() string {
 	for _, c := range consulCommands("") {
 		fmt.Fprintf(&b, "  %-12s %s\n", c.name, c.summary)
 	}
-	b.WriteString("\nCommands that connect to an agent accept -http-addr, -ca-file, -client-cert and\n-client-key. They also read CONSUL_HTTP_ADDR, CONSUL_HTTP_SSL, CONSUL_CACERT,\n" +
-		"CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY. The default address is\nhttp://127.0.0.1:8500.\n")
+	b.WriteString("\nCommands that connect to an agent accept -http-addr, -ca-file, -client-cert,\n-client-key, -token and -token-file. They also read CONSUL_HTTP_ADDR,\n" +
+		"CONSUL_HTTP_SSL, CONSUL_CACERT, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY,\nCONSUL_HTTP_TOKEN and CONSUL_HTTP_TOKEN_FILE. The default address is\nhttp://127.0.0.1:8500.\n")
 	return b.String()
 }
 
@@ -151,7 +155,7 @@ func Run(args []string, revision string) (status int) {
 		cmdutil.PrintError(std.err, err)
 		return 1
 	}
-	fmt.Fprintf(std.err, "error: %q is not a supported command\nhint: %s\n", args[0], unsupportedCommandHint(args[0]))
+	fmt.Fprintf(std.err, "error: %q is not a supported command\nhint: run holdfast consul -help to list the supported commands\n", args[0])
 	return 127
 }
 
@@ -174,14 +178,6 @@ func runGroup(group string, args []string, std streams, commands []consulCommand
 		return cmdutil.ExitCode(1)
 	}
 	return flag.ErrHelp
-}
-
-// unsupportedCommandHint returns the hint for a Consul command that Holdfast does not support.
-func unsupportedCommandHint(command string) string {
-	if command == "tls" {
-		return "create certificates with openssl or `holdfast ca`"
-	}
-	return "run holdfast consul -help to list the supported commands"
 }
 
 // consulAgent runs an agent until a signal stops it.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -27,21 +26,5 @@ func TestSecondSignal(t *testing.T) {
 				t.Errorf("%v after %v: %v", c.signal, c.after, err)
 			}
 		})
-	}
-}
-
-// TestCommandsOfConsulThatAreNotHere: for a missing command of Consul, the hint names a replacement or the list of commands.
-func TestCommandsOfConsulThatAreNotHere(t *testing.T) {
-	for command, want := range map[string]string{
-		"tls": "holdfast ca", "acl": "-help", "agnet": "-help",
-	} {
-		if hint := unsupportedCommandHint(command); !strings.Contains(hint, want) {
-			t.Errorf("%s: %s", command, hint)
-		}
-		for _, c := range consulCommands("") {
-			if c.name == command {
-				t.Errorf("%s is here", command)
-			}
-		}
 	}
 }

@@ -2,6 +2,7 @@ package consulcmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
@@ -42,6 +43,9 @@ type consulClient struct {
 	caPath, token, tokenFile, namespace, partition             string
 	tls, skipVerify, stale                                     bool
 	client                                                     *http.Client
+
+	anonymous bool     // send no token
+	tokenEnv  []string // passes a token from the flags to a child process
 }
 
 // clientFlags defines the flags of commands that connect to an agent.
@@ -63,7 +67,7 @@ func clientFlags(name string) (*flag.FlagSet, *consulClient) {
 	set.StringVar(&c.datacenter, "datacenter", "", "data center to query; Holdfast supports only a single data center")
 	set.BoolVar(&c.stale, "stale", false, "allow any server to respond, not only the leader")
 	set.StringVar(&c.caPath, "ca-path", c.caPath, "directory of CA certificates, instead of -ca-file")
-	set.StringVar(&c.token, "token", "", "ACL token for a Consul agent; Holdfast agents ignore it (default: CONSUL_HTTP_TOKEN)")
+	set.StringVar(&c.token, "token", "", "ACL token (default: CONSUL_HTTP_TOKEN)")
 	set.StringVar(&c.tokenFile, "token-file", "", "file that contains the ACL token (default: CONSUL_HTTP_TOKEN_FILE)")
 	set.StringVar(&c.namespace, "namespace", "", "namespace to query; Holdfast supports only \"default\"")
 	set.StringVar(&c.partition, "partition", "", "partition to query; Holdfast supports only \"default\"")
@@ -131,15 +135,26 @@ func (c *consulClient) open() error {
 }
 
 // findToken determines the ACL token. Flags take precedence over environment variables. Within each
-// source, a token file takes precedence over a literal token.
+// source, a token file takes precedence over a literal token, unless the file is empty.
 func (c *consulClient) findToken() (err error) {
-	if c.token == "" && c.tokenFile == "" {
-		c.token, c.tokenFile = os.Getenv("CONSUL_HTTP_TOKEN"), os.Getenv("CONSUL_HTTP_TOKEN_FILE")
+	if c.anonymous {
+		c.token = ""
+		return nil
+	}
+	fromFlags, filed := c.token != "" || c.tokenFile != "", ""
+	if !fromFlags {
+		c.tokenFile = os.Getenv("CONSUL_HTTP_TOKEN_FILE")
 	}
 	if c.tokenFile != "" {
-		c.token, err = userfile.ReadSecret(c.tokenFile)
+		if filed, err = userfile.ReadSecret(c.tokenFile); err != nil {
+			return fmt.Errorf("failed to load the token file: %w", err)
+		}
 	}
-	return err
+	c.token = userfile.Trim(cmp.Or(filed, c.token, os.Getenv("CONSUL_HTTP_TOKEN")))
+	if fromFlags { // the child gets the value, because the file may be a pipe
+		c.tokenEnv = []string{"CONSUL_HTTP_TOKEN=" + c.token, "CONSUL_HTTP_TOKEN_FILE="}
+	}
+	return nil
 }
 
 // request sends one request with the common query parameters. The caller must close the response
@@ -209,9 +224,13 @@ func callJSON[T any](c *consulClient, method, path string, query url.Values, bod
 }
 
 // checkReachable returns an error if the agent does not respond. Commands that retry indefinitely
-// call checkReachable first.
+// call checkReachable first. The token does not need the permission to read the agent.
 func (c *consulClient) checkReachable(std streams) error {
-	if _, err := c.call(http.MethodGet, "/v1/agent/self", nil, nil); err != nil {
+	_, err := c.call(http.MethodGet, "/v1/agent/self", nil, nil)
+	if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code == http.StatusForbidden {
+		return nil
+	}
+	if err != nil {
 		return std.failWith("Error querying Consul agent", err)
 	}
 	return nil

@@ -121,6 +121,7 @@ func consulLock(args []string, std streams) error {
 	if err := c.checkReachable(std); err != nil {
 		return err
 	}
+	command.Env = c.tokenEnv
 	if o.Limit == 1 {
 		fmt.Fprintf(steps, "Setting up lock at path: %s\n", o.Key())
 	} else {

@@ -50,7 +50,7 @@ func consulWatch(args []string, std streams) error {
 	}
 	ctx, stop := untilSignal()
 	defer stop()
-	handler.Args = set.Args()
+	handler.Args, handler.Env = set.Args(), c.tokenEnv
 	for {
 		view, index, err := watch.Next(ctx, c, func(err error, after time.Duration) {
 			fmt.Fprintf(std.err, "Watch errored: %v; retry in %s\n", err, after)

@@ -17,7 +17,8 @@ import (
 // Command describes the child process of a lock or a watch.
 type Command struct {
 	Args           []string
-	Shell          bool // join Args into one script and run it with $SHELL
+	Shell          bool     // join Args into one script and run it with $SHELL
+	Env            []string // variables that override the environment of this process
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 }
@@ -41,7 +42,7 @@ func (c Command) Start(variable string) (*Child, error) {
 		args = []string{cmp.Or(os.Getenv("SHELL"), shell), flag, strings.Join(args, " ")}
 	}
 	cmd := exec.Command(args[0], args[1:]...)
-	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = append(os.Environ(), variable), c.Stdin, c.Stdout, c.Stderr
+	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = append(append(os.Environ(), c.Env...), variable), c.Stdin, c.Stdout, c.Stderr
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
