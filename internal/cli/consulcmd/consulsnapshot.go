@@ -16,16 +16,19 @@ import (
 	"text/tabwriter"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/consul/consulfile"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
 const snapshotUsage = `snapshot save|restore|inspect [flags] FILE`
 
 const snapshotHelp = `
-save     Write the KV entries, catalog and sessions to FILE. The file is not
-         encrypted, so anyone who can read it can read every value.
+save     Write the KV entries, catalog, sessions and ACLs to FILE. The file is
+         not encrypted, so anyone who can read it can read every value and
+         use every token.
 restore  Replace the data of the running cluster with the content of FILE.
 inspect  Summarize the content of FILE. No agent is needed.
 
@@ -162,6 +165,21 @@ func inspectSnapshot(name string, std streams) error {
 		name string
 	}{{catalog.NodeSet, "nodes"}, {catalog.ServiceSet, "services"}, {catalog.CheckSet, "checks"}, {catalog.SessionCreate, "sessions"}, {catalog.KVSet, "keys"}} {
 		fmt.Fprintf(w, "%s\t%d\n", of.name, count[of.verb])
+	}
+	acls := map[access.Kind]int{}
+	for _, o := range s.ACLs {
+		acls[o.Kind()]++
+	}
+	for _, of := range []struct {
+		kind access.Kind
+		name string
+	}{{access.KindToken, "tokens"}, {access.KindPolicy, "policies"}, {access.KindRole, "roles"}, {access.KindAuthMethod, "auth methods"}, {access.KindBindingRule, "binding rules"}} {
+		if len(s.ACLs) > 0 {
+			fmt.Fprintf(w, "ACL %s\t%d\n", of.name, acls[of.kind])
+		}
+	}
+	if _, _, err := s.ACLChange(""); err != nil {
+		fmt.Fprintf(std.err, "warning: Holdfast would refuse to restore this snapshot: %s\n", printableLines(cmdutil.HintOf(err)))
 	}
 	for _, what := range slices.Sorted(maps.Keys(s.Skipped)) {
 		fmt.Fprintf(w, "%s\t%d (not restored by Holdfast)\n", what, s.Skipped[what])

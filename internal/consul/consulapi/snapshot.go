@@ -19,8 +19,9 @@ type Snapshots interface {
 	// the snapshot's index, before writing any data.
 	SaveSnapshot(ctx context.Context, who policy.Principal, stale bool, begin func(index uint64) io.Writer) error
 	// RestoreSnapshot replaces the Consul state with the contents of a snapshot, and closes file as
-	// soon as it has been read. The result describes any unsupported records that were skipped.
-	RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (leftOut string, err error)
+	// soon as it has been read. The first line of the result lists the unsupported records that
+	// were skipped, and may be empty. Each further line is a note for the caller.
+	RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (report string, err error)
 }
 
 // stallTimeout is how long a client may stall while downloading or uploading a snapshot.
@@ -84,15 +85,18 @@ func (s *snapshotReader) Close() error {
 }
 
 // snapshotRestore replaces the Consul state with the contents of a snapshot. As in Consul, the
-// response is empty, unless records were skipped.
+// response is empty, unless records were skipped or the ACLs need attention.
 func (c *call) snapshotRestore() error {
-	left, err := c.api.o.Snapshots.RestoreSnapshot(c.r.Context(), c.who, &snapshotReader{c.r.Body, http.NewResponseController(c.w)})
+	report, err := c.api.o.Snapshots.RestoreSnapshot(c.r.Context(), c.who, &snapshotReader{c.r.Body, http.NewResponseController(c.w)})
 	if errors.Is(err, consulfile.ErrLarge) {
-		return refuse(http.StatusRequestEntityTooLarge, "the snapshot is too large to be restored in one step: its KV entries and catalog are limited to %d MiB in total. "+
+		return refuse(http.StatusRequestEntityTooLarge, "the snapshot is too large to be restored in one step: its KV entries, catalog and ACLs are limited to %d MiB in total. "+
 			"Import the KV entries incrementally with `consul kv import`", limits.FirstMaxRequest>>20)
 	}
-	if err == nil && left != "" {
-		writeText(c.w, http.StatusOK, "restored; skipped records that Holdfast does not support: "+left+"\n")
+	if err == nil && report != "" {
+		if report[0] != '\n' {
+			report = "; skipped records that Holdfast does not support: " + report
+		}
+		writeText(c.w, http.StatusOK, "restored"+report+"\n")
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package consulapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -15,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/consulfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -31,15 +33,16 @@ var errRestoring = fault.New(fault.Exhausted, "another snapshot is being restore
 
 // LocalSnapshots implements Snapshots on a server, both for its own HTTP API and for client agents.
 type LocalSnapshots struct {
-	store    func() (Store, error)
-	log      *slog.Logger
-	restores chan struct{} // one-slot semaphore held during a restore
+	store      func() (Store, error)
+	datacenter string
+	log        *slog.Logger
+	restores   chan struct{} // one-slot semaphore held during a restore
 }
 
 // NewLocalSnapshots returns the Snapshots implementation for a server. store returns the server's
 // state, or an error if the state is not available yet.
-func NewLocalSnapshots(store func() (Store, error), log *slog.Logger) *LocalSnapshots {
-	return &LocalSnapshots{store, log, make(chan struct{}, 1)}
+func NewLocalSnapshots(store func() (Store, error), datacenter string, log *slog.Logger) *LocalSnapshots {
+	return &LocalSnapshots{store, datacenter, log, make(chan struct{}, 1)}
 }
 
 // SaveSnapshot implements Snapshots.
@@ -49,7 +52,7 @@ func (l *LocalSnapshots) SaveSnapshot(ctx context.Context, who policy.Principal,
 		return err
 	}
 	return from.CopyConsul(ctx, who, stale, func(ctx context.Context, s *state.ConsulCopy) error {
-		return consulfile.Write(begin(s.Modified), consulfile.Source{Index: s.Modified, Term: s.Term, Time: time.UnixMilli(s.Time), Each: func(f func(*catalog.Op) error) error {
+		return consulfile.Write(begin(s.Modified), consulfile.Source{Index: s.Modified, Term: s.Term, Time: time.UnixMilli(s.Time), Access: s.Access, Each: func(f func(*catalog.Op) error) error {
 			return s.Each(func(op *catalog.Op) error {
 				if ctx.Err() != nil {
 					return context.Cause(ctx)
@@ -61,7 +64,7 @@ func (l *LocalSnapshots) SaveSnapshot(ctx context.Context, who policy.Principal,
 }
 
 // RestoreSnapshot implements Snapshots.
-func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (skipped string, err error) {
+func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (report string, err error) {
 	into, err := l.store()
 	if err != nil {
 		return "", err
@@ -82,14 +85,42 @@ func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Princip
 	if err := file.Close(); err != nil {
 		return "", err
 	}
-	if _, err := into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops}); err != nil {
+	notes, err := l.restore(ctx, who, into, s)
+	if err != nil {
 		return "", err
 	}
 	var left []string
 	for _, what := range slices.Sorted(maps.Keys(s.Skipped)) {
 		left = append(left, fmt.Sprintf("%s (%d)", what, s.Skipped[what]))
 	}
-	skipped = strings.Join(left, ", ")
+	skipped := strings.Join(left, ", ")
 	l.log.Info("restored a Consul snapshot", "id", s.Meta.ID, "entries", len(s.Ops), "left-out", skipped)
-	return skipped, nil
+	for _, note := range notes {
+		l.log.Warn("the ACLs need attention after the restore of a Consul snapshot", "reason", note)
+	}
+	return strings.Join(append([]string{skipped}, notes...), "\n"), nil
+}
+
+// restore replaces the Consul state with s, and returns what the caller must know about the ACLs.
+func (l *LocalSnapshots) restore(ctx context.Context, who policy.Principal, into Store, s *consulfile.Snapshot) (notes []string, _ error) {
+	acls, notes, err := s.ACLChange(l.datacenter)
+	if err != nil {
+		return nil, err
+	}
+	enforced := who.ACL() != policy.ACLOff
+	revoked, err := into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops, ACLs: acls})
+	switch {
+	case acls != nil && !enforced && errors.Is(err, core.ErrAccessNeedsUpgrade):
+		s.Skipped["ACLs"] = len(s.ACLs)
+		_, err = into.RestoreConsul(ctx, who, &state.ConsulRestore{Ops: s.Ops})
+		return []string{"ACLs can be restored only after the upgrade of the cluster has finished"}, err
+	case acls == nil && enforced:
+		notes = append(notes, "the snapshot has no ACL objects, so the cluster's tokens, policies and roles were kept")
+	case acls != nil && !enforced:
+		notes = append(notes, "the snapshot's ACLs were stored, but they are not enforced, because ACLs are not enabled on the server")
+	}
+	if revoked > 0 {
+		notes = append(notes, fmt.Sprintf("tokens that were not restored, because they have been deleted in this cluster: %d", revoked))
+	}
+	return notes, err
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -57,6 +58,8 @@ type Source struct {
 	// Each calls its argument for every operation, as catalog.Copy does. Write calls Each twice,
 	// because the archive stores the size of the state before the state itself.
 	Each func(func(*catalog.Op) error) error
+	// Access provides the ACL objects. It may be nil.
+	Access *access.View
 }
 
 // Write writes a Consul snapshot of s to w.
@@ -113,16 +116,27 @@ func (s Source) state(w io.Writer) (size int64, err error) {
 		b = r.append(b, op)
 		return flush(64 << 10)
 	})
-	if err == nil {
-		err = flush(0)
+	if err != nil {
+		return size, err
 	}
+	for _, o := range aclObjects(s.Access, s.Time) {
+		b = appendACL(b, s.Access, o)
+		if err := flush(64 << 10); err != nil {
+			return size, err
+		}
+	}
+	if s.Access != nil && s.Access.BootstrapIndex() != 0 {
+		b = appendValue(append(b, tableIndexes), structure{"Key": bootstrapKey, "Value": s.Access.BootstrapIndex()})
+	}
+	err = flush(0)
 	return size, err
 }
 
 // Snapshot is a decoded Consul snapshot, as returned by Read.
 type Snapshot struct {
 	Meta Meta
-	Ops  []catalog.Op // in the form that Replace in package catalog expects
+	Ops  []catalog.Op    // in the form that Replace in package catalog expects
+	ACLs []access.Object // as stored in the file; see ACLChange
 	// Skipped counts the records that were skipped because Holdfast does not support them, by
 	// description.
 	Skipped map[string]int
@@ -138,7 +152,8 @@ const (
 // backupMagic is the prefix of a file written by `holdfast backup`.
 const backupMagic = "age-encryption.org/"
 
-// Read reads and verifies a whole snapshot. limit is the approximate maximum size of Ops in bytes.
+// Read reads and verifies a whole snapshot. limit is the approximate maximum size of Ops and ACLs
+// in bytes.
 func Read(from io.Reader, limit int64) (*Snapshot, error) {
 	buffered := bufio.NewReader(from)
 	if head, _ := buffered.Peek(len(backupMagic)); string(head) == backupMagic {
@@ -197,7 +212,7 @@ func Read(from io.Reader, limit int64) (*Snapshot, error) {
 	if err := checkSums(sums, sumsFile); err != nil {
 		return nil, err
 	}
-	out.Ops, out.Skipped = c.ops, c.skipped
+	out.Ops, out.ACLs, out.Skipped = c.ops, c.acls, c.skipped
 	return out, nil
 }
 
@@ -243,7 +258,7 @@ func (c *collector) read(from io.Reader) error {
 		if err != nil {
 			return err
 		}
-		ours := table == tableRegister || table == tableKV || table == tableSessions
+		ours := table == tableRegister || table == tableKV || table == tableSessions || isACLTable(table)
 		if r.left = maxRecord; !ours {
 			r.left = math.MaxInt64
 		}

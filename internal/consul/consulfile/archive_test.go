@@ -261,12 +261,14 @@ func FuzzRead(f *testing.F) {
 func FuzzState(f *testing.F) {
 	f.Add(state(f, foreign(f)))
 	f.Add(state(f, written(f, everything()[:6])))
+	f.Add(state(f, saved(f, restored(f, everyACL()))))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		c := &collector{skipped: map[string]int{}, left: room}
 		var err error
 		fuzztest.Bounded(t, len(data), func() { err = c.read(bytes.NewReader(data)) })
 		if err == nil {
 			again(t, c.ops)
+			aclsAgain(t, c.acls)
 		}
 	})
 }

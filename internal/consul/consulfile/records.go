@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -20,7 +21,7 @@ const (
 // unsupportedTables describes the tables that Holdfast does not support. Tables that are not listed
 // hold Consul's internal bookkeeping.
 var unsupportedTables = map[byte]string{
-	4: "ACLs", 11: "ACLs", 17: "ACLs", 19: "ACLs", 23: "ACLs", 25: "ACLs", 27: "ACLs",
+	4: legacyTokens,
 	6: "network coordinates", 7: "prepared queries", 12: "service mesh", 13: "service mesh", 14: "service mesh", 15: "service mesh",
 	22: "configuration entries", 35: "cluster peering", 38: "cluster peering", 40: "cluster peering",
 }
@@ -292,8 +293,9 @@ type collector struct {
 	filter
 	last    string // node of the previous record
 	ops     []catalog.Op
+	acls    []access.Object
 	skipped map[string]int
-	left    int64 // remaining memory budget for ops
+	left    int64 // remaining memory budget for ops and acls
 }
 
 // skip counts a skipped record.
@@ -316,6 +318,9 @@ func (c *collector) record(table byte, f fields) error {
 	if ns, part := f.text("Namespace"), f.text("Partition"); ns != "" && ns != "default" || part != "" && part != "default" {
 		c.skip("namespaces and partitions")
 		return nil
+	}
+	if isACLTable(table) {
+		return c.acl(table, f)
 	}
 	switch table {
 	case tableRegister:

@@ -196,7 +196,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	if err == nil {
 		a.peers = &peerPort{from: listeners.Join(listeners.RoutesOf(a.gates, (*authn.Gate).Peer))}
 	}
-	a.snapshots = consulapi.NewLocalSnapshots(a.snapshotStore, a.log)
+	a.snapshots = consulapi.NewLocalSnapshots(a.snapshotStore, a.config.Consul.Datacenter, a.log)
 	a.serving = agentapi.NewServer(agentapi.ServerOptions{
 		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf,
 		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, ACL: a.acl.tokens.Mode(), ACLs: serverDirectory{a}, Log: a.log,

@@ -122,7 +122,7 @@ func (d *memberDiscovery) open(ctx context.Context) (*discovery.Server, error) {
 		Leader: func() bool { return d.replica.Status().Self }, Members: func(ctx context.Context) ([]string, error) { return memberNames(ctx, d.core) },
 		Failed: d.life.fail, DNSOptions: dnsapi.Options{Domain: serverDomain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
 		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.core.CheckTrust, Refused: d.core.RecordRefusal,
-			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.core.Copies, nil }, d.life.log)},
+			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.core.Copies, nil }, serverDatacenter, d.life.log)},
 	}
 	if d.tracer != nil {
 		o.API.Tracer = d.tracer
