@@ -177,7 +177,13 @@ func (a *Agent) units() []unit {
 			units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceSet, Service: &copied},
 				as: a.credentialOf(s.def.Token, s.local, false), written: func() { s.synced, s.tagsChanged = true, false }})
 		}
-		units = append(units, late[id]...)
+		for _, together := range [...]bool{true, false} { // checks with another credential need another proposal
+			for _, u := range late[id] {
+				if (first == len(units) || u.as == units[first].as) == together {
+					units = append(units, u)
+				}
+			}
+		}
 		for i := first + 1; i < len(units); i++ {
 			units[i].follows = true
 		}
@@ -270,9 +276,15 @@ type rejectedError struct {
 	text   string // the catalog's reason
 	node   bool   // the node itself was rejected, so its services need not be tried
 	denied bool   // the credential lacks a permission, or its token is unknown
+	cause  error  // if not nil, replaces what and text
 }
 
+func (r *rejectedError) Unwrap() error { return r.cause }
+
 func (r *rejectedError) Error() string {
+	if r.cause != nil {
+		return r.cause.Error()
+	}
 	return fmt.Sprintf("the catalog rejected %s: %s", r.what, r.text)
 }
 

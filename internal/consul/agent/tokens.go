@@ -119,6 +119,9 @@ func (a *Agent) denied(err error, what string, c credential) error {
 	if f == nil || f.Kind != fault.Denied && f.Kind != fault.Unauthenticated || !a.o.Tokens.Used() {
 		return err
 	}
+	if !c.token && !a.o.Tokens.Enabled() { // the server may have refused the agent's certificate
+		return &rejectedError{cause: err, denied: true}
+	}
 	return &rejectedError{what: what + " with " + a.describe(c), text: cmp.Or(f.Hint, f.Reason), denied: true}
 }
 

@@ -40,6 +40,8 @@ type ClientOptions struct {
 	// Plain is true if Dial returns unencrypted connections. Plain is used only to improve error
 	// messages, because a TLS server closes plaintext connections without responding.
 	Plain bool
+	// ACLs is true if this agent's configuration enables ACLs.
+	ACLs bool
 	// AgentToken returns the ACL token for calls that the agent makes as the system. It may be nil.
 	AgentToken func() string
 	// Intn returns a random number in [0, n). It must be safe for concurrent use.
@@ -100,7 +102,7 @@ func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catal
 	if err := requireForwardable(who); err != nil {
 		return catalog.Outcome{}, err
 	}
-	body, err := c.invoke(ctx, rpcRequest{path: pathDiscover + "?" + queryDetails, who: who, body: catalog.AppendOps(nil, ops), write: true})
+	body, err := c.invoke(ctx, rpcRequest{path: c.detailed(pathDiscover, who), who: who, body: catalog.AppendOps(nil, ops), write: true})
 	if err != nil {
 		if denied, ok := errors.AsType[*deniedOps](err); ok {
 			return denied.outcome, denied.fault
@@ -122,7 +124,7 @@ func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	r.Wait = min(max(r.Wait, 0), maxWait)
 	until := c.o.Now().Add(r.Wait)
 	_, err = c.invoke(ctx, rpcRequest{
-		path: pathLookup + "?" + queryDetails, who: who, until: until,
+		path: c.detailed(pathLookup, who), who: who, until: until,
 		buildBody: func() ([]byte, time.Duration) { // a retried blocking query waits only for the remaining time
 			q := r
 			if r.Wait > 0 {

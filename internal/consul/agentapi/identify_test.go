@@ -169,7 +169,9 @@ func TestDetails(t *testing.T) {
 			return catalog.Outcome{Failures: failures}, state.ErrPermissionDenied
 		},
 	}})
-	c := client(t, options(address))
+	o := options(address)
+	o.ACLs = true
+	c := client(t, o)
 	if found, err := c.Lookup(t.Context(), anybody, question1()); err != nil || !found.Filtered || found.Hidden != policy.Node || !found.KnownLeader {
 		t.Errorf("%+v, %v", found, err)
 	}

@@ -30,6 +30,15 @@ func requireForwardable(who policy.Principal) error {
 	return ErrNotAllowed.WithHint("a client agent cannot forward the caller's identity; send the request to a server")
 }
 
+// detailed returns path with queryDetails, unless ACLs play no part in the call. The query costs an
+// allocation.
+func (c *Client) detailed(path string, who policy.Principal) string {
+	if c.o.ACLs || who.Secret() != "" || who.Kind() == policy.System {
+		return path + "?" + queryDetails
+	}
+	return path
+}
+
 // present adds the caller to the headers of a call.
 func (c *Client) present(h http.Header, who policy.Principal) {
 	secret := who.Secret()

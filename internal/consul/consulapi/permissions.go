@@ -3,6 +3,7 @@ package consulapi
 import (
 	"context"
 	"crypto/subtle"
+	"net/http"
 	"strings"
 	"time"
 
@@ -41,7 +42,7 @@ func (c *call) presentToken() {
 }
 
 // TokenOf returns the ACL token in the headers of a request, or "" if there is none.
-func TokenOf(h interface{ Get(name string) string }) string {
+func TokenOf(h http.Header) string {
 	if token := h.Get("X-Consul-Token"); token != "" {
 		return token
 	}

@@ -183,7 +183,7 @@ func (a *Agent) binder() listeners.Binder {
 // replication port.
 func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.client = agentapi.NewClient(agentapi.ClientOptions{
-		Servers: a.otherServers, Dial: a.dialRPC, AgentToken: a.agentToken, Plain: a.rpc == nil, Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
+		Servers: a.otherServers, Dial: a.dialRPC, ACLs: a.acl.tokens.Enabled(), AgentToken: a.agentToken, Plain: a.rpc == nil, Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
 	})
 	a.acl.resolver = agentapi.NewResolver(agentapi.ResolverOptions{Client: a.client, DownPolicy: a.downPolicy()})
 	if !a.config.Consul.Server {
