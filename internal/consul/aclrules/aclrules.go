@@ -17,7 +17,7 @@ import (
 // MaxBytes is the size limit of a policy's rules.
 const MaxBytes = 1 << 20
 
-// Omission describes a part of a policy that has no effect, in Consul and in Holdfast.
+// Omission describes a part of a policy that Consul accepts, but that has no effect.
 type Omission struct {
 	Line      int
 	Reason    string
@@ -120,6 +120,11 @@ func (c *collector) labeled(it item, rule policy.Rule) error {
 	}
 	for _, group := range groups {
 		for _, label := range group.items {
+			if label.kind == scalar && strings.EqualFold(label.key, "policy") { // Consul reads the word policy as the label
+				reason := fmt.Sprintf(`the %s rule has no label, such as "" or "NAME"`, strings.ToLower(it.key))
+				c.omitted = append(c.omitted, Omission{Line: label.line, Reason: reason, Restricts: label.restricts()})
+				continue
+			}
 			bodies, ok := label.objects()
 			if !ok || len(bodies) == 0 {
 				return malformed(label.line)

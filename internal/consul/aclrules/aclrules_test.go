@@ -40,6 +40,7 @@ var accepted = map[string]string{
 	`identity_prefix "" { policy = "read" intentions = "read" }`:      "",
 	`query_prefix "q" { policy = "read" }`:                            `query_prefix "q" { policy = "read" }`,
 	`mesh = "write" peering = "read" acl = "deny" acl = "deny"`:       "mesh = \"write\"\npeering = \"read\"\nacl = \"deny\"",
+	`key_prefix { policy = "write" }`:                                 "",
 	`services "web" { policy = "write" }`:                             "",
 }
 
@@ -56,7 +57,7 @@ var rejected = map[string]string{
 	`key "a" { policy = "write" "b" { policy = "deny" } }`: `"b" is not a known key`,
 	`key "a" {}`:                                         "has no policy",
 	`key "a" "b" { policy = "deny" }`:                    "has no policy",
-	`key { policy = "deny" }`:                            `expected key "NAME"`,
+	`key { policy = "deny" }`:                            "has no label",
 	`key = "deny"`:                                       `expected key "NAME"`,
 	`{"key":{"a":[]}}`:                                   `expected key "NAME"`,
 	`key "a" { policy = "none" }`:                        `invalid policy "none"`,
