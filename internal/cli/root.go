@@ -3,6 +3,7 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/cli/accesscmd"
 	"holdfast.dev/holdfast/internal/cli/backupcmd"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -26,9 +27,9 @@ func commandGroups(revision string) []commandGroup {
 			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewFollow(),
 			clustercmd.NewContext(),
 		}},
-		{"Data", "read and write keys, backups, point-in-time recovery, migration from etcd", []*cobra.Command{
-			clustercmd.NewCtl(), backupcmd.NewBackup(), backupcmd.NewRestore(), backupcmd.NewImport(),
-			clustercmd.NewReadOnly(),
+		{"Data", "keys, permissions, backups, point-in-time recovery, migration from etcd", []*cobra.Command{
+			clustercmd.NewCtl(), accesscmd.NewAccess(), backupcmd.NewBackup(), backupcmd.NewRestore(),
+			backupcmd.NewImport(), clustercmd.NewReadOnly(),
 		}},
 		{"Certificates", "CAs, issuing, ACME, revocation, mutual TLS for Docker", []*cobra.Command{
 			pkicmd.NewCA(), pkicmd.NewCert(), pkicmd.NewCredential(), dockercmd.NewDocker(),
@@ -90,7 +91,8 @@ func addSuggestions(root *cobra.Command) {
 	cmdutil.Suggest(root, "read", "ctl get")
 	cmdutil.Suggest(root, "delete rm", "ctl del")
 	cmdutil.Suggest(root, "compact", "ctl compaction")
-	cmdutil.Suggest(root, "users rbac acl", "ctl user", "ctl role")
+	cmdutil.Suggest(root, "users rbac permissions", "access", "ctl user")
+	cmdutil.Suggest(root, "acl", "access", "consul acl")
 	cmdutil.Suggest(root, "start run serve", "server")
 	cmdutil.Suggest(root, "agent", "consul agent", "cert agent")
 	cmdutil.Suggest(root, "config", "server --print-config", "context")

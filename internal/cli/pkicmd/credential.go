@@ -257,18 +257,9 @@ func revokeCertificates(ctx context.Context, t *cmdutil.Target, name string, b a
 	return answer, err
 }
 
-// checkRevocation returns an error if the revocation was made on a cluster that has failed over to
-// another cluster. Request failures are ignored, because the command may have revoked its own
-// certificate.
+// checkRevocation returns an error if the revocation was made on a cluster that has failed over.
 func (t *authorityTarget) checkRevocation(cmd *cobra.Command, _ []string) error {
-	var trust pkitypes.Trust
-	if cmdutil.Call(cmd.Context(), &t.Target, "trust", nil, &trust) != nil || !trust.TakenOver {
-		return nil
-	}
-	return cmdutil.WithHint(
-		fmt.Errorf("the revocation applies only to this cluster, which has failed over to cluster %s", trust.Successor),
-		"repeat the command on that cluster; `holdfast status` shows its address",
-	)
+	return cmdutil.CheckNotFailedOver(cmd.Context(), &t.Target)
 }
 
 func printRevoked(w io.Writer, list []pkitypes.Revoked) {

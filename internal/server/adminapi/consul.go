@@ -18,11 +18,12 @@ var errConsulJoin = fault.New(fault.Unsupported, "only a member started with `ho
 	WithHint("a Consul agent joins its cluster automatically: add a server to retry_join and restart the agent. A server that already belongs to a cluster also requires an empty data_dir")
 
 // ConsulHandler serves the subset of the admin API that is available on Consul agents: upgrades,
-// backups and the audit log. The function arguments return the components of this host's member, or
-// an error that explains why the host has no member.
+// backups, the audit log and permission checks. The function arguments return the components of
+// this host's member, or an error that explains why the host has no member.
 func ConsulHandler(principal func(context.Context) policy.Principal, member func() (*core.Core, error), backupsOf func() (*backup.Service, error), recordOf func() (*core.Core, *audit.Record, error), log *slog.Logger) http.Handler {
 	mux := http.NewServeMux()
 	serveUpgrades(mux, principal, member)
+	serveConsulAccess(mux, principal, member)
 	backups{principal, backupsOf, log}.register(mux)
 	audits{principal, recordOf}.register(mux)
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+admintypes.PathJoinCluster, func(w http.ResponseWriter, _ *http.Request) { writeFault(w, errConsulJoin) })

@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/subjects"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -45,6 +46,8 @@ type Options struct {
 	ACME *acme.Server
 	// Backups creates and schedules backups.
 	Backups *backup.Service
+	// Subjects serves `holdfast access`.
+	Subjects *subjects.Service
 	// Record is this member's audit log.
 	Record *audit.Record
 	// RotateGossipKey rotates the gossip key of all agents or, if finish is set, removes the
@@ -148,6 +151,7 @@ func (a *API) PublicHandler() http.Handler {
 //	POST join       {"token": text} -> JoinedAnswer: moves this member from its unused cluster to the token's cluster
 //	ca/…            see handleAuthorities and handleGrants for named CAs, and handleRotation for the cluster CA
 //	credentials…    see handleCredentials
+//	access…         see serveAccess
 //	backup…         see backups.register
 //	audit…          see audits.register
 //	follow, standbys/…, read-only   see handleStandbys
@@ -163,6 +167,7 @@ func (a *API) AdminHandler() http.Handler {
 	a.handleSwarms(mux)
 	a.handleImportExport(mux)
 	a.handleStandbys(mux)
+	serveAccess(mux, a.o.Principal, a.o.Subjects)
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+admintypes.PathStatus, func(w http.ResponseWriter, r *http.Request) {
 		s, err := a.o.Status(r.Context(), a.o.Principal(r.Context()))
 		answerJSON(w, s, err)

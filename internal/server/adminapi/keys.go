@@ -39,6 +39,14 @@ func NewKeyAPI(o KeyOptions) *KeyAPI { return &KeyAPI{o: o} }
 //
 // It also serves the routes listed at handleEncryption.
 func (a *KeyAPI) Handler() http.Handler {
+	mux := a.routes()
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Control", "no-store")
+		mux.ServeHTTP(w, r)
+	})
+}
+
+func (a *KeyAPI) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+admintypes.KeyPrefix+"status", func(w http.ResponseWriter, r *http.Request) {
 		answer, err := a.o.Keys.Status(r.Context(), a.o.Principal(r.Context()))
@@ -56,10 +64,7 @@ func (a *KeyAPI) Handler() http.Handler {
 	})
 	handle(a, mux, admintypes.KeyPrefix+"certificate", a.o.Keys.Enrol)
 	a.handleEncryption(mux)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Cache-Control", "no-store")
-		mux.ServeHTTP(w, r)
-	})
+	return mux
 }
 
 // handle registers a POST route that takes a JSON body.

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/subjects"
 )
 
 // openAuthority creates the Authority on top of core. Under `holdfast etcd` it stores nothing and
@@ -44,6 +45,7 @@ func (n *Node) openAuthority(context.Context) error {
 		ACME: n.acme, Backups: n.backups, Record: n.record, Connected: n.connected.all,
 		Authority: n.authority, Core: n.core, Member: n.disk.store.Member(), Now: n.env.Now, Log: n.log,
 		Principal: callerOf, Status: func(ctx context.Context, who policy.Principal) (any, error) { return n.Status(ctx, who) }, Keyring: n.data,
+		Subjects:        subjects.New(subjects.Options{Mode: n.config.Mode, Core: n.core, Authority: n.authority, Backups: n.backups, Consul: consulEndpoint(n.config)}),
 		RotateGossipKey: n.rotateGossipKey,
 		ForgetFormer:    succession{n.disk, n.core}.forget,
 		SetReadOnly:     succession{n.disk, n.core}.setReadOnly,

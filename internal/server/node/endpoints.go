@@ -62,6 +62,19 @@ func localEndpoints(c *config.Config) []string {
 	return out
 }
 
+// consulEndpoint returns the URL at which clients reach this member's Consul API, or "" if the
+// member does not serve that API.
+func consulEndpoint(c *config.Config) string {
+	if len(c.Listen.Consul) == 0 {
+		return ""
+	}
+	u := c.Listen.Consul[0]
+	if ip := net.ParseIP(u.Hostname()); u.Hostname() == "" || ip != nil && ip.IsUnspecified() {
+		u.Host = net.JoinHostPort(c.Advertise.Host, u.Port())
+	}
+	return u.String()
+}
+
 // deriveServer fills in the addresses that `holdfast server` advertises.
 func deriveServer(c *config.Config) {
 	if c.Mode != config.ModeServer {

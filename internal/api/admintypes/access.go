@@ -1,0 +1,204 @@
+package admintypes
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+)
+
+// Paths of the routes for subjects, relative to AdminPrefix.
+const (
+	PathAccess       = "access"
+	PathAccessSelf   = "access/self"
+	PathAccessAdd    = "access/add"
+	PathAccessRemove = "access/remove"
+	PathAccessCheck  = "access/check"
+)
+
+// KindUser is the kind of an identity under `holdfast etcd`. Under `holdfast server`, the kind is
+// the name of a built-in issuer: client, admin, agent or kms.
+const KindUser = "user"
+
+// Rule grants access to one name, to all names with a prefix, or to a range of etcd keys.
+type Rule struct {
+	Space  string `json:"space"` // etcd, or a resource of Consul's ACL rules, such as key or service
+	Name   string `json:"name"`
+	Prefix bool   `json:"prefix,omitempty"`
+	// End is set only for a range in an etcd role. As in etcd, "\x00" means no upper bound.
+	End string `json:"end,omitempty"`
+	// Access is read, list, write or deny, and write includes read. An etcd role can also have
+	// write-only.
+	Access string `json:"access"`
+}
+
+// String describes r in words.
+func (r Rule) String() string {
+	one, many := "the "+r.Space, r.Space+"s"
+	switch r.Space {
+	case "etcd":
+		one, many = "the etcd key", "etcd keys"
+	case "key":
+		one, many = "the Consul KV entry", "Consul KV entries"
+	}
+	verb := r.Access
+	switch r.Access {
+	case "write":
+		verb = "read and write"
+	case "write-only":
+		verb = "write"
+	}
+	name := strconv.Quote(r.Name)
+	switch {
+	case r.End == "\x00":
+		return fmt.Sprintf("%s %s from %s on", verb, many, name)
+	case r.End != "":
+		return fmt.Sprintf("%s %s from %s up to %q", verb, many, name, r.End)
+	case r.Prefix && r.Name == "":
+		return fmt.Sprintf("%s all %s", verb, many)
+	case r.Prefix:
+		return fmt.Sprintf("%s %s with the prefix %s", verb, many, name)
+	}
+	return fmt.Sprintf("%s %s %s", verb, one, name)
+}
+
+// Permissions are the built-in roles and the rules of a subject.
+type Permissions struct {
+	Roles []string `json:"roles,omitempty"`
+	Rules []Rule   `json:"rules,omitempty"`
+}
+
+// Lines describes each role and rule.
+func (p Permissions) Lines() (lines []string) {
+	for _, role := range p.Roles {
+		lines = append(lines, "role "+role)
+	}
+	for _, r := range p.Rules {
+		lines = append(lines, r.String())
+	}
+	return lines
+}
+
+// Without describes the roles and rules of p that other does not have.
+func (p Permissions) Without(other Permissions) []string {
+	shared := other.Lines()
+	return slices.DeleteFunc(p.Lines(), func(line string) bool { return slices.Contains(shared, line) })
+}
+
+// Identity is a person or program that has access to the cluster. Its kind and name identify it
+// together.
+type Identity struct {
+	Name string `json:"name"`
+	Kind string `json:"kind"`
+	// Managed reports whether `holdfast access add` created or adopted the identity.
+	Managed bool `json:"managed"`
+	Permissions
+	EquivalentToAdmin bool `json:"equivalentToAdmin"`
+
+	User     *EtcdUser `json:"etcdUser,omitempty"` // the etcd user with the same name
+	Standbys []string  `json:"standbys,omitempty"` // the standbys that follow the cluster as this identity
+
+	Certificates int       `json:"certificates"`      // certificates that are valid or renewable
+	Expires      time.Time `json:"expires,omitzero"`  // of the certificate that expires last
+	LastUsed     time.Time `json:"lastUsed,omitzero"` // of the credential that was used last
+	// Credentials lists the certificates and grants. It is set only if the request gave a name.
+	Credentials []pkitypes.Credential `json:"credentials,omitempty"`
+}
+
+// EtcdUser describes an etcd user.
+type EtcdUser struct {
+	Password bool       `json:"password"`
+	Roles    []EtcdRole `json:"roles,omitempty"`
+}
+
+// EtcdRole describes an etcd role.
+type EtcdRole struct {
+	Name  string `json:"name"`
+	Rules []Rule `json:"rules,omitempty"`
+}
+
+// AccessList is a list of identities, sorted by name and kind.
+type AccessList struct {
+	Mode        string     `json:"mode"`
+	AuthEnabled bool       `json:"authEnabled"` // whether etcd's user authentication is enabled
+	Identities  []Identity `json:"identities"`
+}
+
+// AccessSelf describes the caller as the member sees it.
+type AccessSelf struct {
+	Mode string `json:"mode"`
+	Name string `json:"name"`
+	Kind string `json:"kind"`
+	// Subject is nil if the caller's certificate does not identify a subject.
+	Subject *Permissions `json:"subject,omitempty"`
+}
+
+// AccessAdd is the request to add a subject or, under `holdfast etcd`, a user. Repeating the
+// request has no further effect.
+type AccessAdd struct {
+	Name string `json:"name"`
+	Permissions
+	Adopt  bool `json:"adopt,omitempty"`  // accept existing credentials with the name
+	Update bool `json:"update,omitempty"` // replace the permissions of an existing subject
+
+	// The remaining fields apply only under `holdfast etcd`.
+	Password string `json:"password,omitempty"` // of a new user; if empty, the user has no password
+	Existing bool   `json:"existing,omitempty"` // the password has been in use, so it must not be given to a new user
+}
+
+// AccessAdded is the response to AccessAdd.
+type AccessAdded struct {
+	Name string `json:"name"`
+	Kind string `json:"kind"`
+	Permissions
+	EquivalentToAdmin bool     `json:"equivalentToAdmin"`
+	Created           bool     `json:"created"`
+	Granted           []string `json:"granted,omitempty"`   // what an update added
+	Withdrawn         []string `json:"withdrawn,omitempty"` // what an update removed
+	Adopted           []string `json:"adopted,omitempty"`   // existing credentials that share the permissions
+
+	AuthEnabled     bool     `json:"authEnabled"`
+	PasswordMatches bool     `json:"passwordMatches,omitempty"` // the stored hash is that of AccessAdd.Password
+	Endpoints       []string `json:"endpoints,omitempty"`       // the client URLs of all members
+	Consul          string   `json:"consul,omitempty"`          // the URL of this member's Consul API, if it has one
+}
+
+// AccessRemove is the request to end all access of an identity.
+type AccessRemove struct {
+	Name string `json:"name"`
+	Kind string `json:"kind,omitempty"` // required if several identities have the name
+	From string `json:"from,omitempty"` // AccessRemoved.Next of the previous response
+}
+
+// AccessRemoved is the response to AccessRemove.
+type AccessRemoved struct {
+	Name     string             `json:"name"`
+	Kind     string             `json:"kind"`
+	Roles    []string           `json:"roles,omitempty"` // the built-in roles that the identity had
+	Revoked  []pkitypes.Revoked `json:"revoked"`
+	Grants   []string           `json:"grants,omitempty"`   // IDs of the revoked grants
+	Standbys []string           `json:"standbys,omitempty"` // the standbys that no longer follow the cluster
+	User     bool               `json:"etcdUser,omitempty"` // an etcd user was deleted
+	// Unenforced is set under `holdfast etcd` while user authentication is disabled.
+	Unenforced bool `json:"unenforced,omitempty"`
+	// Next is set if the removal is not complete. The client must repeat the request with it.
+	Next string `json:"next,omitempty"`
+}
+
+// AccessCheck asks whether an identity has a permission.
+type AccessCheck struct {
+	Name     string `json:"name"` // on a Consul agent, the accessor ID of a token
+	Kind     string `json:"kind,omitempty"`
+	Verb     string `json:"verb"`
+	Resource string `json:"resource"`
+	Prefix   bool   `json:"prefix,omitempty"` // the resource consists of all names with the prefix
+}
+
+// AccessDecision is the response to AccessCheck.
+type AccessDecision struct {
+	Allowed    bool   `json:"allowed"`
+	Permission string `json:"permission"`
+	Reason     string `json:"reason"` // the rule, role or default that decides
+}

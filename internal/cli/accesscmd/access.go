@@ -1,0 +1,197 @@
+package accesscmd
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// NewAccess returns the command `holdfast access`.
+func NewAccess() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "access", Short: "Give people and programs access, and check their permissions",
+		Long: `Give a person or program a name, permissions and credentials in one step. List
+everyone who has access, check a permission, and remove access again.`,
+		Example: `  holdfast access add web --etcd-rw /web/ --out web
+  holdfast access check web write /web/color
+  holdfast access remove web`,
+	}
+	cmd.AddCommand(newAdd(), newList(), newShow(), newRemove(), newCheck(), newRoles())
+	cmdutil.Suggest(cmd, "create grant", "access add")
+	cmdutil.Suggest(cmd, "update edit", "access add --update")
+	cmdutil.Suggest(cmd, "delete revoke", "access remove")
+	return cmd
+}
+
+// addCommonFlags defines the connection and output flags.
+func addCommonFlags(cmd *cobra.Command, t *cmdutil.Target) {
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	cmdutil.AddResultFlag(cmd)
+}
+
+func addKindFlag(cmd *cobra.Command, kind *string) {
+	cmd.Flags().StringVar(kind, "kind", "", "kind of the identity, as shown by \"holdfast access list\"; required if several identities have the name")
+}
+
+var errNoName = cmdutil.UsageError(errors.New("the name is empty"))
+
+// unenforced is printed under `holdfast etcd` while user authentication is disabled.
+const unenforced = "note: user authentication is disabled, so every client has all permissions; nothing is enforced until you run `etcdctl auth enable`"
+
+// removal is the result of `holdfast access remove`.
+type removal struct {
+	admintypes.AccessRemoved
+	// Remaining lists the credentials that the identity created for others, which are still valid.
+	Remaining []pkitypes.Credential `json:"remaining,omitempty"`
+}
+
+func newRemove() *cobra.Command {
+	var t cmdutil.Target
+	var r admintypes.AccessRemove
+	cmd := &cobra.Command{
+		Use: "remove NAME", Short: "End all access of a person or program", Args: cobra.ExactArgs(1),
+		Long: `Revoke all certificates of an identity and their renewals, which closes its
+connections and ends its watches. Also revoke its grants and the certificates
+that it obtained with them, and delete its etcd user and its permissions. Adding
+the name again does not make any of these credentials valid.
+
+If the command is interrupted, run it again. The last admin cannot be removed.
+Credentials that an admin or CA operator created for others remain valid, and
+the command lists them.`,
+		Example: `  holdfast access remove web
+  holdfast access remove ann --kind admin`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if r.Name = args[0]; r.Name == "" {
+				return errNoName
+			}
+			var done removal
+			for first := true; first || r.From != ""; first = false {
+				var page admintypes.AccessRemoved
+				if err := cmdutil.Call(cmd.Context(), &t, admintypes.PathAccessRemove, r, &page); err != nil {
+					return err
+				}
+				r.Kind, r.From = page.Kind, page.Next
+				page.Revoked, page.Grants = append(done.Revoked, page.Revoked...), append(done.Grants, page.Grants...)
+				done.AccessRemoved = page
+			}
+			if done.Revoked == nil {
+				done.Revoked = []pkitypes.Revoked{}
+			}
+			done.findRemaining(cmd, &t)
+			if err := done.print(cmd); err != nil {
+				return err
+			}
+			return cmdutil.CheckNotFailedOver(cmd.Context(), &t)
+		},
+	}
+	addKindFlag(cmd, &r.Kind)
+	addCommonFlags(cmd, &t)
+	return cmd
+}
+
+// findRemaining lists the credentials that the identity created. The removal has already succeeded,
+// so a failure only prints a note.
+func (r *removal) findRemaining(cmd *cobra.Command, t *cmdutil.Target) {
+	if r.Kind != policy.AdminRole.String() && !slices.Contains(r.Roles, policy.CAOperatorRole.String()) {
+		return
+	}
+	for query := (url.Values{"by": {r.Name}}); ; {
+		var page pkitypes.CredentialPage
+		if err := cmdutil.Call(cmd.Context(), t, "credentials?"+query.Encode(), nil, &page); err != nil {
+			fmt.Fprintf(cmd.ErrOrStderr(), "note: credentials that this identity created remain valid, but could not be listed; run `holdfast credential list --by %s`\n", cmdutil.ShellQuote(r.Name))
+			return
+		}
+		if r.Remaining = append(r.Remaining, page.Credentials...); page.Next == "" {
+			return
+		}
+		query.Set("from", page.Next)
+	}
+}
+
+func (r *removal) print(cmd *cobra.Command) error {
+	var b strings.Builder
+	for _, c := range r.Revoked {
+		if c.Expired {
+			fmt.Fprintf(&b, "blocked the renewal of the expired certificate %s\n", c.Serial)
+		} else {
+			fmt.Fprintf(&b, "revoked the certificate %s of %s\n", c.Serial, cell(c.Subject))
+		}
+	}
+	for _, id := range r.Grants {
+		fmt.Fprintf(&b, "revoked the grant %s\n", id)
+	}
+	if r.User {
+		fmt.Fprintf(&b, "deleted the etcd user %s\n", cell(r.Name))
+	}
+	fmt.Fprintf(&b, "removed %s (%s)\n", cell(r.Name), r.Kind)
+	if len(r.Remaining) > 0 {
+		fmt.Fprintf(&b, "\n%s created these credentials, which remain valid (holdfast credential revoke ID):\n", cell(r.Name))
+	}
+	for _, c := range r.Remaining {
+		fmt.Fprintf(&b, "  %s  %s\n", cell(c.ID), cell(c.Subject))
+	}
+	if slices.Contains(r.Roles, policy.StandbyRole.String()) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "note: a standby keeps its copy of the data and of all keys; if its host is not trusted, run `holdfast rotate --all`")
+	}
+	if r.Unenforced {
+		fmt.Fprintln(cmd.ErrOrStderr(), unenforced)
+	}
+	return cmdutil.PrintResult(cmd, r, "%s", &b)
+}
+
+func newCheck() *cobra.Command {
+	var t cmdutil.Target
+	var r admintypes.AccessCheck
+	cmd := &cobra.Command{
+		Use: "check NAME VERB RESOURCE", Short: "Check a permission and show the rule that decides", Args: cobra.ExactArgs(3),
+		Long: `Ask a member whether an identity or etcd user has a permission. The member makes
+the same decision as for a real request, and names the deciding rule, role or
+default. The exit code is 0 if the request is allowed, and otherwise 1.
+
+The verb is read or write, and the resource has one of these forms:
+
+  KEY or etcd:KEY              an etcd key
+  consul-kv:KEY                a Consul KV entry, which also has the verb list
+  service:NAME, node:NAME      an entry of the Consul catalog
+  session:NODE, agent:NODE     the sessions or the agent of a node
+  event:NAME                   a Consul user event
+  acl:, keyring:, operator:    Consul's resources that have no names
+
+The verb do checks an administrative action, such as backup-take.
+
+On a Consul server, NAME is the accessor ID of an ACL token, and KEY by itself
+is a Consul KV entry.`,
+		Example: `  holdfast access check web write /web/color
+  holdfast access check web read consul-kv:config/ --prefix
+  holdfast access check nightly do backup-take`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r.Name, r.Verb, r.Resource = args[0], args[1], args[2]
+			var d admintypes.AccessDecision
+			if err := cmdutil.Call(cmd.Context(), &t, admintypes.PathAccessCheck, r, &d); err != nil {
+				return err
+			}
+			format := "allowed: %s may %s\nreason: %s\n"
+			if !d.Allowed {
+				format = "denied: %s may not %s\nreason: %s\n"
+			}
+			if err := cmdutil.PrintResult(cmd, d, format, cell(r.Name), d.Permission, cmdutil.Printable(d.Reason)); err != nil || d.Allowed {
+				return err
+			}
+			return cmdutil.ExitCode(1)
+		},
+	}
+	cmd.Flags().BoolVar(&r.Prefix, "prefix", false, "check all keys or names that begin with the given one")
+	addKindFlag(cmd, &r.Kind)
+	addCommonFlags(cmd, &t)
+	return cmd
+}

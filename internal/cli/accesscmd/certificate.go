@@ -1,0 +1,233 @@
+package accesscmd
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// addSubject adds a subject to a cluster of `holdfast server`, and issues its certificate.
+func (a *adder) addSubject() error {
+	if a.noPassword {
+		return cmdutil.UsageError(errors.New("--no-password applies only under `holdfast etcd`; omit it"))
+	}
+	if a.dir == "" {
+		return a.send()
+	}
+	own, err := a.target.Resolve()
+	if err != nil {
+		return err
+	}
+	exists, err := a.has(certagent.CertFile)
+	if err != nil {
+		return err
+	}
+	if exists {
+		err = a.keepCertificate(own.Endpoints)
+	} else {
+		err = a.newCertificate()
+	}
+	if err != nil {
+		return err
+	}
+	if err := a.verify(own.Endpoints); err != nil {
+		return cmdutil.WithHint(fmt.Errorf("%s was added, but its certificate does not work: %w", a.request.Name, err), "run the command again to repeat the test")
+	}
+	a.advise()
+	return nil
+}
+
+// identify returns the identity that a member gives to the certificate in the directory.
+func (a *adder) identify(endpoints []string) (self admintypes.AccessSelf, err error) {
+	files := certagent.In(a.dir)
+	c := contexts.Context{Endpoints: endpoints, CAFile: files.CA, CertFile: files.Cert, KeyFile: files.Key}
+	err = adminclient.New(cmdutil.ClientOptions(c)).Call(a.cmd.Context(), admintypes.PathAccessSelf, nil, &self)
+	return self, err
+}
+
+// kind returns the name of the issuer that the requested roles need.
+func (a *adder) kind() string {
+	for _, role := range policy.BuiltinRoles() {
+		if role.Issuer() != policy.RoleClient && slices.Contains(a.request.Roles, role.String()) {
+			return authority.Roles()[role.Issuer()]
+		}
+	}
+	return authority.Roles()[policy.RoleClient]
+}
+
+// keepCertificate sends the request if the directory already has a working certificate for it.
+func (a *adder) keepCertificate(endpoints []string) error {
+	const hint = "choose another directory with --out, or delete this directory"
+	self, err := a.identify(endpoints)
+	switch {
+	case err != nil && a.clusterIsDown():
+		return err
+	case err != nil: // not wrapped, because its hint concerns the command's own certificate
+		return cmdutil.WithHint(fmt.Errorf("%s already contains a certificate that does not work: %v", a.dir, err), hint)
+	case self.Name != a.request.Name || self.Kind != a.kind():
+		return cmdutil.WithHint(fmt.Errorf("%s already contains the %s certificate of %s", a.dir, self.Kind, cell(self.Name)), hint)
+	}
+	if a.ttl != 0 {
+		a.note("--ttl has no effect, because %s already contains a certificate", a.dir)
+	}
+	if err := a.send(); err != nil {
+		return err
+	}
+	env, err := a.certificateEnv()
+	if err != nil {
+		return err
+	}
+	return a.writeEnv(env)
+}
+
+// clusterIsDown reports whether the command's own credentials get no response either.
+func (a *adder) clusterIsDown() bool {
+	return cmdutil.Call(a.cmd.Context(), &a.target, admintypes.PathAccessSelf, nil, new(admintypes.AccessSelf)) != nil
+}
+
+// newCertificate sends the request, and then issues a certificate and writes all files. If it is
+// interrupted, it leaves no files, and the key of an issued certificate is lost.
+func (a *adder) newCertificate() error {
+	names := []string{certagent.KeyFile, certagent.CAFile, certagent.OriginFile, envFile, certagent.CertFile}
+	files, err := a.reserve(names...)
+	if err != nil {
+		return err
+	}
+	defer files.Discard()
+	if err := a.send(); err != nil {
+		return err
+	}
+	env, err := a.certificateEnv()
+	if err != nil {
+		return err
+	}
+	key, signed, err := a.issue()
+	if err != nil {
+		return fmt.Errorf("%s has its permissions, but no certificate was issued; run the command again: %w", a.request.Name, err)
+	}
+	var origin []byte
+	if signed.Renew != nil {
+		if origin, err = signed.Renew.Text(); err != nil {
+			return err
+		}
+	}
+	if err := files.Write(key, []byte(signed.CA), origin, env.text(a.request.Name), []byte(signed.Certificate)); err != nil {
+		return cmdutil.UnwrittenCertificate(err, a.result.Kind, signed.Serial)
+	}
+	if a.result.Written = names; origin != nil {
+		return nil
+	}
+	a.result.Written = slices.DeleteFunc(names, func(name string) bool { return name == certagent.OriginFile })
+	return os.Remove(a.path(certagent.OriginFile))
+}
+
+// issue generates a key and requests a certificate for it.
+func (a *adder) issue() (keyPEM []byte, signed admintypes.SignAnswer, err error) {
+	key, err := certs.GenerateKey(rand.Reader)
+	if err != nil {
+		return nil, signed, err
+	}
+	csr, err := certs.NewLeafRequest(certs.Source{Now: cmdutil.Now(), Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: a.request.Name}}, nil)
+	if err != nil {
+		return nil, signed, err
+	}
+	if keyPEM, err = certs.EncodeKey(key); err != nil {
+		return nil, signed, err
+	}
+	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), Life: certs.Duration(a.ttl)}
+	err = cmdutil.Call(a.cmd.Context(), &a.target, cmdutil.AuthorityPath(a.result.Kind, "/sign"), body, &signed)
+	return keyPEM, signed, err
+}
+
+func (a *adder) certificateEnv() (environment, error) {
+	dir, err := filepath.Abs(a.dir)
+	files := certagent.In(dir)
+	env := environment{
+		{"ETCDCTL_ENDPOINTS", strings.Join(a.result.Endpoints, ",")},
+		{"ETCDCTL_CACERT", files.CA}, {"ETCDCTL_CERT", files.Cert}, {"ETCDCTL_KEY", files.Key},
+	}
+	if a.result.Consul != "" {
+		env = append(env, [2]string{"CONSUL_HTTP_ADDR", a.result.Consul})
+	}
+	return append(env, environment{{"CONSUL_CACERT", files.CA}, {"CONSUL_CLIENT_CERT", files.Cert}, {"CONSUL_CLIENT_KEY", files.Key}}...), err
+}
+
+// verify connects with the files in the directory, and checks that the member gives them the
+// requested permissions. own are the endpoints that the command itself uses.
+func (a *adder) verify(own []string) error {
+	r := &a.result
+	self, err := a.identify(r.Endpoints)
+	if err != nil {
+		if self, err = a.identify(own); err != nil {
+			return err
+		}
+		a.note("the members' advertised URLs do not work from this host; check ETCDCTL_ENDPOINTS in %s", a.path(envFile))
+	}
+	if self.Name != r.Name || self.Kind != r.Kind || self.Subject == nil || !slices.Equal(self.Subject.Lines(), r.Lines()) {
+		return errors.New("another command has changed or removed the subject")
+	}
+	leaf, err := a.certificate()
+	if err != nil {
+		return err
+	}
+	r.Serial, r.Expires = leaf.SerialNumber.Text(16), leaf.NotAfter
+	r.Renewable, err = a.has(certagent.OriginFile)
+	return err
+}
+
+func (a *adder) certificate() (*x509.Certificate, error) {
+	text, err := userfile.ReadFile(a.path(certagent.CertFile), pemfile.MaxSize)
+	if err != nil {
+		return nil, err
+	}
+	chain, err := pemfile.Certificates(text, pemfile.Known)
+	if err != nil {
+		return nil, err
+	}
+	return chain[0], nil
+}
+
+// advise determines the next steps for the holder of the certificate.
+func (a *adder) advise() {
+	r, files, quote := &a.result, certagent.In(a.dir), cmdutil.ShellQuote
+	connection := fmt.Sprintf("--endpoints %s --cacert %s --client-cert %s --client-key %s",
+		quote(strings.Join(r.Endpoints, ",")), quote(files.CA), quote(files.Cert), quote(files.Key))
+	switch {
+	case slices.Contains(r.Roles, policy.AgentRole.String()):
+		a.next = append(a.next, "configure the Consul agent of the node "+r.Name+" with cert.pem and key.pem, as docs/cluster/consul-agents.md describes")
+	case slices.Contains(r.Roles, policy.KMSRole.String()):
+		a.next = append(a.next, "start the plugin: holdfast kms --listen unix:///PATH "+connection)
+	case slices.Contains(r.Roles, policy.StandbyRole.String()):
+		a.next = append(a.next, "start the standby: holdfast standby run "+connection)
+	case len(r.Roles) > 0:
+		a.next = append(a.next, "run commands in this role: holdfast status "+connection)
+	}
+	if len(r.Rules) > 0 || r.Kind == policy.AdminRole.String() {
+		a.next = append(a.next, a.loadEnvStep())
+	}
+	if r.Renewable {
+		a.next = append(a.next, "renew the certificate automatically: holdfast cert agent "+quote(a.dir))
+	} else {
+		a.note("this certificate cannot be renewed; renewal requires a lifetime of at least 30d and a member with a public port")
+	}
+	if r.Consul == "" && slices.ContainsFunc(r.Rules, func(r admintypes.Rule) bool { return r.Space != policy.EtcdKey.String() }) {
+		a.note("this member does not serve Consul's API; start a member with --listen-consul, and set CONSUL_HTTP_ADDR to that URL")
+	}
+}

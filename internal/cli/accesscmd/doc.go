@@ -1,0 +1,3 @@
+// Package accesscmd implements `holdfast access`, which gives people and programs access to a
+// cluster. Package subjects implements the server side.
+package accesscmd

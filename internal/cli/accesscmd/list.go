@@ -1,0 +1,177 @@
+package accesscmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"net/url"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// cell formats a name for a terminal.
+func cell(name string) string { return cmp.Or(cmdutil.Printable(name), "-") }
+
+func date(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.UTC().Format("2006-01-02 15:04")
+}
+
+func newList() *cobra.Command {
+	var t cmdutil.Target
+	cmd := &cobra.Command{
+		Use: "list", Short: "List everyone who has access", Args: cobra.NoArgs,
+		Long: `List the subjects that "holdfast access add" created, all other holders of
+admin, client, agent and KMS certificates, the standbys, and etcd's users.
+Identities that can obtain all permissions are marked as equivalent to admin.
+
+Join tokens are also equivalent to admin. "holdfast credential list" shows them.`,
+		Example: "  holdfast access list",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return list(cmd, &t, "", printTable)
+		},
+	}
+	addCommonFlags(cmd, &t)
+	return cmd
+}
+
+func newShow() *cobra.Command {
+	var t cmdutil.Target
+	cmd := &cobra.Command{
+		Use: "show NAME", Short: "Show the permissions and credentials of a name", Args: cobra.ExactArgs(1),
+		Long: `Show the permissions, certificates, grants and etcd user of each identity that
+has the name. Certificates from different issuers are different identities, even
+if they have the same name.`,
+		Example: "  holdfast access show web",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[0] == "" {
+				return errNoName
+			}
+			return list(cmd, &t, "?name="+url.QueryEscape(args[0]), printDetails)
+		},
+	}
+	addCommonFlags(cmd, &t)
+	return cmd
+}
+
+func list(cmd *cobra.Command, t *cmdutil.Target, query string, printText func(io.Writer, *admintypes.AccessList)) error {
+	var l admintypes.AccessList
+	if err := cmdutil.Call(cmd.Context(), t, admintypes.PathAccess+query, nil, &l); err != nil {
+		return err
+	}
+	if l.Mode == string(config.ModeEtcd) && !l.AuthEnabled {
+		fmt.Fprintln(cmd.ErrOrStderr(), unenforced)
+	}
+	if cmdutil.WantsJSON(cmd) {
+		return cmdutil.PrintJSON(cmd.OutOrStdout(), l)
+	}
+	w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
+	printText(w, &l)
+	return w.Flush()
+}
+
+func printTable(w io.Writer, l *admintypes.AccessList) {
+	const shown = 3
+	fmt.Fprintln(w, "NAME\tKIND\tCERTIFICATES\tEXPIRES (UTC)\tPERMISSIONS")
+	for _, i := range l.Identities {
+		lines := i.Lines()
+		if i.User != nil {
+			for _, role := range i.User.Roles {
+				lines = append(lines, "etcd role "+cell(role.Name)+inactive(l))
+			}
+		}
+		if more := len(lines) - shown; more > 0 {
+			lines = append(lines[:shown], fmt.Sprintf("and %d more", more))
+		}
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s%s\n", cell(i.Name), i.Kind, i.Certificates, date(i.Expires), cmp.Or(strings.Join(lines, "; "), "none"), adminLabel(i.EquivalentToAdmin))
+	}
+}
+
+// inactive returns a label for etcd roles that grant nothing yet.
+func inactive(l *admintypes.AccessList) string {
+	if l.Mode == string(config.ModeServer) && !l.AuthEnabled {
+		return " (inactive until auth enable)"
+	}
+	return ""
+}
+
+func adminLabel(equivalent bool) string {
+	if equivalent {
+		return " (equivalent to admin)"
+	}
+	return ""
+}
+
+func printDetails(w io.Writer, l *admintypes.AccessList) {
+	for n, i := range l.Identities {
+		if n > 0 {
+			fmt.Fprintln(w)
+		}
+		fmt.Fprintf(w, "%s, %s%s\n", cell(i.Name), i.Kind, adminLabel(i.EquivalentToAdmin))
+		printSection(w, "permissions", i.Lines())
+		if u := i.User; u != nil {
+			lines := []string{"has no password"}
+			if u.Password {
+				lines[0] = "has a password"
+			}
+			for _, role := range u.Roles {
+				lines = append(lines, "role "+cell(role.Name)+inactive(l))
+				for _, rule := range role.Rules {
+					lines = append(lines, "  "+rule.String())
+				}
+			}
+			printSection(w, "etcd user", lines)
+		}
+		var credentials []string
+		for _, c := range i.Credentials {
+			credentials = append(credentials, fmt.Sprintf("%s\texpires %s\tlast used %s", cell(c.ID), date(c.Expires), date(c.LastUsed)))
+		}
+		printSection(w, "credentials (times in UTC)", credentials)
+		if len(i.Standbys) > 0 {
+			fmt.Fprintln(w, "a standby holds a copy of all data and keys")
+		}
+	}
+}
+
+func printSection(w io.Writer, title string, lines []string) {
+	if len(lines) > 0 {
+		fmt.Fprintf(w, "%s:\n  %s\n", title, strings.Join(lines, "\n  "))
+	}
+}
+
+func newRoles() *cobra.Command {
+	type role struct {
+		Name              string `json:"name"`
+		Summary           string `json:"summary"`
+		EquivalentToAdmin bool   `json:"equivalentToAdmin"`
+	}
+	cmd := &cobra.Command{
+		Use: "roles", Short: "List the built-in roles", Args: cobra.NoArgs,
+		Long: `List the roles that "holdfast access add --role" accepts. The roles operator,
+auditor, backup and ca-operator can be combined with each other and with rules
+for keys and services. Each of the other roles has its own issuer, and cannot be
+combined with other permissions.`,
+		Example: "  holdfast access roles",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var all []role
+			var text strings.Builder
+			for _, r := range policy.BuiltinRoles() {
+				all = append(all, role{r.String(), r.Summary(), r.EquivalentToAdmin()})
+				fmt.Fprintf(&text, "%-12s %s\n", r, r.Summary())
+			}
+			return cmdutil.PrintResult(cmd, all, "%s", &text)
+		},
+	}
+	cmdutil.AddResultFlag(cmd)
+	return cmd
+}

@@ -1,0 +1,183 @@
+package subjects
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// revocationReason is the reason that CRLs give for the certificates of a removed identity.
+const revocationReason = "privilegeWithdrawn"
+
+var (
+	errSelf = fault.New(fault.Conflict, "an identity cannot remove itself").
+		WithHint("run the command as another admin")
+	errHostAdmin = fault.New(fault.Conflict, "members issue admin certificates with this name for their own hosts, and would replace them").
+			WithHint("to end the access of a host, remove its member; to revoke one certificate, use `holdfast credential revoke`")
+	errRootUser = fault.New(fault.Conflict, "the etcd user root cannot be removed while user authentication is enabled")
+	errRemains  = fault.New(fault.Conflict, "the identity keeps getting new credentials").
+			WithHint("stop whatever adds it, and remove it again")
+)
+
+// Remove ends all access of an identity. The removal is complete when the result has no Next.
+func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes.AccessRemove) (*admintypes.AccessRemoved, error) {
+	if err := s.authorize(who, policy.AccessManage); err != nil {
+		return nil, err
+	}
+	out := &admintypes.AccessRemoved{Name: r.Name, Kind: r.Kind, Revoked: []pkitypes.Revoked{}}
+	for try := range maxTries {
+		all, now, err := s.identities(ctx, who)
+		if err != nil {
+			return nil, err
+		}
+		out.Unenforced = s.o.Mode == config.ModeEtcd && !now.users.Enabled()
+		i, err := find(all, r.Name, out.Kind)
+		switch {
+		case err != nil:
+			return nil, err
+		case i == nil && try > 0:
+			return out, nil
+		case i == nil:
+			return s.removeRemains(ctx, who, r, out)
+		}
+		if err := checkRemovable(who, i, all, now); err != nil {
+			return nil, err
+		}
+		if out.Kind = i.Kind; try == 0 {
+			out.Roles = i.Roles
+		}
+		if err := s.revoke(ctx, who, i, r.From, out); err != nil || out.Next != "" {
+			return out, err
+		}
+		if err := s.delete(ctx, who, i, out); err != nil {
+			return nil, err
+		}
+	}
+	return nil, errRemains
+}
+
+// removeRemains handles a name that has no access. An interrupted removal can still have left the
+// certificates that the name obtained from named CAs.
+func (s *Service) removeRemains(ctx context.Context, who policy.Principal, r admintypes.AccessRemove, out *admintypes.AccessRemoved) (*admintypes.AccessRemoved, error) {
+	if s.o.Mode == config.ModeServer && (r.Kind == "" || r.Kind == kindClient) {
+		out.Kind = kindClient
+		if err := s.revokeGrants(ctx, who, r.From, out); err != nil {
+			return nil, err
+		}
+		if r.From != "" || out.Next != "" || len(out.Revoked)+len(out.Grants) > 0 {
+			return out, nil
+		}
+	}
+	return nil, unknown(r.Name)
+}
+
+// checkRemovable returns an error if removing i would lock out the admins, or could not succeed.
+func checkRemovable(who policy.Principal, i *admintypes.Identity, all []*admintypes.Identity, now snapshot) error {
+	otherAdmin := func(o *admintypes.Identity) bool { return o != i && o.Kind == kindAdmin && o.Certificates > 0 }
+	switch {
+	case i.Kind == kindAdmin && !slices.ContainsFunc(all, otherAdmin):
+		return pkitypes.ErrLastAdmin.WithHint("add another admin first: holdfast access add NAME --role admin")
+	case i.Kind == kindAdmin && slices.ContainsFunc(i.Credentials, func(c pkitypes.Credential) bool { return c.Via == "host" }):
+		return errHostAdmin
+	case i.User != nil && i.Name == state.RootName && now.users.Enabled():
+		return errRootUser
+	case i.Kind == admintypes.KindUser && i.Name == who.User(), i.Kind == authority.Roles()[who.Role()] && i.Name == who.Name():
+		return errSelf
+	}
+	return nil
+}
+
+// revoke revokes the certificates and grants of i. Members close the connections of a revoked
+// certificate, which ends its watches and blocking queries.
+func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintypes.Identity, from string, out *admintypes.AccessRemoved) error {
+	if i.Kind == admintypes.KindUser {
+		return nil
+	}
+	revoked, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: i.Kind, CommonName: i.Name, Reason: revocationReason})
+	if err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
+		return err
+	}
+	if out.Revoked = append(out.Revoked, revoked...); i.Kind != kindClient {
+		return nil
+	}
+	return s.revokeGrants(ctx, who, from, out)
+}
+
+// revokeGrants revokes the grants for the client certificates of out.Name, and the certificates
+// that were issued under those grants. If a grant has more than one page of certificates, it sets
+// out.Next and returns.
+func (s *Service) revokeGrants(ctx context.Context, who policy.Principal, from string, out *admintypes.AccessRemoved) error {
+	first, position, _ := strings.Cut(from, "/")
+	for next, more := first, true; more; more = next != "" {
+		grants, err := s.o.Authority.Grants.Grants(ctx, "", next)
+		if err != nil {
+			return err
+		}
+		for _, g := range grants.Grants {
+			if !g.Client || g.To != out.Name {
+				continue
+			}
+			if g.Revoked == nil {
+				if _, err := s.o.Authority.Grants.RevokeGrant(ctx, who, g.ID); err != nil {
+					return err
+				}
+				out.Grants = append(out.Grants, g.ID)
+			}
+			if g.ID != first {
+				position = ""
+			}
+			page, err := s.o.Authority.Revoker.RevokeGranted(ctx, who, g.ID, position, revocationReason)
+			if err != nil {
+				return err
+			}
+			if out.Revoked = append(out.Revoked, page.Revoked...); page.Next != "" {
+				out.Next = g.ID + "/" + page.Next
+				return nil
+			}
+		}
+		next = grants.Next
+	}
+	return nil
+}
+
+// delete deletes what remains of i after its credentials have been revoked.
+func (s *Service) delete(ctx context.Context, who policy.Principal, i *admintypes.Identity, out *admintypes.AccessRemoved) error {
+	for _, standby := range i.Standbys {
+		if err := s.o.Backups.ForgetStandby(ctx, who, standby); err != nil {
+			return err
+		}
+		out.Standbys = append(out.Standbys, standby)
+	}
+	if i.User != nil {
+		err := s.o.Core.Users.AuthChange(ctx, who, &state.AuthChange{Op: state.UserDelete, User: i.Name})
+		if err != nil && !errors.Is(err, state.ErrUserNotFound) {
+			return err
+		}
+		out.User = true
+	}
+	switch {
+	case !i.Managed:
+		return nil
+	case i.Kind == admintypes.KindUser:
+		err := s.o.Core.Users.AuthChange(ctx, who, &state.AuthChange{Op: state.RoleDelete, Role: rolePrefix + i.Name})
+		if errors.Is(err, state.ErrRoleNotFound) {
+			return nil
+		}
+		return err
+	}
+	change := access.Change{Ops: []access.Op{{Verb: access.Delete, Object: access.Named(access.KindSubject, i.Name)}}}
+	if _, err := s.o.Core.Access.Change(ctx, who, change); err != nil {
+		return err
+	}
+	return s.o.Authority.SubjectsChanged(ctx)
+}
