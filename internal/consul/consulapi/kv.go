@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"strconv"
 
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -46,7 +47,7 @@ func (c *call) kvGet() error {
 	}
 	c.meta(found)
 	switch {
-	case q.Kind == catalog.QueryKeys && (len(found.Keys) > 0 || c.name == ""): // the root always exists
+	case q.Kind == catalog.QueryKeys && (len(found.Keys) > 0 || c.name == "" && c.seesRoot(found.Hidden)):
 		return c.ok(list(found.Keys))
 	case q.Kind == catalog.QueryKeys || len(found.Pairs) == 0:
 		c.w.WriteHeader(http.StatusNotFound)
@@ -59,6 +60,19 @@ func (c *call) kvGet() error {
 		out[i] = wireKVEntry(&found.Pairs[i])
 	}
 	return c.ok(out)
+}
+
+// seesRoot reports whether an empty list of all keys is a result instead of status 404. That is the
+// case only for a caller that may read every key, so the status does not reveal whether hidden keys
+// exist.
+func (c *call) seesRoot(hidden policy.Space) bool {
+	if hidden != policy.NoSpace {
+		return false
+	}
+	if !c.api.o.Tokens.Enabled() && c.who.Role() != policy.RoleClient {
+		return true
+	}
+	return c.identify(c.r.Context(), true) == nil && c.caller.Decide(policy.Read, policy.Resource{Space: policy.Key, Prefix: true}).Allowed
 }
 
 // rawValue writes the raw bytes of a value. The response headers prevent browsers from rendering

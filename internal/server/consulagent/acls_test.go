@@ -98,7 +98,10 @@ func TestACLs(t *testing.T) {
 	server := aclAgent(t, "server", nil, true)
 	server.start(t)
 	defer func() { server.end(false) }()
-	server.want(t, rootToken, "PUT kv/app/a 1", 200, "true") // right after the election
+	server.want(t, rootToken, "GET kv/?keys", 200, "[]") // right after the election
+	server.want(t, "", "GET kv/?keys", 404, "")
+	server.want(t, rootToken, "PUT kv/app/a 1", 200, "true")
+	server.want(t, "", "GET kv/?keys", 404, "")
 	server.want(t, "", "PUT acl/bootstrap", 403, "no longer allowed")
 	client := aclAgent(t, "client", server, false)
 	client.c.Consul.DNS = []string{fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))}
