@@ -2,6 +2,7 @@ package aclapi
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 
@@ -75,6 +76,27 @@ func FuzzLogin(f *testing.F) {
 		}
 		if b, err := m.bind(&access.BindingRule{BindType: bindService, BindName: name}, mapped); err == nil && !access.ValidIdentityName(b.name) {
 			t.Errorf("%q binds the service %q", name, b.name)
+		}
+	})
+}
+
+// FuzzValues checks that durations and lists keep their values when they are encoded again.
+func FuzzValues(f *testing.F) {
+	for _, text := range []string{`"1h30m"`, `-1`, `"5"`, `null`, `""`, `["a","b"]`, `"9999999h"`} {
+		f.Add([]byte(text))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var d, sameDuration duration
+		if d.UnmarshalJSON(data) == nil {
+			if text, _ := json.Marshal(d); sameDuration.UnmarshalJSON(text) != nil || sameDuration != d {
+				t.Errorf("%s is the duration %d, and then %d", data, d, sameDuration)
+			}
+		}
+		var l, sameList stringList
+		if l.UnmarshalJSON(data) == nil {
+			if text, _ := json.Marshal(l); sameList.UnmarshalJSON(text) != nil || !slices.Equal(sameList, l) {
+				t.Errorf("%s is the list %q, and then %q", data, l, sameList)
+			}
 		}
 	})
 }
