@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/consul/consulfile"
+	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
 // snapshot sends a request for a snapshot and returns the answer.
@@ -118,5 +120,35 @@ func TestSnapshot(t *testing.T) {
 	}
 	if got := agent.ask(t, "GET", "health/service/db?passing", ""); !strings.Contains(got, `"Address":"10.1.1.1"`) {
 		t.Errorf("the service is %s", got)
+	}
+}
+
+// TestSnapshotWithACLsOff checks that a server without ACLs stores the ACLs of a snapshot.
+func TestSnapshotWithACLsOff(t *testing.T) {
+	t.Parallel()
+	r := &consulRun{c: consulServer(t, "server1")}
+	r.start(t)
+	defer r.end(false)
+	r.ask(t, "PUT", "kv/a", "")
+	restore := func(rules string) (int, string) {
+		policy := &access.Policy{ID: "6a3ac0d1-0000-0000-0000-00000000000a", Name: "p", Source: rules}
+		result, f := access.Empty().Apply(&access.Change{Ops: []access.Op{{Verb: access.Create, Object: policy}}}, 1)
+		if f != nil {
+			t.Fatal(f)
+		}
+		var file bytes.Buffer
+		check(t, consulfile.Write(&file, consulfile.Source{Access: result.View, Each: func(func(*catalog.Op) error) error { return nil }}))
+		resp, text := r.snapshot(t, "PUT", "", file.Bytes())
+		return resp.StatusCode, string(text)
+	}
+	if code, text := restore(`key "a" {`); code != http.StatusBadRequest || !strings.Contains(text, `policy "p"`) || r.ask(t, "GET", "kv/?keys", "") != `["a"]` {
+		t.Errorf("a policy that cannot be parsed: %d %s", code, text)
+	}
+	if code, text := restore(`acl = "read"`); code != http.StatusOK || !strings.Contains(text, "not enforced") {
+		t.Errorf("restore: %d %s", code, text)
+	}
+	_, file := r.snapshot(t, "GET", "", nil)
+	if s, err := consulfile.Read(bytes.NewReader(file), 1<<20); err != nil || len(s.ACLs) != 4 {
+		t.Errorf("expected the policy and three built-in objects: %+v, %v", s, err)
 	}
 }
