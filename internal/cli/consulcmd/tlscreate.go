@@ -3,8 +3,10 @@ package consulcmd
 import (
 	"cmp"
 	"crypto"
+	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"flag"
 	"fmt"
@@ -39,11 +41,12 @@ func checkTLSFlags(days int, names ...string) error {
 }
 
 // saveKeyPair writes base.pem and base-key.pem, or neither file if one of them exists.
-func saveKeyPair(base string, cert *x509.Certificate, key crypto.Signer, std streams) error {
-	keyPEM, err := certs.EncodeKey(key)
+func saveKeyPair(base string, cert *x509.Certificate, key *ecdsa.PrivateKey, std streams) error {
+	der, err := x509.MarshalECPrivateKey(key) // Consul 1.7 cannot sign with a CA key in PKCS #8
 	if err != nil {
 		return err
 	}
+	keyPEM := pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der})
 	files, err := cmdutil.CreateFiles("", false, 0o600, base+".pem", base+"-key.pem")
 	if err != nil {
 		return err
@@ -191,7 +194,7 @@ func loadAgentCA(certFile, keyFile string, std streams) (ca certs.Authority, _ e
 }
 
 // issueAgentCertificate creates a key and its certificate.
-func issueAgentCertificate(ca certs.Authority, o certs.Order, std streams) (*x509.Certificate, crypto.Signer, error) {
+func issueAgentCertificate(ca certs.Authority, o certs.Order, std streams) (*x509.Certificate, *ecdsa.PrivateKey, error) {
 	src := certs.Source{Now: cmdutil.Now(), Rand: rand.Reader}
 	key, err := certs.GenerateKey(src.Rand)
 	if err != nil {
