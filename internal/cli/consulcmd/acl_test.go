@@ -109,7 +109,7 @@ func signedJWT(t *testing.T, app string) (jwt, config string) {
 		t.Fatal(err)
 	}
 	encode := base64.RawURLEncoding.EncodeToString
-	jwt = encode([]byte(`{"alg":"ES256"}`)) + "." + encode(fmt.Appendf(nil, `{"app":%q,"exp":%d}`, app, time.Now().Unix()+3600))
+	jwt = encode([]byte(`{"alg":"ES256"}`)) + "." + encode(fmt.Appendf(nil, `{"app":%q,"iat":%d,"exp":%d}`, app, time.Now().Unix(), time.Now().Unix()+3600))
 	digest := sha256.Sum256([]byte(jwt))
 	r, s, err := ecdsa.Sign(rand.Reader, key, digest[:])
 	if err != nil {
@@ -136,7 +136,7 @@ func TestACLCommands(t *testing.T) {
 	}{
 		{"acl bootstrap|ROOTFILE", 0, "\nSecretID:         " + root + "\n(.*\n)+Policies:\n   0+-0+-0+-0+-0+1 - global-management\n\n$"},
 		{"acl bootstrap", 1, `^Failed ACL bootstrapping: Unexpected response code: 403 .*reset index: \d+.*\nhint: .*-reset`},
-		{"acl token list", 1, "403 .*Permission denied"},
+		{"acl token list|-token=anonymous", 1, "403 .*Permission denied"},
 		{"acl set-agent-token|ROOT|agent|@ROOTFILE", 0, `^ACL token "agent" set successfully\n$`},
 		{"acl set-agent-token|ROOT|SECRET|agent", 1, "^Unknown token type\n$"},
 
