@@ -45,6 +45,7 @@ type link struct {
 	since     time.Time
 	peerRun   uint64 // the peer's run ID; 0 if it sends none
 	notify    chan struct{}
+	replace   chan struct{} // requests a new connection; see Reconnect
 	ctx       context.Context
 	cancel    context.CancelFunc
 	served    sync.WaitGroup
@@ -55,6 +56,7 @@ type link struct {
 	out      []outgoing
 	outBytes int
 	closed   bool
+	retired  bool // the link is about to be closed, and takes no more proposals
 	calls    map[uint64]chan callReply
 	forwards map[uint64]bool // tickets of forwarded proposals that await a response
 	nextCall uint64
@@ -76,7 +78,7 @@ type callReply struct {
 func (t *transport) newLink(ctx context.Context, conn net.Conn, member uint64, who policy.Principal, process uint64) *link {
 	l := &link{t: t, conn: t.counted(conn, member), member: member, principal: who, peerRun: process, since: t.r.o.Clock.Now(), notify: make(chan struct{}, 1), calls: map[uint64]chan callReply{}, forwards: map[uint64]bool{}}
 	l.ctx, l.cancel = context.WithCancel(ctx)
-	l.alive = l.responds
+	l.alive, l.replace = l.responds, make(chan struct{}, 1)
 	return l
 }
 
@@ -138,7 +140,7 @@ func (l *link) send(o outgoing) bool {
 		size = len(o.forward.Data)
 	}
 	l.mu.Lock()
-	if l.closed || l.outBytes > linkQueueBytes { // the last item queued may exceed the limit by any amount
+	if l.closed || l.retired && o.forward != nil || l.outBytes > linkQueueBytes { // the last item queued may exceed the limit by any amount
 		l.mu.Unlock()
 		return false
 	}

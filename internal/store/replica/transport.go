@@ -195,7 +195,7 @@ func (t *transport) maintainLink(ctx context.Context, p *peer) {
 			p.link = l
 			t.mu.Unlock()
 			t.r.box.wake() // proposals may be waiting for this link
-			err = l.run()
+			err = t.runOutbound(ctx, p, l)
 			t.mu.Lock()
 			p.link = nil
 			leaving := p.leaving
