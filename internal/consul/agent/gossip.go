@@ -38,7 +38,8 @@ type gossip struct {
 	a              *Agent
 	o              GossipOptions
 	serf           *serf.Serf
-	ring           *memberlist.Keyring // nil if gossip is unencrypted
+	ring           *memberlist.Keyring // serf's keyring; see keys
+	stage          *gossipStage        // nil if the configuration always requires encryption
 	log            *serfLog
 	events         chan serf.Event
 	changedMembers chan []string // names of members that changed, for reconcile
@@ -56,6 +57,7 @@ type gossip struct {
 type storedKeyring struct {
 	Configured string   // hex SHA-256 of the configured key at the time the keyring was saved
 	Keys       [][]byte // primary key first
+	Learned    bool     `json:",omitempty"` // the keys came from a migration to TLS
 }
 
 // ParseGossipKey decodes the "encrypt" configuration value, which must be 16, 24 or 32 bytes in
@@ -105,15 +107,19 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	}
 	m.TCPTimeout = 5 * time.Second
 	m.DeadNodeReclaimTime = 30 * time.Second // lets an agent reclaim its name from a new address
-	m.GossipVerifyIncoming, m.GossipVerifyOutgoing = true, true
 	if o.quick {
 		shortenTimeouts(config)
 	}
-	if err := g.openKeyring(); err != nil {
+	learned, err := g.openKeyring()
+	if err == nil {
+		err = g.openStage(learned)
+	}
+	if err != nil {
 		return nil, err
 	}
 	m.Keyring = g.ring
-	err := listenGossip(m, g.persistKeys)
+	m.GossipVerifyIncoming, m.GossipVerifyOutgoing = g.stage == nil, g.stage == nil
+	err = listenGossip(m, g.persistKeys, g.stage)
 	if err == nil {
 		if g.serf, err = serf.Create(config); err != nil {
 			err = errors.Join(err, m.Transport.Shutdown())
@@ -141,31 +147,32 @@ var errNoKey = fault.New(fault.Invalid, "gossip has no key")
 
 // openKeyring creates the keyring, or leaves it nil if gossip is unencrypted. The stored keyring is
 // used if the configured key is unchanged or no longer set, so a key needs to be configured only
-// once. A different configured key replaces the stored keyring.
-func (g *gossip) openKeyring() error {
+// once. A different configured key replaces the stored keyring. learned reports whether the keys
+// came from a migration to TLS and no key is configured.
+func (g *gossip) openKeyring() (learned bool, err error) {
 	var kept storedKeyring
 	ok, err := g.a.loadDocument(keysName, &kept)
 	if err != nil {
-		return fmt.Errorf("loading the gossip keyring: %w", err)
+		return false, fmt.Errorf("loading the gossip keyring: %w", err)
 	}
 	ok = ok && len(kept.Keys) > 0
 	keys := [][]byte{g.o.Key}
 	same := func(k []byte) bool { return string(k) == string(g.o.Key) }
 	if g.o.Key != nil {
 		if err := memberlist.ValidateKey(g.o.Key); err != nil {
-			return errors.New("a gossip key must be 16, 24 or 32 bytes long")
+			return false, errors.New("a gossip key must be 16, 24 or 32 bytes long")
 		}
 		g.configured = keyHash(g.o.Key)
 	}
 	switch {
 	case !ok && g.o.Key == nil && g.o.Plaintext:
-		return nil
+		return false, nil
 	case !ok && g.o.Key == nil:
-		return errNoKey.WithHint("set encrypt to the key that the other agents use (`holdfast consul keygen` generates a new key). No key is stored from an earlier run, " +
+		return false, errNoKey.WithHint("set encrypt to the key that the other agents use (`holdfast consul keygen` generates a new key). No key is stored from an earlier run, " +
 			"so gossip with other hosts would be unencrypted; to allow that, pass -insecure-allow-plaintext")
 	case !ok:
 	case g.o.Key == nil:
-		keys, g.configured = kept.Keys, kept.Configured
+		keys, g.configured, learned = kept.Keys, kept.Configured, kept.Learned
 		g.a.o.Log.Info("no gossip key is configured; using the key stored by an earlier run")
 	case kept.Configured == g.configured:
 		keys = kept.Keys
@@ -179,9 +186,9 @@ func (g *gossip) openKeyring() error {
 	}
 	g.ring, err = memberlist.NewKeyring(keys, keys[0])
 	if err != nil {
-		return errors.New("the stored gossip keyring contains a key with an invalid length")
+		return false, errors.New("the stored gossip keyring contains a key with an invalid length")
 	}
-	return nil
+	return learned, nil
 }
 
 func keyHash(key []byte) string {
@@ -231,7 +238,11 @@ func (g *gossip) serve(ctx context.Context, joined <-chan error) error {
 func (g *gossip) handleEvent(e serf.Event) {
 	switch e := e.(type) {
 	case serf.UserEvent:
-		g.a.receive(e.Name, uint64(e.LTime), e.Payload)
+		if e.Name != announcementName {
+			g.a.receive(e.Name, uint64(e.LTime), e.Payload)
+		} else if g.o.OnAnnouncement != nil {
+			g.o.OnAnnouncement(string(e.Payload))
+		}
 	case serf.MemberEvent:
 		names := make([]string, 0, len(e.Members))
 		for _, m := range e.Members {
@@ -305,16 +316,13 @@ func (g *gossip) rejoin(ctx context.Context) {
 
 // persistKeys persists the keyring if it has changed.
 func (g *gossip) persistKeys() {
-	if g.ring == nil {
-		return
-	}
 	g.keysMu.Lock()
 	defer g.keysMu.Unlock()
-	keys := g.ring.GetKeys()
+	keys, learned := g.keys()
 	if slices.EqualFunc(keys, g.storedKeys, bytes.Equal) {
 		return
 	}
-	err := g.a.save(keysName, storedKeyring{Configured: g.configured, Keys: keys})
+	err := g.a.save(keysName, storedKeyring{Configured: g.configured, Keys: keys, Learned: learned})
 	if err == nil {
 		g.storedKeys = slices.Clone(keys)
 	} else if !g.persistFailed { // log only once, because every packet triggers a retry

@@ -22,8 +22,9 @@ func (t hookedTransport) WriteToAddress(packet []byte, to memberlist.Address) (t
 	return t.NetTransport.WriteToAddress(packet, to)
 }
 
-// listenGossip opens the ports of m and sets its transport.
-func listenGossip(m *memberlist.Config, beforeSend func()) error {
+// listenGossip opens the ports of m and sets its transport. If stage is not nil, the transport
+// encrypts instead of memberlist.
+func listenGossip(m *memberlist.Config, beforeSend func(), stage *gossipStage) error {
 	config := &memberlist.NetTransportConfig{
 		BindAddrs: []string{m.BindAddr}, BindPort: m.BindPort, MetricLabels: m.MetricLabels,
 		Logger: log.New(m.LogOutput, "", log.LstdFlags),
@@ -38,6 +39,10 @@ func listenGossip(m *memberlist.Config, beforeSend func()) error {
 	if m.BindPort == 0 {
 		m.BindPort, m.AdvertisePort = t.GetAutoBindPort(), t.GetAutoBindPort()
 	}
-	m.Transport = hookedTransport{t, beforeSend}
+	hooked := hookedTransport{t, beforeSend}
+	if m.Transport = hooked; stage != nil {
+		m.Transport = newStagedTransport(hooked, stage)
+		m.UDPBufferSize -= cipherOverhead
+	}
 	return nil
 }

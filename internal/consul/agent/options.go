@@ -95,11 +95,15 @@ type GossipOptions struct {
 	RetryJoin     []string          // addresses to retry until one responds
 	RetryInterval time.Duration     // defaults to 30 seconds
 	Rejoin        bool              // rejoin previously known members even after Leave
-	quick         bool              // for tests: detect failures in fractions of a second
+	// AcceptPlaintext and SendPlaintext negate encrypt_verify_incoming and encrypt_verify_outgoing.
+	AcceptPlaintext, SendPlaintext bool
+	Level                          GossipLevel // the level that SetGossipLevel set in an earlier run
+	quick                          bool        // for tests: detect failures in fractions of a second
 
 	// The following functions may be nil.
 	OnFirstJoinAttempt func()                // called once after the first join attempt, whether or not it succeeded
 	OnMember           func(Member)          // called for every member announcement, even if gossip keeps another address for the name; must not block
+	OnAnnouncement     func(string)          // called with the text of Announce, which is not authenticated; must not block
 	OnLeave            func(context.Context) // called by Leave before the other agents are notified
 }
 

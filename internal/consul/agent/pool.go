@@ -40,8 +40,20 @@ func (a *Agent) Members() []Member {
 	return members
 }
 
-// Encrypted reports whether gossip is enabled and encrypted.
-func (a *Agent) Encrypted() bool { return a.gossip != nil && a.gossip.ring != nil }
+// Encrypted reports whether gossip is enabled, and sends and accepts only encrypted messages.
+func (a *Agent) Encrypted() bool {
+	in, out := a.GossipVerifies()
+	return in && out
+}
+
+// GossipVerifies reports whether incoming and outgoing gossip must be encrypted.
+func (a *Agent) GossipVerifies() (in, out bool) {
+	if a.gossip == nil || a.gossip.stage == nil {
+		return a.gossip != nil, a.gossip != nil
+	}
+	_, in, out = a.gossip.stage.current()
+	return in, out
+}
 
 // Join contacts other agents and returns the number reached. It returns an error if no agent was
 // reached.
@@ -117,7 +129,7 @@ func (a *Agent) RemoveKey(key string) (KeyringAnswer, error) {
 // AdoptKey makes key the primary key of this agent only. Call AdoptKey when the agent has missed a
 // key rotation.
 func (a *Agent) AdoptKey(key []byte) error {
-	if a.gossip == nil || a.gossip.ring == nil || bytes.Equal(a.gossip.ring.GetPrimaryKey(), key) {
+	if a.gossip == nil || a.gossip.checkKeyring() != nil || bytes.Equal(a.gossip.ring.GetPrimaryKey(), key) {
 		return nil
 	}
 	return errors.Join(a.gossip.ring.AddKey(key), a.gossip.ring.UseKey(key))
@@ -136,8 +148,8 @@ func (a *Agent) keyringOp(do func(*serf.KeyManager) (*serf.KeyResponse, error)) 
 	if a.gossip == nil {
 		return KeyringAnswer{}, noGossip()
 	}
-	if a.gossip.ring == nil {
-		return KeyringAnswer{}, &Error{Kind: fault.Conflict, Text: "Keyring is empty (encryption not enabled)", Hint: "start the agents with a gossip key"}
+	if err := a.gossip.checkKeyring(); err != nil {
+		return KeyringAnswer{}, err
 	}
 	r, err := do(a.gossip.serf.KeyManager())
 	if r == nil {
