@@ -28,7 +28,9 @@ type conn struct {
 	late           bool                // see verifiedPeer.late
 	cluster        uint64              // cluster ID from a peer certificate issued by Holdfast's member issuer
 	encrypted      bool
-	serverName     string // server name requested by the client (SNI)
+	enrolled       bool              // an Enrolled verified chain
+	presented      *x509.Certificate // own certificate on an agent RPC connection that an Enrolled opened
+	serverName     string            // server name requested by the client (SNI)
 }
 
 var errHandshakeTooLong = errors.New("the handshake exceeds the size limit")

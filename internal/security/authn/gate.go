@@ -35,6 +35,9 @@ type GateOptions struct {
 	Routes Routes
 	TLS    *Identity // nil disables TLS on this socket
 	Plain  bool      // accept plaintext; if TLS is also set, the first byte of a connection selects the mode
+	// Enrolled, if not nil, adds enrollment calls and issued certificates to the port of a Consul
+	// server. On a plaintext port, it also decides whether plaintext is still accepted.
+	Enrolled *Enrolled
 	// Open is set by `holdfast etcd`. If Open is true, a client without a certificate is
 	// policy.Anonymous instead of policy.Nobody. Anonymous clients have all permissions while
 	// authentication is disabled, as in etcd. On the peer side, every accepted connection is
@@ -107,6 +110,8 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 		return nil, fmt.Errorf("%w: gate: streams require TLS and a dedicated socket", ErrConfig)
 	case o.Routes == 0 || o.Routes >= 1<<5 || o.Routes&ServePeer != 0 && o.Routes&ServeGRPC != 0 || o.Routes&ServeAgent != 0 && o.Routes != ServePeer|ServeAgent:
 		return nil, fmt.Errorf("%w: gate: invalid routes %03b", ErrConfig, o.Routes)
+	case o.Enrolled != nil && (o.Side != PeerSide || o.Routes != ServePeer|ServeAgent):
+		return nil, fmt.Errorf("%w: gate: enrollment requires the port of a Consul server", ErrConfig)
 	case o.TLS != nil && len(o.TLS.current.Load().server) == 0:
 		return nil, fmt.Errorf("%w: gate: KeyFile and CertFile must both be present[key: , cert: ]", ErrConfig)
 	}
@@ -161,6 +166,9 @@ func (g *Gate) Addr() net.Addr { return g.socket.Addr() }
 // Weaknesses lists this socket's settings that are less secure than Holdfast's defaults. For TLS
 // settings, see Identity.Weaknesses.
 func (g *Gate) Weaknesses() []string {
+	if e := g.options.Enrolled; e != nil && e.current.Load().RequireTLS {
+		return nil
+	}
 	if !g.options.Plain || g.options.Side == PKISide { // PKI objects are signed, and clients verify the signatures
 		return nil
 	}
@@ -303,6 +311,10 @@ func (g *Gate) admitOne(c *conn) {
 	ctx, cancel := context.WithTimeout(g.ctx, handshakeTimeout)
 	defer cancel()
 	to, served, err := g.accept(ctx, c)
+	if err == nil && to == nil { // an enrollment call, which has been served
+		c.Close()
+		return
+	}
 	if err == nil {
 		err = to.deliver(ctx, served)
 	}
@@ -318,6 +330,9 @@ func (g *Gate) admitOne(c *conn) {
 // accept detects the protocol of c and authenticates the client.
 func (g *Gate) accept(ctx context.Context, c *conn) (*route, net.Conn, error) {
 	secure := g.options.TLS != nil
+	if !secure && g.options.Enrolled != nil {
+		return g.acceptSwitching(ctx, c)
+	}
 	if secure && g.options.Plain {
 		first, err := sniff(ctx, c, func(b []byte) bool { return len(b) == 0 })
 		if err != nil {
@@ -358,10 +373,14 @@ func (g *Gate) unauthenticatedPrincipal(to *route) policy.Principal {
 func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error) {
 	var offered []string
 	var p *verifiedPeer
+	var enrolled *enrolledHandshake
 	id := g.options.TLS
 	m := id.fresh()
 	secured := tls.Server(c, helloConfig(id.env.Now, func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c.serverName, offered = hello.ServerName, hello.SupportedProtos
+		if enrolled = g.enrolledHello(hello, EnrollProtocol, NodeProtocol); enrolled != nil {
+			return enrolled.config(m.server), nil
+		}
 		config := serverConfig(id.env.Now, id.settings, m, g.protocols(offered))
 		if config.Certificates = id.stapled(m); m.previous != nil && g.options.Side == PublicSide && !followsLinks(hello) {
 			config.Certificates = m.previous
@@ -381,6 +400,9 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 			err = fmt.Errorf("the handshake took longer than %s: %w", handshakeTimeout, err)
 		}
 		return nil, nil, err
+	}
+	if enrolled != nil {
+		return enrolled.finish(ctx, c, secured)
 	}
 	to, err := g.secureRoute(secured.ConnectionState().NegotiatedProtocol, offered)
 	if err != nil {

@@ -213,9 +213,12 @@ func namesOf(chain []*x509.Certificate) []policy.Certificate {
 	return names
 }
 
-// allowed returns an error if leaf has none of the allowed common names or host names.
+// allowed returns an error if leaf has none of the allowed common names or host names. The peer
+// side never allows the issued certificate of a client agent, even if a CA file lists its issuer.
 func (c *Config) allowed(leaf *x509.Certificate) error {
 	switch {
+	case c.Side == PeerSide && hasUnit(leaf, NodeUnit):
+		return &refusal{err: errNodeAsServer, reason: "it was issued to a client agent", cert: leaf}
 	case len(c.AllowedCNs) > 0:
 		if slices.Contains(c.AllowedCNs, leaf.Subject.CommonName) {
 			return nil
