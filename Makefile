@@ -13,11 +13,11 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 
 .PHONY: build run generate docs clean help vet lint test-quick test engine-tools \
 	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench install package release \
-	package-test test-package test-consul-clients $(ALIASES) $(ALIASES:%=test-%)
+	package-test test-package test-consul-clients test-tls-migration $(ALIASES) $(ALIASES:%=test-%)
 
 # These targets compile with the flags of the release binary, so that they share its build cache.
 LIKE_BUILD := docs vet lint test test-quick test-lifecycle test-upgrade test-simulate \
-	test-conformance-quick test-conformance-consul-quick test-consul-clients
+	test-conformance-quick test-conformance-consul-quick test-consul-clients test-tls-migration
 $(LIKE_BUILD): export CGO_ENABLED := 0
 $(LIKE_BUILD): export GOFLAGS := $(GOFLAGS) -trimpath
 
@@ -163,6 +163,11 @@ test-alerts: build ## Check that Prometheus raises alerts for a broken cluster
 # Replaces both running and failed servers, in three rounds.
 test-consul-servers: build ## Replace three Consul servers one by one during writes
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run 'TestConsulServersReplaced$$' ./e2e
+
+# Requires tcpdump and permission to capture on the loopback interface. The capture is restricted to
+# the test's own ports.
+test-tls-migration: ## Move five Consul agents to TLS under load, and inspect their packets
+	HOLDFAST_CAPTURE=1 $(GO) test -count=1 -v -timeout 10m -run 'TestMigrateUnderLoad$$' ./internal/cli/consulcmd
 
 # Sends CASES requests (default 100000) of every kind from every kind of caller, generated from
 # SEED.

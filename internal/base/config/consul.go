@@ -2,6 +2,7 @@ package config
 
 import (
 	"encoding/json"
+	"net"
 	"net/netip"
 	"time"
 
@@ -58,6 +59,14 @@ type Consul struct {
 	// GossipSealed requires encrypted gossip. It is set if other hosts can reach the gossip port
 	// and plaintext was not explicitly allowed.
 	GossipSealed bool
+	// GossipAcceptsPlaintext and GossipSendsPlaintext negate encrypt_verify_incoming and
+	// encrypt_verify_outgoing.
+	GossipAcceptsPlaintext, GossipSendsPlaintext bool
+	// RPCSealed requires a finished migration to TLS. It is set if other hosts can reach the agent,
+	// no key enables TLS for RPC, and plaintext was not explicitly allowed.
+	RPCSealed bool
+	// AutoEncrypt configures the certificates that servers issue to agents.
+	AutoEncrypt AutoEncrypt
 	// RPCFiles and HTTPSFiles configure TLS for RPC and for the HTTP API.
 	RPCFiles, HTTPSFiles ConsulTLS
 	// AllowPlaintext allows gossip, RPC and HTTP without TLS on addresses that other hosts can
@@ -134,6 +143,15 @@ type ConsulACL struct {
 	InitialManagement string
 	// Tokens holds the secrets of the agent's tokens, by slot name.
 	Tokens map[string]string
+}
+
+// AutoEncrypt holds the keys of Consul's block auto_encrypt.
+type AutoEncrypt struct {
+	AllowTLS bool      // this server has certificate files, and issues certificates to client agents
+	TLS      bool      // this agent obtains its certificate from the servers, and RPCFiles is empty
+	Servers  ConsulTLS // verifies the servers if TLS is set
+	DNS      []string  // additional names for the certificate
+	IP       []net.IP
 }
 
 // HTTPRules are restrictions and headers for all callers of an agent's HTTP API.

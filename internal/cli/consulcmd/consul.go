@@ -95,7 +95,7 @@ func consulCommands(revision string) []consulCommand {
 		{"reload", "reload the agent's configuration", consulReload},
 		{"services", "register or deregister services with the agent", consulServices},
 		{"snapshot", "save, restore or inspect a snapshot: save|restore|inspect FILE", consulSnapshot},
-		{"tls", "create a CA and certificates for agents", consulTLS},
+		{"tls", "create certificates, or move a running cluster to TLS", consulTLS},
 		{"validate", "check configuration files and directories: PATH...", consulValidate},
 		{"version", "print the version, as text or with -format=json", func(args []string, std streams) error { return consulVersion(args, std, revision) }},
 		{"watch", "print data, or run a handler when it changes: -type TYPE", consulWatch},

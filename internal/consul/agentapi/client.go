@@ -54,10 +54,10 @@ type ClientOptions struct {
 // Client is the client side of the RPC. It keeps using one server for as long as that server
 // responds.
 type Client struct {
-	o         ClientOptions
-	choice    choice
-	transport *http.Transport
-	conns     conns
+	o      ClientOptions
+	choice choice
+	pool   generations
+	conns  conns
 }
 
 // NewClient returns a client, which connects on the first call.
@@ -65,35 +65,28 @@ func NewClient(o ClientOptions) *Client {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	var protocols http.Protocols
-	protocols.SetUnencryptedHTTP2(true) // unencrypted only from net/http's point of view; Dial handles TLS
 	c := &Client{o: o, choice: choice{now: o.Now, intn: o.Intn, servers: map[string]*health{}}}
-	c.transport = &http.Transport{
-		Protocols:              &protocols,
-		DialContext:            func(ctx context.Context, _, address string) (net.Conn, error) { return c.dial(ctx, address) },
-		DisableCompression:     true,
-		MaxResponseHeaderBytes: 16 << 10,
-		IdleConnTimeout:        idleTime / 2,
-		HTTP2:                  &http.HTTP2Config{SendPingTimeout: pingTime, PingTimeout: pingTime, WriteByteTimeout: attemptTime},
-	}
+	c.pool.current = c.newGeneration()
 	return c
 }
 
 // dial opens a connection and registers it, so that Client.Close closes it.
-func (c *Client) dial(ctx context.Context, address string) (net.Conn, error) {
+func (c *Client) dial(ctx context.Context, address string, g *generation) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
 	defer cancel()
 	conn, err := c.o.Dial(ctx, address)
 	if err != nil {
 		return nil, &dialError{err}
 	}
-	return c.conns.add(conn, address)
+	return c.conns.add(conn, address, g)
 }
 
 // Close closes all connections. In-flight and later calls fail.
 func (c *Client) Close() {
 	c.conns.close()
-	c.transport.CloseIdleConnections()
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	c.pool.current.transport.CloseIdleConnections()
 }
 
 // Discover applies operations atomically on a server. A failed call that may have reached a server
@@ -289,8 +282,9 @@ func callerError(ctx context.Context, err error) error {
 	return err
 }
 
-// attempt calls one server. Every error is either a *failure or a fault returned by the server.
-func (c *Client) attempt(ctx context.Context, address string, q rpcRequest) ([]byte, error) {
+// attemptOn is like attempt, but uses the connections of g. It returns errRetired if a blocking
+// query must continue on other connections.
+func (c *Client) attemptOn(ctx context.Context, g *generation, address string, q rpcRequest) ([]byte, error) {
 	body, wait := q.body, q.wait
 	if q.buildBody != nil {
 		body, wait = q.buildBody()
@@ -299,6 +293,12 @@ func (c *Client) attempt(ctx context.Context, address string, q rpcRequest) ([]b
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, attemptTime+wait)
 		defer cancel()
+	}
+	if wait > 0 && !q.write {
+		var cancel context.CancelCauseFunc
+		ctx, cancel = context.WithCancelCause(ctx)
+		defer cancel(nil)
+		defer context.AfterFunc(g.retired, func() { cancel(errRetired) })()
 	}
 	var sent atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }})
@@ -314,7 +314,10 @@ func (c *Client) attempt(ctx context.Context, address string, q rpcRequest) ([]b
 	}
 	r.Header.Set("Content-Type", contentType)
 	c.present(r.Header, q.who)
-	answer, err := c.exchange(r, q.receive)
+	answer, err := exchange(g.transport, r, q.receive)
+	if err != nil && errors.Is(context.Cause(ctx), errRetired) {
+		return nil, errRetired
+	}
 	if errors.Is(err, errUnknownCall) {
 		return nil, &failure{err: err, notStarted: true}
 	}
@@ -348,7 +351,7 @@ func (c *Client) cause(address string, err error) error {
 		return ErrUntrustedServer.WithHint("%s: %s; check tls.defaults.ca_file", address, plain(err))
 	}
 	if c.o.Plain && !errors.As(err, &d) {
-		return ErrNoAnswer.WithHint("%s: %s. This agent does not use TLS; if the servers require TLS, set tls.defaults.ca_file, cert_file and key_file", address, plain(err))
+		return ErrNoAnswer.WithHint("%s: %s. This agent does not use TLS; if the servers require TLS, set tls.defaults.ca_file, cert_file and key_file, or auto_encrypt.tls", address, plain(err))
 	}
 	return ErrNoAnswer.WithHint("%s: %s", address, plain(err))
 }
@@ -370,8 +373,8 @@ func plain(err error) string {
 
 // exchange sends a request and reads the whole response. If receive is set, a successful result is
 // streamed to receive instead of being buffered.
-func (c *Client) exchange(r *http.Request, receive func(*bufio.Reader) error) ([]byte, error) {
-	response, err := c.transport.RoundTrip(r)
+func exchange(transport *http.Transport, r *http.Request, receive func(*bufio.Reader) error) ([]byte, error) {
+	response, err := transport.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}

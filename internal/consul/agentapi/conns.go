@@ -2,7 +2,9 @@ package agentapi
 
 import (
 	"errors"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,6 +28,7 @@ type openConn struct {
 	net.Conn
 	of      *conns
 	address string
+	pool    *generation
 	// answered is set once the server has sent data, which shows that it accepted the connection.
 	answered atomic.Bool
 }
@@ -82,7 +85,7 @@ func (c *openConn) Close() error {
 	return c.Conn.Close()
 }
 
-func (s *conns) add(conn net.Conn, address string) (net.Conn, error) {
+func (s *conns) add(conn net.Conn, address string, g *generation) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -92,9 +95,15 @@ func (s *conns) add(conn net.Conn, address string) (net.Conn, error) {
 	if s.open == nil {
 		s.open = map[*openConn]struct{}{}
 	}
-	c := &openConn{Conn: conn, of: s, address: address}
+	c := &openConn{Conn: conn, of: s, address: address, pool: g}
 	s.open[c] = struct{}{}
 	return c, nil
+}
+
+func (s *conns) list() []*openConn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.open))
 }
 
 // close closes all open connections and rejects any that are opened later.

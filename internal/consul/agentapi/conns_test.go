@@ -24,7 +24,7 @@ func TestAlertIsRecordedWhenWriteFailsFirst(t *testing.T) {
 	t.Parallel()
 	alert := errors.New("tls: certificate required")
 	var all conns
-	conn, err := all.add(rejectedConn{alert: alert}, "server:8300")
+	conn, err := all.add(rejectedConn{alert: alert}, "server:8300", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@
 //
 // # Lock order
 //
-// choice.mu, conns.mu and Resolver.mu are leaf locks.
+// generations.mu is acquired before conns.mu. choice.mu, conns.mu and Resolver.mu are leaf locks.
 package agentapi
 
 import "holdfast.dev/holdfast/internal/base/fault"

@@ -66,6 +66,8 @@ type Options struct {
 	// Operator serves operator/raft and operator/autopilot. If Operator is nil, operator requests
 	// are rejected.
 	Operator Operator
+	// AgentTLS serves AgentTLSPath. If AgentTLS is nil, the endpoint is not supported.
+	AgentTLS AgentTLS
 	// Stats, if not nil, adds entries to the Stats of agent/self.
 	Stats func(stats map[string]map[string]string)
 	// Metrics records and serves this agent's metrics. If Metrics is nil, requests to agent/metrics

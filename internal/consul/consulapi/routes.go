@@ -62,6 +62,7 @@ func (a *API) routes() {
 	a.agentRoutes()
 	a.aclRoutes()
 	a.operatorRoutes()
+	a.agentTLSRoutes()
 	a.refusedRoutes()
 }
 

@@ -33,7 +33,7 @@ func TestStartsAsConsulDoes(t *testing.T) {
 		{`"ca_file": "a", "tls_cipher_suites": "TLS_RSA_WITH_RC4_128_SHA, TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"`, "RC4_128_SHA is insecure", "[TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]"},
 		{`"server": true, "ports": {"https": 1}, ` + pair, "RPC is unencrypted", "https=[https://127.0.0.1:1] peer=http://"},
 		{`"server": true, "ca_file": "a"`, "RPC is unencrypted", "peer=http://"},
-		{`"encrypt_verify_incoming": false`, "has no effect", ""},
+		{`"encrypt_verify_incoming": false`, "", ""},
 		{`"session_ttl_min": "1s"`, "has no effect", ""},
 		{`"server": true, "auto_encrypt": {"allow_tls": true}`, "has no effect", ""},
 		{`"config_entries": {"bootstrap": [{"kind": "proxy-defaults"}]}`, "has no effect", ""},

@@ -55,7 +55,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 		return nil, fmt.Errorf("dns_config.udp_answer_limit must be > 0, not %d", s.udpAnswers)
 	}
 	for _, step := range []func(*settings, *config.Config, Options) error{
-		r.names, r.bootstrapMode, r.addresses, r.federation, r.join, r.tls, r.logging, r.raft, r.autopilot, r.definitions, r.plaintext, r.telemetry, r.warnMissingPrerequisites,
+		r.names, r.bootstrapMode, r.addresses, r.federation, r.join, r.tls, r.logging, r.raft, r.autopilot, r.definitions, r.plaintext, r.gossipVerification, r.telemetry, r.warnMissingPrerequisites,
 	} {
 		if err := step(s, c, o); err != nil {
 			return nil, err
@@ -258,7 +258,8 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 		if a.GossipKey == "" && !hasKeyring(s.dataDir, o) {
 			clear = append(clear, "gossip on "+a.Gossip+" (set encrypt to a key from `holdfast consul keygen`)")
 		}
-		if !a.RPCFiles.Given() || a.Server && a.RPCFiles.CertFile == "" {
+		plain := !a.AutoEncrypt.TLS && (!a.RPCFiles.Given() || a.Server && a.RPCFiles.CertFile == "")
+		if a.RPCSealed = plain && hasIssuedKey(s.dataDir, o); plain && !a.RPCSealed {
 			clear = append(clear, "RPC (set ca_file, cert_file, key_file, verify_incoming and verify_outgoing)")
 		}
 	}
@@ -272,7 +273,8 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 	if len(clear) == 0 {
 		return nil
 	}
-	return ErrPlaintext.WithHint("enable encryption for %s. Alternatively, bind all listeners to 127.0.0.1, or pass -insecure-allow-plaintext", strings.Join(clear, "; "))
+	return ErrPlaintext.WithHint("enable encryption for %s. Alternatively, bind all listeners to 127.0.0.1, or pass -insecure-allow-plaintext. "+
+		"To move a plaintext cluster to TLS without an outage, start its agents with that flag and run `holdfast consul tls migrate`", strings.Join(clear, "; "))
 }
 
 // hasKeyring reports whether an agent has run in the data directory before. A previously used

@@ -53,6 +53,8 @@ type settings struct {
 	retryInterval                          time.Duration
 	rejoin                                 bool
 	encrypt                                string
+	verifyGossipIn, verifyGossipOut        bool
+	autoEncrypt                            autoEncryptSettings
 	flat                                   tlsBlock // the deprecated top-level keys
 	flatVerifyRPC, flatVerifyHTTPS         bool
 	defaults, rpc, https                   tlsBlock
@@ -107,7 +109,7 @@ func defaults() *settings {
 		retryInterval: 30 * time.Second, logLevel: "info", syslogFacility: "LOCAL0", raftMultiplier: 1, udpAnswers: 3, connect: true,
 		maxStale: 10 * 365 * 24 * time.Hour, updateInterval: 5 * time.Minute, nodeTexts: true,
 	}
-	s.metrics.others = true
+	s.metrics.others, s.verifyGossipIn, s.verifyGossipOut = true, true, true
 	s.autopilot = autopilotDefaults()
 	s.soa.Refresh, s.soa.Retry, s.soa.Expire = 3600, 600, 86400
 	return s
@@ -206,8 +208,8 @@ func joinKeys() []key {
 		{name: "retry_join_wan", class: conditional, what: wan, bind: func(s *settings) any { return &s.retryJoinWAN }},
 		{name: "rejoin_after_leave", class: supported, what: "after leaving the cluster, contact previously known members at startup in addition to the retry_join addresses; always enabled on servers", bind: func(s *settings) any { return &s.rejoin }},
 		{name: "encrypt", class: supported, what: "the gossip key: 16, 24 or 32 bytes in base64 (`holdfast consul keygen` generates a key)", bind: func(s *settings) any { return &s.encrypt }},
-		{name: "encrypt_verify_incoming", class: ignored, only: []any{true}, what: "an agent with a gossip key accepts only encrypted gossip; configure the key on every agent"},
-		{name: "encrypt_verify_outgoing", class: ignored, only: []any{true}, what: "an agent with a gossip key sends only encrypted gossip; configure the key on every agent"},
+		{name: "encrypt_verify_incoming", class: supported, what: "reject unencrypted gossip if there is a gossip key; default: true. The value false needs -insecure-allow-plaintext, and `holdfast consul tls migrate` overrides it", bind: func(s *settings) any { return &s.verifyGossipIn }},
+		{name: "encrypt_verify_outgoing", class: supported, what: "encrypt outgoing gossip if there is a gossip key; default: true. The value false needs -insecure-allow-plaintext, and `holdfast consul tls migrate` overrides it", bind: func(s *settings) any { return &s.verifyGossipOut }},
 		{name: "disable_keyring_file", class: ignored, only: []any{false}, what: "the gossip keyring is always stored in the data directory, encrypted at rest"},
 	}
 }

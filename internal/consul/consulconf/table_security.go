@@ -16,12 +16,13 @@ func tlsKeys() []key {
 		{name: "ca_path", class: renamed, what: "use tls.defaults.ca_path", bind: func(s *settings) any { return &s.flat.caPath }},
 		{name: "server_name", class: ignored, what: "the names in the certificate cannot be overridden"},
 		{name: "enable_agent_tls_for_checks", class: supported, what: "use the tls.https certificate for HTTP checks", bind: func(s *settings) any { return &s.checksWithTLS }},
-		{name: "auto_encrypt.allow_tls", class: ignored, only: []any{false}, what: "automatic agent certificates are not supported in this build; create certificates with openssl or `holdfast ca`, or use `holdfast server`"},
-		{name: "auto_encrypt.tls", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build; create certificates with openssl or `holdfast ca`, or use `holdfast server`"},
-		{name: "auto_encrypt.*", class: ignored, what: "automatic agent certificates are not supported in this build"},
-		{name: "auto_config.enabled", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build"},
-		{name: "auto_config.authorization.enabled", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build"},
-		{name: "auto_config.*", class: ignored, what: "automatic agent certificates are not supported in this build"},
+		{name: "auto_encrypt.allow_tls", class: supported, what: "on a server with certificate files: issue certificates to client agents that have a token with node:write or, without ACLs, the gossip key", bind: func(s *settings) any { return &s.autoEncrypt.allowTLS }},
+		{name: "auto_encrypt.tls", class: supported, what: "obtain and renew this agent's certificate from the servers, which ca_file verifies; the certificate also serves HTTPS", bind: func(s *settings) any { return &s.autoEncrypt.tls }},
+		{name: "auto_encrypt.dns_san", class: supported, what: "additional DNS names for the certificate of a client agent; the first label must be neither server nor *", bind: func(s *settings) any { return &s.autoEncrypt.dns }},
+		{name: "auto_encrypt.ip_san", class: supported, what: "additional IP addresses for the certificate of a client agent", bind: func(s *settings) any { return &s.autoEncrypt.ip }},
+		{name: "auto_config.enabled", class: refused, only: []any{false}, what: "auto_config is not supported in this build; auto_encrypt provides agent certificates"},
+		{name: "auto_config.authorization.enabled", class: refused, only: []any{false}, what: "auto_config is not supported in this build; auto_encrypt provides agent certificates"},
+		{name: "auto_config.*", class: ignored, what: "auto_config is not supported in this build; auto_encrypt provides agent certificates"},
 	}
 	for _, b := range []struct {
 		name string

@@ -76,7 +76,7 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 			return fmt.Errorf("%s: cert_file and key_file must be set together", side.name)
 		case t.VerifyIncoming && t.CAFile == "":
 			return fmt.Errorf("VerifyIncoming set but no CA certificates were provided (%s.ca_file)", side.name)
-		case t.VerifyIncoming && t.CertFile == "" && c.Consul.Server:
+		case t.VerifyIncoming && t.CertFile == "" && a.Server && !s.autoEncrypt.tls:
 			return fmt.Errorf("VerifyIncoming set, and no Cert/Key pair provided (%s.cert_file, %s.key_file)", side.name, side.name)
 		case t.VerifyOutgoing && t.CAFile == "":
 			return fmt.Errorf("VerifyOutgoing set, and no CA certificate provided (%s.ca_file)", side.name)
@@ -86,6 +86,11 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 				return fmt.Errorf("%s.verify_server_hostname requires %s.ca_file", side.name, side.name)
 			}
 			t.ServerName = "server." + a.Datacenter + "." + a.Domain
+		}
+		if side.to == &a.RPCFiles {
+			if err := r.autoEncrypt(s, a, &t); err != nil {
+				return err
+			}
 		}
 		switch {
 		case side.to != &a.RPCFiles:
@@ -99,7 +104,7 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 		}
 		*side.to = t
 	}
-	if len(a.HTTPS) > 0 && a.HTTPSFiles.CertFile == "" {
+	if len(a.HTTPS) > 0 && a.HTTPSFiles.CertFile == "" && !a.AutoEncrypt.TLS {
 		r.warn("", "ports.https is set but no certificate is configured (tls.https.cert_file): the HTTPS port is not opened")
 		a.HTTPS = nil
 	}

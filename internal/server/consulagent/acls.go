@@ -292,7 +292,7 @@ func (a *Agent) insecureACLSettings() (out []string) {
 	}
 	const bypass = " can bypass ACLs and replicate all data, including every token"
 	switch {
-	case !c.Server:
+	case !c.Server, a.rpc == nil && a.requiresTLS():
 	case a.rpc == nil || !c.RPCFiles.VerifyIncoming:
 		out = append(out, "acl: the RPC port does not authenticate other servers, so any host that can reach it"+bypass)
 	case c.RPCFiles.ServerName == "":

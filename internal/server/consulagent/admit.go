@@ -33,7 +33,7 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 	}
 	at, err := netip.ParseAddrPort(j.Address)
 	switch {
-	case !who.OpenWhenAuthOff():
+	case !isServerCaller(who):
 		return agentapi.JoinAnswer{}, fault.New(fault.Denied, "only servers can join the cluster")
 	case err != nil || at.Port() == 0 || at.Addr().IsUnspecified() || j.Name == "":
 		return agentapi.JoinAnswer{}, ErrBadServer.WithHint("the server must have a name and an RPC address of the form IP:PORT")

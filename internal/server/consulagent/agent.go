@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/consul/agenttls"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/consul/telemetry"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -57,6 +58,8 @@ type Agent struct {
 	data      *datadir.Dir
 	registry  *authn.Registry
 	rpc, web  *authn.Identity // nil if that listener has no TLS
+	serverCAs *authn.Identity // verifies servers for auto_encrypt.tls; nil without that key
+	issued    *agenttls.Local // nil if certificate files alone secure RPC
 	gates     []*authn.Gate   // the RPC and replication port; empty on a client agent
 	acl       aclState
 	serving   *agentapi.Server
@@ -110,7 +113,7 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 		ready: make(chan struct{}), done: make(chan struct{}), contacted: make(chan struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openMetrics, a.openACLs, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.writePid} {
+	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openMetrics, a.openACLs, a.openIssued, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.writePid} {
 		if err := step(ctx); err != nil {
 			a.cancel(err)
 			return nil, errors.Join(node.Advise(err), a.closeParts())
@@ -139,6 +142,13 @@ func (a *Agent) openTLS(context.Context) (err error) {
 		s.ServerName, s.AnyServer = t.ServerName, t.ServerName == ""
 		s.DialsOnly = !c.Server
 		if a.rpc, err = authn.New(s, a.authnEnv()); err != nil {
+			return err
+		}
+	}
+	if t := c.AutoEncrypt.Servers; c.AutoEncrypt.TLS {
+		s := consulTLS(authn.PeerSide, "tls.internal_rpc", t)
+		s.ServerName, s.AnyServer, s.DialsOnly = t.ServerName, t.ServerName == "", true
+		if a.serverCAs, err = authn.New(s, a.authnEnv()); err != nil {
 			return err
 		}
 	}
@@ -183,7 +193,7 @@ func (a *Agent) binder() listeners.Binder {
 // replication port.
 func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.client = agentapi.NewClient(agentapi.ClientOptions{
-		Servers: a.otherServers, Dial: a.dialRPC, ACLs: a.acl.tokens.Enabled(), AgentToken: a.agentToken, Plain: a.rpc == nil, Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
+		Servers: a.otherServers, Dial: a.dialRPC, ACLs: a.acl.tokens.Enabled(), AgentToken: a.agentToken, Plain: !a.requiresTLS(), Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
 	})
 	a.acl.resolver = agentapi.NewResolver(agentapi.ResolverOptions{Client: a.client, DownPolicy: a.downPolicy()})
 	if !a.config.Consul.Server {
@@ -191,7 +201,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 		return nil
 	}
 	a.gates, err = a.binder().Bind(ctx, a.config.Listen.Peer.Strings(), authn.GateOptions{
-		Side: authn.PeerSide, Routes: authn.ServePeer | authn.ServeAgent, TLS: a.rpc, Open: true,
+		Side: authn.PeerSide, Routes: authn.ServePeer | authn.ServeAgent, TLS: a.rpc, Enrolled: a.enrolled(), Open: true,
 	})
 	if err == nil {
 		a.peers = &peerPort{from: listeners.Join(listeners.RoutesOf(a.gates, (*authn.Gate).Peer))}
@@ -208,7 +218,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 func (a *Agent) dialRPC(ctx context.Context, address string) (net.Conn, error) {
 	dialer := &net.Dialer{Timeout: 5 * time.Second}
 	if a.rpc == nil {
-		return authn.DialPlain(ctx, dialer, authn.PlainTarget{Network: "tcp", Address: address, Registry: a.registry})
+		return a.issued.DialRPC(ctx, dialer, address)
 	}
 	return a.rpc.Dial(ctx, dialer, address, authn.Target{Protocols: []string{authn.AgentProtocol}})
 }
@@ -290,6 +300,7 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 	}
 	o.API.Operator, o.API.Stats = agentOperator{a}, a.addStats
 	o.Tokens, o.API.ACLs, o.API.Refused = a.acl.tokens, agentDirectory{a}, a.recordRefusal
+	o.API.AgentTLS = a.operateTLS
 	if a.hooks.Reread != nil {
 		o.API.Reload = a.Reload
 	}
@@ -333,6 +344,10 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 		Plaintext: !c.GossipSealed,
 		Tags:      map[string]string{"role": "node", "dc": c.Datacenter, "id": c.NodeID, "vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": ""},
 	}
+	g.AcceptPlaintext, g.SendPlaintext = c.GossipAcceptsPlaintext, c.GossipSendsPlaintext
+	if a.issued != nil {
+		g.Level, g.OnAnnouncement = a.issued.GossipLevel(), a.issued.Announced
+	}
 	g.OnMember = func(m agent.Member) { a.claims.note(m, a.env.Now()) }
 	if c.Server {
 		g.Tags["role"], g.Tags["port"], g.Tags["raft_vsn"] = "consul", strconv.Itoa(c.RPCPort), "3"
@@ -367,6 +382,9 @@ func (a *Agent) run() {
 	}
 	if a.acl.service != nil {
 		a.owned.Go(a.prepareACLs)
+	}
+	if a.issued != nil {
+		a.owned.Go(func() { a.issued.Run(a.ctx) })
 	}
 	a.owned.Go(a.awaitLeader)
 	a.owned.Go(a.watchTLS)
@@ -433,7 +451,7 @@ func (a *Agent) tickTLS() {
 	if a.config.TLS.CloseExpired {
 		a.registry.CloseExpired(a.env.Now(), a.log)
 	}
-	for _, i := range []*authn.Identity{a.rpc, a.web} {
+	for _, i := range []*authn.Identity{a.rpc, a.web, a.serverCAs} {
 		if i != nil {
 			i.Tick(a.env.Now())
 		}
@@ -547,7 +565,7 @@ func (a *Agent) Reload(ctx context.Context) error {
 // insecureSettings lists the settings that are less secure than Holdfast's defaults.
 func (a *Agent) insecureSettings() []string {
 	out := a.insecureACLSettings()
-	for _, i := range []*authn.Identity{a.rpc, a.web} {
+	for _, i := range []*authn.Identity{a.rpc, a.web, a.serverCAs} {
 		if i != nil {
 			out = append(out, i.Weaknesses()...)
 		}
@@ -558,9 +576,7 @@ func (a *Agent) insecureSettings() []string {
 	if f := a.discovery.Load(); f != nil {
 		out = append(out, f.Weaknesses()...)
 	}
-	if a.rpc == nil && !a.config.Consul.Server {
-		out = append(out, "rpc: requests to servers are sent in plaintext, so an attacker on the network can read and modify them")
-	}
+	out = append(out, a.plaintextSettings()...)
 	slices.Sort(out)
 	return slices.Compact(out)
 }
@@ -574,7 +590,7 @@ func (a *Agent) debug() map[string]any {
 		"DNSDomain": c.Domain + ".", "DNSAddrs": c.DNS, "HTTPAddrs": c.HTTP, "HTTPSAddrs": c.HTTPS, "EnableRemoteScriptChecks": c.Scripts, "EnableLocalScriptChecks": c.LocalScripts,
 		"LeaveOnTerm": c.LeaveOnTerm, "SkipLeaveOnInt": !c.LeaveOnInt, "NodeID": c.NodeID, "NodeName": a.config.Name, "ServerMode": c.Server, "SerfPortLAN": c.GossipPort, "ServerPort": c.RPCPort,
 		"SerfAdvertiseAddrLAN": "tcp://" + net.JoinHostPort(c.Host, strconv.Itoa(c.GossipPort)),
-		"EncryptedGossip":      a.discovery.Load().Agent().Encrypted(), "EncryptedRPC": a.rpc != nil, "Weakenings": a.insecureSettings(),
+		"EncryptedGossip":      a.discovery.Load().Agent().Encrypted(), "EncryptedRPC": a.requiresTLS(), "Weakenings": a.insecureSettings(),
 		"ACLsEnabled": c.ACL.Enabled, "ACLResolverSettings": map[string]any{"ACLsEnabled": c.ACL.Enabled, "ACLDefaultPolicy": a.defaultPolicy(), "ACLDownPolicy": a.downPolicy()},
 		"ConsulConfig": "docs/compat/consul-config.md",
 	}

@@ -51,7 +51,7 @@ func (a *Agent) openMember(ctx context.Context) error {
 // that member, setting aside the data of a removed member. startMember starts nothing if the
 // existing member was removed.
 func (a *Agent) startMember(ctx context.Context, f *node.NewMember) error {
-	b := node.AgentResources{Data: a.data, Registry: a.registry, Listener: a.peers.listen(), Peer: a.rpc, New: f}
+	b := node.AgentResources{Data: a.data, Registry: a.registry, Listener: a.peers.listen(), Peer: a.rpc, Enrolled: a.enrolled(), New: f}
 	if f == nil && a.recovery != nil {
 		b.Recover = a.recover
 	}

@@ -1,9 +1,11 @@
 package consulagent
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/consul/consulapi"
@@ -31,8 +33,14 @@ func (a *Agent) roots(context.Context) (consulapi.Roots, error) {
 		cluster = n.ClusterID()
 	}
 	out.TrustDomain = discovery.TrustDomain(a.config.Consul.ConnectID, cluster)
-	if a.rpc != nil {
-		out.Certificates = a.rpc.Authorities()
+	if files := cmp.Or(a.rpc, a.serverCAs); files != nil {
+		out.Certificates = files.Authorities()
+	}
+	if a.issued != nil {
+		issuers := a.issued.Roots()
+		out.Certificates = append(slices.DeleteFunc(out.Certificates, func(c *x509.Certificate) bool { return slices.ContainsFunc(issuers, c.Equal) }), issuers...)
+	}
+	if a.rpc != nil || len(out.Certificates) > 0 {
 		return out, nil
 	}
 	data, ok, err := a.data.Load(connectRootName)

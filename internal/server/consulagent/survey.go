@@ -99,7 +99,7 @@ func decodeIdentity(data []byte) (id identity, err error) {
 
 // serveStanding handles a survey request from another server.
 func (a *Agent) serveStanding(who policy.Principal, question []byte) ([]byte, error) {
-	if !who.OpenWhenAuthOff() {
+	if !isServerCaller(who) {
 		return nil, fault.New(fault.Denied, "only servers may make this request")
 	}
 	if a.opening.Load() {

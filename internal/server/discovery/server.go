@@ -279,7 +279,11 @@ func (f *Server) Weaknesses() (out []string) {
 	for _, g := range f.gates {
 		out = append(out, g.Weaknesses()...)
 	}
-	if f.o.Gossip != nil && !f.agent.Encrypted() {
+	switch in, sealed := f.agent.GossipVerifies(); {
+	case f.o.Gossip == nil || in && sealed:
+	case sealed:
+		out = append(out, "gossip: plaintext is accepted, so any host that can reach the port can send gossip")
+	default:
 		out = append(out, "gossip: not encrypted, so an attacker on the network can read it, and any host that can reach the port can join")
 	}
 	if f.o.Scripts {

@@ -23,6 +23,7 @@ type AgentResources struct {
 	Registry *authn.Registry
 	Listener net.Listener    // peer connections from the port shared with agents; closed by the member
 	Peer     *authn.Identity // TLS identity of that port, or nil without TLS
+	Enrolled *authn.Enrolled // identity of that port after a migration to TLS, or nil
 	New      *NewMember      // member to create, setting aside any existing member; nil starts the existing member
 	// Recover decides, before the existing member runs, whether the member continues as a
 	// single-member cluster. The function may block while waiting for other servers. Recover is
@@ -82,6 +83,10 @@ func (n *Node) Last() replica.Position { return n.disk.store.Last() }
 func (n *Node) AddPeerURL(member uint64, peerURL string) {
 	n.contacts.update(member, func(c *contact) { c.found = peerURL })
 }
+
+// Reconnect replaces the connections to other members that outdated reports, without failing a
+// request.
+func (n *Node) Reconnect(outdated func(net.Conn) bool) { n.replica.Reconnect(outdated) }
 
 // Core returns the member's core.
 func (n *Node) Core() *core.Core { return n.core }

@@ -271,7 +271,11 @@ func (n *Node) tryPorts(ctx context.Context) error {
 
 // dialer returns the dialer for connections to other members.
 func (n *Node) dialer() peerapi.Dialer {
-	return peerapi.NewDialer(n.config, n.access.registry, n.ids.peer)
+	d := peerapi.NewDialer(n.config, n.access.registry, n.ids.peer)
+	if n.agentResources != nil {
+		d.Enrolled = n.agentResources.Enrolled
+	}
+	return d
 }
 
 func (n *Node) openPKI(context.Context) (err error) {

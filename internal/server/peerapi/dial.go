@@ -21,6 +21,7 @@ import (
 type Dialer struct {
 	Registry *authn.Registry
 	Identity *authn.Identity // nil if peer TLS is not configured
+	Enrolled *authn.Enrolled // if not nil, decides whether a plaintext peer URL is dialed with TLS
 	Local    string          // local address to connect from; empty means any
 	Secured  bool            // reject plaintext peer URLs
 }
@@ -70,6 +71,9 @@ func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Con
 	if !config.Secure(*u) {
 		if d.Secured {
 			return nil, fmt.Errorf("peer URL %s is plaintext, but `holdfast server` requires TLS between members", rawURL)
+		}
+		if d.Enrolled != nil {
+			return d.Enrolled.Dial(ctx, dialer, address, authn.PeerProtocol)
 		}
 		return authn.DialPlain(ctx, dialer, authn.PlainTarget{Network: network, Address: address, Registry: d.Registry})
 	}
