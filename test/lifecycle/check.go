@@ -39,6 +39,9 @@ func (w *world) check() {
 		}
 		w.checkOneWriter()
 		w.checkLedger(w.admin())
+		for _, h := range w.members[1:] {
+			w.checkSubjects(h)
+		}
 		w.backups.code = w.codeInForce()
 	})
 	for _, h := range w.standbys {
@@ -87,7 +90,8 @@ func (w *world) encrypt() {
 	}
 }
 
-// checkLedger fails if the cluster on a host accepts a revoked credential or has lost a KMS key.
+// checkLedger fails if the cluster on a host accepts a revoked credential, has lost a KMS key, or
+// gives a subject other permissions than the model does.
 func (w *world) checkLedger(h *host) {
 	for _, c := range w.ledger.ciphertexts {
 		var answer struct{ Plaintext []byte }
@@ -123,6 +127,7 @@ func (w *world) checkLedger(h *host) {
 	}
 	if !h.released {
 		w.checkCredentials(h)
+		w.checkSubjects(h)
 	}
 }
 

@@ -16,10 +16,10 @@ var consulPrelude string
 
 // consulMode is `holdfast consul agent` with three or five servers.
 var consulMode = &mode{
-	name: "consul", steps: consulSteps, prelude: habitsPrelude + consulPrelude,
+	name: "consul", steps: consulSteps, prelude: habitsPrelude + "TOKEN=" + managementToken + "\n" + consulPrelude,
 	mishaps:    append(slices.Clone(habitMishaps), listed(mishap{name: replacementsFirst}, 3), listed(mishap{name: formerServersMeet}, 3)),
 	starts:     []situation{{members: 3}, {members: 3, released: true}},
-	roundSeeds: 54, planLength: 10, spared: endsLegacy,
+	roundSeeds: 70, planLength: 10, spared: endsLegacy,
 	begin: (*world).beginConsul, check: (*world).checkConsul, halfway: (*world).checkKept,
 }
 
@@ -49,6 +49,13 @@ var consulSteps = []*step{
 	{name: "peers-json-with-quorum", run: (*world).peersBesideQuorum, possible: modern, mishaps: "done-twice"},
 	{name: "rotate-gossip", run: (*world).rotateKeyring, mishaps: commandMishaps},
 	{name: "upgrade", run: (*world).upgradeConsul, possible: onReleased, effect: func(s *situation) { s.released = false }, mishaps: startMishaps},
+	{
+		name: "enable-acls", run: (*world).enableACLs, mishaps: startMishaps + "done-twice",
+		possible: func(s situation) bool { return modern(s) && !s.acls },
+		effect:   func(s *situation) { s.acls = true },
+	},
+	{name: "create-token", run: (*world).createToken, possible: guarded, mishaps: commandMishaps},
+	{name: "delete-token", run: (*world).deleteToken, possible: guarded, mishaps: commandMishaps},
 }
 
 // agent is the configuration of a Consul server.
@@ -82,6 +89,9 @@ func (w *world) agentArguments(h *host) string {
 	line += ` -dns-port=-1 -serf-wan-port=-1 -retry-interval 1s -hcl 'disable_update_check=true autopilot{server_stabilization_time="1s"}'`
 	if a.expects {
 		line += " -bootstrap-expect 3"
+	}
+	if w.acls {
+		line += aclArguments
 	}
 	for _, other := range without(w.members, h) {
 		line += fmt.Sprintf(" -retry-join %s:%d", other.agent.ip, other.agent.gossip)
@@ -143,6 +153,7 @@ func (w *world) checkConsul() {
 	for _, h := range w.members {
 		w.awaitGossip(h, true, w.members...)
 	}
+	w.checkTokens()
 }
 
 // raftConfiguration is the answer to /v1/operator/raft/configuration.

@@ -22,6 +22,8 @@ var (
 	// errClosed is how a member refuses a certificate. In TLS 1.3 the client's handshake has
 	// succeeded by then.
 	errClosed = fmt.Errorf("%w: the member has closed the connection", errRefused)
+	// errNotFound is a refusal with the status 404.
+	errNotFound = fmt.Errorf("%w: not found", errRefused)
 )
 
 // requestLimit is how long one try may take.
@@ -32,6 +34,7 @@ type request struct {
 	method, path string // openStream replaces $NAME and $RECIPIENT in the path
 	body         string
 	agent        bool // it is the RPC of Consul agents, at the peer port
+	consul       bool // it goes to the port of the Consul API
 }
 
 var (
@@ -53,6 +56,9 @@ func anyServer() *tls.Config {
 func (r *request) connect(h *host, cert *tls.Certificate) (*http.ClientConn, error) {
 	address, config, protocols := strings.TrimPrefix(h.url, "https://"), anyServer(), new(http.Protocols)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
+	if r.consul {
+		address = h.consul
+	}
 	if protocols.SetHTTP1(!r.agent); r.agent {
 		address, config.NextProtos = h.peer, []string{"holdfast-agent/1"}
 		protocols.SetUnencryptedHTTP2(true)
@@ -118,7 +124,9 @@ func readAnswer(response *http.Response, err error) ([]byte, error) {
 	switch status := response.StatusCode; {
 	case err != nil || status == http.StatusOK:
 		return body, err
-	case status == http.StatusUnauthorized || status == http.StatusForbidden || status == http.StatusNotFound:
+	case status == http.StatusNotFound:
+		return body, fmt.Errorf("%w: %s", errNotFound, body)
+	case status == http.StatusUnauthorized || status == http.StatusForbidden:
 		return body, fmt.Errorf("%w: %s", errRefused, body)
 	}
 	return body, fmt.Errorf("%s: %s", response.Status, body)

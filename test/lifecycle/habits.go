@@ -271,11 +271,13 @@ type snapshot struct {
 	file    string
 	history *history
 	span    span
+	step    int
+	acls    bool // ACLs were enabled
 }
 
 // saveSnapshot runs a command that ends with the name of a new snapshot file.
 func (w *world) saveSnapshot(program, arguments string) *snapshot {
-	s := &snapshot{file: w.newFile("snapshot"), history: w.history}
+	s := &snapshot{file: w.newFile("snapshot"), history: w.history, step: w.step, acls: w.acls}
 	s.span.least = w.acknowledged()
 	if r := w.perform(command{host: w.admin(), program: program, arguments: arguments + " " + s.file}); !r.ok() {
 		failf("no snapshot was saved; %s", r)

@@ -25,6 +25,7 @@ import (
 type host struct {
 	name, dir, url string
 	peer, public   string // HOST:PORT; only in the server mode
+	consul         string // likewise, of the Consul API
 	released       bool   // it has the released binary
 	etcd           bool   // it has the real etcd
 
@@ -149,6 +150,9 @@ func (h *host) call(method, path string, request, answer any) (err error) {
 	message, err := http.NewRequestWithContext(ctx, method, h.url+path, bytes.NewReader(body))
 	if err != nil {
 		return err
+	}
+	if h.agent != nil {
+		message.Header.Set("X-Consul-Token", managementToken)
 	}
 	response, err := client.Do(message)
 	if err != nil {

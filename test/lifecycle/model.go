@@ -165,6 +165,7 @@ type ledger struct {
 	certificates []*certificate
 	credentials  []*credential
 	ciphertexts  []ciphertext
+	programs     []*program
 }
 
 // rollBack applies a point-in-time recovery to the end of a step: later certificates are unknown to
@@ -173,6 +174,8 @@ func (l *ledger) rollBack(step int) {
 	l.certificates = slices.DeleteFunc(l.certificates, func(c *certificate) bool {
 		return c.changed > step && !c.revoked
 	})
+	// A mishap ends with a check, so the restored time can be before or after the next step's command.
+	l.programs = slices.DeleteFunc(l.programs, func(p *program) bool { return p.added == step+1 && !p.removed })
 }
 
 // cutOff applies the restore of a single file from a step, which contains nothing later.
@@ -180,4 +183,5 @@ func (l *ledger) cutOff(step int) {
 	l.certificates = slices.DeleteFunc(l.certificates, func(c *certificate) bool { return c.changed >= step })
 	l.credentials = slices.DeleteFunc(l.credentials, func(c *credential) bool { return c.changed >= step })
 	l.ciphertexts = slices.DeleteFunc(l.ciphertexts, func(c ciphertext) bool { return c.step >= step })
+	l.programs = slices.DeleteFunc(l.programs, func(p *program) bool { return max(p.added, p.ended) >= step })
 }

@@ -20,6 +20,9 @@ type mode struct {
 	// roundSeeds consecutive seeds, from seed 1 on, form a round. Each round covers every possible
 	// pair of steps. TestRoundsCoverAllPairs fails when new steps need more seeds.
 	roundSeeds uint64
+	// lateSeeds is the number of seeds at the end of a round that cover the pairs with late steps.
+	// A new step that is marked as late does not change the plans of the other seeds.
+	lateSeeds  uint64
 	planLength int
 	spared     func(situation, *step) bool // the step gets no mishap, because it tests another binary
 
@@ -145,8 +148,18 @@ type planner struct {
 
 // round returns the plans of a round. They depend on nothing but its number.
 func (m *mode) round(number uint64) (plans []plan) {
-	p := planner{m, rand.New(rand.NewPCG(number, 0)), m.possiblePairs(), map[move]int{}}
+	early := *m
+	early.steps = slices.DeleteFunc(slices.Clone(m.steps), func(s *step) bool { return s.late })
+	p := planner{&early, rand.New(rand.NewPCG(number, 0)), early.possiblePairs(), map[move]int{}}
 	for i := range m.roundSeeds {
+		if i == m.roundSeeds-m.lateSeeds {
+			p.mode, p.missing = m, m.possiblePairs()
+			for _, earlier := range plans {
+				for _, covered := range pairsOf(earlier.moves) {
+					delete(p.missing, covered)
+				}
+			}
+		}
 		// A seed can upgrade only once, so the pairs with that step need many seeds.
 		start := m.starts[i%uint64(len(m.starts))]
 		plans = append(plans, plan{m, number*m.roundSeeds + i + 1, start, p.moves(start)})

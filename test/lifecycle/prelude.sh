@@ -1,10 +1,11 @@
 # Each host is a directory below $W with its own home, binary and ports.
-host() { # NAME BINARY CLIENT-PORT PEER-PORT PUBLIC-PORT GOSSIP-PORT
+host() { # NAME BINARY CLIENT-PORT PEER-PORT PUBLIC-PORT GOSSIP-PORT CONSUL-PORT
 	mkdir -p "$W/$1"
 	ln -sf "$2" "$W/$1/holdfast"
 	echo "https://127.0.0.1:$3" >"$W/$1/url"
 	echo "--listen-client https://127.0.0.1:$3 --listen-peer https://127.0.0.1:$4" \
-		"--listen-public https://127.0.0.1:$5 --listen-gossip 127.0.0.1:$6" >"$W/$1/listen"
+		"--listen-public https://127.0.0.1:$5 --listen-gossip 127.0.0.1:$6" \
+		"--listen-consul https://127.0.0.1:$7" >"$W/$1/listen"
 }
 url() { echo "$(<"$W/$1/url")"; }
 identity() { echo "--name $1 --data-dir $W/$1/data --advertise-host 127.0.0.1"; }

@@ -11,14 +11,15 @@ import (
 func (w *world) newHost(released bool) *host { return w.namedHost(w.newFile("h"), released) }
 
 func (w *world) namedHost(name string, released bool) *host {
-	client, peer, public := w.freePort(), w.freePort(), w.freePort()
+	client, peer, public, consul := w.freePort(), w.freePort(), w.freePort(), w.freePort()
 	h := &host{name: name, dir: filepath.Join(w.dir, name), url: fmt.Sprintf("https://127.0.0.1:%d", client), released: released}
 	h.peer, h.public = fmt.Sprint("127.0.0.1:", peer), fmt.Sprint("127.0.0.1:", public)
+	h.consul = fmt.Sprint("127.0.0.1:", consul)
 	binary := "TODAY"
 	if released {
 		binary = "RELEASED"
 	}
-	w.must(`host %s "$%s" %d %d %d %d`, h, binary, client, peer, public, w.freePort())
+	w.must(`host %s "$%s" %d %d %d %d %d`, h, binary, client, peer, public, w.freePort(), consul)
 	w.hosts = append(w.hosts, h)
 	return h
 }

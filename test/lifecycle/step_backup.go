@@ -64,6 +64,7 @@ func (w *world) restoreAt() {
 		}
 	}
 	w.ledger.rollBack(to.step - 1)
+	w.losePrograms(to.step)
 }
 
 // restoreFile loses all hosts, and restores the newest manual backup.

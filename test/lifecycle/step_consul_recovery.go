@@ -17,6 +17,7 @@ func (w *world) restoreInto(s *snapshot) {
 	found := w.read(w.admin())
 	w.compare(w.admin(), s.history.renumbered(found), s.history, s.span)
 	w.continueWith(s.history.branch(found), w.members)
+	w.restoreTokens(s)
 }
 
 // rebuild saves a snapshot, loses all servers, bootstraps a new cluster and restores the snapshot.
@@ -25,6 +26,7 @@ func (w *world) rebuild() {
 	w.crash(w.members...)
 	w.pauseWrites()
 	w.bootstrapServers(todayBinaryName)
+	w.rebuilt = w.step
 	w.restoreInto(s)
 }
 

@@ -191,12 +191,17 @@ func (w *world) issueCredentials() {
 // refusal. Other errors, such as a port that is not open yet, prove nothing.
 func (w *world) attempt(c *credential, use func() error) (refused error) {
 	defer c.public.CloseIdleConnections()
+	return w.decision(c.String(), use)
+}
+
+// decision is like attempt for any holder.
+func (w *world) decision(holder string, use func() error) (refused error) {
 	w.unrecorded(func() {
 		w.await("true", func() error {
 			if refused = use(); refused == nil || errors.Is(refused, errRefused) {
 				return nil
 			}
-			return fmt.Errorf("%s is neither accepted nor refused: %w", c, refused)
+			return fmt.Errorf("%s is neither accepted nor refused: %w", holder, refused)
 		})
 	})
 	return refused

@@ -10,6 +10,7 @@ type situation struct {
 	released bool // it runs the released version
 	etcd     bool // it runs the real etcd
 	imported bool // its data directories contain etcd's plain-text files
+	acls     bool // its Consul servers have ACLs enabled
 }
 
 // legacy reports whether the binary under test has yet to be installed.
@@ -26,6 +27,7 @@ type step struct {
 	listens    bool    // it opens the ports of a host
 	onlyStarts bool    // it has no command, and only starts a process
 	local      bool    // its command concerns one host, and has no meaning on the others
+	late       bool    // only the late seeds of a round have it
 	mishaps    string  // the names of the mishaps that only fit the steps that list them
 }
 
@@ -33,7 +35,7 @@ type step struct {
 var serverMode = &mode{
 	name: "server", steps: serverSteps, mishaps: serverMishaps,
 	starts:     []situation{{members: 1}, {members: 1, released: true}},
-	roundSeeds: 64, planLength: 16,
+	roundSeeds: 76, lateSeeds: 12, planLength: 16,
 	spared: func(s situation, _ *step) bool { return s.released },
 	begin:  (*world).bootstrap, check: (*world).check, adopted: (*world).noteCluster, halfway: (*world).checkHalfway,
 }
@@ -105,6 +107,8 @@ var serverSteps = []*step{
 	{name: "issue", run: (*world).issue},
 	{name: "renew", run: (*world).renew, local: true},
 	{name: "revoke", run: (*world).revoke},
+	{name: "access-add", run: (*world).accessAdd, possible: modern, late: true},
+	{name: "access-remove", run: (*world).accessRemove, possible: modern, late: true},
 }
 
 func scheduled(s situation) bool { return s.schedule }

@@ -53,6 +53,8 @@ type world struct {
 	kept     []keepsake
 	imported bool // as in situation
 	expects  bool // new Consul servers get bootstrap_expect
+	acls     bool // as in situation
+	rebuilt  int  // the last step that replaced the Consul cluster by a new cluster
 }
 
 // newWorld returns a world without processes in an empty directory.
@@ -121,7 +123,7 @@ func (w *world) situation() situation {
 	return situation{
 		members: len(w.members), standbys: len(w.standbys), former: len(w.former.members),
 		schedule: w.backups.scheduled, backup: w.backups.manual != nil || w.snapshot != nil,
-		released: w.released(), etcd: w.admin().etcd, imported: w.imported,
+		released: w.released(), etcd: w.admin().etcd, imported: w.imported, acls: w.acls,
 	}
 }
 
