@@ -107,7 +107,7 @@ func (b *base) propose(ctx context.Context, who policy.Principal, r state.Reques
 		if errors.Is(err, state.ErrEncryptionChanged) && attempt < maxAttempts {
 			continue // this member has applied the new configuration by now
 		}
-		b.refused(who, state.Name(r), err)
+		b.refusedSlowly(ctx, who, state.Name(r), err)
 		return nil, err
 	}
 }

@@ -112,8 +112,8 @@ type Options struct {
 	ReadFile   func(name string) ([]byte, error) // reads the key files specified in AuthToken; if nil, AuthToken must not specify key files
 	TokenTTL   time.Duration                     // sliding TTL of simple tokens; default 300s
 	BcryptCost int                               // default 10
-	// DelayRefusals delays the responses to bad passwords and tokens during a flood. The delay uses
-	// real time instead of Clock.
+	// DelayRefusals delays the responses to bad credentials and denied requests during a flood. The
+	// delay uses real time instead of Clock.
 	DelayRefusals bool
 
 	ProgressInterval   time.Duration // interval between watch progress notifications; default 10m

@@ -51,7 +51,7 @@ func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) 
 			}
 		}
 		if err != nil {
-			c.refused(who, "range", err)
+			c.refusedSlowly(ctx, who, "range", err)
 			return mvcc.Page{}, err
 		}
 		if !r.Continues {
@@ -110,7 +110,7 @@ func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, 
 		return err
 	})
 	if err != nil {
-		c.refused(who, "txn", err)
+		c.refusedSlowly(ctx, who, "txn", err)
 		return nil, err
 	}
 	for i := range t.Compare {

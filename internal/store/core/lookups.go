@@ -76,7 +76,7 @@ func newLookups(b *base, h *hubs) *Lookups {
 func (l *Lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequest) (Answer, error) {
 	found, err := l.lookup(ctx, &who, &r)
 	if err != nil {
-		l.refused(who, "lookup", err)
+		l.refusedSlowly(ctx, who, "lookup", err)
 		return Answer{}, err
 	}
 	return found, nil

@@ -190,8 +190,16 @@ func TestRetryLoopsAreSlowedDown(t *testing.T) {
 		for start := time.Now(); time.Since(start) < 5*delayWindow && attempts < 1000; attempts++ {
 			d.hold(t.Context())
 		}
-		if attempts != 5*(promptPerWindow+1) {
+		if attempts != 5*(promptBad+1) {
 			t.Errorf("%d attempts in five windows", attempts)
+		}
+		start := time.Now()
+		for range promptDenials {
+			d.count(t.Context(), denial{user: "ann"}, promptDenials)
+			d.count(t.Context(), denial{user: "bob"}, promptDenials)
+		}
+		if d.count(t.Context(), denial{user: "ann"}, promptDenials); time.Since(start) != delayWindow {
+			t.Errorf("the denials of two users took %v, want one window", time.Since(start))
 		}
 	})
 }
