@@ -111,7 +111,10 @@ func nodeNeeds(ops []Op, i int, verb policy.Verb, rows RowReader) (Needs, error)
 	if next.ID == "" {
 		next.ID = cur.ID
 	}
-	if op.SkipNodeUpdate || bytes.Equal(nodeRow(next), nodeRow(cur)) {
+	// An earlier operation may have deleted the node. The update is then not skipped, and would
+	// delete any other node that has the given ID.
+	skipped := op.SkipNodeUpdate && (i == 0 || fold(next.ID) == fold(cur.ID))
+	if skipped || bytes.Equal(nodeRow(next), nodeRow(cur)) {
 		return Needs{}, nil
 	}
 	return needs, nil

@@ -103,6 +103,21 @@ func TestCatalogNeeds(t *testing.T) {
 	}
 }
 
+// TestSkippedNodeUpdateCannotDeleteAnotherNode checks that a caller cannot take the ID of another
+// node by deleting its own node earlier in the same batch.
+func TestSkippedNodeUpdateCannotDeleteAnotherNode(t *testing.T) {
+	t.Parallel()
+	b := aclBench(t)
+	who := b.token("t", mayWrite(policy.Node, "other"), mayWrite(policy.Service, "web"))
+	skip, service := setNode("other", "id-agent", "10.0.0.2"), setService("other", "web", "web")
+	skip.SkipNodeUpdate = true
+	b.discover(who, skip, service)
+	r := b.do(who, &ConsulTxn{Ops: []catalog.Op{as(catalog.NodeDelete, setNode("other", "", "")), skip, service}})
+	if !errors.Is(r.Err, ErrPermissionDenied) || len(b.look(catalog.QueryNode, "agent").Nodes) != 1 {
+		t.Errorf("the batch was not denied: %v", r.Err)
+	}
+}
+
 // TestTokensInLogOrder checks that a write is authorized at its position and time in the log.
 func TestTokensInLogOrder(t *testing.T) {
 	t.Parallel()
