@@ -26,8 +26,14 @@ func (configuration) Token() string                       { return "" }
 func (configuration) MayWrite(policy.Space, string) error { return nil }
 
 // permitServiceLocked checks that by may change the service with the given ID, if it exists. The
-// catalog ignores the case of IDs, so the check covers every spelling.
+// catalog ignores the case of IDs, so the check covers every spelling. It also covers the IDs that
+// Holdfast manages, because the agent deregisters with its own identity.
 func (a *Agent) permitServiceLocked(by Requester, id string) error {
+	if strings.EqualFold(id, ConsulService) {
+		if err := by.MayWrite(policy.Service, ConsulService); err != nil {
+			return err
+		}
+	}
 	for other, s := range a.mu.services {
 		if strings.EqualFold(other, id) {
 			if err := by.MayWrite(policy.Service, s.s.Name); err != nil {
@@ -40,6 +46,16 @@ func (a *Agent) permitServiceLocked(by Requester, id string) error {
 
 // permitCheckLocked is like permitServiceLocked, but for a check.
 func (a *Agent) permitCheckLocked(by Requester, id string) error {
+	if strings.EqualFold(id, SerfHealth) || strings.EqualFold(id, NodeMaintenanceID) {
+		if err := a.permitOwnerLocked(by, ""); err != nil {
+			return err
+		}
+	}
+	if n := len(ServiceMaintenanceID); len(id) > n && strings.EqualFold(id[:n], ServiceMaintenanceID) {
+		if err := a.permitServiceLocked(by, id[n:]); err != nil {
+			return err
+		}
+	}
 	for other, c := range a.mu.checks {
 		if strings.EqualFold(other, id) {
 			if err := a.permitOwnerLocked(by, c.c.ServiceID); err != nil {
