@@ -85,14 +85,13 @@ func TestSubjectsAndACLsStayRemoved(t *testing.T) {
 		&access.Subject{Name: "less", Rules: []policy.Rule{part}}, &access.Subject{Name: "more", Rules: []policy.Rule{part, all}})
 
 	const want = "acl-auth-method=old acl-binding-rule=r1,r2 acl-binding-rule-added=r3 acl-policy=gone acl-policy-added=deny,team-a " +
-		"acl-policy-changed=cut acl-revocation=deleted,login acl-role=role acl-token=deleted,login,reused acl-token-changed=denied,unlinked " +
+		"acl-policy-changed=cut acl-revocation=deleted,login,reused acl-role=role acl-token=deleted,login,reused acl-token-changed=denied,unlinked " +
 		"subject=again,removed subject-changed=less"
 	narrowed := []string{"deleted", "unlinked", "denied", "of-gone", "of-cut", "reused", "of-role", "login"}
 	for name, read := range readers() {
 		o := f.restore(read, false)
 		v := o.m.Access()
-		// After a gap, the second creation of a token only proves that the first token was deleted.
-		if got := strings.Replace(tallied(o.Kept), "revocation=deleted,login,reused", "revocation=deleted,login", 1); got != want || len(o.Undone) > 0 {
+		if got := tallied(o.Kept); got != want || len(o.Undone) > 0 {
 			t.Errorf("%s: carried over %s, and undone %v", name, got, o.Undone)
 		}
 		for _, token := range append(narrowed, "new") {

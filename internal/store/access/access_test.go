@@ -265,6 +265,24 @@ func TestImport(t *testing.T) {
 	}
 }
 
+func TestReusedAccessorKeepsTheOldSecretRevoked(t *testing.T) {
+	s := newStore(t)
+	leaked, rotated := &Token{AccessorID: "t", SecretID: "leaked"}, &Token{AccessorID: "t", SecretID: "rotated", Expires: 5000}
+	restore := func(o *Token) int { return s.must(Op{Verb: Clear}, Op{Verb: Import, Object: o}).Revoked }
+	s.must(create(leaked), remove(KindToken, "t"), create(rotated))
+	if restore(rotated) != 0 || s.TokenBySecret("rotated") == nil {
+		t.Error("the current token was not restored")
+	}
+	if restore(leaked) != 1 || s.TokenBySecret("leaked") != nil {
+		t.Error("the deleted token was restored")
+	}
+	s.must(create(rotated), remove(KindToken, "t"))
+	s.now = 6000
+	if s.must(Op{Verb: Expire}); restore(leaked) != 1 {
+		t.Error("the revocation ended with the later token's expiry")
+	}
+}
+
 func TestSubjectsOfOtherIssuers(t *testing.T) {
 	s := newStore(t)
 	s.must(create(&Subject{Name: "ann", Roles: []policy.BuiltinRole{policy.AdminRole}}))

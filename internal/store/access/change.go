@@ -89,6 +89,7 @@ var (
 // editor holds a change while it is applied to a copy of a view.
 type editor struct {
 	Result
+	before   *View
 	now      int64
 	revision uint64
 	settings settings
@@ -102,7 +103,7 @@ func (v *View) Apply(ch *Change, now int64) (*Result, *fault.Error) {
 	for kind := range numKinds {
 		next.objects[kind].owned, next.aliases[kind].owned = [shards / 64]uint64{}, [shards / 64]uint64{}
 	}
-	e := &editor{Result: Result{View: &next}, now: now, revision: v.Revision() + 1, settings: *v.settings()}
+	e := &editor{Result: Result{View: &next}, before: v, now: now, revision: v.Revision() + 1, settings: *v.settings()}
 	if ch.Datacenter != "" && ch.Datacenter != e.settings.datacenter {
 		e.settings.datacenter, e.changed = ch.Datacenter, true
 		e.rulesChanged()
@@ -183,9 +184,6 @@ func (e *editor) create(o, old Object) (Object, *fault.Error) {
 	switch o := o.(type) {
 	case *Token:
 		o.Created, o.LastUsed = e.now, 0
-		if r := Get[*Revocation](e.View, o.AccessorID); r != nil {
-			e.remove(r)
-		}
 	case *Subject:
 		o.Created = e.now
 	}
@@ -227,7 +225,9 @@ func (e *editor) load(o, old Object) (Object, *fault.Error) {
 		if o.ExpiredAt(e.now) {
 			return nil, nil
 		}
-		if Get[*Revocation](e.View, o.AccessorID) != nil {
+		// A new token may reuse the accessor ID of a deleted token, whose secret must stay revoked.
+		live := Get[*Token](e.before, o.AccessorID)
+		if Get[*Revocation](e.View, o.AccessorID) != nil && (live == nil || live.SecretID != o.SecretID) {
 			e.Revoked++
 			return nil, nil
 		}
@@ -371,6 +371,9 @@ func (e *editor) revoke(t *Token) {
 	r := &Revocation{AccessorID: t.AccessorID, Until: e.now + period}
 	if t.Expires != 0 {
 		r.Until = min(r.Until, t.Expires)
+	}
+	if earlier := Get[*Revocation](e.View, t.AccessorID); earlier != nil {
+		r.Until = max(r.Until, earlier.Until)
 	}
 	e.store(r, nil)
 }
