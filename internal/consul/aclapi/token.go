@@ -59,11 +59,13 @@ type expandedToken struct {
 
 // tokenOf returns the JSON form of t, including its secret.
 func (c *call) tokenOf(t *access.Token) tokenJSON {
+	public := *t
+	public.SecretID = "" // a caller that sees only the hash must not be able to test guesses against it
 	return tokenJSON{
 		AccessorID: t.AccessorID, SecretID: t.SecretID, Description: t.Description,
 		Policies: c.view.Links(access.KindPolicy, t.Policies), Roles: c.view.Links(access.KindRole, t.Roles), identities: identitiesOf(t.Identities),
 		Local: t.Local, AuthMethod: t.AuthMethod, ExpirationTime: optionalTime(t.Expires),
-		CreateTime: time.UnixMilli(t.Created).UTC(), LastUsedTime: optionalTime(t.LastUsed), version: versionOf(t),
+		CreateTime: time.UnixMilli(t.Created).UTC(), LastUsedTime: optionalTime(t.LastUsed), version: versionOf(&public),
 	}
 }
 
