@@ -15,10 +15,12 @@ import (
 	"holdfast.dev/holdfast/internal/consul/aclapi"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
+	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // aclState holds the parts of an agent that enforce ACLs.
@@ -198,6 +200,24 @@ func onceReady[T any](ctx context.Context, a *Agent, call func() (T, error)) (T,
 		return result, err
 	}
 	return call()
+}
+
+// readyStore applies onceReady to the calls that begin the save or restore of a snapshot.
+type readyStore struct {
+	consulapi.Store
+	a *Agent
+}
+
+// CopyConsul implements consulapi.Store. A token is refused before read is called.
+func (s readyStore) CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error {
+	_, err := onceReady(ctx, s.a, func() (any, error) { return nil, s.Store.CopyConsul(ctx, who, stale, read) })
+	return err
+}
+
+// MayRestoreConsul implements consulapi.Store.
+func (s readyStore) MayRestoreConsul(ctx context.Context, who policy.Principal) error {
+	_, err := onceReady(ctx, s.a, func() (any, error) { return nil, s.Store.MayRestoreConsul(ctx, who) })
+	return err
 }
 
 // identifyOn resolves the token of who on this server's member.

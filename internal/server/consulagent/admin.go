@@ -71,5 +71,5 @@ func (a *Agent) snapshotStore() (consulapi.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.Copies, nil
+	return readyStore{c.Copies, a}, nil
 }
