@@ -56,6 +56,7 @@ type changes struct {
 	rows    []change
 	users   []state.AuthChange // changes that remove access
 	access  accessStep
+	agents  []agentRow
 }
 
 // change is a change to one row of SpaceCA. A nil value means that the row does not exist.
@@ -294,6 +295,9 @@ func (l *Later) compare(m *state.Machine) error {
 			found.rows = append(found.rows, change{key: key, before: before})
 		}
 	}
+	if found.agents, err = readAgentRows(m, l.other); err != nil {
+		return err
+	}
 	found.access = accessStep{before: l.access, after: m.Access()}
 	l.found, l.rows, l.users, l.access = append(l.found, found), rows, m.Auth(), m.Access()
 	return nil
@@ -329,6 +333,9 @@ func (l *Later) assume(calls []state.Call, now int64) error {
 		case *state.Txn:
 			if r.Space == mvcc.SpaceCA {
 				ops = r.Success
+			}
+			if r.Space == mvcc.SpaceSystem {
+				l.assumeAgentRows(r)
 			}
 		}
 		for _, op := range ops {

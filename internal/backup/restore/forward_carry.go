@@ -114,7 +114,9 @@ func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocation
 		l.found = nil
 	}
 	restored := m.Access()
+	var agents []agentRow
 	for _, found := range l.found {
+		agents = append(agents, found.agents...)
 		c.batch, c.certain, c.nextCode = found.rows, found.certain, false
 		for _, row := range found.rows {
 			c.merge(kindOf(row.key).merge, row)
@@ -125,6 +127,9 @@ func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocation
 		if err := c.carryAccess(found.access); err != nil {
 			return nil, err
 		}
+	}
+	if err := c.carryAgents(agents); err != nil {
+		return nil, err
 	}
 	c.reportLostManagement(restored)
 	for _, row := range c.kmsCurrent {

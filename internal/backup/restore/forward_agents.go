@@ -1,0 +1,181 @@
+package restore
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// The keys of Consul agents that were revoked or replaced after the restore point stay revoked, and
+// so do the issuers of such servers. Later approvals are lost. The rows are in SpaceSystem, and
+// docs/formats/agent-tls.md describes them.
+const (
+	agentPrefix     = "agent-tls/"
+	agentClusterRow = agentPrefix + "cluster"
+	agentHostPrefix = agentPrefix + "host/"
+)
+
+// agentRow is a later version of a row.
+type agentRow struct {
+	key   string
+	value []byte
+	other bool // the row is from another history, so it may be older than the restored row
+}
+
+// agentCluster holds the fields of the cluster row that a revocation changes.
+type agentCluster struct {
+	Serial  int64            `json:"serial"`
+	Roots   [][]byte         `json:"roots"`
+	Revoked map[string]int64 `json:"revoked"`
+}
+
+type agentHost struct {
+	Key     string
+	Issuer  []byte
+	Revoked bool
+}
+
+// readAgentRows returns the rows of the agents in m.
+func readAgentRows(m *state.Machine, other bool) (rows []agentRow, err error) {
+	span := storage.Span{Start: []byte(agentPrefix), End: []byte(agentPrefix + "\xff")}
+	page, err := m.Space(mvcc.SpaceSystem).Read(m.Engine(), mvcc.Query{Span: span, NoCount: true})
+	for _, kv := range page.KVs {
+		rows = append(rows, agentRow{string(kv.Key), cloneNonNil(kv.Value), other})
+	}
+	return rows, err
+}
+
+// assumeAgentRows records the rows that a transaction in SpaceSystem writes if it succeeds.
+func (l *Later) assumeAgentRows(txn *state.Txn) {
+	for _, op := range txn.Success {
+		if op.Put != nil && bytes.HasPrefix(op.Put.Key, []byte(agentPrefix)) {
+			l.assumed.agents = append(l.assumed.agents, agentRow{string(op.Put.Key), cloneNonNil(op.Put.Value), l.other})
+		}
+	}
+}
+
+// agentCarry merges later rows into the restored rows of the agents.
+type agentCarry struct {
+	*carry
+	cluster agentCluster
+	changed bool                 // cluster must be written
+	hosts   map[string]agentHost // by row key
+	writes  map[string][]byte
+}
+
+// carryAgents carries over the revocations of agents from the later versions of their rows.
+func (c *carry) carryAgents(later []agentRow) error {
+	if len(later) == 0 {
+		return nil
+	}
+	restored, err := readAgentRows(c.m, false)
+	if err != nil {
+		return err
+	}
+	a := &agentCarry{carry: c, hosts: map[string]agentHost{}, writes: map[string][]byte{}}
+	var cluster fields // nil if no server had an issuer, in which case no certificate is valid
+	for _, r := range restored {
+		if r.key == agentClusterRow {
+			a.note(r.key, errors.Join(decode(r.value, &a.cluster), decode(r.value, &cluster)))
+			continue
+		}
+		var h agentHost
+		a.note(r.key, decode(r.value, &h))
+		a.hosts[r.key] = h
+	}
+	for _, r := range later {
+		if r.key == agentClusterRow && cluster != nil {
+			a.note(r.key, a.mergeCluster(r))
+		}
+	}
+	for key, h := range a.hosts {
+		if _, revoked := a.cluster.Revoked[h.Key]; revoked {
+			a.withdraw(key, false)
+		}
+	}
+	for _, r := range later {
+		if strings.HasPrefix(r.key, agentHostPrefix) {
+			a.note(r.key, a.mergeHost(r))
+		}
+	}
+	if a.changed && cluster != nil {
+		known, err := json.Marshal(a.cluster)
+		if err == nil {
+			err = decode(known, &cluster) // keeps the other fields
+		}
+		if err == nil {
+			a.writes[agentClusterRow], err = json.Marshal(cluster)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	var puts []*state.Put
+	for _, key := range slices.Sorted(maps.Keys(a.writes)) {
+		puts = append(puts, &state.Put{Space: mvcc.SpaceSystem, Key: []byte(key), Value: a.writes[key]})
+	}
+	return Commit(c.m, c.who, puts...)
+}
+
+// note reports a row that cannot be decoded.
+func (a *agentCarry) note(key string, err error) {
+	if err != nil {
+		a.reportUndone("unreadable-row", key, fmt.Sprintf("the row %q could not be read, so a later revocation of an agent may be lost: %v", key, err), "holdfast consul tls host list")
+	}
+}
+
+// mergeCluster adds the revoked keys of a later cluster row. A server applies a row only if its
+// serial has increased, so the row also takes the later serial.
+func (a *agentCarry) mergeCluster(r agentRow) error {
+	var after agentCluster
+	if err := decode(r.value, &after); err != nil {
+		return err
+	}
+	a.cluster.Serial = max(a.cluster.Serial, after.Serial)
+	for key, until := range after.Revoked {
+		if until <= a.cluster.Revoked[key] || !a.revoke(topic{"agent-key", "revoked keys of Consul agents"}, key) {
+			continue
+		}
+		if a.cluster.Revoked == nil {
+			a.cluster.Revoked = map[string]int64{}
+		}
+		a.cluster.Revoked[key], a.changed = until, true
+	}
+	return nil
+}
+
+// mergeHost withdraws the restored credentials of a node that later had other credentials or none.
+// The cluster row alone does not show that, because it lists a revoked key only for a few days.
+func (a *agentCarry) mergeHost(r agentRow) error {
+	var after agentHost
+	if err := decode(r.value, &after); err != nil {
+		return err
+	}
+	have := a.hosts[r.key]
+	replaced := !r.other && have.Key != "" && (after.Key != have.Key || have.Issuer != nil && !bytes.Equal(after.Issuer, have.Issuer))
+	if replaced || after.Revoked && have.Key == "" && !have.Revoked {
+		a.withdraw(r.key, after.Revoked)
+	}
+	return nil
+}
+
+// withdraw removes the credentials of a node. If revoked is set, only an operator can approve the
+// next key of that node.
+func (a *agentCarry) withdraw(key string, revoked bool) {
+	if !a.revoke(topic{"agent", "Consul agents whose key was revoked or replaced"}, strings.TrimPrefix(key, agentHostPrefix)) {
+		return
+	}
+	if issuer := a.hosts[key].Issuer; issuer != nil {
+		a.cluster.Roots = slices.DeleteFunc(a.cluster.Roots, func(root []byte) bool { return bytes.Equal(root, issuer) })
+		a.changed = true
+	}
+	a.hosts[key], a.writes[key] = agentHost{Revoked: revoked}, fmt.Appendf(nil, `{"revoked":%t}`, revoked)
+}

@@ -1,0 +1,72 @@
+package restore
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// agents writes pairs of keys and values as package agenttls does.
+func (f *former) agents(pairs ...string) {
+	f.t.Helper()
+	txn := &state.Txn{Space: mvcc.SpaceSystem}
+	for pair := range slices.Chunk(pairs, 2) {
+		txn.Success = append(txn.Success, state.Op{Put: &state.Put{Space: mvcc.SpaceSystem, Key: []byte(agentPrefix + pair[0]), Value: []byte(pair[1])}})
+	}
+	f.do(txn)
+}
+
+func agentValues(t *testing.T, m *state.Machine) map[string]string {
+	t.Helper()
+	rows, err := readAgentRows(m, false)
+	check(t, err)
+	values := map[string]string{}
+	for _, r := range rows {
+		values[strings.TrimPrefix(r.key, agentPrefix)] = string(r.value)
+	}
+	return values
+}
+
+func TestAgentsStayRevoked(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.agents("cluster", `{"serial":1,"stage":"complete","roots":["AQ==","Ag=="],"keyID":1}`,
+		"host/s1", `{"key":"s1","issuer":"AQ=="}`, "host/s2", `{"key":"s2","issuer":"Ag=="}`,
+		"host/same", `{"key":"same"}`, "host/revoked", `{"key":"revoked"}`, "host/replaced", `{"key":"old"}`)
+	f.mark()
+	before := agentValues(t, f.m)
+	// The cluster row no longer lists the keys of s2 and replaced.
+	f.agents("host/s2", `{"revoked":true}`, "host/replaced", `{"key":"new"}`, "host/s3", `{"key":"s3","issuer":"Aw=="}`)
+	f.agents("cluster", `{"serial":9,"stage":"prefer","roots":["AQ==","Aw=="],"revoked":{"revoked":5,"later":6}}`,
+		"host/revoked", `{"revoked":true}`, "host/later", `{"revoked":true}`, "host/same", `{"key":"same","seen":7}`)
+
+	want := map[string]string{
+		"cluster": `{"keyID":1,"revoked":{"later":6,"revoked":5},"roots":["AQ=="],"serial":9,"stage":"complete"}`,
+		"host/s1": before["host/s1"], "host/same": before["host/same"], "host/replaced": `{"revoked":false}`,
+		"host/s2": `{"revoked":true}`, "host/revoked": `{"revoked":true}`, "host/later": `{"revoked":true}`,
+	}
+	const tally = "agent=later,replaced,revoked,s2 agent-key=later,revoked"
+	for name, read := range readers() {
+		o := f.restore(read, false)
+		if got := agentValues(t, o.m); !maps.Equal(got, want) || tallied(o.Kept) != tally || len(o.Undone) > 0 {
+			t.Errorf("%s: rows %v, carried over %s, and undone %v", name, got, tallied(o.Kept), o.Undone)
+		}
+	}
+	o := f.restore(readLog, true)
+	if got := agentValues(t, o.m); !maps.Equal(got, before) || tallied(o.Skipped) != tally {
+		t.Errorf("with skipped revocations: rows %v, and skipped %s", got, tallied(o.Skipped))
+	}
+
+	// Another history can hold an earlier key, so only its list of revoked keys withdraws a key.
+	o = f.restore(func(f *former, l *Later) {
+		l.NextHistory()
+		readFullBackup(f, l)
+	}, false)
+	if got := agentValues(t, o.m); got["host/replaced"] != before["host/replaced"] || got["host/revoked"] != want["host/revoked"] {
+		t.Errorf("another history: rows %v", got)
+	}
+}
