@@ -76,7 +76,7 @@ func newIssuer(src certs.Source, node string, key crypto.Signer) (*x509.Certific
 		return nil, err
 	}
 	return sign(src, &x509.Certificate{
-		Subject:  pkix.Name{Organization: []string{"Holdfast agent CA"}, CommonName: node, SerialNumber: unique.Text(16)},
+		Subject:  pkix.Name{Organization: []string{authn.IssuerOrganization}, CommonName: node, SerialNumber: unique.Text(16)},
 		NotAfter: src.Now.AddDate(issuerYears, 0, 0), KeyUsage: x509.KeyUsageCertSign, IsCA: true, MaxPathLenZero: true,
 	}, key.Public(), authn.Pair{Key: key})
 }

@@ -30,6 +30,9 @@ const (
 	ServerUnit = "Holdfast Consul server"
 	NodeUnit   = "Holdfast Consul client agent"
 
+	// IssuerOrganization is the organization in the subject of each server's issuer.
+	IssuerOrganization = "Holdfast agent CA"
+
 	// enrollAnswerBytes limits the response to an enrollment call.
 	enrollAnswerBytes = 4 << 20
 )
@@ -87,7 +90,8 @@ func NewEnrolled(o EnrolledOptions, env Env) *Enrolled {
 	return e
 }
 
-// Set replaces the state, and closes the live connections that the new state does not accept.
+// Set replaces the state, and closes the live connections that the new state does not accept. It
+// also closes the connections of client agents whose certificate has expired.
 func (e *Enrolled) Set(s EnrolledState) error {
 	own, err := certificateOf(s.Own)
 	if err != nil {
@@ -100,6 +104,9 @@ func (e *Enrolled) Set(s EnrolledState) error {
 	e.current.Store(m)
 	e.env.Registry.cut(func(c *conn) bool {
 		err := m.checkLive(c)
+		if err == nil && c.enrolled && hasUnit(c.chain[0], NodeUnit) && e.env.Now().After(c.chain[0].NotAfter) {
+			err = errNodeExpired // an agent that could renew has replaced this connection
+		}
 		if err != nil {
 			e.env.Log.Warn("closing a connection that is no longer accepted", "remote-addr", c.live.Remote.String(), "subject", c.live.Subject.CommonName, "error", err)
 		}
@@ -112,6 +119,7 @@ var (
 	errPlaintext     = errors.New("this agent requires TLS")
 	errNotEnrolled   = errors.New("this agent has not received its certificate yet")
 	errNodeAsServer  = errors.New("tls: the certificate of a client agent is not accepted from a server")
+	errNodeExpired   = errors.New("the client agent's certificate has expired")
 	errNodeRefused   = errors.New("the server did not accept this agent's certificate")
 	errWrongProtocol = errors.New("the server does not issue or accept agent certificates: set auto_encrypt.allow_tls on the servers")
 )
@@ -135,6 +143,10 @@ func (m *enrolledMaterial) checkLive(c *conn) error {
 
 func hasUnit(c *x509.Certificate, unit string) bool {
 	return slices.Equal(c.Subject.OrganizationalUnit, []string{unit})
+}
+
+func isAgentIssuer(c *x509.Certificate) bool {
+	return slices.Contains(c.Subject.Organization, IssuerOrganization)
 }
 
 // verify verifies a certificate that a server of the cluster issued with the given unit.
@@ -167,7 +179,10 @@ func (e *Enrolled) verifyServer(cs tls.ConnectionState, host string) (p *verifie
 	if external && e.o.Files != nil {
 		e.o.Files.fresh()
 		p, err = e.o.Files.verifyServer(cs, Target{Host: host})
-		return p, false, err
+		// A revoked server can sign a certificate that lacks ServerUnit, so the issuer decides.
+		if err != nil || len(m.Roots) == 0 || !slices.ContainsFunc(p.chain[1:], isAgentIssuer) {
+			return p, false, err
+		}
 	}
 	p, err = m.verify(cs.PeerCertificates, e.env.Now(), ServerUnit, x509.ExtKeyUsageServerAuth)
 	return p, true, err

@@ -31,6 +31,7 @@ func enrolledPair(t *testing.T, by Pair, name, unit string, life time.Duration) 
 		BasicConstraintsValid: true, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 	if by.Key == nil {
+		c.Subject.Organization = []string{name}
 		c.IsCA, c.KeyUsage, by = true, x509.KeyUsageCertSign, Pair{Chain: []*x509.Certificate{c}, Key: key}
 	}
 	der, err := x509.CreateCertificate(rand.Reader, c, by.Chain[0], key.Public(), by.Key)
@@ -208,4 +209,53 @@ func TestEnrolledPrincipalsAndRevocation(t *testing.T) {
 	}
 	closedByServer(t, "a revoked key", ofNode)
 	closedByServer(t, "a removed issuer", ofPeer)
+}
+
+// TestRevokedIssuerInCAFile covers a ca_file that was exported before a server was revoked.
+func TestRevokedIssuerInCAFile(t *testing.T) {
+	t.Parallel()
+	current, revoked := enrolledPair(t, Pair{}, IssuerOrganization, "current", time.Hour), enrolledPair(t, Pair{}, IssuerOrganization, "revoked", time.Hour)
+	external := enrolledPair(t, Pair{}, "external", "", time.Hour)
+	file := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(file, certs.EncodeCertificates(current.Chain[0], revoked.Chain[0], external.Chain[0]), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	files, err := New(Config{Side: PeerSide, TrustedCAFile: file, ClientCertAuth: true, AnyServer: true, SkipClientSANVerify: true}, enrolledEnv())
+	if err != nil {
+		t.Fatal(err)
+	}
+	e := enrolledIn(t, EnrolledOptions{Files: files}, strictState(enrolledPair(t, current, "n", NodeUnit, time.Hour), current))
+	for name, c := range map[string]struct {
+		by   Pair
+		unit string
+		want bool
+	}{
+		"a current server":                   {current, ServerUnit, true},
+		"a server with certificate files":    {external, "other", true},
+		"a revoked server":                   {revoked, ServerUnit, false},
+		"a revoked server with another unit": {revoked, "other", false},
+	} {
+		cs := tls.ConnectionState{PeerCertificates: enrolledPair(t, c.by, "s", c.unit, time.Hour).Chain}
+		if _, _, err := e.verifyServer(cs, "127.0.0.1"); (err == nil) != c.want {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestExpiredNodeIsDisconnected(t *testing.T) {
+	t.Parallel()
+	ca := enrolledPair(t, Pair{}, "ca", "", time.Hour)
+	state := strictState(enrolledPair(t, ca, "s", ServerUnit, time.Hour), ca)
+	e := enrolledIn(t, EnrolledOptions{}, state)
+	address, routed := enrolledGate(t, e, nil)
+	c, err := enrolledIn(t, EnrolledOptions{}, strictState(enrolledPair(t, ca, "n", NodeUnit, time.Hour), ca)).Dial(t.Context(), &net.Dialer{}, address, AgentProtocol)
+	if err != nil {
+		t.Fatal(err)
+	}
+	<-routed
+	e.env.Now = func() time.Time { return time.Now().Add(2 * time.Hour) }
+	if err := e.Set(state); err != nil {
+		t.Fatal(err)
+	}
+	closedByServer(t, "an expired certificate", c)
 }
