@@ -161,7 +161,7 @@ func (a *agentCarry) mergeHost(r agentRow) error {
 	}
 	have := a.hosts[r.key]
 	replaced := !r.other && have.Key != "" && (after.Key != have.Key || have.Issuer != nil && !bytes.Equal(after.Issuer, have.Issuer))
-	if replaced || after.Revoked && have.Key == "" && !have.Revoked {
+	if replaced || after.Revoked && !have.Revoked {
 		a.withdraw(r.key, after.Revoked)
 	}
 	return nil

@@ -61,12 +61,12 @@ func TestAgentsStayRevoked(t *testing.T) {
 		t.Errorf("with skipped revocations: rows %v, and skipped %s", got, tallied(o.Skipped))
 	}
 
-	// Another history can hold an earlier key, so only its list of revoked keys withdraws a key.
+	// Another history can hold an earlier key, so only a revocation withdraws a key.
 	o = f.restore(func(f *former, l *Later) {
 		l.NextHistory()
 		readFullBackup(f, l)
 	}, false)
-	if got := agentValues(t, o.m); got["host/replaced"] != before["host/replaced"] || got["host/revoked"] != want["host/revoked"] {
+	if got := agentValues(t, o.m); got["host/replaced"] != before["host/replaced"] || got["host/s2"] != want["host/s2"] || got["cluster"] != want["cluster"] {
 		t.Errorf("another history: rows %v", got)
 	}
 }
