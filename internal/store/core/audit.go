@@ -34,11 +34,17 @@ type auditTrail struct {
 // log.
 const maxAuditNameBytes = 4 << 10
 
-func truncateName(name string) string {
-	if len(name) <= maxAuditNameBytes {
+// maxRefusedUserBytes replaces maxAuditNameBytes for the user name of a failed login. All failed
+// logins share one budget in the audit log, which a few long names would otherwise use up.
+const maxRefusedUserBytes = 256
+
+func truncateName(name string) string { return truncateTo(name, maxAuditNameBytes) }
+
+func truncateTo(name string, limit int) string {
+	if len(name) <= limit {
 		return name
 	}
-	return fmt.Sprintf("%s… (%d bytes)", strings.ToValidUTF8(name[:maxAuditNameBytes], ""), len(name))
+	return fmt.Sprintf("%s… (%d bytes)", strings.ToValidUTF8(name[:limit], ""), len(name))
 }
 
 func (a *auditTrail) event(who policy.Principal, action, subject, outcome string) audit.Event {
@@ -143,7 +149,7 @@ func (a *auditTrail) noteRefusal(r *state.Refusal) {
 func (a *auditTrail) noteLogin(from loginSource, user string, err error) {
 	e := audit.Event{Time: a.clock(), Action: "authenticate", User: truncateName(user), Outcome: outcomeDone}
 	if err != nil {
-		e.Outcome, e.Source.Key = fault.From(err).Reason, from.client
+		e.User, e.Outcome, e.Source.Key = truncateTo(user, maxRefusedUserBytes), fault.From(err).Reason, from.client
 		if from.remote != "" {
 			e.Subject = "from " + from.remote
 		}

@@ -203,3 +203,14 @@ func TestRetryLoopsAreSlowedDown(t *testing.T) {
 		}
 	})
 }
+
+// A control character takes six bytes in the audit log, whose budget for failed logins is shared.
+func TestFailedLoginIsShort(t *testing.T) {
+	t.Parallel()
+	log := new(recorder)
+	trail := auditTrail{common: &common{clock: time.Now}, audit: log}
+	trail.noteLogin(loginSource{"flood", "1"}, strings.Repeat("\x01", 5000), ErrAuthFailed)
+	if got, want := log.events[0].User, strings.Repeat("\x01", 256)+"… (5000 bytes)"; got != want {
+		t.Errorf("the user has %d bytes, want %d", len(got), len(want))
+	}
+}
