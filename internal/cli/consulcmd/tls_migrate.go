@@ -269,6 +269,15 @@ func showTLS(name string, args []string, std streams) error {
 	return w.Flush()
 }
 
+// revokedText reports a revocation, and the access that the node's host keeps.
+func revokedText(status agenttls.Status) string {
+	text := "Revoked the node. Its host still knows the gossip key and its ACL tokens; if the\nhost was compromised, rotate the gossip key and delete those tokens."
+	if !status.Files && status.Stage < agenttls.Complete {
+		text += "\nThe host can still use plaintext until `holdfast consul tls migrate` finishes."
+	}
+	return text
+}
+
 // consulTLSHost manages the certificates that the servers have issued to agents.
 func consulTLSHost(args []string, std streams) error {
 	// ask returns a command that sends one request. Its arguments are a node and a fingerprint.
@@ -303,7 +312,7 @@ func consulTLSHost(args []string, std streams) error {
 		{"approve", "approve an agent's key: NODE FINGERPRINT", ask("approve", agenttls.Approve, []string{"NODE", "FINGERPRINT"}, say("Approved the key."))},
 		{"list", "list the agents and their keys", func(args []string, std streams) error { return showTLS("tls host list", args, std) }},
 		{"revoke", "revoke an agent's key and certificates: NODE", ask("revoke", agenttls.Revoke, []string{"NODE"},
-			say("Revoked the node. Its host still knows the gossip key and its ACL tokens; if the\nhost was compromised, rotate the gossip key and delete those tokens."))},
+			func(status agenttls.Status) error { return say(revokedText(status))(status) })},
 		{"roots", "print the CA certificates of the servers", ask("roots", agenttls.Show, nil, roots)},
 	})
 }

@@ -361,3 +361,15 @@ func TestMigrateWithACLs(t *testing.T) {
 	s1.expectTLS("migrate", "-yes", "", false, "c1 .*has a token with node:write(?s:.*)2 live agents have reached the stage complete")
 	c1.works()
 }
+
+func TestRevocationAdmitsPlaintext(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		status agenttls.Status
+		want   bool
+	}{{agenttls.Status{Stage: agenttls.Prefer}, true}, {agenttls.Status{Stage: agenttls.Complete}, false}, {agenttls.Status{Files: true}, false}} {
+		if text := revokedText(c.status); strings.Contains(text, "plaintext") != c.want {
+			t.Errorf("%+v: %s", c.status, text)
+		}
+	}
+}
