@@ -122,6 +122,7 @@ func TestEveryTableIsClassified(t *testing.T) {
 	t.Parallel()
 	decided := []string{
 		"Auth", "User", "Role", // forward_users.go
+		"Access", // forward_access.go
 		// state.NewCluster deletes or replaces these.
 		"Cluster", "Applied", "Member", "Removed", "Alarm", "Window", "Refusals", "Skipped", "Progress", "ReadOnly", "Term",
 	}
