@@ -68,7 +68,7 @@ func rowLiterals(file *ast.File, each func(at token.Pos, text string)) {
 // the description of the format.
 func TestEveryRowIsClassified(t *testing.T) {
 	t.Parallel()
-	notRows := []string{"application/", "text/", "acme-tls/1"}
+	notRows := []string{"application/", "text/", "acme-tls/1", agentPrefix} // forward_agents.go handles the last
 	key := regexp.MustCompile(`^[a-z][a-z-]*/[a-z/-]*`)
 	sources, usesSpace := map[string][]string{}, map[string]bool{}
 	err := filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
@@ -122,6 +122,7 @@ func TestEveryTableIsClassified(t *testing.T) {
 	t.Parallel()
 	decided := []string{
 		"Auth", "User", "Role", // forward_users.go
+		"Access", // forward_access.go
 		// state.NewCluster deletes or replaces these.
 		"Cluster", "Applied", "Member", "Removed", "Alarm", "Window", "Refusals", "Skipped", "Progress", "ReadOnly", "Term",
 	}
