@@ -162,23 +162,53 @@ type settings struct {
 	Indexes
 }
 
-func (*Policy) Kind() Kind      { return KindPolicy }
-func (*Role) Kind() Kind        { return KindRole }
-func (*AuthMethod) Kind() Kind  { return KindAuthMethod }
-func (*BindingRule) Kind() Kind { return KindBindingRule }
-func (*Token) Kind() Kind       { return KindToken }
-func (*Revocation) Kind() Kind  { return KindRevocation }
-func (*Subject) Kind() Kind     { return KindSubject }
-func (*settings) Kind() Kind    { return kindSettings }
+// Kind implements Object.
+func (*Policy) Kind() Kind { return KindPolicy }
 
-func (p *Policy) Key() string      { return p.ID }
-func (r *Role) Key() string        { return r.ID }
-func (m *AuthMethod) Key() string  { return m.Name }
+// Kind implements Object.
+func (*Role) Kind() Kind { return KindRole }
+
+// Kind implements Object.
+func (*AuthMethod) Kind() Kind { return KindAuthMethod }
+
+// Kind implements Object.
+func (*BindingRule) Kind() Kind { return KindBindingRule }
+
+// Kind implements Object.
+func (*Token) Kind() Kind { return KindToken }
+
+// Kind implements Object.
+func (*Revocation) Kind() Kind { return KindRevocation }
+
+// Kind implements Object.
+func (*Subject) Kind() Kind { return KindSubject }
+
+// Kind implements Object.
+func (*settings) Kind() Kind { return kindSettings }
+
+// Key implements Object.
+func (p *Policy) Key() string { return p.ID }
+
+// Key implements Object.
+func (r *Role) Key() string { return r.ID }
+
+// Key implements Object.
+func (m *AuthMethod) Key() string { return m.Name }
+
+// Key implements Object.
 func (r *BindingRule) Key() string { return r.ID }
-func (t *Token) Key() string       { return t.AccessorID }
-func (r *Revocation) Key() string  { return r.AccessorID }
-func (s *Subject) Key() string     { return s.Name }
-func (*settings) Key() string      { return "" }
+
+// Key implements Object.
+func (t *Token) Key() string { return t.AccessorID }
+
+// Key implements Object.
+func (r *Revocation) Key() string { return r.AccessorID }
+
+// Key implements Object.
+func (s *Subject) Key() string { return s.Name }
+
+// Key implements Object.
+func (*settings) Key() string { return "" }
 
 // Named returns an object of the given kind that has only its key set, as Delete and Check need. It
 // returns nil for an unknown kind.
