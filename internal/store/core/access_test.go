@@ -208,3 +208,23 @@ func TestACLsBeforeTheUpgrade(t *testing.T) {
 		t.Error("the management token must be created once, and end the bootstrap")
 	}
 }
+
+func TestCallersWithoutATokenCannotFillTheLog(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	m.discover(kvSet("a", "1"), nodeSet("n", "1"), serviceSet("n", "web", 1))
+	remove := func(id string) catalog.Op {
+		return catalog.Op{Verb: catalog.ServiceDelete, Service: &catalog.Service{Node: "n", ID: id}}
+	}
+	tree, batches := catalog.Op{Verb: catalog.KVGetTree, Pair: &catalog.Pair{}}, m.loop.batches
+	out, err := m.Discover(m.ctx, m.presenting(""), []catalog.Op{tree, remove("missing"), {Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: "s"}}})
+	if err != nil || len(out.Results) != 3 || out.Results[0].Pairs != nil || m.loop.batches != batches {
+		t.Errorf("%+v, %v, %d new entries", out, err, m.loop.batches-batches)
+	}
+	_, err = m.Discover(m.ctx, m.presenting(""), []catalog.Op{remove("web")})
+	want(t, err, state.ErrPermissionDenied)
+	m.changeAccess(access.Update, &access.Token{AccessorID: access.AnonymousID, Policies: []access.Link{{ID: access.ReadOnlyPolicyID}}})
+	if out, err = m.Discover(m.ctx, m.presenting(""), []catalog.Op{tree}); err != nil || len(out.Results[0].Pairs) != 1 {
+		t.Errorf("with a permission: %+v, %v", out, err)
+	}
+}

@@ -3,10 +3,12 @@ package core
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -39,6 +41,14 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 		c.refused(who, state.Name(r), err)
 		return catalog.Outcome{}, err
 	}
+	if c.isVoid(who, ops) {
+		if err := c.checkRead(ctx, false); err != nil {
+			return catalog.Outcome{}, err
+		}
+		if c.isVoid(who, ops) {
+			return voidOutcome(ops), nil
+		}
+	}
 	out, err := call[*catalog.Outcome](c.base, ctx, who, r)
 	if err != nil && !errors.Is(err, state.ErrPermissionDenied) {
 		return catalog.Outcome{}, err
@@ -55,6 +65,44 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 		denied.Failures, _ = g.machine.DeniedOps(who, ops) // without the list, err still describes the first denial
 	}
 	return denied, err
+}
+
+// isVoid reports whether who has no token and ops can neither change nor return anything. Deleting
+// a missing object and reading a tree need no permission, and must not let an unauthenticated
+// caller fill the Raft log.
+func (c *Core) isVoid(who policy.Principal, ops []catalog.Op) bool {
+	if who.Token() != access.AnonymousID || who.ACL() != policy.ACLDeny || len(ops) == 0 {
+		return false
+	}
+	g := c.acquire()
+	defer g.release()
+	readsKeys := func(r policy.Rule) bool { return r.Space == policy.Key && r.Access != policy.Deny }
+	if c.stopped.Load() || slices.ContainsFunc(g.machine.Access().OfToken(access.AnonymousID).Rules.All(), readsKeys) &&
+		slices.ContainsFunc(ops, func(op catalog.Op) bool { return op.Pair != nil }) {
+		return false
+	}
+	for i := range ops {
+		if !ops[i].WellFormed() || ops[i].Verb == catalog.SessionExpire {
+			return false
+		}
+		if needs, err := catalog.Needed(ops, i, g.machine); err != nil || needs != (catalog.Needs{}) {
+			return false
+		}
+	}
+	return true
+}
+
+// voidOutcome returns the outcome of ops for which isVoid holds.
+func voidOutcome(ops []catalog.Op) (out catalog.Outcome) {
+	for i, op := range ops {
+		if op.Verb == catalog.ServiceDeleteCAS || op.Verb == catalog.CheckDeleteCAS {
+			out.Failures = append(out.Failures, catalog.Failure{Op: i, Kind: catalog.Mismatch, What: "failed to delete a missing object, index is stale"})
+		}
+	}
+	if out.Failures == nil {
+		out.Results = make([]catalog.Result, len(ops))
+	}
+	return out
 }
 
 // checkSessions rejects sessions with an invalid TTL. The state machine has no clock and does not
