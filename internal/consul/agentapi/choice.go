@@ -90,6 +90,13 @@ func (c *choice) succeeded(address string) {
 	delete(c.servers, address)
 }
 
+// prefer makes address the preferred server.
+func (c *choice) prefer(address string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.current = address
+}
+
 // failed records that a server did not respond.
 func (c *choice) failed(address string) {
 	c.mu.Lock()

@@ -1,6 +1,7 @@
 package agentapi
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -35,10 +36,11 @@ var ErrTokenUnresolved = fault.New(fault.Denied, "no server is available to reso
 
 // identity is a server's description of a token.
 type identity struct {
-	mode  policy.ACLMode // if ACLOff, token is empty
-	token policy.OneToken
-	size  int       // of the encoding
-	asked time.Time // when the call began
+	mode       policy.ACLMode // if ACLOff, token is empty
+	token      policy.OneToken
+	size       int       // of the encoding
+	leaderless bool      // the server knew no leader
+	asked      time.Time // when the call began
 }
 
 func (s *Server) identify(ctx context.Context, from caller, body []byte) (result []byte, err error) {
@@ -61,7 +63,7 @@ func (s *Server) identify(ctx context.Context, from caller, body []byte) (result
 		if grant == nil { // deleted since it was resolved
 			return state.ErrTokenNotFound
 		}
-		result = access.AppendGrant(appendText([]byte{byte(s.o.ACL)}, caller.Who.Token()), grant)
+		result = access.AppendGrant(appendText([]byte{byte(s.o.ACL), flagByte(caller.Leaderless)}, caller.Who.Token()), grant)
 		return nil
 	})
 	return result, err
@@ -73,7 +75,7 @@ func decodeIdentity(b []byte) (*identity, error) {
 	if id.mode == policy.ACLOff && r.Done() {
 		return id, nil
 	}
-	id.token.Accessor = r.text()
+	id.leaderless, id.token.Accessor = r.flag(), r.text()
 	if r.Bad || id.mode != policy.ACLDeny && id.mode != policy.ACLAllow || id.token.Accessor == "" {
 		return nil, ErrBadAnswer
 	}
@@ -84,9 +86,11 @@ func decodeIdentity(b []byte) (*identity, error) {
 	return id, nil
 }
 
-// identify asks each server at most once about the token of who. answered is false if no server
-// that belongs to a cluster has responded.
+// identify asks each server at most once about the token of who. A server without a leader may have
+// missed a revocation, so its answer is used only if no other server has a leader. answered is false
+// if no server that belongs to a cluster has responded.
 func (c *Client) identify(ctx context.Context, who policy.Principal, serializable bool) (id *identity, answered bool, err error) {
+	var outdated *identity
 	err = ErrNoServers
 	for _, address := range c.choice.order(c.o.Servers()) {
 		limited, cancel := context.WithTimeout(ctx, quickCallTimeout)
@@ -95,7 +99,13 @@ func (c *Client) identify(ctx context.Context, who policy.Principal, serializabl
 		switch {
 		case failed == nil:
 			c.choice.succeeded(address)
-			id, err = decodeIdentity(body)
+			if id, err = decodeIdentity(body); err == nil && id.leaderless {
+				outdated = cmp.Or(outdated, id)
+				continue
+			}
+			if outdated != nil {
+				c.choice.prefer(address)
+			}
 			return id, true, err
 		case errors.Is(failed, errUnknownCall): // a release without ACLs
 			return &identity{size: cachedBytes}, true, nil
@@ -107,6 +117,9 @@ func (c *Client) identify(ctx context.Context, who policy.Principal, serializabl
 		if !silent || !answered {
 			answered, err = !silent, callerError(ctx, failed)
 		}
+	}
+	if outdated != nil {
+		return outdated, true, nil
 	}
 	return nil, answered, err
 }

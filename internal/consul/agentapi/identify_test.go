@@ -24,6 +24,8 @@ type tokens struct {
 	calls atomic.Int64
 	err   atomic.Pointer[error]
 	last  atomic.Pointer[policy.Principal]
+
+	leaderless bool
 }
 
 func (k *tokens) fail(err error) { k.err.Store(&err) }
@@ -40,7 +42,7 @@ func (k *tokens) Identify(_ context.Context, who policy.Principal, _ bool) (core
 	if who.Secret() != "web" {
 		return core.Caller{}, state.ErrTokenNotFound
 	}
-	return core.Caller{Who: who.WithToken("id"), View: policy.View{Grants: &policy.OneToken{Accessor: "id", Grant: webGrant()}}}, nil
+	return core.Caller{Who: who.WithToken("id"), View: policy.View{Grants: &policy.OneToken{Accessor: "id", Grant: webGrant()}}, Leaderless: k.leaderless}, nil
 }
 
 func (k *tokens) ServeACL(_ context.Context, who policy.Principal, r aclapi.Request) (aclapi.Response, error) {
@@ -102,6 +104,22 @@ func TestResolverCache(t *testing.T) {
 	mustFail(t, "a revoked token", r.write(t, "web", "web"), state.ErrTokenNotFound)
 	if len(r.cached) != 0 || r.bytes != 0 {
 		t.Errorf("%d tokens of %d bytes remain cached", len(r.cached), r.bytes)
+	}
+}
+
+func TestServerWithoutLeaderIsTheLastResort(t *testing.T) {
+	t.Parallel()
+	isolated, current := &tokens{leaderless: true}, &tokens{}
+	first, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open, ACL: policy.ACLDeny, ACLs: isolated})
+	second, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open, ACL: policy.ACLDeny, ACLs: current})
+	o := options()
+	o.Servers = func() []string { return []string{first, second} }
+	c, who := client(t, o), anybody.WithSecret("web", policy.ACLDeny)
+	for _, step := range []struct{ second, want error }{{state.ErrTokenNotFound, state.ErrTokenNotFound}, {core.ErrNoLeader, nil}} {
+		c.choice.prefer(first)
+		current.fail(step.second)
+		_, _, err := c.identify(t.Context(), who, true)
+		mustFail(t, "the other server says "+step.second.Error(), err, step.want)
 	}
 }
 

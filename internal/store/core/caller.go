@@ -18,6 +18,8 @@ import (
 type Caller struct {
 	Who  policy.Principal // if ACLs apply, its token has been resolved
 	View policy.View
+	// Leaderless reports that the member knew no leader, so the permissions may be outdated.
+	Leaderless bool
 }
 
 // Decide calls policy.Decide.
@@ -65,6 +67,8 @@ func (c *Core) Identify(ctx context.Context, who policy.Principal, serializable 
 		c.refused(who, "token", err)
 		return Caller{}, err
 	}
+	known, _ := c.leaderContact(serializable)
+	caller.Leaderless = !known
 	return caller, nil
 }
 
