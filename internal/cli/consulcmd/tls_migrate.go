@@ -15,6 +15,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
@@ -67,7 +68,7 @@ func consulTLSMigrate(args []string, std streams) error {
 	if len(args) > 0 && args[0] == "status" {
 		return showTLS("tls migrate status", args[1:], std)
 	}
-	m := migration{std: std, answers: bufio.NewReader(std.in), move: agenttls.Command{Verb: agenttls.Move}}
+	m := migration{std: std, answers: bufio.NewReader(std.in), move: agenttls.Command{Verb: agenttls.Move}, timeout: 5 * time.Minute}
 	name, usage, stages := "tls migrate", migrateUsage, []string{"require", "prefer", "accept"}
 	if m.move.Back = len(args) > 0 && args[0] == "back"; m.move.Back {
 		args, name, stages = args[1:], "tls migrate back", []string{"off", "accept", "prefer"}
@@ -77,7 +78,10 @@ func consulTLSMigrate(args []string, std streams) error {
 	set, m.client = clientFlags(name)
 	to := set.String("to", stages[0], "the stage to reach: "+strings.Join(stages, ", "))
 	set.BoolVar(&m.move.SkipAbsent, "skip-absent", false, "continue without agents that have failed or left")
-	set.DurationVar(&m.timeout, "timeout", 5*time.Minute, "how long to wait for the agents at each stage")
+	set.Func("timeout", "the `duration` to wait for the agents at each stage (default 5m)", func(text string) (err error) {
+		m.timeout, err = userfile.ParseDuration(text)
+		return err
+	})
 	if !m.move.Back {
 		set.BoolVar(&m.yes, "yes", false, "approve the listed keys without asking")
 	}

@@ -377,3 +377,16 @@ func FuzzAnswer(f *testing.F) {
 		}
 	})
 }
+
+// FuzzStage checks that only the name of a stage is read as that stage.
+func FuzzStage(f *testing.F) {
+	for _, name := range append([]string{"", "Require"}, stageNames...) {
+		f.Add([]byte(name))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var s Stage
+		if s.UnmarshalText(text) == nil && (s > Complete || s.String() != string(text)) {
+			t.Fatalf("%q is read as stage %d", text, s)
+		}
+	})
+}

@@ -31,6 +31,7 @@ const (
 
 var stageNames = []string{"off", "enroll", "accept", "prefer", "require", "complete"}
 
+// String returns the name of s.
 func (s Stage) String() string { return stageNames[min(s, Complete)] }
 
 // MarshalText implements encoding.TextMarshaler.

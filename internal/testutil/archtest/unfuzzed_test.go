@@ -19,6 +19,7 @@ var unfuzzed = map[string]string{
 	"(*internal/cli/consulcmd.consulClient).kvPut":         commandLine,
 	"internal/cli/consulcmd.queryAutopilot":                ownAnswer,
 	"internal/cli/pkicmd.readCertificates":                 "it only passes the file to certs.ParseCertificates, which has a target",
+	"(*internal/cli/consulcmd.migration).confirm":          commandLine,
 	"internal/cli/consulcmd.parseCount":                    commandLine,
 	"internal/cli/consulcmd.parsePeriod":                   commandLine,
 	"internal/cli/consulcmd.parseSwitch":                   commandLine,
