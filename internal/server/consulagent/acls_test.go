@@ -99,9 +99,7 @@ func TestACLs(t *testing.T) {
 	server.start(t)
 	defer func() { server.end(false) }()
 	server.want(t, rootToken, "GET kv/?keys", 200, "[]") // right after the election
-	server.want(t, "", "GET kv/?keys", 404, "")
 	server.want(t, rootToken, "PUT kv/app/a 1", 200, "true")
-	server.want(t, "", "GET kv/?keys", 404, "")
 	server.want(t, "", "PUT acl/bootstrap", 403, "no longer allowed")
 	client := aclAgent(t, "client", server, false)
 	client.c.Consul.DNS = []string{fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))}
@@ -272,9 +270,12 @@ func testRevocation(t *testing.T, server, client *consulRun) {
 func TestServersNeedNoTokens(t *testing.T) {
 	t.Parallel()
 	first := aclAgent(t, "first", nil, true)
+	first.c.Consul.ACL.KeyListPolicy = false
 	first.start(t)
 	defer first.end(false)
+	first.want(t, "", "GET kv/?keys", 404, "") // the status must not reveal whether keys exist
 	first.want(t, rootToken, "PUT kv/a 1", 200, "true")
+	first.want(t, "", "GET kv/?keys", 404, "")
 	for _, name := range []string{"leaves", "fails"} {
 		other := aclAgent(t, name, first, true)
 		other.start(t)
