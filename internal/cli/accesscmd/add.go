@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 )
 
@@ -159,7 +160,11 @@ func (a *adder) describe(w io.Writer) {
 		fmt.Fprintf(w, "wrote %s to %s\n", strings.Join(r.Written, ", "), a.dir)
 	}
 	if r.Serial != "" {
-		fmt.Fprintf(w, "the cluster accepts the certificate %s, which expires on %s\n", r.Serial, r.Expires.UTC().Format(time.DateOnly))
+		verb := "accepts"
+		if r.Kind == policy.AgentRole.String() { // no connection was made; see identifyAgent
+			verb = "has recorded"
+		}
+		fmt.Fprintf(w, "the cluster %s the certificate %s, which expires on %s\n", verb, r.Serial, r.Expires.UTC().Format(time.DateOnly))
 	}
 	printSection(w, "next", a.next)
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -56,10 +57,37 @@ func (a *adder) addSubject() error {
 
 // identify returns the identity that a member gives to the certificate in the directory.
 func (a *adder) identify(endpoints []string) (self admintypes.AccessSelf, err error) {
+	if a.kind() == policy.AgentRole.String() {
+		return a.identifyAgent()
+	}
 	files := certagent.In(a.dir)
 	c := contexts.Context{Endpoints: endpoints, CAFile: files.CA, CertFile: files.Cert, KeyFile: files.Key}
 	err = adminclient.New(cmdutil.ClientOptions(c)).Call(a.cmd.Context(), admintypes.PathAccessSelf, nil, &self)
 	return self, err
+}
+
+// identifyAgent is like identify for an agent certificate, which the client port does not accept.
+// It looks for the certificate among the cluster's valid credentials instead.
+func (a *adder) identifyAgent() (self admintypes.AccessSelf, err error) {
+	leaf, err := a.certificate()
+	if err != nil {
+		return self, err
+	}
+	var list admintypes.AccessList
+	if err := cmdutil.Call(a.cmd.Context(), &a.target, admintypes.PathAccess+"?name="+url.QueryEscape(leaf.Subject.CommonName), nil, &list); err != nil {
+		return self, err
+	}
+	for _, i := range list.Identities {
+		for _, c := range i.Credentials {
+			if strings.HasSuffix(c.ID, "/"+leaf.SerialNumber.Text(16)) && cmdutil.Now().Before(c.Expires) {
+				if self = (admintypes.AccessSelf{Name: i.Name, Kind: i.Kind}); i.Managed {
+					self.Subject = &i.Permissions
+				}
+				return self, nil
+			}
+		}
+	}
+	return self, errors.New("the certificate is revoked, expired or from another cluster")
 }
 
 // kind returns the name of the issuer that the requested roles need.
