@@ -12,6 +12,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"strings"
 )
 
 // Kind describes how a principal was identified. The values are stored in the Raft log and must
@@ -231,9 +232,10 @@ func DecodePrincipal(b []byte) (p Principal, rest []byte, err error) {
 	}
 	p.kind, p.role, p.open, p.viaToken = Kind(b[0]), Role(b[1]), b[2]&1 != 0, b[2]&2 != 0
 	p.acl, b = ACLMode(b[2]>>2), b[3:]
+	var fields [5][]byte // name, issuer, serial number, user and token
 	var ok bool
-	for _, s := range [...]*string{&p.name, &p.issuer, &p.serial, &p.user} {
-		if *s, b, ok = cutString(b); !ok {
+	for i := range 4 {
+		if fields[i], b, ok = cutField(b); !ok {
 			return Principal{}, nil, ErrMalformedPrincipal
 		}
 	}
@@ -241,23 +243,29 @@ func DecodePrincipal(b []byte) (p Principal, rest []byte, err error) {
 	if w <= 0 {
 		return Principal{}, nil, ErrMalformedPrincipal
 	}
-	if p.userRev, b = rev, b[w:]; p.acl == ACLOff {
-		return p, b, nil
+	if p.userRev, b = rev, b[w:]; p.acl != ACLOff {
+		// WithSecret leaves no other source of permissions.
+		restricted := (p.kind == Anonymous || p.kind == Holder) && (p.role == RoleNone || p.role == RoleAgent) && !p.open
+		if fields[4], b, ok = cutField(b); !ok || !restricted {
+			return Principal{}, nil, ErrMalformedPrincipal
+		}
 	}
-	// WithSecret leaves no other source of permissions.
-	restricted := (p.kind == Anonymous || p.kind == Holder) && (p.role == RoleNone || p.role == RoleAgent) && !p.open
-	if p.token, b, ok = cutString(b); !ok || !restricted {
-		return Principal{}, nil, ErrMalformedPrincipal
+	// All strings share one allocation, so a user or token does not make a write more expensive.
+	var joined strings.Builder
+	joined.Grow(len(fields[0]) + len(fields[1]) + len(fields[2]) + len(fields[3]) + len(fields[4]))
+	for i, s := range [...]*string{&p.name, &p.issuer, &p.serial, &p.user, &p.token} {
+		joined.Write(fields[i])
+		*s = joined.String()[joined.Len()-len(fields[i]):]
 	}
 	return p, b, nil
 }
 
-func cutString(b []byte) (s string, rest []byte, ok bool) {
+func cutField(b []byte) (field, rest []byte, ok bool) {
 	n, w := shortUvarint(b)
 	if w <= 0 || n > uint64(len(b)-w) {
-		return "", nil, false
+		return nil, nil, false
 	}
-	return string(b[w : w+int(n)]), b[w+int(n):], true
+	return b[w : w+int(n)], b[w+int(n):], true
 }
 
 // shortUvarint is like binary.Uvarint, but accepts only the shortest form, so that each principal
