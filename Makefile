@@ -7,8 +7,8 @@ CONSUL  := cd test/compat/consul && $(GO) run ./conformance -binary ../../../$(B
 # These targets are named test-NAME. The plain NAME is an alias, defined at the end of this file.
 ALIASES := race conformance conformance-quick conformance-e2e conformance-consul \
 	conformance-consul-quick conformance-k8s conformance-k8s-storage apiserver robustness \
-	robustness-quick e2e guides upgrade s3 alerts consul-servers oracle oracle-etcd revocation \
-	revocation-million cfssl moving-in rotation docker hosts house torture steps lab simulate \
+	robustness-quick e2e guides upgrade s3 alerts consul-servers oracle oracle-etcd oracle-consul \
+	revocation revocation-million cfssl moving-in rotation docker hosts house torture steps lab simulate \
 	simulate-planted scorecard soak kubernetes-load scale growth signing
 
 .PHONY: build run generate docs clean help vet lint test-quick test engine-tools \
@@ -170,13 +170,17 @@ test-tls-migration: ## Move five Consul agents to TLS under load, and inspect th
 	HOLDFAST_CAPTURE=1 $(GO) test -count=1 -v -timeout 10m -run 'TestMigrateUnderLoad$$' ./internal/cli/consulcmd
 
 # Sends CASES requests (default 100000) of every kind from every kind of caller, generated from
-# SEED.
+# SEED. WORLDS selects server configurations; see docs/development/oracle.md.
 test-oracle: build ## Check authorization against a model
-	cd test && $(GO) run ./oracle -binary ../$(BIN) -cases $${CASES:-100000} -seed $${SEED:-1}
+	cd test && $(GO) run ./oracle -binary ../$(BIN) -cases $${CASES:-100000} -seed $${SEED:-1} -world "$$WORLDS"
 
 # Builds etcd from its Go module.
 test-oracle-etcd: ## Check etcd against the same authorization model
-	cd test && $(GO) run ./oracle -against etcd -cases $${CASES:-100000} -seed $${SEED:-1}
+	cd test && $(GO) run ./oracle -against etcd -cases $${CASES:-100000} -seed $${SEED:-1} -world "$$WORLDS"
+
+# Requires Consul 1.7.3 on the PATH, or its path in CONSUL_BIN.
+test-oracle-consul: ## Check Consul against the same model of ACLs
+	cd test && $(GO) run ./oracle -against consul -consul "$${CONSUL_BIN:-consul}" -cases $${CASES:-100000} -seed $${SEED:-1} -world "$$WORLDS"
 
 ##@ Certificate and key tests
 

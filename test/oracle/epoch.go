@@ -22,6 +22,8 @@ type finding struct {
 	what  string
 	cases []Case
 	after int // cases of this lane until it was seen
+
+	aclCases []aclCase // instead of cases, in a world of Consul's API
 }
 
 // String prints a finding so that it can be played again.
@@ -32,6 +34,12 @@ func (f finding) String() string {
 		fmt.Fprintf(&b, "    # %s\n", c)
 	}
 	line, err := json.Marshal(f.cases)
+	if f.aclCases != nil {
+		for _, c := range f.aclCases {
+			fmt.Fprintf(&b, "    # %s\n", encode(c))
+		}
+		line, err = json.Marshal(f.aclCases)
+	}
 	if err != nil {
 		line = []byte(err.Error())
 	}
@@ -48,6 +56,7 @@ type runner struct {
 	shrink  time.Duration
 	tally   map[string]int
 	played  int
+	took    time.Duration
 	audits  int
 	server  *server
 	skip    map[string]bool // kinds of differences that were seen
@@ -56,7 +65,7 @@ type runner struct {
 }
 
 func (r *runner) gen(epoch int) *gen {
-	g := &gen{Rand: rand.New(rand.NewPCG(r.seed, uint64(epoch)*1000+uint64(len(r.world.name)))), certs: r.world.certs, queues: !r.world.etcd}
+	g := &gen{Rand: rand.New(rand.NewPCG(r.seed, uint64(epoch)*1000+uint64(len(r.world.name)))), certs: r.world.certs, queues: !r.world.etcd, subjects: r.world.withSubjects}
 	return g
 }
 
@@ -142,6 +151,9 @@ func (l *lane) clear() error {
 			return err
 		}
 	}
+	if err := l.removeSubjects(); err != nil {
+		return err
+	}
 	return l.know()
 }
 
@@ -171,7 +183,7 @@ func (r *runner) run() error {
 		}
 		if kind := kindOf(cases, difference); !r.skip[kind] {
 			r.skip[kind] = true
-			f := finding{r.world.name, difference, cases, r.played}
+			f := finding{world: r.world.name, what: difference, cases: cases, after: r.played}
 			r.reports = append(r.reports, r.shorter(f))
 		}
 		if l, err = r.fresh(); err != nil {

@@ -20,10 +20,11 @@ var (
 // gen draws cases. Values are counted, so that two writes are told apart.
 type gen struct {
 	*rand.Rand
-	certs  []string
-	queues bool
-	values int
-	aims   []grant // of the roles that there are
+	certs    []string
+	queues   bool
+	subjects bool
+	values   int
+	aims     []grant // of the roles that there are
 }
 
 func pick[T any](g *gen, from []T) T { return from[g.IntN(len(from))] }
@@ -197,6 +198,7 @@ func (g *gen) who(c Case) Case {
 	c.Cert = pick(g, g.certs)
 	c.Gateway = g.in(6)
 	switch n := g.IntN(100); {
+	case g.subjects && !g.in(4): // a caller with a token does not act as a subject
 	case n < 66:
 		c.Token = pick(g, someUsers)
 	case n < 71:
@@ -213,7 +215,13 @@ func (g *gen) next(l *lane) Case {
 	for _, role := range sortedNames(l.roles) {
 		g.aims = append(g.aims, l.roles[role]...)
 	}
-	if !l.on && g.in(12) {
+	for _, name := range sortedNames(l.people.subjects) {
+		g.aims = append(g.aims, l.people.subjects[name]...)
+	}
+	if g.subjects && g.in(30) {
+		return g.subjectRule()
+	}
+	if !l.on && g.in(12) && (!g.subjects || g.in(20)) {
 		c := l.master()
 		c.Method, c.Req = "auth.enable", &etcdserverpb.AuthEnableRequest{}
 		return c
@@ -430,7 +438,10 @@ func (g *gen) opening(master string) []Case {
 		}
 		add("put", p)
 	}
-	if !g.in(8) {
+	if g.subjects {
+		out = append(out, g.subjectRule(), g.subjectRule(), g.subjectRule(), g.subjectRule())
+	}
+	if !g.in(8) && (!g.subjects || g.in(2)) {
 		add("auth.enable", &etcdserverpb.AuthEnableRequest{})
 	}
 	return out

@@ -79,6 +79,9 @@ func (l *lane) liveToken(name string) (*token, error) {
 
 // play does one case and returns what differs.
 func (l *lane) play(c Case) string {
+	if strings.HasPrefix(c.Method, "subject.") {
+		return l.playSubject(c.Method, c.Req.(*etcdserverpb.AuthRoleGrantPermissionRequest))
+	}
 	who, text, err := l.resolveCaller(c)
 	if err != nil {
 		return err.Error()

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"net/http"
@@ -15,19 +16,20 @@ import (
 )
 
 type options struct {
-	binary, against, etcd, worlds, replay string
-	seed                                  uint64
-	cases                                 int
-	stop                                  bool
-	shrink                                time.Duration
+	binary, against, etcd, consul, worlds, replay string
+	seed                                          uint64
+	cases                                         int
+	stop                                          bool
+	shrink                                        time.Duration
 }
 
 func main() {
 	var o options
-	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (required unless -against etcd)")
-	flag.StringVar(&o.against, "against", "holdfast", "holdfast, or etcd: the same cases and the same model against the real one")
+	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (required with -against holdfast)")
+	flag.StringVar(&o.against, "against", "holdfast", "the program to check against the model: holdfast, etcd or consul")
 	flag.StringVar(&o.etcd, "etcd", "", "the etcd binary, for -against etcd (default: built from its Go module)")
-	flag.StringVar(&o.worlds, "world", "", "only these, comma-separated: plain, names, jwt, secured, house")
+	flag.StringVar(&o.consul, "consul", "consul", "the binary of Consul 1.7.3, for -against consul")
+	flag.StringVar(&o.worlds, "world", "", "only these, comma-separated: plain, names, jwt, secured, house, acl-deny, acl-deny-list, acl-allow, acl-allow-list, subjects, subjects-consul")
 	flag.StringVar(&o.replay, "replay", "", "a JSON list of cases, as a difference prints them; needs one -world")
 	flag.Uint64Var(&o.seed, "seed", 1, "the same seed makes the same cases")
 	flag.IntVar(&o.cases, "cases", 100_000, "cases in all worlds together")
@@ -40,69 +42,99 @@ func main() {
 	}
 }
 
-func run(o options) error {
-	binary := o.binary
-	if o.against == "etcd" {
-		binary = o.etcd
-	}
-	if binary == "" && o.against == "etcd" {
-		dir, err := os.MkdirTemp("", "holdfast-oracle-etcd-")
+// program returns the path of the binary to check. It may build the binary in dir.
+func (o options) program(dir string) (string, error) {
+	switch {
+	case o.against == "consul":
+		path, err := exec.LookPath(o.consul)
 		if err != nil {
-			return err
+			return "", fmt.Errorf("-consul must name the binary of Consul 1.7.3: %w", err)
 		}
-		defer os.RemoveAll(dir)
-		binary = filepath.Join(dir, "etcd")
+		return filepath.Abs(path)
+	case o.against == "etcd" && o.etcd != "":
+		return filepath.Abs(o.etcd)
+	case o.against == "etcd":
+		binary := filepath.Join(dir, "etcd")
 		if out, err := exec.Command("go", "-C", "compat/etcd", "build", "-o", binary, "go.etcd.io/etcd/server/v3").CombinedOutput(); err != nil {
-			return fmt.Errorf("building etcd (from the directory test): %w\n%s", err, out)
+			return "", fmt.Errorf("building etcd (from the directory test): %w\n%s", err, out)
 		}
+		return binary, nil
+	case o.against != "holdfast":
+		return "", errors.New("-against must be holdfast, etcd or consul")
+	case o.binary == "":
+		return "", errors.New("-binary is required")
 	}
-	if binary == "" {
-		return fmt.Errorf("-binary is required")
+	return filepath.Abs(o.binary)
+}
+
+func newRunner(w world, binary string, o options) *runner {
+	return &runner{world: w, binary: binary, seed: o.seed, shrink: o.shrink, tally: map[string]int{}, skip: map[string]bool{}}
+}
+
+func run(o options) error {
+	dir, err := os.MkdirTemp("", "holdfast-oracle-build-")
+	if err != nil {
+		return err
 	}
-	binary, err := filepath.Abs(binary)
+	defer os.RemoveAll(dir)
+	binary, err := o.program(dir)
 	if err != nil {
 		return err
 	}
 	var chosen []*runner
+	var withACLs []*aclRunner
+	play := map[*runner]func() error{}
+	choose := func(r *runner, run func() error) bool {
+		if o.worlds != "" && !slices.Contains(strings.Split(o.worlds, ","), r.world.name) {
+			return false
+		}
+		chosen, play[r] = append(chosen, r), run
+		return true
+	}
 	for _, w := range worlds(o.against == "etcd") {
-		if o.worlds == "" || slices.Contains(strings.Split(o.worlds, ","), w.name) {
-			chosen = append(chosen, &runner{world: w, binary: binary, seed: o.seed, shrink: o.shrink, tally: map[string]int{}, skip: map[string]bool{}})
+		if r := newRunner(w, binary, o); o.against != "consul" {
+			choose(r, r.run)
 		}
 	}
-	var house *houseRunner
-	if o.against != "etcd" && (o.worlds == "" || strings.Contains(o.worlds, "house")) {
-		w := world{name: "house", flavour: flavour{secured: true}}
-		house = &houseRunner{runner: &runner{world: w, binary: binary, seed: o.seed, tally: map[string]int{}, skip: map[string]bool{}}, clients: map[string]*http.Client{}}
+	if o.against == "holdfast" {
+		house := &houseRunner{runner: newRunner(world{name: "house", flavour: flavour{secured: true}}, binary, o), clients: map[string]*http.Client{}}
+		choose(house.runner, house.run)
 	}
-	if o.replay != "" {
+	for _, r := range aclWorlds(binary, o) {
+		if o.against != "etcd" && choose(r.runner, func() error { return r.session(r.run) }) {
+			withACLs = append(withACLs, r)
+		}
+	}
+	switch {
+	case len(chosen) == 0:
+		return fmt.Errorf("-world names no world of %s", o.against)
+	case o.replay != "" && len(chosen) == 1 && len(withACLs) == 1:
+		return withACLs[0].again(o.replay)
+	case o.replay != "":
 		return again(chosen, o.replay)
 	}
 	begun := time.Now()
 	var wait sync.WaitGroup
-	play := map[*runner]func() error{}
-	for _, r := range chosen {
-		play[r] = r.run
-	}
-	if house != nil {
-		chosen = append(chosen, house.runner)
-		play[house.runner] = house.run
-	}
 	errs := make([]error, len(chosen))
 	for i, r := range chosen {
-		r.cases, r.most = o.cases/len(chosen), 8
+		r.cases, r.most = (o.cases+i)/len(chosen), 8
 		if o.stop {
 			r.most = 1
 		}
-		wait.Go(func() { errs[i] = play[r]() })
+		wait.Go(func() {
+			errs[i] = play[r]()
+			r.took = time.Since(begun)
+		})
 	}
 	wait.Wait()
-	return report(o, chosen, errs, time.Since(begun))
+	missed := reportVariants(withACLs)
+	return errors.Join(report(o, chosen, errs, time.Since(begun)), missed)
 }
 
 func report(o options, chosen []*runner, errs []error, took time.Duration) error {
 	differences, total := 0, 0
 	for i, r := range chosen {
-		fmt.Printf("%-8s %7d cases, %7d looks at all that there is", r.world.name, r.played, r.audits)
+		fmt.Printf("%-15s %7d cases in %s, %d looks at all that there is", r.world.name, r.played, r.took.Round(time.Second), r.audits)
 		for _, k := range sortedNames(r.tally) {
 			fmt.Printf(", %d %s", r.tally[k], k)
 		}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestShort plays a few thousand cases in all worlds against the binary that HOLDFAST_BIN names, or one built here. `make
+// TestShort plays a few thousand cases against the binary that HOLDFAST_BIN names, or one built here. `make
 // oracle` plays a hundred thousand.
 func TestShort(t *testing.T) {
 	binary := os.Getenv("HOLDFAST_BIN")
@@ -25,9 +25,14 @@ func TestShort(t *testing.T) {
 			t.Fatalf("building holdfast: %v\n%s", err, out)
 		}
 	}
-	if err := run(options{binary: binary, against: "holdfast", seed: 11, cases: 4000, shrink: 20 * time.Second}); err != nil {
-		t.Fatal(err)
+	o := options{binary: binary, against: "holdfast", seed: 11, shrink: 20 * time.Second}
+	for worlds, cases := range map[string]int{"plain,names,jwt,secured,house": 4000, "acl-deny,acl-allow-list,subjects,subjects-consul": 2000} {
+		o.worlds, o.cases = worlds, cases
+		if err := run(o); err != nil {
+			t.Errorf("%s: %v", worlds, err)
+		}
 	}
+	t.Run("planted", func(t *testing.T) { testPlantedEffects(t, binary) })
 }
 
 // TestKeysOf holds the naive reading of etcd's ranges beside examples.

@@ -57,12 +57,13 @@ type people struct {
 	users    map[string]*user
 	roles    map[string][]grant
 	tokens   map[string][]*token // of each user, oldest first
+	subjects map[string][]grant  // of holdfast server
 	lives    int
 	unsure   bool // the verdict is not one that the rules have
 }
 
 func newPeople(f flavour, revision uint64) *people {
-	return &people{flavour: f, revision: revision, users: map[string]*user{}, roles: map[string][]grant{}, tokens: map[string][]*token{}}
+	return &people{flavour: f, revision: revision, users: map[string]*user{}, roles: map[string][]grant{}, tokens: map[string][]*token{}, subjects: map[string][]grant{}}
 }
 
 // caller is the identity of a caller, from the connection and the metadata.
@@ -126,8 +127,20 @@ func (p *people) checkToken(c caller) string {
 	return refusal
 }
 
-// may decides whether a caller has the right to all keys of a request. Each needs a grant. A range without keys is refused.
+// may decides whether a caller has the right to all keys of a request, either as a user or as a subject.
 func (p *people) may(c caller, write bool, key, end string) string {
+	refusal := p.userMay(c, write, key, end)
+	switch grants := p.subject(c); {
+	case refusal == granted || grants == nil:
+		return refusal
+	case covered(grants, write, key, end):
+		return granted
+	}
+	return denied
+}
+
+// userMay is may without subjects. Each key needs a grant. A range without keys is refused.
+func (p *people) userMay(c caller, write bool, key, end string) string {
 	if r := p.checkToken(c); r != granted || p.admin(c) {
 		return r
 	}
@@ -179,8 +192,20 @@ const (
 	forAll               // everybody who may connect
 )
 
-// control decides about what is not about keys.
+// control decides about what is not about keys. A subject may do what every user may.
 func (p *people) control(c caller, need class) string {
+	refusal := p.userControl(c, need)
+	switch {
+	case refusal == granted || p.subject(c) == nil:
+		return refusal
+	case need == forUser:
+		return granted
+	}
+	return denied
+}
+
+// userControl is control without subjects.
+func (p *people) userControl(c caller, need class) string {
 	if r := p.checkToken(c); r != granted || p.admin(c) {
 		return r
 	}

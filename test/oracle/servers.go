@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"math/big"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -28,6 +29,8 @@ type world struct {
 	name  string
 	certs []string // that may connect; "" is none
 	plain bool
+	// withSubjects is set if the cases create subjects for the certificates.
+	withSubjects bool
 	flavour
 	anyCert string         // one that may log in
 	wrong   map[string]int // wrong passwords in a row, of each name: several are slowed down
@@ -51,6 +54,7 @@ func worlds(etcd bool) []world {
 		{name: "jwt", certs: []string{""}, plain: true, flavour: flavour{jwt: true}},
 		{name: "secured", certs: []string{"admin", "alice", "bob", "root", "ghost", "kms"}, anyCert: "ghost", flavour: flavour{secured: true, names: true}},
 	}
+	ws = append(ws, world{name: "subjects", certs: []string{"admin", "alice", "bob", "ghost"}, anyCert: "admin", withSubjects: true, flavour: flavour{secured: true, names: true}})
 	if etcd {
 		ws = ws[:3]
 		for i := range ws {
@@ -77,6 +81,9 @@ type server struct {
 	ca      *authority
 	pool    *x509.CertPool
 	pairs   map[string]tls.Certificate
+
+	admin    *http.Client // see administer
+	reissued int          // the number of certificates that were issued again
 }
 
 type lockedBuffer struct {

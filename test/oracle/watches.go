@@ -59,8 +59,11 @@ func (m *model) mayWatch(c caller, r *etcdserverpb.WatchCreateRequest) (*openWat
 	w := &openWatch{caller: c, request: proto.Clone(r).(*etcdserverpb.WatchCreateRequest)}
 	w.request.Key = []byte(key)
 	if m.on && !m.admin(c) {
-		_, name, revision, _ := m.actor(c)
-		w.name, w.revision, w.life = name, int64(revision), m.users[name].life
+		if u, name, revision, _ := m.actor(c); u != nil {
+			w.name, w.revision, w.life = name, int64(revision), u.life
+		}
+	} else {
+		w.token = nil // it was ignored
 	}
 	if start := r.StartRevision; start > 0 {
 		for _, ch := range m.changes {
@@ -86,6 +89,8 @@ func (m *model) stillMay(w *openWatch) bool {
 	key, end := string(w.request.Key), string(w.request.RangeEnd)
 	switch {
 	case m.fl().etcd || m.admin(w.caller):
+		return true
+	case w.token == nil && covered(m.subject(w.caller), false, key, end):
 		return true
 	case !m.on:
 		return m.whenOff() == granted

@@ -1,0 +1,220 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// This file adds the subjects of `holdfast server` to both models. The world subjects uses etcd's
+// API, and the world subjects-consul uses Consul's API.
+
+// administer sends a request to the client port with the admin certificate.
+func (s *server) administer(path string, body object) error {
+	if s.admin == nil {
+		s.admin = &http.Client{Transport: &http.Transport{TLSClientConfig: s.tls("admin")}, Timeout: patience}
+	}
+	req, err := http.NewRequest("POST", s.url("https", clientPort.index)+path, strings.NewReader(encode(body)))
+	if err != nil {
+		return err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	got, err := exchange(s.admin, req)
+	if err == nil && got.status != http.StatusOK {
+		err = fmt.Errorf("%s: %d %s", path, got.status, got.raw)
+	}
+	return err
+}
+
+// setSubject creates a subject or replaces its rules.
+func (s *server) setSubject(name string, exists bool, rules []rule) error {
+	var list []object
+	for _, r := range rules {
+		list = append(list, object{"space": r.Kind, "name": r.Label, "prefix": r.Prefix, "access": r.Access})
+	}
+	return s.administer("/holdfast/v1/access/add", object{"name": name, "rules": list, "adopt": true, "update": exists})
+}
+
+var subjectNames = []string{"alice", "bob", "ghost"} // no etcd user is ever named ghost
+
+// subjectRule draws a case that gives a subject one more rule, or only that rule.
+func (g *gen) subjectRule() Case {
+	p := &authpb.Permission{Key: []byte(pick(g, someKeys[1:len(someKeys)-1])), PermType: pick(g, []authpb.Permission_Type{authpb.Permission_READ, authpb.Permission_READWRITE, authpb.Permission_READWRITE})}
+	if !g.in(3) {
+		prefix := pick(g, [][2]string{{"a", "b"}, {"a/", "a0"}, {"b", "c"}, {"c", "d"}, {"a/q/", "a/q0"}})
+		p.Key, p.RangeEnd = []byte(prefix[0]), []byte(prefix[1])
+	}
+	method := pick(g, []string{"subject.add", "subject.add", "subject.set"})
+	return Case{Cert: "admin", Method: method, Req: &etcdserverpb.AuthRoleGrantPermissionRequest{Name: pick(g, subjectNames), Perm: p}}
+}
+
+// subject returns the grants of the subject that a caller's certificate identifies, or nil. A caller
+// that has logged in acts only as that user.
+func (p *people) subject(c caller) []grant {
+	if c.role != "client" || p.on && c.token != nil {
+		return nil
+	}
+	return p.subjects[c.cert]
+}
+
+// covered reports whether grants permit all keys of a range.
+func covered(grants []grant, write bool, key, end string) bool {
+	keys := keysOf(key, end)
+	return len(keys) > 0 && !slices.ContainsFunc(keys, func(k string) bool {
+		return !slices.ContainsFunc(grants, func(g grant) bool { return within(k, g.key, g.end) && (g.write || !write) })
+	})
+}
+
+// playSubject changes the rules of a subject, and checks that the open watches follow.
+func (l *lane) playSubject(method string, r *etcdserverpb.AuthRoleGrantPermissionRequest) string {
+	previous := l.people.subjects[r.Name]
+	grants := []grant{{string(r.Perm.Key), string(r.Perm.RangeEnd), true, r.Perm.PermType == authpb.Permission_READWRITE}}
+	if method == "subject.add" {
+		grants = append(grants, previous...)
+	}
+	var rules []rule
+	for _, g := range grants {
+		rules = append(rules, rule{"etcd", g.key, g.end != "", map[bool]string{false: "read", true: "write"}[g.write]})
+	}
+	if err := l.server.setSubject(r.Name, previous != nil, rules); err != nil {
+		return err.Error()
+	}
+	l.people.subjects[r.Name] = grants
+	l.tally["allowed"]++
+	l.follow(len(l.changes))
+	return l.sync()
+}
+
+// removeSubjects removes all subjects, checks that their certificates are rejected, and issues new
+// certificates for the next epoch.
+func (l *lane) removeSubjects() error {
+	for _, name := range sortedNames(l.people.subjects) {
+		if err := l.server.administer("/holdfast/v1/access/remove", object{"name": name, "kind": "client"}); err != nil {
+			return err
+		}
+		if in, _ := handshake(l.server.address, l.server.tls(name)); in {
+			return fmt.Errorf("the certificate of the removed subject %s is still accepted", name)
+		}
+		l.tally["turned away"]++
+		l.wire.forget(name)
+		l.server.reissued++
+		file := fmt.Sprint(name, "-", l.server.reissued)
+		if err := l.server.certifyAs("client", name, file); err != nil {
+			return err
+		}
+		l.server.pairs[name] = l.server.pairs[file]
+	}
+	return nil
+}
+
+// forget closes the connections of a certificate.
+func (e *endpoint) forget(cert string) {
+	if c := e.conns[cert]; c != nil {
+		c.Close()
+	}
+	if w := e.webs[cert]; w != nil {
+		w.CloseIdleConnections()
+	}
+	delete(e.conns, cert)
+	delete(e.webs, cert)
+}
+
+// In the world subjects-consul, the model treats the subjects t1 to t4 as tokens with the same
+// rules. The certificate of the outsider has no subject. The outsider and t1 are also etcd users with
+// the role root, which must not affect Consul's API.
+const outsider = "outsider"
+
+// noRules stands for an empty list of rules, which a subject cannot have.
+var noRules = []rule{{"event", "unused", false, "read"}}
+
+func (r *aclRunner) startSubjects() error {
+	r.cluster = &aclCluster{agents: map[string]*server{}, certified: map[string]*http.Client{}}
+	w := world{name: r.world.name, certs: slices.Concat([]string{"admin", outsider}, aclNames["token"]), flavour: flavour{secured: true}}
+	s, err := start(w, r.binary, "--name", serverNode)
+	if err != nil {
+		return err
+	}
+	r.cluster.agents[serverNode] = s
+	for _, name := range w.certs {
+		r.cluster.certified[name] = &http.Client{Transport: &http.Transport{TLSClientConfig: s.tls(name)}, Timeout: patience}
+	}
+	r.cluster.certified[manager] = r.cluster.certified["admin"]
+	err = s.administer("/v3/auth/role/add", object{"name": "root"})
+	for _, name := range []string{"root", outsider, "t1"} {
+		if err == nil {
+			err = s.administer("/v3/auth/user/add", object{"name": name, "options": object{"no_password": true}})
+		}
+		if err == nil {
+			err = s.administer("/v3/auth/user/grant", object{"user": name, "role": "root"})
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return r.resetSubjects(false)
+}
+
+func (r *aclRunner) resetSubjects(exist bool) error {
+	for _, name := range aclNames["token"] {
+		if err := r.cluster.agents[serverNode].setSubject(name, exist, noRules); err != nil {
+			return err
+		}
+		r.acls.objects["token"][name] = &aclObject{secret: "subject " + name, holding: holding{Rules: noRules}}
+	}
+	return r.cluster.agents[serverNode].administer("/v3/auth/disable", object{})
+}
+
+// playAdministration plays a case of the world subjects-consul that is not sent to Consul's API.
+func (r *aclRunner) playAdministration(c *aclCase) error {
+	r.tally["allowed"]++
+	s := r.cluster.agents[serverNode]
+	if c.Do == "auth" {
+		return s.administer("/v3/auth/"+c.Name, object{})
+	}
+	r.acls.objects["token"][c.Name].Rules = c.Rules
+	return s.setSubject(c.Name, true, c.Rules)
+}
+
+func (g *gen) subjectRules(name string) aclCase {
+	return aclCase{Do: "subject", Name: name, holding: holding{Rules: g.rules([]string{"key", "key", "service", "service", "node", "session"})}}
+}
+
+func (g *gen) subjectOpening() (cases []aclCase) {
+	for _, name := range aclNames["token"] {
+		cases = append(cases, g.subjectRules(name))
+	}
+	return append(cases, g.dataOpening()...)
+}
+
+// subjectNext draws a case of the world subjects-consul.
+func (g *gen) subjectNext() (c aclCase) {
+	switch n := g.IntN(100); {
+	case n < 3:
+		return g.subjectRules(pick(g, aclNames["token"]))
+	case n < 4:
+		return aclCase{Do: "auth", Name: pick(g, []string{"enable", "disable"})}
+	case n < 5:
+		c = aclCase{Do: pick(g, []string{"snapshot.save", "snapshot.restore"})}
+	case n < 60:
+		c = g.dataCase()
+	case n < 80:
+		c = g.catalogRead()
+	default:
+		for c = g.agentCase(); c.Do == "members" || c.Do == "join"; { // the member does not gossip
+			c = g.agentCase()
+		}
+	}
+	switch r := routes[c.Do]; {
+	case r.method != "GET" && !r.fatal && g.in(6):
+		c.As = manager
+	case g.in(12):
+		c.As = outsider
+	default:
+		c.As = pick(g, aclNames["token"])
+	}
+	return c
+}
