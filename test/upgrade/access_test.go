@@ -111,8 +111,9 @@ func TestACLsNeedUpgrade(t *testing.T) {
 		old.awaitStatus(t, http.StatusOK, http.MethodPut, "/v1/kv/mixed", "")
 		for _, token := range []string{"", managementToken} {
 			for _, request := range []string{"GET /v1/kv/secret", "GET /v1/kv/secret?stale", "PUT /v1/kv/forbidden", "GET /v1/snapshot", "PUT /v1/acl/bootstrap"} {
+				// Terraform forgets its objects if an outage is reported as "ACL not found".
 				method, path, _ := strings.Cut(request, " ")
-				if status, body := m.withToken(method, path, token); status < http.StatusBadRequest || status == http.StatusNotFound {
+				if status, body := m.withToken(method, path, token); status < http.StatusBadRequest || status == http.StatusNotFound || strings.Contains(body, "ACL not found") {
 					t.Errorf("%s with the token %q in a mixed cluster: want a refusal, got %d %s", request, token, status, body)
 				}
 			}
