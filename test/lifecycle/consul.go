@@ -19,7 +19,7 @@ var consulMode = &mode{
 	name: "consul", steps: consulSteps, prelude: habitsPrelude + "TOKEN=" + managementToken + "\n" + consulPrelude,
 	mishaps:    append(slices.Clone(habitMishaps), listed(mishap{name: replacementsFirst}, 3), listed(mishap{name: formerServersMeet}, 3)),
 	starts:     []situation{{members: 3}, {members: 3, released: true}},
-	roundSeeds: 70, planLength: 10, spared: endsLegacy,
+	roundSeeds: 84, lateSeeds: 14, planLength: 10, spared: endsLegacy,
 	begin: (*world).beginConsul, check: (*world).checkConsul, halfway: (*world).checkKept,
 }
 
@@ -28,7 +28,7 @@ const recoveryMishaps = startMishaps + "lost-returns replacements-first"
 var consulSteps = []*step{
 	{name: "snapshot", run: (*world).consulSnapshot, opens: 0.3, effect: func(s *situation) { s.backup = true }, mishaps: commandMishaps},
 	{name: "restore", run: (*world).restoreConsul, possible: func(s situation) bool { return s.backup }, mishaps: commandMishaps},
-	{name: "rebuild", run: (*world).rebuild, possible: modern, effect: func(s *situation) { s.members = 3 }, mishaps: startMishaps + someHosts},
+	{name: "rebuild", run: (*world).rebuild, possible: modern, effect: func(s *situation) { s.members, s.tls = 3, false }, mishaps: startMishaps + someHosts},
 	{name: "replace-dead", run: (*world).replaceDead, possible: modern, mishaps: startMishaps + "done-twice lost-returns"},
 	{name: "replace-same-name", run: (*world).replaceSameName, possible: modern, mishaps: startMishaps + "done-twice"},
 	{name: "replace-same-address", run: (*world).replaceSameAddress, possible: modern, mishaps: startMishaps + "done-twice"},
@@ -56,6 +56,11 @@ var consulSteps = []*step{
 	},
 	{name: "create-token", run: (*world).createToken, possible: guarded, mishaps: commandMishaps},
 	{name: "delete-token", run: (*world).deleteToken, possible: guarded, mishaps: commandMishaps},
+	{
+		name: "tls-migrate", run: (*world).migrateTLS, mishaps: commandMishaps, late: true,
+		possible: func(s situation) bool { return modern(s) && !s.tls },
+		effect:   func(s *situation) { s.tls = true },
+	},
 }
 
 // agent is the configuration of a Consul server.
@@ -64,6 +69,8 @@ type agent struct {
 	http, gossip, rpc int
 	key               string // the file with the gossip key that its configuration names
 	expects           bool   // it has bootstrap_expect
+	enrolls           bool   // it has auto_encrypt.tls
+	unapproved        bool   // the operator has yet to approve its key
 }
 
 func (a *agent) address() string { return fmt.Sprintf("%s:%d", a.ip, a.rpc) }
@@ -75,6 +82,7 @@ func (w *world) newServer(binary string) *host {
 	h := &host{name: name, dir: filepath.Join(w.dir, name), url: fmt.Sprintf("http://127.0.0.1:%d", a.http), data: name + "/data", agent: a}
 	w.must("consul_host %s %d", h, a.http)
 	w.must("cp key %s", a.key)
+	w.prepareEnrollment(h)
 	w.equip(binary, h)
 	w.hosts = append(w.hosts, h)
 	return h
@@ -89,6 +97,9 @@ func (w *world) agentArguments(h *host) string {
 	line += ` -dns-port=-1 -serf-wan-port=-1 -retry-interval 1s -hcl 'disable_update_check=true autopilot{server_stabilization_time="1s"}'`
 	if a.expects {
 		line += " -bootstrap-expect 3"
+	}
+	if a.enrolls {
+		line += tlsArguments(h)
 	}
 	if w.acls {
 		line += aclArguments
@@ -154,6 +165,7 @@ func (w *world) checkConsul() {
 		w.awaitGossip(h, true, w.members...)
 	}
 	w.checkTokens()
+	w.checkTLS()
 }
 
 // raftConfiguration is the answer to /v1/operator/raft/configuration.
@@ -164,8 +176,10 @@ type raftConfiguration struct {
 	}
 }
 
-// checkPeers waits until every member knows exactly the model's members, all as voters.
+// checkPeers waits until every member knows exactly the model's members, all as voters. If the
+// cluster requires TLS, it also does what the operator has to do for new servers.
 func (w *world) checkPeers() {
+	w.approveServers()
 	var addresses, servers []string
 	for _, h := range w.members {
 		addresses, servers = append(addresses, h.agent.address()), append(servers, h.agent.node+" "+h.agent.address()+" true")
@@ -193,6 +207,7 @@ func (w *world) checkPeers() {
 		}
 		return same(have, servers)
 	})
+	w.exportRoots()
 }
 
 const gossipAlive = 1

@@ -6,5 +6,7 @@ offer() { [ "$(v1 "$1" "kv/$2" -m 1 -X PUT -d yes)" = true ]; } # HOST KEY
 has() { [ "$(v1 "$1" "kv/$2?raw&consistent")" = yes ]; }
 node_id() { v1 "$1" agent/self | grep -oE '"NodeID": ?"[^"]+"' | head -1 | cut -d'"' -f4 | grep .; }
 term() { cli "$1" info | awk '$1 == "term" { print $3 }' | grep .; }
+logged_key() { sed -En "s/.*key for TLS between agents.*fingerprint=([^ ]+).*/\1/p" "$W/$1/log" | tail -1; }
+plaintext_rpc() { curl -s -m 10 --http2-prior-knowledge -X POST "http://$1/agent/1/servers" -o /dev/null || return 1; } # ADDRESS
 leads() { cli "$1" info | grep -q 'leader = true'; }
 

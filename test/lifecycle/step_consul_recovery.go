@@ -25,6 +25,7 @@ func (w *world) rebuild() {
 	s := w.saveSnapshot("cli", "snapshot save")
 	w.crash(w.members...)
 	w.pauseWrites()
+	w.tls = false // a new cluster bootstraps in plaintext
 	w.bootstrapServers(todayBinaryName)
 	w.rebuilt = w.step
 	w.restoreInto(s)

@@ -51,6 +51,7 @@ func (w *world) wipeServer() {
 	h := w.spare()
 	w.halt(h)
 	w.destroy("rm -rf %s", h.data)
+	w.prepareEnrollment(h)
 	w.enter(w.withCurrentKey(h))
 }
 

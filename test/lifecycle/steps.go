@@ -11,6 +11,7 @@ type situation struct {
 	etcd     bool // it runs the real etcd
 	imported bool // its data directories contain etcd's plain-text files
 	acls     bool // its Consul servers have ACLs enabled
+	tls      bool // its Consul servers have migrated to TLS
 }
 
 // legacy reports whether the binary under test has yet to be installed.

@@ -54,6 +54,7 @@ type world struct {
 	imported bool // as in situation
 	expects  bool // new Consul servers get bootstrap_expect
 	acls     bool // as in situation
+	tls      bool // as in situation
 	rebuilt  int  // the last step that replaced the Consul cluster by a new cluster
 }
 
@@ -123,7 +124,7 @@ func (w *world) situation() situation {
 	return situation{
 		members: len(w.members), standbys: len(w.standbys), former: len(w.former.members),
 		schedule: w.backups.scheduled, backup: w.backups.manual != nil || w.snapshot != nil,
-		released: w.released(), etcd: w.admin().etcd, imported: w.imported, acls: w.acls,
+		released: w.released(), etcd: w.admin().etcd, imported: w.imported, acls: w.acls, tls: w.tls,
 	}
 }
 
