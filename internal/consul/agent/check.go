@@ -21,6 +21,7 @@ type check struct {
 	criticalSince time.Time   // start of the current run of critical results since registration or startup; zero if none
 	deferUntil    time.Time   // deadline for syncing a deferred output change; zero if none
 	expires       time.Time   // expiry time of a TTL check
+	updater       string      // ACL token of the last TTL update; not persisted
 	synced        bool
 	rev           uint64 // incremented on every change to c, so that a write can detect that it is stale
 
@@ -187,6 +188,7 @@ func (a *Agent) UpdateTTL(ctx context.Context, by Requester, id, status, output 
 		a.mu.Unlock()
 		return &Error{Kind: fault.NotFound, Text: fmt.Sprintf("CheckID %q does not have associated TTL", id)}
 	}
+	c.updater = by.Token()
 	before := c.c.Status
 	a.setResultLocked(c, status, truncateOutput(output, c.def.OutputMaxSize))
 	c.expires = a.o.Now().Add(time.Duration(c.def.TTL))

@@ -30,7 +30,8 @@ type unit struct {
 	written func() // called under mu after a successful write
 	follows bool   // must be in the same proposal as the previous unit
 	as      credential
-	// fallback is tried if as is denied. It lets a service leave the catalog with its own token.
+	// fallback is tried if as is denied. It lets a service leave the catalog with its own token, and
+	// a TTL check keep its status current after the service has switched to a new token.
 	fallback credential
 }
 
@@ -193,8 +194,12 @@ func (a *Agent) units() []unit {
 
 // checkUnit returns the unit that writes the current state of a check.
 func (a *Agent) checkUnit(c *check) unit {
-	copied, rev := c.c, c.rev
-	return unit{what: "check " + c.def.ID, op: catalog.Op{Verb: catalog.CheckSet, Check: &copied}, as: a.checkCredential(c), written: func() {
+	copied, rev, as := c.c, c.rev, a.checkCredential(c)
+	var fallback credential
+	if c.updater != "" && c.updater != as.secret {
+		fallback = a.credentialOf(c.updater, false, false)
+	}
+	return unit{what: "check " + c.def.ID, op: catalog.Op{Verb: catalog.CheckSet, Check: &copied}, as: as, fallback: fallback, written: func() {
 		c.synced = c.rev == rev || sameCheck(&c.c, &copied, true)
 		c.deferUntil = time.Time{}
 		if c.synced && c.c.Output != copied.Output { // the output changed while the write was in flight

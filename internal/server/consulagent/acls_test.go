@@ -116,6 +116,14 @@ func TestACLs(t *testing.T) {
 	t.Run("services", func(t *testing.T) { testServices(t, server, client) })
 	t.Run("revocation", func(t *testing.T) { testRevocation(t, server, client) })
 
+	old, id := server.token(t, "rotated", `service "rotated" { policy = "write" }`)
+	client.want(t, old, `PUT agent/service/register {"Name":"rotated","Check":{"TTL":"1h","Status":"passing"}}`, 200, "")
+	server.want(t, rootToken, "DELETE acl/token/"+id, 200, "true")
+	client.want(t, rootToken, "PUT agent/check/fail/service:rotated", 200, "")
+	server.await(t, "GET health/checks/rotated", "critical")
+	server.want(t, rootToken, `PUT catalog/register {"Token":"x","Node":"external","Address":"192.0.2.1"}`, 200, "true")
+	server.want(t, "", `PUT catalog/deregister {"Token":"`+rootToken+`","Node":"external"}`, 403, "anonymous token")
+
 	web, _ := server.token(t, "beat", `service "beat" { policy = "write" }`)
 	client.want(t, web, `PUT agent/service/register {"Name":"beat","Check":{"TTL":"1h"}}`, 200, "")
 	client.want(t, rootToken, `PUT agent/token/default {"Token":"HUSH-unknown"}`, 200, "")
