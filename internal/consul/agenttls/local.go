@@ -12,6 +12,7 @@ import (
 	"os"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 
 	"holdfast.dev/holdfast/internal/consul/agent"
@@ -195,7 +196,11 @@ func (l *Local) complain(err error) {
 	defer l.mu.Unlock()
 	if text := explain(err); text != l.complaint {
 		l.complaint = text
-		l.o.Log.Warn("this agent's certificate or TLS stage is not up to date; retrying", "error", text)
+		attrs := []any{"error", text}
+		if strings.Contains(text, "node:write") || strings.Contains(text, "ACL not found") {
+			attrs = append(attrs, "hint", "set acl.tokens.agent to a token with node:write for this node, and reload the agent")
+		}
+		l.o.Log.Warn("this agent's certificate or TLS stage is not up to date; retrying", attrs...)
 	}
 }
 

@@ -25,6 +25,7 @@ type registration struct {
 	Check           *checkBody
 	Checks          []*checkBody
 	SkipNodeUpdate  bool
+	Token           string // ignored, as in Consul; the token of the request applies
 	Partition       string
 	Locality        json.RawMessage
 }
@@ -382,6 +383,7 @@ func (c *call) catalogRegister() error {
 func (c *call) catalogDeregister() error {
 	var req struct {
 		Datacenter, Node, Address, ServiceID, CheckID, Namespace, Partition string
+		Token                                                               string // see registration
 	}
 	if err := c.decode(&req, false); err != nil {
 		return err

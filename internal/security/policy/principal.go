@@ -51,8 +51,8 @@ const (
 	ACLAllow         // default_policy = "allow"
 )
 
-// Principal is the identity of a caller. Only packages authn and clustertest may create principals.
-// This restriction is enforced by archtest.
+// Principal is the identity of a caller. Only package authn creates principals for requests, and
+// `holdfast access check` creates them to explain a decision. archtest enforces this restriction.
 type Principal struct {
 	kind   Kind
 	role   Role

@@ -576,6 +576,11 @@ func (a *Agent) insecureSettings() []string {
 	if f := a.discovery.Load(); f != nil {
 		out = append(out, f.Weaknesses()...)
 	}
+	if a.acl.tokens.Enabled() { // clients of the HTTP API are identified by their tokens
+		out = slices.DeleteFunc(out, func(s string) bool {
+			return strings.HasPrefix(s, authn.DiscoverySide.String()+" side: clients present no certificate")
+		})
+	}
 	out = append(out, a.plaintextSettings()...)
 	slices.Sort(out)
 	return slices.Compact(out)
