@@ -47,7 +47,7 @@ certificate against the cluster. The --out directory receives these files:
   cert.pem     The certificate.
   ca.pem       The CA certificate that verifies the members.
   renew.yaml   The settings for "holdfast cert agent DIR".
-  env          The environment variables for etcdctl and Consul's clients.
+  env          The environment variables for holdfast, etcdctl and Consul.
 
 The permissions apply at once, whether or not user authentication is enabled.
 Running the command again changes nothing. With another --out directory, or on

@@ -108,7 +108,7 @@ func (a *adder) keepCertificate(endpoints []string) error {
 	case err != nil && a.clusterIsDown():
 		return err
 	case err != nil: // not wrapped, because its hint concerns the command's own certificate
-		return cmdutil.WithHint(fmt.Errorf("%s already contains a certificate that does not work: %v", a.dir, err), hint)
+		return cmdutil.WithHint(fmt.Errorf("%s already contains a certificate that does not work: %v", a.dir, err), cmdutil.RenewalHint(a.dir)+". Otherwise, "+hint)
 	case self.Name != a.request.Name || self.Kind != a.kind():
 		return cmdutil.WithHint(fmt.Errorf("%s already contains the %s certificate of %s", a.dir, self.Kind, cell(self.Name)), hint)
 	}
@@ -188,6 +188,8 @@ func (a *adder) certificateEnv() (environment, error) {
 	dir, err := filepath.Abs(a.dir)
 	files := certagent.In(dir)
 	env := environment{
+		{cmdutil.EndpointsVariable, strings.Join(a.result.Endpoints, ",")},
+		{cmdutil.CAVariable, files.CA}, {cmdutil.CertVariable, files.Cert}, {cmdutil.KeyVariable, files.Key},
 		{"ETCDCTL_ENDPOINTS", strings.Join(a.result.Endpoints, ",")},
 		{"ETCDCTL_CACERT", files.CA}, {"ETCDCTL_CERT", files.Cert}, {"ETCDCTL_KEY", files.Key},
 	}
@@ -206,7 +208,7 @@ func (a *adder) verify(own []string) error {
 		if self, err = a.identify(own); err != nil {
 			return err
 		}
-		a.note("the members' advertised URLs do not work from this host; check ETCDCTL_ENDPOINTS in %s", a.path(envFile))
+		a.note("the members' advertised URLs do not work from this host; check HOLDFAST_ENDPOINTS and ETCDCTL_ENDPOINTS in %s", a.path(envFile))
 	}
 	if self.Name != r.Name || self.Kind != r.Kind || self.Subject == nil || !slices.Equal(self.Subject.Lines(), r.Lines()) {
 		return errors.New("another command has changed or removed the subject")

@@ -41,9 +41,9 @@ mutual TLS and then receives every write, usually within a second. The copy is
 encrypted at rest with a key that is local to this host. Replication is
 asynchronous. The standby is not a member, so it does not count toward quorum.
 
-The standby requires an admin certificate for the cluster. Also specify the
-server flags to use after "holdfast follow take-over" promotes the standby to a
-member. After a failover, the same command line starts the promoted member.
+The standby requires a certificate with the role standby or admin. Also specify
+the server flags to use after "holdfast follow take-over" promotes the standby
+to a member. After a failover, the same command line starts the promoted member.
 
 To fail back, stop the members of the previous cluster and run this command with
 --replace on each member's host. The command renames the existing data directory

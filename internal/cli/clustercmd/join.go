@@ -58,7 +58,7 @@ cluster.`,
 				return err
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "cluster %s has admitted this host as member %s; the member is restarting\n", joined.Cluster, joined.Member)
-			if t.Endpoints != "" || t.CertFile != "" {
+			if given := t.WithEnvironment(); given.Endpoints != "" || given.CertFile != "" {
 				fmt.Fprintln(cmd.ErrOrStderr(), "check the member's log to see when it is ready")
 				return cmdutil.PrintIfJSON(cmd, joined)
 			}

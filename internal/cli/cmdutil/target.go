@@ -1,6 +1,7 @@
 package cmdutil
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"log/slog"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -140,7 +142,7 @@ func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
 		// Reload the credentials on demand, because a member replaces them in each phase of a CA
 		// rotation, and the phases may be seconds apart. Look up the context by name, so that the
 		// command keeps using the same cluster if the current context changes.
-		same := *t
+		same := t.WithEnvironment()
 		same.Context = c.Name
 		o.CurrentTLS = func() authn.Outbound {
 			if now, err := same.Resolve(); err == nil {
@@ -153,12 +155,33 @@ func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
 	if o.User, o.Password, err = t.Login(); err != nil {
 		return nil, err
 	}
-	if c.Name == "" { // a client context never refers to a Consul agent
+	if t.outsideContext(c) { // a client context never refers to a Consul agent
 		if o.ConsulToken, err = consulToken(); err != nil {
 			return nil, err
 		}
 	}
 	return adminclient.New(o), nil
+}
+
+// outsideContext reports whether c, a result of Resolve, leads to servers other than the members of
+// its client context. An endpoint is a member if the context lists its address, or if it uses TLS
+// and --cacert does not replace the cluster's CA.
+func (t *Target) outsideContext(c contexts.Context) bool {
+	if c.Name == "" {
+		return true
+	}
+	own, err := CurrentContext(c.Name)
+	if err != nil {
+		return false
+	}
+	address := func(endpoint string) string {
+		return strings.TrimSuffix(strings.TrimPrefix(strings.TrimPrefix(endpoint, "https://"), "http://"), "/")
+	}
+	ownCA := t.CAFile == "" || t.CAFile == own.CAFile
+	return !slices.ContainsFunc(c.Endpoints, func(e string) bool {
+		return ownCA && strings.HasPrefix(e, "https://") ||
+			slices.ContainsFunc(own.Endpoints, func(o string) bool { return address(o) == address(e) })
+	})
 }
 
 // consulToken returns the ACL token from the environment variables that Consul's clients read.
@@ -189,8 +212,33 @@ func ClientEnv() authn.Env {
 // offset the returned time.
 func Now() time.Time { return faultinject.Step(time.Now()) }
 
-// Resolve returns the client context, with its values overridden by the flags.
+// The environment variables that provide defaults for the connection flags.
+const (
+	EndpointsVariable = "HOLDFAST_ENDPOINTS"
+	CAVariable        = "HOLDFAST_CACERT"
+	CertVariable      = "HOLDFAST_CLIENT_CERT"
+	KeyVariable       = "HOLDFAST_CLIENT_KEY"
+)
+
+// WithEnvironment returns a copy of t in which the environment variables replace the flags that are
+// not set. The variables are ignored if --context is set.
+func (t *Target) WithEnvironment() *Target {
+	with := *t
+	if t.Context != "" {
+		return &with
+	}
+	with.Endpoints = cmp.Or(t.Endpoints, os.Getenv(EndpointsVariable))
+	with.CAFile = cmp.Or(t.CAFile, os.Getenv(CAVariable))
+	if t.CertFile == "" && t.KeyFile == "" {
+		with.CertFile, with.KeyFile = os.Getenv(CertVariable), os.Getenv(KeyVariable)
+	}
+	return &with
+}
+
+// Resolve returns the client context, with its values overridden by the environment variables and
+// the flags.
 func (t *Target) Resolve() (contexts.Context, error) {
+	t = t.WithEnvironment()
 	c, err := CurrentContext(t.Context)
 	if err != nil && (t.Context != "" || t.Endpoints == "") {
 		return c, err

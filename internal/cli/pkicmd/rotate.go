@@ -370,7 +370,7 @@ func printPhase(w io.Writer, r *pkitypes.Rotation, args []string) {
 	if r.Phase == pkitypes.Applied {
 		next, need, advice = "--finish", "be accepted afterwards", "renew the certificates that `"+strings.Replace(command, " ca", " status", 1)+" --holders` lists"
 	}
-	fmt.Fprintf(w, "continues automatically at %s; until then, it waits for certificate holders that would not %s (there are %d)\n", date(r.Until), need, r.Holders)
+	fmt.Fprintf(w, "continues automatically at %s; until then, it waits for certificate holders that would not %s (valid certificates at the last count, including those already renewed: %d)\n", date(r.Until), need, r.Holders)
 	if r.Imported {
 		fmt.Fprintln(w, "the previous key was imported, so it may have issued other certificates that are not recorded here")
 	}

@@ -30,7 +30,7 @@ func NewAudit() *cobra.Command {
 		Long: `Read and verify the audit log. Each member keeps its own audit log of denied
 requests, logins, and changes to permissions, keys and members. These commands
 read the logs of all members at the given endpoints. Reading an audit log
-requires admin permissions and is recorded as an audit event.
+requires the role auditor or admin, and is recorded as an audit event.
 
 For a cluster of Consul agents, specify the HTTP address of each server:
 
