@@ -30,6 +30,12 @@ type agentRow struct {
 	other bool // the row is from another history, so it may be older than the restored row
 }
 
+// migrated reports whether r is a cluster row at a stage in which agents trust only known CAs.
+func (r agentRow) migrated() bool {
+	var c struct{ Stage string }
+	return r.key == agentClusterRow && decode(r.value, &c) == nil && slices.Contains([]string{"accept", "prefer", "require", "complete"}, c.Stage)
+}
+
 // agentCluster holds the fields of the cluster row that a revocation changes.
 type agentCluster struct {
 	Serial  int64            `json:"serial"`
@@ -73,12 +79,12 @@ type agentCarry struct {
 
 // carryAgents carries over the revocations of agents from the later versions of their rows.
 func (c *carry) carryAgents(later []agentRow) error {
-	if len(later) == 0 {
-		return nil
-	}
 	restored, err := readAgentRows(c.m, false)
 	if err != nil {
 		return err
+	}
+	if c.report.AgentTLS = slices.ContainsFunc(restored, agentRow.migrated); len(later) == 0 {
+		return nil
 	}
 	a := &agentCarry{carry: c, hosts: map[string]agentHost{}, writes: map[string][]byte{}}
 	var cluster fields // nil if no server had an issuer, in which case no certificate is valid

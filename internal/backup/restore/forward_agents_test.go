@@ -70,3 +70,15 @@ func TestAgentsStayRevoked(t *testing.T) {
 		t.Errorf("another history: rows %v", got)
 	}
 }
+
+func TestMigrationIsReported(t *testing.T) {
+	t.Parallel()
+	for stage, want := range map[string]bool{"off": false, "complete": true} {
+		f := newFormer(t)
+		f.agents("cluster", `{"serial":1,"stage":"`+stage+`"}`)
+		f.mark()
+		if got := f.restore(func(*former, *Later) {}, false).AgentTLS; got != want {
+			t.Errorf("at the stage %s: %t", stage, got)
+		}
+	}
+}

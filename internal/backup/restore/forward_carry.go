@@ -26,6 +26,8 @@ type Carried struct {
 	Kept    []Tally  `json:"carriedOver"`
 	Skipped []Tally  `json:"skipped"` // revocations skipped at the admin's request
 	Undone  []Undone `json:"undone"`
+	// AgentTLS is true if the Consul agents had migrated to TLS. Backups lack their keys.
+	AgentTLS bool `json:"agentTLSMigrated,omitempty"`
 
 	Schedule []byte   `json:"-"` // newest backup schedule row, if it changed after the restore point
 	Standbys []string `json:"-"` // standbys that followed the cluster after the restore point

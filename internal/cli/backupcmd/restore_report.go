@@ -122,9 +122,19 @@ func printRestored(w io.Writer, c *config.Config, r *node.Restored) {
 			fmt.Fprintf(w, "      %s\n", command)
 		}
 	}
+	if r.Carried.AgentTLS {
+		fmt.Fprintln(w, agentTLSWarning)
+	}
 	printUnknownPeriods(w, c, r)
 	printDifferences(w, c, r)
 }
+
+const agentTLSWarning = `
+WARNING: the cluster had migrated to TLS, and backups contain neither the agents' keys nor the gossip key (docs/cluster/consul-tls.md):
+  - this server starts in plaintext: set encrypt to the previous gossip key, and approve the server's new key
+      holdfast consul tls host list
+      holdfast consul tls host approve NODE FINGERPRINT
+  - the client agents do not trust that key: run "touch DATA_DIR/tls-reset" on each, and restart it with the configuration of a new host`
 
 // namesShown is the maximum number of names of each kind in the text output. The JSON output lists
 // more.

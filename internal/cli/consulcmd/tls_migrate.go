@@ -134,8 +134,7 @@ func (m *migration) run() error {
 			fmt.Fprint(m.std.out, text)
 		}
 		if !status.Settled && time.Since(since) > m.timeout {
-			return cmdutil.WithHint(fmt.Errorf("some agents did not reach the stage %s within %s", stage, m.timeout),
-				"the cluster keeps working. Start or upgrade those agents and repeat the command; -skip-absent continues without client agents that are down")
+			return cmdutil.WithHint(fmt.Errorf("some agents did not reach the stage %s within %s", stage, m.timeout), behindHint(status))
 		}
 		wait.For(context.Background(), migratePoll)
 	}
@@ -159,6 +158,32 @@ func behind(status agenttls.Status) (text string) {
 		}
 	}
 	return text
+}
+
+// behindHint returns the remedies for the agents that are behind.
+func behindHint(status agenttls.Status) string {
+	var steps []string
+	for _, h := range status.Hosts {
+		step := "resolve the problem that is listed for " + h.Node
+		switch {
+		case !h.Behind:
+			continue
+		case h.Status != "alive":
+			step = "start the agents that are down (-skip-absent continues without such client agents)"
+		case h.Problem == agenttls.PinnedProblem:
+			step = "restart the agents whose configuration requires TLS without auto_encrypt.tls, and with -insecure-allow-plaintext if other hosts can reach them"
+		case strings.Contains(h.Problem, agenttls.UnlockFile):
+			step = "run `touch DATA_DIR/" + agenttls.UnlockFile + "` on the agents that wait for that file"
+		case strings.Contains(h.Problem, agenttls.ResetFile):
+			step = "run `touch DATA_DIR/" + agenttls.ResetFile + "` on the agents that do not confirm the current CAs, and restart them with the configuration of a new host (docs/cluster/consul-tls.md)"
+		case strings.Contains(h.Problem, "has not submitted"), strings.Contains(h.Problem, "has not reported"):
+			step = "check that the agents that have not reported are upgraded and reach the servers' RPC port"
+		}
+		if !slices.Contains(steps, step) {
+			steps = append(steps, step)
+		}
+	}
+	return strings.Join(append(steps, "then repeat the command"), "; ")
 }
 
 // confirm asks the operator to approve the keys that hold up the migration. Unless late is set, it
@@ -230,6 +255,7 @@ func (m *migration) finish(status agenttls.Status) {
 	fmt.Fprintf(m.std.out, "%d live agents have reached the stage %s.\n", reached, status.Stage)
 	if status.Stage == agenttls.Complete {
 		fmt.Fprintln(m.std.out, "They keep it across restarts. A new host needs encrypt, ca_file and\nauto_encrypt.tls; see docs/cluster/consul-tls.md.")
+		fmt.Fprintln(m.std.out, "Store the gossip key from `holdfast consul keyring -list` in a safe place.\nBackups do not contain it, and a restored server needs it.")
 	}
 }
 
@@ -270,7 +296,15 @@ func showTLS(name string, args []string, std streams) error {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.Node, h.Status, agentType(h.Server), stage, cmp.Or(h.Key, "-"), cmp.Or(h.ApprovedBy, "-"), cmp.Or(problem, "-"))
 	}
-	return w.Flush()
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	for _, h := range status.Hosts {
+		if h.Behind && status.Stage == agenttls.Complete {
+			fmt.Fprintf(std.out, "WARNING: %s is not at the cluster's stage: %s\n", h.Node, h.Problem)
+		}
+	}
+	return nil
 }
 
 // revokedText reports a revocation, and the access that the node's host keeps.

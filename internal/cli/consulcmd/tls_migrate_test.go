@@ -263,7 +263,7 @@ func TestJoinAfterMigration(t *testing.T) {
 	t.Parallel()
 	s1 := startTLSHost(t, "s1", nil, "server=true\nbootstrap=true\nautopilot { server_stabilization_time=\"0s\" }")
 	s1.works()
-	s1.expectTLS("migrate", "-yes", "", false, "reached the stage complete")
+	s1.expectTLS("migrate", "-yes", "", false, "reached the stage complete(?s:.*)keyring -list")
 	roots := writeTemp(t, "ca.pem", []byte(s1.expectTLS("host roots", "", "", false, "BEGIN CERTIFICATE")))
 	config := fmt.Sprintf("encrypt=%q\ntls { defaults { ca_file=%q, verify_server_hostname=true } }\nauto_encrypt { tls=true }\n", s1.until("GET", "operator/keyring", "", `"Keys":\s*{\s*"([^"]+)"`), roots)
 	c1, s2 := startTLSHost(t, "c1", s1, config), startTLSHost(t, "s2", s1, config+"server=true")
@@ -370,6 +370,24 @@ func TestRevocationAdmitsPlaintext(t *testing.T) {
 	}{{agenttls.Status{Stage: agenttls.Prefer}, true}, {agenttls.Status{Stage: agenttls.Complete}, false}, {agenttls.Status{Files: true}, false}} {
 		if text := revokedText(c.status); strings.Contains(text, "plaintext") != c.want {
 			t.Errorf("%+v: %s", c.status, text)
+		}
+	}
+}
+
+func TestBehindHint(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ status, problem, want string }{
+		{"failed", agenttls.PinnedProblem, "start the agents that are down"},
+		{"alive", agenttls.PinnedProblem, "without auto_encrypt.tls"},
+		{"alive", "it requires TLS until the file tls-allow-plaintext is created", "touch DATA_DIR/tls-allow-plaintext"},
+		{"alive", "create the file tls-reset", "touch DATA_DIR/tls-reset"},
+		{"alive", "it has not submitted a key", "upgraded"},
+		{"alive", "it was revoked", "listed for c1"},
+	} {
+		h := agenttls.HostStatus{Node: "c1", Status: c.status, Problem: c.problem, Behind: true}
+		hint := behindHint(agenttls.Status{Hosts: []agenttls.HostStatus{h, h, {Node: "excused", Status: "left"}}})
+		if strings.Count(hint, c.want) != 1 || strings.Count(hint, ";") != 1 {
+			t.Errorf("%s, %s: %s", c.status, c.problem, hint)
 		}
 	}
 }

@@ -390,3 +390,48 @@ func FuzzStage(f *testing.F) {
 		}
 	})
 }
+
+// TestRestoredServer replaces the only server of a migrated cluster with one that has only the rows.
+func TestRestoredServer(t *testing.T) {
+	t.Parallel()
+	l := newLab(t, false)
+	s, c := l.server, l.add("c1", "node", Options{})
+	forward := Command{To: Complete}
+	l.move(forward, s, c)
+	l.approve(s)
+	l.approve(c)
+	l.move(forward, s, c)
+	expect := func(what, client, server string) {
+		t.Helper()
+		status, err := l.operate(Command{Verb: Move, To: Complete})
+		must(t, err)
+		if status.Stage != Complete || status.Settled != (client+server == "") || len(status.Hosts) != 2 {
+			t.Fatalf("%s: %+v", what, status)
+		}
+		for i, want := range []string{client, server} {
+			if h := status.Hosts[i]; h.Behind != (want != "") || !strings.Contains(h.Problem, want) {
+				t.Fatalf("%s: %+v, want the problem %q", what, h, want)
+			}
+		}
+	}
+	expect("after the migration", "", "")
+
+	keys := s.keys
+	s.doc, s.keys, s.level = nil, nil, agent.GossipConfigured
+	var err error
+	s.Local, err = Open(s.o)
+	must(t, err)
+	row, err := decodeCluster(l.rows[clusterKey].Value)
+	must(t, err)
+	must(t, s.replicated(row))
+	s.call()
+	expect("after the restore", "", "host approve`, then set encrypt")
+	l.approve(s)
+	s.call()
+	expect("after the approval", ResetFile, "enroll; set encrypt")
+	s.keys, s.fixed = keys, true
+	s.call()
+	expect("with the gossip key", ResetFile, "")
+	c.call() // the lab has no handshake that could fail
+	expect("after a report of the current CAs", "", "")
+}

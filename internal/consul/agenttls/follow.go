@@ -2,9 +2,12 @@ package agenttls
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -47,7 +50,33 @@ func (l *Local) DialRPC(ctx context.Context, dialer *net.Dialer, address string)
 	if op := new(net.OpError); err != nil && !(errors.As(err, &op) && op.Op == "dial") {
 		l.Wake()
 	}
+	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown && len(l.Roots()) > 0 {
+		err = fmt.Errorf("%w. This agent learned its CAs from the servers; if they were restored or replaced, %s", err, resetRemedy)
+	}
 	return c, err
+}
+
+// Remedies for an agent that cannot reach the cluster's stage unaided.
+const (
+	resetRemedy   = "create the file " + ResetFile + " in its data directory, and restart it with the configuration of a new host (docs/cluster/consul-tls.md)"
+	encryptRemedy = "set encrypt to the cluster's gossip key and restart it"
+)
+
+// lag returns what an operator must do before this server can follow the cluster to stage, or "" if
+// the server needs no help. A restored server has neither its previous key nor the gossip key.
+func (l *Local) lag(stage Stage) string {
+	h := l.current()
+	if stage < Accept || h.Stage >= Accept {
+		return ""
+	}
+	var steps []string
+	if h.signedBy == nil {
+		steps = append(steps, "approve its key with `holdfast consul tls host approve`")
+	}
+	if keys, _ := l.gossip().GossipKeys(); len(keys) == 0 && stage >= Require {
+		steps = append(steps, encryptRemedy)
+	}
+	return strings.Join(steps, ", then ")
 }
 
 // replicated applies a server's own copy of the cluster row.
@@ -180,6 +209,9 @@ func (l *Local) lacks(h held, p *progress) error {
 
 const draining = "it is closing its plaintext connections"
 
+// PinnedProblem is the problem of an agent whose configuration keeps it from leaving Require.
+const PinnedProblem = "its configuration requires TLS"
+
 // report returns the agent's progress.
 func (l *Local) report() report {
 	h := l.current()
@@ -189,11 +221,13 @@ func (l *Local) report() report {
 	}
 	switch locked := r.Stage >= Require && h.Cluster.Stage < Require; {
 	case locked && l.o.Pinned:
-		r.Waiting = "its configuration requires TLS"
+		r.Waiting = PinnedProblem
 	case locked:
 		r.Waiting = "it requires TLS until the file " + UnlockFile + " is created in its data directory"
 	case h.signedBy == nil:
 		r.Waiting = "it has no certificate"
+	case h.Stage < Accept && h.Cluster.Stage >= Require: // the servers no longer send the key
+		r.Waiting = "it lacks the gossip key; " + encryptRemedy
 	case h.Stage < h.Cluster.Stage:
 		r.Waiting = "it has not received the gossip key"
 	case h.Stage >= Prefer && l.tls.Plaintext() > 0:

@@ -241,6 +241,12 @@ func (s *Service) status(rows *records, voters []string, back, skipAbsent bool) 
 		if !status.Files {
 			d.Problem = h.problem(c.Stage, view, back, d.Server && !absent)
 		}
+		if name == s.local.o.Node && !back { // after a restore, the row describes the previous server
+			if remedy := s.local.lag(c.Stage); remedy != "" {
+				d.Stage = s.local.Stage()
+				d.Problem = fmt.Sprintf("this server is only at the stage %s; %s", d.Stage, remedy)
+			}
+		}
 		excused := absent && (skipAbsent && (back || !voter) || c.Stage == Complete || c.Stage == Off) || h.Revoked && !voter
 		d.Behind = d.Problem != "" && !excused
 		status.Settled = status.Settled && !d.Behind
@@ -261,7 +267,11 @@ func (h *host) problem(stage Stage, view string, back, server bool) string {
 		return "its key waits for approval"
 	case h.Key == "" || server && h.Issuer == nil:
 		return "it has not submitted a key"
-	case r.View != view && stage != Off && stage != Complete:
+	case r.View != view && stage != Off && server && h.Pending != nil:
+		return "its key waits for approval"
+	case r.View != view && stage >= Accept && r.Stage == stage && !back:
+		return "it has not confirmed the current CAs; if that persists, " + resetRemedy
+	case r.View != view && stage != Off:
 		return "it has not reported this stage over TLS"
 	case r.Stage >= Require && stage < Require && (back || stage == Off):
 		return cmp.Or(r.Waiting, "it still requires TLS")

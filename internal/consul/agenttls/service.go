@@ -218,7 +218,7 @@ func (e *enrollment) mayWait() bool {
 // serveApproved records the report of a caller whose key is approved, and returns what it needs.
 func (e *enrollment) serveApproved(ctx context.Context) (answer, error) {
 	c, h := &e.rows.cluster, e.rows.host(e.r.Node)
-	if e.r.Verified && (e.r.Report.Stage != h.Report.Stage || c.Stage > Off && c.Stage < Complete) {
+	if e.r.Verified && (e.r.Report.Stage != h.Report.Stage || c.Stage > Off) {
 		h.Report = e.r.Report
 	}
 	if e.now.Sub(time.Unix(h.Seen, 0)) > seenPrecision {
@@ -284,6 +284,7 @@ func (s *Service) announce(c *cluster, pause time.Duration) {
 func (s *Service) follow(ctx context.Context) {
 	var last []core.AgentTLSRow
 	var c cluster
+	var warned string
 	pruned := s.local.o.Now()
 	for wait.For(ctx, followEvery) {
 		store, err := s.Store()
@@ -302,6 +303,11 @@ func (s *Service) follow(ctx context.Context) {
 				continue
 			}
 			last = rows
+		}
+		if remedy := s.local.lag(c.Stage); remedy != warned && !s.local.o.Pinned {
+			if warned = remedy; remedy != "" {
+				s.local.o.Log.Warn("this server uses plaintext, because it has not reached the cluster's TLS stage", "cluster-stage", c.Stage.String(), "hint", remedy)
+			}
 		}
 		if !s.Leader() || c.Stage == Off && !s.local.o.Issuing {
 			continue
