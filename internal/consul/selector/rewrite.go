@@ -36,7 +36,7 @@ func fieldNamed(in reflect.Type, name string) (reflect.Type, bool) {
 
 // invalidSelector returns Consul's error for an invalid selector.
 func invalidSelector(s grammar.Selector) error {
-	return fmt.Errorf("Selector %q is not valid", s.String())
+	return fmt.Errorf("Selector %q is not valid", s.String()) //lint:ignore ST1005 clients match on this text
 }
 
 // precedence returns the precedence of an expression. The precedence is used to omit unnecessary
