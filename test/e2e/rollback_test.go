@@ -100,12 +100,12 @@ func TestRollback(t *testing.T) {
 // holds reports whether member 0 has every acknowledged key.
 func (c *cluster) holds(l *load) bool {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
 	cl := c.dial(0)
 	for _, keys := range l.keys {
 		for _, k := range keys {
+			ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
 			resp, err := cl.Get(ctx, k)
+			cancel()
 			check(c.t, err)
 			if len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != l.value(k) {
 				return false
