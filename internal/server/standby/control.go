@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"time"
 
@@ -54,19 +55,48 @@ func notRunning(dir string) error {
 
 func socketOf(dir string) string { return filepath.Join(dir, datadir.SocketName) }
 
-// Serve handles the subcommands of `holdfast follow` on this host until ctx is canceled.
-func (f *Follower) Serve(ctx context.Context) error {
+// listen opens the control socket.
+func (f *Follower) listen(ctx context.Context) (net.Listener, error) {
 	path := socketOf(f.o.Config.DataDir)
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+		return nil, err
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {
-		return fmt.Errorf("opening the control socket for `holdfast follow status` and `holdfast follow take-over`: %w", err)
+		return nil, fmt.Errorf("opening the control socket for `holdfast follow status` and `holdfast follow take-over`: %w", err)
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
-		return errors.Join(err, listener.Close())
+		return nil, errors.Join(err, listener.Close())
 	}
+	return listener, nil
+}
+
+// control serves the subcommands of `holdfast follow` on this host until stop is called. The socket
+// accepts connections when control returns.
+func (f *Follower) control(ctx context.Context) (stop func()) {
+	report := func(err error) {
+		f.log.Error("the standby's control socket is unavailable; stop the standby before you run `holdfast follow take-over`", "error", err)
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	listener, err := f.listen(ctx)
+	if err != nil {
+		report(err)
+		return cancel
+	}
+	var serving sync.WaitGroup
+	serving.Go(func() {
+		if err := f.serve(ctx, listener); err != nil {
+			report(err)
+		}
+	})
+	return func() {
+		cancel()
+		serving.Wait()
+	}
+}
+
+// serve handles requests on listener until ctx is canceled.
+func (f *Follower) serve(ctx context.Context, listener net.Listener) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { answer(w, f.Status(), nil) })
 	mux.HandleFunc("POST /take-over", func(w http.ResponseWriter, r *http.Request) {

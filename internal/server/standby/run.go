@@ -36,18 +36,10 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 		if err != nil {
 			return nil, err
 		}
-		serving, stop := context.WithCancel(context.WithoutCancel(ctx))
-		served := make(chan struct{})
-		go func() {
-			defer close(served)
-			if err := f.Serve(serving); err != nil {
-				f.log.Error("the standby's control socket is unavailable; stop the standby before you run `holdfast follow take-over`", "error", err)
-			}
-		}()
+		stop := f.control(ctx)
 		ready()
 		m, err := f.Run(ctx)
 		stop()
-		<-served
 		if !errors.Is(err, errSetAside) {
 			return m, err
 		}
