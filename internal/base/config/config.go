@@ -181,8 +181,9 @@ type Advertise struct {
 // Seal configures encryption at rest.
 type Seal struct {
 	// KEK is the location of the key encryption key (KEK): file:PATH, env:VARIABLE,
-	// passphrase-file:PATH, recovery-file:PATH (a recovery code) or credential:NAME (a systemd
-	// credential). Default: a file outside the data directory that is created on the first start,
+	// passphrase-file:PATH, recovery-file:PATH (a recovery code), credential:NAME (a systemd
+	// credential), kms:SOCKET (a Kubernetes KMS v2 plugin), transit:URL (Vault or OpenBao) or
+	// tpm:DEVICE. Default: a file outside the data directory that is created on the first start,
 	// in the user's configuration directory (server) or at DATA-DIR.kek (etcd).
 	KEK string `yaml:"kek"`
 	// ScrubBytesPerSecond is the rate, in bytes per second, at which the background scrub reads

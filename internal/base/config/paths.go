@@ -12,8 +12,8 @@ import (
 // Source splits KEK into the provider and the path or name that follows it.
 func (s Seal) Source() (provider, at string, err error) {
 	provider, at, ok := strings.Cut(s.KEK, ":")
-	if !ok || at == "" || !slices.Contains([]string{"file", "env", "passphrase-file", "credential", "recovery-file"}, provider) {
-		return "", "", errors.New("invalid key encryption key (KEK) location: expected file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH or credential:NAME")
+	if !ok || at == "" || !slices.Contains([]string{"file", "env", "passphrase-file", "credential", "recovery-file", "kms", "transit", "tpm"}, provider) {
+		return "", "", errors.New("invalid key encryption key (KEK) location: expected file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH, credential:NAME, kms:SOCKET, transit:URL or tpm:DEVICE")
 	}
 	return provider, at, nil
 }

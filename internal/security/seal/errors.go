@@ -25,6 +25,10 @@ var (
 	ErrWrongKEK = fault.New(fault.Denied, "no given key opens the keyring")
 )
 
+// ErrUnavailable means that a key provider cannot be used at the moment, because it is down, slow or
+// sealed, or because it rejects this host's credentials. The operation may be retried.
+var ErrUnavailable = fault.New(fault.Unavailable, "the key provider is unavailable")
+
 // corruptionError describes where and how a sealed file failed verification.
 type corruptionError struct {
 	kind   *fault.Error // one of the sentinel errors above

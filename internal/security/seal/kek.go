@@ -32,6 +32,14 @@ type KEK interface {
 	Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error)
 }
 
+// Provider is a KEK that stays in an external service or device. Its methods return ErrUnavailable
+// if the provider cannot be used, and never block for longer than the provider's timeout.
+type Provider interface {
+	KEK
+	// Current reports whether wrapped was produced by the version of the key that Wrap uses now.
+	Current(ctx context.Context, wrapped []byte) (bool, error)
+}
+
 const (
 	keySize        = 32
 	saltSize       = 24
@@ -40,13 +48,36 @@ const (
 	tagSize        = 16
 )
 
-// Wrapped secrets consist of a version, the kind of KEK, parameters of that kind, salt, commitment,
-// nonce, ciphertext and tag.
+// Every wrapped secret begins with a version and the kind of its KEK. For a local KEK, they are
+// followed by the parameters of that kind, salt, commitment, nonce, ciphertext and tag.
 const (
 	wrapVersion    = 1
 	wrapSymmetric  = 1
 	wrapPassphrase = 2
+	wrapEnvelope   = 3
 )
+
+// Kinds of wrapped secrets that providers produce.
+const (
+	WrapKMS     = 4
+	WrapTransit = 5
+	WrapTPM     = 6
+)
+
+// MaxProviderWrapped is the maximum size of a secret that a Provider has wrapped.
+const MaxProviderWrapped = 8 << 10
+
+// WrapHead returns the bytes that begin a wrapped secret of the given kind.
+func WrapHead(kind byte) []byte { return []byte{wrapVersion, kind} }
+
+// WrapBody returns what follows WrapHead(kind) in wrapped. It returns ErrWrongKEK if wrapped is of
+// another kind.
+func WrapBody(wrapped []byte, kind byte) ([]byte, error) {
+	if err := checkWrapKind(wrapped, kind); err != nil {
+		return nil, err
+	}
+	return wrapped[2:], nil
+}
 
 // symmetricKEK is a KEK of 32 uniformly random bytes from any source.
 type symmetricKEK struct {
