@@ -44,8 +44,14 @@ func tidy(v any) any {
 	return v
 }
 
-// sortKey orders the lists whose order is not defined: members, and the services of a node.
-func sortKey(v any) string { return str(v, "ID") + str(v, "Name") }
+// sortKey orders the lists whose order is not defined: members, the services of a node, and the
+// results of agent/health/service with their checks.
+func sortKey(v any) string {
+	if at(v, "AggregatedStatus") != nil {
+		return str(v, "Service", "ID")
+	}
+	return str(v, "ID") + str(v, "Name") + str(v, "CheckID")
+}
 
 // at returns the value at a path of field names, or nil.
 func at(v any, path ...string) any {
