@@ -54,9 +54,9 @@ func (c *Copies) confirmLeader(ctx context.Context) error {
 }
 
 // CopyConsul calls read with a consistent snapshot of all KV entries, the catalog, the sessions and
-// the ACL objects. The snapshot contains all writes acknowledged before the call. If stale is set, the snapshot
-// contains only the writes that this member has applied. The caller needs full access to Consul's
-// spaces. The read function must return when its context is canceled.
+// the ACL objects. The snapshot contains all writes acknowledged before the call. If stale is set,
+// the snapshot contains only the writes that this member has applied. The caller needs full access
+// to Consul's spaces. The read function must return when its context is canceled.
 func (c *Copies) CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error {
 	how := copyOptions{name: nameConsulCopy, confirm: c.confirmLeader, permit: func() error { return c.permitConsul(ctx, &who, nameConsulCopy) }}
 	if err := how.permit(); err != nil { // resolves the token, which the audit event names

@@ -69,10 +69,11 @@ func newLookups(b *base, h *hubs) *Lookups {
 	}
 }
 
-// Lookup runs a query, and removes from the answer what the principal may not read. A blocked lookup holds no storage snapshot and is woken only by changes to
-// the keys that the answer depends on. Lookup returns an error if ctx is done, the Core is closed,
-// or the principal loses permission to read the answer. Unless Serializable is set, Lookup also
-// fails when the LeaderLost channel is closed.
+// Lookup runs a query, and removes from the answer what the principal may not read. A blocked
+// lookup holds no storage snapshot and is woken only by changes to the keys that the answer depends
+// on. Lookup returns an error if ctx is done, the Core is closed, or the principal loses permission
+// to read the answer. Unless Serializable is set, Lookup also fails when the LeaderLost channel is
+// closed.
 func (l *Lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequest) (Answer, error) {
 	found, err := l.lookup(ctx, &who, &r)
 	if err != nil {
