@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -250,18 +251,9 @@ func (c *call) targetID(kind access.Kind, inBody string) (string, error) {
 	case c.name == "" && inBody != "":
 		return "", badRequest("Cannot specify the ID when creating a new %s", kind)
 	case c.name == "":
-		return c.newUUID()
+		return uuid.New(c.o.Rand)
 	case inBody != "" && inBody != c.name:
 		return "", badRequest("the %s ID in the URL and in the payload do not match", kind)
 	}
 	return c.name, nil
-}
-
-func (s *Service) newUUID() (string, error) {
-	var b [16]byte
-	if _, err := io.ReadFull(s.o.Rand, b[:]); err != nil {
-		return "", fmt.Errorf("generating a UUID: %w", err)
-	}
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:]), nil
 }

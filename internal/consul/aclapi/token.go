@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -227,7 +228,7 @@ func (s *Service) assignIDs(t *access.Token) (err error) {
 	}{{"AccessorID", &t.AccessorID}, {"SecretID", &t.SecretID}} {
 		switch {
 		case *id.value == "":
-			*id.value, err = s.newUUID()
+			*id.value, err = uuid.New(s.o.Rand)
 		case !uuidSyntax.MatchString(*id.value):
 			err = invalid("Invalid Token: %s is not a valid UUID", id.field)
 		case strings.HasPrefix(*id.value, reservedPrefix):

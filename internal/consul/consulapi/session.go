@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
 	"math"
 	"net/http"
 	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
@@ -192,7 +192,7 @@ func (c *call) sessionCreate() error {
 		s.ServiceChecks = append(s.ServiceChecks, catalog.ServiceCheck{ID: sc.ID})
 	}
 	var err error
-	if s.ID, err = c.api.uuid(); err != nil {
+	if s.ID, err = uuid.New(c.api.o.Rand); err != nil {
 		return err
 	}
 	out, err := c.discover(catalog.Op{Verb: catalog.SessionCreate, Session: s})
@@ -203,16 +203,6 @@ func (c *call) sessionCreate() error {
 		return refuse(http.StatusInternalServerError, "apply failed: %s", out.Failures[0].What)
 	}
 	return c.ok(struct{ ID string }{s.ID})
-}
-
-// uuid returns a random UUID.
-func (a *API) uuid() (string, error) {
-	var b [16]byte
-	if _, err := io.ReadFull(a.o.Rand, b[:]); err != nil {
-		return "", fmt.Errorf("generating a UUID: %w", err)
-	}
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:]), nil
 }
 
 func (c *call) sessionDestroy() error {

@@ -4,13 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"sync"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/aclapi"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
@@ -145,13 +144,12 @@ func (a *Agent) enableACLs(n *node.Node) error {
 	c := a.config.Consul
 	var management *access.Token
 	if c.ACL.InitialManagement != "" {
-		var b [16]byte
-		if _, err := io.ReadFull(a.env.Rand, b[:]); err != nil {
+		accessor, err := uuid.New(a.env.Rand)
+		if err != nil {
 			return err
 		}
-		b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
 		management = &access.Token{
-			AccessorID: fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:]), SecretID: c.ACL.InitialManagement,
+			AccessorID: accessor, SecretID: c.ACL.InitialManagement,
 			Description: "Initial Management Token", Policies: []access.Link{{ID: access.ManagementPolicyID}},
 		}
 	}

@@ -47,7 +47,7 @@ servers had are lost.
 For details, see docs/cluster/consul-recovery.md.
 `
 
-var uuid = regexp.MustCompile(`^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$`)
+var uuidPattern = regexp.MustCompile(`^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$`)
 
 // writePlainFiles writes the node-id file and, on a server, the raft directory. The file and the
 // directory exist only for operators: the node ID is stored in an encrypted file, and the Raft log
@@ -81,7 +81,7 @@ func (a *Agent) writtenNodeID() (string, error) {
 		return "", err
 	}
 	id := strings.ToLower(strings.TrimSpace(string(data)))
-	if id != "" && !uuid.MatchString(id) {
+	if id != "" && !uuidPattern.MatchString(id) {
 		return "", fmt.Errorf("%s does not contain a UUID: correct the file, or remove it to keep this node's ID", a.data.Path(nodeIDName))
 	}
 	return id, nil
@@ -157,7 +157,7 @@ func parsePeers(data []byte) (listed []listedServer, err error) {
 }
 
 func (l *listedServer) normalize(withID bool) error {
-	if l.ID = strings.ToLower(strings.TrimSpace(l.ID)); withID && !uuid.MatchString(l.ID) {
+	if l.ID = strings.ToLower(strings.TrimSpace(l.ID)); withID && !uuidPattern.MatchString(l.ID) {
 		return fmt.Errorf("id %q is not a node ID: use the contents of that server's node-id file", l.ID)
 	}
 	if at, err := netip.ParseAddrPort(l.Address); err == nil && at.Port() != 0 && !at.Addr().IsUnspecified() {

@@ -3,7 +3,6 @@ package discovery
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/uuid"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
@@ -345,7 +345,7 @@ func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error)
 	case id == "" && ok:
 		return string(data), nil
 	case id == "":
-		if id, err = randomUUID(random); err != nil {
+		if id, err = uuid.New(random); err != nil {
 			return "", err
 		}
 	case ok: // store the previous ID, which the agent needs to update the catalog
@@ -365,17 +365,6 @@ func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error)
 func FormerIDs(h *datadir.Dir) ([]string, error) {
 	data, _, err := h.Load(formerIDsName)
 	return strings.Fields(string(data)), err
-}
-
-// randomUUID returns a random UUID.
-func randomUUID(from io.Reader) (string, error) {
-	b := make([]byte, 16)
-	if _, err := io.ReadFull(from, b); err != nil {
-		return "", err
-	}
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
-	h := hex.EncodeToString(b)
-	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:], nil
 }
 
 // TaggedAddresses returns the tagged addresses that Consul gives a node.

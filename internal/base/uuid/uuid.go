@@ -1,0 +1,17 @@
+// Package uuid generates random UUIDs.
+package uuid
+
+import (
+	"fmt"
+	"io"
+)
+
+// New reads 16 bytes from random and returns them as the text of a version 4 UUID.
+func New(random io.Reader) (string, error) {
+	var b [16]byte
+	if _, err := io.ReadFull(random, b[:]); err != nil {
+		return "", fmt.Errorf("generating a UUID: %w", err)
+	}
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:]), nil
+}
