@@ -1,0 +1,197 @@
+package providertest
+
+import (
+	"bytes"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// VaultPolicy is the policy of the token in Vault.TokenFile, which Vault stores as "holdfast".
+const VaultPolicy = `path "transit/encrypt/holdfast" { capabilities = ["update"] }
+path "transit/decrypt/holdfast" { capabilities = ["update"] }`
+
+// Vault is a Vault server with file storage, TLS and the transit key transit/holdfast. It has the
+// additional methods Stop, Pause and Resume.
+type Vault struct {
+	process
+	Address   string // HOST:PORT of the TLS listener
+	TokenFile string // contains a periodic token with VaultPolicy
+	CAFile    string // verifies the TLS listener
+
+	path, dir, plain string
+	root, unsealKey  string
+	backup           any // the original key while WrongKey is in effect
+}
+
+// StartVault starts, initializes and unseals the Vault that $VAULT names, or the vault on the PATH.
+func StartVault(t TB) *Vault {
+	t.Helper()
+	v := &Vault{process: process{t: t}, path: program(t, "vault", "VAULT"), dir: shortDir(t)}
+	v.Address, v.plain = v.claimAddress(), v.claimAddress()
+	v.TokenFile, v.CAFile = filepath.Join(v.dir, "token"), filepath.Join(v.dir, "ca.pem")
+	keyFile := filepath.Join(v.dir, "key.pem")
+	v.writeCertificate(keyFile)
+	must(t, os.WriteFile(filepath.Join(v.dir, "vault.hcl"), fmt.Appendf(nil, `disable_mlock = true
+storage "file" { path = %q }
+listener "tcp" {
+  address = %q
+  tls_cert_file = %q
+  tls_key_file = %q
+}
+listener "tcp" {
+  address = %q
+  tls_disable = true
+}
+`, filepath.Join(v.dir, "data"), v.Address, v.CAFile, keyFile, v.plain), 0o600))
+	t.Cleanup(v.Stop)
+	v.Start()
+	v.Do("POST", "sys/mounts/transit", map[string]any{"type": "transit"})
+	v.createKey()
+	v.Do("PUT", "sys/policy/holdfast", map[string]any{"policy": VaultPolicy})
+	v.NewToken(map[string]any{"policies": []string{"holdfast"}, "period": "24h"})
+	return v
+}
+
+func (v *Vault) claimAddress() string {
+	port, release, err := testkit.ClaimPort()
+	must(v.t, err)
+	v.t.Cleanup(release)
+	return fmt.Sprintf("127.0.0.1:%d", port)
+}
+
+func (v *Vault) writeCertificate(keyFile string) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(v.t, err)
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "vault"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
+		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+	}
+	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	must(v.t, err)
+	der, err := x509.MarshalECPrivateKey(key)
+	must(v.t, err)
+	must(v.t, os.WriteFile(v.CAFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), 0o600))
+	must(v.t, os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}), 0o600))
+}
+
+// Location returns the KEK location. Append further options with "&".
+func (v *Vault) Location() string {
+	return "transit:https://" + v.Address + "/transit/holdfast?token-file=" + v.TokenFile + "&ca-file=" + v.CAFile
+}
+
+// Start starts and unseals Vault, unless it is running.
+func (v *Vault) Start() {
+	v.t.Helper()
+	if v.cmd != nil {
+		return
+	}
+	v.start(func() bool {
+		_, err := v.request("GET", "sys/seal-status", nil)
+		return err == nil
+	}, v.path, "server", "-config", filepath.Join(v.dir, "vault.hcl"))
+	if v.root == "" {
+		r := v.Do("PUT", "sys/init", map[string]any{"secret_shares": 1, "secret_threshold": 1})
+		v.root, v.unsealKey = r["root_token"].(string), r["keys"].([]any)[0].(string)
+	}
+	v.Unseal()
+}
+
+// Seal seals the running Vault.
+func (v *Vault) Seal() { v.Do("PUT", "sys/seal", nil) }
+
+// Unseal reverses Seal.
+func (v *Vault) Unseal() {
+	v.t.Helper()
+	v.Do("PUT", "sys/unseal", map[string]any{"key": v.unsealKey})
+	v.until(func() bool {
+		_, err := v.request("GET", "sys/mounts", nil)
+		return err == nil
+	})
+}
+
+// NewToken creates a token with the given parameters, writes it to TokenFile and returns it.
+func (v *Vault) NewToken(parameters map[string]any) string {
+	v.t.Helper()
+	token := v.Do("POST", "auth/token/create", parameters)["auth"].(map[string]any)["client_token"].(string)
+	must(v.t, os.WriteFile(v.TokenFile+".new", []byte(token+"\n"), 0o600))
+	must(v.t, os.Rename(v.TokenFile+".new", v.TokenFile))
+	return token
+}
+
+// Rotate creates a new version of the key.
+func (v *Vault) Rotate() { v.Do("POST", "transit/keys/holdfast/rotate", nil) }
+
+// MinDecryptionVersion disables the versions of the key below the given version.
+func (v *Vault) MinDecryptionVersion(version int) {
+	v.Do("POST", "transit/keys/holdfast/config", map[string]any{"min_decryption_version": version})
+}
+
+func (v *Vault) createKey() {
+	v.Do("POST", "transit/keys/holdfast", map[string]any{"exportable": true, "allow_plaintext_backup": true})
+	v.Do("POST", "transit/keys/holdfast/config", map[string]any{"deletion_allowed": true})
+}
+
+// WrongKey replaces the key with an unrelated key of the same name. WrongKey(false) restores the
+// original key. The calls must alternate.
+func (v *Vault) WrongKey(on bool) {
+	v.t.Helper()
+	if on {
+		v.backup = v.Do("GET", "transit/backup/holdfast", nil)["data"].(map[string]any)["backup"]
+	}
+	v.Do("DELETE", "transit/keys/holdfast", nil)
+	if on {
+		v.createKey()
+	} else {
+		v.Do("POST", "transit/restore/holdfast", map[string]any{"backup": v.backup})
+	}
+}
+
+// Do sends a request for /v1/path with the root token, and returns the decoded response. It fails
+// the test if the request fails.
+func (v *Vault) Do(method, path string, body map[string]any) map[string]any {
+	v.t.Helper()
+	r, err := v.request(method, path, body)
+	must(v.t, err)
+	return r
+}
+
+func (v *Vault) request(method, path string, body map[string]any) (map[string]any, error) {
+	text, err := json.Marshal(body)
+	if err != nil {
+		return nil, err
+	}
+	request, err := http.NewRequest(method, "http://"+v.plain+"/v1/"+path, bytes.NewReader(text))
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("X-Vault-Token", v.root)
+	request.Close = true
+	response, err := (&http.Client{Timeout: time.Minute}).Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	var result map[string]any
+	if err := json.NewDecoder(response.Body).Decode(&result); err != nil && err != io.EOF {
+		return nil, err
+	}
+	if response.StatusCode >= 300 {
+		return nil, fmt.Errorf("%s %s: %s: %v", method, path, response.Status, result["errors"])
+	}
+	return result, nil
+}
