@@ -108,5 +108,6 @@ var unfuzzed = map[string]string{
 
 // unfuzzedPackages hold no decoder of bytes that strangers send: tests and load generators.
 var unfuzzedPackages = map[string]string{
-	"internal/clients/loadgen": "a client that its user points at a server, to measure it",
+	"internal/clients/loadgen":       "a client that its user points at a server, to measure it",
+	"internal/testutil/providertest": "decodes the responses of programs that a test has started",
 }
