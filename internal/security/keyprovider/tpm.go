@@ -107,7 +107,7 @@ type storageKey struct {
 func createSRK(c *tpmConn) (storageKey, error) {
 	r, err := tpm2.CreatePrimary{PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate)}.Execute(c)
 	if errors.Is(err, tpm2.TPMRCBadAuth) || errors.Is(err, tpm2.TPMRCAuthFail) {
-		return storageKey{}, unavailable("remove the password with `tpm2_changeauth -c owner -p PASSWORD`, or use another provider; do not clear the TPM, because that destroys its keys",
+		return storageKey{}, unavailable("remove the password with `tpm2_changeauth -c owner -p file:PASSWORD-FILE`, or use another provider; do not clear the TPM, because that destroys its keys",
 			"the TPM has an owner password")
 	} else if err != nil {
 		return storageKey{}, err

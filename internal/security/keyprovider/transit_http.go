@@ -200,7 +200,7 @@ func (s *vaultServer) send(ctx context.Context, method, path string, header http
 		if errors.As(err, new(*tls.CertificateVerificationError)) {
 			return vaultResponse{}, unavailable("set the option ca-file to the server's CA, and use a host name that its certificate contains", "cannot verify the server: %v", err)
 		} else if err != nil {
-			return vaultResponse{}, unavailable("start the server, and check its address and the network", "cannot reach the server: %v", err)
+			return vaultResponse{}, unavailable("start the server, and check its address, the network and whether it requires a client certificate", "cannot reach the server: %v", err)
 		}
 		if response.StatusCode/100 != 3 {
 			defer response.Body.Close()
