@@ -135,7 +135,7 @@ func scrub(mem vfs.FS, dir string, kek seal.KEK) (found []string, err error) {
 	if err != nil {
 		return []string{err.Error()}, nil
 	}
-	err = seal.Scrub(context.Background(), mem, ring, dir, 1<<40, func(f seal.Finding) { found = append(found, f.Path) })
+	err = seal.Scrub(context.Background(), mem, ring, dir, seal.Pace{BytesPerSecond: 1 << 40}, func(f seal.Finding) { found = append(found, f.Path) })
 	return found, err
 }
 

@@ -314,7 +314,7 @@ func (w *world) scrub(m *member) {
 		return
 	}
 	named := map[string]bool{}
-	err := seal.Scrub(context.Background(), m.disk, m.ring, m.store.StateDir(), math.MaxInt, func(f seal.Finding) {
+	err := seal.Scrub(context.Background(), m.disk, m.ring, m.store.StateDir(), seal.Pace{BytesPerSecond: math.MaxInt}, func(f seal.Finding) {
 		named[f.Path] = true
 		m.keeper.Scrubbed(m.store, f)
 	})

@@ -120,6 +120,7 @@ type SealFinding struct {
 const (
 	SealProviderUnavailable = "key-provider-unavailable" // a restart would wait for the provider
 	SealSourceMismatch      = "kek-source-mismatch"      // a restart would fail
+	SealProviderCircular    = "key-provider-circular"    // the cluster could not restart as a whole
 	SealChangePending       = "kek-change-pending"
 	SealReencryptionBlocked = "reencryption-blocked"
 )

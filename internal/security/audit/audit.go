@@ -140,6 +140,7 @@ func Open(o Options) (*Record, error) {
 	if o.MaxBytes == 0 {
 		o.MaxBytes = max(DefaultMaxBytes, o.KeepBytes)
 	}
+	o.FS = o.Ring.Guard(o.FS)
 	r := &Record{o: o, wake: make(chan struct{}, 1), closed: make(chan struct{}), marks: readMarks(o), refused: map[uint64]int64{}}
 	r.refusals.Limit = cmp.Or(o.RefusalBytes, DefaultRefusalBytes)
 	var err error
@@ -260,6 +261,9 @@ func (r *Record) run() {
 		case <-r.wake:
 		case <-sweeps.C:
 			r.sweep()
+		}
+		if r.w != nil && r.w.Outdated() {
+			r.rotate()
 		}
 		for {
 			b := r.take()

@@ -4,7 +4,7 @@
 //
 // The package also contains the key encryption key (KEK) providers, each in its own source file, as
 // well as the KEYRING file, write-once objects (format 1), append-only streams (format 2), small
-// sealed files, and the scrubber. Other packages choose a server's KEK, manage the secrets that
+// sealed files, the scrubber, and re-encryption. Other packages choose a server's KEK, manage the secrets that
 // members share, and implement the Kubernetes formats. Callers must lock the data directory (LOCK)
 // before using the keyring.
 //
@@ -18,8 +18,9 @@
 // is distinguished from tampering and never affects synced data. After a failed write or sync, the
 // file handle is unusable.
 //
-// Keyring.change is acquired before Keyring.mu. Keyring.mu and FS.mu are leaf locks. A StreamWriter
-// is not safe for concurrent use, except for its ReadFrame method.
+// Keyring.change and streamFile.mu are acquired before Keyring.mu. Keyring.mu, nameGuard.mu,
+// readFile.mu and FS.mu are leaf locks. A StreamWriter is not safe for concurrent use, except for
+// its ReadFrame and Outdated methods.
 //
 // The formats are specified in docs/formats/keyring.md, sealed-object.md and sealed-stream.md.
 package seal

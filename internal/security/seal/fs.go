@@ -21,7 +21,8 @@ import (
 // FS implements every method explicitly. If FS embedded the inner file system, a method added by a
 // later Pebble release would write plaintext.
 type FS struct {
-	inner vfs.FS
+	inner vfs.FS // base, guarded
+	base  vfs.FS
 	ring  *Keyring
 	root  string
 
@@ -35,7 +36,7 @@ var _ vfs.FS = (*FS)(nil)
 // directory or a subdirectory of it. Each file is bound to its path relative to the keyring's
 // directory, so it cannot be decrypted after being moved or renamed.
 func NewFS(inner vfs.FS, ring *Keyring, root string) *FS {
-	return &FS{inner: inner, ring: ring, root: root, tableDirs: map[string]bool{}}
+	return &FS{inner: ring.Guard(inner), base: inner, ring: ring, root: root, tableDirs: map[string]bool{}}
 }
 
 // kind determines how a file is sealed.
@@ -116,19 +117,20 @@ func (s *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, erro
 		if err := w.start(StreamOptions{}, 0); err != nil {
 			return nil, errors.Join(err, w.Close())
 		}
-		return &streamFile{w: w}, nil
+		file := &streamFile{path: sf.path, w: w}
+		s.ring.track(func(o *openFiles) { o.streams[sf.place] = file })
+		return file, nil
 	}
 	w, err := newObjectWriter(s.ring, f, sf.path, sf.place, sf.class)
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	s.ring.beginWriting(sf.place)
 	if sf.class == classTable {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.tableDirs[s.inner.PathDir(name)] = true
 	}
-	return &objectFile{w: w, ring: s.ring, place: sf.place, marker: sf.kind == kindMarker}, nil
+	return &objectFile{w: w, marker: sf.kind == kindMarker}, nil
 }
 
 // Link always fails, because a sealed file is bound to its path. When Link fails, Pebble falls back
@@ -156,17 +158,27 @@ func (s *FS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	if sf.kind == kindStream {
 		return s.openStreamFile(sf)
 	}
-	f, err := s.inner.Open(name, opts...)
+	open := func() (vfs.File, *chunkReader, error) {
+		f, err := s.inner.Open(name, opts...)
+		if err != nil {
+			return nil, nil, err
+		}
+		r, err := openObject(s.ring, f, sf.path, sf.place, sf.class)
+		if err != nil {
+			return nil, nil, errors.Join(err, f.Close())
+		}
+		return f, r, nil
+	}
+	f, r, err := open()
 	if err != nil {
 		return nil, err
-	}
-	r, err := openObject(s.ring, f, sf.path, sf.place, sf.class)
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
 	}
 	file := &readFile{inner: f, name: name, src: r, size: r.size, physical: objectOffset}
 	if slices.Contains(opts, vfs.SequentialReadsOption) {
 		file.src = &readAhead{src: r}
+	} else if sf.class == classTable {
+		file.ring, file.open = s.ring, open
+		s.ring.track(func(o *openFiles) { o.readers[file] = sf.place })
 	}
 	return file, nil
 }
@@ -310,7 +322,7 @@ func (s *FS) GetDiskUsage(p string) (vfs.DiskUsage, error) { return s.inner.GetD
 
 // Unwrap returns the inner file system. Pebble calls Unwrap to find the operating system's file
 // system.
-func (s *FS) Unwrap() vfs.FS { return s.inner }
+func (s *FS) Unwrap() vfs.FS { return s.base }
 
 // sizedInfo wraps the FileInfo of an inner file to report the plaintext size.
 type sizedInfo struct {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"sort"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -24,8 +25,6 @@ func unsupported(op, name string) error {
 // objectFile is a format 1 file that is being written.
 type objectFile struct {
 	w      *objectWriter
-	ring   *Keyring
-	place  string
 	marker bool
 	closed bool
 }
@@ -39,7 +38,7 @@ func (f *objectFile) Close() error {
 		return fmt.Errorf("close %s: the file is already closed", f.w.path)
 	}
 	f.closed = true
-	defer f.ring.endWriting(f.place)
+	defer f.w.release()
 	var err error
 	if f.marker {
 		err = f.Sync()
@@ -111,22 +110,49 @@ func (f *objectFile) Fd() uintptr {
 
 // readFile is a sealed file of either format that is being read.
 type readFile struct {
-	inner    vfs.File
 	name     string
-	src      io.ReaderAt
 	size     int64
 	physical func(int64) int64 // maps a plaintext offset to an offset in inner
 	pos      int64
+
+	// These fields are set for a table that Reencrypt may replace while it is open.
+	ring *Keyring
+	open func() (vfs.File, *chunkReader, error)
+
+	mu     sync.RWMutex
+	inner  vfs.File
+	src    io.ReaderAt
+	closed bool
 }
 
 var _ vfs.File = (*readFile)(nil)
 
 // Close closes the inner file.
 func (f *readFile) Close() error {
+	if f.ring != nil {
+		f.ring.track(func(o *openFiles) { delete(o.readers, f) })
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.closed = true
 	if ahead, ok := f.src.(*readAhead); ok {
 		ahead.release()
 	}
 	return f.inner.Close()
+}
+
+// reopen switches to the re-encrypted copy of the file. If that fails, the original stays readable.
+func (f *readFile) reopen() {
+	inner, src, err := f.open()
+	if err != nil {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if !f.closed && src.size == f.size {
+		f.inner, f.src, inner = inner, src, f.inner
+	}
+	_ = inner.Close() // read-only
 }
 
 // Read reads authenticated plaintext from the current position.
@@ -134,7 +160,7 @@ func (f *readFile) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
-	n, err := f.src.ReadAt(p, f.pos)
+	n, err := f.ReadAt(p, f.pos)
 	f.pos += int64(n)
 	if n > 0 && errors.Is(err, io.EOF) {
 		err = nil
@@ -143,7 +169,11 @@ func (f *readFile) Read(p []byte) (int, error) {
 }
 
 // ReadAt reads authenticated plaintext.
-func (f *readFile) ReadAt(p []byte, off int64) (int, error) { return f.src.ReadAt(p, off) }
+func (f *readFile) ReadAt(p []byte, off int64) (int, error) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.src.ReadAt(p, off)
+}
 
 // Write always fails, because the file is read-only.
 func (f *readFile) Write([]byte) (int, error) { return 0, unsupported("write", f.name) }
@@ -156,6 +186,8 @@ func (f *readFile) Preallocate(int64, int64) error { return unsupported("preallo
 
 // Stat returns file information with the plaintext size.
 func (f *readFile) Stat() (vfs.FileInfo, error) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
 	info, err := f.inner.Stat()
 	if err != nil {
 		return nil, err
@@ -164,16 +196,26 @@ func (f *readFile) Stat() (vfs.FileInfo, error) {
 }
 
 // Sync syncs the inner file.
-func (f *readFile) Sync() error { return f.inner.Sync() }
+func (f *readFile) Sync() error {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.inner.Sync()
+}
 
 // SyncData syncs the inner file.
-func (f *readFile) SyncData() error { return f.inner.SyncData() }
+func (f *readFile) SyncData() error {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.inner.SyncData()
+}
 
 // SyncTo does nothing, because the file is read-only.
 func (f *readFile) SyncTo(int64) (bool, error) { return false, nil }
 
 // Prefetch prefetches the ciphertext for the given plaintext range.
 func (f *readFile) Prefetch(offset, length int64) error {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
 	if length <= 0 {
 		return nil
 	}
@@ -183,10 +225,16 @@ func (f *readFile) Prefetch(offset, length int64) error {
 
 // Fd returns the descriptor of the inner file, for access pattern hints. Reads from the descriptor
 // return ciphertext.
-func (f *readFile) Fd() uintptr { return f.inner.Fd() }
+func (f *readFile) Fd() uintptr {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	return f.inner.Fd()
+}
 
 // streamFile is a format 2 file that is being written. Each Write produces one or more frames.
 type streamFile struct {
+	path  string
+	mu    sync.Mutex // excludes reencrypt, which replaces w
 	w     *StreamWriter
 	size  int64
 	clean bool // nothing was written since the last sync
@@ -198,16 +246,27 @@ var _ vfs.File = (*streamFile)(nil)
 const writeFrame = 1 << 20
 
 // Close closes the file without syncing it.
-func (f *streamFile) Close() error { return f.w.Close() }
+func (f *streamFile) Close() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.w.ring.track(func(o *openFiles) {
+		if o.streams[f.w.place] == f {
+			delete(o.streams, f.w.place)
+		}
+	})
+	return f.w.Close()
+}
 
 // Read always fails. To read the file, open it again.
-func (f *streamFile) Read([]byte) (int, error) { return 0, unsupported("read", f.w.path) }
+func (f *streamFile) Read([]byte) (int, error) { return 0, unsupported("read", f.path) }
 
 // ReadAt always fails. To read the file, open it again.
-func (f *streamFile) ReadAt([]byte, int64) (int, error) { return 0, unsupported("read", f.w.path) }
+func (f *streamFile) ReadAt([]byte, int64) (int, error) { return 0, unsupported("read", f.path) }
 
 // Write appends p.
 func (f *streamFile) Write(p []byte) (int, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	f.clean = f.clean && len(p) == 0
 	for done := 0; done < len(p); {
 		n := min(writeFrame, len(p)-done)
@@ -221,15 +280,19 @@ func (f *streamFile) Write(p []byte) (int, error) {
 }
 
 // WriteAt always fails, because sealed data cannot be modified in place.
-func (f *streamFile) WriteAt([]byte, int64) (int, error) { return 0, unsupported("write at", f.w.path) }
+func (f *streamFile) WriteAt([]byte, int64) (int, error) { return 0, unsupported("write at", f.path) }
 
 // Preallocate reserves space for the given range plus the framing overhead.
 func (f *streamFile) Preallocate(offset, length int64) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	return f.w.file.Preallocate(offset, length+length/64+preambleSize)
 }
 
 // Stat returns file information whose size is the number of plaintext bytes written.
 func (f *streamFile) Stat() (vfs.FileInfo, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	info, err := f.w.file.Stat()
 	if err != nil {
 		return nil, err
@@ -238,24 +301,26 @@ func (f *streamFile) Stat() (vfs.FileInfo, error) {
 }
 
 // Sync makes the written data and the file's metadata durable.
-func (f *streamFile) Sync() error { return f.sync(f.w.file.Sync) }
+func (f *streamFile) Sync() error { return f.sync(true) }
 
 // SyncData makes the written data durable.
-func (f *streamFile) SyncData() error { return f.sync(nil) }
+func (f *streamFile) SyncData() error { return f.sync(false) }
 
 // SyncTo makes all written data durable, regardless of the length given.
-func (f *streamFile) SyncTo(int64) (bool, error) { return true, f.sync(nil) }
+func (f *streamFile) SyncTo(int64) (bool, error) { return true, f.sync(false) }
 
 // sync makes the written frames durable, and then appends an unsynced empty frame that records the
 // sync. Once the empty frame reaches the disk, corruption of the last synced frame can no longer be
-// mistaken for a torn tail. If metadata is not nil, it is called after the data has been synced.
-func (f *streamFile) sync(metadata func() error) error {
+// mistaken for a torn tail. If metadata is true, the file's metadata is synced after its data.
+func (f *streamFile) sync(metadata bool) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if f.clean {
 		return f.w.err
 	}
 	err := f.w.Sync()
-	if err == nil && metadata != nil {
-		if err = metadata(); err != nil {
+	if err == nil && metadata {
+		if err = f.w.file.Sync(); err != nil {
 			f.w.err = fmt.Errorf("sync %s: %w", f.w.path, err)
 		}
 	}
@@ -270,7 +335,11 @@ func (f *streamFile) sync(metadata func() error) error {
 func (f *streamFile) Prefetch(int64, int64) error { return nil }
 
 // Fd returns the descriptor of the inner file.
-func (f *streamFile) Fd() uintptr { return f.w.file.Fd() }
+func (f *streamFile) Fd() uintptr {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.w.file.Fd()
+}
 
 // streamIndex presents a format 2 file as a sequence of bytes, caching one decrypted frame. It is
 // not safe for concurrent use.

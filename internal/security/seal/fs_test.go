@@ -398,7 +398,7 @@ func TestScrub(t *testing.T) {
 	scrub := func() map[string]string {
 		t.Helper()
 		found := map[string]string{}
-		if err := Scrub(t.Context(), mem, ring, "/data", 1<<40, func(f Finding) { found[f.Path] = f.Kind; _ = f.Err.Error() }); err != nil {
+		if err := Scrub(t.Context(), mem, ring, "/data", Pace{BytesPerSecond: 1 << 40}, func(f Finding) { found[f.Path] = f.Kind; _ = f.Err.Error() }); err != nil {
 			t.Fatal(err)
 		}
 		return found
@@ -444,7 +444,7 @@ func TestScrub(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := Scrub(ctx, mem, ring, "/data", 1, func(Finding) {}); !errors.Is(err, context.Canceled) {
+	if err := Scrub(ctx, mem, ring, "/data", Pace{BytesPerSecond: 1}, func(Finding) {}); !errors.Is(err, context.Canceled) {
 		t.Errorf("a cancelled scrub: %v", err)
 	}
 }
@@ -479,7 +479,7 @@ func TestScrubSegments(t *testing.T) {
 	scrub := func(want ...string) {
 		t.Helper()
 		var found []string
-		if err := Scrub(t.Context(), mem, ring, "/data", 1<<40, func(f Finding) { found = append(found, f.Path) }); err != nil {
+		if err := Scrub(t.Context(), mem, ring, "/data", Pace{BytesPerSecond: 1 << 40}, func(f Finding) { found = append(found, f.Path) }); err != nil {
 			t.Fatal(err)
 		}
 		if !slices.Equal(found, want) {
@@ -509,7 +509,7 @@ func TestScrubPace(t *testing.T) {
 	mem, ring, fs := newFS(t)
 	writeTable(t, fs, "/data/state-1/000001.sst", fill(200000))
 	start := time.Now()
-	if err := Scrub(t.Context(), mem, ring, "/data", 2000000, func(f Finding) { t.Error(f) }); err != nil {
+	if err := Scrub(t.Context(), mem, ring, "/data", Pace{BytesPerSecond: 2000000}, func(f Finding) { t.Error(f) }); err != nil {
 		t.Fatal(err)
 	}
 	if d := time.Since(start); d < 80*time.Millisecond {

@@ -37,7 +37,7 @@ func writeGolden(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(goldenDir, "blob"), sealed, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if err := ring.Rotate(); err != nil {
+	if _, err := ring.Rotate(nil, testKEK(t, "golden")); err != nil {
 		t.Fatal(err)
 	}
 	if err := errors.Join(WriteFile(vfs.Default, ring, goldenDir+"/CURRENT", []byte("state-1")), os.MkdirAll(goldenDir+"/state-1", 0o755)); err != nil {

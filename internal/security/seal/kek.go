@@ -232,20 +232,14 @@ func parseKey(text []byte) ([]byte, error) {
 	if text = userfile.TextOrBinary(text); len(text) > keyTextMax {
 		return nil, fmt.Errorf("the input is too long for a key (%d bytes): %w", len(text), errKeyText)
 	}
-	line := ""
-	for l := range strings.Lines(string(text)) {
-		l = strings.TrimSpace(l)
-		if l == "" || strings.HasPrefix(l, "#") {
-			continue
-		}
-		if line != "" {
-			return nil, fmt.Errorf("found more than one line: %w", errKeyText)
-		}
-		line = l
+	lines := keyLines(text)
+	if len(lines) > 1 {
+		return nil, fmt.Errorf("found more than one line: %w", errKeyText)
 	}
-	if line == "" {
+	if len(lines) == 0 {
 		return nil, fmt.Errorf("no key found: %w", errKeyText)
 	}
+	line := lines[0]
 	if own, ok := strings.CutPrefix(line, keyTextPrefix); ok {
 		b, err := base64.RawURLEncoding.Strict().DecodeString(own)
 		if err != nil || len(b) != keySize+4 {

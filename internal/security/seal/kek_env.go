@@ -5,20 +5,16 @@ import (
 	"os"
 )
 
-// EnvKEK reads the key from an environment variable. EnvKEK does not unset the variable, so callers
-// must unset it before starting child processes.
-func EnvKEK(name string) (KEK, error) {
+// EnvText reads an environment variable that holds a key. EnvText does not unset the variable, so
+// callers must unset it before starting child processes.
+func EnvText(name string) (KeyText, error) {
 	if name == "" {
-		return nil, fmt.Errorf("the name of the key's environment variable is empty")
+		return KeyText{}, fmt.Errorf("the name of the key's environment variable is empty")
 	}
 	where := "environment variable " + name
 	text, ok := os.LookupEnv(name)
 	if !ok {
-		return nil, fmt.Errorf("%s is not set", where)
+		return KeyText{}, fmt.Errorf("%s is not set", where)
 	}
-	key, err := parseKey([]byte(text))
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", where, err)
-	}
-	return newSymmetricKEK("env", where, key)
+	return KeyText{kind: "env", where: where, text: NewSecret([]byte(text))}, nil
 }

@@ -45,33 +45,28 @@ func KeepInside(kek KEK) KEK {
 // permissions from a key file that the process owns. Secrets are mounted as root-owned,
 // group-readable files, which are accepted because a non-root process could not read them
 // otherwise.
-func FileKEK(path string, create bool) (KEK, error) {
+func FileKEK(path string, create bool) (KEK, error) { return kekOf(FileText(path, create)) }
+
+// FileText is like FileKEK, but does not parse the file.
+func FileText(path string, create bool) (KeyText, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
-		return nil, err
+		return KeyText{}, err
 	}
 	text, err := readKeyFile(abs)
 	if errors.Is(err, fs.ErrNotExist) && create {
 		if err := makeKeyFile(abs); err != nil {
-			return nil, fmt.Errorf("failed to create the key file %s: %w", abs, err)
+			return KeyText{}, fmt.Errorf("failed to create the key file %s: %w", abs, err)
 		}
 		text, err = readKeyFile(abs)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("key file %s does not exist; restore it from a copy, or use another key that has a slot in the keyring: %w", abs, err)
+		return KeyText{}, fmt.Errorf("key file %s does not exist; restore it from a copy, or use another key that has a slot in the keyring: %w", abs, err)
 	}
 	if err != nil {
-		return nil, err
+		return KeyText{}, err
 	}
-	key, err := parseKey(text)
-	if err != nil {
-		return nil, fmt.Errorf("key file %s: %w", abs, err)
-	}
-	sym, err := newSymmetricKEK("file", "key file "+abs, key)
-	if err != nil {
-		return nil, err
-	}
-	return &fileKEK{symmetricKEK: sym, path: abs}, nil
+	return KeyText{kind: "file", where: "key file " + abs, path: abs, text: NewSecret(text)}, nil
 }
 
 func readKeyFile(path string) ([]byte, error) {
@@ -102,8 +97,6 @@ func readKeyFile(path string) ([]byte, error) {
 // that path is either missing or complete, and that a file created concurrently by another process
 // is not overwritten.
 func makeKeyFile(path string) error {
-	key := make([]byte, keySize)
-	_, _ = rand.Read(key)
 	suffix := make([]byte, 8)
 	_, _ = rand.Read(suffix)
 	dir := filepath.Dir(path)
@@ -116,7 +109,7 @@ func makeKeyFile(path string) error {
 		return err
 	}
 	defer os.Remove(tmp)
-	_, err = f.WriteString(keyFileText + formatKey(key) + "\n")
+	_, err = f.Write(NewKeyText().Reveal())
 	if err == nil {
 		err = f.Sync()
 	}

@@ -2,6 +2,7 @@ package seal
 
 import (
 	"crypto/hkdf"
+	"crypto/hpke"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/sha512"
@@ -90,5 +91,19 @@ func RecoveryKEK(code Secret) (KEK, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newSymmetricKEK(recoveryKind, "recovery code", key)
+	k := &recoveryKEK{}
+	if k.symmetricKEK, err = newSymmetricKEK(recoveryKind, "recovery code", key); err != nil {
+		return nil, err
+	}
+	if k.private, k.to, err = keyPair(key); err != nil {
+		return nil, err
+	}
+	return k, nil
+}
+
+// recoveryKEK is the KEK of a recovery code. The key pair of its envelopes is derived from the code.
+type recoveryKEK struct {
+	*symmetricKEK
+	private hpke.PrivateKey
+	to      address
 }

@@ -3,6 +3,7 @@ package seal
 import (
 	"bytes"
 	"context"
+	"crypto/cipher"
 	"crypto/hkdf"
 	"crypto/hmac"
 	"crypto/rand"
@@ -15,7 +16,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 
@@ -38,11 +38,18 @@ type Keyring struct {
 
 	change sync.Mutex // held while the KEYRING is rewritten; taken before mu
 
+	// The fields below are written with both locks held, so either lock is enough to read them.
 	mu      sync.RWMutex
 	file    *ringFile              // immutable; replaced as a whole
-	ringKey Secret                 // wrapped by each slot; wraps the root keys
+	ringKey Secret                 // held by each slot; wraps the root keys
+	notes   map[uint32]slotNote    // by slot ID
 	gens    map[uint32]*generation // by number; entries are immutable
-	writing map[string]int         // files that are open for writing, which Scrub skips
+	// destroyed holds the generations that were removed from the KEYRING last. A reader may have
+	// opened one of their files just before the file was replaced.
+	destroyed map[uint32]*generation
+
+	open  openFiles
+	guard nameGuard
 
 	scratch scratchPool
 }
@@ -54,16 +61,10 @@ type generation struct {
 	fingerprint string
 }
 
-// Slot describes one of the KEKs that unlock the keyring.
-type Slot struct {
-	ID    uint32
-	KEKID string // KEK.ID
-}
-
 // CreateKeyring initializes a store in dir by creating a KEYRING that any of keks can unlock. The
 // directory must be empty except for LOCK, lost+found and files left by an interrupted
 // CreateKeyring. Each KEK is tested before anything is written. The KEYRING is renamed into place
-// only after it has been read back, and is then unlocked with each KEK as a check.
+// only after each KEK has unlocked it and it has been read back.
 func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	if len(keks) == 0 {
 		return nil, errors.New("a keyring requires at least one key encryption key (KEK)")
@@ -82,15 +83,20 @@ func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	}
 	f := &ringFile{sequence: 1, incarnation: 1, active: 1}
 	_, _ = rand.Read(f.store[:])
-	ringKey, root := make([]byte, keySize), make([]byte, keySize)
-	_, _ = rand.Read(ringKey)
-	_, _ = rand.Read(root)
+	ringKey, root := randomKey(), randomKey()
+	var proof []KEK
 	for i, kek := range keks {
 		s, err := makeSlot(f, uint32(i), kek, ringKey)
 		if err != nil {
 			return nil, err
 		}
 		f.slots = append(f.slots, s)
+		if _, public := kek.(*recoveryKey); !public {
+			proof = append(proof, kek)
+		}
+	}
+	if len(proof) == 0 {
+		return nil, errors.New("a keyring requires a key encryption key (KEK) in addition to a recovery key")
 	}
 	g, err := makeGen(f, 1, stateActive, ringKey, root)
 	if err != nil {
@@ -100,8 +106,7 @@ func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	if err := MakeDir(k.fs, k.dir); err != nil {
 		return nil, err
 	}
-	k.ringKey = NewSecret(ringKey)
-	if err := k.store(f, keks...); err != nil {
+	if err := k.store(f, NewSecret(ringKey), proof...); err != nil {
 		return nil, err
 	}
 	return k, nil
@@ -127,19 +132,21 @@ func OpenKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 			return nil, err
 		}
 	}
-	ringKey, err := unlock(f, keks)
+	ringKey, _, err := unlock(context.Background(), f, keks)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", k.path, err)
 	}
-	k.ringKey = NewSecret(ringKey)
-	if err := k.install(f, body, mac); err != nil {
+	if err = checkMAC(ringKey, body, mac); err == nil {
+		err = k.install(f, NewSecret(ringKey))
+	}
+	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", k.path, err)
 	}
 	return k, nil
 }
 
 func newKeyring(fs vfs.FS, dir string) *Keyring {
-	return &Keyring{fs: fs, dir: dir, path: fs.PathJoin(dir, keyringName), writing: map[string]int{}}
+	return &Keyring{fs: fs, dir: dir, path: fs.PathJoin(dir, keyringName), open: newOpenFiles()}
 }
 
 // checkKEK tests whether a KEK can wrap and unwrap.
@@ -150,8 +157,10 @@ func (k *Keyring) checkKEK(kek KEK) error {
 	if !printable(kek.ID()) || len(kek.ID()) > maxKEKID {
 		return fmt.Errorf("%s: the key ID is not printable or is longer than %d bytes", describe(kek), maxKEKID)
 	}
-	probe := make([]byte, keySize)
-	_, _ = rand.Read(probe)
+	if _, public := kek.(*recoveryKey); public {
+		return nil
+	}
+	probe := randomKey()
 	aad := []byte("holdfast kek probe")
 	wrapped, err := kek.Wrap(context.Background(), probe, aad)
 	if err != nil {
@@ -161,7 +170,7 @@ func (k *Keyring) checkKEK(kek KEK) error {
 	if err != nil {
 		return fmt.Errorf("%s cannot unwrap a key that it wrapped: %w", describe(kek), err)
 	}
-	if !bytes.Equal(probe, back) || bytes.Contains(wrapped, probe) || len(wrapped) > maxWrapped {
+	if !bytes.Equal(probe, back) || bytes.Contains(wrapped, probe) || len(wrapped) > MaxProviderWrapped {
 		return fmt.Errorf("%s does not wrap keys correctly", describe(kek))
 	}
 	return nil
@@ -215,7 +224,13 @@ func slotAAD(f *ringFile, id uint32) []byte {
 	return binary.BigEndian.AppendUint32(aad, id)
 }
 
+// makeSlot returns a slot of a new keyring. A local key gets a direct slot, which every release can
+// open, so that a new member can still be downgraded.
 func makeSlot(f *ringFile, id uint32, kek KEK, ringKey []byte) (ringSlot, error) {
+	switch kek.(type) {
+	case Provider, *recoveryKEK, *recoveryKey:
+		return makeEnvelope(f, id, kek, slotNote{}, ringKey)
+	}
 	wrapped, err := kek.Wrap(context.Background(), ringKey, slotAAD(f, id))
 	if err != nil {
 		return ringSlot{}, fmt.Errorf("%s cannot wrap keys: %w", describe(kek), err)
@@ -229,75 +244,42 @@ func genAAD(f *ringFile, number uint32) []byte {
 	return binary.BigEndian.AppendUint32(aad, number)
 }
 
-func makeGen(f *ringFile, number uint32, state uint8, ringKey, root []byte) (ringGen, error) {
-	key, err := expand(ringKey, "generation", keySize)
+// ringCipher returns the cipher that the ring key provides for one purpose.
+func ringCipher(ringKey []byte, label string) (cipher.AEAD, error) {
+	key, err := expand(ringKey, label, keySize)
 	if err != nil {
-		return ringGen{}, err
+		return nil, err
 	}
-	aead, err := randomNonceGCM(key)
+	return randomNonceGCM(key)
+}
+
+func makeGen(f *ringFile, number uint32, state uint8, ringKey, root []byte) (ringGen, error) {
+	aead, err := ringCipher(ringKey, "generation")
 	if err != nil {
 		return ringGen{}, err
 	}
 	return ringGen{number: number, state: state, wrapped: aead.Seal(nil, nil, root, genAAD(f, number))}, nil
 }
 
+// openGen returns the root key of g.
+func openGen(f *ringFile, g ringGen, ringKey []byte) ([]byte, error) {
+	aead, err := ringCipher(ringKey, "generation")
+	if err != nil {
+		return nil, err
+	}
+	root, err := aead.Open(nil, nil, g.wrapped, genAAD(f, g.number))
+	if err != nil {
+		return nil, fmt.Errorf("%w: cannot unwrap root key generation %d", ErrTampered, g.number)
+	}
+	return root, nil
+}
+
 func expand(prk []byte, label string, n int) ([]byte, error) {
 	return hkdf.Expand(sha512.New, prk, "holdfast.dev/seal@v1\x00"+label, n)
 }
 
-// unlock tries each KEK first on the slots with its ID and then on the other slots, because the
-// same key may now come from a different provider.
-func unlock(f *ringFile, keks []KEK) ([]byte, error) {
-	if len(keks) == 0 {
-		return nil, errorWithHint(ErrWrongKEK, "provide the key that was used when the store was created"+recoveryHint(f), "no key was given; the keyring can be unlocked with %s", slotNames(f))
-	}
-	var tried []string
-	var failed error
-	hint := "provide one of the listed keys" + recoveryHint(f)
-	for _, kek := range keks {
-		for _, named := range []bool{true, false} {
-			for _, s := range f.slots {
-				if (s.kekID == kek.ID()) != named {
-					continue
-				}
-				key, err := kek.Unwrap(context.Background(), s.wrapped, slotAAD(f, s.id))
-				if err == nil && len(key) == keySize {
-					return key, nil
-				}
-				if named {
-					hint = "the key matches a slot but does not unlock the KEYRING: check the passphrase, or restore the KEYRING from a copy if it is corrupt"
-				}
-				if err != nil && !errors.Is(err, ErrWrongKEK) && failed == nil {
-					failed = fmt.Errorf("slot %d (%s) with %s: %w", s.id, s.kekID, describe(kek), err)
-				}
-			}
-		}
-		tried = append(tried, describe(kek))
-	}
-	if failed != nil {
-		return nil, failed
-	}
-	return nil, errorWithHint(ErrWrongKEK, hint, "tried %s; the keyring opens with %s", strings.Join(tried, ", "), slotNames(f))
-}
-
-// recoveryHint returns a hint suffix if the keyring has a slot for a recovery code.
-func recoveryHint(f *ringFile) string {
-	if !slices.ContainsFunc(f.slots, func(s ringSlot) bool { return strings.HasPrefix(s.kekID, recoveryKind+":") }) {
-		return ""
-	}
-	return ", or the recovery code (recovery-file:PATH)"
-}
-
-func slotNames(f *ringFile) string {
-	names := make([]string, len(f.slots))
-	for i, s := range f.slots {
-		names[i] = fmt.Sprintf("slot %d (%s)", s.id, s.kekID)
-	}
-	return strings.Join(names, ", ")
-}
-
-func (k *Keyring) mac(body []byte) ([]byte, error) {
-	key, err := expand(k.ringKey.Reveal(), "ring-mac", keySize)
+func ringMAC(ringKey, body []byte) ([]byte, error) {
+	key, err := expand(ringKey, "ring-mac", keySize)
 	if err != nil {
 		return nil, err
 	}
@@ -306,38 +288,63 @@ func (k *Keyring) mac(body []byte) ([]byte, error) {
 	return m.Sum(nil), nil
 }
 
-// install verifies f's MAC, unwraps its root keys, and makes it the current keyring.
-func (k *Keyring) install(f *ringFile, body, mac []byte) error {
-	want, err := k.mac(body)
-	if err != nil {
-		return err
+func checkMAC(ringKey, body, mac []byte) error {
+	want, err := ringMAC(ringKey, body)
+	if err == nil && !hmac.Equal(mac, want) {
+		err = fmt.Errorf("%w: the keyring's MAC does not match its key", ErrTampered)
 	}
-	if !hmac.Equal(mac, want) {
-		return fmt.Errorf("%w: the keyring's MAC does not match its key", ErrTampered)
-	}
-	genKey, err := expand(k.ringKey.Reveal(), "generation", keySize)
-	if err != nil {
-		return err
-	}
-	aead, err := randomNonceGCM(genKey)
-	if err != nil {
-		return err
-	}
-	gens := map[uint32]*generation{}
+	return err
+}
+
+// install unwraps the root keys of the authenticated keyring f, and makes f the current keyring.
+func (k *Keyring) install(f *ringFile, ringKey Secret) (err error) {
+	gens, notes := map[uint32]*generation{}, map[uint32]slotNote{}
 	for _, g := range f.gens {
-		root, err := aead.Open(nil, nil, g.wrapped, genAAD(f, g.number))
+		root, err := openGen(f, g, ringKey.Reveal())
 		if err != nil {
-			return fmt.Errorf("%w: cannot unwrap root key generation %d", ErrTampered, g.number)
+			return err
 		}
 		if gens[g.number], err = deriveGeneration(root); err != nil {
 			return err
 		}
 		clear(root)
 	}
+	for _, s := range f.slots {
+		if !s.isEnvelope() {
+			continue
+		}
+		if notes[s.id], err = openNote(f, s, ringKey.Reveal()); err != nil {
+			return err
+		}
+	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.file, k.gens = f, gens
+	if len(gens) < len(k.gens) {
+		k.destroyed = k.gens
+	}
+	k.file, k.ringKey, k.gens, k.notes = f, ringKey, gens, notes
 	return nil
+}
+
+// readBack reads the KEYRING from disk, and checks that it is the keyring in use.
+func (k *Keyring) readBack() (*ringFile, error) {
+	k.change.Lock()
+	defer k.change.Unlock()
+	raw, err := readLimited(k.fs, k.path, maxKeyringSize)
+	if err != nil {
+		return nil, err
+	}
+	f, body, mac, err := parseRing(raw)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", k.path, err)
+	}
+	if f.store == k.file.store && f.sequence < k.file.sequence {
+		return nil, corruptAt(ErrRolledBack, k.path, 12, "the keyring on disk has sequence %d, but sequence %d is in use", f.sequence, k.file.sequence)
+	}
+	if err := checkMAC(k.ringKey.Reveal(), body, mac); err != nil {
+		return nil, fmt.Errorf("%s: %w", k.path, err)
+	}
+	return f, nil
 }
 
 func deriveGeneration(root []byte) (*generation, error) {
@@ -364,21 +371,30 @@ func deriveGeneration(root []byte) (*generation, error) {
 	return g, nil
 }
 
-// store writes f to disk as the KEYRING and makes it current. A temporary file is written, synced,
-// read back and renamed, and the directory is synced. Finally, store verifies that the KEYRING can
-// be unlocked with each of keks.
+// store writes f, whose ring key is ringKey, to disk as the KEYRING and makes it current. Each of
+// keks must unlock f before anything is written. A temporary file is then written, synced, read back
+// and renamed, and the directory is synced.
 //
 // On error, the previous keyring stays in use, and the disk holds either the previous keyring or f.
 // Every KEK that unlocked the previous keyring also unlocks f, unless the KEK's slot was removed.
-func (k *Keyring) store(f *ringFile, keks ...KEK) error {
+func (k *Keyring) store(f *ringFile, ringKey Secret, keks ...KEK) error {
 	body := f.encode()
-	mac, err := k.mac(body)
+	mac, err := ringMAC(ringKey.Reveal(), body)
 	if err != nil {
 		return err
 	}
 	raw := append(body, mac...)
-	if _, _, _, err := parseRing(raw); err != nil {
+	if f, _, _, err = parseRing(raw); err != nil {
 		return fmt.Errorf("refusing to write an invalid keyring: %w", err)
+	}
+	for _, kek := range keks {
+		key, _, err := unlock(context.Background(), f, []KEK{kek})
+		if err == nil && !hmac.Equal(key, ringKey.Reveal()) {
+			err = ErrCorrupt
+		}
+		if err != nil {
+			return fmt.Errorf("refusing to write a keyring that %s cannot unlock: %w", describe(kek), err)
+		}
 	}
 	tmp := k.fs.PathJoin(k.dir, keyringTemp)
 	if err := writeAndSync(k.fs, tmp, bytes.Clone(raw)); err != nil {
@@ -393,24 +409,7 @@ func (k *Keyring) store(f *ringFile, keks ...KEK) error {
 	if err := syncDir(k.fs, k.dir); err != nil {
 		return err
 	}
-	back, err := readLimited(k.fs, k.path, maxKeyringSize)
-	if err != nil {
-		return err
-	}
-	f, body, mac, err = parseRing(back)
-	if err != nil {
-		return fmt.Errorf("%s was written but cannot be read back: %w", k.path, err)
-	}
-	for _, kek := range keks {
-		key, err := unlock(f, []KEK{kek})
-		if err != nil {
-			return fmt.Errorf("%s was written but cannot be unlocked: %w", k.path, err)
-		}
-		if !hmac.Equal(key, k.ringKey.Reveal()) {
-			return fmt.Errorf("%s was written but contains a different key: %w", k.path, ErrCorrupt)
-		}
-	}
-	return k.install(f, body, mac)
+	return k.install(f, ringKey)
 }
 
 func writeAndSync(fs vfs.FS, path string, data []byte) error {

@@ -13,11 +13,11 @@ const (
 
 	keyringHead    = 48
 	ringMACSize    = 32
-	maxKeyringSize = 256 << 10
+	maxKeyringSize = 1 << 20
 	maxSlots       = 32
 	maxGenerations = 1024
 	maxKEKID       = 256
-	maxWrapped     = 4096
+	maxWrapped     = 16 << 10
 	wrappedGenSize = nonceSize + keySize + tagSize
 
 	stateActive   = 1

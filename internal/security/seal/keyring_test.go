@@ -56,7 +56,7 @@ func TestOpenKeyringNegative(t *testing.T) {
 	if _, err := CreateKeyring(fs, "/data", testKEK(t, "k")); err == nil || !strings.Contains(err.Error(), "not empty") {
 		t.Errorf("a keyring was created over a keyring: %v", err)
 	}
-	if again := reopenRing(t, fs); again.StoreUUID() != ring.StoreUUID() {
+	if again := reopenRing(t, fs); again.storeID() != ring.storeID() {
 		t.Error("the keyring was replaced")
 	}
 	put(t, fs, "/file", []byte("x"))
@@ -146,12 +146,12 @@ func TestSlots(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := must(ring.AddSlot(recovery))(t)
-	if got := ring.Slots(); len(got) != 2 || got[1] != s || !strings.HasPrefix(s.KEKID, "recovery:") {
+	if got := ring.Slots(); len(got) != 2 || got[1].ID != s.ID || !strings.HasPrefix(s.KEKID, "recovery:") {
 		t.Fatalf("slots %v, added %v", got, s)
 	}
 	typed := must(RecoveryKEK(NewSecret(bytes.ToLower(code.Reveal()))))(t)
 	again := must(OpenKeyring(fs, "/data", typed))(t)
-	if again.StoreUUID() != ring.StoreUUID() || again.Fingerprint() != ring.Fingerprint() {
+	if again.storeID() != ring.storeID() || again.Fingerprint() != ring.Fingerprint() {
 		t.Error("the recovery code opens another store")
 	}
 	for _, keks := range [][]KEK{{testKEK(t, "other")}, nil} {
@@ -163,18 +163,18 @@ func TestSlots(t *testing.T) {
 		t.Error("a key that does not unwrap got a slot")
 	}
 
-	if err := ring.RemoveSlot(0, testKEK(t, "k")); err == nil {
+	if _, err := ring.Rotate([]uint32{0}, testKEK(t, "k")); err == nil {
 		t.Error("a slot was removed with only its own key as proof")
 	}
-	if err := ring.RemoveSlot(7, recovery); err == nil {
+	if _, err := ring.Rotate([]uint32{7}, recovery); err == nil {
 		t.Error("a slot was removed that does not exist")
 	}
-	if err := ring.RemoveSlot(0, recovery); err != nil {
+	if _, err := ring.Rotate([]uint32{0}, recovery); err != nil {
 		t.Fatal(err)
 	}
 	_, err = OpenKeyring(fs, "/data", testKEK(t, "k"))
 	oneOf(t, err, ErrWrongKEK)
-	if err := ring.RemoveSlot(s.ID, recovery); err == nil {
+	if _, err := ring.Rotate([]uint32{s.ID}, recovery); err == nil {
 		t.Error("the last slot was removed")
 	}
 	must(OpenKeyring(fs, "/data", testKEK(t, "k"), recovery))(t)
@@ -209,7 +209,7 @@ func TestReplayedKeyring(t *testing.T) {
 		t.Fatal(err)
 	}
 	newest := raw(t, fs, "/data/KEYRING")
-	if err := ring.Rotate(); err != nil {
+	if _, err := ring.Rotate(nil, testKEK(t, "k")); err != nil {
 		t.Fatal(err)
 	}
 	if err := WriteFile(fs, ring, "/data/rotated", []byte("x")); err != nil {
@@ -236,7 +236,7 @@ func TestReplayedKeyring(t *testing.T) {
 	_, err = ReadFile(fs, reopenRing(t, fs), "/data/rotated")
 	oneOf(t, err, ErrRolledBack)
 	found := map[string]string{}
-	if err := Scrub(t.Context(), fs, again, "/data", 1<<40, func(f Finding) { found[f.Path] = f.Kind }); err != nil {
+	if err := Scrub(t.Context(), fs, again, "/data", Pace{BytesPerSecond: 1 << 40}, func(f Finding) { found[f.Path] = f.Kind }); err != nil {
 		t.Fatal(err)
 	}
 	if found["/data/KEYRING"] != "rolled back" || len(found) != 1 {
@@ -273,10 +273,10 @@ func TestKeyringCrash(t *testing.T) {
 	ring := must(CreateKeyring(fs, "/data", testKEK(t, "k")))(t)
 	created = true
 	s := must(ring.AddSlot(testKEK(t, "second")))(t)
-	if err := ring.Rotate(); err != nil {
+	if _, err := ring.Rotate(nil, testKEK(t, "k")); err != nil {
 		t.Fatal(err)
 	}
-	if err := ring.RemoveSlot(s.ID, testKEK(t, "k")); err != nil {
+	if _, err := ring.Rotate([]uint32{s.ID}, testKEK(t, "k")); err != nil {
 		t.Fatal(err)
 	}
 	check()
@@ -346,7 +346,7 @@ func TestSealBytes(t *testing.T) {
 		_, err = ring.OpenBytes("cluster key", "pki/cluster", sealed[:i])
 		oneOf(t, err, ErrTampered, ErrCorrupt)
 	}
-	if err := ring.Rotate(); err != nil {
+	if _, err := ring.Rotate(nil, testKEK(t, "k")); err != nil {
 		t.Fatal(err)
 	}
 	must(ring.OpenBytes("cluster key", "pki/cluster", sealed))(t)

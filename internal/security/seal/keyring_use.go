@@ -1,12 +1,11 @@
 package seal
 
 import (
+	"cmp"
 	"crypto/hkdf"
-	"crypto/rand"
 	"crypto/sha512"
-	"errors"
 	"fmt"
-	"math"
+	"maps"
 	"path/filepath"
 	"slices"
 )
@@ -18,50 +17,25 @@ func (k *Keyring) Generation() uint32 {
 	return k.file.active
 }
 
+// Generations returns the numbers of the generations in the keyring, oldest first.
+func (k *Keyring) Generations() []uint32 {
+	k.mu.RLock()
+	defer k.mu.RUnlock()
+	return slices.Sorted(maps.Keys(k.gens))
+}
+
+func (k *Keyring) storeID() [16]byte {
+	k.mu.RLock()
+	defer k.mu.RUnlock()
+	return k.file.store
+}
+
 // Fingerprint returns 16 hexadecimal digits that identify the root key without revealing any key
 // material.
 func (k *Keyring) Fingerprint() string {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
 	return k.gens[k.file.active].fingerprint
-}
-
-// Slots returns the slots of the KEKs that unlock the keyring.
-func (k *Keyring) Slots() []Slot {
-	k.mu.RLock()
-	defer k.mu.RUnlock()
-	slots := make([]Slot, len(k.file.slots))
-	for i, s := range k.file.slots {
-		slots[i] = Slot{ID: s.id, KEKID: s.kekID}
-	}
-	return slots
-}
-
-// AddSlot adds a slot so that kek also unlocks the keyring. The slot is durable when AddSlot
-// returns.
-func (k *Keyring) AddSlot(kek KEK) (Slot, error) {
-	k.change.Lock()
-	defer k.change.Unlock()
-	if err := k.checkKEK(kek); err != nil {
-		return Slot{}, err
-	}
-	f := k.successor()
-	if len(f.slots) >= maxSlots {
-		return Slot{}, fmt.Errorf("the keyring already has %d slots, which is the maximum", maxSlots)
-	}
-	last := f.slots[len(f.slots)-1].id
-	if last == math.MaxUint32 {
-		return Slot{}, errors.New("the keyring has run out of slot numbers")
-	}
-	s, err := makeSlot(f, last+1, kek, k.ringKey.Reveal())
-	if err != nil {
-		return Slot{}, err
-	}
-	f.slots = append(f.slots, s)
-	if err := k.store(f, kek); err != nil {
-		return Slot{}, err
-	}
-	return Slot{ID: s.id, KEKID: s.kekID}, nil
 }
 
 // successor returns a copy of the current keyring file with the next sequence number.
@@ -84,18 +58,6 @@ func (k *Keyring) place(path string) (string, error) {
 	return place, nil
 }
 
-// newHeader returns the header of a file that is about to be written.
-func (k *Keyring) newHeader(format uint8, c class, number uint64) header {
-	k.mu.RLock()
-	defer k.mu.RUnlock()
-	h := header{format: format, class: c, generation: k.file.active, store: k.file.store, incarnation: k.file.incarnation, number: number}
-	if format == formatObject {
-		h.number = k.file.sequence
-	}
-	_, _ = rand.Read(h.file[:])
-	return h
-}
-
 // sequence returns the KEYRING's sequence number, which increases with every rewrite. Every sealed
 // file records the sequence number, so that a rollback to an older KEYRING is detected.
 func (k *Keyring) sequence() uint64 {
@@ -114,7 +76,7 @@ func (k *Keyring) classKey(path string, h header) ([]byte, error) {
 	if h.incarnation != k.file.incarnation {
 		return nil, corruptAt(ErrTampered, path, 32, "the file belongs to incarnation %d of this store, but the current incarnation is %d", h.incarnation, k.file.incarnation)
 	}
-	g := k.gens[h.generation]
+	g := cmp.Or(k.gens[h.generation], k.destroyed[h.generation])
 	if g == nil {
 		kind := ErrTampered
 		if h.generation > k.file.active {
@@ -145,24 +107,4 @@ func fileKeys(inputKey []byte, label string, salt, context []byte, extra int) (k
 		return nil, nil, nil, err
 	}
 	return okm[:keySize], okm[keySize : keySize+extra], okm[keySize+extra:], nil
-}
-
-func (k *Keyring) beginWriting(place string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.writing[place]++
-}
-
-func (k *Keyring) endWriting(place string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.writing[place]--; k.writing[place] <= 0 {
-		delete(k.writing, place)
-	}
-}
-
-func (k *Keyring) isWriting(place string) bool {
-	k.mu.RLock()
-	defer k.mu.RUnlock()
-	return k.writing[place] > 0
 }

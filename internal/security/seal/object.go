@@ -286,27 +286,28 @@ type objectWriter struct {
 	nonce [nonceSize]byte
 	done  bool  // the file has been finalized
 	err   error // the first error; sticky
+
+	release func() // see Keyring.beginWriting
 }
 
 var errFinalized = errors.New("cannot append to an encrypted file after it has been synced or closed")
 
-// newObjectWriter starts a format 1 file in f, which must be empty.
+// newObjectWriter starts a format 1 file in f, which must be empty. The caller calls release once the
+// file has its final name or has been abandoned.
 func newObjectWriter(ring *Keyring, f vfs.File, path, place string, c class) (*objectWriter, error) {
-	preamble := ring.newHeader(formatObject, c, 0).encode()
-	salt := freshSalt()
-	h, err := parseHeader(path, preamble)
-	if err != nil {
-		return nil, err
-	}
+	h, release := ring.beginWriting(place, formatObject, c, 0)
+	preamble, salt := h.encode(), freshSalt()
 	classKey, err := ring.classKey(path, h)
 	if err != nil {
+		release()
 		return nil, err
 	}
 	key, commitment, err := newChunkKey(classKey, salt[:], sealContext(preamble, place))
 	if err != nil {
+		release()
 		return nil, err
 	}
-	w := &objectWriter{file: f, path: path, key: key, plain: make([]byte, 0, chunkSize)}
+	w := &objectWriter{file: f, path: path, key: key, plain: make([]byte, 0, chunkSize), release: release}
 	w.out = make([]byte, 0, preambleSize+batchChunks*sealedChunk)
 	w.out = append(append(append(w.out, preamble...), salt[:]...), commitment...)
 	return w, nil

@@ -315,7 +315,7 @@ func TestTamperedBlockIsNotServed(t *testing.T) {
 		t.Errorf("%v does not say where", err)
 	}
 	var found []Finding
-	if err := Scrub(t.Context(), mem, ring, "/data", 1<<40, func(f Finding) { found = append(found, f) }); err != nil {
+	if err := Scrub(t.Context(), mem, ring, "/data", Pace{BytesPerSecond: 1 << 40}, func(f Finding) { found = append(found, f) }); err != nil {
 		t.Fatal(err)
 	}
 	if len(found) != 1 || found[0].Path != "/data/000001.sst" || found[0].Kind != "tampered" || found[0].Offset != preambleSize+3*sealedChunk {

@@ -84,7 +84,7 @@ func runPebble(t *testing.T, inner vfs.FS, ring *Keyring, dir string, wal bool) 
 		}
 	}
 	noPlaintext(t, inner, dir)
-	if err := Scrub(t.Context(), inner, ring, dir, 1<<40, func(f Finding) { t.Errorf("scrub: %+v", f) }); err != nil {
+	if err := Scrub(t.Context(), inner, ring, dir, Pace{BytesPerSecond: 1 << 40}, func(f Finding) { t.Errorf("scrub: %+v", f) }); err != nil {
 		t.Fatal(err)
 	}
 }

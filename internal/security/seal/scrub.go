@@ -3,20 +3,15 @@ package seal
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
-
-// defaultScrubRate is the default read rate of Scrub, in bytes per second.
-const defaultScrubRate = 16 << 20
 
 // Finding describes a file that failed verification.
 type Finding struct {
@@ -31,42 +26,18 @@ type Finding struct {
 // the end recorded in the next segment. Scrub skips files that are being written through this
 // keyring, temporary files left by a crash, and the torn tail of a stream.
 //
-// Scrub reads at most rate bytes per second, or 16 MiB per second if rate is 0. Each finding is
-// passed to report and does not stop the scan. Scrub returns an error only if ctx is done or a
-// directory cannot be listed.
-func Scrub(ctx context.Context, fs vfs.FS, ring *Keyring, dir string, rate int, report func(Finding)) error {
-	if rate <= 0 {
-		rate = defaultScrubRate
-	}
-	s := &scrubber{ctx: ctx, fs: fs, ring: ring, rate: rate, report: report}
+// Each finding is passed to report and does not stop the scan. Scrub returns an error only if ctx is
+// done or a directory cannot be listed.
+func Scrub(ctx context.Context, fs vfs.FS, ring *Keyring, dir string, pace Pace, report func(Finding)) error {
+	s := &scrubber{pacer: pacer{Pace: pace, ctx: ctx}, fs: fs, ring: ring, report: report}
 	return s.dir(dir)
 }
 
 type scrubber struct {
-	ctx    context.Context
+	pacer
 	fs     vfs.FS
 	ring   *Keyring
-	rate   int // bytes per second
 	report func(Finding)
-
-	pendingSleep time.Duration // accumulated delay that is still too short to sleep for
-}
-
-// pace sleeps as needed to stay within the rate limit when n more bytes are read.
-func (s *scrubber) pace(n int) error {
-	s.pendingSleep += time.Duration(float64(n) / float64(s.rate) * float64(time.Second))
-	if s.pendingSleep < 10*time.Millisecond {
-		return s.ctx.Err()
-	}
-	t := time.NewTimer(s.pendingSleep)
-	defer t.Stop()
-	s.pendingSleep = 0
-	select {
-	case <-s.ctx.Done():
-		return s.ctx.Err()
-	case <-t.C:
-		return nil
-	}
 }
 
 func (s *scrubber) dir(dir string) error {
@@ -128,7 +99,7 @@ func (s *scrubber) file(path, name, next string) error {
 		return nil
 	}
 	if path == s.ring.path {
-		err = s.keyring()
+		err = s.ring.Intact()
 	} else {
 		err = s.sealed(path, name, place, next)
 	}
@@ -142,29 +113,8 @@ func (s *scrubber) file(path, name, next string) error {
 	return nil
 }
 
-func (s *scrubber) keyring() error {
-	raw, err := readLimited(s.fs, s.ring.path, maxKeyringSize)
-	if err != nil {
-		return err
-	}
-	f, body, mac, err := parseRing(raw)
-	if err != nil {
-		return err
-	}
-	want, err := s.ring.mac(body)
-	if err != nil {
-		return err
-	}
-	if string(want) != string(mac) {
-		return fmt.Errorf("%s: %w", s.ring.path, ErrTampered)
-	}
-	if own := s.ring.sequence(); f.sequence < own {
-		return corruptAt(ErrRolledBack, s.ring.path, 12, "the keyring on disk has sequence %d, but sequence %d is in use", f.sequence, own)
-	}
-	return nil
-}
-
 func (s *scrubber) sealed(path, name, place, next string) error {
+	oldest := s.ring.Generations()[0] // before the file is opened, because a rotation may finish at any time
 	f, err := s.fs.Open(path, vfs.SequentialReadsOption)
 	if err != nil {
 		return err
@@ -187,6 +137,9 @@ func (s *scrubber) sealed(path, name, place, next string) error {
 	h, err := parseHeader(path, head[:n])
 	if err != nil {
 		return err
+	}
+	if h.generation < oldest && h.store == s.ring.storeID() {
+		return corruptAt(ErrTampered, path, 12, "the file's root key generation %d has been destroyed", h.generation)
 	}
 	if want, c := classify(name); want != kindUnknown && c != h.class {
 		return corruptAt(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())

@@ -25,7 +25,7 @@ func WriteFile(fs vfs.FS, ring *Keyring, path string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	tmp := path + tempSuffix
+	fs, tmp := ring.Guard(fs), path+tempSuffix
 	f, err := fs.Create(tmp, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
@@ -34,6 +34,7 @@ func WriteFile(fs vfs.FS, ring *Keyring, path string, data []byte) error {
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
+	defer w.release()
 	_, err = w.Write(data)
 	if err == nil {
 		err = w.sync(f.Sync)

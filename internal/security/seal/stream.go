@@ -33,6 +33,8 @@ const (
 	maxOffset  = 1<<48 - 1
 
 	frame0Version = 1
+	frame0Copy    = 2 // version of a re-encrypted segment
+	originSize    = 8 + 8 + tagSize
 	frame0Fixed   = 1 + 8 + 8 + tagSize + 8 + 8 // version, previous segment, its end, its tag, keyring sequence, zeroed bytes
 
 	sectorSize = 512
@@ -150,9 +152,18 @@ func (k *streamKey) open(dst, frame []byte, ref *FrameRef) ([]byte, error) {
 // the previous segment.
 type frame0 struct {
 	prev     PrevSegment
-	sequence uint64 // keyring sequence number
-	zeroed   int64  // length of the file that was zeroed on disk before the first frame was written
+	sequence uint64  // keyring sequence number
+	zeroed   int64   // length of the file that was zeroed on disk before the first frame was written
+	origin   *origin // set if the segment is a re-encrypted copy
 	context  []byte
+}
+
+// origin describes the segment that a re-encrypted copy has replaced. The copy has different tags,
+// but the next segment still refers to the end of the original.
+type origin struct {
+	frames    uint64 // number of frames after frame 0
+	endOffset int64
+	lastTag   [tagSize]byte
 }
 
 func (f *frame0) encode() []byte {
@@ -163,12 +174,29 @@ func (f *frame0) encode() []byte {
 	b = append(b, f.prev.LastTag[:]...)
 	b = binary.BigEndian.AppendUint64(b, f.sequence)
 	b = binary.BigEndian.AppendUint64(b, uint64(f.zeroed))
+	if o := f.origin; o != nil {
+		b[0] = frame0Copy
+		b = binary.BigEndian.AppendUint64(b, o.frames)
+		b = binary.BigEndian.AppendUint64(b, uint64(o.endOffset))
+		b = append(b, o.lastTag[:]...)
+	}
 	return append(b, f.context...)
 }
 
 func parseFrame0(b []byte) (f frame0, ok bool) {
-	if len(b) < frame0Fixed || len(b) > frame0Fixed+maxContext || b[0] != frame0Version {
+	fixed := frame0Fixed
+	if len(b) > 0 && b[0] == frame0Copy {
+		fixed += originSize
+	}
+	if len(b) < fixed || len(b) > fixed+maxContext || b[0] != frame0Version && b[0] != frame0Copy {
 		return f, false
+	}
+	if o := b[frame0Fixed:fixed]; len(o) > 0 {
+		end := binary.BigEndian.Uint64(o[8:])
+		if end > maxOffset {
+			return f, false
+		}
+		f.origin = &origin{frames: binary.BigEndian.Uint64(o), endOffset: int64(end), lastTag: [tagSize]byte(o[16:])}
 	}
 	end, zeroed := binary.BigEndian.Uint64(b[9:]), binary.BigEndian.Uint64(b[41:])
 	if end > maxOffset || zeroed > math.MaxInt64 {
@@ -177,7 +205,7 @@ func parseFrame0(b []byte) (f frame0, ok bool) {
 	f.prev = PrevSegment{Segment: binary.BigEndian.Uint64(b[1:]), EndOffset: int64(end), LastTag: [tagSize]byte(b[17:33])}
 	f.sequence = binary.BigEndian.Uint64(b[33:])
 	f.zeroed = int64(zeroed)
-	f.context = bytes.Clone(b[frame0Fixed:])
+	f.context = bytes.Clone(b[fixed:])
 	return f, true
 }
 

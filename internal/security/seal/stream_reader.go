@@ -188,9 +188,18 @@ func (r *StreamReader) Next() ([]byte, FrameRef, error) {
 	return payload, ref, err
 }
 
+// position returns the reader's position in the form that the next segment uses. For a re-encrypted
+// copy, it is meaningful only at the end.
+func (r *StreamReader) position() PrevSegment {
+	if o := r.first.origin; o != nil {
+		return PrevSegment{Segment: r.segment, EndOffset: o.endOffset, LastTag: o.lastTag}
+	}
+	return PrevSegment{Segment: r.segment, EndOffset: r.offset, LastTag: r.tag}
+}
+
 func (r *StreamReader) next() ([]byte, FrameRef, error) {
-	if r.end != nil && r.offset >= r.end.EndOffset {
-		if r.offset != r.end.EndOffset || r.tag != r.end.LastTag {
+	if o := r.first.origin; o != nil && r.number > o.frames || o == nil && r.end != nil && r.offset >= r.end.EndOffset {
+		if at := r.position(); r.end != nil && (at.EndOffset != r.end.EndOffset || at.LastTag != r.end.LastTag) {
 			return nil, FrameRef{}, corruptAt(ErrTampered, r.path, r.offset, "segment %d does not end at the position recorded in segment %d", r.segment, r.segment+1)
 		}
 		return nil, FrameRef{}, io.EOF
@@ -243,7 +252,7 @@ func (r *StreamReader) mark(end int64, body int) error {
 	if err != nil {
 		return err
 	}
-	if later >= 0 || r.end != nil || end <= r.first.zeroed {
+	if later >= 0 || r.end != nil || r.first.origin != nil || end <= r.first.zeroed {
 		return corruptAt(ErrCorrupt, r.path, r.offset+int64(body), "invalid mark after frame %d", r.number)
 	}
 	return nil
@@ -262,6 +271,9 @@ func (r *StreamReader) tail(piece []byte, short bool) error {
 	}
 	if r.end != nil {
 		return corrupt("before the end recorded in the next segment")
+	}
+	if r.first.origin != nil {
+		return corrupt("in a re-encrypted segment, which was complete when it was written")
 	}
 	if !short && r.offset+int64(len(piece)) <= r.first.zeroed && !lostSector(piece, r.offset) {
 		return corrupt("although it was written in full")
@@ -350,7 +362,7 @@ func (r *StreamReader) End() (PrevSegment, error) {
 	for {
 		_, _, err := r.Next()
 		if errors.Is(err, io.EOF) {
-			return PrevSegment{Segment: r.segment, EndOffset: r.offset, LastTag: r.tag}, nil
+			return r.position(), nil
 		}
 		if err != nil {
 			return PrevSegment{}, err

@@ -16,29 +16,32 @@ type StreamOptions struct {
 	Context     []byte      // authenticated caller data of at most 256 bytes
 	Preallocate int64       // bytes to zero in advance, so that Sync needs no metadata update
 	Prepared    string      // file created by PrepareStream, which is renamed and used instead of a new file
+
+	origin *origin
 }
 
 // StreamWriter appends frames to one segment. Except for ReadFrame, it is not safe for concurrent
 // use. After a failed write or sync, the state on disk is unknown, so every later call returns the
 // same error.
 type StreamWriter struct {
-	ring     *Keyring
-	file     vfs.File
-	path     string
-	place    string
-	write    func(frame []byte, offset int64) error
-	key      *streamKey
-	segment  uint64
-	number   uint64        // number of the next frame
-	offset   int64         // offset of the next frame
-	synced   int64         // offset up to which the file is durable
-	tag      [tagSize]byte // tag of the last frame
-	next     [tagSize]byte // tag of the frame most recently built by seal
-	buf      []byte
-	aad      frameAAD
-	err      error
-	finished bool // Scrub may read the segment
-	closed   bool
+	ring    *Keyring
+	file    vfs.File
+	path    string
+	place   string
+	write   func(frame []byte, offset int64) error
+	key     *streamKey
+	segment uint64
+	number  uint64        // number of the next frame
+	offset  int64         // offset of the next frame
+	synced  int64         // offset up to which the file is durable
+	tag     [tagSize]byte // tag of the last frame
+	next    [tagSize]byte // tag of the frame most recently built by seal
+	buf     []byte
+	aad     frameAAD
+	err     error
+	release func() // see Keyring.beginWriting
+	gen     uint32
+	closed  bool
 }
 
 // keepBuffer is the largest frame buffer that a writer keeps between appends.
@@ -133,27 +136,28 @@ func newStreamWriter(ring *Keyring, f vfs.File, path, place string, c class, o S
 	if len(o.Context) > maxContext || zeroed < 0 || o.Prev.EndOffset < 0 || o.Prev.EndOffset > maxOffset {
 		return nil, fmt.Errorf("create %s: invalid stream options (%d bytes of context, %d bytes preallocated)", path, len(o.Context), zeroed)
 	}
-	w := &StreamWriter{ring: ring, file: f, path: path, place: place, segment: o.Segment}
-	h := ring.newHeader(formatStream, c, o.Segment)
+	h, release := ring.beginWriting(place, formatStream, c, o.Segment)
+	w := &StreamWriter{ring: ring, file: f, path: path, place: place, segment: o.Segment, release: release, gen: h.generation}
 	classKey, err := ring.classKey(path, h)
 	if err != nil {
+		release()
 		return nil, err
 	}
 	preamble := h.encode()
 	salt := freshSalt()
 	key, commitment, err := newStreamKey(classKey, salt[:], sealContext(preamble, place))
 	if err != nil {
+		release()
 		return nil, err
 	}
 	w.key = key
 	w.buf = append(append(append(w.buf, preamble...), salt[:]...), commitment...)
-	ring.beginWriting(place)
 	return w, nil
 }
 
 // start writes the preamble and frame 0 in a single write.
 func (w *StreamWriter) start(o StreamOptions, zeroed int64) error {
-	first := frame0{prev: o.Prev, sequence: w.ring.sequence(), zeroed: zeroed, context: o.Context}
+	first := frame0{prev: o.Prev, sequence: w.ring.sequence(), zeroed: zeroed, origin: o.origin, context: o.Context}
 	preamble := w.buf[:preambleSize:preambleSize]
 	w.buf = nil
 	w.offset = preambleSize
@@ -240,6 +244,11 @@ func (w *StreamWriter) End() PrevSegment {
 	return PrevSegment{Segment: w.segment, EndOffset: w.offset, LastTag: w.tag}
 }
 
+// Outdated reports whether the data keys were rotated after the segment was started. The caller must
+// then start the next segment soon, because the rotation cannot finish until this one is complete.
+// Outdated may be called from any goroutine.
+func (w *StreamWriter) Outdated() bool { return w.gen != w.ring.Generation() }
+
 // Size returns the number of file bytes in use, excluding preallocated space.
 func (w *StreamWriter) Size() int64 { return w.offset }
 
@@ -249,13 +258,10 @@ func (w *StreamWriter) ReadFrame(ref FrameRef) ([]byte, error) {
 	return readFrame(w.file, w.path, w.key, ref)
 }
 
-// Finish marks the segment as complete, so that Scrub no longer skips it. Frames remain readable.
-// Finish does not sync.
+// Finish marks the segment as complete, so that Scrub and Reencrypt no longer skip it. Frames
+// remain readable. Finish does not sync.
 func (w *StreamWriter) Finish() {
-	if !w.finished {
-		w.finished = true
-		w.ring.endWriting(w.place)
-	}
+	w.release()
 	if w.err == nil {
 		w.err = fmt.Errorf("%s: %w", w.path, os.ErrClosed)
 	}

@@ -34,6 +34,8 @@ type Options struct {
 	Principal func(context.Context) policy.Principal
 	// Keyring is this member's keyring, for recovery codes.
 	Keyring keyring
+	// Seal checks the caller's permission, and performs a request on the keys of a member.
+	Seal func(context.Context, policy.Principal, admintypes.SealRequest) (admintypes.SealState, error)
 	// Join adds this member to the cluster that issued the token. Join calls answer with the result
 	// and then restarts the member.
 	Join func(ctx context.Context, who policy.Principal, token string, answer func(admintypes.JoinedAnswer)) error
@@ -148,6 +150,7 @@ func (a *API) PublicHandler() http.Handler {
 //	POST tokens     {"ttl": seconds} -> {"token": text, "expires": time, "silent": {id: name}}
 //	POST recovery   -> {"code": text}: a recovery code for this member's keyring, shown once
 //	POST recovery/… two-phase variant: see serveCodeSteps
+//	POST seal       SealRequest -> SealState
 //	POST join       {"token": text} -> JoinedAnswer: moves this member from its unused cluster to the token's cluster
 //	ca/…            see handleAuthorities and handleGrants for named CAs, and handleRotation for the cluster CA
 //	credentials…    see handleCredentials
@@ -205,6 +208,9 @@ func (a *API) AdminHandler() http.Handler {
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"gossip-key", a.serveGossipRotation)
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"cluster-secret", a.serveSecretReplaced)
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"cluster-secret", a.serveReplaceSecret)
+	serveSeal(mux, func(ctx context.Context, r admintypes.SealRequest) (admintypes.SealState, error) {
+		return a.o.Seal(ctx, a.o.Principal(ctx), r)
+	})
 	serveCodeSteps(mux, "recovery", a.o.Principal, func() (codeKeeper, error) { return &a.codes, nil })
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"recovery", func(w http.ResponseWriter, r *http.Request) {
 		who := a.o.Principal(r.Context())

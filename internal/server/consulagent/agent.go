@@ -125,8 +125,8 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 	return a, nil
 }
 
-func (a *Agent) openDataDir(context.Context) (err error) {
-	a.data, err = datadir.Open(a.config, a.env.DataDir())
+func (a *Agent) openDataDir(ctx context.Context) (err error) {
+	a.data, err = datadir.Await(ctx, a.log, func() (*datadir.Dir, error) { return datadir.Open(a.config, a.env.DataDir()) })
 	return err
 }
 
@@ -369,6 +369,7 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 
 // run starts the goroutines of the agent.
 func (a *Agent) run() {
+	a.data.Keys().Start()
 	a.discovery.Load().Run()
 	for _, g := range a.gates {
 		a.owned.Go(func() { a.ended(g.Serve()) })

@@ -58,6 +58,7 @@ func SetAside(dir string, now time.Time) (aside string, err error) {
 // SetAside is like the package-level SetAside, but for an open directory. Its log and state must be
 // closed. Afterwards, Fresh returns true.
 func (d *Dir) SetAside(now time.Time) (aside string, err error) {
+	defer d.keys.pause()()
 	if aside, err = moveAside(resolved(d.dir), now); err != nil {
 		return aside, err
 	}

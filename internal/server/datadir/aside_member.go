@@ -21,6 +21,7 @@ func (d *Dir) SetAsideMember(now time.Time) error {
 	if member, err := replica.Exists(d.env.FS, d.dir); err != nil || !member {
 		return err
 	}
+	defer d.keys.pause()()
 	// Stage the copy under a temporary name, so that a resumed move never sees an incomplete copy.
 	staging := d.Path(movingName + ".tmp")
 	if err := errors.Join(os.RemoveAll(staging), d.copySealed(filepath.Join(staging, SealedFiles)), syncDir(staging)); err != nil {

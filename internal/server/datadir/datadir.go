@@ -3,7 +3,7 @@
 //
 // The package checks a directory's contents before anything is written to it, finds or creates the
 // KEK, reads and writes encrypted files by name, and opens a stopped member's directory for
-// inspection. The package does not interpret the files.
+// inspection. Keys rotates the keys. The package does not interpret the files.
 //
 // Nothing is created in a directory with unknown contents, and a new key is never created in a
 // location that is less durable than the data.
@@ -16,6 +16,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -68,6 +69,8 @@ type Env struct {
 	// ShowRecoveryCode displays a new recovery code on a terminal. If ShowRecoveryCode is nil, no
 	// code is created.
 	ShowRecoveryCode func(code string)
+	// TPM is the device of the host's TPM 2.0, or empty if there is none.
+	TPM string
 }
 
 // System returns the Env backed by the operating system.
@@ -76,15 +79,21 @@ func System(log *slog.Logger) Env {
 	if err != nil {
 		user = ""
 	}
-	return Env{FS: faultinject.FS(vfs.Default), Log: log, UserConfigDir: user, Mounts: Mounts}
+	env := Env{FS: faultinject.FS(vfs.Default), Log: log, UserConfigDir: user, Mounts: Mounts}
+	if _, err := os.Stat("/sys/class/tpmrm/tpmrm0"); err == nil { // a service may have a private /dev
+		env.TPM = "/dev/tpmrm0"
+	}
+	return env
 }
 
 // Dir is an open data directory. The directory is locked, and its keyring is open.
 type Dir struct {
-	env   Env
+	env   Env    // its FS is guarded once the keyring is open
+	base  vfs.FS // env.FS as it was given
 	dir   string // absolute path
 	lock  io.Closer
 	ring  *seal.Keyring
+	keys  *Keys
 	fresh bool // no member exists yet
 	key   Key  // the key that opened the keyring
 	code  *seal.Secret
@@ -111,7 +120,7 @@ func Open(c *config.Config, env Env) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &Dir{env: env, dir: dir}
+	d := &Dir{env: env, base: env.FS, dir: dir}
 	if err := seal.MakeDir(env.FS, dir); err != nil {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
@@ -182,7 +191,7 @@ func (d *Dir) openKeyring(c *config.Config) error {
 	if err != nil {
 		return err
 	}
-	d.fresh = !member
+	d.env.FS, d.fresh = d.ring.Guard(d.base), !member
 	if member && !d.HasAuditRecord() && !d.isFile(SealedFiles+"/"+StandbyName) { // a standby has no audit log
 		d.env.Log.Error("this member's audit log is missing: it was deleted, or the directory was assembled from partial copies", "dir", d.AuditDir())
 	}
@@ -212,11 +221,19 @@ func (d *Dir) HasAuditRecord() bool {
 // warning is logged unless the member is joining a cluster.
 func (d *Dir) makeRing(places []Key, c *config.Config) error {
 	found := slices.ContainsFunc(places, Key.exists)
-	kek, err := d.makeKEK(places)
+	s, err := d.makeKEK(places)
+	var keks []seal.KEK
+	if err == nil {
+		keks, err = s.keks()
+	}
 	if err != nil {
 		return fmt.Errorf("sealing key: %w", err)
 	}
-	keks := []seal.KEK{kek}
+	if s.has("tpm") && len(s.recovery) == 0 {
+		return errNeedsCode.WithHint("if the TPM fails or is cleared, only a recovery code opens the data. Start with a key file, run `holdfast seal recovery create`, " +
+			"and then run `holdfast seal rotate --to tpm:DEVICE --recovery-file FILE`. The resulting key file also serves for new data directories")
+	}
+	keks = append(keks, s.recovery...)
 	if d.env.ShowRecoveryCode != nil {
 		code, recovery, err := seal.NewRecoveryCode()
 		if err != nil {
@@ -227,9 +244,10 @@ func (d *Dir) makeRing(places []Key, c *config.Config) error {
 	if d.ring, err = seal.CreateKeyring(ownFS{d.env.FS, d.dir}, d.dir, keks...); err != nil {
 		return err
 	}
+	d.keys = newKeys(d, s)
 	if d.code != nil {
 		d.env.ShowRecoveryCode(string(d.code.Reveal()))
-	} else {
+	} else if len(s.recovery) == 0 {
 		text := "created the key encryption key (KEK)"
 		if found {
 			text = "encrypted the new data directory with the existing key encryption key (KEK)"
@@ -290,6 +308,9 @@ func (d *Dir) AddRecoveryCode(code string) error {
 func (d *Dir) Close() error {
 	if d.lock == nil {
 		return nil
+	}
+	if d.keys != nil {
+		d.keys.close()
 	}
 	err := d.lock.Close()
 	d.lock = nil

@@ -23,7 +23,7 @@ func TestProtects(t *testing.T) {
 		"env": "service manager", "credential": "service manager", "passphrase-file": "passphrase file",
 		"recovery-file": "recovery code", "file": "same device",
 	} {
-		if got := (Key{provider: provider, at: "/keys/k"}).protects("/data"); !strings.Contains(got, want) {
+		if got := (Key{provider: provider, at: "/keys/k"}).protects(); !strings.Contains(got, want) {
 			t.Errorf("%s: %q does not say %q", provider, got, want)
 		}
 	}

@@ -13,16 +13,17 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
 // Key is the location of the key encryption key (KEK) that unlocks the keyring.
 type Key struct {
-	provider   string // file, env, passphrase-file, recovery-file, credential
+	provider   string // see config.Seal.Source
 	at         string
-	configured bool // configured by the operator
-	inside     bool // inside the data directory; never the default
+	configured bool   // configured by the operator
+	inside     bool   // inside the data directory; never the default
+	dir        string // the data directory
 	env        Env
 }
 
@@ -37,38 +38,21 @@ func (k Key) Inside() bool { return k.inside }
 // default locations in order of preference.
 func (d *Dir) kekLocations(c *config.Config) ([]Key, error) {
 	if c.Seal.KEK != "" {
-		k, err := d.configuredKEK(c.Seal.KEK)
+		k, err := locate(d.dir, d.env, c.Seal.KEK, false)
 		return []Key{k}, err
 	}
-	places := []Key{{provider: "file", at: d.dir + ".kek", env: d.env}}
+	places := []Key{{provider: "file", at: d.dir + ".kek", dir: d.dir, env: d.env}}
 	if d.env.UserConfigDir != "" {
 		sum := sha256.Sum256([]byte(d.dir))
 		at := filepath.Join(d.env.UserConfigDir, "holdfast", "kek", filepath.Base(d.dir)+"-"+hex.EncodeToString(sum[:6])+".kek")
 		if !Within(d.dir, at) { // a service user's home may be the data directory
-			places = append(places, Key{provider: "file", at: at, env: d.env})
+			places = append(places, Key{provider: "file", at: at, dir: d.dir, env: d.env})
 		}
 	}
 	if c.Mode == config.ModeServer {
 		slices.Reverse(places)
 	}
 	return places, nil
-}
-
-// configuredKEK parses --seal-kek.
-func (d *Dir) configuredKEK(text string) (Key, error) {
-	provider, at, err := config.Seal{KEK: text}.Source()
-	if err != nil {
-		return Key{}, err
-	}
-	k := Key{provider: provider, at: at, configured: true, env: d.env}
-	if provider == "file" || provider == "passphrase-file" || provider == "recovery-file" {
-		abs, err := filepath.Abs(at)
-		if err != nil {
-			return Key{}, err
-		}
-		k.at, k.inside = abs, Within(d.dir, abs)
-	}
-	return k, nil
 }
 
 // Within reports whether path is dir or below it, after resolving symbolic links.
@@ -101,19 +85,19 @@ func (k Key) exists() bool {
 
 // makeKEK opens the KEK for a new keyring. If there is no KEK, makeKEK creates a KEK in the first
 // location that is writable and as durable as the data.
-func (d *Dir) makeKEK(places []Key) (seal.KEK, error) {
+func (d *Dir) makeKEK(places []Key) (*source, error) {
 	if i := slices.IndexFunc(places, Key.exists); i >= 0 {
 		d.key = places[i]
-		return d.key.open(true)
+		return d.key.load(true, nil)
 	}
 	var tried []error
 	for _, k := range places {
 		d.key = k
 		err := k.checkDurable(d.dir)
 		if err == nil {
-			var kek seal.KEK
-			if kek, err = k.open(true); err == nil || k.configured {
-				return kek, err
+			var s *source
+			if s, err = k.load(true, nil); err == nil || k.configured {
+				return s, err
 			}
 		}
 		tried = append(tried, err)
@@ -121,7 +105,7 @@ func (d *Dir) makeKEK(places []Key) (seal.KEK, error) {
 	return nil, fault.Advise(fmt.Errorf("%w: %w", ErrKeyLocation, errors.Join(tried...)), ErrKeyLocation.WithHint("choose a location for the KEK. "+
 		"To keep it with this host's other secrets, in a persistent directory that this user can write to, use --seal-kek file:/PATH/%[2]s.kek. "+
 		"If the data directory is the only persistent storage, use --seal-kek file:%[1]s (any copy of the directory then includes the key). "+
-		"The flag also accepts credential:NAME (systemd), passphrase-file:PATH and env:VARIABLE", filepath.Join(d.dir, insideName), filepath.Base(d.dir)))
+		"The flag also accepts credential:NAME (systemd), passphrase-file:PATH, env:VARIABLE and key providers", filepath.Join(d.dir, insideName), filepath.Base(d.dir)))
 }
 
 // insideName is the file name that hints suggest for a key in the data directory.
@@ -147,6 +131,9 @@ func (d *Dir) openRing(places []Key) error {
 	var first error
 	for _, k := range places {
 		err := d.openWith(k)
+		if err != nil && d.openWithPrevious(k) {
+			return nil
+		}
 		if err == nil || !isWrongKey(err) {
 			return err
 		}
@@ -160,7 +147,7 @@ func (d *Dir) openRing(places []Key) error {
 			continue
 		}
 		if named.configured {
-			d.ring, d.key = nil, named
+			d.ring, d.keys, d.key = nil, nil, named
 			return fault.Advise(first, errOtherKey.WithHint("the correct key is %s: start with --seal-kek %s", k.at, k))
 		}
 		d.env.Log.Warn("the data directory was renamed or moved without its key encryption key (KEK); do not delete this key, because it unlocks the directory", "key", k.at, "data-dir", d.dir, "expected-at", named.at)
@@ -178,15 +165,34 @@ func isWrongKey(err error) bool {
 }
 
 func (d *Dir) openWith(k Key) error {
-	kek, err := k.open(false)
+	s, err := k.load(false, nil)
 	if err != nil {
 		return fmt.Errorf("sealing key: %w", err)
 	}
-	ring, err := seal.OpenKeyring(d.env.FS, d.dir, kek)
+	keks, unread := s.keks()
+	ring, err := seal.OpenKeyring(d.base, d.dir, keks...)
+	if unread != nil && errors.Is(err, seal.ErrWrongKEK) {
+		return fmt.Errorf("sealing key: %w", unread)
+	}
 	if err == nil {
-		d.ring, d.key = ring, k
+		d.ring, d.key, d.keys = ring, k, newKeys(d, s)
 	}
 	return err
+}
+
+// openWithPrevious tries the earlier contents of a key file. Another member that shares the file
+// may have replaced it.
+func (d *Dir) openWithPrevious(k Key) bool {
+	for _, previous := range k.previous() {
+		if d.openWith(previous) != nil {
+			continue
+		}
+		d.key = k
+		d.env.Log.Warn("the key file does not open this data directory, but its previous content does; do not delete that file yet", "key", k.at, "previous", previous.at,
+			"hint", "run `holdfast seal status`")
+		return true
+	}
+	return false
 }
 
 // otherKeys lists the key files in the default locations that are named after other data
@@ -203,7 +209,7 @@ func (d *Dir) otherKeys(tried []Key) (out []Key) {
 		}
 		for _, at := range found {
 			if !slices.ContainsFunc(tried, func(k Key) bool { return k.at == at }) {
-				out = append(out, Key{provider: "file", at: at, env: d.env})
+				out = append(append(out, d.sibling(at)), d.sibling(at).previous()...)
 			}
 		}
 	}
@@ -215,39 +221,15 @@ func escapeGlob(dir string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(dir)
 }
 
-func (k Key) open(create bool) (seal.KEK, error) {
-	switch k.provider {
-	case "file":
-		info, statErr := os.Stat(k.at)
-		kek, err := seal.FileKEK(k.at, create)
-		if now, nowErr := os.Stat(k.at); err == nil && statErr == nil && nowErr == nil && info.Mode() != now.Mode() && info.Mode()&0o070 != 0 {
-			k.env.Log.Warn("the key encryption key (KEK) file was accessible to its group; its mode has been reset to 0400", "key", k.at, "mode", info.Mode().Perm().String())
-		}
-		if err == nil && k.inside {
-			kek = seal.KeepInside(kek)
-		}
-		return kek, err
-	case "env":
-		return seal.EnvKEK(k.at)
-	case "credential":
-		return seal.CredentialKEK(k.at)
-	}
-	data, err := userfile.ReadFile(k.at, userfile.MaxConfig) // any file can serve as a passphrase
-	if err != nil {
-		return nil, err
-	}
-	secret := seal.NewSecret(data)
-	if k.provider == "recovery-file" {
-		return seal.RecoveryKEK(secret)
-	}
-	return seal.PassphraseKEK(secret)
-}
-
 // protects describes what encryption at rest protects when the key is in this location.
-func (k Key) protects(dir string) string {
+func (k Key) protects() string {
 	switch {
 	case k.inside:
 		return "protects nothing, because the key is in the data directory"
+	case k.provider == "tpm":
+		return "protects a stolen disk and copies of it, but not a stolen host"
+	case keyprovider.Is(k.provider):
+		return "protects a stolen disk and copies of it, as long as the provider rejects requests from elsewhere"
 	case k.provider == "env", k.provider == "credential":
 		return "protects copies of the data directory, and also the disk if the service manager stores the key elsewhere"
 	case k.provider == "passphrase-file":
@@ -256,7 +238,7 @@ func (k Key) protects(dir string) string {
 		return "protects the data as long as the recovery code file is stored elsewhere"
 	}
 	if k.env.Mounts != nil {
-		if apart, _, err := k.env.Mounts(dir, filepath.Dir(k.at)); err == nil && apart {
+		if apart, _, err := k.env.Mounts(k.dir, filepath.Dir(k.at)); err == nil && apart {
 			return "protects a stolen or discarded data disk"
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -29,13 +28,6 @@ func opened(t *testing.T, c *config.Config, env Env) (Key, error) {
 		return Key{}, err
 	}
 	return d.key, d.Close()
-}
-
-func hintOf(err error) string {
-	if err == nil {
-		return ""
-	}
-	return fault.From(err).Hint
 }
 
 func makeFile(t *testing.T, path string) {
@@ -169,8 +161,8 @@ func TestNewKeyOutlivesData(t *testing.T) {
 	for range 2 { // made, and found again
 		c.Seal.KEK = inside
 		k, err := opened(t, c, Env{Mounts: volume})
-		if err != nil || !strings.Contains(k.protects(c.DataDir), "nothing") {
-			t.Errorf("named by its operator: %v, %s", err, k.protects(c.DataDir))
+		if err != nil || !strings.Contains(k.protects(), "nothing") {
+			t.Errorf("named by its operator: %v, %s", err, k.protects())
 		}
 	}
 }

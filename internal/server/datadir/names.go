@@ -58,21 +58,21 @@ type ownFS struct {
 // List implements vfs.FS.
 func (f ownFS) List(dir string) ([]string, error) {
 	names, err := f.FS.List(dir)
-	own := ownName
-	if dir = filepath.Clean(dir); dir != f.dir {
-		if filepath.Dir(dir) != f.dir {
-			return names, err
-		}
-		in := filepath.Base(dir)
-		if stateName.MatchString(in) {
-			in = "state"
-		}
-		if ownBelow[in] == nil {
-			return names, err
-		}
-		own = ownBelow[in].MatchString
+	return slices.DeleteFunc(names, func(name string) bool { return !ownPath(f.dir, filepath.Join(dir, name)) }), err
+}
+
+// ownPath reports whether path is one of Holdfast's encrypted files or directories in root, given
+// that its parent is.
+func ownPath(root, path string) bool {
+	dir, name := filepath.Dir(path), filepath.Base(path)
+	if dir == root {
+		return ownName(name) && name != SocketName
 	}
-	return slices.DeleteFunc(names, func(name string) bool { return !own(name) || name == SocketName }), err
+	in := filepath.Base(dir)
+	if stateName.MatchString(in) {
+		in = "state"
+	}
+	return filepath.Dir(dir) != root || ownBelow[in] == nil || ownBelow[in].MatchString(name)
 }
 
 // checkNames checks the directory's file names before anything is written to it. Unrelated files

@@ -5,9 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
+	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -17,9 +21,19 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// OpenExisting opens the data directory of a stopped member, to inspect it or to change its keys.
-// OpenExisting creates nothing.
+// OpenExisting opens the data directory of a stopped member, to inspect it. OpenExisting creates
+// nothing.
 func OpenExisting(c *config.Config, env Env) (*Dir, error) {
+	d, err := OpenKeys(c, env)
+	if err == nil && d.fresh {
+		return nil, errors.Join(ErrDamaged.WithHint("%s contains a keyring but no member", d.dir), d.Close())
+	}
+	return d, err
+}
+
+// OpenKeys is like OpenExisting, but also accepts a directory that has a keyring and no member, such
+// as that of a Consul client agent. Files that root writes get the owner of the keyring.
+func OpenKeys(c *config.Config, env Env) (*Dir, error) {
 	env.ShowRecoveryCode = nil
 	names, err := env.FS.List(c.DataDir)
 	if err != nil {
@@ -35,14 +49,28 @@ func OpenExisting(c *config.Config, env Env) (*Dir, error) {
 		}
 		return nil, cmp.Or(err, error(ErrDamaged.WithHint("%s contains no member", c.DataDir)))
 	}
-	d, err := Open(c, env)
+	if owner, err := env.FS.Stat(env.FS.PathJoin(c.DataDir, keyringName)); err == nil && os.Geteuid() == 0 {
+		env.FS = ownedFS{env.FS, owner}
+	}
+	return Open(c, env)
+}
+
+// ownedFS gives the files that it creates the owner of another file.
+type ownedFS struct {
+	vfs.FS
+	like fs.FileInfo
+}
+
+// Create implements vfs.FS.
+func (o ownedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := o.FS.Create(name, category)
 	if err != nil {
 		return nil, err
 	}
-	if d.fresh {
-		return nil, errors.Join(ErrDamaged.WithHint("%s contains a keyring but no member", d.dir), d.Close())
+	if err := chownLike(f.Fd(), o.like); err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
-	return d, nil
+	return f, nil
 }
 
 // Sealing describes the status of encryption at rest.
@@ -57,7 +85,7 @@ type Sealing struct {
 // Sealing describes the keyring.
 func (d *Dir) Sealing() Sealing {
 	s := Sealing{
-		Fingerprint: d.ring.Fingerprint(), Generation: d.ring.Generation(), Key: d.key.String(), Protects: d.key.protects(d.dir), Slots: []string{},
+		Fingerprint: d.ring.Fingerprint(), Generation: d.ring.Generation(), Key: d.key.String(), Protects: d.keys.protects(), Slots: []string{},
 	}
 	for _, slot := range d.ring.Slots() {
 		s.Slots = append(s.Slots, fmt.Sprintf("%d: %s", slot.ID, slot.KEKID))
@@ -78,7 +106,7 @@ func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 	if err != nil {
 		return err
 	}
-	d := &Dir{env: env, dir: dir}
+	d := &Dir{env: env, base: env.FS, dir: dir}
 	places, err := d.kekLocations(c)
 	if err != nil {
 		return err
@@ -91,7 +119,11 @@ func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 
 // Scrub verifies every encrypted file, reading at most bytesPerSecond. Scrub modifies nothing.
 func (d *Dir) Scrub(ctx context.Context, bytesPerSecond int, report func(seal.Finding)) error {
-	return seal.Scrub(ctx, ownFS{d.env.FS, d.dir}, d.ring, d.dir, bytesPerSecond, report)
+	return d.scrub(ctx, seal.Pace{BytesPerSecond: bytesPerSecond}, report)
+}
+
+func (d *Dir) scrub(ctx context.Context, pace seal.Pace, report func(seal.Finding)) error {
+	return seal.Scrub(ctx, ownFS{d.env.FS, d.dir}, d.ring, d.dir, pace, report)
 }
 
 // Unlimited is the rate that disables throttling in Scrub.
@@ -101,7 +133,7 @@ const Unlimited = math.MaxInt
 // onFatal and onCorrupt.
 func (d *Dir) OpenEngine(stateDir string, onFatal, onCorrupt func(error)) (*storage.Engine, error) {
 	return storage.Open(storage.Options{
-		FS: seal.NewFS(d.env.FS, d.ring, d.dir), Dir: stateDir, Split: mvcc.Split, Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
+		FS: seal.NewFS(d.base, d.ring, d.dir), Dir: stateDir, Split: mvcc.Split, Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
 		MakeDurable: func(path string) error { return seal.Rewrite(d.env.FS, path) },
 	})
 }

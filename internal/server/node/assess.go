@@ -220,6 +220,9 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 			add(needFiles, fmt.Sprintf("corrupt files on %s: %d", s.nameOf(m.ID), r.Damage), "check that member's log for the file names, and replace the member before it needs those files")
 		}
 		needs = append(needs, auditNeeds(s.nameOf(m.ID), r.Audit)...)
+		for _, p := range r.Keys {
+			add(p.Reason, s.nameOf(m.ID)+": "+p.Text, "%s", p.Hint)
+		}
 		for _, c := range r.Certificates {
 			if what, remedy := expiring(c, now); what != "" {
 				add(needCertificate, s.nameOf(m.ID)+": "+what, "%s", remedy)

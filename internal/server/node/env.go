@@ -28,17 +28,19 @@ type Env struct {
 	// ShowRecoveryCode displays a recovery code once on a terminal. If ShowRecoveryCode is nil, no
 	// code is created.
 	ShowRecoveryCode func(code string)
+	// TPM is the device of the host's TPM 2.0, or empty if there is none.
+	TPM string
 }
 
 // System returns the Env backed by the operating system.
 func System(log *slog.Logger) Env {
 	dir := datadir.System(log)
-	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts}
+	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM}
 }
 
 // DataDir returns the environment for package datadir.
 func (e Env) DataDir() datadir.Env {
-	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode}
+	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode, TPM: e.TPM}
 }
 
 // now returns the host's current time. Fault injection builds can step this clock.

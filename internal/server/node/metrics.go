@@ -76,6 +76,7 @@ func (m memberCollector) Collect(out chan<- prometheus.Metric) {
 	e.counter("etcd_server_read_indexes_failed_total", "The total number of failed read index requests.", uint64(c.FailedReads))
 	e.gauge("etcd_disk_wal_write_bytes_total", "The total number of bytes written to the Raft log.", float64(s.Counters.AppendBytes))
 	e.gauge("etcd_debugging_mvcc_watcher_total", "The current number of open watches.", float64(c.Watchers))
+	collectKeys(e, m.self.disk.data.Keys())
 	m.collectStore(e)
 	m.collectPeers(e)
 	m.collectCertificates(e)

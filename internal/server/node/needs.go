@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"sync/atomic"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
 // Reasons for the problems in the status, which are also the labels of the holdfast_needs metric.
@@ -36,6 +38,7 @@ func needReasons() []string {
 	return []string{
 		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needCertificate, needAuthority, needIssued, needRemovedHost, needCommand,
 		needReadOnly, needStandby, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
+		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealProviderCircular, admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 	}
 }
 

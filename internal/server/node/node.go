@@ -180,7 +180,7 @@ func (n *Node) open(ctx context.Context) error {
 	if n.encryption, err = openEncryption(n.config.Seal, n.log); err != nil { // first, so that an invalid file leaves no new directory behind
 		return err
 	}
-	if n.data, err = datadir.Open(n.config, n.env.DataDir()); err != nil {
+	if n.data, err = datadir.Await(ctx, n.log, func() (*datadir.Dir, error) { return datadir.Open(n.config, n.env.DataDir()) }); err != nil {
 		return err
 	}
 	return inOrder(ctx,
@@ -408,6 +408,7 @@ func (n *Node) openReplica(context.Context) error {
 	n.core.Attach(n.replica, n.replica)
 	if n.secret != nil {
 		n.replica.Handle(methodSecret, n.secret.serve)
+		n.replica.Handle(methodSeal, n.memberKeys().serve) // only members that authenticate each other may change keys
 		n.secret.replica.Store(n.replica)
 	}
 	n.repairs = &repairs{disk: n.disk, corruptFiles: n.corruptFiles, keeper: n.keeper, replica: n.replica, life: n.life}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -46,22 +47,23 @@ type introduction struct {
 
 // memberReport is a member's report about itself. New versions only add fields.
 type memberReport struct {
-	Version      string              `json:"version"`
-	Level        uint32              `json:"level"` // highest feature level that its build supports
-	Leader       string              `json:"leader"`
-	AppliedIndex uint64              `json:"appliedIndex"`
-	FreeDisk     int64               `json:"freeDisk"` // -1 if unknown
-	Reserve      int64               `json:"reserve"`
-	Damage       int64               `json:"damagedFiles"`
-	Repair       *memberRepair       `json:"repair,omitempty"` // set while a corrupt state is being repaired
-	Certificates []StatusCertificate `json:"certificates"`
-	Silent       map[string]int64    `json:"silent"`                 // seconds since it last heard from each peer, by ID
-	Backups      *backup.Progress    `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
-	RecoveryCode bool                `json:"recoveryCode,omitempty"` // its keyring has a recovery code
-	Audit        *auditReport        `json:"audit,omitempty"`        // set if the audit log export has problems
-	Moved        map[string][]string `json:"moved,omitempty"`        // addresses reported by peers that differ from the member list
-	Public       []string            `json:"public,omitempty"`       // HOST:PORT of its public ports
-	Advice       []StatusNeed        `json:"advice,omitempty"`       // recommendations about files on its host
+	Version      string                   `json:"version"`
+	Level        uint32                   `json:"level"` // highest feature level that its build supports
+	Leader       string                   `json:"leader"`
+	AppliedIndex uint64                   `json:"appliedIndex"`
+	FreeDisk     int64                    `json:"freeDisk"` // -1 if unknown
+	Reserve      int64                    `json:"reserve"`
+	Damage       int64                    `json:"damagedFiles"`
+	Repair       *memberRepair            `json:"repair,omitempty"` // set while a corrupt state is being repaired
+	Certificates []StatusCertificate      `json:"certificates"`
+	Silent       map[string]int64         `json:"silent"`                 // seconds since it last heard from each peer, by ID
+	Backups      *backup.Progress         `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
+	RecoveryCode bool                     `json:"recoveryCode,omitempty"` // its keyring has a recovery code
+	Audit        *auditReport             `json:"audit,omitempty"`        // set if the audit log export has problems
+	Moved        map[string][]string      `json:"moved,omitempty"`        // addresses reported by peers that differ from the member list
+	Public       []string                 `json:"public,omitempty"`       // HOST:PORT of its public ports
+	Keys         []admintypes.SealProblem `json:"keys,omitempty"`         // problems with the keys of its data directory
+	Advice       []StatusNeed             `json:"advice,omitempty"`       // recommendations about files on its host
 }
 
 // contact holds what this member has learned about a peer outside the Raft log.

@@ -23,6 +23,7 @@ func (n *Node) run() {
 			n.life.every(slowPeriod, func(context.Context) { n.etcd.notePeers(n.core) })
 		})
 	}
+	n.memberKeys().start(n.life)
 	n.peers.serve(web)
 	n.clients.start()
 	replicaDone := make(chan error, 1)

@@ -35,6 +35,10 @@ func (s *self) report() *memberReport {
 		Certificates: s.ids.certificates(), Silent: map[string]int64{}, Moved: map[string][]string{}, FreeDisk: -1, Reserve: reserveOf(s.config),
 		RecoveryCode: s.disk.data.HasRecovery(), Public: publicEndpoints(s.config), Audit: s.reportAudit(), Advice: s.etcd.advice(),
 	}
+	r.Keys = s.disk.data.Keys().Problems()
+	for _, a := range s.disk.data.Keys().Advice() {
+		r.Advice = append(r.Advice, StatusNeed{What: a.Text, Remedy: a.Hint})
+	}
 	if status.Leader != 0 {
 		r.Leader = HexID(status.Leader)
 	}

@@ -143,11 +143,15 @@ func (s *Standby) open(from *RemoteCluster) error {
 	if n.disk.store, err = replica.Open(replica.StoreOptions{FS: n.disk.env.FS, Dir: n.disk.data.Root(), Ring: n.disk.data.Ring(), Logger: n.disk.env.Log, SegmentBytes: 1 << 20}); err != nil { // nothing is written to this log
 		return err
 	}
+	n.disk.store.Finish()
 	if s.f.Info.Cluster == 0 {
 		return nil // interrupted while writing the initial state
 	}
 	return s.openState()
 }
+
+// Keys returns the manager of the standby's keys.
+func (s *Standby) Keys() *datadir.Keys { return s.n.disk.data.Keys() }
 
 // openState opens the state in the data directory.
 func (s *Standby) openState() error {
@@ -294,6 +298,7 @@ func (s *Standby) Begin(ctx context.Context, file io.Reader, progress func(int64
 		if err := s.n.disk.createFilled(f, fill); err != nil {
 			return err
 		}
+		s.n.disk.store.Finish()
 	} else {
 		build := func(dir string) error { return s.n.disk.fillState(dir, fill) }
 		if err := s.n.disk.store.Rebuild(build); err != nil {

@@ -20,7 +20,7 @@ type Member struct {
 // returns nil if ctx is canceled first. Run calls ready once the standby has started.
 func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 	for {
-		f, err := New(o)
+		f, err := datadir.Await(ctx, o.Env.Log, func() (*Follower, error) { return New(o) })
 		if errors.Is(err, node.ErrIsMember) {
 			start, err := checkMember(ctx, o)
 			if err != nil {
@@ -33,9 +33,13 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 			o.From = nil
 			continue
 		}
+		if errors.Is(err, context.Canceled) {
+			return nil, nil
+		}
 		if err != nil {
 			return nil, err
 		}
+		f.dir.Keys().Start()
 		stop := f.control(ctx)
 		ready()
 		m, err := f.Run(ctx)

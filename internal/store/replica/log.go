@@ -40,6 +40,8 @@ type raftLog struct {
 	zeroed    int64  // size of the newest segment, including preallocated zeros
 	buf       []byte
 
+	newestWriter atomic.Pointer[seal.StreamWriter] // writer, for other goroutines
+
 	mu       sync.Mutex
 	start    position // the entry before the first entry in the log
 	last     uint64
@@ -138,6 +140,7 @@ func (l *raftLog) startSegment(number uint64, prev seal.PrevSegment, need int64)
 		return fmt.Errorf("failed to create a log segment: %w", err)
 	}
 	l.writer, l.fresh, l.inSegment = w, true, 0
+	l.newestWriter.Store(w)
 	l.mu.Lock()
 	l.segments = append(l.segments, &segment{number: number, path: path, handle: w})
 	l.mu.Unlock()
@@ -183,6 +186,31 @@ func (l *raftLog) roll(need int64) error {
 	}
 	previous.Finish()
 	return nil
+}
+
+// outdated reports whether the data keys were rotated after the newest segment was started.
+func (l *raftLog) outdated() bool { return l.newestWriter.Load().Outdated() }
+
+// rollIfOutdated starts a segment with the current data keys.
+func (l *raftLog) rollIfOutdated() error {
+	if !l.outdated() {
+		return nil
+	}
+	if err := l.roll(0); err != nil {
+		return err
+	}
+	return l.writeHardState()
+}
+
+// writeHardState makes the hard state, including the commit index, durable.
+func (l *raftLog) writeHardState() error {
+	l.mu.Lock()
+	c := record{kind: recordAppend, hasHard: true, hard: l.hard, prev: position{l.last, l.termLocked(l.last)}}
+	l.mu.Unlock()
+	if err := l.write(&c); err != nil {
+		return err
+	}
+	return l.sync()
 }
 
 // append writes the entries and the hard state, if non-nil, as one frame. They are durable after
@@ -487,16 +515,7 @@ func (l *raftLog) release(s *segment) {
 
 // close writes the commit index, so that it is known immediately after a restart, and closes every
 // segment.
-func (l *raftLog) close() error {
-	l.mu.Lock()
-	c := record{kind: recordAppend, hasHard: true, hard: l.hard, prev: position{l.last, l.termLocked(l.last)}}
-	l.mu.Unlock()
-	err := l.write(&c)
-	if err == nil {
-		err = l.sync()
-	}
-	return errors.Join(err, l.abandon())
-}
+func (l *raftLog) close() error { return errors.Join(l.writeHardState(), l.abandon()) }
 
 // abandon closes every segment without writing anything.
 func (l *raftLog) abandon() (err error) {

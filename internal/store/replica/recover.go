@@ -179,14 +179,8 @@ func (s *Store) alignLog() error {
 		if err := l.reset(m.start, nil); err != nil {
 			return err
 		}
-	} else {
-		c := record{kind: recordAppend, hasHard: true, hard: l.hard, prev: position{l.last, l.termLocked(l.last)}}
-		if err := l.write(&c); err != nil {
-			return err
-		}
-		if err := l.sync(); err != nil {
-			return err
-		}
+	} else if err := l.writeHardState(); err != nil {
+		return err
 	}
 	m.segment = l.segments[len(l.segments)-1].number
 	return s.writeMarker(m)

@@ -185,7 +185,7 @@ func (s *Store) clearForCreate() error {
 }
 
 func newStore(o StoreOptions) *Store {
-	return &Store{fs: o.FS, dir: o.Dir, ring: o.Ring, logger: orDiscard(o.Logger)}
+	return &Store{fs: o.Ring.Guard(o.FS), dir: o.Dir, ring: o.Ring, logger: orDiscard(o.Logger)}
 }
 
 func (s *Store) newLog(o StoreOptions) *raftLog {
@@ -246,6 +246,10 @@ func (s *Store) Sole() bool {
 	other := func(id uint64) bool { return id != s.Member() }
 	return len(s.ids.peer) == 0 && !slices.ContainsFunc(s.marker.voters, other) && !slices.ContainsFunc(s.marker.learners, other)
 }
+
+// Finish declares that nothing more will be written to the log of a store that is not passed to
+// New, so that its newest segment can be re-encrypted.
+func (s *Store) Finish() { s.log.writer.Finish() }
 
 // Close closes the files of a store that was not passed to New, or whose Replica never ran.
 func (s *Store) Close() error { return s.log.abandon() }

@@ -338,6 +338,9 @@ func (r *Replica) everyTick() {
 	r.proposeConfs()
 	r.watchDisk()
 	r.publish()
+	if r.log.outdated() {
+		r.onAppender(r.log.rollIfOutdated)
+	}
 	limits := r.log.limits
 	many := limits.keepEntries > 0 && r.applied.Load() >= r.trimmed+max(minSegmentEntries(), min(limits.flushEntries, limits.keepEntries)/2)
 	if r.member.ticks%10 == 0 || many || r.sinceCut > int(limits.segment) {
@@ -390,10 +393,16 @@ func (r *Replica) trimLog() (durable uint64, disk int64, cut uint64) {
 		return durable, disk, 0
 	}
 	cut = r.cutTo(durable, disk)
+	r.onAppender(func() error { return r.log.cut(cut, keep) })
+	return durable, disk, cut
+}
+
+// onAppender runs do on the appender, after the work that is already queued. An error stops the
+// member.
+func (r *Replica) onAppender(do func() error) {
 	r.appending++
 	r.appends.put(appendWork{do: func() error {
 		defer r.box.put(event{do: func() { r.appending-- }})
-		return r.log.cut(cut, keep)
+		return do()
 	}})
-	return durable, disk, cut
 }

@@ -37,6 +37,9 @@ const (
 	// AccessLevel is the first level with subjects and Consul's ACLs. Members that do not support
 	// this level cannot decode a principal that has an ACL token.
 	AccessLevel uint32 = 8
+	// SealLevel is the first level at which a member may rotate the keys of its data directory.
+	// Releases that do not support this level cannot open the directory afterward.
+	SealLevel uint32 = 8
 )
 
 const kindRaiseLevel requestKind = 11

@@ -1,0 +1,269 @@
+package seal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// Slot describes one of the KEKs that unlock the keyring.
+type Slot struct {
+	ID    uint32
+	KEKID string // KEK.ID
+	// Direct means that the ring key cannot be replaced without this slot's KEK.
+	Direct bool
+	// Pending means that the slot was added by Stage, and will replace the slots in Replaces.
+	Pending  bool
+	Replaces []uint32
+}
+
+// Errors returned when slots are changed.
+var (
+	// ErrNoSlot means that the keyring has no slot with the given ID.
+	ErrNoSlot = fault.New(fault.NotFound, "the keyring has no such slot")
+	errFull   = fault.New(fault.Exhausted, "the keyring is full")
+)
+
+// Slots returns the slots of the KEKs that unlock the keyring.
+func (k *Keyring) Slots() []Slot {
+	k.mu.RLock()
+	defer k.mu.RUnlock()
+	slots := make([]Slot, len(k.file.slots))
+	for i, s := range k.file.slots {
+		n := k.notes[s.id]
+		slots[i] = Slot{ID: s.id, KEKID: s.kekID, Direct: !s.isEnvelope(), Pending: n.pending, Replaces: slices.Clone(n.replaces)}
+	}
+	return slots
+}
+
+// AddSlot gives kek a slot, which is durable when AddSlot returns. If kek already has a slot, that
+// slot is written again: as an envelope, and with the current version of a provider's key.
+func (k *Keyring) AddSlot(kek KEK) (Slot, error) { return k.putSlot(kek, func(*slotNote) {}) }
+
+// Stage is like AddSlot, but marks the slot as the successor of other slots. The mark has no effect
+// on the keyring. It records an unfinished change across restarts, until Rotate is called with kek.
+func (k *Keyring) Stage(kek KEK, replaces []uint32) (Slot, error) {
+	return k.putSlot(kek, func(n *slotNote) { n.pending, n.replaces = true, replaces })
+}
+
+func (k *Keyring) putSlot(kek KEK, edit func(*slotNote)) (Slot, error) {
+	k.change.Lock()
+	defer k.change.Unlock()
+	if err := k.checkKEK(kek); err != nil {
+		return Slot{}, err
+	}
+	f := k.successor()
+	_, at, err := unlock(context.Background(), f, []KEK{kek})
+	if errors.Is(err, ErrWrongKEK) {
+		// The sequence number keeps the ID of a removed slot from being used again.
+		id := max(uint64(f.slots[len(f.slots)-1].id)+1, f.sequence-1)
+		if len(f.slots) >= maxSlots || id > math.MaxUint32 {
+			return Slot{}, errFull.WithHint("a keyring has at most %d slots: remove a slot with `holdfast seal slots remove`", maxSlots)
+		}
+		at, err = len(f.slots), nil
+		f.slots = append(f.slots, ringSlot{id: uint32(id)})
+	}
+	if err != nil {
+		return Slot{}, err
+	}
+	id := f.slots[at].id
+	note := k.notes[id]
+	edit(&note)
+	note.replaces = slices.DeleteFunc(slices.Clone(note.replaces), func(other uint32) bool { return other == id })
+	if f.slots[at], err = makeEnvelope(f, id, kek, note, k.ringKey.Reveal()); err != nil {
+		return Slot{}, err
+	}
+	if err := k.store(f, k.ringKey, kek); err != nil {
+		return Slot{}, err
+	}
+	return k.Slots()[at], nil
+}
+
+// Rotate removes the slots in drop and starts a new generation of data keys, which encrypts all new
+// files. At least one of keks must open a remaining slot. The slots that keks open are written
+// again and lose the mark of Stage.
+//
+// Rotate also replaces the ring key, so that neither a removed KEK nor an earlier copy of the
+// KEYRING reaches the new generation. That is impossible while a direct slot remains that none of
+// keks opens, in which case Rotate keeps the ring key and returns false.
+func (k *Keyring) Rotate(drop []uint32, keks ...KEK) (newRingKey bool, err error) {
+	k.change.Lock()
+	defer k.change.Unlock()
+	f := k.successor()
+	for _, id := range drop {
+		if !slices.ContainsFunc(f.slots, func(s ringSlot) bool { return s.id == id }) {
+			return false, fmt.Errorf("slot %d: %w", id, ErrNoSlot)
+		}
+	}
+	f.slots = slices.DeleteFunc(f.slots, func(s ringSlot) bool { return slices.Contains(drop, s.id) })
+	present, err := presentKEKs(f, keks)
+	if err != nil {
+		return false, err
+	}
+	ringKey := k.ringKey
+	newRingKey = !slices.ContainsFunc(f.slots, func(s ringSlot) bool { return !s.isEnvelope() && present[s.id] == nil })
+	if newRingKey {
+		ringKey = NewSecret(randomKey())
+	}
+	var proof []KEK
+	for i, s := range f.slots {
+		if kek := present[s.id]; kek != nil {
+			proof = append(proof, kek)
+			f.slots[i], err = makeEnvelope(f, s.id, kek, slotNote{}, ringKey.Reveal())
+		} else if s.isEnvelope() {
+			e, _ := parseEnvelope(s.wrapped) // install has parsed it
+			f.slots[i], err = sealEnvelope(f, s.id, s.kekID, e.seed, k.notes[s.id], ringKey.Reveal())
+		}
+		if err != nil {
+			return false, err
+		}
+	}
+	if err := addGeneration(f, k.ringKey.Reveal(), ringKey.Reveal()); err != nil {
+		return false, err
+	}
+	return newRingKey, k.store(f, ringKey, proof...)
+}
+
+// presentKEKs returns the KEK of each slot that one of keks opens, by slot ID. It returns an error
+// if there is no such slot.
+func presentKEKs(f *ringFile, keks []KEK) (map[uint32]KEK, error) {
+	present := map[uint32]KEK{}
+	var failed error = ErrWrongKEK
+	for _, kek := range keks {
+		if _, at, err := unlock(context.Background(), f, []KEK{kek}); err != nil {
+			failed = err
+		} else {
+			present[f.slots[at].id] = kek
+		}
+	}
+	if len(present) == 0 {
+		return nil, fmt.Errorf("the keyring was not changed: %w", failed)
+	}
+	return present, nil
+}
+
+// addGeneration moves the generations of f from one ring key to another, and adds a new active
+// generation.
+func addGeneration(f *ringFile, from, to []byte) error {
+	last := f.gens[len(f.gens)-1].number
+	if len(f.gens) >= maxGenerations || last == math.MaxUint32 {
+		return errFull.WithHint("wait until the files of the previous generations have been re-encrypted")
+	}
+	for i, g := range f.gens {
+		root, err := openGen(f, g, from)
+		if err != nil {
+			return err
+		}
+		f.gens[i], err = makeGen(f, g.number, stateReadable, to, root)
+		if clear(root); err != nil {
+			return err
+		}
+	}
+	root := randomKey()
+	defer clear(root)
+	g, err := makeGen(f, last+1, stateActive, to, root)
+	f.gens, f.active = append(f.gens, g), g.number
+	return err
+}
+
+// destroyBefore removes the generations below the given one from the KEYRING.
+func (k *Keyring) destroyBefore(generation uint32) error {
+	k.change.Lock()
+	defer k.change.Unlock()
+	f := k.successor()
+	f.gens = slices.DeleteFunc(f.gens, func(g ringGen) bool { return g.number < generation })
+	return k.store(f, k.ringKey)
+}
+
+// Intact returns an error unless the KEYRING on disk is the keyring in use.
+func (k *Keyring) Intact() error {
+	_, err := k.readBack()
+	return err
+}
+
+// Test checks that kek would unlock the KEYRING on disk at the next start, and returns the ID of its
+// slot. If kek is a Provider whose key has a newer version, outdated is true, and AddSlot moves the
+// slot to that version.
+func (k *Keyring) Test(ctx context.Context, kek KEK) (slot uint32, outdated bool, err error) {
+	f, err := k.readBack()
+	if err != nil {
+		return 0, false, err
+	}
+	key, at, err := unlock(ctx, f, []KEK{kek})
+	if err != nil {
+		return 0, false, err
+	}
+	if _, err := openGen(f, f.gens[0], key); err != nil {
+		return 0, false, err
+	}
+	s := f.slots[at]
+	if p, ok := kek.(Provider); ok && s.isEnvelope() {
+		e, _ := parseEnvelope(s.wrapped) // unlock has parsed it
+		current, err := p.Current(ctx, e.seed)
+		outdated = err == nil && !current // a provider that only decrypts still unlocks the keyring
+	}
+	return s.id, outdated, nil
+}
+
+// unlock returns the ring key and the index of the slot that held it. It tries each KEK first on the
+// slots with its ID and then on the other slots, because the same key may now come from a different
+// source.
+func unlock(ctx context.Context, f *ringFile, keks []KEK) (key []byte, slot int, err error) {
+	if len(keks) == 0 {
+		return nil, 0, errorWithHint(ErrWrongKEK, "provide the key that was used when the store was created"+recoveryHint(f), "no key was given; the keyring can be unlocked with %s", slotNames(f))
+	}
+	var tried []string
+	var failed, refused error
+	hint := "provide one of the listed keys" + recoveryHint(f)
+	for _, kek := range keks {
+		_, provider := kek.(Provider)
+		for _, named := range []bool{true, false} {
+			for i, s := range f.slots {
+				if (s.kekID == kek.ID()) != named {
+					continue
+				}
+				key, err := openSlot(ctx, f, s, kek)
+				switch {
+				case err == nil && len(key) == keySize:
+					return key, i, nil
+				case err != nil && !errors.Is(err, ErrWrongKEK) && failed == nil:
+					failed = fmt.Errorf("slot %d (%s) with %s: %w", s.id, s.kekID, describe(kek), err)
+				case err != nil && named && provider: // the provider knows why
+					refused = fmt.Errorf("slot %d (%s): %w", s.id, s.kekID, err)
+				}
+				if named {
+					hint = "the key matches a slot but does not unlock the KEYRING: check the passphrase, or restore the KEYRING from a copy if it is corrupt"
+				}
+			}
+		}
+		tried = append(tried, describe(kek))
+	}
+	switch {
+	case failed != nil:
+		return nil, 0, failed
+	case refused != nil:
+		return nil, 0, refused
+	}
+	return nil, 0, errorWithHint(ErrWrongKEK, hint, "tried %s; the keyring opens with %s", strings.Join(tried, ", "), slotNames(f))
+}
+
+// recoveryHint returns a hint suffix if the keyring has a slot for a recovery code.
+func recoveryHint(f *ringFile) string {
+	if !slices.ContainsFunc(f.slots, func(s ringSlot) bool { return strings.HasPrefix(s.kekID, recoveryKind+":") }) {
+		return ""
+	}
+	return ", or the recovery code (recovery-file:PATH)"
+}
+
+func slotNames(f *ringFile) string {
+	names := make([]string, len(f.slots))
+	for i, s := range f.slots {
+		names[i] = fmt.Sprintf("slot %d (%s)", s.id, s.kekID)
+	}
+	return strings.Join(names, ", ")
+}

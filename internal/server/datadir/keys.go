@@ -1,0 +1,310 @@
+package datadir
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/keyprovider"
+	"holdfast.dev/holdfast/internal/security/seal"
+)
+
+// Keys manages the keys of an open data directory: it tests the configured KEK source, changes the
+// slots, rotates the keys and re-encrypts the files. Its only durable state is the KEYRING and the
+// headers of the files, so all work resumes after a crash. Keys is safe for concurrent use.
+type Keys struct {
+	d      *Dir
+	ctx    context.Context // ends when the directory is closed
+	cancel context.CancelFunc
+	work   sync.WaitGroup
+
+	change sync.Mutex // held while the source is tested or the slots are changed
+	pass   sync.Mutex // held during a pass of re-encryption; taken after change
+
+	hostMu sync.Mutex // held during calls to host
+	host   Host
+
+	mu           sync.Mutex // leaf lock
+	running      bool       // see Start
+	test         sourceTest
+	opened       []uint32 // the slots that the source opened most recently
+	needs        []keyprovider.Dependencies
+	needsOf      string // the providers that needs describes
+	circular     error  // set if a provider depends on this cluster
+	unfinished   error  // why the pending change could not be completed
+	reencryption reencryption
+	verification *admintypes.SealVerification
+}
+
+// Host is the member that uses a data directory. Each function may be nil.
+type Host struct {
+	// MayRotate returns an error while the member might still be downgraded to a release that cannot
+	// read rotated keys.
+	MayRotate func() error
+	// Serves returns the reason why a provider with these dependencies needs the member's cluster, or
+	// "" if it does not.
+	Serves func(context.Context, keyprovider.Dependencies) (string, error)
+}
+
+func newKeys(d *Dir, s *source) *Keys {
+	k := &Keys{d: d, test: sourceTest{source: s}}
+	k.ctx, k.cancel = context.WithCancel(context.Background())
+	return k
+}
+
+// Keys returns the manager of the directory's keys.
+func (d *Dir) Keys() *Keys { return d.keys }
+
+// Attach sets the member that uses the directory. When it returns, the previous host is no longer
+// called.
+func (k *Keys) Attach(h Host) {
+	k.hostMu.Lock()
+	defer k.hostMu.Unlock()
+	k.host = h
+}
+
+func (k *Keys) mayRotate() error {
+	k.hostMu.Lock()
+	defer k.hostMu.Unlock()
+	if k.host.MayRotate == nil {
+		return nil
+	}
+	return k.host.MayRotate()
+}
+
+// Start declares that the directory was opened with the configuration that will also open it at the
+// next start. Only then may a previous KEK lose its slot. Start also begins to test the source
+// periodically, and resumes an unfinished rotation. Calls after the first have no effect.
+func (k *Keys) Start() {
+	k.mu.Lock()
+	first := !k.running
+	k.running = true
+	if first {
+		k.goLocked(k.watch)
+	}
+	k.mu.Unlock()
+	k.reencrypt(0)
+}
+
+// goLocked runs f in the background, unless the directory has been closed.
+func (k *Keys) goLocked(f func()) {
+	if k.ctx.Err() == nil {
+		k.work.Go(f)
+	}
+}
+
+// close stops the background work, and waits for a change in progress.
+func (k *Keys) close() {
+	k.mu.Lock()
+	k.cancel()
+	k.mu.Unlock()
+	k.work.Wait()
+	k.change.Lock()
+	defer k.change.Unlock()
+}
+
+// pause holds off all changes to the directory until resume is called.
+func (k *Keys) pause() (resume func()) {
+	k.change.Lock()
+	k.mu.Lock()
+	k.reencryption.paused = true
+	if k.reencryption.interrupt != nil {
+		k.reencryption.interrupt()
+	}
+	k.mu.Unlock()
+	k.pass.Lock()
+	return func() {
+		k.mu.Lock()
+		k.reencryption.paused = false
+		k.mu.Unlock()
+		k.pass.Unlock()
+		k.change.Unlock()
+	}
+}
+
+var errClosed = fault.New(fault.Unavailable, "the member is stopping")
+
+// Do performs a request and returns the resulting state. It ignores r.Member.
+func (k *Keys) Do(ctx context.Context, r admintypes.SealRequest) (admintypes.SealState, error) {
+	if r.Op == admintypes.SealProgress {
+		return k.State(), nil
+	}
+	if r.BytesPerSecond < 0 {
+		return admintypes.SealState{}, fault.New(fault.Invalid, "the rate must not be negative")
+	}
+	k.change.Lock()
+	defer k.change.Unlock()
+	if k.ctx.Err() != nil {
+		return admintypes.SealState{}, errClosed
+	}
+	if err := ctx.Err(); err != nil {
+		return admintypes.SealState{}, err
+	}
+	c := &change{Keys: k, request: r, rate: int(min(r.BytesPerSecond, math.MaxInt))}
+	if err := c.run(k.ctx); err != nil { // a change is not abandoned halfway because its caller left
+		return admintypes.SealState{}, visible(err)
+	}
+	k.survey()
+	s := k.State()
+	if s.Notes = c.notes; s.Pending != nil {
+		s.Pending.Source = c.sourceText
+	}
+	return s, nil
+}
+
+// visible returns err in a form that reaches a remote caller whole. The kind is never Unavailable,
+// because a client would then repeat the request on another member.
+func visible(err error) error {
+	f := &fault.Error{Kind: fault.Conflict, Reason: err.Error()}
+	if cause := (*fault.Error)(nil); errors.As(err, &cause) {
+		if f.Hint = cause.Hint; cause.Kind == fault.Invalid || cause.Kind == fault.NotFound || cause.Kind == fault.Unsupported {
+			f.Kind = cause.Kind
+		}
+	}
+	return fault.Advise(err, f)
+}
+
+// State returns the latest known state, without any I/O other than a check of the key's device.
+func (k *Keys) State() admintypes.SealState {
+	ring, problems := k.d.ring, k.Problems()
+	k.mu.Lock()
+	test, work, verification := k.test, k.reencryption, k.verification
+	if verification != nil {
+		verification = new(*verification)
+	}
+	k.mu.Unlock()
+	s := admintypes.SealState{
+		Fingerprint: ring.Fingerprint(), Key: k.d.key.String(), Protects: test.source.protects(),
+		Problems: problems, Verification: verification,
+	}
+	for _, slot := range ring.Slots() {
+		s.Slots = append(s.Slots, admintypes.SealSlot{ID: slot.ID, Key: slot.KEKID, InUse: test.opens(slot.ID), Recovery: slot.Recovery(), Pending: slot.Pending})
+		if slot.Pending {
+			s.Pending = &admintypes.SealPending{Slot: slot.ID, Key: slot.KEKID, Next: k.nextStep(slot)}
+		}
+	}
+	generations := ring.Generations()
+	s.Generation = generations[len(generations)-1]
+	if len(generations) > 1 {
+		s.Reencryption = &admintypes.SealReencryption{Done: work.done, Blocked: work.blocked}
+	}
+	for _, number := range generations {
+		g := admintypes.SealGeneration{Number: number}
+		if i := slices.IndexFunc(work.usage, func(u seal.Usage) bool { return u.Generation == number }); i >= 0 {
+			g.Files, g.Bytes = work.usage[i].Files, work.usage[i].Bytes
+		}
+		if s.Generations = append(s.Generations, g); number != s.Generation {
+			s.Reencryption.Files += g.Files
+			s.Reencryption.Bytes += g.Bytes
+		}
+	}
+	return s
+}
+
+// pending returns the slot of a new KEK that is not in use yet.
+func (k *Keys) pending() (seal.Slot, bool) {
+	slots := k.d.ring.Slots()
+	if i := slices.IndexFunc(slots, func(s seal.Slot) bool { return s.Pending }); i >= 0 {
+		return slots[i], true
+	}
+	return seal.Slot{}, false
+}
+
+// nextStep states what completes the change to the KEK of a pending slot.
+func (k *Keys) nextStep(slot seal.Slot) string {
+	k.mu.Lock()
+	test, running, unfinished := k.test, k.running, k.unfinished
+	k.mu.Unlock()
+	key, cancel := k.d.key, fmt.Sprintf("To cancel instead, keep the previous key in place and run `holdfast seal slots remove %d`", slot.ID)
+	switch {
+	case test.opens(slot.ID) && unfinished != nil:
+		return fmt.Sprintf("the member retries the last step, which failed: %v. %s", unfinished, hintOf(unfinished))
+	case test.opens(slot.ID) && running:
+		return "no action is needed; the member is completing the change"
+	case test.opens(slot.ID):
+		return "start the member with the new key; it then removes the previous slot and rotates the data keys"
+	case key.provider == "file":
+		return fmt.Sprintf("store the new key or location in %s, or set --seal-kek to the new location and restart the member. A running member rereads the file within seconds. %s", key.at, cancel)
+	case key.holdsText():
+		return fmt.Sprintf("store the new key or location in %s, or set --seal-kek to the new location, and then restart the member. %s", key, cancel)
+	}
+	return "set --seal-kek to the new location and restart the member. " + cancel
+}
+
+func hintOf(err error) string {
+	if f := (*fault.Error)(nil); errors.As(err, &f) {
+		return f.Hint
+	}
+	return ""
+}
+
+// Problems returns what an operator must solve, according to the latest test of the source.
+func (k *Keys) Problems() (problems []admintypes.SealProblem) {
+	k.mu.Lock()
+	test, circular, blocked := k.test, k.circular, k.reencryption.blocked
+	k.mu.Unlock()
+	problems = test.problems(k.d.key)
+	if circular != nil {
+		problems = append(problems, admintypes.SealProblem{Reason: admintypes.SealProviderCircular, Text: circular.Error(), Hint: hintOf(circular)})
+	}
+	if slot, ok := k.pending(); ok {
+		problems = append(problems, admintypes.SealProblem{
+			Reason: admintypes.SealChangePending, Hint: k.nextStep(slot),
+			Text: fmt.Sprintf("the change to the key encryption key (KEK) %s is not complete, so the previous KEK still opens the data directory", slot.KEKID),
+		})
+	}
+	if blocked != "" {
+		problems = append(problems, admintypes.SealProblem{
+			Reason: admintypes.SealReencryptionBlocked, Text: "re-encryption is blocked, so the previous data keys cannot be destroyed: " + blocked,
+			Hint: "a running member retries automatically, and removes files that a crash left unfinished when it starts. Check the free disk space, and run `holdfast seal verify`",
+		})
+	}
+	return problems
+}
+
+// Advice returns recommendations about the keys on this host. Their reasons are empty.
+func (k *Keys) Advice() (advice []admintypes.SealProblem) {
+	k.mu.Lock()
+	s := k.test.source
+	k.mu.Unlock()
+	if _, pending := k.pending(); pending {
+		return nil
+	}
+	if tpm := k.d.env.TPM; tpm != "" && s.has("file", "credential") {
+		advice = append(advice, admintypes.SealProblem{
+			Text: "the host has a TPM, which could keep the key encryption key (KEK) off its disks",
+			Hint: "create a recovery code, and run `holdfast seal rotate --to tpm:" + tpm + " --recovery-file CODE` (with the package, add --service)",
+		})
+	}
+	if previous := k.d.key.previous(); len(previous) > 0 && len(k.Problems()) == 0 {
+		advice = append(advice, admintypes.SealProblem{
+			Text: "a previous key encryption key (KEK) is still in " + previous[0].at + ", and opens copies of the data directory from before its rotation",
+			Hint: "delete the file, unless another member shares it or you still need such a copy",
+		})
+	}
+	return advice
+}
+
+// Clusters returns the IDs of the Holdfast clusters that this directory's providers depend on, as
+// far as they are known.
+func (k *Keys) Clusters() (ids []uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, n := range k.needs {
+		ids = append(ids, n.Clusters...)
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+func (k *Keys) protects() string {
+	k.mu.Lock()
+	s := k.test.source
+	k.mu.Unlock()
+	return s.protects()
+}

@@ -1,0 +1,398 @@
+package datadir
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/keyprovider"
+	"holdfast.dev/holdfast/internal/security/seal"
+)
+
+// change is one request to Keys.Do. Its methods run with Keys.change held.
+type change struct {
+	*Keys
+	request admintypes.SealRequest
+	rate    int
+
+	now        sourceTest
+	notes      []string
+	sourceText string // see admintypes.SealPending.Source
+}
+
+var (
+	errPending    = fault.New(fault.Conflict, "a change of the key encryption key (KEK) is not complete")
+	errSlotInUse  = fault.New(fault.Conflict, "the key slot is still needed")
+	errNeedsCode  = fault.New(fault.Invalid, "a TPM requires a confirmed recovery code")
+	errWrongCode  = fault.New(fault.Invalid, "the recovery code does not open this keyring")
+	errNeedsKey   = fault.New(fault.Conflict, "the member cannot store a new key in its configured source")
+	errBadRequest = fault.New(fault.Invalid, "invalid key request")
+)
+
+func (c *change) note(format string, args ...any) {
+	c.notes = append(c.notes, fmt.Sprintf(format, args...))
+}
+
+func (c *change) run(ctx context.Context) error {
+	var completed bool
+	if c.now, completed = c.reconcile(ctx, c.rate); completed {
+		c.note("the configured source has opened the new slot, so the previous slot was removed and the data keys were rotated")
+	}
+	var do func(context.Context) error
+	switch c.request.Op {
+	case admintypes.SealStatus:
+		return nil
+	case admintypes.SealVerify:
+		c.verify(c.rate)
+		return nil
+	case admintypes.SealRotateData:
+		do = c.rotateData
+	case admintypes.SealRotateKEK:
+		do = c.rotateKEK
+	case admintypes.SealAddSlot:
+		do = c.addSlot
+	case admintypes.SealRemoveSlot:
+		do = c.removeSlot
+	default:
+		return errBadRequest.WithHint("this release does not support the operation %q", c.request.Op)
+	}
+	if err := c.mayRotate(); err != nil {
+		return err
+	}
+	if err := c.confirmCodes(ctx); err != nil {
+		return err
+	}
+	return do(ctx)
+}
+
+// confirmCodes checks the request's recovery codes, and converts their slots to envelopes.
+func (c *change) confirmCodes(ctx context.Context) error {
+	for _, code := range c.request.RecoveryCodes {
+		kek, err := seal.RecoveryKEK(seal.NewSecret([]byte(code)))
+		if err != nil {
+			return errWrongCode.WithHint("%v", err)
+		}
+		id, _, err := c.d.ring.Test(ctx, kek)
+		if errors.Is(err, seal.ErrWrongKEK) {
+			continue // one command may carry the codes of several members
+		}
+		if err == nil && c.slot(id).Direct {
+			_, err = c.d.ring.AddSlot(kek)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if len(c.request.RecoveryCodes) > 0 && len(c.ownCodes()) == 0 {
+		c.note("none of the given recovery codes belongs to this keyring")
+	}
+	return nil
+}
+
+// ownCodes returns the request's recovery codes that have a slot, which confirmCodes has opened.
+func (c *change) ownCodes() (codes []seal.Secret) {
+	for _, code := range c.request.RecoveryCodes {
+		secret := seal.NewSecret([]byte(code))
+		if kek, err := seal.RecoveryKEK(secret); err == nil && slices.Contains(c.d.RecoveryCodes(), kek.ID()) {
+			codes = append(codes, secret)
+		}
+	}
+	return codes
+}
+
+func (c *change) slot(id uint32) seal.Slot {
+	slots := c.d.ring.Slots()
+	if i := slices.IndexFunc(slots, func(s seal.Slot) bool { return s.ID == id }); i >= 0 {
+		return slots[i]
+	}
+	return seal.Slot{}
+}
+
+// rotate removes the given slots and rotates the data keys. The configured source must open the
+// result.
+func (c *change) rotate(drop ...uint32) error {
+	except := slices.Clone(drop)
+	pending, isPending := c.pending()
+	if isPending {
+		except = append(except, pending.ID) // Rotate would clear its mark
+	}
+	keks, failure := c.now.keks(except...), c.now.failure()
+	switch {
+	case len(keks) > 0:
+	case isPending && c.now.opens(pending.ID):
+		return errPending.WithHint("%s", c.nextStep(pending))
+	case c.now.err == nil && c.d.ring.Intact() != nil: // the keyring in memory replaces the corrupt file
+		keks, _ = c.now.source.keks()
+	default:
+		p := c.now.problems(c.d.key)[0]
+		return fault.Advise(fmt.Errorf("nothing was changed, because the configured source cannot open the keyring: %w", failure), fault.New(fault.Conflict, p.Text).WithHint("%s", p.Hint))
+	}
+	whole, err := c.d.ring.Rotate(drop, keks...)
+	if err != nil {
+		return err
+	}
+	c.d.env.Log.Info("rotated the data keys", "generation", c.d.ring.Generation(), "removed-slots", fmt.Sprint(drop))
+	c.reencrypt(c.rate)
+	c.now = c.testSource(c.ctx)
+	c.note("the data keys were rotated; generation %d encrypts all new files", c.d.ring.Generation())
+	if err := c.requireEnvelopes(nil); !whole && err != nil {
+		c.note("a key whose slot was removed can still open the new files together with an earlier copy of KEYRING: %s", hintOf(err))
+	}
+	return nil
+}
+
+func (c *change) rotateData(context.Context) error {
+	if generations := c.d.ring.Generations(); len(generations) > 1 && c.d.ring.Intact() == nil {
+		c.reencrypt(c.rate)
+		c.note("the rotation to generation %d was not finished, and continues", c.d.ring.Generation())
+		return nil
+	}
+	return c.rotate()
+}
+
+func (c *change) removeSlot(context.Context) error {
+	id, slots := c.request.Slot, c.d.ring.Slots()
+	s := c.slot(id)
+	others := func(match func(seal.Slot) bool) bool {
+		return slices.ContainsFunc(slots, func(o seal.Slot) bool { return o.ID != id && !o.Pending && match(o) })
+	}
+	switch {
+	case s.KEKID == "":
+		return seal.ErrNoSlot.WithHint("there is no slot %d; list the slots with `holdfast seal slots list`", id)
+	case c.now.opens(id):
+		return errSlotInUse.WithHint("%s opens slot %d. To replace that key, run `holdfast seal rotate --kek`", c.d.key, id)
+	case !s.Recovery() && !others(func(o seal.Slot) bool { return !o.Recovery() }):
+		return errSlotInUse.WithHint("only recovery codes would remain. To replace a lost key, run `holdfast seal rotate --to LOCATION`")
+	case s.Recovery() && !others(seal.Slot.Recovery) && others(func(o seal.Slot) bool { return strings.HasPrefix(o.KEKID, "tpm:") }):
+		return errSlotInUse.WithHint("a keyring with a TPM slot requires a recovery code; create another code first")
+	case slices.ContainsFunc(c.now.source.recovery, func(k seal.KEK) bool { return k.ID() == s.KEKID }):
+		return errSlotInUse.WithHint("%s gives this recovery code a slot in every new data directory. First repeat `holdfast seal rotate --to LOCATION` with another --recovery-file", c.d.key)
+	}
+	c.note("slot %d (%s) was removed", id, s.KEKID)
+	return c.rotate(id)
+}
+
+// target is a new KEK, with the text that makes a source yield it.
+type target struct {
+	kek       seal.KEK
+	text      seal.Secret
+	lines     []string // the lines of text, if it is a list
+	generated bool     // the key exists nowhere else
+	inPlace   bool     // the source yields it already
+}
+
+// requested returns the KEK that the request names.
+func (c *change) requested(ctx context.Context) (t target, err error) {
+	r := c.request
+	switch {
+	case r.To != "" && r.Key != "", r.To == "" && r.Key == "":
+		return t, errBadRequest.WithHint("specify either a location or a key")
+	case r.Key != "":
+		return c.targetOf(seal.NewSecret([]byte(r.Key)))
+	}
+	at, err := locate(c.d.dir, c.d.env, r.To, true)
+	if err == nil && strings.ContainsAny(r.To, "\r\n") {
+		err = errors.New("the location contains a line break")
+	}
+	if err != nil {
+		return t, errBadRequest.WithHint("%v", err)
+	}
+	t.lines = []string{at.String()}
+	for _, code := range c.ownCodes() {
+		line, err := seal.FormatRecoveryKey(code)
+		if err != nil {
+			return t, err
+		}
+		t.lines = append(t.lines, line)
+	}
+	switch {
+	case len(t.lines) > maxLocations:
+		return t, errBadRequest.WithHint("specify at most %d recovery codes", maxLocations-1)
+	case at.provider == "tpm" && len(t.lines) == 1:
+		return t, errNeedsCode.WithHint("if the TPM fails or is cleared, only a recovery code opens this member's data. Create one with `holdfast seal recovery create`, store it away from the host, and add --recovery-file FILE")
+	case at.provider == "recovery-file" && r.Op == admintypes.SealRotateKEK:
+		return t, errBadRequest.WithHint("a recovery code belongs in a safe, and cannot replace the KEK")
+	}
+	e := at.entry(true, nil)
+	if e.err != nil {
+		return t, e.err
+	}
+	if p, ok := e.kek.(keyprovider.Provider); ok {
+		needs, err := p.Dependencies(ctx)
+		if err == nil {
+			err = c.refuseCircular(ctx, needs)
+		}
+		if err != nil {
+			return t, err
+		}
+	}
+	t.kek, t.inPlace = e.kek, at.String() == c.d.key.String()
+	t.text = seal.NewSecret([]byte(listHeading + strings.Join(t.lines, "\n") + "\n"))
+	return t, nil
+}
+
+const listHeading = "# The location of Holdfast's key encryption key (KEK). This file contains no key.\n"
+
+func (c *change) targetOf(text seal.Secret) (target, error) {
+	kind := "file"
+	if c.d.key.holdsText() {
+		kind = c.d.key.provider
+	}
+	kek, err := seal.TextOf(kind, text).KEK()
+	if err != nil {
+		return target{}, errBadRequest.WithHint("%v", err)
+	}
+	return target{kek: kek, text: text}, nil
+}
+
+func (c *change) addSlot(ctx context.Context) error {
+	t, err := c.requested(ctx)
+	if err != nil {
+		return err
+	}
+	before := len(c.d.ring.Slots())
+	s, err := c.d.ring.AddSlot(t.kek)
+	if err != nil {
+		return err
+	}
+	c.d.env.Log.Info("wrote a key slot", "slot", s.ID, "key", s.KEKID)
+	if c.now = c.testSource(ctx); len(c.d.ring.Slots()) == before {
+		c.note("the key already had slot %d", s.ID)
+	} else {
+		c.note("slot %d was added for %s, and the key has opened it", s.ID, s.KEKID)
+	}
+	if !c.now.opens(s.ID) && !s.Recovery() {
+		c.note("the member uses this slot only if --seal-kek names the key, or names a file that lists its location")
+	}
+	return nil
+}
+
+// chosen returns the new KEK for a request that names none: a key in the source that has no slot,
+// the current version of a provider's key, or a generated key.
+func (c *change) chosen() (target, error) {
+	for _, r := range c.now.results {
+		if r.kek != nil && errors.Is(r.err, seal.ErrWrongKEK) && r.at.provider != "recovery-file" {
+			c.note("%s yields a key that had no slot, which becomes the new KEK", r.at)
+			return target{kek: r.kek, inPlace: true}, nil
+		}
+	}
+	if errors.Is(c.now.err, fs.ErrNotExist) && c.d.key.provider == "file" {
+		e := c.d.key.entry(true, nil)
+		c.note("the key file %s was missing, and now holds a new key", c.d.key.at)
+		return target{kek: e.kek, inPlace: true}, e.err
+	}
+	if err := c.now.failure(); err != nil {
+		return target{}, err
+	}
+	if c.now.source.external() {
+		c.note("the KEK stays in its provider, so the slot moves to the provider's current key version; to replace the key itself, rotate it in the provider first")
+		return target{kek: c.now.results[0].kek, inPlace: true}, nil
+	}
+	if c.now.source.lines != nil {
+		return target{}, errNeedsKey.WithHint("%s lists other locations; name the new key with --to LOCATION or --new-key FILE", c.d.key)
+	}
+	t, err := c.targetOf(seal.NewKeyText())
+	t.generated = true
+	return t, err
+}
+
+func (c *change) rotateKEK(ctx context.Context) (err error) {
+	pending, isPending := c.pending()
+	var t target
+	switch named := c.request.To != "" || c.request.Key != ""; {
+	case named:
+		t, err = c.requested(ctx)
+	case isPending && c.now.failure() == nil:
+		return nil // the state says what to do
+	default:
+		t, err = c.chosen()
+	}
+	if err != nil {
+		return err
+	}
+	if t.lines != nil {
+		c.sourceText = string(t.text.Reveal())
+	}
+	id, _, err := c.d.ring.Test(ctx, t.kek)
+	if err != nil && !errors.Is(err, seal.ErrWrongKEK) {
+		return err
+	}
+	known := err == nil
+	switch unchanged := t.lines == nil && !t.inPlace || t.lines != nil && (t.inPlace || slices.Equal(t.lines, c.now.source.lines)); {
+	case isPending && !(known && id == pending.ID):
+		return errPending.WithHint("slot %d (%s) was added earlier: %s", pending.ID, pending.KEKID, c.nextStep(pending))
+	case known && c.now.opens(id) && (unchanged || isPending):
+		c.note("the configured source already yields this KEK, so nothing was changed")
+		c.reencrypt(c.rate)
+		return nil
+	}
+	return c.stage(ctx, t)
+}
+
+// replaced returns the slots that a new KEK replaces: those that the source opened last. If the
+// member was started with a recovery code, the key of every other slot is presumed lost.
+func (c *change) replaced() (ids []uint32) {
+	c.mu.Lock()
+	opened := c.opened
+	c.mu.Unlock()
+	if pending, ok := c.pending(); ok {
+		return pending.Replaces
+	}
+	byCode := !slices.ContainsFunc(opened, func(id uint32) bool { return !c.slot(id).Recovery() })
+	for _, s := range c.d.ring.Slots() {
+		if !s.Recovery() && (byCode || slices.Contains(opened, s.ID)) {
+			ids = append(ids, s.ID)
+		}
+	}
+	return ids
+}
+
+// stage adds the pending slot, replaces the key file if possible, and completes the change if the
+// source then opens that slot.
+func (c *change) stage(ctx context.Context, t target) error {
+	replaces, key := c.replaced(), c.d.key
+	atHand := slices.Concat(replaces, c.now.slots())
+	if id, _, err := c.d.ring.Test(ctx, t.kek); err == nil {
+		atHand = append(atHand, id)
+	}
+	if err := c.requireEnvelopes(atHand); err != nil {
+		return err
+	}
+	var undo func()
+	if !t.inPlace {
+		var err error
+		if undo, err = key.prepareNext(t.text, time.Now()); err != nil && t.generated {
+			return errNeedsKey.WithHint("%s was not changed (%v). Run `holdfast seal rotate --new-key FILE`, and then store that file's key in the source. With the package, add --service", key, err)
+		}
+	}
+	s, err := c.d.ring.Stage(t.kek, replaces)
+	if err != nil {
+		if undo != nil {
+			undo()
+		}
+		return err
+	}
+	c.d.env.Log.Info("added a slot for a new key encryption key (KEK)", "slot", s.ID, "key", s.KEKID)
+	c.note("the new KEK %s has opened slot %d", s.KEKID, s.ID)
+	if undo != nil {
+		if err := cmp.Or(key.installNext(), syncKeyFile(key)); err != nil {
+			return fmt.Errorf("replace the key file: %w", err)
+		}
+		c.note("%s was replaced; update every copy of that file, including those in configuration management", key.at)
+		if kept := key.previous(); len(kept) > 0 {
+			c.note("its previous content is in %s; delete that file after the rotation, unless another member shares it or you need an earlier copy of the data directory", kept[0].at)
+		}
+	}
+	var completed bool
+	if c.now, completed = c.reconcile(ctx, c.rate); completed {
+		c.note("the configured source has opened the new slot, so the previous KEK lost its slot and the data keys were rotated")
+	}
+	return nil
+}

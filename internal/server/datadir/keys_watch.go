@@ -1,0 +1,367 @@
+package datadir
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/keyprovider"
+	"holdfast.dev/holdfast/internal/security/seal"
+)
+
+const (
+	testEvery      = 15 * time.Second
+	testEveryAlert = 2 * time.Second // while there is a problem or a pending change
+)
+
+// sourceTest is the answer to the question whether the configured source would open the keyring at
+// the next start.
+type sourceTest struct {
+	source  *source // the latest content that could be read
+	err     error   // set if the source itself cannot be read
+	results []entryTest
+}
+
+type entryTest struct {
+	entry    // err is also set if the KEK opens no slot
+	slot     uint32
+	outdated bool
+}
+
+func (t sourceTest) opens(slot uint32) bool { return slices.Contains(t.slots(), slot) }
+
+func (t sourceTest) slots() (ids []uint32) {
+	for _, r := range t.results {
+		if r.err == nil {
+			ids = append(ids, r.slot)
+		}
+	}
+	return ids
+}
+
+// keks returns the KEKs that open a slot other than those in except.
+func (t sourceTest) keks(except ...uint32) (keks []seal.KEK) {
+	for _, r := range t.results {
+		if r.err == nil && !slices.Contains(except, r.slot) {
+			keks = append(keks, r.kek)
+		}
+	}
+	return keks
+}
+
+// failure returns the first error of the test.
+func (t sourceTest) failure() error {
+	err := t.err
+	for _, r := range t.results {
+		err = cmp.Or(err, r.err)
+	}
+	return err
+}
+
+func (t sourceTest) problems(key Key) (problems []admintypes.SealProblem) {
+	add := func(at Key, err error) {
+		p := admintypes.SealProblem{Reason: admintypes.SealSourceMismatch, Text: fmt.Sprintf("%s does not open the keyring: %v", at, err), Hint: hintOf(err)}
+		effect := "; the member keeps running, but could not restart"
+		switch {
+		case errors.Is(err, seal.ErrUnavailable):
+			p.Reason, p.Text = admintypes.SealProviderUnavailable, err.Error()
+			p.Hint = cmp.Or(p.Hint, "restore the provider before you restart the member")
+			effect = "; the member keeps running, but would wait for the provider at its next start"
+		case fault.From(err).Kind == fault.Corrupt:
+			p.Hint = "run `holdfast seal rotate` while the member is running, which writes KEYRING again"
+		default:
+			p.Hint = "do not restart the member. Restore the previous key, or run `holdfast seal rotate --kek` to switch to the key that is there now or to a new key"
+		}
+		if len(t.slots()) == 0 {
+			p.Text += effect
+		}
+		problems = append(problems, p)
+	}
+	if t.err != nil {
+		add(key, t.err)
+	}
+	for _, r := range t.results {
+		if r.err != nil {
+			add(r.at, r.err)
+		}
+	}
+	return problems
+}
+
+// testSource reads the source again and tries it on the KEYRING on disk. The caller holds k.change.
+func (k *Keys) testSource(ctx context.Context) sourceTest {
+	k.mu.Lock()
+	last := k.test
+	k.mu.Unlock()
+	t := sourceTest{source: last.source}
+	s, err := k.d.key.load(false, last.source)
+	if t.err = err; err == nil {
+		t.source = s
+		for _, e := range s.entries {
+			t.results = append(t.results, k.testEntry(ctx, e, last))
+		}
+	}
+	if ctx.Err() != nil {
+		return t
+	}
+	k.mu.Lock()
+	k.test = t
+	if opened := t.slots(); len(opened) > 0 {
+		k.opened = opened
+	}
+	running := k.running
+	k.mu.Unlock()
+	before, now := last.problems(k.d.key), t.problems(k.d.key)
+	switch {
+	case !running:
+	case len(now) > 0 && (len(before) == 0 || before[0].Reason != now[0].Reason):
+		k.d.env.Log.Error("the key encryption key (KEK) cannot be used", "error", now[0].Text, "hint", now[0].Hint)
+	case len(now) == 0 && len(before) > 0:
+		k.d.env.Log.Info("the key encryption key (KEK) opens the keyring again", "key", k.d.key.String())
+	}
+	return t
+}
+
+func (k *Keys) testEntry(ctx context.Context, e entry, last sourceTest) entryTest {
+	r := entryTest{entry: e}
+	if e.err != nil {
+		return r
+	}
+	if e.at.provider == "passphrase-file" { // deriving its key takes 64 MiB, so only do that after a change
+		for _, before := range last.results {
+			if before.err == nil && before.kek == e.kek {
+				before.err = k.d.ring.Intact()
+				return before
+			}
+		}
+	}
+	r.slot, r.outdated, r.err = k.d.ring.Test(ctx, e.kek)
+	return r
+}
+
+// watch calls reconcile periodically until the directory is closed.
+func (k *Keys) watch() {
+	for k.ctx.Err() == nil {
+		k.change.Lock()
+		k.reconcile(k.ctx, 0)
+		k.change.Unlock()
+		pause := testEvery
+		if len(k.Problems()) > 0 {
+			pause = testEveryAlert
+		}
+		select {
+		case <-k.ctx.Done():
+		case <-time.After(pause):
+		}
+	}
+}
+
+// reconcile tests the source, and takes the steps that follow from the result. It reports whether
+// it has completed a change of the KEK. The caller holds k.change.
+func (k *Keys) reconcile(ctx context.Context, rate int) (t sourceTest, completed bool) {
+	t = k.testSource(ctx)
+	slot, pending := k.pending()
+	if pending && !t.opens(slot.ID) && k.resumeInstall(ctx, slot) {
+		t = k.testSource(ctx)
+	}
+	k.mu.Lock()
+	running := k.running
+	k.mu.Unlock()
+	if !running || ctx.Err() != nil {
+		return t, false
+	}
+	circular := k.checkProviders(ctx, t)
+	var err error
+	if pending && t.opens(slot.ID) {
+		if err = circular; err == nil {
+			err = k.complete(slot, t, rate)
+		}
+		completed = err == nil
+	}
+	k.mu.Lock()
+	k.unfinished = err
+	k.mu.Unlock()
+	if completed {
+		return k.testSource(ctx), true
+	}
+	for _, r := range t.results {
+		if r.err != nil || !r.outdated {
+			continue
+		}
+		if _, err := k.d.ring.AddSlot(r.kek); err != nil {
+			k.d.env.Log.Warn("failed to move the key slot to the provider's current key; retrying", "slot", r.slot, "error", err)
+		} else {
+			k.d.env.Log.Info("the provider has rotated its key, and the key slot now uses the current version", "slot", r.slot, "key", r.kek.ID())
+		}
+	}
+	return t, false
+}
+
+// resumeInstall renames the next content of the key file into place if it opens the pending slot.
+func (k *Keys) resumeInstall(ctx context.Context, pending seal.Slot) bool {
+	key := k.d.key
+	if key.provider != "file" {
+		return false
+	}
+	next, err := key.sibling(key.at+nextSuffix).load(false, nil)
+	if err != nil || next.entries[0].err != nil {
+		return false
+	}
+	if slot, _, err := k.d.ring.Test(ctx, next.entries[0].kek); err != nil || slot != pending.ID {
+		return false
+	}
+	if err := key.installNext(); err != nil {
+		k.d.env.Log.Warn("failed to replace the key file", "key", key.at, "error", err)
+		return false
+	}
+	return true
+}
+
+// complete removes the slots that a pending slot replaces, and rotates every key that they could
+// reach. The configured source has just opened the pending slot.
+func (k *Keys) complete(pending seal.Slot, t sourceTest, rate int) error {
+	var drop []uint32
+	for _, s := range k.d.ring.Slots() {
+		if slices.Contains(pending.Replaces, s.ID) && !t.opens(s.ID) {
+			drop = append(drop, s.ID)
+		}
+	}
+	if err := k.requireEnvelopes(slices.Concat(drop, t.slots())); err != nil {
+		return err
+	}
+	for _, r := range t.results { // a power failure must not bring back a key that has lost its slot
+		for _, key := range []Key{k.d.key, r.at} {
+			if err := syncKeyFile(key); err != nil {
+				return err
+			}
+		}
+	}
+	if _, err := k.d.ring.Rotate(drop, t.keks()...); err != nil {
+		return err
+	}
+	k.d.env.Log.Info("replaced the key encryption key (KEK) and rotated the data keys", "key", pending.KEKID, "removed-slots", fmt.Sprint(drop), "generation", k.d.ring.Generation())
+	k.reencrypt(rate)
+	return nil
+}
+
+func syncKeyFile(k Key) error {
+	if !strings.HasSuffix(k.provider, "file") {
+		return nil
+	}
+	return errors.Join(syncIfPossible(k.at), syncIfPossible(filepath.Dir(k.at)))
+}
+
+var errDirectSlot = fault.New(fault.Conflict, "a key slot from an earlier release prevents the rotation")
+
+// requireEnvelopes returns an error if a slot other than those in except would keep the ring key
+// from being replaced.
+func (k *Keys) requireEnvelopes(except []uint32) error {
+	for _, s := range k.d.ring.Slots() {
+		if !s.Direct || slices.Contains(except, s.ID) {
+			continue
+		}
+		keep := "run `holdfast seal slots add LOCATION` with its key"
+		if s.Recovery() {
+			keep = "add --recovery-file FILE with that code"
+		}
+		return errDirectSlot.WithHint("slot %d (%s) can follow a rotation only after its key has been supplied once. To keep the slot, %s. Otherwise run `holdfast seal slots remove %[1]d`", s.ID, s.KEKID, keep)
+	}
+	return nil
+}
+
+var errCircular = fault.New(fault.Conflict, "the key provider depends on this cluster")
+
+// refuseCircular returns an error if a provider with the given dependencies needs this cluster.
+func (k *Keys) refuseCircular(ctx context.Context, needs keyprovider.Dependencies) (err error) {
+	k.hostMu.Lock()
+	defer k.hostMu.Unlock()
+	var member struct{ Cluster uint64 }
+	if _, err := k.d.LoadJSON(MemberName, &member); err != nil {
+		return err
+	}
+	var why string
+	if slices.Contains(needs.Clusters, member.Cluster) {
+		why = "its key is stored in this cluster"
+	} else if k.host.Serves != nil {
+		why, err = k.host.Serves(ctx, needs)
+	}
+	if why != "" {
+		return errCircular.WithHint("%s, so no member could start after all members have stopped. Choose another provider with `holdfast seal rotate --to LOCATION`", why)
+	}
+	return err
+}
+
+// checkProviders returns an error unless the providers that the source uses are known to be
+// independent of this cluster. It asks the providers again only after the source has changed.
+func (k *Keys) checkProviders(ctx context.Context, t sourceTest) error {
+	var providers []keyprovider.Provider
+	var ids string
+	for _, kek := range t.keks() {
+		if p, ok := kek.(keyprovider.Provider); ok {
+			providers, ids = append(providers, p), ids+p.ID()+" "
+		}
+	}
+	k.mu.Lock()
+	needs, known := k.needs, k.needsOf == ids || t.failure() != nil && ids == ""
+	k.mu.Unlock()
+	if !known {
+		needs = nil
+		for _, p := range providers {
+			n, err := p.Dependencies(ctx)
+			if err != nil {
+				return err
+			}
+			needs = append(needs, n)
+		}
+	}
+	var err error
+	for _, n := range needs {
+		err = cmp.Or(err, k.refuseCircular(ctx, n))
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if !known {
+		k.needs, k.needsOf = needs, ids
+	}
+	if err == nil || errors.Is(err, errCircular) {
+		k.circular = err
+	}
+	return err
+}
+
+// RefuseProvidersOf returns an error if a configured provider depends on a cluster. Call it before
+// the directory's member joins or follows that cluster. The function id is called only if a provider
+// depends on any cluster.
+func (k *Keys) RefuseProvidersOf(ctx context.Context, id func() (uint64, error)) error {
+	k.mu.Lock()
+	keks, _ := k.test.source.keks()
+	k.mu.Unlock()
+	for _, kek := range keks {
+		p, ok := kek.(keyprovider.Provider)
+		if !ok {
+			continue
+		}
+		needs, err := p.Dependencies(ctx)
+		if err != nil {
+			return err
+		}
+		if len(needs.Clusters) == 0 {
+			continue
+		}
+		cluster, err := id()
+		if err != nil {
+			return err
+		}
+		if slices.Contains(needs.Clusters, cluster) {
+			return errCircular.WithHint("the key of %s is stored in cluster %016x, so this host could not start while that cluster is down. Empty %s and choose another --seal-kek", p.ID(), cluster, k.d.dir)
+		}
+	}
+	return nil
+}

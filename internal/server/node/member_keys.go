@@ -1,0 +1,212 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
+	"holdfast.dev/holdfast/internal/security/keyprovider"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// methodSeal is the peer call that carries an admintypes.SealRequest to its member.
+const (
+	methodSeal  = "node/seal"
+	sealTimeout = 2 * time.Minute // a request may wait for several calls to a slow provider
+)
+
+// memberKeys connects the keys of the data directory to the cluster.
+type memberKeys struct {
+	config  *config.Config
+	member  uint64
+	keys    *datadir.Keys
+	core    *core.Core
+	replica *replica.Replica
+}
+
+func (n *Node) memberKeys() memberKeys {
+	return memberKeys{config: n.config, member: n.disk.store.Member(), keys: n.data.Keys(), core: n.core, replica: n.replica}
+}
+
+// start attaches the member to the keys until it stops. A Consul agent's keys outlive its member.
+func (m memberKeys) start(life *lifetime) {
+	m.keys.Attach(datadir.Host{MayRotate: m.mayRotate, Serves: m.serves})
+	life.work.Go(func() {
+		<-life.ctx.Done()
+		m.keys.Attach(datadir.Host{})
+	})
+	m.keys.Start()
+}
+
+func (m memberKeys) mayRotate() error {
+	status, err := m.core.Status(context.Background(), system)
+	if err == nil && status.FeatureLevel < state.SealLevel {
+		err = state.ErrFeatureLevel.WithHint("an earlier release cannot open a data directory after its keys have changed. " +
+			"Upgrade every member to this release and finish the upgrade; check the progress with: holdfast upgrade status")
+	}
+	return err
+}
+
+// serves returns the reason why a provider needs this cluster, or "".
+func (m memberKeys) serves(ctx context.Context, needs keyprovider.Dependencies) (string, error) {
+	if m.config.Consul != nil || m.config.Listen.DNS != "" {
+		if strings.HasSuffix(strings.ToLower(strings.TrimSuffix(needs.Host, ".")), ".consul") {
+			return "its address is resolved through Consul DNS, which this cluster serves", nil
+		}
+	}
+	type sign struct {
+		space  mvcc.SpaceID
+		prefix string
+		why    string
+	}
+	var signs []sign
+	for _, id := range needs.Clusters { // a restore or a failover keeps the key IDs of the previous cluster
+		signs = append(signs, sign{mvcc.SpaceCA, fmt.Sprintf("%sholdfast-%016x-", kmskeys.KeyPrefix, id), "its key is stored in this cluster"})
+	}
+	const stored = "this cluster holds the storage of a Vault or OpenBao server (if that is another server, add storage=elsewhere to the location)"
+	if slices.Contains(needs.Stores, "etcd") {
+		signs = append(signs, sign{mvcc.SpaceEtcd, "/vault/core/keyring", stored})
+	}
+	if slices.Contains(needs.Stores, "consul") {
+		signs = append(signs, sign{mvcc.SpaceConsulKV, "vault/core/keyring", stored})
+	}
+	for _, s := range signs {
+		page, err := m.core.Range(ctx, system, core.RangeRequest{
+			Space: s.space, Serializable: true, Query: mvcc.Query{Span: storage.Span{Start: []byte(s.prefix), End: []byte(s.prefix + "\xff")}, Limit: 1, NoCount: true},
+		})
+		if err != nil {
+			return "", err
+		}
+		if len(page.KVs) > 0 {
+			return s.why, nil
+		}
+	}
+	return "", nil
+}
+
+var (
+	errNoSuchMember = fault.New(fault.NotFound, "the cluster has no such member")
+	errKeysSilent   = fault.New(fault.Conflict, "the member did not answer the key request")
+	errKeysLocal    = fault.New(fault.Unsupported, "in this mode, keys are managed on the member's host").
+			WithHint("start the member with --admin-socket PATH and pass --endpoints unix://PATH, or stop the member and pass --data-dir DIR")
+)
+
+// do performs an admin's request on the member that it names.
+func (m memberKeys) do(ctx context.Context, who policy.Principal, r admintypes.SealRequest) (s admintypes.SealState, err error) {
+	action := "seal " + string(r.Op)
+	if m.config.Mode != config.ModeServer {
+		return s, errKeysLocal
+	}
+	if err := m.core.Require(who, policy.KeyRotate, "seal"); err != nil {
+		return s, err
+	}
+	members, err := m.core.Membership.Members(ctx, system, false)
+	if err != nil {
+		return s, err
+	}
+	names := uniqueNames(members)
+	at := slices.IndexFunc(members, func(x state.Member) bool {
+		return r.Member == "" && x.ID == m.member || r.Member != "" && strings.TrimLeft(r.Member, "0") == fmt.Sprintf("%x", x.ID)
+	})
+	if at < 0 {
+		if at = slices.Index(names, r.Member); at < 0 {
+			return s, errNoSuchMember.WithHint("the members are: %s", strings.Join(names, ", "))
+		}
+	}
+	if id := members[at].ID; r.Op != admintypes.SealStatus && r.Op != admintypes.SealProgress {
+		if err := m.core.RecordControl(who, action, sealSubject(id, r)); err != nil {
+			return s, err
+		}
+	}
+	if members[at].ID == m.member {
+		s, err = m.keys.Do(ctx, r)
+	} else {
+		s, err = m.forward(ctx, members[at].ID, names[at], r)
+	}
+	s.Member, s.Members = names[at], names
+	return s, err
+}
+
+// uniqueNames returns a unique name for each member: its name if possible, and otherwise its ID.
+func uniqueNames(members []state.Member) (names []string) {
+	for _, x := range members {
+		name := cmp.Or(x.Name, HexID(x.ID))
+		if slices.ContainsFunc(members, func(o state.Member) bool { return o.ID != x.ID && o.Name == name }) {
+			name = HexID(x.ID)
+		}
+		names = append(names, name)
+	}
+	return names
+}
+
+// sealSubject describes a request for the audit log, without its secrets.
+func sealSubject(member uint64, r admintypes.SealRequest) string {
+	subject := fmt.Sprintf("member %x", member)
+	if provider, at, err := (config.Seal{KEK: r.To}).Source(); err == nil {
+		at, _, _ = strings.Cut(at, "?")
+		return fmt.Sprintf("%s, key %q", subject, provider+":"+at)
+	}
+	if r.Op == admintypes.SealRemoveSlot {
+		return fmt.Sprintf("%s, slot %d", subject, r.Slot)
+	}
+	return subject
+}
+
+func (m memberKeys) forward(ctx context.Context, id uint64, name string, r admintypes.SealRequest) (s admintypes.SealState, err error) {
+	request, err := json.Marshal(r)
+	if err != nil {
+		return s, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, sealTimeout)
+	defer cancel()
+	answer, err := m.replica.Call(ctx, id, methodSeal, request)
+	if kind := fault.From(err).Kind; err != nil && (kind == fault.Unavailable || kind == fault.Internal) { // a client would send a change again
+		return s, errKeysSilent.WithHint("%s is down or unreachable (%v). Start it, and check the result with `holdfast seal status --member NAME`", name, err)
+	}
+	if err != nil {
+		return s, err
+	}
+	return s, json.Unmarshal(answer, &s)
+}
+
+// serve handles a request that another member has authorized.
+func (m memberKeys) serve(ctx context.Context, _ policy.Principal, request []byte) ([]byte, error) {
+	var r admintypes.SealRequest
+	if err := json.Unmarshal(request, &r); err != nil {
+		return nil, fault.New(fault.Invalid, "malformed request")
+	}
+	s, err := m.keys.Do(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(s)
+}
+
+// collectKeys sends the metrics of a data directory's keys.
+func collectKeys(e metricWriter, keys *datadir.Keys) {
+	s := keys.State()
+	up := !slices.ContainsFunc(s.Problems, func(p admintypes.SealProblem) bool {
+		return p.Reason == admintypes.SealProviderUnavailable || p.Reason == admintypes.SealSourceMismatch
+	})
+	var stale int64
+	if s.Reencryption != nil {
+		stale = s.Reencryption.Bytes
+	}
+	e.gauge("holdfast_seal_source_up", "Whether every configured key encryption key opened the keyring in the latest test.", boolToFloat(up))
+	e.gauge("holdfast_seal_generation", "The generation of the data keys that encrypt new files.", float64(s.Generation))
+	e.gauge("holdfast_seal_stale_bytes", "The size of the files that are still encrypted with previous data keys.", float64(stale))
+}
