@@ -348,7 +348,7 @@ func (c *Client) open(endpoint string) (member *http.Client, base string, err er
 		}
 	case "http":
 	case "unix":
-		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dial(ctx, "unix", u.Host+u.Path) }
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return authn.DialLocal(ctx, u.Host+u.Path) }
 		return member, "http://localhost", nil
 	default:
 		return nil, "", endpointError{fmt.Errorf("endpoint %s: the scheme must be https, http or unix", endpoint)}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"slices"
 	"strings"
@@ -109,6 +110,18 @@ func (a attempt) timedOut() bool {
 	return errors.As(a.why, &timed) && timed.Timeout()
 }
 
+// SocketHint returns advice for a failed connection to a Unix socket, or "" if there is none.
+func SocketHint(err error) string {
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
+		return "no member is listening on this socket: check that the member is running. To reach the other members while it is down, " +
+			"use a certificate from `holdfast ca issue admin --name NAME --out DIR`, or run the command on another member's host"
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
+		return "an admin socket accepts only root, the member's user and the group in listen.admin-group: run the command with sudo. Otherwise, check whether the member has stopped"
+	}
+	return ""
+}
+
 // hint returns advice for the failed attempt, or "" if the error needs no explanation.
 func (a attempt) hint() string {
 	var refusal *fault.Error
@@ -119,6 +132,8 @@ func (a attempt) hint() string {
 	switch text := a.why.Error(); {
 	case errors.As(a.why, &refusal):
 		return refusal.Hint
+	case strings.HasPrefix(a.endpoint, "unix://") && SocketHint(a.why) != "":
+		return SocketHint(a.why)
 	case plain && (errors.Is(a.why, io.EOF) || errors.Is(a.why, syscall.ECONNRESET) || strings.Contains(text, "malformed HTTP response")):
 		return "the port appears to use TLS: try https://" + host
 	case strings.Contains(text, "certificate required"):

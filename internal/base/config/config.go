@@ -157,6 +157,13 @@ type Listen struct {
 	// and OCSP responses without authentication. It applies only to `holdfast server`. Default:
 	// empty (disabled).
 	PKI URLs `yaml:"pki"`
+	// AdminSocket is the path of a Unix socket on which root and the member's user are admins
+	// without a key. The value off disables the socket. Default: /run/holdfast-admin/admin.sock in the
+	// packaged service, and otherwise a socket in the user's configuration directory.
+	AdminSocket string `yaml:"admin-socket"`
+	// AdminGroup is the name or ID of a group whose members are also admins on the admin socket.
+	// Default: none.
+	AdminGroup string `yaml:"admin-group"`
 	// ReusePort and ReuseAddress set SO_REUSEPORT and SO_REUSEADDR on every TCP listener.
 	ReusePort    bool `yaml:"-"`
 	ReuseAddress bool `yaml:"-"`
@@ -284,7 +291,21 @@ type Auth struct {
 	// BcryptCost is the bcrypt cost factor for hashing passwords. It must be between 4 and 31.
 	// Default: 10.
 	BcryptCost uint `yaml:"bcrypt-cost"`
+	// AdminKey selects whether the member creates an unencrypted admin key for its client context.
+	// With none, the context uses the admin socket. With file, the member always writes a key. With
+	// auto, it writes a key unless `holdfast context remove-key` has removed the key. Default: auto.
+	AdminKey string `yaml:"admin-key"`
 }
+
+// Values of Auth.AdminKey.
+const (
+	AdminKeyAuto = "auto"
+	AdminKeyFile = "file"
+	AdminKeyNone = "none"
+)
+
+// NoAdminSocket is the value of Listen.AdminSocket that disables the socket.
+const NoAdminSocket = "off"
 
 // TLS configures protocol versions, cipher suites and certificate files.
 type TLS struct {
@@ -481,7 +502,7 @@ func common() *Config {
 			MinTime: 5 * time.Second, Interval: 2 * time.Hour, Timeout: 20 * time.Second,
 		},
 		Compaction: Compaction{Mode: "periodic", Retention: "0"},
-		Auth:       Auth{Token: "simple", TokenTTL: 300, BcryptCost: 10},
+		Auth:       Auth{Token: "simple", TokenTTL: 300, BcryptCost: 10, AdminKey: AdminKeyAuto},
 		TLS:        TLS{SelfSignedYears: 1},
 		Watch:      Watch{ProgressInterval: 10 * time.Minute},
 		Checks:     Checks{WarnUnary: 300 * time.Millisecond, WarnApply: 100 * time.Millisecond},

@@ -30,6 +30,9 @@ func (c *Config) EachPath(visit func(path *string) error) error {
 			paths = append(paths, &c.Log.Outputs[i])
 		}
 	}
+	if c.Listen.AdminSocket != NoAdminSocket {
+		paths = append(paths, &c.Listen.AdminSocket)
+	}
 	if c.Consul != nil {
 		paths = append(paths, &c.Consul.PidFile)
 		for _, t := range []*ConsulTLS{&c.Consul.RPCFiles, &c.Consul.HTTPSFiles} {

@@ -61,7 +61,7 @@ func (c *Config) validate() (warnings []string, err error) {
 	} else if warnings, err = c.validateEtcd(); err != nil {
 		return warnings, err
 	}
-	for _, check := range []func() error{c.validateListen, c.validateRaft, c.validateTLS, c.validateTracing, c.validateRest} {
+	for _, check := range []func() error{c.validateListen, c.validateRaft, c.validateTLS, c.validateTracing, c.validateAdmin, c.validateRest} {
 		if err := check(); err != nil {
 			return warnings, err
 		}
@@ -355,6 +355,22 @@ func (c *Config) validateSchemes() error {
 		if Secure(u) && !c.TLS.Peer.Given() && !c.TLS.Peer.AutoTLS {
 			return fmt.Errorf("TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer url %s with HTTPS scheme", u.String())
 		}
+	}
+	return nil
+}
+
+func (c *Config) validateAdmin() error {
+	socket, key := c.Listen.AdminSocket, c.Auth.AdminKey
+	switch {
+	case !slices.Contains([]string{"", AdminKeyAuto, AdminKeyFile, AdminKeyNone}, key):
+		return fmt.Errorf("auth.admin-key: %q: expected auto, file or none", key)
+	case strings.Contains(socket, "://"), strings.HasPrefix(socket, "@"), strings.ContainsAny(socket, ",?#%"),
+		slices.Contains([]string{"on", "true", "false", "yes", "no", "none"}, socket):
+		return fmt.Errorf("listen.admin-socket: %q: expected off, or the path of a file without the characters ,?#%%", socket)
+	case socket == NoAdminSocket && key == AdminKeyNone:
+		return errors.New("auth.admin-key: none requires the admin socket, but listen.admin-socket is off")
+	case socket == NoAdminSocket && c.Listen.AdminGroup != "":
+		return errors.New("listen.admin-group: a group requires the admin socket, but listen.admin-socket is off")
 	}
 	return nil
 }

@@ -1,6 +1,6 @@
 // Package contexts stores a user's client contexts. A context holds the endpoints of a cluster and
-// the certificate used to access it, so that `holdfast ctl` works without flags for the user who
-// started the server.
+// the certificate or admin socket used to access it, so that `holdfast ctl` works without flags for
+// the user who started the server.
 //
 // The package manages the file client.yaml in the user's configuration directory and the PEM files
 // next to it, all with mode 0600. It does not issue certificates or open connections.
@@ -31,7 +31,8 @@ import (
 type Context struct {
 	// Name is the cluster ID as 16 hex digits.
 	Name string `yaml:"name"`
-	// Endpoints are client URLs.
+	// Endpoints are client URLs. In a context without a key, they follow the unix:// URLs of the
+	// admin sockets on this host; see Local.
 	Endpoints []string `yaml:"endpoints"`
 	// CAFile, CertFile and KeyFile are the PEM files for the cluster's root certificate, the client
 	// certificate chain, and its private key.
@@ -229,8 +230,8 @@ func (f File) shouldBecomeCurrent(c Context) bool {
 	if i < 0 {
 		return true
 	}
-	now := f.Contexts[i].Endpoints
-	return f.Current != c.Name && (len(now) == 0 || len(c.Endpoints) > 0 && now[0] == c.Endpoints[0])
+	now, next := f.Contexts[i].Network(), c.Network()
+	return f.Current != c.Name && (len(now) == 0 || len(next) > 0 && now[0] == next[0])
 }
 
 // Use makes the context with the given name or unique name prefix the current context.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/authn"
 )
 
 // ErrSocketInUse is returned if another process is listening on the socket.
@@ -143,8 +144,7 @@ func (l *sameUserListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		uid, err := peerUser(conn)
-		if err == nil && (uid == 0 || int(uid) == os.Getuid()) {
+		if peer, err := authn.PeerOf(conn); err == nil && peer.IsOwnUser() {
 			return conn, nil
 		}
 		conn.Close() //nolint:errcheck // the connection is refused

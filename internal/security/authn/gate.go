@@ -43,6 +43,9 @@ type GateOptions struct {
 	// authentication is disabled, as in etcd. On the peer side, every accepted connection is
 	// treated as a member.
 	Open bool
+	// Local, if not nil, makes the socket an admin socket. It accepts only the given users, as
+	// admins, and identifies them by their peer credentials instead of TLS.
+	Local *LocalAdmins
 	// RequestCert reports whether to request an optional client certificate. RequestCert applies
 	// only to the public side. The gate does not verify the certificate or derive a principal from
 	// it; see UnverifiedCertFromContext. If nil, no certificate is requested.
@@ -104,7 +107,9 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 		return nil, fmt.Errorf("%w: gate: side, registry, log and clock are required", ErrConfig)
 	case o.RequestCert != nil && o.Side != PublicSide:
 		return nil, fmt.Errorf("%w: gate: only the public side may request unverified certificates", ErrConfig)
-	case o.TLS == nil && !o.Plain:
+	case o.Local != nil && (o.Side != ClientSide || o.TLS != nil || o.Plain || o.Routes&^(ServeGRPC|ServeWeb) != 0):
+		return nil, fmt.Errorf("%w: gate: an admin socket serves only the client APIs, to local admins", ErrConfig)
+	case o.TLS == nil && !o.Plain && o.Local == nil:
 		return nil, fmt.Errorf("%w: gate: neither TLS nor plaintext is enabled", ErrConfig)
 	case o.Routes&ServeStream != 0 && (o.Routes != ServeStream || o.Plain):
 		return nil, fmt.Errorf("%w: gate: streams require TLS and a dedicated socket", ErrConfig)
@@ -329,6 +334,9 @@ func (g *Gate) admitOne(c *conn) {
 
 // accept detects the protocol of c and authenticates the client.
 func (g *Gate) accept(ctx context.Context, c *conn) (*route, net.Conn, error) {
+	if g.options.Local != nil {
+		return g.acceptLocal(ctx, c)
+	}
 	secure := g.options.TLS != nil
 	if !secure && g.options.Enrolled != nil {
 		return g.acceptSwitching(ctx, c)

@@ -6,7 +6,9 @@ import (
 	"crypto/x509"
 	"net"
 
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 // Outbound configures TLS for a client that uses its own dialer to connect to servers outside the
@@ -16,13 +18,14 @@ type Outbound struct {
 	CAFile            string // PEM bundle; empty means the system roots
 	SkipVerify        bool   // accept any server; the caller must log this
 	CAs               []byte // PEM bundle to use instead of CAFile
+	Cert, Key         string // PEM text to use instead of CertFile and KeyFile
 }
 
 // OutboundConfig returns the TLS configuration for o. It uses Go's built-in verification.
 func OutboundConfig(o Outbound, env Env) (*tls.Config, error) {
 	config := externalConfig(env.Now, o.SkipVerify)
-	if o.CertFile != "" || o.KeyFile != "" {
-		pair, err := loadPair(o.CertFile, o.KeyFile)
+	if o.CertFile != "" || o.KeyFile != "" || o.Key != "" {
+		pair, err := o.pair()
 		if err != nil {
 			return nil, err
 		}
@@ -43,6 +46,21 @@ func OutboundConfig(o Outbound, env Env) (*tls.Config, error) {
 	}
 	config.RootCAs = poolOf(certificates)
 	return config, nil
+}
+
+// pair loads the client certificate and its key.
+func (o Outbound) pair() (tls.Certificate, error) {
+	if o.Key == "" {
+		return loadPair(o.CertFile, o.KeyFile)
+	}
+	cert := []byte(o.Cert)
+	if o.Cert == "" {
+		var err error
+		if cert, err = userfile.ReadFile(o.CertFile, pemfile.MaxSize); err != nil {
+			return tls.Certificate{}, err
+		}
+	}
+	return pemfile.KeyPair(cert, []byte(o.Key))
 }
 
 // SecureForeign performs a client TLS handshake on a connection to an external server. The server's

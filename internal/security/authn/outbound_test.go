@@ -102,8 +102,8 @@ func TestOutboundConfig(t *testing.T) {
 		t.Error(err)
 	}
 	for want, o := range map[string]Outbound{
-		"unknown authority": {certFile, keyFile, otherCA, false, nil}, "no such file": {certFile, "", caFile, false, nil},
-		"no certificate": {certFile, keyFile, keyFile + "x", false, nil}, "certificate signed": {certFile, keyFile, "", false, nil},
+		"unknown authority": {CertFile: certFile, KeyFile: keyFile, CAFile: otherCA}, "no such file": {CertFile: certFile, CAFile: caFile},
+		"no certificate": {CertFile: certFile, KeyFile: keyFile, CAFile: keyFile + "x"}, "certificate signed": {CertFile: certFile, KeyFile: keyFile},
 	} {
 		if want == "no certificate" {
 			o.CAFile = l.file("empty", nil)

@@ -78,7 +78,9 @@ func (r *Registry) cutExpired(now time.Time) (cut []Live) {
 }
 
 // isClient reports whether l is an incoming connection from a client with a certificate.
-func (l *Live) isClient() bool { return !l.Outbound && l.Principal.Kind() == policy.Holder }
+func (l *Live) isClient() bool {
+	return !l.Outbound && l.Principal.Kind() == policy.Holder && len(l.Certificates) > 0
+}
 
 func (r *Registry) noteExpiryLocked(c *conn) {
 	if c.live.isClient() && (r.expiry.IsZero() || c.live.Until.Before(r.expiry)) {

@@ -1,0 +1,28 @@
+package admintypes
+
+// Routes that only an admin socket serves. Both take a POST with an empty JSON object.
+const (
+	// PathHostCredential returns a HostCredential.
+	PathHostCredential = "host/credential"
+	// PathRemoveKey removes the admin keys from the member's disk, and returns a KeyRemoval.
+	PathRemoveKey = "host/remove-key"
+)
+
+// HostCredential is the admin certificate of a member's host. A local admin keeps it in memory, and
+// uses it to reach the other members.
+type HostCredential struct {
+	CA        string   `json:"ca"`   // PEM
+	Cert      string   `json:"cert"` // PEM
+	Key       string   `json:"key"`  // PEM
+	Endpoints []string `json:"endpoints,omitempty"`
+}
+
+// KeyRemoval describes what a member has done to remove the admin keys from its disk.
+type KeyRemoval struct {
+	Cluster string   `json:"cluster"`
+	Socket  string   `json:"socket"`
+	Revoked []string `json:"revoked"` // serial numbers of the certificates that this request revoked
+	Deleted []string `json:"deleted"` // key files
+	// Notes name the keys that were kept, or that were deleted but could not be revoked.
+	Notes []string `json:"notes,omitempty"`
+}
