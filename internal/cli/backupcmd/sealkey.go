@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
@@ -30,7 +31,7 @@ func printKeyLocation(w io.Writer, c *config.Config) error {
 	if err != nil {
 		return err
 	}
-	uid, ok := ownerOf(filepath.Dir(dir))
+	uid, ok := cmdutil.OwnerOf(filepath.Dir(dir))
 	if !ok || os.Geteuid() != 0 || uid == 0 {
 		return nil
 	}

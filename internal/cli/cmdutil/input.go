@@ -38,8 +38,8 @@ func ReadText(stdin io.Reader, file string, limit int64) ([]byte, error) {
 // Names of the flags whose values are local paths or network addresses, across all commands.
 var (
 	pathFlags = strings.Fields(`ca cacert cert chain checkpoint client-ca client-cert client-key clients code-file config crl csr
-		data-dir dir encryption-provider-config identity issued join-file key keys origin password-file policy proof root rules
-		serving set since token-file truststore wal-dir`)
+		data-dir dir encryption-provider-config identity issued join-file key keys new-key origin password-file policy proof
+		recovery-file root rules serving set since token-file truststore wal-dir`)
 	addressFlags = strings.Fields(`advertise-host crl-url endpoints from host issuer-url listen metrics ocsp-url peer-urls peers
 		pki-url resolver url`)
 )

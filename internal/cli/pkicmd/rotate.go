@@ -26,10 +26,11 @@ func NewRotate() *cobra.Command {
 		Long: `Rotate the cluster's CAs, secret and other keys without downtime.
 
 --all rotates all CAs and keys, including the KMS keys for Kubernetes API
-servers. To rotate only the KMS keys, use "holdfast kms rotate". With
---code-out, the backup keys are also rotated. Add --dry-run to see the plan
-first. Docker swarms and external CAs require manual steps, which the command
-lists.`,
+servers and every member's data keys. To rotate only those keys, use
+"holdfast kms rotate" or "holdfast seal rotate". With --code-out, the backup
+keys are also rotated. Add --dry-run to see the plan first. Docker swarms,
+external CAs and the members' key encryption keys (KEKs) require manual steps,
+which the command lists.`,
 		Args: cobra.NoArgs,
 		Example: `  # Rotate everything, once a year or after a member was compromised.
   holdfast rotate --all --dry-run
@@ -82,8 +83,9 @@ func newRotateStatus() *cobra.Command {
 		Use: "status [NAME]", Short: "Show the progress of CA rotations", Args: cobra.MaximumNArgs(1),
 		Long: `Show the progress of CA rotations and any conditions that block them. By
 default, the command shows the cluster CA, followed by every other CA that is
-being rotated. If a CA is specified, only that CA is shown. --output json always
-describes a single CA, which defaults to the cluster CA.`,
+being rotated, the cluster secret, and each member's data keys. If a CA is
+specified, only that CA is shown. --output json always describes a single CA,
+which defaults to the cluster CA.`,
 		Example: `  holdfast rotate status
 
   # List the certificates that have not been renewed yet.
@@ -109,7 +111,11 @@ describes a single CA, which defaults to the cluster CA.`,
 			if err := printOtherRotations(cmd.Context(), &t.Target, cmd.OutOrStdout()); err != nil {
 				return err
 			}
-			return printSecretStatus(cmd.Context(), &t.Target, cmd.OutOrStdout())
+			if err := printSecretStatus(cmd.Context(), &t.Target, cmd.OutOrStdout()); err != nil {
+				return err
+			}
+			printMemberKeys(cmd.Context(), &t.Target, cmd.OutOrStdout())
+			return cmd.Context().Err()
 		},
 	}
 	cmd.Flags().BoolVar(&holders, "holders", false, "list the certificates that --finish would invalidate, or the swarms that block the rotation")

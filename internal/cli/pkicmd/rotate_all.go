@@ -156,6 +156,7 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 		return err
 	}
 	p.planShared(ctx)
+	p.planMembers(ctx)
 	p.planAuthority(ctx, "the cluster's own CA") // last, because this command's certificate may be rejected seconds later
 	return nil
 }

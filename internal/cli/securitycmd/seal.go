@@ -15,7 +15,6 @@ import (
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/logs"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // offlineFlags contains the flags for opening the data directory of a stopped member.
@@ -24,7 +23,7 @@ type offlineFlags struct{ dataDir, kek, mode string }
 func (o *offlineFlags) flags(cmd *cobra.Command, usage string) {
 	f := cmd.Flags()
 	f.StringVar(&o.dataDir, "data-dir", "", usage)
-	f.StringVar(&o.kek, "seal-kek", "", "location of the key encryption key (KEK) (default: the member's default location)")
+	f.StringVar(&o.kek, "seal-kek", "", "location of the current key encryption key (KEK) of --data-dir (default: the member's default location)")
 	f.StringVar(&o.mode, "made-by", "", "command that created the data directory (server or etcd), used to locate the default KEK (default: try both)")
 }
 
@@ -62,66 +61,19 @@ func (o *offlineFlags) open(stderr io.Writer) (*datadir.Dir, error) {
 // NewSeal returns the command `holdfast seal`.
 func NewSeal() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "seal", Short: "Manage encryption at rest and its recovery codes",
+		Use: "seal", Short: "Manage encryption at rest, its keys and its recovery codes",
 		Long: `Manage encryption at rest. Everything in the data directory is encrypted and
 authenticated with keys from its keyring (the file KEYRING).
 
 The keyring is encrypted with a key encryption key (KEK), which is kept outside
 the directory. The KEK can be a file, an environment variable, a passphrase, a
-systemd credential, or an offline recovery code.`,
+systemd credential, or a key in a KMS plugin, a transit engine or a TPM. A
+recovery code unlocks the keyring if the KEK is lost.`,
 		Example: `  holdfast seal status
+  holdfast seal rotate --all-members
   holdfast seal recovery create > code`,
 	}
-	cmd.AddCommand(newSealStatus(), newSealRecovery(), newEncryption(), newReencrypt())
-	return cmd
-}
-
-func newSealStatus() *cobra.Command {
-	var t cmdutil.Target
-	var o offlineFlags
-	cmd := &cobra.Command{
-		Use: "status", Short: "Show how a data directory is encrypted at rest", Args: cobra.NoArgs,
-		Long: `Show the key encryption key (KEK) that unlocks a data directory, and the level
-of protection that the KEK provides. By default, the command queries a running
-member. With --data-dir, the command reads the data directory of a stopped
-member.`,
-		Example: `  holdfast seal status
-
-  # For a stopped member:
-  holdfast seal status --data-dir holdfast.data`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s datadir.Sealing
-			if o.dataDir == "" {
-				var all node.Status
-				if err := cmdutil.Call(cmd.Context(), &t, "status", nil, &all); err != nil {
-					return err
-				}
-				s = all.Sealing
-			} else {
-				cmdutil.WarnUnused(cmd, "with --data-dir")
-				d, err := o.open(cmd.ErrOrStderr())
-				if err != nil {
-					return err
-				}
-				s = d.Sealing()
-				if err := d.Close(); err != nil {
-					return err
-				}
-			}
-			if cmdutil.WantsJSON(cmd) {
-				return cmdutil.PrintJSON(cmd.OutOrStdout(), s)
-			}
-			w := cmd.OutOrStdout()
-			fmt.Fprintf(w, "fingerprint  %s\ngeneration   %d\nopened by    %s\nprotection   %s\n", s.Fingerprint, s.Generation, s.Key, s.Protects)
-			for _, slot := range s.Slots {
-				fmt.Fprintf(w, "slot         %s\n", slot)
-			}
-			return nil
-		},
-	}
-	cmdutil.AddResultFlag(cmd)
-	t.AddFlags(cmd)
-	o.flags(cmd, "use this data directory instead of connecting to a running member")
+	cmd.AddCommand(newSealStatus(), newSealRotate(), newSealSlots(), newSealVerify(), newSealRecovery(), newEncryption(), newReencrypt())
 	return cmd
 }
 
@@ -139,7 +91,8 @@ running member in the client context. With --data-dir, the command uses the data
 directory of a stopped member.
 
 The code is printed once and is not stored. The code is activated only after it
-has been printed successfully. Earlier codes remain valid.
+has been printed successfully. Earlier codes remain valid until you remove them
+with "holdfast seal slots remove".
 
 To unlock a data directory with the code, write the code to a file and start the
 member with --seal-kek recovery-file:PATH.`,

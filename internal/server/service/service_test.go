@@ -66,7 +66,7 @@ func (s *systemd) exec(_ context.Context, program string, args ...string) ([]byt
 
 func (s *systemd) host() Host {
 	return Host{
-		Exec: s.exec, Runtime: filepath.Join(s.dir, "run"), Now: func() time.Time { return time.Unix(0, 0) },
+		Exec: s.exec, Runtime: filepath.Join(s.dir, "run"), Units: filepath.Join(s.dir, "units"), Now: func() time.Time { return time.Unix(0, 0) },
 		LookupUser: func(string) (*user.User, error) {
 			return &user.User{Uid: strconv.Itoa(s.uid), Gid: strconv.Itoa(os.Getegid()), HomeDir: filepath.Dir(s.data)}, nil
 		},

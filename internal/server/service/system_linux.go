@@ -17,6 +17,8 @@ func lock(f *os.File) error { return syscall.Flock(int(f.Fd()), syscall.LOCK_EX|
 
 func owner(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }
 
+func group(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Gid) }
+
 func device(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t).Dev) }
 
 // openPrivate opens a directory that only the user of this process can enter.

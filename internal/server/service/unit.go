@@ -37,6 +37,8 @@ type Host struct {
 	Exec func(ctx context.Context, program string, args ...string) ([]byte, error)
 	// Runtime is the runtime directory, which is cleared on reboot.
 	Runtime string
+	// Units is the directory for an admin's units and drop-ins.
+	Units string
 	// LookupUser finds the user of the unit.
 	LookupUser func(name string) (*user.User, error)
 	Now        func() time.Time
@@ -44,7 +46,7 @@ type Host struct {
 
 // System returns the Host backed by the operating system.
 func System() Host {
-	return Host{Exec: execute, Runtime: "/run", LookupUser: user.Lookup, Now: time.Now}
+	return Host{Exec: execute, Runtime: "/run", Units: "/etc/systemd/system", LookupUser: user.Lookup, Now: time.Now}
 }
 
 func execute(ctx context.Context, program string, args ...string) ([]byte, error) {
@@ -163,12 +165,21 @@ func (u *Unit) credentials() string { return filepath.Join(u.scratch(), "credent
 
 var errNoCredential = fault.New(fault.NotFound, "the key encryption key (KEK) of "+Name+" cannot be read")
 
+// credential returns the unit's setting for the named credential.
+func (u *Unit) credential(name string) (credential, error) {
+	c, ok := u.file.credentials[name]
+	if !ok || name != filepath.Base(name) || !filepath.IsAbs(c.path) {
+		return c, errNoCredential.WithHint("the configuration refers to the credential %q: add LoadCredential=%s:/PATH to the unit (systemctl edit holdfast)", name, name)
+	}
+	return c, nil
+}
+
 // Credential copies one of the unit's credentials, as systemd does at startup. Credential returns
 // the directory to use as $CREDENTIALS_DIRECTORY, which exists until Close.
 func (u *Unit) Credential(ctx context.Context, name string) (string, error) {
-	c, ok := u.file.credentials[name]
-	if !ok || name != filepath.Base(name) || !filepath.IsAbs(c.path) {
-		return "", errNoCredential.WithHint("the configuration refers to the credential %q: add LoadCredential=%s:/PATH to the unit (systemctl edit holdfast)", name, name)
+	c, err := u.credential(name)
+	if err != nil {
+		return "", err
 	}
 	key, err := userfile.ReadFile(c.path, userfile.MaxSecret)
 	switch {

@@ -1,14 +1,14 @@
 //go:build unix
 
-package backupcmd
+package cmdutil
 
 import (
 	"os"
 	"syscall"
 )
 
-// ownerOf returns the user ID of the file's owner.
-func ownerOf(path string) (uid int, ok bool) {
+// OwnerOf returns the user ID of the file's owner.
+func OwnerOf(path string) (uid int, ok bool) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return 0, false

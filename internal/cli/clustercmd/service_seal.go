@@ -1,0 +1,39 @@
+package clustercmd
+
+import (
+	"context"
+
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/standby"
+)
+
+// Seal sends a request about its keys to the service's own member or standby.
+func (p *Service) Seal(ctx context.Context, q admintypes.SealRequest) (s admintypes.SealState, err error) {
+	if isStandby, _ := node.HoldsStandby(p.Config.DataDir); isStandby {
+		err = standby.Ask(ctx, p.Config.DataDir, admintypes.PathSeal, q, &s)
+		return s, err
+	}
+	c, err := p.context()
+	if err != nil {
+		return s, err
+	}
+	c.Endpoints = c.Endpoints[:min(1, len(c.Endpoints))] // the rest belong to other members
+	err = adminclient.New(cmdutil.ClientOptions(c)).Call(ctx, admintypes.PathSeal, q, &s)
+	return s, err
+}
+
+// CheckRestart returns an error if a restart of the service would stop writes only because other
+// members are unreachable.
+func (p *Service) CheckRestart(ctx context.Context) error {
+	if isStandby, _ := node.HoldsStandby(p.Config.DataDir); isStandby {
+		return nil
+	}
+	s, err := p.status(ctx)
+	if err != nil {
+		return err
+	}
+	return checkSafeRestart(s)
+}

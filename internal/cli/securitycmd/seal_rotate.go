@@ -1,0 +1,300 @@
+package securitycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/seal"
+)
+
+// sealRotation holds the flags of `holdfast seal rotate`.
+type sealRotation struct {
+	sealTarget
+	kek, noWait, service bool
+	to, newKey, out      string
+	recoveryFiles        []string
+	rate                 int
+
+	request admintypes.SealRequest // set by prepare
+}
+
+func newSealRotate() *cobra.Command {
+	r := &sealRotation{sealTarget: sealTarget{changes: true}}
+	cmd := &cobra.Command{
+		Use: "rotate", Short: "Rotate a member's data keys or its key encryption key", Args: cobra.NoArgs,
+		Long: `Rotate the data keys of a member while it serves requests. The member creates a
+new generation of keys, re-encrypts its files in the background, and destroys
+the previous generation when no file uses it. The command waits for the result.
+If the command is interrupted or the member restarts, the member continues.
+
+--kek, --to and --new-key replace the key encryption key (KEK), and then rotate
+the data keys. The member first adds a slot for the new KEK and tests it. The
+previous KEK works until the running member has opened the new slot with its
+configured source. If the source is a key file that the member can replace, one
+command completes the change. Otherwise, the command reports the change as
+pending, exits with status 0, and prints the remaining steps.
+
+On a host with the Holdfast package, --service performs all steps, including a
+restart of holdfast.service. If it is interrupted, run it again.
+
+Each member and each standby has its own keyring. Earlier releases cannot open a
+data directory after a rotation.`,
+		Example: `  # Rotate the data keys of every member.
+  holdfast seal rotate --all-members
+
+  # Replace the key in a member's key file.
+  holdfast seal rotate --kek --member a
+
+  # Replace the key of the packaged service.
+  holdfast seal rotate --kek --service
+
+  # Prepare a new key for a Secret that all members share.
+  holdfast seal rotate --new-key new.key --all-members
+
+  # Move from a key file to a KMS plugin.
+  holdfast seal rotate --to kms:/run/kms/plugin.sock`,
+		RunE: func(cmd *cobra.Command, _ []string) error { return r.run(cmd) },
+	}
+	f := cmd.Flags()
+	f.BoolVar(&r.kek, "kek", false, "replace the key encryption key (KEK), and then the data keys")
+	f.StringVar(&r.to, "to", "", "`LOCATION` of the new KEK on the member's host, in the syntax of --seal-kek; implies --kek")
+	f.StringVar(&r.newKey, "new-key", "", "use the key in this local `FILE` as the new KEK, and create the file if it is missing; implies --kek")
+	f.StringVar(&r.out, "out", "", "with --to, write the text to store in the configured source to this new `FILE`")
+	f.BoolVar(&r.service, "service", false, "act on holdfast.service, and replace its key and restart it if necessary (requires root)")
+	addRecoveryFlag(cmd, &r.recoveryFiles)
+	addWaitFlags(cmd, &r.rate, &r.noWait)
+	r.flags(cmd, "rotate the keys of every member, one member at a time")
+	return cmd
+}
+
+func addRecoveryFlag(cmd *cobra.Command, files *[]string) {
+	cmd.Flags().StringArrayVar(files, "recovery-file", nil, "local `FILE` with a recovery code of the keyring; required for a TPM, and once for each code of an earlier release (repeatable)")
+}
+
+func addWaitFlags(cmd *cobra.Command, rate *int, noWait *bool) {
+	cmdutil.SizeVar(cmd.Flags(), rate, "rate", 0, "bytes to re-encrypt per second, such as 64MiB (default: the member's default rate)")
+	cmd.Flags().BoolVar(noWait, "no-wait", false, "exit when re-encryption has started")
+}
+
+func (r *sealRotation) run(cmd *cobra.Command) error {
+	if err := r.prepare(cmd); err != nil {
+		return err
+	}
+	if r.service {
+		return r.runService(cmd)
+	}
+	out, err := cmdutil.CreateFile(r.out, 0o600)
+	if err != nil {
+		return err
+	}
+	defer out.Discard()
+	return r.with(cmd, func(rings []*keyring) error {
+		if err := r.loadNewKey(); err != nil {
+			return err
+		}
+		w := cmdutil.Notes(cmd)
+		results, err := r.runEach(cmd, rings, r.kek, func(ctx context.Context, k *keyring) (sealResult, error) {
+			return r.rotate(ctx, w, cmd.ErrOrStderr(), k)
+		})
+		printKeyringAdvice(w, results)
+		switch {
+		case err == nil:
+			err = r.printNextSteps(w, rings, results, out)
+		case r.kek && r.all:
+			err = cmdutil.WithHint(err, "do not change a source that the members share: a member without the new slot could not start. Fix the cause, and run the same command again")
+		}
+		if err == nil && r.all {
+			fmt.Fprintln(w, "standbys and Consul client agents have their own keyrings; on their hosts, run the command with --data-dir")
+		}
+		return r.printResults(cmd, results, err)
+	})
+}
+
+// prepare checks the flags and builds the request, except for its key.
+func (r *sealRotation) prepare(cmd *cobra.Command) (err error) {
+	r.kek = r.kek || r.to != "" || r.newKey != ""
+	problem := ""
+	switch f := cmd.Flags(); {
+	case f.Changed("to") && r.to == "", f.Changed("new-key") && r.newKey == "":
+		problem = "--to and --new-key must not be empty"
+	case r.to != "" && r.newKey != "":
+		problem = "specify only one of --to and --new-key"
+	case r.out != "" && (r.to == "" || r.service):
+		problem = "--out requires --to, and cannot be combined with --service"
+	case len(r.recoveryFiles) > 0 && !r.kek:
+		problem = "--recovery-file requires --kek, --to or --new-key"
+	case r.service && (r.all || r.member != "" || r.offline != offlineFlags{}):
+		problem = "--service acts on this host's service: omit --member, --all-members, --data-dir, --seal-kek and --made-by"
+	case r.offline.dataDir == "" && r.offline.kek != "":
+		problem = "--seal-kek is the current key of a stopped member and requires --data-dir; to specify the new key, use --to"
+	}
+	if problem != "" {
+		return cmdutil.UsageError(errors.New(problem))
+	}
+	r.request = admintypes.SealRequest{Op: admintypes.SealRotateData, BytesPerSecond: int64(r.rate)}
+	if r.kek {
+		r.request.Op = admintypes.SealRotateKEK
+	}
+	if r.to != "" {
+		if r.request.To, err = absoluteLocation(cmd, r.to); err != nil {
+			return err
+		}
+	}
+	if r.request.RecoveryCodes, err = loadRecoveryCodes(r.recoveryFiles); err != nil {
+		return err
+	}
+	if !r.service && (r.newKey != "" || len(r.recoveryFiles) > 0) {
+		return r.refusePlaintext()
+	}
+	return nil
+}
+
+// absoluteLocation checks the location of a new KEK and makes its paths absolute, because the
+// member has a different working directory.
+func absoluteLocation(cmd *cobra.Command, location string) (string, error) {
+	c := config.Config{Seal: config.Seal{KEK: location}}
+	switch kind, _, err := c.Seal.Source(); {
+	case err != nil:
+		return "", cmdutil.UsageError(err)
+	case kind == "recovery-file":
+		return "", cmdutil.WithHint(cmdutil.UsageError(errors.New("a recovery code cannot be added as a key encryption key (KEK)")), "to add a recovery code, run: holdfast seal recovery create")
+	}
+	if err := cmdutil.ExpandConfig(cmd, &c); err != nil {
+		return "", err
+	}
+	err := c.EachPath(func(path *string) (err error) {
+		*path, err = filepath.Abs(*path)
+		return err
+	})
+	return c.Seal.KEK, err
+}
+
+// loadRecoveryCodes returns the codes in the named files.
+func loadRecoveryCodes(files []string) (codes []string, err error) {
+	for _, name := range files {
+		code, err := cmdutil.ReadRecoveryCode(name)
+		if err != nil {
+			return nil, err
+		}
+		if _, err := seal.RecoveryKEK(code); err != nil {
+			return nil, fmt.Errorf("--recovery-file %s: %w", name, err)
+		}
+		codes = append(codes, string(code.Reveal()))
+	}
+	return codes, nil
+}
+
+// refusePlaintext returns an error if a secret in a request could cross the network unencrypted.
+func (t *sealTarget) refusePlaintext() error {
+	if t.offline.dataDir != "" {
+		return nil
+	}
+	c, err := t.Resolve()
+	if err != nil {
+		return err
+	}
+	for _, endpoint := range c.Endpoints {
+		if !strings.Contains(endpoint, "://") {
+			endpoint = "http://" + endpoint
+		}
+		u, err := url.Parse(endpoint)
+		if err != nil || u.Scheme != "http" || u.Hostname() == "localhost" {
+			continue // the client reports an invalid endpoint
+		}
+		if ip, err := netip.ParseAddr(u.Hostname()); err != nil || !ip.IsLoopback() {
+			return cmdutil.WithHint(fmt.Errorf("the key or recovery code would be sent to %s without TLS; nothing was changed", u.Host),
+				"use an https endpoint, a loopback endpoint on the member's host, or --data-dir while the member is stopped")
+		}
+	}
+	return nil
+}
+
+// loadNewKey adds the key in --new-key to the request. A missing file is first created and synced,
+// so that no slot depends on a key that could be lost.
+func (r *sealRotation) loadNewKey() error {
+	if r.newKey == "" {
+		return nil
+	}
+	if _, err := seal.FileKEK(r.newKey, true); err != nil {
+		return err
+	}
+	text, err := userfile.ReadText(r.newKey, userfile.MaxSecret)
+	r.request.Key = string(text)
+	return err
+}
+
+// rotate performs the rotation on one keyring.
+func (r *sealRotation) rotate(ctx context.Context, w, stderr io.Writer, k *keyring) (sealResult, error) {
+	s, err := k.change(ctx, w, r.request)
+	switch {
+	case err != nil:
+		return sealResult{}, err
+	case r.kek && s.Pending != nil:
+		k.say(w, fmt.Sprintf("the change is PENDING: the new KEK has slot %d, and the previous KEK still opens the keyring", s.Pending.Slot))
+		return newResult(outcomePending, s), nil
+	}
+	return k.finish(ctx, w, stderr, s, r.noWait)
+}
+
+// printNextSteps prints how to complete the pending KEK changes, and writes their source text to
+// out. It must be called only if no keyring failed, because the keyrings may share a source.
+func (r *sealRotation) printNextSteps(w io.Writer, rings []*keyring, results []sealResult, out *cmdutil.PendingFiles) error {
+	var source []string // the distinct lines of all members, so that one text serves all of them
+	var pending []int
+	for i, result := range results {
+		if result.Outcome != outcomePending {
+			continue
+		}
+		pending = append(pending, i)
+		for line := range strings.Lines(result.Pending.Source) {
+			if line = strings.TrimSpace(line); line != "" && !slices.Contains(source, line) {
+				source = append(source, line)
+			}
+		}
+	}
+	switch {
+	case r.out != "" && len(source) == 0:
+		fmt.Fprintf(w, "%s was not written, because no text needs to be stored in the configured source\n", r.out)
+	case r.out != "":
+		if err := out.Write([]byte(strings.Join(source, "\n") + "\n")); err != nil {
+			return cmdutil.WithHint(err, "the previous KEK still works; run the command again with another --out file")
+		}
+		fmt.Fprintf(w, "the text for the configured source is in %s\n", r.out)
+	case len(source) > 0:
+		fmt.Fprintln(w, "the text for the configured source is:")
+		for _, line := range source {
+			fmt.Fprintln(w, "  "+cmdutil.Printable(line))
+		}
+	}
+	if len(pending) == 0 {
+		return nil
+	}
+	if r.newKey != "" {
+		fmt.Fprintf(w, "the new key is in %s\n", r.newKey)
+	}
+	check := rings[0].flag
+	if r.all {
+		check = " --all-members"
+		fmt.Fprintln(w, "every member has a slot for the new KEK, so you can now update a source that the members share, such as a Kubernetes Secret")
+	} else if rings[0].peers > 0 {
+		fmt.Fprintln(w, "CAUTION: if other members share this source, such as a Kubernetes Secret, run the command with --all-members before you change the source")
+	}
+	for _, i := range pending {
+		rings[i].say(w, "next: "+results[i].Pending.Next)
+	}
+	fmt.Fprintln(w, "keep the previous KEK until this command shows no pending change: holdfast seal status"+check)
+	return nil
+}

@@ -1,0 +1,241 @@
+package securitycmd
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/clustercmd"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/service"
+)
+
+// serviceUnit is the part of clustercmd.Service that a KEK change needs.
+type serviceUnit interface {
+	CheckRestart(ctx context.Context) error
+	Cycle(ctx context.Context) error
+	AllowTPM(ctx context.Context, device string) (dropIn string, err error)
+}
+
+// serviceRotation replaces the KEK of holdfast.service. The key file opens the keyring at every
+// moment: it is replaced only after the new KEK has a slot, and the member drops the previous slot
+// only after it has started with the new file. The file is therefore never rolled back.
+type serviceRotation struct {
+	*sealRotation
+	unit      serviceUnit
+	file      service.KeyFile // empty unless the configured source is a credential
+	k         *keyring
+	w, stderr io.Writer
+}
+
+// runService runs `holdfast seal rotate --service`.
+func (r *sealRotation) runService(cmd *cobra.Command) error {
+	cmdutil.WarnUnused(cmd, "with --service")
+	return clustercmd.WithService(cmd, nil, func(p *clustercmd.Service) (err error) {
+		if !p.Running {
+			return cmdutil.WithHint(errors.New(service.Name+" is not running; nothing was changed"), "start it first: systemctl start holdfast")
+		}
+		k := &keyring{title: service.Name, pace: defaultPace(), do: func(ctx context.Context, q admintypes.SealRequest) (admintypes.SealState, error) {
+			s, err := p.Seal(ctx, q)
+			return s, explainNoRoute(err)
+		}}
+		s := &serviceRotation{sealRotation: r, unit: p, k: k, w: cmdutil.Notes(cmd), stderr: cmd.ErrOrStderr()}
+		if name, ok := strings.CutPrefix(p.Config.Seal.KEK, "credential:"); ok && r.kek {
+			if s.file, err = p.KeyFile(name); err != nil {
+				return err
+			}
+		}
+		if err := r.loadNewKey(); err != nil {
+			return err
+		}
+		result, err := s.perform(cmd.Context())
+		results := []sealResult{result}
+		if err != nil {
+			results[0].Outcome, results[0].Error = outcomeFailed, err.Error()
+		} else {
+			printKeyringAdvice(s.w, results)
+			err = r.printNextSteps(s.w, []*keyring{k}, results, nil)
+		}
+		return r.printResults(cmd, results, err)
+	})
+}
+
+// perform performs the rotation, or completes the rotation that an interrupted command began.
+func (s *serviceRotation) perform(ctx context.Context) (sealResult, error) {
+	state, err := s.k.ask(ctx, admintypes.SealStatus)
+	if err != nil {
+		return sealResult{}, err
+	}
+	var current []string
+	if s.file != "" {
+		text, err := s.file.Text()
+		if err != nil {
+			return sealResult{}, err
+		}
+		current = sourceLines(string(userfile.TextOrBinary(text)))
+	}
+	// The file may already hold the pending KEK. Staging another KEK would then remove the only slot
+	// that the file opens, so the member must load the file first.
+	if s.file != "" && state.Pending != nil {
+		s.k.say(s.w, "an earlier KEK change is pending")
+		if state, err = s.restart(ctx); err != nil {
+			return sealResult{}, err
+		}
+		if state.Pending == nil && s.to == "" && s.newKey == "" {
+			return s.complete(ctx, state)
+		}
+	}
+	if state.Pending == nil && s.isRequested(current) {
+		s.k.say(s.w, string(s.file)+" already contains the requested KEK")
+		if !sourceOpens(&state) {
+			return newResult("", state), errors.New("the configured source does not open the keyring; run `holdfast seal status` for details")
+		}
+		return s.k.finish(ctx, s.w, s.stderr, state, s.noWait)
+	}
+	if err := s.allowTPM(ctx); err != nil {
+		return sealResult{}, err
+	}
+	if s.file == "" || s.to == "" && s.newKey == "" && slices.ContainsFunc(current, isLocation) {
+		return s.rotate(ctx, s.w, s.stderr, s.k) // the file does not change
+	}
+	return s.replaceKey(ctx)
+}
+
+// sourceLines returns the lines of a configured source that contain a key or a location.
+func sourceLines(text string) (lines []string) {
+	for line := range strings.Lines(text) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, "recovery-key:") {
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+func isLocation(line string) bool {
+	_, _, err := config.Seal{KEK: line}.Source()
+	return err == nil
+}
+
+// isRequested reports whether the lines of the key file are exactly the KEK in --to or --new-key.
+func (s *serviceRotation) isRequested(lines []string) bool {
+	return len(lines) > 0 && slices.Equal(lines, sourceLines(s.request.To+s.request.Key))
+}
+
+// allowTPM gives the service access to the device in --to, if there is one.
+func (s *serviceRotation) allowTPM(ctx context.Context) error {
+	device, ok := strings.CutPrefix(s.request.To, "tpm:")
+	if !ok {
+		return nil
+	}
+	if len(s.request.RecoveryCodes) == 0 { // the member also checks this, but only after the restart
+		return cmdutil.WithHint(errors.New("a TPM requires a confirmed recovery code; nothing was changed"), "run `holdfast seal recovery create > code`, and add --recovery-file code")
+	}
+	device, _, _ = strings.Cut(device, "#")
+	dropIn, err := s.unit.AllowTPM(ctx, device)
+	if err != nil || dropIn == "" {
+		return err
+	}
+	s.k.say(s.w, dropIn+" gives the service access to "+device)
+	_, err = s.restart(ctx)
+	return err
+}
+
+// replaceKey adds a slot for the new KEK, stores that KEK in the key file, and restarts the service.
+func (s *serviceRotation) replaceKey(ctx context.Context) (sealResult, error) {
+	if err := s.unit.CheckRestart(ctx); err != nil {
+		return sealResult{}, fmt.Errorf("the KEK was not changed: %w", err)
+	}
+	q := s.request
+	if q.To == "" && q.Key == "" {
+		key := make([]byte, 32)
+		_, _ = rand.Read(key) // never fails
+		q.Key = base64.StdEncoding.EncodeToString(key) + "\n"
+	}
+	staged, err := s.k.change(ctx, io.Discard, q) // the notes describe steps that this command performs
+	if err != nil {
+		return sealResult{}, err
+	}
+	if staged.Pending == nil { // the source already opens the requested KEK
+		return s.k.finish(ctx, s.w, s.stderr, staged, s.noWait)
+	}
+	text := q.Key
+	if q.To != "" {
+		text = staged.Pending.Source
+	}
+	if strings.TrimSpace(text) == "" {
+		return newResult("", staged), errors.New("the member did not return the text for " + string(s.file) + "; the previous KEK is still in use")
+	}
+	s.k.say(s.w, fmt.Sprintf("the new KEK has slot %d", staged.Pending.Slot))
+	previous, err := s.file.Replace([]byte(text))
+	if err != nil {
+		return newResult("", staged), cmdutil.WithHint(err, "both KEKs open the keyring; fix the cause, and run the command again")
+	}
+	if previous != "" {
+		s.k.say(s.w, fmt.Sprintf("replaced %s; its previous content is in %s", s.file, previous))
+	}
+	state, err := s.restart(ctx)
+	if err != nil {
+		return sealResult{}, err
+	}
+	if state.Pending != nil {
+		return newResult("", state), cmdutil.WithHint(fmt.Errorf("the service did not load the new KEK from %s; the previous KEK still opens the keyring", s.file), "check the unit with `systemctl cat holdfast`")
+	}
+	return s.complete(ctx, state)
+}
+
+// restart restarts the service. If the service then opens a pending slot, restart waits until the
+// KEK change is no longer pending.
+func (s *serviceRotation) restart(ctx context.Context) (state admintypes.SealState, err error) {
+	if err = s.unit.CheckRestart(ctx); err == nil {
+		s.k.say(s.w, "restarting")
+		err = s.unit.Cycle(ctx)
+	}
+	if err == nil {
+		deadline := time.Now().Add(s.k.pace.outage)
+		state, err = s.k.watch(ctx, cmdutil.NewProgress(s.stderr, ""), admintypes.SealStatus, state, func(now *admintypes.SealState) (bool, error) {
+			switch {
+			case len(now.Slots) == 0: // no response yet
+				return false, nil
+			case sourceOpens(now) && !slices.ContainsFunc(now.Slots, func(slot admintypes.SealSlot) bool { return slot.Pending && slot.InUse }):
+				return true, nil
+			case time.Now().After(deadline):
+				return false, errors.New("the service is running, but has not confirmed its KEK; run `holdfast seal status` for details")
+			}
+			return false, nil
+		})
+	}
+	if err != nil {
+		hint := "the KEK change is unfinished, and no key was lost; when the service is running, run the same command again"
+		if first := cmdutil.HintOf(err); first != "" {
+			hint = first + ". Note that " + hint
+		}
+		return state, cmdutil.WithHint(errors.New(err.Error()), hint)
+	}
+	return state, nil
+}
+
+// complete waits for the re-encryption that follows a KEK change.
+func (s *serviceRotation) complete(ctx context.Context, state admintypes.SealState) (sealResult, error) {
+	s.k.say(s.w, "started with the new KEK, and removed the slot of the previous KEK")
+	if s.rate > 0 && state.Reencryption != nil { // the rate did not survive the restart
+		resumed, err := s.k.change(ctx, io.Discard, admintypes.SealRequest{Op: admintypes.SealRotateData, BytesPerSecond: int64(s.rate)})
+		if err != nil {
+			return newResult("", state), err
+		}
+		state = resumed
+	}
+	result, err := s.k.finish(ctx, s.w, s.stderr, state, s.noWait)
+	fmt.Fprintf(s.w, "back up %[1]s; delete %[1]s.previous-* when you no longer need earlier copies of the data directory\n", s.file)
+	return result, err
+}

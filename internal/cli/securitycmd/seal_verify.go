@@ -1,0 +1,106 @@
+package securitycmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+)
+
+func newSealVerify() *cobra.Command {
+	var t sealTarget
+	var rate int
+	cmd := &cobra.Command{
+		Use: "verify", Short: "Check that a member can open its keyring and all its files", Args: cobra.NoArgs,
+		Long: `Read and authenticate every encrypted file of a member, and check that its
+configured source opens the keyring, as it must at the next start. The command
+changes nothing, and the member keeps serving requests.
+
+The command exits with status 1 if a file fails verification, if verification
+cannot finish, or if the source does not open the keyring.`,
+		Example: `  holdfast seal verify --all-members
+
+  # Test a recovery code while the member is stopped.
+  holdfast seal verify --data-dir holdfast.data --seal-kek recovery-file:code`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return t.run(cmd, func(ctx context.Context, k *keyring) (sealResult, error) {
+				return k.verify(ctx, cmdutil.Notes(cmd), cmd.ErrOrStderr(), int64(rate))
+			})
+		},
+	}
+	cmdutil.SizeVar(cmd.Flags(), &rate, "rate", 0, "bytes to read per second, such as 64MiB (default: the member's default rate)")
+	t.flags(cmd, "verify every member, one member at a time")
+	return cmd
+}
+
+// verify verifies the keyring's files and its configured source, and prints the result.
+func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (sealResult, error) {
+	v, err := k.verifyFiles(ctx, stderr, rate)
+	if errors.Is(err, cmdutil.ErrInterrupted) && !k.stopped {
+		err = cmdutil.WithHint(errors.New("interrupted before the verification was complete"), "the member continues the verification; to see its result, run: holdfast seal status"+k.flag)
+	}
+	if err != nil {
+		return sealResult{}, err
+	}
+	s, err := k.ask(ctx, admintypes.SealStatus)
+	if err != nil {
+		return sealResult{}, err
+	}
+	s.Verification = v
+	for _, f := range v.Findings {
+		k.say(w, fmt.Sprintf("%s: %s: %s", f.Path, f.Kind, f.Error))
+	}
+	for _, p := range s.Problems {
+		k.say(w, p.Text+"; "+p.Hint)
+	}
+	var failures []error
+	if !sourceOpens(&s) {
+		failures = append(failures, fmt.Errorf("the configured source %s does not open the keyring, so the member could not start now", cmdutil.Printable(s.Key)))
+	}
+	if len(v.Findings) > 0 {
+		failures = append(failures, cmdutil.WithHint(fmt.Errorf("%d files failed verification", len(v.Findings)), "see docs/cluster/disk-failures.md#corrupt-files"))
+	}
+	if v.Error != "" {
+		failures = append(failures, errors.New("the verification did not finish: "+cmdutil.Printable(v.Error)))
+	}
+	if len(failures) == 0 {
+		k.say(w, fmt.Sprintf("all files are authentic (%s read), and %s opens the keyring", cmdutil.FormatSize(v.Bytes), s.Key))
+	}
+	return newResult(outcomeComplete, s), errors.Join(failures...)
+}
+
+// sourceOpens reports whether the configured source opened the keyring in the latest test.
+func sourceOpens(s *admintypes.SealState) bool {
+	return slices.ContainsFunc(s.Slots, func(slot admintypes.SealSlot) bool { return slot.InUse }) &&
+		!slices.ContainsFunc(s.Problems, func(p admintypes.SealProblem) bool { return p.Reason == admintypes.SealSourceMismatch })
+}
+
+// verifyFiles runs a verification to its end. A verification does not survive a restart of the
+// member, so verifyFiles then starts another one.
+func (k *keyring) verifyFiles(ctx context.Context, stderr io.Writer, rate int64) (*admintypes.SealVerification, error) {
+	for range 3 {
+		s, err := k.send(ctx, admintypes.SealRequest{Op: admintypes.SealVerify, BytesPerSecond: rate})
+		if err != nil {
+			return nil, err
+		}
+		p := cmdutil.NewProgress(stderr, k.title+": verified")
+		s, err = k.watch(ctx, p, admintypes.SealProgress, s, func(s *admintypes.SealState) (bool, error) {
+			if s.Verification == nil {
+				return true, nil
+			}
+			p.Add(max(0, s.Verification.Bytes-p.Count))
+			return !s.Verification.Running, nil
+		})
+		if err != nil || s.Verification != nil {
+			return s.Verification, err
+		}
+		k.say(stderr, "the verification was lost in a restart")
+	}
+	return nil, errors.New("the member keeps restarting during the verification")
+}

@@ -1,0 +1,134 @@
+package service
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"regexp"
+	"strconv"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+)
+
+// KeyFile is the path of the file from which systemd loads the unit's key encryption key (KEK).
+type KeyFile string
+
+var errEncryptedKey = fault.New(fault.Unsupported, "the key encryption key (KEK) of "+Name+" is an encrypted credential, which --service cannot replace")
+
+// KeyFile returns the file of the named credential.
+func (u *Unit) KeyFile(name string) (KeyFile, error) {
+	c, err := u.credential(name)
+	if err != nil {
+		return "", err
+	}
+	if c.encrypted {
+		return "", errEncryptedKey.WithHint("omit --service and use --new-key FILE, or --to LOCATION --out FILE; then run `systemd-creds encrypt --name=%s FILE %s` and restart the service", name, c.path)
+	}
+	path, err := filepath.EvalSymlinks(c.path)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", errNoCredential, err)
+	}
+	return KeyFile(path), nil
+}
+
+// Text returns the content of the file.
+func (f KeyFile) Text() ([]byte, error) { return userfile.ReadFile(string(f), userfile.MaxSecret) }
+
+// Replace atomically replaces the content of the file. The previous content is first copied to the
+// returned path, because it is the only key of any data directories that were set aside.
+func (f KeyFile) Replace(text []byte) (previous string, err error) {
+	old, err := f.Text()
+	if err != nil || bytes.Equal(old, text) {
+		return "", err
+	}
+	sum := sha256.Sum256(old)
+	previous = string(f) + ".previous-" + hex.EncodeToString(sum[:8])
+	if err := replaceFile(previous, old, 0o400); err != nil {
+		return "", err
+	}
+	return previous, replaceFile(string(f), text, 0o400)
+}
+
+// replaceFile durably creates or replaces a file. The temporary file has a fixed name, so that a
+// repeated command removes what a killed command left behind. The unit's lock protects that name.
+func replaceFile(path string, text []byte, mode os.FileMode) error {
+	tmp := filepath.Join(filepath.Dir(path), ".holdfast.tmp")
+	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	f, err := os.OpenFile(tmp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err == nil {
+		err = os.Rename(tmp, path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(tmp))
+	}
+	return syncPath(filepath.Dir(path))
+}
+
+// Cycle restarts the unit with its current files and waits until it is ready. Unlike Restart, Cycle
+// has no rollback, and the unit comes back even if this process is killed.
+func (u *Unit) Cycle(ctx context.Context) error {
+	since := u.host.Now()
+	switch err := u.systemctl(ctx, "restart", Name); {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil:
+		return ErrStillStarting
+	}
+	return u.startFailure(ctx, since)
+}
+
+var (
+	errDevice = fault.New(fault.Invalid, Name+" cannot be given access to the TPM")
+	// unitWord matches text that has no special meaning in a unit file.
+	unitWord = regexp.MustCompile(`^[A-Za-z0-9/_.:-]+$`)
+)
+
+// AllowTPM installs a drop-in that gives the unit access to one device, and returns the path of the
+// drop-in. The access takes effect at the next start. If the unit needs no drop-in, because path is
+// not a device, AllowTPM returns "".
+func (u *Unit) AllowTPM(ctx context.Context, path string) (dropIn string, err error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return "", errDevice.WithHint("check that this host has a TPM 2.0: %v", err)
+	}
+	if info.Mode()&fs.ModeCharDevice == 0 {
+		return "", nil
+	}
+	text := "# Written by `holdfast seal rotate --service`. The service needs this file while its key is in the TPM.\n" +
+		"[Service]\nPrivateDevices=no\nDevicePolicy=closed\nDeviceAllow=" + path + " rw\n"
+	name := strconv.Itoa(group(info))
+	if g, err := user.LookupGroupId(name); err == nil {
+		name = g.Name
+	}
+	switch mode := info.Mode().Perm(); {
+	case !unitWord.MatchString(path + name):
+		return "", errDevice.WithHint("the name of the device or of its group contains special characters")
+	case mode&0o006 == 0o006:
+	case mode&0o060 == 0o060 && group(info) != 0:
+		text += "SupplementaryGroups=" + name + "\n"
+	default:
+		return "", errDevice.WithHint("only root can use %s: install the udev rules that assign it to the group tss (tpm-udev on Debian, tpm2-tss on Fedora)", path)
+	}
+	dropIn = filepath.Join(u.host.Units, Name+".d", "holdfast-tpm.conf")
+	if err := os.MkdirAll(filepath.Dir(dropIn), 0o755); err != nil {
+		return "", err
+	}
+	if err := errors.Join(replaceFile(dropIn, []byte(text), 0o644), syncPath(u.host.Units)); err != nil {
+		return "", err
+	}
+	return dropIn, u.systemctl(context.WithoutCancel(ctx), "daemon-reload")
+}
