@@ -178,6 +178,42 @@ groups:
           summary: "Audit events were deleted before they could be exported"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/security/audit-log.md#delivery-failures
+      - alert: HoldfastKeyProviderUnavailable
+        expr: max by (job) (holdfast_needs{reason="key-provider-unavailable"}) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A member's key provider is unavailable, so the member could not restart"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/security/member-keys.md#a-key-provider-is-unavailable
+      - alert: HoldfastKEKSourceMismatch
+        expr: max by (job) (holdfast_needs{reason="kek-source-mismatch"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A member's configured key no longer opens its keyring, so the member could not restart"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/security/member-keys.md#the-source-does-not-open-the-keyring
+      - alert: HoldfastKEKChangePending
+        expr: max by (job) (holdfast_needs{reason="kek-change-pending"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A change of a member's key encryption key is unfinished, so the previous key still works"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/security/member-keys.md#a-kek-change-is-pending
+      - alert: HoldfastReencryptionBlocked
+        expr: max by (job) (holdfast_needs{reason="reencryption-blocked"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A member cannot re-encrypt its files, so its previous data keys are still in use"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/security/member-keys.md#re-encryption-is-blocked
 
       - alert: HoldfastAgentsCutOff # each agent reports only its own state
         expr: count by (job) (holdfast_needs{reason="no-servers"} > 0)

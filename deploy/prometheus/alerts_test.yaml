@@ -46,6 +46,54 @@ tests:
               summary: Audit events were deleted before they could be exported
               description: "Run `holdfast status` for the affected members and the recommended action."
               runbook: docs/security/audit-log.md#delivery-failures
+  - name: key problems that pass, and key problems that stay
+    interval: 30s
+    input_series:
+      - {series: 'holdfast_needs{job="a", instance="1", reason="key-provider-unavailable"}', values: '0 1 0x7 1x140'}
+      - {series: 'holdfast_needs{job="a", instance="1", reason="kek-source-mismatch"}', values: '0 1 0x7 1x140'}
+      - {series: 'holdfast_needs{job="a", instance="1", reason="kek-change-pending"}', values: '0 1 0x7 1x140'}
+      - {series: 'holdfast_needs{job="a", instance="1", reason="reencryption-blocked"}', values: '0 1 0x7 1x140'}
+    alert_rule_test:
+      - {eval_time: 55s, alertname: HoldfastKeyProviderUnavailable, exp_alerts: []}
+      - {eval_time: 6m, alertname: HoldfastKeyProviderUnavailable, exp_alerts: []}
+      - eval_time: 7m
+        alertname: HoldfastKeyProviderUnavailable
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a}
+            exp_annotations:
+              summary: "A member's key provider is unavailable, so the member could not restart"
+              description: "Run `holdfast status` for the affected members and the recommended action."
+              runbook: docs/security/member-keys.md#a-key-provider-is-unavailable
+      - {eval_time: 55s, alertname: HoldfastKEKSourceMismatch, exp_alerts: []}
+      - {eval_time: 5m, alertname: HoldfastKEKSourceMismatch, exp_alerts: []}
+      - eval_time: 6m
+        alertname: HoldfastKEKSourceMismatch
+        exp_alerts:
+          - exp_labels: {severity: critical, job: a}
+            exp_annotations:
+              summary: "A member's configured key no longer opens its keyring, so the member could not restart"
+              description: "Run `holdfast status` for the affected members and the recommended action."
+              runbook: docs/security/member-keys.md#the-source-does-not-open-the-keyring
+      - {eval_time: 55s, alertname: HoldfastKEKChangePending, exp_alerts: []}
+      - {eval_time: 64m, alertname: HoldfastKEKChangePending, exp_alerts: []}
+      - eval_time: 65m
+        alertname: HoldfastKEKChangePending
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a}
+            exp_annotations:
+              summary: "A change of a member's key encryption key is unfinished, so the previous key still works"
+              description: "Run `holdfast status` for the affected members and the recommended action."
+              runbook: docs/security/member-keys.md#a-kek-change-is-pending
+      - {eval_time: 55s, alertname: HoldfastReencryptionBlocked, exp_alerts: []}
+      - {eval_time: 14m, alertname: HoldfastReencryptionBlocked, exp_alerts: []}
+      - eval_time: 15m
+        alertname: HoldfastReencryptionBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a}
+            exp_annotations:
+              summary: "A member cannot re-encrypt its files, so its previous data keys are still in use"
+              description: "Run `holdfast status` for the affected members and the recommended action."
+              runbook: docs/security/member-keys.md#re-encryption-is-blocked
   - name: one isolated member does not mean that quorum is lost
     interval: 5s
     input_series:
