@@ -26,7 +26,7 @@ func printKeyLocation(w io.Writer, c *config.Config) error {
 	if err := d.Close(); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "the key encryption key (KEK) is %s: the member must run as a user who can read it\n", key)
+	fmt.Fprintf(w, "the key encryption key (KEK) is %s: the member must run as a user who has access to it\n", key)
 	dir, err := filepath.Abs(c.DataDir)
 	if err != nil {
 		return err

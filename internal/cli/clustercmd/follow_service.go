@@ -201,8 +201,10 @@ func askLocal(ctx context.Context, dir, path string, body, into any) error {
 // service moved aside.
 func useServiceKey(c *config.Config, env *node.Env) {
 	dir, _, aside := strings.Cut(c.DataDir, ".replaced-")
-	if aside && c.Seal.KEK == "" && IsServiceDir(dir, ServiceDefaults()) {
-		c.Seal.KEK = "file:" + packagedKey
+	if unit := ServiceDefaults(); aside && c.Seal.KEK == "" && IsServiceDir(dir, unit) {
+		if c.Seal.KEK = unit.Seal.KEK; strings.HasPrefix(c.Seal.KEK, "credential:") {
+			c.Seal.KEK = "file:" + packagedKey
+		}
 		env.UserConfigDir = "" // a context written for root would hide the service's context
 	}
 }

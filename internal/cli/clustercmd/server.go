@@ -134,7 +134,7 @@ func (f *serverFlags) define(fl *pflag.FlagSet, c *config.Config) {
 	fl.StringVar(&c.Listen.Gossip, "listen-gossip", "", "HOST:PORT for encrypted gossip with other members and agents (default: disabled)")
 	fl.StringArrayVar(&f.listenCFSSL, "listen-cfssl", nil, "serve a CA as the external CA of a Docker swarm, specified as NAME=URL (repeatable)")
 	fl.StringVar(&c.Advertise.Host, "advertise-host", "", "hostname or IP address to advertise to other hosts and include in the member's certificates (default: the host's first address)")
-	fl.StringVar(&c.Seal.KEK, "seal-kek", "", "location of the key encryption key (KEK): file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH or credential:NAME")
+	fl.StringVar(&c.Seal.KEK, "seal-kek", "", "location of the key encryption key (KEK): file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH, credential:NAME, kms:SOCKET, transit:URL or tpm:DEVICE")
 	fl.StringVar(&c.Seal.EncryptionConfig, "encryption-provider-config", "", "path to a Kubernetes EncryptionConfiguration file that applies to all members; restarting without this flag removes this member's configuration")
 	fl.StringVar(&c.Seal.EncryptionPrefix, "encryption-etcd-prefix", c.Seal.EncryptionPrefix, "key prefix to which the EncryptionConfiguration applies")
 	fl.StringArrayVar(&c.Audit.To, "audit-to", nil, "destination to stream the audit log to: syslog:, syslog+tls://HOST:PORT, file:///PATH or https://HOST/PATH (repeatable)")

@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/service"
@@ -194,6 +195,8 @@ func (p *Service) useKey(ctx context.Context) error {
 			return err
 		}
 		return os.Setenv("CREDENTIALS_DIRECTORY", dir)
+	case keyprovider.Is(kind): // its paths are absolute
+		return nil
 	case (kind == "file" || kind == "passphrase-file") && filepath.IsAbs(at) && !datadir.Within(p.Config.DataDir, at):
 		if _, err := os.Stat(at); err != nil { // the service could not read a key created by root
 			return fmt.Errorf("failed to check the key encryption key (KEK) of %s: %w", service.Name, err)
@@ -201,7 +204,7 @@ func (p *Service) useKey(ctx context.Context) error {
 		return nil
 	}
 	return cmdutil.WithHint(fmt.Errorf("--service cannot use the key encryption key (KEK) %q", p.Config.Seal.KEK),
-		"set seal.kek to credential:sealing-key in "+packagedConfig+", or to an absolute path outside the data directory")
+		"set seal.kek to credential:sealing-key in "+packagedConfig+", to a key provider, or to an absolute path outside the data directory")
 }
 
 // Commit starts the service on the new directory, and waits until observe confirms that it works.
@@ -278,9 +281,13 @@ func ServiceDefaults() *config.Config {
 	return c
 }
 
-// IsServiceDir reports whether dir is the data directory of unit and its KEK is available only to
-// the service. unit may be nil.
+// IsServiceDir reports whether dir is the data directory of unit and its KEK is a credential or a
+// provider, which a command does not find by default. unit may be nil.
 func IsServiceDir(dir string, unit *config.Config) bool {
 	abs, err := filepath.Abs(dir)
-	return err == nil && unit != nil && abs == filepath.Clean(unit.DataDir) && strings.HasPrefix(unit.Seal.KEK, "credential:")
+	if err != nil || unit == nil || abs != filepath.Clean(unit.DataDir) {
+		return false
+	}
+	kind, _, _ := strings.Cut(unit.Seal.KEK, ":")
+	return kind == "credential" || keyprovider.Is(kind)
 }

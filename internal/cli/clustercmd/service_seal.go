@@ -21,8 +21,7 @@ func (p *Service) Seal(ctx context.Context, q admintypes.SealRequest) (s adminty
 		return s, err
 	}
 	c.Endpoints = c.Endpoints[:min(1, len(c.Endpoints))] // the rest belong to other members
-	err = adminclient.New(cmdutil.ClientOptions(c)).Call(ctx, admintypes.PathSeal, q, &s)
-	return s, err
+	return adminclient.New(cmdutil.ClientOptions(c)).Seal(ctx, q)
 }
 
 // CheckRestart returns an error if a restart of the service would stop writes only because other

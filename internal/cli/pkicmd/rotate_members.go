@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // memberKeys is a member's answer about its keyring.
@@ -22,8 +23,16 @@ type memberKeys struct {
 // askMembers asks all members about their keyrings. The requests run concurrently, so that members
 // that are down delay the command only once.
 func askMembers(ctx context.Context, t *cmdutil.Target) ([]memberKeys, error) {
-	var first admintypes.SealState
-	if err := cmdutil.Call(ctx, t, admintypes.PathSeal, admintypes.SealRequest{Op: admintypes.SealProgress}, &first); err != nil {
+	var status struct{ FeatureLevel uint32 }
+	if err := cmdutil.Call(ctx, t, admintypes.PathStatus, nil, &status); err == nil && status.FeatureLevel < state.SealLevel {
+		return nil, state.ErrFeatureLevel
+	}
+	client, err := t.Client()
+	if err != nil {
+		return nil, err
+	}
+	first, err := client.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealProgress})
+	if err != nil {
 		return nil, err
 	}
 	members := make([]memberKeys, len(first.Members))
@@ -32,7 +41,7 @@ func askMembers(ctx context.Context, t *cmdutil.Target) ([]memberKeys, error) {
 		m := &members[i]
 		m.name = name
 		wg.Go(func() {
-			m.err = cmdutil.Call(ctx, t, admintypes.PathSeal, admintypes.SealRequest{Op: admintypes.SealProgress, Member: name}, &m.state)
+			m.state, m.err = client.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealProgress, Member: name})
 		})
 	}
 	wg.Wait()
@@ -63,7 +72,7 @@ func (p *rotationPlan) planMembers(ctx context.Context) {
 		switch what := "data keys of " + name; {
 		case needsUpgrade(m.err):
 			p.addManualStep(what, afterUpgrade, nil)
-		case m.err != nil && fault.From(m.err).Kind == fault.Unavailable: // a member that is down does not fail the command
+		case m.err != nil && (errors.Is(m.err, admintypes.ErrSealSilent) || fault.From(m.err).Kind == fault.Unavailable): // a member that is down does not fail the command
 			p.addManualStep(what, "are not rotated, because the member is not responding; when it is back, run `holdfast seal rotate --member "+cmdutil.ShellQuote(name)+"`", nil)
 		case m.err != nil:
 			p.addManualStep(what, "", m.err)
@@ -76,8 +85,11 @@ func (p *rotationPlan) planMembers(ctx context.Context) {
 
 func (p *rotationPlan) dataKeys(m memberKeys) func(context.Context) (string, string, error) {
 	return func(ctx context.Context) (string, string, error) {
-		var s admintypes.SealState
-		err := cmdutil.Call(ctx, p.t, admintypes.PathSeal, admintypes.SealRequest{Op: admintypes.SealRotateData, Member: m.name}, &s)
+		client, err := p.t.Client()
+		if err != nil {
+			return "", "", err
+		}
+		s, err := client.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealRotateData, Member: m.name})
 		switch {
 		case needsUpgrade(err):
 			return outcomeManual, afterUpgrade, nil

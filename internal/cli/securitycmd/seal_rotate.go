@@ -1,12 +1,14 @@
 package securitycmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/netip"
 	"net/url"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,8 +17,8 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -117,7 +119,7 @@ func (r *sealRotation) run(cmd *cobra.Command) error {
 			err = cmdutil.WithHint(err, "do not change a source that the members share: a member without the new slot could not start. Fix the cause, and run the same command again")
 		}
 		if err == nil && r.all {
-			fmt.Fprintln(w, "standbys and Consul client agents have their own keyrings; on their hosts, run the command with --data-dir")
+			fmt.Fprintln(w, "standbys have their own keyrings; run the command on their hosts with --service or --endpoints unix://ADMIN-SOCKET")
 		}
 		return r.printResults(cmd, results, err)
 	})
@@ -166,11 +168,13 @@ func (r *sealRotation) prepare(cmd *cobra.Command) (err error) {
 // member has a different working directory.
 func absoluteLocation(cmd *cobra.Command, location string) (string, error) {
 	c := config.Config{Seal: config.Seal{KEK: location}}
-	switch kind, _, err := c.Seal.Source(); {
+	switch kind, at, err := c.Seal.Source(); {
 	case err != nil:
 		return "", cmdutil.UsageError(err)
 	case kind == "recovery-file":
 		return "", cmdutil.WithHint(cmdutil.UsageError(errors.New("a recovery code cannot be added as a key encryption key (KEK)")), "to add a recovery code, run: holdfast seal recovery create")
+	case keyprovider.Is(kind):
+		return absoluteProvider(cmd, kind, at)
 	}
 	if err := cmdutil.ExpandConfig(cmd, &c); err != nil {
 		return "", err
@@ -180,6 +184,41 @@ func absoluteLocation(cmd *cobra.Command, location string) (string, error) {
 		return err
 	})
 	return c.Seal.KEK, err
+}
+
+// absoluteProvider is absoluteLocation for a provider, whose location has the form
+// TARGET?NAME=VALUE&NAME=VALUE.
+func absoluteProvider(cmd *cobra.Command, kind, at string) (string, error) {
+	cwd, err := os.Getwd()
+	if err != nil {
+		return "", err
+	}
+	absolute := func(path *string, base string) {
+		if err = cmp.Or(err, cmdutil.ExpandPaths(cmd, path)); *path != "" && !filepath.IsAbs(*path) {
+			*path = filepath.Join(base, *path)
+		}
+	}
+	target, query, hasOptions := strings.Cut(at, "?")
+	if kind != "transit" && !strings.HasPrefix(target, "unix:") {
+		absolute(&target, cwd)
+	}
+	options := strings.Split(query, "&")
+	for i, option := range options {
+		if name, value, _ := strings.Cut(option, "="); strings.HasSuffix(name, "-file") {
+			absolute(&value, strings.NewReplacer("%", "%25", "&", "%26").Replace(cwd))
+			options[i] = name + "=" + value
+		}
+	}
+	if hasOptions {
+		target += "?" + strings.Join(options, "&")
+	}
+	if err != nil {
+		return "", err
+	}
+	if _, err := keyprovider.Open(kind, target); err != nil {
+		return "", cmdutil.WithHint(cmdutil.UsageError(err), cmdutil.HintOf(err))
+	}
+	return kind + ":" + target, nil
 }
 
 // loadRecoveryCodes returns the codes in the named files.
@@ -222,18 +261,25 @@ func (t *sealTarget) refusePlaintext() error {
 	return nil
 }
 
-// loadNewKey adds the key in --new-key to the request. A missing file is first created and synced,
-// so that no slot depends on a key that could be lost.
-func (r *sealRotation) loadNewKey() error {
-	if r.newKey == "" {
-		return nil
+// loadNewKey adds the key in --new-key to the request.
+func (r *sealRotation) loadNewKey() (err error) {
+	if r.newKey != "" {
+		r.request.Key, err = durableKey(r.newKey)
 	}
-	if _, err := seal.FileKEK(r.newKey, true); err != nil {
-		return err
-	}
-	text, err := userfile.ReadText(r.newKey, userfile.MaxSecret)
-	r.request.Key = string(text)
 	return err
+}
+
+// durableKey returns the text of a key file. A missing file is first created and synced, so that no
+// slot depends on a key that could be lost.
+func durableKey(path string) (string, error) {
+	text, err := seal.FileText(path, true)
+	if err == nil {
+		_, err = text.KEK()
+	}
+	if err != nil {
+		return "", err
+	}
+	return strings.Join(text.Lines(), "\n") + "\n", nil
 }
 
 // rotate performs the rotation on one keyring.
@@ -285,9 +331,7 @@ func (r *sealRotation) printNextSteps(w io.Writer, rings []*keyring, results []s
 	if r.newKey != "" {
 		fmt.Fprintf(w, "the new key is in %s\n", r.newKey)
 	}
-	check := rings[0].flag
 	if r.all {
-		check = " --all-members"
 		fmt.Fprintln(w, "every member has a slot for the new KEK, so you can now update a source that the members share, such as a Kubernetes Secret")
 	} else if rings[0].peers > 0 {
 		fmt.Fprintln(w, "CAUTION: if other members share this source, such as a Kubernetes Secret, run the command with --all-members before you change the source")
@@ -295,6 +339,6 @@ func (r *sealRotation) printNextSteps(w io.Writer, rings []*keyring, results []s
 	for _, i := range pending {
 		rings[i].say(w, "next: "+results[i].Pending.Next)
 	}
-	fmt.Fprintln(w, "keep the previous KEK until this command shows no pending change: holdfast seal status"+check)
+	fmt.Fprintln(w, "keep the previous KEK until `holdfast seal status` shows no pending change")
 	return nil
 }

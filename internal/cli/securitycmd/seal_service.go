@@ -1,9 +1,8 @@
 package securitycmd
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -15,9 +14,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/service"
 )
 
@@ -71,65 +70,51 @@ func (r *sealRotation) runService(cmd *cobra.Command) error {
 	})
 }
 
-// perform performs the rotation, or completes the rotation that an interrupted command began.
+// perform performs the rotation, or completes the rotation that an interrupted command began. The
+// member accepts the same pending KEK again and refuses any other, so a repeated command cannot
+// remove a slot that the key file depends on.
 func (s *serviceRotation) perform(ctx context.Context) (sealResult, error) {
-	state, err := s.k.ask(ctx, admintypes.SealStatus)
-	if err != nil {
+	if err := s.allowTPM(ctx); err != nil {
 		return sealResult{}, err
 	}
-	var current []string
-	if s.file != "" {
+	if s.file == "" {
+		return s.rotate(ctx, s.w, s.stderr, s.k)
+	}
+	q := s.request
+	if q.To == "" && q.Key == "" {
 		text, err := s.file.Text()
 		if err != nil {
 			return sealResult{}, err
 		}
-		current = sourceLines(string(userfile.TextOrBinary(text)))
-	}
-	// The file may already hold the pending KEK. Staging another KEK would then remove the only slot
-	// that the file opens, so the member must load the file first.
-	if s.file != "" && state.Pending != nil {
-		s.k.say(s.w, "an earlier KEK change is pending")
-		if state, err = s.restart(ctx); err != nil {
+		if slices.ContainsFunc(seal.TextOf("credential", seal.NewSecret(text)).Lines(), isLocation) {
+			return s.rotate(ctx, s.w, s.stderr, s.k) // the key is elsewhere, so the file does not change
+		}
+		if q.Key, err = durableKey(s.file.New()); err != nil {
 			return sealResult{}, err
 		}
-		if state.Pending == nil && s.to == "" && s.newKey == "" {
-			return s.complete(ctx, state)
-		}
 	}
-	if state.Pending == nil && s.isRequested(current) {
-		s.k.say(s.w, string(s.file)+" already contains the requested KEK")
-		if !sourceOpens(&state) {
-			return newResult("", state), errors.New("the configured source does not open the keyring; run `holdfast seal status` for details")
-		}
-		return s.k.finish(ctx, s.w, s.stderr, state, s.noWait)
-	}
-	if err := s.allowTPM(ctx); err != nil {
+	state, err := s.replaceKey(ctx, q)
+	if err != nil {
 		return sealResult{}, err
 	}
-	if s.file == "" || s.to == "" && s.newKey == "" && slices.ContainsFunc(current, isLocation) {
-		return s.rotate(ctx, s.w, s.stderr, s.k) // the file does not change
+	if err := s.file.RemoveNew(); err != nil {
+		return newResult("", state), err
 	}
-	return s.replaceKey(ctx)
-}
-
-// sourceLines returns the lines of a configured source that contain a key or a location.
-func sourceLines(text string) (lines []string) {
-	for line := range strings.Lines(text) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") && !strings.HasPrefix(line, "recovery-key:") {
-			lines = append(lines, line)
+	if s.rate > 0 && state.Reencryption != nil { // the member forgot the rate when it restarted
+		resumed, err := s.k.change(ctx, io.Discard, admintypes.SealRequest{Op: admintypes.SealRotateData, BytesPerSecond: int64(s.rate)})
+		if err != nil {
+			return newResult("", state), err
 		}
+		state = resumed
 	}
-	return lines
+	result, err := s.k.finish(ctx, s.w, s.stderr, state, s.noWait)
+	fmt.Fprintf(s.w, "back up %[1]s; delete %[1]s.previous-* when you no longer need earlier copies of the data directory\n", s.file)
+	return result, err
 }
 
 func isLocation(line string) bool {
 	_, _, err := config.Seal{KEK: line}.Source()
 	return err == nil
-}
-
-// isRequested reports whether the lines of the key file are exactly the KEK in --to or --new-key.
-func (s *serviceRotation) isRequested(lines []string) bool {
-	return len(lines) > 0 && slices.Equal(lines, sourceLines(s.request.To+s.request.Key))
 }
 
 // allowTPM gives the service access to the device in --to, if there is one.
@@ -141,7 +126,9 @@ func (s *serviceRotation) allowTPM(ctx context.Context) error {
 	if len(s.request.RecoveryCodes) == 0 { // the member also checks this, but only after the restart
 		return cmdutil.WithHint(errors.New("a TPM requires a confirmed recovery code; nothing was changed"), "run `holdfast seal recovery create > code`, and add --recovery-file code")
 	}
-	device, _, _ = strings.Cut(device, "#")
+	if device, _, _ = strings.Cut(device, "?"); strings.HasPrefix(device, "unix:") {
+		return nil
+	}
 	dropIn, err := s.unit.AllowTPM(ctx, device)
 	if err != nil || dropIn == "" {
 		return err
@@ -152,46 +139,38 @@ func (s *serviceRotation) allowTPM(ctx context.Context) error {
 }
 
 // replaceKey adds a slot for the new KEK, stores that KEK in the key file, and restarts the service.
-func (s *serviceRotation) replaceKey(ctx context.Context) (sealResult, error) {
+// It succeeds only if the service uses the new KEK.
+func (s *serviceRotation) replaceKey(ctx context.Context, q admintypes.SealRequest) (state admintypes.SealState, err error) {
 	if err := s.unit.CheckRestart(ctx); err != nil {
-		return sealResult{}, fmt.Errorf("the KEK was not changed: %w", err)
+		return state, fmt.Errorf("the KEK was not changed: %w", err)
 	}
-	q := s.request
-	if q.To == "" && q.Key == "" {
-		key := make([]byte, 32)
-		_, _ = rand.Read(key) // never fails
-		q.Key = base64.StdEncoding.EncodeToString(key) + "\n"
+	if state, err = s.k.change(ctx, io.Discard, q); err != nil { // the notes describe steps that this command performs
+		return state, err
 	}
-	staged, err := s.k.change(ctx, io.Discard, q) // the notes describe steps that this command performs
+	if state.Pending == nil {
+		s.k.say(s.w, "the service already uses the requested KEK")
+		return state, nil
+	}
+	text := cmp.Or(q.Key, state.Pending.Source)
+	if text == "" {
+		return state, errors.New("the member did not return the text for " + string(s.file) + "; the previous KEK is still in use")
+	}
+	s.k.say(s.w, fmt.Sprintf("the new KEK has opened slot %d", state.Pending.Slot))
+	previous, err := s.file.Replace([]byte(text), time.Now())
 	if err != nil {
-		return sealResult{}, err
-	}
-	if staged.Pending == nil { // the source already opens the requested KEK
-		return s.k.finish(ctx, s.w, s.stderr, staged, s.noWait)
-	}
-	text := q.Key
-	if q.To != "" {
-		text = staged.Pending.Source
-	}
-	if strings.TrimSpace(text) == "" {
-		return newResult("", staged), errors.New("the member did not return the text for " + string(s.file) + "; the previous KEK is still in use")
-	}
-	s.k.say(s.w, fmt.Sprintf("the new KEK has slot %d", staged.Pending.Slot))
-	previous, err := s.file.Replace([]byte(text))
-	if err != nil {
-		return newResult("", staged), cmdutil.WithHint(err, "both KEKs open the keyring; fix the cause, and run the command again")
+		return state, cmdutil.WithHint(err, "both KEKs open the keyring; fix the cause, and run the same command again")
 	}
 	if previous != "" {
 		s.k.say(s.w, fmt.Sprintf("replaced %s; its previous content is in %s", s.file, previous))
 	}
-	state, err := s.restart(ctx)
-	if err != nil {
-		return sealResult{}, err
+	if state, err = s.restart(ctx); err != nil {
+		return state, err
 	}
 	if state.Pending != nil {
-		return newResult("", state), cmdutil.WithHint(fmt.Errorf("the service did not load the new KEK from %s; the previous KEK still opens the keyring", s.file), "check the unit with `systemctl cat holdfast`")
+		return state, cmdutil.WithHint(fmt.Errorf("the service did not load the new KEK from %s; the previous KEK still opens the keyring", s.file), "check the unit with `systemctl cat holdfast`")
 	}
-	return s.complete(ctx, state)
+	s.k.say(s.w, "started with the new KEK, and removed the slot of the previous KEK")
+	return state, nil
 }
 
 // restart restarts the service. If the service then opens a pending slot, restart waits until the
@@ -210,32 +189,17 @@ func (s *serviceRotation) restart(ctx context.Context) (state admintypes.SealSta
 			case sourceOpens(now) && !slices.ContainsFunc(now.Slots, func(slot admintypes.SealSlot) bool { return slot.Pending && slot.InUse }):
 				return true, nil
 			case time.Now().After(deadline):
-				return false, errors.New("the service is running, but has not confirmed its KEK; run `holdfast seal status` for details")
+				return false, cmdutil.WithHint(errors.New("the service is running, but has not completed the change"), "run `holdfast seal status` for the cause")
 			}
 			return false, nil
 		})
 	}
 	if err != nil {
-		hint := "the KEK change is unfinished, and no key was lost; when the service is running, run the same command again"
+		hint := "to complete the KEK change, run the same command again when the service is running"
 		if first := cmdutil.HintOf(err); first != "" {
-			hint = first + ". Note that " + hint
+			hint = first + "; " + hint
 		}
 		return state, cmdutil.WithHint(errors.New(err.Error()), hint)
 	}
 	return state, nil
-}
-
-// complete waits for the re-encryption that follows a KEK change.
-func (s *serviceRotation) complete(ctx context.Context, state admintypes.SealState) (sealResult, error) {
-	s.k.say(s.w, "started with the new KEK, and removed the slot of the previous KEK")
-	if s.rate > 0 && state.Reencryption != nil { // the rate did not survive the restart
-		resumed, err := s.k.change(ctx, io.Discard, admintypes.SealRequest{Op: admintypes.SealRotateData, BytesPerSecond: int64(s.rate)})
-		if err != nil {
-			return newResult("", state), err
-		}
-		state = resumed
-	}
-	result, err := s.k.finish(ctx, s.w, s.stderr, state, s.noWait)
-	fmt.Fprintf(s.w, "back up %[1]s; delete %[1]s.previous-* when you no longer need earlier copies of the data directory\n", s.file)
-	return result, err
 }

@@ -23,7 +23,7 @@ protection that the KEK provides, and the progress of any rotation. The member
 first tests whether its configured source still opens the keyring.
 
 By default, the command queries a running member. With --data-dir, the command
-uses the data directory of a stopped member, or of a standby on this host.`,
+uses the data directory of a stopped member, standby or agent.`,
 		Example: `  holdfast seal status
   holdfast seal status --all-members
 
@@ -75,6 +75,9 @@ func (t *sealTarget) printFirstStatus(cmd *cobra.Command) error {
 		return err
 	case !errors.Is(err, errEarlierMember):
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the configured source was not tested, and rotations are not shown: %v\n", err)
+		if hint := cmdutil.HintOf(err); hint != "" {
+			fmt.Fprintln(cmd.ErrOrStderr(), "hint:", hint)
+		}
 	}
 	if cmdutil.WantsJSON(cmd) {
 		return cmdutil.PrintJSON(cmd.OutOrStdout(), status.Sealing)

@@ -14,8 +14,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
-	"holdfast.dev/holdfast/internal/server/standby"
 )
 
 // sealFunc serves the requests for one data directory.
@@ -28,7 +26,7 @@ type keyring struct {
 	member  string // value for SealRequest.Member; empty for a directory on this host
 	flag    string // selects the same keyring in another command, with a leading space
 	stopped bool   // this process has the directory open, so background work ends with the command
-	peers   int    // number of other members, if known
+	peers   int    // number of other members; negative if the endpoint serves only itself
 	pace    pace
 }
 
@@ -84,25 +82,13 @@ func (t *sealTarget) with(cmd *cobra.Command, f func([]*keyring) error) error {
 func (t *sealTarget) withDirectory(cmd *cobra.Command, f func(*keyring) error) (err error) {
 	dir := t.offline.dataDir
 	k := &keyring{title: "data directory " + dir, flag: " --data-dir " + cmdutil.ShellQuote(dir), pace: defaultPace()}
-	if isStandby, _ := node.HoldsStandby(dir); isStandby { // opening the directory reports any error
-		k.do = func(ctx context.Context, q admintypes.SealRequest) (s admintypes.SealState, err error) {
-			err = standby.Ask(ctx, dir, admintypes.PathSeal, q, &s)
-			return s, err
-		}
-		if _, err := k.ask(cmd.Context(), admintypes.SealProgress); !errors.Is(err, standby.ErrNotRunning) {
-			if err != nil {
-				return err
-			}
-			return f(k)
-		}
-	}
 	if uid, ok := cmdutil.OwnerOf(dir); t.changes && ok && uid != 0 && os.Geteuid() == 0 {
 		return cmdutil.WithHint(fmt.Errorf("%s belongs to user %d, who could not read the files that root would write; nothing was changed", dir, uid),
 			"run the command as that user, or start the member and omit --data-dir")
 	}
 	d, err := t.offline.open(cmd.ErrOrStderr())
 	if errors.Is(err, datadir.ErrLocked) {
-		return cmdutil.WithHint(errors.New(err.Error()), "to use a running member, omit --data-dir; otherwise, stop the process that uses "+dir)
+		return cmdutil.WithHint(errors.New(err.Error()), "to use a running member, omit --data-dir. For a running standby or agent, specify its admin socket with --endpoints unix://PATH")
 	}
 	if err != nil {
 		return err
@@ -115,8 +101,12 @@ func (t *sealTarget) withDirectory(cmd *cobra.Command, f func(*keyring) error) (
 }
 
 // call sends a request to the cluster.
-func (t *sealTarget) call(ctx context.Context, q admintypes.SealRequest) (s admintypes.SealState, err error) {
-	err = cmdutil.Call(ctx, &t.Target, admintypes.PathSeal, q, &s)
+func (t *sealTarget) call(ctx context.Context, q admintypes.SealRequest) (admintypes.SealState, error) {
+	members, err := t.Client()
+	if err != nil {
+		return admintypes.SealState{}, err
+	}
+	s, err := members.Seal(ctx, q)
 	return s, explainNoRoute(err)
 }
 
@@ -137,9 +127,16 @@ func (t *sealTarget) members(ctx context.Context) ([]*keyring, error) {
 	if err != nil {
 		return nil, err
 	}
-	names := []string{cmp.Or(t.member, first.Member)}
+	names := []string{first.Member}
 	switch {
-	case t.all && len(first.Members) > 0:
+	case len(first.Members) == 0: // an admin socket that serves only its own process
+		if t.all || t.member != "" {
+			return nil, cmdutil.WithHint(errors.New("this endpoint manages only its own keys"), "omit --member and --all-members, and run the command on each host")
+		}
+		if c, err := t.Resolve(); err != nil || len(c.Endpoints) > 1 {
+			return nil, cmp.Or(err, cmdutil.UsageError(errors.New("each of these endpoints has its own keys; specify only one")))
+		}
+	case t.all:
 		names = first.Members
 	case t.changes && t.member == "" && len(first.Members) > 1:
 		c, err := t.Resolve()
@@ -154,7 +151,15 @@ func (t *sealTarget) members(ctx context.Context) ([]*keyring, error) {
 	var rings []*keyring
 	for _, name := range names {
 		k := memberKeyring(t.call, name)
-		k.peers = max(0, len(first.Members)-1)
+		if k.peers = len(first.Members) - 1; k.peers < 0 {
+			k.flag = ""
+		}
+		if t.Endpoints != "" {
+			k.flag += " --endpoints " + cmdutil.ShellQuote(t.Endpoints)
+		}
+		if t.Context != "" {
+			k.flag += " --context " + cmdutil.ShellQuote(t.Context)
+		}
 		rings = append(rings, k)
 	}
 	return rings, nil

@@ -10,7 +10,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/standby"
 )
 
 // pace holds the intervals and limits for waiting on background work.
@@ -29,7 +28,7 @@ func defaultPace() pace {
 func isTransient(err error) bool {
 	kind := fault.From(err).Kind
 	return kind == fault.Unavailable || kind == fault.Internal || kind == fault.Exhausted ||
-		errors.Is(err, admintypes.ErrLearner) || errors.Is(err, standby.ErrNotRunning)
+		errors.Is(err, admintypes.ErrLearner) || errors.Is(err, admintypes.ErrSealSilent)
 }
 
 // watch passes s, and then each new response to op, to done until done returns true or an error.

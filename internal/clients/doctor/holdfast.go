@@ -139,9 +139,31 @@ func (h holdfast) sealingKey(x *audit, p *process, w word) {
 	switch kind {
 	case "file", "passphrase-file", "recovery-file":
 		x.secret(p, word{at, w.at}, "the key encryption key (KEK) for the data directory")
+	case "transit":
+		h.transitSecrets(x, p, word{at, w.at})
 	case "env":
-		if v, ok := p.env[at]; ok && !p.view.inside {
+		v, ok := p.env[at]
+		if _, _, err := (config.Seal{KEK: v.text}).Source(); err == nil { // the variable holds a location, not a key
+			if first, _, _ := strings.Cut(v.text, "\n"); !strings.HasPrefix(first, "env:") {
+				h.sealingKey(x, p, word{first, v.at})
+			}
+		} else if ok && !p.view.inside {
 			x.add("secret-in-arguments", v.at, "the key encryption key (KEK) is in the unit's environment, which every local user can read", change("LoadCredentialEncrypted=holdfast:FILE  and  --seal-kek=credential:holdfast"))
+		}
+	}
+}
+
+// transitSecrets checks where the credentials for a transit engine are stored.
+func (holdfast) transitSecrets(x *audit, p *process, w word) {
+	_, options, _ := strings.Cut(w.text, "?")
+	for option := range strings.SplitSeq(options, "&") {
+		if name, file, _ := strings.Cut(option, "="); name == "token-file" || name == "key-file" {
+			x.secret(p, word{file, w.at}, "the credentials for the key provider")
+		}
+	}
+	for _, name := range []string{"BAO_TOKEN", "VAULT_TOKEN"} {
+		if v, ok := p.env[name]; ok && v.text != "" && !p.view.inside {
+			x.add("secret-in-arguments", v.at, "the token for the key provider is in the unit's environment, which every local user can read", change("the option token-file=FILE in the key location"))
 		}
 	}
 }

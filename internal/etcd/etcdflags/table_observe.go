@@ -73,7 +73,7 @@ func ownFlags() []flagSpec {
 	return []flagSpec{
 		{name: "config-file", section: own, class: action, usage: "Path to the server configuration file, in etcd's format. If set, all other flags and ETCD_* variables are ignored."},
 		{name: "version", section: own, class: action, usage: "Print the version and exit."},
-		{name: "seal-kek", section: own, class: honoured, usage: "Location of the key encryption key (KEK) for the data directory: file:PATH, env:VARIABLE, passphrase-file:PATH, credential:NAME or recovery-file:PATH (default: file:DATA-DIR.kek).", bind: func(c *cfg) binding { return text(&c.Seal.KEK) }},
+		{name: "seal-kek", section: own, class: honoured, usage: "Location of the key encryption key (KEK) for the data directory: file:PATH, env:VARIABLE, passphrase-file:PATH, credential:NAME, recovery-file:PATH, kms:SOCKET, transit:URL or tpm:DEVICE (default: file:DATA-DIR.kek).", bind: func(c *cfg) binding { return text(&c.Seal.KEK) }},
 		{name: "close-expired-connections", section: own, class: honoured, usage: "Close client connections when the client certificate expires. By contrast, etcd keeps connections open after the certificate expires.", bind: func(c *cfg) binding { return boolean(&c.TLS.CloseExpired) }},
 		{name: "skip-entry", section: own, class: honoured, usage: "Raft log entry to skip, as INDEX:HASH. To recover from an entry that crashes members, start every member once with this flag.", bind: func(c *cfg) binding { return text(&c.SkipEntry) }},
 		{name: "audit-prefixes", section: own, class: honoured, usage: "Comma-separated list of key prefixes whose reads and writes are recorded in the audit log. Values are not recorded.", bind: func(c *cfg) binding { return list(&c.Audit.Prefixes) }},

@@ -3,8 +3,6 @@ package service
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -42,15 +41,28 @@ func (u *Unit) KeyFile(name string) (KeyFile, error) {
 // Text returns the content of the file.
 func (f KeyFile) Text() ([]byte, error) { return userfile.ReadFile(string(f), userfile.MaxSecret) }
 
+// New returns the path that holds a generated key until the service uses that key, so that a
+// repeated command continues with the same key.
+func (f KeyFile) New() string { return string(f) + ".new" }
+
+// RemoveNew removes the file at New, if it exists.
+func (f KeyFile) RemoveNew() error {
+	if err := os.Remove(f.New()); !errors.Is(err, fs.ErrNotExist) {
+		return errors.Join(err, syncPath(filepath.Dir(f.New())))
+	}
+	return nil
+}
+
 // Replace atomically replaces the content of the file. The previous content is first copied to the
 // returned path, because it is the only key of any data directories that were set aside.
-func (f KeyFile) Replace(text []byte) (previous string, err error) {
+func (f KeyFile) Replace(text []byte, now time.Time) (previous string, err error) {
 	old, err := f.Text()
 	if err != nil || bytes.Equal(old, text) {
 		return "", err
 	}
-	sum := sha256.Sum256(old)
-	previous = string(f) + ".previous-" + hex.EncodeToString(sum[:8])
+	for ; previous == "" || exists(previous); now = now.Add(time.Second) {
+		previous = string(f) + ".previous-" + now.UTC().Format("20060102T150405Z")
+	}
 	if err := replaceFile(previous, old, 0o400); err != nil {
 		return "", err
 	}
