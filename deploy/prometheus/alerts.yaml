@@ -196,6 +196,14 @@ groups:
           summary: "A member's configured key no longer opens its keyring, so the member could not restart"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/security/member-keys.md#the-source-does-not-open-the-keyring
+      - alert: HoldfastKeyProviderCircular
+        expr: max by (job) (holdfast_needs{reason="key-provider-circular"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A member's key provider depends on this cluster, so the cluster could not restart after a full outage"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/security/key-providers.md#dependency-cycles
       - alert: HoldfastKEKChangePending
         expr: max by (job) (holdfast_needs{reason="kek-change-pending"}) > 0
         for: 1h

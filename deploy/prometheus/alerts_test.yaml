@@ -53,7 +53,17 @@ tests:
       - {series: 'holdfast_needs{job="a", instance="1", reason="kek-source-mismatch"}', values: '0 1 0x7 1x140'}
       - {series: 'holdfast_needs{job="a", instance="1", reason="kek-change-pending"}', values: '0 1 0x7 1x140'}
       - {series: 'holdfast_needs{job="a", instance="1", reason="reencryption-blocked"}', values: '0 1 0x7 1x140'}
+      - {series: 'holdfast_needs{job="a", instance="1", reason="key-provider-circular"}', values: '0x8 1x140'}
     alert_rule_test:
+      - {eval_time: 4m, alertname: HoldfastKeyProviderCircular, exp_alerts: []}
+      - eval_time: 5m
+        alertname: HoldfastKeyProviderCircular
+        exp_alerts:
+          - exp_labels: {severity: critical, job: a}
+            exp_annotations:
+              summary: "A member's key provider depends on this cluster, so the cluster could not restart after a full outage"
+              description: "Run `holdfast status` for the affected members and the recommended action."
+              runbook: docs/security/key-providers.md#dependency-cycles
       - {eval_time: 55s, alertname: HoldfastKeyProviderUnavailable, exp_alerts: []}
       - {eval_time: 6m, alertname: HoldfastKeyProviderUnavailable, exp_alerts: []}
       - eval_time: 7m

@@ -2,19 +2,18 @@ package clustercmd
 
 import (
 	"context"
+	"errors"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/node"
-	"holdfast.dev/holdfast/internal/server/standby"
 )
 
 // Seal sends a request about its keys to the service's own member or standby.
 func (p *Service) Seal(ctx context.Context, q admintypes.SealRequest) (s admintypes.SealState, err error) {
 	if isStandby, _ := node.HoldsStandby(p.Config.DataDir); isStandby {
-		err = standby.Ask(ctx, p.Config.DataDir, admintypes.PathSeal, q, &s)
-		return s, err
+		return s, errors.New("--service cannot change the keys of a standby")
 	}
 	c, err := p.context()
 	if err != nil {

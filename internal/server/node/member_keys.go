@@ -100,7 +100,6 @@ func (m memberKeys) serves(ctx context.Context, needs keyprovider.Dependencies) 
 
 var (
 	errNoSuchMember = fault.New(fault.NotFound, "the cluster has no such member")
-	errKeysSilent   = fault.New(fault.Conflict, "the member did not answer the key request")
 	errKeysLocal    = fault.New(fault.Unsupported, "in this mode, keys are managed on the member's host").
 			WithHint("start the member with --admin-socket PATH and pass --endpoints unix://PATH, or stop the member and pass --data-dir DIR")
 )
@@ -175,7 +174,7 @@ func (m memberKeys) forward(ctx context.Context, id uint64, name string, r admin
 	defer cancel()
 	answer, err := m.replica.Call(ctx, id, methodSeal, request)
 	if kind := fault.From(err).Kind; err != nil && (kind == fault.Unavailable || kind == fault.Internal) { // a client would send a change again
-		return s, errKeysSilent.WithHint("%s is down or unreachable (%v). Start it, and check the result with `holdfast seal status --member NAME`", name, err)
+		return s, admintypes.ErrSealSilent.WithHint("%s is down or unreachable (%v). Start it, and check the result with `holdfast seal status --member NAME`", name, err)
 	}
 	if err != nil {
 		return s, err
