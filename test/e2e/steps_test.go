@@ -63,7 +63,18 @@ func (k killer) env() string { return "HOLDFAST_LAB_KILL=" + string(k) }
 // at has the process end before the nth step from now on.
 func (k killer) at(t *testing.T, n int) {
 	t.Helper()
-	check(t, os.WriteFile(string(k)+".new", []byte(strconv.Itoa(n)), 0o600))
+	k.write(t, strconv.Itoa(n))
+}
+
+// atBusy is like at for a member under load, whose appends to its logs are not counted as steps.
+func (k killer) atBusy(t *testing.T, n int) {
+	t.Helper()
+	k.write(t, fmt.Sprint(n, " busy"))
+}
+
+func (k killer) write(t *testing.T, text string) {
+	t.Helper()
+	check(t, os.WriteFile(string(k)+".new", []byte(text), 0o600))
 	check(t, os.Rename(string(k)+".new", string(k)))
 }
 

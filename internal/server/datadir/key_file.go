@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -54,6 +55,7 @@ func (k Key) prepareNext(content seal.Secret, now time.Time) (undo func(), err e
 		}
 	}
 	kept := unusedPath(k.at + previousSuffix + timeStamp(now))
+	faultinject.KillBefore("the linking of " + kept)
 	if err := os.Link(k.at, kept); err != nil { // also fails for a bind mount
 		return nil, err
 	}
@@ -69,10 +71,12 @@ func (k Key) writeNext(content seal.Secret, like fs.FileInfo) error {
 	if err := k.removeNext(); err != nil {
 		return err
 	}
+	faultinject.KillBefore("the creation of " + k.at + nextSuffix)
 	f, err := os.OpenFile(k.at+nextSuffix, os.O_CREATE|os.O_EXCL|os.O_WRONLY, like.Mode().Perm())
 	if err != nil {
 		return err
 	}
+	faultinject.KillBefore("the writing of " + k.at + nextSuffix)
 	_, err = f.Write(content.Reveal())
 	return errors.Join(err, chownLike(f.Fd(), like), f.Chmod(like.Mode().Perm()), f.Sync(), f.Close(), syncDir(filepath.Dir(k.at)))
 }
@@ -85,7 +89,10 @@ func (k Key) removeNext() error {
 }
 
 // installNext renames the next content into place.
-func (k Key) installNext() error { return os.Rename(k.at+nextSuffix, k.at) }
+func (k Key) installNext() error {
+	faultinject.KillBefore("the renaming of " + k.at + nextSuffix)
+	return os.Rename(k.at+nextSuffix, k.at)
+}
 
 // syncIfPossible syncs a file or directory that something else may have written. Pipes, read-only
 // mounts and unreadable directories cannot be synced, so only I/O errors and a full disk count.
