@@ -32,7 +32,7 @@ func (a *adder) addSubject() error {
 	if a.dir == "" {
 		return a.send()
 	}
-	own, err := a.target.Resolve()
+	own, err := a.target.ResolveNetwork() // an admin socket would not test the new certificate
 	if err != nil {
 		return err
 	}

@@ -21,8 +21,9 @@ func NewContext() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "context", Short: "Select the cluster that commands connect to",
 		Long: `Manage client contexts. A context contains the endpoints of a cluster and a
-client certificate. "holdfast server" writes a context for the user who starts
-the server. The running server renews the context's certificate automatically.
+client certificate, or the admin socket of the member on this host. "holdfast
+server" writes a context for the user who starts the server. The running server
+renews the context's certificate automatically.
 
 Without --context, commands use the current context. The first context that is
 written becomes the current context. The current context changes only when you
@@ -39,7 +40,7 @@ directory. To list the contexts in that directory, run:
 		Example: `  holdfast context list
   holdfast context use 6451`,
 	}
-	cmd.AddCommand(newContextList(), newContextUse(), newContextRemove())
+	cmd.AddCommand(newContextList(), newContextUse(), newContextRemove(), newContextRemoveKey())
 	return cmd
 }
 
@@ -48,7 +49,8 @@ type contextInfo struct {
 	Name      string    `json:"name"`
 	Current   bool      `json:"current"`
 	Endpoints []string  `json:"endpoints"`
-	Until     time.Time `json:"until,omitzero"` // expiry of the client certificate
+	Until     time.Time `json:"until,omitzero"`   // expiry of the client certificate
+	Socket    bool      `json:"socket,omitempty"` // the context uses an admin socket instead of a key
 }
 
 func newContextList() *cobra.Command {
@@ -63,7 +65,7 @@ func newContextList() *cobra.Command {
 			}
 			list := []contextInfo{}
 			for _, c := range f.Contexts {
-				list = append(list, contextInfo{Name: c.Name, Current: c.Name == f.Current, Endpoints: c.Endpoints, Until: certificateExpiry(c.CertFile)})
+				list = append(list, contextInfo{Name: c.Name, Current: c.Name == f.Current, Endpoints: c.Endpoints, Until: certificateExpiry(c.CertFile), Socket: c.Local()})
 			}
 			return printContexts(cmd.OutOrStdout(), list, output)
 		},
@@ -86,6 +88,9 @@ func printContexts(w io.Writer, list []contextInfo, output string) error {
 		current, until := "", "cannot be read"
 		if c.Current {
 			current = "*"
+		}
+		if c.Socket {
+			until = "none (admin socket)"
 		}
 		if !c.Until.IsZero() {
 			until = c.Until.Local().Format("2006-01-02 15:04")

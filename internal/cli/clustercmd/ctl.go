@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -58,7 +59,12 @@ and CA are not used.`,
 					name, args = args[1], args[2:]
 				}
 			}
-			env, err := CtlEnv(name, args, os.Environ())
+			t := &cmdutil.Target{Context: name}
+			defer runtime.KeepAlive(t) // etcdctl inherits its files
+			env, err := ctlEnv(t, args, os.Environ())
+			if err == nil {
+				err = t.Inherit()
+			}
 			if err != nil {
 				return err
 			}
@@ -94,7 +100,13 @@ func hasFlag(args []string, name string) bool {
 // env leave unset. The context's certificates are used only for the context's own cluster. Other
 // endpoints behave as in etcdctl: an endpoint without a scheme does not use TLS.
 func CtlEnv(name string, args, env []string) ([]string, error) {
-	_, endpointsGiven := etcdctlSetting("endpoints", args, env)
+	return ctlEnv(&cmdutil.Target{Context: name}, args, env)
+}
+
+// ctlEnv implements CtlEnv for the context of t. The result may refer to files that t keeps open.
+func ctlEnv(t *cmdutil.Target, args, env []string) ([]string, error) {
+	name := t.Context
+	endpoints, endpointsGiven := etcdctlSetting("endpoints", args, env)
 	certs := false
 	for _, flag := range []string{"cacert", "cert", "key", "insecure-skip-tls-verify"} {
 		_, is := etcdctlSetting(flag, args, env)
@@ -108,18 +120,55 @@ func CtlEnv(name string, args, env []string) ([]string, error) {
 		}
 		return nil, err
 	}
-	if endpoints, is := etcdctlSetting("endpoints", args, env); !is {
-		env = append(env, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints, ","))
-	} else if !certs && needsServer(args) && !belongsToContext(c, strings.Split(endpoints, ",")) {
+	switch given := strings.Split(endpoints, ","); {
+	case c.Local() && !needsServer(args), endpointsGiven && isPlainSocket(c, given):
 		return env, nil
+	case endpointsGiven && c.Name == "": // without a context, only the member knows which servers belong to it
+		all, err := t.Borrow(c)
+		if err != nil || certs || !belongsToContext(all, given) {
+			return env, nil
+		}
+		c = all
+	case endpointsGiven && !certs && needsServer(args) && !belongsToContext(c, given):
+		return env, nil
+	case !c.Local():
+	case certs || ownIdentity: // the admin socket would ignore the certificate
+		if c.Endpoints = c.Network(); len(c.Endpoints) == 0 && !endpointsGiven {
+			return nil, cmdutil.UsageError(errors.New("a client certificate requires --endpoints, because this user has no client context"))
+		}
+	case endpointsGiven || needsAllMembers(args):
+		if c, err = t.Borrow(c); err != nil {
+			return nil, err
+		}
+	default:
+		socket, err := t.SocketEndpoint(context.Background(), c.Sockets())
+		return append(env, "ETCDCTL_ENDPOINTS="+socket), err
 	}
-	if !certs {
+	if !endpointsGiven {
+		env = append(env, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints, ","))
+	}
+	if !certs && c.CAFile != "" {
 		env = append(env, "ETCDCTL_CACERT="+c.CAFile)
 	}
 	if !certs && !ownIdentity {
 		env = append(env, "ETCDCTL_CERT="+c.CertFile, "ETCDCTL_KEY="+c.KeyFile)
 	}
 	return env, nil
+}
+
+// isPlainSocket reports whether the endpoints are Unix sockets without TLS, such as admin sockets.
+// etcdctl would use TLS on them if it were given certificates.
+func isPlainSocket(own contexts.Context, endpoints []string) bool {
+	return !slices.ContainsFunc(endpoints, func(e string) bool {
+		path, ok := strings.CutPrefix(e, contexts.SocketScheme)
+		return !ok || slices.Contains(own.Endpoints, "unixs://"+path)
+	})
+}
+
+// needsAllMembers reports whether an etcdctl command line may address members other than the one
+// that serves the admin socket. A key with the name of such a command only causes a detour.
+func needsAllMembers(args []string) bool {
+	return hasFlag(args, "cluster") || slices.ContainsFunc(args, func(a string) bool { return a == "endpoint" || a == "defrag" || a == "move-leader" })
 }
 
 // etcdctlSetting returns the value of an etcdctl flag or of the corresponding environment variable.

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
@@ -89,6 +90,9 @@ func runFollow(cmd *cobra.Command, c *config.Config, f *serverFlags, t *standbyF
 		return err
 	}
 	from, targetErr := followedCluster(&t.Target)
+	if targetErr == nil && t.Borrowed(contexts.Context{KeyFile: from.KeyFile}) { // a standby needs files that outlive this process
+		from, targetErr = nil, errNoCluster
+	}
 	if errors.Is(targetErr, cmdutil.ErrUsage) {
 		return errors.Join(targetErr, log.Close())
 	}

@@ -39,7 +39,11 @@ func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
 		if err != nil {
 			return err
 		}
-		return p.Replace(cmd, replace, func(r *Replacement) error { return p.follow(cmd, r, from) })
+		err = p.Replace(cmd, replace, func(r *Replacement) error { return p.follow(cmd, r, from) })
+		if key := t.WithEnvironment().KeyFile; err == nil && key != "" {
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "the standby keeps its key in the encrypted data directory; delete %s from this host\n", key)
+		}
+		return err
 	})
 }
 
@@ -97,8 +101,8 @@ func (p *Service) resolve(ctx context.Context, env node.Env, from *node.RemoteCl
 		if cluster = s.Cluster; len(s.Members) > 1 {
 			siblings = s.ClientURLs()
 		}
-	} else if c, err := p.context(); err == nil && len(c.Endpoints) > 0 { // the member is stopped
-		cluster, siblings = c.Name, c.Endpoints[1:]
+	} else if c, err := p.context(); err == nil && len(c.Network()) > 0 { // the member is stopped
+		cluster, siblings = c.Name, c.Network()[1:]
 	}
 	left, _ := strconv.ParseUint(cluster, 16, 64) // 0 if there is no member
 	next, err := standby.Resolve(ctx, env, from, left, siblings)
@@ -152,14 +156,19 @@ func copyCluster(ctx context.Context, o standby.Options, progress io.Writer) (er
 // credentialFiles returns pointers to the paths in from, keyed by the file name of the service's
 // copy.
 func credentialFiles(from *node.RemoteCluster) map[string]*string {
-	files := map[string]*string{"ca.pem": &from.CAFile, "cert.pem": &from.CertFile, "key.pem": &from.KeyFile}
+	files := map[string]*string{"ca.pem": &from.CAFile, "cert.pem": &from.CertFile}
 	maps.DeleteFunc(files, func(_ string, path *string) bool { return *path == "" })
 	return files
 }
 
-// copyCredentials copies the credential files in from to dir, and updates from to refer to the
-// copies.
+// copyCredentials copies the certificates in from to dir, and updates from to refer to the copies.
+// The key is only read, because the standby stores it in its encrypted data directory.
 func copyCredentials(from *node.RemoteCluster, dir string) error {
+	key, err := userfile.ReadFile(from.KeyFile, pemfile.MaxSize)
+	if err != nil {
+		return err
+	}
+	from.Key, from.KeyFile = string(key), ""
 	for name, path := range credentialFiles(from) {
 		content, err := userfile.ReadFile(*path, pemfile.MaxSize)
 		if err != nil {
@@ -204,6 +213,9 @@ func useServiceKey(c *config.Config, env *node.Env) {
 	if unit := ServiceDefaults(); aside && c.Seal.KEK == "" && IsServiceDir(dir, unit) {
 		if c.Seal.KEK = unit.Seal.KEK; strings.HasPrefix(c.Seal.KEK, "credential:") {
 			c.Seal.KEK = "file:" + packagedKey
+		}
+		if c.Listen.AdminSocket != config.NoAdminSocket {
+			c.Auth.AdminKey = config.AdminKeyNone
 		}
 		env.UserConfigDir = "" // a context written for root would hide the service's context
 	}

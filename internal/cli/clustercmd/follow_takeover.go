@@ -225,8 +225,8 @@ By default, the peer and public listeners use free loopback ports.`,
 		Example: `  holdfast follow salvage --data-dir standby.data.replaced-20260102T030405Z \
       --listen-client https://127.0.0.1:12379
   holdfast ctl --endpoints https://127.0.0.1:12379 get --prefix "" \
-      --cacert standby/ca.pem \
-      --client-cert standby/cert.pem --client-key standby/key.pem`,
+      --cacert admin/ca.pem \
+      --client-cert admin/cert.pem --client-key admin/key.pem`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := useFreePorts(cmd, "listen-peer", "listen-public"); err != nil {
 				return err

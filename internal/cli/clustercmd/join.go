@@ -134,6 +134,11 @@ func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAns
 func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*node.Status, error) {
 	c, err := cmdutil.CurrentContext(joined.Cluster)
 	if err != nil {
+		if service, none := cmdutil.CurrentContext(""); none == nil && service.Name == "" { // its socket stays the same
+			c, err = service, nil
+		}
+	}
+	if err != nil {
 		return nil, fmt.Errorf("there is no client context for cluster %s yet", joined.Cluster)
 	}
 	var s node.Status

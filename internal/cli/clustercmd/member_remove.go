@@ -48,7 +48,7 @@ would break quorum.`,
 				return cmdutil.WithHint(errors.New("cannot remove the member: it is the last member of the cluster"),
 					"the last member cannot be removed; to shut down the cluster, stop the member")
 			}
-			remaining, err := removeMember(cmd.Context(), &t, m)
+			remaining, err := removeMember(cmd.Context(), &t, m, m.ID == s.Member)
 			if err != nil {
 				return explainRemoval(err)
 			}
@@ -79,8 +79,9 @@ func findMember(members []node.StatusMember, nameOrID string) (node.StatusMember
 	return node.StatusMember{}, cmdutil.WithHint(fmt.Errorf("%q matches %d members", nameOrID, len(found)), "specify the ID; "+hint)
 }
 
-// removeMember calls etcd's MemberRemove, and returns the number of members that remain.
-func removeMember(ctx context.Context, t *cmdutil.Target, m node.StatusMember) (remaining int, err error) {
+// removeMember calls etcd's MemberRemove, and returns the number of members that remain. queried
+// is true if m has answered the command's previous request.
+func removeMember(ctx context.Context, t *cmdutil.Target, m node.StatusMember, queried bool) (remaining int, err error) {
 	id, err := strconv.ParseUint(m.ID, 16, 64)
 	if err != nil {
 		return 0, fmt.Errorf("the cluster reports an invalid member ID: %w", err)
@@ -89,11 +90,24 @@ func removeMember(ctx context.Context, t *cmdutil.Target, m node.StatusMember) (
 	if err != nil {
 		return 0, err
 	}
+	var own []string // the URLs of m that only this host uses
+	if c.Local() && queried && t.WithEnvironment().Endpoints == "" {
+		if c, err = t.ResolveNetwork(); err == nil {
+			own = c.Endpoints[:1]
+		}
+	} else if len(c.Network()) == 0 {
+		var socket string
+		socket, err = t.SocketEndpoint(ctx, c.Endpoints)
+		c.Endpoints = []string{socket}
+	}
+	if err != nil {
+		return 0, err
+	}
 	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
 	defer cancel()
 	conf := clientv3.Config{Context: ctx, Logger: zap.NewNop()}
 	// The removed member may exit before it responds, so prefer the other members.
-	conf.Endpoints = slices.DeleteFunc(slices.Clone(c.Endpoints), func(e string) bool { return slices.Contains(m.ClientURLs, e) })
+	conf.Endpoints = slices.DeleteFunc(slices.Clone(c.Endpoints), func(e string) bool { return slices.Contains(m.ClientURLs, e) || slices.Contains(own, e) })
 	if len(conf.Endpoints) == 0 {
 		conf.Endpoints = c.Endpoints
 	}

@@ -32,11 +32,17 @@ func VisibleContexts(dirs []string) (f contexts.File, err error) {
 }
 
 // CurrentContext loads the client context with the given name. An empty name selects the current
-// context.
+// context. A user without contexts gets an unnamed context for the admin socket of the packaged
+// service, if that socket exists.
 func CurrentContext(name string) (contexts.Context, error) {
 	f, err := VisibleContexts(ContextDirs())
 	if err != nil {
 		return contexts.Context{}, err
+	}
+	if name == "" && len(f.Contexts) == 0 && (os.Geteuid() != 0 || os.Getenv("XDG_CONFIG_HOME") == "") {
+		if _, err := os.Lstat(contexts.ServiceSocket); err == nil {
+			return contexts.Context{Endpoints: []string{contexts.SocketScheme + contexts.ServiceSocket}}, nil
+		}
 	}
 	return f.Get(name)
 }

@@ -31,6 +31,7 @@ type Target struct {
 	user                      string // etcd user, as NAME:PASSWORD
 
 	client *adminclient.Client // cached result of Client
+	loan   *loan
 }
 
 // AddFlags defines the connection flags. AddFlags must be called after the command's own flags are
@@ -123,7 +124,14 @@ func (t *Target) Client() (*adminclient.Client, error) {
 	if t.client != nil {
 		return t.client, nil
 	}
-	c, err := t.Resolve()
+	return t.clientOf(t.Resolve())
+}
+
+// ClientForAll is like Client, for commands that query every endpoint. See ResolveAll.
+func (t *Target) ClientForAll() (*adminclient.Client, error) { return t.clientOf(t.ResolveAll()) }
+
+// clientOf creates and caches the client for c, unless resolving c has failed with err.
+func (t *Target) clientOf(c contexts.Context, err error) (*adminclient.Client, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -137,6 +145,10 @@ func (t *Target) Client() (*adminclient.Client, error) {
 // ClientFor returns a client for the members in c. The client authenticates as --user if that flag
 // is set.
 func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
+	c, err := t.withCertificate(c)
+	if err != nil {
+		return nil, err
+	}
 	o := ClientOptions(c)
 	if c.Name != "" {
 		// Reload the credentials on demand, because a member replaces them in each phase of a CA
@@ -144,6 +156,9 @@ func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
 		// command keeps using the same cluster if the current context changes.
 		same := t.WithEnvironment()
 		same.Context = c.Name
+		if t.Borrowed(c) {
+			same.Endpoints = strings.Join(c.Endpoints, ",")
+		}
 		o.CurrentTLS = func() authn.Outbound {
 			if now, err := same.Resolve(); err == nil {
 				return OutboundTLS(now)
@@ -151,7 +166,6 @@ func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
 			return OutboundTLS(c)
 		}
 	}
-	var err error
 	if o.User, o.Password, err = t.Login(); err != nil {
 		return nil, err
 	}
@@ -192,8 +206,12 @@ func consulToken() (string, error) {
 	return strings.TrimSpace(os.Getenv("CONSUL_HTTP_TOKEN")), nil
 }
 
-// ClientOptions returns the client options for the members in c.
+// ClientOptions returns the client options for the members in c. A context without a key can reach
+// only its admin sockets.
 func ClientOptions(c contexts.Context) adminclient.Options {
+	if c.Name != "" && c.Local() {
+		c.Endpoints = slices.DeleteFunc(slices.Clone(c.Endpoints), IsTLS)
+	}
 	return adminclient.Options{Endpoints: c.Endpoints, TLS: OutboundTLS(c), Env: ClientEnv()}
 }
 
@@ -223,6 +241,7 @@ const (
 // WithEnvironment returns a copy of t in which the environment variables replace the flags that are
 // not set. The variables are ignored if --context is set.
 func (t *Target) WithEnvironment() *Target {
+	t.loaned()
 	with := *t
 	if t.Context != "" {
 		return &with
@@ -243,8 +262,13 @@ func (t *Target) Resolve() (contexts.Context, error) {
 	if err != nil && (t.Context != "" || t.Endpoints == "") {
 		return c, err
 	}
-	if t.Endpoints != "" {
+	switch {
+	case t.Endpoints != "":
 		c.Endpoints = strings.Split(t.Endpoints, ",")
+	case c.Local() && t.CertFile != "": // the admin socket would ignore the certificate
+		c.Endpoints = c.Network()
+	case c.Local():
+		c.Endpoints = c.Sockets()
 	}
 	if err := t.CheckKeyPair(); err != nil {
 		return c, err
@@ -255,7 +279,7 @@ func (t *Target) Resolve() (contexts.Context, error) {
 	if t.CertFile != "" {
 		c.CertFile, c.KeyFile = t.CertFile, t.KeyFile
 	}
-	return c, nil
+	return t.withCertificate(c)
 }
 
 // Call sends a request for path to each member in turn until one responds. See adminclient.Client.

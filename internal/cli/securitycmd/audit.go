@@ -56,7 +56,7 @@ func (m auditMember) String() string { return m.Name + " (" + m.Member + ")" }
 // findAuditMembers returns the members at the endpoints, without duplicates. missing contains an
 // error for each endpoint that did not respond.
 func findAuditMembers(ctx context.Context, t *cmdutil.Target) (found []auditMember, missing []error, err error) {
-	c, err := t.Resolve()
+	c, err := t.ResolveAll()
 	if err != nil {
 		return nil, nil, err
 	}

@@ -34,7 +34,7 @@ The check performs a full scan on each member. Only admins may run this command.
 The exit code is 1 if the members differ.`,
 		Example: "  holdfast debug hashes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			members, err := t.Client()
+			members, err := t.ClientForAll()
 			if err != nil {
 				return err
 			}

@@ -147,6 +147,9 @@ func (r *benchRun) run(cmd *cobra.Command) error {
 // applyDefaults sets the defaults that depend on other flags or on the endpoints.
 func (r *benchRun) applyDefaults(f *pflag.FlagSet) error {
 	c, err := r.target.Resolve()
+	if err == nil && c.Local() && r.target.WithEnvironment().Endpoints == "" { // measure what clients get, including TLS
+		c, err = r.target.ResolveNetwork()
+	}
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package certagent
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/ecdsa"
@@ -42,6 +43,7 @@ type Store struct {
 	Cert, Key string // identical if one file contains both
 	CA        string // CA bundle for relying parties; empty if it is not maintained
 	Origin    string // YAML file that contains a pkitypes.Origin
+	KeyText   string // the PEM key if Key is empty; such a key cannot be replaced
 	Attributes
 }
 
@@ -72,7 +74,9 @@ func (s Store) loadPair() (*keyPair, error) {
 		return nil, err
 	}
 	keyText := text
-	if s.Key != s.Cert {
+	if s.Key == "" {
+		keyText = []byte(s.KeyText)
+	} else if s.Key != s.Cert {
 		if keyText, err = userfile.ReadFile(s.Key, pemfile.MaxSize); err != nil {
 			return nil, err
 		}
@@ -179,7 +183,7 @@ func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintyp
 
 // request returns the PEM-encoded key and the CSR for a renewal.
 func (s Store) request(env authn.Env, h *keyPair, newKey bool) (keyText, csr []byte, err error) {
-	for _, name := range []string{s.Cert, s.Key, s.Origin} { // check first, to avoid issuing a certificate that cannot be written
+	for _, name := range []string{s.Cert, cmp.Or(s.Key, s.Cert), s.Origin} { // check first, to avoid issuing a certificate that cannot be written
 		if err := checkDirWritable(filepath.Dir(name)); err != nil {
 			return nil, nil, err
 		}
@@ -268,6 +272,13 @@ func (s Store) pending() string { return s.Cert + ".renewed" }
 func (s Store) install(chain, key []byte) error {
 	if s.Key == s.Cert {
 		_, err := replace(s.Cert, slices.Concat(chain, key), s.Attributes, 0o600)
+		return err
+	}
+	if s.Key == "" {
+		if _, err := parse(chain, []byte(s.KeyText)); err != nil {
+			return fmt.Errorf("%s: %w", s.Cert, err)
+		}
+		_, err := replace(s.Cert, chain, s.Attributes, 0o644)
 		return err
 	}
 	if old, err := userfile.ReadFile(s.Key, pemfile.MaxSize); err == nil {

@@ -46,6 +46,7 @@ func (h holdfast) host(x *audit) {
 	for _, dir := range dirs {
 		x.keysBelow(dir, 4)
 	}
+	h.hostKeys(x, dirs[1:])
 }
 
 // keysBelow checks the permissions of the key files in a directory tree.

@@ -134,6 +134,8 @@ func commonRules() []rule {
 		{"certificate-ends-soon", "all", Medium, "a certificate expires within 30 days, or within 10% of its lifetime if that lifetime is under 300 days", "connections will fail once the certificate expires", "renew the certificate", holdfastRenewalNote},
 		{"certificate-without-names", "all", Medium, "a server certificate has no subject alternative name", "Go clients, including etcdctl and docker, reject the certificate, and other clients cannot distinguish between servers", "subjectAltName=DNS:HOST,IP:ADDRESS", holdfastCANote},
 		{"certificate-wildcard", "all", Low, "a wildcard certificate covers every host in a domain", "a single stolen key can impersonate every server", "use a separate certificate and key for each host", "each member has its own key, as does each certificate from `holdfast ca issue`"},
+		{"holdfast-admin-key", "holdfast", Medium, "an admin key is stored unencrypted on a member's or standby's host", "a copy of this disk can administer the cluster", "holdfast context remove-key", "new package installations use an admin socket instead of a key"},
+		{"holdfast-host-key", "holdfast", Low, "the key of `holdfast kms` is stored unencrypted", "a copy of this disk can use the cluster's KMS keys until the certificate is revoked", "encrypt the file system, and revoke the certificate if the disk is lost", "the certificate permits only the use of KMS keys"},
 		{"holdfast-plaintext-allowed", "holdfast", High, "-insecure-allow-plaintext", "gossip, RPC and HTTP traffic to other hosts may be sent in plaintext", "remove the flag, and configure certificates and a gossip key", holdfastAgentNote},
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/pkiapi"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -42,9 +43,10 @@ type clientSide struct {
 
 // clientPart is one gate and the servers behind it.
 type clientPart struct {
-	gate *authn.Gate
-	grpc bool
-	web  *http.Server
+	gate  *authn.Gate
+	grpc  bool
+	local bool // the admin socket
+	web   *http.Server
 }
 
 // warnAfter converts etcd's 0, which means "log every call", to the equivalent etcdapi value.
@@ -90,7 +92,10 @@ func (n *Node) bindClients(ctx context.Context) error {
 	if n.pki != nil {
 		n.pki.responder = signed
 	}
-	return f.bindAll(ctx, n.ids, web, api.NewMetricsHandler(), n.admin.PublicHandler(), signed)
+	if err := f.bindAll(ctx, n.ids, web, api.NewMetricsHandler(), n.admin.PublicHandler(), signed); err != nil || n.renewal == nil {
+		return err
+	}
+	return n.bindAdminSocket(ctx, adminapi.WithHost(&localHost{renewal: n.renewal, disk: n.disk}, web))
 }
 
 // bindAll opens all client-facing sockets.
@@ -296,7 +301,7 @@ func (f *clientSide) addresses() []string {
 	}
 	var out []string
 	for _, p := range f.parts {
-		if p.grpc {
+		if p.grpc && !p.local {
 			out = append(out, p.gate.Addr().String())
 		}
 	}

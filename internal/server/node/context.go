@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -18,20 +19,22 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
-// contextDir returns the directory for the client contexts of the user running this member. The
-// result is the user's configuration directory or, for a service user without a home, a directory
-// next to the data directory. contextDir checks that the directory is writable, to avoid issuing a
-// certificate that cannot be saved.
-func (r *renewal) contextDir() (string, error) {
-	user := r.env.UserConfigDir
-	if user != "" && datadir.Within(r.data.Root(), user) { // the data directory must not contain plaintext files
-		user = ""
+// contextDirs returns the directories that can hold the client contexts of the user who runs the
+// member with the given data directory: the user's configuration directory and, for a service user
+// without a home, a directory next to the data directory.
+func contextDirs(env Env, data string) []string {
+	user := env.UserConfigDir
+	if user == "" || datadir.Within(data, user) { // the data directory must not contain plaintext files
+		return []string{data + ".config"}
 	}
+	return []string{user, data + ".config"}
+}
+
+// contextDir returns the first of contextDirs that is writable. The check avoids issuing a
+// certificate that cannot be saved.
+func contextDir(env Env, data string) (string, error) {
 	var tried []error
-	for _, dir := range []string{user, r.data.Root() + ".config"} {
-		if dir == "" {
-			continue
-		}
+	for _, dir := range contextDirs(env, data) {
 		err := contexts.Prepare(dir)
 		if err == nil {
 			return dir, nil
@@ -41,16 +44,21 @@ func (r *renewal) contextDir() (string, error) {
 	return "", errors.Join(tried...)
 }
 
-// keepContext writes or renews an admin certificate for the user who started the server. A repeated
+// keepContext writes or renews the client context of the user who started the server. A repeated
 // error is logged only once.
 func (r *renewal) keepContext(ctx context.Context) {
+	r.contextMu.Lock()
+	defer r.contextMu.Unlock()
 	log := r.env.Log
-	dir, err := r.contextDir()
+	dir, err := contextDir(r.env, r.data.Root())
+	local := r.config.Auth.AdminKey == config.AdminKeyNone
 	if err == nil {
-		err = r.writeContext(ctx, dir)
+		local, err = r.writeAnyContext(ctx, dir)
 	}
-	if err == nil {
-		err = r.writeOrigin(ctx, dir)
+	if local {
+		if err := r.keepHostCredential(ctx); err != nil && r.life.ctx.Err() == nil {
+			log.Warn("failed to renew this host's admin certificate; retrying in a minute", "error", err)
+		}
 	}
 	if err == nil && r.left != 0 {
 		err = contexts.Replace(dir, HexID(r.left), HexID(r.pki.cluster))
@@ -58,27 +66,43 @@ func (r *renewal) keepContext(ctx context.Context) {
 	if err == nil || r.life.ctx.Err() != nil {
 		return
 	}
+	hint := "set XDG_CONFIG_HOME to a directory that this user can write to (in a systemd unit: Environment=XDG_CONFIG_HOME=DIR) and restart; the member also retries every minute"
+	if errors.Is(err, errNoAdminSocket) {
+		hint = "restart the member with --admin-socket PATH, or with --admin-key file to write a key"
+	}
 	if text := err.Error(); text != r.noContext {
 		r.noContext = text
-		log.Warn("failed to write a client context, so the cluster cannot be administered from this host", "error", err,
-			"hint", "set XDG_CONFIG_HOME to a directory that this user can write to (in a systemd unit: Environment=XDG_CONFIG_HOME=DIR) and restart; the member also retries every minute")
+		log.Warn("failed to write a client context, so the cluster cannot be administered from this host", "error", err, "hint", hint)
 	}
 }
 
-func (r *renewal) writeContext(ctx context.Context, dir string) error {
+// writeAnyContext writes a context with a key or for the admin socket. local is true in the second
+// case.
+func (r *renewal) writeAnyContext(ctx context.Context, dir string) (local bool, err error) {
 	file, err := contexts.Load(dir)
 	if err != nil {
-		return err
+		return r.withoutKey(dir), err
 	}
+	have, _ := file.Get(HexID(r.pki.cluster)) //nolint:errcheck // the context may not exist yet
+	existing := readChain(have.CertFile)
+	if r.usesSocket(dir, have, existing) {
+		return true, r.writeLocalContext(ctx, dir, have)
+	}
+	if err := r.writeContext(ctx, dir, have, existing); err != nil {
+		return false, err
+	}
+	return false, r.writeOrigin(ctx, dir)
+}
+
+// writeContext renews the context have, whose certificate chain is existing, or writes a new one.
+func (r *renewal) writeContext(ctx context.Context, dir string, have contexts.Context, existing []*x509.Certificate) error {
 	name := fmt.Sprintf("%016x", r.pki.cluster)
 	endpoints, err := clientEndpoints(ctx, r.core, r.config, r.member)
 	if err != nil {
 		return err
 	}
 	want := contexts.Context{Name: name, Endpoints: endpoints}
-	have, err := file.Get(name)
-	existing := readChain(have.CertFile)
-	if err == nil && r.contextValid(ctx, have, existing) {
+	if roots, err := readFile(have.CAFile); err == nil && r.adminValid(ctx, existing, roots) {
 		for _, e := range have.Endpoints {
 			if !slices.Contains(want.Endpoints, e) {
 				want.Endpoints = append(want.Endpoints, e)
@@ -97,7 +121,7 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 		return err
 	}
 	err = contexts.Save(dir, want, contexts.Credentials{
-		CA: certs.EncodeCertificates(r.authority.ClusterIssuers.Roots()...), Cert: certs.EncodeCertificates(r.admin.Chain...), Key: key,
+		CA: r.roots(), Cert: certs.EncodeCertificates(r.admin.Chain...), Key: key,
 	})
 	if err != nil {
 		return err // the next attempt uses the same certificate
@@ -105,7 +129,7 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 	until := r.admin.Chain[0].NotAfter
 	r.admin = authn.Pair{}
 	r.noContext = ""
-	r.logContext(dir, name, "until", until)
+	r.logContext(dir, name, "with an admin certificate", "until", until)
 	return nil
 }
 
@@ -144,17 +168,17 @@ func (r *renewal) writeOrigin(ctx context.Context, dir string) error {
 }
 
 // logContext logs where the context is and how to use it in a shell.
-func (r *renewal) logContext(dir, name string, more ...any) {
+func (r *renewal) logContext(dir, name, kind string, more ...any) {
 	attrs := append([]any{"context", name, "file", filepath.Join(dir, "holdfast", "client.yaml")}, more...)
 	command := "holdfast ctl"
 	if dir != contexts.ServiceDir && (dir != r.env.UserConfigDir || os.Getuid() != 0) { // root may administer a server that runs as another user
 		command = "XDG_CONFIG_HOME=" + dir + " " + command
 	}
 	if file, err := contexts.Load(dir); err == nil && file.Current != name {
-		r.env.Log.Info("wrote a client context with an admin certificate; the current context still points to another cluster", append(attrs, "hint", "holdfast context use "+name)...)
+		r.env.Log.Info("wrote a client context "+kind+"; the current context still points to another cluster", append(attrs, "hint", "holdfast context use "+name)...)
 		return
 	}
-	r.env.Log.Info("wrote a client context with an admin certificate: `holdfast ctl` and `holdfast status` are ready to use", append(attrs, "use", command)...)
+	r.env.Log.Info("wrote a client context "+kind+": `holdfast ctl` and `holdfast status` are ready to use", append(attrs, "use", command)...)
 }
 
 // readChain returns the certificate in file and its issuer, or nil unless the file contains both.
@@ -163,6 +187,11 @@ func readChain(file string) []*x509.Certificate {
 	if err != nil {
 		return nil
 	}
+	return parseChain(data)
+}
+
+// parseChain is like readChain for PEM data.
+func parseChain(data []byte) []*x509.Certificate {
 	certificates, err := certs.ParseCertificates(data)
 	if err != nil || len(certificates) < 2 {
 		return nil
@@ -170,9 +199,9 @@ func readChain(file string) []*x509.Certificate {
 	return certificates
 }
 
-// contextValid reports whether the certificate chain of a context is still valid and not yet due
-// for renewal.
-func (r *renewal) contextValid(ctx context.Context, c contexts.Context, certificates []*x509.Certificate) bool {
+// adminValid reports whether the host's admin certificate and the roots that are stored with it are
+// still valid and not yet due for renewal.
+func (r *renewal) adminValid(ctx context.Context, certificates []*x509.Certificate, roots []byte) bool {
 	if certificates == nil || r.authority.Removals.OfRemovedHost(ctx, certs.Name(certificates[0], certificates[1])) { // a removed member shared this host
 		return false
 	}
@@ -180,7 +209,7 @@ func (r *renewal) contextValid(ctx context.Context, c contexts.Context, certific
 	if admin == nil || !admin.Equal(certificates[1]) || !r.env.Now().Before(renewAt(certificates[0])) {
 		return false
 	}
-	if roots, err := readFile(c.CAFile); err != nil || !bytes.Equal(roots, certs.EncodeCertificates(r.authority.ClusterIssuers.Roots()...)) {
+	if !bytes.Equal(roots, r.roots()) {
 		return false
 	}
 	revoked, err := r.core.Revoked(certs.Name(certificates[0], admin))

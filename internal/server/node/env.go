@@ -22,6 +22,8 @@ type Env struct {
 	// UserConfigDir is the directory for the key of `holdfast server` and for client contexts.
 	// UserConfigDir is empty if the user has no such directory.
 	UserConfigDir string
+	// ServiceSocket is the default admin socket if this process is the packaged service.
+	ServiceSocket string
 	// Mounts checks the file systems of the data directory and of a new key. If Mounts is nil, any
 	// key location is accepted.
 	Mounts func(data, keys string) (apart, lost bool, err error)
@@ -35,7 +37,7 @@ type Env struct {
 // System returns the Env backed by the operating system.
 func System(log *slog.Logger) Env {
 	dir := datadir.System(log)
-	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM}
+	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts, TPM: dir.TPM, ServiceSocket: serviceSocket()}
 }
 
 // DataDir returns the environment for package datadir.

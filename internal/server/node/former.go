@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -37,6 +38,11 @@ type RemoteCluster struct {
 	// Siblings are the client URLs of that cluster's members.
 	Left     uint64   `json:"left,omitempty"`
 	Siblings []string `json:"siblings,omitempty"`
+
+	// Key is the PEM key to use instead of KeyFile. It must not be encoded, because a RemoteCluster
+	// can become part of the replicated state.
+	Key  string                     `json:"-"`
+	host *admintypes.HostCredential // if not nil, replaces all files
 }
 
 // ErrSucceeded means that another cluster has taken over from the followed cluster.
@@ -154,7 +160,10 @@ func (*RemoteCluster) Refuses(err error) bool {
 }
 
 func (f *RemoteCluster) tls() authn.Outbound {
-	return authn.Outbound{CertFile: f.CertFile, KeyFile: f.KeyFile, CAFile: f.CAFile}
+	if h := f.host; h != nil {
+		return authn.Outbound{Cert: h.Cert, Key: h.Key, CAs: []byte(h.CA)}
+	}
+	return authn.Outbound{CertFile: f.CertFile, KeyFile: f.KeyFile, Key: f.Key, CAFile: f.CAFile}
 }
 
 func (*RemoteCluster) env(env Env) authn.Env {

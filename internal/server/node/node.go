@@ -417,6 +417,7 @@ func (n *Node) openReplica(context.Context) error {
 			config: c, env: n.env, data: n.data, member: n.disk.store.Member(), left: n.disk.left(), pki: n.pki,
 			core: n.core, authority: n.authority, acme: n.acme, replica: n.replica, life: n.life,
 		}
+		n.self.renewal = n.renewal
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,9 @@ type renewal struct {
 	acme      *acme.Server
 	replica   *replica.Replica
 	life      *lifetime
+	socket    string // path of the admin socket, or "" if there is none; set before the member runs
+
+	contextMu sync.Mutex // held while the client context or the host's admin certificate changes
 
 	busy         atomic.Bool // a renewal is running
 	maintaining  atomic.Bool // CA maintenance is running

@@ -25,6 +25,7 @@ type self struct {
 	record       *audit.Record
 	exports      *auditexport.Exporter
 	etcd         *etcdDir // only under `holdfast etcd`
+	renewal      *renewal // only under `holdfast server`
 }
 
 // report returns this member's report.
@@ -33,7 +34,7 @@ func (s *self) report() *memberReport {
 	r := &memberReport{
 		Version: Version, Level: state.MaxLevel, AppliedIndex: status.Applied, Damage: s.corruptFiles.count(), Repair: reportRepair(status, s.env.Now()),
 		Certificates: s.ids.certificates(), Silent: map[string]int64{}, Moved: map[string][]string{}, FreeDisk: -1, Reserve: reserveOf(s.config),
-		RecoveryCode: s.disk.data.HasRecovery(), Public: publicEndpoints(s.config), Audit: s.reportAudit(), Advice: s.etcd.advice(),
+		RecoveryCode: s.disk.data.HasRecovery(), Public: publicEndpoints(s.config), Audit: s.reportAudit(), Advice: append(s.etcd.advice(), s.renewal.advice()...),
 	}
 	r.Keys = s.disk.data.Keys().Problems()
 	for _, a := range s.disk.data.Keys().Advice() {

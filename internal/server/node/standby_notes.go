@@ -17,6 +17,7 @@ type standbyNotes struct {
 	Config   []byte        `json:"config,omitempty"`   // YAML, as of the last start
 	Diverged string        `json:"diverged,omitempty"` // why the standby has stopped following
 	Asked    bool          `json:"asked,omitempty"`    // a failover has asked a writable cluster to become read-only
+	Key      string        `json:"key,omitempty"`      // PEM key of the standby's certificate
 }
 
 // note applies change to the metadata and syncs it to disk.
@@ -45,14 +46,16 @@ func (s *Standby) openNotes(given *RemoteCluster) error {
 	}
 	from.Endpoints, from.CAFile, from.CertFile, from.KeyFile = at.Endpoints, at.CAFile, at.CertFile, at.KeyFile
 	from.Cluster = cmp.Or(s.f.Info.Cluster, from.Cluster)
-	if given == nil || exists {
-		return nil
+	if given != nil && (!exists || given.Key != "") {
+		if err := s.note(func(n *standbyNotes) { n.Key = cmp.Or(given.Key, n.Key) }); err != nil {
+			return err
+		}
 	}
-	return s.note(func(*standbyNotes) {})
+	return s.KeepKey()
 }
 
 // From returns the connection details of the followed cluster.
-func (s *Standby) From() RemoteCluster { return s.noted().From }
+func (s *Standby) From() RemoteCluster { return s.noted().withKey() }
 
 // KeepMembers stores the client URLs of the followed cluster's members.
 func (s *Standby) KeepMembers(urls []string) error {

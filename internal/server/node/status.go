@@ -39,6 +39,7 @@ type Status struct {
 	Sealing      datadir.Sealing      `json:"sealing"`
 	Certificates []StatusCertificate  `json:"certificates"`
 	Connections  int                  `json:"connections"`
+	AdminSocket  string               `json:"adminSocket,omitempty"` // path on this member's host
 	Weakenings   []string             `json:"weakenings"`
 	Damage       int64                `json:"damagedFiles"` // corrupt files found by the scrub and not yet replaced
 	Encryption   *StatusEncryption    `json:"encryption,omitempty"`
@@ -169,6 +170,9 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 	s.Upgrade = adminapi.DescribeUpgrade(cs.Upgrade)
 	s.Certificates = o.ids.certificates()
 	s.Connections, _ = o.registry.Count()
+	if o.renewal != nil {
+		s.AdminSocket = o.renewal.socket
+	}
 	o.assess(s, cs)
 	s.Needs = append(s.Needs, o.expiringAuthorities(ctx)...)
 	s.Needs = append(s.Needs, o.expiringIssued(ctx)...)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -149,22 +148,11 @@ func (c succession) run(life *lifetime, leads func() bool) {
 	}
 }
 
-// withCredentials returns f with the certificate of this member's own client context. The member
-// renews that certificate. Related clusters accept the certificate because they have the same
-// issuers.
+// withCredentials returns f with the admin certificate of this member's host. The member renews
+// that certificate. Related clusters accept the certificate because they have the same issuers.
 func (c succession) withCredentials(f RemoteCluster) *RemoteCluster {
-	for _, dir := range []string{c.disk.env.UserConfigDir, c.disk.data.Root() + ".config"} {
-		if dir == "" {
-			continue
-		}
-		file, err := contexts.Load(dir)
-		if err != nil {
-			continue
-		}
-		if own, err := file.Get(HexID(c.disk.store.Cluster())); err == nil {
-			f.CAFile, f.CertFile, f.KeyFile = own.CAFile, own.CertFile, own.KeyFile
-			break
-		}
+	if own, err := c.disk.hostCredential(); err == nil {
+		f.host = own
 	}
 	return &f
 }

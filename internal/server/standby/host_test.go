@@ -101,6 +101,9 @@ func (h *host) admin() *node.RemoteCluster {
 	file, err := contexts.Load(h.env.UserConfigDir)
 	must(h.t, err)
 	c := file.Contexts[len(file.Contexts)-1]
+	if c.Local() {
+		return &node.RemoteCluster{Endpoints: c.Sockets()}
+	}
 	return &node.RemoteCluster{Endpoints: []string{h.endpoint()}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
 }
 

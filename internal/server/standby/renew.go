@@ -48,6 +48,7 @@ func (f *Follower) keepAccess(ctx context.Context) {
 			outline, lastRefresh = now, time.Now()
 			from := f.dir.From()
 			members, err := a.refresh(ctx, &from)
+			err = errors.Join(err, f.dir.KeepKey())
 			if len(members) > 0 && !slices.Equal(members, from.Members) {
 				err = errors.Join(err, f.dir.KeepMembers(members))
 			}
@@ -89,7 +90,7 @@ func (a *access) refresh(ctx context.Context, from *node.RemoteCluster) (members
 	} else if fault.From(err).Kind != fault.Denied {
 		return nil, nil // the follower already reports an unreachable cluster
 	}
-	store := certagent.Store{Cert: from.CertFile, Key: from.KeyFile, CA: from.CAFile, Origin: filepath.Join(filepath.Dir(from.CertFile), certagent.OriginFile)}
+	store := certagent.Store{Cert: from.CertFile, Key: from.KeyFile, KeyText: from.Key, CA: from.CAFile, Origin: filepath.Join(filepath.Dir(from.CertFile), certagent.OriginFile)}
 	if err := store.CheckWritable(); err != nil {
 		return members, fmt.Errorf("the standby's user must be able to write its certificate and CA files: %w", err)
 	}

@@ -1,0 +1,40 @@
+package doctor
+
+import (
+	"path/filepath"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/contexts"
+)
+
+// hostKeys reports the unencrypted keys that members, standbys and KMS plugins keep on this host.
+// userDirs are Holdfast's configuration directories of the users who may run a member.
+func (holdfast) hostKeys(x *audit, userDirs []string) {
+	for _, dir := range userDirs {
+		all := filepath.Join(dir, "contexts")
+		for _, cluster := range x.entriesIn(all) {
+			if !cluster.IsDir() {
+				continue
+			}
+			for _, set := range x.entriesIn(filepath.Join(all, cluster.Name())) {
+				x.plainKey("holdfast-admin-key", filepath.Join(all, cluster.Name(), set.Name(), "key.pem"), "the admin key of a client context is stored unencrypted")
+			}
+		}
+	}
+	home := x.onHost(filepath.Dir(contexts.ServiceDir))
+	entries, _ := x.list(home) //nolint:errcheck // the check of the contexts reports an unreadable directory
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), "standby-") {
+			x.plainKey("holdfast-admin-key", filepath.Join(home, e.Name(), "key.pem"), "the admin key of a standby is stored unencrypted",
+				change("delete the file once the standby has run this release, which keeps an encrypted copy; if the standby is gone, also revoke the certificate"))
+		}
+	}
+	x.plainKey("holdfast-host-key", x.onHost("/etc/holdfast/kms/identity.pem"), "the key of the KMS plugin is stored unencrypted")
+}
+
+// plainKey adds a finding if the key file exists.
+func (x *audit) plainKey(rule, file, what string, more ...func(*Finding)) {
+	if _, err := x.stat(file); err == nil {
+		x.add(rule, location{file: file}, what, more...)
+	}
+}

@@ -1,0 +1,284 @@
+package node
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// A member whose client context uses the admin socket keeps its host's admin certificate in the
+// encrypted data directory. The member needs that certificate to reach the other cluster after a
+// failover, and local admins borrow it to reach the other members. It also counts as an admin
+// certificate wherever the CA protects the last one.
+
+// hostCredentialName is the encrypted file that holds an admintypes.HostCredential.
+const hostCredentialName = "host-admin"
+
+const (
+	actionBorrow    = "host certificate use"
+	actionRemoveKey = "admin key remove"
+)
+
+var (
+	errNoHostCredential = fault.New(fault.Unavailable, "the member has no admin certificate for its host yet")
+	errKeyRequired      = fault.New(fault.Conflict, "the member is configured to write an admin key")
+	errNoAdminSocket    = errors.New("the member writes no admin key, and its admin socket is not open")
+)
+
+// withoutKey reports whether this member must not create an unencrypted admin key under dir.
+func (r *renewal) withoutKey(dir string) bool {
+	if mode := r.config.Auth.AdminKey; mode == config.AdminKeyFile || mode == config.AdminKeyNone {
+		return mode == config.AdminKeyNone
+	}
+	_, encrypted, err := r.data.Load(hostCredentialName)
+	return encrypted || err != nil || contexts.KeysForbidden(dir)
+}
+
+// usesSocket reports whether the context have must use the admin socket from now on. A key that
+// still works is kept and renewed until an admin removes it, because programs may depend on it.
+func (r *renewal) usesSocket(dir string, have contexts.Context, chain []*x509.Certificate) bool {
+	if have.Local() && r.config.Auth.AdminKey != config.AdminKeyFile { // another member on this host may have written it
+		return true
+	}
+	return r.withoutKey(dir) && (chain == nil || r.env.Now().After(chain[0].NotAfter) || r.isRevoked(chain))
+}
+
+// writeLocalContext replaces the context have with a context that uses the admin socket.
+func (r *renewal) writeLocalContext(ctx context.Context, dir string, have contexts.Context) error {
+	if r.socket == "" {
+		return errNoAdminSocket
+	}
+	endpoints, err := clientEndpoints(ctx, r.core, r.config, r.member)
+	if err != nil {
+		return err
+	}
+	want := contexts.Context{Name: HexID(r.pki.cluster), Endpoints: []string{contexts.SocketScheme + r.socket}}
+	for _, e := range have.Sockets() { // those of other members on this host
+		if _, err := os.Lstat(strings.TrimPrefix(e, contexts.SocketScheme)); err == nil && !slices.Contains(want.Endpoints, e) {
+			want.Endpoints = append(want.Endpoints, e)
+		}
+	}
+	want.Endpoints = append(want.Endpoints, endpoints...)
+	if err := contexts.SaveLocal(dir, want, r.roots()); err != nil || have.Local() {
+		return err
+	}
+	r.noContext = ""
+	r.logContext(dir, want.Name, "for the admin socket", "socket", r.socket)
+	return nil
+}
+
+// roots returns the cluster's root certificates as PEM.
+func (r *renewal) roots() []byte {
+	return certs.EncodeCertificates(r.authority.ClusterIssuers.Roots()...)
+}
+
+// keepHostCredential creates or renews the admin certificate in the encrypted data directory.
+func (r *renewal) keepHostCredential(ctx context.Context) error {
+	var have admintypes.HostCredential
+	if _, err := r.data.LoadJSON(hostCredentialName, &have); err != nil {
+		return err
+	}
+	chain := parseChain([]byte(have.Cert))
+	if r.adminValid(ctx, chain, []byte(have.CA)) {
+		return nil
+	}
+	pair, err := r.issueAdmin(ctx, chain)
+	if err != nil {
+		return err
+	}
+	key, err := certs.EncodeKey(pair.Key)
+	if err != nil {
+		return err
+	}
+	return r.data.StoreJSON(hostCredentialName, admintypes.HostCredential{CA: string(r.roots()), Cert: string(certs.EncodeCertificates(pair.Chain...)), Key: string(key)})
+}
+
+// hostCredential returns the admin certificate of this host: that of the client context if the
+// context has a key, and otherwise the encrypted one.
+func (d *disk) hostCredential() (*admintypes.HostCredential, error) {
+	for _, dir := range contextDirs(d.env, d.data.Root()) {
+		file, err := contexts.Load(dir)
+		if err != nil {
+			continue
+		}
+		if c, err := file.Get(HexID(d.store.Cluster())); err == nil && c.KeyFile != "" {
+			ca, caErr := readFile(c.CAFile)
+			cert, certErr := readFile(c.CertFile)
+			key, keyErr := readFile(c.KeyFile)
+			return &admintypes.HostCredential{CA: string(ca), Cert: string(cert), Key: string(key)}, errors.Join(caErr, certErr, keyErr)
+		}
+	}
+	own := new(admintypes.HostCredential)
+	ok, err := d.data.LoadJSON(hostCredentialName, own)
+	if err == nil && !ok {
+		err = errNoHostCredential.WithHint("the member issues that certificate when it is ready; run `holdfast status` for details")
+	}
+	return own, err
+}
+
+// localHost implements adminapi.Host.
+type localHost struct {
+	*renewal
+	disk *disk
+
+	mu       sync.Mutex
+	lastLoan string // the user and certificate of the latest audit event for Credential
+	lentAt   time.Time
+}
+
+// Credential lends the host's admin certificate to a local admin. It does not need a quorum.
+func (h *localHost) Credential(ctx context.Context, who policy.Principal) (*admintypes.HostCredential, error) {
+	own, err := h.disk.hostCredential()
+	if err != nil {
+		return nil, err
+	}
+	chain := parseChain([]byte(own.Cert))
+	if chain == nil {
+		return nil, errNoHostCredential.WithHint("the certificate cannot be read; the member replaces it within a minute")
+	}
+	if own.Endpoints, err = clientEndpoints(ctx, h.core, h.config, h.member); err != nil {
+		return nil, err
+	}
+	return own, h.auditLoan(who, certs.Name(chain[0], chain[1]))
+}
+
+// auditLoan links a certificate to the local admin who uses it, because the audit logs of the other
+// members show only the certificate. A command asks again for each request, so repetitions within a
+// minute are not recorded.
+func (h *localHost) auditLoan(who policy.Principal, c policy.Certificate) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	subject, now := "admin certificate "+c.Issuer+"/"+c.Serial, h.env.Now()
+	if h.lastLoan == who.String()+subject && now.Sub(h.lentAt).Abs() < time.Minute {
+		return nil
+	}
+	if err := h.core.RecordControl(who, actionBorrow, subject); err != nil {
+		return err
+	}
+	h.lastLoan, h.lentAt = who.String()+subject, now
+	return nil
+}
+
+// RemoveKeys revokes and deletes the unencrypted admin keys of this member's user, and switches the
+// client context to the admin socket. A key is deleted only after its revocation, so a request that
+// fails can be repeated. The removal continues if the caller disconnects.
+func (h *localHost) RemoveKeys(_ context.Context, who policy.Principal) (*admintypes.KeyRemoval, error) {
+	if h.config.Auth.AdminKey == config.AdminKeyFile {
+		return nil, errKeyRequired.WithHint("nothing was changed. Remove --admin-key or auth.admin-key from the member's configuration, restart the member, and repeat the command")
+	}
+	select {
+	case <-h.life.ready:
+	default:
+		return nil, fault.New(fault.Unavailable, "the member is not ready").WithHint("nothing was changed. A revocation requires a quorum; run `holdfast status` for details")
+	}
+	ctx, cancel := context.WithTimeout(h.life.ctx, 30*time.Second)
+	defer cancel()
+	h.contextMu.Lock()
+	defer h.contextMu.Unlock()
+	dir, err := contextDir(h.env, h.data.Root())
+	if err != nil {
+		return nil, err
+	}
+	if err := h.core.RecordControl(who, actionRemoveKey, dir); err != nil {
+		return nil, err
+	}
+	if err := h.keepHostCredential(ctx); err != nil { // first, so that the cluster never lacks an admin certificate
+		return nil, err
+	}
+	if err := contexts.ForbidKeys(dir); err != nil {
+		return nil, err
+	}
+	result := &admintypes.KeyRemoval{Cluster: HexID(h.pki.cluster), Socket: h.socket, Revoked: []string{}, Deleted: []string{}}
+	file, err := contexts.Load(dir)
+	if err != nil {
+		return nil, err
+	}
+	doomed, err := h.revokeKeys(ctx, who, h.hostKeys(), result)
+	if err != nil {
+		return nil, err
+	}
+	have, _ := file.Get(result.Cluster) //nolint:errcheck // an admin may have removed the context
+	if have.KeyFile != "" && !slices.ContainsFunc(doomed, func(k hostKey) bool { return k.KeyFile == have.KeyFile }) {
+		result.Notes = append(result.Notes, "the context referred to "+have.KeyFile+", which the member did not write; that key was not changed")
+	}
+	if err := h.writeLocalContext(ctx, dir, have); err != nil {
+		return nil, err
+	}
+	for _, k := range doomed {
+		if err := k.Delete(); err != nil {
+			return nil, err
+		}
+		result.Deleted = append(result.Deleted, k.KeyFile)
+	}
+	return result, nil
+}
+
+// revokeKeys revokes the certificates of keys, including their renewals, and returns the keys that
+// can be deleted. It keeps the key of another cluster's context, which that cluster may still need.
+func (h *localHost) revokeKeys(ctx context.Context, who policy.Principal, keys []hostKey, result *admintypes.KeyRemoval) (doomed []hostKey, err error) {
+	for _, k := range keys {
+		err := error(pkitypes.ErrNoSuchCertificate)
+		if chain := readChain(k.CertFile); chain != nil {
+			var revoked []pkitypes.Revoked
+			revoked, err = h.authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{
+				Authority: authority.Roles()[policy.RoleAdmin], Certificate: chain[0], Reason: "cessationOfOperation",
+			})
+			for _, r := range revoked {
+				if !r.Already {
+					result.Revoked = append(result.Revoked, r.Serial)
+				}
+			}
+		}
+		foreign := errors.Is(err, pkitypes.ErrNoSuchCertificate)
+		switch {
+		case err != nil && !foreign:
+			return nil, err
+		case k.otherContext:
+			if k.current {
+				result.Notes = append(result.Notes, fmt.Sprintf("context %[1]s belongs to another cluster and still has its key; if that cluster is gone, run `holdfast context remove %[1]s` as the member's user", k.Context))
+			}
+			continue
+		case foreign:
+			result.Notes = append(result.Notes, k.KeyFile+" was deleted but not revoked, because its certificate is missing or is not from a current CA of this cluster")
+		case k.Context != result.Cluster:
+			result.Notes = append(result.Notes, fmt.Sprintf("%s was revoked only in this cluster; if cluster %s is still running, revoke the certificate there too", k.KeyFile, k.Context))
+		}
+		doomed = append(doomed, k)
+	}
+	return doomed, nil
+}
+
+// hostKey is an unencrypted key in a configuration directory of this member's user.
+type hostKey struct {
+	contexts.Key
+	otherContext bool // it belongs to a listed context of another cluster
+	current      bool // its context refers to it
+}
+
+// hostKeys returns the keys that members have written for this member's user.
+func (r *renewal) hostKeys() (keys []hostKey) {
+	for _, dir := range contextDirs(r.env, r.data.Root()) {
+		file, unreadable := contexts.Load(dir)
+		for _, k := range contexts.Keys(dir) {
+			c, err := file.Get(k.Context)
+			listed := err == nil || unreadable != nil
+			keys = append(keys, hostKey{Key: k, otherContext: listed && k.Context != HexID(r.pki.cluster), current: c.KeyFile == k.KeyFile})
+		}
+	}
+	return keys
+}

@@ -1,0 +1,35 @@
+//go:build linux
+
+package standby
+
+import (
+	"os"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
+)
+
+// A standby renews its certificate, restarts and takes over without its key file. The new member,
+// which has no unencrypted key either, makes the previous cluster read-only when it returns.
+func TestFailoverWithoutKeyFiles(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b", func(c *config.Config) { c.Auth.AdminKey = config.AdminKeyNone })
+	must(t, os.Remove(b.from.KeyFile))
+	b.stop()
+	for _, step := range []string{"stage", "apply", "finish"} {
+		a.rotate(step, false)
+	}
+	must(t, b.follow(false))
+	b.catchUp(a)
+	a.stop()
+	b.mustTakeOver(true)
+
+	a.serve()
+	b.write()
+	a.until("it is read-only", func() bool { return !a.writable() })
+	if _, err := os.Stat(b.from.KeyFile); err == nil || len(contexts.Keys(b.env.UserConfigDir)) > 0 {
+		t.Error("the standby's host has an unencrypted key")
+	}
+}
