@@ -9,6 +9,14 @@ data-dir: /var/lib/holdfast/data
 seal:
     kek: credential:sealing-key
 
+# Root administers the member through /run/holdfast-admin/admin.sock, so no admin key is written.
+auth:
+    admin-key: none
+
+# The members of this group are also admins.
+# listen:
+#     admin-group: holdfast-admin
+
 # The name or address that other hosts use to reach this host. Defaults to the host's first address.
 # advertise:
 #     host: node1.example.com
