@@ -43,6 +43,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 	c.Name = cmp.Or(s.nodeName, c.Name)
 	c.DataDir = s.dataDir
 	c.Seal.KEK, c.SkipEntry, c.Audit.To = s.sealKEK, s.skipEntry, s.auditTo
+	c.Listen.AdminSocket = s.adminSocket
 	a := c.Consul
 	a.ACL = acl
 	if len(s.auditTo) > 0 && !s.server {

@@ -141,6 +141,10 @@ func ownFlags() []flagSpec {
 			r.settings.sealKEK = v
 			return nil
 		}},
+		{name: "admin-socket", what: "Holdfast only: the path of a Unix socket on which root and the agent's user can run `holdfast seal` while the agent is running (default: off)", set: func(r *reader, v string) error {
+			r.settings.adminSocket = v
+			return nil
+		}},
 		{name: "skip-entry", what: "Holdfast only: the log entry to skip, as INDEX:HASH; if applying an entry crashes the servers, restart each server once with this flag", set: func(r *reader, v string) error {
 			r.settings.skipEntry = v
 			return nil

@@ -86,7 +86,7 @@ type settings struct {
 	headers                                map[string]string
 	blocked, writesFrom                    []string
 	allowPlaintext, dev                    bool
-	sealKEK, skipEntry                     string
+	sealKEK, skipEntry, adminSocket        string
 	auditTo                                []string
 	metrics                                struct {
 		prefix                  string

@@ -56,6 +56,7 @@ type Agent struct {
 	blocking  atomic.Int64 // blocking queries in progress on this server
 	cutOff    atomic.Bool  // no server responded to this agent's last probe
 	data      *datadir.Dir
+	seal      *node.SealSocket // nil without -admin-socket
 	registry  *authn.Registry
 	rpc, web  *authn.Identity // nil if that listener has no TLS
 	serverCAs *authn.Identity // verifies servers for auto_encrypt.tls; nil without that key
@@ -113,7 +114,7 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 		ready: make(chan struct{}), done: make(chan struct{}), contacted: make(chan struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openMetrics, a.openACLs, a.openIssued, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.writePid} {
+	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openMetrics, a.openACLs, a.openIssued, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.openAdminSocket, a.writePid} {
 		if err := step(ctx); err != nil {
 			a.cancel(err)
 			return nil, errors.Join(node.Advise(err), a.closeParts())
@@ -127,6 +128,11 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 
 func (a *Agent) openDataDir(ctx context.Context) (err error) {
 	a.data, err = datadir.Await(ctx, a.log, func() (*datadir.Dir, error) { return datadir.Open(a.config, a.env.DataDir()) })
+	return err
+}
+
+func (a *Agent) openAdminSocket(ctx context.Context) (err error) {
+	a.seal, err = node.ServeSeal(ctx, a.config, a.env, a.data, a.binder(), a.member.Load)
 	return err
 }
 
@@ -500,7 +506,7 @@ func (a *Agent) end() error {
 
 // closeParts closes all open components in reverse order.
 func (a *Agent) closeParts() error {
-	var errs []error
+	errs := []error{a.seal.Close()}
 	a.membershipWork.Wait()
 	if n := a.member.Load(); n != nil {
 		stop, cancel := node.StopContext()

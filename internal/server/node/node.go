@@ -92,6 +92,7 @@ type Node struct {
 	discoveryServer    atomic.Pointer[discovery.Server]
 	api                *etcdapi.API
 	clients            *clientSide
+	sealSocket         *SealSocket          // only under `holdfast etcd`
 	agentMetrics       *prometheus.Registry // only in a Consul agent, which serves these metrics
 
 	done  chan struct{}
@@ -195,6 +196,7 @@ func (n *Node) open(ctx context.Context) error {
 		n.bindPeers,
 		n.openReplica,
 		n.bindClients,
+		n.bindSealSocket,
 	)
 }
 

@@ -41,6 +41,8 @@ type Standby struct {
 	broken          chan error     // the first storage engine error
 	boxes           *seal.Boxes    // the cluster secrets; guarded by machineMu
 
+	sealSocket *SealSocket // nil unless ServeSeal has opened it
+
 	notesMu sync.Mutex
 	notes   standbyNotes
 
@@ -417,7 +419,7 @@ func (s *Standby) Flush() error {
 
 // Close closes the directory. A standby that has not taken over can be opened again.
 func (s *Standby) Close() error {
-	var errs []error
+	errs := []error{s.sealSocket.Close()}
 	if s.engine != nil {
 		errs = append(errs, s.engine.Flush())
 	}

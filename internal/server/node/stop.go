@@ -74,7 +74,7 @@ const faultCloseTimeout = 3 * time.Second
 // closeParts closes all open components in reverse order. The replica, which owns the store once it
 // has run, must already have stopped.
 func (n *Node) closeParts() error {
-	var errs []error
+	errs := []error{n.sealSocket.Close()}
 	n.life.work.Wait() // cannot hang: their context is canceled, and they depend on nothing closed below
 	if n.core != nil {
 		n.core.Close()

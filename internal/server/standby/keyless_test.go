@@ -4,10 +4,13 @@ package standby
 
 import (
 	"os"
+	"path/filepath"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // A standby renews its certificate, restarts and takes over without its key file. The new member,
@@ -23,6 +26,18 @@ func TestFailoverWithoutKeyFiles(t *testing.T) {
 	}
 	must(t, b.follow(false))
 	b.catchUp(a)
+	sockets, err := filepath.Glob(filepath.Join(b.env.UserConfigDir, "holdfast", "run", "*.sock"))
+	if err != nil || len(sockets) != 1 {
+		t.Fatalf("the standby's admin sockets: %v, %v", sockets, err)
+	}
+	local := (&node.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.env)
+	var keys admintypes.SealState
+	must(t, local.Call(t.Context(), admintypes.PathSeal, admintypes.SealRequest{Op: admintypes.SealRotateData}, &keys))
+	if keys.Generation != 2 {
+		t.Errorf("got generation %d after a rotation, want 2", keys.Generation)
+	}
+	wantText(t, local.Status(t.Context(), new(node.Status)), "this host runs a standby")
+
 	a.stop()
 	b.mustTakeOver(true)
 

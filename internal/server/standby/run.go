@@ -39,6 +39,9 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 		if err != nil {
 			return nil, err
 		}
+		if err := f.dir.ServeSeal(ctx); err != nil {
+			return nil, errors.Join(err, f.close())
+		}
 		f.dir.Keys().Start()
 		stop := f.control(ctx)
 		ready()
