@@ -11,7 +11,7 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 	revocation revocation-million cfssl moving-in rotation docker hosts house torture steps lab simulate \
 	simulate-planted scorecard soak kubernetes-load scale growth signing
 
-.PHONY: build run generate docs clean help vet lint test-quick test engine-tools \
+.PHONY: build run generate docs clean help vet lint test-quick test test-fips engine-tools \
 	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench install package release \
 	package-test test-package test-consul-clients test-tls-migration $(ALIASES) $(ALIASES:%=test-%)
 
@@ -89,6 +89,9 @@ test: vet build ## Run vet, all package tests and the short end-to-end tests
 	cd test/bench && $(GOTEST) .
 	cd tools/package && $(GOTEST) .
 
+test-fips: export GODEBUG := fips140=on
+test-fips: test ## Run make test in Go's FIPS 140-3 mode
+
 test-race: ## Run the package tests with the race detector
 	$(GO) test -race ./...
 
@@ -127,7 +130,7 @@ test-conformance-k8s-storage: build ## Run Kubernetes' storage tests on Holdfast
 	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_STORAGE=1 $(GO) test -count=1 -timeout 60m -run '^TestStorage$$'
 
 # The first run builds kube-apiserver from its Go module, which takes many minutes.
-test-apiserver: build ## Migrate a running kube-apiserver to Holdfast and back
+test-apiserver: build ## Migrate a running kube-apiserver, and retire its KMS keys
 	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 120m .
 
 # Runs every scenario three times with fault injection.

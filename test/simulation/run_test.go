@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/history"
 )
 
@@ -29,6 +30,7 @@ type result struct {
 
 // simulate runs a plan in its own synctest bubble, and checks the observations.
 func simulate(t *testing.T, p plan, traceTo, verbose io.Writer) (r result) {
+	testkit.RandomWithFakeClock(t)
 	defer watchdog(p.Seed)()
 	r.seed = p.Seed
 	var w *world

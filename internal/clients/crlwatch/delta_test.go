@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func (i *issuing) delta(number int64, base byte, serials ...int64) []byte {
@@ -31,7 +32,7 @@ func (i *issuing) delta(number int64, base byte, serials ...int64) []byte {
 }
 
 func TestFollowDeltas(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	synctest.Test(t, func(t *testing.T) {
 		d := newIssuing(t, "docker")
 		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(d.cert)), Lists: []string{"docker"}, Deltas: []string{"docker"}}}

@@ -22,6 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 type issuing struct {
@@ -143,7 +144,7 @@ func wants(t *testing.T, f *Follower, cert *x509.Certificate, want error) {
 }
 
 func TestFollow(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	synctest.Test(t, func(t *testing.T) {
 		docker, other := newIssuing(t, "docker"), newIssuing(t, "docker") // of the same name
 		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(docker.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
@@ -186,7 +187,7 @@ func TestFollow(t *testing.T) {
 
 // TestLists: what a member sends is not taken unless the authority has signed it, and never back to an older one.
 func TestLists(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	synctest.Test(t, func(t *testing.T) {
 		docker, other := newIssuing(t, "docker"), newIssuing(t, "docker")
 		older := docker.list(4)
@@ -214,7 +215,7 @@ func TestLists(t *testing.T) {
 
 // TestReplaced: while an authority is replaced, certificates of both keys count, and afterwards those of the new one.
 func TestReplaced(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	synctest.Test(t, func(t *testing.T) {
 		former, next := newIssuing(t, "docker"), newIssuing(t, "docker")
 		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(former.cert, next.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": former.list(5, 7)}}

@@ -8,10 +8,11 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestTTL(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := build(t, options(t, d, "node-01"))
@@ -53,7 +54,7 @@ func TestTTL(t *testing.T) {
 
 // TestOutputsAreThrottled: a status goes to the catalog at once, an output of the same status waits.
 func TestOutputsAreThrottled(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := build(t, options(t, d, "node-01"))
@@ -97,7 +98,7 @@ func TestOutputsAreThrottled(t *testing.T) {
 
 // TestOutputsAtOnce: with an update interval of nothing every output goes to the catalog as it comes.
 func TestOutputsAtOnce(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, d, "node-01")
@@ -120,7 +121,7 @@ func TestOutputsAtOnce(t *testing.T) {
 
 // TestFirstFailureSaysWhy: the first result is in the catalog with its reason, though the check begins as critical.
 func TestFirstFailureSaysWhy(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := build(t, options(t, d, "node-01"))
@@ -169,7 +170,7 @@ func TestThresholds(t *testing.T) {
 
 // TestProbesRunOnTheirInterval counts the runs of a check from a random moment of its first interval on.
 func TestProbesRunOnTheirInterval(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, d, "node-01")
@@ -209,7 +210,7 @@ func TestProbesRunOnTheirInterval(t *testing.T) {
 }
 
 func TestCriticalServicesAreReaped(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := build(t, options(t, d, "node-01"))
@@ -291,7 +292,7 @@ func TestChanged(t *testing.T) {
 }
 
 func TestAliasOfThisNode(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := build(t, options(t, d, "node-01"))
@@ -325,7 +326,7 @@ func TestAliasOfThisNode(t *testing.T) {
 }
 
 func TestAliasOfAnotherNode(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := build(t, options(t, d, "node-01"))

@@ -9,10 +9,11 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestRegistrationsSurviveARestart(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, d, "node-01")
@@ -103,7 +104,7 @@ func TestNothingIsAcknowledgedThatIsNotKept(t *testing.T) {
 
 // TestSignsOfLifeCountUnkept: an agent that cannot write down what it hears says so, and tells the catalog all the same.
 func TestSignsOfLifeCountUnkept(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, d, "node-01")

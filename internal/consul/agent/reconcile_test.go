@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // leading makes options of an agent whose server leads while lead says so.
@@ -159,7 +160,7 @@ func (f full) Discover(ctx context.Context, who policy.Principal, ops []catalog.
 
 // TestReap: a node that gossip does not know is critical soon and goes after a while, unless it votes or was never gossip's.
 func TestReap(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		for _, node := range []string{"stray", "voter", "known", "back"} {

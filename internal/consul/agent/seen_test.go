@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // found has a check find something out, as its probe does.
@@ -71,7 +72,7 @@ func TestWhatWasSeenSurvivesARestart(t *testing.T) {
 
 // TestShorterTTLHoldsAfterARestart: a check does not live on for as long as its former TTL.
 func TestShorterTTLHoldsAfterARestart(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, d, "node-01")
@@ -164,7 +165,7 @@ func TestADeadServiceStaysDeadOverARestart(t *testing.T) {
 
 // TestAnotherKindOfCheckKeepsWhatIsKnown: a service that is registered anew with another kind of check is as healthy as before.
 func TestAnotherKindOfCheckKeepsWhatIsKnown(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := build(t, options(t, d, "node-01"))
@@ -195,7 +196,7 @@ func TestAnotherKindOfCheckKeepsWhatIsKnown(t *testing.T) {
 
 // TestOnlyServicesThatWereFoundDeadAreReaped: being critical to begin with, before a restart or before a new registration is no reason.
 func TestOnlyServicesThatWereFoundDeadAreReaped(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, d, "node-01")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestRegistrationsAreInTheCatalogAtOnce registers what the measured Consul was given and wants what it showed.
@@ -93,7 +94,7 @@ func TestACheckBelongsToOneService(t *testing.T) {
 
 // TestAntiEntropy lets others write into what is this agent's.
 func TestAntiEntropy(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := build(t, options(t, d, "node-01"))
@@ -143,7 +144,7 @@ func TestAntiEntropy(t *testing.T) {
 
 // TestNodeWithNewID: the catalog takes a node's new id from the agent that had the former one, and from nobody else.
 func TestNodeWithNewID(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, d, "node-01")
@@ -178,7 +179,7 @@ func TestNodeWithNewID(t *testing.T) {
 }
 
 func TestRegistrationsWithoutACatalog(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		d.set(func() { d.down = true })
@@ -228,7 +229,7 @@ func TestOneRefusedRegistration(t *testing.T) {
 }
 
 func TestEnableTagOverride(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := build(t, options(t, d, "node-01"))
@@ -259,7 +260,7 @@ func TestEnableTagOverride(t *testing.T) {
 // TestTagsOfOthersSurviveARestart: whatever brings an agent to write first, a registration or a server that it finds, it does not undo what
 // others made of the tags while it was away. What is registered with other tags has those.
 func TestTagsOfOthersSurviveARestart(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	d := openDirectory(t)
 	synctest.Test(t, func(t *testing.T) {
 		o := options(t, d, "node-01")

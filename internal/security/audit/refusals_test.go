@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func refusal(standing Standing, key, user string) Event {
@@ -31,7 +33,7 @@ func counted(t *testing.T, events []Event) (n uint64) {
 }
 
 func TestRefusalsAreSummarized(t *testing.T) {
-	t.Parallel()
+	testkit.ParallelWithFakeClock(t)
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		r := f.open(t, func(o *Options) { o.Now = time.Now })

@@ -9,11 +9,14 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestSlowDisk: within five election timeouts a leader with a slow disk hands over, unless that would not help. The time is simulated; a tick is
 // 10 ms.
 func TestSlowDisk(t *testing.T) {
+	testkit.RandomWithFakeClock(t)
 	const ms = time.Millisecond
 	for name, x := range map[string]struct {
 		syncs [3]time.Duration // of the leader, and of the others
