@@ -49,7 +49,7 @@ type Log struct {
 	secrets Secrets
 	rand    io.Reader
 	// through is head.Through, or a later revision if no records were written since. The value is
-	// kept only in memory, because storing the value would create a new revision and an idle
+	// stored only after a compaction, because storing the value creates a new revision and an idle
 	// cluster would never stop writing.
 	through atomic.Int64
 }
@@ -67,7 +67,26 @@ func (l *Log) Append(ctx context.Context) error {
 	if errors.Is(err, errBehind) || errors.Is(err, state.ErrFeatureLevel) {
 		return nil
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return l.storeProgress(ctx)
+}
+
+// storeProgress writes l.through to the head if a compaction has passed the stored value. Otherwise
+// the other members, which cannot read the compacted history, would have to scan all records.
+func (l *Log) storeProgress(ctx context.Context) error {
+	through := l.through.Load() // load this first, so that the head is at least as new
+	h, _, err := l.rows.head(ctx, true)
+	if err != nil || h.Gap != nil || through <= h.Through {
+		return err
+	}
+	_, _, err = l.rows.core.AuthorityHistory(ctx, l.rows.system, recordSpan(), h.Through+1, h.Through+1, 1)
+	if !errors.Is(err, mvcc.ErrCompacted) {
+		return err
+	}
+	h.Through = through
+	return l.rows.commit(ctx, h)
 }
 
 // catchUp returns a head that includes all records written before the call.

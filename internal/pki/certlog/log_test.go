@@ -272,3 +272,34 @@ func FuzzReaders(f *testing.F) {
 		})
 	})
 }
+
+// TestProgressSurvivesCompaction checks that a compaction does not make another member scan all
+// records, and that the leader then stops writing.
+func TestProgressSurvivesCompaction(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, 1)
+	f.issue(3)
+	f.checkpoint()
+	for range 3 {
+		f.write(put([]byte("other"), nil))
+	}
+	check(t, f.Append(t.Context()))
+	revision := func() int64 {
+		_, revision, err := f.rows.head(t.Context(), false)
+		check(t, err)
+		return revision
+	}
+	for _, writes := range []int64{1, 0} {
+		before := revision()
+		_, err := f.rows.core.Janitor.Compact(t.Context(), f.rows.system, &state.Compact{Space: mvcc.SpaceCA, Revision: before}, true)
+		check(t, err)
+		check(t, f.Append(t.Context()))
+		stored := revision()
+		f.Log = New(f.rows.core, f.rows.system, f.secrets, nil) // another member
+		if f.checkpoint(); stored != before+writes || revision() != stored {
+			t.Errorf("the revision went from %d to %d on the leader, and to %d on another member", before, stored, revision())
+		}
+	}
+	f.issue(2)
+	f.checkpoint()
+}

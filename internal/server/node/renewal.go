@@ -178,7 +178,8 @@ func (r *renewal) maintain() {
 		defer r.maintaining.Store(false)
 		ctx, cancel := context.WithTimeout(r.life.ctx, 30*time.Second)
 		defer cancel()
-		if err := errors.Join(r.authority.Maintain(ctx), r.authority.CertificateLog.AppendLog(ctx), r.acme.Clean(ctx)); err != nil && r.life.ctx.Err() == nil {
+		err := errors.Join(r.authority.Maintain(ctx), r.authority.CertificateLog.AppendLog(ctx), r.acme.Clean(ctx), r.authority.SharedSecrets.DeleteRemovedConfigurations(ctx))
+		if err != nil && r.life.ctx.Err() == nil {
 			r.env.Log.Warn("CA maintenance failed; retrying in a second", "error", err)
 		}
 	})

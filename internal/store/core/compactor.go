@@ -13,18 +13,24 @@ const (
 	samplesPerPeriod  = 10
 	maxCompactionStep = time.Hour
 	discoveryPeriod   = 15 * time.Minute // history retained in Consul's spaces; exceeds the longest blocking query
+	controlPeriod     = 5 * time.Minute  // history retained in SpaceCA and SpaceSystem
+
+	// controlLevel is the first feature level at which SpaceCA and SpaceSystem are compacted.
+	controlLevel = state.AccessLevel
 )
 
-// newCompactors returns one compactor for SpaceEtcd, configured by how, and one for each of
-// Consul's spaces. Consul's spaces are always compacted periodically, because Consul clients never
-// read old revisions.
+// newCompactors returns one compactor for SpaceEtcd, configured by how, and one for each of the
+// other spaces. Consul's spaces are always compacted periodically, because Consul clients never
+// read old revisions. The compaction of SpaceCA is what removes superseded keys from the state.
 func newCompactors(b *base, how AutoCompaction) []compactor {
-	byAge := AutoCompaction{Period: discoveryPeriod}
+	byAge, control := AutoCompaction{Period: discoveryPeriod}, AutoCompaction{Period: controlPeriod}
 	// A space that has never been written to is at revision 1.
 	return []compactor{
 		{base: b, space: mvcc.SpaceEtcd, config: how},
 		{base: b, space: mvcc.SpaceConsulKV, config: byAge, last: 1},
 		{base: b, space: mvcc.SpaceCatalog, config: byAge, last: 1},
+		{base: b, space: mvcc.SpaceCA, config: control, level: controlLevel, last: 1},
+		{base: b, space: mvcc.SpaceSystem, config: control, level: controlLevel, last: 1},
 	}
 }
 
@@ -34,10 +40,11 @@ type compactor struct {
 	*base
 	space     mvcc.SpaceID
 	config    AutoCompaction
+	level     uint32 // the space is not compacted below this feature level
 	samples   []sampled
 	nextAt    time.Time // time of the next sample or the next revision count check
 	compactAt time.Time // time of the next periodic compaction
-	last      int64     // revision of the last compaction
+	last      int64     // revision of the last applied compaction, so that a failed one is repeated
 }
 
 type sampled struct {
@@ -53,6 +60,7 @@ func (k *compactor) sample(now time.Time, leads bool) {
 	g := k.acquire()
 	current := g.machine.Space(k.space).Revision()
 	k.last = max(k.last, g.machine.Space(k.space).CompactRevision())
+	leads = leads && g.machine.FeatureLevel() >= k.level
 	g.release()
 	if how.Revisions > 0 {
 		if !k.nextAt.IsZero() && leads && current-how.Revisions > k.last {
@@ -85,7 +93,6 @@ func (k *compactor) sample(now time.Time, leads bool) {
 }
 
 func (k *compactor) compact(revision int64) {
-	k.last = revision
 	k.log.Info("scheduled compaction", "space", k.space, "revision", revision)
 	k.proposeInternal(&state.Compact{Space: k.space, Revision: revision}, func(r state.Result) {
 		if r.Err != nil && !errors.Is(r.Err, mvcc.ErrCompacted) {
