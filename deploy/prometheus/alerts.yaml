@@ -103,6 +103,14 @@ groups:
           summary: "The host of a removed member still has admin access or can impersonate the public port"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/alerts.md#a-removed-host-has-access
+      - alert: HoldfastKMSKeyDisabled
+        expr: max by (job) (holdfast_needs{reason="kms-key-disabled"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A client tried to decrypt with a disabled KMS key"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/security/kubernetes-encryption.md#disable-a-previous-key
       - alert: HoldfastCommandRefused
         expr: max by (job) (holdfast_needs{reason="command-refused"}) > 0
         labels:

@@ -179,6 +179,13 @@ func (c *Client) Status(ctx context.Context, into any) error {
 	return json.Unmarshal(answer, into)
 }
 
+// CallLong is like Call, but for a request that takes a member minutes in a large cluster.
+func (c *Client) CallLong(ctx context.Context, path string, body, into any) error {
+	q := newClientRequest(path, body, into)
+	q.long = true
+	return advise(path, c.call(ctx, q))
+}
+
 // clientRequest is one request to a member.
 type clientRequest struct {
 	path   string

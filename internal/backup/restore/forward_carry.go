@@ -137,6 +137,9 @@ func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocation
 	for _, row := range c.kmsCurrent {
 		c.merge((*carry).chooseKMSKey, row)
 	}
+	if err := c.reportNeededKMSKeys(); err != nil {
+		return nil, err
+	}
 	if l.found = nil; c.failed != nil {
 		return nil, c.failed
 	}

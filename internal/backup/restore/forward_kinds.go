@@ -3,6 +3,7 @@ package restore
 import (
 	"strings"
 
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -25,6 +26,8 @@ var rowKinds = []rowKind{
 	// may be compromised.
 	{prefix: "secret/kms/", merge: (*carry).kmsKey},
 	{prefix: "kms/current", merge: (*carry).currentKMSKey},
+	{prefix: kmskeys.PreviousPrefix, merge: (*carry).previousKMSKey},
+	{prefix: kmskeys.DisabledPrefix, merge: (*carry).disabledKMSKey, tracked: true},
 	{prefix: "rotation/secret", merge: (*carry).clusterSecret},
 	{prefix: "secret/gossip", merge: (*carry).gossipKey, tracked: true},
 	{prefix: recoveryRow, merge: (*carry).recoveryCode, tracked: true},

@@ -58,7 +58,7 @@ abstract socket namespace, where connections from other users are also rejected.
 	cmd.Flags().StringVar(&f.listen, "listen", "", "socket to listen on: unix:///PATH or unix:///@NAME")
 	cmd.Flags().StringVar(&f.identity, "identity", "", "identity `directory` created by \"holdfast kms enroll\" (instead of --context, --client-cert and related flags)")
 	f.AddFlags(cmd)
-	cmd.AddCommand(newKMSEnroll(), newKMSRotate(), newKMSStatus())
+	cmd.AddCommand(newKMSEnroll(), newKMSRotate(), newKMSStatus(), newKMSKeys(), newKMSDisable(), newKMSEnable())
 	return cmd
 }
 
@@ -183,7 +183,10 @@ func newKMSRotate() *cobra.Command {
 		Use: "rotate", Short: "Rotate the KMS key", Args: cobra.NoArgs,
 		Long: `Rotate the KMS key. The command creates a new key and activates it on all
 members at once. API servers detect the new key within a minute and use it for
-new writes. Existing values remain readable.`,
+new writes. Existing values remain readable.
+
+To retire the previous key, rewrite the objects that use it and then run
+"holdfast kms disable".`,
 		Example: "  holdfast kms rotate",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s pkitypes.KeyStatus

@@ -132,3 +132,26 @@ func TestPluginErrors(t *testing.T) {
 		t.Errorf("%+v %v", s, err)
 	}
 }
+
+// dependent is a backend whose member depends on other clusters.
+type dependent struct{ backend }
+
+func (dependent) Encrypt(context.Context, []byte) (pkitypes.Sealed, error) {
+	return pkitypes.Sealed{KeyID: "id", DependsOn: []string{"0a", "0b"}}, nil
+}
+
+func TestDependsOnAnnotation(t *testing.T) {
+	t.Parallel()
+	p := &plugin{backend: backend{}, log: slog.New(slog.DiscardHandler)}
+	if sealed, err := p.Encrypt(t.Context(), &kms.EncryptRequest{}); err != nil || len(sealed.Annotations) > 0 {
+		t.Errorf("without dependencies: %v, %v", sealed, err)
+	}
+	p.backend = dependent{}
+	sealed, err := p.Encrypt(t.Context(), &kms.EncryptRequest{})
+	if err != nil || len(sealed.Annotations) != 1 || string(sealed.Annotations["depends-on.kms.holdfast.dev"]) != "0a,0b" {
+		t.Fatalf("%v, %v", sealed, err)
+	}
+	if _, err := p.Decrypt(t.Context(), &kms.DecryptRequest{Annotations: sealed.Annotations}); err != nil {
+		t.Error(err)
+	}
+}

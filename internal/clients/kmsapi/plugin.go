@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -40,6 +41,10 @@ const maxMessage = 64 << 10
 // protocolVersion is the version string that KMS v2 requires.
 const protocolVersion = "v2"
 
+// dependsOnAnnotation lists the clusters that the encrypting member needs in order to start. A
+// member that takes its key encryption key from the plugin uses the list to detect a cycle.
+const dependsOnAnnotation = "depends-on.kms.holdfast.dev"
+
 // Status returns the current key ID, or an error if the cluster is unreachable.
 func (p *plugin) Status(ctx context.Context, _ *kms.StatusRequest) (*kms.StatusResponse, error) {
 	s, err := p.backend.Status(ctx)
@@ -55,13 +60,19 @@ func (p *plugin) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.Encry
 	if err != nil {
 		return nil, p.toStatus("encrypt", r.GetUid(), err)
 	}
-	return &kms.EncryptResponse{Ciphertext: sealed.Ciphertext, KeyId: sealed.KeyID}, nil
+	answer := &kms.EncryptResponse{Ciphertext: sealed.Ciphertext, KeyId: sealed.KeyID}
+	if len(sealed.DependsOn) > 0 {
+		answer.Annotations = map[string][]byte{dependsOnAnnotation: []byte(strings.Join(sealed.DependsOn, ","))}
+	}
+	return answer, nil
 }
 
-// Decrypt decrypts with the current key or any previous key.
+// Decrypt decrypts with any key that is not disabled.
 func (p *plugin) Decrypt(ctx context.Context, r *kms.DecryptRequest) (*kms.DecryptResponse, error) {
-	if len(r.GetAnnotations()) > 0 {
-		return nil, p.toStatus("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("unexpected annotations in the request: Holdfast does not set annotations"))
+	for name := range r.GetAnnotations() {
+		if name != dependsOnAnnotation {
+			return nil, p.toStatus("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("unexpected annotations in the request: Holdfast sets only %s", dependsOnAnnotation))
+		}
 	}
 	plain, err := p.backend.Decrypt(ctx, pkitypes.Sealed{KeyID: r.GetKeyId(), Ciphertext: r.GetCiphertext()})
 	if err != nil {

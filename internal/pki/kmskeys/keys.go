@@ -26,7 +26,7 @@ type Secrets interface {
 	Open(purpose, place string, sealed []byte) ([]byte, error)
 }
 
-// Options configures Keys. All fields except Secrets are required.
+// Options configures Keys. All fields except Secrets and DependsOn are required.
 type Options struct {
 	Core    *core.Core
 	Secrets Secrets          // nil if there is no cluster secret, in which case all calls fail
@@ -35,6 +35,8 @@ type Options struct {
 	Now     func() time.Time
 	Rand    io.Reader
 	Log     *slog.Logger
+	// DependsOn returns the clusters whose KMS keys protect this member's data directory.
+	DependsOn func() []uint64
 	// Certify issues a certificate with the kms role.
 	Certify func(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolResponse, error)
 }
@@ -44,15 +46,18 @@ type Options struct {
 //
 // A key encryption key (KEK) never leaves the members and is replicated in encrypted form. Keys are
 // never removed and their IDs are never reused, so every ciphertext can be decrypted for as long as
-// the cluster exists. The current key changes only through the Raft log. A client with the kms role
-// may only use the keys and renew its own certificate. docs/formats/kms.md describes the rows and
-// the ciphertext.
+// the cluster exists, unless an admin has disabled its key. The current key changes only through
+// the Raft log. A client with the kms role may only use the keys and renew its own certificate.
+// docs/formats/kms.md describes the rows and the ciphertext.
 //
 // Keys is safe for concurrent use.
-type Keys struct{ o Options }
+type Keys struct {
+	o        Options
+	refusals refusals
+}
 
 // New returns the key service of one member.
-func New(o Options) *Keys { return &Keys{o: o} }
+func New(o Options) *Keys { return &Keys{o: o, refusals: refusals{byKey: map[string]Refusal{}}} }
 
 // Errors returned by Keys.
 var (
@@ -80,6 +85,9 @@ const (
 	actionEncrypt = "kms encrypt"
 	actionDecrypt = "kms decrypt"
 	actionRotate  = "kms key rotate"
+	actionList    = "kms key list"
+	actionDisable = "kms key disable"
+	actionEnable  = "kms key enable"
 	actionEnrol   = "kms certificate issue"
 )
 
@@ -181,16 +189,23 @@ func (s *Keys) replace(ctx context.Context, previous currentKey, row *mvcc.KV) (
 		return false, err
 	}
 	same := state.Compare{Span: storage.KeySpan([]byte(currentRow)), Target: state.CompareMod}
+	ops := []state.Op{
+		{Put: &state.Put{Space: mvcc.SpaceCA, Key: keyRow(next.ID), Value: sealed}},
+		{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(currentRow), Value: value}},
+	}
 	if row != nil {
 		same.Number = row.ModRevision
+		switch supported, err := s.supportsDisabling(ctx); {
+		case err != nil:
+			return false, err
+		case supported:
+			ops = append(ops, state.Op{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(PreviousPrefix + previous.ID), Value: row.Value}})
+		}
 	}
 	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
 		Space:   mvcc.SpaceCA,
 		Compare: []state.Compare{same, {Span: storage.KeySpan(keyRow(next.ID)), Target: state.CompareCreate}},
-		Success: []state.Op{
-			{Put: &state.Put{Space: mvcc.SpaceCA, Key: keyRow(next.ID), Value: sealed}},
-			{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(currentRow), Value: value}},
-		},
+		Success: ops,
 	}, false)
 	return err == nil && res.Succeeded, err
 }
@@ -254,16 +269,25 @@ func (s *Keys) Encrypt(ctx context.Context, who policy.Principal, plain []byte) 
 		return pkitypes.Sealed{}, err
 	}
 	s.o.Core.RecordUse(who, actionEncrypt, c.ID)
-	return pkitypes.Sealed{KeyID: c.ID, Ciphertext: ciphertext}, nil
+	sealed := pkitypes.Sealed{KeyID: c.ID, Ciphertext: ciphertext}
+	if s.o.DependsOn != nil {
+		for _, cluster := range s.o.DependsOn() {
+			sealed.DependsOn = append(sealed.DependsOn, fmt.Sprintf("%016x", cluster))
+		}
+	}
+	return sealed, nil
 }
 
-// Decrypt decrypts a ciphertext that Encrypt produced with the current key or a previous key.
+// Decrypt decrypts a ciphertext that Encrypt produced with a key that is not disabled.
 func (s *Keys) Decrypt(ctx context.Context, who policy.Principal, sealed pkitypes.Sealed) ([]byte, error) {
 	if err := s.mayUse(who, actionDecrypt); err != nil {
 		return nil, err
 	}
 	kek, err := s.key(ctx, sealed.KeyID)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.checkEnabled(ctx, who, sealed.KeyID); err != nil {
 		return nil, err
 	}
 	plain, err := openCiphertext(kek, sealed.KeyID, sealed.Ciphertext)
@@ -275,7 +299,8 @@ func (s *Keys) Decrypt(ctx context.Context, who policy.Principal, sealed pkitype
 	return plain, nil
 }
 
-// Rotate creates a new current key. Previous keys remain available to Decrypt.
+// Rotate creates a new current key. Previous keys remain available to Decrypt until they are
+// disabled.
 func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (pkitypes.KeyStatus, error) {
 	if err := s.mayManage(who, actionRotate); err != nil {
 		return pkitypes.KeyStatus{}, err

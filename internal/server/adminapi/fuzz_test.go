@@ -248,10 +248,12 @@ func FuzzKeys(f *testing.F) {
 		},
 	})
 	h := NewKeyAPI(KeyOptions{Keys: keys, Core: c, Principal: func(context.Context) policy.Principal { return who }}).Handler()
-	paths := []string{admintypes.KeyPrefix + "encrypt", admintypes.KeyPrefix + "decrypt", admintypes.KeyPrefix + "rotate", admintypes.KeyPrefix + "certificate", admintypes.EncryptionPrefix + "audit", admintypes.EncryptionPrefix + "rewrite", admintypes.EncryptionPrefix + "stored", admintypes.EncryptionPrefix + "forget"}
+	paths := []string{admintypes.KeyPrefix + "encrypt", admintypes.KeyPrefix + "decrypt", admintypes.KeyPrefix + "rotate", admintypes.KeyPrefix + "certificate", admintypes.EncryptionPrefix + "audit", admintypes.EncryptionPrefix + "rewrite", admintypes.EncryptionPrefix + "stored", admintypes.EncryptionPrefix + "forget", admintypes.KeyPrefix + "disable", admintypes.KeyPrefix + "enable"}
 	for i, body := range []string{`{}`, `{"plaintext":"c2VlZA=="}`, `{"keyID":"x","ciphertext":"AA=="}`, `{"x":1}`, `[`} {
 		f.Add(uint8(i), body)
 	}
+	f.Add(uint8(len(paths)-2), `{"key":"1"}`)
+	f.Add(uint8(len(paths)-1), `{"key":"1"}`)
 	f.Fuzz(func(t *testing.T, path uint8, body string) {
 		at := paths[int(path)%len(paths)]
 		w := httptest.NewRecorder()

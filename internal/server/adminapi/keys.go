@@ -35,6 +35,9 @@ func NewKeyAPI(o KeyOptions) *KeyAPI { return &KeyAPI{o: o} }
 //	POST kms/encrypt      Plain -> pkitypes.Sealed
 //	POST kms/decrypt      pkitypes.Sealed -> Plain
 //	POST kms/rotate       {} -> pkitypes.KeyStatus            (admin)
+//	GET  kms/keys         -> pkitypes.KeyList                 (admin)
+//	POST kms/disable      pkitypes.DisableKeyRequest -> pkitypes.KeyChange   (admin)
+//	POST kms/enable       pkitypes.EnableKeyRequest -> pkitypes.KeyEnabling  (admin)
 //	POST kms/certificate  pkitypes.EnrolRequest -> pkitypes.EnrolResponse   (admin, or a holder of the role for its own name)
 //
 // It also serves the routes listed at handleEncryption.
@@ -62,6 +65,12 @@ func (a *KeyAPI) routes() *http.ServeMux {
 	handle(a, mux, admintypes.KeyPrefix+"rotate", func(ctx context.Context, who policy.Principal, _ struct{}) (pkitypes.KeyStatus, error) {
 		return a.o.Keys.Rotate(ctx, who)
 	})
+	mux.HandleFunc("GET "+admintypes.KeyPrefix+"keys", func(w http.ResponseWriter, r *http.Request) {
+		answer, err := a.o.Keys.List(r.Context(), a.o.Principal(r.Context()))
+		answerJSON(w, answer, err)
+	})
+	handle(a, mux, admintypes.KeyPrefix+"disable", a.o.Keys.Disable)
+	handle(a, mux, admintypes.KeyPrefix+"enable", a.o.Keys.Enable)
 	handle(a, mux, admintypes.KeyPrefix+"certificate", a.o.Keys.Enrol)
 	a.handleEncryption(mux)
 	return mux

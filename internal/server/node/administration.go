@@ -9,7 +9,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -52,14 +51,7 @@ func withUsers(c *core.Core, admin http.Handler) http.Handler {
 
 // keyService serves /holdfast/v1/kms/ and /holdfast/v1/encryption/.
 func (n *Node) keyService() http.Handler {
-	o := kmskeys.Options{
-		Core: n.core, System: system, Cluster: n.disk.store.Cluster(), Now: n.env.Now, Rand: n.env.Rand, Log: n.log,
-		Certify: kmsCertificates{n.authority, n.core, n.config, n.disk.store.Member()}.issue,
-	}
-	if n.pki != nil {
-		o.Secrets = n.pki.secret
-	}
-	return adminapi.NewKeyAPI(adminapi.KeyOptions{Keys: kmskeys.New(o), Core: n.core, Principal: authn.PrincipalFromContext}).Handler()
+	return adminapi.NewKeyAPI(adminapi.KeyOptions{Keys: n.self.kmsKeys, Core: n.core, Principal: authn.PrincipalFromContext}).Handler()
 }
 
 // kmsCertificates issues certificates for KMS plugins.

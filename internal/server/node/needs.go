@@ -23,6 +23,7 @@ const (
 	needAuthority     = "authority-ends"
 	needIssued        = "issued-certificate-ends"
 	needRemovedHost   = "removed-host-access"
+	needKMSKey        = "kms-key-disabled"
 	needCommand       = "command-refused"
 	needReadOnly      = "read-only"
 	needStandby       = "standby-missing"
@@ -36,7 +37,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needCertificate, needAuthority, needIssued, needRemovedHost, needCommand,
+		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needCertificate, needAuthority, needIssued, needRemovedHost, needKMSKey, needCommand,
 		needReadOnly, needStandby, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealProviderCircular, admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 	}

@@ -394,7 +394,7 @@ func (n *Node) openReplica(context.Context) error {
 	}
 	n.self = &self{
 		config: c, env: n.env, disk: n.disk, corruptFiles: n.corruptFiles, replica: n.replica, ids: n.ids, contacts: n.contacts, backups: n.backups,
-		record: n.record, exports: n.exports, etcd: n.etcd,
+		record: n.record, exports: n.exports, etcd: n.etcd, kmsKeys: n.newKMSKeys(),
 	}
 	n.reports = &reports{
 		contacts: n.contacts, addresses: n.addresses, self: n.self, replica: n.replica,

@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -60,6 +61,7 @@ type memberReport struct {
 	Backups      *backup.Progress         `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
 	RecoveryCode bool                     `json:"recoveryCode,omitempty"` // its keyring has a recovery code
 	Audit        *auditReport             `json:"audit,omitempty"`        // set if the audit log export has problems
+	KMSRefusals  []kmskeys.Refusal        `json:"kmsRefusals,omitempty"`  // attempts to decrypt with disabled keys
 	Moved        map[string][]string      `json:"moved,omitempty"`        // addresses reported by peers that differ from the member list
 	Public       []string                 `json:"public,omitempty"`       // HOST:PORT of its public ports
 	Keys         []admintypes.SealProblem `json:"keys,omitempty"`         // problems with the keys of its data directory

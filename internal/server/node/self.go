@@ -6,6 +6,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/auditexport"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -24,6 +25,7 @@ type self struct {
 	backups      *backup.Service // may be nil
 	record       *audit.Record
 	exports      *auditexport.Exporter
+	kmsKeys      *kmskeys.Keys
 	etcd         *etcdDir // only under `holdfast etcd`
 	renewal      *renewal // only under `holdfast server`
 }
@@ -40,6 +42,7 @@ func (s *self) report() *memberReport {
 	for _, a := range s.disk.data.Keys().Advice() {
 		r.Advice = append(r.Advice, StatusNeed{What: a.Text, Remedy: a.Hint})
 	}
+	r.KMSRefusals = s.kmsKeys.Refusals()
 	if status.Leader != 0 {
 		r.Leader = HexID(status.Leader)
 	}

@@ -176,6 +176,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 	o.assess(s, cs)
 	s.Needs = append(s.Needs, o.expiringAuthorities(ctx)...)
 	s.Needs = append(s.Needs, o.expiringIssued(ctx)...)
+	s.Needs = append(s.Needs, o.neededKMSKeys(ctx)...)
 	o.assessRemoved(ctx, s)
 	o.assessBackups(ctx, s)
 	o.assessStandbys(ctx, s, cs.ReadOnly)

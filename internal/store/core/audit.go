@@ -118,6 +118,13 @@ func (a *auditTrail) RecordUse(who policy.Principal, action, subject string) {
 	a.audit.Note(a.event(who, action, subject, outcomeDone))
 }
 
+// RecordRefusedUse records that another package refused to use a key on behalf of who.
+func (a *auditTrail) RecordRefusedUse(who policy.Principal, action, subject string, refusal *fault.Error) {
+	e := a.event(who, action, subject, refusal.Reason)
+	e.Source = sourceOf(&e)
+	a.RecordRefused(e)
+}
+
 func (a *auditTrail) unwritable(err error) error {
 	a.log.Error("denied an operation because the audit log cannot be written", "error", err)
 	return ErrAuditUnwritable
