@@ -21,7 +21,7 @@ import (
 // Main runs the command line of this process and returns its exit code. builtFrom is the source
 // revision that the linker has recorded, or empty.
 func Main(builtFrom string) int {
-	if fips140.Enforced() { // Go would panic at the first algorithm that is not approved
+	if fips140.Enforced() { // a member would fail at the first algorithm that is not approved
 		cmdutil.PrintError(os.Stderr, cmdutil.WithHint(errors.New("GODEBUG=fips140=only is not supported"),
 			"use GODEBUG=fips140=on; docs/SECURITY.md lists the algorithms that are not FIPS-approved"))
 		return 1
