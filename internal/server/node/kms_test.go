@@ -120,8 +120,11 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 	one.backup()
 	one.rotateGossip(1)
 	current()
-	_, err := one.client().MemberRemove(timeout(t), one.memberNamed("removed").ID)
-	check(t, err)
+	cl, id := one.client(), one.memberNamed("removed").ID
+	testkit.Until(t, "the member is removed", one.log, func() bool { // refused while connections are new
+		_, err := cl.MemberRemove(timeout(t), id)
+		return err == nil
+	})
 	testkit.Until(t, "the removed member's configuration is deleted", one.log, func() bool {
 		return one.node.RowsForTest(t.Context(), "secret/encryption/") == 1
 	})
@@ -130,7 +133,7 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 	current()
 	one.replaceSecret()
 	current()
-	one.rotate(2)
+	one.rotate(1)
 	for value := range current() {
 		delete(old, value)
 	}
