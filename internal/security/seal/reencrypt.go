@@ -30,9 +30,10 @@ func (s Files) Reencrypt(ctx context.Context, pace Pace) (done bool, err error) 
 	r := &reencrypter{Files: s, pacer: pacer{Pace: pace, ctx: ctx}, quiet: !s.Ring.writesBefore(active)}
 	outdated := func(f surveyed) bool { return f.head.generation < active }
 	files, _, failed := s.scan(s.Ring.dir)
+	partial := failed != nil
 	var empty []string
 	for _, f := range files {
-		if !outdated(f) {
+		if !outdated(f) || partial && f.head.class == classLog { // only a segment's successor knows its end
 			continue
 		}
 		err := r.file(f)
@@ -253,6 +254,7 @@ func copyFrames(w *StreamWriter, src *StreamReader, o StreamOptions, pace func(i
 	if err := w.start(o, 0); err != nil {
 		return err
 	}
+	w.synced = w.offset // true by the time that the copy is visible
 	for {
 		payload, _, err := src.Next()
 		if errors.Is(err, io.EOF) {
