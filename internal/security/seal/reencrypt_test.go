@@ -70,11 +70,8 @@ func writeSample(t testing.TB, fs vfs.FS, ring *Keyring) {
 	check(t, syncDir(fs, "/data/state"))
 }
 
-// readSample returns an error unless every file of writeSample has its content.
-func readSample(fs vfs.FS, ring *Keyring) error {
-	if got, err := ReadFile(fs, ring, "/data/CURRENT"); err != nil || string(got) != "current" {
-		return fmt.Errorf("CURRENT: %q, %w", got, err)
-	}
+// readSegments returns an error unless the segments of writeSample have their content.
+func readSegments(fs vfs.FS, ring *Keyring) error {
 	readers, stale, err := OpenChain(fs, ring, sampleSegments)
 	if err != nil || stale != "" {
 		return fmt.Errorf("chain: %q, %w", stale, err)
@@ -87,6 +84,17 @@ func readSample(fs vfs.FS, ring *Keyring) error {
 				return fmt.Errorf("frame %d: %d bytes, %w", n, len(got), err)
 			}
 		}
+	}
+	return nil
+}
+
+// readSample is like readSegments, but checks every file.
+func readSample(fs vfs.FS, ring *Keyring) error {
+	if got, err := ReadFile(fs, ring, "/data/CURRENT"); err != nil || string(got) != "current" {
+		return fmt.Errorf("CURRENT: %q, %w", got, err)
+	}
+	if err := readSegments(fs, ring); err != nil {
+		return err
 	}
 	sealed := NewFS(fs, ring, "/data")
 	if _, err := sealed.List("/data/state"); err != nil {
@@ -280,10 +288,10 @@ func TestCopyOfSegmentIsAuthenticated(t *testing.T) {
 		for i := range good {
 			b := bytes.Clone(good)
 			b[i] ^= 0x10
-			if put(t, fs, path, b); readSample(fs, ring) == nil {
+			if put(t, fs, path, b); readSegments(fs, ring) == nil {
 				t.Fatalf("%s: a change of byte %d was accepted", path, i)
 			}
-			if put(t, fs, path, good[:i]); i < len(good)-minMark-7 && readSample(fs, ring) == nil { // a mark carries no data
+			if put(t, fs, path, good[:i]); i < len(good)-minMark-7 && readSegments(fs, ring) == nil { // a mark carries no data
 				t.Fatalf("%s: a truncation to %d bytes was accepted", path, i)
 			}
 		}

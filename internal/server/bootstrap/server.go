@@ -207,6 +207,21 @@ func (cr *Creator) signingRequest(pem []byte) ([]byte, error) {
 	return x509.CreateCertificateRequest(cr.Env.Rand, &x509.CertificateRequest{Subject: pkix.Name{CommonName: cr.Config.Name}}, key)
 }
 
+// join makes one attempt to join, unless this member's key provider depends on the cluster.
+func (cr *Creator) join(ctx context.Context, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinResponse, error) {
+	err := cr.Data.Keys().RefuseProvidersOf(ctx, func() (uint64, error) {
+		id, err := adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: cr.Env}).Cluster(ctx, token)
+		if err != nil && isPermanent(err) {
+			return 0, nil // an earlier release does not say; the member's status reports a cycle later
+		}
+		return id, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return adminclient.Join(ctx, cr.Env, token, r)
+}
+
 // askToJoin sends the join request to the token's endpoints until one of them admits this member.
 // askToJoin retries errors that may be temporary, such as unreachable endpoints or a cluster that
 // has just lost a member, for up to JoinTimeout. Other errors are final.
@@ -214,7 +229,7 @@ func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r pkitypes.
 	ctx, cancel := context.WithTimeout(ctx, JoinTimeout)
 	defer cancel()
 	for {
-		answer, err := adminclient.Join(ctx, cr.Env, token, r)
+		answer, err := cr.join(ctx, token, r)
 		if err == nil {
 			return answer, nil
 		}

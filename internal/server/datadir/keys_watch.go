@@ -276,7 +276,7 @@ func (k *Keys) requireEnvelopes(except []uint32) error {
 	return nil
 }
 
-var errCircular = fault.New(fault.Conflict, "the key provider depends on this cluster")
+var errCircular = fault.New(fault.Unsupported, "the key provider depends on this cluster")
 
 // refuseCircular returns an error if a provider with the given dependencies needs this cluster.
 func (k *Keys) refuseCircular(ctx context.Context, needs keyprovider.Dependencies) (err error) {

@@ -289,8 +289,10 @@ func (s *Standby) Begin(ctx context.Context, file io.Reader, progress func(int64
 	}
 	var loaded *restore.Loaded
 	fill := func(e *storage.Engine) (err error) {
-		loaded, err = from.Load(ctx, e)
-		return err
+		if loaded, err = from.Load(ctx, e); err != nil || s.f.Info.Cluster == loaded.Info.Cluster {
+			return err
+		}
+		return s.Keys().RefuseProvidersOf(ctx, func() (uint64, error) { return loaded.Info.Cluster, nil })
 	}
 	if s.n.disk.store == nil {
 		f, err := s.n.creator.First()

@@ -73,6 +73,7 @@ func (k *KMS) Start() {
 	}
 	l, err := net.Listen("unix", k.socket)
 	must(k.t, err)
+	l.(*net.UnixListener).SetUnlinkOnClose(false) // a late Close must not remove the socket of the next Start
 	server := grpc.NewServer()
 	kmsv2.RegisterKeyManagementServiceServer(server, service.NewGRPCService(k.socket, time.Minute, kmsService{k}))
 	k.server = server
