@@ -206,6 +206,12 @@ func (t tpm) decrypt(ctx context.Context, blob []byte) (key []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
+	// Each selection of PCRs is a separate KEK. Otherwise, binding a member to PCRs would not count
+	// as a change of the KEK, and an earlier, unbound copy of the keyring would still open its data.
+	if o.pcrs != t.pcrs {
+		return nil, wrongKey("use the location that created the slot, and change the PCRs with `holdfast seal rotate --to`",
+			"the slot is bound to the PCRs [%s], but the location selects [%s]", o.pcrs, t.pcrs)
+	}
 	err = useTPM(ctx, t.path, func(c *tpmConn) error {
 		srk, err := createSRK(c)
 		if err != nil {
@@ -244,7 +250,7 @@ func (t tpm) decrypt(ctx context.Context, blob []byte) (key []byte, err error) {
 	return key, err
 }
 
-// current needs no I/O, because a TPM has no key versions. Only the selection of PCRs can change.
+// current needs no I/O, because a TPM has no key versions.
 func (t tpm) current(_ context.Context, blob []byte) (bool, error) {
 	o, err := parseSealedObject(blob)
 	return err == nil && o.pcrs == t.pcrs, err

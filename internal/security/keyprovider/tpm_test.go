@@ -107,6 +107,8 @@ func TestTPMPCRs(t *testing.T) {
 	unbound, wrapped := wrap(t, free), wrap(t, bound)
 	wantCurrent(t, bound, wrapped, true)
 	wantCurrent(t, bound, unbound, false)
+	wantError(t, unwrap(t, bound, unbound), seal.ErrWrongKEK, "the location selects [7,11]")
+	wantError(t, unwrap(t, free, wrapped), seal.ErrWrongKEK, "the location selects []")
 	extend(8)
 	check(t, unwrap(t, bound, wrapped))
 	extend(7)
