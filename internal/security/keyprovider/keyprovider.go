@@ -41,7 +41,7 @@ type Dependencies struct {
 func Is(kind string) bool { return slices.Contains([]string{"kms", "transit", "tpm"}, kind) }
 
 // Open parses the location kind:at and returns its provider. Open performs no I/O, and a Provider
-// holds no connection between calls.
+// holds no connection between calls, except to finish a slow renewal of a Vault token.
 func Open(kind, at string) (Provider, error) {
 	var p *provider
 	var err error
@@ -181,13 +181,14 @@ func call[T any](parent context.Context, p *provider, f func(context.Context) (T
 	if err := parent.Err(); errors.Is(err, context.Canceled) {
 		return zero, err
 	}
+	began := time.Now()
 	ctx, cancel := context.WithTimeout(parent, p.timeout)
 	defer cancel()
 	type result struct {
 		value T
 		err   error
 	}
-	done, began := make(chan result, 1), time.Now()
+	done := make(chan result, 1)
 	go func() {
 		value, err := f(ctx)
 		done <- result{value, err}

@@ -28,6 +28,7 @@ const (
 	maxVaultResponse = 64 << 10
 	maxToken         = 16 << 10
 	maxRedirects     = 2
+	renewalTimeout   = 2 * time.Minute
 
 	hintVaultAddress = "check that the location's URL leads to Vault or OpenBao"
 	hintToken        = "store a token in a regular file that the user of Holdfast can read, and specify the option token-file"
@@ -42,9 +43,10 @@ type vaultServer struct {
 	tokenFile string
 	tls       authn.Outbound
 
-	mu      sync.Mutex        // a leaf lock
-	renewed [sha256.Size]byte // digest of the token to which renewAt applies
-	renewAt time.Time
+	mu       sync.Mutex        // a leaf lock
+	renewed  [sha256.Size]byte // digest of the token to which renewAt applies
+	renewAt  time.Time
+	renewing bool
 }
 
 // vaultResponse contains the fields of all responses that this package reads.
@@ -125,32 +127,47 @@ func (s *vaultServer) post(ctx context.Context, path string, body map[string]str
 	return r, err
 }
 
-// renew extends the token's lease after a third of its TTL, and at least hourly. A failure is not
-// an error, because the token may be valid without being renewable.
+// renew starts a renewal of the token if one is due, and waits for at most half of the time that
+// remains. A slow renewal continues in the background: if the client disconnects during a renewal,
+// Vault 1.1 with file storage loses the lease and revokes the token at its next start.
 func (s *vaultServer) renew(ctx context.Context, token string, header http.Header) {
 	digest, began := sha256.Sum256([]byte(token)), time.Now()
 	s.mu.Lock()
-	due := digest != s.renewed || !began.Before(s.renewAt)
+	due := !s.renewing && (digest != s.renewed || !began.Before(s.renewAt))
+	s.renewing = s.renewing || due
 	s.mu.Unlock()
 	if !due {
 		return
 	}
-	if deadline, ok := ctx.Deadline(); ok { // Leave time for the request that the caller needs.
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
-		defer cancel()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		pause := s.sendRenewal(context.WithoutCancel(ctx), header)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.renewing, s.renewed, s.renewAt = false, digest, began.Add(pause)
+	}()
+	deadline, _ := ctx.Deadline() // call always sets a deadline
+	select {
+	case <-done:
+	case <-ctx.Done():
+	case <-time.After(time.Until(deadline) / 2):
 	}
+}
+
+// sendRenewal returns the time until the next renewal, which is a third of the token's TTL and at
+// most an hour. A failure is not an error, because a valid token need not be renewable.
+func (s *vaultServer) sendRenewal(ctx context.Context, header http.Header) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
+	defer cancel()
 	r, err := s.send(ctx, http.MethodPost, "auth/token/renew-self", header, []byte("{}"))
-	if err != nil || r.status >= http.StatusInternalServerError || r.status == http.StatusTooManyRequests {
-		return
+	switch {
+	case err != nil || r.status >= http.StatusInternalServerError || r.status == http.StatusTooManyRequests:
+		return 0
+	case r.status == http.StatusOK && r.Auth.LeaseDuration > 0:
+		return time.Duration(min(r.Auth.LeaseDuration, 3*3600)) * time.Second / 3
 	}
-	pause := 5 * time.Minute
-	if r.status == http.StatusOK && r.Auth.LeaseDuration > 0 {
-		pause = time.Duration(min(r.Auth.LeaseDuration, 3*3600)) * time.Second / 3
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.renewed, s.renewAt = digest, began.Add(pause)
+	return 5 * time.Minute
 }
 
 func (s *vaultServer) transport() (*http.Transport, error) {

@@ -229,6 +229,42 @@ func TestTransitToken(t *testing.T) {
 	}
 }
 
+func TestSlowRenewalIsNotAbandoned(t *testing.T) {
+	t.Parallel()
+	release, abandoned := make(chan struct{}), make(chan bool, 1)
+	mock := &mockVault{version: 1, token: "s.first"}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/renew-self") {
+			mock.ServeHTTP(w, r)
+			return
+		}
+		_, _ = io.Copy(io.Discard, r.Body) // The server notices a disconnect only after the body.
+		select {
+		case <-release:
+			abandoned <- false
+		case <-r.Context().Done():
+			abandoned <- true
+		}
+	}))
+	defer server.Close()
+	finish := sync.OnceFunc(func() { close(release) })
+	defer finish()
+	tokenFile := filepath.Join(t.TempDir(), "token")
+	check(t, os.WriteFile(tokenFile, []byte("s.first"), 0o600))
+	p := impatient(t, "transit:"+server.URL+"/t/k?token-file="+tokenFile)
+	successes := 0
+	testkit.Until(t, "requests to succeed during the renewal", new(testkit.Log), func() bool {
+		if wrapError(t, p) == nil {
+			successes++
+		}
+		return successes == 3
+	})
+	finish()
+	if <-abandoned {
+		t.Error("the client disconnected during the renewal")
+	}
+}
+
 func TestTransitEnvironment(t *testing.T) {
 	for _, name := range []string{"BAO_TOKEN", "BAO_CACERT", "VAULT_TOKEN", "VAULT_CACERT"} {
 		t.Setenv(name, "")

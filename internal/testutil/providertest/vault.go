@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
+	"crypto/fips140"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -25,7 +26,7 @@ const VaultPolicy = `path "transit/encrypt/holdfast" { capabilities = ["update"]
 path "transit/decrypt/holdfast" { capabilities = ["update"] }`
 
 // Vault is a Vault server with file storage, TLS and the transit key transit/holdfast. It has the
-// additional methods Stop, Pause and Resume.
+// additional methods Pause and Resume.
 type Vault struct {
 	process
 	Address   string // HOST:PORT of the TLS listener
@@ -90,7 +91,13 @@ func (v *Vault) writeCertificate(keyFile string) {
 }
 
 // Location returns the KEK location. Append further options with "&".
+//
+// In FIPS 140 mode, the location uses plain HTTP on the loopback interface, because Vault 1.1
+// supports neither TLS 1.3 nor the extended master secret of TLS 1.2.
 func (v *Vault) Location() string {
+	if fips140.Enabled() {
+		return "transit:http://" + v.plain + "/transit/holdfast?token-file=" + v.TokenFile
+	}
 	return "transit:https://" + v.Address + "/transit/holdfast?token-file=" + v.TokenFile + "&ca-file=" + v.CAFile
 }
 
@@ -109,6 +116,15 @@ func (v *Vault) Start() {
 		v.root, v.unsealKey = r["root_token"].(string), r["keys"].([]any)[0].(string)
 	}
 	v.Unseal()
+}
+
+// Stop stops Vault. It seals Vault first, which waits for requests in progress, because the file
+// storage loses an entry if Vault is killed during a write such as the renewal of a token.
+func (v *Vault) Stop() {
+	if v.cmd != nil && suspend(v.cmd.Process, false) == nil {
+		_, _ = v.request("PUT", "sys/seal", nil) // It fails if Vault is already sealed.
+	}
+	v.process.Stop()
 }
 
 // Seal seals the running Vault.
