@@ -19,8 +19,8 @@ func newContextRemoveKey() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "remove-key", Short: "Remove the admin key from this member's disk", Args: cobra.NoArgs,
-		Long: `Remove the unencrypted admin key that the member on this host has written for its
-client context. While that key exists, a copy of the disk can administer the
+		Long: `Remove the unencrypted admin key that the member on this host has written for
+its client context. While that key exists, a copy of the disk can administer the
 cluster. Run the command on each member's host, as root or as the member's user.
 
 The request goes through the member's admin socket, so nothing changes unless

@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -61,7 +62,7 @@ func (t *sealTarget) printFirstStatus(cmd *cobra.Command) error {
 	}
 	var status node.Status
 	summaryErr := cmdutil.Call(cmd.Context(), &t.Target, admintypes.PathStatus, nil, &status)
-	if summaryErr != nil && !errors.Is(summaryErr, admintypes.ErrNoRoute) { // a Consul agent has no status route
+	if summaryErr != nil && !errors.Is(summaryErr, admintypes.ErrNoRoute) && !errors.Is(summaryErr, adminapi.ErrSealOnly) { // not every endpoint has a status route
 		return summaryErr
 	}
 	s, err := t.call(cmd.Context(), admintypes.SealRequest{Op: admintypes.SealStatus, Member: status.Member})

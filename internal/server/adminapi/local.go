@@ -16,10 +16,10 @@ type Host interface {
 	RemoveKeys(context.Context, policy.Principal) (*admintypes.KeyRemoval, error)
 }
 
-var (
-	errNotLocal = fault.New(fault.Denied, "this request is accepted only on the member's admin socket")
-	errSealOnly = fault.New(fault.Unsupported, "this admin socket serves only `holdfast seal`")
-)
+var errNotLocal = fault.New(fault.Denied, "this request is accepted only on the member's admin socket")
+
+// ErrSealOnly is the response of SealOnly to all other requests.
+var ErrSealOnly = fault.New(fault.Unsupported, "this admin socket serves only `holdfast seal`")
 
 // WithHost adds the routes that only an admin socket serves to next.
 func WithHost(h Host, next http.Handler) http.Handler {
@@ -45,7 +45,7 @@ func WithHost(h Host, next http.Handler) http.Handler {
 func SealOnly(seal http.Handler, hint string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != admintypes.AdminPrefix+admintypes.PathSeal {
-			writeFault(w, errSealOnly.WithHint("%s", hint))
+			writeFault(w, ErrSealOnly.WithHint("%s", hint))
 			return
 		}
 		seal.ServeHTTP(w, r)
