@@ -173,13 +173,14 @@ func (m memberKeys) forward(ctx context.Context, id uint64, name string, r admin
 	ctx, cancel := context.WithTimeout(ctx, sealTimeout)
 	defer cancel()
 	answer, err := m.replica.Call(ctx, id, methodSeal, request)
-	if kind := fault.From(err).Kind; err != nil && (kind == fault.Unavailable || kind == fault.Internal) { // a client would send a change again
-		return s, admintypes.ErrSealSilent.WithHint("%s is down or unreachable (%v). Start it, and check the result with `holdfast seal status --member NAME`", name, err)
-	}
-	if err != nil {
+	if err == nil {
+		err = json.Unmarshal(answer, &s)
 		return s, err
 	}
-	return s, json.Unmarshal(answer, &s)
+	if kind := fault.From(err).Kind; kind == fault.Unavailable || kind == fault.Internal { // a client would send a change again
+		return s, admintypes.ErrSealSilent.WithHint("%s is down or unreachable (%v). Start it, and check the result with `holdfast seal status --member NAME`", name, err)
+	}
+	return s, err
 }
 
 // serve handles a request that another member has authorized.
