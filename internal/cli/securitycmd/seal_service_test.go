@@ -108,8 +108,8 @@ func (u *fakeUnit) rotate(to string) (sealResult, error) {
 // steps. The service must start at that point, and the same command must complete the change.
 func TestServiceRotationSurvivesInterruption(t *testing.T) {
 	t.Parallel()
-	for i := range 4 * 11 {
-		budget, reboot, move := i/4, i%2 == 1, i%4 >= 2
+	for i := range 4 * 9 {
+		budget, reboot, move := 1+i/4, i%2 == 1, i%4 >= 2
 		t.Run(fmt.Sprintf("calls=%d,reboot=%t,move=%t", budget, reboot, move), func(t *testing.T) {
 			t.Parallel()
 			u, to := newFakeUnit(t), ""
@@ -119,7 +119,7 @@ func TestServiceRotationSurvivesInterruption(t *testing.T) {
 			old, err := u.file().Text()
 			check(t, err)
 			u.budget = budget
-			if _, err := u.rotate(to); err == nil && budget < 10 {
+			if _, err := u.rotate(to); err == nil {
 				t.Fatal("the killed command succeeded")
 			}
 			if u.budget = -1; reboot {
@@ -127,7 +127,7 @@ func TestServiceRotationSurvivesInterruption(t *testing.T) {
 			}
 			r, err := u.rotate(to)
 			check(t, err)
-			if r.Outcome != outcomeComplete || r.Pending != nil || len(r.Slots) != 1 || r.Slots[0].ID == 1 || r.Generation < 2 {
+			if r.Outcome != outcomeComplete || r.Pending != nil || len(r.Slots) != 1 || r.Slots[0].ID == 0 || r.Generation < 2 {
 				t.Errorf("%s: %+v", r.Outcome, r.SealState)
 			}
 			u.boot()

@@ -213,6 +213,9 @@ func TestHoldfast(t *testing.T) {
 	for _, s := range []sample{
 		{"the usual unit", "holdfast", map[string]string{"holdfast.service": "[Service]\nExecStart=/usr/local/bin/holdfast server --data-dir /var/lib/holdfast/data\n"}, nil},
 		{"a token in the arguments", "holdfast", map[string]string{"holdfast.service": "[Service]\nExecStart=/usr/local/bin/holdfast server --join hf1.abc\n"}, []string{"secret-in-arguments holdfast.service:2"}},
+		{"a key in the environment", "holdfast", map[string]string{"holdfast.service": "[Service]\nEnvironment=K=abc\nExecStart=holdfast server --seal-kek env:K\n"}, []string{"secret-in-arguments holdfast.service:2"}},
+		{"a key location in the environment", "holdfast", map[string]string{"holdfast.service": "[Service]\nEnvironment=K=kms:/run/kms.sock\nExecStart=holdfast server --seal-kek env:K\n"}, nil},
+		{"a provider's token in the environment", "holdfast", map[string]string{"holdfast.service": "[Service]\nEnvironment=VAULT_TOKEN=abc\nExecStart=holdfast server --seal-kek transit:https://v.example/transit/k\n"}, []string{"secret-in-arguments holdfast.service:2"}},
 		{"in etcd's place", "holdfast", map[string]string{"holdfast.service": "[Service]\nExecStart=/usr/local/bin/holdfast etcd --listen-peer-urls http://10.0.0.1:2380\n"}, []string{"etcd-peer-plaintext holdfast.service:2"}},
 		{"in Consul's place", "holdfast", map[string]string{"holdfast.service": "[Service]\nExecStart=/usr/local/bin/holdfast consul agent -data-dir /d -bind 127.0.0.1 -insecure-allow-plaintext\n"}, []string{"holdfast-plaintext-allowed holdfast.service:2"}},
 		{"settings that Holdfast makes up for", "holdfast", map[string]string{"a.service": "[Service]\nExecStart=holdfast etcd --trusted-ca-file=ca --cert-file=c --listen-client-urls=https://0.0.0.0:1\n"}, nil},
