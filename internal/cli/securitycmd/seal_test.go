@@ -100,6 +100,8 @@ func TestVerifyResults(t *testing.T) {
 	t.Parallel()
 	good, locked := generations(nil, 1), generations(nil, 1)
 	locked.Slots[0].InUse = false
+	partly := good
+	partly.Problems = []admintypes.SealProblem{{Reason: admintypes.SealProviderUnavailable}}
 	with := func(v admintypes.SealVerification) admintypes.SealState {
 		return admintypes.SealState{Verification: &v}
 	}
@@ -113,6 +115,7 @@ func TestVerifyResults(t *testing.T) {
 		"endless restarts": {[]any{good}, "keeps restarting"},
 		"a finding":        {[]any{with(admintypes.SealVerification{Findings: []admintypes.SealFinding{{Path: "x"}}}), good}, "1 files failed"},
 		"unfinished":       {[]any{with(admintypes.SealVerification{Error: "EIO"}), good}, "did not finish"},
+		"one of two keys":  {[]any{finished, partly}, "might not open"},
 		"another key":      {[]any{finished, locked}, "does not open the keyring"},
 	} {
 		var out strings.Builder

@@ -62,6 +62,8 @@ func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (
 	var failures []error
 	if !sourceOpens(&s) {
 		failures = append(failures, fmt.Errorf("the configured source %s does not open the keyring, so the member could not start now", cmdutil.Printable(s.Key)))
+	} else if slices.ContainsFunc(s.Problems, isSourceProblem) {
+		failures = append(failures, errors.New("the configured source contains a key that might not open the keyring at the next start"))
 	}
 	if len(v.Findings) > 0 {
 		failures = append(failures, cmdutil.WithHint(fmt.Errorf("%d files failed verification", len(v.Findings)), "see docs/cluster/disk-failures.md#corrupt-files"))
@@ -77,8 +79,12 @@ func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (
 
 // sourceOpens reports whether the configured source opened the keyring in the latest test.
 func sourceOpens(s *admintypes.SealState) bool {
-	return slices.ContainsFunc(s.Slots, func(slot admintypes.SealSlot) bool { return slot.InUse }) &&
-		!slices.ContainsFunc(s.Problems, func(p admintypes.SealProblem) bool { return p.Reason == admintypes.SealSourceMismatch })
+	return slices.ContainsFunc(s.Slots, func(slot admintypes.SealSlot) bool { return slot.InUse })
+}
+
+// isSourceProblem reports whether p concerns one of the KEKs in the configured source.
+func isSourceProblem(p admintypes.SealProblem) bool {
+	return p.Reason == admintypes.SealSourceMismatch || p.Reason == admintypes.SealProviderUnavailable || p.Reason == admintypes.SealProviderCircular
 }
 
 // verifyFiles runs a verification to its end. A verification does not survive a restart of the

@@ -282,7 +282,9 @@ var errCircular = fault.New(fault.Unsupported, "the key provider depends on this
 func (k *Keys) refuseCircular(ctx context.Context, needs keyprovider.Dependencies) (err error) {
 	k.hostMu.Lock()
 	defer k.hostMu.Unlock()
-	var member struct{ Cluster uint64 }
+	var member struct {
+		Cluster uint64 `json:",string"`
+	}
 	if _, err := k.d.LoadJSON(MemberName, &member); err != nil {
 		return err
 	}
