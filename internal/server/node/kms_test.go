@@ -125,6 +125,9 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 		_, err := cl.MemberRemove(timeout(t), id)
 		return err == nil
 	})
+	if removed.ended() == nil {
+		t.Error("the removed member exits without an error")
+	}
 	testkit.Until(t, "the removed member's configuration is deleted", one.log, func() bool {
 		return one.node.RowsForTest(t.Context(), "secret/encryption/") == 1
 	})

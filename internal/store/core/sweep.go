@@ -75,6 +75,11 @@ func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64
 	before := s.Swept()
 	more, err = s.Sweep(g.machine.Engine(), cmp.Or(j.rows, rows))
 	swept := s.Swept()
+	if err == nil && swept != before && space == mvcc.SpaceCA {
+		// The engine has no write-ahead log, so the stored state of a quiet member would otherwise
+		// keep superseded keys indefinitely.
+		err = g.machine.Engine().Flush()
+	}
 	g.release()
 	if swept != before && space == mvcc.SpaceEtcd {
 		j.log.Info("finished scheduled compaction", "compact-revision", swept) // same message as etcd
