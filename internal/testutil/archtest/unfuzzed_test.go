@@ -32,6 +32,7 @@ var unfuzzed = map[string]string{
 	"(*internal/api/adminclient.Client).Status":              ownAnswer,
 	"(*internal/server/node.connections).of":                 ownAnswer,
 	"(*internal/pki/acme.Server).Clients":                    ownRow,
+	"(*internal/pki/kmskeys.Keys).inventory":                 ownRow,
 	"internal/pki/acme.readAccount":                          ownRow,
 	"internal/pki/acme.readExternal":                         ownRow,
 	"internal/server/node.standbyCredentials":                ownRow,
