@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // sealFunc serves the requests for one data directory.
@@ -94,6 +95,11 @@ func (t *sealTarget) withDirectory(cmd *cobra.Command, f func(*keyring) error) (
 		return err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
+	if isStandby, _ := node.HoldsStandby(dir); t.changes && !isStandby { // opening the directory reports any error
+		if err := d.RefuseWhileDowngradable(cmd.Context()); err != nil {
+			return err
+		}
+	}
 	if k.do, k.stopped = d.Keys().Do, true; t.offline.kek != "" {
 		k.flag += " --seal-kek " + cmdutil.ShellQuote(t.offline.kek)
 	}

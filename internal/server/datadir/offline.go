@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -138,8 +139,8 @@ func (d *Dir) OpenEngine(stateDir string, onFatal, onCorrupt func(error)) (*stor
 	})
 }
 
-// Rows calls f for up to limit stored rows of the state whose keys are in span.
-func (d *Dir) Rows(ctx context.Context, span storage.Span, limit int, f func(key, value []byte) error) (err error) {
+// withState opens the stored state of a stopped member. The context ends if the engine fails.
+func (d *Dir) withState(ctx context.Context, f func(context.Context, *storage.Engine) error) (err error) {
 	s, err := replica.Open(replica.StoreOptions{FS: d.env.FS, Dir: d.dir, Ring: d.ring, Logger: d.env.Log})
 	if err != nil {
 		return err
@@ -155,16 +156,42 @@ func (d *Dir) Rows(ctx context.Context, span storage.Span, limit int, f func(key
 			err = errors.Join(err, e.Close())
 		}
 	}()
-	it, err := e.NewIter(span)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, it.Close()) }()
-	for ok := it.First(); ok && limit > 0 && ctx.Err() == nil; ok = it.Next() {
-		if err := f(it.Key(), it.Value()); err != nil {
+	return errors.Join(f(ctx, e), context.Cause(ctx))
+}
+
+// Rows calls f for up to limit stored rows of the state whose keys are in span.
+func (d *Dir) Rows(ctx context.Context, span storage.Span, limit int, f func(key, value []byte) error) error {
+	return d.withState(ctx, func(ctx context.Context, e *storage.Engine) (err error) {
+		it, err := e.NewIter(span)
+		if err != nil {
 			return err
 		}
-		limit--
+		defer func() { err = errors.Join(err, it.Close()) }()
+		for ok := it.First(); ok && limit > 0 && ctx.Err() == nil; ok = it.Next() {
+			if err := f(it.Key(), it.Value()); err != nil {
+				return err
+			}
+			limit--
+		}
+		return it.Err()
+	})
+}
+
+// RefuseWhileDowngradable returns an error if the stored state of a stopped member shows that the
+// member could still be downgraded to a release that cannot read rotated keys.
+func (d *Dir) RefuseWhileDowngradable(ctx context.Context) error {
+	if d.fresh || d.ring.Generation() > 1 {
+		return nil
 	}
-	return errors.Join(it.Err(), context.Cause(ctx))
+	return d.withState(ctx, func(_ context.Context, e *storage.Engine) error {
+		m, err := state.Open(e, state.Options{})
+		if err != nil {
+			return err
+		}
+		if m.FeatureLevel() < state.SealLevel {
+			err = state.ErrFeatureLevel.WithHint("an earlier release cannot open a data directory after its keys have changed. " +
+				"Start the member, finish the upgrade with `holdfast upgrade finish`, and then change the keys")
+		}
+		return errors.Join(err, m.Close())
+	})
 }
