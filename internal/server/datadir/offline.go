@@ -177,21 +177,45 @@ func (d *Dir) Rows(ctx context.Context, span storage.Span, limit int, f func(key
 	})
 }
 
-// RefuseWhileDowngradable returns an error if the stored state of a stopped member shows that the
-// member could still be downgraded to a release that cannot read rotated keys.
+// RefuseWhileDowngradable returns an error if a stopped member could still be downgraded to a release
+// that cannot read rotated keys.
 func (d *Dir) RefuseWhileDowngradable(ctx context.Context) error {
 	if d.fresh || d.ring.Generation() > 1 {
 		return nil
 	}
-	return d.withState(ctx, func(_ context.Context, e *storage.Engine) error {
+	level, err := d.featureLevel(ctx)
+	if err == nil && level < state.SealLevel {
+		err = state.ErrFeatureLevel.WithHint("an earlier release cannot open a data directory after its keys have changed. " +
+			"Start the member, finish the upgrade with `holdfast upgrade finish`, and then change the keys")
+	}
+	return err
+}
+
+// featureLevel returns the feature level of a stopped member. The stored state can be older than the
+// log, so a low level is looked up there too.
+func (d *Dir) featureLevel(ctx context.Context) (level uint32, err error) {
+	err = d.withState(ctx, func(_ context.Context, e *storage.Engine) error {
 		m, err := state.Open(e, state.Options{})
 		if err != nil {
 			return err
 		}
-		if m.FeatureLevel() < state.SealLevel {
-			err = state.ErrFeatureLevel.WithHint("an earlier release cannot open a data directory after its keys have changed. " +
-				"Start the member, finish the upgrade with `holdfast upgrade finish`, and then change the keys")
-		}
-		return errors.Join(err, m.Close())
+		level = m.FeatureLevel()
+		return m.Close()
 	})
+	if err != nil || level >= state.SealLevel {
+		return level, err
+	}
+	err = replica.ReadLog(d.env.FS, d.dir, d.ring, func(e replica.Logged) error {
+		if len(e.Data) == 0 {
+			return nil
+		}
+		b, err := state.DecodeBatch(e.Data)
+		for _, call := range b.Calls {
+			if raise, ok := call.Request.(*state.RaiseLevel); ok {
+				level = max(level, raise.Level)
+			}
+		}
+		return err
+	})
+	return level, err
 }
