@@ -126,8 +126,10 @@ func (k Key) parseList(lines []string, last *source) (*source, error) {
 
 // entry reads a location that must yield a single KEK.
 func (k Key) entry(create bool, last *source) entry {
-	e := entry{at: k}
+	e, before := entry{at: k}, last.find(k)
 	switch {
+	case keyprovider.Is(k.provider) && before != nil:
+		return *before // it keeps the schedule on which its token is renewed
 	case keyprovider.Is(k.provider):
 		if p, err := keyprovider.Open(k.provider, k.at); err != nil {
 			e.err = err
@@ -146,7 +148,6 @@ func (k Key) entry(create bool, last *source) entry {
 		return k.parse(text)
 	}
 	// A passphrase or a code may come from a pipe, or from a medium that is removed after the start.
-	before := last.find(k)
 	if info, err := os.Stat(k.at); before != nil && (errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular()) {
 		return *before
 	}
