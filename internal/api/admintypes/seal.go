@@ -68,6 +68,8 @@ type SealState struct {
 	Verification *SealVerification `json:"verification,omitempty"` // the latest verification by this process
 	Problems     []SealProblem     `json:"problems,omitempty"`
 
+	// Unchanged is set in the response to a SealRotateKEK whose KEK was already in use.
+	Unchanged bool `json:"unchanged,omitempty"`
 	// Notes are sentences that state what the operation did and what to do next.
 	Notes []string `json:"notes,omitempty"`
 }

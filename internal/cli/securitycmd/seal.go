@@ -27,16 +27,21 @@ func (o *offlineFlags) flags(cmd *cobra.Command, usage string) {
 	f.StringVar(&o.mode, "made-by", "", "command that created the data directory (server or etcd), used to locate the default KEK (default: try both)")
 }
 
-// open opens the data directory. Without --made-by, open tries both default locations of the key
-// encryption key (KEK).
+// open opens the data directory of a member.
 func (o *offlineFlags) open(stderr io.Writer) (*datadir.Dir, error) {
+	return o.openWith(datadir.OpenExisting, stderr)
+}
+
+// openWith opens the data directory. Without --made-by, it tries both default locations of the key
+// encryption key (KEK).
+func (o *offlineFlags) openWith(open func(*config.Config, datadir.Env) (*datadir.Dir, error), stderr io.Writer) (*datadir.Dir, error) {
 	log, err := logs.Open(config.Log{Level: "warn", Format: "text"}, logs.Streams{Stdout: stderr, Stderr: stderr, Now: time.Now})
 	if err != nil {
 		return nil, err
 	}
 	try := func(c *config.Config) (*datadir.Dir, error) {
 		c.DataDir, c.Seal.KEK = o.dataDir, o.kek
-		return datadir.OpenExisting(c, datadir.System(slog.New(log.Handler())))
+		return open(c, datadir.System(slog.New(log.Handler())))
 	}
 	switch o.mode {
 	case "server":
@@ -104,7 +109,7 @@ member with --seal-kek recovery-file:PATH.`,
 			change := cmdutil.NewCodeChange(cmd, &t, cmdutil.PathKeyringCode, false)
 			if o.dataDir != "" {
 				cmdutil.WarnUnused(cmd, "with --data-dir")
-				d, openErr := o.open(cmd.ErrOrStderr())
+				d, openErr := o.openWith(datadir.OpenKeys, cmd.ErrOrStderr())
 				if openErr != nil {
 					return openErr
 				}

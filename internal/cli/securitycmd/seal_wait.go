@@ -131,6 +131,10 @@ func (k *keyring) change(ctx context.Context, w io.Writer, q admintypes.SealRequ
 
 // finish waits for the re-encryption that s reports, unless noWait is set, and prints the result.
 func (k *keyring) finish(ctx context.Context, w, stderr io.Writer, s admintypes.SealState, noWait bool) (sealResult, error) {
+	if s.Unchanged && isReencrypted(&s) {
+		k.say(w, "nothing was changed")
+		return newResult(outcomeUnchanged, s), nil
+	}
 	if noWait && !isReencrypted(&s) {
 		k.say(w, "the previous data keys are still in use; "+k.howToResume())
 		return newResult(outcomeStarted, s), nil
@@ -147,7 +151,7 @@ func (k *keyring) finish(ctx context.Context, w, stderr io.Writer, s admintypes.
 func printKeyringAdvice(w io.Writer, results []sealResult) {
 	for _, r := range results {
 		if r.Outcome == outcomeComplete || r.Outcome == outcomeStarted {
-			fmt.Fprintln(w, "earlier copies of KEYRING cannot open the current files; if you keep such copies, replace them")
+			fmt.Fprintln(w, "if you keep copies of KEYRING, replace them: an earlier copy lacks the new data keys")
 			return
 		}
 	}

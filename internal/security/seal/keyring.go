@@ -36,6 +36,8 @@ type Keyring struct {
 	dir  string
 	path string
 
+	openedBy uint32 // see OpenedBy
+
 	change sync.Mutex // held while the KEYRING is rewritten; taken before mu
 
 	// The fields below are written with both locks held, so either lock is enough to read them.
@@ -132,7 +134,7 @@ func OpenKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 			return nil, err
 		}
 	}
-	ringKey, _, err := unlock(context.Background(), f, keks)
+	ringKey, slot, err := unlock(context.Background(), f, keks)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", k.path, err)
 	}
@@ -142,6 +144,7 @@ func OpenKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", k.path, err)
 	}
+	k.openedBy = f.slots[slot].id
 	return k, nil
 }
 

@@ -41,12 +41,15 @@ func (k *Keyring) Slots() []Slot {
 	return slots
 }
 
+// OpenedBy returns the ID of the slot that OpenKeyring used. For a new keyring, it is the first slot.
+func (k *Keyring) OpenedBy() uint32 { return k.openedBy }
+
 // AddSlot gives kek a slot, which is durable when AddSlot returns. If kek already has a slot, that
 // slot is written again: as an envelope, and with the current version of a provider's key.
 func (k *Keyring) AddSlot(kek KEK) (Slot, error) { return k.putSlot(kek, func(*slotNote) {}) }
 
 // Stage is like AddSlot, but marks the slot as the successor of other slots. The mark has no effect
-// on the keyring. It records an unfinished change across restarts, until Rotate is called with kek.
+// on the keyring. It records an unfinished change across restarts, until Rotate has removed those slots.
 func (k *Keyring) Stage(kek KEK, replaces []uint32) (Slot, error) {
 	return k.putSlot(kek, func(n *slotNote) { n.pending, n.replaces = true, replaces })
 }
@@ -86,7 +89,7 @@ func (k *Keyring) putSlot(kek KEK, edit func(*slotNote)) (Slot, error) {
 
 // Rotate removes the slots in drop and starts a new generation of data keys, which encrypts all new
 // files. At least one of keks must open a remaining slot. The slots that keks open are written
-// again and lose the mark of Stage.
+// again, and lose the mark of Stage if no slot remains that they replace.
 //
 // Rotate also replaces the ring key, so that neither a removed KEK nor an earlier copy of the
 // KEYRING reaches the new generation. That is impossible while a direct slot remains that none of
@@ -113,8 +116,12 @@ func (k *Keyring) Rotate(drop []uint32, keks ...KEK) (newRingKey bool, err error
 	var proof []KEK
 	for i, s := range f.slots {
 		if kek := present[s.id]; kek != nil {
+			note := k.notes[s.id]
+			if !slices.ContainsFunc(f.slots, func(o ringSlot) bool { return slices.Contains(note.replaces, o.id) }) {
+				note = slotNote{}
+			}
 			proof = append(proof, kek)
-			f.slots[i], err = makeEnvelope(f, s.id, kek, slotNote{}, ringKey.Reveal())
+			f.slots[i], err = makeEnvelope(f, s.id, kek, note, ringKey.Reveal())
 		} else if s.isEnvelope() {
 			e, _ := parseEnvelope(s.wrapped) // install has parsed it
 			f.slots[i], err = sealEnvelope(f, s.id, s.kekID, e.seed, k.notes[s.id], ringKey.Reveal())

@@ -99,6 +99,7 @@ type Dir struct {
 	code  *seal.Secret
 
 	renewed bool // see Renewed
+	offline bool // opened by a command, not by its member
 }
 
 // Root returns the directory's absolute path.

@@ -175,7 +175,8 @@ func (d *Dir) openWith(k Key) error {
 		return fmt.Errorf("sealing key: %w", unread)
 	}
 	if err == nil {
-		d.ring, d.key, d.keys = ring, k, newKeys(d, s)
+		d.ring, d.key = ring, k
+		d.keys = newKeys(d, s)
 	}
 	return err
 }

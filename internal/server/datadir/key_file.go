@@ -109,3 +109,20 @@ func syncIfPossible(path string) error {
 	}
 	return nil
 }
+
+// checkNewFile returns an error if the location is a missing key file that might not be there at the
+// next start.
+func (k Key) checkNewFile() error {
+	if k.exists() {
+		return nil
+	}
+	parent := filepath.Dir(k.at)
+	if _, err := os.Stat(parent); err != nil {
+		return ErrKeyLocation.WithHint("%v; mount or create that directory first", err)
+	}
+	k.configured = false
+	if err := k.checkDurable(k.dir); err != nil {
+		return ErrKeyLocation.WithHint("%v; choose a persistent location for the new key file", err)
+	}
+	return nil
+}

@@ -41,18 +41,20 @@ type Keys struct {
 	verification *admintypes.SealVerification
 }
 
-// Host is the member that uses a data directory. Each function may be nil.
+// Host is the member that uses a data directory. Each field is optional.
 type Host struct {
 	// MayRotate returns an error while the member might still be downgraded to a release that cannot
 	// read rotated keys.
 	MayRotate func() error
+	// Reserve is the free disk space in bytes that a rotation must leave to the member.
+	Reserve int64
 	// Serves returns the reason why a provider with these dependencies needs the member's cluster, or
 	// "" if it does not.
 	Serves func(context.Context, keyprovider.Dependencies) (string, error)
 }
 
 func newKeys(d *Dir, s *source) *Keys {
-	k := &Keys{d: d, test: sourceTest{source: s}}
+	k := &Keys{d: d, test: sourceTest{source: s}, opened: []uint32{d.ring.OpenedBy()}}
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k
 }
@@ -68,7 +70,16 @@ func (k *Keys) Attach(h Host) {
 	k.host = h
 }
 
+// Detach ends the calls to the attached member, which is stopping. Changes are refused from then on.
+func (k *Keys) Detach() { k.Attach(Host{MayRotate: func() error { return errClosed }}) }
+
+var errStarting = fault.New(fault.Conflict, "the member is still starting").WithHint("try again when it is ready")
+
+// mayRotate returns an error if the slots and keys must not be changed now.
 func (k *Keys) mayRotate() error {
+	if !k.isRunning() && !k.d.offline {
+		return errStarting
+	}
 	k.hostMu.Lock()
 	defer k.hostMu.Unlock()
 	if k.host.MayRotate == nil {
@@ -89,6 +100,12 @@ func (k *Keys) Start() {
 	}
 	k.mu.Unlock()
 	k.reencrypt(0)
+}
+
+func (k *Keys) isRunning() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.running
 }
 
 // goLocked runs f in the background, unless the directory has been closed.
@@ -151,7 +168,7 @@ func (k *Keys) Do(ctx context.Context, r admintypes.SealRequest) (admintypes.Sea
 	}
 	k.survey()
 	s := k.State()
-	if s.Notes = c.notes; s.Pending != nil {
+	if s.Notes, s.Unchanged = c.notes, c.unchanged; s.Pending != nil {
 		s.Pending.Source = c.sourceText
 	}
 	return s, nil
@@ -222,6 +239,8 @@ func (k *Keys) nextStep(slot seal.Slot) string {
 	k.mu.Unlock()
 	key, cancel := k.d.key, fmt.Sprintf("To cancel instead, keep the previous key in place and run `holdfast seal slots remove %d`", slot.ID)
 	switch {
+	case test.opens(slot.ID) && slices.ContainsFunc(slot.Replaces, test.opens):
+		return fmt.Sprintf("%s yields both keys; remove the previous key from it", key)
 	case test.opens(slot.ID) && unfinished != nil:
 		return fmt.Sprintf("the member retries the last step, which failed: %v. %s", unfinished, hintOf(unfinished))
 	case test.opens(slot.ID) && running:
@@ -261,7 +280,7 @@ func (k *Keys) Problems() (problems []admintypes.SealProblem) {
 	if blocked != "" {
 		problems = append(problems, admintypes.SealProblem{
 			Reason: admintypes.SealReencryptionBlocked, Text: "re-encryption is blocked, so the previous data keys cannot be destroyed: " + blocked,
-			Hint: "a running member retries automatically, and removes files that a crash left unfinished when it starts. Check the free disk space, and run `holdfast seal verify`",
+			Hint: "a running member retries automatically, and removes files that a crash left unfinished when it starts. Check the free disk space, and find corrupt files with `holdfast seal verify`",
 		})
 	}
 	return problems

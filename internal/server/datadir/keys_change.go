@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +23,8 @@ type change struct {
 
 	now        sourceTest
 	notes      []string
+	completed  bool // reconcile completed a change of the KEK before the request was examined
+	unchanged  bool
 	sourceText string // see admintypes.SealPending.Source
 }
 
@@ -41,8 +42,7 @@ func (c *change) note(format string, args ...any) {
 }
 
 func (c *change) run(ctx context.Context) error {
-	var completed bool
-	if c.now, completed = c.reconcile(ctx, c.rate); completed {
+	if c.now, c.completed = c.reconcile(ctx, c.rate); c.completed {
 		c.note("the configured source has opened the new slot, so the previous slot was removed and the data keys were rotated")
 	}
 	var do func(context.Context) error
@@ -121,9 +121,9 @@ func (c *change) rotate(drop ...uint32) error {
 	except := slices.Clone(drop)
 	pending, isPending := c.pending()
 	if isPending {
-		except = append(except, pending.ID) // Rotate would clear its mark
+		except = append(except, pending.ID) // only complete may rely on the new KEK
 	}
-	keks, failure := c.now.keks(except...), c.now.failure()
+	keks := c.now.keks(except...)
 	switch {
 	case len(keks) > 0:
 	case isPending && c.now.opens(pending.ID):
@@ -131,8 +131,10 @@ func (c *change) rotate(drop ...uint32) error {
 	case c.now.err == nil && c.d.ring.Intact() != nil: // the keyring in memory replaces the corrupt file
 		keks, _ = c.now.source.keks()
 	default:
-		p := c.now.problems(c.d.key)[0]
-		return fault.Advise(fmt.Errorf("nothing was changed, because the configured source cannot open the keyring: %w", failure), fault.New(fault.Conflict, p.Text).WithHint("%s", p.Hint))
+		return c.sourceError()
+	}
+	if err := c.checkDirectory(true); err != nil {
+		return err
 	}
 	whole, err := c.d.ring.Rotate(drop, keks...)
 	if err != nil {
@@ -146,6 +148,12 @@ func (c *change) rotate(drop ...uint32) error {
 		c.note("a key whose slot was removed can still open the new files together with an earlier copy of KEYRING: %s", hintOf(err))
 	}
 	return nil
+}
+
+// sourceError returns the error for a change that the failed source prevents.
+func (c *change) sourceError() error {
+	err := fmt.Errorf("nothing was changed, because the configured source cannot open the keyring: %w", c.now.failure())
+	return fault.Advise(err, fault.New(fault.Conflict, err.Error()).WithHint("%s", c.now.problems(c.d.key)[0].Hint))
 }
 
 func (c *change) rotateData(context.Context) error {
@@ -168,6 +176,8 @@ func (c *change) removeSlot(context.Context) error {
 		return seal.ErrNoSlot.WithHint("there is no slot %d; list the slots with `holdfast seal slots list`", id)
 	case c.now.opens(id):
 		return errSlotInUse.WithHint("%s opens slot %d. To replace that key, run `holdfast seal rotate --kek`", c.d.key, id)
+	case !s.Recovery() && !s.Pending && c.d.offline:
+		return errSlotInUse.WithHint("only the running member can tell whether its configuration needs slot %d; start the member, and remove the slot without --data-dir", id)
 	case !s.Recovery() && !others(func(o seal.Slot) bool { return !o.Recovery() }):
 		return errSlotInUse.WithHint("only recovery codes would remain. To replace a lost key, run `holdfast seal rotate --to LOCATION`")
 	case s.Recovery() && !others(seal.Slot.Recovery) && others(func(o seal.Slot) bool { return strings.HasPrefix(o.KEKID, "tpm:") }):
@@ -219,6 +229,9 @@ func (c *change) requested(ctx context.Context) (t target, err error) {
 		return t, errNeedsCode.WithHint("if the TPM fails or is cleared, only a recovery code opens this member's data. Create one with `holdfast seal recovery create`, store it away from the host, and add --recovery-file FILE")
 	case at.provider == "recovery-file" && r.Op == admintypes.SealRotateKEK:
 		return t, errBadRequest.WithHint("a recovery code belongs in a safe, and cannot replace the KEK")
+	}
+	if err := at.checkNewFile(); err != nil {
+		return t, err
 	}
 	e := at.entry(true, nil)
 	if e.err != nil {
@@ -283,13 +296,8 @@ func (c *change) chosen() (target, error) {
 			return target{kek: r.kek, inPlace: true}, nil
 		}
 	}
-	if errors.Is(c.now.err, fs.ErrNotExist) && c.d.key.provider == "file" {
-		e := c.d.key.entry(true, nil)
-		c.note("the key file %s was missing, and now holds a new key", c.d.key.at)
-		return target{kek: e.kek, inPlace: true}, e.err
-	}
-	if err := c.now.failure(); err != nil {
-		return target{}, err
+	if c.now.failure() != nil {
+		return target{}, c.sourceError()
 	}
 	if c.now.source.external() {
 		c.note("the KEK stays in its provider, so the slot moves to the provider's current key version; to replace the key itself, rotate it in the provider first")
@@ -309,8 +317,8 @@ func (c *change) rotateKEK(ctx context.Context) (err error) {
 	switch named := c.request.To != "" || c.request.Key != ""; {
 	case named:
 		t, err = c.requested(ctx)
-	case isPending && c.now.failure() == nil:
-		return nil // the state says what to do
+	case c.completed, isPending && c.now.failure() == nil:
+		return nil // the request repeats one that was interrupted
 	default:
 		t, err = c.chosen()
 	}
@@ -328,8 +336,16 @@ func (c *change) rotateKEK(ctx context.Context) (err error) {
 	switch unchanged := t.lines == nil && !t.inPlace || t.lines != nil && (t.inPlace || slices.Equal(t.lines, c.now.source.lines)); {
 	case isPending && !(known && id == pending.ID):
 		return errPending.WithHint("slot %d (%s) was added earlier: %s", pending.ID, pending.KEKID, c.nextStep(pending))
-	case known && c.now.opens(id) && (unchanged || isPending):
-		c.note("the configured source already yields this KEK, so nothing was changed")
+	case known && c.now.opens(id) && isPending:
+		return nil // the state says what to do
+	case known && c.now.opens(id) && unchanged:
+		c.unchanged = !c.completed
+		c.note("the configured source already yields this KEK")
+		for _, s := range c.d.ring.Slots() {
+			if !s.Recovery() && !c.now.opens(s.ID) {
+				c.note("%s also opens the keyring; to revoke it, run `holdfast seal slots remove %d`", s.KEKID, s.ID)
+			}
+		}
 		c.reencrypt(c.rate)
 		return nil
 	}
@@ -362,7 +378,7 @@ func (c *change) stage(ctx context.Context, t target) error {
 	if id, _, err := c.d.ring.Test(ctx, t.kek); err == nil {
 		atHand = append(atHand, id)
 	}
-	if err := c.requireEnvelopes(atHand); err != nil {
+	if err := cmp.Or(c.requireEnvelopes(atHand), c.checkDirectory(true)); err != nil {
 		return err
 	}
 	var undo func()

@@ -100,6 +100,9 @@ func (k *Keys) onePass() (done bool, err error) {
 	if paused {
 		return false, nil
 	}
+	if err := k.checkDirectory(false); err != nil {
+		return false, err
+	}
 	surveyed := time.Now()
 	done, err = k.files().Reencrypt(ctx, seal.Pace{BytesPerSecond: rate, Progress: func(n int) {
 		k.mu.Lock()

@@ -67,7 +67,7 @@ func (k *keyed) restart(running bool) {
 	}
 	d, err := k.tryOpen(k.config.Seal.KEK)
 	check(k.t, err)
-	if k.Dir = d; running {
+	if k.Dir, d.offline = d, !running; running {
 		d.Keys().Start()
 	}
 }
@@ -182,7 +182,7 @@ func TestPreviousSlotWaitsForSource(t *testing.T) {
 	k.wantProblem(admintypes.SealChangePending)
 	k.refuses(request{Op: admintypes.SealRemoveSlot, Slot: 0}, errSlotInUse)
 
-	k.Keys().Start()
+	k.restart(true)
 	writeKey(t, k.key+"-old", string(old))
 	if s := k.settled(); len(s.Slots) != 1 || k.opensWith("file:"+k.key+"-old") || !k.opensWith("file:"+k.key) {
 		t.Fatalf("state %+v", s)
@@ -226,11 +226,12 @@ func TestSharedKeyFile(t *testing.T) {
 	b.config.DataDir, b.config.Seal.KEK = filepath.Join(t.TempDir(), "data"), a.config.Seal.KEK
 	b.restart(true)
 	check(t, b.Store("secret", []byte("content")))
+	b.do(request{Op: admintypes.SealAddSlot, Key: newKeyText()})
 	a.do(request{Op: admintypes.SealRotateKEK})
 	b.restart(true)
 	b.wantProblem(admintypes.SealSourceMismatch)
 	b.do(request{Op: admintypes.SealRotateKEK})
-	if x, y := a.settled(), b.settled(); len(y.Slots) != 1 || x.Slots[0].Key != y.Slots[0].Key || len(y.Problems) != 0 {
+	if x, y := a.settled(), b.settled(); len(y.Slots) != 2 || x.Slots[0].Key != y.Slots[1].Key || len(y.Problems) != 0 {
 		t.Errorf("states %+v and %+v", x, y)
 	}
 	check(t, os.Remove(a.Key().previous()[0].at))
@@ -246,6 +247,8 @@ func TestLostKey(t *testing.T) {
 	check(t, errors.Join(err, os.Remove(k.key)))
 	k.wantProblem(admintypes.SealSourceMismatch)
 	k.refuses(request{Op: admintypes.SealRotateData}, fs.ErrNotExist)
+	k.refuses(request{Op: admintypes.SealRotateKEK}, fs.ErrNotExist) // its volume may only be unmounted
+	k.refuses(request{Op: admintypes.SealRotateKEK, To: "file:" + k.key + "-volume/key"}, ErrKeyLocation)
 	writeKey(t, k.key+"-code", code)
 	k.config.Seal.KEK = "recovery-file:" + k.key + "-code"
 	k.restart(true)
@@ -343,7 +346,9 @@ func TestTPMRequiresRecoveryCode(t *testing.T) {
 func TestListOfLocations(t *testing.T) {
 	t.Parallel()
 	first, second := providertest.StartKMS(t), providertest.StartKMS(t)
-	k := newKeyed(t, func(key string) { writeKey(t, key, "\ufeff# two\r\n"+first.Location()+"\r\n\r\n"+second.Location()+"\r\n") })
+	k := newKeyed(t, func(key string) {
+		writeKey(t, key, "\ufeff# two\r\n"+first.Location()+"\r\n\r\n"+second.Location()+"\r\n")
+	})
 	first.Stop()
 	k.restart(true)
 	k.wantProblem(admintypes.SealProviderUnavailable)
@@ -385,4 +390,53 @@ func TestVerifyReportsCorruptFile(t *testing.T) {
 	k.do(request{Op: admintypes.SealRotateData})
 	testkit.Until(t, "re-encryption is blocked", k.log, func() bool { return len(k.Keys().Problems()) == 1 })
 	k.wantProblem(admintypes.SealReencryptionBlocked)
+}
+
+func TestSourceWithBothKeysStaysPending(t *testing.T) {
+	t.Parallel()
+	k := newKeyed(t, asSecret(t))
+	next := "file:" + k.key + "-next"
+	k.do(request{Op: admintypes.SealRotateKEK, To: next})
+	check(t, os.Rename(k.key+"-data", k.key+"-old"))
+	writeKey(t, k.key+"-data", "file:"+k.key+"-old\n"+next)
+	k.do(request{Op: admintypes.SealRotateData})
+	k.wantProblem(admintypes.SealChangePending)
+	writeKey(t, k.key+"-data", next)
+	k.wantProblem("")
+	if k.settled(); k.opensWith("file:" + k.key + "-old") {
+		t.Error("the previous key has kept its slot")
+	}
+}
+
+func TestKeyInUseIsNoRotation(t *testing.T) {
+	t.Parallel()
+	k, next := newKeyed(t, nil), newKeyText()
+	k.do(request{Op: admintypes.SealAddSlot, Key: next})
+	writeKey(t, k.key, next)
+	s := k.do(request{Op: admintypes.SealRotateKEK, Key: next})
+	if !s.Unchanged || !strings.Contains(strings.Join(s.Notes, "\n"), "slots remove 0") {
+		t.Errorf("state %+v", s)
+	}
+}
+
+func TestStoppedDirectoryRefusals(t *testing.T) {
+	t.Parallel()
+	k := newKeyed(t, nil)
+	k.do(request{Op: admintypes.SealAddSlot, To: "file:" + k.key + "-escrow"})
+	k.config.Seal.KEK = "file:" + k.key + "-escrow"
+	check(t, errors.Join(k.Close(), os.WriteFile(k.Path("CURRENT"), nil, 0o600), os.Mkdir(k.Path("state-1"), 0o700),
+		os.WriteFile(k.Path("state-1", "000001.sst"), nil, 0o600), os.Symlink("unmounted", k.Path("log"))))
+	k.restart(false)
+	k.refuses(request{Op: admintypes.SealRemoveSlot, Slot: 0}, errSlotInUse)
+	k.refuses(request{Op: admintypes.SealRotateData}, ErrDamaged)
+	k.offline = false
+	k.refuses(request{Op: admintypes.SealRotateData}, errStarting)
+}
+
+func TestRotationKeepsReserve(t *testing.T) {
+	t.Parallel()
+	k := newKeyed(t, nil)
+	k.Keys().Attach(Host{Reserve: 1 << 60})
+	k.refuses(request{Op: admintypes.SealRotateData}, errNoRoom)
+	k.refuses(request{Op: admintypes.SealRotateKEK}, errNoRoom)
 }

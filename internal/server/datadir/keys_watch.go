@@ -76,8 +76,10 @@ func (t sourceTest) problems(key Key) (problems []admintypes.SealProblem) {
 			effect = "; the member keeps running, but would wait for the provider at its next start"
 		case fault.From(err).Kind == fault.Corrupt:
 			p.Hint = "run `holdfast seal rotate` while the member is running, which writes KEYRING again"
+		case errors.Is(err, seal.ErrWrongKEK):
+			p.Hint = cmp.Or(providerHint(at, err), "do not restart the member. Restore the previous key, or run `holdfast seal rotate --kek` to switch to the key that is there now")
 		default:
-			p.Hint = "do not restart the member. Restore the previous key, or run `holdfast seal rotate --kek` to switch to the key that is there now or to a new key"
+			p.Hint = "do not restart the member. Restore the key, or switch to a new key with `holdfast seal rotate --to LOCATION`"
 		}
 		if len(t.slots()) == 0 {
 			p.Text += effect
@@ -93,6 +95,14 @@ func (t sourceTest) problems(key Key) (problems []admintypes.SealProblem) {
 		}
 	}
 	return problems
+}
+
+// providerHint returns the advice of a provider that cannot open its slot.
+func providerHint(at Key, err error) string {
+	if !keyprovider.Is(at.provider) || hintOf(err) == "" {
+		return ""
+	}
+	return "do not restart the member; " + hintOf(err) + ". To switch to the provider's current key instead, run `holdfast seal rotate --kek`"
 }
 
 // testSource reads the source again and tries it on the KEYRING on disk. The caller holds k.change.
@@ -171,15 +181,12 @@ func (k *Keys) reconcile(ctx context.Context, rate int) (t sourceTest, completed
 	if pending && !t.opens(slot.ID) && k.resumeInstall(ctx, slot) {
 		t = k.testSource(ctx)
 	}
-	k.mu.Lock()
-	running := k.running
-	k.mu.Unlock()
-	if !running || ctx.Err() != nil {
+	if !k.isRunning() || ctx.Err() != nil {
 		return t, false
 	}
 	circular := k.checkProviders(ctx, t)
 	var err error
-	if pending && t.opens(slot.ID) {
+	if pending && t.opens(slot.ID) && !slices.ContainsFunc(slot.Replaces, t.opens) {
 		if err = circular; err == nil {
 			err = k.complete(slot, t, rate)
 		}
@@ -229,11 +236,14 @@ func (k *Keys) resumeInstall(ctx context.Context, pending seal.Slot) bool {
 func (k *Keys) complete(pending seal.Slot, t sourceTest, rate int) error {
 	var drop []uint32
 	for _, s := range k.d.ring.Slots() {
-		if slices.Contains(pending.Replaces, s.ID) && !t.opens(s.ID) {
+		if slices.Contains(pending.Replaces, s.ID) {
 			drop = append(drop, s.ID)
 		}
 	}
 	if err := k.requireEnvelopes(slices.Concat(drop, t.slots())); err != nil {
+		return err
+	}
+	if err := k.checkDirectory(true); err != nil {
 		return err
 	}
 	for _, r := range t.results { // a power failure must not bring back a key that has lost its slot

@@ -53,7 +53,11 @@ func OpenKeys(c *config.Config, env Env) (*Dir, error) {
 	if owner, err := env.FS.Stat(env.FS.PathJoin(c.DataDir, keyringName)); err == nil && os.Geteuid() == 0 {
 		env.FS = ownedFS{env.FS, owner}
 	}
-	return Open(c, env)
+	d, err := Open(c, env)
+	if err == nil {
+		d.offline = true
+	}
+	return d, err
 }
 
 // ownedFS gives the files that it creates the owner of another file.

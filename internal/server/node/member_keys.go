@@ -44,10 +44,10 @@ func (n *Node) memberKeys() memberKeys {
 
 // start attaches the member to the keys until it stops. A Consul agent's keys outlive its member.
 func (m memberKeys) start(life *lifetime) {
-	m.keys.Attach(datadir.Host{MayRotate: m.mayRotate, Serves: m.serves})
+	m.keys.Attach(datadir.Host{MayRotate: m.mayRotate, Serves: m.serves, Reserve: reserveOf(m.config)})
 	life.work.Go(func() {
 		<-life.ctx.Done()
-		m.keys.Attach(datadir.Host{})
+		m.keys.Detach()
 	})
 	m.keys.Start()
 }
