@@ -1,4 +1,6 @@
-// Package uuid generates random UUIDs.
+// Package uuid generates the random identifiers of the Consul API, such as node IDs, session IDs and
+// ACL tokens. The caller supplies the source of randomness, which must be cryptographically secure
+// if the identifier is a secret. The package does not parse UUIDs.
 package uuid
 
 import (

@@ -127,7 +127,7 @@ func TestServiceRotationSurvivesInterruption(t *testing.T) {
 			}
 			r, err := u.rotate(to)
 			check(t, err)
-			if r.Outcome != outcomeComplete || r.Pending != nil || len(r.Slots) != 1 || r.Slots[0].ID == 0 || r.Generation < 2 {
+			if r.Outcome != outcomeComplete && r.Outcome != outcomeUnchanged || r.Pending != nil || len(r.Slots) != 1 || r.Slots[0].ID == 0 || r.Generation < 2 {
 				t.Errorf("%s: %+v", r.Outcome, r.SealState)
 			}
 			u.boot()

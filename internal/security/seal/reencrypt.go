@@ -29,7 +29,7 @@ func (s Files) Reencrypt(ctx context.Context, pace Pace) (done bool, err error) 
 	}
 	r := &reencrypter{Files: s, pacer: pacer{Pace: pace, ctx: ctx}, quiet: !s.Ring.writesBefore(active)}
 	outdated := func(f surveyed) bool { return f.head.generation < active }
-	files, _, failed := s.scan(s.Ring.dir)
+	files, _, failed := s.walk(s.Ring.dir)
 	partial := failed != nil
 	var empty []string
 	for _, f := range files {
@@ -49,7 +49,7 @@ func (s Files) Reencrypt(ctx context.Context, pace Pace) (done bool, err error) 
 	if failed != nil || !r.quiet {
 		return false, failed
 	}
-	files, dirs, err := s.scan(s.Ring.dir)
+	files, dirs, err := s.walk(s.Ring.dir)
 	if err != nil || slices.ContainsFunc(files, func(f surveyed) bool { return f.own && outdated(f) && !slices.Contains(empty, f.path) }) {
 		return false, err
 	}

@@ -127,7 +127,7 @@ func TestOldKeyOpensNoFileAfterRotation(t *testing.T) {
 	must(ring.Rotate(staged.Replaces, testKEK(t, "new")))(t)
 	reencryptAll(t, fs, ring)
 
-	files, _, err := filesOf(fs, ring).scan("/data")
+	files, _, err := filesOf(fs, ring).walk("/data")
 	check(t, err)
 	if len(files) != 8 {
 		t.Fatalf("%d files remain, want the 7 of the sample and the operator's copy", len(files))

@@ -41,7 +41,7 @@ func (f surveyed) temporary() bool { return strings.HasSuffix(f.path, tempSuffix
 // Survey reads the header of every file and returns the usage of each generation in the keyring,
 // oldest first.
 func (s Files) Survey() ([]Usage, error) {
-	files, _, err := s.scan(s.Ring.dir)
+	files, _, err := s.walk(s.Ring.dir)
 	return s.usage(files), err
 }
 
@@ -60,8 +60,8 @@ func (s Files) usage(files []surveyed) []Usage {
 	return usage
 }
 
-// scan returns the sealed files and the directories at and below dir. It continues after an error.
-func (s Files) scan(dir string) (files []surveyed, dirs []string, failed error) {
+// walk returns the sealed files and the directories at and below dir. It continues after an error.
+func (s Files) walk(dir string) (files []surveyed, dirs []string, failed error) {
 	names, err := s.FS.List(dir)
 	if errors.Is(err, os.ErrNotExist) && dir != s.Ring.dir {
 		return nil, nil, nil // removed concurrently
@@ -78,7 +78,7 @@ func (s Files) scan(dir string) (files []surveyed, dirs []string, failed error) 
 		switch {
 		case err != nil:
 		case info.IsDir() && f.own && name != "lost+found" && !f.temporary():
-			below, more, err := s.scan(f.path)
+			below, more, err := s.walk(f.path)
 			files, dirs, failed = append(files, below...), append(dirs, more...), errors.Join(failed, err)
 		case info.Mode().IsRegular() && name != lockName: // closing LOCK would release the lock
 			var ok bool

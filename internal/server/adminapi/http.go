@@ -34,7 +34,8 @@ type Options struct {
 	Principal func(context.Context) policy.Principal
 	// Keyring is this member's keyring, for recovery codes.
 	Keyring keyring
-	// Seal checks the caller's permission, and performs a request on the keys of a member.
+	// Seal performs an authorized request on the keys of a member. It is nil if the members do not
+	// authenticate each other.
 	Seal func(context.Context, policy.Principal, admintypes.SealRequest) (admintypes.SealState, error)
 	// Join adds this member to the cluster that issued the token. Join calls answer with the result
 	// and then restarts the member.
@@ -208,9 +209,7 @@ func (a *API) AdminHandler() http.Handler {
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"gossip-key", a.serveGossipRotation)
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"cluster-secret", a.serveSecretReplaced)
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"cluster-secret", a.serveReplaceSecret)
-	serveSeal(mux, func(ctx context.Context, r admintypes.SealRequest) (admintypes.SealState, error) {
-		return a.o.Seal(ctx, a.o.Principal(ctx), r)
-	})
+	serveSeal(mux, a.seal)
 	serveCodeSteps(mux, "recovery", a.o.Principal, func() (codeKeeper, error) { return &a.codes, nil })
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"recovery", func(w http.ResponseWriter, r *http.Request) {
 		who := a.o.Principal(r.Context())

@@ -111,6 +111,9 @@ func newRoleFixture(t *testing.T) *roleFixture {
 	o.ReplaceSecret = func(ctx context.Context, _ policy.Principal) (admintypes.SecretRotation, error) {
 		return o.SecretReplaced(ctx)
 	}
+	o.Seal = func(context.Context, policy.Principal, admintypes.SealRequest) (admintypes.SealState, error) {
+		return admintypes.SealState{}, nil
+	}
 	// Package node authorizes these three routes. The script access.txt in package cli tests that.
 	o.Status = func(ctx context.Context, who policy.Principal) (any, error) { return c.Status(ctx, who) }
 	o.SetReadOnly = func(ctx context.Context, who policy.Principal, _ admintypes.ReadOnlyChange) (uint64, error) {

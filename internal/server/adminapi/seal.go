@@ -5,6 +5,8 @@ import (
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // SealHandler serves the route admintypes.PathSeal with do. It checks no permission, so the caller
@@ -23,4 +25,19 @@ func serveSeal(mux *http.ServeMux, do func(context.Context, admintypes.SealReque
 			answerJSON(w, state, err)
 		}
 	})
+}
+
+var errKeysLocal = fault.New(fault.Unsupported, "in this mode, keys are managed on the member's host").
+	WithHint("start the member with --admin-socket PATH and pass --endpoints unix://PATH, or stop the member and pass --data-dir DIR")
+
+// seal performs the request of an admin.
+func (a *API) seal(ctx context.Context, r admintypes.SealRequest) (admintypes.SealState, error) {
+	if a.o.Seal == nil {
+		return admintypes.SealState{}, errKeysLocal
+	}
+	who := a.o.Principal(ctx)
+	if err := a.o.Core.Require(who, policy.KeyRotate, "seal"); err != nil {
+		return admintypes.SealState{}, err
+	}
+	return a.o.Seal(ctx, who, r)
 }

@@ -440,3 +440,18 @@ func TestRotationKeepsReserve(t *testing.T) {
 	k.refuses(request{Op: admintypes.SealRotateData}, errNoRoom)
 	k.refuses(request{Op: admintypes.SealRotateKEK}, errNoRoom)
 }
+
+func FuzzListOfLocations(f *testing.F) {
+	for _, seed := range []string{"kms:/a.sock\ntpm:/dev/tpmrm0?pcrs=7", "transit:https://vault.example/transit/k?token-file=/t", "recovery-key:AAAA", "file:relative", "\n"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if strings.Contains(text, "file:/") || strings.Contains(text, "env:") || strings.Contains(text, "credential:") {
+			t.Skip("the list would read this host's files or variables")
+		}
+		s, err := Key{dir: "/data"}.parseList(seal.TextOf("file", seal.NewSecret([]byte(text))).Lines(), nil)
+		if err == nil && (len(s.entries) == 0 || len(s.entries)+len(s.recovery) > maxLocations || s.protects() == "") {
+			t.Errorf("accepted a list of %d locations", len(s.entries))
+		}
+	})
+}

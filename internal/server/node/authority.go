@@ -46,10 +46,7 @@ func (n *Node) openAuthority(context.Context) error {
 		ACME: n.acme, Backups: n.backups, Record: n.record, Connected: n.connected.all,
 		Authority: n.authority, Core: n.core, Member: n.disk.store.Member(), Now: n.env.Now, Log: n.log,
 		Principal: callerOf, Status: func(ctx context.Context, who policy.Principal) (any, error) { return n.Status(ctx, who) }, Keyring: n.data,
-		Subjects: subjects.New(subjects.Options{Mode: n.config.Mode, Core: n.core, Authority: n.authority, Backups: n.backups, Consul: consulEndpoint(n.config)}),
-		Seal: func(ctx context.Context, who policy.Principal, r admintypes.SealRequest) (admintypes.SealState, error) {
-			return n.memberKeys().do(ctx, who, r)
-		},
+		Subjects:        subjects.New(subjects.Options{Mode: n.config.Mode, Core: n.core, Authority: n.authority, Backups: n.backups, Consul: consulEndpoint(n.config)}),
 		RotateGossipKey: n.rotateGossipKey,
 		ForgetFormer:    succession{n.disk, n.core}.forget,
 		SetReadOnly:     succession{n.disk, n.core}.setReadOnly,
@@ -60,6 +57,9 @@ func (n *Node) openAuthority(context.Context) error {
 	}
 	if n.secret != nil {
 		ao.ReplaceSecret, ao.SecretReplaced = n.secret.rotate, n.secret.describe
+		ao.Seal = func(ctx context.Context, who policy.Principal, r admintypes.SealRequest) (admintypes.SealState, error) {
+			return n.memberKeys().do(ctx, who, r)
+		}
 	}
 	n.admin = adminapi.New(ao)
 	if n.pki != nil {

@@ -100,19 +100,11 @@ func (m memberKeys) serves(ctx context.Context, needs keyprovider.Dependencies) 
 
 var (
 	errNoSuchMember = fault.New(fault.NotFound, "the cluster has no such member")
-	errKeysLocal    = fault.New(fault.Unsupported, "in this mode, keys are managed on the member's host").
-			WithHint("start the member with --admin-socket PATH and pass --endpoints unix://PATH, or stop the member and pass --data-dir DIR")
 )
 
 // do performs an admin's request on the member that it names.
 func (m memberKeys) do(ctx context.Context, who policy.Principal, r admintypes.SealRequest) (s admintypes.SealState, err error) {
 	action := "seal " + string(r.Op)
-	if m.config.Mode != config.ModeServer {
-		return s, errKeysLocal
-	}
-	if err := m.core.Require(who, policy.KeyRotate, "seal"); err != nil {
-		return s, err
-	}
 	members, err := m.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return s, err

@@ -19,6 +19,7 @@ var ownFiles = map[string]string{
 	"internal/base/faultinject":               "switches of laboratory builds",
 	"internal/etcd/etcdimport":                "etcd's binary files, read in pieces",
 	"internal/server/datadir/aside.go":        "the keyring",
+	"internal/server/datadir/key_file.go":     "opens a key file only to sync it",
 	"internal/server/datadir/etcd.go":         "etcd's database",
 	"internal/server/datadir/mounts_linux.go": "/proc",
 	"internal/clients/consulclient/child.go":  "/proc",
