@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"io/fs"
 	"path/filepath"
 	"strings"
 
@@ -10,20 +11,20 @@ import (
 // hostKeys reports the unencrypted keys that members, standbys and KMS plugins keep on this host.
 // userDirs are Holdfast's configuration directories of the users who may run a member.
 func (holdfast) hostKeys(x *audit, userDirs []string) {
+	list := func(dir string) []fs.DirEntry {
+		entries, _ := x.list(dir) //nolint:errcheck // keysBelow has reported an unreadable directory
+		return entries
+	}
 	for _, dir := range userDirs {
 		all := filepath.Join(dir, "contexts")
-		for _, cluster := range x.entriesIn(all) {
-			if !cluster.IsDir() {
-				continue
-			}
-			for _, set := range x.entriesIn(filepath.Join(all, cluster.Name())) {
+		for _, cluster := range list(all) {
+			for _, set := range list(filepath.Join(all, cluster.Name())) {
 				x.plainKey("holdfast-admin-key", filepath.Join(all, cluster.Name(), set.Name(), "key.pem"), "the admin key of a client context is stored unencrypted")
 			}
 		}
 	}
 	home := x.onHost(filepath.Dir(contexts.ServiceDir))
-	entries, _ := x.list(home) //nolint:errcheck // the check of the contexts reports an unreadable directory
-	for _, e := range entries {
+	for _, e := range list(home) {
 		if strings.HasPrefix(e.Name(), "standby-") {
 			x.plainKey("holdfast-admin-key", filepath.Join(home, e.Name(), "key.pem"), "the admin key of a standby is stored unencrypted",
 				change("delete the file once the standby has run this release, which keeps an encrypted copy; if the standby is gone, also revoke the certificate"))
