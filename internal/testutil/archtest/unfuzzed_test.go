@@ -51,7 +51,6 @@ var unfuzzed = map[string]string{
 	"internal/cli/cmdutil.Confirm":                           commandLine,
 	"internal/cli/pkicmd.containsFullCRL":                    commandLine + ", and the file that it is about to replace, by the standard library",
 	"internal/cli/consulcmd.parse":                           commandLine,
-	"internal/cli/securitycmd.newSlotsRemove":                commandLine,
 	"(*internal/cli/securitycmd.sealTarget).refusePlaintext": commandLine,
 	"internal/cli/securitycmd.newDebugRows":                  commandLine,
 	"internal/cli/backupcmd.awaitLine":                       commandLine,
