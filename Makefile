@@ -13,7 +13,7 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 
 .PHONY: build run generate docs clean help vet lint test-quick test test-fips engine-tools \
 	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench install package release \
-	package-test test-package test-consul-clients test-tls-migration $(ALIASES) $(ALIASES:%=test-%)
+	package-test test-package test-consul-clients test-tls-migration test-keys $(ALIASES) $(ALIASES:%=test-%)
 
 # These targets compile with the flags of the release binary, so that they share its build cache.
 LIKE_BUILD := docs vet lint test test-quick test-lifecycle test-upgrade test-simulate \
@@ -210,6 +210,12 @@ test-moving-in: build ## Import CAs from easy-rsa and keytool
 test-rotation: engine-tools build ## Rotate root CAs under etcd, dockerd, nginx and kube-apiserver
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_ROTATION=$(or $(ROUNDS),20) $(GO) test -count=1 -v -timeout 60m -run '^Test(RootRotation|RotateAll|RotationKilled)$$' ./e2e
 
+# Kills a member before every file operation of each rotation; STEPS=5 kills before every fifth.
+# ONLY=Killed/kek FIRST=40 resumes one test at a given step. The tests of a provider are skipped
+# unless swtpm or vault is in PATH, or in SWTPM or VAULT.
+test-keys: build ## Test key rotation with crashes, and key providers with outages
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_KEYS=1 HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(GO) test -count=1 -v -parallel 4 -timeout 120m -run '^TestKeys$(ONLY)' ./e2e
+
 test-docker: engine-tools build ## Test the Docker plugin, the proxy and Swarm with real engines
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^Test(Docker|Swarm)$$' ./e2e
 
@@ -252,10 +258,11 @@ test-simulate-planted: ## Check that 200 simulation seeds find each planted bug
 
 # MODE is server, etcd or consul. SEEDS is the number of sequences; the default covers every pair of
 # steps. FIRST is the first seed (default 1), PROCS is the number of processors (default 2), and
-# MINUTES limits the run time. PLAN='STEP …' runs one sequence.
+# MINUTES limits the run time. PLAN='STEP …' runs one sequence. PROVIDER is kms, holdfast, transit
+# or tpm; by default, the seed selects the key provider.
 test-lifecycle: $(if $(HOLDFAST_BIN),,build) ## Run random sequences of operator commands and failures
 	mkdir -p bin
-	cd test && HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) LIFECYCLE_MODE=$(or $(MODE),server) LIFECYCLE_SEEDS=$(SEEDS) LIFECYCLE_FIRST=$(FIRST) LIFECYCLE_PROCS=$(PROCS) LIFECYCLE_MINUTES=$(MINUTES) LIFECYCLE_PLAN='$(PLAN)' LIFECYCLE_OUT=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 0 -run 'TestSeeds$$' ./lifecycle
+	cd test && HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) LIFECYCLE_MODE=$(or $(MODE),server) LIFECYCLE_SEEDS=$(SEEDS) LIFECYCLE_FIRST=$(FIRST) LIFECYCLE_PROCS=$(PROCS) LIFECYCLE_MINUTES=$(MINUTES) LIFECYCLE_PLAN='$(PLAN)' LIFECYCLE_PROVIDER=$(PROVIDER) LIFECYCLE_OUT=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 0 -run 'TestSeeds$$' ./lifecycle
 
 test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted fixes
 	cd test && LIFECYCLE_PLANTED=1 $(GO) test -count=1 -v -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle

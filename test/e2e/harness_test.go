@@ -1,5 +1,5 @@
 // Package e2e runs the shipped binary like its users: with real processes, real files and real clients. It does not use internal packages.
-// HOLDFAST_BIN is the path of the binary; without it the package builds one.
+// HOLDFAST_BIN is the path of the binary; without it the package builds one. HOLDFAST_ETCDCTL does the same for etcdctl.
 package e2e
 
 import (
@@ -48,6 +48,9 @@ var builtPrograms = sync.OnceValues(func() (programs, error) {
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return programs{}, fmt.Errorf("building holdfast: %w\n%s", err, out)
 		}
+	}
+	if etcdctl := os.Getenv("HOLDFAST_ETCDCTL"); etcdctl != "" {
+		return p, os.Symlink(etcdctl, p.etcdctl)
 	}
 	if out, err := exec.Command("go", "build", "-o", p.etcdctl, "go.etcd.io/etcd/etcdctl/v3").CombinedOutput(); err != nil {
 		return programs{}, fmt.Errorf("building etcdctl: %w\n%s", err, out)

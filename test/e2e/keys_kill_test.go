@@ -1,0 +1,190 @@
+package e2e
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/providertest"
+)
+
+// keyChange is one way to rotate the keys of a member.
+type keyChange struct {
+	name   string
+	kek    bool // it replaces the KEK
+	secret bool // the KEK is in a Kubernetes Secret, which the operator has to update
+	move   bool // the new KEK is in a provider
+}
+
+// TestKeysKilled kills a member under load before each file operation of a rotation. The other
+// members are then killed too, and all start together. The rotation has to finish by itself, unless
+// its command has failed.
+func TestKeysKilled(t *testing.T) {
+	longKeysTest(t)
+	for _, change := range []keyChange{
+		{name: "data"}, {name: "kek", kek: true}, {name: "secret", kek: true, secret: true}, {name: "provider", kek: true, move: true},
+	} {
+		t.Run(change.name, func(t *testing.T) {
+			killInLanes(t, 1, func(t *testing.T) func(int) string { return newRotating(t, change).killAt })
+		})
+	}
+}
+
+// rotating is a cluster whose first member rotates its keys again and again. That member also holds
+// the root CA's key.
+type rotating struct {
+	*loaded
+	keyChange
+	kill     killer
+	provider string
+	files    int
+}
+
+func newRotating(t *testing.T, change keyChange) *rotating {
+	r := &rotating{keyChange: change, kill: newKiller(t)}
+	if change.move {
+		r.provider = providertest.StartKMS(t).Location()
+	}
+	s := &secured{t: t, dir: t.TempDir()}
+	s.grow(3, func(i int) []string {
+		if !change.secret {
+			return nil
+		}
+		key := make([]byte, 32)
+		rand.Read(key)
+		return []string{"--seal-kek", "file:" + mountSecret(t, s.path(fmt.Sprint("secret", i)), hex.AppendEncode(nil, key))}
+	})
+	binary, err := laboratory()
+	check(t, err)
+	check(t, s.members[0].stop())
+	s.members[0] = startBinary(t, binary, append(s.env(0), r.kill.env()), s.members[0].cmd.Args[1:]...)
+	r.loaded = newLoaded(s)
+	for i := range 100 { // so that tables have several chunks
+		check(t, r.post(0, "/v3/kv/put", map[string][]byte{"key": fmt.Append(nil, "bulk/", i), "value": []byte(strings.Repeat(rand.Text(), 40))}, new(any)))
+	}
+	for i := range r.members {
+		stolen, file := r.steal(i), r.newKeyFile()
+		check(t, r.begin(i, file))
+		r.store(i, file)
+		r.finish(i, stolen)
+	}
+	return r
+}
+
+// mountSecret updates a directory as the kubelet updates the volume of a Secret, and returns the
+// path of the key.
+func mountSecret(t *testing.T, dir string, key []byte) string {
+	t.Helper()
+	version := ".." + rand.Text()
+	replaceFile(t, filepath.Join(dir, version, "kek"), key)
+	check(t, os.Symlink(version, filepath.Join(dir, "..data_tmp")))
+	check(t, os.Rename(filepath.Join(dir, "..data_tmp"), filepath.Join(dir, "..data")))
+	path := filepath.Join(dir, "kek")
+	if _, err := os.Lstat(path); err != nil {
+		check(t, os.Symlink(filepath.Join("..data", "kek"), path))
+	}
+	return path
+}
+
+func (r *rotating) newKeyFile() string {
+	r.files++
+	return r.path(fmt.Sprint("new-key", r.files))
+}
+
+// begin runs the command that starts the rotation of member i.
+func (r *rotating) begin(i int, keyFile string) error {
+	args := []string{"seal", "rotate", "--no-wait", r.at(i)}
+	switch {
+	case r.secret:
+		args = append(args, "--new-key", keyFile)
+	case r.move:
+		args = append(args, "--to", r.provider)
+	case r.kek:
+		args = append(args, "--kek")
+	}
+	if out, err := r.run(args...); err != nil {
+		return fmt.Errorf("holdfast %s: %w\n%s", strings.Join(args, " "), err, out)
+	}
+	return nil
+}
+
+// store puts the new key into the Secret of member i, if it has one.
+func (r *rotating) store(i int, keyFile string) {
+	if r.secret {
+		mountSecret(r.t, r.path(fmt.Sprint("secret", i)), contentsOf(r.t, keyFile))
+	}
+}
+
+// finish waits for the end of the rotation of member i, and checks its result.
+func (r *rotating) finish(i int, stolen *stolenKeys) {
+	r.t.Helper()
+	if !r.awaitRotation(i, stolen.generation) {
+		r.t.Fatalf("member %d has exited:\n%s", i, tail(r.members[i].log.String()))
+	}
+	stolen.opensNoFile()
+	if r.kek {
+		stolen.opensNoKeyring(r.keyFile(i))
+	}
+	if slots := r.mustKeysOf(i).Slots; len(slots) != 1 || !slots[0].InUse || r.move != strings.HasPrefix(slots[0].Key, "kms:") {
+		r.t.Fatalf("member %d has the slots %+v", i, slots)
+	}
+	r.nothingLost(i)
+}
+
+// killAt kills the first member before the nth step of a rotation. It returns that step, or "" if
+// the rotation has fewer steps.
+func (r *rotating) killAt(n int) (before string) {
+	t := r.t
+	if r.move {
+		r.must("seal", "rotate", "--new-key", r.newKeyFile(), r.at(0))
+	}
+	leads := n%4 == 0
+	if leads {
+		r.lead(0)
+	} else {
+		r.lead(1)
+	}
+	victim, stolen, keyFile := r.members[0], r.steal(0), r.newKeyFile()
+	r.kill.atBusy(t, n)
+	failure := r.begin(0, keyFile)
+	if failure == nil {
+		r.store(0, keyFile)
+		if r.awaitRotation(0, stolen.generation) {
+			victim.kill()
+		}
+	}
+	select {
+	case <-victim.done:
+	case <-time.After(10 * time.Second):
+		t.Fatalf("step %d: the member runs, but %v", n, failure)
+	}
+	_, before, _ = strings.Cut(victim.log.String(), "laboratory: killed before ")
+	before, _, _ = strings.Cut(strings.ReplaceAll(before, r.dir, ""), "\n")
+	if victim.cmd.ProcessState.Exited() {
+		t.Fatalf("step %d: the member has exited by itself:\n%s", n, tail(victim.log.String()))
+	}
+	defer func() {
+		if t.Failed() {
+			t.Logf("the failure follows step %d, %q", n, before)
+		}
+	}()
+	if !leads { // requests that were forwarded to a killed leader can time out
+		r.awaitWrites(1, 2)
+	}
+	check(t, os.RemoveAll(string(r.kill)))
+	r.restartAll()
+	if failure != nil {
+		check(t, r.begin(0, keyFile))
+		r.store(0, keyFile)
+	}
+	r.finish(0, stolen)
+	if before == "" {
+		r.nothingLost(1, 2)
+	}
+	return before
+}

@@ -1,0 +1,361 @@
+package e2e
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/testutil/providertest"
+)
+
+// testProvider is a key provider with the faults that it can have. Each fault is switched on and off.
+type testProvider struct {
+	location          string
+	down, slow, wrong func(on bool)
+	// rotate gives the provider a new key, and returns a function that disables the previous key. It
+	// is nil for a TPM.
+	rotate func() (disable func())
+}
+
+func toggle(begin, end func()) func(bool) {
+	return func(on bool) {
+		if on {
+			begin()
+		} else {
+			end()
+		}
+	}
+}
+
+func kmsProvider(t *testing.T) testProvider {
+	p := providertest.StartKMS(t)
+	return testProvider{
+		location: p.Location(), down: toggle(p.Stop, p.Start), wrong: p.WrongKey,
+		slow: toggle(func() { p.Slow(time.Hour) }, func() { p.Slow(0) }),
+		rotate: func() func() {
+			previous := p.KeyID()
+			p.Rotate()
+			return func() { p.Disable(previous, true) }
+		},
+	}
+}
+
+func transitProvider(t *testing.T) testProvider {
+	p, version := providertest.StartVault(t), 1
+	return testProvider{
+		location: p.Location(), down: toggle(p.Stop, p.Start), slow: toggle(p.Pause, p.Resume), wrong: p.WrongKey,
+		rotate: func() func() {
+			p.Rotate()
+			version++
+			return func() { p.MinDecryptionVersion(version) }
+		},
+	}
+}
+
+func tpmProvider(t *testing.T) testProvider {
+	p := providertest.StartTPM(t)
+	return testProvider{location: p.Location(), down: toggle(p.Stop, p.Start), slow: toggle(p.Pause, p.Resume), wrong: p.WrongKey}
+}
+
+// holdfastProvider is another cluster behind `holdfast kms`. The plugin stays up while that cluster
+// is down or slow.
+func holdfastProvider(t *testing.T) testProvider {
+	keeper, other, socket := newSecured(t, 1), newSecured(t, 1), socketPath(t)
+	plugin := keeper.servePlugin(socket)
+	signal := func(s syscall.Signal) func() {
+		return func() { check(t, keeper.members[0].cmd.Process.Signal(s)) }
+	}
+	switchTo := func(s *secured) func() {
+		return func() {
+			check(t, plugin.stop())
+			plugin = s.servePlugin(socket)
+		}
+	}
+	return testProvider{
+		location: "kms:" + socket,
+		down: toggle(func() { keeper.members[0].kill() }, func() {
+			keeper.members[0] = start(t, keeper.env(0), keeper.members[0].cmd.Args[1:]...)
+		}),
+		slow:  toggle(signal(syscall.SIGSTOP), signal(syscall.SIGCONT)),
+		wrong: toggle(switchTo(other), switchTo(keeper)),
+		rotate: func() func() {
+			var previous struct{ KeyID string }
+			check(t, json.Unmarshal([]byte(keeper.must("kms", "status", "-o", "json")), &previous))
+			keeper.must("kms", "rotate")
+			return func() { keeper.must("kms", "disable", previous.KeyID) }
+		},
+	}
+}
+
+// socketPath returns a path that is short enough for a Unix socket.
+func socketPath(t *testing.T) string {
+	dir, err := os.MkdirTemp("", "kms")
+	check(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	return filepath.Join(dir, "socket")
+}
+
+// servePlugin runs `holdfast kms` for the cluster.
+func (s *secured) servePlugin(socket string) *process {
+	s.t.Helper()
+	identity := s.path("plugin")
+	if _, err := os.Stat(identity); err != nil {
+		s.must("kms", "enroll", "plugin", "--out", identity)
+	}
+	p := spawn(s.t, nil, "kms", "--listen", "unix://"+socket, "--identity", identity)
+	until(s.t, "the plugin listens", func() error {
+		_, err := os.Stat(socket)
+		return err
+	})
+	return p
+}
+
+// TestKeysProviders moves three members under load to each provider. It then tries a copy of a
+// host, and gives the provider each kind of outage.
+func TestKeysProviders(t *testing.T) {
+	longKeysTest(t)
+	for name, begin := range map[string]func(*testing.T) testProvider{
+		"kms": kmsProvider, "holdfast": holdfastProvider, "transit": transitProvider, "tpm": tpmProvider,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := &provided{testProvider: begin(t)}
+			c.loaded = newLoaded(newSecured(t, 3, func(int) []string { return []string{"--admin-key", "none"} }))
+			c.move()
+			c.copyHost()
+			c.outage("down", c.down, admintypes.SealProviderUnavailable)
+			c.outage("slow", c.slow, admintypes.SealProviderUnavailable)
+			c.outage("wrong key", c.wrong, admintypes.SealSourceMismatch)
+			if c.rotate != nil {
+				c.rotateThere()
+			}
+			c.restartAll()
+			c.nothingLost(c.all()...)
+		})
+	}
+}
+
+// provided is a cluster whose KEKs are in a provider. The provider and the credentials for it are
+// outside the directories of the hosts.
+type provided struct {
+	*loaded
+	testProvider
+}
+
+const waitingLine = "waiting for the key provider"
+
+func (c *provided) move() {
+	for i := range c.members {
+		stolen, args := c.steal(i), []string{"seal", "rotate", "--to", c.location, c.at(i)}
+		if strings.HasPrefix(c.location, "tpm:") {
+			c.refused(args, "recovery code")
+			code := c.path(fmt.Sprint("code", i))
+			replaceFile(c.t, code, []byte(c.must("seal", "recovery", "create", c.at(i))))
+			args = append(args, "--recovery-file", code)
+		}
+		c.must(args...)
+		stolen.opensNoFile()
+		stolen.opensNoKeyring(c.keyFile(i))
+	}
+}
+
+// findSecret returns the mark of a private key, a join token, a KEK or the clients' data, or "".
+func findSecret(data []byte) string {
+	for _, mark := range []string{"PRIVATE KEY", "AGE-SECRET-KEY", "hf1.", "holdfast-kek-1:", loadPrefix} {
+		// Ciphertext can contain a short mark by chance.
+		if (len(mark) > 8 || !bytes.HasPrefix(data, []byte(sealedMagic))) && bytes.Contains(data, []byte(mark)) {
+			return mark
+		}
+	}
+	return ""
+}
+
+// copyHost copies all files of the host that has bootstrapped the cluster, and tries to open them.
+func (c *provided) copyHost() {
+	t := c.t
+	c.lead(1)
+	keyFile := c.keyFile(0)
+	c.members[0].kill()
+	thief := &secured{t: t, dir: t.TempDir()}
+	if out, err := exec.Command("cp", "-a", c.dataDir(0), c.path("home0"), thief.dir).CombinedOutput(); err != nil {
+		t.Fatalf("cp: %v\n%s", err, out)
+	}
+	c.relaunch(0)
+	c.awaitServing(0)
+	keyFile = thief.dir + strings.TrimPrefix(keyFile, c.dir)
+	scrub := func(keyFile string) []string {
+		return []string{"debug", "scrub", "--data-dir", thief.path("d0"), "--seal-kek", "file:" + keyFile}
+	}
+
+	var plain []string
+	check(t, filepath.WalkDir(thief.dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || !d.Type().IsRegular() {
+			return err
+		}
+		data := contentsOf(t, path)
+		if !bytes.HasPrefix(data, []byte(sealedMagic)) && bytes.Count(data, []byte{0}) < len(data) {
+			plain = append(plain, strings.TrimPrefix(path, thief.dir))
+		}
+		switch secret := findSecret(data); {
+		case strings.HasPrefix(path, keyFile+".previous-"):
+			thief.refused(scrub(path), "no given key opens the keyring")
+		case secret != "":
+			t.Errorf("the copy of the host has %q in %s", secret, path)
+		}
+		return nil
+	}))
+	t.Logf("the files of the host that are not encrypted: %q", plain)
+	roots, err := filepath.Glob(thief.path("home0", ".config", "holdfast", "contexts", "*", "*", "ca.pem"))
+	check(t, err)
+	for _, root := range roots { // The copied context names the socket of the real host, so it is left out.
+		(&secured{t: t, dir: t.TempDir()}).refused([]string{"ctl", "get", "--prefix", loadPrefix, c.at(1), "--cacert", root, "--command-timeout=2s"})
+	}
+
+	c.down(true)
+	thief.refused(scrub(keyFile), "KEYRING", "hint")
+	c.down(false)
+	c.wrong(true)
+	thief.refused(scrub(keyFile), "KEYRING")
+	c.wrong(false)
+	thief.eventually(scrub(keyFile)...) // The copy is complete: with the provider, it opens.
+}
+
+// problems returns the reasons of the problems that `holdfast status` reports about keys.
+func (c *provided) problems(i int) (reasons []string, text string) {
+	var status struct {
+		Needs []struct{ Reason, What, Remedy string }
+	}
+	check(c.t, json.Unmarshal([]byte(c.must("status", c.at(i), "-o", "json")), &status))
+	for _, need := range status.Needs {
+		if strings.HasPrefix(need.Reason, "ke") {
+			reasons, text = append(reasons, need.Reason), text+need.What+" => "+need.Remedy+"\n"
+		}
+	}
+	return reasons, text
+}
+
+func (c *provided) awaitNoProblem() {
+	c.t.Helper()
+	until(c.t, "the problem ends", func() error {
+		for i := range c.members {
+			c.mustKeysOf(i) // The member tests its source now.
+		}
+		if _, text := c.problems(0); text != "" {
+			return fmt.Errorf("status reports %s", text)
+		}
+		return nil
+	})
+}
+
+// outage checks that running members report a fault and continue to serve, and that a starting
+// member waits for an unavailable provider but exits on a wrong key.
+func (c *provided) outage(name string, fault func(bool), reason string) {
+	t := c.t
+	c.awaitNoProblem()
+	c.lead(0)
+	keyring := filepath.Join(c.dataDir(2), "KEYRING")
+	before := contentsOf(t, keyring)
+	fault(true)
+	until(t, "status reports the provider, which is "+name, func() error {
+		<-time.After(time.Second)
+		reasons, text := c.problems(0)
+		if !slices.Contains(reasons, reason) {
+			return fmt.Errorf("it reports %q: %s", reasons, text)
+		}
+		t.Logf("%s, while running:\n%s", name, text)
+		return nil
+	})
+	c.refused([]string{"status", "--check", c.at(0)})
+	c.refused([]string{"seal", "verify", c.at(0)})
+	c.awaitWrites(c.all()...)
+
+	p := c.relaunch(2)
+	if reason == admintypes.SealProviderUnavailable {
+		if !p.log.wait(waitingLine, time.Minute) {
+			t.Fatalf("%s: the starting member does not say that it waits:\n%s", name, tail(p.log.String()))
+		}
+	} else {
+		select {
+		case <-p.done:
+		case <-time.After(time.Minute):
+			t.Fatalf("%s: the starting member does not exit:\n%s", name, tail(p.log.String()))
+		}
+		if p.err == nil || !strings.Contains(p.log.String(), "hint") {
+			t.Errorf("%s: the member exits with %v and no hint", name, p.err)
+		}
+	}
+	t.Logf("%s, at startup:\n%s", name, tail(p.log.String()))
+	c.awaitWrites(0, 1)
+	if strings.Contains(p.log.String(), readyLine) || !bytes.Equal(before, contentsOf(t, keyring)) {
+		t.Fatalf("%s: the member has started, or has changed its KEYRING", name)
+	}
+	fault(false)
+	if reason != admintypes.SealProviderUnavailable {
+		c.relaunch(2)
+	}
+	c.awaitServing(2)
+	c.awaitNoProblem()
+	c.nothingLost(2)
+}
+
+// rotateThere rotates the provider's key while two members run and one is stopped. Each member has
+// to move its slot to the new key, so that the previous key can be disabled.
+func (c *provided) rotateThere() {
+	c.lead(0)
+	c.members[2].kill()
+	var before [][]byte
+	for i := range c.members {
+		before = append(before, contentsOf(c.t, filepath.Join(c.dataDir(i), "KEYRING")))
+	}
+	disable := c.rotate()
+	c.relaunch(2)
+	c.awaitServing(2)
+	for i := range c.members {
+		until(c.t, fmt.Sprint("member ", i, " uses the provider's new key"), func() error {
+			<-time.After(time.Second)
+			if bytes.Equal(before[i], contentsOf(c.t, filepath.Join(c.dataDir(i), "KEYRING"))) {
+				return fmt.Errorf("its KEYRING has not changed:\n%s", tail(c.members[i].log.String()))
+			}
+			return nil
+		})
+	}
+	disable()
+	c.awaitNoProblem()
+}
+
+// TestKeysOwnProvider checks that a cluster cannot keep its KEKs in itself, directly or through
+// another cluster. It could never start again after all its members had stopped.
+func TestKeysOwnProvider(t *testing.T) {
+	longKeysTest(t)
+	first, second := newLoaded(newSecured(t, 1)), newLoaded(newSecured(t, 1))
+	ofFirst, ofSecond := socketPath(t), socketPath(t)
+	first.servePlugin(ofFirst)
+	second.servePlugin(ofSecond)
+	refused := func(socket string) {
+		t.Helper()
+		keyring, keyFile := filepath.Join(first.dataDir(0), "KEYRING"), first.keyFile(0)
+		before := slices.Concat(contentsOf(t, keyring), contentsOf(t, keyFile))
+		first.refused([]string{"seal", "rotate", "--to", "kms:" + socket}, "this cluster")
+		first.refused([]string{"seal", "slots", "add", "kms:" + socket}, "this cluster")
+		if !bytes.Equal(before, slices.Concat(contentsOf(t, keyring), contentsOf(t, keyFile))) {
+			t.Error("a refused command has changed the keys")
+		}
+	}
+	refused(ofFirst)
+	second.must("seal", "rotate", "--to", "kms:"+ofFirst)
+	refused(ofSecond)
+	first.restartAll()
+	second.restartAll()
+	first.nothingLost(0)
+	second.nothingLost(0)
+}
