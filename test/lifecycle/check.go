@@ -16,8 +16,11 @@ type clusterStatus struct {
 		ID, Name         string
 		Learner, Answers bool
 	}
-	Needs, Advice []struct{ What, Remedy string }
+	Needs, Advice []statusNeed
 }
+
+// statusNeed is a problem or a recommendation.
+type statusNeed struct{ Reason, What, Remedy string }
 
 func statusLine(h *host) string {
 	return fmt.Sprintf("on %s status --endpoints $(url %[1]s) -o json", h)
@@ -43,6 +46,7 @@ func (w *world) check() {
 			w.checkSubjects(h)
 		}
 		w.backups.code = w.codeInForce()
+		w.checkProvider()
 	})
 	for _, h := range w.standbys {
 		w.awaitStandby(h, now)

@@ -19,7 +19,7 @@ var consulMode = &mode{
 	name: "consul", steps: consulSteps, prelude: habitsPrelude + "TOKEN=" + managementToken + "\n" + consulPrelude,
 	mishaps:    append(slices.Clone(habitMishaps), listed(mishap{name: replacementsFirst}, 3), listed(mishap{name: formerServersMeet}, 3)),
 	starts:     []situation{{members: 3}, {members: 3, released: true}},
-	roundSeeds: 84, lateSeeds: 14, planLength: 10, spared: endsLegacy,
+	roundSeeds: 84, lateSeeds: []uint64{71}, planLength: 10, spared: endsLegacy,
 	begin: (*world).beginConsul, check: (*world).checkConsul, halfway: (*world).checkKept,
 }
 
@@ -57,7 +57,7 @@ var consulSteps = []*step{
 	{name: "create-token", run: (*world).createToken, possible: guarded, mishaps: commandMishaps},
 	{name: "delete-token", run: (*world).deleteToken, possible: guarded, mishaps: commandMishaps},
 	{
-		name: "tls-migrate", run: (*world).migrateTLS, mishaps: commandMishaps, late: true,
+		name: "tls-migrate", run: (*world).migrateTLS, mishaps: commandMishaps, late: 1,
 		possible: func(s situation) bool { return modern(s) && !s.tls },
 		effect:   func(s *situation) { s.tls = true },
 	},

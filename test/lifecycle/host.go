@@ -28,6 +28,7 @@ type host struct {
 	consul         string // likewise, of the Consul API
 	released       bool   // it has the released binary
 	etcd           bool   // it has the real etcd
+	fileKEK        bool   // its KEK is in a key file, although new hosts use a provider
 
 	data    string // etcd: the data directory
 	initial string // etcd: the flags of its unit that describe the first cluster

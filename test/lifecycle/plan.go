@@ -20,9 +20,9 @@ type mode struct {
 	// roundSeeds consecutive seeds, from seed 1 on, form a round. Each round covers every possible
 	// pair of steps. TestRoundsCoverAllPairs fails when new steps need more seeds.
 	roundSeeds uint64
-	// lateSeeds is the number of seeds at the end of a round that cover the pairs with late steps.
-	// A new step that is marked as late does not change the plans of the other seeds.
-	lateSeeds  uint64
+	// lateSeeds has, for each group of late steps, the position in a round of the first seed that can
+	// have those steps. A new group of steps does not change the plans of the seeds before it.
+	lateSeeds  []uint64
 	planLength int
 	spared     func(situation, *step) bool // the step gets no mishap, because it tests another binary
 
@@ -148,12 +148,12 @@ type planner struct {
 
 // round returns the plans of a round. They depend on nothing but its number.
 func (m *mode) round(number uint64) (plans []plan) {
-	early := *m
-	early.steps = slices.DeleteFunc(slices.Clone(m.steps), func(s *step) bool { return s.late })
-	p := planner{&early, rand.New(rand.NewPCG(number, 0)), early.possiblePairs(), map[move]int{}}
+	p := planner{random: rand.New(rand.NewPCG(number, 0)), tried: map[move]int{}}
 	for i := range m.roundSeeds {
-		if i == m.roundSeeds-m.lateSeeds {
-			p.mode, p.missing = m, m.possiblePairs()
+		if group := slices.Index(m.lateSeeds, i+1) + 1; i == 0 || group > 0 {
+			known := *m
+			known.steps = slices.DeleteFunc(slices.Clone(m.steps), func(s *step) bool { return s.late > group })
+			p.mode, p.missing = &known, known.possiblePairs()
 			for _, earlier := range plans {
 				for _, covered := range pairsOf(earlier.moves) {
 					delete(p.missing, covered)

@@ -65,16 +65,21 @@ func TestPlanDependsOnlyOnSeed(t *testing.T) {
 	}
 }
 
-// CI and the planted bugs rely on what the seeds of the server mode do, except for the late seeds.
+// establishedPlans returns four rounds of the server mode without the newest group of late steps.
+func establishedPlans() []plan {
+	m := *serverMode
+	m.roundSeeds = slices.Max(m.lateSeeds) - 1
+	return m.plansOf(1, 4*m.roundSeeds)
+}
+
+// CI and the planted bugs rely on what the established seeds of the server mode do.
 func TestServerPlansStay(t *testing.T) {
 	t.Parallel()
 	digest := sha256.New()
-	for _, p := range serverMode.plansOf(1, 4*serverMode.roundSeeds) {
-		if (p.seed-1)%serverMode.roundSeeds < serverMode.roundSeeds-serverMode.lateSeeds {
-			fmt.Fprintln(digest, p)
-		}
+	for _, p := range establishedPlans() {
+		fmt.Fprintln(digest, p)
 	}
-	if got, want := fmt.Sprintf("%x", digest.Sum(nil)[:8]), "242cd4bb159d5190"; got != want {
+	if got, want := fmt.Sprintf("%x", digest.Sum(nil)[:8]), "f43b71b670b52b1f"; got != want {
 		t.Errorf("the plans have the digest %s instead of %s; if that is intended, run `make test-lifecycle-planted` and update it", got, want)
 	}
 }

@@ -41,7 +41,7 @@ func TestPlanted(t *testing.T) {
 		t.Skip("`make test-lifecycle-planted` runs it")
 	}
 	// Only the seeds that start on the binary under test can have mishaps from the first step on.
-	all := slices.DeleteFunc(serverMode.plansOf(1, 4*serverMode.roundSeeds), func(p plan) bool { return p.start.released })
+	all := slices.DeleteFunc(establishedPlans(), func(p plan) bool { return p.start.released })
 	for _, test := range planted {
 		t.Run(string(test.bug), func(t *testing.T) {
 			t.Parallel()

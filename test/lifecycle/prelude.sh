@@ -1,17 +1,22 @@
 # Each host is a directory below $W with its own home, binary and ports.
 host() { # NAME BINARY CLIENT-PORT PEER-PORT PUBLIC-PORT GOSSIP-PORT CONSUL-PORT
 	mkdir -p "$W/$1"
+	provision "$1"
 	ln -sf "$2" "$W/$1/holdfast"
 	echo "https://127.0.0.1:$3" >"$W/$1/url"
 	echo "--listen-client https://127.0.0.1:$3 --listen-peer https://127.0.0.1:$4" \
 		"--listen-public https://127.0.0.1:$5 --listen-gossip 127.0.0.1:$6" \
 		"--listen-consul https://127.0.0.1:$7" >"$W/$1/listen"
 }
+admin_socket() { find "$W/$1/.config" -type s; }
 url() { echo "$(<"$W/$1/url")"; }
-identity() { echo "--name $1 --data-dir $W/$1/data --advertise-host 127.0.0.1"; }
+# After the move to a key provider, an empty host gets the KEK source that the move has produced.
+provision() { [ ! -e "$W/source" ] || install -m 0400 "$W/source" "$W/$1/kek"; }
+kek() { [ ! -e "$W/$1/kek" ] || echo "--seal-kek file:$W/$1/kek"; }
+identity() { echo "--name $1 --data-dir $W/$1/data --advertise-host 127.0.0.1 $(kek "$1")"; }
 flags() { echo "$(identity "$1") $(<"$W/${2:-$1}/listen")"; } # HOST [HOST-WHOSE-PORTS]
 credentials() { echo "--cacert $W/$1/ca.pem --cert $W/$1/cert.pem --key $W/$1/key.pem"; }
-wipe() { rm -rf "$W/$1"/data* "$W/$1/.config"; }
+wipe() { rm -rf "$W/$1"/data* "$W/$1/.config" "$W/$1"/kek*; provision "$1"; }
 
 # on HOST ARGUMENT... runs holdfast on a host. With CTRL_C set, it is interrupted after so many seconds.
 on() { typed "$1" "$W/$1/holdfast" "${@:2}"; }

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/providertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -27,11 +28,40 @@ type outcome struct {
 	details string // output of the last commands, and logs
 	script  string
 	logs    []byte // of all processes
+
+	provider string // the key provider, if the plan needs one
+	finished bool   // the plan has run until its end or until a violation
 }
 
 // where names the step that failed.
 func (o outcome) where() string {
 	return fmt.Sprintf("seed %d, step %d, %s", o.seed, o.passed+1, o.moves[o.passed])
+}
+
+// providerOf returns the key provider of a seed.
+func providerOf(seed uint64) string {
+	return cmp.Or(os.Getenv("LIFECYCLE_PROVIDER"), []string{"kms", "holdfast", "transit", "tpm"}[seed%4])
+}
+
+func startProvider(t *testing.T, name string) keyProvider {
+	var p interface {
+		Location() string
+		Stop()
+		Start()
+	}
+	switch name {
+	case "holdfast":
+		return keyProvider{}
+	case "kms":
+		p = providertest.StartKMS(t)
+	case "transit":
+		p = providertest.StartVault(t)
+	case "tpm":
+		p = providertest.StartTPM(t)
+	default:
+		t.Fatalf("PROVIDER=%s: write kms, holdfast, transit or tpm", name)
+	}
+	return keyProvider{location: p.Location(), stop: p.Stop, start: p.Start}
 }
 
 // runPlan executes a plan in a temporary directory.
@@ -44,10 +74,14 @@ func runPlan(t *testing.T, s settings, p plan) (o outcome) {
 		}
 		defer os.RemoveAll(dir)
 		w := newWorld(s, dir, p, func() int { return testkit.FreePort(t) })
-		began := time.Now()
 		o.plan = p
+		if slices.ContainsFunc(p.moves, func(m move) bool { return m.step.name == "move-to-provider" }) {
+			o.provider = providerOf(p.seed)
+			w.provider = startProvider(t, o.provider) // skips the seed if a program is missing
+		}
+		began := time.Now()
 		o.passed, o.failure = w.execute(p)
-		o.took = time.Since(began).Round(time.Second)
+		o.took, o.finished = time.Since(began).Round(time.Second), true
 		if o.failure != "" {
 			o.details = strings.Join(w.outputs[max(0, len(w.outputs)-8):], "\n")
 			for _, h := range slices.Concat(w.members, w.standbys, w.former.members) {
@@ -101,6 +135,13 @@ func (m *mode) plansOf(first, count uint64) (plans []plan) {
 
 // judge fails the test if a seed failed, and prints and saves the script that reproduces it.
 func judge(t *testing.T, o outcome) {
+	if o.provider != "" {
+		t.Logf("seed %d has the key provider %s", o.seed, o.provider)
+	}
+	if !o.finished {
+		t.Logf("seed %d was NOT RUN: %s", o.seed, o.plan)
+		return
+	}
 	if o.failure == "" {
 		t.Logf("seed %d passed in %s: %s", o.seed, o.took, o.plan)
 		return
@@ -139,8 +180,12 @@ func TestSeeds(t *testing.T) {
 	began, limit := time.Now(), time.Duration(number(t, "LIFECYCLE_MINUTES", 0))*time.Minute
 	missing := m.possiblePairs()
 	possible, seeds, failed, moves := len(missing), 0, 0, 0
+	notRun := map[string]int{} // seeds, by provider
 	runPlans(t, s, plans, func(o outcome) bool {
-		judge(t, o)
+		if judge(t, o); !o.finished {
+			notRun[o.provider]++
+			return true
+		}
 		seeds, moves = seeds+1, moves+o.passed
 		if o.failure != "" {
 			failed++
@@ -152,6 +197,12 @@ func TestSeeds(t *testing.T) {
 	})
 	t.Logf("%d seeds, %d failed, %d steps in %s", seeds, failed, moves, time.Since(began).Round(time.Second))
 	t.Logf("pairs of steps covered: %d of %d possible%s", possible-len(missing), possible, m.describe(missing))
+	for provider, n := range notRun {
+		t.Logf("NOT RUN: %d seeds, because the key provider %s is not available", n, provider)
+	}
+	if seeds == 0 {
+		t.Error("no seed has run")
+	}
 }
 
 // describe lists missing pairs, with one line for each first step.

@@ -27,12 +27,17 @@ var subjectPermissions = []*permission{
 	}},
 }
 
-// accessAdd adds a subject. The invariants show the effect.
-func (w *world) accessAdd() {
-	// A backup of the released version has its feature level.
-	if w.status(w.admin()).FeatureLevel < int(state.AccessLevel) {
+// reachLevel finishes the upgrade if the cluster is below a feature level. That is the case after
+// the restore of a backup of the released version.
+func (w *world) reachLevel(level uint32) {
+	if w.status(w.admin()).FeatureLevel < int(level) {
 		w.eventually("on %s upgrade finish", w.admin())
 	}
+}
+
+// accessAdd adds a subject. The invariants show the effect.
+func (w *world) accessAdd() {
+	w.reachLevel(state.AccessLevel)
 	p := w.newProgram(subjectPermissions)
 	w.administer("access add %s %s --out %[1]s", p.name, strings.Join(p.grants(), " "))
 	p.holder = &credential{kind: subjectKind, name: p.name, key: newKey(), public: publicTransport(w.names)}

@@ -73,6 +73,7 @@ func (w *world) replace() {
 	h := w.spare()
 	w.crash(h)
 	w.must("wipe %s", h)
+	h.fileKEK = false
 	w.awaitWrites(1)
 	w.admit(h)
 	w.members = append(w.members, h)

@@ -12,6 +12,7 @@ type situation struct {
 	imported bool // its data directories contain etcd's plain-text files
 	acls     bool // its Consul servers have ACLs enabled
 	tls      bool // its Consul servers have migrated to TLS
+	provider bool // new hosts keep their KEK in a key provider
 }
 
 // legacy reports whether the binary under test has yet to be installed.
@@ -28,7 +29,7 @@ type step struct {
 	listens    bool    // it opens the ports of a host
 	onlyStarts bool    // it has no command, and only starts a process
 	local      bool    // its command concerns one host, and has no meaning on the others
-	late       bool    // only the late seeds of a round have it
+	late       int     // its group of late steps, from 1; 0: every seed can have it
 	mishaps    string  // the names of the mishaps that only fit the steps that list them
 }
 
@@ -36,7 +37,7 @@ type step struct {
 var serverMode = &mode{
 	name: "server", steps: serverSteps, mishaps: serverMishaps,
 	starts:     []situation{{members: 1}, {members: 1, released: true}},
-	roundSeeds: 76, lateSeeds: 12, planLength: 16,
+	roundSeeds: 100, lateSeeds: []uint64{65, 77}, planLength: 16,
 	spared: func(s situation, _ *step) bool { return s.released },
 	begin:  (*world).bootstrap, check: (*world).check, adopted: (*world).noteCluster, halfway: (*world).checkHalfway,
 }
@@ -98,7 +99,7 @@ var serverSteps = []*step{
 	},
 	{
 		name: "import", run: (*world).importSnapshot, listens: true, local: true,
-		effect: func(s *situation) { *s = situation{members: 1, released: s.released} },
+		effect: func(s *situation) { *s = situation{members: 1, released: s.released, provider: s.provider} },
 	},
 	{
 		name: "upgrade", run: (*world).upgrade,
@@ -108,8 +109,15 @@ var serverSteps = []*step{
 	{name: "issue", run: (*world).issue},
 	{name: "renew", run: (*world).renew, local: true},
 	{name: "revoke", run: (*world).revoke},
-	{name: "access-add", run: (*world).accessAdd, possible: modern, late: true},
-	{name: "access-remove", run: (*world).accessRemove, possible: modern, late: true},
+	{name: "access-add", run: (*world).accessAdd, possible: modern, late: 1},
+	{name: "access-remove", run: (*world).accessRemove, possible: modern, late: 1},
+	{name: "rotate-data-keys", run: (*world).rotateDataKeys, possible: modern, late: 2},
+	{name: "rotate-kek", run: (*world).rotateKEK, possible: modern, late: 2},
+	{name: "move-to-provider", run: (*world).moveToProvider, possible: modern, effect: func(s *situation) { s.provider = true }, late: 2},
+	{
+		name: "provider-outage", run: (*world).providerOutage, local: true, onlyStarts: true, late: 2,
+		possible: func(s situation) bool { return s.provider },
+	},
 }
 
 func scheduled(s situation) bool { return s.schedule }

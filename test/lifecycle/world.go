@@ -46,6 +46,7 @@ type world struct {
 	ledger    ledger
 	backups   backups
 	issuer    *oidcIssuer // nil until a step needs it
+	provider  keyProvider // of the step move-to-provider
 
 	// Only the etcd and Consul modes use the rest.
 	probes   int       // writes so far that asked which cluster a host serves
@@ -125,6 +126,7 @@ func (w *world) situation() situation {
 		members: len(w.members), standbys: len(w.standbys), former: len(w.former.members),
 		schedule: w.backups.scheduled, backup: w.backups.manual != nil || w.snapshot != nil,
 		released: w.released(), etcd: w.admin().etcd, imported: w.imported, acls: w.acls, tls: w.tls,
+		provider: w.provider.inUse,
 	}
 }
 
