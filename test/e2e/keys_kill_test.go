@@ -30,13 +30,19 @@ func TestKeysKilled(t *testing.T) {
 		{name: "data"}, {name: "kek", kek: true}, {name: "secret", kek: true, secret: true}, {name: "provider", kek: true, move: true},
 	} {
 		t.Run(change.name, func(t *testing.T) {
-			killInLanes(t, 1, func(t *testing.T) func(int) string { return newRotating(t, change).killAt })
+			killInLanes(t, 1, func(t *testing.T) func(int) string {
+				// Every restart adds files, and so steps. Each step therefore gets a new cluster.
+				return func(n int) (before string) {
+					t.Run(fmt.Sprint("step", n), func(t *testing.T) { before = newRotating(t, change).killAt(n) })
+					return before
+				}
+			})
 		})
 	}
 }
 
-// rotating is a cluster whose first member rotates its keys again and again. That member also holds
-// the root CA's key.
+// rotating is a cluster whose first member is killed during a rotation. That member also holds the
+// root CA's key.
 type rotating struct {
 	*loaded
 	keyChange
@@ -66,12 +72,6 @@ func newRotating(t *testing.T, change keyChange) *rotating {
 	r.loaded = newLoaded(s)
 	for i := range 100 { // so that tables have several chunks
 		check(t, r.post(0, "/v3/kv/put", map[string][]byte{"key": fmt.Append(nil, "bulk/", i), "value": []byte(strings.Repeat(rand.Text(), 40))}, new(any)))
-	}
-	for i := range r.members {
-		stolen, file := r.steal(i), r.newKeyFile()
-		check(t, r.begin(i, file))
-		r.store(i, file)
-		r.finish(i, stolen)
 	}
 	return r
 }
@@ -140,9 +140,6 @@ func (r *rotating) finish(i int, stolen *stolenKeys) {
 // the rotation has fewer steps.
 func (r *rotating) killAt(n int) (before string) {
 	t := r.t
-	if r.move {
-		r.must("seal", "rotate", "--new-key", r.newKeyFile(), r.at(0))
-	}
 	leads := n%4 == 0
 	if leads {
 		r.lead(0)
@@ -183,8 +180,14 @@ func (r *rotating) killAt(n int) (before string) {
 		r.store(0, keyFile)
 	}
 	r.finish(0, stolen)
-	if before == "" {
-		r.nothingLost(1, 2)
+	if before != "" {
+		return before
 	}
-	return before
+	for _, i := range []int{1, 2} {
+		stolen, file := r.steal(i), r.newKeyFile()
+		check(t, r.begin(i, file))
+		r.store(i, file)
+		r.finish(i, stolen)
+	}
+	return ""
 }

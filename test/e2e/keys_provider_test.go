@@ -171,7 +171,7 @@ func (c *provided) move() {
 
 // findSecret returns the mark of a private key, a join token, a KEK or the clients' data, or "".
 func findSecret(data []byte) string {
-	for _, mark := range []string{"PRIVATE KEY", "AGE-SECRET-KEY", "hf1.", "holdfast-kek-1:", loadPrefix} {
+	for _, mark := range []string{"PRIVATE KEY", "AGE-SECRET-KEY", "HF1-", "holdfast-kek-1:", loadPrefix} {
 		// Ciphertext can contain a short mark by chance.
 		if (len(mark) > 8 || !bytes.HasPrefix(data, []byte(sealedMagic))) && bytes.Contains(data, []byte(mark)) {
 			return mark
