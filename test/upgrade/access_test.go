@@ -66,8 +66,6 @@ func TestSubjectsNeedUpgrade(t *testing.T) {
 	r.compare("after a subject was added")
 }
 
-const managementToken = "0b9e3c54-7d1a-4f26-a8c3-61e5d2f40b97"
-
 // TestACLsNeedUpgrade enables ACLs on Consul servers while an old server is in the cluster. These
 // servers must allow nothing, and the old server must continue to serve. ACLs must begin to work
 // when the last server has been upgraded.

@@ -2,8 +2,8 @@
 // and clusters with members of two versions.
 //
 // Each format version has a directory below testdata. NAME.tar.gz is a data directory with its key
-// and the user's other files, and NAME.json has the answers of the release that wrote it. From
-// format 2 on, NAME-recovery.tar.gz has backups and other files for a recovery (see WriteRecovery).
+// and the user's other files, and NAME.json has the answers of the release that wrote it. Where
+// it exists, NAME-recovery.tar.gz has backups and other files for a recovery (see WriteRecovery).
 // The keys and recovery codes in them are used nowhere else. The files are written once, by
 //
 //	go run ./upgrade/golden -binary HOLDFAST -out upgrade/testdata/format-N

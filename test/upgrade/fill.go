@@ -23,12 +23,18 @@ type Way struct {
 // Password is that of etcd's users in the golden data.
 const password = "golden-password"
 
+// managementToken is the initial management token of Consul agents with ACLs.
+const managementToken = "0b9e3c54-7d1a-4f26-a8c3-61e5d2f40b97"
+
+// sealCodeFile has the recovery code of the keyring, from format 3 on.
+const sealCodeFile = "seal-code"
+
 // Ways returns all of them.
 func Ways() []Way {
 	return []Way{
 		{Name: "server", Args: serverArgs, fill: fillServer, admin: "client", discovery: true, hashes: true},
 		{Name: "etcd", Args: etcdArgs, fill: fillEtcd, admin: "client"},
-		{Name: "consul", Args: consulArgs, fill: (*golden).fillCatalog, admin: "consul", discovery: true},
+		{Name: "consul", Args: consulArgs, fill: fillConsul, admin: "consul", discovery: true},
 	}
 }
 
@@ -238,6 +244,58 @@ func (g *golden) fillCatalog() error {
 	return nil
 }
 
+// fillConsul adds each kind of ACL object to the catalog.
+func fillConsul(g *golden) error {
+	put := func(path string, body map[string]any) func() error {
+		return func() error { return g.must("consul", http.MethodPut, "/v1/acl/"+path, body, nil) }
+	}
+	const accessor = "5f0c1d7e-3b2a-4c69-9e48-a7d6b1c20f35"
+	readers := []any{map[string]string{"Name": "readers"}}
+	if err := steps(
+		g.fillCatalog,
+		put("policy", map[string]any{"Name": "readers", "Rules": `key_prefix "app/" { policy = "read" }`, "Datacenters": []string{"dc1"}}),
+		put("role", map[string]any{"Name": "readers", "Policies": readers, "ServiceIdentities": []any{map[string]string{"ServiceName": "web"}}}),
+		put("token", map[string]any{"AccessorID": accessor, "Description": "golden", "Policies": readers, "Roles": readers}),
+	); err != nil {
+		return err
+	}
+	for _, path := range []string{"policies", "policy/name/readers", "roles", "token/" + accessor} {
+		g.ask("consul", http.MethodGet, "/v1/acl/"+path, nil)
+	}
+	return nil
+}
+
+// socketFile is the admin socket of a member in the modes etcd and consul.
+const socketFile = "admin.sock"
+
+// seal returns the arguments of a subcommand of `holdfast seal` for the member.
+func (s *Server) seal(w Way, stopped bool, args ...string) []string {
+	args = append([]string{"seal"}, args...)
+	switch {
+	case stopped && w.Name == "server":
+		return append(args, "--data-dir", s.path("data"), "--seal-kek", "file:"+s.path("key"))
+	case stopped:
+		return append(args, "--data-dir", s.path("data"))
+	case w.Name == "server":
+		return args
+	}
+	return append(args, "--endpoints", "unix://"+s.path(socketFile))
+}
+
+// rotateKeys creates a recovery code for the keyring of the stopped member. It then starts the
+// member, and replaces the KEK and the data keys. That re-encrypts the audit log.
+func (g *golden) rotateKeys(w Way) error {
+	code, err := g.run(g.seal(w, true, "recovery", "create")...)
+	if err != nil {
+		return err
+	}
+	return steps(
+		func() error { return os.WriteFile(g.path(sealCodeFile), []byte(code), 0o400) },
+		func() error { return g.Open(w, &g.record) },
+		g.cli(g.seal(w, false, "rotate", "--kek")...),
+	)
+}
+
 func fillServer(g *golden) error {
 	cli := g.cli
 	if err := steps(
@@ -258,7 +316,10 @@ func fillServer(g *golden) error {
 		cli("ca", "crl", "self", "--out", "self.crl"),
 		cli("token", "create", "--ttl", "720h"),
 		cli("kms", "enroll", "control-plane", "--out", "kms"),
-		cli("seal", "recovery", "create"),
+		cli("access", "add", "web", "--etcd-rw", "/web/", "--consul-kv-ro", "app/", "--service", "web", "--out", "web"),
+		cli("access", "add", "monitoring", "--role", "operator", "--out", "monitoring"),
+		cli("access", "add", "removed", "--etcd-ro", "/", "--out", "removed"),
+		cli("access", "remove", "removed"),
 		g.fillKeys,
 		g.fillStore,
 		g.raiseAlarm,
@@ -266,7 +327,7 @@ func fillServer(g *golden) error {
 		return err
 	}
 	g.askStore()
-	for _, path := range []string{"status", "ca/authorities", "ca/authorities/self/certs", "ca/authorities/inner/certs", "ca/authorities/admin/certs", "kms/status", "encryption/status"} {
+	for _, path := range []string{"status", "ca/authorities", "ca/authorities/self/certs", "ca/authorities/inner/certs", "ca/authorities/admin/certs", "kms/status", "encryption/status", "access"} {
 		g.ask("client", http.MethodGet, "/holdfast/v1/"+path, nil)
 	}
 	g.ask("client", http.MethodPost, "/holdfast/v1/encryption/stored", map[string]string{"key": b64("/registry/secrets/default/one")})
@@ -295,6 +356,10 @@ func (s *Server) prepare() error {
 			return writeJSON(s.path("agent.json"), map[string]any{
 				"node_name": "golden", "server": true, "bootstrap": true, "bind_addr": "127.0.0.1", "client_addr": "127.0.0.1", "encrypt": key,
 				"node_meta": map[string]string{"kind": "golden"},
+				"acl": map[string]any{
+					"enabled": true, "default_policy": "deny",
+					"tokens": map[string]string{"initial_management": managementToken, "agent": managementToken},
+				},
 			})
 		},
 		s.writePorts,

@@ -32,6 +32,9 @@ type Record struct {
 	FeatureLevel int            `json:"featureLevel,omitempty"`
 	Ports        map[string]int `json:"ports,omitempty"` // by purpose; the user's files name them
 	Moments      []Moment       `json:"moments,omitempty"`
+
+	// ACLToken is the management token of a Consul agent, from format 3 on.
+	ACLToken string `json:"aclToken,omitempty"`
 }
 
 // Hash is the checksum of a space at a revision.
@@ -80,6 +83,8 @@ func Write(binary string, w Way, out string) error {
 	return write(binary, w, filepath.Join(out, w.Name), func(g *golden) error {
 		if err := steps(
 			g.Stop,
+			func() error { return g.rotateKeys(w) },
+			g.Stop,
 			func() error { return g.Open(w, &g.record) }, // what it answers after a restart is what any later start has to answer
 			func() error { return g.answer(w) },
 			g.Stop,
@@ -100,13 +105,16 @@ func write(binary string, w Way, name string, finish func(*golden) error) error 
 		return err
 	}
 	defer os.RemoveAll(dir)
-	g := &golden{Server: &Server{Binary: binary, Dir: dir}}
+	g := &golden{Server: &Server{Binary: binary, Dir: dir, socket: true}}
 	defer g.Kill() //nolint:errcheck // it has been stopped, unless there is another error
 	version, err := g.run("version")
 	if err != nil {
 		return err
 	}
 	g.record.Release, g.record.Dir = strings.TrimSpace(version), dir
+	if w.Name == "consul" {
+		g.record.ACLToken = managementToken
+	}
 	if err := steps(
 		g.prepare,
 		func() error { return g.Open(w, &g.record) },
@@ -151,10 +159,15 @@ func (g *golden) recordLevel(w Way) error {
 
 // Open starts the server on its data and logs in where users have to.
 func (s *Server) Open(w Way, r *Record) error {
+	s.acl = r.ACLToken
 	if err := s.writePorts(); err != nil {
 		return err
 	}
-	if err := s.Start(w.Args(s)); err != nil {
+	args := w.Args(s)
+	if s.socket && w.Name != "server" {
+		args = append(args, "--admin-socket", s.path(socketFile))
+	}
+	if err := s.Start(args); err != nil {
 		return err
 	}
 	if err := s.connect(); err != nil {
@@ -219,13 +232,15 @@ func passing(path string) []string {
 	switch path {
 	case "/v1/catalog/nodes", "/v1/catalog/service/web", "/v1/health/service/web":
 		fields = append(fields, "ModifyIndex") // an agent of another version says so of its node
+	case "/holdfast/v1/access":
+		fields = append(fields, "lastUsed")
 	case "/v3/lease/timetolive":
 		fields = append(fields, "TTL")
 	case "/v3/cluster/member/list":
 		fields = append(fields, "peerURLs", "clientURLs")
 	case "/holdfast/v1/status":
 		fields = append(fields, "version", "term", "revision", "raftIndex", "appliedIndex", "featureLevel", "sizeBytes", "sizeInUseBytes", "connections", "certificates", "peerURLs", "clientURLs", "key", "protects",
-			"weakenings", "quotaBytes", "file", "inForce")
+			"weakenings", "quotaBytes", "file", "inForce", "adminSocket")
 		fields = append(fields, "advice", "what", "remedy", "cause", "text") // prose for people
 	}
 	return fields

@@ -32,6 +32,8 @@ type Server struct {
 	web    *http.Client
 	scheme string
 	token  string // of etcd's user root
+	acl    string // the Consul ACL token for all requests
+	socket bool   // in the modes etcd and consul, Open gives the member an admin socket
 
 	cmd  *exec.Cmd
 	done chan struct{}
@@ -86,6 +88,9 @@ func (s *Server) command(args ...string) *exec.Cmd {
 	cmd := exec.Command(s.Binary, args...)
 	cmd.Dir = s.Dir
 	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.path("home"), "TMPDIR=" + os.TempDir()}, s.Env...)
+	if s.acl != "" {
+		cmd.Env = append(cmd.Env, "CONSUL_HTTP_TOKEN="+s.acl)
+	}
 	return cmd
 }
 
@@ -226,6 +231,9 @@ func (s *Server) Ask(port, method, path, body string) (int, []byte, error) {
 	}
 	if s.token != "" && port == "client" {
 		r.Header.Set("Authorization", s.token)
+	}
+	if s.acl != "" {
+		r.Header.Set("X-Consul-Token", s.acl)
 	}
 	resp, err := s.web.Do(r)
 	if err != nil {

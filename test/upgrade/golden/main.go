@@ -13,14 +13,15 @@ import (
 func main() {
 	binary := flag.String("binary", "", "the released holdfast binary")
 	out := flag.String("out", "", "a new directory for what it writes")
+	recovery := flag.Bool("recovery", true, "also write backups and the other files for a recovery")
 	flag.Parse()
-	if err := write(*binary, *out); err != nil {
+	if err := write(*binary, *out, *recovery); err != nil {
 		fmt.Fprintln(os.Stderr, "error:", err)
 		os.Exit(1)
 	}
 }
 
-func write(binary, out string) error {
+func write(binary, out string, recovery bool) error {
 	if binary == "" || out == "" {
 		return fmt.Errorf("both -binary and -out are needed")
 	}
@@ -34,6 +35,9 @@ func write(binary, out string) error {
 	for _, w := range upgrade.Ways() {
 		if err := upgrade.Write(binary, w, out); err != nil {
 			return fmt.Errorf("%s: %w", w.Name, err)
+		}
+		if !recovery {
+			continue
 		}
 		if err := upgrade.WriteRecovery(binary, w, out); err != nil {
 			return fmt.Errorf("%s, files for a recovery: %w", w.Name, err)

@@ -1,0 +1,239 @@
+package upgrade
+
+import (
+	"encoding/binary"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+)
+
+// TestGoldenRotation rotates the data keys and the KEK of each golden data directory, on a running
+// member and with --data-dir. The member then has to give the recorded answers.
+func TestGoldenRotation(t *testing.T) {
+	t.Parallel()
+	formats, err := filepath.Glob(filepath.Join("testdata", "format-*"))
+	check(t, err)
+	for _, format := range formats {
+		for _, w := range Ways() {
+			for _, how := range []string{"running", "stopped"} {
+				name := filepath.Base(format) + "/" + w.Name + "/" + how
+				if testing.Short() && name != "format-1/server/running" {
+					continue
+				}
+				t.Run(name, func(t *testing.T) {
+					t.Parallel()
+					s, r := open(t, format, w.Name, time.Minute)
+					s.socket = true
+					(&rotated{t: t, Server: s, way: w, record: &r, stopped: how == "stopped"}).golden()
+				})
+			}
+		}
+	}
+}
+
+// rotated is a member whose keys a test rotates.
+type rotated struct {
+	*Server
+	t       *testing.T
+	way     Way
+	record  *Record
+	stopped bool // commands use --data-dir
+}
+
+// seal returns the arguments of a subcommand of `holdfast seal`.
+func (m *rotated) seal(args ...string) []string {
+	return m.Server.seal(m.way, m.stopped, args...)
+}
+
+func (m *rotated) keys() (s admintypes.SealState) {
+	m.t.Helper()
+	check(m.t, m.runJSON(&s, m.seal("status")...))
+	return s
+}
+
+func (m *rotated) refused(want string, args ...string) {
+	m.t.Helper()
+	if _, err := m.run(m.seal(args...)...); err == nil || !strings.Contains(err.Error(), want) {
+		m.t.Fatalf("seal %s: want an error with %q, got %v", args, want, err)
+	}
+}
+
+// oldest returns the oldest generation of data keys that a file header names.
+func (m *rotated) oldest() uint32 {
+	m.t.Helper()
+	var all []uint32
+	check(m.t, filepath.WalkDir(m.path("data"), func(path string, d fs.DirEntry, err error) error {
+		if err != nil || !d.Type().IsRegular() {
+			return err
+		}
+		// A running member may have deleted the file.
+		if data, _ := os.ReadFile(path); len(data) >= 16 && string(data[:4]) == "\x89HFS" {
+			all = append(all, binary.BigEndian.Uint32(data[12:]))
+		}
+		return nil
+	}))
+	return slices.Min(all)
+}
+
+// rotateData rotates the data keys, and checks in the files that the previous keys are unused.
+func (m *rotated) rotateData() {
+	m.t.Helper()
+	before := m.keys().Generation
+	check(m.t, m.cli(m.seal("rotate")...)())
+	if after := m.keys(); len(after.Generations) != 1 || m.oldest() <= before {
+		m.t.Fatalf("generation %d remains after the rotation: %+v", m.oldest(), after)
+	}
+}
+
+// rotateKEK replaces the KEK, and checks that the previous KEK is refused and that the recovery code
+// in codeFile, if there is one, still works. The member is stopped afterwards.
+func (m *rotated) rotateKEK(codeFile string, flags ...string) {
+	t := m.t
+	t.Helper()
+	before := m.keys()
+	key, err := os.ReadFile(strings.TrimPrefix(before.Key, "file:"))
+	check(t, err)
+	check(t, os.WriteFile(m.path("previous-key"), key, 0o400))
+	check(t, m.cli(m.seal(append([]string{"rotate", "--kek"}, flags...)...)...)())
+	if m.stopped { // Only a running member drops the previous slot.
+		m.stopped = false
+		check(t, m.Open(m.way, m.record))
+	}
+	check(t, m.await("the previous keys are destroyed", func() error {
+		if s := m.keys(); s.Generation <= before.Generation || len(s.Generations) != 1 || s.Pending != nil {
+			return fmt.Errorf("%+v", s)
+		}
+		return nil
+	}))
+	check(t, m.cli(m.seal("verify")...)())
+	check(t, m.Stop())
+	if oldest := m.oldest(); oldest <= before.Generation {
+		t.Errorf("a file still has generation %d", oldest)
+	}
+	scrub := func(kek string) error {
+		return m.cli("debug", "scrub", "--data-dir", m.path("data"), "--seal-kek", kek)()
+	}
+	if err := scrub("file:" + m.path("previous-key")); err == nil || !strings.Contains(err.Error(), "no given key opens the keyring") {
+		t.Errorf("the previous KEK: want a refusal, got %v", err)
+	}
+	if codeFile != "" {
+		check(t, scrub("recovery-file:"+codeFile))
+	}
+}
+
+// removeLearners removes the member that has never started, because it prevents the upgrade.
+func (m *rotated) removeLearners() {
+	var list struct {
+		Members []struct {
+			ID        string
+			IsLearner bool
+		}
+	}
+	check(m.t, m.must("client", http.MethodPost, "/v3/cluster/member/list", struct{}{}, &list))
+	for _, member := range list.Members {
+		if member.IsLearner {
+			check(m.t, m.must("client", http.MethodPost, "/v3/cluster/member/remove", map[string]string{"ID": member.ID}, nil))
+		}
+	}
+}
+
+func (m *rotated) golden() {
+	t, r := m.t, m.record
+	check(t, m.Open(m.way, r))
+	check(t, m.clearAlarm(m.way))
+	if m.way.Name == "etcd" {
+		m.removeLearners()
+	}
+	finishUpgrade(t, m.Server, m.way, r)
+	if m.stopped {
+		check(t, m.Stop())
+	}
+	m.rotateData()
+	code := m.path(sealCodeFile)
+	if _, err := os.Stat(code); err != nil {
+		// The earlier formats have a slot for a recovery code, but the code was not kept.
+		code = ""
+		for _, slot := range m.keys().Slots {
+			if slot.Recovery {
+				m.refused("--recovery-file", "rotate", "--kek")
+				check(t, m.cli(m.seal("slots", "remove", fmt.Sprint(slot.ID))...)())
+			}
+		}
+	}
+	m.rotateKEK(code)
+	audit, err := m.audit(r.Audit.Events)
+	check(t, err)
+	if audit != r.Audit {
+		t.Errorf("the audit log begins with %+v, and was %+v", audit, r.Audit)
+	}
+	check(t, m.Open(m.way, r))
+	r.Questions = slices.DeleteFunc(r.Questions, func(q Question) bool {
+		// The test has changed the keys, the alarms and the members.
+		return slices.Contains([]string{"/holdfast/v1/status", "/v3/maintenance/alarm", "/v3/cluster/member/list"}, q.Path)
+	})
+	for _, q := range r.Questions {
+		if m.way.discovery {
+			correct(q.Answer)
+		}
+	}
+	compare(t, m.Server, r)
+}
+
+// TestRotationNeedsUpgrade checks that keys are not rotated while a downgrade is possible, and that
+// the release still opens the directory after the attempts. The release's recovery code then has to
+// survive a change of the KEK.
+func TestRotationNeedsUpgrade(t *testing.T) {
+	if testing.Short() {
+		t.Skip("`make test-upgrade` runs it")
+	}
+	t.Parallel()
+	for _, release := range releases {
+		t.Run(release.commit[:7], func(t *testing.T) {
+			t.Parallel()
+			r := newRolling(t, release)
+			m := &rotated{t: t, Server: r.members[0], way: serverWay(), record: new(Record)}
+			check(t, m.prepare())
+			restart := func(binary string) {
+				t.Helper()
+				check(t, m.Stop())
+				m.Binary, m.stopped = binary, false
+				check(t, m.Open(m.way, m.record))
+			}
+			restart(r.former)
+			check(t, (&golden{Server: m.Server}).put("load/key", "value", 0))
+			r.answered("load/key")
+			code, err := m.run("seal", "recovery", "create")
+			check(t, err)
+			check(t, os.WriteFile(m.path(sealCodeFile), []byte(code), 0o400))
+
+			restart(r.today)
+			check(t, m.cli("seal", "recovery", "create")()) // its slot must not prevent a downgrade
+			withCode := []string{"--recovery-file", m.path(sealCodeFile)}
+			for _, m.stopped = range []bool{false, true} {
+				if m.stopped {
+					check(t, m.Stop())
+				}
+				m.refused("finish the upgrade", "rotate")
+				m.refused("finish the upgrade", append([]string{"rotate", "--kek"}, withCode...)...)
+			}
+			restart(r.former)
+			r.hasAcked(0, "after a downgrade")
+
+			restart(r.today)
+			check(t, m.await("the upgrade is finished", m.cli("upgrade", "finish")))
+			m.rotateData()
+			m.refused("--recovery-file", "rotate", "--kek")
+			m.rotateKEK(m.path(sealCodeFile), withCode...)
+			restart(r.today)
+			r.hasAcked(0, "after the rotations")
+		})
+	}
+}
