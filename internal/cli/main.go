@@ -36,6 +36,7 @@ func Main(builtFrom string) int {
 	}
 	switch strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") {
 	case "etcdctl":
+		cmdutil.KeepFromChildren(os.Getenv("ETCDCTL_CERT"), os.Getenv("ETCDCTL_KEY"))
 		ctlv3.MustStart() // exits the process if it fails
 		return 0
 	case "etcd":

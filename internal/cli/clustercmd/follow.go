@@ -138,7 +138,7 @@ var errNoCluster = cmdutil.WithHint(errors.New("a standby requires the cluster's
 func followedCluster(t *cmdutil.Target) (*node.RemoteCluster, error) {
 	c, err := t.Resolve()
 	switch {
-	case errors.Is(err, cmdutil.ErrUsage), err != nil && t.Context != "":
+	case errors.Is(err, cmdutil.ErrUsage), errors.Is(err, cmdutil.ErrNoAdminKey), err != nil && t.Context != "":
 		return nil, err
 	case err != nil, len(c.Endpoints) == 0, c.CertFile == "":
 		return nil, errNoCluster

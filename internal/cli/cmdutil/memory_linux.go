@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -26,4 +28,19 @@ func memoryFile(text string) (*os.File, error) {
 func keepAcrossExec(f *os.File) error {
 	_, err := unix.FcntlInt(f.Fd(), unix.F_SETFD, 0)
 	return err
+}
+
+// KeepFromChildren undoes Target.Inherit for the borrowed files among paths, so that the programs
+// that this process starts do not receive an admin key.
+func KeepFromChildren(paths ...string) {
+	for _, path := range paths {
+		number, ok := strings.CutPrefix(path, "/proc/self/fd/")
+		fd, err := strconv.Atoi(number)
+		if !ok || err != nil {
+			continue
+		}
+		if target, err := os.Readlink(path); err == nil && strings.HasPrefix(target, "/memfd:holdfast") {
+			unix.CloseOnExec(fd)
+		}
+	}
 }

@@ -12,3 +12,6 @@ import (
 func memoryFile(string) (*os.File, error) { return nil, errors.ErrUnsupported }
 
 func keepAcrossExec(*os.File) error { return errors.ErrUnsupported }
+
+// KeepFromChildren does nothing, because no file is borrowed.
+func KeepFromChildren(...string) {}

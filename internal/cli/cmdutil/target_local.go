@@ -39,7 +39,7 @@ func (l *loan) borrow(c contexts.Context, sockets []string) (contexts.Context, [
 	var got admintypes.HostCredential
 	local := adminclient.New(adminclient.Options{Endpoints: sockets, Env: ClientEnv()})
 	if err := local.Call(context.Background(), admintypes.PathHostCredential, struct{}{}, &got); err != nil {
-		return c, nil, WithHint(fmt.Errorf("this host has no admin key, and its member did not provide a certificate for other members: %v", err),
+		return c, nil, WithHint(fmt.Errorf("%w, and its member did not provide a certificate for other members: %v", ErrNoAdminKey, err),
 			"start the member on this host and run the command as root, or "+IssueAdminHint)
 	}
 	l.mu.Lock()
@@ -105,6 +105,9 @@ func (t *Target) SocketEndpoint(ctx context.Context, sockets []string) (string, 
 	}
 	return contexts.SocketScheme + address, err
 }
+
+// ErrNoAdminKey means that a command needs a certificate, and could not borrow one from the member.
+var ErrNoAdminKey = errors.New("this host has no admin key")
 
 // Inherit lets a program that replaces this process use the borrowed certificate and the result of
 // SocketEndpoint. The caller must keep t reachable until that program starts.

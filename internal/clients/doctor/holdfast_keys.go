@@ -30,6 +30,12 @@ func (holdfast) hostKeys(x *audit, userDirs []string) {
 				change("delete the file once the standby has run this release, which keeps an encrypted copy; if the standby is gone, also revoke the certificate"))
 		}
 	}
+	conf := x.onHost("/etc/holdfast")
+	for _, e := range list(conf) {
+		if strings.HasPrefix(e.Name(), "sealing.key.previous-") {
+			x.plainKey("holdfast-previous-kek", filepath.Join(conf, e.Name()), "the previous key of the packaged service has not been deleted")
+		}
+	}
 	x.plainKey("holdfast-host-key", x.onHost("/etc/holdfast/kms/identity.pem"), "the key of the KMS plugin is stored unencrypted")
 }
 

@@ -147,7 +147,10 @@ func TestDependsOnAnnotation(t *testing.T) {
 		t.Errorf("without dependencies: %v, %v", sealed, err)
 	}
 	p.backend = dependent{}
-	sealed, err := p.Encrypt(t.Context(), &kms.EncryptRequest{})
+	if sealed, err := p.Encrypt(t.Context(), &kms.EncryptRequest{Uid: "of-kube-apiserver"}); err != nil || len(sealed.Annotations) > 0 {
+		t.Errorf("for kube-apiserver: %v, %v", sealed, err)
+	}
+	sealed, err := p.Encrypt(t.Context(), &kms.EncryptRequest{Uid: "holdfast-seal-1"})
 	if err != nil || len(sealed.Annotations) != 1 || string(sealed.Annotations["depends-on.kms.holdfast.dev"]) != "0a,0b" {
 		t.Fatalf("%v, %v", sealed, err)
 	}

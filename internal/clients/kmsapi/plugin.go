@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/keyprovider"
 )
 
 // Backend is the cluster client to which the plugin forwards requests.
@@ -41,10 +42,6 @@ const maxMessage = 64 << 10
 // protocolVersion is the version string that KMS v2 requires.
 const protocolVersion = "v2"
 
-// dependsOnAnnotation lists the clusters that the encrypting member needs in order to start. A
-// member that takes its key encryption key from the plugin uses the list to detect a cycle.
-const dependsOnAnnotation = "depends-on.kms.holdfast.dev"
-
 // Status returns the current key ID, or an error if the cluster is unreachable.
 func (p *plugin) Status(ctx context.Context, _ *kms.StatusRequest) (*kms.StatusResponse, error) {
 	s, err := p.backend.Status(ctx)
@@ -61,8 +58,9 @@ func (p *plugin) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.Encry
 		return nil, p.toStatus("encrypt", r.GetUid(), err)
 	}
 	answer := &kms.EncryptResponse{Ciphertext: sealed.Ciphertext, KeyId: sealed.KeyID}
-	if len(sealed.DependsOn) > 0 {
-		answer.Annotations = map[string][]byte{dependsOnAnnotation: []byte(strings.Join(sealed.DependsOn, ","))}
+	// kube-apiserver would store the annotation in its objects, and earlier plugins reject it.
+	if len(sealed.DependsOn) > 0 && strings.HasPrefix(r.GetUid(), keyprovider.UIDPrefix) {
+		answer.Annotations = map[string][]byte{keyprovider.DependsOnAnnotation: []byte(strings.Join(sealed.DependsOn, ","))}
 	}
 	return answer, nil
 }
@@ -70,8 +68,8 @@ func (p *plugin) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.Encry
 // Decrypt decrypts with any key that is not disabled.
 func (p *plugin) Decrypt(ctx context.Context, r *kms.DecryptRequest) (*kms.DecryptResponse, error) {
 	for name := range r.GetAnnotations() {
-		if name != dependsOnAnnotation {
-			return nil, p.toStatus("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("unexpected annotations in the request: Holdfast sets only %s", dependsOnAnnotation))
+		if name != keyprovider.DependsOnAnnotation {
+			return nil, p.toStatus("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("unexpected annotations in the request: Holdfast sets only %s", keyprovider.DependsOnAnnotation))
 		}
 	}
 	plain, err := p.backend.Decrypt(ctx, pkitypes.Sealed{KeyID: r.GetKeyId(), Ciphertext: r.GetCiphertext()})

@@ -218,10 +218,19 @@ func (s *Keys) Enable(ctx context.Context, who policy.Principal, r pkitypes.Enab
 	return answer, err
 }
 
+// quorumWait is how long a decryption waits for a quorum. kube-apiserver waits three seconds.
+const quorumWait = time.Second
+
 // checkEnabled returns an error if a key is disabled, and records the attempt. The read is
-// linearizable, so that a lagging member does not decrypt with a key that was just disabled.
+// linearizable, so that a lagging member does not decrypt with a key that was just disabled. Without
+// a quorum, the member's own state decides, because clients must be able to start during an outage.
 func (s *Keys) checkEnabled(ctx context.Context, who policy.Principal, id string) error {
-	kv, err := s.row(ctx, []byte(DisabledPrefix+id), false)
+	quorum, cancel := context.WithTimeout(ctx, quorumWait)
+	defer cancel()
+	kv, err := s.row(quorum, []byte(DisabledPrefix+id), false)
+	if err != nil {
+		kv, err = s.row(ctx, []byte(DisabledPrefix+id), true)
+	}
 	if err != nil || kv == nil {
 		return err
 	}

@@ -202,7 +202,7 @@ func checkSocketPath(path string, peer LocalPeer) error {
 		}
 		switch owner := (LocalPeer{UID: ownerOf(info)}); {
 		case owner.IsOwnUser():
-		case owner.UID != peer.UID, ownerOf(parent) != peer.UID && parent.Mode().Perm()&0o022 != 0:
+		case owner.UID != peer.UID, ownerOf(parent) != peer.UID && parent.Mode().Perm()&0o002 != 0:
 			return refused
 		default:
 			given = true

@@ -25,11 +25,16 @@ import (
 )
 
 const (
+	// UIDPrefix begins the UID of every request that a member sends to a KMS plugin.
+	UIDPrefix = "holdfast-seal-"
+	// DependsOnAnnotation is the annotation with which `holdfast kms` answers such requests. It lists
+	// the clusters that the plugin's cluster needs in order to start.
+	DependsOnAnnotation = "depends-on.kms.holdfast.dev"
+)
+
+const (
 	maxKMSField    = 1 << 10  // the protocol's limit for a key ID and for a ciphertext
 	maxKMSResponse = 64 << 10 // The protocol allows 32 KiB of annotations.
-
-	// dependsOnAnnotation lists the clusters that `holdfast kms` needs indirectly.
-	dependsOnAnnotation = "depends-on.kms.holdfast.dev"
 
 	hintPluginLog      = "check the plugin's log, and its connection and credentials to the service behind it"
 	hintPluginProtocol = "use a plugin that implements Kubernetes KMS v2"
@@ -123,7 +128,7 @@ func (k kmsPlugin) checkedEncrypt(ctx context.Context, key []byte) (*kmsv2.Encry
 	if err != nil {
 		return nil, err
 	}
-	r, err := client.Encrypt(ctx, &kmsv2.EncryptRequest{Uid: rand.Text(), Plaintext: key})
+	r, err := client.Encrypt(ctx, &kmsv2.EncryptRequest{Uid: UIDPrefix + rand.Text(), Plaintext: key})
 	if err != nil {
 		return nil, kmsFailure("Encrypt", err)
 	}
@@ -172,7 +177,6 @@ func parseKMSBlob(blob []byte) (*kmsv2.DecryptRequest, error) {
 }
 
 // decrypt does not call Status, because a plugin that is unhealthy may still be able to decrypt.
-// For example, `holdfast kms` decrypts without a quorum.
 func (k kmsPlugin) decrypt(ctx context.Context, blob []byte) ([]byte, error) {
 	request, err := parseKMSBlob(blob)
 	if err != nil {
@@ -183,7 +187,7 @@ func (k kmsPlugin) decrypt(ctx context.Context, blob []byte) ([]byte, error) {
 		return nil, err
 	}
 	defer disconnect()
-	request.Uid = rand.Text()
+	request.Uid = UIDPrefix + rand.Text()
 	r, err := client.Decrypt(ctx, request)
 	switch s := status.Convert(err); s.Code() {
 	case codes.OK:
@@ -217,7 +221,7 @@ func (k kmsPlugin) dependencies(ctx context.Context) (Dependencies, error) {
 	if err != nil {
 		return Dependencies{}, err
 	}
-	clusters, err := parseClusters(r.KeyId, string(r.Annotations[dependsOnAnnotation]))
+	clusters, err := parseClusters(r.KeyId, string(r.Annotations[DependsOnAnnotation]))
 	return Dependencies{Clusters: clusters}, err
 }
 
@@ -230,7 +234,7 @@ func parseClusters(keyID, annotation string) (clusters []uint64, err error) {
 	for text := range strings.FieldsFuncSeq(annotation, func(r rune) bool { return r == ',' || r == ' ' }) {
 		id, err := strconv.ParseUint(text, 16, 64)
 		if err != nil {
-			return nil, unavailable(hintPluginLog, "the annotation %s is not a list of cluster IDs", dependsOnAnnotation)
+			return nil, unavailable(hintPluginLog, "the annotation %s is not a list of cluster IDs", DependsOnAnnotation)
 		}
 		if !slices.Contains(clusters, id) {
 			clusters = append(clusters, id)

@@ -36,13 +36,13 @@ func TestKMS(t *testing.T) {
 	plugin.Disable(previous, false)
 	check(t, unwrap(t, p, wrapped))
 
-	plugin.Annotate(dependsOnAnnotation, "00000000000000ab,cd")
+	plugin.Annotate(DependsOnAnnotation, "00000000000000ab,cd")
 	if d, err := p.Dependencies(t.Context()); err != nil || !slices.Equal(d.Clusters, []uint64{0xab, 0xcd}) {
 		t.Errorf("Dependencies returned %v, %v", d, err)
 	}
-	plugin.Annotate(dependsOnAnnotation, "ab,x")
+	plugin.Annotate(DependsOnAnnotation, "ab,x")
 	_, err := p.Dependencies(t.Context())
-	wantError(t, err, seal.ErrUnavailable, dependsOnAnnotation)
+	wantError(t, err, seal.ErrUnavailable, DependsOnAnnotation)
 }
 
 // scriptedPlugin returns fixed responses. Its ciphertext is the plaintext, unless it has a fixed

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -39,6 +41,23 @@ func (k *Keyring) Slots() []Slot {
 		slots[i] = Slot{ID: s.id, KEKID: s.kekID, Direct: !s.isEnvelope(), Pending: n.pending, Replaces: slices.Clone(n.replaces)}
 	}
 	return slots
+}
+
+// ReadSlots returns the IDs and key IDs of the slots of the KEYRING in dir. They are not
+// authenticated, because ReadSlots has no key.
+func ReadSlots(fs vfs.FS, dir string) (slots []Slot, err error) {
+	raw, err := readLimited(fs, fs.PathJoin(dir, keyringName), maxKeyringSize)
+	if err != nil {
+		return nil, err
+	}
+	f, _, _, err := parseRing(raw)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range f.slots {
+		slots = append(slots, Slot{ID: s.id, KEKID: s.kekID})
+	}
+	return slots, nil
 }
 
 // OpenedBy returns the ID of the slot that OpenKeyring used. For a new keyring, it is the first slot.

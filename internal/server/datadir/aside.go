@@ -13,6 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/keyprovider"
+	"holdfast.dev/holdfast/internal/security/seal"
 )
 
 const (
@@ -215,4 +217,19 @@ func syncDir(path string) error {
 		return err
 	}
 	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// setAsideWithLocalKey returns the set-aside copies of the directory that open without a provider
+// or a recovery code.
+func (d *Dir) setAsideWithLocalKey() []string {
+	dir := escapeGlob(resolved(d.dir))
+	beside, _ := filepath.Glob(dir + "." + asidePrefix + "*") // the patterns are well formed
+	inside, _ := filepath.Glob(filepath.Join(dir, asidePrefix+"*"))
+	return slices.DeleteFunc(append(beside, inside...), func(path string) bool {
+		slots, _ := seal.ReadSlots(d.base, path) // an unreadable keyring opens nothing
+		return !slices.ContainsFunc(slots, func(s seal.Slot) bool {
+			kind, _, _ := strings.Cut(s.KEKID, ":")
+			return !s.Recovery() && !keyprovider.Is(kind)
+		})
+	})
 }

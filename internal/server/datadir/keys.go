@@ -306,6 +306,14 @@ func (k *Keys) Advice() (advice []admintypes.SealProblem) {
 			Hint: "delete the file, unless another member shares it or you still need such a copy",
 		})
 	}
+	if s.external() {
+		for _, path := range k.d.setAsideWithLocalKey() {
+			advice = append(advice, admintypes.SealProblem{
+				Text: "the set-aside directory " + path + " is still encrypted with a key that was on this host, so a stolen disk may reveal its data and CA keys",
+				Hint: "delete that directory when you no longer need it",
+			})
+		}
+	}
 	return advice
 }
 

@@ -455,3 +455,19 @@ func FuzzListOfLocations(f *testing.F) {
 		}
 	})
 }
+
+func TestSetAsideDirectoryAfterMove(t *testing.T) {
+	t.Parallel()
+	k := newKeyed(t, nil)
+	aside, err := k.SetAside(changeTime(k.key))
+	check(t, err)
+	k.do(request{Op: admintypes.SealRotateKEK, To: providertest.StartKMS(t).Location()})
+	k.settled()
+	if advice := k.Keys().Advice(); len(advice) != 2 || !strings.Contains(advice[1].Text, aside) {
+		t.Errorf("advice %+v does not name %s", advice, aside)
+	}
+	check(t, k.Close())
+	if k.config.DataDir = aside; !k.opensWith("file:" + k.key) {
+		t.Error("the previous key file no longer opens the set-aside directory")
+	}
+}

@@ -10,10 +10,7 @@ data-dir: /var/lib/holdfast/data
 seal:
     kek: credential:sealing-key
 
-# Root administers the member through /run/holdfast-admin/admin.sock, so no admin key is written.
-auth:
-    admin-key: none
-
+# Root administers the member through /run/holdfast-admin/admin.sock.
 # The members of this group are also admins.
 # listen:
 #     admin-group: holdfast-admin
