@@ -13,7 +13,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
@@ -227,9 +226,6 @@ func (d *Dir) setAsideWithLocalKey() []string {
 	inside, _ := filepath.Glob(filepath.Join(dir, asidePrefix+"*"))
 	return slices.DeleteFunc(append(beside, inside...), func(path string) bool {
 		slots, _ := seal.ReadSlots(d.base, path) // an unreadable keyring opens nothing
-		return !slices.ContainsFunc(slots, func(s seal.Slot) bool {
-			kind, _, _ := strings.Cut(s.KEKID, ":")
-			return !s.Recovery() && !keyprovider.Is(kind)
-		})
+		return !slices.ContainsFunc(slots, isLocalKey)
 	})
 }

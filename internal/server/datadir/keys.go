@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -196,7 +197,7 @@ func (k *Keys) State() admintypes.SealState {
 	}
 	k.mu.Unlock()
 	s := admintypes.SealState{
-		Fingerprint: ring.Fingerprint(), Key: k.d.key.String(), Protects: test.source.protects(),
+		Fingerprint: ring.Fingerprint(), Key: k.d.key.String(), Protects: k.protects(),
 		Problems: problems, Verification: verification,
 	}
 	for _, slot := range ring.Slots() {
@@ -302,8 +303,8 @@ func (k *Keys) Advice() (advice []admintypes.SealProblem) {
 	}
 	if previous := k.d.key.previous(); len(previous) > 0 && len(k.Problems()) == 0 {
 		advice = append(advice, admintypes.SealProblem{
-			Text: "a previous key encryption key (KEK) is still in " + previous[0].at + ", and opens copies of the data directory from before its rotation",
-			Hint: "delete the file, unless another member shares it or you still need such a copy",
+			Text: "a previous key encryption key (KEK) or its location is still in " + previous[0].at + ", and opens copies of the data directory from before its rotation",
+			Hint: "delete " + k.d.key.at + previousSuffix + "*, unless another member shares the key file or you still need such a copy",
 		})
 	}
 	if s.external() {
@@ -329,9 +330,21 @@ func (k *Keys) Clusters() (ids []uint64) {
 	return slices.Compact(ids)
 }
 
+// protects describes what encryption at rest protects. A provider protects a stolen disk only if no
+// other slot belongs to a key that may be on that disk.
 func (k *Keys) protects() string {
 	k.mu.Lock()
 	s := k.test.source
 	k.mu.Unlock()
+	slots := k.d.ring.Slots()
+	if i := slices.IndexFunc(slots, isLocalKey); i >= 0 && s.external() {
+		return fmt.Sprintf("protects the data only if the key of slot %d (%s) is not on this host", slots[i].ID, slots[i].KEKID)
+	}
 	return s.protects()
+}
+
+// isLocalKey reports whether a slot belongs to neither a provider nor a recovery code.
+func isLocalKey(s seal.Slot) bool {
+	kind, _, _ := strings.Cut(s.KEKID, ":")
+	return !s.Recovery() && !keyprovider.Is(kind)
 }

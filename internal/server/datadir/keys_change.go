@@ -29,12 +29,13 @@ type change struct {
 }
 
 var (
-	errPending    = fault.New(fault.Conflict, "a change of the key encryption key (KEK) is not complete")
-	errSlotInUse  = fault.New(fault.Conflict, "the key slot is still needed")
-	errNeedsCode  = fault.New(fault.Invalid, "a TPM requires a confirmed recovery code")
-	errWrongCode  = fault.New(fault.Invalid, "the recovery code does not open this keyring")
-	errNeedsKey   = fault.New(fault.Conflict, "the member cannot store a new key in its configured source")
-	errBadRequest = fault.New(fault.Invalid, "invalid key request")
+	errPending        = fault.New(fault.Conflict, "a change of the key encryption key (KEK) is not complete")
+	errSlotInUse      = fault.New(fault.Conflict, "the key slot is still needed")
+	errNeedsCode      = fault.New(fault.Invalid, "a TPM requires a confirmed recovery code")
+	errWrongCode      = fault.New(fault.Invalid, "the recovery code does not open this keyring")
+	errNeedsKey       = fault.New(fault.Conflict, "the member cannot store a new key in its configured source")
+	errLeavesProvider = fault.New(fault.Conflict, "the source now holds a local key instead of the location of a provider")
+	errBadRequest     = fault.New(fault.Invalid, "invalid key request")
 )
 
 func (c *change) note(format string, args ...any) {
@@ -225,6 +226,8 @@ func (c *change) requested(ctx context.Context) (t target, err error) {
 	switch {
 	case len(t.lines) > maxLocations:
 		return t, errBadRequest.WithHint("specify at most %d recovery codes", maxLocations-1)
+	case at.provider == "tpm" && len(t.lines) == 1 && len(r.RecoveryCodes) > 0:
+		return t, errNeedsCode.WithHint("none of the given recovery codes belongs to this keyring; each member has its own codes")
 	case at.provider == "tpm" && len(t.lines) == 1:
 		return t, errNeedsCode.WithHint("if the TPM fails or is cleared, only a recovery code opens this member's data. Create one with `holdfast seal recovery create`, store it away from the host, and add --recovery-file FILE")
 	case at.provider == "recovery-file" && r.Op == admintypes.SealRotateKEK:
@@ -292,6 +295,9 @@ func (c *change) addSlot(ctx context.Context) error {
 func (c *change) chosen() (target, error) {
 	for _, r := range c.now.results {
 		if r.kek != nil && errors.Is(r.err, seal.ErrWrongKEK) && r.at.provider != "recovery-file" {
+			if !keyprovider.Is(r.at.provider) && slices.ContainsFunc(c.replaced(), func(id uint32) bool { return !isLocalKey(c.slot(id)) }) {
+				return target{}, errLeavesProvider.WithHint("nothing was changed. Put the provider's location back into %s. To leave the provider, name a new key with --to or --new-key", c.d.key)
+			}
 			c.note("%s yields a key that had no slot, which becomes the new KEK", r.at)
 			return target{kek: r.kek, inPlace: true}, nil
 		}

@@ -471,3 +471,15 @@ func TestSetAsideDirectoryAfterMove(t *testing.T) {
 		t.Error("the previous key file no longer opens the set-aside directory")
 	}
 }
+
+func TestLocalKeyBesideProvider(t *testing.T) {
+	t.Parallel()
+	k := newKeyed(t, nil)
+	k.do(request{Op: admintypes.SealRotateKEK, To: providertest.StartKMS(t).Location()})
+	k.settled()
+	if s := k.do(request{Op: admintypes.SealAddSlot, Key: newKeyText()}); strings.Contains(s.Protects, "stolen disk") {
+		t.Errorf("with a slot for a local key: %s", s.Protects)
+	}
+	check(t, os.Rename(k.Key().previous()[0].at, k.key))
+	k.refuses(request{Op: admintypes.SealRotateKEK}, errLeavesProvider)
+}

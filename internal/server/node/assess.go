@@ -221,6 +221,9 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 		}
 		needs = append(needs, auditNeeds(s.nameOf(m.ID), r.Audit)...)
 		for _, p := range r.Keys {
+			if m.ID != s.Member && s.Mode == string(config.ModeServer) && strings.Contains(p.Hint, "holdfast seal") {
+				p.Hint += ". Add --member " + m.ID + " to each seal command"
+			}
 			add(p.Reason, s.nameOf(m.ID)+": "+p.Text, "%s", p.Hint)
 		}
 		for _, c := range r.Certificates {
