@@ -138,12 +138,16 @@ func (k *kek) Wrap(_ context.Context, plaintext, _ []byte) ([]byte, error) {
 	for i := range out {
 		out[i] ^= k.mask
 	}
-	return out, nil
+	return append([]byte{0}, out...), nil // random bytes could pass for the head of an envelope
 }
 
 // Unwrap implements seal.KEK.
 func (k *kek) Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error) {
-	return k.Wrap(ctx, wrapped, aad)
+	plain, err := k.Wrap(ctx, wrapped[1:], aad)
+	if err != nil {
+		return nil, err
+	}
+	return plain[1:], nil
 }
 
 // silent is an audit record that keeps nothing. The record has tests of its own.

@@ -28,10 +28,14 @@ func (plainKEK) Wrap(_ context.Context, p, _ []byte) ([]byte, error) {
 	for i := range p {
 		out[i] = ^p[i]
 	}
-	return out, nil
+	return append([]byte{0}, out...), nil // random bytes could pass for the head of an envelope
 }
 func (k plainKEK) Unwrap(ctx context.Context, w, aad []byte) ([]byte, error) {
-	return k.Wrap(ctx, w, aad)
+	plain, err := k.Wrap(ctx, w[1:], aad)
+	if err != nil {
+		return nil, err
+	}
+	return plain[1:], nil
 }
 
 type fixture struct {

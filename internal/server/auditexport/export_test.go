@@ -37,9 +37,15 @@ func (plainKEK) Wrap(_ context.Context, p, _ []byte) ([]byte, error) {
 	for i := range out {
 		out[i] = ^out[i]
 	}
-	return out, nil
+	return append([]byte{0}, out...), nil // random bytes could pass for the head of an envelope
 }
-func (k plainKEK) Unwrap(ctx context.Context, w, a []byte) ([]byte, error) { return k.Wrap(ctx, w, a) }
+func (k plainKEK) Unwrap(ctx context.Context, w, a []byte) ([]byte, error) {
+	plain, err := k.Wrap(ctx, w[1:], a)
+	if err != nil {
+		return nil, err
+	}
+	return plain[1:], nil
+}
 
 // lab is a record with an exporter to some targets.
 type lab struct {

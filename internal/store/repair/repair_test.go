@@ -29,10 +29,14 @@ func (thinKEK) Wrap(_ context.Context, plaintext, _ []byte) ([]byte, error) {
 	for i := range out {
 		out[i] ^= 0x5a
 	}
-	return out, nil
+	return append([]byte{0}, out...), nil // random bytes could pass for the head of an envelope
 }
 func (k thinKEK) Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error) {
-	return k.Wrap(ctx, wrapped, aad)
+	plain, err := k.Wrap(ctx, wrapped[1:], aad)
+	if err != nil {
+		return nil, err
+	}
+	return plain[1:], nil
 }
 
 // member is a member that does not run.

@@ -28,11 +28,15 @@ func (thinKEK) Wrap(_ context.Context, plaintext, _ []byte) ([]byte, error) {
 	for i, b := range plaintext {
 		wrapped[i] = b ^ 0x5a
 	}
-	return wrapped, nil
+	return append([]byte{0}, wrapped...), nil // random bytes could pass for the head of an envelope
 }
 
 func (k thinKEK) Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error) {
-	return k.Wrap(ctx, wrapped, aad)
+	plain, err := k.Wrap(ctx, wrapped[len(wrapped)%32:], aad) // the golden keyring has no leading byte
+	if err != nil {
+		return nil, err
+	}
+	return plain[1:], nil
 }
 
 const dataDir = "/data"
