@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -82,6 +83,10 @@ func (t *sealTarget) with(cmd *cobra.Command, f func([]*keyring) error) error {
 func (t *sealTarget) withDirectory(cmd *cobra.Command, f func(*keyring) error) (err error) {
 	dir := t.offline.dataDir
 	k := &keyring{title: "data directory " + dir, flag: " --data-dir " + cmdutil.ShellQuote(dir), pace: defaultPace()}
+	if uid, ok := cmdutil.OwnerOf(dir); t.changes && ok && uid != 0 && os.Geteuid() == 0 {
+		return cmdutil.WithHint(fmt.Errorf("%s belongs to user %d, who could not read the files that root would write; nothing was changed", dir, uid),
+			"run the command as that user, or start the member and omit --data-dir")
+	}
 	d, err := t.offline.openWith(datadir.OpenKeys, cmd.ErrOrStderr())
 	if errors.Is(err, datadir.ErrLocked) {
 		return cmdutil.WithHint(errors.New(err.Error()), "to use a running member, omit --data-dir. For a running standby or agent, specify its admin socket with --endpoints unix://PATH")
