@@ -59,6 +59,9 @@ type SealState struct {
 	Generation  uint32 `json:"generation"`  // number of the current data keys
 	Key         string `json:"key"`         // the configured KEK source
 	Protects    string `json:"protects"`    // what encryption at rest protects with that source
+	// Fallback is the file that would open the keyring at the next start although the configured
+	// source does not, such as the previous content of a key file.
+	Fallback string `json:"fallback,omitempty"`
 
 	Slots       []SealSlot       `json:"keySlots"`
 	Generations []SealGeneration `json:"generations"` // all generations in the keyring, oldest first
@@ -81,6 +84,8 @@ type SealSlot struct {
 	InUse    bool   `json:"inUse,omitempty"`    // the configured source opened the slot in the latest test
 	Recovery bool   `json:"recovery,omitempty"` // the slot belongs to a recovery code
 	Pending  bool   `json:"pending,omitempty"`  // the slot belongs to a new KEK; see SealPending
+	// Unavailable means that the slot's provider is in the configured source, but did not answer.
+	Unavailable bool `json:"unavailable,omitempty"`
 }
 
 // SealGeneration is one generation of data keys, with the files that use it as of the latest scan.

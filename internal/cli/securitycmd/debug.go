@@ -43,6 +43,15 @@ func withDirectory(o *offlineFlags, cmd *cobra.Command, f func(d *datadir.Dir) e
 	return errors.Join(f(d), d.Close())
 }
 
+// withState is like withDirectory, for a command that opens the log and the storage engine. Both
+// create files when they are opened.
+func withState(o *offlineFlags, cmd *cobra.Command, f func(d *datadir.Dir) error) error {
+	if err := o.refuseRoot("run the command as that user"); err != nil {
+		return err
+	}
+	return withDirectory(o, cmd, f)
+}
+
 func newDebugRows() *cobra.Command {
 	var o offlineFlags
 	var t cmdutil.Target
@@ -53,7 +62,7 @@ func newDebugRows() *cobra.Command {
 		Long: `Print raw rows from the storage engine, with keys and values in hexadecimal.
 With HEX-PREFIX, only keys with that prefix are printed. The row format is
 documented in docs/formats. Raft log entries since the last flush are not
-included.
+included. Run the command as the owner of the data directory.
 
 With --stored KEY instead of --data-dir, the command shows how a running member
 stores the latest version of that key. A value that is encrypted by an
@@ -76,7 +85,7 @@ encryption configuration is shown as ciphertext.`,
 				}
 				span = storage.Span{Start: prefix, End: prefixEnd(prefix)}
 			}
-			return withDirectory(&o, cmd, func(d *datadir.Dir) error {
+			return withState(&o, cmd, func(d *datadir.Dir) error {
 				return d.Rows(cmd.Context(), span, limit, func(key, value []byte) error {
 					if cmdutil.WantsJSON(cmd) {
 						row := map[string]string{"key": hex.EncodeToString(key), "value": hex.EncodeToString(value)}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,7 +19,26 @@ import (
 )
 
 // offlineFlags contains the flags for opening the data directory of a stopped member.
-type offlineFlags struct{ dataDir, kek, mode string }
+type offlineFlags struct {
+	dataDir, kek, mode string
+	users              *userIDs // set only by tests
+}
+
+// userIDs are the user who runs a command and the owner of its data directory.
+type userIDs struct{ caller, owner int }
+
+// refuseRoot returns an error if root is about to create files in another user's data directory.
+func (o *offlineFlags) refuseRoot(hint string) error {
+	users := o.users
+	if users == nil {
+		owner, _ := cmdutil.OwnerOf(o.dataDir) // 0 if the owner is unknown
+		users = &userIDs{caller: os.Geteuid(), owner: owner}
+	}
+	if users.caller != 0 || users.owner == 0 {
+		return nil
+	}
+	return cmdutil.WithHint(fmt.Errorf("%s belongs to user %d, who could not read the files that root would write; nothing was changed", o.dataDir, users.owner), hint)
+}
 
 func (o *offlineFlags) flags(cmd *cobra.Command, usage string) {
 	f := cmd.Flags()
@@ -93,7 +113,8 @@ func newSealRecovery() *cobra.Command {
 		Use: "create", Short: "Create a recovery code for a member's keyring", Args: cobra.NoArgs,
 		Long: `Create a recovery code for a member's keyring. By default, the command uses the
 running member in the client context. With --data-dir, the command uses the data
-directory of a stopped member.
+directory of a stopped member. For a running standby, etcd member or Consul
+agent, specify its admin socket with --endpoints unix://PATH.
 
 The code is printed once and is not stored. The code is activated only after it
 has been printed successfully. Earlier codes remain valid until you remove them
@@ -117,7 +138,7 @@ member with --seal-kek recovery-file:PATH.`,
 				change.Call = keyringSteps(d)
 			}
 			if err := change.Run(cmd.Context()); err != nil {
-				return err
+				return explainWrongPort(cmd.Context(), &t, err)
 			}
 			fmt.Fprintln(cmd.ErrOrStderr(), "the code is active and will not be shown again: write it down and store it away from the host")
 			return nil

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
-	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/service"
 )
 
@@ -86,7 +86,7 @@ func (s *serviceRotation) perform(ctx context.Context) (sealResult, error) {
 		if err != nil {
 			return sealResult{}, err
 		}
-		if slices.ContainsFunc(seal.TextOf("credential", seal.NewSecret(text)).Lines(), isLocation) {
+		if datadir.IsList(seal.TextOf("credential", seal.NewSecret(text)).Lines()) {
 			return s.rotate(ctx, s.w, s.stderr, s.k) // the key is elsewhere, so the file does not change
 		}
 		if q.Key, err = durableKey(s.file.New()); err != nil {
@@ -110,11 +110,6 @@ func (s *serviceRotation) perform(ctx context.Context) (sealResult, error) {
 	result, err := s.k.finish(ctx, s.w, s.stderr, state, s.noWait)
 	fmt.Fprintf(s.w, "back up %[1]s; delete %[1]s.previous-* when you no longer need earlier copies of the data directory\n", s.file)
 	return result, err
-}
-
-func isLocation(line string) bool {
-	_, _, err := config.Seal{KEK: line}.Source()
-	return err == nil
 }
 
 // allowTPM gives the service access to the device in --to, if there is one.
@@ -156,6 +151,9 @@ func (s *serviceRotation) replaceKey(ctx context.Context, q admintypes.SealReque
 		return state, errors.New("the member did not return the text for " + string(s.file) + "; the previous KEK is still in use")
 	}
 	s.k.say(s.w, fmt.Sprintf("the new KEK has opened slot %d", state.Pending.Slot))
+	if path, ok := strings.CutPrefix(q.To, "file:"); ok {
+		s.k.say(s.w, "the new key is in "+path+"; back up that file")
+	}
 	previous, err := s.file.Replace([]byte(text), time.Now())
 	if err != nil {
 		return state, cmdutil.WithHint(err, "both KEKs open the keyring; fix the cause, and run the same command again")

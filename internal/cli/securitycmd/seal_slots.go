@@ -37,6 +37,7 @@ source. A slot has one of these states:
   pending    The slot belongs to a new key encryption key (KEK) that is not yet
              in the configured source.
   recovery   The slot belongs to a recovery code.
+  unknown    The slot's key provider is unavailable or did not answer in time.
   other      The configured source did not open the slot.`,
 		Example: "  holdfast seal slots list --all-members",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -65,6 +66,8 @@ func slotState(s admintypes.SealSlot) string {
 	switch {
 	case s.Pending:
 		return "pending"
+	case s.Unavailable:
+		return "unknown"
 	case s.InUse:
 		return "in use"
 	case s.Recovery:

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,7 +13,6 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // sealFunc serves the requests for one data directory.
@@ -83,9 +81,10 @@ func (t *sealTarget) with(cmd *cobra.Command, f func([]*keyring) error) error {
 func (t *sealTarget) withDirectory(cmd *cobra.Command, f func(*keyring) error) (err error) {
 	dir := t.offline.dataDir
 	k := &keyring{title: "data directory " + dir, flag: " --data-dir " + cmdutil.ShellQuote(dir), pace: defaultPace()}
-	if uid, ok := cmdutil.OwnerOf(dir); t.changes && ok && uid != 0 && os.Geteuid() == 0 {
-		return cmdutil.WithHint(fmt.Errorf("%s belongs to user %d, who could not read the files that root would write; nothing was changed", dir, uid),
-			"run the command as that user, or start the member and omit --data-dir")
+	if t.changes {
+		if err := t.offline.refuseRoot("run the command as that user, or start the member and omit --data-dir"); err != nil {
+			return err
+		}
 	}
 	d, err := t.offline.openWith(datadir.OpenKeys, cmd.ErrOrStderr())
 	if errors.Is(err, datadir.ErrLocked) {
@@ -95,11 +94,6 @@ func (t *sealTarget) withDirectory(cmd *cobra.Command, f func(*keyring) error) (
 		return err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
-	if isStandby, _ := node.HoldsStandby(dir); t.changes && !isStandby { // opening the directory reports any error
-		if err := d.RefuseWhileDowngradable(cmd.Context()); err != nil {
-			return err
-		}
-	}
 	if k.do, k.stopped = d.Keys().Do, true; t.offline.kek != "" {
 		k.flag += " --seal-kek " + cmdutil.ShellQuote(t.offline.kek)
 	}
@@ -113,15 +107,25 @@ func (t *sealTarget) call(ctx context.Context, q admintypes.SealRequest) (admint
 		return admintypes.SealState{}, err
 	}
 	s, err := members.Seal(ctx, q)
-	return s, explainNoRoute(err)
+	return s, explainNoRoute(explainWrongPort(ctx, &t.Target, err))
 }
 
-var errEarlierMember = errors.New("the member runs an earlier release that cannot manage its keys, or this is not a member's client port")
+// explainWrongPort replaces the error for a missing route if the endpoint has no admin API at all.
+// Members of every release have the status route.
+func explainWrongPort(ctx context.Context, t *cmdutil.Target, err error) error {
+	if errors.Is(err, admintypes.ErrNoRoute) && errors.Is(cmdutil.Call(ctx, t, admintypes.PathStatus, nil, new(struct{})), admintypes.ErrNoRoute) {
+		return cmdutil.WithHint(errors.New("the endpoint is not a member's client port or an admin socket"),
+			"Consul's HTTP port does not manage keys. For a Consul agent, start it with --admin-socket PATH and pass --endpoints unix://PATH, or stop it and pass --data-dir DIR")
+	}
+	return err
+}
+
+var errEarlierMember = errors.New("the member runs an earlier release that cannot manage its keys")
 
 // explainNoRoute replaces the error for a server that lacks the seal route.
 func explainNoRoute(err error) error {
 	if errors.Is(err, admintypes.ErrNoRoute) {
-		return cmdutil.WithHint(errEarlierMember, "check the endpoint, and upgrade all members; `holdfast upgrade status` shows their versions")
+		return cmdutil.WithHint(errEarlierMember, "upgrade all members; `holdfast upgrade status` shows their versions")
 	}
 	return err
 }

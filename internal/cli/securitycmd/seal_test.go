@@ -168,3 +168,14 @@ func TestAbsoluteLocation(t *testing.T) {
 		}
 	}
 }
+
+func TestRootIsRefusedInAnotherUsersDirectory(t *testing.T) {
+	t.Parallel()
+	const refused, opened = "who could not read the files that root would write", "is empty"
+	for users, want := range map[userIDs]string{{0, 1000}: refused, {0, 0}: opened, {1000, 1000}: opened} {
+		o, cmd := offlineFlags{dataDir: t.TempDir(), users: &users}, new(cobra.Command)
+		wantError(t, "debug", withState(&o, cmd, nil), want)
+		wantError(t, "a change", (&sealTarget{offline: o, changes: true}).withDirectory(cmd, nil), want)
+		wantError(t, "status", (&sealTarget{offline: o}).withDirectory(cmd, nil), opened)
+	}
+}

@@ -48,7 +48,7 @@ func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (
 	if err != nil {
 		return sealResult{}, err
 	}
-	s, err := k.ask(ctx, admintypes.SealStatus)
+	s, err := k.ask(ctx, admintypes.SealProgress) // unlike a status request, the verification has waited for the providers
 	if err != nil {
 		return sealResult{}, err
 	}
@@ -60,7 +60,9 @@ func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (
 		k.say(w, p.Text+"; "+p.Hint)
 	}
 	var failures []error
-	if !sourceOpens(&s) {
+	if s.Fallback != "" {
+		failures = append(failures, fmt.Errorf("the configured source %s does not open the keyring, so the member would start with %s", cmdutil.Printable(s.Key), cmdutil.Printable(s.Fallback)))
+	} else if !sourceOpens(&s) {
 		failures = append(failures, fmt.Errorf("the configured source %s does not open the keyring, so the member could not start now", cmdutil.Printable(s.Key)))
 	} else if slices.ContainsFunc(s.Problems, isSourceProblem) {
 		failures = append(failures, errors.New("the configured source contains a key that might not open the keyring at the next start"))

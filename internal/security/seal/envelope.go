@@ -153,7 +153,7 @@ func makeEnvelope(f *ringFile, id uint32, kek KEK, n slotNote, ringKey []byte) (
 			return s, err
 		}
 		if wrapped, err = kek.Wrap(context.Background(), seed, seedAAD(f, id)); err != nil {
-			return s, fmt.Errorf("%s cannot wrap keys: %w", describe(kek), err)
+			return s, fmt.Errorf("%s cannot wrap keys: %w", subject(kek), err)
 		}
 	}
 	return sealEnvelope(f, id, kek.ID(), wrapped, n, ringKey)

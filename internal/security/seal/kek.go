@@ -266,3 +266,12 @@ func describe(k KEK) string {
 	}
 	return "key " + k.ID()
 }
+
+// subject is like describe, for a message that also contains an error from k. A provider's errors
+// already name the provider.
+func subject(k KEK) string {
+	if _, ok := k.(Provider); ok {
+		return "the key provider"
+	}
+	return describe(k)
+}

@@ -167,11 +167,11 @@ func (k *Keyring) checkKEK(kek KEK) error {
 	aad := []byte("holdfast kek probe")
 	wrapped, err := kek.Wrap(context.Background(), probe, aad)
 	if err != nil {
-		return fmt.Errorf("%s cannot wrap keys: %w", describe(kek), err)
+		return fmt.Errorf("%s cannot wrap keys: %w", subject(kek), err)
 	}
 	back, err := kek.Unwrap(context.Background(), wrapped, aad)
 	if err != nil {
-		return fmt.Errorf("%s cannot unwrap a key that it wrapped: %w", describe(kek), err)
+		return fmt.Errorf("%s cannot unwrap a key that it wrapped: %w", subject(kek), err)
 	}
 	if !bytes.Equal(probe, back) || bytes.Contains(wrapped, probe) || len(wrapped) > MaxProviderWrapped {
 		return fmt.Errorf("%s does not wrap keys correctly", describe(kek))
@@ -236,7 +236,7 @@ func makeSlot(f *ringFile, id uint32, kek KEK, ringKey []byte) (ringSlot, error)
 	}
 	wrapped, err := kek.Wrap(context.Background(), ringKey, slotAAD(f, id))
 	if err != nil {
-		return ringSlot{}, fmt.Errorf("%s cannot wrap keys: %w", describe(kek), err)
+		return ringSlot{}, fmt.Errorf("%s cannot wrap keys: %w", subject(kek), err)
 	}
 	return ringSlot{id: id, kekID: kek.ID(), wrapped: wrapped}, nil
 }

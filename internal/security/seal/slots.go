@@ -257,10 +257,12 @@ func unlock(ctx context.Context, f *ringFile, keks []KEK) (key []byte, slot int,
 				switch {
 				case err == nil && len(key) == keySize:
 					return key, i, nil
+				case err != nil && !errors.Is(err, ErrWrongKEK) && failed == nil && provider:
+					failed = fmt.Errorf("slot %d: %w", s.id, err) // a provider's errors name the provider
 				case err != nil && !errors.Is(err, ErrWrongKEK) && failed == nil:
 					failed = fmt.Errorf("slot %d (%s) with %s: %w", s.id, s.kekID, describe(kek), err)
 				case err != nil && named && provider: // the provider knows why
-					refused = fmt.Errorf("slot %d (%s): %w", s.id, s.kekID, err)
+					refused = fmt.Errorf("slot %d: %w", s.id, err)
 				}
 				if named {
 					hint = "the key matches a slot but does not unlock the KEYRING: check the passphrase, or restore the KEYRING from a copy if it is corrupt"

@@ -3,6 +3,7 @@ package adminapi
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"strings"
 	"sync"
@@ -67,9 +68,13 @@ type keyring interface {
 	RecoveryCodes() (ids []string)
 }
 
-// keyringCodes implements codeKeeper for this member's keyring.
+// keyringCodes implements codeKeeper for the keyring of this process.
 type keyringCodes struct {
-	o *Options
+	ring       keyring
+	owner      string // names the keyring in tickets
+	log        *slog.Logger
+	allows     func(who policy.Principal) bool
+	administer func(who policy.Principal, action string) error // authorizes and records a step
 
 	mu        sync.Mutex
 	withdrawn int // number of withdrawals; each invalidates all earlier tickets
@@ -81,26 +86,36 @@ var (
 	errWithdrawn    = fault.New(fault.Conflict, "the recovery code was withdrawn")
 )
 
-func (k *keyringCodes) member() string { return fmt.Sprintf("member %x", k.o.Member) }
+// memberCodes returns the keyringCodes of a member, which require the permission to rotate keys.
+func memberCodes(o *Options) *keyringCodes {
+	member := fmt.Sprintf("member %x", o.Member)
+	return &keyringCodes{
+		ring: o.Keyring, owner: member, log: o.Log,
+		allows: func(who policy.Principal) bool { return o.Core.Allows(who, policy.KeyRotate) },
+		administer: func(who policy.Principal, action string) error {
+			return o.Authority.Administer(who, policy.KeyRotate, action, member)
+		},
+	}
+}
 
-func (k *keyringCodes) ticket() string { return fmt.Sprintf("%s/%d", k.member(), k.withdrawn) }
+func (k *keyringCodes) ticket() string { return fmt.Sprintf("%s/%d", k.owner, k.withdrawn) }
 
 // Prepare implements codeKeeper.
 func (k *keyringCodes) Prepare(_ context.Context, who policy.Principal) (string, []string, error) {
-	if err := k.o.Authority.Administer(who, policy.KeyRotate, "recovery code prepare", k.member()); err != nil {
+	if err := k.administer(who, "recovery code prepare"); err != nil {
 		return "", nil, err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.ticket(), k.o.Keyring.RecoveryCodes(), nil
+	return k.ticket(), k.ring.RecoveryCodes(), nil
 }
 
 // allow authorizes the caller and checks that this member issued the ticket.
 func (k *keyringCodes) allow(who policy.Principal, action, ticket string) error {
-	if k.o.Core.Allows(who, policy.KeyRotate) && !strings.HasPrefix(ticket, k.member()+"/") {
+	if k.allows(who) && !strings.HasPrefix(ticket, k.owner+"/") {
 		return errOtherKeyring
 	}
-	return k.o.Authority.Administer(who, policy.KeyRotate, action, k.member())
+	return k.administer(who, action)
 }
 
 // Commit implements codeKeeper.
@@ -113,11 +128,11 @@ func (k *keyringCodes) Commit(_ context.Context, who policy.Principal, ticket, c
 	if ticket != k.ticket() {
 		return nil, errWithdrawn
 	}
-	if err := k.o.Keyring.AddRecoveryCode(code); err != nil {
+	if err := k.ring.AddRecoveryCode(code); err != nil {
 		return nil, err
 	}
-	k.o.Log.Info("created a recovery code for the keyring", "by", who.String())
-	return k.o.Keyring.RecoveryCodes(), nil
+	k.log.Info("created a recovery code for the keyring", "by", who.String())
+	return k.ring.RecoveryCodes(), nil
 }
 
 // Withdraw implements codeKeeper.
@@ -128,5 +143,5 @@ func (k *keyringCodes) Withdraw(_ context.Context, who policy.Principal, ticket 
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.withdrawn++
-	return k.o.Keyring.RecoveryCodes(), nil
+	return k.ring.RecoveryCodes(), nil
 }

@@ -69,13 +69,13 @@ type Options struct {
 // API is the admin API of one member. API is safe for concurrent use.
 type API struct {
 	o        Options
-	codes    keyringCodes
+	codes    *keyringCodes
 	crlSlots chan struct{} // limits concurrent transfers of large CRLs to unauthenticated clients
 }
 
 // New returns the admin API of a member.
 func New(o Options) *API {
-	return &API{o: o, codes: keyringCodes{o: &o}, crlSlots: make(chan struct{}, maxConcurrentCRLs)}
+	return &API{o: o, codes: memberCodes(&o), crlSlots: make(chan struct{}, maxConcurrentCRLs)}
 }
 
 // maxConcurrentCRLs is the maximum number of large CRLs sent concurrently to unauthenticated
@@ -210,7 +210,7 @@ func (a *API) AdminHandler() http.Handler {
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"cluster-secret", a.serveSecretReplaced)
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"cluster-secret", a.serveReplaceSecret)
 	serveSeal(mux, a.seal)
-	serveCodeSteps(mux, "recovery", a.o.Principal, func() (codeKeeper, error) { return &a.codes, nil })
+	serveCodeSteps(mux, pathRecovery, a.o.Principal, func() (codeKeeper, error) { return a.codes, nil })
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"recovery", func(w http.ResponseWriter, r *http.Request) {
 		who := a.o.Principal(r.Context())
 		err := a.o.Authority.Administer(who, policy.KeyRotate, actionRecovery, fmt.Sprintf("member %x", a.o.Member))

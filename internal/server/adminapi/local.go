@@ -3,6 +3,7 @@ package adminapi
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -41,10 +42,10 @@ func WithHost(h Host, next http.Handler) http.Handler {
 	})
 }
 
-// SealOnly serves seal on the route of `holdfast seal`, and rejects all other requests with hint.
+// SealOnly serves seal on the routes of `holdfast seal`, and rejects all other requests with hint.
 func SealOnly(seal http.Handler, hint string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != admintypes.AdminPrefix+admintypes.PathSeal {
+		if r.URL.Path != admintypes.AdminPrefix+admintypes.PathSeal && !strings.HasPrefix(r.URL.Path, admintypes.AdminPrefix+pathRecovery+"/") {
 			writeFault(w, ErrSealOnly.WithHint("%s", hint))
 			return
 		}

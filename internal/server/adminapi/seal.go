@@ -2,6 +2,7 @@ package adminapi
 
 import (
 	"context"
+	"log/slog"
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -9,11 +10,28 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// SealHandler serves the route admintypes.PathSeal with do. It checks no permission, so the caller
-// must have authenticated the peer.
-func SealHandler(do func(context.Context, admintypes.SealRequest) (admintypes.SealState, error)) http.Handler {
+// LocalKeyring is the keyring behind an admin socket that serves only `holdfast seal`.
+type LocalKeyring struct {
+	Dir interface {
+		keyring
+		Root() string
+	}
+	Log       *slog.Logger
+	Principal func(context.Context) policy.Principal
+	// Record writes a step to the audit log, if the process has an audit log.
+	Record func(who policy.Principal, action string) error
+}
+
+// pathRecovery is the prefix of the routes that create a recovery code for the keyring.
+const pathRecovery = "recovery"
+
+// SealHandler serves the route admintypes.PathSeal with do, and the routes that create a recovery
+// code for k. It checks no permission, so the caller must have authenticated the peer.
+func SealHandler(do func(context.Context, admintypes.SealRequest) (admintypes.SealState, error), k LocalKeyring) http.Handler {
 	mux := http.NewServeMux()
 	serveSeal(mux, do)
+	codes := &keyringCodes{ring: k.Dir, owner: k.Dir.Root(), log: k.Log, allows: func(policy.Principal) bool { return true }, administer: k.Record}
+	serveCodeSteps(mux, pathRecovery, k.Principal, func() (codeKeeper, error) { return codes, nil })
 	return mux
 }
 

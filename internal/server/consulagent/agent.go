@@ -127,7 +127,7 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 }
 
 func (a *Agent) openDataDir(ctx context.Context) (err error) {
-	a.data, err = datadir.Await(ctx, a.log, func() (*datadir.Dir, error) { return datadir.Open(a.config, a.env.DataDir()) })
+	a.data, err = datadir.Await(ctx, a.log, func() (*datadir.Dir, error) { return datadir.Open(a.config, a.env.Starting(ctx).DataDir()) })
 	return err
 }
 

@@ -10,6 +10,7 @@
 package datadir
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -71,6 +72,10 @@ type Env struct {
 	ShowRecoveryCode func(code string)
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
+	// Starting cancels the calls that Open makes to a key provider. It may be nil.
+	Starting context.Context
+
+	calls *providerCalls // set for each Dir
 }
 
 // System returns the Env backed by the operating system.
@@ -98,6 +103,8 @@ type Dir struct {
 	key   Key  // the key that opened the keyring
 	code  *seal.Secret
 
+	places []Key // where the next start looks for the KEK
+
 	renewed bool // see Renewed
 	offline bool // opened by a command, not by its member
 }
@@ -116,12 +123,17 @@ func (d *Dir) Key() Key { return d.key }
 
 // Open locks the data directory and opens or creates its keyring. Open creates nothing in a
 // directory with unknown contents.
-func Open(c *config.Config, env Env) (*Dir, error) {
+func Open(c *config.Config, env Env) (*Dir, error) { return open(c, env, false) }
+
+func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 	dir, err := filepath.Abs(c.DataDir)
 	if err != nil {
 		return nil, err
 	}
-	d := &Dir{env: env, base: env.FS, dir: dir}
+	if env.calls = new(providerCalls); env.Starting != nil {
+		defer context.AfterFunc(env.Starting, env.calls.stop)()
+	}
+	d := &Dir{env: env, base: env.FS, dir: dir, offline: offline}
 	if err := seal.MakeDir(env.FS, dir); err != nil {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
@@ -177,6 +189,7 @@ func (d *Dir) openKeyring(c *config.Config) error {
 	if err != nil {
 		return err
 	}
+	d.places = places
 	member, err := replica.Exists(d.env.FS, d.dir)
 	if err != nil {
 		return err
@@ -255,7 +268,7 @@ func (d *Dir) makeRing(places []Key, c *config.Config) error {
 		}
 		how := "run `holdfast seal recovery create`"
 		if c.Mode != config.ModeServer { // the other modes have no admins
-			how = "stop this member and run `holdfast seal recovery create --data-dir DIR`"
+			how = "run `holdfast seal recovery create --endpoints unix://ADMIN-SOCKET`, or stop this member and run `holdfast seal recovery create --data-dir DIR`"
 		}
 		d.env.Log.Info(text+"; to create a recovery code for offline storage, "+how,
 			slog.String("key", d.key.String()), slog.String("data-dir", d.dir))

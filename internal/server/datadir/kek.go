@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/keyfile"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
@@ -124,37 +125,66 @@ func (k Key) checkDurable(dir string) error {
 	return fmt.Errorf("%s is on a separate volume, but %s will be lost with the container or at the next reboot", dir, filepath.Dir(k.at))
 }
 
-// openRing unlocks the keyring with a key from one of the given locations. If those locations
-// contain no matching key, openRing also tries the other keys in the default locations, because the
-// data directory may have been renamed.
+// openRing unlocks the keyring with the key that findKey finds.
 func (d *Dir) openRing(places []Key) error {
+	var ring *seal.Keyring
+	var s *source
+	named, found, err := d.findKey(places, func(k Key) (err error) {
+		ring, s, err = d.openWith(k)
+		return err
+	})
+	if d.key = named; err != nil {
+		return err
+	}
+	switch {
+	case found.at == named.at:
+	case named.isPrevious(found):
+		d.env.Log.Warn("the key file does not open this data directory, but its previous content does; do not delete that file yet", "key", named.at, "previous", found.at,
+			"hint", "run `holdfast seal status`")
+	default:
+		d.key = found
+		d.env.Log.Warn("the data directory was renamed or moved without its key encryption key (KEK); do not delete this key, because it unlocks the directory", "key", found.at, "data-dir", d.dir, "expected-at", named.at)
+	}
+	d.ring = ring
+	d.keys = newKeys(d, s)
+	return nil
+}
+
+// findKey calls try with the locations that a start tries, until try succeeds. It returns the
+// location where the key should be, and the location where the key was found.
+//
+// After each of places, findKey tries its previous contents, because another member that shares the
+// file may have replaced it. Finally, findKey tries the other keys in the default locations, because
+// the data directory may have been renamed.
+func (d *Dir) findKey(places []Key, try func(Key) error) (named, found Key, err error) {
 	var first error
 	for _, k := range places {
-		err := d.openWith(k)
-		if err != nil && d.openWithPrevious(k) {
-			return nil
+		err := try(k)
+		if err == nil {
+			return k, k, nil
 		}
-		if err == nil || !isWrongKey(err) {
-			return err
+		for _, previous := range k.previous() {
+			if try(previous) == nil {
+				return k, previous, nil
+			}
+		}
+		if !isWrongKey(err) {
+			return k, Key{}, err
 		}
 		if first == nil || errors.Is(first, fs.ErrNotExist) && !errors.Is(err, fs.ErrNotExist) {
-			first, d.key = err, k
+			first, named = err, k
 		}
 	}
-	named := d.key
 	for _, k := range d.otherKeys(places) {
-		if d.openWith(k) != nil {
+		if try(k) != nil {
 			continue
 		}
 		if named.configured {
-			d.ring, d.keys, d.key = nil, nil, named
-			return fault.Advise(first, errOtherKey.WithHint("the correct key is %s: start with --seal-kek %s", k.at, k))
+			return named, Key{}, fault.Advise(first, errOtherKey.WithHint("the correct key is %s: start with --seal-kek %s", k.at, k))
 		}
-		d.env.Log.Warn("the data directory was renamed or moved without its key encryption key (KEK); do not delete this key, because it unlocks the directory", "key", k.at, "data-dir", d.dir, "expected-at", named.at)
-		return nil
+		return named, k, nil
 	}
-	d.key = named
-	return first
+	return named, Key{}, first
 }
 
 var errOtherKey = fault.New(fault.Conflict, "the data directory is encrypted with a different key")
@@ -164,36 +194,23 @@ func isWrongKey(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, seal.ErrWrongKEK)
 }
 
-func (d *Dir) openWith(k Key) error {
+// openWith opens the keyring with the key in one location. It does not change d.
+func (d *Dir) openWith(k Key) (*seal.Keyring, *source, error) {
 	s, err := k.load(false, nil)
 	if err != nil {
-		return fmt.Errorf("sealing key: %w", err)
+		return nil, nil, fmt.Errorf("sealing key: %w", err)
 	}
 	keks, unread := s.keks()
 	ring, err := seal.OpenKeyring(d.base, d.dir, keks...)
 	if unread != nil && errors.Is(err, seal.ErrWrongKEK) {
-		return fmt.Errorf("sealing key: %w", unread)
+		return nil, nil, fmt.Errorf("sealing key: %w", unread)
 	}
-	if err == nil {
-		d.ring, d.key = ring, k
-		d.keys = newKeys(d, s)
-	}
-	return err
+	return ring, s, err
 }
 
-// openWithPrevious tries the earlier contents of a key file. Another member that shares the file
-// may have replaced it.
-func (d *Dir) openWithPrevious(k Key) bool {
-	for _, previous := range k.previous() {
-		if d.openWith(previous) != nil {
-			continue
-		}
-		d.key = k
-		d.env.Log.Warn("the key file does not open this data directory, but its previous content does; do not delete that file yet", "key", k.at, "previous", previous.at,
-			"hint", "run `holdfast seal status`")
-		return true
-	}
-	return false
+// isPrevious reports whether other is a previous content of the key file.
+func (k Key) isPrevious(other Key) bool {
+	return strings.HasPrefix(other.at, k.at+keyfile.PreviousSuffix)
 }
 
 // otherKeys lists the key files in the default locations that are named after other data

@@ -1,24 +1,16 @@
 package datadir
 
 import (
+	"context"
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"syscall"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/keyfile"
 	"holdfast.dev/holdfast/internal/security/seal"
-)
-
-// A key file is replaced in steps that a crash may interrupt: the new content is written beside it,
-// the keyring gets a slot for the new key, and the new content is renamed into place. The previous
-// content is kept, because set-aside directories or other members may still need it.
-const (
-	nextSuffix     = ".next"
-	previousSuffix = ".previous-"
 )
 
 // sibling returns the location of a file beside the key file.
@@ -32,8 +24,7 @@ func (k Key) previous() (keys []Key) {
 	if k.provider != "file" {
 		return nil
 	}
-	paths, _ := filepath.Glob(escapeGlob(k.at) + previousSuffix + "*") // the pattern is well formed
-	for _, path := range slices.Backward(paths) {
+	for _, path := range k.file().Previous() {
 		keys = append(keys, k.sibling(path))
 	}
 	return keys
@@ -41,57 +32,51 @@ func (k Key) previous() (keys []Key) {
 
 var errNotReplaceable = errors.New("the member cannot replace it")
 
-// prepareNext writes the next content of a key file beside it. It fails if the file is not one that
-// this process can replace permanently, such as a mounted Secret. The caller calls undo if it will
-// not call installNext.
-func (k Key) prepareNext(content seal.Secret, now time.Time) (undo func(), err error) {
-	info, err := os.Lstat(k.at)
-	if k.provider != "file" || err != nil || !info.Mode().IsRegular() {
-		return nil, errNotReplaceable
+func (k Key) file() keyfile.File { return keyfile.File(k.at) }
+
+// prepareNext is like keyfile.File.Prepare, but also fails if the new content would not be permanent.
+func (k Key) prepareNext(content seal.Secret, now time.Time) (kept string, err error) {
+	if k.provider != "file" {
+		return "", errNotReplaceable
 	}
 	if k.env.Mounts != nil {
 		if _, lost, err := k.env.Mounts(k.dir, filepath.Dir(k.at)); err != nil || lost {
-			return nil, errNotReplaceable
+			return "", errNotReplaceable
 		}
 	}
-	kept := unusedPath(k.at + previousSuffix + timeStamp(now))
-	faultinject.KillBefore("the linking of " + kept)
-	if err := os.Link(k.at, kept); err != nil { // also fails for a bind mount
-		return nil, err
-	}
-	undo = func() { _, _ = os.Remove(kept), k.removeNext() } // leftovers are harmless
-	if err := k.writeNext(content, info); err != nil {
-		undo()
-		return nil, err
-	}
-	return undo, nil
+	return k.file().Prepare(content.Reveal(), now)
 }
 
-func (k Key) writeNext(content seal.Secret, like fs.FileInfo) error {
-	if err := k.removeNext(); err != nil {
-		return err
-	}
-	faultinject.KillBefore("the creation of " + k.at + nextSuffix)
-	f, err := os.OpenFile(k.at+nextSuffix, os.O_CREATE|os.O_EXCL|os.O_WRONLY, like.Mode().Perm())
-	if err != nil {
-		return err
-	}
-	faultinject.KillBefore("the writing of " + k.at + nextSuffix)
-	_, err = f.Write(content.Reveal())
-	return errors.Join(err, chownLike(f.Fd(), like), f.Chmod(like.Mode().Perm()), f.Sync(), f.Close(), syncDir(filepath.Dir(k.at)))
-}
+const (
+	lockRetry   = 20 * time.Millisecond
+	lockTimeout = time.Minute
+)
 
-func (k Key) removeNext() error {
-	if err := os.Remove(k.at + nextSuffix); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
+var errKeyFileBusy = fault.New(fault.Conflict, "another process is changing the key file")
 
-// installNext renames the next content into place.
-func (k Key) installNext() error {
-	faultinject.KillBefore("the renaming of " + k.at + nextSuffix)
-	return os.Rename(k.at+nextSuffix, k.at)
+// lockKeyFile waits until no other member is changing a key file that the members may share. The
+// caller holds k.change, and may already hold the lock.
+func (k *Keys) lockKeyFile(ctx context.Context) (unlock func(), err error) {
+	key := k.d.key
+	if key.provider != "file" || k.fileLocked {
+		return func() {}, nil
+	}
+	for timeout := time.After(lockTimeout); ; {
+		if release, ok := key.file().TryLock(); ok {
+			k.fileLocked = true
+			return func() {
+				k.fileLocked = false
+				release()
+			}, nil
+		}
+		select {
+		case <-ctx.Done():
+			return nil, errClosed
+		case <-timeout:
+			return nil, errKeyFileBusy.WithHint("nothing was changed, because %s is locked; try again when the other member has finished", filepath.Dir(key.at))
+		case <-time.After(lockRetry):
+		}
+	}
 }
 
 // syncIfPossible syncs a file or directory that something else may have written. Pipes, read-only

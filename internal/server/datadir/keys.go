@@ -8,11 +8,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/keyfile"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // Keys manages the keys of an open data directory: it tests the configured KEK source, changes the
@@ -24,16 +27,23 @@ type Keys struct {
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 
+	patience time.Duration // statusPatience, except in tests
+	wake     chan struct{} // makes watch compute the time of its next test again
+
 	change sync.Mutex // held while the source is tested or the slots are changed
 	pass   sync.Mutex // held during a pass of re-encryption; taken after change
 
-	hostMu sync.Mutex // held during calls to host
-	host   Host
+	fileLocked bool // guarded by change; see lockKeyFile
+
+	hostMu   sync.Mutex // held during calls to host
+	host     Host
+	detached bool
 
 	mu           sync.Mutex // leaf lock
 	running      bool       // see Start
 	test         sourceTest
-	opened       []uint32 // the slots that the source opened most recently
+	queued       *statusTest // see queueTest
+	opened       []uint32    // the slots that the source opened most recently
 	needs        []keyprovider.Dependencies
 	needsOf      string // the providers that needs describes
 	circular     error  // set if a provider depends on this cluster
@@ -44,9 +54,8 @@ type Keys struct {
 
 // Host is the member that uses a data directory. Each field is optional.
 type Host struct {
-	// MayRotate returns an error while the member might still be downgraded to a release that cannot
-	// read rotated keys.
-	MayRotate func() error
+	// FeatureLevel returns the feature level of the cluster, according to the member or standby.
+	FeatureLevel func(context.Context) (uint32, error)
 	// Reserve is the free disk space in bytes that a rotation must leave to the member.
 	Reserve int64
 	// Serves returns the reason why a provider with these dependencies needs the member's cluster, or
@@ -56,6 +65,7 @@ type Host struct {
 
 func newKeys(d *Dir, s *source) *Keys {
 	k := &Keys{d: d, test: sourceTest{source: s}, opened: []uint32{d.ring.OpenedBy()}}
+	k.patience, k.wake = statusPatience, make(chan struct{}, 1)
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k
 }
@@ -68,25 +78,43 @@ func (d *Dir) Keys() *Keys { return d.keys }
 func (k *Keys) Attach(h Host) {
 	k.hostMu.Lock()
 	defer k.hostMu.Unlock()
-	k.host = h
+	k.host, k.detached = h, false
 }
 
-// Detach ends the calls to the attached member, which is stopping. Changes are refused from then on.
-func (k *Keys) Detach() { k.Attach(Host{MayRotate: func() error { return errClosed }}) }
+// Detach ends the calls to the attached member, which is stopping, and cancels the provider calls
+// that its requests may be waiting for. Changes are refused from then on.
+func (k *Keys) Detach() {
+	k.hostMu.Lock()
+	k.host, k.detached = Host{}, true
+	k.hostMu.Unlock()
+	k.d.env.calls.cancel()
+}
 
 var errStarting = fault.New(fault.Conflict, "the member is still starting").WithHint("try again when it is ready")
 
-// mayRotate returns an error if the slots and keys must not be changed now.
-func (k *Keys) mayRotate() error {
+// mayRotate returns an error if the slots and keys must not be changed now, in particular while the
+// host could still be downgraded to a release that cannot read rotated keys.
+func (k *Keys) mayRotate(ctx context.Context) error {
 	if !k.isRunning() && !k.d.offline {
 		return errStarting
 	}
 	k.hostMu.Lock()
 	defer k.hostMu.Unlock()
-	if k.host.MayRotate == nil {
+	if k.detached {
+		return errClosed
+	}
+	if k.host.FeatureLevel == nil || k.d.ring.Generation() > 1 { // a rotation has already ruled out a downgrade
 		return nil
 	}
-	return k.host.MayRotate()
+	level, err := k.host.FeatureLevel(ctx)
+	if err != nil || level >= state.SealLevel {
+		return err
+	}
+	next := "Upgrade every member to this release and finish the upgrade; check the progress with: holdfast upgrade status"
+	if k.d.offline {
+		next = "Start the member or standby, finish the upgrade with `holdfast upgrade finish`, and then change the keys"
+	}
+	return state.ErrFeatureLevel.WithHint("an earlier release cannot open a data directory after its keys have changed. %s", next)
 }
 
 // Start declares that the directory was opened with the configuration that will also open it at the
@@ -121,6 +149,7 @@ func (k *Keys) close() {
 	k.mu.Lock()
 	k.cancel()
 	k.mu.Unlock()
+	k.d.env.calls.stop()
 	k.work.Wait()
 	k.change.Lock()
 	defer k.change.Unlock()
@@ -155,14 +184,28 @@ func (k *Keys) Do(ctx context.Context, r admintypes.SealRequest) (admintypes.Sea
 	if r.BytesPerSecond < 0 {
 		return admintypes.SealState{}, fault.New(fault.Invalid, "the rate must not be negative")
 	}
+	if r.Op == admintypes.SealStatus {
+		return k.status(ctx)
+	}
 	k.change.Lock()
 	defer k.change.Unlock()
-	if k.ctx.Err() != nil {
-		return admintypes.SealState{}, errClosed
-	}
 	if err := ctx.Err(); err != nil {
 		return admintypes.SealState{}, err
 	}
+	return k.perform(r)
+}
+
+// perform performs a request. The caller holds k.change.
+func (k *Keys) perform(r admintypes.SealRequest) (admintypes.SealState, error) {
+	if k.ctx.Err() != nil {
+		return admintypes.SealState{}, errClosed
+	}
+	defer func() {
+		select {
+		case k.wake <- struct{}{}:
+		default:
+		}
+	}()
 	c := &change{Keys: k, request: r, rate: int(min(r.BytesPerSecond, math.MaxInt))}
 	if err := c.run(k.ctx); err != nil { // a change is not abandoned halfway because its caller left
 		return admintypes.SealState{}, visible(err)
@@ -198,10 +241,12 @@ func (k *Keys) State() admintypes.SealState {
 	k.mu.Unlock()
 	s := admintypes.SealState{
 		Fingerprint: ring.Fingerprint(), Key: k.d.key.String(), Protects: k.protects(),
-		Problems: problems, Verification: verification,
+		Fallback: test.fallback.at, Problems: problems, Verification: verification,
 	}
 	for _, slot := range ring.Slots() {
-		s.Slots = append(s.Slots, admintypes.SealSlot{ID: slot.ID, Key: slot.KEKID, InUse: test.opens(slot.ID), Recovery: slot.Recovery(), Pending: slot.Pending})
+		s.Slots = append(s.Slots, admintypes.SealSlot{
+			ID: slot.ID, Key: slot.KEKID, InUse: test.opens(slot.ID), Recovery: slot.Recovery(), Pending: slot.Pending, Unavailable: test.unavailable(slot.KEKID),
+		})
 		if slot.Pending {
 			s.Pending = &admintypes.SealPending{Slot: slot.ID, Key: slot.KEKID, Next: k.nextStep(slot)}
 		}
@@ -301,10 +346,10 @@ func (k *Keys) Advice() (advice []admintypes.SealProblem) {
 			Hint: "create a recovery code, and run `holdfast seal rotate --to tpm:" + tpm + " --recovery-file CODE` (with the package, add --service)",
 		})
 	}
-	if previous := k.d.key.previous(); len(previous) > 0 && len(k.Problems()) == 0 {
+	if previous := k.d.key.file().Previous(); k.d.key.provider == "file" && len(previous) > 0 && len(k.Problems()) == 0 {
 		advice = append(advice, admintypes.SealProblem{
-			Text: "a previous key encryption key (KEK) or its location is still in " + previous[0].at + ", and opens copies of the data directory from before its rotation",
-			Hint: "delete " + k.d.key.at + previousSuffix + "*, unless another member shares the key file or you still need such a copy",
+			Text: "a previous key encryption key (KEK) or its location is still in " + strings.Join(previous, ", ") + ", and opens copies of the data directory from before its rotation",
+			Hint: "delete " + k.d.key.at + keyfile.PreviousSuffix + "*, unless another member shares the key file or you still need such a copy",
 		})
 	}
 	if s.external() {

@@ -35,6 +35,7 @@ var (
 	errWrongCode      = fault.New(fault.Invalid, "the recovery code does not open this keyring")
 	errNeedsKey       = fault.New(fault.Conflict, "the member cannot store a new key in its configured source")
 	errLeavesProvider = fault.New(fault.Conflict, "the source now holds a local key instead of the location of a provider")
+	errSharedFile     = fault.New(fault.Conflict, "another member has replaced the key in the shared key file")
 	errBadRequest     = fault.New(fault.Invalid, "invalid key request")
 )
 
@@ -43,6 +44,13 @@ func (c *change) note(format string, args ...any) {
 }
 
 func (c *change) run(ctx context.Context) error {
+	if c.request.Op == admintypes.SealRotateKEK { // the new KEK depends on what the file contains
+		unlock, err := c.lockKeyFile(ctx)
+		if err != nil {
+			return err
+		}
+		defer unlock()
+	}
 	if c.now, c.completed = c.reconcile(ctx, c.rate); c.completed {
 		c.note("the configured source has opened the new slot, so the previous slot was removed and the data keys were rotated")
 	}
@@ -64,7 +72,7 @@ func (c *change) run(ctx context.Context) error {
 	default:
 		return errBadRequest.WithHint("this release does not support the operation %q", c.request.Op)
 	}
-	if err := c.mayRotate(); err != nil {
+	if err := c.mayRotate(ctx); err != nil {
 		return err
 	}
 	if err := c.confirmCodes(ctx); err != nil {
@@ -129,6 +137,8 @@ func (c *change) rotate(drop ...uint32) error {
 	case len(keks) > 0:
 	case isPending && c.now.opens(pending.ID):
 		return errPending.WithHint("%s", c.nextStep(pending))
+	case isPending && slices.Contains(drop, pending.ID) && c.now.fallbackKEKs != nil: // another member has overtaken the change
+		keks = c.now.fallbackKEKs
 	case c.now.err == nil && c.d.ring.Intact() != nil: // the keyring in memory replaces the corrupt file
 		keks, _ = c.now.source.keks()
 	default:
@@ -236,9 +246,13 @@ func (c *change) requested(ctx context.Context) (t target, err error) {
 	if err := at.checkNewFile(); err != nil {
 		return t, err
 	}
+	existed := at.exists()
 	e := at.entry(true, nil)
 	if e.err != nil {
 		return t, e.err
+	}
+	if !existed {
+		c.note("a new key was created in %s; back up that file", at.at)
 	}
 	if p, ok := e.kek.(keyprovider.Provider); ok {
 		needs, err := p.Dependencies(ctx)
@@ -250,11 +264,15 @@ func (c *change) requested(ctx context.Context) (t target, err error) {
 		}
 	}
 	t.kek, t.inPlace = e.kek, at.String() == c.d.key.String()
-	t.text = seal.NewSecret([]byte(listHeading + strings.Join(t.lines, "\n") + "\n"))
+	t.text = listText(t.lines)
 	return t, nil
 }
 
 const listHeading = "# The location of Holdfast's key encryption key (KEK). This file contains no key.\n"
+
+func listText(lines []string) seal.Secret {
+	return seal.NewSecret([]byte(listHeading + strings.Join(lines, "\n") + "\n"))
+}
 
 func (c *change) targetOf(text seal.Secret) (target, error) {
 	kind := "file"
@@ -354,16 +372,69 @@ func (c *change) rotateKEK(ctx context.Context) (err error) {
 		}
 		c.reencrypt(c.rate)
 		return nil
+	case c.overwritesShared(t):
+		return errSharedFile.WithHint("nothing was changed, because that member needs the key in %s. Run `holdfast seal rotate --kek` to switch to the same key", c.d.key.at)
+	case known && !isPending && !t.inPlace && len(c.now.slots()) == 0 && slices.Contains(c.lastOpened(), id):
+		return c.restoreSource(ctx, t, id)
 	}
 	return c.stage(ctx, t)
+}
+
+// overwritesShared reports whether t would displace a key that another member has stored in the key
+// file. That member has left this member's key in a previous file.
+func (c *change) overwritesShared(t target) bool {
+	return !t.inPlace && len(c.now.results) > 0 && c.d.key.isPrevious(c.now.fallback) &&
+		!slices.ContainsFunc(c.now.results, func(r entryTest) bool { return !errors.Is(r.err, seal.ErrWrongKEK) || r.kek.ID() == t.kek.ID() })
+}
+
+// restoreSource writes the KEK in use back into a key file that was deleted or overwritten. The
+// slots do not change.
+func (c *change) restoreSource(ctx context.Context, t target, slot uint32) error {
+	key := c.d.key
+	if last := c.now.source.lines; len(t.lines) == 1 && slices.Contains(last, t.lines[0]) {
+		t.text = listText(last) // with its other locations and recovery keys
+	}
+	kept, err := key.prepareNext(t.text, time.Now())
+	if err != nil {
+		return errNeedsKey.WithHint("%s was not changed (%v). The key already has slot %d, so store the key or its location there yourself", key, err, slot)
+	}
+	if err := c.install(kept); err != nil {
+		return err
+	}
+	if c.now = c.testSource(ctx); !c.now.opens(slot) {
+		return fmt.Errorf("%s was written, but does not open the keyring: %w", key.at, c.now.failure())
+	}
+	c.unchanged = true
+	c.note("the configured source opens slot %d again, and the KEK is the same as before", slot)
+	return nil
+}
+
+// install renames the prepared content of the key file into place.
+func (c *change) install(kept string) error {
+	key := c.d.key
+	if err := key.file().Install(); err != nil {
+		return fmt.Errorf("replace the key file: %w", err)
+	}
+	if kept == "" {
+		c.note("%s was missing, and has been created", key.at)
+		return nil
+	}
+	c.note("%s was replaced; update every copy of that file, including those in configuration management", key.at)
+	c.note("its previous content is in %s; delete that file after the rotation, unless another member shares it or you need an earlier copy of the data directory", kept)
+	return nil
+}
+
+// lastOpened returns the slots that the source opened most recently.
+func (k *Keys) lastOpened() []uint32 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.opened
 }
 
 // replaced returns the slots that a new KEK replaces: those that the source opened last. If the
 // member was started with a recovery code, the key of every other slot is presumed lost.
 func (c *change) replaced() (ids []uint32) {
-	c.mu.Lock()
-	opened := c.opened
-	c.mu.Unlock()
+	opened := c.lastOpened()
 	if pending, ok := c.pending(); ok {
 		return pending.Replaces
 	}
@@ -387,29 +458,26 @@ func (c *change) stage(ctx context.Context, t target) error {
 	if err := cmp.Or(c.requireEnvelopes(atHand), c.checkDirectory(true)); err != nil {
 		return err
 	}
-	var undo func()
+	kept, prepared := "", false
 	if !t.inPlace {
 		var err error
-		if undo, err = key.prepareNext(t.text, time.Now()); err != nil && t.generated {
+		kept, err = key.prepareNext(t.text, time.Now())
+		if prepared = err == nil; !prepared && t.generated {
 			return errNeedsKey.WithHint("%s was not changed (%v). Run `holdfast seal rotate --new-key FILE`, and then store that file's key in the source. With the package, add --service", key, err)
 		}
 	}
 	s, err := c.d.ring.Stage(t.kek, replaces)
 	if err != nil {
-		if undo != nil {
-			undo()
+		if prepared {
+			key.file().Discard(kept)
 		}
 		return err
 	}
 	c.d.env.Log.Info("added a slot for a new key encryption key (KEK)", "slot", s.ID, "key", s.KEKID)
 	c.note("the new KEK %s has opened slot %d", s.KEKID, s.ID)
-	if undo != nil {
-		if err := cmp.Or(key.installNext(), syncKeyFile(key)); err != nil {
-			return fmt.Errorf("replace the key file: %w", err)
-		}
-		c.note("%s was replaced; update every copy of that file, including those in configuration management", key.at)
-		if kept := key.previous(); len(kept) > 0 {
-			c.note("its previous content is in %s; delete that file after the rotation, unless another member shares it or you need an earlier copy of the data directory", kept[0].at)
+	if prepared {
+		if err := c.install(kept); err != nil {
+			return err
 		}
 	}
 	var completed bool

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -370,10 +371,10 @@ func TestListOfLocations(t *testing.T) {
 
 func TestHostMayRefuseRotation(t *testing.T) {
 	t.Parallel()
-	k, refusal := newKeyed(t, nil), errors.New("not yet")
-	k.Keys().Attach(Host{MayRotate: func() error { return refusal }})
+	k := newKeyed(t, nil)
+	k.Keys().Attach(Host{FeatureLevel: func(context.Context) (uint32, error) { return state.SealLevel - 1, nil }})
 	for _, op := range []admintypes.SealOp{admintypes.SealRotateData, admintypes.SealRotateKEK, admintypes.SealAddSlot, admintypes.SealRemoveSlot} {
-		k.refuses(request{Op: op}, refusal)
+		k.refuses(request{Op: op}, state.ErrFeatureLevel)
 	}
 	k.wantProblem("")
 }

@@ -18,7 +18,8 @@ import (
 
 const (
 	testEvery      = 15 * time.Second
-	testEveryAlert = 2 * time.Second // while there is a problem or a pending change
+	testEveryAlert = 2 * time.Second        // while there is a problem or a pending change
+	testEveryMin   = 200 * time.Millisecond // for a token with a very short TTL
 )
 
 // sourceTest is the answer to the question whether the configured source would open the keyring at
@@ -27,6 +28,10 @@ type sourceTest struct {
 	source  *source // the latest content that could be read
 	err     error   // set if the source itself cannot be read
 	results []entryTest
+
+	// If the source opens no slot, fallback is the file that a start would use instead, if any.
+	fallback     Key
+	fallbackKEKs []seal.KEK
 }
 
 type entryTest struct {
@@ -56,6 +61,13 @@ func (t sourceTest) keks(except ...uint32) (keks []seal.KEK) {
 	return keks
 }
 
+// unavailable reports whether the KEK with the given ID is in a provider that did not answer.
+func (t sourceTest) unavailable(id string) bool {
+	return slices.ContainsFunc(t.results, func(r entryTest) bool {
+		return r.kek != nil && r.kek.ID() == id && errors.Is(r.err, seal.ErrUnavailable)
+	})
+}
+
 // failure returns the first error of the test.
 func (t sourceTest) failure() error {
 	err := t.err
@@ -69,6 +81,9 @@ func (t sourceTest) problems(key Key) (problems []admintypes.SealProblem) {
 	add := func(at Key, err error) {
 		p := admintypes.SealProblem{Reason: admintypes.SealSourceMismatch, Text: fmt.Sprintf("%s does not open the keyring: %v", at, err), Hint: hintOf(err)}
 		effect := "; the member keeps running, but could not restart"
+		if keyprovider.Is(at.provider) && errors.Is(err, seal.ErrWrongKEK) { // err names the provider
+			p.Text = "the key provider does not open the keyring: " + err.Error()
+		}
 		switch {
 		case errors.Is(err, seal.ErrUnavailable):
 			p.Reason, p.Text = admintypes.SealProviderUnavailable, err.Error()
@@ -79,7 +94,15 @@ func (t sourceTest) problems(key Key) (problems []admintypes.SealProblem) {
 		case errors.Is(err, seal.ErrWrongKEK):
 			p.Hint = cmp.Or(providerHint(at, err), "do not restart the member. Restore the previous key, or run `holdfast seal rotate --kek` to switch to the key that is there now")
 		default:
-			p.Hint = "do not restart the member. Restore the key, or switch to a new key with `holdfast seal rotate --to LOCATION`"
+			p.Hint = "do not restart the member. Restore the key, or run `holdfast seal rotate --to LOCATION` with the current or a new location"
+		}
+		if t.fallback.at != "" {
+			effect = "; the member keeps running, and would restart with " + t.fallback.at
+			rest, cut := strings.CutPrefix(p.Hint, "do not restart the member")
+			if !cut {
+				rest = "; " + rest
+			}
+			p.Hint = "do not delete " + t.fallback.at + rest
 		}
 		if len(t.slots()) == 0 {
 			p.Text += effect
@@ -118,8 +141,12 @@ func (k *Keys) testSource(ctx context.Context) sourceTest {
 			t.results = append(t.results, k.testEntry(ctx, e, last))
 		}
 	}
-	if ctx.Err() != nil {
+	canceled := slices.ContainsFunc(t.results, func(r entryTest) bool { return errors.Is(r.err, context.Canceled) })
+	if canceled || ctx.Err() != nil {
 		return t
+	}
+	if len(t.slots()) == 0 {
+		t.fallback, t.fallbackKEKs = k.findFallback(t.failure())
 	}
 	k.mu.Lock()
 	k.test = t
@@ -137,6 +164,24 @@ func (k *Keys) testSource(ctx context.Context) sourceTest {
 		k.d.env.Log.Info("the key encryption key (KEK) opens the keyring again", "key", k.d.key.String())
 	}
 	return t
+}
+
+// findFallback searches for a key as a start would after the source has failed.
+func (k *Keys) findFallback(failure error) (found Key, keks []seal.KEK) {
+	_, found, err := k.d.findKey(k.d.places, func(at Key) error {
+		if at.String() == k.d.key.String() {
+			return failure // a hung provider is not asked twice
+		}
+		_, s, err := k.d.openWith(at)
+		if err == nil {
+			keks, _ = s.keks()
+		}
+		return err
+	})
+	if err != nil {
+		return Key{}, nil
+	}
+	return found, keks
 }
 
 func (k *Keys) testEntry(ctx context.Context, e entry, last sourceTest) entryTest {
@@ -162,15 +207,41 @@ func (k *Keys) watch() {
 		k.change.Lock()
 		k.reconcile(k.ctx, 0)
 		k.change.Unlock()
-		pause := testEvery
-		if len(k.Problems()) > 0 {
-			pause = testEveryAlert
-		}
-		select {
-		case <-k.ctx.Done():
-		case <-time.After(pause):
+		for tested, waiting := time.Now(), true; waiting; {
+			select {
+			case <-k.wake:
+			case <-k.ctx.Done():
+				return
+			case <-time.After(time.Until(k.nextTest(tested))):
+				waiting = false
+			}
 		}
 	}
+}
+
+// nextTest returns when to test the source again. A test also renews a provider's token, so a token
+// with a short TTL shortens the interval.
+func (k *Keys) nextTest(last time.Time) time.Time {
+	pause := testEvery
+	if len(k.Problems()) > 0 {
+		pause = testEveryAlert
+	}
+	k.mu.Lock()
+	keks, _ := k.test.source.keks()
+	k.mu.Unlock()
+	for _, kek := range keks {
+		p, ok := kek.(trackedProvider)
+		if !ok {
+			continue
+		}
+		switch due := keyprovider.NextRenewal(p.Provider); {
+		case due.After(last):
+			pause = min(pause, max(due.Sub(last), testEveryMin))
+		case !due.IsZero(): // the renewal has failed or is still in progress
+			pause = min(pause, testEveryAlert)
+		}
+	}
+	return last.Add(pause)
 }
 
 // reconcile tests the source, and takes the steps that follow from the result. It reports whether
@@ -181,7 +252,7 @@ func (k *Keys) reconcile(ctx context.Context, rate int) (t sourceTest, completed
 	if pending && !t.opens(slot.ID) && k.resumeInstall(ctx, slot) {
 		t = k.testSource(ctx)
 	}
-	if !k.isRunning() || ctx.Err() != nil {
+	if !k.isRunning() || ctx.Err() != nil || errors.Is(t.failure(), context.Canceled) {
 		return t, false
 	}
 	circular := k.checkProviders(ctx, t)
@@ -217,14 +288,22 @@ func (k *Keys) resumeInstall(ctx context.Context, pending seal.Slot) bool {
 	if key.provider != "file" {
 		return false
 	}
-	next, err := key.sibling(key.at+nextSuffix).load(false, nil)
+	if !key.sibling(key.file().Next()).exists() {
+		return false
+	}
+	unlock, err := k.lockKeyFile(ctx)
+	if err != nil {
+		return false
+	}
+	defer unlock()
+	next, err := key.sibling(key.file().Next()).load(false, nil)
 	if err != nil || next.entries[0].err != nil {
 		return false
 	}
 	if slot, _, err := k.d.ring.Test(ctx, next.entries[0].kek); err != nil || slot != pending.ID {
 		return false
 	}
-	if err := key.installNext(); err != nil {
+	if err := key.file().Install(); err != nil {
 		k.d.env.Log.Warn("failed to replace the key file", "key", key.at, "error", err)
 		return false
 	}

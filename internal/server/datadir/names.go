@@ -89,13 +89,14 @@ func (d *Dir) checkNames(c *config.Config) error {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	var foreign, parts []string
+	consul := c.Consul != nil || d.offline // an offline command does not know the mode
 	for _, name := range names {
 		switch {
 		case name == fillingName, name == reservedName: // not part of a member
 		case slices.Contains(names, keyringName) && (name == etcdName || strings.HasPrefix(name, retiredPrefix) || strings.HasPrefix(name, asidePrefix)):
 		case name == etcdName && importsEtcd(c):
-		case c.Consul != nil && (name == "node-id" || name == "raft"): // a Consul agent writes them for operators
-		case c.Consul != nil && name == "acl-bootstrap-reset": // an operator writes it for the agent
+		case consul && (name == "node-id" || name == "raft"): // a Consul agent writes them for operators
+		case consul && name == "acl-bootstrap-reset": // an operator writes it for the agent
 		case !ownName(name):
 			if !slices.ContainsFunc(c.Files(), func(path string) bool { return Within(d.env.FS.PathJoin(d.dir, name), path) }) {
 				foreign = append(foreign, name)

@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/keyfile"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -53,9 +54,9 @@ func OpenKeys(c *config.Config, env Env) (*Dir, error) {
 	if owner, err := env.FS.Stat(env.FS.PathJoin(c.DataDir, keyringName)); err == nil && os.Geteuid() == 0 {
 		env.FS = ownedFS{env.FS, owner}
 	}
-	d, err := Open(c, env)
-	if err == nil {
-		d.offline = true
+	d, err := open(c, env, true)
+	if err == nil && !d.fresh {
+		d.keys.Attach(Host{FeatureLevel: d.featureLevel})
 	}
 	return d, err
 }
@@ -72,7 +73,10 @@ func (o ownedFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, 
 	if err != nil {
 		return nil, err
 	}
-	if err := chownLike(f.Fd(), o.like); err != nil {
+	if f.Fd() == vfs.InvalidFd {
+		return f, nil
+	}
+	if err := keyfile.ChownLike(f.Fd(), o.like); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
 	return f, nil
@@ -111,6 +115,7 @@ func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 	if err != nil {
 		return err
 	}
+	env.calls = new(providerCalls)
 	d := &Dir{env: env, base: env.FS, dir: dir}
 	places, err := d.kekLocations(c)
 	if err != nil {
@@ -143,7 +148,8 @@ func (d *Dir) OpenEngine(stateDir string, onFatal, onCorrupt func(error)) (*stor
 	})
 }
 
-// withState opens the stored state of a stopped member. The context ends if the engine fails.
+// withState opens the stored state of a stopped member. The context ends if the engine fails. The
+// log and the engine create files when they are opened, so only the directory's owner may do this.
 func (d *Dir) withState(ctx context.Context, f func(context.Context, *storage.Engine) error) (err error) {
 	s, err := replica.Open(replica.StoreOptions{FS: d.env.FS, Dir: d.dir, Ring: d.ring, Logger: d.env.Log})
 	if err != nil {
@@ -179,20 +185,6 @@ func (d *Dir) Rows(ctx context.Context, span storage.Span, limit int, f func(key
 		}
 		return it.Err()
 	})
-}
-
-// RefuseWhileDowngradable returns an error if a stopped member could still be downgraded to a release
-// that cannot read rotated keys.
-func (d *Dir) RefuseWhileDowngradable(ctx context.Context) error {
-	if d.fresh || d.ring.Generation() > 1 {
-		return nil
-	}
-	level, err := d.featureLevel(ctx)
-	if err == nil && level < state.SealLevel {
-		err = state.ErrFeatureLevel.WithHint("an earlier release cannot open a data directory after its keys have changed. " +
-			"Start the member, finish the upgrade with `holdfast upgrade finish`, and then change the keys")
-	}
-	return err
 }
 
 // featureLevel returns the feature level of a stopped member. The stored state can be older than the

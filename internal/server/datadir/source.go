@@ -57,8 +57,8 @@ func (k Key) readText(create bool) (seal.KeyText, error) {
 	return text, err
 }
 
-// isList reports whether lines name locations rather than a key.
-func isList(lines []string) bool {
+// IsList reports whether the lines of a source name locations rather than a key.
+func IsList(lines []string) bool {
 	return slices.ContainsFunc(lines, func(line string) bool {
 		_, _, err := config.Seal{KEK: line}.Source()
 		return err == nil || strings.HasPrefix(line, seal.RecoveryKeyPrefix)
@@ -79,7 +79,7 @@ func (k Key) load(create bool, last *source) (*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !isList(text.Lines()) {
+	if !IsList(text.Lines()) {
 		e := k.parse(text)
 		return &source{entries: []entry{e}}, e.err
 	}
@@ -134,12 +134,12 @@ func (k Key) entry(create bool, last *source) entry {
 		if p, err := keyprovider.Open(k.provider, k.at); err != nil {
 			e.err = err
 		} else {
-			e.kek = p
+			e.kek = trackedProvider{p, k.env.calls}
 		}
 		return e
 	case k.holdsText():
 		text, err := k.readText(create)
-		if err == nil && isList(text.Lines()) {
+		if err == nil && IsList(text.Lines()) {
 			err = fmt.Errorf("%s holds a list of locations, but a key is required here", k)
 		}
 		if e.err = err; err != nil {

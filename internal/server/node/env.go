@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"crypto/rand"
 	"io"
 	"log/slog"
@@ -15,6 +16,8 @@ import (
 
 // Env is a member's environment: its file system, clock, source of randomness and logger.
 type Env struct {
+	starting context.Context // see Starting
+
 	FS   vfs.FS // holds the data directory
 	Log  *slog.Logger
 	Now  func() time.Time // wall clock with a monotonic reading
@@ -42,7 +45,14 @@ func System(log *slog.Logger) Env {
 
 // DataDir returns the environment for package datadir.
 func (e Env) DataDir() datadir.Env {
-	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode, TPM: e.TPM}
+	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode, TPM: e.TPM, Starting: e.starting}
+}
+
+// Starting returns an Env in which ctx cancels the wait for a key provider's answer while a data
+// directory is being opened.
+func (e Env) Starting(ctx context.Context) Env {
+	e.starting = ctx
+	return e
 }
 
 // now returns the host's current time. Fault injection builds can step this clock.

@@ -44,7 +44,7 @@ func (n *Node) memberKeys() memberKeys {
 
 // start attaches the member to the keys until it stops. A Consul agent's keys outlive its member.
 func (m memberKeys) start(life *lifetime) {
-	m.keys.Attach(datadir.Host{MayRotate: m.mayRotate, Serves: m.serves, Reserve: reserveOf(m.config)})
+	m.keys.Attach(datadir.Host{FeatureLevel: m.featureLevel, Serves: m.serves, Reserve: reserveOf(m.config)})
 	life.work.Go(func() {
 		<-life.ctx.Done()
 		m.keys.Detach()
@@ -52,13 +52,12 @@ func (m memberKeys) start(life *lifetime) {
 	m.keys.Start()
 }
 
-func (m memberKeys) mayRotate() error {
-	status, err := m.core.Status(context.Background(), system)
-	if err == nil && status.FeatureLevel < state.SealLevel {
-		err = state.ErrFeatureLevel.WithHint("an earlier release cannot open a data directory after its keys have changed. " +
-			"Upgrade every member to this release and finish the upgrade; check the progress with: holdfast upgrade status")
+func (m memberKeys) featureLevel(ctx context.Context) (uint32, error) {
+	status, err := m.core.Status(ctx, system)
+	if err != nil {
+		return 0, err
 	}
-	return err
+	return status.FeatureLevel, nil
 }
 
 // serves returns the reason why a provider needs this cluster, or "".

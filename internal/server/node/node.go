@@ -181,7 +181,7 @@ func (n *Node) open(ctx context.Context) error {
 	if n.encryption, err = openEncryption(n.config.Seal, n.log); err != nil { // first, so that an invalid file leaves no new directory behind
 		return err
 	}
-	if n.data, err = datadir.Await(ctx, n.log, func() (*datadir.Dir, error) { return datadir.Open(n.config, n.env.DataDir()) }); err != nil {
+	if n.data, err = datadir.Await(ctx, n.log, func() (*datadir.Dir, error) { return datadir.Open(n.config, n.env.Starting(ctx).DataDir()) }); err != nil {
 		return err
 	}
 	return inOrder(ctx,

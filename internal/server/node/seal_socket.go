@@ -3,11 +3,13 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"sync"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -39,7 +41,13 @@ func ServeSeal(ctx context.Context, c *config.Config, env Env, data *datadir.Dir
 			}
 		}
 		return data.Keys().Do(ctx, r)
-	})
+	}, adminapi.LocalKeyring{Dir: data, Log: env.Log, Principal: authn.PrincipalFromContext, Record: func(who policy.Principal, action string) error {
+		n := member()
+		if n == nil {
+			return nil
+		}
+		return n.core.RecordControl(who, action, fmt.Sprintf("member %x", n.disk.store.Member()))
+	}})
 	hint := "use the client port for all other commands"
 	if c.Mode == config.ModeServer {
 		hint = "this host runs a standby; check it with `holdfast follow status`, and run other commands on a member's host"
@@ -80,11 +88,25 @@ func (n *Node) bindSealSocket(ctx context.Context) (err error) {
 	return err
 }
 
-// ServeSeal opens the standby's admin socket. Close closes it, so that the member can open the same
-// socket after a failover.
+// ServeSeal attaches the standby to its keys and opens its admin socket. Close closes the socket, so
+// that the member can open the same socket after a failover.
 func (s *Standby) ServeSeal(ctx context.Context) (err error) {
 	d := s.n.disk
+	d.data.Keys().Attach(datadir.Host{FeatureLevel: s.featureLevel})
 	b := listeners.Binder{Registry: authn.NewRegistry(), Log: d.env.Log, Now: d.env.Now}
 	s.sealSocket, err = ServeSeal(ctx, d.config, d.env, d.data, b, func() *Node { return nil })
 	return err
+}
+
+var errNoCopyYet = fault.New(fault.Conflict, "the standby does not know the cluster's feature level yet").
+	WithHint("try again when `holdfast follow status` shows that the standby is following")
+
+// featureLevel returns the feature level of the followed cluster, according to the copy.
+func (s *Standby) featureLevel(context.Context) (uint32, error) {
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
+	if s.machine == nil {
+		return 0, errNoCopyYet
+	}
+	return s.machine.FeatureLevel(), nil
 }

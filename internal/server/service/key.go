@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/keyfile"
 )
 
 // KeyFile is the path of the file from which systemd loads the unit's key encryption key (KEK).
@@ -42,7 +43,7 @@ func (u *Unit) KeyFile(name string) (KeyFile, error) {
 func (f KeyFile) Text() ([]byte, error) { return userfile.ReadFile(string(f), userfile.MaxSecret) }
 
 // New returns the path that holds a generated key until the service uses that key, so that a
-// repeated command continues with the same key.
+// repeated command continues with the same key. That file outlasts Replace.
 func (f KeyFile) New() string { return string(f) + ".new" }
 
 // RemoveNew removes the file at New, if it exists.
@@ -53,20 +54,17 @@ func (f KeyFile) RemoveNew() error {
 	return nil
 }
 
-// Replace atomically replaces the content of the file. The previous content is first copied to the
-// returned path, because it is the only key of any data directories that were set aside.
+// Replace atomically replaces the content of the file, and returns the path of the previous content.
+// It returns "" if the file already has that content.
 func (f KeyFile) Replace(text []byte, now time.Time) (previous string, err error) {
 	old, err := f.Text()
 	if err != nil || bytes.Equal(old, text) {
 		return "", err
 	}
-	for ; previous == "" || exists(previous); now = now.Add(time.Second) {
-		previous = string(f) + ".previous-" + now.UTC().Format("20060102T150405Z")
-	}
-	if err := replaceFile(previous, old, 0o400); err != nil {
+	if previous, err = keyfile.File(f).Prepare(text, now); err != nil {
 		return "", err
 	}
-	return previous, replaceFile(string(f), text, 0o400)
+	return previous, keyfile.File(f).Install()
 }
 
 // replaceFile durably creates or replaces a file. The temporary file has a fixed name, so that a

@@ -22,6 +22,7 @@ func TestReplaceKeyKeepsEveryPreviousKey(t *testing.T) {
 	}
 	f, err := u.KeyFile("plain")
 	must(t, err)
+	must(t, os.Chmod(string(f), 0o400))
 	now := time.Unix(0, 0)
 	first, err := f.Replace([]byte("one"), now)
 	must(t, err)

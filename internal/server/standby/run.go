@@ -19,6 +19,7 @@ type Member struct {
 // Run runs the standby until the data directory belongs to a member, and returns that member. Run
 // returns nil if ctx is canceled first. Run calls ready once the standby has started.
 func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
+	o.Env = o.Env.Starting(ctx)
 	for {
 		f, err := datadir.Await(ctx, o.Env.Log, func() (*Follower, error) { return New(o) })
 		if errors.Is(err, node.ErrIsMember) {

@@ -17,6 +17,7 @@ var directReads = map[string][]string{
 var ownFiles = map[string]string{
 	"internal/base/userfile":                  "the front end itself",
 	"internal/base/faultinject":               "switches of laboratory builds",
+	"internal/security/keyfile":               "locks and syncs a directory",
 	"internal/etcd/etcdimport":                "etcd's binary files, read in pieces",
 	"internal/server/datadir/aside.go":        "the keyring",
 	"internal/server/datadir/key_file.go":     "opens a key file only to sync it",
