@@ -3,6 +3,7 @@
 package standby
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -21,6 +23,10 @@ func TestFailoverWithoutKeyFiles(t *testing.T) {
 	b := standbyOf(a, "b", func(c *config.Config) { c.Auth.AdminKey = config.AdminKeyNone })
 	must(t, os.Remove(b.from.KeyFile))
 	b.stop()
+	stopped, err := datadir.OpenKeys(b.config, b.env.DataDir()) // the feature level is read from the copy
+	must(t, err)
+	_, err = stopped.Keys().Do(t.Context(), admintypes.SealRequest{Op: admintypes.SealAddSlot, To: "file:" + filepath.Join(t.TempDir(), "spare")})
+	must(t, errors.Join(err, stopped.Close()))
 	for _, step := range []string{"stage", "apply", "finish"} {
 		a.rotate(step, false)
 	}
