@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/fsync"
 )
 
 // directory is a Store backed by a directory, which is created on the first write. The directory
@@ -81,16 +82,7 @@ func (d directory) put(ctx context.Context, name string, content io.Reader) (err
 		return err
 	}
 	faultinject.KillBefore("the sync of " + d.path)
-	return syncDirectory(d.path)
-}
-
-// syncDirectory flushes the entries of a directory to disk.
-func syncDirectory(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return fsync.Dir(d.path)
 }
 
 // Open implements Store.

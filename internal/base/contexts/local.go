@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/fsync"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
@@ -88,7 +89,7 @@ func (k Key) Delete() error {
 	if err := os.RemoveAll(set); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(set))
+	return fsync.Dir(filepath.Dir(set))
 }
 
 const noKeysName = "no-admin-key"
@@ -100,19 +101,11 @@ func ForbidKeys(dir string) error {
 	if err := replace(filepath.Join(own, noKeysName), []byte("While this file exists, `holdfast server` creates no admin key here, unless auth.admin-key is file.\n")); err != nil {
 		return err
 	}
-	return syncDir(own)
+	return fsync.Dir(own)
 }
 
 // KeysForbidden reports whether ForbidKeys was called for dir.
 func KeysForbidden(dir string) bool {
 	_, err := os.Lstat(filepath.Join(dir, "holdfast", noKeysName))
 	return err == nil
-}
-
-func syncDir(name string) error {
-	d, err := os.OpenFile(name, os.O_RDONLY, 0)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

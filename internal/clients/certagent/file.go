@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"holdfast.dev/holdfast/internal/base/fsync"
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
@@ -87,15 +88,7 @@ func write(name string, data []byte, a Attributes, mode fs.FileMode) (err error)
 	if err := os.Rename(f.Name(), name); err != nil {
 		return err
 	}
-	return errors.Join(f.Close(), syncDir(filepath.Dir(name)))
-}
-
-func syncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return errors.Join(f.Close(), fsync.Dir(filepath.Dir(name)))
 }
 
 // checkDirWritable returns an error if dir is not writable.

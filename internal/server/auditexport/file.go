@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+
+	"holdfast.dev/holdfast/internal/base/fsync"
 )
 
 // fileSink appends lines to a file. The file may be renamed or removed at any time, in which case
@@ -66,21 +68,13 @@ func (s *fileSink) open() error {
 		s.size, err = endLine(f, info.Size())
 	}
 	if err == nil && s.size == 0 {
-		err = syncDir(filepath.Dir(s.path)) // a new file's directory entry must be durable too
+		err = fsync.Dir(filepath.Dir(s.path)) // a new file's directory entry must be durable too
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("%s: %w", s.path, err), f.Close())
 	}
 	s.file = f
 	return nil
-}
-
-func syncDir(name string) error {
-	d, err := os.Open(name)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }
 
 // endLine ensures that the file ends with a complete line, and returns the file's size. A partial

@@ -27,12 +27,10 @@ var ownFiles = map[string]string{
 	"internal/backup/sandbox.go":              "/proc",
 	"internal/clients/loadgen/process.go":     "/proc",
 	"internal/server/logs/rotate.go":          "compresses its own log",
-	"internal/backup/blobstore/directory.go":  "streams of backup files, and directories",
+	"internal/backup/blobstore/directory.go":  "streams of backup files",
 	"internal/server/service/stage.go":        "directories, and its own copies of credentials",
 	"internal/server/service/unit.go":         "locks a directory",
 	"internal/clients/caimport/database.go":   "lists a directory",
-	"internal/server/auditexport/file.go":     "syncs a directory",
-	"internal/clients/certagent/file.go":      "syncs a directory",
 	"internal/security/seal/kek_file.go":      "syncs a directory",
 	"internal/cli/cmdutil/new_files.go":       "syncs a directory",
 }
