@@ -38,7 +38,7 @@ func openAdminSocket(ctx context.Context, c *config.Config, env Env, dir string,
 		return nil, fmt.Errorf("listen.admin-group: %w", err)
 	}
 	open := func(path string) (*adminSocket, error) {
-		l, err := admins.Listen(ctx, path)
+		l, err := listenAdmin(ctx, path, admins.Listen, adminSocketCheck, env.Log)
 		if err != nil {
 			return nil, err
 		}
