@@ -11,8 +11,10 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // The possible outcomes for a secret in `holdfast rotate --all`.
@@ -133,7 +135,7 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 		Authorities []pkitypes.Info `json:"authorities"`
 	}
 	if err := cmdutil.Call(ctx, p.t, "ca/authorities", nil, &all); err != nil {
-		return err
+		return p.explainMode(ctx, err)
 	}
 	p.addStep("the cluster secret", "would be rotated", p.secret) // first, because it encrypts the new keys
 	if hasInternal(all.Authorities) {                             // before the CAs that it signs
@@ -159,6 +161,28 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	p.planMembers(ctx)
 	p.planAuthority(ctx, "the cluster's own CA") // last, because this command's certificate may be rejected seconds later
 	return nil
+}
+
+// explainMode replaces err, the failure to list the CAs, if the cause is that the process at the
+// endpoint has no CA. No credentials would make the command succeed there.
+func (p *rotationPlan) explainMode(ctx context.Context, err error) error {
+	var status struct{ Mode config.Mode }
+	what := "this admin socket belongs to `holdfast etcd`, a Consul agent or a standby"
+	if !errors.Is(err, adminapi.ErrSealOnly) {
+		if fault.From(err).Kind == fault.Unavailable || cmdutil.Call(ctx, p.t, admintypes.PathStatus, nil, &status) != nil {
+			return err
+		}
+		switch status.Mode {
+		case config.ModeEtcd:
+			what = "this cluster runs `holdfast etcd`"
+		case config.ModeConsul:
+			what = "this cluster runs `holdfast consul agent`"
+		default:
+			return err
+		}
+	}
+	return cmdutil.WithHint(errors.New("--all requires a member of `holdfast server`, but "+what),
+		"to rotate the data keys, run `holdfast seal rotate` on each host, with --endpoints unix://PATH for the process's --admin-socket, or with --data-dir DIR while the process is stopped")
 }
 
 func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...string) {
