@@ -9,6 +9,7 @@ import (
 	"os"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // NewCtl returns the command `holdfast ctl`.
@@ -144,6 +146,9 @@ func ctlEnv(t *cmdutil.Target, args, env []string) ([]string, error) {
 		socket, err := t.SocketEndpoint(context.Background(), c.Sockets())
 		return append(env, "ETCDCTL_ENDPOINTS="+socket), err
 	}
+	if id, ok := memberToRemove(args); ok && !endpointsGiven && !certs && !ownIdentity && len(c.Endpoints) > 1 {
+		c.Endpoints = avoidMember(t, c, id)
+	}
 	if !endpointsGiven {
 		env = append(env, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints, ","))
 	}
@@ -154,6 +159,49 @@ func ctlEnv(t *cmdutil.Target, args, env []string) ([]string, error) {
 		env = append(env, "ETCDCTL_CERT="+c.CertFile, "ETCDCTL_KEY="+c.KeyFile)
 	}
 	return env, nil
+}
+
+// memberToRemove returns the ID in the etcdctl command line `member remove ID`.
+func memberToRemove(args []string) (id string, ok bool) {
+	at := slices.Index(args, "member")
+	if at < 0 || at+2 >= len(args) || args[at+1] != "remove" {
+		return "", false
+	}
+	for _, arg := range args[at+2:] {
+		if n, err := strconv.ParseUint(arg, 16, 64); err == nil {
+			return node.HexID(n), true
+		}
+	}
+	return "", false
+}
+
+// avoidMember returns the endpoints of c without those of the member id. A member that is asked to
+// remove itself can be disconnected before it learns the result, and then reports a failure although
+// it was removed. If the cluster does not answer, avoidMember returns all endpoints.
+func avoidMember(t *cmdutil.Target, c contexts.Context, id string) []string {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	var s node.Status
+	if members, err := t.ClientFor(c); err != nil || members.Status(ctx, &s) != nil {
+		return c.Endpoints
+	}
+	return otherEndpoints(&s, c.Endpoints, id)
+}
+
+// otherEndpoints returns the endpoints that do not belong to the member id, or all endpoints if no
+// other endpoint exists. An endpoint that no member advertises is assumed to be a local address of
+// the member that sent s.
+func otherEndpoints(s *node.Status, endpoints []string, id string) []string {
+	others := slices.DeleteFunc(slices.Clone(endpoints), func(e string) bool {
+		if at := slices.IndexFunc(s.Members, func(m node.StatusMember) bool { return slices.Contains(m.ClientURLs, e) }); at >= 0 {
+			return s.Members[at].ID == id
+		}
+		return s.Member == id
+	})
+	if len(others) == 0 {
+		return endpoints
+	}
+	return others
 }
 
 // isPlainSocket reports whether the endpoints are Unix sockets without TLS, such as admin sockets.

@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -86,4 +87,25 @@ func servePlain(t *testing.T, address string) (stop func()) {
 	s := &http.Server{ReadHeaderTimeout: time.Second}
 	go s.Serve(l) //nolint:errcheck // it ends with the test
 	return func() { s.Close() }
+}
+
+func TestRemovalAvoidsTheRemovedMember(t *testing.T) {
+	t.Parallel()
+	a, b := node.HexID(0xa), node.HexID(0xb)
+	s := &node.Status{Member: a, Members: []node.StatusMember{{ID: a, ClientURLs: []string{"a"}}, {ID: b, ClientURLs: []string{"b"}}}}
+	for _, c := range []struct{ args, endpoints, want string }{
+		{"member remove b", "local a b", "local a"},
+		{"-w json member remove --debug 0a", "local a b", "b"},
+		{"member remove a", "local a", "local a"},
+		{"member promote b", "a b", ""},
+		{"member remove", "a b", ""},
+	} {
+		var got []string
+		if id, ok := memberToRemove(strings.Fields(c.args)); ok {
+			got = otherEndpoints(s, strings.Fields(c.endpoints), id)
+		}
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("%s: got %q, want %q", c.args, got, c.want)
+		}
+	}
 }
