@@ -168,7 +168,9 @@ func (s kmsService) Encrypt(ctx context.Context, _ string, data []byte) (*servic
 }
 
 func (s kmsService) Decrypt(ctx context.Context, _ string, r *service.DecryptRequest) ([]byte, error) {
-	s.pause(ctx)
+	if s.pause(ctx); ctx.Err() != nil { // the server can notice a deadline before the client does
+		return nil, ctx.Err()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key, ok := s.keys.byID[r.KeyID]
