@@ -109,7 +109,9 @@ the server with its usual configuration and
 				return run(cmd, args[0], nil)
 			}
 			return clustercmd.WithService(cmd, nil, func(p *clustercmd.Service) error {
-				return p.Replace(cmd, replace, func(r *clustercmd.Replacement) error { return run(cmd, args[0], &serviceRestore{p, r}) })
+				return p.Replace(cmd, replace, func(r *clustercmd.Replacement) error {
+					return run(cmd, args[0], &serviceRestore{unit: p, Replacement: r})
+				})
 			})
 		},
 	}
@@ -131,7 +133,7 @@ func (m *restoredMember) define(f *pflag.FlagSet) {
 	f.StringVar(&m.name, "name", "", "name of the new member")
 	f.StringVar(&m.host, "advertise-host", "", "hostname or IP address to advertise to other hosts (default: the host's first address)")
 	f.StringVar(&m.peerURLs, "peer-urls", "", "peer URLs to advertise, as in --initial-advertise-peer-urls; applies only to \"holdfast etcd\" clusters")
-	f.StringVar(&m.kek, "seal-kek", "", "location of the key encryption key (KEK), as for \"holdfast server --seal-kek\"")
+	f.StringVar(&m.kek, "seal-kek", "", "location of the key encryption key (KEK), as for \"holdfast server --seal-kek\" (default: the host's key provider, or else a key file)")
 }
 
 // config returns the configuration for creating the member from a backup of the given mode. s is
@@ -224,7 +226,15 @@ func runRestore(cmd *cobra.Command, c *config.Config, from *restore.Source, how 
 		return nil, err
 	}
 	env := node.System(slog.New(log.Handler()))
+	host := hostKeys{userDir: env.UserConfigDir, service: clustercmd.ServiceKey(clustercmd.ServiceDefaults())}
+	keyFile, err := host.inherit(cmd.ErrOrStderr(), c)
+	if err != nil {
+		return nil, err
+	}
 	r, err := node.Restore(cmd.Context(), c, env, from, options)
 	p.End()
+	if err != nil && keyFile != "" && !hasKeyring(c.DataDir) {
+		err = errors.Join(err, os.Remove(keyFile))
+	}
 	return r, err
 }

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/service"
 )
@@ -18,6 +19,7 @@ import (
 type serviceRestore struct {
 	unit *clustercmd.Service
 	*clustercmd.Replacement
+	sealing datadir.Sealing // reported by the started member
 }
 
 // finish starts the service on the restored data, waits until it serves the restored cluster, and
@@ -27,6 +29,7 @@ func (s *serviceRestore) finish(cmd *cobra.Command, r *node.Restored, how restor
 		if status.Cluster != node.HexID(r.Cluster) {
 			return fmt.Errorf("cluster %s responded instead of the restored cluster", status.Cluster)
 		}
+		s.sealing = status.Sealing
 		return nil
 	}))
 	if err != nil {
@@ -37,6 +40,7 @@ func (s *serviceRestore) finish(cmd *cobra.Command, r *node.Restored, how restor
 
 func (s *serviceRestore) printStarted(w io.Writer, _ *config.Config) error {
 	fmt.Fprintf(w, "\n%s is running the restored cluster\n", service.Name)
+	clustercmd.PrintSealing(w, s.sealing)
 	s.PrintPrevious(w)
 	_, err := fmt.Fprint(w, clustercmd.AddMembersHint)
 	return err

@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
@@ -22,11 +23,12 @@ func printKeyLocation(w io.Writer, c *config.Config) error {
 	if err != nil {
 		return err
 	}
-	key := d.Sealing().Key
+	sealing := d.Sealing()
 	if err := d.Close(); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "the key encryption key (KEK) is %s: the member must run as a user who has access to it\n", key)
+	clustercmd.PrintSealing(w, sealing)
+	fmt.Fprintf(w, "the member must run as a user who has access to %s\n", sealing.Key)
 	dir, err := filepath.Abs(c.DataDir)
 	if err != nil {
 		return err

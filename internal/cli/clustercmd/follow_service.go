@@ -211,9 +211,7 @@ func askLocal(ctx context.Context, dir, path string, body, into any) error {
 func useServiceKey(c *config.Config, env *node.Env) {
 	dir, _, aside := strings.Cut(c.DataDir, ".replaced-")
 	if unit := ServiceDefaults(); aside && c.Seal.KEK == "" && IsServiceDir(dir, unit) {
-		if c.Seal.KEK = unit.Seal.KEK; strings.HasPrefix(c.Seal.KEK, "credential:") {
-			c.Seal.KEK = "file:" + packagedKey
-		}
+		c.Seal.KEK = ServiceKey(unit)
 		if c.Listen.AdminSocket != config.NoAdminSocket {
 			c.Auth.AdminKey = config.AdminKeyNone
 		}

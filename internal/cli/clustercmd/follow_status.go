@@ -105,6 +105,9 @@ func printStandby(w io.Writer, s *standby.Status, dataDir string, now time.Time)
 	for _, p := range s.Problems {
 		fmt.Fprintf(tw, "problem\t%s\n", p)
 	}
+	for _, a := range s.Advice {
+		fmt.Fprintf(tw, "recommended\t%s: %s\n", cmdutil.Printable(a.What), cmdutil.Printable(a.Remedy))
+	}
 	return tw.Flush()
 }
 

@@ -139,6 +139,11 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 	if !t.RootKey {
 		fmt.Fprintln(w, "the root CA's key was not recovered. Only `holdfast rotate ca --issuers` needs it, and `holdfast rotate ca` creates a new root")
 	}
+	PrintSealing(w, t.Sealing)
+	for _, a := range t.Advice {
+		fmt.Fprintf(w, "%s: %s\n", cmdutil.Printable(a.What), cmdutil.Printable(a.Remedy))
+	}
+	fmt.Fprintln(w, "admin keys on the previous cluster's hosts are valid in this cluster too. To find and remove them, run `holdfast doctor holdfast` on each of those hosts")
 	if !running {
 		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", cmdutil.ShellQuote(dataDir))
 	}

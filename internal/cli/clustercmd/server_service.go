@@ -129,6 +129,7 @@ func (p *Service) join(cmd *cobra.Command, r *Replacement, token string) error {
 		return err
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "%s is running a member of cluster %s, which has %d members; %s\n", service.Name, joined.Cluster, len(joined.Members), joined.Quorum.Text)
+	PrintSealing(cmd.OutOrStdout(), joined.Sealing)
 	r.PrintPrevious(cmd.OutOrStdout())
 	return nil
 }

@@ -291,3 +291,40 @@ func IsServiceDir(dir string, unit *config.Config) bool {
 	kind, _, _ := strings.Cut(unit.Seal.KEK, ":")
 	return kind == "credential" || keyprovider.Is(kind)
 }
+
+// ServiceKey returns the location from which a command can read the KEK of unit, or "" if unit is
+// nil.
+func ServiceKey(unit *config.Config) string {
+	switch {
+	case unit == nil:
+		return ""
+	case strings.HasPrefix(unit.Seal.KEK, "credential:"):
+		return "file:" + packagedKey
+	}
+	return unit.Seal.KEK
+}
+
+// PrintSealing prints where the KEK of a new member is, and what encryption at rest protects with
+// that KEK. It prints nothing if a process of an earlier release has not reported the KEK.
+func PrintSealing(w io.Writer, s datadir.Sealing) {
+	if s.Key == "" {
+		return
+	}
+	var providers []string
+	for _, slot := range s.Slots {
+		_, id, _ := strings.Cut(slot, ": ")
+		if kind, _, _ := strings.Cut(id, ":"); keyprovider.Is(kind) {
+			providers = append(providers, id)
+		}
+	}
+	key := cmdutil.Printable(s.Key)
+	if len(providers) > 0 {
+		fmt.Fprintf(w, "the key encryption key (KEK) is in the key provider %s, configured by %s\n", cmdutil.Printable(strings.Join(providers, " or ")), key)
+	} else {
+		fmt.Fprintf(w, "the key encryption key (KEK) is %s\n", key)
+	}
+	fmt.Fprintf(w, "encryption at rest %s\n", cmdutil.Printable(s.Protects))
+	if len(providers) == 0 && strings.HasPrefix(s.Key, "file:") {
+		fmt.Fprintln(w, "the KEK is a key file on this host's disk; to move it to a key provider, run `holdfast seal rotate --to LOCATION`")
+	}
+}

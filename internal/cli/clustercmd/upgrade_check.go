@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -16,16 +17,21 @@ func newUpgradeCheck() *cobra.Command {
 	var t cmdutil.Target
 	var wait time.Duration
 	cmd := &cobra.Command{
-		Use: "check", Short: "Check that one member can restart without losing quorum", Args: cobra.NoArgs,
+		Use: "check", Short: "Check that this member can restart without losing quorum", Args: cobra.NoArgs,
 		Long: `Check that the cluster will keep quorum while one member restarts during a
 rolling upgrade. The command exits with status 1 if another member is
 unreachable and the cluster cannot tolerate one more failure. A cluster of one
 or two members is always unavailable during a restart; this expected downtime
 does not fail the check.
 
+The command also exits with status 1 if the member that answers could not open
+its data directory again, because its key provider is unavailable or its key
+encryption key (KEK) is missing or wrong. Run the command on the host of the
+member that you want to restart.
+
 The packages run this check before they restart a member with a new version.
 With --wait, the command waits for unreachable members, which may be restarting
-too.`,
+too, and for the key provider.`,
 		Example: "  holdfast upgrade check --wait 1m && systemctl restart holdfast",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			members, err := t.Client()
@@ -33,6 +39,9 @@ too.`,
 				return err
 			}
 			err = awaitSafeRestart(cmd.Context(), wait, time.Second, func(ctx context.Context) (node.Status, error) {
+				// Have the member test its KEK now. If it declines, its status has the result of
+				// the periodic test.
+				members.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealStatus}) //nolint:errcheck // see above
 				var s node.Status
 				return s, members.Status(ctx, &s)
 			})
@@ -46,7 +55,7 @@ too.`,
 	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
-	cmdutil.DurationVar(cmd.Flags(), &wait, "wait", 0, "how long to wait for unreachable members")
+	cmdutil.DurationVar(cmd.Flags(), &wait, "wait", 0, "how long to wait for unreachable members and key providers")
 	return cmd
 }
 
@@ -72,9 +81,12 @@ func awaitSafeRestart(ctx context.Context, limit, pause time.Duration, ask func(
 	}
 }
 
-// checkSafeRestart returns an error if restarting one member would break quorum only because other
-// members are unreachable.
+// checkSafeRestart returns an error if the member could not open its keyring again, or if restarting
+// one member would break quorum only because other members are unreachable.
 func checkSafeRestart(s *node.Status) error {
+	if b := s.RestartBlocker; b != nil {
+		return cmdutil.WithHint(fmt.Errorf("member %s must not be restarted: %s", cmdutil.Printable(s.Name), cmdutil.Printable(b.What)), cmdutil.Printable(b.Remedy))
+	}
 	q := s.Quorum
 	if s.Learner || q.Answer == q.Voters || q.Answer != q.Needed {
 		return nil // this includes a cluster that has already lost quorum

@@ -13,14 +13,35 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/datadir"
 )
+
+const copyAdministers = ", so a copy of this disk can administer the cluster"
 
 // advice returns recommendations about the unencrypted credentials on this member's host. The
 // receiver is nil unless the member runs `holdfast server`.
-func (r *renewal) advice() (advice []StatusNeed) {
+func (r *renewal) advice() []StatusNeed {
 	if r == nil {
 		return nil
 	}
+	advice := r.keyAdvice()
+	if secrets := secretFiles(r.config); len(secrets) > 0 && r.kekIsRemote() {
+		advice = append(advice, StatusNeed{
+			What:   "the key provider does not protect these credentials, which a copy of this disk may contain: " + strings.Join(secrets, ", "),
+			Remedy: "keep these files in memory or in encrypted systemd credentials, or replace them when a disk is lost (see docs/security/local-administration.md)",
+		})
+	}
+	return advice
+}
+
+// AdminKeys describes the unencrypted admin keys on the host of a member of `holdfast server`.
+func (n *Node) AdminKeys() []StatusNeed { return n.renewal.keyAdvice() }
+
+// Sealing describes the member's keyring.
+func (n *Node) Sealing() datadir.Sealing { return n.data.Sealing() }
+
+// keyAdvice returns recommendations about the unencrypted admin keys on this member's host.
+func (r *renewal) keyAdvice() (advice []StatusNeed) {
 	var files []string
 	for _, k := range r.hostKeys() {
 		if k.Context == HexID(r.pki.cluster) && !r.isRevoked(readChain(k.CertFile)) || r.accepts(k.CertFile) {
@@ -29,7 +50,7 @@ func (r *renewal) advice() (advice []StatusNeed) {
 	}
 	if len(files) > 0 {
 		advice = append(advice, StatusNeed{
-			What:   "an admin key is stored unencrypted in " + commonDir(files) + ", so a copy of this disk can administer the cluster",
+			What:   "an admin key is stored unencrypted in " + commonDir(files) + copyAdministers,
 			Remedy: r.keyRemedy(),
 		})
 	}
@@ -39,15 +60,18 @@ func (r *renewal) advice() (advice []StatusNeed) {
 	for _, name := range left {
 		if dir := filepath.Join(parent, filepath.Dir(name)); r.accepts(filepath.Join(dir, "cert.pem")) {
 			advice = append(advice, StatusNeed{
-				What:   "the admin key of a former standby is stored unencrypted in " + dir + ", so a copy of this disk can administer the cluster",
+				What:   "the admin key of a former standby is stored unencrypted in " + dir + copyAdministers,
 				Remedy: "delete that directory. Unless another standby uses the same certificate, first revoke it with `holdfast ca revoke admin --cert FILE`",
 			})
 		}
 	}
-	if secrets := secretFiles(r.config); len(secrets) > 0 && r.kekIsRemote() {
+	var l lineage
+	if _, err := r.data.LoadJSON(lineageName, &l); err == nil && fileExists(l.KeyFile) && !slices.Contains(files, l.KeyFile) && r.accepts(l.CertFile) &&
+		!strings.HasPrefix(l.KeyFile, filepath.Join(parent, "standby-2")) { // reported above
 		advice = append(advice, StatusNeed{
-			What:   "the key provider does not protect these credentials, which a copy of this disk may contain: " + strings.Join(secrets, ", "),
-			Remedy: "keep these files in memory or in encrypted systemd credentials, or replace them when a disk is lost (see docs/security/local-administration.md)",
+			What: "the admin key of this host's former standby is stored unencrypted in " + l.KeyFile + copyAdministers,
+			Remedy: "run `rm " + shellWord(l.KeyFile) + "`. Unless this host will be a standby again or another host uses the same certificate, also run " +
+				"`holdfast ca revoke admin --cert " + shellWord(l.CertFile) + "`",
 		})
 	}
 	return advice
@@ -62,11 +86,20 @@ func (r *renewal) keyRemedy() string {
 	case r.socket == "":
 		return "restart the member with --admin-socket PATH, and run `holdfast context remove-key`" + consequence
 	}
-	endpoint := contexts.SocketScheme + r.socket
-	if strings.ContainsAny(endpoint, " \t'\"\\$&;|<>()*[]{}!~`") {
-		endpoint = "'" + strings.ReplaceAll(endpoint, "'", `'\''`) + "'"
+	return "run `holdfast context remove-key --endpoints " + shellWord(contexts.SocketScheme+r.socket) + "`" + consequence
+}
+
+// shellWord quotes text for a shell, if necessary.
+func shellWord(text string) string {
+	if strings.ContainsAny(text, " \t'\"\\$&;|<>()*?#[]{}!~`") {
+		return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 	}
-	return "run `holdfast context remove-key --endpoints " + endpoint + "`" + consequence
+	return text
+}
+
+func fileExists(name string) bool {
+	_, err := os.Stat(name)
+	return err == nil
 }
 
 // commonDir returns the only element of files, or the innermost directory that contains all files.

@@ -46,7 +46,21 @@ func (r *renewal) withoutKey(dir string) bool {
 		return mode == config.AdminKeyNone
 	}
 	_, encrypted, err := r.data.Load(hostCredentialName)
-	return encrypted || err != nil || contexts.KeysForbidden(dir)
+	return encrypted || err != nil || contexts.KeysForbidden(dir) || r.leftWithoutKey(dir)
+}
+
+// leftWithoutKey reports whether the member that this member replaces on its host used the admin
+// socket. That member's encrypted certificate was set aside with its data.
+func (r *renewal) leftWithoutKey(dir string) bool {
+	if r.left == 0 {
+		return false
+	}
+	file, err := contexts.Load(dir)
+	if err != nil {
+		return false
+	}
+	previous, err := file.Get(HexID(r.left))
+	return err == nil && previous.Local()
 }
 
 // usesSocket reports whether the context have must use the admin socket from now on. A key that

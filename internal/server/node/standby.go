@@ -38,6 +38,7 @@ type Standby struct {
 	applied         state.Position // the last applied entry
 	takeOverStarted bool           // TakeOver is incomplete and may have modified the state
 	machineMu       sync.RWMutex   // held to replace machine, and to read it from other goroutines
+	converting      bool           // machine is closed for a failover; guarded by machineMu
 	broken          chan error     // the first storage engine error
 	boxes           *seal.Boxes    // the cluster secrets; guarded by machineMu
 

@@ -4,6 +4,14 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
 // A standby keeps a copy of its certificate's key in its encrypted data directory, so that an admin
@@ -34,4 +42,48 @@ func (s *Standby) KeepKey() error {
 	s.n.disk.env.Log.Info("stored the standby's key in the encrypted data directory", "file", from.KeyFile,
 		"hint", "delete the file unless other programs use it, because a copy of this disk can administer the cluster while the file exists")
 	return nil
+}
+
+// AdminKeys describes the unencrypted keys on the standby's host that the followed cluster accepts
+// from an admin: the standby's own key file, and the keys that previous members on this host wrote.
+// AdminKeys may be called from any goroutine.
+func (s *Standby) AdminKeys() (advice []StatusNeed) {
+	n := s.noted()
+	add := func(file, remedy string) {
+		advice = append(advice, StatusNeed{What: "an admin key is stored unencrypted in " + file + copyAdministers, Remedy: remedy})
+	}
+	if own := n.From.KeyFile; n.Key != "" && fileExists(own) && s.accepts(n.From.CertFile) {
+		add(own, "unless other programs use the file, run `rm "+shellWord(own)+"`; the standby keeps an encrypted copy")
+	}
+	for _, dir := range contextDirs(s.n.disk.env, s.n.disk.data.Root()) {
+		for _, k := range contexts.Keys(dir) {
+			if k.KeyFile == n.From.KeyFile || !s.accepts(k.CertFile) {
+				continue
+			}
+			remedy := "run `rm " + shellWord(k.KeyFile) + "`"
+			// A revocation includes renewals, so it would lock out a standby that uses this context.
+			if !datadir.Within(filepath.Dir(filepath.Dir(k.KeyFile)), n.From.CertFile) {
+				remedy = "as an admin of the followed cluster, run `holdfast ca revoke admin --cert " + shellWord(k.CertFile) + "`, and then " + remedy
+			}
+			add(k.KeyFile, remedy)
+		}
+	}
+	return advice
+}
+
+// accepts reports whether the certificate in file is a valid admin certificate according to the
+// standby's copy.
+func (s *Standby) accepts(file string) bool {
+	chain := readChain(file)
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
+	if chain == nil || s.converting || s.machine == nil || s.n.disk.env.Now().After(chain[0].NotAfter) {
+		return false
+	}
+	issuers, err := authority.AcceptedIssuers(s.row, policy.RoleAdmin)
+	if err != nil || !slices.ContainsFunc(issuers, chain[1].Equal) {
+		return false
+	}
+	revoked, err := s.machine.Revoked(certs.Name(chain[0], chain[1]))
+	return err != nil || !revoked
 }

@@ -108,13 +108,13 @@ func (d *disk) wasStandby() (bool, error) {
 }
 
 // MarkJoining records in an empty data directory that the member about to join is being created by
-// `holdfast follow`. See RemoteCluster.Left for the meaning of left.
-func MarkJoining(c *config.Config, env Env, left uint64) error {
+// `holdfast follow`. The host's standby has followed the cluster from.
+func MarkJoining(c *config.Config, env Env, from RemoteCluster) error {
 	data, err := datadir.Open(c, env.DataDir())
 	if err != nil {
 		return err
 	}
-	return errors.Join(data.Reserve(), data.StoreJSON(lineageName, lineage{Left: left}), data.Close())
+	return errors.Join(data.Reserve(), data.StoreJSON(lineageName, newLineage(0, from)), data.Close())
 }
 
 // left returns the ID of this host's previous cluster, whose client context is obsolete.

@@ -40,6 +40,9 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 	if err := s.checkPorts(ctx); err != nil {
 		return Advise(err)
 	}
+	if b := restartBlocker(s.Keys().State()); b != nil { // the member opens the keyring again
+		return fault.New(fault.Conflict, b.What).WithHint("%s", b.Remedy)
+	}
 	if _, err := openEncryption(d.config.Seal, d.env.Log); err != nil {
 		return err
 	}
@@ -128,7 +131,7 @@ var ErrNoCopy = fault.New(fault.Conflict, "the standby has not received a full c
 // revisions continue without a gap. If code is the cluster's backup recovery code, the new member
 // also gets the cluster's root key.
 func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*Restored, error) {
-	if err := s.n.disk.data.StoreJSON(lineageName, lineage{Former: s.f.Info.Cluster, Left: s.From().Left}); err != nil {
+	if err := s.n.disk.data.StoreJSON(lineageName, newLineage(s.f.Info.Cluster, s.From())); err != nil {
 		return nil, err
 	}
 	return s.convert(conversion{successor: true}, former, code)
@@ -148,6 +151,9 @@ func (s *Standby) convert(how conversion, former *RemoteCluster, code *seal.Secr
 		return nil, err
 	}
 	n.disk.config.Mode = config.Mode(s.f.Info.Mode)
+	s.machineMu.Lock()
+	s.converting = true
+	s.machineMu.Unlock()
 	if err := s.machine.Close(); err != nil {
 		return nil, err
 	}

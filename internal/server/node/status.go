@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -61,6 +62,8 @@ type Status struct {
 	Quorum       StatusQuorum  `json:"quorum"`
 	AlarmDetails []StatusAlarm `json:"alarmDetails"`
 	CutOff       bool          `json:"cutOff"` // this member cannot reach any peer, so its status may be stale
+	// RestartBlocker is set if no configured key would open this member's keyring at a restart.
+	RestartBlocker *StatusNeed `json:"restartBlocker,omitempty"`
 
 	largest     int64 // maximum quota that one request can use
 	provenPeers bool  // under `holdfast etcd`: peers authenticate with CA-signed certificates
@@ -164,7 +167,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 		})
 	}
 	s.Alarms = append(s.Alarms, cs.Errors...)
-	s.Sealing = o.disk.data.Sealing()
+	s.Sealing, s.RestartBlocker = o.disk.data.Sealing(), restartBlocker(o.disk.data.Keys().State())
 	s.Audit = o.exports.Status()
 	s.Encryption = o.encryptionStatus(ctx)
 	s.Upgrade = adminapi.DescribeUpgrade(cs.Upgrade)
@@ -205,3 +208,17 @@ func HexID(id uint64) string { return fmt.Sprintf("%016x", id) }
 const Version = "0.1.0"
 
 func readFile(name string) ([]byte, error) { return userfile.ReadFile(name, userfile.MaxConfig) }
+
+// restartBlocker returns the problem that would keep a keyring closed at the next start, or nil. If
+// the source lists several keys, one working key is enough.
+func restartBlocker(keys admintypes.SealState) *StatusNeed {
+	if slices.ContainsFunc(keys.Slots, func(s admintypes.SealSlot) bool { return s.InUse }) {
+		return nil
+	}
+	for _, p := range keys.Problems {
+		if p.Reason == admintypes.SealProviderUnavailable || p.Reason == admintypes.SealSourceMismatch {
+			return &StatusNeed{Reason: p.Reason, What: p.Text, Remedy: p.Hint}
+		}
+	}
+	return nil
+}

@@ -31,6 +31,13 @@ const (
 type lineage struct {
 	Former uint64 `json:"former,omitempty"` // the cluster that it took over from, or 0 if it joined
 	Left   uint64 `json:"left,omitempty"`   // see RemoteCluster.Left
+	// KeyFile and CertFile are the files of the standby's certificate, which stays valid.
+	KeyFile  string `json:"keyFile,omitempty"`
+	CertFile string `json:"certFile,omitempty"`
+}
+
+func newLineage(former uint64, from RemoteCluster) lineage {
+	return lineage{Former: former, Left: from.Left, KeyFile: from.KeyFile, CertFile: from.CertFile}
 }
 
 // successionRow records a cluster's predecessors and its successor. The row is replicated, so it

@@ -98,7 +98,11 @@ func (f *Follower) control(ctx context.Context) (stop func()) {
 // serve handles requests on listener until ctx is canceled.
 func (f *Follower) serve(ctx context.Context, listener net.Listener) error {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { answer(w, f.Status(), nil) })
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) {
+		s := f.Status()
+		s.Advice = f.dir.AdminKeys()
+		answer(w, s, nil)
+	})
 	mux.HandleFunc("POST /take-over", func(w http.ResponseWriter, r *http.Request) {
 		var t TakeOver
 		body, err := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // the server detects an interrupt only after the body is read

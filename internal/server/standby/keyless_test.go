@@ -6,6 +6,8 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -53,4 +55,58 @@ func TestFailoverWithoutKeyFiles(t *testing.T) {
 	if _, err := os.Stat(b.from.KeyFile); err == nil || len(contexts.Keys(b.env.UserConfigDir)) > 0 {
 		t.Error("the standby's host has an unencrypted key")
 	}
+}
+
+// A failback replaces a member that used only the admin socket, and leaves keys on the other host.
+func TestFailbackAndAdminKeys(t *testing.T) {
+	t.Parallel()
+	names := func(advice []node.StatusNeed, file string) bool {
+		return slices.ContainsFunc(advice, func(a node.StatusNeed) bool { return strings.Contains(a.What, file) })
+	}
+	a := newHost(t, "a")
+	a.config.Auth.AdminKey = config.AdminKeyNone
+	b := standbyOf(a.serve(), "b")
+	b.await("it names its key file", func(s Status) bool { return names(s.Advice, b.from.KeyFile) })
+	taken := b.mustTakeOver(false)
+	written := b.admin().KeyFile
+	if !names(taken.Advice, b.from.KeyFile) || !names(taken.Advice, written) || taken.Sealing.Key == "" {
+		t.Errorf("the result of the failover omits a key: %+v", taken)
+	}
+
+	a.until("it is read-only", func() bool { return !a.writable() })
+	a.stop()
+	a.config.Auth.AdminKey, a.from = config.AdminKeyAuto, b.from.At(b.endpoint())
+	must(t, a.follow(true))
+	a.catchUp(b)
+	a.mustTakeOver(false)
+	if keys := contexts.Keys(a.env.UserConfigDir); len(keys) > 0 {
+		t.Errorf("the promoted standby wrote %v", keys)
+	}
+
+	b.until("it is read-only", func() bool { return !b.writable() })
+	b.stop()
+	must(t, b.follow(true))
+	b.catchUp(a)
+	b.await("it names the key of its previous member", func(s Status) bool { return names(s.Advice, written) })
+	must(t, os.Remove(written))
+	b.await("it notices the removal", func(s Status) bool { return !names(s.Advice, written) })
+}
+
+// The member would not start, so the cluster must not become read-only.
+func TestFailoverNeedsTheKEK(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	keys := filepath.Join(b.env.UserConfigDir, "holdfast", "kek")
+	must(t, os.Rename(keys, keys+".moved"))
+	sockets, err := filepath.Glob(filepath.Join(b.env.UserConfigDir, "holdfast", "run", "*.sock"))
+	must(t, err)
+	_, err = (&node.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.env).Seal(t.Context(), admintypes.SealRequest{Op: admintypes.SealStatus})
+	must(t, err)
+	_, err = b.takeOver(false)
+	wantText(t, err, "does not open the keyring")
+	if !a.writable() {
+		t.Error("the cluster is read-only")
+	}
+	b.catchUp(a)
 }

@@ -87,7 +87,7 @@ func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 		return nil, err
 	}
 	f.log.Warn("another former member has taken over; joining its cluster", "cluster", s.Cluster, "copy-set-aside", aside)
-	return &Member{Join: answer.Token}, node.MarkJoining(f.o.Config, f.o.Env, from.Left)
+	return &Member{Join: answer.Token}, node.MarkJoining(f.o.Config, f.o.Env, from)
 }
 
 var errNotSetAside = fault.New(fault.Conflict, "the data directory is not a copy that was set aside")

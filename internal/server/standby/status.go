@@ -34,6 +34,8 @@ type Status struct {
 	Copied    int64  `json:"copiedBytes,omitempty"`
 	// Problems lists why the standby is not ready for a failover. Earlier releases omit the field.
 	Problems []string `json:"problems"`
+	// Advice lists the unencrypted admin keys on the standby's host. Follower.Status omits it.
+	Advice []node.StatusNeed `json:"advice,omitempty"`
 
 	readOnly bool // the cluster is read-only according to the copy
 	reserved bool // the cluster names this standby as its successor

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -40,6 +41,9 @@ type TakenOver struct {
 	Diverged bool      `json:"diverged,omitempty"` // the previous cluster has a different history
 	RootKey  bool      `json:"rootKey"`
 	Checked  bool      `json:"checked"` // false only from standbys of earlier releases, which do not wait for the write
+
+	Sealing datadir.Sealing   `json:"sealing,omitzero"` // the keyring, which the member inherits from the standby
+	Advice  []node.StatusNeed `json:"advice,omitempty"` // the unencrypted admin keys on this host
 }
 
 // TakeOver asks Run to fail over and waits for the result. If ctx is canceled before the copy is
@@ -292,6 +296,7 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 	t := &TakenOver{
 		Former: node.HexID(restored.Info.Cluster), Cluster: node.HexID(restored.Cluster), Revision: restored.Revision,
 		Complete: a.former == nil, Diverged: a.diverged, RootKey: restored.RootKey, Checked: true,
+		Sealing: member.Sealing(), Advice: member.AdminKeys(),
 	}
 	if a.former != nil {
 		t.Covered = a.former.Covered
