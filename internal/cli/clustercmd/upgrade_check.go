@@ -39,11 +39,15 @@ too, and for the key provider.`,
 				return err
 			}
 			err = awaitSafeRestart(cmd.Context(), wait, time.Second, func(ctx context.Context) (node.Status, error) {
-				// Have the member test its KEK now. If it declines, its status has the result of
-				// the periodic test.
-				members.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealStatus}) //nolint:errcheck // see above
 				var s node.Status
-				return s, members.Status(ctx, &s)
+				if err := members.Status(ctx, &s); err != nil {
+					return s, err
+				}
+				// Have the member test its KEK now. If it declines, the periodic test counts.
+				if keys, err := members.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealStatus, Member: s.Member}); err == nil {
+					s.RestartBlocker = node.RestartBlocker(keys)
+				}
+				return s, nil
 			})
 			result := map[string]any{"safe": err == nil}
 			if err != nil {

@@ -68,3 +68,22 @@ func TestWaitingMembersHaveNames(t *testing.T) {
 		t.Error(s)
 	}
 }
+
+func TestRestartNeedsOneWorkingKey(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		slots  []admintypes.SealSlot
+		reason string
+		ok     bool
+	}{
+		"a wrong key":              {[]admintypes.SealSlot{{}}, admintypes.SealSourceMismatch, false},
+		"a provider that hangs":    {[]admintypes.SealSlot{{InUse: true, Unavailable: true}}, admintypes.SealProviderUnavailable, false},
+		"one of two providers":     {[]admintypes.SealSlot{{Unavailable: true}, {InUse: true}}, admintypes.SealProviderUnavailable, true},
+		"an unrelated key problem": {nil, admintypes.SealReencryptionBlocked, true},
+	} {
+		keys := admintypes.SealState{Slots: c.slots, Problems: []admintypes.SealProblem{{Reason: c.reason}}}
+		if err := checkSafeRestart(&node.Status{Learner: true, RestartBlocker: node.RestartBlocker(keys)}); (err == nil) != c.ok {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

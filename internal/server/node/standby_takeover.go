@@ -40,7 +40,7 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 	if err := s.checkPorts(ctx); err != nil {
 		return Advise(err)
 	}
-	if b := restartBlocker(s.Keys().State()); b != nil { // the member opens the keyring again
+	if b := RestartBlocker(s.Keys().State()); b != nil { // the member opens the keyring again
 		return fault.New(fault.Conflict, b.What).WithHint("%s", b.Remedy)
 	}
 	if _, err := openEncryption(d.config.Seal, d.env.Log); err != nil {

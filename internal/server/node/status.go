@@ -167,7 +167,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 		})
 	}
 	s.Alarms = append(s.Alarms, cs.Errors...)
-	s.Sealing, s.RestartBlocker = o.disk.data.Sealing(), restartBlocker(o.disk.data.Keys().State())
+	s.Sealing, s.RestartBlocker = o.disk.data.Sealing(), RestartBlocker(o.disk.data.Keys().State())
 	s.Audit = o.exports.Status()
 	s.Encryption = o.encryptionStatus(ctx)
 	s.Upgrade = adminapi.DescribeUpgrade(cs.Upgrade)
@@ -209,10 +209,10 @@ const Version = "0.1.0"
 
 func readFile(name string) ([]byte, error) { return userfile.ReadFile(name, userfile.MaxConfig) }
 
-// restartBlocker returns the problem that would keep a keyring closed at the next start, or nil. If
+// RestartBlocker returns the problem that would keep a keyring closed at the next start, or nil. If
 // the source lists several keys, one working key is enough.
-func restartBlocker(keys admintypes.SealState) *StatusNeed {
-	if slices.ContainsFunc(keys.Slots, func(s admintypes.SealSlot) bool { return s.InUse }) {
+func RestartBlocker(keys admintypes.SealState) *StatusNeed {
+	if slices.ContainsFunc(keys.Slots, func(s admintypes.SealSlot) bool { return s.InUse && !s.Unavailable }) {
 		return nil
 	}
 	for _, p := range keys.Problems {
