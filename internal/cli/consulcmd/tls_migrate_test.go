@@ -328,11 +328,13 @@ func TestAutoEncrypt(t *testing.T) {
 
 	s1.expectTLS("host revoke", "c1", "", false, "Revoked")
 	pending := s1.until("GET", "operator/tls", "", `"Revoked":true,"Pending":{"Key":"(\w+)"`)
-	brief, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	if _, _, err := c1.request(brief, "PUT", "kv/works", "revoked"); err == nil {
-		t.Error("a revoked agent wrote a key")
-	}
+	// The server closes the agent's connection shortly after the revocation is committed.
+	testkit.Until(t, "the revoked agent cannot write", s1.log, func() bool {
+		brief, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		_, _, err := c1.request(brief, "PUT", "kv/works", "revoked")
+		return err != nil
+	})
 	s1.expectTLS("host approve", "c1 "+pending, "", false, "Approved")
 	c1.works()
 	if logs := s1.log.String() + c1.log.String(); strings.Contains(logs, right) {
