@@ -34,7 +34,8 @@
 // varint, and "esc(key)" is the key with 00 replaced by 00 ff and terminated by 00 01. The values
 // are described in docs/formats/mvcc.md.
 //
-//	d  esc(key) ^revision(8) ^sub(4)     one version of key, newest first
+//	d  esc(key) ^revision(8) ^sub(4)     one version of key, newest first; the key of a large version
+//	                                     continues with its metadata (see version.go)
 //	l  revision(8) sub(4)                a change and the version that it replaced
 //	k  key                               key currently exists
 //	n  level(1) 00 upper | level(1) 01   counted index over k: the number of keys from the previous

@@ -167,7 +167,7 @@ func (c *catchUp) add(row *logRow) error {
 	if !row.deleted {
 		c.seek = appendVersionKey(c.seek[:0], c.s.id, row.key, row.rev, row.sub)
 		var rec record
-		if err := lookup(c.values, &rec, c.seek); err != nil {
+		if err := lookup(c.values, &rec, c.seek, true); err != nil {
 			return err
 		}
 		if rec.mod != row.rev || rec.sub != row.sub || !rec.live {
@@ -207,14 +207,14 @@ func (s *Space) keyAt(it *storage.Iterator, key []byte, modRevision, published i
 	}
 	seek := appendNewestKey(nil, s.id, key, modRevision)
 	var rec record
-	if err := lookup(it, &rec, seek); err != nil || !rec.live || rec.mod != modRevision {
+	if err := lookup(it, &rec, seek, true); err != nil || !rec.live || rec.mod != modRevision {
 		return KV{}, false, err
 	}
 	rec.value = append([]byte{}, rec.value...)
 	if modRevision < m.compacted {
 		// An older version is readable only if it is the latest version at the compact revision.
 		var newest record
-		if err := lookup(it, &newest, appendNewestKey(seek[:0], s.id, key, m.compacted)); err != nil {
+		if err := lookup(it, &newest, appendNewestKey(seek[:0], s.id, key, m.compacted), false); err != nil {
 			return KV{}, false, err
 		}
 		if newest.mod != rec.mod || newest.sub != rec.sub {

@@ -40,7 +40,7 @@ func hashVersions(it *storage.Iterator, id SpaceID, rev int64) (uint32, error) {
 			continue
 		}
 		var rec record
-		if err := decodeVersion(&rec, row, it.Value()); err != nil {
+		if err := readVersion(&rec, it, true); err != nil {
 			return 0, err
 		}
 		if rec.live {

@@ -50,14 +50,14 @@ func (h *History) Changes(ctx context.Context, f func(*Change) error) error {
 	}
 	var seek []byte
 	keep := func(c *Change, key []byte) ([]byte, error) { return append(key, c.Key...), nil }
-	err = h.walk(ctx, keep, func(c *Change, key []byte) error {
+	err = h.walk(ctx, keep, false, func(c *Change, key []byte) error {
 		c.Key = key
 		if c.Deleted {
 			return f(c)
 		}
 		seek = appendVersionKey(seek[:0], h.id, key, c.ModRevision, c.Sub)
 		var rec record
-		if err := lookup(values, &rec, seek); err != nil {
+		if err := lookup(values, &rec, seek, true); err != nil {
 			return err
 		}
 		if rec.mod != c.ModRevision || rec.sub != c.Sub || !rec.live {
@@ -77,17 +77,18 @@ func (h *History) Sizes(ctx context.Context, size func(*Change) (int, error), f 
 		n, err := size(c)
 		return binary.AppendUvarint(dst, uint64(n)), err
 	}
-	return h.walk(ctx, measure, func(c *Change, kept []byte) error {
+	return h.walk(ctx, measure, true, func(c *Change, kept []byte) error {
 		n, _ := binary.Uvarint(kept)
 		return f(c, int(n))
 	})
 }
 
-// walk calls f for each change, in order, with the bytes that keep appended for it.
-func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]byte, error), f func(c *Change, kept []byte) error) error {
+// walk calls f for each change, in order, with the bytes that keep appended for it. The change that
+// keep receives may lack its value unless withValues is set.
+func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]byte, error), withValues bool, f func(c *Change, kept []byte) error) error {
 	w := window{budget: h.budget}
 	for {
-		if err := h.collect(ctx, &w, keep); err != nil {
+		if err := h.collect(ctx, &w, keep, withValues); err != nil {
 			return err
 		}
 		w.sort()
@@ -111,7 +112,7 @@ func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]
 const cancelCheckRows = 4096
 
 // collect fills w with the next changes.
-func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, dst []byte) ([]byte, error)) error {
+func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, dst []byte) ([]byte, error), withValues bool) error {
 	it, err := h.r.NewIter(tableSpan(h.id, tableVersions))
 	if err != nil {
 		return err
@@ -123,12 +124,17 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 		}
 		row := it.Key()
 		var rec record
-		if err := decodeVersion(&rec, row, it.Value()); err != nil {
+		if err := readVersion(&rec, it, false); err != nil {
 			return firstError(err, it.Close())
 		}
 		// Of the versions up to the compact revision, only the latest matters. Deletions at that
 		// revision are read from the log instead.
 		if old := rec.mod <= h.compacted; w.wants(rec.mod, rec.sub) && rec.mod <= h.revision && (rec.live || !old) {
+			if withValues {
+				if err := rec.loadValue(it); err != nil {
+					return firstError(err, it.Close())
+				}
+			}
 			key = userKey(key[:0], row)
 			c := Change{KV: rec.kv(key), Sub: rec.sub, Deleted: !rec.live}
 			if err := w.add(&c, keep); err != nil {

@@ -77,6 +77,9 @@ func (m *merger) nextMerged() bool {
 	}
 }
 
+// loadValue reads the value of the current version if it has not been read yet.
+func (m *merger) loadValue() error { return m.rec.loadValue(m.scan.it) }
+
 // take returns the scanner's version.
 func (m *merger) take() bool {
 	m.ahead = false

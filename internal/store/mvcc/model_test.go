@@ -3,6 +3,7 @@ package mvcc
 import (
 	"bytes"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"slices"
 
@@ -218,7 +219,9 @@ func (m *model) keyAt(key string, mod int64) (KV, bool) {
 
 func showKV(kv KV) string {
 	value := "-"
-	if kv.Value != nil {
+	if len(kv.Value) >= maxSmallValue {
+		value = fmt.Sprintf("(%d bytes, CRC %08x)", len(kv.Value), crc32.ChecksumIEEE(kv.Value))
+	} else if kv.Value != nil {
 		value = fmt.Sprintf("%q", kv.Value)
 	}
 	return fmt.Sprintf("%q=%s c%d m%d v%d l%d", kv.Key, value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)

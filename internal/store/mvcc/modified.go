@@ -34,7 +34,7 @@ func (s *Space) lastModified(it *storage.Iterator, span storage.Span, published 
 	var rec record
 	if span.SingleKey() {
 		it.Scratch = appendNewestKey(it.Scratch[:0], s.id, span.Start, current)
-		if err := lookup(it, &rec, it.Scratch); err != nil {
+		if err := lookup(it, &rec, it.Scratch, false); err != nil {
 			return 0, err
 		}
 		return rec.modified(m.compacted), nil
@@ -49,7 +49,7 @@ func (s *Space) lastModified(it *storage.Iterator, span storage.Span, published 
 			ok = it.Next() // an older version of this key, or the latest version of the next key
 			continue
 		}
-		if err := decodeVersion(&rec, row, it.Value()); err != nil {
+		if err := readVersion(&rec, it, false); err != nil {
 			return 0, err
 		}
 		newest = max(newest, rec.modified(m.compacted))

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	newestBytes    = 4 << 20 // size of one generation
-	newestValue    = 2 << 10 // longer values are not cached, because sending them costs more than looking them up
-	newestKey      = 1 << 10 // longer keys are not cached
-	newestOverhead = 80      // map overhead per entry
+	newestBytes    = 4 << 20       // size of one generation
+	newestValue    = maxSmallValue // longer values are not cached, because sending them costs more than looking them up
+	newestKey      = 1 << 10       // longer keys are not cached
+	newestOverhead = 80            // map overhead per entry
 )
 
 // newestCache caches the latest versions of live keys that were recently written or read. Every put
@@ -39,6 +39,7 @@ type cached struct {
 	sub, valueLen               uint32
 	at                          uint32
 	keyLen, capacity            uint16 // capacity is the space reserved for the key and value
+	large                       bool
 }
 
 func (c *newestCache) setup(revision int64) { c.seed, c.revision = maphash.MakeSeed(), revision }
@@ -53,7 +54,7 @@ func (c *newestCache) get(key []byte, withValue bool) (rec record, ok bool) {
 	if g == nil || !bytes.Equal(g.data[e.at:][:e.keyLen], key) || withValue && e.valueLen > newestValue {
 		return rec, false
 	}
-	rec = record{mod: e.mod, create: e.create, version: e.version, lease: e.lease, sub: e.sub, live: true, valueLen: int(e.valueLen)}
+	rec = record{mod: e.mod, create: e.create, version: e.version, lease: e.lease, sub: e.sub, live: true, large: e.large, valueLen: int(e.valueLen)}
 	if withValue {
 		rec.value, rec.hasValue = append(make([]byte, 0, e.valueLen), g.data[e.at:][e.keyLen:][:e.valueLen]...), true
 	}
@@ -115,7 +116,7 @@ func (c *newestCache) setLocked(key []byte, rec *record) {
 		g, e = c.allocateLocked(size)
 	}
 	e.mod, e.create, e.version, e.lease, e.sub = rec.mod, rec.create, rec.version, rec.lease, rec.sub
-	e.keyLen, e.valueLen = uint16(len(key)), uint32(rec.valueLen)
+	e.keyLen, e.valueLen, e.large = uint16(len(key)), uint32(rec.valueLen), rec.large
 	copy(g.data[e.at:], key)
 	copy(g.data[e.at:][len(key):], value)
 	g.entries[hash] = e

@@ -28,7 +28,7 @@ func (s *Space) readNewest(r storage.Reader, q *Query) (Page, error) {
 			return Page{}, err
 		}
 		page, key := Page{Revision: now.revision}, q.Span.Start
-		rec, ok := s.newest.get(key, !q.KeysOnly && !q.CountOnly)
+		rec, ok := s.newest.get(key, q.returnsValues())
 		if ok && rec.mod <= rev {
 			page.take(q, key, &rec)
 			return page, nil
@@ -46,7 +46,7 @@ func (s *Space) readNewest(r storage.Reader, q *Query) (Page, error) {
 			}
 			continue
 		}
-		if err = s.readKey(it, key, rev, &rec); err == nil {
+		if err = s.readKey(it, key, rev, &rec, q.returnsValues()); err == nil {
 			if rec.valueLen <= newestValue { // a larger value is not cached, so the next read would miss anyway
 				s.newest.offer(key, &rec, rev)
 			}
@@ -73,15 +73,15 @@ func readRevision(want, current, compacted int64) (int64, error) {
 }
 
 // readKey finds the version of key that is visible at rev. The value aliases the iterator's memory.
-func (s *Space) readKey(it *storage.Iterator, key []byte, rev int64, rec *record) error {
+func (s *Space) readKey(it *storage.Iterator, key []byte, rev int64, rec *record, withValue bool) error {
 	it.Scratch = appendNewestKey(it.Scratch[:0], s.id, key, rev)
-	return lookup(it, rec, it.Scratch)
+	return lookup(it, rec, it.Scratch, withValue)
 }
 
 // single fills in the page for a single-key query, copying the value.
 func (p *Page) single(q *Query, key []byte, rec *record) {
 	copied := *rec
-	copied.own(!q.KeysOnly && !q.CountOnly)
+	copied.own(q.returnsValues())
 	p.take(q, key, &copied)
 }
 
@@ -119,6 +119,11 @@ func (q *Query) accepts(r *record) bool {
 		(q.MinCreateRevision == 0 || r.create >= q.MinCreateRevision) &&
 		(q.MaxCreateRevision == 0 || r.create <= q.MaxCreateRevision)
 }
+
+func (q *Query) returnsValues() bool { return !q.KeysOnly && !q.CountOnly }
+
+// collectsValues reports whether a range query needs the values, to return them or to sort by them.
+func (q *Query) collectsValues() bool { return !q.KeysOnly || q.Target == SortByValue }
 
 func (q *Query) filtered() bool {
 	return q.MinModRevision != 0 || q.MaxModRevision != 0 || q.MinCreateRevision != 0 || q.MaxCreateRevision != 0
@@ -218,6 +223,11 @@ func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error
 		}
 		seen++
 		if q.accepts(&m.rec) {
+			if q.collectsValues() {
+				if err := m.loadValue(); err != nil {
+					return err
+				}
+			}
 			c.add(m.key, &m.rec)
 			if all && sorts && q.Limit > 0 {
 				c.trim()
@@ -278,7 +288,7 @@ func (c *collector) add(key []byte, rec *record) {
 	kv := KV{
 		Key: c.arena.copy(key), CreateRevision: rec.create, ModRevision: rec.mod, Version: rec.version, Lease: rec.lease,
 	}
-	if !c.q.KeysOnly || c.q.Target == SortByValue {
+	if c.q.collectsValues() {
 		kv.Value = c.arena.copy(rec.value)
 	}
 	c.bytes += int64(len(key) + len(kv.Value))
@@ -365,7 +375,7 @@ func (a *arena) copy(b []byte) []byte {
 	}
 	if len(b) > len(a.free) {
 		if len(b) > maxChunk/4 {
-			return append(make([]byte, 0, len(b)), b...)
+			return slices.Clip(bytes.Clone(b))
 		}
 		a.next = min(max(2*a.next, minChunk), maxChunk)
 		for a.next < len(b) {

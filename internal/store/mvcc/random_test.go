@@ -76,6 +76,7 @@ type trial struct {
 	m     *model
 	x     [2]*instance
 	wide  bool // many keys, few versions; otherwise few keys, many versions
+	large bool // some values are large, and some batches store them in large rows
 	keyN  int
 	small indexLimits
 }
@@ -87,7 +88,7 @@ func runRandom(t *testing.T, seed uint64, steps int) {
 		}
 	}()
 	r := rand.New(rand.NewPCG(seed, 77))
-	c := &trial{t: t, r: r, m: newModel(), wide: seed%2 == 0, keyN: 40 << (seed % 6), small: indexLimits{int64(4 + r.IntN(7)), int64(4 + r.IntN(4))}}
+	c := &trial{t: t, r: r, m: newModel(), wide: seed%2 == 0, large: seed%4 >= 2, keyN: 40 << (seed % 6), small: indexLimits{int64(4 + r.IntN(7)), int64(4 + r.IntN(4))}}
 	for i := range c.x {
 		c.x[i] = openInstance(t, vfs.NewMem(), c.small)
 		defer func() { c.x[i].close(t) }()
@@ -255,6 +256,12 @@ func (c *trial) batch() {
 	for _, x := range c.x {
 		x.b.Reset()
 		x.w = x.s.NewWriter(x.e, x.b)
+		if c.large && c.r.IntN(4) > 0 {
+			if err := x.e.SeparateValues(); err != nil {
+				c.t.Fatal(err)
+			}
+			x.w.UseLargeRows()
+		}
 	}
 	logged := len(c.m.log)
 	for range 1 + c.r.IntN(6) {
@@ -332,6 +339,9 @@ func (c *trial) get() {
 
 func (c *trial) put() {
 	key, value := c.key(), fmt.Appendf(nil, "%d", c.r.IntN(1000))[c.r.IntN(2):]
+	if c.large && c.r.IntN(2) == 0 {
+		value = append(value, make([]byte, maxSmallValue-4+c.r.IntN(8))...)
+	}
 	o := PutOptions{PrevKV: c.r.IntN(3) == 0, Lease: c.lease()}
 	switch c.r.IntN(8) {
 	case 0:

@@ -1,7 +1,6 @@
 package mvcc
 
 import (
-	"bytes"
 	"encoding/binary"
 	"fmt"
 
@@ -28,6 +27,7 @@ const (
 	flagLease     = 1 << 1 // in version rows
 	flagDelete    = 1 << 0 // in log rows
 	flagPrev      = 1 << 1 // in log rows
+	flagPrevLarge = 1 << 2 // in log rows
 )
 
 // versionOverhead is the fixed amount that each version adds to the logical size. The version also
@@ -44,158 +44,6 @@ func corrupt(table byte, what string) error {
 	return fmt.Errorf("mvcc: table %c: %s: %w", table, what, storage.ErrCorrupt)
 }
 
-// record is a version without its key.
-type record struct {
-	mod, create, version, lease int64
-	sub                         uint32
-	live                        bool // false for a tombstone or a missing version
-	hasValue                    bool // value is set
-	valueLen                    int
-	value                       []byte
-}
-
-func (r *record) kv(key []byte) KV {
-	return KV{Key: key, Value: r.value, CreateRevision: r.create, ModRevision: r.mod, Version: r.version, Lease: r.lease}
-}
-
-// own copies the value out of an iterator's memory, or drops it.
-func (r *record) own(withValue bool) {
-	if withValue && r.live {
-		r.value = append(make([]byte, 0, len(r.value)), r.value...)
-	} else {
-		r.value, r.hasValue = nil, false
-	}
-}
-
-// Split returns the length of the prefix of key, which excludes the revision for a version row and
-// is the whole key for any other row. See storage.Options.
-func Split(key []byte) int {
-	if len(key) < 2 || key[1] != tableVersions || key[0] == 0 {
-		return len(key)
-	}
-	for i := 2; ; {
-		j := bytes.IndexByte(key[i:], 0)
-		if j < 0 || i+j+1 >= len(key) {
-			return len(key)
-		}
-		if key[i+j+1] == 1 {
-			return i + j + 2
-		}
-		i += j + 2
-	}
-}
-
-// appendPrefix appends the prefix that all versions of key share.
-func appendPrefix(dst []byte, id SpaceID, key []byte) []byte {
-	dst = append(dst, byte(id), tableVersions)
-	for {
-		i := bytes.IndexByte(key, 0)
-		if i < 0 {
-			return append(append(dst, key...), 0, 1)
-		}
-		dst = append(append(dst, key[:i+1]...), 0xff)
-		key = key[i+1:]
-	}
-}
-
-func versionKeyLen(key []byte) int { return 2 + len(key) + bytes.Count(key, []byte{0}) + 2 + suffixLen }
-
-// appendVersionKey appends the key of one version.
-func appendVersionKey(dst []byte, id SpaceID, key []byte, rev int64, sub uint32) []byte {
-	dst = appendPrefix(dst, id, key)
-	dst = binary.BigEndian.AppendUint64(dst, ^uint64(rev))
-	return binary.BigEndian.AppendUint32(dst, ^sub)
-}
-
-// appendNewestKey appends a key that sorts just before the newest version of key at revision rev.
-func appendNewestKey(dst []byte, id SpaceID, key []byte, rev int64) []byte {
-	return appendVersionKey(dst, id, key, rev, ^uint32(0))
-}
-
-const minVersionKeyLen = 2 + 2 + suffixLen
-
-// versionStamp returns the revision and sub-revision in a version row's key. It returns zeros for a
-// key that is too short, which decodeVersion then rejects. Such rows can arrive in a snapshot from
-// a peer.
-func versionStamp(row []byte) (rev int64, sub uint32) {
-	if len(row) < minVersionKeyLen {
-		return 0, 0
-	}
-	s := row[len(row)-suffixLen:]
-	return int64(^binary.BigEndian.Uint64(s)), ^binary.BigEndian.Uint32(s[8:])
-}
-
-// userKey appends the key that a version row belongs to.
-func userKey(dst, row []byte) []byte {
-	esc := row[2 : len(row)-suffixLen-2]
-	for {
-		i := bytes.IndexByte(esc, 0)
-		if i < 0 {
-			return append(dst, esc...)
-		}
-		dst = append(dst, esc[:i+1]...)
-		esc = esc[min(i+2, len(esc)):]
-	}
-}
-
-// versionValueLen returns the length of a version row's value as encoded by appendVersionValue:
-// flags uv(mod-create) uv(version) [lease(8)] value. A tombstone has only the flags.
-func versionValueLen(r *record) int {
-	n := 1 + uvarintLen(uint64(r.mod-r.create)) + uvarintLen(uint64(r.version)) + len(r.value)
-	if r.lease != 0 {
-		n += 8
-	}
-	return n
-}
-
-func appendVersionValue(dst []byte, r *record) []byte {
-	flags := byte(0)
-	if r.lease != 0 {
-		flags |= flagLease
-	}
-	dst = append(dst, flags)
-	dst = binary.AppendUvarint(dst, uint64(r.mod-r.create))
-	dst = binary.AppendUvarint(dst, uint64(r.version))
-	if r.lease != 0 {
-		dst = binary.BigEndian.AppendUint64(dst, uint64(r.lease))
-	}
-	return append(dst, r.value...)
-}
-
-// decodeVersion reads a version row into r. r.value aliases the row.
-func decodeVersion(r *record, row, value []byte) error {
-	if len(row) < minVersionKeyLen || len(value) == 0 {
-		return corrupt(tableVersions, "short row")
-	}
-	r.mod, r.sub = versionStamp(row)
-	if value[0]&flagTombstone != 0 {
-		*r = record{mod: r.mod, sub: r.sub}
-		return nil
-	}
-	flags, value := value[0], value[1:]
-	age, n := binary.Uvarint(value)
-	if n <= 0 {
-		return corrupt(tableVersions, "creation")
-	}
-	value = value[n:]
-	version, n := binary.Uvarint(value)
-	if n <= 0 {
-		return corrupt(tableVersions, "version")
-	}
-	value = value[n:]
-	r.lease = 0
-	if flags&flagLease != 0 {
-		if len(value) < 8 {
-			return corrupt(tableVersions, "lease")
-		}
-		r.lease = int64(binary.BigEndian.Uint64(value))
-		value = value[8:]
-	}
-	r.create, r.version, r.live = r.mod-int64(age), int64(version), true
-	r.value, r.valueLen, r.hasValue = value, len(value), true
-	return nil
-}
-
 // appendStampKey appends the key of a row in the revision log or in table x, which records key
 // creations and deletions.
 func appendStampKey(dst []byte, id SpaceID, table byte, rev int64, sub uint32) []byte {
@@ -209,7 +57,9 @@ func rowStamp(row []byte) (rev int64, sub uint32) {
 	return int64(binary.BigEndian.Uint64(row[2:])), binary.BigEndian.Uint32(row[10:])
 }
 
-// logRow is a row of the revision log: flags uv(garbage) [uv(revision-prevRev) uv(prevSub)] key.
+// logRow is a row of the revision log:
+//
+//	flags uv(garbage) [uv(revision-prevRev) uv(prevSub) [length(1) prevHeader]] key
 type logRow struct {
 	rev     int64
 	sub     uint32
@@ -219,12 +69,17 @@ type logRow struct {
 	prevSub uint32
 	garbage int64 // total size of the versions made obsolete by this row and all earlier rows
 	key     []byte
+
+	prevHeader []byte // set if the replaced version is large; Sweep needs it to form the row's key
 }
 
 func (l *logRow) valueLen() int {
 	n := 1 + uvarintLen(uint64(l.garbage)) + len(l.key)
 	if l.hasPrev {
 		n += uvarintLen(uint64(l.rev-l.prevRev)) + uvarintLen(uint64(l.prevSub))
+	}
+	if len(l.prevHeader) > 0 {
+		n += 1 + len(l.prevHeader)
 	}
 	return n
 }
@@ -237,21 +92,28 @@ func (l *logRow) appendValue(dst []byte) []byte {
 	if l.hasPrev {
 		flags |= flagPrev
 	}
+	if len(l.prevHeader) > 0 {
+		flags |= flagPrevLarge
+	}
 	dst = binary.AppendUvarint(append(dst, flags), uint64(l.garbage))
 	if l.hasPrev {
 		dst = binary.AppendUvarint(dst, uint64(l.rev-l.prevRev))
 		dst = binary.AppendUvarint(dst, uint64(l.prevSub))
 	}
+	if len(l.prevHeader) > 0 {
+		dst = append(append(dst, byte(len(l.prevHeader))), l.prevHeader...)
+	}
 	return append(dst, l.key...)
 }
 
-// decode reads a log row. l.key aliases value.
+// decode reads a log row. l.key and l.prevHeader alias value.
 func (l *logRow) decode(row, value []byte) error {
 	if len(row) != 2+stampLen || len(value) < 2 {
 		return corrupt(tableLog, "short row")
 	}
 	*l = logRow{deleted: value[0]&flagDelete != 0, hasPrev: value[0]&flagPrev != 0}
 	l.rev, l.sub = rowStamp(row)
+	prevLarge := value[0]&flagPrevLarge != 0
 	garbage, n := binary.Uvarint(value[1:])
 	if n <= 0 {
 		return corrupt(tableLog, "garbage")
@@ -269,6 +131,13 @@ func (l *logRow) decode(row, value []byte) error {
 		}
 		l.prevRev, l.prevSub = l.rev-int64(age), uint32(sub)
 		value = value[n+m:]
+	}
+	if prevLarge {
+		if !l.hasPrev || len(value) == 0 || value[0] == 0 || int(value[0]) >= len(value) {
+			return corrupt(tableLog, "previous header")
+		}
+		end := 1 + int(value[0])
+		l.prevHeader, value = value[1:end], value[end:]
 	}
 	l.key = value
 	return nil

@@ -8,7 +8,7 @@ import (
 
 // scanner iterates in key order over the version of each key that is visible at rev. It sets the
 // bounds of its iterator. The key and rec fields are valid until the next call to next, and
-// rec.value aliases the iterator's memory.
+// rec.value aliases the iterator's memory. Large values are not read; see record.loadValue.
 type scanner struct {
 	id        SpaceID
 	it        *storage.Iterator
@@ -64,14 +64,14 @@ func (sc *scanner) next() bool {
 				ok = sc.it.Next()
 			} else {
 				steps = 0
-				sc.seek = append(sc.seek[:0], row[:len(row)-suffixLen]...)
+				sc.seek = append(sc.seek[:0], row[:Split(row)]...)
 				sc.seek = binary.BigEndian.AppendUint64(sc.seek, ^uint64(sc.rev))
 				sc.seek = append(sc.seek, 0, 0, 0, 0)
 				ok = sc.it.SeekGE(sc.seek)
 			}
 			continue
 		}
-		if sc.err = decodeVersion(&sc.rec, row, sc.it.Value()); sc.err != nil {
+		if sc.err = readVersion(&sc.rec, sc.it, false); sc.err != nil {
 			return false
 		}
 		if sc.rec.live {
@@ -94,11 +94,11 @@ func (sc *scanner) stop() { sc.it.Walked(sc.lower, sc.upper) }
 
 // lookup finds the version of a key that is visible at a revision, using one seek. The iterator
 // must be able to move over the whole space. If there is no such version, rec.live is false.
-// rec.value aliases the iterator's memory.
-func lookup(it *storage.Iterator, rec *record, seek []byte) error {
+// rec.value aliases the iterator's memory, and may be missing unless withValue is set.
+func lookup(it *storage.Iterator, rec *record, seek []byte, withValue bool) error {
 	*rec = record{}
 	if !it.SeekPrefixGE(seek) {
 		return it.Err()
 	}
-	return decodeVersion(rec, it.Key(), it.Value())
+	return readVersion(rec, it, withValue)
 }

@@ -87,8 +87,15 @@ func (s *Space) sweepInto(e *storage.Engine, b *storage.Batch, mark *sweepMark, 
 			continue
 		}
 		if row.hasPrev {
-			key = appendVersionKey(key[:0], s.id, row.key, row.prevRev, row.prevSub)
-			b.Delete(key)
+			key = append(appendVersionKey(key[:0], s.id, row.key, row.prevRev, row.prevSub), row.prevHeader...)
+			var prev record
+			if len(row.prevHeader) == 0 {
+				b.Delete(key)
+			} else if err := prev.decodeLarge(row.prevHeader); err != nil {
+				return false, firstError(err, it.Close())
+			} else {
+				b.DeleteSized(key, prev.valueLen)
+			}
 		}
 		if row.deleted { // no older version remains, so the tombstone is unnecessary
 			key = appendVersionKey(key[:0], s.id, row.key, row.rev, row.sub)

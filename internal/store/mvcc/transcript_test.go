@@ -193,6 +193,9 @@ func transcribeLine(w *Writer, fields []string) (string, error) {
 		if len(a.bare) > 1 {
 			value = a.bare[1]
 		}
+		if size := a.number("size"); size > 0 {
+			value += strings.Repeat(".", int(size)-len(value))
+		}
 		prev, err := w.Put([]byte(a.bare[0]), []byte(value), PutOptions{
 			Lease: a.number("lease"), PrevKV: a.has("prev"), IgnoreValue: a.has("ignore-value"), IgnoreLease: a.has("ignore-lease"),
 		})
@@ -200,6 +203,9 @@ func transcribeLine(w *Writer, fields []string) (string, error) {
 			return "", err
 		}
 		return "previous " + showKV(*prev), nil
+	case "use-large-rows":
+		w.UseLargeRows()
+		return "", nil
 	case "delete":
 		prev, n, err := w.DeleteSpan(a.span(), a.has("prev"))
 		out := fmt.Sprint("deleted ", n)
@@ -241,7 +247,11 @@ func (x *instance) rows() (string, error) {
 	}
 	var out strings.Builder
 	for ok := it.First(); ok; ok = it.Next() {
-		fmt.Fprintf(&out, "%d %c %x = %x\n", it.Key()[0], it.Key()[1], it.Key()[2:], it.Value())
+		value := fmt.Sprintf("%x", it.Value())
+		if n := len(it.Value()); n >= maxSmallValue {
+			value = fmt.Sprintf("%.16s… (%d bytes)", value, n)
+		}
+		fmt.Fprintf(&out, "%d %c %x = %s\n", it.Key()[0], it.Key()[1], it.Key()[2:], value)
 	}
 	return out.String(), it.Close()
 }

@@ -27,6 +27,7 @@ type Writer struct {
 	sub      uint32 // number of changes made by the current request
 	dirty    bool   // the meta row has to be written
 	finished bool
+	large    bool // see UseLargeRows
 
 	puts, deletes, changes uint64 // counts for this batch, for Metrics
 
@@ -56,7 +57,7 @@ func (s *Space) NewWriter(r storage.Reader, b *storage.Batch) *Writer {
 	w := &s.writer
 	w.close()
 	w.s, w.r, w.b, w.base, w.m = s, r, b, s.meta, s.meta
-	w.sub, w.dirty, w.finished = 0, false, false
+	w.sub, w.dirty, w.finished, w.large = 0, false, false, false
 	w.puts, w.deletes, w.changes = 0, 0, 0
 	w.overlay.reset()
 	clear(w.leases)
@@ -64,6 +65,11 @@ func (s *Space) NewWriter(r storage.Reader, b *storage.Batch) *Writer {
 	w.events = nil
 	return w
 }
+
+// UseLargeRows makes the rest of the batch store large values in the layout that separates them from
+// their metadata. Every member must call it at the same position in the log. The engine should
+// separate values; see storage.Engine.SeparateValues.
+func (w *Writer) UseLargeRows() { w.large = true }
 
 // close closes the iterators.
 func (w *Writer) close() error {
@@ -162,7 +168,7 @@ func (w *Writer) stored(key []byte, withValue bool) (record, error) {
 	if err != nil {
 		return rec, err
 	}
-	if err := w.s.readKey(it, key, w.base.revision, &rec); err != nil {
+	if err := w.s.readKey(it, key, w.base.revision, &rec, withValue); err != nil {
 		return rec, err
 	}
 	rec.own(withValue)
@@ -222,7 +228,7 @@ func (w *Writer) Read(q Query) (Page, error) {
 func (w *Writer) readKey(q *Query, rev int64, page *Page) error {
 	key := q.Span.Start
 	if rev == w.current() {
-		n, err := w.touch(key, !q.KeysOnly && !q.CountOnly)
+		n, err := w.touch(key, q.returnsValues())
 		if err != nil {
 			return err
 		}
@@ -240,7 +246,7 @@ func (w *Writer) readKey(q *Query, rev int64, page *Page) error {
 		return err
 	}
 	var rec record
-	if err := w.s.readKey(it, key, rev, &rec); err != nil {
+	if err := w.s.readKey(it, key, rev, &rec, q.returnsValues()); err != nil {
 		return err
 	}
 	page.single(q, key, &rec)
@@ -340,18 +346,15 @@ func (w *Writer) Put(key, value []byte, o PutOptions) (prev *KV, err error) {
 // writeVersion adds the rows and the event for a change in which rec replaces cur.
 func (w *Writer) writeVersion(key []byte, rec, cur *record) {
 	id := w.s.id
-	if rec.live {
-		k, v := w.b.Reserve(versionKeyLen(key), versionValueLen(rec))
-		appendVersionKey(k[:0], id, key, rec.mod, rec.sub)
-		appendVersionValue(v[:0], rec)
-	} else {
-		k, v := w.b.Reserve(versionKeyLen(key), 1)
-		appendVersionKey(k[:0], id, key, rec.mod, rec.sub)
-		v[0] = flagTombstone
-	}
+	rec.large = w.large && rec.valueLen > maxSmallValue
+	putVersion(w.b, id, key, rec)
 	row := logRow{
 		rev: rec.mod, sub: rec.sub, deleted: !rec.live, hasPrev: cur.live, prevRev: cur.mod, prevSub: cur.sub,
 		garbage: w.m.garbage, key: key,
+	}
+	if cur.large {
+		var buf [maxHeaderLen]byte
+		row.prevHeader = appendHeader(buf[:0], cur)
 	}
 	k, v := w.b.Reserve(2+stampLen, row.valueLen())
 	appendStampKey(k[:0], id, tableLog, rec.mod, rec.sub)
@@ -433,6 +436,11 @@ func (w *Writer) liveIn(span storage.Span, withValue bool) ([]int32, error) {
 	var found []int32 // entries added during this loop are sorted only on the next ordered access
 	var keys arena
 	for m.next() {
+		if withValue {
+			if err := m.loadValue(); err != nil {
+				return nil, err
+			}
+		}
 		n, hash := w.overlay.find(m.key)
 		if n < 0 {
 			rec := m.rec

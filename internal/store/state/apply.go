@@ -252,6 +252,9 @@ func (a *application) writer(id mvcc.SpaceID) *mvcc.Writer {
 	if a.writers[id] == nil {
 		a.writers[id] = a.m.spaces[id].NewWriter(a.m.engine, a.batch)
 	}
+	if a.cluster.level >= LargeValueLevel {
+		a.writers[id].UseLargeRows()
+	}
 	return a.writers[id]
 }
 

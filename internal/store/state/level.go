@@ -7,12 +7,13 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Feature levels. A command is rejected while the cluster's level is below the command's level.
 const (
 	FirstLevel uint32 = 1
-	MaxLevel   uint32 = 8 // the highest level that this build supports
+	MaxLevel   uint32 = 9 // the highest level that this build supports
 
 	// StaticLevel is the initial feature level of a cluster created with --initial-cluster. Each
 	// initial member creates the initial state independently. StaticLevel must never change,
@@ -40,6 +41,9 @@ const (
 	// SealLevel is the first level at which a member may rotate the keys of its data directory.
 	// Releases that do not support this level cannot open the directory afterward.
 	SealLevel uint32 = 8
+	// LargeValueLevel is the first level at which large values are stored apart from their
+	// metadata. Members that do not support this level cannot read such rows.
+	LargeValueLevel uint32 = 9
 )
 
 const kindRaiseLevel requestKind = 11
@@ -81,11 +85,22 @@ func (r *RaiseLevel) apply(a *application) (any, *fault.Error, error) {
 	if r.Level > a.m.maxLevel {
 		return nil, nil, fmt.Errorf("%w: the cluster is at level %d, but this build supports only level %d", ErrLevelUnknown, r.Level, a.m.maxLevel)
 	}
+	if err := prepareEngine(a.m.engine, r.Level); err != nil {
+		return nil, nil, err
+	}
 	v := a.clusterEdit()
 	v.level = r.Level
 	a.batch.Set(clusterKey(), clusterRow{cluster: v.cluster, level: v.level, secure: v.secure}.encode())
 	a.out.Effects.Level = v.level
 	return &PublishResult{Level: v.level}, nil, nil
+}
+
+// prepareEngine enables the features of the storage engine that a cluster at level may use.
+func prepareEngine(e *storage.Engine, level uint32) error {
+	if level < LargeValueLevel {
+		return nil
+	}
+	return e.SeparateValues()
 }
 
 // lowestLevel returns the highest level that all members support, or 0 if a member has not

@@ -133,6 +133,9 @@ func Bootstrap(e *storage.Engine, cluster uint64, members []Member, level uint32
 	if voters == 0 {
 		return errors.New("state: bootstrap: no voting member")
 	}
+	if err := prepareEngine(e, level); err != nil {
+		return fmt.Errorf("state: bootstrap: %w", err)
+	}
 	b.Set(clusterKey(), clusterRow{cluster: cluster, level: level, secure: secure}.encode())
 	b.Set(authKey(), authRow{revision: 1}.encode())
 	b.Set(appliedKey(), appliedRow{}.encode())

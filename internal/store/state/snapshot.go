@@ -255,6 +255,9 @@ func readSnapshot(r io.Reader, e *storage.Engine, keep func(key []byte) bool) (S
 	if info.Level > MaxLevel {
 		return SnapshotInfo{}, fmt.Errorf("%w: the cluster is at level %d, but this build supports only level %d", ErrLevelUnknown, info.Level, MaxLevel)
 	}
+	if err := prepareEngine(e, info.Level); err != nil {
+		return SnapshotInfo{}, err
+	}
 	l := loader{e: e, b: e.NewBatch(), keep: keep}
 	err = l.load(in)
 	if cerr := l.b.Close(); err == nil && cerr != nil {

@@ -31,6 +31,12 @@ func (b *Batch) Reserve(keyLen, valueLen int) (key, value []byte) {
 // Delete removes key. It is not an error if the key does not exist.
 func (b *Batch) Delete(key []byte) { copy(b.b.DeleteDeferred(len(key)).Key, key) }
 
+// DeleteSized is like Delete for a key whose value has valueLen bytes. The size lets the engine
+// prefer the compactions that free the most space.
+func (b *Batch) DeleteSized(key []byte, valueLen int) {
+	copy(b.b.DeleteSizedDeferred(len(key), uint32(valueLen)).Key, key)
+}
+
 // DeleteRange removes every key in s.
 func (b *Batch) DeleteRange(s Span) {
 	if s.Empty() {

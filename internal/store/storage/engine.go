@@ -22,7 +22,7 @@
 //
 // # Lock order
 //
-// The locks of the iterator pool, the cache and the waste tracker are leaf locks.
+// The locks of the iterator pool, the cache, the blob files and the waste tracker are leaf locks.
 package storage
 
 import (
@@ -116,6 +116,7 @@ type Options struct {
 type Engine struct {
 	db        *pebble.DB
 	cache     *blockCache
+	blobs     blobFiles
 	log       *slog.Logger
 	onFatal   func(error)
 	onCorrupt func(error)
@@ -124,6 +125,7 @@ type Engine struct {
 
 	watcher        io.Closer // disk health checker
 	slowOperations atomic.Int64
+	writeStalls    atomic.Int64
 
 	// generation changes whenever an older iterator would miss new data or keep removed files open.
 	generation atomic.Uint64
@@ -153,7 +155,7 @@ func Open(o Options) (*Engine, error) {
 	// Pebble enables disk health checks only for its default file system.
 	watched, watcher := vfs.WithDiskHealthChecks(o.FS, slowOperation, nil, e.slow)
 	e.watcher = watcher
-	o.FS = &dirSyncFS{&pacedTables{watched, e}, e}
+	o.FS = &dirSyncFS{&rewriteFS{&pacedTables{watched, e}, &e.blobs}, e}
 	db, err := pebble.Open(o.Dir, e.pebbleOptions(o))
 	if err != nil {
 		e.cache.Unref()
@@ -163,7 +165,8 @@ func Open(o Options) (*Engine, error) {
 		return nil, errors.Join(fmt.Errorf("storage: open: %w", corruptError(err)), watcher.Close())
 	}
 	e.db, e.waste = db, newWasteTracker(e.compactWasted)
-	e.cache.count(int64(db.Metrics().DiskSpaceUsage()))
+	e.blobs.enabled.Store(db.FormatMajorVersion() >= pebble.FormatValueSeparation)
+	e.cache.count(int64(db.Metrics().Table.Local.LiveSize))
 	e.scheduler.opened()
 	return e, nil
 }
@@ -209,13 +212,15 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 		EventListener:               e.listener(),
 	}
 	po.Experimental.CompactionScheduler = e.scheduler
+	po.Experimental.ValueSeparationPolicy = e.blobs.policy
+	profile := compression()
 	for i := range po.Levels {
 		po.Levels[i] = pebble.LevelOptions{
 			BlockSize:      blockBytes,
 			IndexBlockSize: 256 << 10,
 			FilterPolicy:   filterBits,
 			FilterType:     pebble.TableFilter,
-			Compression:    func() *sstable.CompressionProfile { return sstable.SnappyCompression },
+			Compression:    func() *sstable.CompressionProfile { return profile },
 		}
 		po.TargetFileSizes[i] = baseTableBytes << min(i, 4)
 	}
@@ -232,16 +237,7 @@ func allocatorClasses() []int {
 func (e *Engine) listener() *pebble.EventListener {
 	stale := func() { e.generation.Add(1) }
 	return &pebble.EventListener{
-		BackgroundError: func(err error) {
-			if errors.Is(err, context.Canceled) || errors.Is(err, pebble.ErrCancelledCompaction) {
-				return
-			}
-			err = corruptError(err)
-			if errors.Is(err, ErrCorrupt) {
-				e.scheduler.reportCorruption(err)
-			}
-			e.report(fmt.Errorf("storage: background operation failed: %w", err))
-		},
+		BackgroundError: e.backgroundError,
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			e.report(fmt.Errorf("storage: table %s: %w", info.Path, corruptError(info.Details)))
 		},
@@ -255,6 +251,7 @@ func (e *Engine) listener() *pebble.EventListener {
 		},
 		CompactionEnd: func(info pebble.CompactionInfo) {
 			stale()
+			e.blobs.changed(0)
 			if info.Err != nil {
 				return
 			}
@@ -263,10 +260,25 @@ func (e *Engine) listener() *pebble.EventListener {
 			}
 			e.cache.count(tableBytes(info.Output.Tables))
 		},
+		BlobFileRewriteBegin: func(info pebble.BlobFileRewriteInfo) { e.blobs.input.Store(uint64(info.Input.DiskFileNum)) },
+		BlobFileRewriteEnd:   e.blobRewritten,
 		WriteStallBegin: func(info pebble.WriteStallBeginInfo) {
+			e.writeStalls.Add(1)
 			e.log.Warn("writes are stalled by the storage engine", "reason", info.Reason)
 		},
 	}
+}
+
+// backgroundError handles the failure of a flush or compaction.
+func (e *Engine) backgroundError(err error) {
+	if errors.Is(err, context.Canceled) || errors.Is(err, pebble.ErrCancelledCompaction) {
+		return
+	}
+	err = corruptError(err)
+	if errors.Is(err, ErrCorrupt) {
+		e.scheduler.reportCorruption(err)
+	}
+	e.report(fmt.Errorf("storage: background operation failed: %w", err))
 }
 
 // slowOperation is the duration above which a write or sync is considered slow. A slow operation is
@@ -386,9 +398,12 @@ func (e *Engine) Flush() error {
 	return nil
 }
 
-// Compact rewrites the tables that contain keys in s, so that deleted data is removed from disk.
-// Reads and writes may run concurrently. It stops early if ctx is done.
-func (e *Engine) Compact(ctx context.Context, s Span) error {
+// Compact rewrites the tables that contain keys in s, and all blob files that contain deleted
+// values, so that deleted data is removed from disk. Reads and writes may run concurrently. It stops
+// early if ctx is done.
+func (e *Engine) Compact(ctx context.Context, s Span) error { return e.compact(ctx, s, true) }
+
+func (e *Engine) compact(ctx context.Context, s Span, blobs bool) error {
 	if s.Empty() {
 		return nil
 	}
@@ -396,7 +411,13 @@ func (e *Engine) Compact(ctx context.Context, s Span) error {
 	defer cancel(nil)
 	healthy := e.scheduler.healthy // after corruption, a manual compaction would wait forever behind compactions that keep retrying
 	defer context.AfterFunc(healthy, func() { cancel(context.Cause(healthy)) })()
-	if err := e.db.Compact(ctx, s.Start, s.upper(), false); err != nil {
+	err := e.db.Compact(ctx, s.Start, s.upper(), false)
+	if err == nil && blobs && e.blobs.enabled.Load() {
+		e.blobs.reclaiming.Add(1)
+		err = e.awaitBlobRewrites(ctx)
+		e.blobs.reclaiming.Add(-1)
+	}
+	if err != nil {
 		if healthy.Err() != nil {
 			err = context.Cause(healthy)
 		}
@@ -406,9 +427,6 @@ func (e *Engine) Compact(ctx context.Context, s Span) error {
 	e.pool.drain()
 	return nil
 }
-
-// DiskBytes returns the disk space used by the engine's files.
-func (e *Engine) DiskBytes() int64 { return e.Metrics().DiskBytes }
 
 // Close waits for background work and closes the files. Unflushed batches are lost. All iterators,
 // snapshots and batches must be closed first.
@@ -422,28 +440,6 @@ func (e *Engine) Close() error {
 		return fmt.Errorf("storage: close: %w", corruptError(err))
 	}
 	return nil
-}
-
-// Metrics holds an engine's monitoring statistics.
-type Metrics struct {
-	DiskBytes          int64 // disk space used by all files
-	Flushes            int64
-	Compactions        int64
-	SlowOperations     int64 // number of reports of a disk operation taking longer than a second
-	ObsoleteTableBytes int64 // part of DiskBytes in replaced tables that await deletion or are pinned by iterators and snapshots
-}
-
-// Metrics returns the engine's statistics.
-func (e *Engine) Metrics() Metrics {
-	e.pool.drain() // idle iterators must not pin replaced tables on disk
-	m := e.db.Metrics()
-	return Metrics{
-		DiskBytes:          int64(m.DiskSpaceUsage()),
-		Flushes:            m.Flush.Count,
-		Compactions:        m.Compact.Count,
-		SlowOperations:     e.slowOperations.Load(),
-		ObsoleteTableBytes: int64(m.Table.Local.ZombieSize + m.Table.Local.ObsoleteSize),
-	}
 }
 
 // logAdapter forwards Pebble's log messages to slog.

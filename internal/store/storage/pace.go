@@ -27,7 +27,7 @@ type pacedTables struct {
 // Create implements vfs.FS.
 func (p *pacedTables) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := p.FS.Create(name, category)
-	if err != nil || !strings.HasSuffix(name, ".sst") {
+	if err != nil || !strings.HasSuffix(name, ".sst") && !strings.HasSuffix(name, ".blob") {
 		return f, err
 	}
 	return &pacedTable{File: f, e: p.e, pace: newPace(time.Now(), p.e.applied.Load())}, nil
