@@ -517,8 +517,13 @@ func endOf2(t testing.TB, fs vfs.FS, ring *Keyring, path string) (int64, error) 
 
 func TestPreparedStream(t *testing.T) {
 	t.Parallel()
+	t.Run("zeroed", func(t *testing.T) { testPreparedStream(t, PrepareStream) })
+	t.Run("reserved", func(t *testing.T) { testPreparedStream(t, ReserveStream) })
+}
+
+func testPreparedStream(t *testing.T, prepare func(vfs.FS, string, int64) error) {
 	mem, ring := newRing(t)
-	if err := PrepareStream(mem, "/data/next.tmp", 3<<20+5); err != nil {
+	if err := prepare(mem, "/data/next.tmp", 3<<20+5); err != nil {
 		t.Fatal(err)
 	}
 	w := must(CreateStream(mem, ring, logPath, StreamOptions{Segment: 1, Prepared: "/data/next.tmp"}))(t)

@@ -15,7 +15,7 @@ type StreamOptions struct {
 	Prev        PrevSegment // end of the previous segment; zero for the first segment
 	Context     []byte      // authenticated caller data of at most 256 bytes
 	Preallocate int64       // bytes to zero in advance, so that Sync needs no metadata update
-	Prepared    string      // file created by PrepareStream, which is renamed and used instead of a new file
+	Prepared    string      // file from PrepareStream or ReserveStream, which is renamed and used instead of a new file
 
 	origin *origin
 }
@@ -109,6 +109,25 @@ func PrepareStream(fs vfs.FS, path string, size int64) error {
 		zeros = zeros[:min(left, int64(len(zeros)))]
 		clear(zeros) // Write may modify its argument
 		_, err = f.Write(zeros)
+	}
+	if err == nil {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
+}
+
+// ReserveStream is like PrepareStream, but lets the file system allocate space that reads as zeros
+// instead of writing the zeros. The first sync of each block must then also update the file's
+// metadata, so ReserveStream is cheaper only for a segment with large frames.
+func ReserveStream(fs vfs.FS, path string, size int64) error {
+	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	if f.Preallocate(0, size) == nil {
+		_, err = f.WriteAt([]byte{0}, size-1) // Preallocate does not change the size of the file
+	} else {
+		err = fillZero(f, size) // not every file system supports it
 	}
 	if err == nil {
 		err = f.Sync()

@@ -31,14 +31,15 @@ type raftLog struct {
 	logger *slog.Logger
 
 	// These fields are used only by the appender.
-	writer    *seal.StreamWriter
-	preparing sync.WaitGroup
-	prepared  atomic.Int32
-	fresh     bool // true if nothing has been written to the newest segment
-	synced    bool
-	inSegment uint64 // entries in the newest segment
-	zeroed    int64  // size of the newest segment, including preallocated zeros
-	buf       []byte
+	writer       *seal.StreamWriter
+	preparing    sync.WaitGroup
+	prepared     atomic.Int32
+	fresh        bool // true if nothing has been written to the newest segment
+	synced       bool
+	inSegment    uint64 // entries in the newest segment
+	segmentSyncs int64  // syncs of the newest segment
+	zeroed       int64  // size of the newest segment, including preallocated zeros
+	buf          []byte
 
 	newestWriter atomic.Pointer[seal.StreamWriter] // writer, for other goroutines
 
@@ -139,7 +140,7 @@ func (l *raftLog) startSegment(number uint64, prev seal.PrevSegment, need int64)
 	if err != nil {
 		return fmt.Errorf("failed to create a log segment: %w", err)
 	}
-	l.writer, l.fresh, l.inSegment = w, true, 0
+	l.writer, l.fresh, l.inSegment, l.segmentSyncs = w, true, 0, 0
 	l.newestWriter.Store(w)
 	l.mu.Lock()
 	l.segments = append(l.segments, &segment{number: number, path: path, handle: w})
@@ -156,14 +157,22 @@ const (
 
 func (l *raftLog) preparedPath() string { return l.fs.PathJoin(l.dir, "next.zero") }
 
-// prepare zero-fills the next segment's file in the background, so that roll does not have to wait
-// for it.
+// largeSyncBytes is the average size of a sync above which writing zeros in advance costs more than
+// the metadata updates that the zeros avoid.
+const largeSyncBytes = 32 << 10
+
+// prepare creates the next segment's file in the background, so that roll does not have to wait for
+// it. The load on the current segment decides how the file is zeroed.
 func (l *raftLog) prepare() {
 	if !l.prepared.CompareAndSwap(preparedNone, preparedBusy) {
 		return
 	}
+	create := seal.PrepareStream
+	if l.writer.Size() >= largeSyncBytes*(l.segmentSyncs+1) {
+		create = seal.ReserveStream
+	}
 	l.preparing.Go(func() {
-		if err := seal.PrepareStream(l.fs, l.preparedPath(), l.limits.segment); err != nil {
+		if err := create(l.fs, l.preparedPath(), l.limits.segment); err != nil {
 			l.logger.Warn("failed to preallocate a log segment", "err", err)
 			return // prepared stays busy, and roll creates the file itself
 		}
@@ -321,6 +330,7 @@ func (l *raftLog) sync() error {
 		return fmt.Errorf("failed to sync the log: %w", err)
 	}
 	l.synced = true
+	l.segmentSyncs++
 	l.mu.Lock()
 	l.counters.syncs++
 	l.mu.Unlock()
