@@ -1,6 +1,7 @@
 package etcdapi
 
 import (
+	"bytes"
 	"fmt"
 	"sync/atomic"
 
@@ -137,6 +138,9 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) (err error) {
 		}
 	}()
 	c.received.Add(uint64(data.Len()))
+	if r, ok := v.(keepingRequest); ok {
+		return r.keep(join(data))
+	}
 	var b []byte
 	if len(data) == 1 {
 		b = data[0].ReadOnlyData()
@@ -171,6 +175,23 @@ type wireRequest interface {
 	decode(b []byte) error
 }
 
+// A keepingRequest is a request with a hand-written decoder whose fields refer to the message. Such
+// requests contain values, which are then copied only once on their way from the transport.
+type keepingRequest interface {
+	// keep reads the request from b, which must not be modified afterward.
+	keep(b []byte) error
+}
+
+// join returns a copy of data. Unlike data.Materialize, it does not zero the memory first.
+func join(data mem.BufferSlice) []byte {
+	var buf [8][]byte
+	parts := buf[:0]
+	for _, b := range data {
+		parts = append(parts, b.ReadOnlyData())
+	}
+	return bytes.Join(parts, nil)
+}
+
 // The call types are the requests with hand-written decoders, in the form that handlers receive.
 // Each value holds the decoded request, a copy of the request bytes and the wire size.
 type (
@@ -202,7 +223,7 @@ func (c *rangeCall) decode(b []byte) error {
 	return nil
 }
 
-func (c *putCall) decode(b []byte) error {
+func (c *putCall) keep(b []byte) error {
 	c.size = len(b)
 	if !c.putRequest.readWire(b) {
 		var p pb.PutRequest
@@ -210,9 +231,7 @@ func (c *putCall) decode(b []byte) error {
 			return err
 		}
 		c.putRequest.fromProto(&p)
-		return nil
 	}
-	c.key, c.value = clonePair(c.key, c.value)
 	return nil
 }
 
@@ -230,10 +249,9 @@ func (c *deleteCall) decode(b []byte) error {
 	return nil
 }
 
-func (c *txnCall) decode(b []byte) error {
+func (c *txnCall) keep(b []byte) error {
 	c.size = len(b)
-	own := append(make([]byte, 0, len(b)), b...)
-	if !c.txnRequest.readWire(own, 0) {
+	if !c.txnRequest.readWire(b, 0) {
 		var p pb.TxnRequest
 		if err := proto.Unmarshal(b, &p); err != nil {
 			return err

@@ -427,20 +427,20 @@ func TestDecodedRequestsOwnTheirBytes(t *testing.T) {
 	for _, sample := range sampleRequests(t) {
 		for _, k := range []struct {
 			name string
-			make func() wireRequest
+			make func() any
 		}{
-			{"range", func() wireRequest { return new(rangeCall) }}, {"put", func() wireRequest { return new(putCall) }},
-			{"delete", func() wireRequest { return new(deleteCall) }}, {"txn", func() wireRequest { return new(txnCall) }},
+			{"range", func() any { return new(rangeCall) }}, {"put", func() any { return new(putCall) }},
+			{"delete", func() any { return new(deleteCall) }}, {"txn", func() any { return new(txnCall) }},
 		} {
 			b := bytes.Clone(sample)
 			kept, fresh := k.make(), k.make()
-			if err := kept.decode(b); err != nil {
+			if err := testCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, kept); err != nil {
 				continue
 			}
 			for i := range b {
 				b[i] = 0xee
 			}
-			if err := fresh.decode(sample); err != nil {
+			if err := testCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(sample)}, fresh); err != nil {
 				t.Fatal(err)
 			}
 			if !reflect.DeepEqual(kept, fresh) {
