@@ -76,7 +76,7 @@ monitor the quota and the effect on other clients.`,
 	for _, b := range []benchLoad{benchLeaseGrant, benchLeaseKeepAlive, benchLeaseRevoke, benchLeaseExpire} {
 		lease.AddCommand(newBenchLoad(b))
 	}
-	for _, b := range []benchLoad{benchPut, benchRange, benchList, benchMixed, benchCAS, benchLarge, benchWatch} {
+	for _, b := range []benchLoad{benchPut, benchRange, benchList, benchMixed, benchCAS, benchLarge, benchWatch, benchKubernetes} {
 		cmd.AddCommand(newBenchLoad(b))
 	}
 	cmd.AddCommand(lease, newBenchLoad(benchConnect), newBenchFloor())
@@ -146,6 +146,9 @@ func (r *benchRun) run(cmd *cobra.Command) error {
 
 // applyDefaults sets the defaults that depend on other flags or on the endpoints.
 func (r *benchRun) applyDefaults(f *pflag.FlagSet) error {
+	if f.Changed("compact-interval") && !r.Compact {
+		return cmdutil.UsageError(errors.New("--compact-interval requires --compact"))
+	}
 	c, err := r.target.Resolve()
 	if err == nil && c.Local() && r.target.WithEnvironment().Endpoints == "" { // measure what clients get, including TLS
 		c, err = r.target.ResolveNetwork()

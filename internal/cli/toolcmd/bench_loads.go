@@ -1,6 +1,8 @@
 package toolcmd
 
 import (
+	"time"
+
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -63,6 +65,8 @@ from the count, the list is reported as an incorrect response.`,
 	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
 		benchKeys(f, o, 10_000, 256)
 		f.IntVar(&o.Limit, "limit", 500, "number of keys per page")
+		f.BoolVar(&o.KeysOnly, "keys-only", false, "request the keys without their values")
+		f.BoolVar(&o.SkipCount, "skip-count", false, "send no count request; take the count and the revision from the first page")
 		benchSerializable(f, o)
 	},
 }
@@ -125,6 +129,31 @@ response.`,
 		benchKeys(f, o, 1000, 256)
 		f.IntVar(&o.Watchers, "watchers", 100, "total number of watchers")
 		f.IntVar(&o.Groups, "groups", 1, "number of prefixes over which watchers and writes are spread")
+	},
+}
+
+var benchKubernetes = benchLoad{
+	load: loadgen.LoadKubernetes, use: "kubernetes", short: "Benchmark the request mix of a Kubernetes API server",
+	example: "kubernetes --rate 500 --duration 1m",
+	long: `Benchmark the requests that a Kubernetes API server sends to its store. The
+objects belong to five resources, and their sizes range from 400 bytes to 1 MB.
+The objects are created before the measurement starts.
+
+Each create, update and delete is a transaction that compares the key's mod
+revision, and reads the key if the comparison fails. Clients also read single
+objects and paginated lists. Each resource has one watch, which requests
+previous values and sends periodic progress requests.
+
+An API server also compacts the store. Compaction permanently discards the
+history of ALL keys, including keys outside --prefix, and can cancel the watches
+of other clients. The benchmark therefore compacts only if --compact is set. Do
+not use --compact on a production cluster.`,
+	flags: func(f *pflag.FlagSet, o *loadgen.Options) {
+		f.IntVar(&o.Keys, "keys", 10_000, "total number of objects")
+		f.IntVar(&o.Limit, "limit", 500, "number of keys per page")
+		cmdutil.DurationVar(f, &o.ProgressInterval, "watch-progress-interval", time.Second, "time between the progress requests of each watch")
+		f.BoolVar(&o.Compact, "compact", false, "periodically discard the history of ALL keys in the cluster")
+		cmdutil.DurationVar(f, &o.CompactInterval, "compact-interval", 5*time.Minute, "time between compactions; requires --compact")
 	},
 }
 

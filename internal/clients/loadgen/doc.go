@@ -2,9 +2,10 @@
 // implements `holdfast bench`.
 //
 // The workloads cover puts, ranges, paginated lists, mixed reads and writes, contended
-// compare-and-swap, watch fan-out, leases, TLS handshakes and large values, in a closed or open
-// loop. The report contains latency histograms and the resource usage of the servers and the
-// generator. The package also provides a no-op gRPC server as a baseline.
+// compare-and-swap, watch fan-out, leases, TLS handshakes, large values and the request mix of
+// Kubernetes, in a closed or open loop. The report contains latency histograms and the resource
+// usage of the servers and the generator. The package also provides a no-op gRPC server as a
+// baseline.
 //
 // The caller starts the servers and provides the TLS configuration. See test/bench for comparing
 // runs, and test/history for thorough correctness checks.

@@ -36,12 +36,16 @@ type fake struct {
 	// early is how much sooner than its TTL a lease ends.
 	early time.Duration
 	seen  map[string]int
+	// oldRevision, if set, is the error for every range that names a revision.
+	oldRevision error
+	history     []*mvccpb.Event
 }
 
 type fakeWatcher struct {
 	id       int64
 	from, to string
 	noPut    bool
+	previous bool
 	out      chan *pb.WatchResponse
 }
 
@@ -76,12 +80,16 @@ func (f *fake) enter(ctx context.Context, name string) error {
 func (f *fake) header() *pb.ResponseHeader { return &pb.ResponseHeader{Revision: f.revision} }
 
 func (f *fake) notifyLocked(e *mvccpb.Event) {
+	f.history = append(f.history, e)
 	for w := range f.watchers {
 		key := string(e.Kv.Key)
 		if key < w.from || key >= w.to || w.noPut && e.Type == mvccpb.Event_PUT {
 			continue
 		}
 		events := []*mvccpb.Event{e}
+		if !w.previous {
+			events[0] = &mvccpb.Event{Type: e.Type, Kv: e.Kv}
+		}
 		if f.event != nil {
 			events = f.event(w.id, events)
 		}
@@ -91,18 +99,44 @@ func (f *fake) notifyLocked(e *mvccpb.Event) {
 
 func (f *fake) putLocked(r *pb.PutRequest) *pb.PutResponse {
 	f.revision++
-	kv := &mvccpb.KeyValue{Key: slices.Clone(r.Key), Value: slices.Clone(r.Value), ModRevision: f.revision, Lease: r.Lease}
+	old := f.keys[string(r.Key)]
+	kv := &mvccpb.KeyValue{Key: slices.Clone(r.Key), Value: slices.Clone(r.Value), ModRevision: f.revision, Version: old.GetVersion() + 1, Lease: r.Lease}
 	f.keys[string(r.Key)] = kv
 	if r.Lease != 0 {
 		f.leases[r.Lease] = append(f.leases[r.Lease], string(r.Key))
 	}
-	f.notifyLocked(&mvccpb.Event{Type: mvccpb.Event_PUT, Kv: kv})
+	f.notifyLocked(&mvccpb.Event{Type: mvccpb.Event_PUT, Kv: kv, PrevKv: old})
 	return &pb.PutResponse{Header: f.header()}
+}
+
+// keysAtLocked returns the keys as they were at a revision, or the current keys for revision 0.
+func (f *fake) keysAtLocked(revision int64) map[string]*mvccpb.KeyValue {
+	if revision == 0 || revision == f.revision {
+		return f.keys
+	}
+	keys := map[string]*mvccpb.KeyValue{}
+	for _, e := range f.history {
+		if e.Kv.ModRevision > revision {
+			break
+		}
+		keys[string(e.Kv.Key)] = e.Kv
+		if e.Type == mvccpb.Event_DELETE {
+			delete(keys, string(e.Kv.Key))
+		}
+	}
+	return keys
+}
+
+func (f *fake) Compact(ctx context.Context, _ *pb.CompactionRequest) (*pb.CompactionResponse, error) {
+	return &pb.CompactionResponse{}, f.enter(ctx, "compact")
 }
 
 func (f *fake) rangeLocked(r *pb.RangeRequest) *pb.RangeResponse {
 	resp := &pb.RangeResponse{Header: f.header()}
-	for k, kv := range f.keys {
+	for k, kv := range f.keysAtLocked(r.Revision) {
+		if r.KeysOnly {
+			kv = &mvccpb.KeyValue{Key: kv.Key, ModRevision: kv.ModRevision}
+		}
 		if k == string(r.Key) || len(r.RangeEnd) > 0 && k >= string(r.Key) && k < string(r.RangeEnd) {
 			resp.Kvs = append(resp.Kvs, kv)
 		}
@@ -133,6 +167,9 @@ func (f *fake) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, erro
 func (f *fake) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	if err := f.enter(ctx, "range"); err != nil {
 		return nil, err
+	}
+	if r.Revision > 0 && f.oldRevision != nil {
+		return nil, f.oldRevision
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -167,6 +204,13 @@ func (f *fake) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, erro
 	}
 	resp := &pb.TxnResponse{Succeeded: holds}
 	for _, o := range ops {
+		if d := o.GetRequestDeleteRange(); d != nil {
+			f.revision++
+			f.notifyLocked(&mvccpb.Event{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: d.Key, ModRevision: f.revision}, PrevKv: f.keys[string(d.Key)]})
+			delete(f.keys, string(d.Key))
+			resp.Responses = append(resp.Responses, &pb.ResponseOp{})
+			continue
+		}
 		if p := o.GetRequestPut(); p != nil {
 			f.putLocked(p)
 			resp.Responses = append(resp.Responses, &pb.ResponseOp{})
@@ -209,8 +253,17 @@ func (f *fake) Watch(s pb.Watch_WatchServer) error {
 		if err != nil {
 			return err
 		}
+		if r.GetProgressRequest() != nil {
+			f.mu.Lock()
+			out <- &pb.WatchResponse{Header: f.header(), WatchId: allWatchers}
+			f.mu.Unlock()
+			if err := f.enter(ctx, "progress"); err != nil {
+				return err
+			}
+			continue
+		}
 		c := r.GetCreateRequest()
-		w := &fakeWatcher{id: c.WatchId, from: string(c.Key), to: string(c.RangeEnd), noPut: len(c.Filters) > 0, out: out}
+		w := &fakeWatcher{id: c.WatchId, from: string(c.Key), to: string(c.RangeEnd), noPut: len(c.Filters) > 0, previous: c.PrevKv, out: out}
 		f.mu.Lock()
 		f.watchers[w] = true
 		mine = append(mine, w)

@@ -4,9 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
 )
 
 // keyLoad sends single-key puts and ranges in a configurable ratio.
@@ -83,16 +86,19 @@ func (l *keyLoad) get(i int, r *rand.Rand) func(context.Context) error {
 func (l *keyLoad) settle(context.Context) error     { return nil }
 func (l *keyLoad) finish(ctx context.Context) error { return l.s.removeKeys(ctx) }
 
-// listLoad reads all keys in pages, as Kubernetes does. Each walk starts by counting the keys. The
-// first page is read at the current revision. Each later page starts after the last key of the
-// previous page and uses the revision of the first page.
+// listLoad reads all keys in pages, as Kubernetes does. The first request of a walk is a count, or
+// with skipCount the first page. Each later page starts after the last key of the previous page and
+// uses the revision of the first request.
 //
 // Clients share walks and always continue the most recently used walk. Otherwise, open-loop clients
 // could start a thousand walks and finish none.
 type listLoad struct {
-	s     *session
-	mu    sync.Mutex
-	walks []*walk // idle walks
+	s         *session
+	keys      keySpace
+	atLeast   int // number of keys that are known to exist
+	skipCount bool
+	mu        sync.Mutex
+	walks     []*walk // idle walks
 }
 
 // walk is one paginated pass over all keys.
@@ -100,37 +106,50 @@ type walk struct {
 	req                       pb.RangeRequest
 	resp                      pb.RangeResponse
 	revision, counted, walked int64
-	next                      []byte // start of the next page; nil if the keys must be counted first
+	next                      []byte // start of the next page; nil before the first request
 }
 
 // Series indexes for listLoad.
 const seriesPage, seriesCount = 0, 1
 
 func (l *listLoad) kinds() []kind {
+	if l.skipCount {
+		return []kind{{name: "page", request: true}}
+	}
 	return []kind{{name: "page", request: true}, {name: "count", request: true}}
 }
 
 func (l *listLoad) prepare(ctx context.Context) (string, error) { return l.s.writeKeys(ctx, l.s.Keys) }
 
 func (l *listLoad) worker(i int) (worker, error) {
-	k, cc := l.s.keySpace(), l.s.conn(i)
-	return func(ctx context.Context) (kind int, err error) {
-		w := l.take(k)
-		ask := func() error { return cc.Invoke(ctx, pb.KV_Range_FullMethodName, &w.req, &w.resp, l.s.call...) }
-		if w.next == nil {
-			kind, err = seriesCount, l.count(w, k, ask)
-		} else {
-			kind, err = seriesPage, l.page(w, ask)
-		}
-		l.mu.Lock()
-		l.walks = append(l.walks, w)
-		l.mu.Unlock()
-		return kind, err
-	}, nil
+	cc := l.s.conn(i)
+	return func(ctx context.Context) (int, error) { return l.step(ctx, cc) }, nil
+}
+
+// step sends the next request of a walk.
+func (l *listLoad) step(ctx context.Context, cc *grpc.ClientConn) (kind int, err error) {
+	w := l.take()
+	ask := func() error { return cc.Invoke(ctx, pb.KV_Range_FullMethodName, &w.req, &w.resp, l.s.call...) }
+	switch {
+	case w.next != nil:
+		w.req.Key, w.req.CountOnly, w.req.Limit, w.req.Revision = w.next, false, int64(l.s.Limit), w.revision
+		kind, err = seriesPage, l.advance(w, ask())
+	case l.skipCount:
+		w.req.Key, w.req.Limit, w.req.Revision = []byte(l.keys.prefix), int64(l.s.Limit), 0
+		kind, err = seriesPage, l.advance(w, l.begin(w, ask()))
+	default:
+		w.req.Key, w.req.CountOnly, w.req.Limit, w.req.Revision = []byte(l.keys.prefix), true, 0, 0
+		kind, err = seriesCount, l.begin(w, ask())
+	}
+	w.resp.Reset() // an idle walk must not retain a page
+	l.mu.Lock()
+	l.walks = append(l.walks, w)
+	l.mu.Unlock()
+	return kind, err
 }
 
 // take returns a walk from which to read one page. The caller must put it back.
-func (l *listLoad) take(k keySpace) *walk {
+func (l *listLoad) take() *walk {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if n := len(l.walks); n > 0 {
@@ -138,33 +157,33 @@ func (l *listLoad) take(k keySpace) *walk {
 		l.walks = l.walks[:n-1]
 		return w
 	}
-	return &walk{req: pb.RangeRequest{RangeEnd: k.end(), Serializable: l.s.Serializable}}
+	return &walk{req: pb.RangeRequest{RangeEnd: l.keys.end(), Serializable: l.s.Serializable, KeysOnly: l.s.KeysOnly}}
 }
 
-// count counts the keys at the beginning of a walk.
-func (l *listLoad) count(w *walk, k keySpace, ask func() error) error {
-	w.req.Key, w.req.CountOnly, w.req.Limit, w.req.Revision = []byte(k.prefix), true, 0, 0
-	if err := ask(); err != nil {
+// begin takes the count and the revision from the first response of a walk. err is the error of
+// the request.
+func (l *listLoad) begin(w *walk, err error) error {
+	if err != nil {
 		return err
 	}
-	if w.resp.Count < int64(l.s.Keys) {
+	if w.resp.Count < int64(l.atLeast) {
 		return incorrectResponse("the key count is lower than the number of keys written")
 	}
-	w.revision, w.counted, w.walked, w.next = w.resp.Header.Revision, w.resp.Count, 0, append(w.next, k.prefix...)
+	w.revision, w.counted, w.walked, w.next = w.resp.Header.Revision, w.resp.Count, 0, append(w.next, l.keys.prefix...)
 	return nil
 }
 
-// page reads the next page.
-func (l *listLoad) page(w *walk, ask func() error) error {
-	w.req.Key, w.req.CountOnly, w.req.Limit, w.req.Revision = w.next, false, int64(l.s.Limit), w.revision
-	err := ask()
+// advance checks a page and moves the walk past it. err is the error of the request.
+func (l *listLoad) advance(w *walk, err error) error {
 	resp := &w.resp
 	switch {
 	case err != nil:
 	case resp.Count != w.counted-w.walked:
 		err = incorrectResponse("a page's count does not match the number of remaining keys")
-	case len(resp.Kvs) == 0 || len(resp.Kvs) > l.s.Limit:
+	case len(resp.Kvs) == 0 && (w.counted > 0 || resp.More) || len(resp.Kvs) > l.s.Limit:
 		err = incorrectResponse("a page is empty or exceeds its limit")
+	case l.s.KeysOnly && slices.ContainsFunc(resp.Kvs, func(kv *mvccpb.KeyValue) bool { return len(kv.Value) > 0 }):
+		err = incorrectResponse("a keys-only page contains a value")
 	case !resp.More && w.walked+int64(len(resp.Kvs)) != w.counted:
 		err = incorrectResponse("the total number of keys in all pages does not match the count")
 	}
@@ -237,7 +256,9 @@ func (s *session) load() load {
 	case LoadMixed, LoadLarge:
 		return &keyLoad{s: s, ratio: s.ReadRatio, writes: s.ReadRatio > 0}
 	case LoadList:
-		return &listLoad{s: s}
+		return &listLoad{s: s, keys: s.keySpace(), atLeast: s.Keys, skipCount: s.SkipCount}
+	case LoadKubernetes:
+		return &kubernetesLoad{s: s}
 	case LoadCAS:
 		return &casLoad{s: s}
 	case LoadWatch:
@@ -269,7 +290,20 @@ func (s *session) describe() string {
 	case LoadMixed, LoadLarge:
 		return fmt.Sprintf("%.0f%% %s reads mixed with puts, %d-byte values over %d keys", s.ReadRatio*100, reads, s.ValueSize, s.Keys)
 	case LoadList:
-		return fmt.Sprintf("%s lists of %d keys with %d-byte values, in pages of %d, each list preceded by a count", reads, s.Keys, s.ValueSize, s.Limit)
+		count := ", each list preceded by a count"
+		if s.SkipCount {
+			count = ""
+		}
+		if s.KeysOnly {
+			reads += " keys-only"
+		}
+		return fmt.Sprintf("%s lists of %d keys with %d-byte values, in pages of %d%s", reads, s.Keys, s.ValueSize, s.Limit, count)
+	case LoadKubernetes:
+		compaction := "without compaction"
+		if s.Compact {
+			compaction = fmt.Sprintf("with a compaction every %v", s.CompactInterval)
+		}
+		return fmt.Sprintf("the request mix of an API server with %d objects, %s", s.Keys, compaction)
 	case LoadCAS:
 		return fmt.Sprintf("compare-and-swap of %d-byte values over %d keys", s.ValueSize, s.Keys)
 	case LoadWatch:

@@ -435,7 +435,12 @@ func TestValidate(t *testing.T) {
 		"--ttl":                 func(o *Options) { o.Load, o.TTL = LoadLeaseGrant, 0 },
 		"--leases":              func(o *Options) { o.Load, o.Leases = LoadLeaseKeepAlive, 0 },
 		"support --warmup":      func(o *Options) { o.Load = LoadLeaseExpire },
-		"--prefix must":         func(o *Options) { o.Prefix = "" },
+		"--watch-progress":      func(o *Options) { o.Load = LoadKubernetes },
+		"interval must be":      func(o *Options) { o.Load, o.ProgressInterval, o.Compact = LoadKubernetes, 1, true },
+		"must be longer": func(o *Options) {
+			o.Load, o.ProgressInterval, o.Compact, o.CompactInterval, o.Total, o.Length = LoadKubernetes, 1, true, time.Minute, 0, time.Second
+		},
+		"--prefix must": func(o *Options) { o.Prefix = "" },
 	} {
 		o := short(LoadPut, "127.0.0.1:1")
 		if err := o.Validate(); err != nil {

@@ -21,6 +21,7 @@ const (
 	LoadCAS            = "cas"
 	LoadLarge          = "large"
 	LoadWatch          = "watch"
+	LoadKubernetes     = "kubernetes"
 	LoadLeaseGrant     = "lease-grant"
 	LoadLeaseKeepAlive = "lease-keepalive"
 	LoadLeaseRevoke    = "lease-revoke"
@@ -47,13 +48,19 @@ type Options struct {
 	Keep         bool    // do not delete the keys at the end
 	Keys         int     // size of the key space
 	ValueSize    int     // value size in bytes
-	Limit        int     // keys per page (list)
+	Limit        int     // keys per page (list, kubernetes)
+	KeysOnly     bool    // request no values (list)
+	SkipCount    bool    // do not count the keys before each list (list)
 	ReadRatio    float64 // fraction of reads, 0 to 1 (mixed, large)
 	Serializable bool    // use serializable instead of linearizable reads
 	Watchers     int     // number of watchers (watch)
 	Groups       int     // number of prefixes to spread watchers and writes across (watch)
 	Leases       int     // number of leases (lease-keepalive, lease-revoke, lease-expire)
 	TTL          int64   // lease TTL in seconds
+
+	ProgressInterval time.Duration // time between the progress requests of each watch (kubernetes)
+	Compact          bool          // compact the history of all keys in the store periodically (kubernetes)
+	CompactInterval  time.Duration // time between compactions
 
 	ServerPIDs []int  // local processes to report resource usage for; nil selects the processes that listen on loopback endpoints
 	Seed       uint64 // for random keys and values
@@ -105,6 +112,10 @@ func (o *Options) validateLoad() error {
 	prepared := []string{LoadLeaseKeepAlive, LoadLeaseRevoke, LoadLeaseExpire}
 	is := func(names []string) bool { return slices.Contains(names, o.Load) }
 	switch {
+	case o.Prefix == "":
+		return errors.New("--prefix must not be empty, because the benchmark writes and deletes keys under it")
+	case o.Load == LoadKubernetes:
+		return o.validateKubernetes()
 	case !is(keys) && !is(leases) && o.Load != LoadConnect:
 		return fmt.Errorf("unknown workload %q", o.Load)
 	case is(keys) && (o.Keys < 1 || o.Keys > maxKeys):
@@ -123,8 +134,25 @@ func (o *Options) validateLoad() error {
 		return fmt.Errorf("--leases must be between 1 and %d", maxKeys)
 	case (o.Load == LoadLeaseExpire || o.Load == LoadLeaseRevoke) && (o.WarmUp != 0 || o.Length != 0 || o.Total != int64(o.Leases)):
 		return errors.New("this workload does not support --warmup or --duration, because each lease is used only once")
-	case o.Prefix == "":
-		return errors.New("--prefix must not be empty, because the benchmark writes and deletes keys under it")
+	}
+	return nil
+}
+
+// maxObjects limits the keys of the Kubernetes workload, which keeps a revision for each in memory.
+const maxObjects = 10_000_000
+
+func (o *Options) validateKubernetes() error {
+	switch {
+	case o.Keys < 1 || o.Keys > maxObjects:
+		return fmt.Errorf("--keys must be between 1 and %d", maxObjects)
+	case o.Limit < 1:
+		return errors.New("--limit must be at least 1")
+	case o.ProgressInterval <= 0:
+		return errors.New("--watch-progress-interval must be positive")
+	case o.Compact && o.CompactInterval <= 0:
+		return errors.New("--compact-interval must be positive")
+	case o.Compact && o.Length > 0 && o.Length <= o.CompactInterval:
+		return fmt.Errorf("with --compact, --duration must be longer than --compact-interval (%v)", o.CompactInterval)
 	}
 	return nil
 }

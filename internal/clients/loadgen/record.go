@@ -43,6 +43,7 @@ type shard struct {
 	failed   *hdrhistogram.Histogram // nil until the first failure
 	failures map[string]*Failure
 	retries  int64
+	written  int64 // payload of requests whose size varies
 }
 
 // recorder collects the results of one phase.
@@ -103,6 +104,15 @@ func (r *recorder) retry(kind, client int, n int64) {
 	s.mu.Unlock()
 }
 
+// wrote counts the key and value bytes of a successful request, for a series without a fixed
+// payload.
+func (r *recorder) wrote(kind, client, n int) {
+	s := &r.series[kind].shards[client%shards]
+	s.mu.Lock()
+	s.written += int64(n)
+	s.mu.Unlock()
+}
+
 // interval returns the results since the previous call. It merges all request series, or all series
 // if the workload has no request series.
 func (r *recorder) interval() (h *hdrhistogram.Histogram, failed int64) {
@@ -144,10 +154,11 @@ func (s *series) summary(elapsed time.Duration) Series {
 			out.Failed += f.Count
 		}
 		out.Retries += sh.retries
+		out.PayloadBytes += sh.written
 		sh.mu.Unlock()
 	}
 	out.Count = ok.TotalCount()
-	out.PayloadBytes = out.Count * int64(s.payload)
+	out.PayloadBytes += out.Count * int64(s.payload)
 	if elapsed > 0 {
 		out.PerSecond = float64(out.Count) / elapsed.Seconds()
 	}

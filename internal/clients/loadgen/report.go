@@ -41,7 +41,7 @@ type Series struct {
 	Failed        int64     `json:"failed"`
 	FailedLatency *Latency  `json:"failedLatencyMs,omitempty"`
 	Failures      []Failure `json:"failures,omitempty"`
-	Retries       int64     `json:"retries,omitempty"` // retries that are part of the workload (cas)
+	Retries       int64     `json:"retries,omitempty"` // retries that are part of the workload (cas, kubernetes)
 	PayloadBytes  int64     `json:"payloadBytes"`      // key and value bytes written by successful requests
 }
 

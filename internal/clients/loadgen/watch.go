@@ -11,6 +11,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -24,6 +25,10 @@ type watchLoad struct {
 	streams []*watchStream
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
+	// apiServer makes the watchers behave like those of a Kubernetes API server: they request
+	// previous values and progress notifications, and expect delete events.
+	apiServer bool
+	compacted atomic.Int64 // previous values up to this revision may have been compacted
 }
 
 // group counts the writes to one prefix.
@@ -37,6 +42,8 @@ type watchStream struct {
 	groupOf  []int   // group of each watcher, indexed by watch ID
 	last     []int64 // last revision that each watcher has seen
 	got      []atomic.Int64
+	send     func(*pb.WatchRequest) error
+	asked    atomic.Int64 // time of the oldest unanswered progress request, or 0
 	created  int
 	ready    chan struct{}
 	finished chan struct{}
@@ -59,13 +66,19 @@ func (l *watchLoad) groupPrefix(g int) []byte {
 
 func (l *watchLoad) prepare(ctx context.Context) (string, error) {
 	s := l.s
-	l.groups = make([]group, s.Groups)
 	n := min(len(s.conns), s.Watchers)
+	return fmt.Sprintf("%d watchers on %d streams", s.Watchers, n), l.start(ctx, n, s.Watchers, s.Groups)
+}
+
+// start opens n streams, and waits until their watchers are created.
+func (l *watchLoad) start(ctx context.Context, n, watchers, groups int) error {
+	s := l.s
+	l.groups = make([]group, groups)
 	for i := range n {
 		l.streams = append(l.streams, &watchStream{index: i, ready: make(chan struct{}), finished: make(chan struct{})})
 	}
-	for w := range s.Watchers {
-		st, g := l.streams[w%n], w%s.Groups
+	for w := range watchers {
+		st, g := l.streams[w%n], w%groups
 		st.groupOf = append(st.groupOf, g)
 	}
 	open, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -73,7 +86,7 @@ func (l *watchLoad) prepare(ctx context.Context) (string, error) {
 	for _, st := range l.streams {
 		st.last, st.got = make([]int64, len(st.groupOf)), make([]atomic.Int64, len(st.groupOf))
 		if err := l.open(open, st); err != nil {
-			return "", err
+			return err
 		}
 	}
 	limit, stop := context.WithTimeout(ctx, max(s.Timeout, firstResponseTimeout))
@@ -82,27 +95,28 @@ func (l *watchLoad) prepare(ctx context.Context) (string, error) {
 		select {
 		case <-st.ready:
 		case <-st.finished:
-			return "", fmt.Errorf("failed to create a watch: %w", st.err)
+			return fmt.Errorf("failed to create a watch: %w", st.err)
 		case <-limit.Done():
-			return "", fmt.Errorf("failed to create all watches: %w", limit.Err())
+			return fmt.Errorf("failed to create all watches: %w", limit.Err())
 		}
 	}
-	return fmt.Sprintf("%d watchers on %d streams", s.Watchers, n), nil
+	return nil
 }
 
 // open opens a stream, creates its watchers and starts receiving.
 func (l *watchLoad) open(ctx context.Context, st *watchStream) error {
-	stream, err := pb.NewWatchClient(l.s.conns[st.index]).Watch(ctx)
+	stream, err := pb.NewWatchClient(l.s.conn(st.index)).Watch(ctx)
 	if err != nil {
 		return err
 	}
+	st.send = stream.Send
 	l.wg.Go(func() {
 		st.err = l.receive(st, stream.Recv)
 		close(st.finished)
 	})
 	for id, g := range st.groupOf {
 		prefix := l.groupPrefix(g)
-		req := &pb.WatchCreateRequest{Key: prefix, RangeEnd: prefixEnd(prefix), WatchId: int64(id + 1)}
+		req := &pb.WatchCreateRequest{Key: prefix, RangeEnd: prefixEnd(prefix), WatchId: int64(id + 1), PrevKv: l.apiServer, ProgressNotify: l.apiServer}
 		if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: req}}); err != nil {
 			return err
 		}
@@ -122,6 +136,9 @@ func (l *watchLoad) receive(st *watchStream, recv func() (*pb.WatchResponse, err
 		}
 		w := int(resp.WatchId) - 1
 		switch {
+		case l.apiServer && resp.WatchId == allWatchers && !resp.Canceled:
+			l.progress(st, resp.GetHeader().GetRevision())
+			continue
 		case w < 0 || w >= len(st.groupOf):
 			return incorrectResponse("received a watch response for an unknown watcher")
 		case resp.Canceled:
@@ -135,23 +152,52 @@ func (l *watchLoad) receive(st *watchStream, recv func() (*pb.WatchResponse, err
 	}
 }
 
+// allWatchers is the watch ID in the response to a progress request.
+const allWatchers = -1
+
+// requestProgress sends a progress request on every stream. A server may ignore the request while a
+// watcher is behind, so latency is measured from the oldest unanswered request.
+func (l *watchLoad) requestProgress() {
+	for _, st := range l.streams {
+		st.asked.CompareAndSwap(0, int64(time.Since(l.s.origin)))
+		// If the stream has closed, its receiver reports the cause.
+		_ = st.send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+	}
+}
+
+// progress handles the response to a progress request. No event up to revision may follow it.
+func (l *watchLoad) progress(st *watchStream, revision int64) {
+	for w := range st.last {
+		st.last[w] = max(st.last[w], revision)
+	}
+	if asked := st.asked.Swap(0); asked != 0 {
+		l.s.rec.get().record(seriesProgress, st.index, time.Since(l.s.origin)-time.Duration(asked), nil)
+	}
+}
+
 // deliver handles the events for one watcher.
 func (l *watchLoad) deliver(st *watchStream, w int, resp *pb.WatchResponse) {
 	now, rec := time.Since(l.s.origin), l.s.rec.get()
 	for _, e := range resp.Events {
 		var err error
 		sent := time.Duration(0)
+		deleted := l.apiServer && e.Kv != nil && e.Type == mvccpb.Event_DELETE
 		if e.Kv != nil && len(e.Kv.Value) >= minValue {
 			sent = time.Duration(binary.LittleEndian.Uint64(e.Kv.Value))
-		} else {
+		} else if !deleted {
 			err = incorrectResponse("an event does not contain the written value")
+		}
+		if l.apiServer && e.PrevKv == nil && e.Kv.GetVersion() != 1 && e.Kv.GetModRevision() > l.compacted.Load() {
+			err = incorrectResponse("an event does not contain the previous value")
 		}
 		if e.Kv != nil && e.Kv.ModRevision <= st.last[w] {
 			err = incorrectResponse("an event was duplicated or delivered out of order")
 		} else if e.Kv != nil {
 			st.last[w] = e.Kv.ModRevision
 		}
-		rec.record(seriesDelivery, st.index, now-sent, err)
+		if !deleted || err != nil { // a delete event has no value that could carry a time
+			rec.record(seriesDelivery, st.index, now-sent, err)
+		}
 		st.got[w].Add(1)
 	}
 }
