@@ -71,6 +71,15 @@ groups:
           summary: "A member has corrupt files that it cannot repair automatically"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/disk-failures.md#corrupt-files
+      - alert: HoldfastMemberDiskSlow
+        expr: max by (job) (holdfast_needs{reason="disk-slow"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A member is not ready because its disk is slower than the disks of a majority"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/disk-failures.md#slow-disks
       - alert: HoldfastCertificateEnds
         expr: max by (job) (holdfast_needs{reason="certificate-ends"}) > 0
         labels:
@@ -285,6 +294,16 @@ groups:
         annotations:
           summary: "The 99th percentile WAL fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           runbook: docs/cluster/disk-failures.md#slow-disks
+      # A stall that never ends is counted only once, so the rule also checks the level at which
+      # writes stall.
+      - alert: HoldfastWritesStall
+        expr: 'increase(holdfast_storage_write_stalls_total[5m]) > 0 or holdfast_storage_l0_sublevels >= 24'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Writes on {{ $labels.instance }} keep stalling because the storage engine cannot keep up"
+          runbook: docs/cluster/disk-failures.md#write-stalls
       - alert: HoldfastLeaderChanges
         expr: 'max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) >= 4'
         labels:

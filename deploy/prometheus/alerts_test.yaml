@@ -206,6 +206,34 @@ tests:
             exp_annotations:
               summary: "The leader has changed 8 times in 15 minutes; each change blocks writes for about a second"
               runbook: docs/cluster/alerts.md#leader-changes
+  - name: repeated write stalls, an endless stall, a short burst, and an unready member
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_storage_write_stalls_total{job="a", instance="1"}', values: '0+1x30'}
+      - {series: 'holdfast_storage_write_stalls_total{job="a", instance="2"}', values: '0 1x29'}
+      - {series: 'holdfast_storage_l0_sublevels{job="a", instance="2"}', values: '3 24x29'}
+      - {series: 'holdfast_storage_write_stalls_total{job="a", instance="3"}', values: '0x14 9x15'}
+      - {series: 'holdfast_needs{job="a", instance="1", reason="disk-slow"}', values: '1x30'}
+    alert_rule_test:
+      - eval_time: 18m
+        alertname: HoldfastWritesStall
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a, instance: "1"}
+            exp_annotations:
+              summary: Writes on 1 keep stalling because the storage engine cannot keep up
+              runbook: docs/cluster/disk-failures.md#write-stalls
+          - exp_labels: {severity: warning, job: a, instance: "2"}
+            exp_annotations:
+              summary: Writes on 2 keep stalling because the storage engine cannot keep up
+              runbook: docs/cluster/disk-failures.md#write-stalls
+      - eval_time: 2m
+        alertname: HoldfastMemberDiskSlow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: a}
+            exp_annotations:
+              summary: A member is not ready because its disk is slower than the disks of a majority
+              description: Run `holdfast status` for the affected members and the recommended action.
+              runbook: docs/cluster/disk-failures.md#slow-disks
   - name: disconnected agents among healthy agents and servers
     interval: 5s
     input_series:

@@ -51,8 +51,11 @@ type Options struct {
 	// Report returns the member's status without checking permissions. It is used for metrics and
 	// health checks.
 	Report func() core.Status
-	Logger *slog.Logger
-	Now    func() time.Time // defaults to time.Now
+	// SlowDisk reports whether this member's disk is slow while a majority of the members is
+	// faster. It must not block. If it is nil, the disk's readiness check always passes.
+	SlowDisk func() bool
+	Logger   *slog.Logger
+	Now      func() time.Time // defaults to time.Now
 
 	MaxRequestBytes      int
 	MaxTxnOps            int

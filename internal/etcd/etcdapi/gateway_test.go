@@ -384,7 +384,7 @@ func TestHealthPages(t *testing.T) {
 	for path, want := range map[string]string{
 		"/health": `{"health":"true","reason":""}`, "/health?serializable=true": `{"health":"true","reason":""}`,
 		"/livez": "ok\n", "/readyz": "ok\n", "/readyz/data_corruption": "ok\n", "/livez/serializable_read": "ok\n",
-		"/livez?verbose": "[+]serializable_read ok\nok\n", "/readyz?verbose&exclude=linearizable_read&exclude=non_learner&exclude=nothing": "[+]data_corruption ok\n[+]serializable_read ok\nok\n",
+		"/livez?verbose": "[+]serializable_read ok\nok\n", "/readyz?verbose&exclude=linearizable_read&exclude=non_learner&exclude=nothing": "[+]data_corruption ok\n[+]serializable_read ok\n[+]disk_latency ok\nok\n",
 	} {
 		for _, base := range []string{m.web.URL, metrics.URL} {
 			resp, err := http.Get(base + path)

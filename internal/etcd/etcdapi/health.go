@@ -26,9 +26,21 @@ const healthTimeout = 3 * time.Second
 // serve reads.
 var errNotReady = fault.New(fault.Unavailable, "the member is not ready to serve")
 
+// healthDisk is the readiness check that moves clients away from a member with a slow disk. It is
+// not part of /livez or /health, because restarting the member would not make its disk faster.
+const healthDisk core.HealthCheck = "disk_latency"
+
+var errSlowDisk = errors.New("the disk is slow, and a majority of the members is faster")
+
 // check runs one health check. It returns as soon as ctx is done, even if core is still waiting for
 // the Raft log.
 func (a *API) check(ctx context.Context, c core.HealthCheck) error {
+	if c == healthDisk {
+		if a.o.SlowDisk != nil && a.o.SlowDisk() {
+			return errSlowDisk
+		}
+		return nil
+	}
 	if c == core.HealthLinearizable && !a.isReady() {
 		if _, lost := a.core.NoLeaderSince(); lost {
 			return core.ErrNoLeader
@@ -63,7 +75,7 @@ func (a *API) handleHealth(mux *http.ServeMux) {
 	mux.HandleFunc("/health", get(a.serveHealth))
 	a.handleChecks(mux, "livez", []core.HealthCheck{core.HealthSerializable})
 	a.handleChecks(mux, "readyz", []core.HealthCheck{
-		core.HealthCorruption, core.HealthSerializable, core.HealthLinearizable, core.HealthNonLearner})
+		core.HealthCorruption, core.HealthSerializable, core.HealthLinearizable, core.HealthNonLearner, healthDisk})
 }
 
 // get wraps h to reject methods other than GET, as etcd does.
@@ -153,6 +165,8 @@ func failure(c core.HealthCheck, err error) string {
 		return "alarm activated: CORRUPT"
 	case c == core.HealthNonLearner && errors.Is(err, core.ErrLearner):
 		return "not supported for learner"
+	case errors.Is(err, errSlowDisk):
+		return err.Error()
 	}
 	return clientErrorText(err)
 }

@@ -219,6 +219,7 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 		case r.Damage > 0:
 			add(needFiles, fmt.Sprintf("corrupt files on %s: %d", s.nameOf(m.ID), r.Damage), "check that member's log for the file names, and replace the member before it needs those files")
 		}
+		needs = append(needs, diskNeeds(s.nameOf(m.ID), r.Disk)...)
 		needs = append(needs, auditNeeds(s.nameOf(m.ID), r.Audit)...)
 		for _, p := range r.Keys {
 			if m.ID != s.Member && s.Mode == string(config.ModeServer) && strings.Contains(p.Hint, "holdfast seal") {

@@ -65,8 +65,8 @@ func (n *Node) bindClients(ctx context.Context) error {
 	n.clients = f
 	o := etcdapi.Options{
 		Core: n.core, Principal: authn.PrincipalFromContext, Reader: listeners.ReaderOf, Budget: n.answers, Report: f.report, Logger: n.log, Now: n.env.Now, Opened: f.opened,
-		NotServingOnDefrag: c.Gates.NotServingOnDefrag,
-		MaxRequestBytes:    int(c.Limits.MaxRequestBytes), MaxTxnOps: int(c.Limits.MaxTxnOps), MaxConcurrentStreams: c.Limits.MaxConcurrentStreams,
+		NotServingOnDefrag: c.Gates.NotServingOnDefrag, SlowDisk: n.self.slowDisk,
+		MaxRequestBytes: int(c.Limits.MaxRequestBytes), MaxTxnOps: int(c.Limits.MaxTxnOps), MaxConcurrentStreams: c.Limits.MaxConcurrentStreams,
 		KeepaliveMinTime: c.Keepalive.MinTime, KeepaliveInterval: c.Keepalive.Interval, KeepaliveTimeout: c.Keepalive.Timeout,
 		WarnAfter: warnAfter(c.Checks.WarnUnary), DetailedMetrics: c.Web.MetricsLevel == "extensive",
 	}

@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // memberMetrics exports metrics for the Raft log, the state and the peer connections under etcd's
@@ -98,10 +99,24 @@ func (m memberCollector) collectStore(e metricWriter) {
 	e.gauge("holdfast_state_repairing", "Whether this member's state is corrupt and is being replaced with a copy from another member.", boolToFloat(!r.RepairSince.IsZero()))
 	e.counter("holdfast_state_repairs_total", "The total number of times that a corrupt state was replaced since the member started.", r.Counters.Repairs)
 	e.counter("holdfast_slow_disk_operations_total", "The total number of storage engine disk operations that took longer than a second.", uint64(engine.SlowOperations))
+	collectEngine(e, engine)
 	e.gauge("etcd_debugging_mvcc_keys_total", "The current number of keys in the store.", float64(s.Keys))
 	e.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", float64(s.Compacted))
 	e.counter("etcd_mvcc_put_total", "The total number of puts applied by this member, including puts in transactions.", s.Puts)
 	e.counter("etcd_mvcc_delete_total", "The total number of key or range deletions applied by this member, including deletions in transactions.", s.Deletes)
+}
+
+// collectEngine sends the statistics of the storage engine. Its counters restart at zero when the
+// state is replaced.
+func collectEngine(e metricWriter, m storage.Metrics) {
+	e.gauge("holdfast_storage_cache_bytes", "The size of the blocks in the storage engine's cache.", float64(m.CacheBytes))
+	e.counter("holdfast_storage_cache_hits_total", "The total number of blocks that were found in the storage engine's cache.", uint64(m.CacheHits))
+	e.counter("holdfast_storage_cache_misses_total", "The total number of blocks that were not found in the storage engine's cache.", uint64(m.CacheMisses))
+	e.gauge("holdfast_storage_compaction_debt_bytes", "The estimated number of bytes that the storage engine must rewrite to clear its compaction backlog.", float64(m.CompactionDebtBytes))
+	e.gauge("holdfast_storage_l0_sublevels", "The number of overlapping layers of flushed files that are waiting for compaction.", float64(m.L0Sublevels))
+	e.counter("holdfast_storage_write_stalls_total", "The total number of times that writes had to wait for a flush or a compaction.", uint64(m.WriteStalls))
+	e.gauge("holdfast_storage_blob_bytes", "The size of the blob files, which hold large values.", float64(m.BlobBytes))
+	e.gauge("holdfast_storage_blob_garbage_bytes", "The size of the values in blob files that are no longer referenced.", float64(m.BlobGarbageBytes))
 }
 
 // collectPeers sends metrics about the other members. As in etcd, the labels are hexadecimal member

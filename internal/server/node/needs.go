@@ -19,6 +19,7 @@ const (
 	needCorrupt       = "data-differs"
 	needState         = "state-damaged"
 	needFiles         = "files-damaged"
+	needDisk          = "disk-slow"
 	needCertificate   = "certificate-ends"
 	needAuthority     = "authority-ends"
 	needIssued        = "issued-certificate-ends"
@@ -37,7 +38,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needCertificate, needAuthority, needIssued, needRemovedHost, needKMSKey, needCommand,
+		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needKMSKey, needCommand,
 		needReadOnly, needStandby, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealProviderCircular, admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 	}

@@ -56,6 +56,7 @@ type memberReport struct {
 	Reserve      int64                    `json:"reserve"`
 	Damage       int64                    `json:"damagedFiles"`
 	Repair       *memberRepair            `json:"repair,omitempty"` // set while a corrupt state is being repaired
+	Disk         *diskReport              `json:"disk,omitempty"`   // nil in earlier releases
 	Certificates []StatusCertificate      `json:"certificates"`
 	Silent       map[string]int64         `json:"silent"`                 // seconds since it last heard from each peer, by ID
 	Backups      *backup.Progress         `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
@@ -168,13 +169,19 @@ func (r *reports) askAll(ctx context.Context) {
 		return
 	}
 	var asking sync.WaitGroup
-	for _, p := range r.replica.Status().Peers {
-		asking.Go(func() { r.ask(ctx, p.ID, question) })
+	status := r.replica.Status()
+	answers := make([]*memberReport, len(status.Peers))
+	for i, p := range status.Peers {
+		asking.Go(func() { answers[i] = r.ask(ctx, p.ID, question) })
 	}
 	asking.Wait()
+	if !errors.Is(ctx.Err(), context.Canceled) { // a canceled round says nothing about the peers
+		r.self.disks.compare(status, answers)
+	}
 }
 
-func (r *reports) ask(ctx context.Context, id uint64, question []byte) {
+// ask requests the report of one member. It returns nil if the member did not send a report.
+func (r *reports) ask(ctx context.Context, id uint64, question []byte) *memberReport {
 	begin := time.Now()
 	answer, err := r.replica.Call(ctx, id, methodReport, question)
 	answers := err == nil || fault.From(err).Kind == fault.Unsupported // older releases without reports return Unsupported
@@ -197,6 +204,7 @@ func (r *reports) ask(ctx context.Context, id uint64, question []byte) {
 	if report != nil {
 		r.learn(report.Moved)
 	}
+	return report
 }
 
 // learn stores the peer addresses that another member has reported. Two members that have both

@@ -22,6 +22,7 @@ type self struct {
 	replica      *replica.Replica
 	ids          identities
 	contacts     *contacts
+	disks        diskComparison
 	backups      *backup.Service // may be nil
 	record       *audit.Record
 	exports      *auditexport.Exporter
@@ -38,6 +39,7 @@ func (s *self) report() *memberReport {
 		Certificates: s.ids.certificates(), Silent: map[string]int64{}, Moved: map[string][]string{}, FreeDisk: -1, Reserve: reserveOf(s.config),
 		RecoveryCode: s.disk.data.HasRecovery(), Public: publicEndpoints(s.config), Audit: s.reportAudit(), Advice: append(s.etcd.advice(), s.renewal.advice()...),
 	}
+	r.Disk = s.disks.report(status)
 	r.Keys = s.disk.data.Keys().Problems()
 	for _, a := range s.disk.data.Keys().Advice() {
 		r.Advice = append(r.Advice, StatusNeed{What: a.Text, Remedy: a.Hint})

@@ -32,25 +32,8 @@ func TestSlowDisk(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var syncs [4]atomic.Int64
-				c := emptyCluster(t)
-				c.tune = func(n *node) {
-					n.store.FS = errorfs.Wrap(n.fs, errorfs.InjectorFunc(func(o errorfs.Op) error {
-						if o.Kind == errorfs.OpFileSyncData && strings.HasSuffix(o.Path, segmentSuffix) {
-							<-time.After(time.Duration(syncs[n.id].Load()))
-						}
-						return nil
-					}))
-				}
-				ids := []uint64{1, 2, 3}
-				var peers []Peer
-				for _, id := range ids {
-					peers = append(peers, Peer{ID: id, URLs: []string{urlOf(id)}})
-				}
-				for _, id := range ids {
-					c.create(id, peers, ids).start()
-				}
-				first := c.leader(ids...)
+				c, syncs := clusterWithDelays(t, 1, 2, 3)
+				first := c.leader(1, 2, 3)
 				c.put(first, "before")
 				for i, d := range x.syncs {
 					syncs[(first.id-1+uint64(i))%3+1].Store(int64(d))
@@ -68,4 +51,91 @@ func TestSlowDisk(t *testing.T) {
 			})
 		})
 	}
+}
+
+// clusterWithDelays starts a cluster in which each log sync of member id takes syncs[id].
+func clusterWithDelays(t *testing.T, ids ...uint64) (*cluster, *[4]atomic.Int64) {
+	var syncs [4]atomic.Int64
+	c := emptyCluster(t)
+	c.tune = func(n *node) {
+		n.store.FS = errorfs.Wrap(n.fs, errorfs.InjectorFunc(func(o errorfs.Op) error {
+			if o.Kind == errorfs.OpFileSyncData && strings.HasSuffix(o.Path, segmentSuffix) {
+				<-time.After(time.Duration(syncs[n.id].Load()))
+			}
+			return nil
+		}))
+	}
+	var peers []Peer
+	for _, id := range ids {
+		peers = append(peers, Peer{ID: id, URLs: []string{urlOf(id)}})
+	}
+	for _, id := range ids {
+		c.create(id, peers, ids).start()
+	}
+	return c, &syncs
+}
+
+// TestDiskStatus checks that only persistently slow syncs mark a disk as slow, and that an idle
+// member notices when its disk has recovered. The time is simulated.
+func TestDiskStatus(t *testing.T) {
+	testkit.RandomWithFakeClock(t)
+	synctest.Test(t, func(t *testing.T) {
+		c, syncs := clusterWithDelays(t, 1, 2, 3)
+		leader := c.leader(1, 2, 3)
+		n := c.nodes[leader.id%3+1]
+		after := func(d time.Duration, slow bool, what string) {
+			t.Helper()
+			<-time.After(d)
+			if s := n.r.Status().Disk; s.SlowSince.IsZero() == slow {
+				t.Fatalf("%s: the status is %+v", what, s)
+			}
+		}
+		syncs[n.id].Store(int64(time.Second))
+		c.put(leader, "one slow sync")
+		<-time.After(500 * time.Millisecond)
+		syncs[n.id].Store(0)
+		after(slowDiskAfter+time.Second, false, "after one slow sync")
+
+		syncs[n.id].Store(int64(200 * time.Millisecond))
+		c.put(leader, "slow from now on")
+		after(slowDiskAfter-time.Second, false, "before the delay has passed")
+		after(3*time.Second, true, "with a slow disk")
+		if s := n.r.Status().Disk; s.Sync < 190*time.Millisecond || s.Sync > 200*time.Millisecond {
+			t.Errorf("the average of syncs of 200ms is %s", s.Sync)
+		}
+		if s := leader.r.Status().Disk; !s.SlowSince.IsZero() || s.Sync >= s.Limit {
+			t.Errorf("the status of a fast disk is %+v", s)
+		}
+
+		syncs[n.id].Store(0)
+		after(slowDiskAfter-time.Second, true, "shortly after the disk has recovered")
+		after(3*time.Second, false, "after the disk has recovered")
+		before := n.r.Status().Counters.Syncs
+		after(2*diskProbeEvery, false, "while the cluster is idle")
+		if now := n.r.Status().Counters.Syncs; now != before {
+			t.Errorf("an idle member with a fast disk synced %d times", now-before)
+		}
+
+		syncs[n.id].Store(int64(slowDiskAfter + 2*time.Second))
+		c.put(leader, "hanging")
+		after(slowDiskAfter+time.Second, true, "while a sync hangs")
+		syncs[n.id].Store(0)
+		c.put(n, "after")
+	})
+}
+
+// TestDiskOfSoleMember checks that a sole member neither rates nor probes its disk.
+func TestDiskOfSoleMember(t *testing.T) {
+	testkit.RandomWithFakeClock(t)
+	synctest.Test(t, func(t *testing.T) {
+		c, syncs := clusterWithDelays(t, 1)
+		n := c.leader(1)
+		syncs[1].Store(int64(200 * time.Millisecond))
+		c.put(n, "slow")
+		before := n.r.Status().Counters.Syncs
+		<-time.After(2 * slowDiskAfter)
+		if s := n.r.Status(); !s.Disk.SlowSince.IsZero() || s.Counters.Syncs != before {
+			t.Errorf("the status is %+v after %d more syncs", s.Disk, s.Counters.Syncs-before)
+		}
+	})
 }

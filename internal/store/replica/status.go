@@ -48,7 +48,7 @@ func (r *Replica) publish() {
 	if m.heard {
 		m.heard, r.heardAt = false, r.o.Clock.Now()
 	}
-	s.LeaderContact = r.heardAt
+	s.LeaderContact, s.Disk = r.heardAt, r.disk.status
 	s.First, _ = r.log.FirstIndex() // never fails
 	r.mu.Lock()
 	members := r.members

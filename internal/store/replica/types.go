@@ -194,6 +194,7 @@ type Status struct {
 	RepairSince   time.Time // when the repair of a corrupt state began; zero if no repair is in progress
 	RepairWaits   string    // why no peer has sent a new state yet; empty during the first request
 	Stalled       bool      // entries cannot be applied, so no linearizable reads or writes are served
+	Disk          DiskStatus
 	Peers         []PeerStatus
 	Counters      Counters
 }
