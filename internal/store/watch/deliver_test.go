@@ -136,3 +136,45 @@ func TestBacklogEndsWithItsWatch(t *testing.T) {
 		}
 	}
 }
+
+// TestProgressBetweenBusyWatches checks that a progress request is answered after at most one
+// message per watch, although every watch gets a new event before each message is read.
+func TestProgressBetweenBusyWatches(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	s := m.hub.NewStream(policy.NewAnonymous())
+	defer s.Close()
+	keys := []string{"a", "b", "c"}
+	served := map[int64]int64{} // the last delivered revision, by watch
+	for _, key := range keys {
+		id, err := s.Watch(Request{Span: span(key, key+"0")})
+		must(t, err)
+		served[id] = m.rows.Revision()
+	}
+	for range 3 {
+		s.RequestProgress()
+		asked := m.rows.Revision()
+		for n := 0; ; n++ {
+			if n > len(keys) {
+				t.Fatalf("no response after %d messages", n)
+			}
+			m.txnPuts(keys...)
+			msg, err := s.Recv(t.Context())
+			must(t, err)
+			for _, e := range msg.Events {
+				if served[msg.ID]++; e.KV.ModRevision != served[msg.ID] {
+					t.Fatalf("watch %d got revision %d, want %d", msg.ID, e.KV.ModRevision, served[msg.ID])
+				}
+			}
+			if msg.Kind != Progress {
+				continue
+			}
+			for id, revision := range served {
+				if msg.Revision != revision || revision < asked {
+					t.Fatalf("asked at revision %d and told %d, but watch %d is at %d", asked, msg.Revision, id, revision)
+				}
+			}
+			break
+		}
+	}
+}

@@ -105,7 +105,8 @@ type Stream struct {
 	laggingFirst   bool  // the next Recv serves lagging watchers first
 	buffered       int64 // total size of the pending events
 	progressWanted bool
-	delivered      int64 // latest revision of an event that Recv has returned or holds in its backlog
+	progressQueued *Message // the response to RequestProgress that is in ready, or nil
+	delivered      int64    // latest revision of an event that Recv has returned or holds in its backlog
 	nextProgress   time.Time
 	authEpoch      uint64 // value of hub.authEpoch when the watches were last authorized
 	closed         bool
@@ -365,6 +366,9 @@ func (s *Stream) popLocked() *Message {
 			s.ready = nil
 		}
 		if it.w == nil {
+			if it.msg == s.progressQueued {
+				s.progressQueued = nil
+			}
 			if it.msg.Kind == Progress && len(s.lag) > 0 {
 				s.progressWanted = true // a watch has since fallen behind, so send the notification later
 				continue
@@ -390,13 +394,28 @@ func (s *Stream) popLocked() *Message {
 		if w.canceled || len(w.pending) == 0 {
 			continue
 		}
-		events := w.pending
-		w.pending = nil
-		s.buffered -= pendingBytes(events)
-		s.takeLocked(w, events, 0)
-		break
+		if events := s.dequeueLocked(w); len(events) > 0 {
+			s.takeLocked(w, events, 0)
+			break
+		}
 	}
 	return nil
+}
+
+// dequeueLocked removes the pending events of w. Events that are newer than a queued progress
+// message stay pending and move behind that message. Delivering them first would make the message
+// obsolete, and busy watches could then postpone the response to RequestProgress indefinitely.
+func (s *Stream) dequeueLocked(w *watcher) []*Event {
+	events := w.pending
+	w.pending = nil
+	if p := s.progressQueued; p != nil {
+		if n := slices.IndexFunc(events, func(e *Event) bool { return e.KV.ModRevision > p.Revision }); n >= 0 {
+			events, w.pending, w.queued = events[:n], slices.Clone(events[n:]), true
+			s.ready = append(s.ready, item{w: w})
+		}
+	}
+	s.buffered -= pendingBytes(events)
+	return events
 }
 
 // takeLocked makes events the backlog. w must have no other events up to revision through or up to
@@ -411,7 +430,7 @@ func (s *Stream) takeLocked(w *watcher, events []*Event, through int64) {
 // progressLocked responds to RequestProgress once no watch is lagging. The response is queued
 // behind all events up to its revision.
 func (s *Stream) progressLocked() {
-	if !s.progressWanted || len(s.lag) > 0 {
+	if !s.progressWanted || s.progressQueued != nil || len(s.lag) > 0 {
 		return
 	}
 	if s.delivered > s.hub.dispatched.Load() { // Recv has already returned an event from the Dispatch in progress
@@ -430,7 +449,8 @@ func (s *Stream) progressLocked() {
 			return
 		}
 	}
-	s.ready = append(s.ready, item{msg: &Message{ID: -1, Kind: Progress, Revision: revision}})
+	s.progressQueued = &Message{ID: -1, Kind: Progress, Revision: revision}
+	s.ready = append(s.ready, item{msg: s.progressQueued})
 }
 
 // tick queues a progress notification for each watch that has progress notifications enabled and

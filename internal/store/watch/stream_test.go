@@ -542,10 +542,11 @@ func TestWatchProgressNeverGoesBack(t *testing.T) {
 	s.progressLocked() // up to 2, behind the event of 2, which another one joins
 	s.mu.Unlock()
 	m.put("a", "2")
-	s.wantEvents(t, a, "+a@2 +a@3")
-	if msg := s.recv(t); msg.Kind != Progress || msg.Revision != 3 {
-		t.Fatalf("after an event of revision 3: %+v", msg)
+	s.wantEvents(t, a, "+a@2")
+	if msg := s.recv(t); msg.Kind != Progress || msg.Revision != 2 {
+		t.Fatalf("after an event of revision 2: %+v", msg)
 	}
+	s.wantEvents(t, a, "+a@3")
 
 	m.put("a", "3")
 	hub := m.hub
