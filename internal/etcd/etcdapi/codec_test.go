@@ -316,7 +316,11 @@ func (m maker) watch() (*watchResponse, *pb.WatchResponse) {
 			p, pp := m.kv()
 			prev, ep.PrevKv = &p, pp
 		}
-		r.events = append(r.events, encodeEvent(&e, prev))
+		if m.IntN(2) == 0 {
+			r.events = append(r.events, encodeEvent(&e, prev))
+		} else {
+			r.events = appendEventParts(r.events, &e, prev)
+		}
 		ref.Events = append(ref.Events, ep)
 	}
 	return r, ref

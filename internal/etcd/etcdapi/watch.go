@@ -315,7 +315,7 @@ func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created i
 	if w != nil {
 		resp.id = w.id
 		var err error
-		if resp.events, err = encodeEvents(m.Events, w.prevKV); err != nil {
+		if resp.events, err = encodeEvents(m.Events, w); err != nil {
 			return err
 		}
 	}
@@ -342,17 +342,31 @@ func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created i
 	return s.ss.SendMsg(resp)
 }
 
-func encodeEvents(events []*watch.Event, prevKV bool) ([][]byte, error) {
+// encodeEvents returns the encoded events for w. An event with a large value consists of several
+// parts, so that the transport reads the value where it already is. A watch that accepts fragments
+// gets one part per event, because sendFragments splits a response between parts.
+func encodeEvents(events []*watch.Event, w *clientWatch) ([][]byte, error) {
 	if len(events) == 0 {
 		return nil, nil
 	}
-	out := make([][]byte, len(events))
-	for i, e := range events {
-		wire, err := e.Encoded(prevKV, encodeShared)
+	out := make([][]byte, 0, len(events))
+	for _, e := range events {
+		var prev *mvcc.KV
+		var err error
+		if w.prevKV {
+			if prev, err = e.Prev(); err != nil {
+				return nil, err
+			}
+		}
+		if !w.fragment && (len(e.KV.Value) >= spliceAt || prev != nil && len(prev.Value) >= spliceAt) {
+			out = appendEventParts(out, &e.Event, prev)
+			continue
+		}
+		wire, err := e.Encoded(w.prevKV, encodeShared)
 		if err != nil {
 			return nil, err
 		}
-		out[i] = wire
+		out = append(out, wire)
 	}
 	return out, nil
 }

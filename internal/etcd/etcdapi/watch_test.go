@@ -2,12 +2,15 @@ package etcdapi
 
 import (
 	"context"
+	"crypto/rand"
+	"fmt"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/store/watch"
 )
@@ -52,5 +55,59 @@ func TestProgressBesideACreation(t *testing.T) {
 	must(t, s.deliver(stream, progress(), s.nextInner)) // progress was requested again
 	if len(out.sent) != 2 || out.sent[1].id != noWatchID {
 		t.Errorf("the client asked for progress and is not told: %d responses", len(out.sent))
+	}
+}
+
+// TestLargeEventsAreNotCopied checks that the transport gets the memory of a large value itself.
+func TestLargeEventsAreNotCopied(t *testing.T) {
+	t.Parallel()
+	value := make([]byte, spliceAt)
+	events := []*watch.Event{{Event: mvcc.Event{KV: mvcc.KV{Key: []byte("k"), Value: value, Lease: 1}}}}
+	parts, err := encodeEvents(events, &clientWatch{prevKV: true})
+	must(t, err)
+	if out := marshalWatch(&watchResponse{events: parts}); len(out) != 3 || &out[1].ReadOnlyData()[0] != &value[0] {
+		t.Errorf("the value is not the second of three buffers; there are %d", len(out))
+	}
+	if parts, err = encodeEvents(events, &clientWatch{fragment: true}); err != nil || len(parts) != 1 {
+		t.Errorf("a watch that accepts fragments gets %d parts for one event: %v", len(parts), err)
+	}
+}
+
+// BenchmarkKubernetesUpdate updates objects of 10 KB under a watch that requests previous versions.
+// The case "fragments" shows the cost of copying both values into the event.
+func BenchmarkKubernetesUpdate(b *testing.B) {
+	for _, name := range []string{"unwatched", "watched", "fragments"} {
+		b.Run(name, func(b *testing.B) {
+			m := startMember(b, memberOptions{})
+			who, value, n := *m.who.Load(), make([]byte, 10_000), 0
+			_, err := rand.Read(value)
+			must(b, err)
+			put := func() {
+				n++
+				_, err := m.core.Put(b.Context(), who, &state.Put{Space: mvcc.SpaceEtcd, Key: fmt.Appendf(nil, "pods/%04d", n%2000), Value: value})
+				must(b, err)
+			}
+			for range 2000 {
+				put()
+			}
+			stream := m.core.NewWatchStream(who, mvcc.SpaceEtcd)
+			defer stream.Close()
+			if name != "unwatched" {
+				_, err = stream.Watch(watch.Request{Span: storage.Span{Start: []byte("pods/"), End: []byte("pods0")}, PrevKV: true})
+				must(b, err)
+			}
+			w := &clientWatch{prevKV: true, fragment: name == "fragments"}
+			b.ReportAllocs()
+			for b.Loop() {
+				if put(); name == "unwatched" {
+					continue
+				}
+				msg, err := stream.Recv(b.Context())
+				must(b, err)
+				parts, err := encodeEvents(msg.Events, w)
+				must(b, err)
+				marshalWatch(&watchResponse{events: parts}).Free()
+			}
+		})
 	}
 }

@@ -171,8 +171,8 @@ func (r *txnResponse) appendWire(b []byte) []byte {
 	return b
 }
 
-// watchResponse is etcdserverpb.WatchResponse. Each event is pre-encoded as a complete field (see
-// encodeEvent). The encoded event is shared by all watchers that receive it.
+// watchResponse is etcdserverpb.WatchResponse. Its events are already encoded, by encodeEvent or
+// appendEventParts, and are shared with other watchers.
 type watchResponse struct {
 	header          header
 	id              int64
@@ -219,10 +219,7 @@ func (r *watchResponse) appendWire(b []byte) []byte {
 // encodeEvent returns e as the repeated field "events" of a WatchResponse: tag, length and
 // mvccpb.Event.
 func encodeEvent(e *mvcc.Event, prev *mvcc.KV) []byte {
-	n := sizeUint(uint64(e.Type)) + sizeMessage(sizeKV(&e.KV))
-	if prev != nil {
-		n += sizeMessage(sizeKV(prev))
-	}
+	n := sizeEvent(e, prev)
 	b := make([]byte, 0, sizeMessage(n))
 	b = appendMessageHead(b, 11, n)
 	b = appendUint(b, 1, uint64(e.Type))
@@ -231,4 +228,41 @@ func encodeEvent(e *mvcc.Event, prev *mvcc.KV) []byte {
 		b = appendKV(b, 3, prev)
 	}
 	return b
+}
+
+// sizeEvent is the size of e as a mvccpb.Event.
+func sizeEvent(e *mvcc.Event, prev *mvcc.KV) int {
+	n := sizeUint(uint64(e.Type)) + sizeMessage(sizeKV(&e.KV))
+	if prev != nil {
+		n += sizeMessage(sizeKV(prev))
+	}
+	return n
+}
+
+// appendEventParts appends slices whose concatenation equals the result of encodeEvent. The values
+// are parts of their own and are not copied.
+func appendEventParts(parts [][]byte, e *mvcc.Event, prev *mvcc.KV) [][]byte {
+	n := sizeEvent(e, prev)
+	rest := sizeMessage(n) - len(e.KV.Value)
+	if prev != nil {
+		rest -= len(prev.Value)
+	}
+	b := appendMessageHead(make([]byte, 0, rest), 11, n)
+	b = appendUint(b, 1, uint64(e.Type))
+	for i, kv := range [...]*mvcc.KV{&e.KV, prev} {
+		if kv == nil {
+			break
+		}
+		b = appendMessageHead(b, byte(2+i), sizeKV(kv))
+		b = appendKVFields(b, &mvcc.KV{Key: kv.Key, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version})
+		if len(kv.Value) > 0 {
+			b = appendMessageHead(b, 5, len(kv.Value))
+			parts, b = append(parts, b, kv.Value), b[len(b):]
+		}
+		b = appendInt(b, 6, kv.Lease)
+	}
+	if len(b) > 0 {
+		parts = append(parts, b)
+	}
+	return parts
 }
