@@ -1,8 +1,8 @@
 package etcdapi
 
 import (
-	"bytes"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"google.golang.org/grpc/mem"
@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/protoadapt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"holdfast.dev/holdfast/internal/base/buffers"
 )
 
 // codec is the gRPC codec of the server. The messages of frequent calls have hand-written
@@ -139,7 +141,7 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) (err error) {
 	}()
 	c.received.Add(uint64(data.Len()))
 	if r, ok := v.(keepingRequest); ok {
-		return r.keep(join(data))
+		return r.keep(newMessage(data))
 	}
 	var b []byte
 	if len(data) == 1 {
@@ -178,19 +180,30 @@ type wireRequest interface {
 // A keepingRequest is a request with a hand-written decoder whose fields refer to the message. Such
 // requests contain values, which are then copied only once on their way from the transport.
 type keepingRequest interface {
-	// keep reads the request from b, which must not be modified afterward.
-	keep(b []byte) error
+	// keep reads the request from m, and keeps m.
+	keep(m message) error
 }
 
-// join returns a copy of data. Unlike data.Materialize, it does not zero the memory first.
-func join(data mem.BufferSlice) []byte {
-	var buf [8][]byte
-	parts := buf[:0]
-	for _, b := range data {
-		parts = append(parts, b.ReadOnlyData())
+// requestPool is the buffer pool for the messages of keepingRequests.
+var requestPool buffers.Pool
+
+// message is a copy of a received message.
+type message struct{ buffer []byte }
+
+func newMessage(data mem.BufferSlice) message {
+	b := requestPool.Get(data.Len())
+	for _, part := range data {
+		b = append(b, part.ReadOnlyData()...)
 	}
-	return bytes.Join(parts, nil)
+	return message{b}
 }
+
+// bytes returns the message without the rest of its buffer, which may contain another request.
+func (m message) bytes() []byte { return slices.Clip(m.buffer) }
+
+// release recycles the message. It may be called only for a write that has been applied. Core may
+// still encode a write that failed or timed out, and the response to a read can refer to its keys.
+func (m message) release() { requestPool.Put(m.buffer) }
 
 // The call types are the requests with hand-written decoders, in the form that handlers receive.
 // Each value holds the decoded request, a copy of the request bytes and the wire size.
@@ -198,7 +211,8 @@ type (
 	rangeCall struct{ rangeRequest }
 	putCall   struct {
 		putRequest
-		size int
+		message message
+		size    int
 	}
 	deleteCall struct {
 		deleteRequest
@@ -206,7 +220,8 @@ type (
 	}
 	txnCall struct {
 		txnRequest
-		size int
+		message message
+		size    int
 	}
 )
 
@@ -223,8 +238,9 @@ func (c *rangeCall) decode(b []byte) error {
 	return nil
 }
 
-func (c *putCall) keep(b []byte) error {
-	c.size = len(b)
+func (c *putCall) keep(m message) error {
+	b := m.bytes()
+	c.message, c.size = m, len(b)
 	if !c.putRequest.readWire(b) {
 		var p pb.PutRequest
 		if err := proto.Unmarshal(b, &p); err != nil {
@@ -249,8 +265,9 @@ func (c *deleteCall) decode(b []byte) error {
 	return nil
 }
 
-func (c *txnCall) keep(b []byte) error {
-	c.size = len(b)
+func (c *txnCall) keep(m message) error {
+	b := m.bytes()
+	c.message, c.size = m, len(b)
 	if !c.txnRequest.readWire(b, 0) {
 		var p pb.TxnRequest
 		if err := proto.Unmarshal(b, &p); err != nil {

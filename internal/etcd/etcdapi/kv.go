@@ -123,6 +123,7 @@ func (a *API) put(ctx context.Context, c *putCall) (*putResponse, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.message.release()
 	return &putResponse{header: a.headerAt(res.Revision), prev: res.Prev}, nil
 }
 
@@ -173,6 +174,9 @@ func (a *API) txn(ctx context.Context, c *txnCall) (wireMessage, error) {
 	res, err := a.core.Txn(ctx, who, t, serializable)
 	if err != nil {
 		return nil, l.abort(err)
+	}
+	if !t.ReadOnly() {
+		defer c.message.release()
 	}
 	return a.encoded(l, newTxnResponse(a.headerAt(res.Revision), res))
 }

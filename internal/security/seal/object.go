@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/buffers"
 )
 
 // A format 1 file consists of the header followed by a Cobblestone-256 message
@@ -21,8 +23,10 @@ const (
 
 	cobblestoneLabel = "c2sp.org/chunked-encryption@v1+AEAD_AES_256_GCM"
 
-	// batchChunks is the number of chunks read or written per call to the inner file.
+	// batchChunks is the number of chunks read per call to the inner file, and writeChunks is the
+	// number of chunks written.
 	batchChunks = 4
+	writeChunks = 14
 )
 
 // chunkKey is the key of one Cobblestone message. It is safe for concurrent use.
@@ -290,6 +294,9 @@ type objectWriter struct {
 	release func() // see Keyring.beginWriting
 }
 
+// writePool holds the buffers in which objectWriters collect ciphertext.
+var writePool buffers.Pool
+
 var errFinalized = errors.New("cannot append to an encrypted file after it has been synced or closed")
 
 // newObjectWriter starts a format 1 file in f, which must be empty. The caller calls release once the
@@ -308,7 +315,6 @@ func newObjectWriter(ring *Keyring, f vfs.File, path, place string, c class) (*o
 		return nil, err
 	}
 	w := &objectWriter{file: f, path: path, key: key, plain: make([]byte, 0, chunkSize), release: release}
-	w.out = make([]byte, 0, preambleSize+batchChunks*sealedChunk)
 	w.out = append(append(append(w.out, preamble...), salt[:]...), commitment...)
 	return w, nil
 }
@@ -333,7 +339,7 @@ func (w *objectWriter) Write(p []byte) (int, error) {
 				w.plain = w.plain[:0]
 			}
 		}
-		if len(w.out)+sealedChunk > cap(w.out) {
+		if len(w.out) >= writeChunks*sealedChunk {
 			if err := w.flush(); err != nil {
 				return 0, err
 			}
@@ -346,6 +352,9 @@ func (w *objectWriter) Write(p []byte) (int, error) {
 func (w *objectWriter) sealChunk(plain []byte) {
 	if w.index >= maxChunks && w.err == nil {
 		w.err = fmt.Errorf("write %s: the file is too large", w.path)
+	}
+	if len(plain) == chunkSize && cap(w.out) < writeChunks*sealedChunk { // the file is not a small one
+		w.out = append(writePool.Get((writeChunks+1)*sealedChunk), w.out...)
 	}
 	w.key.nonce(&w.nonce, w.index)
 	w.out = w.key.aead.Seal(w.out, w.nonce[:], plain, nil)
@@ -369,8 +378,10 @@ func (w *objectWriter) finalize() error {
 	w.done = true
 	w.sealChunk(w.plain)
 	clear(w.plain[:cap(w.plain)])
-	w.plain = nil
-	return w.flush()
+	err := w.flush()
+	writePool.Put(w.out)
+	w.plain, w.out = nil, nil
+	return err
 }
 
 // sync finalizes the file and makes it durable. durable is the inner file's Sync or SyncData.

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/buffers"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -56,8 +57,9 @@ type proposals struct {
 	oldest uint64 // lower bound of the sequence numbers in the ring
 	err    error  // set when stopped
 
-	pool  sync.Pool
-	calls []state.Call // scratch buffer for Next
+	pool    sync.Pool
+	buffers buffers.Pool // for encoded batches
+	calls   []state.Call // scratch buffer for Next
 }
 
 type slot struct {
@@ -252,7 +254,7 @@ func (p *proposals) encode(seq uint64, waiters []*waiter) ([]byte, error) {
 		calls = append(calls, w.call)
 	}
 	// Member and Boot are immutable. Seq is guarded by the lock.
-	data, err := state.EncodeBatch(state.Proposal{Member: p.name.Member, Boot: p.name.Boot, Seq: seq}, calls)
+	data, err := state.EncodeBatchInto(p.buffers.Get, state.Proposal{Member: p.name.Member, Boot: p.name.Boot, Seq: seq}, calls)
 	clear(calls)
 	p.calls = calls[:0]
 	return data, err
@@ -294,6 +296,9 @@ func (p *proposals) applied(batches []state.AppliedBatch) {
 		}
 	}
 }
+
+// Release implements replica.Source.
+func (b *base) Recycle(data []byte) { b.proposals.buffers.Put(data) }
 
 // Lost implements replica.Source. A dropped batch is requeued at the head of the queue. If the
 // outcome of a batch is unknown, its waiters continue to wait.

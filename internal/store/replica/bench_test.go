@@ -129,3 +129,5 @@ func BenchmarkPropose(b *testing.B) {
 		})
 	}
 }
+
+func (*pool) Recycle([]byte) {}

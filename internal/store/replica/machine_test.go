@@ -393,3 +393,7 @@ func (d *desk) wait(ctx context.Context, c chan error, id string) error {
 }
 
 func newTestRand() *rand.Rand { return rand.New(rand.NewPCG(1, 1)) }
+
+// Release overwrites the batch, as reusing it would. Every test therefore fails if the log or a link
+// still refers to a recycled batch.
+func (*desk) Recycle(data []byte) { clear(data) }

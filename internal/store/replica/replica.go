@@ -48,7 +48,7 @@ type Replica struct {
 	// These fields are used only by the loop.
 	events       []event // the events currently being handled
 	tickets      uint64
-	pending      map[uint64][]byte // batches whose outcome is not known yet, by ticket
+	pending      map[uint64]pendingBatch // batches whose outcome is not known yet, by ticket
 	pendingBytes int
 	origins      []*link // the links on which to send the next Answers, in order
 	appending    int     // appends that the appender has not finished
@@ -100,7 +100,7 @@ func New(s *Store, o Options) (*Replica, error) {
 		o: o, store: s, log: s.log, logger: orDiscard(o.Logger), rand: rand.New(o.Rand),
 		box: newMailbox(), appends: newQueue[appendWork](), applies: newQueue[applyWork](),
 		stop: make(chan struct{}), done: make(chan struct{}),
-		pending: map[uint64][]byte{}, groups: map[uint64][]*readWaiter{}, confs: map[confID]*confWaiter{},
+		pending: map[uint64]pendingBatch{}, groups: map[uint64][]*readWaiter{}, confs: map[confID]*confWaiter{},
 		members: state.Members, lostSince: o.Clock.Now(),
 	}
 	r.run = max(r.rand.Uint64(), 1)
@@ -360,7 +360,7 @@ func (r *Replica) pull() (bytes int) {
 			r.lost(data, ErrDropped)
 			return bytes // no longer the leader, or too many uncommitted entries; the next Ready shows which
 		}
-		r.pending[r.tickets] = data
+		r.pending[r.tickets] = pendingBatch{data: data, copied: r.member.Leads()}
 		r.pendingBytes += len(data)
 		bytes += len(data)
 	}
@@ -377,11 +377,19 @@ func (r *Replica) lost(data []byte, err error) {
 	r.o.Source.Lost(data, err)
 }
 
-func (r *Replica) takePending(ticket uint64) ([]byte, bool) {
-	data, ok := r.pending[ticket]
+// pendingBatch is a batch from Source whose outcome is not known yet.
+type pendingBatch struct {
+	data []byte
+	// copied is set if this member appended the batch as the leader. Raft then has its own copy,
+	// whereas a link may still be sending a forwarded batch.
+	copied bool
+}
+
+func (r *Replica) takePending(ticket uint64) (pendingBatch, bool) {
+	b, ok := r.pending[ticket]
 	delete(r.pending, ticket)
-	r.pendingBytes -= len(data)
-	return data, ok
+	r.pendingBytes -= len(b.data)
+	return b, ok
 }
 
 // runEffects executes the member's effects and reports whether more may be available immediately.
@@ -393,16 +401,18 @@ func (r *Replica) runEffects(pulled int) (more bool, err error) {
 		r.box.wake() // requests waiting in Source can now be proposed
 	}
 	for _, l := range out.Lost {
-		if data, ok := r.takePending(l.Ticket); ok {
+		if b, ok := r.takePending(l.Ticket); ok {
 			reason := ErrLeaderChanged
 			if l.Certain {
 				reason = ErrDropped
 			}
-			r.lost(data, reason)
+			r.lost(b.data, reason)
 		}
 	}
 	for _, t := range out.Resolved {
-		r.takePending(t)
+		if b, _ := r.takePending(t); b.copied {
+			r.o.Source.Recycle(b.data)
+		}
 	}
 	for _, d := range out.Reads {
 		r.readsDone(d)

@@ -154,3 +154,5 @@ func TestSteppingDownWithABatchThatWaits(t *testing.T) {
 	}
 	t.Fatal("a leader without a quorum goes on leading")
 }
+
+func (*stubborn) Recycle([]byte) {}

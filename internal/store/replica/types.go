@@ -136,6 +136,9 @@ type Source interface {
 	// error is ErrDropped if the batch will never be applied, and ErrLeaderChanged if it may still
 	// be applied. Lost must not block.
 	Lost(data []byte, err error)
+	// Release hands back a batch from Next that nothing refers to any more, so that its memory can
+	// be reused. It is not called for every batch.
+	Recycle(data []byte)
 }
 
 // ChangeKind is the type of a membership change.

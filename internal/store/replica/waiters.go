@@ -296,7 +296,7 @@ func (r *Replica) waitTick(ctx context.Context) error {
 // notification, because they detect when Run returns.
 func (r *Replica) failWaiters() {
 	for ticket := range r.pending {
-		data, _ := r.takePending(ticket)
-		r.lost(data, ErrLeaderChanged)
+		b, _ := r.takePending(ticket)
+		r.lost(b.data, ErrLeaderChanged)
 	}
 }

@@ -26,6 +26,12 @@ var ErrEncode = errors.New("cannot encode request")
 
 // EncodeBatch encodes calls for the log. Bytes [1:9] are zero until StampBatch sets them.
 func EncodeBatch(p Proposal, calls []Call) ([]byte, error) {
+	return EncodeBatchInto(func(size int) []byte { return make([]byte, 0, size) }, p, calls)
+}
+
+// EncodeBatchInto is like EncodeBatch, but appends to the empty slice that buffer returns for the
+// estimated size.
+func EncodeBatchInto(buffer func(size int) []byte, p Proposal, calls []Call) ([]byte, error) {
 	if p.Member == 0 || p.Seq == 0 {
 		return nil, fmt.Errorf("%w: proposal has no member ID or sequence number", ErrEncode)
 	}
@@ -36,8 +42,7 @@ func EncodeBatch(p Proposal, calls []Call) ([]byte, error) {
 	table, index := principalTable(calls)
 	size += 160 * len(table)
 
-	b := make([]byte, timeEnd, size)
-	b[0] = batchVersion
+	b := binary.BigEndian.AppendUint64(append(buffer(size), batchVersion), 0)
 	b = appendProposal(b, p)
 	b = binary.AppendUvarint(b, uint64(len(table)))
 	for _, who := range table {

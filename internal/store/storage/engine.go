@@ -57,7 +57,8 @@ const (
 	formatVersion  = pebble.FormatTableFormatV6
 	blockBytes     = 8 << 10 // a point read loads and decrypts one block; small blocks halve that cost and barely slow long scans
 	filterBits     = bloom.FilterPolicy(10)
-	baseTableBytes = 4 << 20
+	baseTableBytes = 16 << 20
+	keptBatchBytes = 4 << 20 // a batch keeps this much memory when it is reset
 	maxOpenFiles   = 1000
 
 	// Flushed tables overlap, so compacting them rewrites the entire base level. Halving the number
@@ -222,7 +223,7 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 			FilterType:     pebble.TableFilter,
 			Compression:    func() *sstable.CompressionProfile { return profile },
 		}
-		po.TargetFileSizes[i] = baseTableBytes << min(i, 4)
+		po.TargetFileSizes[i] = baseTableBytes << min(i, 2)
 	}
 	return po
 }
@@ -372,7 +373,9 @@ func (e *Engine) Durable(key []byte) (value []byte, ok bool, err error) {
 }
 
 // NewBatch returns an empty batch. It must be closed.
-func (e *Engine) NewBatch() *Batch { return &Batch{b: e.db.NewBatch()} }
+func (e *Engine) NewBatch() *Batch {
+	return &Batch{b: e.db.NewBatch(pebble.WithMaxRetainedSizeBytes(keptBatchBytes))}
+}
 
 // Apply makes the batch visible atomically. On error, none of it is applied. The batch can then be
 // Reset and reused.
