@@ -150,12 +150,15 @@ func TestGrowthCompaction(t *testing.T) {
 
 	now, err := cl.Get(t.Context(), "steady")
 	check(t, err)
-	disk, began := diskUsage(t, c.dataDir(0)), time.Now()
+	disk, logged, began := diskUsage(t, c.dataDir(0)), len(c.members[0].log.String()), time.Now()
 	meanwhile := steadily(t, 10*time.Millisecond, put, func() {
 		_, err = c.dial().Compact(t.Context(), now.Header.Revision, clientv3.WithCompactPhysical())
 	})
 	check(t, err)
 	t.Logf("%d versions are compacted in %v; puts meanwhile: %v", versions, time.Since(began).Round(time.Second), meanwhile)
+	for line := range strings.Lines(c.members[0].log.String()[logged:]) { // stalls, and slow syncs and applies
+		t.Log(strings.TrimSpace(line))
+	}
 	awaitIdle(t, c.members[0])
 	t.Logf("on disk %d MiB before, %d MiB afterwards; at most %d MiB of memory", disk>>20, diskUsage(t, c.dataDir(0))>>20, peakMemory(t, c.members[0])>>20)
 }

@@ -30,9 +30,8 @@ func (a *API) wholeRange(ctx context.Context, who policy.Principal, r core.Range
 	if pieces {
 		first.Query.MaxBytes = largeBytes
 	}
-	borrowing := first
-	borrowing.Query.Borrow = true
-	page, err := a.core.Range(ctx, who, borrowing)
+	first.Query.Borrow = true
+	page, err := a.core.Range(ctx, who, first)
 	if err != nil {
 		return nil, err
 	}
@@ -108,12 +107,13 @@ func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.Range
 	}
 }
 
-// fillRange encodes the page and the rest of the range.
+// fillRange encodes the page and the rest of the range, and releases the page.
 func (a *API) fillRange(ctx context.Context, who policy.Principal, r core.RangeRequest, page mvcc.Page, l *largeResponse) error {
 	count, n := page.Count, int64(len(page.KVs))
 	head := &rangeResponse{header: a.headerAt(page.Revision), kvs: page.KVs}
 	q := r.Query
 	if !page.More || q.Limit > 0 && n >= q.Limit {
+		defer page.Release()
 		head.more, head.count = page.More, count
 		return l.add(head)
 	}
@@ -121,7 +121,8 @@ func (a *API) fillRange(ctx context.Context, who policy.Principal, r core.RangeR
 		return err
 	}
 	rest := mvcc.Query{
-		Span: storage.Span{Start: append(append([]byte{}, page.KVs[n-1].Key...), 0), End: q.Span.End}, Revision: q.Revision, KeysOnly: q.KeysOnly, NoCount: true,
+		Span: storage.Span{Start: append(append([]byte{}, page.KVs[n-1].Key...), 0), End: q.Span.End}, Revision: q.Revision,
+		KeysOnly: q.KeysOnly, NoCount: true, Borrow: true,
 	}
 	if rest.Revision <= 0 {
 		rest.Revision = page.Revision
@@ -129,7 +130,7 @@ func (a *API) fillRange(ctx context.Context, who policy.Principal, r core.RangeR
 	if q.Limit > 0 {
 		rest.Limit = q.Limit - n
 	}
-	page = mvcc.Page{}
+	page.Release()
 	return a.core.RangeStream(ctx, who, core.RangeRequest{Space: r.Space, Query: rest, Serializable: true, Continues: true}, largeBytes,
 		func(page mvcc.Page, last bool) error {
 			m := &rangeResponse{noHeader: true, kvs: page.KVs}
@@ -170,7 +171,7 @@ func (a *API) sorted(ctx context.Context, who policy.Principal, r core.RangeRequ
 func (a *API) measure(ctx context.Context, who policy.Principal, r core.RangeRequest, queries []*mvcc.Query) (sum int64, err error) {
 	r.Continues = true // only the actual read that follows is audited
 	for _, q := range queries {
-		r.Query = mvcc.Query{Span: q.Span, Revision: q.Revision, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue, NoCount: true, MaxBytes: largeBytes}
+		r.Query = mvcc.Query{Span: q.Span, Revision: q.Revision, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue, NoCount: true, MaxBytes: largeBytes, Borrow: true}
 		page, err := a.core.Range(ctx, who, r)
 		r.Serializable = true
 		add := func(page mvcc.Page, _ bool) error {

@@ -124,11 +124,18 @@ const firstChunk = 10
 
 // RangeStream reads a range in chunks of about chunkBytes. All chunks are read at the revision
 // specified in the query, which defaults to the latest revision. More and Count are set only in the
-// last chunk and describe the whole range.
+// last chunk and describe the whole range. If the query has Borrow set, a page is valid only until
+// send returns.
 func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeRequest, chunkBytes int64, send func(page mvcc.Page, last bool) error) error {
 	q := r.Query
 	if !r.Chunkable() {
 		return errRangeStreamOptions
+	}
+	if use := send; q.Borrow {
+		send = func(page mvcc.Page, last bool) error {
+			defer page.Release()
+			return use(page, last)
+		}
 	}
 	if q.CountOnly {
 		page, err := c.Range(ctx, who, r)
@@ -167,7 +174,7 @@ func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeReq
 		}
 		rest := mvcc.Query{
 			Span: storage.Span{Start: next, End: q.Span.End}, Revision: pin, Limit: chunkLimit(limit, want),
-			MaxBytes: chunkBytes, KeysOnly: q.KeysOnly, NoCount: true,
+			MaxBytes: chunkBytes, KeysOnly: q.KeysOnly, NoCount: true, Borrow: q.Borrow,
 		}
 		if rest.Span.Empty() {
 			return send(mvcc.Page{Count: count, Revision: revision}, true)

@@ -5,15 +5,16 @@ import "sync"
 // pageMemory holds the buffers of one page for reuse by a later page. Without reuse, range reads
 // would be the largest source of garbage.
 type pageMemory struct {
-	kvs  []KV
-	data []byte
-	used int // total size of the last page's keys and values, even if they did not fit in data
+	kvs    []KV
+	data   []byte
+	filled int // number of elements of kvs that the last page has set
+	used   int // total size of the last page's keys and values, even if they did not fit in data
 }
 
 // Pages above these sizes are rare, so their memory is not pooled.
 const (
-	reusedBytes = 1 << 20
-	reusedKVs   = 4096
+	reusedBytes = 2 << 20
+	reusedKVs   = 16 << 10
 )
 
 var pageMemories = sync.Pool{New: func() any { return new(pageMemory) }}
@@ -34,7 +35,7 @@ func (p *Page) Release() {
 	m := p.memory
 	p.memory, p.KVs = nil, nil
 	if m != nil && m.used <= reusedBytes && cap(m.kvs) <= reusedKVs {
-		clear(m.kvs[:cap(m.kvs)])
+		clear(m.kvs[:m.filled])
 		pageMemories.Put(m)
 	}
 }

@@ -312,6 +312,7 @@ func (c *collector) sort() {
 }
 
 func (c *collector) finish(page *Page) {
+	filled := len(c.kvs)
 	if c.sorts {
 		c.sort()
 	}
@@ -331,7 +332,7 @@ func (c *collector) finish(page *Page) {
 	}
 	page.KVs, page.More = c.kvs, c.truncated
 	if m := page.memory; m != nil {
-		m.kvs, m.used = c.kvs[:0], int(c.bytes)
+		m.kvs, m.filled, m.used = c.kvs[:0], filled, int(c.bytes)
 	}
 }
 
