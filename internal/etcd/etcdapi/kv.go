@@ -97,7 +97,6 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 		}
 		return ss.SendMsg(m)
 	}
-	req.Query.Borrow = true // SendMsg encodes the chunk before it returns
 	return a.core.RangeStream(ctx, who, req, int64(min(a.o.MaxRequestBytes, DefaultMaxRequestBytes)), send)
 }
 
