@@ -26,6 +26,8 @@ const (
 	objectSize = 10_000
 	// controllers is how many clients watch all Leases, as controller managers do. The others watch the Lease of one node.
 	controllers = 2
+	// listRounds is how often each list is repeated to measure its cost.
+	listRounds = 3
 	// fleetLimit ends the requests of a turn in which something hangs.
 	fleetLimit = 10 * time.Minute
 )
@@ -35,7 +37,9 @@ type fleet struct {
 	shape
 	t                           *testing.T
 	ctx                         context.Context
+	cancel                      context.CancelFunc
 	clients                     []*kubernetes.Clientset
+	versions                    []string                // resourceVersion of each object; empty until it is created
 	leases                      []*coordinationv1.Lease // as last written
 	objectWatches, leaseWatches []*tally
 
@@ -62,8 +66,8 @@ func nodeName(i int) string      { return fmt.Sprintf("node-%d", i) }
 func newFleet(t *testing.T, config *rest.Config, s shape) *fleet {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), fleetLimit)
-	f := &fleet{shape: s, t: t, ctx: ctx, leases: make([]*coordinationv1.Lease, s.nodes)}
-	t.Cleanup(func() { cancel(); f.running.Wait() })
+	f := &fleet{shape: s, t: t, ctx: ctx, cancel: cancel, versions: make([]string, s.objects), leases: make([]*coordinationv1.Lease, s.nodes)}
+	t.Cleanup(f.stop)
 	config.ContentType = runtime.ContentTypeProtobuf
 	config.DisableCompression = true          // the time of a list would be that of gzip
 	config.Dial = (&net.Dialer{}).DialContext // clients with a dialer do not share their connections
@@ -90,6 +94,12 @@ func newFleet(t *testing.T, config *rest.Config, s shape) *fleet {
 		return nil
 	})
 	return f
+}
+
+// stop closes the watches.
+func (f *fleet) stop() {
+	f.cancel()
+	f.running.Wait()
 }
 
 // fail counts a failure, and tells of the first few.
@@ -163,21 +173,29 @@ func (f *fleet) awaitEvents() {
 	}
 }
 
-// createObjects writes ConfigMaps of random text, so that a store that compresses gains little.
-func (f *fleet) createObjects() {
+// writeObjects creates the ConfigMaps, or updates them if they exist. Their text is random, so that
+// a store that compresses gains little.
+func (f *fleet) writeObjects() {
 	f.each(func(i int, c *kubernetes.Clientset) error {
 		random := make([]byte, objectSize/4*3)
 		for n := i; n < f.objects; n += f.watchers {
 			rand.Read(random)
 			o := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("object-", n)}, Data: map[string]string{"text": base64.StdEncoding.EncodeToString(random)}}
-			o, err := c.CoreV1().ConfigMaps(namespaceName(i)).Create(f.ctx, o, metav1.CreateOptions{})
+			var err error
+			if o.ResourceVersion = f.versions[n]; o.ResourceVersion == "" {
+				o, err = c.CoreV1().ConfigMaps(namespaceName(i)).Create(f.ctx, o, metav1.CreateOptions{})
+			} else {
+				o, err = c.CoreV1().ConfigMaps(namespaceName(i)).Update(f.ctx, o, metav1.UpdateOptions{})
+			}
 			if err != nil {
 				return err
 			}
+			f.versions[n] = o.ResourceVersion
 			f.objectWatches[i].expect(o)
 		}
 		return nil
 	})
+	f.awaitEvents()
 }
 
 // createLeases writes a Lease for each node, with the fields that a kubelet gives it.
@@ -249,7 +267,7 @@ func (f *fleet) keepListing() func() []time.Duration {
 		defer tick.Stop()
 		for n, began := 0, time.Now(); time.Since(began) < f.phase && f.ctx.Err() == nil; n++ {
 			i := n % f.watchers
-			latencies = append(latencies, f.list(namespaceName(i), int(f.objectWatches[i].want.Load())))
+			latencies = append(latencies, f.list(namespaceName(i), f.objectsOf(i)))
 			<-tick.C
 		}
 		done <- latencies
@@ -269,4 +287,41 @@ func (f *fleet) list(namespace string, want int) time.Duration {
 		f.fail("a list has %d objects, not %d", len(got.Items), want)
 	}
 	return took
+}
+
+// objectsOf returns the number of objects in the namespace of client i.
+func (f *fleet) objectsOf(i int) int { return (f.objects - i + f.watchers - 1) / f.watchers }
+
+// listNamespaces lists all namespaces at once, listRounds times.
+func (f *fleet) listNamespaces() {
+	f.each(func(i int, _ *kubernetes.Clientset) error {
+		for range listRounds {
+			f.list(namespaceName(i), f.objectsOf(i))
+		}
+		return nil
+	})
+}
+
+// listPages lists all objects in pages of 500, as kubectl does.
+func listPages(t *testing.T, config *rest.Config, want int) {
+	t.Helper()
+	config.ContentType, config.DisableCompression = runtime.ContentTypeProtobuf, true
+	client, err := kubernetes.NewForConfig(config)
+	check(t, err)
+	got := 0
+	for options := (metav1.ListOptions{Limit: 500}); ; {
+		page, err := client.CoreV1().ConfigMaps("").List(t.Context(), options)
+		check(t, err)
+		for i := range page.Items {
+			if page.Items[i].Namespace != metav1.NamespaceSystem {
+				got++
+			}
+		}
+		if options.Continue = page.Continue; options.Continue == "" {
+			break
+		}
+	}
+	if got != want {
+		t.Errorf("a paged list has %d objects, not %d", got, want)
+	}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,7 +27,7 @@ type shape struct {
 }
 
 // TestLoad puts the load of a large cluster on a real kube-apiserver, with Holdfast and with etcd in turns, and prints what it has cost.
-// docs/compat/kubernetes.md describes the load and the rows.
+// docs/development/kubernetes-tests.md describes the load and the rows.
 func TestLoad(t *testing.T) {
 	if os.Getenv("HOLDFAST_LOAD") == "" {
 		t.Skip("make test-kubernetes-load runs it")
@@ -45,7 +47,7 @@ func TestLoad(t *testing.T) {
 		for _, store := range contenders {
 			name := fmt.Sprint(store.name, " ", turn+1)
 			t.Run(name, func(t *testing.T) {
-				all.columns = append(all.columns, name)
+				all.columns, all.store = append(all.columns, name), store.name
 				s.turn(t, store, binaries, &all)
 			})
 		}
@@ -58,16 +60,33 @@ func TestLoad(t *testing.T) {
 func (s shape) turn(t *testing.T, store contender, binaries map[string]string, r *report) {
 	c := newCluster(t, binaries)
 	server := store.start(c, "data")
-	api := c.startAPI()
+	api := c.startAPI("--vmodule=cache_watcher=1") // logs each watch that it closes
 	f := newFleet(t, c.config(), s)
 	defer func() { r.add("failures", "%d", f.failures.Load()) }()
 
-	began, used := time.Now(), server.cpu(t)
-	f.createObjects()
-	r.add("creating the objects: a second", "%.0f", float64(s.objects)/time.Since(began).Seconds())
-	f.createLeases()
-	server.settle(t)
-	r.add("creating objects and Leases: CPU of the store, s", "%.2f", (server.cpu(t) - used).Seconds())
+	// cost reports the store's CPU time for n requests, including the work that the store defers.
+	cost := func(row string, n int, work func()) {
+		server.settle(t)
+		used := server.cpu(t)
+		work()
+		server.settle(t)
+		r.cost(row, server.cpu(t)-used, n)
+	}
+	var resumed []string
+	var before int64
+	stepEnded := func() {
+		now := f.resumed.Load()
+		resumed, before = append(resumed, fmt.Sprint(now-before)), now
+	}
+	cost("CPU of the store per created object, µs", s.objects, func() {
+		began := time.Now()
+		f.writeObjects()
+		r.add("creating the objects: a second", "%.0f", float64(s.objects)/time.Since(began).Seconds())
+	})
+	cost("CPU of the store per updated object, µs", s.objects, f.writeObjects)
+	stepEnded()
+	cost("CPU of the store per created Lease, µs", s.nodes, f.createLeases)
+	stepEnded()
 
 	measure := func(rate int, steady bool) string {
 		used, apiUsed := server.cpu(t), api.cpu(t)
@@ -83,9 +102,10 @@ func (s shape) turn(t *testing.T, store contender, binaries map[string]string, r
 			}
 		}
 		r.add(at+"updates a second", "%.0f", n/max(took, s.phase).Seconds())
-		r.add(at+"CPU of the store per update, µs", "%.0f", float64((server.cpu(t)-used).Microseconds())/n)
+		r.cost(at+"CPU of the store per update, µs", server.cpu(t)-used, len(latencies))
 		r.add(at+"CPU of the API server per update, µs", "%.0f", float64((api.cpu(t)-apiUsed).Microseconds())/n)
 		r.add(at+"update p50 / p99, ms", "%s", percentiles(latencies))
+		stepEnded()
 		return at
 	}
 	lists := f.keepListing()
@@ -93,11 +113,34 @@ func (s shape) turn(t *testing.T, store contender, binaries map[string]string, r
 	r.add(at+"list of a namespace p50 / p99, ms", "%s", percentiles(lists()))
 	measure(s.offered, false)
 
+	cost("CPU of the store per list of a namespace from the watch cache, µs", listRounds*s.watchers, f.listNamespaces)
 	r.add("one list of all objects, ms", "%d", f.list("", s.objects).Milliseconds())
 	r.add("peak memory of the store, MiB", "%d", server.peak(t)>>20)
 	got, want := f.events()
 	r.add("events delivered / due", "%d / %d", got, want)
-	r.add("watches that had to be resumed", "%d", f.resumed.Load())
+	r.add("watches that had to be resumed, in steps 2 to 5", "%s", strings.Join(resumed, " + "))
+	r.add("events that the closed watches could buffer", "%s", closedWatches(api.out.String()))
+
+	f.stop()
+	api.end(t)
+	c.startAPI("--watch-cache-sizes=configmaps#0")
+	cost("CPU of the store per list of all objects without the watch cache, µs", listRounds, func() {
+		for range listRounds {
+			listPages(t, c.config(), s.objects)
+		}
+	})
+}
+
+var closedWatch = regexp.MustCompile(`watcher close due to unresponsiveness.*len\(c\.input\) = (\d+)`)
+
+// closedWatches returns the length of the full input buffer of each watch that the API server has
+// closed, according to its log.
+func closedWatches(log string) string {
+	var sizes []string
+	for _, found := range closedWatch.FindAllStringSubmatch(log, -1) {
+		sizes = append(sizes, found[1])
+	}
+	return strings.Join(sizes, " ")
 }
 
 func percentiles(d []time.Duration) string {
@@ -113,6 +156,28 @@ func percentiles(d []time.Duration) string {
 type report struct {
 	columns, rows []string
 	cells         map[[2]string]string
+	store         string                // the store of the last column
+	costs         map[[2]string]float64 // sums over all turns, by row and store
+}
+
+// cost fills a cell of the last column with the CPU time of one of n requests.
+func (r *report) cost(row string, cpu time.Duration, n int) {
+	if r.costs == nil {
+		r.costs = map[[2]string]float64{}
+	}
+	micros := float64(cpu.Microseconds()) / float64(n)
+	r.costs[[2]string{row, r.store}] += micros
+	r.add(row, "%.0f", micros)
+}
+
+// ratio returns Holdfast's CPU time divided by etcd's, or "" if the row is not a cost or lacks the
+// result of a turn.
+func (r *report) ratio(row string) string {
+	own, other := r.costs[[2]string{row, "Holdfast"}], r.costs[[2]string{row, "etcd"}]
+	if own == 0 || other == 0 || slices.ContainsFunc(r.columns, func(c string) bool { return r.cells[[2]string{row, c}] == "" }) {
+		return ""
+	}
+	return fmt.Sprintf("%.2f", own/other)
 }
 
 // add fills a cell of the last column.
@@ -128,13 +193,13 @@ func (r *report) add(row, format string, args ...any) {
 
 func (r *report) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "| | %s |\n|---|%s\n", strings.Join(r.columns, " | "), strings.Repeat("---:|", len(r.columns)))
+	fmt.Fprintf(&b, "| | %s | Holdfast / etcd |\n|---|%s\n", strings.Join(r.columns, " | "), strings.Repeat("---:|", len(r.columns)+1))
 	for _, row := range r.rows {
 		fmt.Fprintf(&b, "| %s |", row)
 		for _, column := range r.columns {
 			fmt.Fprintf(&b, " %s |", r.cells[[2]string{row, column}])
 		}
-		b.WriteString("\n")
+		fmt.Fprintf(&b, " %s |\n", r.ratio(row))
 	}
 	return b.String()
 }
@@ -154,10 +219,19 @@ func (p *process) fields(t *testing.T, file, mark string) []string {
 // cpu returns the time that the process has run, in the kernel and outside.
 func (p *process) cpu(t *testing.T) (sum time.Duration) {
 	t.Helper()
-	for _, field := range p.fields(t, "stat", ")")[11:13] { // utime and stime, in hundredths of a second
-		ticks, err := strconv.Atoi(field)
+	// The file "stat" counts only hundredths of a second. The threads of a Go server do not exit.
+	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", p.cmd.Process.Pid))
+	check(t, err)
+	for _, file := range threads {
+		text, err := os.ReadFile(file)
 		check(t, err)
-		sum += time.Duration(ticks) * 10 * time.Millisecond
+		var ran time.Duration
+		_, err = fmt.Sscanf(string(text), "%d", &ran)
+		check(t, err)
+		sum += ran
+	}
+	if sum == 0 {
+		t.Fatalf("the kernel reports no CPU time for %s", p.name)
 	}
 	return sum
 }

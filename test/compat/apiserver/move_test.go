@@ -95,17 +95,17 @@ type contender struct {
 var contenders = []contender{{"Holdfast", (*cluster).startHoldfast}, {"etcd", (*cluster).startEtcd}}
 
 // startAPI starts the API server and waits until it says that it is ready.
-func (c *cluster) startAPI() *process {
+func (c *cluster) startAPI(more ...string) *process {
 	c.t.Helper()
 	f := c.pki.file
-	p := launch(c.t, exec.Command(c.programs["kube-apiserver"],
+	p := launch(c.t, exec.Command(c.programs["kube-apiserver"], append([]string{
 		"--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", // it wants no loopback address
-		"--secure-port="+strconv.Itoa(c.api),
-		"--tls-cert-file="+f("apiserver.crt"), "--tls-private-key-file="+f("apiserver.key"), "--client-ca-file="+f("ca.crt"),
-		"--etcd-servers="+c.clientURL(), "--etcd-cafile="+f("ca.crt"), "--etcd-certfile="+f("apiserver-etcd-client.crt"), "--etcd-keyfile="+f("apiserver-etcd-client.key"),
-		"--encryption-provider-config="+f("encryption.yaml"), "--authorization-mode=Node,RBAC", "--service-cluster-ip-range=10.96.0.0/12",
-		"--service-account-issuer=https://kubernetes.default.svc", "--service-account-key-file="+f("apiserver.key"), "--service-account-signing-key-file="+f("apiserver.key"),
-	))
+		"--secure-port=" + strconv.Itoa(c.api),
+		"--tls-cert-file=" + f("apiserver.crt"), "--tls-private-key-file=" + f("apiserver.key"), "--client-ca-file=" + f("ca.crt"),
+		"--etcd-servers=" + c.clientURL(), "--etcd-cafile=" + f("ca.crt"), "--etcd-certfile=" + f("apiserver-etcd-client.crt"), "--etcd-keyfile=" + f("apiserver-etcd-client.key"),
+		"--encryption-provider-config=" + f("encryption.yaml"), "--authorization-mode=Node,RBAC", "--service-cluster-ip-range=10.96.0.0/12",
+		"--service-account-issuer=https://kubernetes.default.svc", "--service-account-key-file=" + f("apiserver.key"), "--service-account-signing-key-file=" + f("apiserver.key"),
+	}, more...)...))
 	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{TLSClientConfig: c.tls("admin"), DisableKeepAlives: true}}
 	p.await(c.t, "readyz", func() error {
 		resp, err := client.Get(fmt.Sprintf("https://127.0.0.1:%d/readyz", c.api))
