@@ -14,7 +14,7 @@ type pageMemory struct {
 // Pages above these sizes are rare, so their memory is not pooled.
 const (
 	reusedBytes = 2 << 20
-	reusedKVs   = 16 << 10
+	reusedKVs   = 64 << 10
 )
 
 var pageMemories = sync.Pool{New: func() any { return new(pageMemory) }}
