@@ -1,7 +1,7 @@
-// Package wait provides a sleep that a context can cancel.
+// Package wait provides a sleep that a context can cancel, and aligned periodic timers.
 //
 // It lets callers wait between retries without delaying shutdown. Retry policy is left to the
-// caller. No timer outlives a call.
+// caller. No timer outlives a call of For.
 package wait
 
 import (

@@ -16,7 +16,8 @@ type Registry struct {
 	mu     sync.Mutex
 	conns  map[*conn]struct{}
 	byCert map[policy.Certificate]map[*conn]struct{}
-	expiry time.Time // lower bound on the expiry of client certificates; zero if there are none
+	expiry time.Time     // lower bound on the expiry of client certificates; zero if there are none
+	sooner chan struct{} // signaled when expiry moves to an earlier time
 }
 
 // Live describes one live connection.
@@ -35,7 +36,7 @@ type Live struct {
 
 // NewRegistry returns an empty registry.
 func NewRegistry() *Registry {
-	return &Registry{conns: map[*conn]struct{}{}, byCert: map[policy.Certificate]map[*conn]struct{}{}}
+	return &Registry{conns: map[*conn]struct{}{}, byCert: map[policy.Certificate]map[*conn]struct{}{}, sooner: make(chan struct{}, 1)}
 }
 
 // Cut closes every live connection whose peer presented cert as a leaf or an intermediate. It
@@ -85,7 +86,19 @@ func (l *Live) isClient() bool {
 func (r *Registry) noteExpiryLocked(c *conn) {
 	if c.live.isClient() && (r.expiry.IsZero() || c.live.Until.Before(r.expiry)) {
 		r.expiry = c.live.Until
+		select {
+		case r.sooner <- struct{}{}:
+		default:
+		}
 	}
+}
+
+// ExpiresBefore reports whether the certificate of a connected client may expire before t. The
+// channel receives when a new connection may have changed the result. It supports one receiver.
+func (r *Registry) ExpiresBefore(t time.Time) (expires bool, changed <-chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.expiry.IsZero() && r.expiry.Before(t), r.sooner
 }
 
 // CloseExpired closes the connections of clients whose certificate has expired, and logs each

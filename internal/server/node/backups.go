@@ -64,8 +64,6 @@ func runBackups(b *backup.Service, rootKey bool, life *lifetime) {
 	if !life.awaitReady() {
 		return
 	}
-	tick := time.NewTicker(slowPeriod)
-	defer tick.Stop()
 	for life.ctx.Err() == nil {
 		b.RunDue(life.ctx)
 		if rootKey {
@@ -74,7 +72,7 @@ func runBackups(b *backup.Service, rootKey bool, life *lifetime) {
 			}
 		}
 		select {
-		case <-tick.C:
+		case <-life.grid.Next(slowPeriod):
 		case <-life.ctx.Done():
 		}
 	}

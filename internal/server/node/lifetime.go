@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // lifetime tracks the lifecycle of a running member. Components use a lifetime to wait until the
@@ -21,6 +23,7 @@ type lifetime struct {
 	work   sync.WaitGroup // goroutines that run until ctx is canceled
 	ready  chan struct{}  // closed when the member is ready to serve
 	broken chan error     // the first fatal error
+	grid   wait.Grid      // aligns the periodic timers of the member
 
 	mu       sync.Mutex // leaf lock
 	stopping bool
@@ -29,7 +32,7 @@ type lifetime struct {
 // newLifetime returns the lifetime of a member that is started with ctx. Canceling ctx affects only
 // the startup.
 func newLifetime(ctx context.Context, log *slog.Logger) *lifetime {
-	l := &lifetime{log: log, ready: make(chan struct{}), broken: make(chan error, 1)}
+	l := &lifetime{log: log, grid: wait.NewGrid(), ready: make(chan struct{}), broken: make(chan error, 1)}
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	return l
 }
@@ -86,13 +89,12 @@ func (l *lifetime) watchWeb(err error) {
 
 // every calls do immediately and then once per period, until the member stops.
 func (l *lifetime) every(period time.Duration, do func(context.Context)) {
-	tick := time.NewTicker(period)
-	defer tick.Stop()
 	for l.ctx.Err() == nil {
+		tick := l.grid.Next(period)
 		do(l.ctx)
 		select {
 		case <-l.ctx.Done():
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 }

@@ -378,7 +378,7 @@ func (n *Node) openReplica(context.Context) error {
 	o := replica.Options{
 		Machine: timedMachine{n.core, c.Checks.WarnApply, n.log, n.metrics, n.tracer}, Source: n.core, Stamp: core.Stamp(n.env.Now),
 		Clock: clock{n.env.Now}, Rand: mrand.NewPCG(a, b), Logger: n.log,
-		Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
+		NextTick: n.life.grid.Next, Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
 		Dial: n.addresses.dial, Listener: n.peers.joint, Identify: n.peers.identify, Permit: permitCall,
 		Repairs: true, StateCorrupt: n.stateless, Compose: n.core.Pins.Compose,
 		OnSync: func(took time.Duration) { n.metrics.logSync.Observe(took.Seconds()) },

@@ -96,26 +96,44 @@ const (
 	slowPeriod         = time.Second
 )
 
-// runClock calls the tick methods of the components that have no timer of their own.
+// runClock calls the tick methods of the components that have no timer of their own. It ticks
+// less often while no deadline depends on it.
 func (n *Node) runClock() {
-	tick := time.NewTicker(clockPeriod)
-	defer tick.Stop()
-	slow := n.env.Now()
+	grid := n.life.grid
+	slow := grid.Count(slowPeriod)
+	var work, connected <-chan struct{} // work is nil unless the member is idle
 	for {
+		period := clockPeriod
+		if work != nil {
+			period = core.IdlePeriod
+		}
 		select {
 		case <-n.life.ctx.Done():
 			return
-		case <-tick.C:
+		case <-work:
+			work, connected = nil, nil
+			continue
+		case <-connected:
+			work, connected = nil, nil
+			continue
+		case <-grid.Next(period):
 		}
 		now := n.env.Now()
 		n.core.Tick(now)
+		work, connected = n.core.Idle(now), nil
 		if n.config.Mode == config.ModeServer || n.config.TLS.CloseExpired {
 			n.access.registry.CloseExpired(now, n.log)
+			if expires, changed := n.access.registry.ExpiresBefore(now.Add(2 * core.IdlePeriod)); expires {
+				work = nil
+			} else if work != nil {
+				connected = changed
+			}
 		}
-		if now.Sub(slow) < slowPeriod {
+		count := grid.Count(slowPeriod)
+		if count == slow {
 			continue
 		}
-		slow = now
+		slow = count
 		for _, i := range n.ids.all() {
 			i.Tick(now)
 		}

@@ -247,14 +247,12 @@ func (s *clusterSecret) run() {
 	if !s.life.awaitReady() {
 		return
 	}
-	look := time.NewTicker(slowPeriod)
-	defer look.Stop()
 	lastLogged := ""
 	for {
 		select {
 		case <-s.life.ctx.Done():
 			return
-		case <-look.C:
+		case <-s.life.grid.Next(slowPeriod):
 		}
 		ctx, cancel := context.WithTimeout(s.life.ctx, 30*time.Second)
 		err := s.follow(ctx)

@@ -101,7 +101,7 @@ func (a *Alarms) tickDisk(now time.Time) {
 	if a.freeDisk == nil || a.limits.ReserveBytes < 0 || now.Before(a.diskCheckAt) {
 		return
 	}
-	a.diskCheckAt = now.Add(diskInterval)
+	a.diskCheckAt = now.Add(diskInterval - diskInterval/20) // do not miss the tick after diskInterval because of jitter
 	free, err := a.freeDisk()
 	if err != nil {
 		if !a.failed {

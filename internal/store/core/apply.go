@@ -27,6 +27,7 @@ func Stamp(clock Clock) func(data []byte) bool {
 
 // Apply implements replica.Machine. Only the applier calls it.
 func (c *Core) Apply(entries []replica.Entry) ([]replica.Decision, error) {
+	defer c.activity.note()
 	n := c.Pins.split(entries)
 	if n == 0 {
 		return c.apply(entries)

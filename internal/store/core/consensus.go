@@ -22,7 +22,7 @@ type consensus struct {
 	lastStatus atomic.Pointer[replica.Status] // Raft status at the last tick; recent enough for per-request checks
 	observeMu  sync.Mutex                     // held by observe so that an older status never overwrites a newer status
 	clocks     []leaderClock
-	ticks      atomic.Int64 // number of Tick calls (ten per second)
+	ticks      atomic.Int64 // number of Tick calls (ten per second unless idle)
 	stopped    atomic.Bool  // Close was called
 	readOnly   atomic.Bool  // the cluster is read-only, so leases and sessions neither expire nor are renewed
 }

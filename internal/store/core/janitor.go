@@ -21,10 +21,11 @@ type Janitor struct {
 	compare      func(context.Context) error // compares hashes if a comparison is due
 	sweepPending atomic.Bool                 // a compaction left rows to delete
 	stepSem      chan struct{}               // held during a step and the pause that follows it
+	wake         chan struct{}               // signaled by Tick if Housekeep may have work
 }
 
 func newJanitor(b *base, o *Options, compare func(context.Context) error) *Janitor {
-	j := &Janitor{base: b, rows: max(o.SweepRows, 0), pause: o.SweepPause, compare: compare, stepSem: make(chan struct{}, 1)}
+	j := &Janitor{base: b, rows: max(o.SweepRows, 0), pause: o.SweepPause, compare: compare, stepSem: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	if j.rows == 0 && j.pause > 0 {
 		j.rows = pausedSweepRows
 	}
@@ -32,7 +33,10 @@ func newJanitor(b *base, o *Options, compare func(context.Context) error) *Janit
 }
 
 // sweepSoon schedules a sweep after a compaction has left rows to delete.
-func (j *Janitor) sweepSoon() { j.sweepPending.Store(true) }
+func (j *Janitor) sweepSoon() {
+	j.sweepPending.Store(true)
+	j.activity.note()
+}
 
 // Compact makes revisions below r.Revision unreadable and returns the space's current revision. If
 // physical is set, it waits until the compacted rows have been deleted.
@@ -98,12 +102,11 @@ func (j *Janitor) rewrite(ctx context.Context) (retired bool, err error) {
 func (j *Janitor) Housekeep(ctx context.Context) error {
 	j.sweepPending.Store(true) // rows may be left over from before a restart
 	for {
-		tick := j.leadership.next()
 		if err := j.housekeep(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
 			j.log.Error("housekeeping failed", "error", err)
 		}
 		select {
-		case <-tick:
+		case <-j.wake:
 		case <-ctx.Done():
 			return ctx.Err()
 		}

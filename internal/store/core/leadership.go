@@ -20,6 +20,8 @@ const unreachableLeaderTimeouts = 10
 
 // leadership notifies callers of the next tick and of a prolonged loss of the leader.
 type leadership struct {
+	activity activity
+
 	mu         sync.Mutex
 	tick       chan struct{} // closed by the next Tick; nil if there are no waiters
 	lost       chan struct{} // closed once there has been no leader for noLeaderTimeouts election timeouts
@@ -28,10 +30,13 @@ type leadership struct {
 	unreachableSince time.Time // when the connection to the leader was lost, or zero; used only by Tick
 }
 
-func (l *leadership) setup() { l.lost = make(chan struct{}) }
+func (l *leadership) setup() {
+	l.lost, l.activity.wake = make(chan struct{}), make(chan struct{}, 1)
+}
 
 // next returns a channel that the next Tick closes.
 func (l *leadership) next() <-chan struct{} {
+	defer l.activity.note()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.tick == nil {

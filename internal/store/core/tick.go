@@ -7,7 +7,8 @@ import (
 )
 
 // Tick drives all time-based work: timeouts, leases, tokens, progress notifications, the quota and
-// compaction. A single loop calls it several times per election timeout. It does not block.
+// compaction. A single loop calls it several times per election timeout, except while the Core is
+// idle (see Idle). It does not block.
 func (c *Core) Tick(now time.Time) {
 	c.ticks.Add(1)
 	g := c.acquire()
@@ -26,6 +27,9 @@ func (c *Core) Tick(now time.Time) {
 	}
 	if c.stopped.Load() {
 		return
+	}
+	if c.Janitor.sweepPending.Load() || c.Checksums.interval > 0 {
+		signal(c.Janitor.wake)
 	}
 	c.Access.tick(now, s.Self)
 	c.Alarms.tickQuota(now)

@@ -52,6 +52,7 @@ func (l *Lookups) enter(r *LookupRequest) (*waitingLookup, error) {
 	l.mu.Lock()
 	l.deadlines.add(&w.deadline)
 	l.mu.Unlock()
+	l.activity.note()
 	return w, nil
 }
 

@@ -56,6 +56,10 @@ type Options struct {
 	Rand   rand.Source // for election jitter, backoff and run IDs; used under a lock
 	Logger *slog.Logger
 
+	// NextTick, if non-nil, replaces Clock.After for the loop's ticks. Its channel must receive at
+	// most one period later. It lets the caller align the ticks with other timers.
+	NextTick func(period time.Duration) <-chan time.Time
+
 	Tick           time.Duration // heartbeat interval; default 100 ms
 	ElectionTicks  int           // the election timeout is between this and twice this many ticks; default 10
 	BatchBytes     int           // passed to Source.Next; default 1 MiB

@@ -59,6 +59,7 @@ type Replica struct {
 	confQueue    []*confWaiter
 	confSeq      uint64
 	flushing     bool
+	idle         bool   // the loop is ticking once per idleTicks ticks
 	sinceCut     int    // bytes applied since the last trim
 	trimmed      uint64 // applied index at the last trim of the log
 	leadSince    time.Time
@@ -85,6 +86,9 @@ func New(s *Store, o Options) (*Replica, error) {
 	}
 	if o.Tick <= 0 {
 		o.Tick = 100 * time.Millisecond
+	}
+	if o.NextTick == nil {
+		o.NextTick = o.Clock.After
 	}
 	orDefault(&o.ElectionTicks, 10)
 	orDefault(&o.BatchBytes, 1<<20)
@@ -213,21 +217,41 @@ func (r *Replica) Wake() { r.box.wake() }
 func (r *Replica) loop() (err error) {
 	defer recoverToError(&err)
 	r.begin()
-	tick, ticks := r.o.Clock.After(r.o.Tick), r.o.Clock.Now()
-	for {
+	tick, ticks := r.o.NextTick(r.o.Tick), r.o.Clock.Now()
+	for busy := true; ; { // busy is set if there has been an event since the last tick
 		ticked := false
 		select {
 		case <-r.stop:
 			return nil
 		case <-r.box.notify:
+			if busy = true; r.idle {
+				r.idle, tick, ticks = false, r.o.NextTick(r.o.Tick), r.o.Clock.Now()
+			}
 		case <-tick:
-			tick, ticked = r.o.Clock.After(r.o.Tick), true
-			ticks = r.checkTickDelay(ticks)
+			ticked, ticks = true, r.checkTickDelay(ticks)
+			r.idle, busy = !busy && r.needsNoTicks(), false
+			if r.idle {
+				tick = r.o.NextTick(idleTicks * r.o.Tick)
+			} else {
+				tick = r.o.NextTick(r.o.Tick)
+			}
 		}
 		if err := r.turn(ticked); err != nil {
 			return err
 		}
 	}
+}
+
+// idleTicks is the number of heartbeat intervals between the ticks of an idle loop.
+const idleTicks = 10
+
+// needsNoTicks reports whether no heartbeat, election or retry depends on the next tick. That is
+// the case for the sole member of a cluster while it is the leader and has no work in progress.
+// Every event restores the usual rate, including an event that a tick finds in the mailbox, because
+// its notification remains pending.
+func (r *Replica) needsNoTicks() bool {
+	return !r.repair.paused && r.leadership.Self && r.member.soleMember() &&
+		r.appending == 0 && r.applying == 0 && len(r.confs) == 0 && len(r.confQueue) == 0
 }
 
 // checkTickDelay increments LateHeartbeats if this member is the leader and the tick is late enough

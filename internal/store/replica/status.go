@@ -22,7 +22,7 @@ func (Wall) Now() time.Time { return time.Now() }
 func (Wall) After(d time.Duration) <-chan time.Time { return time.After(d) }
 
 // Status returns the member's status. The Leadership field is current; the other fields are at most
-// one tick old.
+// one tick old. An idle sole member ticks less often, which affects only LeaderContact and First.
 func (r *Replica) Status() Status {
 	r.mu.Lock()
 	s := r.status

@@ -343,7 +343,7 @@ func (r *Replica) everyTick() {
 	}
 	limits := r.log.limits
 	many := limits.keepEntries > 0 && r.applied.Load() >= r.trimmed+max(minSegmentEntries(), min(limits.flushEntries, limits.keepEntries)/2)
-	if r.member.ticks%10 == 0 || many || r.sinceCut > int(limits.segment) {
+	if r.member.ticks%10 == 0 || r.idle || many || r.sinceCut > int(limits.segment) {
 		r.sinceCut, r.trimmed = 0, r.applied.Load()
 		r.trim()
 	}
