@@ -323,6 +323,7 @@ func AwaitMember(ctx context.Context, n *node.Node, log *slog.Logger) error {
 		case <-ready:
 			ready = nil
 			cmdutil.NotifySystemd("READY=1")
+			gctune.ReleaseStartup()
 		case <-n.Ending():
 			return awaitShutdown(n, log)
 		case <-ctx.Done():

@@ -227,6 +227,7 @@ func consulAgent(args []string, std streams) error {
 		SetLevel: log.SetLevel,
 	})
 	if err == nil {
+		gctune.ReleaseStartup()
 		err = awaitConsul(a, result.Config.Consul, signals, log.Logger)
 	}
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"runtime"
 	"runtime/metrics"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -22,17 +21,32 @@ func TestPace(t *testing.T) {
 		{"GOGC", "100", func() any { return make([]byte, size) }, 100, 100},
 	} {
 		t.Setenv("GOGC", x.gogc)
-		synctest.Test(t, func(t *testing.T) {
-			live := x.live()
-			runtime.GC()
-			defer Pace()()
-			<-time.After(2 * period)
+		stop := Pace()
+		reached := func(least, most uint64) {
 			set := []metrics.Sample{{Name: "/gc/gogc:percent"}}
-			metrics.Read(set)
-			if got := set[0].Value.Uint64(); got < x.least || got > x.most {
-				t.Errorf("%s: %d %%", x.name, got)
+			for deadline := time.Now().Add(time.Minute); ; <-time.After(period / 5) {
+				runtime.GC()
+				metrics.Read(set)
+				if got := set[0].Value.Uint64(); least <= got && got <= most {
+					return
+				} else if time.Now().After(deadline) {
+					t.Fatalf("%s: %d %%", x.name, got)
+				}
 			}
-			runtime.KeepAlive(live)
-		})
+		}
+		if x.gogc == "" {
+			reached(maxPercent, maxPercent)
+		}
+		live := x.live()
+		reached(x.least, x.most)
+		runtime.KeepAlive(live)
+		stop()
+		reached(100, 100)
 	}
+}
+
+func TestNextCollection(t *testing.T) {
+	next := nextCollection()
+	runtime.GC()
+	<-next
 }
