@@ -36,6 +36,9 @@ func (s *Server) answer(ctx context.Context, m, r *dns.Msg, network string) {
 	var found sections
 	var err error
 	if ours {
+		if network == "udp" && m.IsEdns0() == nil {
+			p.enough = s.o.UDPAnswers + 1 // the additional address tells fit that the response is shortened
+		}
 		found, err = s.resolve(ctx, p, q.Name, q.Qtype, 0)
 	} else {
 		found, err = s.reverseLookup(ctx, q)
@@ -125,7 +128,7 @@ func endsIn(name, end string) bool { return strings.HasSuffix(lower(name), "."+e
 // lookup queries the directory with a stale read. If the result is older than MaxStale, lookup
 // repeats the query as a consistent read.
 func (s *Server) lookup(ctx context.Context, kind catalog.Kind, name string) (core.Answer, error) {
-	r := core.LookupRequest{Query: catalog.Query{Kind: kind, Name: name}, Serializable: s.o.MaxStale > 0}
+	r := core.LookupRequest{Query: catalog.Query{Kind: kind, Name: name}, Serializable: s.o.MaxStale > 0, Shared: true}
 	found, err := s.o.Directory.Lookup(ctx, s.o.Who, r)
 	if err == nil && r.Serializable && found.LastContact > s.o.MaxStale {
 		r.Serializable = false
@@ -268,8 +271,11 @@ func (s *Server) service(ctx context.Context, p queryName, owner string, qtype u
 	var f sections
 	var alias []dns.RR
 	seen := map[string]bool{}
-	for i := range instances {
-		address := addressOf(&instances[i], qtype)
+	for _, i := range instances {
+		if p.enough > 0 && len(f.answer) >= p.enough {
+			break
+		}
+		address := addressOf(i, qtype)
 		if seen[address] {
 			continue
 		}
@@ -334,14 +340,14 @@ func (s *Server) serviceTTL(name string) time.Duration {
 }
 
 // healthy returns the instances that have the tag and no critical check, in random order.
-func (s *Server) healthy(all []catalog.Instance, tag string) []catalog.Instance {
-	fit := make([]catalog.Instance, 0, len(all))
+func (s *Server) healthy(all []catalog.Instance, tag string) []*catalog.Instance {
+	fit := make([]*catalog.Instance, 0, len(all))
 	for i := range all {
 		status := statusOf(all[i].Checks)
 		if status == "critical" || s.o.OnlyPassing && status != "passing" || tag != "" && !hasTag(all[i].Service.Tags, tag) {
 			continue
 		}
-		fit = append(fit, all[i])
+		fit = append(fit, &all[i])
 	}
 	for i := len(fit) - 1; i > 0; i-- {
 		j := s.o.Intn(i + 1)
@@ -374,7 +380,7 @@ func hasTag(tags []string, tag string) bool {
 }
 
 // targets returns SRV records with the addresses of their targets.
-func (s *Server) targets(ctx context.Context, instances []catalog.Instance, domain, owner string, ttl uint32) sections {
+func (s *Server) targets(ctx context.Context, instances []*catalog.Instance, domain, owner string, ttl uint32) sections {
 	type key struct {
 		target string
 		port   int
@@ -386,14 +392,14 @@ func (s *Server) targets(ctx context.Context, instances []catalog.Instance, doma
 	defer cancel()
 	hosts := 0
 	for i := range instances {
-		target, addresses, meta := s.target(&instances[i], domain, ttl)
+		target, addresses, meta := s.target(instances[i], domain, ttl)
 		k := key{target, instances[i].Service.Port}
 		if target == "" || seen[k] || k.port < 0 || k.port > 65535 {
 			continue
 		}
 		seen[k] = true
 		f.answer = append(f.answer, &dns.SRV{
-			Hdr: header(owner, dns.TypeSRV, ttl), Priority: 1, Weight: weight(&instances[i]), Port: uint16(k.port), Target: target,
+			Hdr: header(owner, dns.TypeSRV, ttl), Priority: 1, Weight: weight(instances[i]), Port: uint16(k.port), Target: target,
 		})
 		if !described[target] {
 			described[target] = true

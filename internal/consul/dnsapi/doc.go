@@ -5,7 +5,7 @@
 // size limit. Queries for other domains are forwarded to recursors, if any are configured. DNS has
 // no authentication, so any client that can reach the port can send queries. The catalog is read as
 // Options.Who. The package does not implement health checks, caching, prepared queries, DNSSEC or
-// zone transfers. The package uses no locks.
+// zone transfers.
 //
 // # Invariants
 //

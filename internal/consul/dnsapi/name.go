@@ -28,6 +28,7 @@ type queryName struct {
 	tag        string // service tag in lowercase; empty matches any tag
 	datacenter string // lowercase; empty means the local datacenter
 	address    netip.Addr
+	enough     int // number of service addresses beyond which the response does not change; 0 if there is no such number
 }
 
 // below reports whether name is domain or a subdomain of it, and returns the number of labels
@@ -197,12 +198,18 @@ func aboveReverse(name string) bool {
 // parseAddress parses a registered IP address, which may be in brackets. The IPv6 zone is dropped
 // because it is meaningless on other hosts.
 func parseAddress(text string) (netip.Addr, bool) {
+	if text == "" { // a common case, for which ParseAddr would allocate an error
+		return netip.Addr{}, false
+	}
 	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
 	return ip.Unmap().WithZone(""), err == nil
 }
 
 // lower converts ASCII letters to lower case, as DNS does.
 func lower(s string) string {
+	if !strings.ContainsFunc(s, func(r rune) bool { return 'A' <= r && r <= 'Z' }) {
+		return s
+	}
 	b := []byte(s)
 	for i, c := range b {
 		if 'A' <= c && c <= 'Z' {

@@ -36,6 +36,9 @@ func FuzzPacket(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, packet []byte, tcp bool) {
 		fuzztest.Bounded(t, len(packet), func() {
+			if out, err := s.respond(t.Context(), packet, nil, maxAnswer); err != nil || len(out) > maxAnswer {
+				t.Fatalf("%x: a response of %d bytes (%v)", packet, len(out), err)
+			}
 			in := new(dns.Msg)
 			if in.Unpack(packet) != nil {
 				return

@@ -148,31 +148,26 @@ func New(o Options) (*Server, error) {
 func (s *Server) Serve(ctx context.Context, udp net.PacketConn, tcp net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	handle := func(network string) dns.Handler {
-		return dns.HandlerFunc(func(w dns.ResponseWriter, m *dns.Msg) { s.handle(ctx, w, m, network) })
+	stream := &dns.Server{
+		Listener: &bounded{Listener: tcp, slots: make(chan struct{}, maxConns)}, ReadTimeout: readTime,
+		Handler:      dns.HandlerFunc(func(w dns.ResponseWriter, m *dns.Msg) { s.handleTCP(ctx, w, m) }),
+		WriteTimeout: readTime, MaxTCPQueries: maxPerConn, IdleTimeout: func() time.Duration { return idleTime },
 	}
-	servers := []*dns.Server{
-		{PacketConn: udp, UDPSize: maxUDP, Handler: handle("udp"), ReadTimeout: readTime},
-		{
-			Listener: &bounded{Listener: tcp, slots: make(chan struct{}, maxConns)}, Handler: handle("tcp"), ReadTimeout: readTime,
-			WriteTimeout: readTime, MaxTCPQueries: maxPerConn, IdleTimeout: func() time.Duration { return idleTime },
-		},
-	}
-	errs := make([]error, len(servers))
+	var errs [2]error
 	var started, running sync.WaitGroup
-	for i, server := range servers {
-		started.Add(1)
-		server.NotifyStartedFunc = started.Done
-		running.Go(func() {
-			defer cancel()
-			errs[i] = server.ActivateAndServe()
-		})
-	}
+	started.Add(1)
+	stream.NotifyStartedFunc = started.Done
+	running.Go(func() {
+		defer cancel()
+		errs[0] = s.serveUDP(ctx, udp)
+	})
+	running.Go(func() {
+		defer cancel()
+		errs[1] = stream.ActivateAndServe()
+	})
 	started.Wait()
 	<-ctx.Done()
-	for _, server := range servers {
-		_ = server.Shutdown() // fails only if the server is no longer running
-	}
+	_ = stream.Shutdown() // fails only if the server is no longer running
 	running.Wait()
 	for _, err := range errs {
 		if err != nil && !errors.Is(err, net.ErrClosed) {
@@ -182,25 +177,19 @@ func (s *Server) Serve(ctx context.Context, udp net.PacketConn, tcp net.Listener
 	return nil
 }
 
-// handle answers one query.
-func (s *Server) handle(ctx context.Context, w dns.ResponseWriter, m *dns.Msg, network string) {
+// handleTCP answers one query on a TCP connection.
+func (s *Server) handleTCP(ctx context.Context, w dns.ResponseWriter, m *dns.Msg) {
 	select {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
 	default:
-		if network == "tcp" {
-			_ = w.Close() // signals to the client that no response will come
-		}
+		_ = w.Close() // signals to the client that no response will come
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, max(queryTime, 2*s.o.RecursorTime))
-	defer cancel()
-	maxSize := maxAnswer
-	if a, ok := w.RemoteAddr().(*net.UDPAddr); ok && a.IP.IsLoopback() {
-		maxSize = maxLocal
-	}
-	if err := w.WriteMsg(s.reply(ctx, m, network, maxSize)); err != nil {
-		s.o.Log.Debug("failed to send DNS response", "network", network, "error", err)
+	limited := s.limit(ctx)
+	defer limited.release()
+	if err := w.WriteMsg(s.reply(limited, m, "tcp", maxAnswer)); err != nil {
+		s.o.Log.Debug("failed to send DNS response", "network", "tcp", "error", err)
 	}
 }
 

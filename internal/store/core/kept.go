@@ -109,9 +109,9 @@ func (k *answerCache) dropLocked(a *cachedAnswer) {
 	k.bytes -= a.bytes
 }
 
-// share returns a copy that the caller may reorder and truncate.
+// share returns the cached answer. The caller must clone it before reordering or filtering it.
 func (a *cachedAnswer) share(space *mvcc.Space) datedAnswer {
-	s := a.answer.clone()
+	s := a.answer
 	s.cached, s.compacted = a, uint64(max(space.CompactRevision(), 0))
 	return s
 }

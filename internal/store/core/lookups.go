@@ -31,6 +31,9 @@ type LookupRequest struct {
 	// ListPolicy makes a KV prefix query require the list permission on the prefix, as Consul's
 	// enable_key_list_policy does. The server sets it from its own configuration.
 	ListPolicy bool
+	// Shared states that the caller will not reorder or remove elements of the answer, so a cached
+	// answer need not be copied.
+	Shared bool
 }
 
 // Answer is the result of a LookupRequest. Callers with the same query may share the elements of
@@ -144,7 +147,7 @@ func (l *Lookups) readAuthorized(who policy.Principal, r *LookupRequest, shared 
 			return err
 		}
 		q, caller := r.Query, Caller{Who: who, View: m.PolicyView()}
-		all := caller.seesAll(q)
+		all := q.Kind == catalog.QueryPair || caller.seesAll(q) // authorize has decided on the only key
 		if !all {
 			q.Separator = "" // rules apply to whole keys
 		}
@@ -158,6 +161,9 @@ func (l *Lookups) readAuthorized(who policy.Principal, r *LookupRequest, shared 
 		}
 		if err == nil && m.Access() != before { // the answer may be newer than the permissions
 			err, caller.View, all = r.authorize(m, who), m.PolicyView(), false
+		}
+		if s.cached != nil && !(all && r.Shared) {
+			s = s.clone()
 		}
 		if err == nil && !all {
 			caller.filter(r.Query, &s)
