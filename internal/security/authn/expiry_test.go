@@ -31,7 +31,17 @@ func TestCloseExpired(t *testing.T) {
 		}
 	}
 	remain(0, 0)
+	expires, changed := l.registry.ExpiresBefore(start.Add(4 * time.Hour))
+	if expires {
+		t.Error("a certificate expires without a connection")
+	}
 	_, lateEnded := s.session(t, client("late", 3*time.Hour))
+	<-changed
+	for at, want := range map[time.Duration]bool{2 * time.Hour: false, 4 * time.Hour: true} {
+		if got, _ := l.registry.ExpiresBefore(start.Add(at)); got != want {
+			t.Errorf("expires within %s: %v", at, got)
+		}
+	}
 	early := client("early", time.Hour)
 	conn, earlyEnded := s.session(t, early)
 	stop, streamEnded := grpcStream(t, s, credentials.NewTLS(early))
