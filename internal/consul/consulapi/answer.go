@@ -38,8 +38,8 @@ func (c *call) encoded(status int, data []byte) error {
 		b.WriteByte('\n')
 		data = b.Bytes()
 	}
-	c.w.Header().Set("Content-Type", "application/json")
-	c.w.Header().Set("Content-Length", strconv.Itoa(len(data)))
+	c.setHeader("Content-Type", "application/json")
+	c.setHeader("Content-Length", strconv.Itoa(len(data)))
 	c.w.WriteHeader(status)
 	_, err := c.w.Write(data)
 	return ignoreWriteError(err)
@@ -65,10 +65,9 @@ func (c *call) meta(f core.Answer) {
 }
 
 func (c *call) metaOf(index uint64, known bool, contact time.Duration) {
-	h := c.w.Header()
-	h.Set("X-Consul-Index", strconv.FormatUint(max(index, 1), 10))
-	h.Set("X-Consul-Knownleader", strconv.FormatBool(known))
-	h.Set("X-Consul-Lastcontact", strconv.FormatInt(contact.Milliseconds(), 10))
+	c.setHeader("X-Consul-Index", strconv.FormatUint(max(index, 1), 10))
+	c.setHeader("X-Consul-Knownleader", strconv.FormatBool(known))
+	c.setHeader("X-Consul-Lastcontact", strconv.FormatInt(contact.Milliseconds(), 10))
 }
 
 // setEffectiveConsistency sets the header that reports the effective consistency mode of a catalog

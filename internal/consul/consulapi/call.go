@@ -22,9 +22,9 @@ type call struct {
 	api      *API
 	w        http.ResponseWriter
 	r        *http.Request
-	endpoint string // the path in the route table
-	name     string // the rest of the path, unescaped
-	query    url.Values
+	endpoint string           // the path in the route table
+	name     string           // the rest of the path, unescaped
+	query    url.Values       // nil if there are no parameters
 	who      policy.Principal // for the directory; its secret is unresolved
 	token    string           // the ACL secret in the request, if tokens are used
 	slot     agenttoken.Slot  // the slot that supplied the secret of who, if the request has none
@@ -32,6 +32,20 @@ type call struct {
 	denial   error            // the last permission check of this agent that failed
 	hid      bool             // a list of this agent was filtered
 	read     queryOptions     // set by parseReading
+
+	values  [8]string // storage for the values of setHeader
+	headers int       // number of values in use
+}
+
+// setHeader sets a response header without an allocation. The name must be in canonical form.
+func (c *call) setHeader(name, value string) {
+	i := c.headers
+	if i == len(c.values) {
+		c.w.Header().Set(name, value)
+		return
+	}
+	c.values[i], c.headers = value, i+1
+	c.w.Header()[name] = c.values[i : i+1 : i+1]
 }
 
 // queryOptions holds the query options of a read.
@@ -48,9 +62,11 @@ type queryOptions struct {
 // open processes the parts that are common to all requests: query parameters, principal, datacenter
 // and namespace.
 func (c *call) open() error {
-	var err error
-	if c.query, err = url.ParseQuery(c.r.URL.RawQuery); err != nil {
-		return refuse(http.StatusBadRequest, "Invalid query string")
+	if raw := c.r.URL.RawQuery; raw != "" {
+		var err error
+		if c.query, err = url.ParseQuery(raw); err != nil {
+			return refuse(http.StatusBadRequest, "Invalid query string")
+		}
 	}
 	c.who = c.api.o.Principal(c.r.Context())
 	if admit := c.api.o.Admit; admit != nil && !strings.HasPrefix(c.r.URL.Path, "/v1/status/") { // exempt /v1/status/, which health checks use to query the leader

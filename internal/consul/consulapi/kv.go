@@ -55,11 +55,7 @@ func (c *call) kvGet() error {
 	case c.has("raw") && q.Kind == catalog.QueryPair:
 		return c.rawValue(found.Pairs[0].Value)
 	}
-	out := make([]kvEntry, len(found.Pairs))
-	for i := range found.Pairs {
-		out[i] = wireKVEntry(&found.Pairs[i])
-	}
-	return c.ok(out)
+	return c.encoded(http.StatusOK, encodeKVEntries(found.Pairs))
 }
 
 // seesRoot reports whether an empty list of all keys is a result instead of status 404. That is the

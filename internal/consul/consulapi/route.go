@@ -55,6 +55,9 @@ func (a *API) find(at string) (e *endpoint, name string) {
 // cleaned returns an escaped path without double slashes and dot elements. It keeps a trailing
 // slash. Percent-encoded characters are part of a name and stay unchanged.
 func cleaned(at string) string {
+	if strings.HasPrefix(at, "/") && !strings.Contains(at, "//") && !strings.Contains(at, "/.") {
+		return at
+	}
 	clean := path.Clean("/" + at)
 	if strings.HasSuffix(at, "/") && clean != "/" {
 		clean += "/"
@@ -63,10 +66,10 @@ func cleaned(at string) string {
 }
 
 func (a *API) serve(w http.ResponseWriter, r *http.Request) {
-	h := w.Header()
-	h.Set("X-Content-Type-Options", "nosniff")
+	c, h := &call{api: a, w: w, r: r}, w.Header()
+	c.setHeader("X-Content-Type-Options", "nosniff")
 	if a.o.DefaultPolicy != "" {
-		h.Set("X-Consul-Default-Acl-Policy", a.o.DefaultPolicy)
+		c.setHeader("X-Consul-Default-Acl-Policy", a.o.DefaultPolicy)
 	}
 	at := r.URL.EscapedPath()
 	if clean := cleaned(at); clean != at || at == "/v1/kv" {
@@ -104,7 +107,7 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request) {
 	if a.o.Metrics != nil {
 		defer a.o.Metrics.HTTP(r.Method, e.path, time.Now())
 	}
-	c := &call{api: a, w: w, r: r, endpoint: e.path, name: name}
+	c.endpoint, c.name = e.path, name
 	if a.o.Tracer != nil {
 		ctx, end := a.o.Tracer.Begin(r.Context(), r.Method+" "+e.path, r.Header.Get)
 		c.r = r.WithContext(ctx)
