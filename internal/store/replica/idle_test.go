@@ -25,6 +25,8 @@ func TestIdleTicks(t *testing.T) {
 		}
 		n := c.create(1, members, []uint64{1}).start()
 		<-periods
+		fire <- time.Time{} // the first iteration completes the election
+		<-periods
 		c.put(c.leader(1), "a")
 		return c, n, periods, fire
 	}
