@@ -68,7 +68,7 @@ func (u *udpServer) addWorker(ctx context.Context) {
 func (u *udpServer) work(ctx context.Context) {
 	in, out := make([]byte, maxUDP), make([]byte, maxUDP)
 	for {
-		n, from, session, err := u.read(in)
+		n, from, session, err := u.receive(in)
 		if err != nil {
 			var transient interface{ Temporary() bool }
 			if ctx.Err() == nil && errors.As(err, &transient) && transient.Temporary() {
@@ -116,7 +116,8 @@ func (u *udpServer) resume() bool {
 	return true
 }
 
-func (u *udpServer) read(b []byte) (n int, from netip.AddrPort, session *dns.SessionUDP, err error) {
+// receive waits for a packet and copies it to b. Only a wildcard socket returns a session.
+func (u *udpServer) receive(b []byte) (n int, from netip.AddrPort, session *dns.SessionUDP, err error) {
 	if !u.wildcard {
 		n, from, err = u.conn.ReadFromUDPAddrPort(b)
 	} else if n, session, err = dns.ReadFromSessionUDP(u.conn, b); err == nil {
