@@ -12,7 +12,7 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 	simulate-planted scorecard soak kubernetes-load scale growth signing
 
 .PHONY: build run generate docs clean help vet lint test-quick test test-fips engine-tools \
-	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench install package release \
+	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench bench-long install package release \
 	package-test test-package test-consul-clients test-tls-migration test-keys $(ALIASES) $(ALIASES:%=test-%)
 
 # These targets compile with the flags of the release binary, so that they share its build cache.
@@ -288,10 +288,19 @@ fuzz-seeds: ## Run the fuzz corpora and check that they reach every decoder
 
 ##@ Performance (use an idle machine)
 
-# Alternates between Holdfast, etcd 3.7.3 and an empty server under the same load. Writes the
-# results to docs/reference/benchmarks.md.
-bench: build ## Benchmark Holdfast against etcd (about 25 minutes)
-	cd test/bench && $(GO) run . -binary ../../$(BIN) -write ../../docs/reference/benchmarks.md
+# Both targets write their results to docs/reference/benchmarks.md. ROUNDS=N runs every workload N
+# times, without a time limit. ROWS=put-16k,idle runs only these workloads and prints the results.
+BENCH = cd test/bench && $(GO) run . -binary $(abspath $(BIN)) $(if $(ROUNDS),-rounds $(ROUNDS)) \
+	$(if $(ROWS),-rows $(ROWS),-write ../../docs/reference/benchmarks.md)
+
+# The Consul workloads require Consul 1.7.3 on the PATH, or its absolute path in CONSUL_BIN.
+bench: build ## Benchmark Holdfast against etcd and Consul (about 10 minutes)
+	$(BENCH)
+
+# KEYS is the size of the large store (default 10000000). The Kubernetes mix runs for 2.2 times
+# COMPACT_INTERVAL (default 5m) on each of three servers.
+bench-long: build ## Benchmark the Kubernetes mix and 10 million keys (about an hour)
+	$(BENCH) -long $(if $(KEYS),-keys $(KEYS)) $(if $(COMPACT_INTERVAL),-compact-interval $(COMPACT_INTERVAL))
 
 # Uses KUBE_APISERVER, or builds kube-apiserver. The settings are in
 # docs/development/kubernetes-tests.md.

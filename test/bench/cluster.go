@@ -7,109 +7,135 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"os"
 	"os/exec"
-	"slices"
+	"path/filepath"
 	"strings"
 	"time"
 )
 
-// serverNames lists the servers that can be measured.
-var serverNames = []string{"floor", "etcd", "floor-mtls", "floor-lean", "etcd-mtls", "etcd-mtls-split", "holdfast"}
+// quota is the storage quota of every etcd and Holdfast member. No workload reaches it.
+const quota = "17179869184"
 
 // cluster is a running cluster of one kind of server.
 type cluster struct {
+	dir       string // contains the data and the logs of all members
 	members   []*exec.Cmd
 	endpoints []string
-	health    []string // URLs that /health is asked on, if not the endpoints
+	dns       string // address of a Consul agent's DNS port
 	secure    bool
-	remove    []string
 	logs      []string
 }
 
-// start starts a fresh cluster and waits until all members are healthy.
-func (b *bench) start(ctx context.Context, t turn) (c *cluster, err error) {
-	if !slices.Contains(serverNames, t.server) {
-		return nil, fmt.Errorf("-servers: %q is none of %s", t.server, strings.Join(serverNames, ", "))
-	}
-	ports, err := freePorts(3 * t.members)
+// start starts a new cluster and waits until all members are ready.
+func (b *bench) start(ctx context.Context, server string, members int) (*cluster, error) {
+	dir, err := os.MkdirTemp(b.work, server+"-")
 	if err != nil {
 		return nil, err
 	}
-	c = &cluster{secure: t.server != "etcd" && t.server != "floor"}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, c.tails())
-			c.stop()
-		}
-	}()
-	scheme := "http"
-	if c.secure {
-		scheme = "https"
+	c := &cluster{dir: dir}
+	if server == consul || server == holdfastAgent {
+		err = b.startAgent(ctx, c, server)
+	} else {
+		err = b.startMembers(ctx, c, server, members)
 	}
-	var initial []string
-	for i := range t.members {
-		initial = append(initial, fmt.Sprintf("m%d=%s://127.0.0.1:%d", i, scheme, ports[t.members+i]))
-		c.endpoints = append(c.endpoints, fmt.Sprintf("%s://127.0.0.1:%d", scheme, ports[i]))
+	if err != nil {
+		err = errors.Join(err, c.tails())
+		c.stop()
+		return nil, err
 	}
-	for i := range t.members {
-		data := b.file(fmt.Sprintf("%s-%d-%d", t.server, t.members, i))
-		c.remove = append(c.remove, data, data+".kek")
-		peer := fmt.Sprintf("%s://127.0.0.1:%d", scheme, ports[t.members+i])
-		args := []string{"--name", fmt.Sprintf("m%d", i), "--data-dir", data, "--listen-client-urls", c.endpoints[i], "--advertise-client-urls", c.endpoints[i],
-			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(initial, ",")}
-		if c.secure {
-			args = append(args, "--cert-file", b.file("server.pem"), "--key-file", b.file("server-key.pem"), "--client-cert-auth", "--trusted-ca-file", b.file("ca.pem"),
-				"--peer-cert-file", b.file("server.pem"), "--peer-key-file", b.file("server-key.pem"), "--peer-client-cert-auth", "--peer-trusted-ca-file", b.file("ca.pem"))
-		}
-		binary := b.etcd
-		switch t.server {
-		case "holdfast":
-			binary, args = b.binary, append([]string{"etcd"}, args...)
-		case "etcd-mtls-split":
-			web := fmt.Sprintf("https://127.0.0.1:%d", ports[2*t.members+i])
-			c.health, args = append(c.health, web), append(args, "--listen-client-http-urls", web)
-		case "floor":
-			binary, args = b.binary, []string{"bench", "floor", "--listen", fmt.Sprintf("127.0.0.1:%d", ports[i])}
-		case "floor-mtls":
-			binary, args = b.binary, []string{"bench", "floor", "--listen", fmt.Sprintf("127.0.0.1:%d", ports[i]), "--cert", b.file("server.pem"), "--key", b.file("server-key.pem"), "--client-ca", b.file("ca.pem")}
-		case "floor-lean":
-			binary, args = b.lean, []string{"-listen", fmt.Sprintf("127.0.0.1:%d", ports[i]), "-cert", b.file("server.pem"), "-key", b.file("server-key.pem"), "-client-ca", b.file("ca.pem")}
-		}
-		if err := c.spawn(b.file(fmt.Sprintf("%d.log", i)), binary, args); err != nil {
-			return c, err
-		}
-	}
-	return c, b.await(ctx, c, strings.HasPrefix(t.server, "floor"))
+	return c, nil
 }
 
-func (c *cluster) spawn(logName, binary string, args []string) error {
-	cmd := exec.Command(binary, args...)
-	log, err := os.Create(logName)
+// startMembers starts servers of the etcd API.
+func (b *bench) startMembers(ctx context.Context, c *cluster, server string, members int) error {
+	ports, err := freePorts(3 * members)
+	if err != nil {
+		return err
+	}
+	scheme := "http"
+	if c.secure = server != etcdPlain && server != floorPlain; c.secure {
+		scheme = "https"
+	}
+	url := func(port int) string { return fmt.Sprintf("%s://127.0.0.1:%d", scheme, ports[port]) }
+	var initial, health []string
+	for i := range members {
+		initial = append(initial, fmt.Sprintf("m%d=%s", i, url(members+i)))
+		c.endpoints, health = append(c.endpoints, url(i)), append(health, url(i))
+	}
+	cert, key, ca := b.file("server.pem"), b.file("server-key.pem"), b.file("ca.pem")
+	for i := range members {
+		name, peer := fmt.Sprintf("m%d", i), url(members+i)
+		args := []string{"--name", name, "--data-dir", filepath.Join(c.dir, name), "--listen-client-urls", url(i), "--advertise-client-urls", url(i),
+			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(initial, ","), "--quota-backend-bytes", quota}
+		if c.secure {
+			args = append(args, "--cert-file", cert, "--key-file", key, "--client-cert-auth", "--trusted-ca-file", ca,
+				"--peer-cert-file", cert, "--peer-key-file", key, "--peer-client-cert-auth", "--peer-trusted-ca-file", ca)
+		}
+		binary := b.etcd
+		switch server {
+		case holdfast:
+			binary, args = b.binary, append([]string{"etcd"}, args...)
+		case etcdSplit:
+			health[i] = url(2*members + i)
+			args = append(args, "--listen-client-http-urls", health[i])
+		case floorPlain, floorMTLS:
+			return b.startFloor(ctx, c, fmt.Sprintf("127.0.0.1:%d", ports[i]))
+		}
+		if err := c.spawn(binary, args); err != nil {
+			return err
+		}
+	}
+	for _, h := range health {
+		if err := b.await(ctx, h+"/health", `"health":"true"`); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// startFloor starts the server with empty handlers, which is ready once it accepts connections.
+func (b *bench) startFloor(ctx context.Context, c *cluster, address string) error {
+	args := []string{"bench", "floor", "--listen", address}
+	if c.secure {
+		args = append(args, "--cert", b.file("server.pem"), "--key", b.file("server-key.pem"), "--client-ca", b.file("ca.pem"))
+	}
+	if err := c.spawn(b.binary, args); err != nil {
+		return err
+	}
+	return poll(ctx, func() error {
+		conn, err := net.DialTimeout("tcp", address, time.Second)
+		if err != nil {
+			return err
+		}
+		return conn.Close()
+	})
+}
+
+func (c *cluster) spawn(binary string, args []string) error {
+	log, err := os.CreateTemp(c.dir, "*.log")
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+	cmd := exec.Command(binary, args...)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	c.members, c.logs = append(c.members, cmd), append(c.logs, logName)
+	c.members, c.logs = append(c.members, cmd), append(c.logs, log.Name())
 	return nil
 }
 
-// stop ends all members and removes their data.
+// stop kills all members and removes their data.
 func (c *cluster) stop() {
 	for _, m := range c.members {
 		m.Process.Kill()
 		m.Wait()
 	}
-	for _, r := range c.remove {
-		os.RemoveAll(r)
-	}
+	os.RemoveAll(c.dir)
 }
 
 // tails returns the end of every member's log as an error.
@@ -122,49 +148,34 @@ func (c *cluster) tails() error {
 	return errors.New(out.String())
 }
 
-// await returns when every member answers /health with true. The floor server only has to accept connections.
-func (b *bench) await(ctx context.Context, c *cluster, floor bool) error {
-	ctx, cancel := context.WithTimeout(ctx, 60*time.Second)
-	defer cancel()
+// await waits until the response from url contains want.
+func (b *bench) await(ctx context.Context, url, want string) error {
 	client, err := b.client()
 	if err != nil {
 		return err
 	}
-	urls := c.health
-	if urls == nil {
-		urls = c.endpoints
-	}
-	for _, e := range urls {
-		healthy := func() bool {
-			req, err := http.NewRequestWithContext(ctx, http.MethodGet, e+"/health", nil)
-			if err != nil {
-				return false
-			}
-			resp, err := client.Do(req)
-			if err != nil {
-				return false
-			}
-			defer resp.Body.Close()
-			text, err := io.ReadAll(resp.Body)
-			return err == nil && bytes.Contains(text, []byte(`"health":"true"`))
+	return poll(ctx, func() error {
+		text, err := httpCall(ctx, client, http.MethodGet, url, nil)
+		if err == nil && !bytes.Contains(text, []byte(want)) {
+			err = fmt.Errorf("the response from %s does not contain %s", url, want)
 		}
-		if floor {
-			_, address, _ := strings.Cut(e, "://")
-			healthy = func() bool {
-				conn, err := net.DialTimeout("tcp", address, time.Second)
-				if err == nil {
-					conn.Close()
-				}
-				return err == nil
-			}
+		return err
+	})
+}
+
+// poll calls ready until it succeeds, for at most 30 seconds.
+func poll(ctx context.Context, ready func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	for {
+		err := ready()
+		if err == nil {
+			return nil
 		}
-		for !healthy() {
-			if !pause(ctx, 50*time.Millisecond) {
-				return fmt.Errorf("%s did not become healthy", e)
-			}
+		if !pause(ctx, 50*time.Millisecond) {
+			return fmt.Errorf("the server did not become ready: %w", err)
 		}
 	}
-	return nil
 }
 
 // client returns an HTTP client with the client's certificate.
@@ -182,26 +193,72 @@ func (b *bench) client() (*http.Client, error) {
 	return &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: pool}}}, nil
 }
 
-// settleBefore is how long a cluster is idle before its memory at rest is read.
-const settleBefore = time.Second
-
-// atRest returns the largest resident memory of a member that has nothing to do, in MiB.
-func (c *cluster) atRest(ctx context.Context) (float64, error) {
-	pause(ctx, settleBefore)
-	var most float64
+// memory returns the largest value of a field of /proc/PID/status among the members, in MiB.
+func (c *cluster) memory(name string) (most float64, err error) {
 	for _, m := range c.members {
-		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Process.Pid))
-		if err != nil {
-			return 0, err
+		var kib float64
+		if _, err := fmt.Sscanf(field(read(fmt.Sprintf("/proc/%d/status", m.Process.Pid)), name), "%g kB", &kib); err != nil {
+			return 0, fmt.Errorf("cannot read %s of process %d: %w", name, m.Process.Pid, err)
 		}
-		for line := range strings.Lines(string(status)) {
-			var kib float64
-			if _, err := fmt.Sscanf(line, "VmRSS: %g kB", &kib); err == nil {
-				most = max(most, kib/1024)
+		most = max(most, kib/1024)
+	}
+	return most, nil
+}
+
+// threadTimes returns the CPU time of each thread of the members. The scheduler counts nanoseconds,
+// whereas the 10 ms ticks of /proc/PID/stat are too coarse for an idle member.
+func (c *cluster) threadTimes() (map[string]time.Duration, error) {
+	times := map[string]time.Duration{}
+	for _, m := range c.members {
+		names, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", m.Process.Pid))
+		before := len(times)
+		for _, name := range names {
+			var ns int64
+			if _, err := fmt.Sscan(read(name), &ns); err == nil { // the thread may have exited
+				times[name] = time.Duration(ns)
 			}
 		}
+		if len(times) == before {
+			return nil, fmt.Errorf("cannot read the scheduler statistics of process %d", m.Process.Pid)
+		}
 	}
-	return most, ctx.Err()
+	return times, nil
+}
+
+// cpuDuring returns the CPU time that the members use while do runs.
+func (c *cluster) cpuDuring(do func() error) (used time.Duration, err error) {
+	before, err := c.threadTimes()
+	if err != nil {
+		return 0, err
+	}
+	if err := do(); err != nil {
+		return 0, err
+	}
+	after, err := c.threadTimes()
+	for name, t := range after {
+		used += t - before[name]
+	}
+	return used, err
+}
+
+// cpuOver returns the CPU time that the members use in the next d.
+func (c *cluster) cpuOver(ctx context.Context, d time.Duration) (time.Duration, error) {
+	return c.cpuDuring(func() error {
+		pause(ctx, d)
+		return ctx.Err()
+	})
+}
+
+// drain waits until the members have finished their background work, and returns its CPU time.
+func (c *cluster) drain(ctx context.Context) (total time.Duration, err error) {
+	const window = 200 * time.Millisecond
+	for range time.Minute / window {
+		used, err := c.cpuOver(ctx, window)
+		if total += used; err != nil || used < window/20 {
+			return total, err
+		}
+	}
+	return 0, errors.New("the members were still busy one minute after the load")
 }
 
 // pause waits and reports whether ctx is still active.

@@ -1,11 +1,13 @@
-// Command bench compares Holdfast with the real etcd, and both with an empty gRPC server. All have clusters of the same size, the same
-// certificates and the same load, and take turns in every round on one machine.
+// Command bench compares Holdfast with etcd and Consul. The servers take turns on one machine, and
+// each gets a new cluster, the same certificates and the same load.
 //
-// The load generator is `holdfast bench`. With -generator etcd it is etcd's own benchmark tool, as a cross-check of puts and ranges. The
-// generator runs on the same machine, so the important figure is CPU per request and not throughput.
+// The load generator for the etcd API is `holdfast bench`. With -generator etcd it is etcd's own
+// benchmark tool, as a cross-check of puts and reads. The generator shares the machine with the
+// servers, so the primary figure is CPU time per request and not throughput.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -15,51 +17,43 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
 )
 
-const allLoads = "put,range,mixed,list,watch,crowd,prefixes"
-
-// The loads crowd and prefixes have so many watchers, and so many puts a second.
-const crowd, crowdRate = 10_000, 100
+// Without -rounds, each workload runs once. The workloads are then repeated, up to defaultRounds,
+// as long as a repetition is expected to end within timeLimit after the program's start.
+const defaultRounds, timeLimit = 3, 9*time.Minute + 30*time.Second
 
 type options struct {
-	binary, dir, write, from          string
-	generator                         string
-	servers, loads, members, clients  string
-	rounds                            int
-	rate                              float64
-	length, warmup                    time.Duration
-	keys, valueSize, watchers, limits int
-	quick                             bool
+	binary, etcd, dir, write, from string
+	generator, servers, rows       string
+	rounds, keys                   int
+	scale                          float64
+	compactInterval                time.Duration
+	long, quick                    bool
 }
 
 func main() {
 	var o options
-	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (required unless -from is given)")
-	flag.StringVar(&o.dir, "dir", "", "where the data directories are made (default: the system's directory for temporary files); its file system is what is measured")
-	flag.StringVar(&o.write, "write", "", "write a summary into the marked section of this page, and all measurements into benchmarks.json (default: print all tables)")
-	flag.StringVar(&o.from, "from", "", "measure nothing: take the figures from this JSON file, which an earlier run wrote")
-	flag.StringVar(&o.generator, "generator", "holdfast", "holdfast, or etcd: etcd's own benchmark tool, for put and range in a closed loop")
-	flag.StringVar(&o.servers, "servers", strings.Join(serverNames, ","), "what to measure, in this order in each round")
-	flag.StringVar(&o.members, "members", "1,3", "sizes of clusters")
-	flag.StringVar(&o.loads, "loads", allLoads, "loads")
-	flag.StringVar(&o.clients, "clients", "1,64,1000", "clients of the closed loops; list and watch leave out what is over 64 (empty: no closed loop)")
-	flag.Float64Var(&o.rate, "rate", 2000, "requests a second of the open loop; list and watch take a tenth of it (0: no open loop)")
-	flag.IntVar(&o.rounds, "rounds", 3, "rounds")
-	flag.DurationVar(&o.length, "duration", 2*time.Second, "of each measurement")
-	flag.DurationVar(&o.warmup, "warmup", 300*time.Millisecond, "before each measurement")
-	flag.IntVar(&o.keys, "keys", 10_000, "size of the key space")
-	flag.IntVar(&o.valueSize, "value-size", 256, "bytes of a value")
-	flag.IntVar(&o.limits, "limit", 500, "keys of a page")
-	flag.IntVar(&o.watchers, "watchers", 100, "watchers of the watch load")
-	flag.BoolVar(&o.quick, "quick", false, "one round of puts and ranges with 64 clients on one member: under a minute, and worth as much")
+	flag.StringVar(&o.binary, "binary", "", "path to the holdfast binary (required unless -from is given)")
+	flag.StringVar(&o.etcd, "etcd", "", "path to an etcd binary (default: build etcd from its Go module)")
+	flag.StringVar(&o.dir, "dir", "", "parent of the data directories (default: the directory for temporary files)")
+	flag.StringVar(&o.write, "write", "", "update this page and its chart, and replace the JSON file of samples (default: print all tables)")
+	flag.StringVar(&o.from, "from", "", "read the samples from this JSON file instead of measuring")
+	flag.StringVar(&o.generator, "generator", "holdfast", "load generator: holdfast, or etcd for etcd's own tool (closed-loop puts and reads only)")
+	flag.StringVar(&o.servers, "servers", strings.Join([]string{etcdPlain, etcdSplit, holdfast, consul, holdfastAgent}, ","), "servers to measure, from "+strings.Join(serverNames, ", "))
+	flag.StringVar(&o.rows, "rows", "", "comma-separated names of the workloads to run (default: all)")
+	flag.IntVar(&o.rounds, "rounds", 0, fmt.Sprintf("number of rounds (default: one, and up to %d within %v)", defaultRounds, timeLimit))
+	flag.Float64Var(&o.scale, "scale", 1, "multiply the length of every measurement by this factor")
+	flag.BoolVar(&o.long, "long", false, "run the long workloads instead of the standard workloads")
+	flag.IntVar(&o.keys, "keys", 10_000_000, "with -long, the number of keys in the large store")
+	flag.DurationVar(&o.compactInterval, "compact-interval", 5*time.Minute, "with -long, the time between compactions in the Kubernetes mix")
+	flag.BoolVar(&o.quick, "quick", false, "short for -rows put-4k,get -rounds 1")
 	flag.Parse()
 	if o.quick {
-		o.rounds, o.members, o.loads, o.clients, o.rate = 1, "1", "put,range", "64", 0
+		o.rows, o.rounds = "put-4k,get", 1
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -69,176 +63,128 @@ func main() {
 	}
 }
 
-// point is one load at one strength.
-type point struct {
-	Load    string  `json:"load"`
-	Clients int     `json:"clients,omitempty"` // closed loop
-	Rate    float64 `json:"rate,omitempty"`    // open loop
-}
-
-func (p point) String() string {
-	if p.Rate > 0 {
-		return fmt.Sprintf("%s at %g/s", p.Load, p.Rate)
-	}
-	return fmt.Sprintf("%s, %d clients", p.Load, p.Clients)
-}
-
-// points returns what is measured of one server, in order.
-func (o *options) points() (out []point, err error) {
-	known := strings.Split(allLoads, ",")
-	for load := range strings.SplitSeq(o.loads, ",") {
-		if !slices.Contains(known, load) {
-			return nil, fmt.Errorf("-loads: %q is none of %s", load, strings.Join(known, ", "))
-		}
-		if crowded(load) {
-			out = append(out, point{Load: load, Rate: crowdRate})
-			continue
-		}
-		heavy := load == "list" || load == "watch"
-		for text := range strings.SplitSeq(o.clients, ",") {
-			if text == "" {
-				continue
-			}
-			n, err := strconv.Atoi(text)
-			if err != nil || n < 1 {
-				return nil, fmt.Errorf("-clients: %q is no number of clients", text)
-			}
-			if !heavy || n <= 64 {
-				out = append(out, point{Load: load, Clients: n})
-			}
-		}
-		switch {
-		case o.rate > 0 && heavy:
-			out = append(out, point{Load: load, Rate: o.rate / 10})
-		case o.rate > 0:
-			out = append(out, point{Load: load, Rate: o.rate})
-		}
-	}
-	return out, nil
-}
-
-func crowded(load string) bool { return load == "crowd" || load == "prefixes" }
-
-// command returns the load of `holdfast bench` that makes p.
-func (p point) command() string {
-	if crowded(p.Load) {
-		return "watch"
-	}
-	return p.Load
-}
-
-// sample is one measurement.
-type sample struct {
-	Round   int    `json:"round"`
-	Members int    `json:"members"`
-	Server  string `json:"server"`
-	point
-	PerSecond float64          `json:"perSecond"` // requests, or deliveries of the watch load
-	P50       float64          `json:"p50Ms"`
-	P99       float64          `json:"p99Ms"`
-	P999      float64          `json:"p999Ms"`
-	CPU       float64          `json:"cpuUs"` // of all members per request, or per delivery
-	PeakMiB   float64          `json:"peakMiB"`
-	Written   *float64         `json:"writtenPerPayloadByte,omitempty"`
-	Failed    int64            `json:"failed,omitempty"`
-	Failures  map[string]int64 `json:"failures,omitempty"`
-	Late      int64            `json:"late,omitempty"` // open loop: started late
-	Generator float64          `json:"generatorCPUUs,omitempty"`
-}
-
 type bench struct {
 	options
-	work, etcd, tool string
-	lean             string
-	samples          []sample
-	rest             []rest
-	where            [][2]string // the conditions: a name and a text each
-}
-
-// rest is the memory of a member that has just started and has nothing to do.
-type rest struct {
-	Round   int     `json:"round"`
-	Members int     `json:"members"`
-	Server  string  `json:"server"`
-	MiB     float64 `json:"mib"`
+	work, tool, consul string
+	results            results
+	errs               []error // of the measurements that did not complete
 }
 
 func (b *bench) file(name string) string { return filepath.Join(b.work, name) }
 
-func run(ctx context.Context, o options) error {
-	b := &bench{options: o}
+func run(ctx context.Context, o options) (err error) {
+	b := &bench{options: o, results: results{Long: o.long}}
+	if o.long {
+		b.results.Keys, b.results.CompactInterval = o.keys, o.compactInterval
+	}
 	if o.from != "" {
-		if err := b.load(o.from); err != nil {
-			return err
-		}
-	} else if err := b.measureAll(ctx); err != nil {
+		b.results, err = load(o.from)
+	} else {
+		err = b.measureAll(ctx)
+	}
+	if err != nil {
 		return err
 	}
 	if o.write != "" {
-		return b.publish()
+		err = b.publish()
+	} else {
+		fmt.Print("\n" + b.results.section() + "\n" + b.results.details())
 	}
-	fmt.Print("\n" + b.table() + b.tables())
+	return errors.Join(append(b.errs, err)...)
+}
+
+func (o *options) validate() error {
+	for server := range strings.SplitSeq(o.servers, ",") {
+		if !slices.Contains(serverNames, server) {
+			return fmt.Errorf("-servers: unknown server %q; the servers are %s", server, strings.Join(serverNames, ", "))
+		}
+	}
+	switch {
+	case o.binary == "":
+		return errors.New("-binary is required")
+	case o.generator != "holdfast" && o.generator != "etcd":
+		return errors.New("-generator must be holdfast or etcd")
+	case o.rounds < 0 || !(o.scale > 0) || o.keys < 1 || o.compactInterval <= 0:
+		return errors.New("-rounds, -scale, -keys and -compact-interval must be positive")
+	}
 	return nil
 }
 
-// measureAll measures every server in each round.
-func (b *bench) measureAll(ctx context.Context) (err error) {
-	if b.binary == "" {
-		return errors.New("-binary is required")
-	}
-	points, err := b.points()
-	if err != nil {
+// measureAll runs the rounds.
+func (b *bench) measureAll(ctx context.Context) error {
+	begin := time.Now()
+	if err := b.validate(); err != nil {
 		return err
 	}
-	sizes, err := numbers(b.members)
+	groups, err := selectGroups(b.results.groups(), b.rows)
 	if err != nil {
-		return fmt.Errorf("-members: %w", err)
+		return err
 	}
 	if b.work, err = os.MkdirTemp(b.dir, "holdfast-bench-"); err != nil {
 		return err
 	}
 	defer os.RemoveAll(b.work)
-	b.etcd, b.tool, b.lean = b.file("etcd"), b.file("benchmark"), b.file("lean")
-	if err := b.build(ctx); err != nil {
+	if err := errors.Join(b.build(ctx), b.certificates()); err != nil {
 		return err
 	}
-	if err := b.certificates(); err != nil {
-		return err
-	}
-	begin, beside := time.Now(), watchOthers()
-	for round := range b.rounds {
-		for _, members := range sizes {
-			for server := range strings.SplitSeq(b.servers, ",") {
-				if err := b.turn(ctx, turn{round + 1, members, server}, points); err != nil {
-					return fmt.Errorf("%s, %d members: %w", server, members, err)
-				}
+	groups = b.runnable(ctx, groups)
+	beside, took := watchOthers(), map[string]time.Duration{}
+	for round := 1; round <= cmp.Or(b.rounds, defaultRounds); round++ {
+		for _, g := range groups {
+			if b.rounds == 0 && round > 1 && time.Since(begin)+took[g[0].name] > timeLimit {
+				continue
 			}
+			start := time.Now()
+			b.round(ctx, g, round)
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			took[g[0].name] = time.Since(start)
 		}
+		// If time runs out, workloads with a target come first, and among them the short ones.
+		slices.SortStableFunc(groups, func(x, y group) int {
+			return cmp.Or(cmp.Compare(min(y[0].cpu.target, 0.01), min(x[0].cpu.target, 0.01)), cmp.Compare(took[x[0].name], took[y[0].name]))
+		})
 	}
-	b.where = b.conditions(ctx, time.Since(begin), beside.words())
+	if len(b.results.Samples) == 0 {
+		return errors.Join(append(b.errs, errors.New("nothing was measured"))...)
+	}
+	b.results.Conditions = b.conditions(ctx, time.Since(begin), beside.words())
 	return nil
 }
 
-func numbers(list string) (out []int, err error) {
-	for text := range strings.SplitSeq(list, ",") {
-		n, err := strconv.Atoi(text)
-		if err != nil || n < 1 {
-			return nil, fmt.Errorf("%q is no number", text)
+// runnable removes the groups that cannot run with this generator or on this machine.
+func (b *bench) runnable(ctx context.Context, groups []group) []group {
+	return slices.DeleteFunc(groups, func(g group) bool {
+		w := g[0]
+		if b.generator == "etcd" {
+			return w.command != "put" && w.command != "range" || len(w.flags) > 0
 		}
-		out = append(out, n)
-	}
-	return out, nil
+		if !w.againstConsul() {
+			return false
+		}
+		if b.consul = findConsul(ctx); b.consul == "" {
+			b.note("The comparison with Consul was skipped, because neither `CONSUL_BIN` nor `consul` in `PATH` is Consul " + consulVersion + ".")
+		}
+		return b.consul == ""
+	})
 }
 
-// build makes the binaries that are not given.
+func (b *bench) note(text string) {
+	fmt.Fprintln(os.Stderr, text)
+	b.results.Notes = append(b.results.Notes, text)
+}
+
+// build builds the programs that the options do not provide.
 func (b *bench) build(ctx context.Context) error {
-	builds := [][]string{{"-C", "../compat/etcd", "build", "-o", b.etcd, "go.etcd.io/etcd/server/v3"}, {"build", "-o", b.lean, "./lean"}}
-	switch b.generator {
-	case "holdfast":
-	case "etcd":
+	var builds [][]string
+	if b.etcd == "" {
+		b.etcd = b.file("etcd")
+		builds = append(builds, []string{"-C", "../compat/etcd", "build", "-o", b.etcd, "go.etcd.io/etcd/server/v3"})
+	}
+	if b.generator == "etcd" {
+		b.tool = b.file("benchmark")
 		builds = append(builds, []string{"build", "-o", b.tool, "go.etcd.io/etcd/v3/tools/benchmark"})
-	default:
-		return fmt.Errorf("-generator %q: holdfast or etcd", b.generator)
 	}
 	for _, args := range builds {
 		if out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
@@ -248,39 +194,41 @@ func (b *bench) build(ctx context.Context) error {
 	return nil
 }
 
-// turn is the measurement of one server in a round.
-type turn struct {
-	round, members int
-	server         string
+// round measures a group on every server. A failed measurement is reported, and does not discard
+// the rest of a long run.
+func (b *bench) round(ctx context.Context, g group, round int) {
+	servers := strings.Split(b.servers, ",")
+	if round%2 == 0 {
+		slices.Reverse(servers)
+	}
+	for _, server := range servers {
+		if !g[0].runsOn(server) {
+			continue
+		}
+		if err := b.turn(ctx, g, server, round); err != nil && ctx.Err() == nil {
+			b.errs = append(b.errs, fmt.Errorf("%s on %s: %w", g[0].name, server, err))
+			b.note(fmt.Sprintf("Round %d of `%s` did not complete on %s.", round, g[0].name, labels[server]))
+		}
+	}
 }
 
-// turn starts a fresh cluster, measures every point on it, and ends it.
-func (b *bench) turn(ctx context.Context, t turn, points []point) error {
-	floor := strings.HasPrefix(t.server, "floor")
-	if floor && t.members > 1 {
-		return nil // the floor server replicates nothing, so it has one member
-	}
-	c, err := b.start(ctx, t)
+// turn starts a new cluster, runs the workloads of a group, and removes the cluster.
+func (b *bench) turn(ctx context.Context, g group, server string, round int) error {
+	c, err := b.start(ctx, server, max(g[0].members, 1))
 	if err != nil {
 		return err
 	}
 	defer c.stop()
-	mib, err := c.atRest(ctx)
-	if err != nil {
-		return err
-	}
-	b.rest = append(b.rest, rest{t.round, t.members, t.server, mib})
-	for _, p := range points {
-		if crowded(p.Load) && t.members > 1 || floor && p.Load != "put" && p.Load != "range" || b.generator == "etcd" && (p.Rate > 0 || p.Load != "put" && p.Load != "range") {
-			continue
-		}
-		s, err := b.measure(ctx, c, p)
+	for _, w := range g {
+		begin := time.Now()
+		s, err := b.measure(ctx, c, w.scaled(b.scale))
 		if err != nil {
-			return fmt.Errorf("%v: %w", p, err)
+			return err
 		}
-		s.Round, s.Members, s.Server, s.point = t.round, t.members, t.server, p
-		b.samples = append(b.samples, s)
-		fmt.Fprintf(os.Stderr, "round %d  %d x %-16s %-20s %8.1f us  %9.0f/s  p50 %8.3f ms  p99 %8.3f ms  %4.0f MiB  failed %d\n", t.round, t.members, t.server, p, s.CPU, s.PerSecond, s.P50, s.P99, s.PeakMiB, s.Failed)
+		s.Round, s.Workload, s.Server = round, w.name, server
+		b.results.Samples = append(b.results.Samples, s)
+		fmt.Fprintf(os.Stderr, "round %d  %-18s %-16s %8.1f us %8.0f/s  p99 %8.2f ms %5.0f MiB  failed %d  %5.1f s\n",
+			round, w.name, server, s.CPU, s.PerSecond, s.P99, s.MiB, s.Failed, time.Since(begin).Seconds())
 	}
 	return nil
 }

@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // report is what is read of the JSON of `holdfast bench`.
@@ -31,51 +31,27 @@ type report struct {
 			Count int64  `json:"count"`
 		} `json:"failures"`
 	} `json:"series"`
-	Open *struct {
-		Late int64 `json:"late"`
-	} `json:"openLoop"`
 	Servers []struct {
 		PeakRSSBytes float64 `json:"peakRSSBytes"`
 	} `json:"servers"`
 	Cost *struct {
-		CPUPerRequest     float64  `json:"cpuPerRequestUs"`
-		CPUPerObserved    float64  `json:"cpuPerObservedUs"`
-		WrittenPerPayload *float64 `json:"writtenPerPayloadByte"`
+		CPUPerRequest     float64 `json:"cpuPerRequestUs"`
+		CPUPerObserved    float64 `json:"cpuPerObservedUs"`
+		WrittenPerPayload float64 `json:"writtenPerPayloadByte"`
 	} `json:"cost"`
-	Generator *struct {
-		User   float64 `json:"userSeconds"`
-		System float64 `json:"systemSeconds"`
-	} `json:"generator"`
 }
 
-// measure measures one point.
-func (b *bench) measure(ctx context.Context, c *cluster, p point) (sample, error) {
-	if b.generator == "etcd" {
-		return b.measureByTool(ctx, c, p)
+// measure runs one workload.
+func (b *bench) measure(ctx context.Context, c *cluster, w workload) (sample, error) {
+	switch {
+	case w.command == idle:
+		return measureIdle(ctx, c, w)
+	case w.againstConsul():
+		return measureAgent(ctx, c, w)
+	case b.generator == "etcd":
+		return b.measureByTool(ctx, c, w)
 	}
-	args := []string{"bench", p.command(), "--endpoints", strings.Join(c.endpoints, ","), "--duration", b.length.String(), "--warmup", b.warmup.String(), "--output", "json", "--keep",
-		"--keys", strconv.Itoa(b.keys), "--value-size", strconv.Itoa(b.valueSize), "--seed", "1"}
-	if c.secure {
-		args = append(args, "--cacert", b.file("ca.pem"), "--cert", b.file("client.pem"), "--key", b.file("client-key.pem"))
-	}
-	for _, m := range c.members {
-		args = append(args, "--server-pid", strconv.Itoa(m.Process.Pid))
-	}
-	switch p.Load {
-	case "list":
-		args = append(args, "--limit", strconv.Itoa(b.limits))
-	case "watch":
-		args = append(args, "--watchers", strconv.Itoa(b.watchers))
-	case "crowd":
-		args = append(args, "--watchers", strconv.Itoa(crowd))
-	case "prefixes":
-		args = append(args, "--watchers", strconv.Itoa(crowd), "--groups", strconv.Itoa(crowd))
-	}
-	if p.Rate > 0 {
-		args = append(args, "--rate", fmt.Sprint(p.Rate), "--clients", "1000", "--conns", "16")
-	} else {
-		args = append(args, "--clients", strconv.Itoa(p.Clients), "--conns", strconv.Itoa(connections(p.Clients)))
-	}
+	args := b.arguments(c, w)
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, b.binary, args...)
 	cmd.Stderr = &stderr
@@ -87,54 +63,80 @@ func (b *bench) measure(ctx context.Context, c *cluster, p point) (sample, error
 	if err := json.Unmarshal(out, &r); err != nil {
 		return sample{}, fmt.Errorf("the report of holdfast bench: %w", err)
 	}
-	return r.sample(p)
+	s, err := r.sample(w)
+	if err != nil || w.total == 0 || w.series != "put" {
+		return s, err
+	}
+	// Flushes and compactions that are still running belong to the cost of the puts.
+	rest, err := c.drain(ctx)
+	s.CPU += rest.Seconds() * 1e6 / float64(w.total)
+	return s, err
 }
 
-// connections returns over how many connections clients are spread: 1000 over 100, as etcd's own published figures have it.
+func measureIdle(ctx context.Context, c *cluster, w workload) (sample, error) {
+	pause(ctx, w.warmup)
+	begin := time.Now()
+	used, err := c.cpuOver(ctx, w.length)
+	if err != nil {
+		return sample{}, err
+	}
+	s := sample{CPU: used.Seconds() * 1e6 / time.Since(begin).Seconds()}
+	s.MiB, err = c.memory("VmRSS")
+	return s, err
+}
+
+// arguments returns the command line of `holdfast bench` for a workload.
+func (b *bench) arguments(c *cluster, w workload) []string {
+	args := []string{"bench", w.command, "--endpoints", strings.Join(c.endpoints, ","), "--output", "json", "--keep", "--seed", "1", "--timeout", "30s",
+		"--warmup", w.warmup.String(), "--keys", strconv.Itoa(w.keys), "--clients", strconv.Itoa(w.clients), "--conns", strconv.Itoa(connections(w.clients))}
+	if w.size > 0 {
+		args = append(args, "--value-size", strconv.Itoa(w.size))
+	}
+	if w.total > 0 {
+		args = append(args, "--total", strconv.Itoa(w.total))
+	} else {
+		args = append(args, "--duration", w.length.String())
+	}
+	if c.secure {
+		args = append(args, "--cacert", b.file("ca.pem"), "--cert", b.file("client.pem"), "--key", b.file("client-key.pem"))
+	}
+	for _, m := range c.members {
+		args = append(args, "--server-pid", strconv.Itoa(m.Process.Pid))
+	}
+	return append(args, w.flags...)
+}
+
+// connections returns the number of connections that the clients share. As in etcd's published
+// figures, 1,000 clients use 100 connections.
 func connections(clients int) int { return min(max(clients/8, 1), 100) }
 
-// sample takes what the tables show. Of several series it is the one that the load is about: pages of list, deliveries of
-// watch; of mixed, both kinds of requests are counted, and the latency is that of the puts, which are the slower ones.
-func (r *report) sample(p point) (sample, error) {
-	var s sample
-	about := map[string]string{"mixed": "put", "list": "page", "watch": "delivery"}[p.command()]
-	if about == "" {
-		about = p.Load
+// sample extracts the figures of a workload from the report.
+func (r *report) sample(w workload) (sample, error) {
+	if r.Cost == nil || len(r.Servers) == 0 {
+		return sample{}, errors.New("the report contains no resource usage of the servers")
 	}
-	var requests int64
+	s := sample{CPU: r.Cost.CPUPerRequest, Written: r.Cost.WrittenPerPayload, Failures: map[string]int64{}, SeriesP99: map[string]float64{}}
+	events := w.series == "delivery"
+	if events {
+		s.CPU = r.Cost.CPUPerObserved
+	}
 	for _, one := range r.Series {
 		s.Failed += one.Failed
 		for _, f := range one.Failures {
-			if s.Failures == nil {
-				s.Failures = map[string]int64{}
-			}
 			s.Failures[one.Name+": "+f.Kind] += f.Count
 		}
-		if one.Request {
-			requests += one.Count
-		}
-		if one.Name == about && one.Latency != nil {
-			s.P50, s.P99, s.P999 = one.Latency.P50, one.Latency.P99, one.Latency.P999
-		}
-		if one.Name == about || p.Load == "mixed" {
+		if one.Request != events {
 			s.PerSecond += one.PerSecond
 		}
-	}
-	if r.Cost == nil || len(r.Servers) == 0 {
-		return s, errors.New("the report says nothing of the servers' processes")
-	}
-	s.CPU, s.Written = r.Cost.CPUPerRequest, r.Cost.WrittenPerPayload
-	if p.command() == "watch" {
-		s.CPU = r.Cost.CPUPerObserved
+		if one.Latency != nil && one.Name == w.series {
+			s.P50, s.P99, s.P999 = one.Latency.P50, one.Latency.P99, one.Latency.P999
+		}
+		if one.Latency != nil && w.command == "kubernetes" {
+			s.SeriesP99[one.Name] = one.Latency.P99
+		}
 	}
 	for _, one := range r.Servers {
-		s.PeakMiB = max(s.PeakMiB, one.PeakRSSBytes/(1<<20))
-	}
-	if r.Open != nil {
-		s.Late = r.Open.Late
-	}
-	if r.Generator != nil && requests > 0 {
-		s.Generator = (r.Generator.User + r.Generator.System) * 1e6 / float64(requests)
+		s.MiB = max(s.MiB, one.PeakRSSBytes/(1<<20))
 	}
 	return s, nil
 }
@@ -149,57 +151,56 @@ var (
 const toolKey = "benchkey"
 
 // putToolKey writes toolKey: the tool reads only a key that somebody wrote.
-func (b *bench) putToolKey(ctx context.Context, c *cluster) error {
+func (b *bench) putToolKey(ctx context.Context, c *cluster, w workload) error {
 	args := []string{"ctl", "--endpoints", c.endpoints[0]}
 	if c.secure {
 		args = append(args, "--cert", b.file("client.pem"), "--key", b.file("client-key.pem"), "--cacert", b.file("ca.pem"))
 	}
-	out, err := exec.CommandContext(ctx, b.binary, append(args, "put", toolKey, strings.Repeat("v", b.valueSize))...).CombinedOutput()
+	out, err := exec.CommandContext(ctx, b.binary, append(args, "put", toolKey, strings.Repeat("v", w.size))...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("writing the key to read: %w\n%s", err, out)
 	}
 	return nil
 }
 
-// toolRequests is how many requests etcd's tool does: it knows no duration.
+// toolRequests is the number of requests for a timed workload, because etcd's tool has no duration.
 const toolRequests = 50_000
 
 // measureByTool measures with etcd's own benchmark tool.
-func (b *bench) measureByTool(ctx context.Context, c *cluster, p point) (sample, error) {
-	base := []string{"--endpoints", strings.Join(c.endpoints, ","), "--conns", strconv.Itoa(connections(p.Clients)), "--clients", strconv.Itoa(p.Clients)}
+func (b *bench) measureByTool(ctx context.Context, c *cluster, w workload) (sample, error) {
+	base := []string{"--endpoints", strings.Join(c.endpoints, ","), "--conns", strconv.Itoa(connections(w.clients)), "--clients", strconv.Itoa(w.clients)}
 	if c.secure {
 		base = append(base, "--cert", b.file("client.pem"), "--key", b.file("client-key.pem"), "--cacert", b.file("ca.pem"))
 	}
 	total := toolRequests
-	if p.Clients == 1 {
+	if w.clients == 1 {
 		total /= 20
 	}
+	if w.total > 0 {
+		total = w.total
+	}
 	put := func(n int) []string {
-		return append(base, "put", "--key-size", "8", "--val-size", strconv.Itoa(b.valueSize), "--key-space-size", strconv.Itoa(b.keys), "--total", strconv.Itoa(n))
+		return append(base, "put", "--key-size", "8", "--val-size", strconv.Itoa(w.size), "--key-space-size", strconv.Itoa(w.keys), "--total", strconv.Itoa(n))
 	}
 	if _, err := b.runTool(ctx, put(total/10)); err != nil { // the warm-up
 		return sample{}, err
 	}
 	args := put(total)
-	if p.Load == "range" {
-		if err := b.putToolKey(ctx, c); err != nil {
+	if w.command == "range" {
+		if err := b.putToolKey(ctx, c, w); err != nil {
 			return sample{}, err
 		}
 		args = append(base, "range", toolKey, "--total", strconv.Itoa(total))
 	}
-	before, err := cpu(c)
+	var out []byte
+	used, err := c.cpuDuring(func() (err error) {
+		out, err = b.runTool(ctx, args)
+		return err
+	})
 	if err != nil {
 		return sample{}, err
 	}
-	out, err := b.runTool(ctx, args)
-	if err != nil {
-		return sample{}, err
-	}
-	after, err := cpu(c)
-	if err != nil {
-		return sample{}, err
-	}
-	s := sample{CPU: (after - before) * 1e6 / float64(total)}
+	s := sample{CPU: used.Seconds() * 1e6 / float64(total)}
 	m := ratePattern.FindSubmatch(out)
 	if m == nil || !totalPattern.Match(out) {
 		return s, fmt.Errorf("benchmark printed no rate:\n%s", out)
@@ -233,23 +234,4 @@ func (b *bench) runTool(ctx context.Context, args []string) ([]byte, error) {
 		return nil, fmt.Errorf("benchmark %q: %w\n%s", args, err, out)
 	}
 	return out, nil
-}
-
-// cpu returns the seconds of CPU that all members have used.
-func cpu(c *cluster) (seconds float64, err error) {
-	for _, m := range c.members {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", m.Process.Pid))
-		if err != nil {
-			return 0, err
-		}
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		for _, f := range fields[11:13] { // utime and stime, in ticks of 10 ms
-			n, err := strconv.ParseFloat(f, 64)
-			if err != nil {
-				return 0, err
-			}
-			seconds += n / 100
-		}
-	}
-	return seconds, nil
 }

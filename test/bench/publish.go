@@ -5,93 +5,110 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"strings"
+	"path/filepath"
 	"time"
 )
 
-// results is the JSON file beside the page: everything that was measured, round by round.
+// results holds everything that one run measured. The page is computed from it.
 type results struct {
-	AtRest     []rest      `json:"atRest"`
-	Conditions [][2]string `json:"conditions"`
-	Date       time.Time   `json:"date"`
-	Generator  string      `json:"generator"`
-	Keys       int         `json:"keys"`
-	PageLimit  int         `json:"pageLimit"`
-	Rounds     int         `json:"rounds"`
-	Samples    []sample    `json:"samples"`
-	Seconds    float64     `json:"seconds"`
-	ValueSize  int         `json:"valueSize"`
-	Watchers   int         `json:"watchers"`
+	Long            bool          `json:"long,omitempty"`
+	Keys            int           `json:"keys,omitempty"`
+	CompactInterval time.Duration `json:"compactIntervalNs,omitempty"`
+	Conditions      [][2]string   `json:"conditions,omitempty"` // pairs of a name and a value
+	Notes           []string      `json:"notes,omitempty"`
+	Samples         []sample      `json:"samples,omitempty"`
 }
 
-// load takes the figures of an earlier run in the place of a measurement.
-func (b *bench) load(name string) error {
+// sample is one measurement.
+type sample struct {
+	Round    int    `json:"round"`
+	Workload string `json:"workload"`
+	Server   string `json:"server"`
+	// CPU is the CPU time of all members per request, per watch event or per idle second.
+	CPU       float64 `json:"cpuUs"`
+	PerSecond float64 `json:"perSecond,omitempty"`
+	P50       float64 `json:"p50Ms,omitempty"`
+	P99       float64 `json:"p99Ms,omitempty"`
+	P999      float64 `json:"p999Ms,omitempty"`
+	// MiB is the resident size of the largest member: the peak under load, or the last idle value.
+	MiB      float64          `json:"memoryMiB,omitempty"`
+	Written  float64          `json:"writtenPerPayloadByte,omitempty"`
+	Failed   int64            `json:"failed,omitempty"`
+	Failures map[string]int64 `json:"failures,omitempty"`
+	// SeriesP99 holds the p99 latency of each series of the Kubernetes mix.
+	SeriesP99 map[string]float64 `json:"seriesP99Ms,omitempty"`
+}
+
+func (r *results) groups() []group {
+	if r.Long {
+		return longWorkloads(r.Keys, r.CompactInterval)
+	}
+	return standardWorkloads()
+}
+
+// target returns the name of the make target that produces the results.
+func (r *results) target() string {
+	if r.Long {
+		return "bench-long"
+	}
+	return "bench"
+}
+
+// file returns the name of the file of samples, relative to test/bench.
+func (r *results) file() string {
+	if r.Long {
+		return "benchmarks-long.json"
+	}
+	return "benchmarks.json"
+}
+
+func load(name string) (r results, err error) {
 	data, err := os.ReadFile(name)
 	if err != nil {
-		return err
+		return r, err
 	}
-	var r results
 	if err := json.Unmarshal(data, &r); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
+		return r, fmt.Errorf("%s: %w", name, err)
 	}
-	b.generator, b.rounds, b.length = r.Generator, r.Rounds, time.Duration(r.Seconds*float64(time.Second))
-	b.keys, b.valueSize, b.watchers, b.limits = r.Keys, r.ValueSize, r.Watchers, r.PageLimit
-	b.samples, b.rest, b.where = r.Samples, r.AtRest, r.Conditions
-	return nil
+	return r, nil
 }
 
-func (b *bench) save(name string) error {
-	data, err := json.MarshalIndent(results{
-		AtRest: b.rest, Conditions: b.where, Date: time.Now().UTC().Truncate(time.Second), Generator: b.generator, Keys: b.keys, PageLimit: b.limits,
-		Rounds: b.rounds, Samples: b.samples, Seconds: b.length.Seconds(), ValueSize: b.valueSize, Watchers: b.watchers,
-	}, "", " ")
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(name, append(data, '\n'), 0o644)
-}
-
-// table returns the conditions as a table.
-func (b *bench) table() string {
-	var w strings.Builder
-	fmt.Fprint(&w, "| Condition | Value |\n|---|---|\n")
-	for _, r := range b.where {
-		fmt.Fprintf(&w, "| %s | %s |\n", r[0], r[1])
-	}
-	return w.String() + "\n"
-}
-
-// The section of the page that is generated.
-const (
-	beginMark = "<!-- bench: generated from here -->"
-	endMark   = "<!-- bench: generated to here -->"
-)
-
-// figuresFile holds the raw measurements that the page shows. The path is relative to test/bench.
-const figuresFile = "benchmarks.json"
-
-// publish writes the section of the page, and the raw measurements to figuresFile.
+// publish saves the samples, and updates the page and the chart.
 func (b *bench) publish() error {
+	r := &b.results
+	if b.from == "" {
+		data, err := json.MarshalIndent(r, "", " ")
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(r.file(), append(data, '\n'), 0o644); err != nil {
+			return err
+		}
+	}
 	old, err := os.ReadFile(b.write)
 	if err != nil {
 		return err
 	}
-	page, err := b.page(old)
+	page, err := r.page(old)
 	if err != nil {
 		return fmt.Errorf("%s: %w", b.write, err)
 	}
-	if err := os.WriteFile(b.write, page, 0o644); err != nil || b.from != "" {
+	if err := os.WriteFile(b.write, page, 0o644); err != nil {
 		return err
 	}
-	return b.save(figuresFile)
+	if chart := r.chart(); chart != "" {
+		return os.WriteFile(filepath.Join(filepath.Dir(b.write), chartFile), []byte(chart), 0o644)
+	}
+	return nil
 }
 
-// page returns the page with its generated section made anew.
-func (b *bench) page(old []byte) ([]byte, error) {
-	head, rest, ok := bytes.Cut(old, []byte(beginMark))
-	_, tail, ok2 := bytes.Cut(rest, []byte(endMark))
-	if !ok || !ok2 {
-		return nil, fmt.Errorf("no %q and %q", beginMark, endMark)
+// page returns the page with the generated section of these results replaced.
+func (r *results) page(old []byte) ([]byte, error) {
+	begin, end := "<!-- "+r.target()+": generated from here -->", "<!-- "+r.target()+": generated to here -->"
+	head, rest, found := bytes.Cut(old, []byte(begin))
+	_, tail, closed := bytes.Cut(rest, []byte(end))
+	if !found || !closed {
+		return nil, fmt.Errorf("the markers %q and %q are missing", begin, end)
 	}
-	return fmt.Appendf(nil, "%s%s\n\n%s%s\n%s%s", head, beginMark, b.table(), b.summary(), endMark, tail), nil
+	return fmt.Appendf(nil, "%s%s\n\n%s\n%s%s", head, begin, r.section(), end, tail), nil
 }

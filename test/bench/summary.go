@@ -2,231 +2,316 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 )
 
-// pageClients is how many clients the closed loops of the page have. Those with other numbers are in the full tables.
-const pageClients = 64
+// latencyTarget is the highest acceptable ratio of Holdfast's p99 and p99.9 to the best baseline.
+const latencyTarget = 1.2
 
-// row is one line of a table of the page: a figure of each server, empty if it was not measured.
-type row struct {
-	label string
-	cell  func(server string) string
-}
+// metric extracts a figure from a sample. Zero means that the figure was not measured.
+type metric func(sample) float64
 
-// summary returns the section of the page: a table for each figure, in which the servers stand side by side.
-func (b *bench) summary() string {
-	var w strings.Builder
-	fmt.Fprintf(&w, "### Holdfast relative to etcd\n\nEach cell is Holdfast's value divided by etcd's value, as a range over all workloads with %d clients.\n\n", pageClients)
-	b.ratioTable(&w)
-	closed := fmt.Sprintf("The load is a closed loop with %d clients.", pageClients)
-	latency := func(all []sample) string {
-		return digits(median(all, func(s sample) float64 { return s.P50 })) + " / " + digits(median(all, func(s sample) float64 { return s.P99 })) + " / " + digits(median(all, func(s sample) float64 { return s.P999 }))
-	}
-	cpu := func(all []sample) string {
-		low, mid, high := spread(all, func(s sample) float64 { return s.CPU })
-		return fmt.Sprintf("%s (%s to %s)", digits(mid), digits(low), digits(high))
-	}
-	b.compare(&w, "Server CPU time per request (µs)", "Workload", closed+" Parentheses show the range over all rounds.", b.rows(false, cpu))
-	b.compare(&w, "Requests per second", "Workload", closed, b.rows(false, func(all []sample) string {
-		return fmt.Sprintf("%.0f", median(all, func(s sample) float64 { return s.PerSecond }))
-	}))
-	b.compare(&w, "Latency under full load (ms)", "Workload", closed+" Cells show p50 / p99 / p99.9.", b.rows(false, latency))
-	b.compare(&w, "Latency at a fixed rate (ms)", "Workload", "The load is an open loop at the given rate. Cells show p50 / p99 / p99.9.", b.rows(true, latency))
-	b.compare(&w, "Server CPU time with many watchers (µs)", "Workload", "CPU time is per delivered event.", slices.DeleteFunc(b.rows(true, cpu), func(r row) bool {
-		load, _, _ := strings.Cut(r.label, ",")
-		return !crowded(load)
-	}))
-	b.compare(&w, "Memory and disk", "Metric", "Memory is the resident size of the largest member, in MiB. Write amplification is the number of bytes that all members write per byte of key and value.", b.resources())
-	fmt.Fprint(&w, "### Workloads\n\n")
-	for load := range strings.SplitSeq(b.loads, ",") {
-		fmt.Fprintf(&w, "- `%s`: %s\n", load, b.what(load))
-	}
-	fmt.Fprintln(&w)
-	b.failures(&w)
-	return w.String()
-}
+func cpuTime(s sample) float64   { return s.CPU }
+func perSecond(s sample) float64 { return s.PerSecond }
+func p50(s sample) float64       { return s.P50 }
+func p99(s sample) float64       { return s.P99 }
+func p999(s sample) float64      { return s.P999 }
+func memory(s sample) float64    { return s.MiB }
+func written(s sample) float64   { return s.Written }
 
-// compare writes one table; rows and columns without a figure are left out.
-func (b *bench) compare(w *strings.Builder, title, firstColumn, note string, rows []row) {
-	var columns []string
-	for server := range strings.SplitSeq(b.servers, ",") {
-		if server != "floor" && slices.ContainsFunc(rows, func(r row) bool { return r.cell(server) != "" }) {
-			columns = append(columns, server)
-		}
-	}
-	if len(columns) == 0 {
-		return
-	}
-	fmt.Fprintf(w, "### %s\n\n%s\n\n| %s |", title, note, firstColumn)
-	for _, server := range columns {
-		fmt.Fprintf(w, " %s |", labels[server])
-	}
-	fmt.Fprintf(w, "\n|---|%s\n", strings.Repeat("---:|", len(columns)))
-	for _, r := range rows {
-		if !slices.ContainsFunc(columns, func(server string) bool { return r.cell(server) != "" }) {
-			continue
-		}
-		fmt.Fprintf(w, "| %s |", r.label)
-		for _, server := range columns {
-			text := r.cell(server)
-			if text == "" {
-				text = "-"
-			}
-			fmt.Fprintf(w, " %s |", text)
-		}
-		fmt.Fprintln(w)
-	}
-	fmt.Fprintln(w)
-}
+func (r *results) workloads() []workload { return slices.Concat(r.groups()...) }
 
-// rows returns a row for each load and size of cluster.
-func (b *bench) rows(open bool, cell func(all []sample) string) (rows []row) {
-	type key struct {
-		members int
-		point   point
-	}
-	var seen []key
-	for _, s := range b.samples {
-		k := key{s.Members, s.point}
-		if open != (s.Rate > 0) || !open && s.Clients != pageClients || slices.Contains(seen, k) {
-			continue
-		}
-		seen = append(seen, k)
-		label := s.Load + ", " + size(s.Members)
-		if open {
-			label = fmt.Sprintf("%s, %g/s, %s", s.Load, s.Rate, size(s.Members))
-		}
-		rows = append(rows, row{label, func(server string) string {
-			if all := b.of(k.members, k.point, server); len(all) > 0 {
-				return cell(all)
-			}
-			return ""
-		}})
-	}
-	return rows
-}
-
-// of returns the rounds of one measurement.
-func (b *bench) of(members int, p point, server string) (all []sample) {
-	for _, s := range b.samples {
-		if s.Members == members && s.point == p && s.Server == server {
-			all = append(all, s)
+// values returns a figure of every round, in ascending order.
+func (r *results) values(w workload, server string, m metric) (all []float64) {
+	for _, s := range r.Samples {
+		if s.Workload == w.name && s.Server == server {
+			all = append(all, m(s))
 		}
 	}
+	slices.Sort(all)
 	return all
 }
 
-// resources returns the rows of memory and disk.
-func (b *bench) resources() (rows []row) {
-	var sizes []int
-	for _, r := range b.rest {
-		if !slices.Contains(sizes, r.Members) {
-			sizes = append(sizes, r.Members)
-		}
-	}
-	for _, members := range sizes {
-		rows = append(rows, row{"idle memory, " + size(members), func(server string) string {
-			var all []float64
-			for _, r := range b.rest {
-				if r.Members == members && r.Server == server {
-					all = append(all, r.MiB)
-				}
-			}
-			if len(all) == 0 {
-				return ""
-			}
-			slices.Sort(all)
-			return fmt.Sprintf("%.0f", all[len(all)/2])
-		}}, row{"peak memory, " + size(members), func(server string) string {
-			var most float64
-			for _, s := range b.samples {
-				if s.Members == members && s.Server == server {
-					most = max(most, s.PeakMiB)
-				}
-			}
-			if most == 0 {
-				return ""
-			}
-			return fmt.Sprintf("%.0f", most)
-		}})
-		for _, clients := range []int{1, 64, 1000} {
-			p := point{Load: "put", Clients: clients}
-			rows = append(rows, row{fmt.Sprintf("write amplification, put, %s, %s", p.strength(), size(members)), func(server string) string {
-				all := b.of(members, p, server)
-				if len(all) == 0 || all[0].Written == nil || strings.HasPrefix(server, "floor") {
-					return ""
-				}
-				return fmt.Sprintf("%.1f", median(all, written))
-			}})
-		}
-	}
-	return rows
-}
-
-// ratioTable holds Holdfast against each way to run etcd, over all loads.
-func (b *bench) ratioTable(w *strings.Builder) {
-	figures := []struct {
-		name string
-		of   func(sample) float64
-	}{
-		{"CPU time per request", func(s sample) float64 { return s.CPU }},
-		{"requests per second", func(s sample) float64 { return s.PerSecond }},
-		{"latency p50", func(s sample) float64 { return s.P50 }},
-		{"latency p99", func(s sample) float64 { return s.P99 }},
-		{"latency p99.9", func(s sample) float64 { return s.P999 }},
-		{"peak memory", func(s sample) float64 { return s.PeakMiB }},
-		{"write amplification", written},
-	}
-	fmt.Fprint(w, "| Metric |")
-	others := slices.DeleteFunc(strings.Split(b.servers, ","), func(server string) bool { return !strings.HasPrefix(server, "etcd") })
-	for _, server := range others {
-		fmt.Fprintf(w, " %s |", labels[server])
-	}
-	fmt.Fprintf(w, "\n|---|%s\n", strings.Repeat("---:|", len(others)))
-	for _, f := range figures {
-		fmt.Fprintf(w, "| %s |", f.name)
-		for _, server := range others {
-			low, high := math.Inf(1), 0.0
-			for _, s := range b.samples {
-				if s.Server != server || s.Clients != pageClients {
-					continue
-				}
-				ours := b.of(s.Members, s.point, "holdfast")
-				theirs := median(b.of(s.Members, s.point, server), f.of)
-				if len(ours) > 0 && theirs > 0 {
-					low, high = min(low, median(ours, f.of)/theirs), max(high, median(ours, f.of)/theirs)
-				}
-			}
-			if high == 0 {
-				fmt.Fprint(w, " - |")
-				continue
-			}
-			fmt.Fprintf(w, " %.2f to %.2f |", low, high)
-		}
-		fmt.Fprintln(w)
-	}
-	fmt.Fprintln(w)
-}
-
-func size(members int) string {
-	if members == 1 {
-		return "1 member"
-	}
-	return fmt.Sprintf("%d members", members)
-}
-
-func median(s []sample, f func(sample) float64) float64 {
-	_, mid, _ := spread(s, f)
-	return mid
-}
-
-// written returns the bytes written for each byte of payload; 0 where nothing is written.
-func written(s sample) float64 {
-	if s.Written == nil {
+// median returns the median over the rounds, or 0 if there is no sample.
+func (r *results) median(w workload, server string, m metric) float64 {
+	v := r.values(w, server, m)
+	if len(v) == 0 {
 		return 0
 	}
-	return *s.Written
+	return (v[(len(v)-1)/2] + v[len(v)/2]) / 2
+}
+
+// best returns the lowest median among the configurations of etcd or Consul, or 0 if there is none.
+func (r *results) best(w workload, m metric) (lowest float64) {
+	for _, server := range []string{etcdPlain, etcdMTLS, etcdSplit, consul} {
+		if v := r.median(w, server, m); v > 0 && (lowest == 0 || v < lowest) {
+			lowest = v
+		}
+	}
+	return lowest
+}
+
+// ratio returns ours divided by theirs, or 0 if either is missing. The result is rounded up to two
+// decimals, so that a missed target never looks as if it was met.
+func ratio(ours, theirs float64) float64 {
+	if ours == 0 || theirs == 0 {
+		return 0
+	}
+	return math.Ceil(ours/theirs*100-1e-9) / 100
+}
+
+const met, missed, notMeasured, invalid = "met", "**missed**", "not measured", "**requests failed**"
+
+// verdict compares the ratios of a workload with a target. Failed requests invalidate the ratios.
+func (r *results) verdict(w workload, target float64, ratios ...float64) string {
+	switch {
+	case slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Workload == w.name && s.Failed > 0 }):
+		return invalid
+	case slices.Min(ratios) == 0:
+		return notMeasured
+	case slices.Max(ratios) > target:
+		return missed
+	}
+	return met
+}
+
+// section returns the generated section of the page.
+func (r *results) section() string {
+	if len(r.Samples) == 0 {
+		return fmt.Sprintf("These workloads are not measured yet. Run `make %s` to fill in this section.\n", r.target())
+	}
+	var w strings.Builder
+	fmt.Fprint(&w, "| Condition | Value |\n|---|---|\n")
+	for _, c := range r.Conditions {
+		line(&w, c[0], c[1])
+	}
+	r.targets(&w)
+	r.cpuTable(&w)
+	r.latencies(&w)
+	r.resources(&w)
+	r.mixLatencies(&w)
+	r.heading(&w, "Workloads")
+	for _, load := range r.workloads() {
+		fmt.Fprintf(&w, "- **%s** (`%s`): %s\n", load.label, load.name, load.description)
+	}
+	r.failures(&w)
+	return w.String()
+}
+
+// heading starts a subsection. The two sections of the page must not have the same headings.
+func (r *results) heading(w *strings.Builder, title string) {
+	if r.Long {
+		title += " (long runs)"
+	}
+	fmt.Fprintf(w, "\n### %s\n\n", title)
+}
+
+func line(w *strings.Builder, cells ...string) {
+	fmt.Fprintf(w, "| %s |\n", strings.Join(cells, " | "))
+}
+
+// header starts a table whose first column holds text and whose other columns hold figures.
+func header(w *strings.Builder, cells ...string) {
+	line(w, cells...)
+	fmt.Fprintf(w, "|---|%s\n", strings.Repeat("---:|", len(cells)-1))
+}
+
+func (r *results) targets(w *strings.Builder) {
+	var rows strings.Builder
+	var verdicts []string
+	add := func(load workload, figure string, m metric, g goal) {
+		if g.target == 0 {
+			return
+		}
+		baseline, server := load.pair()
+		theirs, ours := r.median(load, baseline, m), r.median(load, server, m)
+		verdict := r.verdict(load, g.target, ratio(ours, theirs))
+		verdicts = append(verdicts, verdict)
+		line(&rows, load.label+": "+figure, digits(theirs), digits(ours), decimals(ratio(ours, theirs)), decimals(g.target), decimals(g.stretch), verdict)
+	}
+	for _, load := range r.workloads() {
+		if load.command == idle {
+			add(load, "CPU µs per second", cpuTime, load.cpu)
+			add(load, "MiB", memory, load.memory)
+			continue
+		}
+		add(load, "CPU µs", cpuTime, load.cpu)
+		add(load, "peak MiB", memory, load.memory)
+	}
+	r.heading(w, "Targets")
+	fmt.Fprintf(w, "The ratio is Holdfast's value divided by the baseline, so lower is better. The baseline is etcd in plain text, or Consul %s for a Consul workload. %s\n\n", consulVersion, tally(verdicts))
+	header(w, "Workload", "Baseline", "Holdfast", "Ratio", "Target", "Stretch goal", "Result")
+	w.WriteString(rows.String())
+}
+
+func tally(verdicts []string) string {
+	n := len(verdicts)
+	return fmt.Sprintf("Holdfast meets %d of these %d targets.", len(slices.DeleteFunc(verdicts, func(v string) bool { return v != met })), n)
+}
+
+// columns returns the servers of the etcd API that have samples.
+func (r *results) columns() []string {
+	return slices.DeleteFunc(slices.Clone(serverNames), func(server string) bool {
+		return server == consul || server == holdfastAgent || !slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Server == server })
+	})
+}
+
+// byServer writes a table with a row for each measured etcd workload and a column for each server.
+// last, if not nil, returns the cells of the additional columns.
+func (r *results) byServer(w *strings.Builder, cell func(workload, string) string, last func(workload) []string, lastHeads ...string) {
+	heads := []string{"Workload"}
+	for _, server := range r.columns() {
+		heads = append(heads, labels[server])
+	}
+	header(w, append(heads, lastHeads...)...)
+	for _, load := range r.workloads() {
+		if load.againstConsul() || load.command == idle || !slices.ContainsFunc(r.Samples, func(s sample) bool { return s.Workload == load.name }) {
+			continue
+		}
+		cells := []string{load.label}
+		for _, server := range r.columns() {
+			cells = append(cells, cell(load, server))
+		}
+		if last != nil {
+			cells = append(cells, last(load)...)
+		}
+		line(w, cells...)
+	}
+}
+
+// spread formats the median CPU time, with the range if there is more than one round.
+func (r *results) spread(load workload, server string) string {
+	text := digits(r.median(load, server, cpuTime))
+	if v := r.values(load, server, cpuTime); len(v) > 1 {
+		text += fmt.Sprintf(" (%s to %s)", digits(v[0]), digits(v[len(v)-1]))
+	}
+	return text
+}
+
+func (r *results) cpuTable(w *strings.Builder) {
+	r.heading(w, "Server CPU time per request")
+	if r.chart() != "" {
+		fmt.Fprintf(w, "![Server CPU time per put by value size, for etcd and Holdfast](%s)\n\n", chartFile)
+	}
+	fmt.Fprint(w, "Cells show the median in µs. Parentheses show the range over the rounds.\n\n")
+	r.byServer(w, r.spread, func(load workload) []string {
+		return []string{decimals(ratio(r.median(load, holdfast, cpuTime), r.median(load, etcdPlain, cpuTime))), strconv.Itoa(len(r.values(load, holdfast, cpuTime)))}
+	}, "Ratio to plain text", "Rounds")
+}
+
+func (r *results) latencies(w *strings.Builder) {
+	var rows strings.Builder
+	var verdicts []string
+	for _, load := range r.workloads() {
+		_, server := load.pair()
+		if r.median(load, server, p99) == 0 {
+			continue
+		}
+		cells, ratios := []string{load.label}, []float64{}
+		for _, m := range []metric{p99, p999} {
+			theirs, ours := r.best(load, m), r.median(load, server, m)
+			cells, ratios = append(cells, digits(theirs), digits(ours), decimals(ratio(ours, theirs))), append(ratios, ratio(ours, theirs))
+		}
+		verdict := r.verdict(load, latencyTarget, ratios...)
+		verdicts = append(verdicts, verdict)
+		line(&rows, append(cells, verdict)...)
+	}
+	r.heading(w, "Tail latency")
+	fmt.Fprintf(w, "Latencies are in ms. The baseline is the lowest latency of any etcd configuration, including plain text, or the latency of Consul. The target is a ratio of at most %g at both percentiles. %s\n\n", latencyTarget, tally(verdicts))
+	header(w, "Workload", "Baseline p99", "Holdfast p99", "Ratio", "Baseline p99.9", "Holdfast p99.9", "Ratio", "Result")
+	w.WriteString(rows.String())
+}
+
+func (r *results) resources(w *strings.Builder) {
+	r.heading(w, "Throughput, memory and disk writes")
+	fmt.Fprint(w, "Cells show requests per second / peak MiB of the largest member / bytes that all members write per byte of key and value.\n\n")
+	r.byServer(w, func(load workload, server string) string {
+		return digits(r.median(load, server, perSecond)) + " / " + digits(r.median(load, server, memory)) + " / " + digits(r.median(load, server, written))
+	}, nil)
+}
+
+// mixLatencies writes the latency of each kind of request in the Kubernetes mix.
+func (r *results) mixLatencies(w *strings.Builder) {
+	i := slices.IndexFunc(r.Samples, func(s sample) bool { return len(s.SeriesP99) > 0 })
+	if i < 0 {
+		return
+	}
+	r.heading(w, "Latency in the Kubernetes mix")
+	heads := []string{"p99 in ms"}
+	for _, server := range r.columns() {
+		heads = append(heads, labels[server])
+	}
+	header(w, heads...)
+	for _, series := range slices.Sorted(maps.Keys(r.Samples[i].SeriesP99)) {
+		cells := []string{series}
+		for _, server := range r.columns() {
+			cells = append(cells, digits(r.median(workload{name: r.Samples[i].Workload}, server, func(s sample) float64 { return s.SeriesP99[series] })))
+		}
+		line(w, cells...)
+	}
+}
+
+// failures lists the failed requests and the notes, because the figures would mislead without them.
+func (r *results) failures(w *strings.Builder) {
+	var lines []string
+	for _, s := range r.Samples {
+		for kind, n := range s.Failures {
+			lines = append(lines, fmt.Sprintf("- `%s`, %s, round %d: %d times %s\n", s.Workload, labels[s.Server], s.Round, n, kind))
+		}
+	}
+	slices.Sort(lines)
+	if len(lines) > 0 {
+		fmt.Fprintf(w, "\nThese requests failed and are excluded from the latency figures:\n\n%s", strings.Join(lines, ""))
+	} else if len(r.Notes) == 0 {
+		fmt.Fprint(w, "\nNo request failed.\n")
+	}
+	for _, note := range r.Notes {
+		fmt.Fprintf(w, "\n%s\n", note)
+	}
+}
+
+// details returns a table of all medians, including the figures that the page omits.
+func (r *results) details() string {
+	var w strings.Builder
+	header(&w, "Workload", "Server", "CPU µs", "Per second", "p50 ms", "p99 ms", "p99.9 ms", "MiB", "Write amplification")
+	for _, load := range r.workloads() {
+		for _, server := range serverNames {
+			if len(r.values(load, server, cpuTime)) == 0 {
+				continue
+			}
+			cells := []string{load.name, server, r.spread(load, server)}
+			for _, m := range []metric{perSecond, p50, p99, p999, memory, written} {
+				cells = append(cells, digits(r.median(load, server, m)))
+			}
+			line(&w, cells...)
+		}
+	}
+	return w.String()
+}
+
+// digits formats v with at least three significant digits, or as a dash if it was not measured.
+func digits(v float64) string {
+	switch {
+	case v == 0:
+		return "-"
+	case v >= 100:
+		return grouped(int(math.Round(v)))
+	case v >= 10:
+		return fmt.Sprintf("%.1f", v)
+	case v >= 1:
+		return fmt.Sprintf("%.2f", v)
+	}
+	return fmt.Sprintf("%.3f", v)
+}
+
+// decimals formats a ratio.
+func decimals(v float64) string {
+	if v == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.2f", v)
 }
