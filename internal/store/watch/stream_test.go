@@ -551,8 +551,8 @@ func TestWatchProgressNeverGoesBack(t *testing.T) {
 	m.put("a", "3")
 	hub := m.hub
 	hub.dispatched.Store(3) // Dispatch of 4 has not finished
-	s.RequestProgress()
 	s.wantEvents(t, a, "+a@4")
+	s.RequestProgress()
 	s.nothing(t)
 	hub.Dispatch(nil, 4)
 	if msg := s.recv(t); msg.Kind != Progress || msg.Revision != 4 {
