@@ -70,8 +70,12 @@ func newRotating(t *testing.T, change keyChange) *rotating {
 	check(t, s.members[0].stop())
 	s.members[0] = startBinary(t, binary, append(s.env(0), r.kill.env()), s.members[0].cmd.Args[1:]...)
 	r.loaded = newLoaded(s)
-	for i := range 100 { // so that tables have several chunks
-		check(t, r.post(0, "/v3/kv/put", map[string][]byte{"key": fmt.Append(nil, "bulk/", i), "value": []byte(strings.Repeat(rand.Text(), 40))}, new(any)))
+	for i := range 100 { // so that tables and blob files have several chunks
+		repeats := 40
+		if i%10 == 9 {
+			repeats = 120
+		}
+		check(t, r.post(0, "/v3/kv/put", map[string][]byte{"key": fmt.Append(nil, "bulk/", i), "value": []byte(strings.Repeat(rand.Text(), repeats))}, new(any)))
 	}
 	return r
 }

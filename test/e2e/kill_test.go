@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -30,6 +31,15 @@ func TestKill(t *testing.T) {
 	}
 }
 
+// numberedValue returns the value of a writer's nth write. Every eighth value is large enough for a
+// blob file.
+func numberedValue(n int) string {
+	if n%8 != 0 {
+		return strconv.Itoa(n)
+	}
+	return strings.Repeat(strconv.Itoa(n)+" ", 1100)
+}
+
 func torture(t *testing.T, n, kills int) {
 	c := newCluster(t, n, "--snapshot-count", "1000", "--snapshot-catchup-entries", "200")
 	ctx, cancel := context.WithCancel(context.Background())
@@ -50,7 +60,7 @@ func torture(t *testing.T, n, kills int) {
 				key := fmt.Sprintf("w%d/%08d", w, i)
 				call, done := context.WithTimeout(ctx, 10*time.Second)
 				resp, err := cl.Txn(call).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).
-					Then(clientv3.OpPut(key, strconv.Itoa(i)), clientv3.OpPut(fmt.Sprintf("last/%d", w), strconv.Itoa(i))).Commit()
+					Then(clientv3.OpPut(key, numberedValue(i)), clientv3.OpPut(fmt.Sprintf("last/%d", w), numberedValue(i))).Commit()
 				done()
 				switch {
 				case err == nil && resp.Succeeded:
@@ -114,11 +124,15 @@ func verifyWrites(t *testing.T, c *cluster, logs [][]int, maybe []map[int]bool) 
 			have := map[string]bool{}
 			var lastRev int64
 			for _, kv := range resp.Kvs {
-				have[string(kv.Value)] = true
+				number, _, _ := strings.Cut(string(kv.Value), " ")
+				if n, err := strconv.Atoi(number); err != nil || string(kv.Value) != numberedValue(n) {
+					return fmt.Errorf("member %d: %s has the corrupt value %.40q (%d bytes)", i, kv.Key, kv.Value, len(kv.Value))
+				}
+				have[number] = true
 				if kv.Version != 1 {
 					return fmt.Errorf("%s has version %d: written more than once", kv.Key, kv.Version)
 				}
-				if !acked[string(kv.Value)] {
+				if !acked[number] {
 					continue // one whose answer was lost may have landed late
 				}
 				if kv.ModRevision <= lastRev {

@@ -248,7 +248,7 @@ func (h *host) transact(operation consulEntry) (entries []consulEntry, err error
 }
 
 func (h *host) putConsul(key string) (int64, error) {
-	entries, err := h.transact(consulEntry{Verb: "set", Key: key, Value: []byte(key)})
+	entries, err := h.transact(consulEntry{Verb: "set", Key: key, Value: valueOf(key)})
 	if err != nil {
 		return 0, err
 	}
@@ -262,8 +262,8 @@ func (h *host) readConsul() (data, error) {
 	entries, err := h.transact(consulEntry{Verb: "get-tree", Key: "data/"})
 	found := data{}
 	for _, e := range entries {
-		if !bytes.Equal(e.Value, []byte(e.Key)) {
-			failf("%s serves %q as the value of %q", h, e.Value, e.Key)
+		if !bytes.Equal(e.Value, valueOf(e.Key)) {
+			failf("%s serves %.40q (%d bytes) as the value of %q", h, e.Value, len(e.Value), e.Key)
 		}
 		found[e.Key] = e.ModifyIndex
 	}

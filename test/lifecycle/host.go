@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // host is a machine: a home directory, a binary, ports and at most one long-running process.
@@ -169,7 +170,16 @@ func (h *host) call(method, path string, request, answer any) (err error) {
 	return json.Unmarshal(body, answer)
 }
 
-// put stores a key with its own name as the value, and returns the revision.
+// valueOf returns the value of a key, which is the key's name. For every tenth key, the name is
+// repeated until the value is large enough for a blob file.
+func valueOf(key string) []byte {
+	if !strings.HasSuffix(key, "0") {
+		return []byte(key)
+	}
+	return bytes.Repeat([]byte(key), storage.MaxInlineValue/len(key)+1)
+}
+
+// put stores a key with its value, and returns the revision.
 func (h *host) put(key string) (int64, error) {
 	if h.agent != nil {
 		return h.putConsul(key)
@@ -179,7 +189,7 @@ func (h *host) put(key string) (int64, error) {
 			Revision int64 `json:",string"`
 		}
 	}
-	err := h.call(http.MethodPost, "/v3/kv/put", map[string][]byte{"key": []byte(key), "value": []byte(key)}, &answer)
+	err := h.call(http.MethodPost, "/v3/kv/put", map[string][]byte{"key": []byte(key), "value": valueOf(key)}, &answer)
 	return answer.Header.Revision, err
 }
 
@@ -200,8 +210,8 @@ func (h *host) read() (data, error) {
 	}
 	found := data{}
 	for _, kv := range answer.Kvs {
-		if !bytes.Equal(kv.Key, kv.Value) {
-			failf("%s serves %q as the value of %q", h, kv.Value, kv.Key)
+		if !bytes.Equal(valueOf(string(kv.Key)), kv.Value) {
+			failf("%s serves %.40q (%d bytes) as the value of %q", h, kv.Value, len(kv.Value), kv.Key)
 		}
 		found[string(kv.Key)] = kv.Revision
 	}
