@@ -27,7 +27,7 @@ func performConsul(ctx context.Context, c *core.Core, who policy.Principal, o hi
 		found, err := c.Lookups.Lookup(ctx, who, core.LookupRequest{Query: q, Serializable: o.Stale, MinIndex: o.Index, Wait: wait})
 		o.ReplyIndex = found.Index
 		for _, p := range found.Pairs {
-			o.Pairs = append(o.Pairs, history.Pair{Key: p.Key, Value: string(p.Value), Create: p.CreateIndex, Modify: p.ModifyIndex, Lock: p.LockIndex, Session: p.Session, Flags: p.Flags})
+			o.Pairs = append(o.Pairs, history.Pair{Key: p.Key, Value: observedValue(p.Value), Create: p.CreateIndex, Modify: p.ModifyIndex, Lock: p.LockIndex, Session: p.Session, Flags: p.Flags})
 		}
 		return o, err
 	case history.SessionRenew:
@@ -49,7 +49,7 @@ func performConsul(ctx context.Context, c *core.Core, who policy.Principal, o hi
 	case history.SessionDestroy:
 		op.Session = &catalog.Session{ID: o.Session}
 	default:
-		op.Pair = &catalog.Pair{Key: o.Key, Value: []byte(o.Value), Flags: o.Flags, Session: o.Session}
+		op.Pair = &catalog.Pair{Key: o.Key, Value: storedValue(o.Value), Flags: o.Flags, Session: o.Session}
 		if o.Kind == history.ConsulCAS || o.Kind == history.ConsulDeleteCAS {
 			op.Pair.ModifyIndex = o.Index
 		}

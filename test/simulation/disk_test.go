@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -33,7 +34,11 @@ type disk struct {
 	limit int64 // 0: none
 	ops   [numClasses]int
 	bad   []flipped
+	seen  *coverage // shared with the copies of the disk
 }
+
+// coverage counts events that a run is supposed to reach.
+type coverage struct{ blobFiles, blobRewrites, reserved, raiseTraps atomic.Int64 }
 
 // flipped is a bit that is not as it was written.
 type flipped struct {
@@ -49,10 +54,11 @@ const (
 	opLog   opClass = iota // the segments of the log
 	opMark                 // markers, keyrings: whatever seal.WriteFile writes
 	opState                // the tables and manifests of the storage engine
+	opBlob                 // blob files, which the storage engine writes concurrently with its tables
 	numClasses
 )
 
-func (c opClass) String() string { return [...]string{"log", "marker", "state"}[c] }
+func (c opClass) String() string { return [...]string{"log", "marker", "state", "blob files"}[c] }
 
 // trapKind is what happens at an operation.
 type trapKind uint8
@@ -76,6 +82,8 @@ type trap struct {
 	seed  uint64
 	sync  bool // only syncs count
 	err   error
+	from  string // if set, counting begins at the first file whose name contains it
+	raise bool   // set by trapRaise
 }
 
 const blockSize = 512
@@ -99,7 +107,7 @@ type dirOp struct {
 }
 
 func newDisk() *disk {
-	return &disk{root: &inode{dir: true, children: map[string]*inode{}}, locks: map[string]bool{}}
+	return &disk{root: &inode{dir: true, children: map[string]*inode{}}, locks: map[string]bool{}, seen: new(coverage)}
 }
 
 // cloneLocked returns the disk as a dead process leaves it: everything that was written is there, synced or not.
@@ -134,7 +142,7 @@ func (d *disk) cloneLocked() *disk {
 		return c
 	}
 	out := newDisk()
-	out.root, out.limit = deep(d.root), d.limit
+	out.root, out.limit, out.seen = deep(d.root), d.limit, d.seen
 	out.used = out.count(out.root)
 	for _, f := range d.bad {
 		if n := copied[f.n]; n != nil {
@@ -323,6 +331,8 @@ func classOf(name string) opClass {
 	switch {
 	case strings.Contains(name, "/log/"):
 		return opLog
+	case strings.HasSuffix(name, ".blob"):
+		return opBlob
 	case strings.Contains(name, "/state-"):
 		return opState
 	}
@@ -348,11 +358,18 @@ func (d *disk) beginLocked(op, name string, synced *inode) (after func() error, 
 	if t == nil || t.class != class || t.sync && synced == nil || d.taken != nil {
 		return nothing, nil
 	}
+	if !strings.Contains(name, t.from) {
+		return nothing, nil
+	}
+	t.from = ""
 	t.left--
 	if t.left > 0 {
 		return nothing, nil
 	}
 	d.trap = nil
+	if t.raise {
+		d.seen.raiseTraps.Add(1)
+	}
 	if t.kind == trapError && synced != nil && t.seed%2 == 0 {
 		synced.forget()
 	}
@@ -443,7 +460,13 @@ func (d *disk) change(op, name string, f func(dir *inode, base string) error) er
 }
 
 // Create implements vfs.FS.
-func (d *disk) Create(name string, _ vfs.DiskWriteCategory) (vfs.File, error) {
+func (d *disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if classOf(name) == opBlob {
+		d.seen.blobFiles.Add(1)
+		if strings.Contains(string(category), "rewrite") {
+			d.seen.blobRewrites.Add(1)
+		}
+	}
 	n := &inode{mod: time.Now()}
 	err := d.change("create", name, func(dir *inode, base string) error {
 		if old := dir.children[base]; old != nil {

@@ -104,11 +104,17 @@ func (h *handle) growLocked(size int64) error {
 	return nil
 }
 
-// Preallocate implements vfs.File: the file is as long as that, with zeros.
+// Preallocate implements vfs.File. As on Linux, it needs space but does not change the size of the
+// file. The space is counted when a write extends the file.
 func (h *handle) Preallocate(offset, length int64) error {
-	h.disk.mu.Lock()
-	defer h.disk.mu.Unlock()
-	return h.growLocked(offset + length)
+	d := h.disk
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.limit > 0 && d.used+offset+length-int64(len(h.n.data)) > d.limit {
+		return &fs.PathError{Op: "fallocate", Path: h.name, Err: errNoSpace}
+	}
+	d.seen.reserved.Add(1)
+	return nil
 }
 
 // Stat implements vfs.File.

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // faultKinds lists the kinds of faults with their frequency.
@@ -234,7 +236,10 @@ func (w *world) setTrap(rng *rand.Rand) {
 	if m == nil {
 		return
 	}
-	t := &trap{class: opClass(rng.IntN(int(numClasses))), kind: trapKind(rng.IntN(4)), left: 1 + rng.IntN(12), seed: rng.Uint64(), err: syscall.EIO, sync: rng.IntN(3) == 0}
+	t := &trap{class: opClass(rng.IntN(int(opBlob))), kind: trapKind(rng.IntN(4)), left: 1 + rng.IntN(12), seed: rng.Uint64(), err: syscall.EIO, sync: rng.IntN(3) == 0}
+	if t.class == opState && w.plan.Knows >= state.LargeValueLevel && t.seed%3 == 0 {
+		t.class = opBlob
+	}
 	w.log("%s: %s at operation %d on its %s, syncs only %v", m.name(), t.kind, t.left, t.class, t.sync)
 	m.disk.set(t)
 	m.guarded = true
@@ -283,7 +288,7 @@ func (w *world) rot(rng *rand.Rand) {
 	names, sizes := d.files()
 	var nonempty []int
 	for k := range names {
-		if sizes[k] > 0 && classOf(names[k]) != opState { // for those see flipBit
+		if sizes[k] > 0 && classOf(names[k]) < opState { // for those see flipBit
 			nonempty = append(nonempty, k)
 		}
 	}

@@ -127,5 +127,12 @@ func (w *world) finish() {
 		w.kill(m)
 	}
 	synctest.Wait()
+	for _, m := range w.members {
+		seen := m.disk.seen
+		w.stats.add(stats{
+			BlobFiles: int(seen.blobFiles.Load()), BlobRewrites: int(seen.blobRewrites.Load()),
+			Reserved: int(seen.reserved.Load()), RaiseTraps: int(seen.raiseTraps.Load()),
+		})
+	}
 	w.history = h
 }

@@ -27,8 +27,8 @@ import (
 // This file has bits that flip in the state of members. A member that notices it replaces its state by that of another one, with the
 // code that a real member has for it.
 
-// ballastRows of 8 KiB are in the state of a cluster whose bits flip all the time.
-const ballastRows = 40
+// ballastRows is the number of filler rows in a cluster whose bits flip all the time.
+const ballastRows = 100
 
 // flip is one bit of a member's state that has flipped.
 type flip struct {
@@ -50,6 +50,7 @@ func flippingPlan(seed uint64) plan {
 	p := planOf(seed)
 	rng := rand.New(rand.NewPCG(seed, 8))
 	p.Flips, p.Sealed, p.Members = true, true, []int{3, 3, 5}[rng.IntN(3)]
+	p.RaiseTraps = false // flipEverywhere needs disks without traps
 	p.Scrub = length(rng, 3*time.Second, 15*time.Second)
 	p.Clients = []string{"whole", "register", "set", []string{"lease", "consul", "some", "compact"}[rng.IntN(4)]}
 	kinds := []string{"kill", "kill", "power", "power", "power-all", "kill-some", "trap", "trap", "trap", "disk-stall", "pause", "isolate", "halves", "one-way", "sever", "cut-snapshot", "loss"}
@@ -68,7 +69,7 @@ func flippingPlan(seed uint64) plan {
 	return p
 }
 
-// ballast writes rows of no meaning, so that the tables have many blocks.
+// ballast writes rows of no meaning, so that the tables and blob files have many blocks.
 func (w *world) ballast(n int) {
 	if n == 0 || w.over {
 		return
@@ -80,7 +81,10 @@ func (w *world) ballast(n int) {
 		return
 	}
 	w.call(m, 10*time.Second, "ballast", func(ctx context.Context, co *core.Core) (any, error) {
-		value := make([]byte, 8<<10)
+		value := make([]byte, 2000)
+		if n%5 == 0 {
+			value = make([]byte, 8<<10)
+		}
 		_, _ = rand.NewChaCha8([32]byte{byte(n)}).Read(value) // never fails; it does not compress
 		return co.Put(ctx, w.system, &state.Put{Space: mvcc.SpaceCA, Key: fmt.Appendf(nil, "ballast/%02d", n), Value: value})
 	}, func(_ any, err error) {
@@ -115,7 +119,7 @@ func (w *world) pickSpot(m *member, rng *rand.Rand, tables bool) (spot, bool) {
 	names, sizes := m.present().files()
 	var list []int
 	for i, name := range names {
-		if strings.HasPrefix(name, m.state+"/") && sizes[i] > 0 && (strings.HasSuffix(name, ".sst") || w.plan.Sealed && !tables) {
+		if strings.HasPrefix(name, m.state+"/") && sizes[i] > 0 && (strings.HasSuffix(name, ".sst") || w.plan.Sealed && (!tables || classOf(name) == opBlob)) {
 			list = append(list, i)
 		}
 	}
@@ -166,13 +170,16 @@ func (w *world) flip(s spot) {
 	f := &flip{path: s.path}
 	w.log("a bit of the state of %s flips: %s", s.m.name(), plainPath(s.path))
 	w.stats.Flips++
+	if classOf(s.path) == opBlob {
+		w.stats.BlobFlips++
+	}
 	s.m.hurt, s.m.flipped, s.m.guarded = append(s.m.hurt, f), true, true
 	s.m.present().rot(s.path, s.bit, f)
 }
 
 func plainPath(name string) string { return engineFile.ReplaceAllString(name, "/N.") }
 
-// flipEverywhere flips a bit in a table of each member, at places that leave a good copy of each row.
+// flipEverywhere flips a bit in a table or blob file of each member, at places that leave a good copy of each row.
 func (w *world) flipEverywhere(rng *rand.Rand) {
 	list := w.present()
 	if w.over || len(list) < 3 {
@@ -399,7 +406,7 @@ func (w *world) damagedText() string {
 // TestFlips: bits flip all the time in the states of members, and each that does damage is repaired.
 func TestFlips(t *testing.T) {
 	p := flippingPlan(2)
-	p.Duration = 6 * time.Minute
+	p.Duration, p.Knows, p.Upgraded = 6*time.Minute, state.MaxLevel, false
 	p.Faults = slices.DeleteFunc(p.Faults, func(f scheduled) bool { return f.At > p.Duration-30*time.Second })
 	r := simulate(t, p, nil, nil)
 	for _, v := range r.violations {
@@ -408,5 +415,8 @@ func TestFlips(t *testing.T) {
 	s := r.stats
 	if s.Repairs < 5 || s.Repaired+s.Harmless+s.Outdated != s.Flips {
 		t.Errorf("not every bit was repaired or harmless: %s", s)
+	}
+	if s.BlobFlips == 0 {
+		t.Errorf("no bit has flipped in a blob file: %s", s)
 	}
 }

@@ -342,6 +342,7 @@ func (m *member) start() (err error) {
 	m.keepers.Go(func() { _ = housekeep(ctx) }) // it ends with ctx only
 	m.applied = stepper.Replica().Status().Applied
 	w.stateOf(m)
+	m.trapRaise(machine.FeatureLevel(), rng)
 	return stepper.Begin()
 }
 

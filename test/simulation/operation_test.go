@@ -170,12 +170,16 @@ func plain(err error) string {
 	}
 	text, _, _ := strings.Cut(err.Error(), "\n")
 	text = engineFile.ReplaceAllString(text, "/N.")
+	text = dataFile.Replace(text)
 	return text[:min(len(text), 200)]
 }
 
 // engineFile is the number in the name of a file of the storage engine: a flush and a compaction at the same moment take
 // theirs in either order.
 var engineFile = regexp.MustCompile(`/[0-9]{6}\.`)
+
+// dataFile hides whether a table or its blob file has failed, because they are written concurrently.
+var dataFile = strings.NewReplacer("N.sst", "N.(sst|blob)", "N.blob", "N.(sst|blob)")
 
 // outcome says what is known of an operation that came back with err.
 func outcome(err error) history.Outcome {

@@ -28,7 +28,7 @@ func queryOf(r *history.Request) mvcc.Query {
 }
 
 func kvOf(kv *mvcc.KV) history.KV {
-	return history.KV{Key: string(kv.Key), Value: string(kv.Value), Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
+	return history.KV{Key: string(kv.Key), Value: observedValue(kv.Value), Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
 }
 
 func kvsOf(kvs []mvcc.KV) (out []history.KV) {
@@ -63,7 +63,7 @@ func opsOf(rs []history.Request) (ops []state.Op) {
 			q := queryOf(r)
 			ops = append(ops, state.Op{Range: &q})
 		case history.Put:
-			ops = append(ops, state.Op{Put: &state.Put{Space: mvcc.SpaceEtcd, Key: []byte(r.Key), Value: []byte(r.Value), Lease: r.Lease, PrevKV: r.PrevKV}})
+			ops = append(ops, state.Op{Put: &state.Put{Space: mvcc.SpaceEtcd, Key: []byte(r.Key), Value: storedValue(r.Value), Lease: r.Lease, PrevKV: r.PrevKV}})
 		case history.Delete:
 			ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceEtcd, Span: spanOf(r.Key, r.End), PrevKV: r.PrevKV}})
 		case history.Txn:
@@ -82,7 +82,7 @@ func txnOf(r *history.Request) *state.Txn {
 	t := &state.Txn{Space: mvcc.SpaceEtcd, Success: opsOf(r.Then), Failure: opsOf(r.Else)}
 	for _, c := range r.Compares {
 		t.Compare = append(t.Compare, state.Compare{
-			Span: spanOf(c.Key, c.End), Target: targets[c.Target], Result: results[c.Result], Number: c.Number, Value: []byte(c.Value),
+			Span: spanOf(c.Key, c.End), Target: targets[c.Target], Result: results[c.Result], Number: c.Number, Value: storedValue(c.Value),
 		})
 	}
 	return t
@@ -123,7 +123,7 @@ func perform(ctx context.Context, c *core.Core, who policy.Principal, r *history
 		}
 		return pageOf(&page), nil
 	case history.Put:
-		res, err := c.Put(ctx, who, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte(r.Key), Value: []byte(r.Value), Lease: r.Lease, PrevKV: r.PrevKV})
+		res, err := c.Put(ctx, who, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte(r.Key), Value: storedValue(r.Value), Lease: r.Lease, PrevKV: r.PrevKV})
 		if err != nil {
 			return none, err
 		}

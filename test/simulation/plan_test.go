@@ -22,6 +22,8 @@ type plan struct {
 	Clients  []string
 	Faults   []scheduled
 
+	RaiseTraps bool // members crash around the raise to state.LargeValueLevel
+
 	Heartbeat, Election, Beat                  time.Duration
 	NetDelay, DiskDelay, TurnDelay, ApplyDelay time.Duration
 	Pause                                      time.Duration // of a client between operations, on average
@@ -54,7 +56,7 @@ func planOf(seed uint64) plan {
 	if pick(3) == 0 {
 		p.Level = 1
 	}
-	p.Upgraded = seed%3 == 0
+	p.Upgraded, p.RaiseTraps = seed%3 == 0, seed%4 == 1
 	p.Clients = []string{"whole"}
 	kinds := []string{"register", "set", "lease", "lock", "some", "compact", "consul", "blocking", "revocable", "user"}
 	rng.Shuffle(len(kinds), func(i, k int) { kinds[i], kinds[k] = kinds[k], kinds[i] })

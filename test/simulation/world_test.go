@@ -76,6 +76,9 @@ type stats struct {
 	// Of bits of states that have flipped:
 	Flips, Noticed, Harmless, Outdated, Repaired, Unrepaired, Repairs, Everywhere int
 
+	// Of large values:
+	BlobFiles, BlobRewrites, BlobFlips, Reserved, RaiseTraps int
+
 	Seeds int // in a total
 
 	Entries uint64
