@@ -106,6 +106,19 @@ type disk struct {
 	dead  error        // guarded by gate: what every operation returns
 	locks sync.Map
 	usage atomic.Pointer[vfs.DiskUsage]
+
+	reserved sync.Map // paths of the files whose space this run has allocated without writing zeros
+}
+
+// reservedSegment is the class of a log segment whose space was allocated without writing zeros.
+const reservedSegment = "reserved log segment"
+
+// classOf is like the function classOf, but also recognizes the segments that this run has reserved.
+func (d *disk) classOf(name string) string {
+	if _, ok := d.reserved.Load(name); ok && classOf(name) == "log segment" {
+		return reservedSegment
+	}
+	return classOf(name)
 }
 
 func newDisk(mem *vfs.MemFS) *disk {
@@ -174,6 +187,7 @@ func (d *disk) simple(k opKind, name string, run func() error) error {
 }
 
 func (d *disk) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	d.reserved.Delete(name)
 	return d.open(op{kind: opCreate, path: name}, func() (vfs.File, error) { return d.mem.Create(name, c) })
 }
 
@@ -218,6 +232,9 @@ func (d *disk) RemoveAll(name string) error {
 }
 
 func (d *disk) Rename(from, to string) error {
+	if _, ok := d.reserved.LoadAndDelete(from); ok {
+		d.reserved.Store(to, true)
+	}
 	return d.simple(opRename, to, func() error { return d.mem.Rename(from, to) })
 }
 
@@ -330,7 +347,10 @@ func (f *diskFile) SyncTo(length int64) (full bool, err error) {
 }
 
 func (f *diskFile) Preallocate(off, length int64) error {
-	return f.d.do(op{kind: opPreallocate, path: f.path}, func(float64) error { return f.f.Preallocate(off, length) })
+	return f.d.do(op{kind: opPreallocate, path: f.path}, func(float64) error {
+		f.d.reserved.Store(f.path, true)
+		return f.f.Preallocate(off, length) // as on Linux, this does not change the size
+	})
 }
 
 func (f *diskFile) Stat() (vfs.FileInfo, error)      { return f.f.Stat() }

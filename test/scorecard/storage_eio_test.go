@@ -2,10 +2,13 @@ package scorecard
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +17,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
@@ -73,7 +77,20 @@ func lifetime(cl *clientv3.Client, w *writer) error {
 		}
 		return nil
 	}
-	if err := write(20); err != nil {
+	if err := awaitLargeValues(ctx, cl); err != nil {
+		return err
+	}
+	// This request fills half of a segment with one sync, so the next segment is reserved. Its
+	// comparison fails, so it does not change the state.
+	never := clientv3.Compare(clientv3.Version("never"), ">", 0)
+	if _, err := cl.Txn(ctx).If(never).Then(clientv3.OpPut("never", strings.Repeat("x", 530<<10))).Commit(); err != nil {
+		return err
+	}
+	if err := write(17); err != nil {
+		return err
+	}
+	w.large = 3 // for a blob file
+	if err := write(w.large); err != nil {
 		return err
 	}
 	got, err := cl.Get(ctx, "", clientv3.WithPrefix())
@@ -87,6 +104,47 @@ func lifetime(cl *clientv3.Client, w *writer) error {
 		return err
 	}
 	return write(20)
+}
+
+// awaitLargeValues waits until the feature level allows blob files. A new cluster raises its level
+// shortly after it starts.
+func awaitLargeValues(ctx context.Context, cl *clientv3.Client) error {
+	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	for ; cl.Ctx().Err() == nil; pause(10 * time.Millisecond) {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+cl.Endpoints()[0]+"/holdfast/v1/upgrade", nil)
+		if err != nil {
+			return err
+		}
+		response, err := web.Do(request)
+		if err != nil {
+			return err
+		}
+		var status struct{ FeatureLevel uint32 }
+		err = errors.Join(json.NewDecoder(response.Body).Decode(&status), response.Body.Close())
+		if err != nil || status.FeatureLevel >= state.LargeValueLevel {
+			return err
+		}
+	}
+	return cl.Ctx().Err()
+}
+
+// wantLargeValueFiles checks that a run has written a blob file and a reserved segment.
+func wantLargeValueFiles(t *testing.T, files []file) {
+	t.Helper()
+	for _, class := range []string{"blob", reservedSegment} {
+		if !slices.ContainsFunc(files, func(f file) bool { return f.class == class && f.used > 0 }) {
+			t.Fatalf("the data directory has no file of the class %q: %v", class, files)
+		}
+	}
+}
+
+// files lists the files below dir in mem, which is an image of the disk.
+func (d *disk) files(mem *vfs.MemFS, dir string) []file {
+	files := filesBelow(mem, dir)
+	for i := range files {
+		files[i].class = d.classOf(files[i].path)
+	}
+	return files
 }
 
 // survivable are the failed operations after which a member may go on, because nothing that was promised rests on them.
@@ -269,6 +327,7 @@ func TestIOErrors(t *testing.T) {
 		check(t, lifetime(cl, l.writer(s)))
 		cl.Close()
 		check(t, m.stop())
+		wantLargeValueFiles(t, m.disk.files(m.disk.mem, m.config.DataDir))
 		length := life.seen.Load()
 		next := m.disk.mem
 		queue := make(chan int64)

@@ -196,6 +196,7 @@ func live(t *testing.T, m *member, seed uint64, kek seal.KEK) []*original {
 	t.Helper()
 	l := newLedger()
 	var out []*original
+	var last *disk // of the latest run
 	take := func(name string, mem *vfs.MemFS) {
 		o := &original{name: name, mem: mem, known: l.copy()}
 		var refused string
@@ -206,7 +207,8 @@ func live(t *testing.T, m *member, seed uint64, kek seal.KEK) []*original {
 		if found, err := scrub(mem, m.config.DataDir, kek); err != nil || len(found) > 0 {
 			t.Fatalf("a scrub of an intact directory: %v, %v", found, err)
 		}
-		o.files = filesBelow(mem, m.config.DataDir)
+		o.files = last.files(mem, m.config.DataDir)
+		wantLargeValueFiles(t, o.files)
 		for _, f := range o.files {
 			o.total += f.size
 		}
@@ -221,7 +223,7 @@ func live(t *testing.T, m *member, seed uint64, kek seal.KEK) []*original {
 		check(t, err)
 		cl.Close()
 		check(t, m.stop())
-		m.disk = newDisk(m.disk.mem)
+		last, m.disk = m.disk, newDisk(m.disk.mem)
 	}
 	take("stopped", image(m.disk.mem))
 	m.mustStart()
@@ -235,7 +237,7 @@ func live(t *testing.T, m *member, seed uint64, kek seal.KEK) []*original {
 	mem := m.disk.mem.CrashClone(vfs.CrashCloneCfg{})
 	m.disk.gate.Unlock()
 	m.drop()
-	m.disk = newDisk(image(mem))
+	last, m.disk = m.disk, newDisk(image(mem))
 	take("power lost", mem)
 	return out
 }
@@ -273,7 +275,7 @@ func (o *original) judge(mem *vfs.MemFS, changed, dir string, kek seal.KEK) (whe
 // temporary file, the lock.
 func (f file) idle(at int64) bool {
 	switch f.class {
-	case "log segment", "audit segment":
+	case "log segment", reservedSegment, "audit segment":
 		return at >= f.used
 	case "MANIFEST", "pebble's empty log": // the empty frame that follows each sync
 		return at >= f.size-48
@@ -343,6 +345,9 @@ func TestBitFlips(t *testing.T) {
 	}
 	for _, o := range originals {
 		for _, f := range o.files {
+			if f.used > 0 && (f.class == "blob" || f.class == reservedSegment) { // also in the short setting
+				queue <- flipper{o, f, rng.Int64N(f.used), uint(rng.UintN(8))}
+			}
 			for at := range min(f.size, int64(record.Pick(0, 64+24+32+120))) { // header, salt, commitment, frame 0
 				queue <- flipper{o, f, at, uint(rng.UintN(8))}
 				heads++

@@ -63,11 +63,12 @@ func (l *ledger) end(key, value string) {
 
 // writer writes until ctx ends or an answer is missed (then on with other keys).
 type writer struct {
-	l    *ledger
-	name string
-	rng  *rand.Rand
-	gen  int
-	live []string // keys that may be written again
+	l     *ledger
+	name  string
+	rng   *rand.Rand
+	gen   int
+	large int      // number of upcoming writes that create a key with a large value
+	live  []string // keys that may be written again
 }
 
 // writer returns a writer with keys of its own.
@@ -90,7 +91,7 @@ func bytesOf(rng *rand.Rand, n int) string {
 // one makes one write and reports whether it was acknowledged.
 func (w *writer) one(ctx context.Context, cl *clientv3.Client) bool {
 	key := ""
-	if len(w.live) < 8 || w.rng.IntN(4) == 0 && len(w.live) < 40 {
+	if w.large > 0 || len(w.live) < 8 || w.rng.IntN(4) == 0 && len(w.live) < 40 {
 		w.gen++
 		key = fmt.Sprintf("%s/%05d", w.name, w.gen)
 		w.live = append(w.live, key)
@@ -98,12 +99,13 @@ func (w *writer) one(ctx context.Context, cl *clientv3.Client) bool {
 		key = w.live[w.rng.IntN(len(w.live))]
 	}
 	value, size := "", 20+w.rng.IntN(120)
-	if w.rng.IntN(20) == 0 {
+	if w.large > 0 || w.rng.IntN(20) == 0 {
 		size = 3000
 	}
-	if w.rng.IntN(6) > 0 {
+	if w.large > 0 || w.rng.IntN(6) > 0 {
 		value = bytesOf(w.rng, size)
 	}
+	w.large = max(w.large-1, 0)
 	w.l.begin(key, value)
 	call, done := context.WithTimeout(ctx, 30*time.Second)
 	defer done()

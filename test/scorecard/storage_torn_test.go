@@ -29,13 +29,14 @@ type lastWrite struct {
 // watchWrites keeps the newest write of every kind of file. After a call of next, writes are kept under another name, beside those before.
 func watchWrites(m *member, l *ledger, when string, into map[string]*lastWrite) (next func(when string)) {
 	var mu sync.Mutex
-	m.disk.onOp(func(o op) *trouble {
+	d := m.disk
+	d.onOp(func(o op) *trouble {
 		if o.kind != opWrite || len(bytes.Trim(o.data, "\x00")) == 0 { // room that is prepared holds nothing
 			return nil
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		name := o.class() + ", " + when
+		name := d.classOf(o.path) + ", " + when
 		w := &lastWrite{path: o.path, before: image(m.disk.mem), data: slices.Clone(o.data), at: o.at, known: l.copy()}
 		if w.at < 0 {
 			if b, err := w.before.UnsafeGetFileDataBuffer(o.path); err == nil {
@@ -226,6 +227,11 @@ func TestTornWrites(t *testing.T) {
 	cl.Close()
 	next("shutdown") // or the frame that closes the log would take the place of its last record of a client's write
 	check(t, m.stop())
+	for _, name := range []string{"blob, first start", "blob, later", reservedSegment + ", later"} {
+		if writes[name] == nil {
+			t.Fatalf("no write of the kind %q is among %q", name, slices.Sorted(maps.Keys(writes)))
+		}
+	}
 
 	start := time.Now()
 	var boots, garbage, refused atomic.Int64
