@@ -1,0 +1,222 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// blobKeys is the number of large values that the tests in this file write.
+const blobKeys = 30
+
+func blobKey(i int) string { return fmt.Sprintf("large/%02d", i) }
+
+// blobValue returns a version of a key's value, which is large enough for a blob file.
+func blobValue(i, version int) string { return valueOf(i) + valueOf(version<<8|i) }
+
+// blobFiles returns the paths of the member's blob files.
+func (m *member) blobFiles() []string {
+	m.t.Helper()
+	paths, err := filepath.Glob(filepath.Join(m.config.DataDir, "state-*", "*.blob"))
+	check(m.t, err)
+	return paths
+}
+
+// fillBlobs waits for the feature level, writes large values and moves them to blob files.
+func fillBlobs(t *testing.T, cl *clientv3.Client, members ...*member) {
+	t.Helper()
+	for _, m := range members {
+		testkit.Until(t, "the feature level allows blob files", m.log, func() bool { return m.node.FeatureLevelForTest(t.Context()) >= state.LargeValueLevel })
+	}
+	for i := range blobKeys {
+		put(t, cl, blobKey(i), blobValue(i, 0))
+	}
+	for _, m := range members {
+		own := cl
+		if len(members) > 1 {
+			own = dial(t, m)
+		}
+		wantKey(t, own, blobKey(blobKeys-1), blobValue(blobKeys-1, 0)) // the member has applied all writes
+		_, err := own.Defragment(timeout(t), own.Endpoints()[0])
+		check(t, err)
+		if len(m.blobFiles()) == 0 {
+			t.Fatalf("%s has no blob file", m.config.Name)
+		}
+	}
+}
+
+// wantBlobs reads the large values with a serializable request. The keys below replaced must have
+// version 1 of their value.
+func wantBlobs(t *testing.T, cl *clientv3.Client, replaced int) {
+	t.Helper()
+	resp, err := cl.Get(timeout(t), "large/", clientv3.WithPrefix(), clientv3.WithSerializable())
+	check(t, err)
+	if len(resp.Kvs) != blobKeys {
+		t.Fatalf("got %d keys, want %d", len(resp.Kvs), blobKeys)
+	}
+	for i, kv := range resp.Kvs {
+		if want := blobValue(i, min(max(replaced-i, 0), 1)); string(kv.Value) != want {
+			t.Fatalf("%s has a wrong value of %d bytes", kv.Key, len(kv.Value))
+		}
+	}
+}
+
+// wantRepaired waits until the member has replaced its state, which contained the file at path.
+func wantRepaired(t *testing.T, m *member, path string) {
+	t.Helper()
+	m.logs("replaced the corrupt state")
+	wantBlobs(t, dial(t, m), 0)
+	testkit.Until(t, "the corrupt state is deleted", m.log, func() bool {
+		_, err := os.Stat(filepath.Dir(path))
+		return errors.Is(err, os.ErrNotExist)
+	})
+	if len(m.blobFiles()) == 0 {
+		t.Error("the new state has no blob file")
+	}
+}
+
+// blobCluster starts three members with blob files, and returns one of them.
+func blobCluster(t *testing.T) *member {
+	t.Helper()
+	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })
+	startAll(members)
+	fillBlobs(t, dial(t, members...), members...)
+	return members[1]
+}
+
+// TestCorruptBlobFile corrupts a blob file of a stopped member in several ways. A client must get
+// the correct values, and the member must replace its state.
+func TestCorruptBlobFile(t *testing.T) {
+	t.Parallel()
+	m := blobCluster(t)
+	for _, place := range []float64{0, 0.5, 0.9999} { // the file header, a value and the footer
+		m.stop()
+		path := flipBitAt(t, m, ".blob", place)
+		m.start()
+		wantBlobs(t, dial(t, m), 0)
+		wantRepaired(t, m, path)
+	}
+
+	m.stop()
+	path := m.blobFiles()[0]
+	check(t, os.Truncate(path, 1000))
+	m.start()
+	wantBlobs(t, dial(t, m), 0)
+	wantRepaired(t, m, path)
+
+	// Without a read, the scrub must find the corruption.
+	m.stop()
+	path = flipBit(t, m, ".blob")
+	m.config.Seal.ScrubBytesPerSecond = 1 << 30
+	m.start()
+	m.logs("the scrub found a corrupt file")
+	wantRepaired(t, m, path)
+}
+
+// rewritePause is a file system that pauses the first blob file rewrite after it has created its
+// output.
+type rewritePause struct {
+	vfs.FS
+	used           atomic.Bool
+	paused, resume chan struct{}
+}
+
+// Create implements vfs.FS.
+func (p *rewritePause) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := p.FS.Create(name, category)
+	if err != nil || !strings.Contains(string(category), "rewrite") || p.used.Swap(true) {
+		return f, err
+	}
+	return &pausedFile{File: f, pause: sync.OnceFunc(func() { close(p.paused); <-p.resume })}, nil
+}
+
+// pausedFile calls pause before it is synced.
+type pausedFile struct {
+	vfs.File
+	pause func()
+}
+
+// Sync implements vfs.File.
+func (f *pausedFile) Sync() error { f.pause(); return f.File.Sync() }
+
+// SyncData implements vfs.File.
+func (f *pausedFile) SyncData() error { f.pause(); return f.File.SyncData() }
+
+// TestRotationDuringBlobRewrite rotates the data keys while one blob file is open for reading and
+// its replacement is being written with the previous keys. Both must remain readable, and the
+// previous keys must be destroyed.
+func TestRotationDuringBlobRewrite(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	disk := &rewritePause{FS: vfs.Default, paused: make(chan struct{}), resume: make(chan struct{})}
+	env, c := m.env(), *m.config
+	env.FS = disk
+	var err error
+	m.node, err = node.Start(t.Context(), &c, env)
+	check(t, err)
+	t.Cleanup(m.stop)
+	resume := sync.OnceFunc(func() { close(disk.resume) })
+	t.Cleanup(resume)
+	m.ready()
+	cl := m.client()
+	fillBlobs(t, cl, m)
+	wantBlobs(t, cl, 0)
+
+	const replaced = blobKeys / 5
+	var revision int64
+	for i := range replaced {
+		resp, err := cl.Put(timeout(t), blobKey(i), blobValue(i, 1))
+		check(t, err)
+		revision = resp.Header.Revision
+	}
+	_, err = cl.Compact(timeout(t), revision, clientv3.WithCompactPhysical())
+	check(t, err)
+	defragmented := make(chan error, 1)
+	go func(ctx context.Context) {
+		_, err := cl.Defragment(ctx, cl.Endpoints()[0])
+		defragmented <- err
+	}(t.Context())
+	select {
+	case <-disk.paused:
+	case err := <-defragmented:
+		t.Fatalf("the defragmentation has ended without a rewrite: %v", err)
+	}
+
+	keys := func(op admintypes.SealOp) (s admintypes.SealState) {
+		t.Helper()
+		if status := m.admin(http.MethodPost, "seal", fmt.Sprintf(`{"op":%q}`, op), &s); status != http.StatusOK {
+			t.Fatalf("%s: status %d\n%s", op, status, m.log)
+		}
+		return s
+	}
+	previous := keys(admintypes.SealProgress).Generation
+	if s := keys(admintypes.SealRotateData); s.Generation <= previous {
+		t.Fatalf("the keys were not rotated: %+v", s)
+	}
+	wantBlobs(t, cl, replaced)
+	resume()
+	check(t, <-defragmented)
+	testkit.Until(t, "the previous keys are destroyed", m.log, func() bool { return len(keys(admintypes.SealProgress).Generations) == 1 })
+	wantBlobs(t, cl, replaced)
+
+	// A sole member cannot repair itself, so the values must come from the re-encrypted files.
+	m.stop()
+	m.start()
+	wantBlobs(t, m.client(), replaced)
+}
