@@ -4,9 +4,12 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"os"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Way is one of the commands that start a member, with all data that such a member can have.
@@ -79,6 +82,23 @@ func writeJSON(name string, v any) error {
 
 func b64(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
 
+// largeValue returns a value that begins with name and is just large enough for a blob file.
+func largeValue(name string) string {
+	return strings.Repeat(name+" ", storage.MaxInlineValue/(len(name)+1)+1)
+}
+
+// blobFiles returns the blob files in the member's data directory.
+func (s *Server) blobFiles() ([]string, error) {
+	var found []string
+	err := fs.WalkDir(os.DirFS(s.path("data")), ".", func(name string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(name, ".blob") {
+			found = append(found, name)
+		}
+		return err
+	})
+	return found, err
+}
+
 // steps runs functions one after the other until one fails.
 func steps(all ...func() error) error {
 	for _, f := range all {
@@ -117,6 +137,10 @@ func (g *golden) fillStore() error {
 		v3("lease/grant", map[string]any{"ID": 1002, "TTL": 315_360_000}),
 		func() error { return g.put("leased/a", "x", 1001) },
 		func() error { return g.put("leased/b", "y", 1001) },
+		g.putFirstLarge,
+		func() error { return g.put("large/replaced", largeValue("second"), 1002) },
+		func() error { return g.put("large/deleted", largeValue("deleted"), 0) },
+		v3("kv/deleterange", map[string]string{"key": b64("large/deleted")}),
 		v3("auth/user/add", map[string]string{"name": "root", "password": password}),
 		v3("auth/user/add", map[string]string{"name": "alice", "password": password + " of alice"}),
 		v3("auth/user/add", map[string]any{"name": "certificate", "options": map[string]bool{"no_password": true}}),
@@ -130,6 +154,14 @@ func (g *golden) fillStore() error {
 	)
 }
 
+// putFirstLarge writes a large value that is replaced later, and notes its revision.
+func (g *golden) putFirstLarge() error {
+	var put struct{ Header struct{ Revision string } }
+	err := g.must("client", http.MethodPost, "/v3/kv/put", map[string]string{"key": b64("large/replaced"), "value": b64(largeValue("first"))}, &put)
+	g.firstLarge = put.Header.Revision
+	return err
+}
+
 // askStore asks for everything that fillStore wrote.
 func (g *golden) askStore() {
 	v3 := func(path string, body any) { g.ask("client", http.MethodPost, "/v3/"+path, body) }
@@ -139,6 +171,7 @@ func (g *golden) askStore() {
 		v3("kv/range", map[string]any{"key": "AA==", "range_end": "AA==", "revision": revision, "keys_only": revision != 55})
 	}
 	v3("kv/range", map[string]any{"key": "AA==", "revision": 39}) // compacted
+	v3("kv/range", map[string]any{"key": b64("large/replaced"), "revision": g.firstLarge})
 	v3("lease/leases", struct{}{})
 	for _, id := range []int{1001, 1002} {
 		v3("lease/timetolive", map[string]any{"ID": id, "keys": true})
@@ -194,6 +227,8 @@ func fillEtcd(g *golden) error {
 		func() error { return g.oneMemberMore("http://127.0.0.1:2", false) },
 		g.fillStore,
 		func() error { return g.login(password) },
+		// Otherwise, the data would be only in the log, and there would be no blob file.
+		func() error { return g.must("client", http.MethodPost, "/v3/maintenance/defragment", struct{}{}, nil) },
 		g.raiseAlarm,
 	); err != nil {
 		return err
@@ -220,6 +255,7 @@ func (g *golden) fillCatalog() error {
 		},
 		put("/v1/kv/app/plain?flags=42", "value"),
 		put("/v1/kv/app/deep/er", strings.Repeat("long ", 100)),
+		put("/v1/kv/app/large?flags=7", largeValue("pair")),
 		put("/v1/kv/app/gone", "x"),
 		func() error { return g.must("consul", http.MethodDelete, "/v1/kv/app/gone", nil, nil) },
 		func() error {

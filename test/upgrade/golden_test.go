@@ -79,6 +79,7 @@ func TestGolden(t *testing.T) {
 			t.Run(filepath.Base(format)+"/"+w.Name, func(t *testing.T) {
 				t.Parallel()
 				s, r := open(t, format, w.Name, time.Minute)
+				check(t, s.checkBlobFiles(r.FeatureLevel))
 				for _, q := range r.Questions {
 					if q.Path == "/v1/agent/checks" || w.Name == "consul" { // the server's space is full: its catalog takes no correction
 						correct(q.Answer)

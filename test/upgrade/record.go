@@ -63,7 +63,8 @@ type Question struct {
 // golden is a server whose data is to be kept.
 type golden struct {
 	*Server
-	record Record
+	record     Record
+	firstLarge string // revision of the large value that fillStore replaces
 }
 
 func (g *golden) ask(port, method, path string, body any) {
@@ -88,6 +89,7 @@ func Write(binary string, w Way, out string) error {
 			func() error { return g.Open(w, &g.record) }, // what it answers after a restart is what any later start has to answer
 			func() error { return g.answer(w) },
 			g.Stop,
+			func() error { return g.checkBlobFiles(g.record.FeatureLevel) },
 		); err != nil {
 			return err
 		}
@@ -95,6 +97,16 @@ func Write(binary string, w Way, out string) error {
 		g.record.Audit, err = g.audit(-1)
 		return err
 	})
+}
+
+// checkBlobFiles checks that a member with flushed large values has blob files if, and only if, its
+// feature level allows them.
+func (s *Server) checkBlobFiles(level int) error {
+	found, err := s.blobFiles()
+	if err == nil && (len(found) > 0) != (level >= int(state.LargeValueLevel)) {
+		err = fmt.Errorf("found %d blob files at feature level %d", len(found), level)
+	}
+	return err
 }
 
 // write starts a new member, fills it and calls finish, which has to stop the member. It then

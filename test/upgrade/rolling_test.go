@@ -3,13 +3,14 @@ package upgrade
 import (
 	"bytes"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -98,7 +99,7 @@ type rolling struct {
 	running sync.WaitGroup
 	rest    context.CancelFunc
 	mu      sync.Mutex
-	acked   map[string]bool // keys of writes that were answered
+	acked   map[string]string // values of the writes that were answered
 	count   atomic.Int64
 }
 
@@ -149,7 +150,7 @@ func TestRolling(t *testing.T) {
 // newRolling returns three members of a release that have not been started.
 func newRolling(t *testing.T, release release) *rolling {
 	t.Helper()
-	r := &rolling{t: t, release: release, former: release.binary(t), acked: map[string]bool{}}
+	r := &rolling{t: t, release: release, former: release.binary(t), acked: map[string]string{}}
 	var err error
 	r.today, err = today()
 	check(t, err)
@@ -240,12 +241,16 @@ func (r *rolling) load() {
 		r.running.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
 				key := fmt.Sprintf("load/%d/%06d", i, n)
-				err := m.must("client", http.MethodPost, "/v3/kv/put", map[string]string{"key": b64(key), "value": b64(key)}, nil)
-				if err == nil {
-					r.answered(key)
+				value := key
+				if n%16 == 0 {
+					value = largeValue(key)
 				}
-				if r.pairs && m.must("consul", http.MethodPut, "/v1/kv/pair/"+key, key, nil) == nil {
-					r.answered("pair/" + key)
+				err := m.must("client", http.MethodPost, "/v3/kv/put", map[string]string{"key": b64(key), "value": b64(value)}, nil)
+				if err == nil {
+					r.answered(key, value)
+				}
+				if r.pairs && m.must("consul", http.MethodPut, "/v1/kv/pair/"+key, value, nil) == nil {
+					r.answered("pair/"+key, value)
 				}
 				pause(ctx, time.Millisecond)
 			}
@@ -253,9 +258,9 @@ func (r *rolling) load() {
 	}
 }
 
-func (r *rolling) answered(key string) {
+func (r *rolling) answered(key, value string) {
 	r.mu.Lock()
-	r.acked[key] = true
+	r.acked[key] = value
 	r.mu.Unlock()
 	r.count.Add(1)
 }
@@ -295,6 +300,7 @@ func (r *rolling) finish() {
 	r.rest()
 	r.running.Wait()
 	r.compare("after the last member was upgraded")
+	r.defragment(r.release.level)
 	if r.release.level == int(state.MaxLevel) {
 		return // no level was added since the release
 	}
@@ -338,6 +344,43 @@ func (r *rolling) finish() {
 		r.t.Errorf("the feature level is %d", s.FeatureLevel)
 	}
 	r.compare("after the feature level was raised and all were killed")
+	r.replaceLargeValues()
+	r.defragment(s.FeatureLevel)
+	r.compare("after large values were replaced and compacted")
+}
+
+// replaceLargeValues overwrites up to six large values from before the upgrade twice, and compacts
+// the history. Half of the keys end with a small value.
+func (r *rolling) replaceLargeValues() {
+	r.t.Helper()
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(r.acked)), func(key string) bool {
+		return !strings.HasPrefix(key, "load/") || r.acked[key] == key
+	})
+	if len(keys) < 2 {
+		r.t.Fatalf("only %d large values were acknowledged", len(keys))
+	}
+	m := r.members[0]
+	var put struct{ Header struct{ Revision string } }
+	for i, key := range keys[:min(6, len(keys))] {
+		for _, value := range []string{largeValue("replaced"), []string{largeValue("again " + key), "small"}[i%2]} {
+			check(r.t, m.await("it accepts a write", func() error {
+				return m.must("client", http.MethodPost, "/v3/kv/put", map[string]string{"key": b64(key), "value": b64(value)}, &put)
+			}))
+			r.answered(key, value)
+		}
+	}
+	check(r.t, m.must("client", http.MethodPost, "/v3/kv/compaction", map[string]any{"revision": put.Header.Revision, "physical": true}, nil))
+}
+
+// defragment makes every member rewrite its state, and checks its blob files.
+func (r *rolling) defragment(level int) {
+	r.t.Helper()
+	for _, m := range r.members {
+		// The linearizable read makes the member apply all earlier writes.
+		check(r.t, m.must("client", http.MethodPost, "/v3/kv/range", map[string]string{"key": b64("load/")}, nil))
+		check(r.t, m.must("client", http.MethodPost, "/v3/maintenance/defragment", struct{}{}, nil))
+		check(r.t, m.checkBlobFiles(level))
+	}
 }
 
 // endpoints are the flags by which a command finds members.
@@ -365,26 +408,27 @@ func (r *rolling) compare(when string) {
 func (r *rolling) hasAcked(i int, when string) {
 	r.t.Helper()
 	m := r.members[i]
-	have := map[string]bool{}
-	var got struct{ KVs []struct{ Key string } }
+	have := map[string]string{}
+	var got struct{ KVs []struct{ Key, Value []byte } }
 	check(r.t, m.await("it answers", func() error {
-		return m.must("client", http.MethodPost, "/v3/kv/range", map[string]any{"key": b64("load/"), "range_end": b64("load0"), "keys_only": true}, &got)
+		return m.must("client", http.MethodPost, "/v3/kv/range", map[string]any{"key": b64("load/"), "range_end": b64("load0")}, &got)
 	}))
 	for _, kv := range got.KVs {
-		key, err := base64.StdEncoding.DecodeString(kv.Key)
-		check(r.t, err)
-		have[string(key)] = true
+		have[string(kv.Key)] = string(kv.Value)
 	}
 	if r.pairs {
-		var keys []string
-		check(r.t, m.await("it speaks Consul", func() error { return m.must("consul", http.MethodGet, "/v1/kv/pair/?keys&consistent", nil, &keys) }))
-		for _, key := range keys {
-			have[key] = true
+		var pairs []struct {
+			Key   string
+			Value []byte
+		}
+		check(r.t, m.await("it speaks Consul", func() error { return m.must("consul", http.MethodGet, "/v1/kv/pair/?recurse&consistent", nil, &pairs) }))
+		for _, pair := range pairs {
+			have[pair.Key] = string(pair.Value)
 		}
 	}
 	missing := 0
-	for key := range r.acked {
-		if !have[key] {
+	for key, value := range r.acked {
+		if have[key] != value {
 			missing++
 		}
 	}

@@ -28,6 +28,10 @@ func TestGoldenRotation(t *testing.T) {
 				if testing.Short() && name != "format-1/server/running" {
 					continue
 				}
+				// Format 4 differs from format 3 only in its blob files, which are the same in all modes.
+				if filepath.Base(format) == "format-4" && w.Name != "etcd" {
+					continue
+				}
 				t.Run(name, func(t *testing.T) {
 					t.Parallel()
 					s, r := open(t, format, w.Name, time.Minute)
@@ -209,7 +213,7 @@ func TestRotationNeedsUpgrade(t *testing.T) {
 			}
 			restart(r.former)
 			check(t, (&golden{Server: m.Server}).put("load/key", "value", 0))
-			r.answered("load/key")
+			r.answered("load/key", "value")
 			code, err := m.run("seal", "recovery", "create")
 			check(t, err)
 			check(t, os.WriteFile(m.path(sealCodeFile), []byte(code), 0o400))
