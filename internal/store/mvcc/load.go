@@ -47,8 +47,17 @@ func NewLoader(e *storage.Engine, id SpaceID, compacted int64) (*Loader, error) 
 		return nil, fmt.Errorf("mvcc: space %d is not empty", id)
 	}
 	l := &Loader{e: e, s: s, b: e.NewBatch(), compacted: compacted}
-	l.w = s.NewWriter(e, l.b)
+	l.startBatch()
 	return l, nil
+}
+
+// startBatch replaces the writer. The engine separates values exactly if the feature level permits
+// large rows.
+func (l *Loader) startBatch() {
+	l.w = l.s.NewWriter(l.e, l.b)
+	if l.e.SeparatesValues() {
+		l.w.UseLargeRows()
+	}
 }
 
 // Space returns the space, which reflects everything added before the last Flush.
@@ -155,7 +164,7 @@ func (l *Loader) Flush() error {
 	}
 	l.s.Publish(l.w)
 	l.b.Reset()
-	l.w = l.s.NewWriter(l.e, l.b)
+	l.startBatch()
 	return nil
 }
 

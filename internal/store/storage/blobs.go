@@ -2,16 +2,12 @@ package storage
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"math"
 	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/sstable"
-	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
 // MaxInlineValue is the size of the largest value that is always stored in the table that contains
@@ -22,20 +18,30 @@ const MaxInlineValue = 2 << 10
 // files with the fewest live values.
 const blobGarbage = 0.25
 
+// A compaction copies its values into new blob files if its tables refer to more than blobDepth
+// files. Otherwise every flush that contains a long-lived value would leave a file forever. During
+// Engine.Compact, the limit is compactBlobDepth.
+const (
+	blobDepth        = 200
+	compactBlobDepth = 8
+)
+
 // blobFiles controls Pebble's value separation.
 type blobFiles struct {
 	enabled    atomic.Bool
 	reclaiming atomic.Int32  // number of Compact calls in progress
 	input      atomic.Uint64 // number of the file that is being rewritten; there is at most one
 
-	mu        sync.Mutex // leaf lock
-	rewrites  uint64
+	mu        sync.Mutex    // leaf lock
 	rewritten chan struct{} // closed when the next rewrite or compaction ends
 }
 
+// SeparatesValues reports whether SeparateValues has ever been called for the directory.
+func (e *Engine) SeparatesValues() bool { return e.blobs.enabled.Load() }
+
 // SeparateValues makes the engine store values larger than MaxInlineValue in blob files. Such a
 // value is written once, by the flush. Compactions move only a reference to it, and iterators read
-// it only when Value is called. Existing values move to blob files when their tables are compacted.
+// it only when Value is called. Existing values may stay in their tables.
 //
 // The change is durable and cannot be undone. Calling SeparateValues again has no effect.
 func (e *Engine) SeparateValues() error {
@@ -53,12 +59,10 @@ func (e *Engine) SeparateValues() error {
 func (b *blobFiles) policy() pebble.ValueSeparationPolicy {
 	p := pebble.ValueSeparationPolicy{
 		Enabled: b.enabled.Load(), MinimumSize: MaxInlineValue + 1, TargetGarbageRatio: blobGarbage,
-		// A lower depth would make compactions copy values to improve locality. A block of a blob
-		// file holds only a few values, so the copies would not make scans faster.
-		MaxBlobReferenceDepth: math.MaxInt32,
+		MaxBlobReferenceDepth: blobDepth,
 	}
 	if b.reclaiming.Load() > 0 {
-		p.TargetGarbageRatio = 0
+		p.TargetGarbageRatio, p.MaxBlobReferenceDepth = 0, compactBlobDepth
 	}
 	return p
 }
@@ -72,25 +76,43 @@ func compression() *sstable.CompressionProfile {
 	return &p
 }
 
-// progress returns the number of finished rewrites, and a channel that is closed when the amount of
-// garbage may have changed.
-func (b *blobFiles) progress() (rewrites uint64, changed <-chan struct{}) {
+// nextChange returns a channel that is closed when the amount of garbage may have changed.
+func (b *blobFiles) nextChange() <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.rewritten == nil {
 		b.rewritten = make(chan struct{})
 	}
-	return b.rewrites, b.rewritten
+	return b.rewritten
 }
 
-// changed records the end of a compaction, or of the given number of rewrites.
-func (b *blobFiles) changed(rewrites uint64) {
+// changed records the end of a compaction or a rewrite.
+func (b *blobFiles) changed() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.rewrites += rewrites
 	if b.rewritten != nil {
 		close(b.rewritten)
 		b.rewritten = nil
+	}
+}
+
+// awaitBlobRewrites returns when the blob files contain no deleted values. Pebble starts a rewrite
+// only if no compaction is due, so the wait can be long while writes saturate the engine.
+func (e *Engine) awaitBlobRewrites(ctx context.Context) error {
+	// Pebble looks for work whenever a flush ends, even if there was nothing to flush.
+	if err := e.db.Flush(); err != nil {
+		return err
+	}
+	for {
+		changed := e.blobs.nextChange()
+		if m := e.db.Metrics().BlobFiles; m.ValueSize <= m.ReferencedValueSize {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 }
 
@@ -101,58 +123,5 @@ func (e *Engine) blobRewritten(info pebble.BlobFileRewriteInfo) {
 	if info.Err != nil {
 		e.backgroundError(info.Err)
 	}
-	e.blobs.changed(1)
-}
-
-// rewriteCategory is the category with which Pebble creates the output of a blob file rewrite.
-const rewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
-
-// rewriteFS is a file system wrapper that makes the rewrite of a corrupt blob file fail before it
-// begins. Pebble panics if a read fails during a rewrite, and would do so again after every restart,
-// before the member could replace its state.
-type rewriteFS struct {
-	vfs.FS
-	blobs *blobFiles
-}
-
-// Create implements vfs.FS.
-func (r *rewriteFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	if category == rewriteCategory {
-		if err := r.verify(r.PathJoin(r.PathDir(name), fmt.Sprintf("%06d.blob", r.blobs.input.Load()))); err != nil {
-			return nil, err
-		}
-	}
-	return r.FS.Create(name, category)
-}
-
-// verify reads a file, so that the encrypting file system authenticates all of it.
-func (r *rewriteFS) verify(name string) error {
-	f, err := r.Open(name, vfs.SequentialReadsOption)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, math.MaxInt64))
-	return errors.Join(err, f.Close())
-}
-
-// awaitBlobRewrites returns when the blob files contain no deleted values. Concurrent writes can
-// keep producing garbage, so it also returns after as many rewrites as there were files.
-func (e *Engine) awaitBlobRewrites(ctx context.Context) error {
-	first, _ := e.blobs.progress()
-	files := e.db.Metrics().BlobFiles.LiveCount
-	// Pebble looks for work whenever a flush ends, even if there was nothing to flush.
-	if err := e.db.Flush(); err != nil {
-		return err
-	}
-	for {
-		rewrites, changed := e.blobs.progress()
-		if m := e.db.Metrics().BlobFiles; m.ValueSize <= m.ReferencedValueSize || rewrites-first > files {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+	e.blobs.changed()
 }

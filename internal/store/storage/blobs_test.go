@@ -189,3 +189,50 @@ func TestCorruptBlobRewrite(t *testing.T) {
 	}
 	check(t, e.Close())
 }
+
+// TestMissingBlobFile removes the blob files while the engine is open, and then opens it again.
+func TestMissingBlobFile(t *testing.T) {
+	t.Parallel()
+	fs := vfs.NewMem()
+	var reported atomic.Bool
+	o := storage.Options{FS: fs, Dir: "engine", OnFatal: func(err error) { t.Error(err) }, OnCorrupt: func(error) { reported.Store(true) }}
+	e, err := storage.Open(o)
+	check(t, err)
+	check(t, e.SeparateValues())
+	setVersions(t, e, everyNth(1, 1))
+	check(t, e.Flush())
+	names, err := fs.List("engine")
+	check(t, err)
+	for _, name := range names {
+		if strings.HasSuffix(name, ".blob") {
+			check(t, fs.Remove("engine/"+name))
+		}
+	}
+	if _, _, err := e.Get(largeKey(1), nil); !errors.Is(err, storage.ErrCorrupt) || !reported.Load() {
+		t.Errorf("Get: %v; reported: %t", err, reported.Load())
+	}
+	check(t, e.Close())
+	if _, err := storage.Open(o); !errors.Is(err, storage.ErrCorrupt) {
+		t.Errorf("Open: %v", err)
+	}
+}
+
+// TestCompactMergesBlobFiles writes one long-lived value in each flush.
+func TestCompactMergesBlobFiles(t *testing.T) {
+	t.Parallel()
+	fs := vfs.NewMem()
+	e := open(t, fs, func(err error) { t.Error(err) })
+	check(t, e.SeparateValues())
+	for i := range 30 {
+		b := e.NewBatch()
+		b.Set([]byte("a"), nil) // like the applied index, these keys make all tables overlap
+		b.Set(largeKey(i), largeValue(i, 1))
+		b.Set([]byte("z"), nil)
+		check(t, errors.Join(e.Apply(b), b.Close(), e.Flush()))
+	}
+	setVersions(t, e, map[int]int{0: 2})
+	check(t, errors.Join(e.Compact(t.Context(), storage.Span{Start: []byte{0}}), e.Close()))
+	if files, _ := blobFiles(t, fs); files > 8 {
+		t.Errorf("%d blob files remain", files)
+	}
+}

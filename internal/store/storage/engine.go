@@ -156,8 +156,13 @@ func Open(o Options) (*Engine, error) {
 	// Pebble enables disk health checks only for its default file system.
 	watched, watcher := vfs.WithDiskHealthChecks(o.FS, slowOperation, nil, e.slow)
 	e.watcher = watcher
-	o.FS = &dirSyncFS{&rewriteFS{&pacedTables{watched, e}, &e.blobs}, e}
+	o.FS = &dirSyncFS{&blobFS{&pacedTables{watched, e}, &e.blobs}, e}
 	db, err := pebble.Open(o.Dir, e.pebbleOptions(o))
+	if err == nil {
+		if err = checkBlobFiles(db, o.FS, o.Dir); err != nil {
+			err = errors.Join(err, db.Close())
+		}
+	}
 	if err != nil {
 		e.cache.Unref()
 		if errors.Is(err, os.ErrNotExist) { // a table listed in the MANIFEST is missing; a missing directory would have been created
@@ -252,7 +257,7 @@ func (e *Engine) listener() *pebble.EventListener {
 		},
 		CompactionEnd: func(info pebble.CompactionInfo) {
 			stale()
-			e.blobs.changed(0)
+			e.blobs.changed()
 			if info.Err != nil {
 				return
 			}
@@ -414,11 +419,13 @@ func (e *Engine) compact(ctx context.Context, s Span, blobs bool) error {
 	defer cancel(nil)
 	healthy := e.scheduler.healthy // after corruption, a manual compaction would wait forever behind compactions that keep retrying
 	defer context.AfterFunc(healthy, func() { cancel(context.Cause(healthy)) })()
-	err := e.db.Compact(ctx, s.Start, s.upper(), false)
-	if err == nil && blobs && e.blobs.enabled.Load() {
+	if blobs = blobs && e.SeparatesValues(); blobs {
 		e.blobs.reclaiming.Add(1)
+		defer e.blobs.reclaiming.Add(-1)
+	}
+	err := e.db.Compact(ctx, s.Start, s.upper(), false)
+	if err == nil && blobs {
 		err = e.awaitBlobRewrites(ctx)
-		e.blobs.reclaiming.Add(-1)
 	}
 	if err != nil {
 		if healthy.Err() != nil {

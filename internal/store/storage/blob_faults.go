@@ -1,0 +1,74 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Pebble 2.1 panics on some faults of blob files, and would do so again after every restart, before
+// the member could replace its state. The code in this file detects these faults first.
+
+func blobName(number uint64) string { return fmt.Sprintf("%06d.blob", number) }
+
+func missingBlobFile(path string) error { return fmt.Errorf("%w: %s is missing", ErrCorrupt, path) }
+
+// checkBlobFiles returns an error if a blob file that the MANIFEST lists does not exist. Pebble checks
+// only the tables when it opens a directory. No compaction may have started.
+func checkBlobFiles(db *pebble.DB, fs vfs.FS, dir string) error {
+	for file := range db.DebugCurrentVersion().BlobFiles.All() {
+		path := fs.PathJoin(dir, blobName(uint64(file.Physical.FileNum)))
+		if _, err := fs.Stat(path); errors.Is(err, os.ErrNotExist) {
+			return missingBlobFile(path)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rewriteCategory is the category with which Pebble creates the output of a blob file rewrite.
+const rewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
+
+// blobFS is a file system wrapper that reports corrupt and missing blob files as errors.
+type blobFS struct {
+	vfs.FS
+	blobs *blobFiles
+}
+
+// Open implements vfs.FS. The error for a missing blob file does not wrap os.ErrNotExist, which would
+// make Pebble panic.
+func (r *blobFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := r.FS.Open(name, opts...)
+	if errors.Is(err, os.ErrNotExist) && strings.HasSuffix(name, ".blob") {
+		return nil, missingBlobFile(name)
+	}
+	return f, err
+}
+
+// Create implements vfs.FS. It makes the rewrite of a corrupt blob file fail before it begins,
+// because Pebble panics if a read fails during a rewrite.
+func (r *blobFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if category == rewriteCategory {
+		if err := r.verify(r.PathJoin(r.PathDir(name), blobName(r.blobs.input.Load()))); err != nil {
+			return nil, err
+		}
+	}
+	return r.FS.Create(name, category)
+}
+
+// verify reads a file, so that the encrypting file system authenticates all of it.
+func (r *blobFS) verify(name string) error {
+	f, err := r.Open(name, vfs.SequentialReadsOption)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, math.MaxInt64))
+	return errors.Join(err, f.Close())
+}
