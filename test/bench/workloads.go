@@ -49,7 +49,7 @@ type workload struct {
 	members                  int      // 0 means 1
 	clients, keys, size      int
 	// A workload ends after total requests or after length. Write workloads use total, so that all
-	// servers store the same data, and so that the number of flushes does not depend on the machine.
+	// servers store the same data, and the number of flushes does not depend on the machine.
 	total          int
 	length, warmup time.Duration
 	series         string // the series whose latency is reported
@@ -140,7 +140,7 @@ func longWorkloads(keys int, compactInterval time.Duration) []group {
 	mix := workload{name: "kubernetes", label: "Kubernetes request mix", command: "kubernetes", series: "update", clients: 200, keys: 10_000, length: length, warmup: 300 * time.Millisecond,
 		flags:       []string{"--rate", "500", "--compact", "--compact-interval", compactInterval.String()},
 		description: fmt.Sprintf("500 requests per second on 10,000 objects for %v, with a compaction every %v. CPU time is per request of any kind, and latency is that of updates.", length, compactInterval)}
-	// Both workloads use the command "mixed", so that the puts replace the keys that the reads created.
+	// Both workloads use the command "mixed", so that they access the same keys.
 	get := workload{name: "many-keys-get", label: "read among " + grouped(keys) + " keys", command: "mixed", series: "range", flags: []string{"--read-ratio", "1"},
 		clients: 64, keys: keys, size: 256, total: 300_000, warmup: 30 * time.Second, cpu: goal{0.8, 0.6},
 		description: "64 clients send 300,000 reads of random keys with values of 256 B, 30 s after the keys were written in ascending order."}
