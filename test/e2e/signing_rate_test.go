@@ -14,44 +14,53 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/crypto/ocsp"
 )
 
-// rateClients is how many requests are on their way at once, each on a connection of its own.
-const rateClients = 128
+const (
+	// rateClients is the number of concurrent requests. Each request has its own connection.
+	rateClients = 128
+	// rateRounds is how often the load alternates with the baseline, so that a change in the speed
+	// of the machine affects both.
+	rateRounds = 8
+)
 
-// TestSigningRate measures certificates and OCSP answers a second, of members with their default settings.
+// TestSigningRate measures the certificates and OCSP responses per second of members with default
+// settings. It also compares the CPU time per stored certificate with that of bareSigner.
 func TestSigningRate(t *testing.T) {
 	count, err := strconv.Atoi(os.Getenv("HOLDFAST_SIGNING"))
 	if err != nil || count <= 0 {
 		t.Skip("a measurement; `make test-signing` runs it")
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the load shares the processors with the members
-	requests := make([][]byte, count)
+	csrs, requests := make([][]byte, count), make([][]byte, count)
 	for i := range requests {
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		check(t, err)
 		name := fmt.Sprintf("host-%d.example.com", i)
 		der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}}, key)
 		check(t, err)
+		csrs[i] = der
 		requests[i], err = json.Marshal(map[string]string{"profile": "server", "csr": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))})
 		check(t, err)
 	}
 	for _, members := range []int{1, 3} {
-		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) { signingRate(t, members, requests) })
+		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) { signingRate(t, members, csrs, requests) })
 	}
 }
 
-func signingRate(t *testing.T, members int, requests [][]byte) {
+func signingRate(t *testing.T, members int, csrs, requests [][]byte) {
 	ports := freePorts(t, members)
 	pki := func(i int) string { return fmt.Sprintf("http://127.0.0.1:%d", ports[i]) }
 	s := newSecured(t, members, func(i int) []string { return []string{"--listen-pki", pki(i)} })
@@ -66,7 +75,7 @@ func signingRate(t *testing.T, members int, requests [][]byte) {
 	defer load.client.CloseIdleConnections()
 	check(t, os.WriteFile(s.path("checkpoint"), []byte(s.must("ca", "log", "checkpoint")), 0o600))
 
-	answers := load.run("certificates", requests, func(i int) string { return s.endpoint(i) + "/holdfast/v1/ca/authorities/web/sign" })
+	answers := load.certify(csrs, requests)
 	if out := s.must("ca", "log", "verify", "checkpoint"); !strings.Contains(out, fmt.Sprintf(" %d new", len(requests))) {
 		t.Errorf("after %d certificates: %s", len(requests), out)
 	}
@@ -87,7 +96,11 @@ func signingRate(t *testing.T, members int, requests [][]byte) {
 		questions = append(questions, q)
 	}
 	for _, what := range []string{"OCSP answers, signed anew", "OCSP answers, asked again"} {
-		for i, der := range load.run(what, questions, func(i int) string { return pki(i) + "/ocsp" }) {
+		var result rateResult
+		used := load.cpu()
+		load.run(&result, questions, func(i int) string { return pki(i) + "/ocsp" })
+		load.report(what, result, load.cpu()-used)
+		for i, der := range result.answers {
 			var signer *x509.Certificate
 			if i%100 == 0 { // verifying takes longer than signing
 				signer = issuer
@@ -104,12 +117,82 @@ type rateLoad struct {
 	client *http.Client
 }
 
-// run posts each body once, to the members in turn, and prints the figures.
-func (l rateLoad) run(what string, bodies [][]byte, url func(member int) string) [][]byte {
+// rateResult accumulates the results of one or more rounds.
+type rateResult struct {
+	answers [][]byte
+	waits   []time.Duration
+	wall    time.Duration
+}
+
+// certify requests the certificates in rounds that alternate with the baseline, prints the figures
+// and returns the responses. The members' CPU time includes their work between the rounds.
+func (l rateLoad) certify(csrs, requests [][]byte) [][]byte {
+	bare := bareSigner{newAuthority(l.t, l.t.TempDir(), "bare")}
+	var result rateResult
+	var baseline time.Duration
+	used := l.cpu()
+	for round := range rateRounds {
+		from, to := len(csrs)*round/rateRounds, len(csrs)*(round+1)/rateRounds
+		baseline += bare.measure(csrs[from:to])
+		l.run(&result, requests[from:to], func(i int) string { return l.endpoint(i) + "/holdfast/v1/ca/authorities/web/sign" })
+	}
+	l.must("ca", "log", "checkpoint") // waits until the certificate log contains the last round
+	used = l.cpu() - used
+	l.report("certificates", result, used)
+	l.t.Logf("baseline (parse and check the CSR, x509.CreateCertificate): %d µs each; ratio of the members to the baseline %.2f",
+		baseline.Microseconds()/int64(len(csrs)), used.Seconds()/baseline.Seconds())
+	return result.answers
+}
+
+// bareSigner does the least that any CA must do for a CSR. It has no policy, storage or network.
+type bareSigner struct{ *authority }
+
+func (b bareSigner) sign(der []byte) error {
+	csr, err := x509.ParseCertificateRequest(der)
+	if err != nil {
+		return err
+	}
+	if err := csr.CheckSignature(); err != nil {
+		return err
+	}
+	_, err = x509.CreateCertificate(rand.Reader, &x509.Certificate{
+		RawSubject: csr.RawSubject, DNSNames: csr.DNSNames, NotBefore: b.cert.NotBefore, NotAfter: b.cert.NotAfter,
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+	}, b.cert, csr.PublicKey, b.key)
+	return err
+}
+
+// measure returns the CPU time that signing the CSRs takes. Like the load, it uses all processors.
+func (b bareSigner) measure(csrs [][]byte) time.Duration {
+	cpu := func() time.Duration {
+		var u syscall.Rusage
+		check(b.t, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
+		return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+	}
+	runtime.GC() // the garbage of the load must not count toward the baseline
+	var next atomic.Int64
+	var workers sync.WaitGroup
+	begin := cpu()
+	for range runtime.GOMAXPROCS(0) {
+		workers.Go(func() {
+			for i := int(next.Add(1) - 1); i < len(csrs); i = int(next.Add(1) - 1) {
+				if err := b.sign(csrs[i]); err != nil {
+					b.t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	workers.Wait()
+	return cpu() - begin
+}
+
+// run posts each body once, to the members in turn, and adds the outcome to result.
+func (l rateLoad) run(result *rateResult, bodies [][]byte, url func(member int) string) {
 	answers, waits := make([][]byte, len(bodies)), make([]time.Duration, len(bodies))
 	var next atomic.Int64
 	var clients sync.WaitGroup
-	used, begin := l.cpu(), time.Now()
+	begin := time.Now()
 	for range rateClients {
 		clients.Go(func() {
 			for i := int(next.Add(1) - 1); i < len(bodies); i = int(next.Add(1) - 1) {
@@ -120,7 +203,7 @@ func (l rateLoad) run(what string, bodies [][]byte, url func(member int) string)
 					err = errors.Join(err, r.Body.Close())
 				}
 				if err != nil || r.StatusCode != http.StatusOK {
-					l.t.Errorf("%s: %v %s", what, err, answers[i])
+					l.t.Errorf("%s: %v %s", url(i%len(l.members)), err, answers[i])
 					return
 				}
 				waits[i] = time.Since(sent)
@@ -128,16 +211,21 @@ func (l rateLoad) run(what string, bodies [][]byte, url func(member int) string)
 		})
 	}
 	clients.Wait()
-	wall, used, n := time.Since(begin), l.cpu()-used, len(bodies)
+	result.wall += time.Since(begin)
+	result.answers, result.waits = append(result.answers, answers...), append(result.waits, waits...)
 	if l.t.Failed() {
 		l.t.FailNow()
 	}
+}
+
+// report prints the figures of a load for which the members used the given CPU time.
+func (l rateLoad) report(what string, result rateResult, used time.Duration) {
+	waits, wall, n := result.waits, result.wall, len(result.waits)
 	machine, err := os.ReadFile("/proc/loadavg")
 	check(l.t, err)
 	slices.Sort(waits)
 	l.t.Logf("%s: %.0f a second (%d in %.2f s); CPU of the members %.2f s, %d µs each; p50 %d ms, p99 %d ms; load %s", what, float64(n)/wall.Seconds(), n, wall.Seconds(),
 		used.Seconds(), used.Microseconds()/int64(n), waits[n/2].Milliseconds(), waits[n*99/100].Milliseconds(), bytes.Fields(machine)[0])
-	return answers
 }
 
 // cpu returns the processor time that all members have used.
