@@ -195,7 +195,7 @@ func (rn *Renewals) renewOnce(ctx context.Context, issuer *CA, old *x509.Certifi
 	if err != nil || !done {
 		return nil, !done, err
 	}
-	return &Signed{Chain: chainWithoutRoot(made.Leaf, n.Chain), Notes: made.Notes, Named: n, Renewable: true}, false, nil
+	return &Signed{Chain: rn.signing.chainOf(n).after(made.Leaf), Subject: made.Subject, Notes: made.Notes, Named: n, Renewable: true}, false, nil
 }
 
 // mayRenew returns the profile with which n renews a certificate from issuer, or an error if the
@@ -254,7 +254,7 @@ func (rn *Renewals) certifyRenewal(ctx context.Context, n *CA, form certs.Form, 
 	if err != nil {
 		return nil, err
 	}
-	made, err := n.Policy.Certify(certs.Source{Now: now, Rand: rn.o.Rand}, certs.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:]}, order)
+	made, err := n.Policy.Certify(certs.Source{Now: now, Rand: rn.o.Rand}, rn.signing.chainOf(n).authority(key), order)
 	return made, n.withPolicyHint(err)
 }
 

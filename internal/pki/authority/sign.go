@@ -43,6 +43,7 @@ type SignRequest struct {
 // Signed is an issued certificate whose record is committed.
 type Signed struct {
 	Chain    []*x509.Certificate // leaf first, then its issuers, excluding the root
+	Subject  certs.DN            // subject of the leaf
 	Notes    []string            // human-readable notes on parts of the request that were omitted
 	Repeated bool                // the request was repeated within RepeatWindow, and this is the original certificate
 	Named    *CA                 // the issuing CA
@@ -145,11 +146,10 @@ func (s *Signing) sign(ctx context.Context, who policy.Principal, r SignRequest)
 }
 
 func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequest, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
-	by, err := s.issuing(ctx, r.Authority)
+	n, err := s.issuing(ctx, r.Authority)
 	if err != nil {
 		return nil, false, err
 	}
-	n, issuer := by.CA, by.digest
 	form, err := n.profile(r.Profile)
 	if err != nil {
 		return nil, false, err
@@ -166,7 +166,8 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if err != nil {
 		return nil, false, err
 	}
-	repeatKey := requestKey(issuer, r, csr)
+	chain := s.chainOf(n)
+	repeatKey := requestKey(chain.digest, r, csr)
 	known, err := s.getKV(ctx, repeatKey, true) // if this read is stale, the commit fails and the retry sees the row
 	if err != nil {
 		return nil, false, err
@@ -174,7 +175,7 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if out, err := s.repeated(ctx, n, known); err != nil || out != nil {
 		return out, false, err
 	}
-	made, err := n.Policy.Certify(certs.Source{Now: s.o.Now(), Rand: s.o.Rand}, certs.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:], Paths: &by.paths},
+	made, err := n.Policy.Certify(certs.Source{Now: s.o.Now(), Rand: s.o.Rand}, chain.authority(key),
 		certs.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: limits})
 	if err != nil {
 		return nil, false, n.withPolicyHint(err)
@@ -190,7 +191,7 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if err != nil || !done {
 		return nil, !done, err
 	}
-	return &Signed{Chain: append([]*x509.Certificate{made.Leaf}, by.sent...), Notes: made.Notes, Named: n, Renewable: *i.record.Renewable}, false, nil
+	return &Signed{Chain: chain.after(made.Leaf), Subject: made.Subject, Notes: made.Notes, Named: n, Renewable: *i.record.Renewable}, false, nil
 }
 
 // issuanceOf builds the issuance for a certificate that was signed on request, including its commit
@@ -233,18 +234,6 @@ func revisionOf(kv *mvcc.KV) int64 {
 		return 0
 	}
 	return kv.ModRevision
-}
-
-// chainWithoutRoot returns the leaf and its issuers, excluding the root, which clients already
-// have.
-func chainWithoutRoot(leaf *x509.Certificate, chain []*x509.Certificate) []*x509.Certificate {
-	out := []*x509.Certificate{leaf}
-	for _, c := range chain {
-		if !certs.IsRoot(c) {
-			out = append(out, c)
-		}
-	}
-	return out
 }
 
 // requestKey returns the key of the row for a request. It depends on everything that affects the
@@ -294,7 +283,11 @@ func (s *Signing) repeated(ctx context.Context, n *CA, known *mvcc.KV) (*Signed,
 	if err != nil {
 		return nil, fmt.Errorf("failed to decode the record of certificate %s: %w", r.Serial, err)
 	}
-	return &Signed{Chain: chainWithoutRoot(leaf, n.Chain), Repeated: true, Named: n, Renewable: record.renewable(n)}, nil
+	subject, err := certs.SubjectOf(leaf)
+	if err != nil {
+		return nil, err
+	}
+	return &Signed{Chain: s.chainOf(n).after(leaf), Subject: subject, Repeated: true, Named: n, Renewable: record.renewable(n)}, nil
 }
 
 // pruneState tracks the progress of pruneRequests through the request rows.

@@ -200,17 +200,27 @@ func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by cryp
 // subjectKeyID implements method 1 of RFC 7093 section 2: the leftmost 160 bits of the SHA-256 hash
 // of the public key bits.
 func subjectKeyID(pub crypto.PublicKey) ([]byte, error) {
-	der, err := x509.MarshalPKIXPublicKey(pub)
+	bits, err := publicKeyBits(pub)
 	if err != nil {
 		return nil, fmt.Errorf("failed to encode the public key: %w", err)
+	}
+	sum := sha256.Sum256(bits)
+	return sum[:20], nil
+}
+
+// publicKeyBits returns the subjectPublicKey field of a certificate for pub.
+func publicKeyBits(pub crypto.PublicKey) ([]byte, error) {
+	if k, ok := pub.(*ecdsa.PublicKey); ok {
+		return k.Bytes() // the uncompressed point (RFC 5480 section 2.2)
+	}
+	der, err := x509.MarshalPKIXPublicKey(pub)
+	if err != nil {
+		return nil, err
 	}
 	var spki struct {
 		Algorithm pkix.AlgorithmIdentifier
 		Key       asn1.BitString
 	}
-	if _, err := asn1.Unmarshal(der, &spki); err != nil {
-		return nil, fmt.Errorf("failed to parse the public key: %w", err)
-	}
-	sum := sha256.Sum256(spki.Key.Bytes)
-	return sum[:20], nil
+	_, err = asn1.Unmarshal(der, &spki)
+	return spki.Key.Bytes, err
 }

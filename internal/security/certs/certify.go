@@ -53,8 +53,10 @@ func (p *Policy) Certify(src Source, by Authority, o Order) (*Certificate, error
 		return nil, err
 	}
 	above := append([]*x509.Certificate{by.Certificate}, by.Above...)
-	if err := allowedBy(above, withSubjectNames(t)); err != nil {
-		return nil, err
+	if slices.ContainsFunc(above, constrainsNames) {
+		if err := allowedBy(above, withSubjectNames(t)); err != nil {
+			return nil, err
+		}
 	}
 	if t.SignatureAlgorithm, err = algorithm(by.Signer.Public(), hashNamed(p.MinHash)); err != nil {
 		return nil, err

@@ -108,13 +108,13 @@ func checkAuthorityKeyID(c, parent *x509.Certificate) error {
 		return fmt.Errorf("%q is also the name of its issuer, which has no key identifier, so OpenSSL treats the certificate as self-signed; use a different subject", c.Subject)
 	}
 	for _, e := range c.Extensions {
+		if !e.Id.Equal(extensionID(35)) {
+			continue
+		}
 		var id struct {
 			Key    []byte        `asn1:"optional,tag:0"`
 			Issuer asn1.RawValue `asn1:"optional,tag:1"`
 			Serial *big.Int      `asn1:"optional,tag:2"`
-		}
-		if !e.Id.Equal(extensionID(35)) {
-			continue
 		}
 		if _, err := asn1.Unmarshal(e.Value, &id); err == nil && id.Serial != nil && id.Serial.Cmp(parent.SerialNumber) != 0 {
 			return fmt.Errorf("the certificate of %q identifies its issuer by the serial number %X, but %q has %X", c.Subject, id.Serial, parent.Subject, parent.SerialNumber)

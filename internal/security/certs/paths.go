@@ -20,7 +20,7 @@ type Paths struct {
 // matter only if the chain has name constraints or the leaf has the same subject as a CA.
 func (p *Paths) check(now time.Time, f Form, leaf *x509.Certificate, chain []*x509.Certificate) error {
 	namesMatter := func(c *x509.Certificate) bool {
-		return slices.Equal(c.RawSubject, leaf.RawSubject) || slices.ContainsFunc(c.Extensions, func(e pkix.Extension) bool { return e.Id.Equal(extensionID(30)) })
+		return slices.Equal(c.RawSubject, leaf.RawSubject) || constrainsNames(c)
 	}
 	// The leaf's validity period lies within its issuer's.
 	if p == nil || now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) || slices.ContainsFunc(chain, namesMatter) {
@@ -34,4 +34,9 @@ func (p *Paths) check(now time.Time, f Form, leaf *x509.Certificate, chain []*x5
 		p.good.Store(f.Usages(), nil)
 	}
 	return err
+}
+
+// constrainsNames reports whether c has name constraints of any kind.
+func constrainsNames(c *x509.Certificate) bool {
+	return slices.ContainsFunc(c.Extensions, func(e pkix.Extension) bool { return e.Id.Equal(extensionID(30)) })
 }

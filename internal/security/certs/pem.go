@@ -4,10 +4,12 @@ import (
 	"crypto"
 	"crypto/sha256"
 	"crypto/x509"
+	"encoding/base64"
 	"encoding/hex"
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"slices"
 
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -18,9 +20,20 @@ var ErrPEM = errors.New("invalid PEM data")
 
 // EncodeCertificates returns certs as PEM, in order.
 func EncodeCertificates(certs ...*x509.Certificate) []byte {
-	var b []byte
+	// Every response to a CSR contains several certificates, and encoding/pem allocates several
+	// buffers for each certificate.
+	const begin, end, lineBytes = "-----BEGIN CERTIFICATE-----\n", "-----END CERTIFICATE-----\n", 48
+	size := 0
 	for _, c := range certs {
-		b = append(b, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
+		size += len(begin) + base64.StdEncoding.EncodedLen(len(c.Raw)) + len(c.Raw)/lineBytes + 1 + len(end)
+	}
+	b := slices.Grow([]byte(nil), size)
+	for _, c := range certs {
+		b = append(b, begin...)
+		for line := range slices.Chunk(c.Raw, lineBytes) {
+			b = append(base64.StdEncoding.AppendEncode(b, line), '\n')
+		}
+		b = append(b, end...)
 	}
 	return b
 }

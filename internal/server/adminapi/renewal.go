@@ -73,12 +73,8 @@ func (a *API) signAnswer(ctx context.Context, s *authority.Signed) (*admintypes.
 	if err != nil {
 		return nil, err
 	}
-	subject, err := certs.SubjectOf(leaf)
-	if err != nil {
-		return nil, err
-	}
 	answer := &admintypes.SignAnswer{
-		Certificate: string(certs.EncodeCertificates(s.Chain...)), CA: string(certs.EncodeCertificates(anchors...)), Subject: subject.String(),
+		Certificate: string(certs.EncodeCertificates(s.Chain...)), CA: string(certs.EncodeCertificates(anchors...)), Subject: s.Subject.String(),
 		Serial: leaf.SerialNumber.Text(16), NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter, Notes: s.Notes, Repeated: s.Repeated,
 	}
 	if s.Renewable {

@@ -1,0 +1,36 @@
+package certs
+
+import (
+	"bytes"
+	"crypto"
+	"crypto/ed25519"
+	"crypto/x509"
+	"testing"
+)
+
+// TestSubjectKeyID compares the identifier with the identifier that crypto/x509 gives to a CA.
+func TestSubjectKeyID(t *testing.T) {
+	t.Parallel()
+	keys := []crypto.Signer{ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
+	for _, kind := range []string{"p256", "p384", "p521"} {
+		k, err := GenerateKeyOf(source(), kind)
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys = append(keys, k)
+	}
+	for _, k := range keys {
+		template := &x509.Certificate{IsCA: true, BasicConstraintsValid: true}
+		der, err := x509.CreateCertificate(source().Rand, template, template, k.Public(), k)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want, err := x509.ParseCertificate(der)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := subjectKeyID(k.Public()); err != nil || !bytes.Equal(got, want.SubjectKeyId) {
+			t.Errorf("%T: got %x (%v), want %x", k, got, err, want.SubjectKeyId)
+		}
+	}
+}
