@@ -75,8 +75,8 @@ type Options struct {
 	// ACMEClients describes the ACME clients of each CA that serves ACME.
 	ACMEClients func(context.Context) ([]string, error)
 	// Standbys returns the addresses (HOST:PORT) of the public ports that standbys open on
-	// failover.
-	Standbys func() []string
+	// failover. The result must depend only on rows of SpaceCA, because it is cached by revision.
+	Standbys func() ([]string, error)
 	// Locate fills in the fields of a Trust that tell hosts how to reach the cluster: Partial,
 	// Endpoints and Ancestors.
 	Locate func(context.Context, *pkitypes.Trust) error

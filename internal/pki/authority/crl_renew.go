@@ -21,8 +21,11 @@ const maxSmallCRLEntries = 10_000
 // isLarge reports whether the next full CRL of n will have more than maxSmallCRLEntries entries. It
 // counts the revocations, because the current CRL may be incomplete after a restore or an import.
 func (rl *CRLs) isLarge(ctx context.Context, n *CA) (bool, error) {
+	// Unlike CountOnly, a query with a limit consults the count index only if the limit is
+	// exceeded. Most CAs have no revocations, and the index scans neighboring rows even for an
+	// empty span.
 	page, err := rl.o.Core.Range(ctx, rl.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: revokedSpan(certs.KeyDigest(n.Certificate()), ""), CountOnly: true},
+		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: revokedSpan(certs.KeyDigest(n.Certificate()), ""), KeysOnly: true, Limit: 16},
 	})
 	return page.Count > maxSmallCRLEntries, err
 }

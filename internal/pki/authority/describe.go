@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -23,6 +24,8 @@ type Describer struct {
 	own       *ClusterIssuers
 	directory *Directory
 	crls      *CRLs
+
+	knownStandbys atomic.Pointer[standbyList]
 }
 
 // Describe returns the description of a CA.

@@ -3,6 +3,7 @@ package authority
 import (
 	"crypto/rand"
 	"crypto/x509"
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -96,4 +97,27 @@ func TestCachedChainIsValidatedAgain(t *testing.T) {
 	again.Chain[1], err = x509.ParseCertificate(der)
 	h.check(err)
 	h.wantError("a server certificate below a root for clients", certify(again), certs.ErrPolicy)
+}
+
+// TestCachedStandbysFollowWrites checks that a response never lists the standbys from before a
+// write, and that a failed read is not cached.
+func TestCachedStandbysFollowWrites(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	n := h.create("web")
+	stored, failure, reads := []string{"standby.example.com:2378"}, errors.New("unreadable"), 0
+	h.o.Standbys = func() ([]string, error) { reads++; return stored, failure }
+	expect := func(wantReads int, want ...string) {
+		t.Helper()
+		if got := h.Describer.Origin(n).Standbys; !slices.Equal(got, want) || reads != wantReads {
+			t.Errorf("got %q after %d reads, want %q after %d", got, reads, want, wantReads)
+		}
+	}
+	expect(1)
+	failure = nil
+	expect(2, stored...)
+	expect(2, stored...)
+	stored = nil
+	h.putRow([]byte("standby/other"), struct{}{})
+	expect(3)
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"slices"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
 func (d *Describer) roots() (digests []string) {
@@ -30,11 +32,30 @@ func (d *Describer) Origin(n *CA) *pkitypes.Origin {
 	return &pkitypes.Origin{Authority: n.Name, Members: members, Roots: d.roots(), Cluster: memberName(d.o.Cluster), Standbys: d.standbys()}
 }
 
+// standbyList is the result of Options.Standbys at a revision of SpaceCA.
+type standbyList struct {
+	revision  int64
+	endpoints []string
+}
+
+// standbys returns the public endpoints of the standbys. Certificates that are committed together
+// share one read, because any write to SpaceCA invalidates the cached list.
 func (d *Describer) standbys() []string {
 	if d.o.Standbys == nil {
 		return nil
 	}
-	return d.o.Standbys()
+	revision := d.o.Core.Header(mvcc.SpaceCA).Revision // read first, so that the list is at least as new
+	known := d.knownStandbys.Load()
+	if known == nil || known.revision != revision {
+		endpoints, err := d.o.Standbys()
+		if err != nil {
+			d.o.Log.Debug("failed to read the standbys", "error", err)
+			return nil
+		}
+		known = &standbyList{revision, endpoints}
+		d.knownStandbys.Store(known)
+	}
+	return slices.Clone(known.endpoints)
 }
 
 // Trust returns the information that a host needs to trust a CA and reach the members. It reads

@@ -256,6 +256,9 @@ func FuzzReaders(f *testing.F) {
 	check(f, err)
 	f.Add(text)
 	f.Add(`{"first":0,"names":["a/1"],"revisions":[2],"hashes":"","der":"AA=="}`)
+	f.Add(`{"der":"AQ==","subject":"x,\"der\":\"AA=="}`)
+	f.Add(`{"der":"AQ==","other":{"a":1,"der":"AA=="}}`)
+	f.Add(`{"subject":"x","der":"\u0041Q=="}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		fuzztest.Bounded(t, len(text), func() {
 			if c, err := ParseCheckpoint(text); err != nil {
@@ -268,6 +271,12 @@ func FuzzReaders(f *testing.F) {
 			}
 			if len(leafOf(&mvcc.KV{Key: []byte("issued/a/1"), Value: []byte(text)})) == 0 {
 				t.Error("a record without a leaf")
+			}
+			var r struct {
+				DER []byte `json:"der"`
+			}
+			if der := trailingDER([]byte(text)); len(der) > 0 && json.Unmarshal([]byte(text), &r) == nil && !bytes.Equal(der, r.DER) {
+				t.Errorf("the last field is %x, but the record contains %x", der, r.DER)
 			}
 		})
 	})

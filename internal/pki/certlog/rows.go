@@ -1,7 +1,9 @@
 package certlog
 
 import (
+	"bytes"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 
@@ -34,6 +36,9 @@ func nameOf(record *mvcc.KV) string { return string(record.Key[len(recordPrefix)
 // leafOf returns the tree leaf for a record. An unreadable record is treated as a record without a
 // certificate, so that it cannot block the log permanently.
 func leafOf(record *mvcc.KV) []byte {
+	if der := trailingDER(record.Value); len(der) > 0 {
+		return der
+	}
 	var r struct {
 		DER []byte `json:"der"`
 	}
@@ -41,6 +46,22 @@ func leafOf(record *mvcc.KV) []byte {
 		return []byte(recordLeaf + nameOf(record))
 	}
 	return r.DER
+}
+
+// trailingDER returns the certificate if it is the last field of a record, or else nil. Package
+// authority writes the field last, so the other fields need not be decoded. A JSON string cannot
+// contain an unescaped quote, so the text of another field is never mistaken for the certificate.
+func trailingDER(record []byte) []byte {
+	rest, ok := bytes.CutSuffix(record, []byte(`"}`))
+	quote := bytes.LastIndexByte(rest, '"')
+	if !ok || !bytes.HasSuffix(rest[:quote+1], []byte(`,"der":"`)) {
+		return nil
+	}
+	der, err := base64.StdEncoding.AppendDecode(nil, rest[quote+1:])
+	if err != nil {
+		return nil
+	}
+	return der
 }
 
 // head is the row that stores the current checkpoint and the log's progress.

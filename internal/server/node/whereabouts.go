@@ -47,16 +47,16 @@ func (n *Node) locate(ctx context.Context, t *pkitypes.Trust) error {
 }
 
 // standbyEndpoints implements authority.Options.Standbys.
-func (n *Node) standbyEndpoints() (endpoints []string) {
+func (n *Node) standbyEndpoints() (endpoints []string, err error) {
 	list, err := n.backups.Standbys(n.life.ctx)
 	if err != nil {
-		n.log.Debug("failed to read the standbys", "error", err)
+		return nil, err
 	}
 	for _, s := range list {
 		endpoints = append(endpoints, validEndpoints(s.Public)...)
 	}
 	slices.Sort(endpoints)
-	return slices.Compact(endpoints)
+	return slices.Compact(endpoints), nil
 }
 
 // PublicEndpoints returns the HOST:PORT of each public port that the standby opens after a
