@@ -318,6 +318,7 @@ test-growth: build ## Measure resource usage up to KEYS keys (default 10 million
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_GROWTH=$(or $(KEYS),10000000) HOLDFAST_CHART=$(CURDIR)/docs/reference/growth.svg $(GO) test -count=1 -v -timeout 120m -run TestGrowth ./e2e
 
 # Signs and stores CERTIFICATES certificates (default 8000), on one member and on three.
+# Prints the CPU time per certificate as a multiple of a bare CSR check and x509.CreateCertificate.
 test-signing: build ## Measure certificates and OCSP responses per second
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SIGNING=$(or $(CERTIFICATES),8000) $(GO) test -count=1 -v -run 'TestSigningRate$$' ./e2e
 
