@@ -14,9 +14,10 @@ const messageBytes = 256 << 10
 // backlog is a sequence of complete revisions that Recv has dequeued for a watch. The backlog is
 // delivered before any other message on the stream.
 type backlog struct {
-	w       *watcher
-	events  []*Event
-	through int64 // the watch has no other events up to this revision
+	w        *watcher
+	events   []*Event
+	through  int64 // the watch has no other events up to this revision
+	separate bool  // each revision gets its own message
 }
 
 // deliver decrypts and returns the first message in s.backlog, and leaves the remaining events in
@@ -59,7 +60,9 @@ func (b *backlog) nextMessageLen(decrypter func(*mvcc.KV) ([]byte, error)) (int,
 	complete := 0 // number of events that belong to complete revisions
 	for i, e := range b.events {
 		if i > 0 && e.KV.ModRevision != b.events[i-1].KV.ModRevision {
-			complete = i
+			if complete = i; b.separate {
+				return complete, nil
+			}
 		}
 		size += e.size()
 		if decrypter != nil {

@@ -178,3 +178,20 @@ func TestProgressBetweenBusyWatches(t *testing.T) {
 		}
 	}
 }
+
+// TestSeparateRevisions checks that queued revisions get one message each, and that revisions from
+// the history are still combined.
+func TestSeparateRevisions(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	s := m.stream()
+	live := s.mustWatch(t, Request{Span: span("a", "z"), Separate: true})
+	m.put("a", "1")
+	m.txnPuts("b", "c")
+	m.put("d", "1")
+	for _, want := range []string{"+a@2", "+b@3 +c@3", "+d@4"} {
+		s.wantEvents(t, live, want)
+	}
+	late := s.mustWatch(t, Request{Span: span("a", "z"), StartRevision: 2, Separate: true})
+	s.wantEvents(t, late, "+a@2 +b@3 +c@3 +d@4")
+}

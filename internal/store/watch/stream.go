@@ -43,6 +43,7 @@ type Request struct {
 	NoPut          bool
 	NoDelete       bool
 	ProgressNotify bool
+	Separate       bool // each revision gets its own message, unless the watch is catching up
 }
 
 // Message is a message on a stream. The events of one revision are always in the same message.
@@ -64,6 +65,7 @@ type watcher struct {
 	noPut, noDelete bool
 	prev            bool
 	notify          bool
+	separate        bool
 	batch           []*Event // events for this watcher in the current Dispatch; used only by the applier
 	pending         []*Event // stream.mu guards this field and the following fields
 	queued          bool     // the watcher is in stream.ready
@@ -151,7 +153,7 @@ func (s *Stream) Watch(r Request) (int64, error) {
 	} else if s.watches[id] != nil {
 		return 0, ErrDuplicateID
 	}
-	w := &watcher{stream: s, id: id, span: r.Span, noPut: r.NoPut, noDelete: r.NoDelete, prev: r.PrevKV, notify: r.ProgressNotify}
+	w := &watcher{stream: s, id: id, span: r.Span, noPut: r.NoPut, noDelete: r.NoDelete, prev: r.PrevKV, notify: r.ProgressNotify, separate: r.Separate}
 	s.watches[id] = w
 	s.hub.add(w)
 	// From here on, Dispatch delivers every unpublished revision to w.
@@ -396,6 +398,7 @@ func (s *Stream) popLocked() *Message {
 		}
 		if events := s.dequeueLocked(w); len(events) > 0 {
 			s.takeLocked(w, events, 0)
+			s.backlog.separate = w.separate
 			break
 		}
 	}
