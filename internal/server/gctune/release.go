@@ -2,9 +2,6 @@ package gctune
 
 import "runtime/debug"
 
-// ReleaseStartup releases the memory that only the start of the process needed: its garbage, and
-// the pages of the executable that package initializers and option parsing have touched.
-func ReleaseStartup() {
-	debug.FreeOSMemory()
-	unmapExecutable()
-}
+// ReleaseStartup returns the garbage from the start of the process to the operating system. An idle
+// process would otherwise keep it until the next periodic collection.
+func ReleaseStartup() { debug.FreeOSMemory() }

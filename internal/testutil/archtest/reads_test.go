@@ -25,7 +25,6 @@ var ownFiles = map[string]string{
 	"internal/server/datadir/mounts_linux.go": "/proc",
 	"internal/clients/consulclient/child.go":  "/proc",
 	"internal/backup/sandbox.go":              "/proc",
-	"internal/server/gctune/release_linux.go": "/proc",
 	"internal/clients/loadgen/process.go":     "/proc",
 	"internal/server/logs/rotate.go":          "compresses its own log",
 	"internal/backup/blobstore/directory.go":  "streams of backup files",
