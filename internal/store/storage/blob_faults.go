@@ -39,7 +39,7 @@ const rewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
 // blobFS is a file system wrapper that reports corrupt and missing blob files as errors.
 type blobFS struct {
 	vfs.FS
-	blobs *blobFiles
+	e *Engine
 }
 
 // Open implements vfs.FS. The error for a missing blob file does not wrap os.ErrNotExist, which would
@@ -56,12 +56,53 @@ func (r *blobFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 // because Pebble panics if a read fails during a rewrite.
 func (r *blobFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if category == rewriteCategory {
-		if err := r.verify(r.PathJoin(r.PathDir(name), blobName(r.blobs.input.Load()))); err != nil {
+		if err := r.verify(r.PathJoin(r.PathDir(name), blobName(r.e.blobs.input.Load()))); err != nil {
 			return nil, err
 		}
 	}
-	return r.FS.Create(name, category)
+	f, err := r.FS.Create(name, category)
+	if err != nil || !strings.HasSuffix(name, ".blob") {
+		return f, err
+	}
+	return &newBlobFile{f, r.e}, nil
 }
+
+// newBlobFile is a blob file that is being written. Pebble dereferences a nil pointer if it cannot
+// finish such a file. A failed operation therefore reports the error to Options.OnFatal and never
+// returns, like a failed directory sync.
+type newBlobFile struct {
+	vfs.File
+	e *Engine
+}
+
+func (f *newBlobFile) must(err error) error {
+	if err == nil {
+		return nil
+	}
+	f.e.fatal(fmt.Errorf("storage: write blob file: %w", err))
+	select {}
+}
+
+// Write implements vfs.File.
+func (f *newBlobFile) Write(b []byte) (int, error) {
+	n, err := f.File.Write(b)
+	return n, f.must(err)
+}
+
+// Sync implements vfs.File.
+func (f *newBlobFile) Sync() error { return f.must(f.File.Sync()) }
+
+// SyncData implements vfs.File.
+func (f *newBlobFile) SyncData() error { return f.must(f.File.SyncData()) }
+
+// SyncTo implements vfs.File.
+func (f *newBlobFile) SyncTo(length int64) (bool, error) {
+	full, err := f.File.SyncTo(length)
+	return full, f.must(err)
+}
+
+// Close implements vfs.File.
+func (f *newBlobFile) Close() error { return f.must(f.File.Close()) }
 
 // verify reads a file, so that the encrypting file system authenticates all of it.
 func (r *blobFS) verify(name string) error {

@@ -236,3 +236,25 @@ func TestCompactMergesBlobFiles(t *testing.T) {
 		t.Errorf("%d blob files remain", files)
 	}
 }
+
+// TestFailedBlobWrite checks that a flush that cannot finish its blob file is fatal, without a panic.
+func TestFailedBlobWrite(t *testing.T) {
+	t.Parallel()
+	injected := errors.New("input/output error")
+	for _, kind := range []errorfs.OpKind{errorfs.OpFileWrite, errorfs.OpFileSyncData} {
+		fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == kind && strings.HasSuffix(op.Path, ".blob") {
+				return injected
+			}
+			return nil
+		}))
+		fatal := make(chan error, 1)
+		e := open(t, fs, func(err error) { fatal <- err })
+		check(t, e.SeparateValues())
+		setVersions(t, e, map[int]int{0: 1})
+		go func() { fatal <- e.Flush() }() // Flush must not return
+		if err := <-fatal; !errors.Is(err, injected) {
+			t.Errorf("operation %v: got %v, want the error of the disk", kind, err)
+		}
+	}
+}

@@ -156,7 +156,7 @@ func Open(o Options) (*Engine, error) {
 	// Pebble enables disk health checks only for its default file system.
 	watched, watcher := vfs.WithDiskHealthChecks(o.FS, slowOperation, nil, e.slow)
 	e.watcher = watcher
-	o.FS = &dirSyncFS{&blobFS{&pacedTables{watched, e}, &e.blobs}, e}
+	o.FS = &dirSyncFS{&blobFS{&pacedTables{watched, e}, e}, e}
 	db, err := pebble.Open(o.Dir, e.pebbleOptions(o))
 	if err == nil {
 		if err = checkBlobFiles(db, o.FS, o.Dir); err != nil {
