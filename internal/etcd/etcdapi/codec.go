@@ -185,7 +185,7 @@ type keepingRequest interface {
 }
 
 // requestPool is the buffer pool for the messages of keepingRequests.
-var requestPool buffers.Pool
+var requestPool = new(buffers.Pool)
 
 // message is a copy of a received message.
 type message struct{ buffer []byte }

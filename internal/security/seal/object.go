@@ -295,7 +295,7 @@ type objectWriter struct {
 }
 
 // writePool holds the buffers in which objectWriters collect ciphertext.
-var writePool buffers.Pool
+var writePool = new(buffers.Pool)
 
 var errFinalized = errors.New("cannot append to an encrypted file after it has been synced or closed")
 
