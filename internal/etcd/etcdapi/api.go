@@ -109,6 +109,7 @@ type API struct {
 	methods  map[string]*method // by full name: /service/method
 
 	open           atomic.Bool // set once Opened is closed
+	passedReadyz   atomic.Bool // see healthDisk
 	received, sent atomic.Uint64
 	goroutines     sync.WaitGroup
 	ended          context.Context //nolint:containedctx // canceled by Wait, because a websocket outlives the server that accepted it

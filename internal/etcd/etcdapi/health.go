@@ -27,7 +27,8 @@ const healthTimeout = 3 * time.Second
 var errNotReady = fault.New(fault.Unavailable, "the member is not ready to serve")
 
 // healthDisk is the readiness check that moves clients away from a member with a slow disk. It is
-// not part of /livez or /health, because restarting the member would not make its disk faster.
+// not part of /livez or /health, because restarting the member would not make its disk faster. For
+// the same reason, it passes until /readyz has succeeded once: kubeadm's startup probe uses /readyz.
 const healthDisk core.HealthCheck = "disk_latency"
 
 var errSlowDisk = errors.New("the disk is slow, and a majority of the members is faster")
@@ -36,7 +37,7 @@ var errSlowDisk = errors.New("the disk is slow, and a majority of the members is
 // the Raft log.
 func (a *API) check(ctx context.Context, c core.HealthCheck) error {
 	if c == healthDisk {
-		if a.o.SlowDisk != nil && a.o.SlowDisk() {
+		if a.o.SlowDisk != nil && a.passedReadyz.Load() && a.o.SlowDisk() {
 			return errSlowDisk
 		}
 		return nil
@@ -216,6 +217,9 @@ func (a *API) serveChecks(w http.ResponseWriter, r *http.Request, kind string, c
 		a.log.Warn("Health check error", "path", r.URL.Path, "reason", report.String())
 		http.Error(w, report.String(), http.StatusServiceUnavailable)
 		return
+	}
+	if r.URL.Path == "/readyz" {
+		a.passedReadyz.Store(true)
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("X-Content-Type-Options", "nosniff")

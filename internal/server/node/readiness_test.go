@@ -75,6 +75,10 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 	if what := problem(others[0]); !strings.Contains(what, "the disk of "+slow.config.Name) {
 		t.Errorf("another member reports %q", what)
 	}
+	testkit.Until(t, "a startup probe succeeds despite the slow disk", slow.log, func() bool {
+		ok, _ := slow.probe("/readyz")
+		return ok
+	})
 	for _, path := range []string{"/readyz", "/readyz/disk_latency"} {
 		if ok, body := slow.probe(path); ok || !strings.Contains(body, "[-]disk_latency failed: the disk is slow") {
 			t.Errorf("%s: %s", path, body)
