@@ -103,7 +103,7 @@ func newBenchLoad(b benchLoad) *cobra.Command {
 	r.target.AddFlags(cmd)
 	f.IntVar(&r.Clients, "clients", 0, "number of concurrent clients; with --rate, the maximum number of requests in flight (default 64, or 1000 with --rate)")
 	f.IntVar(&r.Conns, "conns", 0, "number of connections that the clients share (default: one per 8 clients, at most 100)")
-	f.Float64Var(&r.Rate, "rate", 0, "target request rate per second for an open-loop benchmark (default: closed loop)")
+	f.Float64Var(&r.Rate, "rate", b.rate, "target request rate per second for an open-loop benchmark, or 0 for a closed loop")
 	cmdutil.DurationVar(f, &r.Timeout, "timeout", 5*time.Second, "timeout for each request")
 	f.StringVar(&r.Prefix, "prefix", "holdfast-bench/", "prefix for all keys that the benchmark uses")
 	f.BoolVar(&r.Keep, "keep", false, "do not delete the written keys")

@@ -12,8 +12,9 @@ import (
 // benchLoad describes the command for one workload.
 type benchLoad struct {
 	load, use, short, long string
-	example                string // the command line after "holdfast bench"
-	once                   bool   // the workload ends when all leases are used
+	example                string  // the command line after "holdfast bench"
+	once                   bool    // the workload ends when all leases are used
+	rate                   float64 // the default of --rate, or 0 for a closed loop
 	flags                  func(f *pflag.FlagSet, o *loadgen.Options)
 }
 
@@ -134,10 +135,13 @@ response.`,
 
 var benchKubernetes = benchLoad{
 	load: loadgen.LoadKubernetes, use: "kubernetes", short: "Benchmark the request mix of a Kubernetes API server",
-	example: "kubernetes --rate 500 --duration 1m",
+	example: "kubernetes --rate 1000 --duration 1m",
+	rate:    500, // a closed loop would write enough to fill the default quota
 	long: `Benchmark the requests that a Kubernetes API server sends to its store. The
 objects belong to five resources, and their sizes range from 400 bytes to 1 MB.
-The objects are created before the measurement starts.
+The objects are created before the measurement starts. By default, the benchmark
+sends 500 requests per second. With --rate 0, it runs a closed loop, which can
+fill the quota of the cluster within a minute.
 
 Each create, update and delete is a transaction that compares the key's mod
 revision, and reads the key if the comparison fails. Clients also read single
