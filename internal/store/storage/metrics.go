@@ -4,11 +4,11 @@ import "github.com/cockroachdb/pebble/v2"
 
 // Metrics holds an engine's monitoring statistics.
 type Metrics struct {
-	DiskBytes          int64 // disk space used by all files
+	DiskBytes          int64 // disk space used by all files, except files that are being deleted
 	Flushes            int64
 	Compactions        int64
 	SlowOperations     int64 // number of reports of a disk operation taking longer than a second
-	ObsoleteTableBytes int64 // part of DiskBytes in replaced files that await deletion or are pinned by iterators and snapshots
+	ObsoleteTableBytes int64 // part of DiskBytes in replaced files that are pinned by iterators and snapshots
 
 	CacheBytes             int64 // size of the blocks in the cache
 	CacheHits, CacheMisses int64
@@ -31,7 +31,7 @@ func (e *Engine) Metrics() Metrics {
 		Flushes:            m.Flush.Count,
 		Compactions:        m.Compact.Count,
 		SlowOperations:     e.slowOperations.Load(),
-		ObsoleteTableBytes: int64(m.Table.Local.ZombieSize + m.Table.Local.ObsoleteSize + blobs.Local.ZombieSize + blobs.Local.ObsoleteSize),
+		ObsoleteTableBytes: int64(m.Table.Local.ZombieSize + blobs.Local.ZombieSize),
 
 		CacheBytes: m.BlockCache.Size, CacheHits: m.BlockCache.Hits, CacheMisses: m.BlockCache.Misses,
 
@@ -48,7 +48,9 @@ func (e *Engine) Metrics() Metrics {
 func (e *Engine) DiskBytes() int64 { return e.Metrics().DiskBytes }
 
 // diskBytes returns the size of all files. Pebble's own sum omits the blob files that existed when
-// the engine was opened.
+// the engine was opened. It also includes the files that are being deleted, so the size would appear
+// to have grown when Compact returns.
 func diskBytes(m *pebble.Metrics) int64 {
-	return int64(m.DiskSpaceUsage() - m.BlobFiles.Local.LiveSize + m.BlobFiles.LiveSize)
+	deleting := m.Table.Local.ObsoleteSize + m.BlobFiles.Local.ObsoleteSize
+	return int64(m.DiskSpaceUsage() - deleting - m.BlobFiles.Local.LiveSize + m.BlobFiles.LiveSize)
 }
