@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -8,7 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // NewUpgrade returns the command `holdfast upgrade`.
@@ -44,6 +47,9 @@ For a cluster of Consul agents, specify the HTTP address of a server, such as
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "feature level %d\n", s.FeatureLevel)
 			printUpgrade(cmd.OutOrStdout(), s.Upgrade)
+			if fromEarlierVersion(s) {
+				fmt.Fprintln(cmd.OutOrStdout(), earlierVersionHint)
+			}
 			return nil
 		},
 	}
@@ -58,6 +64,9 @@ admin permissions.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s admintypes.UpgradeStatus
 			if err := cmdutil.Call(cmd.Context(), &t, "upgrade/finish", struct{}{}, &s); err != nil {
+				if fault.From(err).Kind == fault.Conflict && cmdutil.Call(cmd.Context(), &t, "upgrade", nil, &s) == nil && fromEarlierVersion(s) {
+					return cmdutil.WithHint(errors.New("the upgrade cannot be finished yet"), earlierVersionHint)
+				}
 				return err
 			}
 			return cmdutil.PrintResult(cmd, s, "feature level %d is active on every member\n", s.FeatureLevel)
@@ -70,6 +79,14 @@ admin permissions.`,
 	t.AddUserFlag(finish)
 	cmd.AddCommand(status, finish, newUpgradeCheck())
 	return cmd
+}
+
+const earlierVersionHint = "the member that responded runs an earlier version than this command; upgrade every member, and then run `holdfast upgrade status` again"
+
+// fromEarlierVersion reports whether s comes from a member that does not know this version's feature
+// level, and therefore cannot report that an upgrade is in progress.
+func fromEarlierVersion(s admintypes.UpgradeStatus) bool {
+	return s.Upgrade == nil && s.FeatureLevel < state.MaxLevel
 }
 
 // printUpgrade prints the upgrade in progress, if there is one.
