@@ -80,6 +80,7 @@ monitor the quota and the effect on other clients.`,
 		cmd.AddCommand(newBenchLoad(b))
 	}
 	cmd.AddCommand(lease, newBenchLoad(benchConnect), newBenchFloor())
+	cmdutil.Suggest(cmd, "k8s", "bench kubernetes")
 	return cmd
 }
 
@@ -127,6 +128,9 @@ func (r *benchRun) run(cmd *cobra.Command) error {
 	out, progress := cmd.OutOrStdout(), newBenchProgress(cmd.ErrOrStderr(), r.progress)
 	report, err := loadgen.Run(cmd.Context(), r.Options, progress.show)
 	progress.end()
+	if err != nil && cmd.Context().Err() != nil {
+		return fmt.Errorf("%w before there were results", cmdutil.ErrInterrupted)
+	}
 	if err != nil {
 		return explainBench(err)
 	}
