@@ -67,9 +67,9 @@ func (b *blobFiles) policy() pebble.ValueSeparationPolicy {
 	return p
 }
 
-// compression returns a profile that compresses the blocks of tables, but not values that are stored
-// apart from their keys. Compressing a value costs more CPU time than all other steps of a put, and
-// large values are often encrypted or compressed already.
+// compression returns a profile that compresses tables, but not blob files. Compressing a large value
+// costs more CPU time than all other steps of a put, and such values are often encrypted or compressed
+// already.
 func compression() *sstable.CompressionProfile {
 	p := *sstable.SnappyCompression
 	p.ValueBlocks = sstable.NoCompression.ValueBlocks

@@ -219,6 +219,7 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 	}
 	po.Experimental.CompactionScheduler = e.scheduler
 	po.Experimental.ValueSeparationPolicy = e.blobs.policy
+	po.Experimental.SpanPolicyFunc = inlineOldVersions
 	profile := compression()
 	for i := range po.Levels {
 		po.Levels[i] = pebble.LevelOptions{
@@ -231,6 +232,12 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 		po.TargetFileSizes[i] = baseTableBytes << min(i, 2)
 	}
 	return po
+}
+
+// inlineOldVersions keeps the values of old versions next to their keys. Pebble would otherwise move
+// them to the end of the table, and hold them in memory until then, at four times their size.
+func inlineOldVersions([]byte) (_ pebble.SpanPolicy, end []byte, _ error) {
+	return pebble.SpanPolicy{DisableValueSeparationBySuffix: true}, nil, nil
 }
 
 // allocatorClasses returns the size classes of Go's allocator near the block size. A block that is
