@@ -149,7 +149,8 @@ func newDebugScrub() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "scrub", Short: "Check a data directory for corrupt files", Args: cobra.NoArgs,
 		Long: `Verify every encrypted file in the data directory: tables, Raft log, audit log,
-markers and keyring. The data directory is not modified.
+markers and keyring. A table or blob file that is missing counts as corrupt. The
+data directory is not modified.
 
 For each corrupt file, the command prints one line with the path, offset, kind
 and reason. The exit code is 1 if any file is corrupt.`,

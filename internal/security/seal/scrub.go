@@ -17,7 +17,7 @@ import (
 type Finding struct {
 	Path   string
 	Offset int64  // file offset of the problem, or -1 if it concerns the whole file
-	Kind   string // "tampered", "corrupt", "rolled back", "unsealed" or "unreadable"
+	Kind   string // "tampered", "corrupt", "rolled back", "unsealed", "unreadable" or "missing"
 	Err    error
 }
 

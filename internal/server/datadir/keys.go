@@ -56,6 +56,8 @@ type Keys struct {
 type Host struct {
 	// FeatureLevel returns the feature level of the cluster, according to the member or standby.
 	FeatureLevel func(context.Context) (uint32, error)
+	// MissingFiles returns the paths of the files that the state needs but that do not exist.
+	MissingFiles func() ([]string, error)
 	// Reserve is the free disk space in bytes that a rotation must leave to the member.
 	Reserve int64
 	// Serves returns the reason why a provider with these dependencies needs the member's cluster, or
@@ -79,6 +81,16 @@ func (k *Keys) Attach(h Host) {
 	k.hostMu.Lock()
 	defer k.hostMu.Unlock()
 	k.host, k.detached = h, false
+}
+
+// missingFiles asks the attached member for the missing files of its state.
+func (k *Keys) missingFiles() ([]string, error) {
+	k.hostMu.Lock()
+	defer k.hostMu.Unlock()
+	if k.host.MissingFiles == nil {
+		return nil, nil
+	}
+	return k.host.MissingFiles()
 }
 
 // Detach ends the calls to the attached member, which is stopping, and cancels the provider calls

@@ -56,7 +56,7 @@ func OpenKeys(c *config.Config, env Env) (*Dir, error) {
 	}
 	d, err := open(c, env, true)
 	if err == nil && !d.fresh {
-		d.keys.Attach(Host{FeatureLevel: d.featureLevel})
+		d.keys.Attach(Host{FeatureLevel: d.featureLevel, MissingFiles: d.missingFiles})
 	}
 	return d, err
 }
@@ -127,13 +127,40 @@ func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 	return replica.ReadLog(env.FS, dir, d.ring, f)
 }
 
-// Scrub verifies every encrypted file, reading at most bytesPerSecond. Scrub modifies nothing.
+// Scrub verifies every encrypted file, reading at most bytesPerSecond, and checks that no file of the
+// state is missing. Scrub modifies nothing.
 func (d *Dir) Scrub(ctx context.Context, bytesPerSecond int, report func(seal.Finding)) error {
 	return d.scrub(ctx, seal.Pace{BytesPerSecond: bytesPerSecond}, report)
 }
 
 func (d *Dir) scrub(ctx context.Context, pace seal.Pace, report func(seal.Finding)) error {
-	return seal.Scrub(ctx, ownFS{d.env.FS, d.dir}, d.ring, d.dir, pace, report)
+	found := false
+	err := seal.Scrub(ctx, ownFS{d.env.FS, d.dir}, d.ring, d.dir, pace, func(f seal.Finding) {
+		found = true
+		report(f)
+	})
+	if err != nil {
+		return err
+	}
+	paths, err := d.keys.missingFiles()
+	for _, path := range paths {
+		report(seal.Finding{Path: path, Offset: -1, Kind: "missing", Err: errMissingFile})
+	}
+	if found { // a corrupt file can prevent the state from being opened
+		return nil
+	}
+	return err
+}
+
+var errMissingFile = fmt.Errorf("%w: the state needs this file, but it does not exist", storage.ErrCorrupt)
+
+// missingFiles returns the missing files of a stopped member's state.
+func (d *Dir) missingFiles() ([]string, error) {
+	dir, err := replica.ReadStateDir(d.env.FS, d.dir, d.ring)
+	if err != nil {
+		return nil, err
+	}
+	return storage.MissingFiles(storage.Options{FS: seal.NewFS(d.base, d.ring, d.dir), Dir: dir, Split: mvcc.Split})
 }
 
 // Unlimited is the rate that disables throttling in Scrub.

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,6 +18,8 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -127,6 +130,46 @@ func TestCorruptBlobFile(t *testing.T) {
 	m.start()
 	m.logs("the scrub found a corrupt file")
 	wantRepaired(t, m, path)
+}
+
+// TestScrubFindsMissingFiles removes files of the state. The scrub must report them whether the member
+// is running or stopped, although a running member can still read them.
+func TestScrubFindsMissingFiles(t *testing.T) {
+	t.Parallel()
+	m := etcdCluster(t, 1, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })[0]
+	m.start()
+	cl := dial(t, m)
+	fillBlobs(t, cl, m)
+	wantBlobs(t, cl, 0)
+	m.stop()
+	scrub := func(d *datadir.Dir, want ...string) {
+		t.Helper()
+		var got []string
+		check(t, d.Scrub(t.Context(), datadir.Unlimited, func(f seal.Finding) { got = append(got, f.Path) }))
+		if slices.Sort(want); !slices.Equal(got, want) {
+			t.Errorf("the scrub reported %v, want %v", got, want)
+		}
+	}
+	stopped := func(want ...string) {
+		t.Helper()
+		d, err := datadir.OpenExisting(m.config, m.env().DataDirForTest())
+		check(t, err)
+		scrub(d, want...)
+		check(t, d.Close())
+	}
+	stopped()
+
+	m.start()
+	wantBlobs(t, dial(t, m), 0)
+	scrub(m.node.DataForTest())
+	blob := m.blobFiles()[0]
+	check(t, os.Remove(blob))
+	scrub(m.node.DataForTest(), blob)
+	m.stop()
+	tables, err := filepath.Glob(filepath.Join(filepath.Dir(blob), "*.sst"))
+	check(t, err)
+	check(t, os.Remove(tables[0]))
+	stopped(blob, tables[0])
 }
 
 // rewritePause is a file system that pauses the first blob file rewrite after it has created its

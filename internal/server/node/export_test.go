@@ -43,6 +43,9 @@ func (n *Node) RevokeForTest(ctx context.Context, cert policy.Certificate) error
 // CloseRecordForTest ends the audit record under a running member, which then cannot write it.
 func (n *Node) CloseRecordForTest() error { return n.record.Close() }
 
+// DataForTest returns the member's data directory.
+func (n *Node) DataForTest() *datadir.Dir { return n.data }
+
 // SlotsForTest counts the slots of the keyring.
 func (n *Node) SlotsForTest() int { return len(n.data.Ring().Slots()) }
 

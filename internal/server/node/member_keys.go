@@ -44,7 +44,7 @@ func (n *Node) memberKeys() memberKeys {
 
 // start attaches the member to the keys until it stops. A Consul agent's keys outlive its member.
 func (m memberKeys) start(life *lifetime) {
-	m.keys.Attach(datadir.Host{FeatureLevel: m.featureLevel, Serves: m.serves, Reserve: reserveOf(m.config)})
+	m.keys.Attach(datadir.Host{FeatureLevel: m.featureLevel, MissingFiles: m.missingFiles, Serves: m.serves, Reserve: reserveOf(m.config)})
 	life.work.Go(func() {
 		<-life.ctx.Done()
 		m.keys.Detach()
@@ -58,6 +58,14 @@ func (m memberKeys) featureLevel(ctx context.Context) (uint32, error) {
 		return 0, err
 	}
 	return status.FeatureLevel, nil
+}
+
+func (m memberKeys) missingFiles() (paths []string, err error) {
+	err = m.core.Examine(func(machine *state.Machine) error {
+		paths, err = machine.Engine().MissingFiles()
+		return err
+	})
+	return paths, err
 }
 
 // serves returns the reason why a provider needs this cluster, or "".

@@ -92,7 +92,7 @@ func (n *Node) bindSealSocket(ctx context.Context) (err error) {
 // that the member can open the same socket after a failover.
 func (s *Standby) ServeSeal(ctx context.Context) (err error) {
 	d := s.n.disk
-	d.data.Keys().Attach(datadir.Host{FeatureLevel: s.featureLevel})
+	d.data.Keys().Attach(datadir.Host{FeatureLevel: s.featureLevel, MissingFiles: s.missingFiles})
 	b := listeners.Binder{Registry: authn.NewRegistry(), Log: d.env.Log, Now: d.env.Now}
 	s.sealSocket, err = ServeSeal(ctx, d.config, d.env, d.data, b, func() *Node { return nil })
 	return err
@@ -109,4 +109,14 @@ func (s *Standby) featureLevel(context.Context) (uint32, error) {
 		return 0, errNoCopyYet
 	}
 	return s.machine.FeatureLevel(), nil
+}
+
+// missingFiles returns the missing files of the copy.
+func (s *Standby) missingFiles() ([]string, error) {
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
+	if s.machine == nil {
+		return nil, nil
+	}
+	return s.machine.Engine().MissingFiles()
 }

@@ -65,12 +65,23 @@ type piece struct {
 	ref      seal.FrameRef
 }
 
-func readDump(l logLocation) (_ *dump, err error) {
+// ReadStateDir returns the directory of the valid state in the data directory dir, which it does not
+// modify.
+func ReadStateDir(fs vfs.FS, dir string, ring *seal.Keyring) (string, error) {
+	m, err := readMarker(logLocation{fs, dir, ring})
+	return fs.PathJoin(dir, stateName(m.state)), err
+}
+
+func readMarker(l logLocation) (marker, error) {
 	data, err := seal.ReadFile(l.fs, l.ring, l.fs.PathJoin(l.dir, markerName))
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", markerName, err)
+		return marker{}, fmt.Errorf("read %s: %w", markerName, err)
 	}
-	m, err := decodeMarker(data)
+	return decodeMarker(data)
+}
+
+func readDump(l logLocation) (_ *dump, err error) {
+	m, err := readMarker(l)
 	if err != nil {
 		return nil, err
 	}

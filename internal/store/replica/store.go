@@ -217,9 +217,9 @@ func orDiscard(l *slog.Logger) *slog.Logger {
 
 func (s *Store) path(name string) string { return s.fs.PathJoin(s.dir, name) }
 
-func (s *Store) stateDir(number uint64) string {
-	return s.path(fmt.Sprintf("%s%d", statePrefix, number))
-}
+func stateName(number uint64) string { return fmt.Sprintf("%s%d", statePrefix, number) }
+
+func (s *Store) stateDir(number uint64) string { return s.path(stateName(number)) }
 
 // StateDir returns the directory of the valid state. It may be called from any goroutine.
 func (s *Store) StateDir() string { return s.stateDir(s.state.Load()) }

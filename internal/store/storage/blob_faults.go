@@ -20,17 +20,13 @@ func blobName(number uint64) string { return fmt.Sprintf("%06d.blob", number) }
 func missingBlobFile(path string) error { return fmt.Errorf("%w: %s is missing", ErrCorrupt, path) }
 
 // checkBlobFiles returns an error if a blob file that the MANIFEST lists does not exist. Pebble checks
-// only the tables when it opens a directory. No compaction may have started.
+// only the tables when it opens a directory.
 func checkBlobFiles(db *pebble.DB, fs vfs.FS, dir string) error {
-	for file := range db.DebugCurrentVersion().BlobFiles.All() {
-		path := fs.PathJoin(dir, blobName(uint64(file.Physical.FileNum)))
-		if _, err := fs.Stat(path); errors.Is(err, os.ErrNotExist) {
-			return missingBlobFile(path)
-		} else if err != nil {
-			return err
-		}
+	paths, err := missingFiles(db, fs, dir)
+	if len(paths) > 0 {
+		return missingBlobFile(paths[0])
 	}
-	return nil
+	return err
 }
 
 // rewriteCategory is the category with which Pebble creates the output of a blob file rewrite.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -208,10 +209,17 @@ func TestMissingBlobFile(t *testing.T) {
 			check(t, fs.Remove("engine/"+name))
 		}
 	}
+	running, err := e.MissingFiles()
+	if err != nil || len(running) != 1 || !strings.HasSuffix(running[0], ".blob") {
+		t.Errorf("Engine.MissingFiles: %v, %v", running, err)
+	}
 	if _, _, err := e.Get(largeKey(1), nil); !errors.Is(err, storage.ErrCorrupt) || !reported.Load() {
 		t.Errorf("Get: %v; reported: %t", err, reported.Load())
 	}
 	check(t, e.Close())
+	if stopped, err := storage.MissingFiles(o); err != nil || !slices.Equal(stopped, running) {
+		t.Errorf("MissingFiles: %v, %v", stopped, err)
+	}
 	if _, err := storage.Open(o); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("Open: %v", err)
 	}

@@ -116,6 +116,8 @@ type Options struct {
 // Engine is an open storage directory. It is safe for concurrent use.
 type Engine struct {
 	db        *pebble.DB
+	fs        vfs.FS
+	dir       string
 	cache     *blockCache
 	blobs     blobFiles
 	log       *slog.Logger
@@ -170,7 +172,7 @@ func Open(o Options) (*Engine, error) {
 		}
 		return nil, errors.Join(fmt.Errorf("storage: open: %w", corruptError(err)), watcher.Close())
 	}
-	e.db, e.waste = db, newWasteTracker(e.compactWasted)
+	e.db, e.fs, e.dir, e.waste = db, o.FS, o.Dir, newWasteTracker(e.compactWasted)
 	e.blobs.enabled.Store(db.FormatMajorVersion() >= pebble.FormatValueSeparation)
 	e.cache.count(int64(db.Metrics().Table.Local.LiveSize))
 	e.scheduler.opened()
