@@ -545,6 +545,39 @@ func testPreparedStream(t *testing.T, prepare func(vfs.FS, string, int64) error)
 	}
 }
 
+// burstFS records the largest amount of data that one sync had to write.
+type burstFS struct {
+	vfs.FS
+	pending, largest int
+}
+
+func (b *burstFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	f, err := b.FS.Create(name, category)
+	return burstFile{f, b}, err
+}
+
+type burstFile struct {
+	vfs.File
+	fs *burstFS
+}
+
+func (f burstFile) Write(b []byte) (int, error) {
+	f.fs.pending += len(b)
+	f.fs.largest = max(f.fs.largest, f.fs.pending)
+	return f.File.Write(b)
+}
+
+func (f burstFile) SyncData() error { f.fs.pending = 0; return f.File.SyncData() }
+
+// TestPrepareStreamInSteps checks that the zeros of a segment never occupy the disk for long.
+func TestPrepareStreamInSteps(t *testing.T) {
+	t.Parallel()
+	fs := &burstFS{FS: vfs.NewMem()}
+	if err := PrepareStream(fs, "next.tmp", 3<<20+5); err != nil || fs.largest != fillSyncSize {
+		t.Errorf("%d bytes in one sync, %v", fs.largest, err)
+	}
+}
+
 // TestStreamWriteError: a failure is final, because nobody knows what is on disk.
 func TestStreamWriteError(t *testing.T) {
 	t.Parallel()

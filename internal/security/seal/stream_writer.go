@@ -109,6 +109,9 @@ func PrepareStream(fs vfs.FS, path string, size int64) error {
 		zeros = zeros[:min(left, int64(len(zeros)))]
 		clear(zeros) // Write may modify its argument
 		_, err = f.Write(zeros)
+		if done := size - left + int64(len(zeros)); err == nil && done < size && done%fillSyncSize == 0 {
+			err = f.SyncData()
+		}
 	}
 	if err == nil {
 		err = f.Sync()
@@ -139,6 +142,10 @@ func ReserveStream(fs vfs.FS, path string, size int64) error {
 // write as a single large folio. Writing a frame into a 1 MB folio later takes the kernel twice as
 // long, and is accounted as 1 MB of writes by this process.
 const fillSize = 4 << 10
+
+// fillSyncSize is the amount of zeros that PrepareStream sends to the disk at a time. A sync of the
+// current segment has to wait for these writes.
+const fillSyncSize = 512 << 10
 
 func fillZero(f vfs.File, size int64) error {
 	zeros := make([]byte, min(size, fillSize))
