@@ -372,7 +372,7 @@ func (m *member) onLeader(l replica.Leadership) {
 		m.w.successor(m)
 		m.w.successor = nil
 	}
-	if l.Self && m.leads != l.Term {
+	if l.Self && m.leads != l.Term && m.disk.dead() == nil { // a process runs on after its simulated crash, until the end of the event
 		m.leads = l.Term
 		m.w.elected(m, l.Term)
 	}
