@@ -33,6 +33,7 @@ var unfuzzed = map[string]string{
 	"(internal/server/node.memberKeys).forward":              ownAnswer,
 	"(internal/server/node.memberKeys).serve":                "decodes the request of an authenticated member into plain fields with the standard library",
 	"internal/security/seal.ReadSlots":                       handsOn,
+	"internal/store/replica.ReadStateDir":                    handsOn,
 	"(*internal/server/node.connections).of":                 ownAnswer,
 	"(*internal/pki/acme.Server).Clients":                    ownRow,
 	"(*internal/pki/kmskeys.Keys).inventory":                 ownRow,
