@@ -10,6 +10,10 @@ func TestHeldLog(t *testing.T) {
 	c := newCluster(t, 1)
 	n := c.leader(1)
 	c.put(n, "first")
+	settle := func() { // the status reports an entry only after its put has returned
+		c.eventually("the status is current", func() bool { return n.r.Status().Applied >= n.ledger.State().Applied })
+	}
+	settle()
 	held := n.r.Status().Applied
 	n.r.Hold(held)
 	big := string(make([]byte, 8<<10))
@@ -30,6 +34,7 @@ func TestHeldLog(t *testing.T) {
 	if more := flushes() - before; more > 1 { // one may have been under way
 		t.Errorf("%d flushes for 800 KiB, none of which lets the log be cut", more)
 	}
+	settle()
 	entries, ok, err := n.r.AppliedAfter(held, 1<<30)
 	if err != nil || !ok || len(entries) != 200 || entries[0].Index != held+1 {
 		t.Fatalf("%d entries, %v, %v", len(entries), ok, err)
