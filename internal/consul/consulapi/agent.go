@@ -144,6 +144,8 @@ func (c *call) agentLeave() error {
 	if err := c.api.o.Agent.Leave(c.r.Context()); err != nil {
 		return c.gossipFailed(err)
 	}
+	// Without a length, the response would be complete only after this handler has returned.
+	c.w.Header().Set("Content-Length", "0")
 	if err := c.done(); err != nil {
 		return err
 	}
