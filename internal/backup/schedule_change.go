@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -112,9 +113,9 @@ func (c ScheduleChange) Apply(have *ScheduleView) (ScheduleView, error) {
 func (v *ScheduleView) Command() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "holdfast backup schedule %s --every %s --log-every %s --keep %s",
-		blobstore.Quote(cmp.Or(v.Resolved, v.To)), durationText(v.Every), durationText(v.Log), durationText(v.Keep))
+		shell.Quote(cmp.Or(v.Resolved, v.To)), durationText(v.Every), durationText(v.Log), durationText(v.Keep))
 	for _, r := range v.Recipients {
-		b.WriteString(" --recipient " + blobstore.Quote(r))
+		b.WriteString(" --recipient " + shell.Quote(r))
 	}
 	return b.String()
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/shell"
 )
 
 // ErrDestination means that a destination is neither a path nor a valid S3 URL.
@@ -23,8 +24,7 @@ var (
 	// name), the region and the path.
 	amazonHost = regexp.MustCompile(`(?i)^(?:https?:/+)?(?:([a-z0-9.-]+)\.)?s3(?:[.-]dualstack)?(?:[.-]([a-z0-9-]+))?\.amazonaws\.com(?:/([^?]*).*)?$`)
 	// remote matches HOST:PATH and SCHEME:REST, but not a name that contains a time of day.
-	remote    = regexp.MustCompile(`^[^/]*(?:[^/0-9]:|:[^0-9]|:$)`)
-	plainWord = regexp.MustCompile(`^[\pL\pN_@%+=:,./-]+$`)
+	remote = regexp.MustCompile(`^[^/]*(?:[^/0-9]:|:[^0-9]|:$)`)
 )
 
 // CheckDestination validates a destination entered by a user. It returns an error with a suggestion
@@ -36,7 +36,7 @@ func CheckDestination(text string) error {
 		return nil
 	}
 	if !IsURL(text) && strings.TrimSpace(text) != "" {
-		hint += " (for a local path of that name, use " + Quote("./"+text) + ")"
+		hint += " (for a local path of that name, use " + shell.Quote("./"+text) + ")"
 	}
 	return ErrDestination.WithHint("%s", hint)
 }
@@ -44,7 +44,7 @@ func CheckDestination(text string) error {
 // suggest returns a hint on how to correct text, or "" if text is valid.
 func suggest(text string) string {
 	const forms = "specify a local path or s3://BUCKET/PREFIX"
-	meant := func(dest string) string { return "did you mean " + Quote(dest) + "?" }
+	meant := func(dest string) string { return "did you mean " + shell.Quote(dest) + "?" }
 	u, err := url.Parse(text)
 	switch {
 	case strings.TrimSpace(text) == "":
@@ -81,14 +81,6 @@ func suggest(text string) string {
 		return fmt.Sprintf("%q looks like a path on another host. Mount it and specify the mount point, or use s3://BUCKET/PREFIX?endpoint=https://HOST", text)
 	}
 	return ""
-}
-
-// Quote quotes text, if necessary, so that a shell treats it as one word.
-func Quote(text string) string {
-	if plainWord.MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
 // Join is the inverse of Split.

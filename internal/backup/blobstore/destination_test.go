@@ -49,12 +49,3 @@ func TestCheckDestination(t *testing.T) {
 		}
 	}
 }
-
-func TestQuote(t *testing.T) {
-	t.Parallel()
-	for text, want := range map[string]string{"/mnt/b": "/mnt/b", "": "''", "a b": "'a b'", "it's": `'it'\''s'`, "`x`": "'`x`'", "#a": "'#a'", "a\n": "'a\n'"} {
-		if got := Quote(text); got != want {
-			t.Errorf("Quote(%q) = %s, want %s", text, got, want)
-		}
-	}
-}

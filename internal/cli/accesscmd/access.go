@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -108,7 +109,7 @@ func (r *removal) findRemaining(cmd *cobra.Command, t *cmdutil.Target) {
 	for query := (url.Values{"by": {r.Name}}); ; {
 		var page pkitypes.CredentialPage
 		if err := cmdutil.Call(cmd.Context(), t, "credentials?"+query.Encode(), nil, &page); err != nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "note: credentials that this identity created remain valid, but could not be listed; run `holdfast credential list --by %s`\n", cmdutil.ShellQuote(r.Name))
+			fmt.Fprintf(cmd.ErrOrStderr(), "note: credentials that this identity created remain valid, but could not be listed; run `holdfast credential list --by %s`\n", shell.Quote(r.Name))
 			return
 		}
 		if r.Remaining = append(r.Remaining, page.Credentials...); page.Next == "" {

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/certagent"
@@ -236,7 +237,7 @@ func (a *adder) certificate() (*x509.Certificate, error) {
 
 // advise determines the next steps for the holder of the certificate.
 func (a *adder) advise() {
-	r, files, quote := &a.result, certagent.In(a.dir), cmdutil.ShellQuote
+	r, files, quote := &a.result, certagent.In(a.dir), shell.Quote
 	connection := fmt.Sprintf("--endpoints %s --cacert %s --client-cert %s --client-key %s",
 		quote(strings.Join(r.Endpoints, ",")), quote(files.CA), quote(files.Cert), quote(files.Key))
 	switch {

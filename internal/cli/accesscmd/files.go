@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -61,7 +62,7 @@ func (a *adder) loadEnvStep() string {
 	if !strings.ContainsRune(path, filepath.Separator) { // the shell would search PATH
 		path = "./" + path
 	}
-	return "set the variables for the clients: . " + cmdutil.ShellQuote(path)
+	return "set the variables for the clients: . " + shell.Quote(path)
 }
 
 // environment is a list of variables and their values.
@@ -72,7 +73,7 @@ type environment [][2]string
 func (e environment) text(name string) []byte {
 	b, names := fmt.Appendf(nil, "# Client settings of %s. Adjust the paths if you move this directory.\n", name), ""
 	for _, v := range e {
-		b, names = fmt.Appendf(b, "%s=%s\n", v[0], cmdutil.ShellQuote(v[1])), names+" "+v[0]
+		b, names = fmt.Appendf(b, "%s=%s\n", v[0], shell.Quote(v[1])), names+" "+v[0]
 	}
 	return fmt.Appendf(b, "export%s\n", names)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -102,7 +103,7 @@ func printWritten(cmd *cobra.Command, f *writtenBackup, output string) error {
 	} else {
 		fmt.Fprintf(w, "S3 acknowledged %s for %s\nnot checked: these credentials are not allowed to read the file (s3:GetObject)\n", cmdutil.FormatSize(f.bytes), f.Path)
 	}
-	fmt.Fprintf(w, "check it: holdfast backup verify %s\n", cmdutil.ShellQuote(f.Path))
+	fmt.Fprintf(w, "check it: holdfast backup verify %s\n", shell.Quote(f.Path))
 	if output != "json" {
 		return nil
 	}

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -58,7 +59,7 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 		return err
 	}
 	if id == 0 {
-		return cmdutil.UsageError(fmt.Errorf("--cluster is missing: run `holdfast backup list %s` to see the IDs", cmdutil.ShellQuote(destination)))
+		return cmdutil.UsageError(fmt.Errorf("--cluster is missing: run `holdfast backup list %s` to see the IDs", shell.Quote(destination)))
 	}
 	if history == nil && cmd.Flags().Changed("history") { // probably an unset variable in a script
 		return cmdutil.UsageError(errors.New("--history is empty: specify an ID, or omit the flag to delete all histories of the cluster"))

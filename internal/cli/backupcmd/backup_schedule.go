@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -208,7 +209,7 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backup.ScheduleResult) erro
 	default:
 		cmdutil.PrintChanges(w, "the backup schedule", changes)
 		if r.Schedule.To != r.Previous.To {
-			fmt.Fprintf(w, "the backups in %s remain\n", cmdutil.ShellQuote(r.Previous.To))
+			fmt.Fprintf(w, "the backups in %s remain\n", shell.Quote(r.Previous.To))
 		} else if r.Schedule.Keep < r.Previous.Keep {
 			fmt.Fprintf(w, "retention now deletes backups that are older than %s\n", secondsText(r.Schedule.Keep))
 		}
@@ -237,7 +238,7 @@ func scheduleSettings(v *backup.ScheduleView, s3 blobstore.Summary) []cmdutil.Se
 		if text == "" {
 			return ""
 		}
-		return cmdutil.ShellQuote(text)
+		return shell.Quote(text)
 	}
 	return []cmdutil.Setting{
 		{Name: "destination", Value: word(v.To)}, {Name: "every", Value: secondsText(v.Every)}, {Name: "log-every", Value: secondsText(v.Log)}, {Name: "keep", Value: secondsText(v.Keep)},

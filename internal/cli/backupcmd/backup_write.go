@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -140,7 +141,7 @@ var errInterruptedBackup = errors.New("interrupted: no file was written")
 func (f *writtenBackup) confirm(ctx context.Context, store blobstore.Store, name string, putErr error) error {
 	switch {
 	case errors.Is(putErr, blobstore.ErrExists):
-		return blobstore.ErrExists.WithHint("a backup never overwrites %s. Specify a different file, or a directory to get a new file each time", cmdutil.ShellQuote(f.Path))
+		return blobstore.ErrExists.WithHint("a backup never overwrites %s. Specify a different file, or a directory to get a new file each time", shell.Quote(f.Path))
 	case putErr != nil && ctx.Err() == nil:
 		return putErr
 	case !f.complete:
@@ -156,7 +157,7 @@ func (f *writtenBackup) confirm(ctx context.Context, store blobstore.Store, name
 	case putErr != nil && errors.Is(err, blobstore.ErrNotFound):
 		return fmt.Errorf("interrupted: %s was not written", f.Path)
 	case putErr != nil:
-		return cmdutil.WithHint(fmt.Errorf("interrupted while %s was being completed", f.Path), "the file may exist. To check it: holdfast backup verify "+cmdutil.ShellQuote(f.Path))
+		return cmdutil.WithHint(fmt.Errorf("interrupted while %s was being completed", f.Path), "the file may exist. To check it: holdfast backup verify "+shell.Quote(f.Path))
 	case err != nil && !errors.Is(err, blobstore.ErrRefused): // write-only credentials are allowed
 		return fmt.Errorf("the destination accepted %s, but reading it back failed: %w", f.Path, err)
 	}

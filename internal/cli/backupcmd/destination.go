@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -63,7 +64,7 @@ func (g guesses) find(word string) string {
 
 func guessError(cmd *cobra.Command, word, meant string) error {
 	return cmdutil.UsageError(fmt.Errorf("unknown command %q for %q: did you mean %s? For a path of that name, write %s",
-		word, cmd.CommandPath(), meant, cmdutil.ShellQuote("./"+word)))
+		word, cmd.CommandPath(), meant, shell.Quote("./"+word)))
 }
 
 func isDirectory(cmd *cobra.Command, path string) bool {

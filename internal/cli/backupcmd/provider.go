@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fsync"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -109,7 +110,7 @@ func (h hostKeys) inherit(w io.Writer, c *config.Config) (string, error) {
 	}
 	var choices []string
 	for _, l := range lists {
-		choices = append(choices, "--seal-kek "+cmdutil.ShellQuote(l.from))
+		choices = append(choices, "--seal-kek "+shell.Quote(l.from))
 	}
 	hint := "repeat the command with " + strings.Join(choices, " or ") + ". To create a key file instead, use --seal-kek file:PATH with a new path"
 	if len(lists) > 1 {

@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/logs"
@@ -204,14 +205,14 @@ func (m *restoredMember) printStart(w io.Writer, c *config.Config) error {
 		fmt.Fprint(w, "\nstart it: holdfast server")
 		for _, f := range [][2]string{{"config", m.file}, {"data-dir", c.DataDir}, {"name", m.name}, {"advertise-host", m.host}, {"seal-kek", m.kek}} {
 			if f[1] != "" {
-				fmt.Fprintf(w, " --%s %s", f[0], cmdutil.ShellQuote(f[1]))
+				fmt.Fprintf(w, " --%s %s", f[0], shell.Quote(f[1]))
 			}
 		}
 		fmt.Fprintln(w)
 	case config.ModeConsul:
-		fmt.Fprintf(w, "\nstart it with its previous configuration: holdfast consul agent -server -data-dir %s …\n", cmdutil.ShellQuote(c.DataDir))
+		fmt.Fprintf(w, "\nstart it with its previous configuration: holdfast consul agent -server -data-dir %s …\n", shell.Quote(c.DataDir))
 	case config.ModeEtcd:
-		fmt.Fprintf(w, "\nstart it with its previous flags: holdfast %s --name %s --data-dir %s …\n", c.Mode, cmdutil.ShellQuote(c.Name), cmdutil.ShellQuote(c.DataDir))
+		fmt.Fprintf(w, "\nstart it with its previous flags: holdfast %s --name %s --data-dir %s …\n", c.Mode, shell.Quote(c.Name), shell.Quote(c.DataDir))
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
@@ -114,7 +115,7 @@ func printStandby(w io.Writer, s *standby.Status, dataDir string, now time.Time)
 // withDataDir adds --data-dir to the commands in hint that require it.
 func withDataDir(hint, dataDir string) string {
 	for _, command := range []string{"`holdfast follow reseed", "`holdfast follow status"} {
-		hint = strings.ReplaceAll(hint, command+"`", command+" --data-dir "+cmdutil.ShellQuote(dataDir)+"`")
+		hint = strings.ReplaceAll(hint, command+"`", command+" --data-dir "+shell.Quote(dataDir)+"`")
 	}
 	return hint
 }

@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/logs"
 	"holdfast.dev/holdfast/internal/server/node"
@@ -145,7 +146,7 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 	}
 	fmt.Fprintln(w, "admin keys on the previous cluster's hosts are valid in this cluster too. To find and remove them, run `holdfast doctor holdfast` on each of those hosts")
 	if !running {
-		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", cmdutil.ShellQuote(dataDir))
+		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", shell.Quote(dataDir))
 	}
 	cmdutil.PrintContextSwitch(w, t.Former)
 	_, err := fmt.Fprintln(w, "to add more members: holdfast token create")
@@ -190,7 +191,7 @@ The previous data directory is never deleted. To read its data, use
 			default:
 				fmt.Fprintf(w, "the standby will copy cluster %s at its next start\n", r.Cluster)
 			}
-			_, err = fmt.Fprintf(w, "the previous copy is in %s\nto read writes that exist only there: holdfast follow salvage --data-dir %s --listen-client https://127.0.0.1:PORT\n", r.SetAside, cmdutil.ShellQuote(r.SetAside))
+			_, err = fmt.Fprintf(w, "the previous copy is in %s\nto read writes that exist only there: holdfast follow salvage --data-dir %s --listen-client https://127.0.0.1:PORT\n", r.SetAside, shell.Quote(r.SetAside))
 			return err
 		},
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -67,7 +68,7 @@ member. The member name defaults to the hostname and can be set with --name.`,
 				fmt.Fprintf(cmd.ErrOrStderr(), "the token points to %s, which other hosts cannot reach. To add other hosts, restart this member with --advertise-host NAME and create a new token\n", strings.Join(token.Endpoints, ", "))
 			}
 			for _, id := range slices.Sorted(maps.Keys(answer.Silent)) {
-				name := cmdutil.ShellQuote(answer.Silent[id])
+				name := shell.Quote(answer.Silent[id])
 				fmt.Fprintf(cmd.ErrOrStderr(), "CAUTION: %s (%s) is unreachable. A host that joins with this token and has the same name or address replaces that member permanently. "+
 					"To replace it, start the new member with --name %s; otherwise, use a different --name\n", name, id, name)
 			}

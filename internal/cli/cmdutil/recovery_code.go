@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
@@ -174,7 +175,7 @@ func (c *CodeChange) notActiveError(cause error) error {
 	if c.File != nil {
 		hint = "keep the previous code, and run the command again"
 		if err := os.Remove(c.FileName); err != nil {
-			hint = fmt.Sprintf("delete %s, %s", ShellQuote(c.FileName), hint)
+			hint = fmt.Sprintf("delete %s, %s", shell.Quote(c.FileName), hint)
 		}
 	}
 	return WithHint(fmt.Errorf("the new recovery code is NOT active: %v", cause), hint)

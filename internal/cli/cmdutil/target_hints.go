@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/clients/certagent"
 )
 
@@ -30,7 +31,7 @@ func reviseHint(cmd *cobra.Command, err error) error {
 
 // RenewalHint returns the advice for a directory whose files may predate a CA rotation.
 func RenewalHint(dir string) string {
-	return "if the cluster's CA has been rotated, run `holdfast cert renew " + ShellQuote(dir) + "`"
+	return "if the cluster's CA has been rotated, run `holdfast cert renew " + shell.Quote(dir) + "`"
 }
 
 // renewableDirectory returns the directory of the CA file that cmd was given, if `holdfast cert

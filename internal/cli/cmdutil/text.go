@@ -5,8 +5,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // Printable quotes s if it contains unprintable characters, which could control a terminal or forge
@@ -17,9 +15,6 @@ func Printable(s string) string {
 	}
 	return s
 }
-
-// ShellQuote quotes text if it contains characters that a shell would interpret.
-func ShellQuote(text string) string { return blobstore.Quote(text) }
 
 // FormatTime returns t in RFC 3339 format and UTC, or "none yet" for the zero time.
 func FormatTime(t time.Time) string {

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/backupcmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -96,6 +97,6 @@ func printExported(w io.Writer, output, name, file string, recipients []string) 
 		fmt.Fprintf(w, "recipients decrypt it with --identity FILE --signed-by=%s: keep a record of this signer\n", signer)
 	}
 	name, _, _ = strings.Cut(name, ".")
-	fmt.Fprintf(w, "to verify it, run: holdfast ca import %s %s --dry-run\n", name, cmdutil.ShellQuote(file))
+	fmt.Fprintf(w, "to verify it, run: holdfast ca import %s %s --dry-run\n", name, shell.Quote(file))
 	return nil
 }

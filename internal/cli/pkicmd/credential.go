@@ -17,6 +17,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -230,7 +231,7 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 		}
 		if c.Serial == "" {
 			return cmdutil.WithHint(errors.New("the standby's certificate is unknown, because the standby has not connected since the upgrade to this release"),
-				"find it with `holdfast credential list --kind admin`, revoke it, and run `holdfast follow forget "+cmdutil.ShellQuote(name)+"`")
+				"find it with `holdfast credential list --kind admin`, revoke it, and run `holdfast follow forget "+shell.Quote(name)+"`")
 		}
 		if err := r.certificate(cmd, "admin", c.Serial); err != nil {
 			return err
@@ -241,7 +242,7 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 			err = members.ForgetStandby(cmd.Context(), name)
 		}
 		if err != nil {
-			return cmdutil.WithHint(fmt.Errorf("the standby's certificate was revoked, but the standby is still listed: %w", err), "run `holdfast follow forget "+cmdutil.ShellQuote(name)+"`")
+			return cmdutil.WithHint(fmt.Errorf("the standby's certificate was revoked, but the standby is still listed: %w", err), "run `holdfast follow forget "+shell.Quote(name)+"`")
 		}
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -73,7 +74,7 @@ func (p *rotationPlan) planMembers(ctx context.Context) {
 		case needsUpgrade(m.err):
 			p.addManualStep(what, afterUpgrade, nil)
 		case m.err != nil && (errors.Is(m.err, admintypes.ErrSealSilent) || fault.From(m.err).Kind == fault.Unavailable): // a member that is down does not fail the command
-			p.addManualStep(what, "are not rotated, because the member is not responding; when it is back, run `holdfast seal rotate --member "+cmdutil.ShellQuote(name)+"`", nil)
+			p.addManualStep(what, "are not rotated, because the member is not responding; when it is back, run `holdfast seal rotate --member "+shell.Quote(name)+"`", nil)
 		case m.err != nil:
 			p.addManualStep(what, "", m.err)
 		default:

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
@@ -80,7 +81,7 @@ func (t *sealTarget) with(cmd *cobra.Command, f func([]*keyring) error) error {
 // withDirectory calls f with the keyring in --data-dir.
 func (t *sealTarget) withDirectory(cmd *cobra.Command, f func(*keyring) error) (err error) {
 	dir := t.offline.dataDir
-	k := &keyring{title: "data directory " + dir, flag: " --data-dir " + cmdutil.ShellQuote(dir), pace: defaultPace()}
+	k := &keyring{title: "data directory " + dir, flag: " --data-dir " + shell.Quote(dir), pace: defaultPace()}
 	if t.changes {
 		if err := t.offline.refuseRoot("run the command as that user, or start the member and omit --data-dir"); err != nil {
 			return err
@@ -95,7 +96,7 @@ func (t *sealTarget) withDirectory(cmd *cobra.Command, f func(*keyring) error) (
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
 	if k.do, k.stopped = d.Keys().Do, true; t.offline.kek != "" {
-		k.flag += " --seal-kek " + cmdutil.ShellQuote(t.offline.kek)
+		k.flag += " --seal-kek " + shell.Quote(t.offline.kek)
 	}
 	return f(k)
 }
@@ -165,10 +166,10 @@ func (t *sealTarget) members(ctx context.Context) ([]*keyring, error) {
 			k.flag = ""
 		}
 		if t.Endpoints != "" {
-			k.flag += " --endpoints " + cmdutil.ShellQuote(t.Endpoints)
+			k.flag += " --endpoints " + shell.Quote(t.Endpoints)
 		}
 		if t.Context != "" {
-			k.flag += " --context " + cmdutil.ShellQuote(t.Context)
+			k.flag += " --context " + shell.Quote(t.Context)
 		}
 		rings = append(rings, k)
 	}
@@ -180,7 +181,7 @@ func memberKeyring(do sealFunc, member string) *keyring {
 	k := &keyring{do: do, member: member, title: "the member", pace: defaultPace()}
 	if member != "" {
 		shown := cmdutil.Printable(member)
-		k.title, k.flag = "member "+shown, " --member "+cmdutil.ShellQuote(shown)
+		k.title, k.flag = "member "+shown, " --member "+shell.Quote(shown)
 	}
 	return k
 }

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -293,7 +293,7 @@ func (e *etcdDir) advice() (advice []StatusNeed) {
 func retiredEtcdFiles(paths []string) StatusNeed {
 	words := make([]string, len(paths))
 	for i, path := range paths {
-		words[i] = blobstore.Quote(path)
+		words[i] = shell.Quote(path)
 	}
 	return StatusNeed{
 		What:   "etcd's files were imported and renamed, but still contain its data in plaintext",

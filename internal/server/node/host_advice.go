@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -70,8 +71,8 @@ func (r *renewal) keyAdvice() (advice []StatusNeed) {
 		!strings.HasPrefix(l.KeyFile, filepath.Join(parent, "standby-2")) { // reported above
 		advice = append(advice, StatusNeed{
 			What: "the admin key of this host's former standby is stored unencrypted in " + l.KeyFile + copyAdministers,
-			Remedy: "run `rm " + shellWord(l.KeyFile) + "`. Unless this host will be a standby again or another host uses the same certificate, also run " +
-				"`holdfast ca revoke admin --cert " + shellWord(l.CertFile) + "`",
+			Remedy: "run `rm " + shell.Quote(l.KeyFile) + "`. Unless this host will be a standby again or another host uses the same certificate, also run " +
+				"`holdfast ca revoke admin --cert " + shell.Quote(l.CertFile) + "`",
 		})
 	}
 	return advice
@@ -86,15 +87,7 @@ func (r *renewal) keyRemedy() string {
 	case r.socket == "":
 		return "restart the member with --admin-socket PATH, and run `holdfast context remove-key`" + consequence
 	}
-	return "run `holdfast context remove-key --endpoints " + shellWord(contexts.SocketScheme+r.socket) + "`" + consequence
-}
-
-// shellWord quotes text for a shell, if necessary.
-func shellWord(text string) string {
-	if strings.ContainsAny(text, " \t'\"\\$&;|<>()*?#[]{}!~`") {
-		return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-	}
-	return text
+	return "run `holdfast context remove-key --endpoints " + shell.Quote(contexts.SocketScheme+r.socket) + "`" + consequence
 }
 
 func fileExists(name string) bool {

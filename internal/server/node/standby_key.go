@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -53,17 +54,17 @@ func (s *Standby) AdminKeys() (advice []StatusNeed) {
 		advice = append(advice, StatusNeed{What: "an admin key is stored unencrypted in " + file + copyAdministers, Remedy: remedy})
 	}
 	if own := n.From.KeyFile; n.Key != "" && fileExists(own) && s.accepts(n.From.CertFile) {
-		add(own, "unless other programs use the file, run `rm "+shellWord(own)+"`; the standby keeps an encrypted copy")
+		add(own, "unless other programs use the file, run `rm "+shell.Quote(own)+"`; the standby keeps an encrypted copy")
 	}
 	for _, dir := range contextDirs(s.n.disk.env, s.n.disk.data.Root()) {
 		for _, k := range contexts.Keys(dir) {
 			if k.KeyFile == n.From.KeyFile || !s.accepts(k.CertFile) {
 				continue
 			}
-			remedy := "run `rm " + shellWord(k.KeyFile) + "`"
+			remedy := "run `rm " + shell.Quote(k.KeyFile) + "`"
 			// A revocation includes renewals, so it would lock out a standby that uses this context.
 			if !datadir.Within(filepath.Dir(filepath.Dir(k.KeyFile)), n.From.CertFile) {
-				remedy = "as an admin of the followed cluster, run `holdfast ca revoke admin --cert " + shellWord(k.CertFile) + "`, and then " + remedy
+				remedy = "as an admin of the followed cluster, run `holdfast ca revoke admin --cert " + shell.Quote(k.CertFile) + "`, and then " + remedy
 			}
 			add(k.KeyFile, remedy)
 		}
