@@ -194,12 +194,16 @@ type clientRequest struct {
 	long   bool                       // allow crlTimeout for the response once connected
 	decode func(answer []byte) error  // decodes the response; on error, the next member is tried
 	copy   func(body io.Reader) error // if set, replaces limit and decode; its error is final
+
+	// If one of these is set, it replaces all other fields.
+	send    func(member *http.Client, base string, header http.Header) error
+	connect func(endpoint string) error
 }
 
-// copyError wraps an error returned by clientRequest.copy.
-type copyError struct{ error }
+// finalError wraps an error after which the request must not be sent to another member.
+type finalError struct{ error }
 
-func (c copyError) Unwrap() error { return c.error }
+func (c finalError) Unwrap() error { return c.error }
 
 // newClientRequest returns the request for Call.
 func newClientRequest(path string, body, into any) clientRequest {
@@ -217,9 +221,6 @@ func publicRequest(path string, body, into any) clientRequest {
 	return clientRequest{path: path, body: body, limit: admintypes.MaxBody, decode: func(answer []byte) error { return json.Unmarshal(answer, into) }}
 }
 
-// answered returns the endpoint that responded last, or the first endpoint if none has responded.
-func (c *Client) answered() string { return c.o.Endpoints[c.first.Load()] }
-
 // credentials returns the TLS settings for the next request.
 func (c *Client) credentials() authn.Outbound {
 	if c.o.CurrentTLS != nil {
@@ -233,7 +234,7 @@ func (c *Client) credentials() authn.Outbound {
 func (c *Client) call(ctx context.Context, q clientRequest) error {
 	for used := c.credentials(); ; {
 		err := c.tryAll(ctx, q)
-		if final, ok := err.(copyError); ok {
+		if final, ok := err.(finalError); ok {
 			return final.error
 		}
 		if err == nil || ctx.Err() != nil {
@@ -256,12 +257,12 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 	start := int(c.first.Load())
 	for i := range c.o.Endpoints {
 		at := (start + i) % len(c.o.Endpoints)
-		err := c.try(ctx, c.o.Endpoints[at], q)
+		err := c.tryLoggedIn(ctx, c.o.Endpoints[at], q)
 		if err == nil {
 			c.first.Store(uint32(at))
 			return nil
 		}
-		var final copyError
+		var final finalError
 		if errors.As(err, &final) {
 			return final
 		}
@@ -283,8 +284,30 @@ func isFinal(err error) bool {
 	return refusal.Kind != fault.Unavailable && refusal.Kind != fault.Internal && refusal.Kind != fault.Corrupt
 }
 
+// tryLoggedIn is like try, but logs in again if the member refuses a cached token, which may have
+// expired.
+func (c *Client) tryLoggedIn(ctx context.Context, endpoint string, q clientRequest) error {
+	c.mu.Lock()
+	cached := c.tokens[endpoint] != ""
+	c.mu.Unlock()
+	err := c.try(ctx, endpoint, q)
+	if !cached || err == nil || errors.As(err, new(finalError)) {
+		return err
+	}
+	if kind := fault.From(err).Kind; kind != fault.Denied && kind != fault.Unauthenticated && !errors.Is(err, admintypes.ErrUserEmpty) {
+		return err
+	}
+	c.mu.Lock()
+	delete(c.tokens, endpoint)
+	c.mu.Unlock()
+	return c.try(ctx, endpoint, q)
+}
+
 // try sends the request to one member. If the member rejects the request, the error is a fault.
 func (c *Client) try(ctx context.Context, endpoint string, q clientRequest) error {
+	if q.connect != nil {
+		return q.connect(endpoint)
+	}
 	member, base, err := c.open(endpoint)
 	if err != nil {
 		return err
@@ -299,6 +322,9 @@ func (c *Client) try(ctx context.Context, endpoint string, q clientRequest) erro
 			return err
 		}
 		header.Set("Authorization", token)
+	}
+	if q.send != nil {
+		return q.send(member, base, header)
 	}
 	if q.copy != nil {
 		return copyFrom(ctx, member, base+q.path, header, q.copy)
@@ -341,24 +367,18 @@ func (c *Client) open(endpoint string) (member *http.Client, base string, err er
 		}
 		return member, "https://" + endpoint, nil
 	}
-	if !strings.Contains(endpoint, "://") {
-		endpoint = "http://" + endpoint
-	}
-	u, err := url.Parse(endpoint)
+	u, err := parseEndpoint(endpoint)
 	if err != nil {
-		return nil, "", endpointError{err}
+		return nil, "", err
 	}
 	switch u.Scheme {
 	case "https":
 		if transport.TLSClientConfig, err = authn.OutboundConfig(c.credentials(), c.o.Env); err != nil {
 			return nil, "", err
 		}
-	case "http":
 	case "unix":
 		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) { return authn.DialLocal(ctx, u.Host+u.Path) }
 		return member, "http://localhost", nil
-	default:
-		return nil, "", endpointError{fmt.Errorf("endpoint %s: the scheme must be https, http or unix", endpoint)}
 	}
 	return member, u.Scheme + "://" + u.Host, nil
 }
@@ -415,7 +435,7 @@ func copyFrom(ctx context.Context, member *http.Client, from string, header http
 	switch {
 	case response.StatusCode == http.StatusOK:
 		if err := take(response.Body); err != nil {
-			return copyError{err}
+			return finalError{err}
 		}
 		return nil
 	case response.StatusCode >= 300 && response.StatusCode < 400:

@@ -38,13 +38,13 @@ func (f *KeyClient) use(o Options) {
 func (f *KeyClient) Follow(reported []string, keep bool) []string {
 	c := f.members.Load()
 	o := c.o
-	if o.Endpoints = slices.Clone(reported); keep && !slices.Contains(reported, c.answered()) {
-		o.Endpoints = append(o.Endpoints, c.answered())
+	if o.Endpoints = slices.Clone(reported); keep && !slices.Contains(reported, c.Endpoint()) {
+		o.Endpoints = append(o.Endpoints, c.Endpoint())
 	}
 	if slices.Equal(slices.Sorted(slices.Values(o.Endpoints)), slices.Sorted(slices.Values(c.o.Endpoints))) {
 		return c.o.Endpoints
 	}
-	if i := slices.Index(o.Endpoints, c.answered()); i > 0 {
+	if i := slices.Index(o.Endpoints, c.Endpoint()); i > 0 {
 		o.Endpoints[0], o.Endpoints[i] = o.Endpoints[i], o.Endpoints[0]
 	}
 	f.use(o)

@@ -103,7 +103,7 @@ func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypt
 		return err
 	}
 	body := pkitypes.CheckIn{Certificate: cert.Raw, Trusted: trusted, Nonce: n.Nonce, Proof: proof}
-	return r.members.try(ctx, r.members.answered(), publicRequest(admintypes.PathCheckIn, body, new(struct{})))
+	return r.members.try(ctx, r.members.Endpoint(), publicRequest(admintypes.PathCheckIn, body, new(struct{})))
 }
 
 // advise adds a hint to an error.
