@@ -13,7 +13,8 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 
 .PHONY: build run generate docs clean help vet lint test-quick test test-fips engine-tools \
 	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench bench-long install package release \
-	package-test test-package test-consul-clients test-tls-migration test-keys $(ALIASES) $(ALIASES:%=test-%)
+	package-test test-package test-consul-clients test-tls-migration test-keys lint-console \
+	test-console screenshots $(ALIASES) $(ALIASES:%=test-%)
 
 # These targets compile with the flags of the release binary, so that they share its build cache.
 LIKE_BUILD := docs vet lint test test-quick test-lifecycle test-upgrade test-simulate \
@@ -94,6 +95,26 @@ test-fips: test ## Run make test in Go's FIPS 140-3 mode
 
 test-race: ## Run the package tests with the race detector
 	$(GO) test -race ./...
+
+##@ Console
+
+# These targets require Node.js 20 and npm. The tests and the screenshots also require Chromium in
+# PATH (apt-get install chromium).
+test/console/node_modules: test/console/package-lock.json
+	cd test/console && npm ci --ignore-scripts --no-audit --no-fund
+
+lint-console: test/console/node_modules ## Type-check and lint the JavaScript
+	test/console/node_modules/.bin/tsc -p test/console
+	test/console/node_modules/.bin/eslint --max-warnings 0 -c test/console/eslint.config.js internal/console test/console
+
+# ONLY=keys runs test/console/keys.test.js.
+test-console: build test/console/node_modules ## Test the console in headless Chromium
+	cd test/console && HOLDFAST_BIN=$(abspath $(BIN)) node --test --test-concurrency=2 --test-reporter=spec $(or $(ONLY),*).test.js
+
+# SCENE is demo (the default), empty, down or large. The demo scene also rewrites the README's
+# image. The large scene stores a million keys and 100,000 certificates, and times each page.
+screenshots: build test/console/node_modules ## Save every page of the console in bin/screenshots
+	cd test/console && HOLDFAST_BIN=$(abspath $(BIN)) node screenshots.js $(or $(SCENE),demo) $(ONLY)
 
 ##@ Compatibility tests
 

@@ -23,7 +23,7 @@ type commandGroup struct {
 func commandGroups(revision string) []commandGroup {
 	return []commandGroup{
 		{"Cluster", "run and monitor members, rolling upgrades, failover to a standby", []*cobra.Command{
-			clustercmd.NewServer(), clustercmd.NewStatus(), clustercmd.NewMember(), clustercmd.NewToken(),
+			clustercmd.NewServer(), clustercmd.NewStatus(), toolcmd.NewUI(), clustercmd.NewMember(), clustercmd.NewToken(),
 			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewFollow(),
 			clustercmd.NewContext(),
 		}},
@@ -97,6 +97,7 @@ func addSuggestions(root *cobra.Command) {
 	cmdutil.Suggest(root, "agent", "consul agent", "cert agent")
 	cmdutil.Suggest(root, "config", "server --print-config", "context")
 	cmdutil.Suggest(root, "health healthcheck check info cluster leader", "status")
+	cmdutil.Suggest(root, "console dashboard web gui", "ui")
 	cmdutil.Suggest(root, "members nodes peers", "member list")
 	cmdutil.Suggest(root, "failover fail-over takeover take-over promote", "standby promote")
 	cmdutil.Suggest(root, "replica replicate mirror dr", "standby run")

@@ -26,6 +26,10 @@ const (
 	EncryptionPrefix = AdminPrefix + "encryption/"
 )
 
+// ConsulPrefix replaces /v1/ in the paths of Consul's HTTP API on the client port of `holdfast
+// server`. It gives a client context access to the catalog and the KV store.
+const ConsulPrefix = AdminPrefix + "consul/"
+
 // HeaderCurrent is set on a CRL response if the member has a leader and its cluster has not been
 // replaced in a failover. If the header is absent, the CRL may be missing recent revocations.
 const HeaderCurrent = "Holdfast-Current"

@@ -45,6 +45,9 @@ type Consul struct {
 	DNS         []string
 	// Rules apply to all callers of the HTTP API.
 	Rules HTTPRules
+	// Console is the path at which the HTTP API's ports serve the console, such as "/ui/". If it is
+	// empty, the console is disabled.
+	Console string
 	// Sockets sets the owner and mode of Unix sockets.
 	Sockets Sockets
 

@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/console"
 	"holdfast.dev/holdfast/internal/consul/consulconf"
 	"holdfast.dev/holdfast/internal/server/consulagent"
 	"holdfast.dev/holdfast/internal/server/discovery"
@@ -217,6 +218,7 @@ func consulAgent(args []string, std streams) error {
 	defer signal.Stop(signals)
 	defer gctune.Pace()()
 	a, err := consulagent.Start(context.Background(), result.Config, env, consulagent.Hooks{
+		Console: console.NewAgent,
 		Reread: func() (*config.Config, error) {
 			again, err := consulconf.Parse(args, o)
 			if err != nil {

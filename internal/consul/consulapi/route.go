@@ -84,7 +84,7 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if at == "/" { // landing page for load balancers and browsers
-		writeText(w, http.StatusOK, "Consul Agent: served by Holdfast, which has no web UI. The HTTP API is at /v1/")
+		writeText(w, http.StatusOK, "Consul Agent: served by Holdfast. The HTTP API is at /v1/. To enable the web UI, set ui_config.enabled")
 		return
 	}
 	e, escaped := a.find(at)

@@ -88,7 +88,11 @@ type settings struct {
 	allowPlaintext, dev                    bool
 	sealKEK, skipEntry, adminSocket        string
 	auditTo                                []string
-	metrics                                struct {
+	ui                                     struct {
+		enabled bool
+		path    string
+	}
+	metrics struct {
 		prefix                  string
 		disableHostname, others bool
 		filter                  []string

@@ -9,6 +9,7 @@ import (
 	"maps"
 	mrand "math/rand/v2"
 	"net"
+	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -40,6 +41,9 @@ type Hooks struct {
 	Reread func() (*config.Config, error)
 	// SetLevel changes the log level. If SetLevel is nil, the level is fixed.
 	SetLevel func(name string) error
+	// Console returns the handler of the console, which calls api on behalf of its users. If Console
+	// is nil, the agent serves no console.
+	Console func(c *config.Config, api http.Handler) http.Handler
 }
 
 // Agent is a running `holdfast consul agent`. An agent runs gossip, its node's services and checks,
@@ -307,6 +311,9 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 	o.API.Operator, o.API.Stats = agentOperator{a}, a.addStats
 	o.Tokens, o.API.ACLs, o.API.Refused = a.acl.tokens, agentDirectory{a}, a.recordRefusal
 	o.API.AgentTLS = a.operateTLS
+	if c.Console != "" && a.hooks.Console != nil {
+		o.Console = discovery.Console{Path: c.Console, New: func(api http.Handler) http.Handler { return a.hooks.Console(a.config, api) }}
+	}
 	if a.hooks.Reread != nil {
 		o.API.Reload = a.Reload
 	}

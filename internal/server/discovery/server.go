@@ -70,7 +70,8 @@ type Options struct {
 	DNSOptions dnsapi.Options
 	API        consulapi.Options // options that are not derived from the fields above
 	Rules      config.HTTPRules
-	Admin      http.Handler   // optional handler for Holdfast's admin API on the same port
+	Admin      http.Handler // optional handler for Holdfast's admin API on the same port
+	Console    Console
 	Answers    *budget.Budget // memory budget for large responses; nil creates a separate budget
 	Failed     func(error)    // called when a listener or the agent has failed permanently
 }
@@ -87,6 +88,7 @@ type HTTP struct {
 type Server struct {
 	o      Options
 	agent  *agent.Agent
+	api    http.Handler
 	gates  []*authn.Gate
 	webs   []*http.Server
 	names  *dnsapi.Server
@@ -128,9 +130,10 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 	api.Directory, api.Agent, api.Principal, api.Rand, api.Log = bounded{o.Directory}, f.agent, authn.PrincipalFromContext, o.Rand, o.Log
 	api.Tokens = o.Tokens
 	api.Node, api.NodeID, api.Datacenter, api.Server = o.Node.Name, o.Node.ID, o.Node.Datacenter, o.Server
+	f.api = answers.Handler(listeners.ReaderOf, consulapi.New(api).Handler())
+	handler := o.Console.mount(withAdmin(f.api, o.Admin), withRules(f.api, o.Rules))
 	// Prevent other sites' web pages from acting with the permissions of the browser's user.
-	handler := http.NewCrossOriginProtection().Handler(withAdmin(answers.Handler(listeners.ReaderOf, consulapi.New(api).Handler()), o.Admin))
-	handler = withRules(handler, o.Rules)
+	handler = withRules(http.NewCrossOriginProtection().Handler(handler), o.Rules)
 	for _, h := range o.HTTP {
 		served := handler
 		if h.Gate.Plain { // with TLS, the browser has verified the host name
@@ -209,6 +212,9 @@ func (f *Server) bindDNS(ctx context.Context) error {
 
 // Agent returns this node's agent.
 func (f *Server) Agent() *agent.Agent { return f.agent }
+
+// API returns the handler of Consul's HTTP API, without the rules of a listener.
+func (f *Server) API() http.Handler { return f.api }
 
 // Run serves until Close.
 func (f *Server) Run() {

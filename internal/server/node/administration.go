@@ -23,6 +23,9 @@ func (n *Node) adminHandler() http.Handler {
 	if n.config.Mode == config.ModeEtcd {
 		admin = withUsers(n.core, admin)
 	}
+	if n.config.Mode == config.ModeServer {
+		admin = n.withConsul(admin)
+	}
 	return withKeys(n.keyService(), admin)
 }
 

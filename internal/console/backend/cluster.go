@@ -1,0 +1,140 @@
+package backend
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// Resolver returns the current endpoints and a client for them. If all is set, the endpoints include
+// every member, even if the user normally reaches only the member on this host.
+type Resolver func(all bool) (endpoints []string, c *adminclient.Client, err error)
+
+// resolveEvery is how often a Cluster looks for changed endpoints.
+const resolveEvery = 5 * time.Second
+
+// Cluster calls the admin API, the etcd API and the Consul API of a cluster with the credentials of
+// a client context. It follows changes of the context. A Cluster is safe for concurrent use.
+type Cluster struct {
+	resolve Resolver
+	etcd    etcdConnection
+	consul  remoteConsul
+
+	mu       sync.Mutex
+	own, all route
+}
+
+// route is a cached result of a Resolver.
+type route struct {
+	endpoints []string
+	client    *adminclient.Client
+	resolved  time.Time
+}
+
+// NewCluster returns a Cluster. It does not connect.
+func NewCluster(resolve Resolver) *Cluster {
+	c := &Cluster{resolve: resolve}
+	c.etcd.cluster, c.consul.cluster = c, c
+	return c
+}
+
+// client returns the client of r. It keeps the client while the endpoints are unchanged, because
+// the client remembers which member responds.
+func (c *Cluster) client(r *route, all bool) (*adminclient.Client, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r.client != nil && time.Since(r.resolved) < resolveEvery {
+		return r.client, nil
+	}
+	endpoints, client, err := c.resolve(all)
+	if err != nil && r.client == nil {
+		return nil, classify(err)
+	}
+	if err == nil && !slices.Equal(endpoints, r.endpoints) {
+		r.endpoints, r.client = endpoints, client
+	}
+	r.resolved = time.Now()
+	return r.client, nil
+}
+
+// With calls f with the client for the admin API, and converts its error to a fault.
+func (c *Cluster) With(f func(*adminclient.Client) error) error {
+	client, err := c.client(&c.own, false)
+	if err != nil {
+		return err
+	}
+	return classify(f(client))
+}
+
+// WithAll is like With, for calls that query every member.
+func (c *Cluster) WithAll(f func(*adminclient.Client) error) error {
+	client, err := c.client(&c.all, true)
+	if err != nil {
+		return err
+	}
+	return classify(f(client))
+}
+
+// Call calls the admin API. See adminclient.Client.Call.
+func (c *Cluster) Call(ctx context.Context, path string, body, into any) error {
+	return c.With(func(client *adminclient.Client) error { return client.Call(ctx, path, body, into) })
+}
+
+// Status decodes the status that `holdfast status` prints.
+func (c *Cluster) Status(ctx context.Context, into any) error {
+	return c.With(func(client *adminclient.Client) error { return client.Status(ctx, into) })
+}
+
+// Get returns the body of a path outside the admin API, such as /metrics, and the endpoint that
+// served it.
+func (c *Cluster) Get(ctx context.Context, target string) (body []byte, endpoint string, err error) {
+	err = c.With(func(client *adminclient.Client) error {
+		got, err := client.Do(ctx, adminclient.RawRequest{Method: http.MethodGet, Target: target})
+		body, endpoint = got.Body, client.Endpoint()
+		switch {
+		case err != nil || got.Status == http.StatusOK:
+			return err
+		case got.Status == http.StatusNotFound:
+			return admintypes.ErrNoRoute
+		}
+		return statusError(got)
+	})
+	return body, endpoint, err
+}
+
+// Consul returns the client for the Consul API.
+func (c *Cluster) Consul() Consul { return Consul{c.consul.send} }
+
+// Close closes the connection to the etcd API.
+func (c *Cluster) Close() error { return c.etcd.close() }
+
+// ErrNotServed means that the member does not have the route that a page needs.
+var ErrNotServed = fault.New(fault.Unsupported, "this server does not provide this information").
+	WithHint("the server is a Consul agent, runs in a mode without this feature, or runs an earlier release")
+
+// classify converts an error of adminclient to a fault. Errors without a kind come from the network
+// or from reading the credentials, and may be temporary.
+func classify(err error) error {
+	var f *fault.Error
+	switch {
+	case err == nil, errors.Is(err, context.Canceled):
+		return err
+	case errors.Is(err, admintypes.ErrNoRoute):
+		return ErrNotServed
+	case errors.Is(err, admintypes.ErrUserEmpty):
+		return errNoUser
+	case errors.As(err, &f):
+		return err
+	}
+	return fault.Advise(err, fault.New(fault.Unavailable, "the cluster is not responding"))
+}
+
+var errNoUser = fault.New(fault.Denied, "the cluster requires authentication").
+	WithHint("start the console with `holdfast ui --user NAME`, and put the password in ETCDCTL_PASSWORD")

@@ -1,0 +1,25 @@
+// Package web is the framework of the console: routes, templates, the page shell and its scripts.
+//
+// A browser that navigates to any console URL receives the shell, which contains no cluster data.
+// The shell's script requests the same URL again with the session's credentials, and inserts the
+// HTML that a Handler has rendered with html/template. A Section supplies handlers and templates,
+// and normally needs no script, because these attributes describe its behavior:
+//
+//	data-src="URL"      Loads the element's content from URL. The children are shown until then.
+//	                    View.Refresh and View.Next make the element load again. Loading pauses
+//	                    while the tab is hidden, and ends when the element is removed.
+//	data-keep           Keeps the element's children when the surrounding view is refreshed.
+//	data-into="ID"      On a top-level <template> of a view: moves its content into the element ID.
+//	                    data-mode is append, prepend or replace. data-limit="N" on the destination
+//	                    drops the oldest children beyond N.
+//	data-load="URL"     On a button with data-into="ID": makes URL the data-src of that element.
+//	data-pause="ID"     On a button: stops or resumes the loading of an element. The button's
+//	                    data-resume attribute is its label while loading is stopped.
+//	data-auto           On a GET form: submits the form while the user types.
+//	data-copy           On a button: copies the text of the preceding element.
+//	data-shortcut="/"   Focuses the element when the key is pressed.
+//
+// An element with an id is matched by that id when a view is refreshed. The content security policy
+// forbids inline scripts and style attributes. URLs are relative to the console's root; the template
+// function link builds them.
+package web

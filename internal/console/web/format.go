@@ -1,0 +1,175 @@
+package web
+
+import (
+	"fmt"
+	"html/template"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"holdfast.dev/holdfast/internal/base/shell"
+)
+
+// funcs returns the functions that all templates can use.
+func (s *Site) funcs() template.FuncMap {
+	return template.FuncMap{
+		"text": Text, "lines": Lines, "prose": prose, "icon": icon, "link": link, "dict": dict,
+		"size":     func(n any) string { return Size(integer(n)) },
+		"count":    func(n any) string { return Count(integer(n)) },
+		"plural":   func(n any, one, many string) string { return Plural(integer(n), one, many) },
+		"duration": Duration,
+		"time":     func(t time.Time) template.HTML { return timeElement(t, "full") },
+		"clock":    func(t time.Time) template.HTML { return timeElement(t, "clock") },
+		"ago":      func(t time.Time) template.HTML { return timeElement(t, "relative") },
+		"command":  func(words ...any) string { return command(s.o.Flags, flatten(words)) },
+		"writable": func() bool { return s.o.Writable },
+		"agent":    func() bool { return s.o.Agent },
+	}
+}
+
+// Text returns s with visible escapes for invalid UTF-8, control characters and characters that
+// change the direction of text, so that one name cannot pose as another.
+func Text(s string) string { return escape(s, "") }
+
+// Lines is like Text, but keeps line breaks and tabs.
+func Lines(s string) string { return escape(strings.ReplaceAll(s, "\r\n", "\n"), "\n\t") }
+
+func escape(s, keep string) string {
+	var b strings.Builder
+	for len(s) > 0 {
+		r, size := utf8.DecodeRuneInString(s)
+		if r == utf8.RuneError && size == 1 || !unicode.IsGraphic(r) && !strings.ContainsRune(keep, r) {
+			quoted := strconv.QuoteToASCII(s[:size])
+			b.WriteString(quoted[1 : len(quoted)-1])
+		} else {
+			b.WriteString(s[:size])
+		}
+		s = s[size:]
+	}
+	return b.String()
+}
+
+// prose renders a message in which backquotes enclose commands.
+func prose(s string) template.HTML {
+	parts := strings.Split(Lines(s), "`")
+	var b strings.Builder
+	for i, part := range parts {
+		part = template.HTMLEscapeString(part)
+		switch {
+		case i%2 == 0:
+			b.WriteString(part)
+		case i == len(parts)-1:
+			b.WriteString("`" + part)
+		default:
+			b.WriteString("<code>" + part + "</code>")
+		}
+	}
+	return template.HTML(b.String())
+}
+
+// command returns a holdfast command line with the connection flags. The Consul commands have
+// Consul's flags and variables instead, and ctl needs --context as its first argument.
+func command(flags, words []string) string {
+	at := slices.Index(words, "--")
+	switch {
+	case words[0] == "consul":
+		flags, at = nil, 0
+	case words[0] == "ctl":
+		at = 1
+	case at < 0:
+		at = len(words)
+	}
+	return "holdfast " + shell.Join(slices.Concat(words[:at], flags, words[at:])...)
+}
+
+// link is URL for templates. Values of any type are formatted, and zero values are omitted.
+func link(path string, pairs ...any) string {
+	texts := make([]string, len(pairs))
+	for i, v := range pairs {
+		if v != nil && !reflect.ValueOf(v).IsZero() {
+			texts[i] = fmt.Sprint(v)
+		}
+	}
+	return URL(path, texts...)
+}
+
+// flatten formats values, and splices in the elements of string slices.
+func flatten(values []any) (words []string) {
+	for _, v := range values {
+		if list, ok := v.([]string); ok {
+			words = append(words, list...)
+		} else {
+			words = append(words, fmt.Sprint(v))
+		}
+	}
+	return words
+}
+
+// dict passes several named values to a template.
+func dict(pairs ...any) map[string]any {
+	m := map[string]any{}
+	for i := 0; i+1 < len(pairs); i += 2 {
+		m[fmt.Sprint(pairs[i])] = pairs[i+1]
+	}
+	return m
+}
+
+// integer converts a number of any type.
+func integer(n any) int64 { return reflect.ValueOf(n).Convert(reflect.TypeFor[int64]()).Int() }
+
+// Size formats a number of bytes with a decimal unit, as the command line does.
+func Size(n int64) string {
+	if n < 1000 {
+		return fmt.Sprintf("%d B", n)
+	}
+	v, units := float64(n)/1000, []string{"kB", "MB", "GB", "TB"}
+	for v >= 999.95 && len(units) > 1 {
+		v, units = v/1000, units[1:]
+	}
+	return fmt.Sprintf("%.1f %s", v, units[0])
+}
+
+// Count formats a number with thousands separators.
+func Count(n int64) string {
+	s := strconv.FormatInt(n, 10)
+	for i := len(s) - 3; i > 0 && s[i-1] != '-'; i -= 3 {
+		s = s[:i] + "," + s[i:]
+	}
+	return s
+}
+
+// Plural formats a number with a noun, such as "1 key" or "1,200 keys".
+func Plural(n int64, one, many string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return Count(n) + " " + many
+}
+
+// Duration formats the magnitude of d in one unit, such as "45 s" or "3 days".
+func Duration(d time.Duration) string {
+	switch d = d.Abs(); {
+	case d < time.Second && d > 0:
+		return fmt.Sprintf("%.3g ms", min(d.Seconds()*1000, 999))
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s", d/time.Second)
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min", d/time.Minute)
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%d h", d/time.Hour)
+	}
+	return Plural(int64(d.Round(24*time.Hour)/(24*time.Hour)), "day", "days")
+}
+
+// timeElement returns an element that static/time.js rewrites in the browser's time zone.
+func timeElement(t time.Time, format string) template.HTML {
+	if t.IsZero() {
+		return "–"
+	}
+	t = t.UTC()
+	return template.HTML(fmt.Sprintf(`<time datetime="%s" data-format="%s">%s UTC</time>`, t.Format(time.RFC3339), format, t.Format(time.DateTime)))
+}

@@ -1,0 +1,61 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// Problem describes an error for the templates "problem" and "problem-note".
+type Problem struct {
+	// State is denied, unavailable, missing, unsupported, invalid or failed.
+	State               string
+	Title, Detail, Hint string
+	status              int
+}
+
+// ProblemOf returns the description of err, or nil if err is nil. A page uses it to show that one
+// of its parts is absent, instead of failing as a whole.
+func ProblemOf(err error) *Problem {
+	if err == nil {
+		return nil
+	}
+	f := fault.From(err)
+	p := &Problem{Detail: sentence(err.Error()), Hint: sentence(f.Hint), status: f.Kind.HTTPStatus()}
+	switch {
+	case f.Kind == fault.Denied, f.Kind == fault.Unauthenticated:
+		p.State, p.Title, p.status = "denied", "You do not have permission", http.StatusForbidden
+	case f.Kind == fault.Unavailable, errors.Is(err, context.DeadlineExceeded):
+		p.State, p.Title, p.status = "unavailable", "The cluster is not responding", http.StatusServiceUnavailable
+	case f.Kind == fault.NotFound:
+		p.State, p.Title = "missing", "Not found"
+	case f.Kind == fault.Unsupported:
+		p.State, p.Title = "unsupported", "Not available here"
+	case f.Kind == fault.Internal, f.Kind == fault.Corrupt:
+		p.State, p.Title = "failed", "The request failed"
+	default:
+		p.State, p.Title = "invalid", "The request was rejected"
+	}
+	return p
+}
+
+// sentence turns an error message into a sentence. It keeps the case of a first word that is not a
+// plain word, such as a URL.
+func sentence(text string) string {
+	if text == "" {
+		return ""
+	}
+	word, _, _ := strings.Cut(text, " ")
+	if first, size := utf8.DecodeRuneInString(text); word != "etcd" && !strings.ContainsFunc(word, func(r rune) bool { return !unicode.IsLetter(r) }) {
+		text = string(unicode.ToUpper(first)) + text[size:]
+	}
+	if strings.ContainsAny(text[len(text)-1:], ".?!") {
+		return text
+	}
+	return text + "."
+}

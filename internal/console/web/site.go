@@ -1,0 +1,222 @@
+package web
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"html/template"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/console/backend"
+)
+
+// Options configure a Site.
+type Options struct {
+	// Base is the path of the console's root. It begins and ends with a slash.
+	Base     string
+	Sections []Section
+	// Agent selects the console of a Consul agent, whose users enter an ACL token.
+	Agent bool
+	// Writable allows POST requests.
+	Writable bool
+	// Name identifies the cluster to the user. It is sent only to authenticated browsers.
+	Name string
+	// Flags are the connection flags that the commands shown on pages need.
+	Flags []string
+	// Connect authenticates a data request and returns the clients that act for its user. If it
+	// returns false, the browser has no session.
+	Connect func(*http.Request) (*backend.Cluster, backend.Consul, bool)
+}
+
+// Request headers that the console's script sets.
+const (
+	dataHeader   = "Holdfast-Console" // marks a data request; other origins cannot send it
+	zoneHeader   = "Holdfast-Zone"    // IANA name of the browser's time zone
+	offsetHeader = "Holdfast-Offset"  // minutes east of UTC, for hosts without time zone data
+)
+
+// Limits of form submissions. Percent-encoding can triple the size of a value.
+const (
+	maxForm     = 8 << 20
+	smallForm   = 64 << 10 // size from which a form needs one of the largeForms slots
+	largeForms  = 8
+	formTimeout = 15 * time.Second
+)
+
+// Site is the http.Handler of a console.
+type Site struct {
+	o      Options
+	common *template.Template
+	routes *http.ServeMux
+	assets map[string]asset
+	shell  []byte
+	large  chan struct{} // semaphore for large forms
+}
+
+// New returns a Site. It panics if a template or a route is invalid, because both are built in.
+func New(o Options) *Site {
+	s := &Site{o: o, routes: http.NewServeMux(), assets: loadAssets(o.Sections), large: make(chan struct{}, largeForms)}
+	s.common = s.parse()
+	for _, section := range o.Sections {
+		t := template.Must(s.parse().Funcs(section.Funcs).ParseFS(section.Files, "*.html"))
+		for pattern, h := range section.Routes {
+			s.route(pattern, t, h)
+		}
+	}
+	s.route("GET /{$}", s.common, func(*Request) (View, error) { return View{Redirect: o.Sections[0].Links[0].Path}, nil })
+	s.route("GET /identity", s.common, func(*Request) (View, error) { return View{Template: "identity", Data: o}, nil })
+	s.route("/", s.common, func(*Request) (View, error) {
+		return View{}, NotFound("there is no page at this address", "choose a page from the navigation")
+	})
+	var shell bytes.Buffer
+	if err := s.common.ExecuteTemplate(&shell, "shell", newShell(o)); err != nil {
+		panic(err)
+	}
+	s.shell = shell.Bytes()
+	return s
+}
+
+func (s *Site) parse() *template.Template {
+	return template.Must(template.New("").Funcs(s.funcs()).ParseFS(files, "*.html"))
+}
+
+// contentSecurityPolicy allows only the console's own scripts and styles, and no other host.
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"base-uri 'self'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types console"
+
+// SetHeaders sets the security headers of all console responses.
+func SetHeaders(h http.Header) {
+	h.Set("Content-Security-Policy", contentSecurityPolicy)
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Referrer-Policy", "same-origin")
+	h.Set("Cross-Origin-Opener-Policy", "same-origin")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+	h.Set("Cache-Control", "no-store")
+	h.Del("Access-Control-Allow-Origin") // an agent's response_headers are meant for its API
+}
+
+// ServeHTTP serves a path below Options.Base.
+func (s *Site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	SetHeaders(w.Header())
+	path := strings.TrimPrefix(r.URL.Path, s.o.Base)
+	a, isAsset := s.assets[path]
+	switch {
+	case r.Header.Get(dataHeader) != "":
+		r = r.Clone(r.Context())
+		r.URL.Path, r.URL.RawPath = "/"+path, ""
+		s.routes.ServeHTTP(w, r)
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		http.Error(w, "the console accepts changes only from its own pages", http.StatusForbidden)
+	case isAsset:
+		a.serve(w, r)
+	case strings.HasPrefix(path, assetDir):
+		http.NotFound(w, r)
+	default:
+		w.Header().Set("Content-Type", "text/html; charset=utf-8")
+		w.Write(s.shell)
+	}
+}
+
+// reply is the JSON response to a data request. See static/request.js.
+type reply struct {
+	State    string `json:"state"` // "ok", "signed-out" or a Problem.State
+	HTML     string `json:"html"`
+	Title    string `json:"title,omitempty"`
+	Refresh  int64  `json:"refresh,omitempty"` // milliseconds
+	Next     string `json:"next,omitempty"`
+	Redirect string `json:"redirect,omitempty"`
+	Notice   string `json:"notice,omitempty"`
+}
+
+var (
+	errReadOnly = fault.New(fault.Denied, "this console is read-only").WithHint("restart it with `holdfast ui --write`")
+	errBusy     = fault.New(fault.Exhausted, "too many large changes are in progress").WithHint("try again")
+)
+
+// route registers h, whose views use the templates t.
+func (s *Site) route(pattern string, t *template.Template, h Handler) {
+	s.routes.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+		cluster, consul, ok := s.o.Connect(r)
+		if !ok {
+			s.send(w, http.StatusUnauthorized, "signed-out", s.common, View{Template: "signed-out", Title: "Sign in"})
+			return
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+		defer cancel()
+		v, err := s.call(w, &Request{Request: r.WithContext(ctx), Cluster: cluster, Consul: consul, Location: location(r.Header)}, h)
+		if err != nil {
+			s.fail(w, err)
+			return
+		}
+		s.send(w, http.StatusOK, "ok", t, v)
+	})
+}
+
+// call reads the form of r and calls h.
+func (s *Site) call(w http.ResponseWriter, r *Request, h Handler) (View, error) {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		if !s.o.Writable {
+			return View{}, errReadOnly
+		}
+		if r.ContentLength < 0 || r.ContentLength >= smallForm {
+			select {
+			case s.large <- struct{}{}:
+				defer func() { <-s.large }()
+			default:
+				return View{}, errBusy
+			}
+		}
+		r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+		http.NewResponseController(w).SetReadDeadline(time.Now().Add(formTimeout))
+	}
+	switch err := r.ParseForm(); {
+	case errors.As(err, new(*http.MaxBytesError)):
+		return View{}, Invalid("the form is larger than 8 MiB", "use the command line for values of this size")
+	case err != nil:
+		return View{}, Invalid("the address or the form is malformed", "choose a page from the navigation")
+	}
+	http.NewResponseController(w).SetReadDeadline(time.Time{})
+	return h(r)
+}
+
+func (s *Site) fail(w http.ResponseWriter, err error) {
+	p := ProblemOf(err)
+	s.send(w, p.status, p.State, s.common, View{Template: "problem", Title: p.Title, Data: p})
+}
+
+func (s *Site) send(w http.ResponseWriter, status int, state string, t *template.Template, v View) {
+	var html strings.Builder
+	if v.Template != "" {
+		if err := t.ExecuteTemplate(&html, v.Template, v.Data); err != nil {
+			s.fail(w, fmt.Errorf("cannot render the page: %w", err))
+			return
+		}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	enc := json.NewEncoder(w)
+	enc.SetEscapeHTML(false)
+	enc.Encode(reply{
+		State: state, HTML: html.String(), Title: Text(v.Title), Refresh: v.Refresh.Milliseconds(),
+		Next: v.Next, Redirect: v.Redirect, Notice: Text(v.Notice),
+	})
+}
+
+// location returns the browser's time zone, or UTC if it is unknown.
+func location(h http.Header) *time.Location {
+	name := cmp.Or(h.Get(zoneHeader), "UTC")
+	if l, err := time.LoadLocation(name); err == nil {
+		return l
+	}
+	if minutes, err := strconv.Atoi(h.Get(offsetHeader)); err == nil && minutes > -24*60 && minutes < 24*60 {
+		return time.FixedZone("", minutes*60)
+	}
+	return time.UTC
+}

@@ -1,0 +1,66 @@
+// Starts the console, and handles the controls of the shell.
+
+import { listen } from "./controls.js";
+import { restartParts } from "./live.js";
+import { isAgent, onSecretChange, redeemLink, secret, setSecret } from "./request.js";
+import { navigate, setRunning } from "./router.js";
+import { localizeTimes } from "./time.js";
+
+/**
+ * @param {string} id
+ * @returns {HTMLElement}
+ */
+const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+
+function setUpTheme() {
+  const root = document.documentElement;
+  root.dataset.theme = localStorage.getItem("holdfast-theme") ?? "";
+  element("theme").addEventListener("click", () => {
+    const system = matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+    const wanted = (root.dataset.theme || system) === "dark" ? "light" : "dark";
+    root.dataset.theme = wanted === system ? "" : wanted;
+    localStorage.setItem("holdfast-theme", root.dataset.theme);
+  });
+}
+
+function setUpLogin() {
+  const dialog = /** @type {HTMLDialogElement} */ (element("token-dialog"));
+  const input = /** @type {HTMLInputElement} */ (element("token"));
+  element("token-open").addEventListener("click", () => {
+    if (!secret()) return dialog.showModal();
+    setSecret("");
+    reload();
+  });
+  element("token-cancel").addEventListener("click", () => dialog.close());
+  dialog.addEventListener("close", () => (input.value = ""));
+  element("token-form").addEventListener("submit", () => {
+    setSecret(input.value.trim());
+    dialog.close();
+    reload();
+  });
+}
+
+/** Discards what the previous credentials could see, and loads the page. */
+function reload() {
+  if (isAgent) element("token-open").textContent = secret() ? "Log out" : "Log in";
+  element("main").replaceChildren(placeholder.cloneNode(true));
+  navigate(location.href, "initial");
+  restartParts();
+}
+
+const placeholder = /** @type {Element} */ (document.querySelector("main .loading"));
+setUpTheme();
+if (isAgent) setUpLogin();
+listen();
+element("skip").addEventListener("click", () => element("main").focus());
+await redeemLink();
+reload();
+onSecretChange(reload);
+addEventListener("popstate", async () => {
+  // A new link that is pasted into this tab changes only the fragment.
+  if (!location.hash) return navigate(location.href, "replace");
+  await redeemLink();
+  reload();
+});
+document.addEventListener("visibilitychange", () => setRunning(!document.hidden));
+setInterval(() => localizeTimes(document), 5000);

@@ -1,0 +1,96 @@
+// Handles clicks, typing and keys on all pages.
+
+import { syncParts, toggle } from "./live.js";
+import { navigate, notify, submit } from "./router.js";
+
+/** @param {MouseEvent} event */
+function onClick(event) {
+  const control = event.target instanceof Element && event.target.closest("a[href], button");
+  if (control instanceof HTMLAnchorElement) {
+    const plain = !(event.ctrlKey || event.metaKey || event.shiftKey || event.altKey);
+    if (!plain || !control.href.startsWith(document.baseURI)) return;
+    event.preventDefault();
+    navigate(control.href, "push");
+  } else if (control instanceof HTMLButtonElement) {
+    onButton(control);
+  }
+}
+
+/** @param {HTMLButtonElement} button */
+function onButton(button) {
+  const { copy, load, into, pause, resume } = button.dataset;
+  const target = document.getElementById(into ?? pause ?? "");
+  if (copy !== undefined && button.previousElementSibling) {
+    void copyText(button.previousElementSibling);
+  } else if (load && target) {
+    target.dataset.src = load;
+    target.dataset.loaded = "";
+    target.tabIndex = -1;
+    target.focus({ preventScroll: true }); // the button may be about to disappear
+    syncParts();
+  } else if (pause && target) {
+    button.toggleAttribute("data-stopped", toggle(target));
+    button.dataset.resume = button.textContent ?? "";
+    button.textContent = resume ?? "Resume";
+  }
+}
+
+/**
+ * @param {Element} element
+ * @returns {Promise<void>}
+ */
+async function copyText(element) {
+  try {
+    await navigator.clipboard.writeText(element.textContent ?? "");
+    notify("Copied to the clipboard.");
+  } catch {
+    // Browsers offer the clipboard only over HTTPS and on loopback.
+    getSelection()?.selectAllChildren(element);
+    notify("The text is selected. Press Ctrl-C to copy it.");
+  }
+}
+
+/** @param {SubmitEvent} event */
+function onSubmit(event) {
+  event.preventDefault();
+  clearTimeout(typingTimer);
+  const form = event.target;
+  if (form instanceof HTMLFormElement && form.closest("main")) void submit(form, event.submitter, form.hasAttribute("data-auto") ? "typing" : "push");
+}
+
+let typingTimer = 0;
+
+/** @param {Event} event */
+function onInput(event) {
+  const form = event.target instanceof Element && event.target.closest("form[data-auto]");
+  if (!(form instanceof HTMLFormElement)) return;
+  clearTimeout(typingTimer);
+  const from = location.href;
+  typingTimer = window.setTimeout(() => {
+    if (form.isConnected && location.href === from) void submit(form, null, "typing");
+  }, 200);
+}
+
+/** @param {KeyboardEvent} event */
+function onKey(event) {
+  const typing = event.target instanceof Element && event.target.matches("input, textarea, select");
+  if (typing || event.ctrlKey || event.metaKey || event.altKey) return;
+  /** @type {Element | undefined} */
+  let wanted = [...document.querySelectorAll("[data-shortcut]")].find((e) => e.getAttribute("data-shortcut") === event.key);
+  if (event.key === "j" || event.key === "k") {
+    const rows = [...document.querySelectorAll("main tbody tr")].filter((row) => row.querySelector("a[href]"));
+    const at = rows.findIndex((row) => row.contains(document.activeElement));
+    wanted = rows[at + (event.key === "j" ? 1 : -1)]?.querySelector("a[href]") ?? undefined;
+  }
+  if (!(wanted instanceof HTMLElement)) return;
+  event.preventDefault();
+  wanted.focus();
+}
+
+/** Installs the handlers. */
+export function listen() {
+  document.addEventListener("click", onClick);
+  document.addEventListener("submit", onSubmit);
+  document.addEventListener("input", onInput);
+  document.addEventListener("keydown", onKey);
+}

@@ -1,0 +1,158 @@
+// Loads the page and its parts, keeps them current, and reports a lost connection.
+
+import { render } from "./render.js";
+import { request } from "./request.js";
+
+/** @import { Reply } from "./request.js" */
+
+/** @type {Map<HTMLElement, {source: string, loader: Loader}>} */
+const parts = new Map();
+
+/** @type {Map<Loader, string>} the state of each view that is out of date */
+const stale = new Map();
+
+/** Loads one element repeatedly, for as long as its replies ask for it. */
+export class Loader {
+  /**
+   * @param {HTMLElement} element
+   * @param {string} url
+   * @param {(reply: Reply, first: boolean) => void} show
+   */
+  constructor(element, url, show) {
+    this.element = element;
+    this.url = url;
+    this.show = show;
+    this.shown = false; // any reply has been shown
+    this.hasData = false; // the element shows a successful reply
+    this.finished = false;
+    this.control = new AbortController();
+  }
+
+  /** Starts or resumes loading. */
+  start() {
+    this.stop();
+    this.control = new AbortController();
+    if (!this.finished) void this.#run(this.control.signal);
+  }
+
+  /** Cancels the request in progress and all later requests. */
+  stop() {
+    this.control.abort();
+    setStale(this, "");
+  }
+
+  /**
+   * @param {AbortSignal} signal
+   * @returns {Promise<void>}
+   */
+  async #run(signal) {
+    for (let failures = 0; !signal.aborted; ) {
+      const reply = await request(this.url, { signal });
+      if (signal.aborted) return;
+      const outage = reply.state === "unavailable" || reply.state === "offline";
+      const wasLive = this.hasData || failures > 0;
+      failures = reply.state === "ok" ? 0 : failures + 1;
+      setStale(this, outage && this.hasData ? reply.state : "");
+      if (!outage || !this.hasData) {
+        const first = !this.shown;
+        this.shown = true;
+        this.hasData = reply.state === "ok";
+        this.show(reply, first);
+      }
+      // A live view retries a refusal briefly, because credentials change during a CA rotation.
+      const retry = outage || (reply.state === "denied" && wasLive && failures < 4);
+      if (!retry && !reply.refresh && !reply.next) {
+        this.finished = true;
+        return;
+      }
+      this.url = reply.next ?? this.url;
+      await delay(retry ? Math.min(failures, 3) * 1000 : reply.refresh ?? 0, signal);
+    }
+  }
+}
+
+/**
+ * Resolves after a delay, or when signal aborts.
+ * @param {number} milliseconds
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+function delay(milliseconds, signal) {
+  return new Promise((resolve) => {
+    const timer = setTimeout(done, milliseconds);
+    signal.addEventListener("abort", done);
+    function done() {
+      clearTimeout(timer);
+      signal.removeEventListener("abort", done);
+      resolve();
+    }
+  });
+}
+
+/**
+ * @param {Loader} loader
+ * @param {string} state the reason why its content is out of date, or ""
+ */
+function setStale(loader, state) {
+  if (state) stale.set(loader, state);
+  else stale.delete(loader);
+  const banner = document.getElementById("banner");
+  const who = [...stale.values()].includes("offline") ? "The connection to the console is lost." : "The cluster is not responding.";
+  const text = stale.size ? `${who} This page may be out of date. Reconnecting…` : "";
+  if (banner && banner.textContent !== text) banner.textContent = text;
+}
+
+/** Starts loading new elements with data-src, and stops loading those that were removed. */
+export function syncParts() {
+  for (const [element, { source, loader }] of parts) {
+    if (element.isConnected && element.dataset.src === source) continue;
+    loader.stop();
+    parts.delete(element);
+  }
+  for (const element of document.querySelectorAll("[data-src]")) {
+    if (!(element instanceof HTMLElement) || parts.has(element)) continue;
+    const source = element.dataset.src ?? "";
+    const loader = new Loader(element, source, (reply, first) => {
+      const quiet = reply.state !== "ok" && "quiet" in element.dataset;
+      element.removeAttribute("aria-busy");
+      render(element, quiet ? "" : reply.html, first);
+      syncParts();
+    });
+    parts.set(element, { source, loader });
+    element.setAttribute("aria-busy", "true");
+    delete element.dataset.stopped;
+    loader.start();
+  }
+}
+
+/** Loads all parts again from their beginning. */
+export function restartParts() {
+  for (const { loader } of parts.values()) loader.stop();
+  parts.clear();
+  syncParts();
+}
+
+/**
+ * Stops or resumes the loading of a part at the user's request.
+ * @param {HTMLElement} element
+ * @returns {boolean} whether the part is now stopped
+ */
+export function toggle(element) {
+  const stopped = element.toggleAttribute("data-stopped");
+  const loader = parts.get(element)?.loader;
+  if (stopped) loader?.stop();
+  else loader?.start();
+  return stopped;
+}
+
+/**
+ * Stops or resumes all parts. A browser allows only six connections per server, so hidden tabs must
+ * not hold blocking queries.
+ * @param {boolean} running
+ */
+export function setPartsRunning(running) {
+  for (const [element, { loader }] of parts) {
+    if (!running) loader.stop();
+    else if (!("stopped" in element.dataset)) loader.start();
+  }
+}
