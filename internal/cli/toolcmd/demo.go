@@ -32,10 +32,11 @@ func NewDemo() *cobra.Command {
 		Use:   "demo",
 		Short: "Try Holdfast with a temporary cluster",
 		Long: `Start a secure server in an empty temporary directory. The demo uses mutual TLS
-to write and read a key, prints connection instructions, and runs until you
-press Ctrl-C. The directory and its encryption key are deleted on exit. Existing
-client contexts are not modified. The demo uses the default ports if they are
-free, and other free ports otherwise.
+to write and read a key, adds sample data, and prints connection instructions
+and a link to the web console. It runs until you press Ctrl-C. The directory and
+its encryption key are deleted on exit. Existing client contexts are not
+modified. The demo uses the default ports if they are free, and other free ports
+otherwise.
 
 With --members 3, the demo starts a cluster with one process per member and
 writes to it continuously. Kill a member to see how the writes are affected. The
@@ -46,11 +47,11 @@ member is restarted after ten seconds.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
 			case members == 1:
-				return runDemo(cmd.Context(), cmd.OutOrStdout(), once)
+				return runDemo(cmd.Context(), cmd.InOrStdin(), cmd.OutOrStdout(), once)
 			case once:
 				return cmdutil.UsageError(errors.New("--once can only be used with a single member"))
 			}
-			return runDemoMembers(cmd.Context(), cmd.OutOrStdout(), members)
+			return runDemoMembers(cmd.Context(), cmd.InOrStdin(), cmd.OutOrStdout(), members)
 		},
 	}
 	cmd.Flags().IntVar(&members, "members", members, "number of members")
@@ -58,7 +59,7 @@ member is restarted after ten seconds.`,
 	return cmd
 }
 
-func runDemo(ctx context.Context, out io.Writer, once bool) (err error) {
+func runDemo(ctx context.Context, in io.Reader, out io.Writer, once bool) (err error) {
 	dir, err := os.MkdirTemp("", "holdfast-demo-")
 	if err != nil {
 		return err
@@ -100,14 +101,25 @@ func runDemo(ctx context.Context, out io.Writer, once bool) (err error) {
 	if once {
 		return stop()
 	}
+	stopConsole, err := demoConsole{dir: dir, userDir: env.UserConfigDir, consulURL: c.Listen.Consul.String(), in: in, out: out}.start(ctx)
+	defer stopConsole()
+	if ctx.Err() != nil {
+		return stop()
+	} else if err != nil {
+		return errors.Join(err, stop())
+	}
+	fmt.Fprint(out, demoFarewell)
 	return clustercmd.AwaitMember(ctx, n, log.Logger)
 }
+
+const demoFarewell = "Press Ctrl-C to stop the demo and delete its data.\n\n"
 
 // demoConfig returns the default configuration with loopback addresses and free ports.
 func demoConfig(ctx context.Context, dir string) (*config.Config, error) {
 	c := config.Server()
 	c.Name, c.DataDir, c.Advertise.Host = "demo", filepath.Join(dir, "data"), "127.0.0.1"
-	for _, u := range []config.URLs{c.Listen.Client, c.Listen.Peer, c.Listen.Public} {
+	c.Listen.Consul = config.URLs{{Scheme: "https", Host: "127.0.0.1:8501"}}
+	for _, u := range []config.URLs{c.Listen.Client, c.Listen.Peer, c.Listen.Public, c.Listen.Consul} {
 		port, err := demoPort(ctx, u[0].Port())
 		if err != nil {
 			return nil, err
@@ -181,8 +193,6 @@ Connect from another terminal:
     --cacert %s \
     --cert %s \
     --key %s get greeting
-
-Press Ctrl-C to stop the demo and delete its data.
 
 `, put.Header.Revision, got.Kvs[0].Value, userDir, os.Args[0], userDir, os.Args[0], strings.Join(c.Endpoints, ","), c.CAFile, c.CertFile, c.KeyFile)
 	return nil

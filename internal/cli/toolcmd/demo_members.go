@@ -39,9 +39,9 @@ type demoCluster struct {
 }
 
 type demoMember struct {
-	name, client string
-	args         []string
-	home         string // XDG_CONFIG_HOME of the member, which holds its client context
+	name, client, consul string
+	args                 []string
+	home                 string // XDG_CONFIG_HOME of the member, which holds its client context
 }
 
 // demoProcess is one process of a member, from start to exit.
@@ -51,7 +51,7 @@ type demoProcess struct {
 	exited chan error
 }
 
-func runDemoMembers(ctx context.Context, out io.Writer, n int) (err error) {
+func runDemoMembers(ctx context.Context, in io.Reader, out io.Writer, n int) (err error) {
 	if n < 2 || n > maxDemoMembers {
 		return cmdutil.UsageError(fmt.Errorf("--members %d: expected 1 to %d; a cluster of 3 tolerates one failure", n, maxDemoMembers))
 	}
@@ -101,27 +101,33 @@ terminal, run:
   %s status
   %s ctl --endpoints %s endpoint status -w table
 
-Press Ctrl-C to stop the demo and delete its data.
-
 `, demoRestartDelay.Seconds(), filepath.Join(dir, "m1", "config"), binary, binary, strings.Join(endpoints, ","))
+	stopConsole, err := demoConsole{dir: dir, userDir: d.members[0].home, endpoints: endpoints, consulURL: d.members[0].consul, in: in, out: d}.start(ctx)
+	defer stopConsole()
+	if err != nil && ctx.Err() == nil {
+		return err
+	}
+	d.printf(demoFarewell)
 	d.writer.run(ctx, cl)
 	return nil
 }
 
-// printf prints a message without interleaving it with other output.
-func (d *demoCluster) printf(format string, args ...any) {
+// Write implements io.Writer. It prints a message without interleaving it with other output.
+func (d *demoCluster) Write(message []byte) (int, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	fmt.Fprintf(d.out, format, args...)
+	return d.out.Write(message)
 }
+
+func (d *demoCluster) printf(format string, args ...any) { fmt.Fprintf(d, format, args...) }
 
 // add starts the member with index i. Every member except the first joins the first member's
 // cluster.
 func (d *demoCluster) add(ctx context.Context, i int) (*demoMember, *demoProcess, error) {
 	m := &demoMember{name: fmt.Sprintf("m%d", i+1)}
 	m.home = filepath.Join(d.dir, m.name, "config")
-	var ports [3]string
-	for k, preferred := range []string{"2379", "2380", "2378"} {
+	var ports [4]string
+	for k, preferred := range []string{"2379", "2380", "2378", "8501"} {
 		if i > 0 {
 			preferred = "0"
 		}
@@ -131,10 +137,10 @@ func (d *demoCluster) add(ctx context.Context, i int) (*demoMember, *demoProcess
 		}
 		ports[k] = "https://127.0.0.1:" + port
 	}
-	m.client = ports[0]
+	m.client, m.consul = ports[0], ports[3]
 	m.args = []string{
 		"server", "--name", m.name, "--data-dir", filepath.Join(d.dir, m.name, "data"), "--advertise-host", "127.0.0.1",
-		"--listen-client", ports[0], "--listen-peer", ports[1], "--listen-public", ports[2],
+		"--listen-client", ports[0], "--listen-peer", ports[1], "--listen-public", ports[2], "--listen-consul", ports[3],
 	}
 	var env []string
 	if i > 0 {
