@@ -1,11 +1,13 @@
 package toolcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -150,10 +152,14 @@ func checkConnection(cmd *cobra.Command, cluster *backend.Cluster) error {
 
 // clusterName returns the name under which the console shows the cluster of c.
 func (f *uiFlags) clusterName(c contexts.Context) string {
-	if c.Name != "" && f.target.WithEnvironment().Endpoints == "" {
-		return "cluster " + c.Name
+	switch {
+	case f.target.WithEnvironment().Endpoints != "":
+		return c.Endpoints[0]
+	case c.Local(): // after a restore, the same socket leads to another cluster
+		host, _ := os.Hostname()
+		return cmp.Or(host, "this host")
 	}
-	return c.Endpoints[0]
+	return "cluster " + c.Name
 }
 
 // connectionFlags returns the flags with which a command in another terminal reaches the same cluster

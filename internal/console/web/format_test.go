@@ -1,0 +1,44 @@
+package web
+
+import (
+	"net/http"
+	"testing"
+	"time"
+)
+
+func TestFormats(t *testing.T) {
+	t.Parallel()
+	flags := []string{"--context", "c1"}
+	for _, c := range [][2]string{
+		{Text("größe <b>"), "größe <b>"},
+		{Text("a\x00\n\xff\u202e\u200bb"), `a\x00\n\xff\u202e\u200bb`},
+		{Lines("a\r\n\tb\x1b\r"), "a\n\tb\\x1b\\r"},
+		{string(prose("run `rm <a>` or `<b>")), "run <code>rm &lt;a&gt;</code> or `&lt;b&gt;"},
+		{link("keys", "prefix", "a&b\xff", "rev", int64(0), "n", 3, "x", nil), "keys?n=3&prefix=a%26b%FF"},
+		{command(flags, []string{"ctl", "get", "--", "a b"}), "holdfast ctl --context c1 get -- 'a b'"},
+		{command(flags, []string{"cert", "list"}), "holdfast cert list --context c1"},
+		{command(flags, []string{"access", "show", "--", "-x"}), "holdfast access show --context c1 -- -x"},
+		{command(flags, []string{"consul", "kv", "get", "$x"}), "holdfast consul kv get '$x'"},
+		{Size(999), "999 B"}, {Size(999_999), "1.0 MB"}, {Size(1_500_000_000), "1.5 GB"},
+		{Count(-123456), "-123,456"}, {Plural(1000, "key", "keys"), "1,000 keys"},
+		{Duration(0), "0 s"}, {Duration(1250 * time.Microsecond), "1.25 ms"}, {Duration(-71 * time.Hour), "3 days"},
+		{sentence("no leader"), "No leader."}, {sentence("https://a: refused"), "https://a: refused."},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("got %q, want %q", c[0], c[1])
+		}
+	}
+}
+
+func TestLocation(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		zone, offset string
+		want         int
+	}{{"", "", 0}, {"No/Such_Zone", "330", 330 * 60}, {"../../etc/passwd", "99999", 0}} {
+		l := location(http.Header{zoneHeader: {c.zone}, offsetHeader: {c.offset}})
+		if _, got := time.Unix(0, 0).In(l).Zone(); got != c.want {
+			t.Errorf("zone %q with offset %q is %d s east of UTC, want %d", c.zone, c.offset, got, c.want)
+		}
+	}
+}
