@@ -47,6 +47,7 @@ func (w *world) check() {
 		}
 		w.backups.code = w.codeInForce()
 		w.checkProvider()
+		w.checkConsole()
 	})
 	for _, h := range w.standbys {
 		w.awaitStandby(h, now)

@@ -47,6 +47,7 @@ type world struct {
 	backups   backups
 	issuer    *oidcIssuer // nil until a step needs it
 	provider  keyProvider // of the step move-to-provider
+	console   console
 
 	// Only the etcd and Consul modes use the rest.
 	probes   int       // writes so far that asked which cluster a host serves
