@@ -8,9 +8,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
+	"sync"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/audit"
 )
 
 // errAuditTruncated is returned if the response ends without a final report.
@@ -34,6 +37,70 @@ func (c *Client) Audit(ctx context.Context, q admintypes.AuditQuery, f func(line
 // sequence number of its latest event.
 func (c *Client) AuditKey(ctx context.Context) (r admintypes.AuditReport, err error) {
 	return r, c.Call(ctx, "audit/key", nil, &r)
+}
+
+// SearchAudit returns the newest events that match q from the first member that responds.
+func (c *Client) SearchAudit(ctx context.Context, q audit.Query) (audit.Found, error) {
+	var found audit.Found
+	request := newClientRequest(admintypes.PathAuditSearch+"?"+admintypes.EncodeAuditSearch(q), nil, &found)
+	request.limit = MaxResponse
+	err := advise(admintypes.PathAuditSearch, c.call(ctx, request))
+	return found, err
+}
+
+// AuditMember is a member whose audit log can be read.
+type AuditMember struct {
+	Client *Client // calls only this member
+	admintypes.AuditReport
+}
+
+// String returns the member's name and ID.
+func (m AuditMember) String() string { return m.Name + " (" + m.Member + ")" }
+
+// EndpointError is the failure of one endpoint. Its text is that of Err.
+type EndpointError struct {
+	Endpoint string
+	Err      error
+}
+
+// Error implements error.
+func (e EndpointError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
+func (e EndpointError) Unwrap() error { return e.Err }
+
+// AuditMembers queries all endpoints concurrently, and returns their members without duplicates.
+// missing contains an EndpointError for each endpoint that failed. The call is not recorded in the
+// audit log unless it is refused.
+func (c *Client) AuditMembers(ctx context.Context) (found []AuditMember, missing []error) {
+	all, errs := make([]AuditMember, len(c.o.Endpoints)), make([]error, len(c.o.Endpoints))
+	var wg sync.WaitGroup
+	for i, endpoint := range c.o.Endpoints {
+		o := c.o
+		o.Endpoints = []string{endpoint}
+		one := New(o)
+		wg.Go(func() {
+			// Share the auth token with c, because every login is an audit event.
+			c.mu.Lock()
+			one.tokens[endpoint] = c.tokens[endpoint]
+			c.mu.Unlock()
+			all[i].Client = one
+			all[i].AuditReport, errs[i] = one.AuditKey(ctx)
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			c.tokens[endpoint] = one.tokens[endpoint]
+		})
+	}
+	wg.Wait()
+	for i, m := range all {
+		switch {
+		case errs[i] != nil:
+			missing = append(missing, EndpointError{c.o.Endpoints[i], errs[i]})
+		case !slices.ContainsFunc(found, func(f AuditMember) bool { return f.Key == m.Key }):
+			found = append(found, m)
+		}
+	}
+	return found, missing
 }
 
 // auditLines splits a response into lines.

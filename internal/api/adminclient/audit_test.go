@@ -19,6 +19,9 @@ func FuzzAuditAnswer(f *testing.F) {
 				if _, err := admintypes.ParseAuditQuery(v); err != nil {
 					fuzztest.Typed(t, err)
 				}
+				if _, err := admintypes.ParseAuditSearch(v); err != nil {
+					fuzztest.Typed(t, err)
+				}
 			}
 			lines := &auditLines{f: func(line []byte) error {
 				if len(line) == 0 {

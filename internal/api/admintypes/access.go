@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // Paths of the routes for subjects, relative to AdminPrefix.
@@ -17,6 +18,10 @@ const (
 	PathAccessRemove = "access/remove"
 	PathAccessCheck  = "access/check"
 )
+
+// ErrConsulAgent is returned on a Consul agent for every request about subjects except a check.
+var ErrConsulAgent = fault.New(fault.Unsupported, "a Consul agent controls access with ACL tokens instead of subjects").
+	WithHint("manage tokens and policies with `holdfast consul acl`")
 
 // KindUser is the kind of an identity under `holdfast etcd`. Under `holdfast server`, the kind is
 // the name of a built-in issuer: client, admin, agent or kms.
@@ -124,6 +129,8 @@ type AccessList struct {
 	Mode        string     `json:"mode"`
 	AuthEnabled bool       `json:"authEnabled"` // whether etcd's user authentication is enabled
 	Identities  []Identity `json:"identities"`
+	// EtcdRoles includes the roles that no user has. It is set only if the request gave no name.
+	EtcdRoles []EtcdRole `json:"etcdRoles,omitempty"`
 }
 
 // AccessSelf describes the caller as the member sees it.
@@ -133,6 +140,11 @@ type AccessSelf struct {
 	Kind string `json:"kind"`
 	// Subject is nil if the caller's certificate does not identify a subject.
 	Subject *Permissions `json:"subject,omitempty"`
+
+	// Earlier releases omit the remaining fields.
+	AuthEnabled *bool     `json:"authEnabled,omitempty"` // whether etcd's user authentication is enabled
+	User        *EtcdUser `json:"etcdUser,omitempty"`    // the etcd user that the caller acts as
+	Actions     []string  `json:"actions,omitempty"`     // the administrative actions that the caller may perform
 }
 
 // AccessAdd is the request to add a subject or, under `holdfast etcd`, a user. Repeating the

@@ -2,10 +2,12 @@ package admintypes
 
 import (
 	"net/url"
+	"regexp"
 	"strconv"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/audit"
 )
 
 // AuditQuery selects events from a member's audit log. The zero value selects all events.
@@ -84,3 +86,82 @@ func ParseAuditQuery(v url.Values) (q AuditQuery, err error) {
 type AuditEnd struct {
 	Report *AuditReport `json:"report"`
 }
+
+// PathAuditSearch is the path, relative to AdminPrefix, that returns the newest audit events that
+// match a query.
+const PathAuditSearch = "audit/search"
+
+// MaxAuditSearch is the largest audit.Query.Limit, and the default.
+const MaxAuditSearch = 100
+
+// EncodeAuditSearch returns q as the query string of a URL.
+func EncodeAuditSearch(q audit.Query) string {
+	v := url.Values{}
+	set := func(name, value string, given bool) {
+		if given {
+			v.Set(name, value)
+		}
+	}
+	set("actor", q.Actor, q.Actor != "")
+	set("action", q.Action, q.Action != "")
+	set("outcome", q.Outcome, q.Outcome != "")
+	set("text", q.Text, q.Text != "")
+	set("since", q.Since.UTC().Format(time.RFC3339Nano), !q.Since.IsZero())
+	set("until", q.Until.UTC().Format(time.RFC3339Nano), !q.Until.IsZero())
+	set("after", strconv.FormatUint(q.After, 10), q.After != 0)
+	set("before", strconv.FormatUint(q.Before, 10), q.Before != 0)
+	set("limit", strconv.Itoa(q.Limit), q.Limit != 0)
+	return v.Encode()
+}
+
+// ParseAuditSearch parses a query produced by EncodeAuditSearch.
+func ParseAuditSearch(v url.Values) (q audit.Query, err error) {
+	q.Limit = MaxAuditSearch
+	for name := range v {
+		text := v.Get(name)
+		switch name {
+		case "actor":
+			q.Actor = text
+		case "action":
+			q.Action = text
+		case "outcome":
+			q.Outcome = text
+		case "text":
+			q.Text = text
+		case "since":
+			q.Since, err = time.Parse(time.RFC3339Nano, text)
+		case "until":
+			q.Until, err = time.Parse(time.RFC3339Nano, text)
+		case "after":
+			q.After, err = strconv.ParseUint(text, 10, 64)
+		case "before":
+			q.Before, err = strconv.ParseUint(text, 10, 64)
+		case "limit":
+			q.Limit, err = strconv.Atoi(text)
+		default:
+			return q, pkitypes.ErrBadRequest.WithHint("unknown parameter %q", name)
+		}
+		if err != nil {
+			return q, pkitypes.ErrBadRequest.WithHint("cannot parse %s=%q", name, text)
+		}
+	}
+	switch {
+	case !audit.ValidOutcome(q.Outcome):
+		return q, pkitypes.ErrBadRequest.WithHint("the outcome must be asked, done or refused")
+	case q.Limit < 1 || q.Limit > MaxAuditSearch:
+		return q, pkitypes.ErrBadRequest.WithHint("the limit must be between 1 and %d", MaxAuditSearch)
+	case len(q.Actor)+len(q.Action)+len(q.Text) > maxAuditFilter:
+		return q, pkitypes.ErrBadRequest.WithHint("the actor, action and text must not exceed %d bytes together", maxAuditFilter)
+	}
+	return q, nil
+}
+
+// maxAuditFilter bounds the cost of matching one event.
+const maxAuditFilter = 1024
+
+// issuerDigest matches the digest of the issuer's key that precedes a certificate's serial number.
+var issuerDigest = regexp.MustCompile(`\b([0-9a-f]{8})[0-9a-f]{56}/`)
+
+// ShortenIssuers abbreviates the issuers of the certificates in the subject of an audit event. The
+// first digits of the issuer and the serial number are enough to identify a certificate.
+func ShortenIssuers(subject string) string { return issuerDigest.ReplaceAllString(subject, "$1…/") }

@@ -4,6 +4,8 @@ import (
 	"net/url"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/security/audit"
 )
 
 func TestAuditQuery(t *testing.T) {
@@ -24,6 +26,22 @@ func TestAuditQuery(t *testing.T) {
 			t.Fatal(err)
 		}
 		if q, err := ParseAuditQuery(v); err == nil {
+			t.Errorf("%s is %+v", bad, q)
+		}
+	}
+}
+
+func TestAuditSearch(t *testing.T) {
+	t.Parallel()
+	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
+	q := audit.Query{After: 1, Before: 9, Limit: 3, Filter: audit.Filter{Actor: "a&b", Action: "user", Outcome: "refused", Text: "\xff", Since: at, Until: at}}
+	v, _ := url.ParseQuery(EncodeAuditSearch(q))
+	if got, err := ParseAuditSearch(v); err != nil || got != q {
+		t.Errorf("%+v became %+v, %v", q, got, err)
+	}
+	for _, bad := range []string{"limit=0", "limit=101", "before=-1", "until=now", "outcome=denied", "from=1"} {
+		v, _ := url.ParseQuery(bad)
+		if q, err := ParseAuditSearch(v); err == nil {
 			t.Errorf("%s is %+v", bad, q)
 		}
 	}

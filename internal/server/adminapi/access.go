@@ -34,7 +34,7 @@ func serveAccess(mux *http.ServeMux, principal func(context.Context) policy.Prin
 
 // serveConsulAccess registers the routes of serveAccess on a Consul agent, which serves only checks.
 func serveConsulAccess(mux *http.ServeMux, principal func(context.Context) policy.Principal, member func() (*core.Core, error)) {
-	refuse := func(w http.ResponseWriter, _ *http.Request) { writeFault(w, subjects.ErrConsulAgent) }
+	refuse := func(w http.ResponseWriter, _ *http.Request) { writeFault(w, admintypes.ErrConsulAgent) }
 	mux.HandleFunc(admintypes.AdminPrefix+admintypes.PathAccess, refuse)
 	mux.HandleFunc(admintypes.AdminPrefix+admintypes.PathAccess+"/", refuse)
 	servePost(mux, admintypes.PathAccessCheck, principal, func(ctx context.Context, who policy.Principal, r admintypes.AccessCheck) (*admintypes.AccessDecision, error) {

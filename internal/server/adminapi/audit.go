@@ -27,11 +27,13 @@ type audits struct {
 //
 //	GET  audit?from=SEQ&since=TIME&last=N&follow=true&signed=true&verify=true
 //	GET  audit/key   -> AuditReport without the read statistics
+//	GET  audit/search?actor&action&outcome&text&since&until&after=SEQ&before=SEQ&limit=N   -> audit.Found
 //
 // The first route returns one event per line. Its last line is {"report": AuditReport} or an error.
 // Clients must ignore empty lines.
 func (a audits) register(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"audit", a.serve)
+	mux.Handle("GET "+admintypes.AdminPrefix+admintypes.PathAuditSearch, &auditSearch{audits: a})
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"audit/key", func(w http.ResponseWriter, r *http.Request) {
 		c, record, err := a.member()
 		if err == nil {

@@ -42,7 +42,7 @@ var routeCallers = map[string]string{
 	"GET backup/recovery": allSubjects, "GET backup/schedule": allSubjects, "GET backup/check": allSubjects, "GET backup/list": allSubjects,
 
 	"GET access": accessUsers, "POST access/check": accessUsers,
-	"GET audit": "auditor", "GET audit/key": "auditor",
+	"GET audit": "auditor", "GET audit/key": "auditor", "GET audit/search": "auditor",
 	"GET backup": "backup",
 
 	"GET kms/status": "kms", "POST kms/encrypt": "kms", "POST kms/decrypt": "kms", "POST kms/certificate": "kms",

@@ -35,14 +35,12 @@ type Service struct{ o Options }
 // New returns a Service.
 func New(o Options) *Service { return &Service{o} }
 
-// ErrConsulAgent is returned on a Consul agent for every request except a check.
-var ErrConsulAgent = fault.New(fault.Unsupported, "a Consul agent controls access with ACL tokens instead of subjects").
-	WithHint("manage tokens and policies with `holdfast consul acl`")
-
 var (
 	errUnknown   = fault.New(fault.NotFound, "no identity has this name")
 	errAmbiguous = fault.New(fault.Invalid, "several identities have this name")
 	errInvalid   = fault.New(fault.Invalid, "invalid access request")
+
+	errInvalidToken = fault.New(fault.Unauthenticated, "the auth token is invalid").WithHint("log in again")
 )
 
 // The kinds of identities under `holdfast server`.
@@ -62,7 +60,7 @@ func (s *Service) authorize(who policy.Principal, right policy.Action) error {
 	case config.ModeEtcd:
 		return s.o.Core.Permit(who, policy.AuthAdmin)
 	}
-	return ErrConsulAgent
+	return admintypes.ErrConsulAgent
 }
 
 // snapshot holds the subjects and users at one moment.
@@ -81,22 +79,41 @@ func (s *Service) snapshot(ctx context.Context, who policy.Principal) (snapshot,
 	return snapshot{caller.View, caller.View.Grants.(*access.View), caller.View.Users.(*state.AuthView)}, nil
 }
 
-// Self describes the caller. It needs no permission, and reveals only the caller's own subject.
+// Self describes the caller. It needs no permission, and reveals only the caller's own permissions.
 func (s *Service) Self(ctx context.Context, who policy.Principal) (*admintypes.AccessSelf, error) {
 	out := &admintypes.AccessSelf{Mode: string(s.o.Mode), Name: who.Name(), Kind: authority.Roles()[who.Role()]}
 	switch s.o.Mode {
 	case config.ModeConsul:
-		return nil, ErrConsulAgent
+		return nil, admintypes.ErrConsulAgent
 	case config.ModeEtcd:
+		if who.Kind() == policy.Nobody { // the refusal makes the client log in again
+			return nil, errInvalidToken
+		}
 		out.Name, out.Kind = who.User(), admintypes.KindUser
-		return out, nil
 	}
 	now, err := s.snapshot(ctx, who)
 	if err != nil {
 		return nil, err
 	}
-	if subject := access.Get[*access.Subject](now.subjects, who.Name()); subject != nil && subject.Issuer() == who.Role() {
-		out.Subject = new(permissionsOf(subject))
+	out.AuthEnabled = new(now.users.Enabled())
+	if s.o.Mode == config.ModeServer {
+		if subject := access.Get[*access.Subject](now.subjects, who.Name()); subject != nil && subject.Issuer() == who.Role() {
+			out.Subject = new(permissionsOf(subject))
+		}
+		if now.users.Enabled() && who.Role() == policy.RoleClient {
+			who = who.WithUser(who.Name(), now.users.Revision(), false)
+		}
+	}
+	may := func(a policy.Action, name string) bool {
+		return policy.Decide(&now.view, &who, policy.Do, &policy.Resource{Space: policy.Control, Action: a, Name: name}).Allowed
+	}
+	for _, a := range policy.Actions() {
+		if may(a, "") {
+			out.Actions = append(out.Actions, a.String())
+		}
+	}
+	if _, exists := now.users.User(who.User()); exists && may(policy.UserRead, who.User()) {
+		out.User = describeUser(now.users, who.User())
 	}
 	return out, nil
 }
@@ -121,6 +138,11 @@ func (s *Service) List(ctx context.Context, who policy.Principal, name string) (
 	}
 	if name != "" && len(out.Identities) == 0 {
 		return nil, unknown(name)
+	}
+	if name == "" {
+		for _, role := range now.users.Roles() {
+			out.EtcdRoles = append(out.EtcdRoles, describeRole(now.users, role))
+		}
 	}
 	return out, nil
 }

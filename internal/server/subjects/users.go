@@ -158,10 +158,14 @@ func describeUser(users *state.AuthView, name string) *admintypes.EtcdUser {
 	user, _ := users.User(name)
 	out := &admintypes.EtcdUser{Password: !user.NoPassword}
 	for _, role := range user.Roles {
-		permissions, _ := users.Role(role)
-		out.Roles = append(out.Roles, admintypes.EtcdRole{Name: role, Rules: describePermissions(permissions)})
+		out.Roles = append(out.Roles, describeRole(users, role))
 	}
 	return out
+}
+
+func describeRole(users *state.AuthView, name string) admintypes.EtcdRole {
+	permissions, _ := users.Role(name)
+	return admintypes.EtcdRole{Name: name, Rules: describePermissions(permissions)}
 }
 
 func describePermissions(permissions []state.Permission) (rules []admintypes.Rule) {
