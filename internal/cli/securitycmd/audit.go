@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -45,49 +44,21 @@ For a stopped member, use ` + "`holdfast debug audit`.",
 }
 
 // auditMember is a member whose audit log is being read.
-type auditMember struct {
-	client *adminclient.Client
-	admintypes.AuditReport
-}
-
-// String returns the member's name and ID.
-func (m auditMember) String() string { return m.Name + " (" + m.Member + ")" }
+type auditMember struct{ adminclient.AuditMember }
 
 // findAuditMembers returns the members at the endpoints, without duplicates. missing contains an
 // error for each endpoint that did not respond.
 func findAuditMembers(ctx context.Context, t *cmdutil.Target) (found []auditMember, missing []error, err error) {
-	c, err := t.ResolveAll()
+	client, err := t.ClientForAll()
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(c.Endpoints) == 0 {
-		return nil, nil, cmdutil.UsageError(errors.New("no member to connect to: specify a client context or --endpoints"))
-	}
-	all, errs := make([]auditMember, len(c.Endpoints)), make([]error, len(c.Endpoints))
-	var wg sync.WaitGroup
-	for i, endpoint := range c.Endpoints {
-		one := c
-		one.Endpoints = []string{endpoint}
-		client, err := t.ClientFor(one)
-		if err != nil {
-			return nil, nil, err
-		}
-		wg.Go(func() {
-			all[i].client = client
-			all[i].AuditReport, errs[i] = client.AuditKey(ctx)
-		})
-	}
-	wg.Wait()
-	for i, m := range all {
-		switch {
-		case errs[i] != nil:
-			missing = append(missing, errs[i])
-		case !slices.ContainsFunc(found, func(f auditMember) bool { return f.Key == m.Key }):
-			found = append(found, m)
-		}
-	}
-	if len(found) == 0 {
+	members, missing := client.AuditMembers(ctx)
+	if len(members) == 0 {
 		return nil, nil, errors.Join(missing...)
+	}
+	for _, m := range members {
+		found = append(found, auditMember{m})
 	}
 	return found, missing, nil
 }
@@ -107,7 +78,8 @@ func printMissing(w io.Writer, missing []error) error {
 
 func newAuditShow() *cobra.Command {
 	var t cmdutil.Target
-	var since, output string
+	var since, until, output string
+	var filter audit.Filter
 	var follow bool
 	cmd := &cobra.Command{
 		Use: "show", Short: "Print the audit logs of all members, oldest event first", Args: cobra.NoArgs,
@@ -123,11 +95,17 @@ The exit code is 1 if a member does not respond.`,
 		Example: `  # Show the last two hours of all members, oldest first.
   holdfast audit show --since 2h
 
+  # Show the requests of ann that were refused.
+  holdfast audit show --actor ann --outcome refused
+
   # Show new events as they occur.
   holdfast audit show --follow`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q := admintypes.AuditQuery{Follow: follow, Signed: output == "json"}
 			if err := parseSince(since, time.Now(), &q); err != nil {
+				return cmdutil.UsageError(err)
+			}
+			if err := completeFilter(&filter, until, time.Now()); err != nil {
 				return cmdutil.UsageError(err)
 			}
 			if follow && since == "" {
@@ -141,7 +119,12 @@ The exit code is 1 if a member does not respond.`,
 			if output == "json" {
 				show = func(w io.Writer, e auditEvent) error { _, err := fmt.Fprintf(w, "%s\n", e.text); return err }
 			}
-			failed, err := mergeAudits(cmd.Context(), members, q, func(e auditEvent) error { return show(cmd.OutOrStdout(), e) })
+			failed, err := mergeAudits(cmd.Context(), members, q, func(e auditEvent) error {
+				if !filter.Match(e.Event) {
+					return nil
+				}
+				return show(cmd.OutOrStdout(), e)
+			})
 			if err != nil || follow && cmd.Context().Err() != nil {
 				return err
 			}
@@ -151,6 +134,11 @@ The exit code is 1 if a member does not respond.`,
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	cmd.Flags().StringVar(&since, "since", "", "show events since this sequence number, timestamp (2026-01-31 14:00, or RFC 3339) or relative duration (2h, 7d)")
+	cmd.Flags().StringVar(&until, "until", "", "show only events before this timestamp or relative duration")
+	cmd.Flags().StringVar(&filter.Actor, "actor", "", "show only events of this name, etcd user or accessor ID")
+	cmd.Flags().StringVar(&filter.Action, "action", "", "show only actions that begin with this text")
+	cmd.Flags().StringVar(&filter.Outcome, "outcome", "", "show only events with this outcome: asked, done or refused")
+	cmd.Flags().StringVar(&filter.Text, "search", "", "show only events that contain this text, ignoring case")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "stream new events; without --since, the last 10 events are printed first")
 	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
@@ -176,6 +164,19 @@ func parseSince(text string, now time.Time, q *admintypes.AuditQuery) error {
 		return fmt.Errorf("--since %q: expected a number, a time such as 2026-01-31 14:00, or a duration such as 2h", text)
 	}
 	q.Since = now.Add(-ago)
+	return nil
+}
+
+// completeFilter checks --outcome, and parses the value of --until into f.
+func completeFilter(f *audit.Filter, until string, now time.Time) error {
+	if !audit.ValidOutcome(f.Outcome) {
+		return fmt.Errorf("--outcome %q: expected asked, done or refused", f.Outcome)
+	}
+	var q admintypes.AuditQuery
+	if parseSince(until, now, &q) != nil || until != "" && q.Since.IsZero() {
+		return fmt.Errorf("--until %q: expected a time such as 2026-01-31 14:00, or a duration such as 2h", until)
+	}
+	f.Until = q.Since
 	return nil
 }
 
@@ -245,7 +246,7 @@ func mergeAudits(ctx context.Context, members []auditMember, q admintypes.AuditQ
 // failure and resumes after the last event received.
 func (m auditMember) read(ctx context.Context, q admintypes.AuditQuery, to chan<- auditEvent) error {
 	for {
-		_, err := m.client.Audit(ctx, q, func(text []byte) error {
+		_, err := m.Client.Audit(ctx, q, func(text []byte) error {
 			e := auditEvent{text: slices.Clone(text)}
 			if err := json.Unmarshal(text, &e.Line); err != nil {
 				return fmt.Errorf("invalid response from %s: %w", m, err)
@@ -269,11 +270,6 @@ func (m auditMember) read(ctx context.Context, q admintypes.AuditQuery, to chan<
 	}
 }
 
-// issuerDigest matches the digest of the issuer's key that precedes a certificate's serial number.
-// Text output shortens the digest, because its first digits and the serial number are enough to
-// identify the certificate.
-var issuerDigest = regexp.MustCompile(`\b([0-9a-f]{8})[0-9a-f]{56}/`)
-
 // printEvent prints an event as text.
 func printEvent(w io.Writer, e auditEvent) error {
 	who := cmdutil.Printable(e.Who)
@@ -285,7 +281,7 @@ func printEvent(w io.Writer, e auditEvent) error {
 	}
 	text := fmt.Sprintf("%s  %s/%d  %s  %s", e.Time.Local().Format("2006-01-02 15:04:05.000"), cmdutil.Printable(e.Name), e.Seq, who, cmdutil.Printable(e.Action))
 	if e.Subject != "" {
-		text += "  " + issuerDigest.ReplaceAllString(cmdutil.Printable(e.Subject), "$1…/")
+		text += "  " + admintypes.ShortenIssuers(cmdutil.Printable(e.Subject))
 	}
 	_, err := fmt.Fprintf(w, "%s: %s\n", text, cmdutil.Printable(e.Outcome))
 	return err

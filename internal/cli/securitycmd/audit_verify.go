@@ -64,7 +64,7 @@ The exit code is 1 if verification fails.`,
 			}
 			verified := []admintypes.AuditReport{}
 			for _, m := range members {
-				r, err := m.client.Audit(cmd.Context(), admintypes.AuditQuery{Verify: true}, func([]byte) error { return nil })
+				r, err := m.Client.Audit(cmd.Context(), admintypes.AuditQuery{Verify: true}, func([]byte) error { return nil })
 				if err != nil {
 					missing = append(missing, fmt.Errorf("%s: %w", m, err))
 					continue
