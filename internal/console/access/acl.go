@@ -1,0 +1,186 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/console/backend"
+	"holdfast.dev/holdfast/internal/console/web"
+)
+
+// managementPolicy is the ID of Consul's built-in policy global-management.
+const managementPolicy = "00000000-0000-0000-0000-000000000001"
+
+// aclLink refers to a policy or a role.
+type aclLink struct{ ID, Name string }
+
+// aclGrants are the sources of the permissions of a token or a role.
+type aclGrants struct {
+	Policies, Roles   []aclLink
+	ServiceIdentities []struct{ ServiceName string }
+	NodeIdentities    []struct{ NodeName string }
+	TemplatedPolicies []struct {
+		TemplateName      string
+		TemplateVariables struct{ Name string }
+	}
+}
+
+// Identities describes the permissions that come from neither a policy nor a role.
+func (g aclGrants) Identities() (all []string) {
+	for _, i := range g.ServiceIdentities {
+		all = append(all, "service "+i.ServiceName)
+	}
+	for _, i := range g.NodeIdentities {
+		all = append(all, "node "+i.NodeName)
+	}
+	for _, t := range g.TemplatedPolicies {
+		all = append(all, t.TemplateName+" "+t.TemplateVariables.Name)
+	}
+	return all
+}
+
+// Management reports whether g links the policy global-management.
+func (g aclGrants) Management() bool {
+	return slices.ContainsFunc(g.Policies, func(l aclLink) bool { return l.ID == managementPolicy })
+}
+
+func (g aclGrants) contains(filter string) bool {
+	return contains(filter, g.Identities()...) ||
+		slices.ContainsFunc(slices.Concat(g.Policies, g.Roles), func(l aclLink) bool { return contains(filter, l.ID, l.Name) })
+}
+
+// aclToken is a Consul ACL token. It has no field for the secret, so no page can show the secret.
+type aclToken struct {
+	AccessorID, Description, AuthMethod      string
+	CreateTime, ExpirationTime, LastUsedTime time.Time
+	aclGrants
+}
+
+// aclRole is a Consul ACL role.
+type aclRole struct {
+	ID, Name, Description string
+	aclGrants
+}
+
+// aclPolicy is a Consul ACL policy. Lists omit the rules.
+type aclPolicy struct{ ID, Name, Description, Rules string }
+
+// Management reports whether p is the policy global-management.
+func (p aclPolicy) Management() bool { return p.ID == managementPolicy }
+
+// aclList describes a tab that lists ACL objects.
+type aclList[T any] struct {
+	path, title string
+	one, many   string // many is also the API's path below acl/
+	match       func(object T, filter string) bool
+	compare     func(a, b T) int
+}
+
+func (l aclList[T]) serve(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
+	var all []T
+	if _, err := r.Consul.Get(ctx, "acl/"+l.many, nil, &all); err != nil {
+		return absent(v, l.path, l.title, err)
+	}
+	q := r.Form.Get("q")
+	all = slices.DeleteFunc(all, func(object T) bool { return !l.match(object, q) })
+	slices.SortFunc(all, l.compare)
+	return web.View{Template: "acl-" + l.many, Title: l.title, Refresh: listRefresh, Data: map[string]any{
+		"Viewer": v, "Tab": l.path, "Q": q, "Page": paginate(r, "page", all, l.one, l.many),
+	}}, nil
+}
+
+func listACLTokens(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
+	return aclList[aclToken]{
+		"access", "Tokens", "token", "tokens",
+		func(t aclToken, q string) bool {
+			return contains(q, t.AccessorID, t.Description, t.AuthMethod) || t.contains(q)
+		},
+		func(a, b aclToken) int {
+			return cmp.Or(b.CreateTime.Compare(a.CreateTime), cmp.Compare(a.AccessorID, b.AccessorID))
+		},
+	}.serve(ctx, r, v)
+}
+
+func listACLRoles(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
+	return aclList[aclRole]{
+		"access/roles", "Roles", "role", "roles",
+		func(role aclRole, q string) bool {
+			return contains(q, role.ID, role.Name, role.Description) || role.contains(q)
+		},
+		func(a, b aclRole) int { return cmp.Compare(a.Name, b.Name) },
+	}.serve(ctx, r, v)
+}
+
+func listACLPolicies(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
+	return aclList[aclPolicy]{
+		"access/policies", "Policies", "policy", "policies",
+		func(p aclPolicy, q string) bool { return contains(q, p.ID, p.Name, p.Description) },
+		func(a, b aclPolicy) int { return cmp.Compare(a.Name, b.Name) },
+	}.serve(ctx, r, v)
+}
+
+// expandedToken is a token with all policies that apply to it, including those of its roles.
+type expandedToken struct {
+	aclToken
+	ExpandedPolicies      []aclPolicy
+	AgentACLDefaultPolicy string
+}
+
+// Admin reports whether the token has the policy global-management, directly or through a role.
+func (t expandedToken) Admin() bool {
+	return slices.ContainsFunc(t.ExpandedPolicies, aclPolicy.Management)
+}
+
+func readACLToken(ctx context.Context, r *web.Request, id string) (t expandedToken, err error) {
+	if id == "" {
+		return t, errNoACLToken
+	}
+	_, err = r.Consul.Get(ctx, "acl/token/"+backend.Escape(id), map[string][]string{"expanded": {"true"}}, &t)
+	if aclNotFound(err) || err == nil && t.AccessorID == "" {
+		err = errNoACLToken
+	}
+	return t, err
+}
+
+var errNoACLToken = web.NotFound("no token has this accessor ID", "it may have expired or been deleted")
+
+// aclNotFound reports whether err is the denial with which Consul reports a missing ACL object.
+func aclNotFound(err error) bool { return denied(err) && contains("ACL not found", err.Error()) }
+
+func showACLToken(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
+	t, err := readACLToken(ctx, r, r.Form.Get("id"))
+	if err != nil {
+		return absent(v, "access", "This token", err)
+	}
+	return web.View{Template: "acl-token", Title: cmp.Or(t.Description, t.AccessorID), Refresh: listRefresh, Data: t}, nil
+}
+
+func showOwnACLToken(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
+	data := map[string]any{"Viewer": v, "Tab": "access/self"}
+	if v.Token != nil {
+		t, err := readACLToken(ctx, r, "self")
+		if err != nil {
+			return absent(v, "access/self", "Your token", err)
+		}
+		data["Token"] = t
+	}
+	return web.View{Template: "acl-self", Title: "Your access", Refresh: listRefresh, Data: data}, nil
+}
+
+func showACLPolicy(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
+	id := r.Form.Get("id")
+	if id == "" {
+		return web.View{Redirect: "access/policies"}, nil
+	}
+	var p aclPolicy
+	_, err := r.Consul.Get(ctx, "acl/policy/"+backend.Escape(id), nil, &p)
+	switch {
+	case aclNotFound(err) || err == nil && p.ID == "":
+		return web.View{}, web.NotFound("no policy has this ID", "it may have been deleted")
+	case err != nil:
+		return absent(v, "access/policies", "This policy", err)
+	}
+	return web.View{Template: "acl-policy", Title: p.Name, Refresh: listRefresh, Data: p}, nil
+}
