@@ -3,6 +3,7 @@ package securitycmd
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast.dev/holdfast/internal/security/audit"
 )
@@ -31,5 +32,19 @@ func TestPrintProven(t *testing.T) {
 	printVerification(&b, audit.Proven{Missing: []audit.Span{{First: 5, Last: 5}, {First: 7, Last: 9}}}, nil)
 	if !strings.HasSuffix(b.String(), "\n  missing: 5\n  missing: 7 to 9\n") {
 		t.Errorf("%q", b.String())
+	}
+}
+
+func TestCompleteFilter(t *testing.T) {
+	t.Parallel()
+	now := time.Unix(10_000, 0)
+	for _, bad := range [][2]string{{"denied", ""}, {"", "17"}, {"", "0"}, {"", "yesterday"}} {
+		if completeFilter(&audit.Filter{Outcome: bad[0]}, bad[1], now) == nil {
+			t.Errorf("--outcome %q --until %q is accepted", bad[0], bad[1])
+		}
+	}
+	f := audit.Filter{Outcome: audit.Refused}
+	if err := completeFilter(&f, "2h", now); err != nil || !f.Until.Equal(now.Add(-2*time.Hour)) {
+		t.Errorf("until %v, %v", f.Until, err)
 	}
 }

@@ -3,6 +3,7 @@ package access
 import (
 	"cmp"
 	"context"
+	"net/url"
 	"slices"
 	"time"
 
@@ -133,11 +134,11 @@ func (t expandedToken) Admin() bool {
 	return slices.ContainsFunc(t.ExpandedPolicies, aclPolicy.Management)
 }
 
-func readACLToken(ctx context.Context, r *web.Request, id string) (t expandedToken, err error) {
+func fetchACLToken(ctx context.Context, r *web.Request, id string) (t expandedToken, err error) {
 	if id == "" {
 		return t, errNoACLToken
 	}
-	_, err = r.Consul.Get(ctx, "acl/token/"+backend.Escape(id), map[string][]string{"expanded": {"true"}}, &t)
+	_, err = r.Consul.Get(ctx, "acl/token/"+backend.Escape(id), url.Values{"expanded": {"true"}}, &t)
 	if aclNotFound(err) || err == nil && t.AccessorID == "" {
 		err = errNoACLToken
 	}
@@ -150,7 +151,7 @@ var errNoACLToken = web.NotFound("no token has this accessor ID", "it may have e
 func aclNotFound(err error) bool { return denied(err) && contains("ACL not found", err.Error()) }
 
 func showACLToken(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
-	t, err := readACLToken(ctx, r, r.Form.Get("id"))
+	t, err := fetchACLToken(ctx, r, r.Form.Get("id"))
 	if err != nil {
 		return absent(v, "access", "This token", err)
 	}
@@ -160,7 +161,7 @@ func showACLToken(ctx context.Context, r *web.Request, v viewer) (web.View, erro
 func showOwnACLToken(ctx context.Context, r *web.Request, v viewer) (web.View, error) {
 	data := map[string]any{"Viewer": v, "Tab": "access/self"}
 	if v.Token != nil {
-		t, err := readACLToken(ctx, r, "self")
+		t, err := fetchACLToken(ctx, r, "self")
 		if err != nil {
 			return absent(v, "access/self", "Your token", err)
 		}

@@ -26,15 +26,15 @@ type tokenKind struct {
 }
 
 func tokenKinds() []tokenKind {
-	const grant = "It can no longer obtain or renew certificates."
+	const grant = "it can no longer obtain or renew certificates."
 	return []tokenKind{
-		{"join-token", "Join token", true, "It can no longer be used to join the cluster. Existing members are not affected.", false},
+		{"join-token", "Join token", true, "it can no longer be used to join the cluster. Existing members are not affected.", false},
 		{"request-token", "Request token", false, grant, true},
 		{"client-grant", "Client grant", false, grant + " The client certificate remains valid.", true},
 		{"cfssl-key", "cfssl key", false, grant, true},
-		{"oidc-grant", "OIDC grant", false, "It can no longer obtain certificates.", true},
-		{"acme-account", "ACME account", false, "It can no longer order certificates.", true},
-		{"acme-key", "ACME key", false, "It can no longer be used to create an account.", false},
+		{"oidc-grant", "OIDC grant", false, "it can no longer obtain certificates.", true},
+		{"acme-account", "ACME account", false, "it can no longer order certificates.", true},
+		{"acme-key", "ACME key", false, "it can no longer be used to create an account.", false},
 		{"standby", "Standby", true, "", false},
 	}
 }
@@ -185,7 +185,7 @@ func revokeToken(ctx context.Context, r *web.Request, _ viewer) (web.View, error
 	if err != nil {
 		return web.View{}, err
 	}
-	return web.View{Redirect: "access/tokens", Notice: fmt.Sprintf("Revoked %s. %s", t.ID, t.Is.Effect)}, nil
+	return web.View{Redirect: "access/tokens", Notice: fmt.Sprintf("Revoked %s: %s", t.ID, t.Is.Effect)}, nil
 }
 
 // checkRevoked returns an error unless the token that the request names has stopped granting access.

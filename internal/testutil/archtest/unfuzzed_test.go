@@ -16,6 +16,7 @@ var unfuzzed = map[string]string{
 	"(*internal/store/core.Encryption).scanStored":           "its bytes are only the first key of a page, and k8sencrypt decodes the stored values",
 	"internal/api/adminclient.newClientRequest":              ownAnswer + "; refusals go through decodeFault, which has a target",
 	"(internal/cli/securitycmd.auditMember).read":            ownAnswer,
+	"(*internal/console/access.auditLogs).memberList":        ownAnswer,
 	"(*internal/cli/consulcmd.consulClient).getJSON":         ownAnswer,
 	"(*internal/cli/consulcmd.consulClient).kvPut":           commandLine,
 	"internal/cli/consulcmd.queryAutopilot":                  ownAnswer,
