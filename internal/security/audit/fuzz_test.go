@@ -26,8 +26,9 @@ func FuzzFrame(f *testing.F) {
 	f.Add([]byte{frameVersion, '{', '"'})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		fuzztest.Bounded(t, len(b), func() {
-			var first, again []Event
-			if err := decode(b, func(e Event) error { first = append(first, e); return nil }); err != nil {
+			var again []Event
+			first, err := decodeAll(b)
+			if err != nil {
 				fuzztest.Typed(t, err)
 				return
 			}
