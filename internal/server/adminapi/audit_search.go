@@ -12,7 +12,7 @@ import (
 
 const (
 	// auditSearchBudget is the number of events that one search may examine.
-	auditSearchBudget = 200_000
+	auditSearchBudget = 100_000
 	// auditSearchInterval is how long one audit event stands for all searches of a caller. Otherwise,
 	// two callers who watch the log would each find the other's search, and never stop.
 	auditSearchInterval = 15 * time.Minute
