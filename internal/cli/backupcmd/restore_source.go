@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -154,16 +155,32 @@ func (o *sourceFlags) options(cmd *cobra.Command, from string, p *cmdutil.Progre
 	}
 	if cmd.Flags().Changed("at") {
 		now := time.Now()
-		at, err := parsePointInTime(o.at, now)
+		at, err := backupplan.ParsePointInTime(o.at, now)
 		if err != nil && o.at != "" {
 			return out, cmdutil.UsageError(fmt.Errorf("--at %q: %w", o.at, err))
 		}
-		if out.Revision, out.Time = at.revision, at.time; err == nil {
-			p.Note(fmt.Sprintf("--at %q is %s", o.at, at.describe(now)))
+		if out.Revision, out.Time = at.Revision, at.Time; err == nil {
+			p.Note(fmt.Sprintf("--at %q is %s", o.at, describePointInTime(at, now)))
 		} else {
 			p.Note("--at is empty: using the newest state")
 		}
 	}
 	out.Keys, err = o.Keys(cmd, from == "-")
 	return out, err
+}
+
+// describePointInTime returns a description of how the value of --at was interpreted.
+func describePointInTime(p backupplan.Target, now time.Time) string {
+	if p.Revision != 0 {
+		return fmt.Sprintf("revision %d", p.Revision)
+	}
+	const layout = "2006-01-02 15:04:05.999 MST"
+	text := p.Time.UTC().Format(layout)
+	if _, offset := p.Time.In(now.Location()).Zone(); offset != 0 {
+		text = p.Time.In(now.Location()).Format(layout) + ", which is " + text
+	}
+	if p.Time.After(now) {
+		return text + " (in the future)"
+	}
+	return fmt.Sprintf("%s (%s ago)", text, cmdutil.FormatDuration(now.Sub(p.Time).Round(time.Second)))
 }

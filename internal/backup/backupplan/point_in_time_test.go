@@ -1,4 +1,4 @@
-package backupcmd
+package backupplan
 
 import (
 	"strings"
@@ -19,11 +19,11 @@ func TestParsePointInTime(t *testing.T) {
 	t.Parallel()
 	now := berlinNow(t)
 	for want, texts := range map[string][]string{
-		"2026-12-26T13:55:00Z": {"5m ago", "5 minutes ago", "5min ago", "-5m", "5m", "300 s ago", " 5M  AGO ", "14:55", "today 14:55", "2:55pm", "13:55 UTC", "13:55Z"},
+		"2026-12-26T13:55:00Z": {"5m ago", "5 minutes ago", "5min ago", "-5m", "5m", "300 s ago", " 5M  AGO ", "14:55", "today 14:55", "14:55 today", "2:55pm", "13:55 UTC", "13:55Z"},
 		"2026-12-26T12:30:00Z": {"1h30m ago", "1 hour 30 minutes ago", "1.5h ago"},
 		"2026-12-26T13:00:00Z": {"an hour ago", "2pm", "2 PM"},
 		"2026-12-24T14:00:00Z": {"2 days ago", "2d ago"},
-		"2026-12-25T13:30:00Z": {"yesterday 14:30", "yesterday at 14:30", "Yesterday 2:30 pm"},
+		"2026-12-25T13:30:00Z": {"yesterday 14:30", "yesterday at 14:30", "14:30 yesterday", "Yesterday 2:30 pm"},
 		"2026-12-21T23:00:00Z": {"2026-12-22", "22.12.2026", "Dec 22", "22 December 2026", "12/22/2026", "22/12/2026"},
 		"2025-12-26T23:00:00Z": {"Dec 27"},
 		"2026-12-22T13:00:00Z": {
@@ -37,13 +37,13 @@ func TestParsePointInTime(t *testing.T) {
 		"2026-10-25T01:30:00Z":    {"2026-10-25 02:30 CET"},
 	} {
 		for _, text := range texts {
-			got, err := parsePointInTime(text, now)
-			if err != nil || got.revision != 0 || got.time.UTC().Format(time.RFC3339Nano) != want {
-				t.Errorf("%q = %v, %v; want %s", text, got.time.UTC(), err, want)
+			got, err := ParsePointInTime(text, now)
+			if err != nil || got.Revision != 0 || got.Time.UTC().Format(time.RFC3339Nano) != want {
+				t.Errorf("%q = %v, %v; want %s", text, got.Time.UTC(), err, want)
 			}
 		}
 	}
-	if got, err := parsePointInTime("4711", now); err != nil || got != (pointInTime{revision: 4711}) {
+	if got, err := ParsePointInTime("4711", now); err != nil || got != (Target{Revision: 4711}) {
 		t.Errorf("a revision = %+v, %v", got, err)
 	}
 	for text, want := range map[string]string{
@@ -59,18 +59,9 @@ func TestParsePointInTime(t *testing.T) {
 		" ":                    "expected",
 		"0001-01-01T00:00:00Z": "expected",
 	} {
-		if got, err := parsePointInTime(text, now); err == nil || !strings.Contains(err.Error(), want) {
+		if got, err := ParsePointInTime(text, now); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q = %+v, %v; want an error with %q", text, got, err, want)
 		}
-	}
-}
-
-func TestDescribePointInTime(t *testing.T) {
-	t.Parallel()
-	now := berlinNow(t)
-	want := "2026-12-26 14:55:00 CET, which is 2026-12-26 13:55:00 UTC (5m ago)"
-	if got := (pointInTime{time: now.Add(-5 * time.Minute)}).describe(now); got != want {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -82,7 +73,7 @@ func FuzzPointInTime(f *testing.F) {
 	}
 	now := berlinNow(f)
 	f.Fuzz(func(t *testing.T, text string) {
-		if p, err := parsePointInTime(text, now); err == nil && (p.revision > 0) == !p.time.IsZero() {
+		if p, err := ParsePointInTime(text, now); err == nil && (p.Revision > 0) == !p.Time.IsZero() {
 			t.Errorf("%q = %+v", text, p)
 		}
 	})

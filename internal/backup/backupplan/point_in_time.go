@@ -1,4 +1,4 @@
-package backupcmd
+package backupplan
 
 import (
 	"errors"
@@ -7,58 +7,34 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
-
-// pointInTime is the value of --at: either a revision or a time.
-type pointInTime struct {
-	revision int64
-	time     time.Time
-}
-
-// describe returns a description of how the value was interpreted.
-func (p pointInTime) describe(now time.Time) string {
-	if p.revision != 0 {
-		return fmt.Sprintf("revision %d", p.revision)
-	}
-	const layout = "2006-01-02 15:04:05.999 MST"
-	text := p.time.UTC().Format(layout)
-	if _, offset := p.time.In(now.Location()).Zone(); offset != 0 {
-		text = p.time.In(now.Location()).Format(layout) + ", which is " + text
-	}
-	if p.time.After(now) {
-		return text + " (in the future)"
-	}
-	return fmt.Sprintf("%s (%s ago)", text, cmdutil.FormatDuration(now.Sub(p.time).Round(time.Second)))
-}
 
 var errPointInTime = errors.New(`expected a revision, or a time such as "5m ago", "14:30", "yesterday 14:30", "2026-12-22 14:30" or 2026-12-22T14:30:00Z`)
 
-// parsePointInTime parses a revision, or a time in one of several common formats. A time without a
+// ParsePointInTime parses a revision, or a time in one of several common formats. A time without a
 // zone is interpreted in the location of now. Ambiguous times are rejected.
-func parsePointInTime(text string, now time.Time) (pointInTime, error) {
+func ParsePointInTime(text string, now time.Time) (Target, error) {
 	if len(text) > 100 {
-		return pointInTime{}, errPointInTime
+		return Target{}, errPointInTime
 	}
 	if t, err := time.Parse(time.RFC3339, text); err == nil && !t.IsZero() {
-		return pointInTime{time: t}, nil
+		return Target{Time: t}, nil
 	}
 	text = strings.Join(strings.Fields(strings.ToUpper(strings.ReplaceAll(text, ", ", " "))), " ")
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n > 0 {
-		return pointInTime{revision: n}, nil
+		return Target{Revision: n}, nil
 	}
 	if seconds, err := strconv.ParseUint(strings.TrimPrefix(text, "@"), 10, 36); err == nil && text[0] == '@' {
-		return pointInTime{time: time.Unix(int64(seconds), 0)}, nil
+		return Target{Time: time.Unix(int64(seconds), 0)}, nil
 	}
 	if d, ok := parseAge(text); ok {
-		return pointInTime{time: now.Add(-d)}, nil
+		return Target{Time: now.Add(-d)}, nil
 	}
 	t, err := parseDateTime(text, now)
 	if err == nil && t.Year() < 1970 {
 		err = errPointInTime
 	}
-	return pointInTime{time: t}, err
+	return Target{Time: t}, err
 }
 
 var agePart = regexp.MustCompile(`^([0-9]{1,5}(?:\.[0-9]{1,3})?|AN? ) ?([A-Z]+) ?`)
@@ -125,7 +101,11 @@ func parseDateTime(text string, now time.Time) (time.Time, error) {
 		if m[4] >= 0 {
 			zone = text[m[4]:m[5]]
 		}
-		text = strings.TrimSpace(text[:m[0]] + " " + text[m[1]:])
+		end := m[1]
+		if zone == "TODAY" { // short enough to match as a time zone
+			zone, end = "", m[4]
+		}
+		text = strings.TrimSpace(text[:m[0]] + " " + text[end:])
 	} else if text == "" {
 		return clock, errPointInTime
 	}
