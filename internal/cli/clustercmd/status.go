@@ -58,7 +58,7 @@ problems, and exits with status 1 if a problem is found or no member responds.
 			default:
 				err = printStatus(cmd.OutOrStdout(), &s, time.Now())
 			}
-			if err == nil && check && (len(s.Needs) > 0 || s.Quorum.Voters == 0) {
+			if err == nil && check && !s.Healthy() {
 				return cmdutil.ExitCode(1)
 			}
 			return err
@@ -73,12 +73,9 @@ problems, and exits with status 1 if a problem is found or no member responds.
 
 // printProblems prints the problems that require operator action.
 func printProblems(w io.Writer, s *node.Status) error {
-	switch {
-	case s.Quorum.Voters == 0:
-		_, err := fmt.Fprintln(w, "the queried member runs an earlier release that does not report problems; upgrade it")
-		return err
-	case len(s.Needs) == 0:
-		_, err := fmt.Fprintf(w, "no problems found; %s\n", s.Quorum.Text)
+	if len(s.Needs) == 0 {
+		summary, detail := s.Verdict()
+		_, err := fmt.Fprintf(w, "%s; %s\n", summary, detail)
 		return err
 	}
 	fmt.Fprintln(w, "problems:")

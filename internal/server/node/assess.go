@@ -29,7 +29,7 @@ func (o *overview) assess(s *Status, cs core.Status) {
 		r := reports[m.ID]
 		m.Answers = m.ID == s.Member || o.contacts.answers(m.ID)
 		if r != nil {
-			m.Version, m.AppliedIndex, m.Repairs = r.Version, r.AppliedIndex, r.Repair != nil
+			m.describe(r)
 		}
 		if !m.Answers {
 			m.LastHeard = lastHeard(m.ID, reports, now)
@@ -55,6 +55,17 @@ func (o *overview) assess(s *Status, cs core.Status) {
 	}
 	if o.core.TrustIsStale() { // the missing leader is already listed as a problem
 		s.Advice = append(s.Advice, staleTrustNeed(o.config.Name))
+	}
+}
+
+// describe fills in the fields that come from the member's own report.
+func (m *StatusMember) describe(r *memberReport) {
+	m.Version, m.AppliedIndex, m.Repairs = r.Version, r.AppliedIndex, r.Repair != nil
+	if r.FreeDisk >= 0 {
+		m.Disk = &StatusDisk{Free: r.FreeDisk, Total: r.TotalDisk, Reserve: r.Reserve}
+	}
+	if len(r.Certificates) > 0 {
+		m.Certificate = new(slices.MinFunc(r.Certificates, func(a, b StatusCertificate) int { return a.NotAfter.Compare(b.NotAfter) }))
 	}
 }
 

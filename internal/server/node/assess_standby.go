@@ -41,9 +41,12 @@ func (o *overview) assessStandbys(ctx context.Context, s *Status, r *state.ReadO
 	s.Needs = append(s.Needs, missingStandbys(list, o.disk.env.Now())...)
 }
 
+// StandbyMissing reports whether the status lists b as a problem.
+func StandbyMissing(b backup.Standby, now time.Time) bool { return now.Sub(b.Seen) > standbyMissing }
+
 func missingStandbys(list []backup.Standby, now time.Time) (needs []StatusNeed) {
 	for _, b := range list {
-		if now.Sub(b.Seen) > standbyMissing {
+		if StandbyMissing(b, now) {
 			needs = append(needs, StatusNeed{
 				Reason: needStandby,
 				What:   "the standby " + b.Name + " has not followed this cluster since " + b.Seen.Format(time.RFC3339),

@@ -53,6 +53,7 @@ type memberReport struct {
 	Leader       string                   `json:"leader"`
 	AppliedIndex uint64                   `json:"appliedIndex"`
 	FreeDisk     int64                    `json:"freeDisk"` // -1 if unknown
+	TotalDisk    int64                    `json:"totalDisk,omitempty"`
 	Reserve      int64                    `json:"reserve"`
 	Damage       int64                    `json:"damagedFiles"`
 	Repair       *memberRepair            `json:"repair,omitempty"` // set while a corrupt state is being repaired

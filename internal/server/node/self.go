@@ -48,8 +48,8 @@ func (s *self) report() *memberReport {
 	if status.Leader != 0 {
 		r.Leader = HexID(status.Leader)
 	}
-	if free, err := s.disk.free(); err == nil {
-		r.FreeDisk = free
+	if free, total, err := diskSpace(s.disk.env.FS, s.disk.data.Root()); err == nil {
+		r.FreeDisk, r.TotalDisk = free, total
 	}
 	if status.Self && s.backups != nil {
 		p := s.backups.Progress()

@@ -69,6 +69,23 @@ type Status struct {
 	provenPeers bool  // under `holdfast etcd`: peers authenticate with CA-signed certificates
 }
 
+// Healthy reports whether the member has looked for problems and has found none.
+func (s *Status) Healthy() bool { return len(s.Needs) == 0 && s.Quorum.Voters > 0 }
+
+// Verdict returns the summary with which `holdfast status` and the console begin, and the clause
+// that follows the summary.
+func (s *Status) Verdict() (summary, detail string) {
+	switch {
+	case s.Quorum.Voters == 0:
+		return "the queried member runs an earlier release that does not report problems", "upgrade it"
+	case len(s.Needs) == 0:
+		return "no problems found", s.Quorum.Text
+	case len(s.Needs) == 1:
+		return "1 problem found", s.Quorum.Text
+	}
+	return fmt.Sprintf("%d problems found", len(s.Needs)), s.Quorum.Text
+}
+
 // StatusNeed describes a problem or recommendation, together with its remedy.
 type StatusNeed struct {
 	Reason string `json:"reason,omitempty"` // stable identifier; empty for recommendations
@@ -108,6 +125,17 @@ type StatusMember struct {
 	Version      string     `json:"version,omitempty"`
 	AppliedIndex uint64     `json:"appliedIndex,omitempty"`
 	Repairs      bool       `json:"repairs,omitempty"` // replacing its corrupt state with a copy from another member
+
+	// The following fields are nil if the member is unreachable or does not report them.
+	Disk        *StatusDisk        `json:"disk,omitempty"`
+	Certificate *StatusCertificate `json:"nextCertificate,omitempty"` // its certificate that expires first
+}
+
+// StatusDisk describes the file system of a member's data directory.
+type StatusDisk struct {
+	Free    int64 `json:"freeBytes"`
+	Total   int64 `json:"totalBytes,omitempty"` // 0 if the member runs an earlier release
+	Reserve int64 `json:"reserveBytes"`         // free space below which the member raises NOSPACE; negative if disabled
 }
 
 // StatusCertificate is one of this member's certificates.
