@@ -1,0 +1,110 @@
+package overview
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/console/web"
+)
+
+// listing is the restore plan of the backup destination.
+type listing struct {
+	*backupplan.Listing
+	periods []period // those of the current cluster first, and then the newest first
+}
+
+// period is a period in which each time can be restored.
+type period struct {
+	backupplan.Period
+	// End is Until, or a later time up to which the cluster is known to have written nothing. The
+	// state at such a time is the state at Until.
+	End time.Time
+}
+
+// newListing combines the plan with the leader's progress, which may be nil. An idle cluster writes
+// no files, so only the leader can tell that the newest file is still current. Its word counts only
+// if the files at the destination reach exactly the log entry that it names.
+func newListing(l *backupplan.Listing, progress *backup.Progress) *listing {
+	out := &listing{Listing: l}
+	for _, p := range l.Periods() {
+		end := p.Until
+		if progress != nil && p.Cluster == l.Current && p.Ranges[len(p.Ranges)-1].UntilIndex == progress.Index && progress.Covered.After(end) {
+			if base, ok := backupfile.ParseName(progress.Base); ok && base.History == p.History {
+				end = progress.Covered
+			}
+		}
+		out.periods = append(out.periods, period{p, end})
+	}
+	slices.Reverse(out.periods)
+	slices.SortStableFunc(out.periods, func(a, b period) int { return cmp.Compare(out.rank(a.Cluster), out.rank(b.Cluster)) })
+	return out
+}
+
+// rank orders the current cluster before the others.
+func (l *listing) rank(cluster string) int {
+	if cluster == l.Current {
+		return 0
+	}
+	return 1
+}
+
+// slowWait is how long a part waits for the destination before it reports that it is still waiting.
+const slowWait = 5 * time.Second
+
+// currentListing returns a listing that is as recent as its cost allows. If the time needed has
+// passed, the listing is not older than that time. It returns nil if the member is still listing.
+func (s *section) currentListing(r *web.Request, needed time.Time) *call[*listing] {
+	ctx, cancel := context.WithTimeout(r.Context(), slowWait)
+	defer cancel()
+	reuse := func(c *call[*listing]) bool {
+		return c.resting() && (needed.Before(c.ended.Add(-c.took)) || needed.After(time.Now()))
+	}
+	c, _ := s.listing.get(ctx, reuse, func(ctx context.Context) (*listing, error) {
+		// The progress is read first, so that the listing contains all files that it refers to.
+		var status backup.Status
+		if err := r.Cluster.Call(ctx, "backup/schedule", nil, &status); err != nil {
+			return nil, err
+		}
+		l := new(backupplan.Listing)
+		if err := callLong(ctx, r, "backup/list", l); err != nil {
+			return nil, err
+		}
+		return newListing(l, status.Progress), nil
+	})
+	return c
+}
+
+// callLong makes a request for which the member lists the backup destination.
+func callLong(ctx context.Context, r *web.Request, path string, into any) error {
+	return r.Cluster.With(func(c *adminclient.Client) error { return c.CallLong(ctx, path, nil, into) })
+}
+
+// backupsEvery is the shortest refresh interval of a part that lists the destination.
+const backupsEvery = 10 * time.Second
+
+// slowView returns the view for the result of a request that lists the destination. c is nil if the
+// request is still in progress.
+func slowView[T any](c *call[T], what string, view func(T) web.View) web.View {
+	if c == nil {
+		return web.View{Template: "listing-pending", Refresh: 100 * time.Millisecond}
+	}
+	if p := web.ProblemOf(c.err); p != nil {
+		v := web.View{Template: "absent", Data: absent{what, p}}
+		if p.State != "denied" && p.State != "unsupported" {
+			v.Refresh = backupsEvery / 2
+		}
+		return v
+	}
+	return view(c.value)
+}
+
+// nextListing returns the refresh interval of a part that shows the result of c.
+func nextListing[T any](c *call[T]) time.Duration {
+	return max(c.rest()-time.Since(c.ended), backupsEvery)
+}
