@@ -9,7 +9,7 @@ import { promisify } from "node:util";
 
 import { hostile, openUI, shutDown } from "./browser.js";
 import { Host, startAgent, startEtcd, startServer, startThree } from "./clusters.js";
-import { Process, binary, newDirectory, until } from "./processes.js";
+import { Process, binary, environment, newDirectory, newHost, until } from "./processes.js";
 
 /** @import { Tab } from "./browser.js" */
 
@@ -125,7 +125,7 @@ describe("one member", () => {
     await host.holdfast("backup", "schedule", destination, "--log-every", "1s");
     await tab.shows("Recent writes are backed up");
     await tab.shows(destination);
-    await tab.shows(/Every 1 second.*14 days/s);
+    await tab.shows(/Every second.*14 days/s);
     assert.match(await paste(host, await equivalent(tab)), /restorable from/);
   });
 
@@ -176,6 +176,20 @@ describe("one member", () => {
     await tab.shows(/except for \d+ gap/);
   });
 
+  test("a standby and a new CA appear on the overview", async () => {
+    const [dir, url] = [newDirectory(), `https://${newHost()}`];
+    const [cert, key, ca] = host.credentials();
+    const standby = new Process([
+      "follow", "--name", "dr-site", "--endpoints", host.clientURL, "--data-dir", join(dir, "data"), "--cacert", ca, "--client-cert", cert, "--client-key", key,
+      "--listen-client", `${url}:12379`, "--listen-peer", `${url}:12380`, "--listen-public", `${url}:12378`,
+    ], environment(dir));
+    await host.holdfast("ca", "init", "web");
+    await visit(tab, "Overview");
+    await tab.shows("CA web");
+    await tab.shows("dr-site was seen following");
+    await standby.stop();
+  });
+
   test("a user without permissions sees the status, but not the CAs", async () => {
     const dir = join(newDirectory(), "x");
     await host.holdfast("access", "add", "x", "--etcd-ro", "/x/", "--out", dir);
@@ -216,9 +230,12 @@ test("the overview recovers from the loss of the leader, and shows the problem",
 
 test("holdfast etcd shows its insecure settings, and helps a user who may not read the status", async () => {
   const host = await startEtcd();
+  await host.kill();
+  host.args = host.args.slice(0, host.args.indexOf("--initial-cluster")).map((arg) => (arg === "e1" ? hostile : arg));
+  await host.start();
   await host.client("/v3/cluster/member/add", { peerURLs: [`http://${host.address}:1`], isLearner: true });
   const tab = await openUI(host);
-  for (const text of [/\d insecure setting/, "The members use no certificates", "was added but has never started", "Store size"]) await tab.shows(text);
+  for (const text of [/\d insecure setting/, "The members use no certificates", "was added but has never started", `on ${hostile}`]) await tab.shows(text);
   await tab.check();
 
   await host.client("/v3/auth/user/add", { name: "root", password: "secret" });
@@ -230,7 +247,7 @@ test("holdfast etcd shows its insecure settings, and helps a user who may not re
   await tab.close();
 
   const root = await openUI(host, "--user", "root:secret");
-  await root.shows(/e1\s+Leader/);
+  await root.shows(`${hostile} Leader`);
   await root.shows("Store size");
   await root.close();
   await host.kill();

@@ -44,7 +44,7 @@ func (s *section) backups(r *web.Request) (web.View, error) {
 	if status.Schedule == nil {
 		return web.View{Template: "backups-none", Title: "Backups", Data: status, Refresh: statusEvery}, nil
 	}
-	now := time.Now().In(r.Location)
+	now := time.Now().Truncate(time.Second).In(r.Location)
 	page := backupsPage{Status: status, Question: strings.TrimSpace(r.FormValue("at")), Zone: r.Location.String(), Skip: skipOf(r)}
 	if page.Zone == "" {
 		page.Zone = now.Format("UTC-07:00")
@@ -88,6 +88,9 @@ func interval(seconds int64) string {
 	}
 	return web.Plural(seconds, "second", "seconds")
 }
+
+// every formats the interval of a schedule, such as "Every day" or "Every 5 seconds".
+func every(seconds int64) string { return "Every " + strings.TrimPrefix(interval(seconds), "1 ") }
 
 // backupCheck shows the result of `holdfast backup status --check`.
 func (s *section) backupCheck(r *web.Request) (web.View, error) {

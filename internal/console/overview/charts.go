@@ -55,12 +55,10 @@ func (s *section) charts(r *web.Request) (web.View, error) {
 		one.at = at
 		return one, err
 	})
-	if p := web.ProblemOf(err); p != nil {
-		view := web.View{Template: "absent", Data: absent{"Charts", p}, Refresh: time.Minute}
-		if p.State == "unavailable" {
-			view.Refresh = statusEvery
-		}
-		return view, nil
+	if p := web.ProblemOf(err); p != nil && p.State != "unavailable" {
+		return web.View{Template: "absent", Data: absent{"Charts", p}, Refresh: time.Minute}, nil
+	} else if err != nil {
+		return web.View{}, err // the browser keeps the charts and tries again
 	}
 	part := chartsOf(s.history.add(latest))
 	if status, err := s.currentStatus(r, time.Minute); err == nil {

@@ -40,7 +40,7 @@ func New() web.Section {
 			{Title: "Backups", Path: "backups", Icon: "backup"},
 		},
 		Files: files,
-		Funcs: template.FuncMap{"capital": capital, "remedy": remedyOf, "moment": backupplan.Moment, "interval": interval},
+		Funcs: template.FuncMap{"capital": capital, "remedy": remedyOf, "moment": backupplan.Moment, "interval": interval, "every": every},
 		Routes: map[string]web.Handler{
 			"GET /overview":         s.overview,
 			"GET /overview/badge":   s.badge,

@@ -3,6 +3,8 @@ package overview
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup"
@@ -100,6 +102,7 @@ func memberRows(s *node.Status) (rows []memberRow) {
 		}
 		rows = append(rows, row)
 	}
+	slices.SortStableFunc(rows, func(a, b memberRow) int { return strings.Compare(a.Name, b.Name) })
 	return rows
 }
 
@@ -123,7 +126,7 @@ func withoutStatus(r *web.Request, cause error) web.View {
 	}
 	ctx, cancel := r.Brief()
 	defer cancel()
-	if _, err := r.Consul.Get(ctx, "status/leader", nil, &page.Leader); err == nil {
+	if got, err := r.Consul.Get(ctx, "status/leader", nil, &page.Leader); err == nil && got.Found {
 		page.Agent = true
 		if _, err := r.Consul.Get(ctx, "status/peers", nil, &page.Servers); err != nil {
 			page.Servers = nil

@@ -118,8 +118,9 @@ func (t *timeline) addTicks(zone *time.Location) {
 	span := t.until.Sub(t.from)
 	step := (span/maxTicks/day + 1) * day
 	for _, d := range []time.Duration{
-		time.Second, 2 * time.Second, 5 * time.Second, 15 * time.Second, 30 * time.Second, time.Minute, 2 * time.Minute, 5 * time.Minute,
-		15 * time.Minute, 30 * time.Minute, time.Hour, 2 * time.Hour, 3 * time.Hour, 6 * time.Hour, 12 * time.Hour,
+		time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second, 15 * time.Second, 30 * time.Second,
+		time.Minute, 2 * time.Minute, 5 * time.Minute, 10 * time.Minute, 15 * time.Minute, 30 * time.Minute,
+		time.Hour, 2 * time.Hour, 3 * time.Hour, 6 * time.Hour, 12 * time.Hour,
 	} {
 		if span <= d*maxTicks {
 			step = d
@@ -137,7 +138,7 @@ func (t *timeline) addTicks(zone *time.Location) {
 	for i := range 3 * maxTicks {
 		at := time.Date(first.Year(), first.Month(), first.Day()+i*days, 0, 0, start+i*seconds, 0, zone)
 		x := t.position(at)
-		if x < 6 || x > 88 || !at.After(previous) { // leave room at the ends
+		if x < 6 || x > 85 || !at.After(previous) { // leave room at the ends
 			continue
 		}
 		layout := "15:04"

@@ -1,6 +1,6 @@
 // The Overview and Backups pages.
 
-import { readdirSync, rmSync } from "node:fs";
+import { readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
 import { newDirectory, until } from "../processes.js";
@@ -22,7 +22,7 @@ export const pages = {
 };
 
 /**
- * Schedules frequent backups, and deletes some of their files to leave gaps.
+ * Schedules frequent backups, deletes some of their files to leave gaps, and fills the destination.
  * @param {Host} host
  * @returns {Promise<void>}
  */
@@ -45,4 +45,11 @@ export async function large(host) {
   }
   // Frequent incremental backups would slow down the other sections while they store their data.
   await host.holdfast("backup", "schedule", "--log-every", "5s");
+  // A listing reads only the names and sizes of most incremental backups, so these stand for six days.
+  const [, cluster, rest] = files("log")[0].match(/^(\w+)-.*Z(-\w+-\w+)-/) ?? [];
+  const [from, index] = ["1", "2"].map((n) => n.padStart(16, "0"));
+  for (let i = 0, now = Date.now() - 3600_000; i < 100_000; i++) {
+    const time = new Date(now - i * 5000).toISOString().replace(/[-:]/g, "");
+    writeFileSync(join(destination, `${cluster}-${index}-${from}-${time}${rest}-1.log.age`), "x");
+  }
 }

@@ -1,0 +1,89 @@
+package overview
+
+import (
+	"slices"
+	"testing"
+	"time"
+	_ "time/tzdata"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+)
+
+func minute(n uint64) time.Time { return time.Date(2026, 1, 1, 0, int(n), 0, 0, time.UTC) }
+
+// listedRange returns a range of a log that gains one entry per minute.
+func listedRange(from, until uint64) backupplan.Range {
+	return backupplan.Range{From: minute(from), Until: minute(until), FromIndex: from, UntilIndex: until}
+}
+
+func TestAnswer(t *testing.T) {
+	t.Parallel()
+	plan := &backupplan.Listing{Destination: "/b c", Current: "new", Clusters: []backupplan.ListedCluster{
+		{ID: "old", Histories: []backupplan.ListedHistory{{ID: 1, Ranges: []backupplan.Range{listedRange(2, 4)}}, {ID: 2, Ranges: []backupplan.Range{listedRange(5, 12)}}}},
+		{ID: "new", Histories: []backupplan.ListedHistory{{
+			ID: 1, Ranges: []backupplan.Range{listedRange(10, 20), listedRange(30, 40)}, Gaps: []backupplan.Gap{{FromIndex: 20, UntilIndex: 30}},
+		}}},
+	}}
+	progress := func(history backupfile.History, index uint64) *backup.Progress {
+		base := backupfile.Name{Kind: backupfile.KindState, Cluster: 1, Index: 30, Time: minute(30), History: history}
+		return &backup.Progress{Base: base.String(), Index: index, Covered: minute(50)}
+	}
+	command := func(at, source string) string {
+		return "holdfast restore '/b c' --at 2026-01-01T00:" + at + ":00Z --cluster " + source + " --data-dir restored.data"
+	}
+	for _, c := range []struct {
+		name          string
+		progress      *backup.Progress
+		at            uint64
+		reason        string
+		before, after uint64
+		commands      []string
+	}{
+		{name: "too early", at: 1, reason: "early", after: 2},
+		{name: "in a gap", at: 25, reason: "gap", before: 20, after: 30},
+		{name: "in the future", at: 70, reason: "future", before: 40},
+		{name: "without a leader", at: 45, reason: "late", before: 40},
+		{name: "the newest file is missing", progress: progress(1, 41), at: 45, reason: "late", before: 40},
+		{name: "the leader writes another history", progress: progress(2, 40), at: 45, reason: "late", before: 40},
+		{name: "after the leader's last check", progress: progress(1, 40), at: 51, reason: "late", before: 50},
+		{name: "idle", progress: progress(1, 40), at: 45, commands: []string{command("40", "new")}},
+		{name: "two clusters", at: 11, commands: []string{command("11", "new"), command("11", "old --history 00000000000002")}},
+	} {
+		a := newListing(plan, c.progress).answer(minute(c.at), minute(60))
+		var commands []string
+		for _, w := range a.Ways {
+			commands = append(commands, w.Command)
+		}
+		if a.Reason != c.reason || !slices.Equal(commands, c.commands) {
+			t.Errorf("%s: got %q and %q, want %q and %q", c.name, a.Reason, commands, c.reason, c.commands)
+		}
+		if c.reason != "" && (uint64(a.Before.Minute()) != c.before || uint64(a.After.Minute()) != c.after) {
+			t.Errorf("%s: the nearest times are %v and %v, want minutes %d and %d", c.name, a.Before, a.After, c.before, c.after)
+		}
+	}
+}
+
+func TestTicksAcrossDaylightSavingTime(t *testing.T) {
+	t.Parallel()
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	from := time.Date(2026, 10, 24, 15, 10, 0, 0, berlin)
+	for span, want := range map[time.Duration][]string{
+		30 * time.Hour:      {"18:00", "Oct 25", "06:00", "12:00"},
+		14 * 24 * time.Hour: {"Oct 27", "Oct 30", "Nov 2", "Nov 5"},
+	} {
+		line := timeline{from: from, until: from.Add(span)}
+		line.addTicks(berlin)
+		var got []string
+		for _, tick := range line.Ticks {
+			got = append(got, tick.Label)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%v: got %q, want %q", span, got, want)
+		}
+	}
+}
