@@ -62,9 +62,8 @@ const slowWait = 5 * time.Second
 func (s *section) currentListing(r *web.Request, needed time.Time) *call[*listing] {
 	ctx, cancel := context.WithTimeout(r.Context(), slowWait)
 	defer cancel()
-	reuse := func(c *call[*listing]) bool {
-		return c.resting() && (needed.Before(c.ended.Add(-c.took)) || needed.After(time.Now()))
-	}
+	covers := func(c *call[*listing]) bool { return needed.Before(c.ended.Add(-c.took)) || needed.After(time.Now()) }
+	reuse := func(c *call[*listing]) bool { return c.resting() && covers(c) }
 	c, _ := s.listing.get(ctx, reuse, func(ctx context.Context) (*listing, error) {
 		// The progress is read first, so that the listing contains all files that it refers to.
 		var status backup.Status
@@ -77,6 +76,9 @@ func (s *section) currentListing(r *web.Request, needed time.Time) *call[*listin
 		}
 		return newListing(l, status.Progress), nil
 	})
+	if c != nil && !covers(c) { // the call was already in progress; the next request starts another
+		return nil
+	}
 	return c
 }
 

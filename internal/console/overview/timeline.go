@@ -20,6 +20,7 @@ type timeline struct {
 	Ticks  []tick
 	Asked  string // position of the time in question, if it is within the timeline
 	HasGap bool
+	End    string // label of the right edge
 
 	from, until time.Time
 }
@@ -74,6 +75,9 @@ func newTimeline(l *listing, clusters []backupplan.ListedCluster, asked time.Tim
 	}
 	if !asked.Before(t.from) && !asked.After(t.until) {
 		t.Asked = percent(t.position(asked))
+	}
+	if t.End = "now"; time.Since(t.until).Abs() > 3*backupsEvery { // a slow listing is reused for minutes
+		t.End = t.until.In(zone).Format("15:04")
 	}
 	t.addTicks(zone)
 	return t

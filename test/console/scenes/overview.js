@@ -1,6 +1,6 @@
 // The Overview and Backups pages.
 
-import { readdirSync, rmSync, writeFileSync } from "node:fs";
+import { linkSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 
 import { newDirectory, until } from "../processes.js";
@@ -48,8 +48,12 @@ export async function large(host) {
   // A listing reads only the names and sizes of most incremental backups, so these stand for six days.
   const [, cluster, rest] = files("log")[0].match(/^(\w+)-.*Z(-\w+-\w+)-/) ?? [];
   const [from, index] = ["1", "2"].map((n) => n.padStart(16, "0"));
+  let original = "";
   for (let i = 0, now = Date.now() - 3600_000; i < 100_000; i++) {
     const time = new Date(now - i * 5000).toISOString().replace(/[-:]/g, "");
-    writeFileSync(join(destination, `${cluster}-${index}-${from}-${time}${rest}-1.log.age`), "x");
+    const file = join(destination, `${cluster}-${index}-${from}-${time}${rest}-1.log.age`);
+    // Hard links are much quicker to create and to delete than files.
+    if (i % 10_000 === 0) writeFileSync((original = file), "x");
+    else linkSync(original, file);
   }
 }
