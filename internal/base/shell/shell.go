@@ -1,4 +1,5 @@
-// Package shell quotes words for the commands that hints and the console show.
+// Package shell quotes words for the commands that hints and the console show. Users paste these
+// commands into a shell, so a quoted word never expands and never contains a control character.
 package shell
 
 import (

@@ -273,6 +273,9 @@ func TestBans(t *testing.T) {
 // checkGlobals requires package-level variables to have an initial value.
 // TestGlobalsAreNotAssigned checks that they keep it.
 func checkGlobals(t *testing.T, fset *token.FileSet, d *ast.GenDecl) {
+	if d.Doc != nil && strings.HasPrefix(d.Doc.List[len(d.Doc.List)-1].Text, "//go:embed ") {
+		return // the compiler sets the value
+	}
 	for _, spec := range d.Specs {
 		v := spec.(*ast.ValueSpec)
 		for _, id := range v.Names {

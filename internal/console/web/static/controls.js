@@ -18,7 +18,7 @@ function onClick(event) {
 
 /** @param {HTMLButtonElement} button */
 function onButton(button) {
-  const { copy, load, into, pause, resume } = button.dataset;
+  const { copy, load, into, pause } = button.dataset;
   const target = document.getElementById(into ?? pause ?? "");
   if (copy !== undefined && button.previousElementSibling) {
     void copyText(button.previousElementSibling);
@@ -29,9 +29,7 @@ function onButton(button) {
     target.focus({ preventScroll: true }); // the button may be about to disappear
     syncParts();
   } else if (pause && target) {
-    button.toggleAttribute("data-stopped", toggle(target));
-    button.dataset.resume = button.textContent ?? "";
-    button.textContent = resume ?? "Resume";
+    toggle(target);
   }
 }
 

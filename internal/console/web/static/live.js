@@ -120,8 +120,8 @@ export function syncParts() {
     });
     parts.set(element, { source, loader });
     element.setAttribute("aria-busy", "true");
-    delete element.dataset.stopped;
-    loader.start();
+    if ("stopped" in element.dataset) toggle(element);
+    else loader.start();
   }
 }
 
@@ -135,14 +135,17 @@ export function restartParts() {
 /**
  * Stops or resumes the loading of a part at the user's request.
  * @param {HTMLElement} element
- * @returns {boolean} whether the part is now stopped
  */
 export function toggle(element) {
   const stopped = element.toggleAttribute("data-stopped");
   const loader = parts.get(element)?.loader;
   if (stopped) loader?.stop();
   else loader?.start();
-  return stopped;
+  for (const button of document.querySelectorAll("button")) {
+    if (button.dataset.pause !== element.id || button.hasAttribute("data-stopped") === stopped) continue;
+    button.toggleAttribute("data-stopped", stopped);
+    [button.textContent, button.dataset.resume] = [button.dataset.resume ?? "Resume", button.textContent ?? ""];
+  }
 }
 
 /**
