@@ -42,6 +42,9 @@ func (a *API) routes() {
 	a.on(get, "/v1/health/state/", (*call).healthState)
 	a.on(get, "/v1/health/service/", (*call).healthService)
 
+	a.on(get, "/v1/holdfast/services", (*call).serviceSummaries)
+	a.on(get, "/v1/holdfast/locks", (*call).locks)
+
 	a.on(get, "/v1/status/leader", (*call).statusLeader)
 	a.on(get, "/v1/status/peers", (*call).statusPeers)
 

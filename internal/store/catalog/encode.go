@@ -12,7 +12,7 @@ import (
 
 // maxQuery is the highest Kind.
 const (
-	maxQuery = QuerySessions
+	maxQuery = QueryLocks
 )
 
 // AppendOps appends the Raft log encoding of ops. A required field that is not set is encoded as

@@ -28,11 +28,11 @@ func TestExtremeOps(t *testing.T) {
 			b.apply(true, []Op{node("n"), web, passing}, []Op{session("s", "n", "c")}, []Op{pairOp(KVLock, "k\x00", "v", "s")}, batch.Ops)
 		})
 	}
-	for k := QueryPair - 1; k <= QuerySessions+1; k++ {
+	for k := QueryPair - 1; k <= QueryLocks+1; k++ {
 		q := Query{Kind: k, Name: "n", Separator: "/"}
 		fuzztest.Extremes(&q, func(path string) {
 			what = fmt.Sprintf("query %d: %s", k, path)
-			if _, err := Look(b.e, b.kv, b.cat, q); err != nil && q.Kind >= QueryPair && q.Kind <= QuerySessions {
+			if _, err := Look(b.e, b.kv, b.cat, q); err != nil && q.Kind >= QueryPair && q.Kind <= QueryLocks {
 				t.Errorf("%s: %v", what, err)
 			}
 		})

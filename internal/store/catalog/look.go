@@ -42,6 +42,8 @@ func Watched(q Query) (mvcc.SpaceID, []storage.Span) {
 		return one(topicNodeSessions, fold(q.Name))
 	case QuerySessions:
 		return one(topicSessions, "")
+	case QueryLocks:
+		return mvcc.SpaceCatalog, []storage.Span{lockRows(q.Name)}
 	}
 	return 0, nil
 }
@@ -134,6 +136,8 @@ func (l *answerBuilder) answer(q Query) (err error) {
 		return l.nodeSessions(q.Name)
 	case QuerySessions:
 		l.Sessions, err = listOf(l.space, prefixSpan([]byte{tableSession}), readSession)
+	case QueryLocks:
+		l.Pairs, err = listOf(l.space, lockRows(q.Name), readLock)
 	}
 	return err
 }

@@ -63,6 +63,9 @@ func fold(name string) string {
 	return name
 }
 
+// Fold returns the form in which the catalog compares the names and IDs of nodes and services.
+func Fold(name string) string { return fold(name) }
+
 // appendPart appends a name in an order-preserving, prefix-free encoding: byte 0 becomes 01 01,
 // byte 1 becomes 01 02, and a 0 byte terminates the name.
 func appendPart(b []byte, part string) []byte {

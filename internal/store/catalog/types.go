@@ -204,6 +204,7 @@ const (
 	QuerySession                       // Name: session ID -> Sessions (0 or 1)
 	QueryNodeSessions                  // Name: node -> Sessions
 	QuerySessions                      // no fields -> Sessions
+	QueryLocks                         // Name: session ID, or empty for all -> Pairs with only Key and Session
 )
 
 // Query is a query on the catalog or the KV store. The API layer applies filters and selects by tag

@@ -135,6 +135,9 @@ func (r *LookupRequest) authorize(m *state.Machine, who policy.Principal) error 
 	if q := &r.Query; r.ListPolicy && (q.Kind == catalog.QueryPairs || q.Kind == catalog.QueryKeys) {
 		return m.AuthorizeResource(who, policy.List, policy.Resource{Space: policy.Key, Name: q.Name})
 	}
+	if r.ListPolicy && r.Query.Kind == catalog.QueryLocks { // the answer lists keys with any prefix
+		return m.AuthorizeResource(who, policy.List, policy.Resource{Space: policy.Key})
+	}
 	return m.AuthorizeLookup(who, r.Query)
 }
 

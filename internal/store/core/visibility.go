@@ -17,6 +17,8 @@ func (c *Caller) seesAll(q catalog.Query) bool {
 		return c.readsAll(policy.Node, "")
 	case catalog.QuerySession, catalog.QueryNodeSessions, catalog.QuerySessions:
 		return c.readsAll(policy.Session, "")
+	case catalog.QueryLocks:
+		return c.readsAll(policy.Key, "")
 	}
 	return c.readsAll(policy.Node, "") && c.readsAll(policy.Service, "")
 }

@@ -126,7 +126,7 @@ func (m *Machine) AuthorizeLookup(who policy.Principal, q catalog.Query) error {
 	switch {
 	case q.Kind == catalog.QueryPair:
 		verb, r = policy.Read, policy.Resource{Space: policy.Key, Name: q.Name}
-	case q.Kind == catalog.QueryPairs || q.Kind == catalog.QueryKeys:
+	case q.Kind == catalog.QueryPairs || q.Kind == catalog.QueryKeys || q.Kind == catalog.QueryLocks:
 		r.Space = policy.Key
 	case q.Kind < catalog.QueryPair || q.Kind > catalog.QuerySessions:
 		return ErrMalformed

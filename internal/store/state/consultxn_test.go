@@ -164,8 +164,8 @@ func TestConsulTxnRights(t *testing.T) {
 // TestLookupRights: queries need rights too, also queries for things that do not exist.
 func TestLookupRights(t *testing.T) {
 	b := consulBench(t)
-	for kind := catalog.QueryPair; kind <= catalog.QuerySessions; kind++ {
-		pairs := kind <= catalog.QueryKeys
+	for kind := catalog.QueryPair; kind <= catalog.QueryLocks; kind++ {
+		pairs := kind <= catalog.QueryKeys || kind == catalog.QueryLocks
 		for who, want := range map[string]bool{
 			"open": true, "openclient": true, "admin": true, "sys": true, "member": true, "agent": !pairs, "client": false, "nobody": false,
 		} {
@@ -332,7 +332,7 @@ func TestConsulTxnDeterminism(t *testing.T) {
 	if restored.hash() != one.hash() {
 		t.Error("the snapshot makes another state")
 	}
-	for kind := catalog.QueryPair; kind <= catalog.QuerySessions; kind++ {
+	for kind := catalog.QueryPair; kind <= catalog.QueryLocks; kind++ {
 		for _, name := range []string{"", "k", "lock1", "n1", "web", "any", "s59"} {
 			a, b, c := one.look(kind, name), many.look(kind, name), restored.look(kind, name)
 			if !reflect.DeepEqual(a, b) || !reflect.DeepEqual(a, c) {
