@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -117,27 +116,7 @@ func (r *reader) addresses(s *settings, c *config.Config, o Options) error {
 		a.Rules.WritesFrom = append(a.Rules.WritesFrom, network.Masked())
 	}
 	a.Sockets = config.Sockets{User: s.sockets.user, Group: s.sockets.group, Mode: s.sockets.mode}
-	if s.ui.enabled {
-		a.Console, err = consolePath(s.ui.path)
-	}
 	return err
-}
-
-var (
-	consolePathSyntax = regexp.MustCompile(`^(/[A-Za-z0-9_-]+)+/$`)
-	apiPath           = regexp.MustCompile(`^/(v[0-9]+|holdfast/v1)/|^/holdfast/$`)
-)
-
-// consolePath returns the value of ui_config.content_path with a leading and a trailing slash.
-func consolePath(text string) (string, error) {
-	path := "/" + cmp.Or(strings.Trim(text, "/"), "ui") + "/"
-	switch {
-	case !consolePathSyntax.MatchString(path):
-		return "", fmt.Errorf("ui_config.content_path %q: expected a path of letters, digits, - and _, such as /ui/", text)
-	case apiPath.MatchString(path):
-		return "", fmt.Errorf("ui_config.content_path %q: the path belongs to the HTTP API; choose another path, such as /ui/", text)
-	}
-	return path, nil
 }
 
 // checkPortConflicts returns an error if two listeners have the same address and port.

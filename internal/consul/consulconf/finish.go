@@ -56,7 +56,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 		return nil, fmt.Errorf("dns_config.udp_answer_limit must be > 0, not %d", s.udpAnswers)
 	}
 	for _, step := range []func(*settings, *config.Config, Options) error{
-		r.names, r.bootstrapMode, r.addresses, r.federation, r.join, r.tls, r.logging, r.raft, r.autopilot, r.definitions, r.plaintext, r.gossipVerification, r.telemetry, r.warnMissingPrerequisites,
+		r.names, r.bootstrapMode, r.addresses, r.console, r.federation, r.join, r.tls, r.logging, r.raft, r.autopilot, r.definitions, r.plaintext, r.gossipVerification, r.telemetry, r.warnMissingPrerequisites,
 	} {
 		if err := step(s, c, o); err != nil {
 			return nil, err

@@ -89,8 +89,8 @@ type settings struct {
 	sealKEK, skipEntry, adminSocket        string
 	auditTo                                []string
 	ui                                     struct {
-		enabled bool
-		path    string
+		enabled, previousEnabled *bool  // ui_config.enabled and ui
+		path, previousPath       string // ui_config.content_path and ui_content_path
 	}
 	metrics struct {
 		prefix                  string
