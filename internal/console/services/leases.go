@@ -1,0 +1,267 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/console/web"
+)
+
+// leaseID is the ID of an etcd lease.
+type leaseID int64
+
+// String formats the ID as etcdctl does.
+func (id leaseID) String() string { return fmt.Sprintf("%016x", int64(id)) }
+
+// Words returns the ID as the last arguments of a command. A negative ID would look like a flag.
+func (id leaseID) Words() []string {
+	if id < 0 {
+		return []string{"--", id.String()}
+	}
+	return []string{id.String()}
+}
+
+func parseLeaseID(text string) (leaseID, error) {
+	id, err := strconv.ParseInt(text, 16, 64)
+	if err != nil {
+		return 0, web.Invalid("the lease ID is not a hexadecimal number", "use an ID that `holdfast ctl lease list` prints")
+	}
+	return leaseID(id), nil
+}
+
+// lease is an etcd lease with its keys, which are sorted.
+type lease struct {
+	ID                 leaseID
+	Remaining, Granted time.Duration
+	Keys               []string
+}
+
+var errNoEtcd = fault.New(fault.Unsupported, "a Consul agent does not serve the etcd API")
+
+// etcd calls f with the client for the etcd API.
+func (r *reader) etcd(ctx context.Context, f func(context.Context, *clientv3.Client) error) error {
+	if r.Cluster == nil {
+		return errNoEtcd
+	}
+	// A call to an agent's port would look like an outage. Only an agent serves this path.
+	if !r.hasEtcd {
+		if _, _, err := r.Cluster.Get(ctx, "/v1/status/leader"); err == nil {
+			return errNoEtcd
+		}
+		r.hasEtcd = true
+	}
+	return r.Cluster.Etcd(ctx, f)
+}
+
+// readLease returns nil if the lease does not exist.
+func readLease(ctx context.Context, c *clientv3.Client, id leaseID) (*lease, error) {
+	got, err := c.TimeToLive(ctx, clientv3.LeaseID(id), clientv3.WithAttachedKeys())
+	if err != nil || got.TTL < 0 {
+		return nil, err
+	}
+	l := &lease{ID: id, Remaining: time.Duration(got.TTL) * time.Second, Granted: time.Duration(got.GrantedTTL) * time.Second}
+	for _, key := range got.Keys {
+		l.Keys = append(l.Keys, string(key))
+	}
+	slices.Sort(l.Keys)
+	return l, nil
+}
+
+// parallel is the number of concurrent reads of a view.
+const parallel = 10
+
+// readAll calls read for each of the inputs, and returns the results that are not nil, in order.
+func readAll[In, Out any](inputs []In, read func(In) (*Out, error)) ([]*Out, error) {
+	results := make([]*Out, 0, len(inputs))
+	for batch := range slices.Chunk(inputs, parallel) {
+		out, errs := make([]*Out, len(batch)), make([]error, len(batch))
+		var reads sync.WaitGroup
+		for i, in := range batch {
+			reads.Go(func() { out[i], errs[i] = read(in) })
+		}
+		reads.Wait()
+		for i, result := range out {
+			if errs[i] != nil {
+				return nil, errs[i]
+			}
+			if result != nil {
+				results = append(results, result)
+			}
+		}
+	}
+	return results, nil
+}
+
+// Limits of one scan. etcd's API returns the keys of only one lease per call.
+const (
+	maxScannedLeases = 500
+	maxScannedKeys   = 100_000
+)
+
+// scan describes the progress through the leases.
+type scan struct {
+	Total, From, To int    // the leases [From, To) of Total were read
+	next            string // the ID at which to continue, if any
+}
+
+// Partial reports whether some leases were not read.
+func (s scan) Partial() bool { return s.To-s.From < s.Total }
+
+// pager returns the links to other parts of the list at path.
+func (s scan) pager(path string, q search) (p pager) {
+	if s.Partial() && s.To > s.From {
+		p.Summary = fmt.Sprintf("From leases %s–%s of %s", web.Count(int64(s.From+1)), web.Count(int64(s.To)), web.Count(int64(s.Total)))
+	}
+	if s.From > 0 {
+		p.First = web.URL(path, "q", string(q))
+	}
+	if s.next != "" {
+		p.Next = web.URL(path, "q", string(q), "from", s.next)
+	}
+	return p
+}
+
+// scanLeases passes leases to visit in the order of their IDs, beginning at from, until visit
+// returns false or a limit is reached.
+func scanLeases(ctx context.Context, c *clientv3.Client, from string, visit func(*lease) bool) (s scan, err error) {
+	start := leaseID(math.MinInt64)
+	if from != "" {
+		if start, err = parseLeaseID(from); err != nil {
+			return s, err
+		}
+	}
+	all, err := c.Leases(ctx)
+	if err != nil {
+		return s, err
+	}
+	ids := make([]leaseID, len(all.Leases))
+	for i, l := range all.Leases {
+		ids[i] = leaseID(l.ID)
+	}
+	slices.Sort(ids)
+	s.Total = len(ids)
+	s.From, _ = slices.BinarySearch(ids, start)
+	s.To = s.From
+	for keys, more := 0, true; more && s.To < min(s.Total, s.From+maxScannedLeases) && keys < maxScannedKeys; {
+		batch := ids[s.To:min(s.To+parallel, s.Total)]
+		leases, err := readAll(batch, func(id leaseID) (*lease, error) { return readLease(ctx, c, id) })
+		if err != nil {
+			return s, err
+		}
+		s.To += len(batch)
+		for _, l := range leases {
+			keys, more = keys+len(l.Keys), visit(l)
+		}
+	}
+	if s.To < s.Total {
+		s.next = ids[s.To].String()
+	}
+	return s, nil
+}
+
+type leasesPage struct {
+	scan
+	Rows    []*lease
+	Query   search
+	Problem *web.Problem
+	Pager   pager
+}
+
+func listLeases(request *web.Request) (web.View, error) {
+	r, ctx, cancel := newReader(request)
+	defer cancel()
+	p := leasesPage{Query: searchOf(request)}
+	err := r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+		// A whole ID is found wherever it is in the list.
+		if id, err := parseLeaseID(string(p.Query)); err == nil && id.String() == string(p.Query) {
+			if l, err := readLease(ctx, c, id); err != nil || l != nil {
+				p.Rows = append(p.Rows, l)
+				return err
+			}
+		}
+		p.scan, err = scanLeases(ctx, c, r.Form.Get("from"), func(l *lease) bool {
+			if p.Query.matches(append([]string{l.ID.String()}, l.Keys...)...) {
+				p.Rows = append(p.Rows, l)
+			}
+			return len(p.Rows) < pageSize
+		})
+		return err
+	})
+	if p.Problem, err = absent(err); err != nil || p.Problem != nil {
+		return web.View{Template: "leases", Title: "Leases", Data: p}, err
+	}
+	p.Pager = p.pager("locks/leases", p.Query)
+	return r.live("leases", "Leases", p), nil
+}
+
+type leasePage struct {
+	*lease
+	Rows  []leaseKey
+	Pager pager
+}
+
+// leaseKey is a key of a lease. Lock is set if the key is the lease's entry in the queue of a lock.
+type leaseKey struct {
+	Key, Lock string
+	IsLock    bool
+}
+
+func noLease(id leaseID) error {
+	return web.NotFound("the lease "+id.String()+" does not exist", "the lease may have expired or been revoked")
+}
+
+func leaseView(request *web.Request, template string) (web.View, error) {
+	id, err := parseLeaseID(request.Form.Get("id"))
+	if err != nil {
+		return web.View{}, err
+	}
+	r, ctx, cancel := newReader(request)
+	defer cancel()
+	var p leasePage
+	err = r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+		if p.lease, err = readLease(ctx, c, id); err == nil && p.lease == nil {
+			return noLease(id)
+		}
+		return err
+	})
+	if err != nil {
+		return web.View{}, err
+	}
+	var keys []string
+	keys, p.Pager = paginate(request, p.Keys)
+	for _, key := range keys {
+		name, ok := lockName(key, id)
+		p.Rows = append(p.Rows, leaseKey{key, name, ok})
+	}
+	return r.live(template, "Lease "+id.String(), p), nil
+}
+
+func showLease(r *web.Request) (web.View, error) { return leaseView(r, "lease") }
+
+func confirmRevoke(r *web.Request) (web.View, error) { return leaseView(r, "revoke") }
+
+func revokeLease(request *web.Request) (web.View, error) {
+	id, err := parseLeaseID(request.Form.Get("id"))
+	if err != nil {
+		return web.View{}, err
+	}
+	r, ctx, cancel := newReader(request)
+	defer cancel()
+	err = r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
+		_, err := c.Revoke(ctx, clientv3.LeaseID(id))
+		return err
+	})
+	if f, ok := errors.AsType[*fault.Error](err); ok && f.Kind == fault.NotFound {
+		err = noLease(id)
+	}
+	return web.View{Redirect: "locks/leases", Notice: "Revoked the lease " + id.String() + "."}, err
+}

@@ -1,0 +1,196 @@
+package services
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/console/backend"
+	"holdfast.dev/holdfast/internal/console/web"
+)
+
+// lockPageSize is the number of locks on a page. Each semaphore and each etcd lock costs a read.
+const lockPageSize = 50
+
+// showLocks shows the search field. The locks of Consul and of etcd are separate parts, because a
+// user or a server may have only one of them.
+func showLocks(r *web.Request) (web.View, error) {
+	q := string(searchOf(r))
+	return web.View{Template: "locks", Title: "Locks", Data: map[string]string{
+		"Query":  q,
+		"Consul": web.URL("locks/consul", "q", q, "after", r.Form.Get("after")),
+		"Etcd":   web.URL("locks/etcd", "q", q, "from", r.Form.Get("from")),
+	}}, nil
+}
+
+// heldLock is a KV entry that a session holds.
+type heldLock struct {
+	Key, Session string
+	RawKey       []byte
+
+	Holder    *session   `json:"-"` // nil if the user may not read the session
+	Semaphore *semaphore `json:"-"` // set if the entry belongs to a contender for a semaphore
+}
+
+// lockList is the response of holdfast/locks.
+type lockList struct {
+	Locks     []heldLock
+	More      bool
+	Total     int
+	BySession map[string]int
+}
+
+var errNoLockList = fault.New(fault.Unsupported, "the server runs an earlier release, which cannot list locks")
+
+func (r *reader) locks(ctx context.Context, query url.Values) (found lockList, err error) {
+	ok, err := r.get(ctx, "holdfast/locks", query, &found)
+	if err == nil && !ok {
+		err = errNoLockList
+	}
+	for i := range found.Locks {
+		if l := &found.Locks[i]; l.RawKey != nil {
+			l.Key = string(l.RawKey)
+		}
+	}
+	return found, err
+}
+
+type consulLocksPart struct {
+	lockList
+	Query   search
+	Seen    visibility
+	Problem *web.Problem // the locks cannot be listed, but a search for a whole key may have found one
+	Off     bool         // the member does not serve the Consul API
+	Pager   pager
+	Command string
+}
+
+// lockSuffix ends the key that `consul lock PREFIX` uses for a lock, or for a semaphore's holders.
+const lockSuffix = ".lock"
+
+func listConsulLocks(request *web.Request) (web.View, error) {
+	r, ctx, cancel := newReader(request)
+	defer cancel()
+	p := consulLocksPart{Query: searchOf(request)}
+	// A search for a semaphore's main entry must find its contenders, which are beside that entry.
+	key := strings.TrimLeft(string(p.Query), "/")
+	text, after := strings.TrimSuffix(key, lockSuffix), r.Form.Get("after")
+	var err error
+	p.lockList, err = r.locks(ctx, url.Values{"contains": {text}, "after": {after}, "limit": {strconv.Itoa(lockPageSize)}})
+	p.Off = errors.Is(err, backend.ErrNoConsul)
+	if p.Problem, err = absent(err); err != nil {
+		return web.View{}, err
+	}
+	if p.Problem != nil && key != "" && !p.Off {
+		if p.Locks, err = r.locksAt(ctx, key, strings.TrimSuffix(key, "/")+"/"+lockSuffix); err != nil {
+			return web.View{}, err
+		}
+	}
+	if err := r.describe(ctx, p.Locks); err != nil {
+		return web.View{}, err
+	}
+	if p.Seen = r.seen; p.Problem != nil {
+		return web.View{Template: "consul-locks", Data: p}, nil
+	}
+	if after != "" {
+		p.Pager.First = web.URL("locks", "q", string(p.Query))
+	}
+	if p.More {
+		p.Pager.Next = web.URL("locks", "q", string(p.Query), "after", p.Locks[len(p.Locks)-1].Key)
+	}
+	p.Command = curl(request, "", web.URL("holdfast/locks", "contains", text))
+	return r.live("consul-locks", "", p), nil
+}
+
+// entry is a KV entry in a response.
+type entry struct {
+	Session string
+	Value   []byte
+}
+
+// entry reads a KV entry. It returns the zero value if the entry is missing or not readable.
+func (r *reader) entry(ctx context.Context, key string) (entry, error) {
+	var found []entry
+	_, err := r.get(ctx, "kv/"+backend.Escape(key), nil, &found)
+	if _, err = absent(err); err != nil || len(found) == 0 {
+		return entry{}, err
+	}
+	return found[0], nil
+}
+
+// locksAt returns the locks on the given keys.
+func (r *reader) locksAt(ctx context.Context, keys ...string) (locks []heldLock, err error) {
+	for _, key := range keys {
+		e, err := r.entry(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		if e.Session != "" {
+			locks = append(locks, heldLock{Key: key, Session: e.Session})
+		}
+	}
+	return locks, nil
+}
+
+// describe adds the sessions and the semaphores to locks.
+func (r *reader) describe(ctx context.Context, locks []heldLock) error {
+	if len(locks) == 0 {
+		return nil
+	}
+	var sessions []session
+	_, err := r.get(ctx, "session/list", nil, &sessions)
+	if _, err = absent(err); err != nil {
+		return err
+	}
+	for i := range locks {
+		if at := slices.IndexFunc(sessions, func(s session) bool { return s.ID == locks[i].Session }); at >= 0 {
+			locks[i].Holder = &sessions[at]
+		}
+	}
+	return r.addSemaphores(ctx, locks)
+}
+
+// semaphore is the value of a semaphore's main entry. Each contender holds the entry PREFIX/SESSION,
+// whether it has a slot or is waiting for one.
+type semaphore struct {
+	Limit   int
+	Holders map[string]bool
+}
+
+func (r *reader) addSemaphores(ctx context.Context, locks []heldLock) error {
+	byPrefix := map[string]*semaphore{}
+	for i := range locks {
+		prefix, ok := strings.CutSuffix(locks[i].Key, locks[i].Session)
+		if !ok {
+			continue
+		}
+		if _, read := byPrefix[prefix]; !read {
+			e, err := r.entry(ctx, prefix+lockSuffix)
+			if err != nil {
+				return err
+			}
+			byPrefix[prefix] = nil
+			if s := new(semaphore); json.Unmarshal(e.Value, s) == nil && s.Limit > 0 {
+				byPrefix[prefix] = s
+			}
+		}
+		locks[i].Semaphore = byPrefix[prefix]
+	}
+	return nil
+}
+
+// Waiting reports whether the session is waiting for a slot of a semaphore.
+func (l heldLock) Waiting() bool { return l.Semaphore != nil && !l.Semaphore.Holders[l.Session] }
+
+// Name returns the key, or the prefix of a semaphore.
+func (l heldLock) Name() string {
+	if l.Semaphore != nil && l.Key != l.Session {
+		return strings.TrimSuffix(l.Key, l.Session)
+	}
+	return l.Key
+}

@@ -1,0 +1,184 @@
+package services
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"holdfast.dev/holdfast/internal/console/backend"
+	"holdfast.dev/holdfast/internal/console/web"
+)
+
+// session is a Consul session.
+type session struct {
+	ID, Name, Node string
+	Behavior, TTL  string
+	LockDelay      time.Duration
+	NodeChecks     []string
+	ServiceChecks  []struct{ ID string }
+}
+
+// Title returns the name of the session, or the beginning of its ID.
+func (s session) Title() string { return cmp.Or(s.Name, s.ID[:min(len(s.ID), 8)]) }
+
+// Checks returns the IDs of the checks whose failure invalidates the session.
+func (s session) Checks() []string {
+	ids := slices.Clone(s.NodeChecks)
+	for _, c := range s.ServiceChecks {
+		ids = append(ids, c.ID)
+	}
+	return ids
+}
+
+// Expires reports whether the session has a TTL.
+func (s session) Expires() bool {
+	ttl, _ := time.ParseDuration(s.TTL) // the cluster has validated it
+	return ttl > 0
+}
+
+// Delay returns how long the session's keys cannot be locked after it is invalidated. The cluster
+// limits the delay to a minute.
+func (s session) Delay() time.Duration { return min(s.LockDelay, time.Minute) }
+
+// sessionTable is a list of sessions with their locks.
+type sessionTable struct {
+	Rows    []sessionRow
+	Problem *web.Problem // the locks cannot be listed
+}
+
+type sessionRow struct {
+	session
+	Keys []string // the first few
+	More int
+}
+
+func (r *reader) withLocks(ctx context.Context, sessions []session) (t sessionTable, err error) {
+	if len(sessions) == 0 {
+		return t, nil
+	}
+	query := url.Values{"limit": {"1000"}}
+	for _, s := range sessions {
+		query.Add("session", s.ID)
+	}
+	found, err := r.locks(ctx, query)
+	if t.Problem, err = absent(err); err != nil {
+		return t, err
+	}
+	for _, s := range sessions {
+		row := sessionRow{session: s}
+		for _, l := range found.Locks {
+			if l.Session == s.ID && len(row.Keys) < 2 {
+				row.Keys = append(row.Keys, l.Key)
+			}
+		}
+		row.More = found.BySession[s.ID] - len(row.Keys)
+		t.Rows = append(t.Rows, row)
+	}
+	return t, nil
+}
+
+type sessionsPage struct {
+	Table   sessionTable
+	Query   search
+	Seen    visibility
+	Problem *web.Problem
+	Total   int
+	Pager   pager
+	Command string
+}
+
+func listSessions(request *web.Request) (web.View, error) {
+	r, ctx, cancel := newReader(request)
+	defer cancel()
+	p := sessionsPage{Query: searchOf(request), Command: curl(request, "", "session/list")}
+	var all []session
+	_, err := r.get(ctx, "session/list", nil, &all)
+	if p.Problem, err = absent(err); err != nil || p.Problem != nil {
+		return web.View{Template: "sessions", Title: "Sessions", Data: p}, err
+	}
+	p.Total = len(all)
+	all = slices.DeleteFunc(all, func(s session) bool { return !p.Query.matches(s.ID, s.Name, s.Node) })
+	slices.SortStableFunc(all, func(a, b session) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Name, b.Name)) })
+	all, p.Pager = paginate(request, all)
+	p.Table, err = r.withLocks(ctx, all)
+	p.Seen = r.seen
+	return r.live("sessions", "Sessions", p), err
+}
+
+type sessionPage struct {
+	session
+	Held    lockList
+	Problem *web.Problem // the locks cannot be listed
+	Seen    visibility
+	Pager   pager
+	Command string
+}
+
+func (r *reader) session(ctx context.Context) (session, error) {
+	id, err := required(r.Request, "id")
+	if err != nil {
+		return session{}, err
+	}
+	var found []session
+	if _, err := r.get(ctx, "session/info/"+backend.Escape(id), nil, &found); err != nil {
+		return session{}, err
+	}
+	if len(found) == 0 {
+		return session{}, r.missing("session", id, "the session may have expired or been destroyed; look for its keys under Locks")
+	}
+	return found[0], nil
+}
+
+// sessionWithLocks reads the session that the request names, and one page of its locks.
+func (r *reader) sessionWithLocks(ctx context.Context) (p sessionPage, err error) {
+	if p.session, err = r.session(ctx); err != nil {
+		return p, err
+	}
+	after := r.Form.Get("after")
+	p.Held, err = r.locks(ctx, url.Values{"session": {p.ID}, "after": {after}, "limit": {strconv.Itoa(lockPageSize)}})
+	if p.Problem, err = absent(err); err != nil {
+		return p, err
+	}
+	if after != "" {
+		p.Pager.First = with(r.Request, "after", "")
+	}
+	if p.Held.More {
+		p.Pager.Next = with(r.Request, "after", p.Held.Locks[len(p.Held.Locks)-1].Key)
+	}
+	p.Seen = r.seen
+	return p, r.addSemaphores(ctx, p.Held.Locks)
+}
+
+func showSession(request *web.Request) (web.View, error) {
+	r, ctx, cancel := newReader(request)
+	defer cancel()
+	p, err := r.sessionWithLocks(ctx)
+	p.Command = curl(request, "", "session/info/"+backend.Escape(p.ID))
+	return r.live("session", p.Title(), p), err
+}
+
+func confirmDestroy(request *web.Request) (web.View, error) {
+	r, ctx, cancel := newReader(request)
+	defer cancel()
+	p, err := r.sessionWithLocks(ctx)
+	p.Command = curl(request, http.MethodPut, "session/destroy/"+backend.Escape(p.ID))
+	return r.live("destroy", "Destroy a session", p), err
+}
+
+func destroySession(request *web.Request) (web.View, error) {
+	r, ctx, cancel := newReader(request)
+	defer cancel()
+	// The API also reports success for a session that does not exist.
+	s, err := r.session(ctx)
+	if err != nil {
+		return web.View{}, err
+	}
+	if err := r.Consul.Write(ctx, http.MethodPut, "session/destroy/"+backend.Escape(s.ID), nil, nil, nil); err != nil {
+		return web.View{}, err
+	}
+	return web.View{Redirect: "locks/sessions", Notice: "Destroyed the session " + clip(80, s.Title()) + "."}, nil
+}
