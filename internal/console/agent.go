@@ -2,6 +2,8 @@ package console
 
 import (
 	"net/http"
+	"net/url"
+	"slices"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/config"
@@ -20,7 +22,7 @@ func NewAgent(c *config.Config, api http.Handler) http.Handler {
 		},
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if to, ok := fromConsulURL(strings.TrimPrefix(r.URL.Path, base), c.Consul.Datacenter); ok {
+		if to, ok := fromConsulURL(strings.TrimPrefix(r.URL.EscapedPath(), base), c.Consul.Datacenter); ok {
 			w.Header().Set("Location", base+to)
 			w.WriteHeader(http.StatusFound)
 			return
@@ -29,26 +31,38 @@ func NewAgent(c *config.Config, api http.Handler) http.Handler {
 	})
 }
 
-// fromConsulURL returns the page for a path of Consul's web UI, such as dc1/services/web/instances,
-// so that bookmarks and links in alerts keep working.
+// fromConsulURL returns the page for an escaped path of Consul's web UI, such as
+// dc1/services/web/instances, so that bookmarks and links in alerts keep working.
 func fromConsulURL(path, datacenter string) (to string, ok bool) {
-	first, rest, _ := strings.Cut(path, "/")
-	if !strings.EqualFold(first, datacenter) {
+	parts := strings.Split(path, "/")
+	for i := range parts {
+		parts[i], _ = url.PathUnescape(parts[i]) // the server has parsed the path
+	}
+	if !strings.EqualFold(parts[0], datacenter) {
 		return "", false
 	}
-	page, rest, _ := strings.Cut(rest, "/")
-	name, _, _ := strings.Cut(rest, "/")
+	part := func(i int) string {
+		if i < len(parts) {
+			return parts[i]
+		}
+		return ""
+	}
+	rest := strings.Join(parts[min(2, len(parts)):], "/")
 	switch key, isKey := strings.CutSuffix(rest, "/edit"); {
-	case page == "services" && name != "":
-		return web.URL("services/service", "name", name), true
-	case page == "nodes" && name != "":
-		return web.URL("nodes/node", "name", name), true
-	case page == "kv" && isKey:
+	case part(1) == "services" && part(3) == "instances" && part(5) != "":
+		return web.URL("services/instance", "node", part(4), "id", part(5)), true
+	case part(1) == "services" && part(2) != "":
+		return web.URL("services/service", "name", part(2)), true
+	case part(1) == "nodes" && part(2) != "":
+		return web.URL("nodes/node", "name", part(2)), true
+	case part(1) == "kv" && isKey:
 		return web.URL("kv/key", "key", key), true
-	case page == "kv":
+	case part(1) == "kv":
 		return web.URL("kv", "prefix", rest), true
-	case page == "services", page == "nodes":
-		return page, true
+	case part(1) == "services", part(1) == "nodes":
+		return part(1), true
+	case part(1) == "" && !slices.Contains([]string{"services", "nodes", "locks", "kv", "identity"}, parts[0]):
+		return "services", true // unless the datacenter has the name of a page
 	}
 	return "", false
 }
