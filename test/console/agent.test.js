@@ -111,7 +111,9 @@ test("Consul's bookmarks lead to the same objects", async () => {
 test("the pages of holdfast server are absent", async () => {
   const shell = (await send(`${server.consulURL}/ui/`, {})).text;
   assert.deepEqual([...shell.matchAll(/<li><a href="([^"]*)"/g)].map((m) => m[1]).sort(), ["kv", "locks", "nodes", "services"]);
-  for (const path of ["overview", "keys", "certificates", "access", "audit"]) assert.equal((await load(server, `/ui/${path}`, { token: root })).status, 404, path);
+  for (const path of ["overview", "keys/key?key=a", "certificates", "access", "audit"]) {
+    assert.match((await load(server, `/ui/${path}`, { token: root })).text, /no page at this address/, path);
+  }
   for (const method of ["GET", "POST"]) assert.match((await load(server, "/ui/locks/lease/revoke?id=1", { token: root, method })).text, /"state":"unsupported"/);
 });
 

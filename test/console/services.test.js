@@ -181,19 +181,25 @@ test("everything that users wrote stays text", async () => {
   });
   await lock({ Name: hostile, Node, NodeChecks: [hostile] }, `${encodeURIComponent(hostile)}%FF`);
   await contend(host, hostile, 0xabc, hostile);
-  const text = hostile.slice(0, 40);
+  const text = hostile.slice(0, 36); // lists shorten long texts
+  const checked = new Set();
+  const check = async () => {
+    const path = new URL(tab.page.url()).pathname;
+    await tab.shows(text);
+    if (!checked.has(path)) await tab.check();
+    checked.add(path);
+  };
   for (const [section, ...links] of [
     ["Services", "services/service?name=%22", "services/instance?"],
     ["Nodes", "nodes/node?name=node%22"],
     ["Locks", "locks/session?", "locks/session/destroy?", "locks/sessions"],
-    ["Locks", "locks/queue?name=%22", "locks/queue?", "locks/lease?", "locks/lease/revoke?", "locks/leases"],
+    ["Locks", "locks/queue?", "locks/queue?", "locks/lease?", "locks/lease/revoke?", "locks/leases"],
   ]) {
     await open(tab, section);
-    if (links[0] !== "locks/queue?name=%22") await tab.check();
+    await check();
     for (const link of links) {
       assert.ok(await tab.follow(`a[href^="${link}"]`), link);
-      await tab.shows(text);
-      if (link !== "locks/queue?name=%22") await tab.check();
+      await check();
       if (link.startsWith("services/service")) assert.equal(JSON.parse(await runEquivalent(tab))[0].Service.Service, hostile);
     }
   }

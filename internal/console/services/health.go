@@ -28,7 +28,7 @@ func (s state) String() string {
 }
 
 // Class returns the CSS class of the state's color.
-func (s state) Class() string { return [...]string{"", "", "ok", "accent", "warn", "bad"}[s] }
+func (s state) Class() string { return [...]string{"", "", "ok", "svc-planned", "warn", "bad"}[s] }
 
 // Icon returns the name of the state's icon.
 func (s state) Icon() string { return [...]string{"info", "info", "ok", "info", "warn", "bad"}[s] }

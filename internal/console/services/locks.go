@@ -95,7 +95,7 @@ func listConsulLocks(request *web.Request) (web.View, error) {
 		return web.View{}, err
 	}
 	if p.Seen = r.seen; p.Problem != nil {
-		return web.View{Template: "consul-locks", Data: p}, nil
+		return r.live("consul-locks", "", p), nil
 	}
 	if after != "" {
 		p.Pager.First = web.URL("locks", "q", string(p.Query))
@@ -103,6 +103,7 @@ func listConsulLocks(request *web.Request) (web.View, error) {
 	if p.More {
 		p.Pager.Next = web.URL("locks", "q", string(p.Query), "after", p.Locks[len(p.Locks)-1].Key)
 	}
+	slices.SortStableFunc(p.Locks, heldLock.compare)
 	p.Command = curl(request, "", web.URL("holdfast/locks", "contains", text))
 	return r.live("consul-locks", "", p), nil
 }
@@ -193,4 +194,15 @@ func (l heldLock) Name() string {
 		return strings.TrimSuffix(l.Key, l.Session)
 	}
 	return l.Key
+}
+
+// compare orders locks by name, and the holders of a semaphore before the sessions that wait.
+func (l heldLock) compare(other heldLock) int {
+	switch {
+	case l.Name() != other.Name() || l.Waiting() == other.Waiting():
+		return strings.Compare(l.Name(), other.Name())
+	case l.Waiting():
+		return 1
+	}
+	return -1
 }

@@ -133,9 +133,7 @@ func listEtcdLocks(request *web.Request) (web.View, error) {
 		p.Hidden = p.Hidden || denied != nil
 	}
 	p.Pager = p.pager("locks", p.Query)
-	if p.Problem != nil || p.Hidden { // each refusal is an audit event
-		return web.View{Template: "etcd-locks", Data: p}, nil
-	}
+	r.refused = p.Problem != nil || p.Hidden
 	return r.live("etcd-locks", "", p), nil
 }
 

@@ -30,6 +30,7 @@ type reader struct {
 	*web.Request
 	began   time.Time
 	seen    visibility
+	refused bool // a call was denied, which is an audit event
 	hasEtcd bool // the endpoint is known not to be a Consul agent
 }
 
@@ -43,7 +44,9 @@ func newReader(r *web.Request) (*reader, context.Context, context.CancelFunc) {
 func (r *reader) get(ctx context.Context, path string, query url.Values, into any) (found bool, err error) {
 	m, err := r.Consul.Get(ctx, path, query, into)
 	if err != nil {
-		if f := fault.From(err); f.Kind == fault.Denied && strings.HasPrefix(f.Reason, "ACL not found") {
+		f := fault.From(err)
+		r.refused = r.refused || f.Kind == fault.Denied
+		if f.Kind == fault.Denied && strings.HasPrefix(f.Reason, "ACL not found") {
 			err = r.unknownToken()
 		}
 		return false, err
@@ -77,14 +80,19 @@ func (r *reader) missing(kind, name, hint string) error {
 
 // Limits of the delay between two refreshes.
 const (
-	minRefresh = 2 * time.Second
-	maxRefresh = 20 * time.Second
+	minRefresh     = 2 * time.Second
+	maxRefresh     = 20 * time.Second
+	refusedRefresh = time.Minute // keeps a page with a denied part from flooding the audit log
 )
 
 // live returns a view that is refreshed. The delay is ten times the duration of the reads, so that
 // an open page of a large catalog puts little load on the cluster.
 func (r *reader) live(template, title string, data any) web.View {
-	return web.View{Template: template, Title: title, Data: data, Refresh: min(max(10*time.Since(r.began), minRefresh), maxRefresh)}
+	delay := min(max(10*time.Since(r.began), minRefresh), maxRefresh)
+	if r.refused {
+		delay = refusedRefresh
+	}
+	return web.View{Template: template, Title: title, Data: data, Refresh: delay}
 }
 
 // absent returns the note for a part that the user may not read or that the server does not have.

@@ -12,15 +12,19 @@ import (
 
 // TestEarlierRelease renders pages from a Consul API that lacks Holdfast's summaries.
 func TestEarlierRelease(t *testing.T) {
-	api := http.NewServeMux()
-	for path, body := range map[string]string{
+	bodies := map[string]string{
 		"catalog/services": `{"web": ["v1"]}`,
 		"kv/job/.lock":     `[{"Session": "s1"}]`,
 		"session/list":     `[{"ID": "s1", "Name": "cron", "Node": "n1"}]`,
 		"session/info/s1":  `[{"ID": "s1", "Name": "cron", "Node": "n1", "Behavior": "delete"}]`,
-	} {
-		api.HandleFunc("/v1/"+path, func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte(body)) })
 	}
+	api := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, ok := bodies[strings.TrimPrefix(r.URL.Path, "/v1/")]
+		if !ok {
+			w.WriteHeader(http.StatusNotFound)
+		}
+		w.Write([]byte(body))
+	})
 	site := web.New(web.Options{
 		Base: "/", Sections: []web.Section{New()}, Agent: true,
 		Connect: func(r *http.Request) (*backend.Cluster, backend.Consul, bool) {
