@@ -63,7 +63,7 @@ before(async () => {
     startAgent({ config: { acl: { ...acl, tokens: { initial_management: root, agent: root } } } }),
     startAgent({ config: {
       ui_config: { enabled: true, content_path: "/tools/consul" },
-      http_config: { block_endpoints: ["/v1/catalog/nodes"], allow_write_http_from: ["127.0.0.1/32"] },
+      http_config: { block_endpoints: ["/v1/catalog/nodes", "/v1/kv"], allow_write_http_from: ["127.0.0.1/32"] },
     } }),
     startAgent({ config: { ui_config: undefined } }),
   ]);
@@ -186,6 +186,7 @@ test("block_endpoints and allow_write_http_from apply to the console", async () 
   assert.equal(blocked.status, 403);
   assert.match(blocked.text, /block_endpoints/);
   assert.equal((await load(restricted, "/tools/consul/services")).status, 200);
+  assert.equal((await send(`${restricted.consulURL}/v1/holdfast/locks`, {})).status, 403);
   /** @type {(path: string, body: object) => Promise<{text: string}>} */
   const put = (path, body) => send(`${restricted.consulURL}/v1/${path}`, { method: "PUT", localAddress: "127.0.0.1" }, JSON.stringify(body));
   await put("catalog/register", { Node: "n1", Address: "10.0.0.1" });

@@ -21,7 +21,7 @@ func withRules(next http.Handler, rules config.HTTPRules) http.Handler {
 		at := r.URL.EscapedPath() // the API uses the escaped path too
 		reads := r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions
 		switch {
-		case slices.ContainsFunc(rules.Blocked, func(prefix string) bool { return strings.HasPrefix(at, prefix) }):
+		case isBlocked(rules.Blocked, at):
 			http.Error(w, "this endpoint is blocked on this agent (http_config.block_endpoints)", http.StatusForbidden)
 		case !reads && len(rules.WritesFrom) > 0 && !fromOneOf(rules.WritesFrom, r.RemoteAddr):
 			http.Error(w, "writes are not allowed from this address (http_config.allow_write_http_from)", http.StatusForbidden)
@@ -29,6 +29,21 @@ func withRules(next http.Handler, rules config.HTTPRules) http.Handler {
 			next.ServeHTTP(w, r)
 		}
 	})
+}
+
+// isBlocked reports whether a path has one of the blocked prefixes. Holdfast's summaries are blocked
+// together with the endpoints whose data they contain, because a configuration that was written for
+// Consul does not name them.
+func isBlocked(prefixes []string, at string) bool {
+	switch {
+	case slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(at, prefix) }):
+		return true
+	case at == "/v1/holdfast/services":
+		return isBlocked(prefixes, "/v1/catalog/services") || isBlocked(prefixes, "/v1/health/state/any")
+	case at == "/v1/holdfast/locks":
+		return isBlocked(prefixes, "/v1/kv/")
+	}
+	return false
 }
 
 // fromOneOf reports whether a caller's address is in one of the networks. Callers on a unix socket
