@@ -62,8 +62,8 @@ func (r *reader) etcd(ctx context.Context, f func(context.Context, *clientv3.Cli
 	return r.Cluster.Etcd(ctx, f)
 }
 
-// readLease returns nil if the lease does not exist.
-func readLease(ctx context.Context, c *clientv3.Client, id leaseID) (*lease, error) {
+// fetchLease returns nil if the lease does not exist.
+func fetchLease(ctx context.Context, c *clientv3.Client, id leaseID) (*lease, error) {
 	got, err := c.TimeToLive(ctx, clientv3.LeaseID(id), clientv3.WithAttachedKeys())
 	if err != nil || got.TTL < 0 {
 		return nil, err
@@ -130,9 +130,9 @@ func (s scan) pager(path string, q search) (p pager) {
 	return p
 }
 
-// scanLeases passes leases to visit in the order of their IDs, beginning at from, until visit
+// visitLeases passes leases to visit in the order of their IDs, beginning at from, until visit
 // returns false or a limit is reached.
-func scanLeases(ctx context.Context, c *clientv3.Client, from string, visit func(*lease) bool) (s scan, err error) {
+func visitLeases(ctx context.Context, c *clientv3.Client, from string, visit func(*lease) bool) (s scan, err error) {
 	start := leaseID(math.MinInt64)
 	if from != "" {
 		if start, err = parseLeaseID(from); err != nil {
@@ -153,7 +153,7 @@ func scanLeases(ctx context.Context, c *clientv3.Client, from string, visit func
 	s.To = s.From
 	for keys, more := 0, true; more && s.To < min(s.Total, s.From+maxScannedLeases) && keys < maxScannedKeys; {
 		batch := ids[s.To:min(s.To+parallel, s.Total)]
-		leases, err := readAll(batch, func(id leaseID) (*lease, error) { return readLease(ctx, c, id) })
+		leases, err := readAll(batch, func(id leaseID) (*lease, error) { return fetchLease(ctx, c, id) })
 		if err != nil {
 			return s, err
 		}
@@ -183,12 +183,12 @@ func listLeases(request *web.Request) (web.View, error) {
 	err := r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		// A whole ID is found wherever it is in the list.
 		if id, err := parseLeaseID(string(p.Query)); err == nil && id.String() == string(p.Query) {
-			if l, err := readLease(ctx, c, id); err != nil || l != nil {
+			if l, err := fetchLease(ctx, c, id); err != nil || l != nil {
 				p.Rows = append(p.Rows, l)
 				return err
 			}
 		}
-		p.scan, err = scanLeases(ctx, c, r.Form.Get("from"), func(l *lease) bool {
+		p.scan, err = visitLeases(ctx, c, r.Form.Get("from"), func(l *lease) bool {
 			if p.Query.matches(append([]string{l.ID.String()}, l.Keys...)...) {
 				p.Rows = append(p.Rows, l)
 			}
@@ -228,7 +228,7 @@ func leaseView(request *web.Request, template string) (web.View, error) {
 	defer cancel()
 	var p leasePage
 	err = r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		if p.lease, err = readLease(ctx, c, id); err == nil && p.lease == nil {
+		if p.lease, err = fetchLease(ctx, c, id); err == nil && p.lease == nil {
 			return noLease(id)
 		}
 		return err

@@ -44,9 +44,9 @@ type contender struct {
 // Waiters returns the number of contenders behind the holder.
 func (q *queue) Waiters() int { return len(q.Entries) - 1 }
 
-// readQueue returns nil if no contender has a key below name. It sorts the keys itself, because a
+// fetchQueue returns nil if no contender has a key below name. It sorts the keys itself, because a
 // server would read all keys of an arbitrary prefix to sort them.
-func readQueue(ctx context.Context, c *clientv3.Client, name string) (*queue, error) {
+func fetchQueue(ctx context.Context, c *clientv3.Client, name string) (*queue, error) {
 	got, err := c.Get(ctx, name+"/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(maxQueue))
 	if err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func listEtcdLocks(request *web.Request) (web.View, error) {
 	defer cancel()
 	p, names := etcdLocksPart{Query: searchOf(request)}, map[string]bool{}
 	err := r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		p.scan, err = scanLeases(ctx, c, r.Form.Get("from"), func(l *lease) bool {
+		p.scan, err = visitLeases(ctx, c, r.Form.Get("from"), func(l *lease) bool {
 			for _, key := range l.Keys {
 				if name, ok := lockName(key, l.ID); ok && p.Query.matches(key) && len(names) < 2*lockPageSize {
 					names[name] = true
@@ -123,7 +123,7 @@ func listEtcdLocks(request *web.Request) (web.View, error) {
 	for batch := range slices.Chunk(slices.Sorted(maps.Keys(names)), parallel) {
 		var denied *web.Problem
 		err := r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
-			found, err := readAll(batch, func(name string) (*queue, error) { return readQueue(ctx, c, name) })
+			found, err := readAll(batch, func(name string) (*queue, error) { return fetchQueue(ctx, c, name) })
 			p.Rows = append(p.Rows, found...)
 			return err
 		})
@@ -150,7 +150,7 @@ func showQueue(request *web.Request) (web.View, error) {
 	defer cancel()
 	p := queuePage{Name: r.Form.Get("name")}
 	err := r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
-		if p.Queue, err = readQueue(ctx, c, p.Name); err != nil || p.Queue == nil {
+		if p.Queue, err = fetchQueue(ctx, c, p.Name); err != nil || p.Queue == nil {
 			return err
 		}
 		p.Rows, p.Pager = paginate(request, p.Queue.Entries)
