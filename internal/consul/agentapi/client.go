@@ -117,7 +117,7 @@ func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	r.Wait = min(max(r.Wait, 0), maxWait)
 	until := c.o.Now().Add(r.Wait)
 	_, err = c.invoke(ctx, rpcRequest{
-		path: c.detailed(pathLookup, who), who: who, until: until,
+		path: c.detailed(pathLookup, who), who: who, until: until, page: encodePage(&r.Query),
 		buildBody: func() ([]byte, time.Duration) { // a retried blocking query waits only for the remaining time
 			q := r
 			if r.Wait > 0 {
@@ -186,6 +186,8 @@ func (c *Client) Free(ctx context.Context, address string) (bool, error) {
 
 // rpcRequest describes one call and its retry policy.
 type rpcRequest struct {
+	page string // see headerPage
+
 	path      string
 	who       policy.Principal // the zero value for calls that need no token
 	body      []byte
@@ -314,6 +316,9 @@ func (c *Client) attemptOn(ctx context.Context, g *generation, address string, q
 	}
 	r.Header.Set("Content-Type", contentType)
 	c.present(r.Header, q.who)
+	if q.page != "" {
+		r.Header.Set(headerPage, q.page)
+	}
 	answer, err := exchange(g.transport, r, q.receive)
 	if err != nil && errors.Is(context.Cause(ctx), errRetired) {
 		return nil, errRetired

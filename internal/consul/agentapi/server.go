@@ -101,6 +101,10 @@ type caller struct {
 	conn     policy.Principal // of the connection, for calls that need no token
 	details  bool             // see queryDetails
 	stopping context.Context
+
+	// The page of a KV listing that the request asks for; see headerPage.
+	limit    int
+	firstKey string
 }
 
 // Serve handles connections from l until ctx is done or l fails. Serve closes l and returns after
@@ -344,6 +348,7 @@ func (s *Server) lookup(ctx context.Context, from caller, body []byte) (result [
 	if err != nil {
 		return nil, refusal{err}
 	}
+	q.Query.Limit, q.Query.From = from.limit, from.firstKey
 	look := func(ctx context.Context) error {
 		found, err := s.o.Directory.Lookup(ctx, from.who, q)
 		if !from.details {

@@ -58,6 +58,7 @@ func (c *Client) present(h http.Header, who policy.Principal) {
 func (s *Server) callerOf(r *http.Request) caller {
 	from, _ := r.Context().Value(callerKey{}).(caller)
 	from.conn, from.details = from.who, r.URL.RawQuery == queryDetails
+	from.limit, from.firstKey = decodePage(r.Header)
 	if s.o.ACL == policy.ACLOff {
 		return from
 	}

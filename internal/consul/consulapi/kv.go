@@ -41,9 +41,15 @@ func (c *call) kvGet() error {
 	case c.name == "":
 		return refuse(http.StatusBadRequest, "Missing key name")
 	}
+	if err := c.parsePage(&q); err != nil {
+		return err
+	}
 	found, err := c.lookup(q)
 	if err != nil {
 		return err
+	}
+	if q.Paged() {
+		c.cutPage(q, &found.Answer)
 	}
 	c.meta(found)
 	switch {

@@ -212,6 +212,11 @@ type Query struct {
 	Kind      Kind
 	Name      string
 	Separator string // used by QueryKeys
+
+	// Limit, if positive, asks for one page of QueryPairs or QueryKeys, which begins at the key From.
+	// See LookPage. AppendQuery does not encode these fields.
+	Limit int
+	From  string
 }
 
 // Instance is a service instance together with its node, node checks and service checks.

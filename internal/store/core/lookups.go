@@ -142,6 +142,10 @@ func (r *LookupRequest) authorize(m *state.Machine, who policy.Principal) error 
 // the same query at the same revision share one read, and each caller filters its own copy.
 func (l *Lookups) readAuthorized(who policy.Principal, r *LookupRequest, shared *flights) (s datedAnswer, err error) {
 	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
+		if r.Query.Paged() {
+			s, err = readListing(m, who, r)
+			return err
+		}
 		before := m.Access()
 		if err := r.authorize(m, who); err != nil {
 			return err
