@@ -1,0 +1,135 @@
+package keys
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const pod = "k8s\x00\x0a\x09\x0a\x02v1\x12\x03Pod\x12\x0d\x0a\x0b\x0a\x03web\x1a\x04prod"
+
+func TestLooksSecret(t *testing.T) {
+	t.Parallel()
+	for _, key := range []string{"/registry/secrets/a/b", "db/PASSWORD", "app/api-key", "tls.key", "db_pass", "vault/token"} {
+		if !looksSecret(key, "x") {
+			t.Errorf("the key %q is not masked", key)
+		}
+	}
+	for value, want := range map[string]bool{
+		`{"dbPassword": "x"}`: true, "client_secret = x": true, "postgres://u:p@db/x": true, "<password>x</password>": true,
+		"-----BEGIN EC PRIVATE KEY-----": true, "eyJhbGciOiJub25lIn0.eyJhIjoxfQ.": true, `{"kind": "Secret"}`: true,
+		`{"a": "{\"token\":\"x\"}"}`: true, "k8s\x00\x0a\x0c\x0a\x02v1\x12\x06Secret": true,
+		`{"automountServiceAccountToken": true}`: false, `{"secretName": "tls"}`: false, "https://example.com:8443/a@b": false, pod: false,
+	} {
+		if got := looksSecret("config/monkey", value); got != want {
+			t.Errorf("looksSecret(%q) = %v", value, got)
+		}
+	}
+}
+
+func TestObjectOf(t *testing.T) {
+	t.Parallel()
+	for value, want := range map[string]object{
+		pod:                        {Encoding: "protobuf", APIVersion: "v1", Kind: "Pod", Namespace: "prod", Name: "web"},
+		"k8s:enc:aescbc:v1:key1:x": {Kind: "widgets", Namespace: "a", Name: "b", Provider: "aescbc v1, key1", FromKey: true},
+		cborMagic + "JapiVersion":  {Encoding: "CBOR", Kind: "widgets", Namespace: "a", Name: "b", FromKey: true},
+	} {
+		if got := objectOf("/registry/example.com/widgets/a/b", value); got == nil || *got != want {
+			t.Errorf("objectOf(%q) = %+v", value, got)
+		}
+	}
+}
+
+// TestTallyIsExactAcrossSteps resumes a scan from its URL after every few keys.
+func TestTallyIsExactAcrossSteps(t *testing.T) {
+	t.Parallel()
+	var keys []string
+	for i := range 3000 {
+		keys = append(keys, fmt.Sprintf("/registry/pods/ns%d/%d", i%3, i), fmt.Sprintf("small%d/\xff/x", i%500))
+	}
+	slices.Sort(keys)
+	var sum tally
+	for i, key := range keys {
+		if sum.add(key, key, int64(len(key))); i%137 == 0 {
+			var err error
+			if sum, err = decodeTally(sum.encode()); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	rows := sum.Root.rows("", 0, sum.Root.Bytes)
+	if rows[0].Label != "/registry/pods/" || rows[1].Depth != 1 || len(rows) != topFolders+4 || len(sum.encode()) > 8<<10 {
+		t.Errorf("got %+v", rows)
+	}
+	for _, row := range rows[:len(rows)-1] {
+		var size int64
+		for _, key := range keys {
+			if strings.HasPrefix(key, row.Prefix) {
+				size += int64(len(key))
+			}
+		}
+		if row.Bytes != size {
+			t.Errorf("%q has %d bytes, not %d", row.Prefix, size, row.Bytes)
+		}
+	}
+}
+
+func TestSnapshotComparesOnlyWhatBothCover(t *testing.T) {
+	t.Parallel()
+	before := &snapshot{modified: map[string]int64{"a": 1, "b": 2, "d": 3}}
+	now := &snapshot{modified: map[string]int64{"b": 2, "c": 4}, until: "d"}
+	got := before.compare(now, []entry{{Key: "b", Modified: 2}, {Key: "c", Modified: 4}})
+	if want := []change{{entry{Key: "a"}, true}, {entry{Key: "c", Modified: 4}, false}}; !slices.Equal(got, want) {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestDiffIsBounded(t *testing.T) {
+	t.Parallel()
+	if d := compareValues("a\nb\nc\n", "a\nc\nd\n"); d.Added != 1 || d.Removed != 1 || d.Lines[1] != (line{"removed", 2, 0, "b"}) {
+		t.Errorf("got %+v", d)
+	}
+	if d := compareValues(strings.Repeat("a\n", 5000), strings.Repeat("b\n", 5000)); !d.Coarse || !d.Truncated || len(d.Lines) != diffLines {
+		t.Errorf("got %d lines", len(d.Lines))
+	}
+}
+
+func FuzzValue(f *testing.F) {
+	for _, seed := range []string{
+		"", pod, pod[:20], "k8s:enc:", cborMagic + "apiVersion", `{"apiVersion":"v1","kind":"Pod"}`, "a: [1, 2]\n",
+		"\na\r\n", "a\r\nb\n", "a\r", "\xff\x00", strings.Repeat("[", 100) + strings.Repeat("]", 100), "İİİİİİİİİİİİİİİİİİİİİİİİİİİİİİa",
+	} {
+		f.Add(seed, "a: 1\n")
+	}
+	f.Fuzz(func(t *testing.T, value, other string) {
+		if got, err := draftOf(value).value(); err != nil || got != value {
+			t.Errorf("a form changes %q to %q: %v", value, got, err)
+		}
+		draft{value, encodingBase64}.value()
+		p := previewOf(entry{Key: other, Value: value})
+		p.focus(value, "a")
+		d := documentOf(value)
+		for _, format := range d.formats {
+			d.render(format, 100)
+		}
+		if diff := compareValues(other, value); !diff.Equal && !diff.Truncated && diff.Added+diff.Removed == 0 {
+			t.Errorf("no difference between %q and %q", other, value)
+		}
+		unescape(value)
+	})
+}
+
+func FuzzTally(f *testing.F) {
+	var seed tally
+	seed.add("a/b/c", "a/b/c", 5)
+	f.Add(seed.encode())
+	f.Add("eyJyIjp7ImYiOltudWxsXX19") // a folder that is null
+	f.Fuzz(func(t *testing.T, text string) {
+		if sum, err := decodeTally(text); err == nil {
+			sum.add("a/b", "a/b", 1)
+			sum.Root.rows("", 0, sum.Root.Bytes)
+			sum.encode()
+		}
+	})
+}
