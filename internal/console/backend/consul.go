@@ -99,6 +99,12 @@ func statusError(got adminclient.RawResponse) error {
 var ErrNoConsul = fault.New(fault.Unsupported, "service discovery is not enabled on this member").
 	WithHint("services and the Consul KV store require a Consul agent, or a member of this release that was started with `holdfast server --listen-consul URL`")
 
+// fromConsul reports whether the Consul API sent a response. That API sets the header on all of its
+// responses, so a request that was answered without the header has not been executed.
+func fromConsul(got adminclient.RawResponse) bool {
+	return got.Header.Get("X-Consul-Default-ACL-Policy") != ""
+}
+
 // remoteConsul reaches the Consul API through the endpoints of a Cluster. A member of `holdfast
 // server` serves it under admintypes.ConsulPrefix, and a Consul agent under /v1/.
 type remoteConsul struct {
@@ -116,8 +122,7 @@ func (r *remoteConsul) send(ctx context.Context, q adminclient.RawRequest) (got 
 			if got, err = client.Do(ctx, q); err != nil {
 				return err
 			}
-			// The Consul API sets this header on all responses. Without it, nothing was executed.
-			if got.Header.Get("X-Consul-Default-ACL-Policy") != "" {
+			if fromConsul(got) {
 				r.agent.Store(agent)
 				return nil
 			}

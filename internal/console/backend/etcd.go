@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"sync"
 	"time"
 
@@ -32,9 +33,14 @@ type etcdConnection struct {
 	endpoint string // of conn
 }
 
+var errNoEtcd = fault.New(fault.Unsupported, "a Consul agent does not serve the etcd API")
+
 // Etcd calls f with the client for the etcd API, and converts its error to a fault. Requests made
-// with the context of f fail while the member has no leader.
+// with the context of f fail while the member has no leader. c is nil in the console of an agent.
 func (c *Cluster) Etcd(ctx context.Context, f func(context.Context, *clientv3.Client) error) error {
+	if c == nil {
+		return errNoEtcd
+	}
 	client, err := c.etcd.open(ctx)
 	if err != nil {
 		return err
@@ -43,7 +49,7 @@ func (c *Cluster) Etcd(ctx context.Context, f func(context.Context, *clientv3.Cl
 }
 
 // open returns the client. etcd's client waits for a connection without reporting why there is
-// none, so open first checks that a member is reachable.
+// none, so open first checks that a member is reachable, and that it is not a Consul agent.
 func (e *etcdConnection) open(ctx context.Context) (client *clientv3.Client, err error) {
 	e.creating.Lock()
 	client = e.client
@@ -52,11 +58,12 @@ func (e *etcdConnection) open(ctx context.Context) (client *clientv3.Client, err
 		if client != nil && !e.leave(admin.Endpoint()) && client.ActiveConnection().GetState() == connectivity.Ready {
 			return nil
 		}
-		probe, _, err := admin.DialGRPC(ctx)
+		probe, err := admin.Do(ctx, adminclient.RawRequest{Method: http.MethodGet, Target: "/version"})
 		if err != nil {
 			return err
+		} else if fromConsul(probe) {
+			return errNoEtcd
 		}
-		probe.Close()
 		client, err = e.connect(admin)
 		return err
 	})

@@ -45,23 +45,6 @@ type lease struct {
 	Keys               []string
 }
 
-var errNoEtcd = fault.New(fault.Unsupported, "a Consul agent does not serve the etcd API")
-
-// etcd calls f with the client for the etcd API.
-func (r *reader) etcd(ctx context.Context, f func(context.Context, *clientv3.Client) error) error {
-	if r.Cluster == nil {
-		return errNoEtcd
-	}
-	// A call to an agent's port would look like an outage. Only an agent serves this path.
-	if !r.hasEtcd {
-		if _, _, err := r.Cluster.Get(ctx, "/v1/status/leader"); err == nil {
-			return errNoEtcd
-		}
-		r.hasEtcd = true
-	}
-	return r.Cluster.Etcd(ctx, f)
-}
-
 // fetchLease returns nil if the lease does not exist.
 func fetchLease(ctx context.Context, c *clientv3.Client, id leaseID) (*lease, error) {
 	got, err := c.TimeToLive(ctx, clientv3.LeaseID(id), clientv3.WithAttachedKeys())
@@ -180,7 +163,7 @@ func listLeases(request *web.Request) (web.View, error) {
 	r, ctx, cancel := newReader(request)
 	defer cancel()
 	p := leasesPage{Query: searchOf(request)}
-	err := r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+	err := r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		// A whole ID is found wherever it is in the list.
 		if id, err := parseLeaseID(string(p.Query)); err == nil && id.String() == string(p.Query) {
 			if l, err := fetchLease(ctx, c, id); err != nil || l != nil {
@@ -227,7 +210,7 @@ func leaseView(request *web.Request, template string) (web.View, error) {
 	r, ctx, cancel := newReader(request)
 	defer cancel()
 	var p leasePage
-	err = r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+	err = r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		if p.lease, err = fetchLease(ctx, c, id); err == nil && p.lease == nil {
 			return noLease(id)
 		}
@@ -256,7 +239,7 @@ func revokeLease(request *web.Request) (web.View, error) {
 	}
 	r, ctx, cancel := newReader(request)
 	defer cancel()
-	err = r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
+	err = r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		_, err := c.Revoke(ctx, clientv3.LeaseID(id))
 		return err
 	})

@@ -102,7 +102,7 @@ func listEtcdLocks(request *web.Request) (web.View, error) {
 	r, ctx, cancel := newReader(request)
 	defer cancel()
 	p, names := etcdLocksPart{Query: searchOf(request)}, map[string]bool{}
-	err := r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+	err := r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		p.scan, err = visitLeases(ctx, c, r.Form.Get("from"), func(l *lease) bool {
 			for _, key := range l.Keys {
 				if name, ok := lockName(key, l.ID); ok && p.Query.matches(key) && len(names) < 2*lockPageSize {
@@ -122,7 +122,7 @@ func listEtcdLocks(request *web.Request) (web.View, error) {
 	}
 	for batch := range slices.Chunk(slices.Sorted(maps.Keys(names)), parallel) {
 		var denied *web.Problem
-		err := r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
+		err := r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
 			found, err := readAll(batch, func(name string) (*queue, error) { return fetchQueue(ctx, c, name) })
 			p.Rows = append(p.Rows, found...)
 			return err
@@ -149,7 +149,7 @@ func showQueue(request *web.Request) (web.View, error) {
 	r, ctx, cancel := newReader(request)
 	defer cancel()
 	p := queuePage{Name: r.Form.Get("name")}
-	err := r.etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+	err := r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
 		if p.Queue, err = fetchQueue(ctx, c, p.Name); err != nil || p.Queue == nil {
 			return err
 		}

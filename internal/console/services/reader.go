@@ -31,7 +31,6 @@ type reader struct {
 	began   time.Time
 	seen    visibility
 	refused bool // a call was denied, which is an audit event
-	hasEtcd bool // the endpoint is known not to be a Consul agent
 }
 
 // newReader returns a reader, and a context for its calls.
