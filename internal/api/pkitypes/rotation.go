@@ -2,6 +2,7 @@ package pkitypes
 
 import (
 	"cmp"
+	"strings"
 	"time"
 )
 
@@ -48,6 +49,13 @@ type Rotation struct {
 	Swarms    []string     `json:"swarms,omitempty"`    // Docker swarms that must leave the CA before it is rotated; may be truncated
 }
 
+// WaitsForHolders reports whether the next step is postponed until Until, because certificate
+// holders would lose access.
+func (r *Rotation) WaitsForHolders(now time.Time) bool { return r.Until != nil && !now.After(*r.Until) }
+
+// WaitsForClients reports whether the rotation waits for an admin to give the new root to Clients.
+func (r *Rotation) WaitsForClients() bool { return r.PreviousServed || r.NewRoot && len(r.Clients) > 0 }
+
 // RotationStep requests one step in the rotation of the CA called Name.
 type RotationStep struct {
 	Name   string
@@ -73,4 +81,15 @@ type ExposedKeys struct {
 	Public bool
 	// Credentials are the IDs of credentials whose secret the member could read.
 	Credentials []string
+}
+
+// Rotating returns the names of the CAs that have a staged or previous generation. The
+// cluster's built-in issuers are omitted.
+func Rotating(all []Info) (names []string) {
+	for _, i := range all {
+		if name, _, other := strings.Cut(i.Name, "."); other && i.Mode != ModeRole {
+			names = append(names, name)
+		}
+	}
+	return names
 }

@@ -20,9 +20,12 @@ import (
 )
 
 // certSearch holds the flags that filter certificates.
-type certSearch struct{ within, name, by string }
+type certSearch struct{ within, name, by, status string }
 
 func (s *certSearch) values() (url.Values, error) {
+	if !slices.Contains([]string{"", "valid", "expired", "revoked"}, s.status) {
+		return nil, cmdutil.UsageError(fmt.Errorf("--status %q: expected valid, expired or revoked", s.status))
+	}
 	query := url.Values{}
 	within, err := parseTTL("--expiring", s.within)
 	if err != nil {
@@ -98,6 +101,7 @@ index.txt.attr file that contains the line "unique_subject = no".`,
 			out := newCertPrinter(cmd.OutOrStdout(), t.output, len(args) == 0, connected)
 			for _, name := range names {
 				each := func(page []pkitypes.IssuedInfo) error {
+					page = slices.DeleteFunc(page, func(c pkitypes.IssuedInfo) bool { return s.status != "" && c.Status != s.status })
 					if connected {
 						page = filterConnected(page, live.Certificates[name])
 					}
@@ -114,6 +118,7 @@ index.txt.attr file that contains the line "unique_subject = no".`,
 	f.StringVar(&s.within, "expiring", "", "list only valid certificates that expire within this time, such as 30d")
 	f.StringVar(&s.name, "name", "", "list only certificates with this common name, host name, IP address, email address or URI")
 	f.StringVar(&s.by, "by", "", "list only certificates requested by this admin, client or grant holder")
+	f.StringVar(&s.status, "status", "", "list only certificates with this status: valid, expired or revoked")
 	f.BoolVar(&connected, "connected", false, "list only certificates with open connections to members, and show the connections")
 	t.flags(cmd, "text", "json", "openssl-index")
 	return cmd

@@ -151,7 +151,7 @@ func printOtherRotations(ctx context.Context, t *cmdutil.Target, w io.Writer) er
 	if err := cmdutil.Call(ctx, t, "ca/authorities", nil, &all); err != nil {
 		return err
 	}
-	names := rotatingAuthorities(all.Authorities)
+	names := pkitypes.Rotating(all.Authorities)
 	if hasInternal(all.Authorities) {
 		names = append(names, servicesRoot)
 	}
@@ -169,17 +169,6 @@ func printOtherRotations(ctx context.Context, t *cmdutil.Target, w io.Writer) er
 		}
 	}
 	return nil
-}
-
-// rotatingAuthorities returns the names of the CAs that have a staged or previous generation. The
-// cluster's built-in issuers are omitted.
-func rotatingAuthorities(all []pkitypes.Info) (names []string) {
-	for _, i := range all {
-		if name, _, other := strings.Cut(i.Name, "."); other && i.Mode != pkitypes.ModeRole {
-			names = append(names, name)
-		}
-	}
-	return names
 }
 
 func newRotateCA() *cobra.Command {
@@ -369,7 +358,7 @@ func printPhase(w io.Writer, r *pkitypes.Rotation, args []string) {
 	if len(r.Silent) > 0 {
 		fmt.Fprintf(w, "not waiting for these unreachable members, which catch up when they return: %s\n", strings.Join(r.Silent, ", "))
 	}
-	if r.Until == nil || time.Now().After(*r.Until) {
+	if !r.WaitsForHolders(time.Now()) {
 		return
 	}
 	next, need, advice := "--apply", "trust the new CA", "renew the certificates, or copy the new ca.pem to every host that has the previous file"

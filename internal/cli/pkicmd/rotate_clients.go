@@ -49,7 +49,7 @@ func rootUpdateSteps(applied bool) string {
 
 // printPinning lists the ACME, EST and cfssl clients that still need the new root.
 func printPinning(w io.Writer, r *pkitypes.Rotation) {
-	if !r.PreviousServed && (!r.NewRoot || len(r.Clients) == 0) {
+	if !r.WaitsForClients() {
 		return
 	}
 	fmt.Fprintln(w, "these clients keep the cluster's root in a file, and the public port serves them the previous root until --finish:")

@@ -55,7 +55,7 @@ func TestBeingReplaced(t *testing.T) {
 		{Name: "db", Mode: pkitypes.ModeInternal}, {Name: "db.next", Mode: pkitypes.ModeInternal},
 		{Name: "web", Mode: pkitypes.ModeSelfSigned}, {Name: "web.3", Mode: pkitypes.ModeSelfSigned},
 	}
-	if names := rotatingAuthorities(all); !slices.Equal(names, []string{"db", "web"}) {
+	if names := pkitypes.Rotating(all); !slices.Equal(names, []string{"db", "web"}) {
 		t.Errorf("%q", names)
 	}
 }
