@@ -93,3 +93,14 @@ type RequestBody struct {
 type NonceAnswer struct {
 	Nonce []byte `json:"nonce"`
 }
+
+// FindCertificatesBody names up to pkitypes.MaxListed certificates to describe.
+type FindCertificatesBody struct {
+	Certificates []pkitypes.CertificateName `json:"certificates"`
+}
+
+// TryRevokeBody is the request for a dry run of the revocation of one serial number.
+type TryRevokeBody struct {
+	Serial string `json:"serial"`
+	Reason string `json:"reason,omitempty"`
+}

@@ -153,12 +153,7 @@ func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM
 		if !s.selects(&r, d.o.Now()) {
 			return nil
 		}
-		i := pkitypes.IssuedInfo{
-			Serial: serial, Status: "valid", Subject: r.DN, Names: r.Hosts, Profile: r.Profile, Member: r.Member, NotBefore: r.NotBefore, NotAfter: r.NotAfter, By: r.By, Grant: r.Grant,
-		}
-		if d.o.Now().After(r.NotAfter) {
-			i.Status = "expired"
-		}
+		i := r.info(serial, d.o.Now())
 		if withPEM && r.DER != nil {
 			i.PEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: r.DER}))
 		}
@@ -195,8 +190,24 @@ func (d *Describer) markRevoked(ctx context.Context, issuer string, page []pkity
 		}
 		r, err := parseRevocation(kv)
 		if err == nil {
-			page[k].Status, page[k].RevokedAt, page[k].Reason, page[k].RevokedBy = "revoked", &r.At, certs.Reasons()[r.Reason], r.By
+			r.mark(&page[k])
 		}
 		return err
 	})
+}
+
+// info describes the certificate, regardless of its revocation.
+func (r *issuedRecord) info(serial string, now time.Time) pkitypes.IssuedInfo {
+	i := pkitypes.IssuedInfo{
+		Serial: serial, Status: "valid", Subject: r.DN, Names: r.Hosts, Profile: r.Profile, Member: r.Member, NotBefore: r.NotBefore, NotAfter: r.NotAfter, By: r.By, Grant: r.Grant,
+	}
+	if now.After(r.NotAfter) {
+		i.Status = "expired"
+	}
+	return i
+}
+
+// mark adds the revocation to the description of its certificate.
+func (r *revokedRecord) mark(i *pkitypes.IssuedInfo) {
+	i.Status, i.RevokedAt, i.Reason, i.RevokedBy = "revoked", &r.At, certs.Reasons()[r.Reason], r.By
 }

@@ -29,6 +29,7 @@
 //	records             records.go          issued and revoked certificates
 //	Usage               last_used.go        last use of credentials
 //	Inventory           inventory.go        list of active credentials      records, Usage
+//	Listing             listing.go          certificates by expiry          records, Usage
 //	CRLs                crl.go              full and delta CRLs             signers
 //	Responder           standing.go         OCSP, certificate downloads     signers, records
 //	Lifecycle           create.go           creating and changing CAs       signers, records, CRLs
@@ -85,5 +86,6 @@
 // ClusterIssuers.mu, signers.mu, Usage.mu and Signing.issuingCache are leaf locks, and none of them
 // is held during a call to package core. ClusterRotation.staging is acquired before them and is
 // held while a generation is staged. CRLs.cache is held while the rows of a small CRL are read, and
-// no other lock of this package is acquired under it.
+// no other lock of this package is acquired under it. Listing.lock is held during reads of the
+// local state, and no other lock of this package is acquired under it either.
 package authority

@@ -45,10 +45,15 @@ func (b *base) permit(ctx context.Context, who policy.Principal, right policy.Ac
 // permitOn is like permit for an operation on the CA with the given name. An operation on a
 // built-in issuer or root requires policy.ClusterCA instead of right.
 func (b *base) permitOn(ctx context.Context, who policy.Principal, right policy.Action, name, action string) (context.Context, error) {
+	return b.permit(ctx, who, rightOn(right, name), action)
+}
+
+// rightOn returns the permission that an operation on the CA with the given name requires.
+func rightOn(right policy.Action, name string) policy.Action {
 	if isBuiltinName(name) {
-		right = policy.ClusterCA
+		return policy.ClusterCA
 	}
-	return b.permit(ctx, who, right, action)
+	return right
 }
 
 // isBuiltinName reports whether name refers to any generation of a built-in issuer or root.

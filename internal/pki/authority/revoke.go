@@ -113,24 +113,13 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 	if err != nil {
 		return nil, err
 	}
-	reason, err := certs.ParseReason(r.Reason)
+	generations, reason, err := rv.resolve(ctx, r)
 	if err != nil {
 		return nil, err
-	}
-	n, err := rv.directory.Lookup(ctx, r.Authority)
-	if err != nil {
-		return nil, err
-	}
-	if n.Certificate() == nil {
-		return nil, pkitypes.ErrNoSuchCertificate.WithHint("%s has no CA certificate yet, so it has not issued any certificates", n.Name)
 	}
 	var all []pkitypes.Revoked
 	var none error // the not-found error from the first generation searched
 	found := false
-	generations, err := rv.directory.revocable(ctx, n)
-	if err != nil {
-		return nil, err
-	}
 	for _, g := range generations {
 		done, err := rv.revokeAll(ctx, who, g, r, reason)
 		all = append(all, done...)
@@ -149,6 +138,40 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 		none = nil
 	}
 	return all, none
+}
+
+// resolve returns the generations of the CA that r names, and the code of its reason.
+func (rv *Revoker) resolve(ctx context.Context, r RevokeRequest) (generations []*CA, reason int, err error) {
+	if reason, err = certs.ParseReason(r.Reason); err != nil {
+		return nil, 0, err
+	}
+	n, err := rv.directory.Lookup(ctx, r.Authority)
+	if err != nil {
+		return nil, 0, err
+	}
+	if n.Certificate() == nil {
+		return nil, 0, pkitypes.ErrNoSuchCertificate.WithHint("%s has no CA certificate yet, so it has not issued any certificates", n.Name)
+	}
+	generations, err = rv.directory.revocable(ctx, n)
+	return generations, reason, err
+}
+
+// revocationPlan is what one transaction revokes.
+type revocationPlan struct {
+	targets    []revocationTarget
+	more       bool // further certificates match the request
+	conditions []state.Compare
+	puts       []*state.Put // the rows that end renewal lines
+}
+
+// plan selects the certificates of one issuer that r revokes, and their renewal lines.
+func (rv *Revoker) plan(ctx context.Context, n *CA, r RevokeRequest, reason int) (p *revocationPlan, err error) {
+	p, issuer := new(revocationPlan), certs.KeyDigest(n.Certificate())
+	if p.targets, p.more, err = rv.findTargets(ctx, n, issuer, r); err != nil {
+		return nil, err
+	}
+	p.targets, p.conditions, p.puts, err = rv.records.revokeLines(ctx, n, issuer, p.targets, reason)
+	return p, err
 }
 
 // revokeAll revokes the certificates of one issuer that r selects.
@@ -174,14 +197,11 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 	if err != nil {
 		return nil, false, err
 	}
-	targets, more, err := rv.findTargets(ctx, n, issuer, r)
+	p, err := rv.plan(ctx, n, r, reason)
 	if err != nil {
 		return nil, false, err
 	}
-	targets, conditions, puts, err := rv.records.revokeLines(ctx, n, issuer, targets, reason)
-	if err != nil {
-		return nil, false, err
-	}
+	targets, conditions, puts := p.targets, p.conditions, p.puts
 	if !r.Force {
 		if err := rv.checkEssential(ctx, n, targets); err != nil {
 			return nil, false, err
@@ -247,7 +267,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *CA, 
 		return nil, !ok, err
 	}
 	rv.o.Log.Info("revoked certificates", "authority", n.Name, "count", len(done), "reason", certs.Reasons()[reason], "by", by)
-	return done, more, nil
+	return done, p.more, nil
 }
 
 // findTargets finds the certificates that r selects.

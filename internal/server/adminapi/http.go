@@ -154,6 +154,7 @@ func (a *API) PublicHandler() http.Handler {
 //	POST seal       SealRequest -> SealState
 //	POST join       {"token": text} -> JoinedAnswer: moves this member from its unused cluster to the token's cluster
 //	ca/…            see handleAuthorities and handleGrants for named CAs, and handleRotation for the cluster CA
+//	ca/certificates…   see handleCertificates
 //	credentials…    see handleCredentials
 //	access…         see serveAccess
 //	backup…         see backups.register
@@ -162,6 +163,7 @@ func (a *API) PublicHandler() http.Handler {
 func (a *API) AdminHandler() http.Handler {
 	mux := http.NewServeMux()
 	a.handleAuthorities(mux)
+	a.handleCertificates(mux)
 	a.handleGrants(mux)
 	a.handleCredentials(mux)
 	a.handleLog(mux)

@@ -52,7 +52,8 @@ var routeCallers = map[string]string{
 	"GET ca/log/head": caReaders, "GET ca/log/entries": caReaders, "POST ca/log/find": caReaders,
 	"GET CA": caReaders, "GET CA/spiffe": caReaders, "GET CA/certs": caReaders, "GET CA/certs/search": caReaders,
 	"GET CA/crl": caReaders, "GET CA/acme": caReaders, "GET CA/est": caReaders, "GET CA/rotation": caReaders,
-	"POST CA/policy/try": caReaders,
+	"POST CA/policy/try": caReaders, "POST CA/revoke/try": caReaders, "GET CA/certs/{id}": caReaders,
+	"GET ca/certificates": caReaders, "POST ca/certificates/find": caReaders,
 
 	"POST ca/authorities": caOperator, "POST ca/grants/{id}/revoke": caOperator, "POST ca/grants/{id}/certificates": caOperator,
 	"POST credentials/revoke": caOperator,

@@ -1,0 +1,367 @@
+package authority
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// The rows of certificates are ordered by serial number, and reminders exist for only some
+// certificates. This file derives the order of expiry in memory, so that issuing writes no more rows.
+
+const (
+	// indexStep is the number of rows after which a request stops building the index.
+	indexStep = 10_000
+	// maxIndexed bounds the memory of the index.
+	maxIndexed = 2_000_000
+	// maxSearchText is the length above which the names of a certificate are not kept in memory.
+	maxSearchText = 256
+	// historyBytes bounds one read of the history of SpaceCA.
+	historyBytes = 1 << 20
+)
+
+var (
+	errIndexStale = errors.New("the certificate index cannot be updated")
+	errIndexFull  = fault.New(fault.Exhausted, "there are too many certificates to sort by expiry").
+			WithHint("list the certificates with `holdfast cert list`")
+)
+
+// A class is the state of an indexed certificate that does not depend on the time.
+type class uint8
+
+const (
+	classNew class = iota // not in any order yet
+	classUnrenewed
+	classRenewed
+	classReplaced
+	classAutomatic
+	classRevoked
+	classes
+)
+
+func (c class) renewal() pkitypes.Renewal {
+	return [classes]pkitypes.Renewal{
+		classUnrenewed: pkitypes.Unrenewed, classRenewed: pkitypes.Renewed, classReplaced: pkitypes.Replaced, classAutomatic: pkitypes.Automatic,
+	}[c]
+}
+
+// indexEntry is a certificate in the index.
+type indexEntry struct {
+	issuer   *issuerIndex
+	serial   string
+	text     string // see searchText; empty if it is longer than maxSearchText
+	notAfter int64
+	warning  int64        // length of the warning period in seconds
+	sequence int64        // orders the certificates of a renewal line
+	line     *indexedLine // nil if the certificate is alone in its line
+	names    uint64       // hash of latestKey and the holding member
+	sibling  *indexEntry  // the next certificate with the same value of names
+
+	class              class
+	revoked, automatic bool
+}
+
+func (e *indexEntry) position() position { return position{e.notAfter, e.serial, e.issuer.digest} }
+
+func (e *indexEntry) name() policy.Certificate {
+	return policy.Certificate{Issuer: e.issuer.digest, Serial: e.serial}
+}
+
+// issuerIndex holds the certificates of one issuer key.
+type issuerIndex struct {
+	digest  string
+	entries map[string]*indexEntry // by serial number
+	orders  [classes]expiryOrder
+}
+
+// indexedLine is a renewal line. Unlike a lineRecord, it includes expired certificates.
+type indexedLine struct{ entries []*indexEntry } // oldest first
+
+// renewed reports whether a later certificate in the line of e is not revoked.
+func (e *indexEntry) renewed() bool {
+	if e.line == nil {
+		return false
+	}
+	for _, later := range slices.Backward(e.line.entries) {
+		if later == e || !later.revoked {
+			return later != e
+		}
+	}
+	return false
+}
+
+// followedRows is the progress of the index in one range of rows, which it first scans and then
+// follows in the history. A row may be seen in both.
+type followedRows struct {
+	span     storage.Span
+	resume   []byte // the next key to scan; nil after the scan
+	revision int64  // the history has been read up to this revision
+	add      func(policy.Certificate, *mvcc.KV) error
+}
+
+// expiryIndex orders the certificates of all issuers by expiry. It is not safe for concurrent use.
+type expiryIndex struct {
+	*base
+	rows        [2]followedRows
+	done, total int64 // certificates read, and stored at the start
+	seed        maphash.Seed
+
+	issuers    map[string]*issuerIndex
+	lines      map[policy.Certificate]*indexedLine // by the first certificate
+	siblings   map[uint64]*indexEntry              // the first certificate with each value of names
+	unrecorded map[policy.Certificate]bool         // revocations whose certificate has no entry
+	changed    map[uint64]bool                     // values of names whose certificates may be in the wrong class
+}
+
+func newExpiryIndex(ctx context.Context, b *base) (*expiryIndex, error) {
+	issued := storage.Span{Start: []byte("issued/"), End: []byte("issued0")}
+	revoked := storage.Span{Start: []byte("revoked/"), End: []byte("revoked0")}
+	page, err := b.o.Core.Range(ctx, b.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: issued, CountOnly: true}})
+	if err != nil {
+		return nil, err
+	}
+	if page.Count > maxIndexed {
+		return nil, errIndexFull
+	}
+	x := &expiryIndex{
+		base: b, total: page.Count, seed: maphash.MakeSeed(), issuers: map[string]*issuerIndex{}, lines: map[policy.Certificate]*indexedLine{},
+		siblings: map[uint64]*indexEntry{}, unrecorded: map[policy.Certificate]bool{}, changed: map[uint64]bool{},
+	}
+	x.rows = [...]followedRows{{issued, issued.Start, page.Revision, x.addIssued}, {revoked, revoked.Start, page.Revision, x.addRevoked}}
+	return x, nil
+}
+
+// advance brings the index up to revision, and reports whether budget rows were enough for that.
+// After errIndexStale, the index must be discarded. After any other error, it can be advanced again.
+func (x *expiryIndex) advance(ctx context.Context, revision int64, budget int) (ready bool, err error) {
+	for i := range x.rows {
+		for f := &x.rows[i]; f.resume != nil || f.revision < revision; {
+			if budget <= 0 {
+				return false, nil
+			}
+			var n int
+			if f.resume != nil {
+				n, err = x.scanRows(ctx, f, min(budget, scanPage))
+			} else {
+				n, err = x.followRows(ctx, f, revision)
+			}
+			if err = cmp.Or(err, ctx.Err()); err != nil {
+				return false, err
+			}
+			budget -= n
+		}
+	}
+	budget *= 10 // classifying a certificate is much cheaper than reading it
+	for names := range x.changed {
+		if budget <= 0 {
+			return false, nil
+		}
+		budget -= x.classify(names)
+		delete(x.changed, names)
+	}
+	x.changed = map[uint64]bool{} // an emptied map keeps its memory, and is slow to iterate
+	return true, nil
+}
+
+// scanRows reads the next page of f, and returns the number of rows.
+func (x *expiryIndex) scanRows(ctx context.Context, f *followedRows, limit int) (int, error) {
+	page, err := x.o.Core.Range(ctx, x.o.System, core.RangeRequest{
+		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: storage.Span{Start: f.resume, End: f.span.End}, Limit: int64(limit), NoCount: true},
+	})
+	if err != nil {
+		return 0, err
+	}
+	for i := range page.KVs {
+		if err := f.addRow(&page.KVs[i]); err != nil {
+			return 0, err
+		}
+	}
+	if f.resume = nil; page.More && len(page.KVs) > 0 {
+		f.resume = append(slices.Clone(page.KVs[len(page.KVs)-1].Key), 0)
+	}
+	return len(page.KVs), nil
+}
+
+// followRows reads the next changes of f up to revision, and returns their cost in rows.
+func (x *expiryIndex) followRows(ctx context.Context, f *followedRows, revision int64) (n int, err error) {
+	changes, next, err := x.o.Core.AuthorityHistory(ctx, x.o.System, f.span, f.revision+1, revision, historyBytes)
+	if errors.Is(err, mvcc.ErrCompacted) {
+		return 0, errIndexStale
+	}
+	if err != nil {
+		return 0, err
+	}
+	for _, change := range changes {
+		for i := range change.Events {
+			if change.Events[i].Type != mvcc.EventPut {
+				return 0, errIndexStale
+			}
+			if err := f.addRow(&change.Events[i].KV); err != nil {
+				return 0, err
+			}
+			n++
+		}
+	}
+	if f.revision = next - 1; f.revision < revision {
+		n = max(n, scanPage) // the read skipped many other rows
+	}
+	return n, nil
+}
+
+func (f *followedRows) addRow(kv *mvcc.KV) error {
+	return f.add(parseName(string(kv.Key[len(f.span.Start):])), kv)
+}
+
+func (x *expiryIndex) find(c policy.Certificate) *indexEntry {
+	if i := x.issuers[c.Issuer]; i != nil {
+		return i.entries[c.Serial]
+	}
+	return nil
+}
+
+func (x *expiryIndex) addIssued(c policy.Certificate, kv *mvcc.KV) error {
+	if x.find(c) != nil {
+		return nil // a record never changes
+	}
+	if x.done >= maxIndexed {
+		return errIndexFull
+	}
+	var row struct {
+		issuedRecord
+		DER json.RawMessage `json:"der"` // not needed, so not decoded
+	}
+	if err := decodeRecord(kv, &row); err != nil {
+		return err
+	}
+	r := &row.issuedRecord
+	if x.issuers[c.Issuer] == nil {
+		x.issuers[c.Issuer] = &issuerIndex{digest: c.Issuer, entries: map[string]*indexEntry{}}
+	}
+	e := &indexEntry{
+		issuer: x.issuers[c.Issuer], serial: strings.Clone(c.Serial), notAfter: r.NotAfter.Unix(), warning: r.NotAfter.Unix() - warnFrom(r).Unix(),
+		sequence: kv.CreateRevision, names: maphash.Bytes(x.seed, append(latestKey(c.Issuer, r), r.Member...)),
+		revoked: x.unrecorded[c], automatic: r.Member != "" || r.By == x.o.System.String(),
+	}
+	if r.Imported { // imported records arrive in any order, and precede the renewals by this cluster
+		e.sequence = r.NotBefore.Unix() - 1<<40
+	}
+	if text := searchText(r.DN, r.Subject, r.Hosts); len(text) <= maxSearchText {
+		e.text = text
+	}
+	delete(x.unrecorded, c)
+	e.issuer.entries[e.serial] = e
+	e.sibling, x.siblings[e.names] = x.siblings[e.names], e
+	x.done++
+	x.addToLine(e, r.Line)
+	x.changed[e.names] = true
+	return nil
+}
+
+// searchText returns the names of a certificate in lower case, each followed by a line break.
+func searchText(dn, commonName string, hosts []string) string {
+	text := dn + "\n"
+	for _, name := range append([]string{commonName}, hosts...) {
+		if !strings.Contains(dn, name) {
+			text += name + "\n"
+		}
+	}
+	return strings.ToLower(text)
+}
+
+// addToLine adds e to the line with the given name, or to its own line if the name is empty. The
+// certificates of a line can arrive in any order.
+func (x *expiryIndex) addToLine(e *indexEntry, name string) {
+	first := e.name()
+	if name != "" {
+		first = parseName(name)
+	}
+	l := x.lines[first]
+	if l == nil && name == "" {
+		return
+	}
+	if l == nil {
+		l = &indexedLine{}
+		x.lines[first] = l
+		if head := x.find(first); head != nil && head != e && head.line == nil {
+			head.line, l.entries = l, []*indexEntry{head}
+		}
+	}
+	at, _ := slices.BinarySearchFunc(l.entries, e, func(a, b *indexEntry) int {
+		return cmp.Or(cmp.Compare(a.sequence, b.sequence), a.position().compare(b.position()))
+	})
+	e.line, l.entries = l, slices.Insert(l.entries, at, e)
+	x.predecessorChanged(l.entries[:at])
+}
+
+// predecessorChanged marks the last of earlier that is not revoked. It is the only certificate of a
+// line whose class depends on the certificate that follows.
+func (x *expiryIndex) predecessorChanged(earlier []*indexEntry) {
+	for _, e := range slices.Backward(earlier) {
+		if !e.revoked {
+			x.changed[e.names] = true
+			return
+		}
+	}
+}
+
+func (x *expiryIndex) addRevoked(c policy.Certificate, _ *mvcc.KV) error {
+	e := x.find(c)
+	if e == nil {
+		x.unrecorded[c] = true
+		return nil
+	}
+	if e.revoked, x.changed[e.names] = true, true; e.line != nil {
+		x.predecessorChanged(e.line.entries[:slices.Index(e.line.entries, e)])
+	}
+	return nil
+}
+
+// longestLived returns the unrevoked certificate with the given names that expires last, or nil.
+func (x *expiryIndex) longestLived(names uint64) (last *indexEntry) {
+	for e := x.siblings[names]; e != nil; e = e.sibling {
+		if !e.revoked && (last == nil || e.notAfter > last.notAfter) {
+			last = e
+		}
+	}
+	return last
+}
+
+// classify moves the certificates with the given names to the orders of their classes, and returns
+// the number of moves.
+func (x *expiryIndex) classify(names uint64) (moved int) {
+	last := x.longestLived(names)
+	for e := x.siblings[names]; e != nil; e = e.sibling {
+		c := classUnrenewed
+		switch {
+		case e.revoked:
+			c = classRevoked
+		case e.renewed():
+			c = classRenewed
+		case last.notAfter-e.notAfter > e.warning: // as in needsAttention
+			c = classReplaced
+		case e.automatic:
+			c = classAutomatic
+		}
+		if c == e.class {
+			continue
+		}
+		if e.class != classNew {
+			e.issuer.orders[e.class].remove(e)
+		}
+		e.class = c
+		e.issuer.orders[c].insert(e)
+		moved++
+	}
+	return moved
+}

@@ -1,0 +1,194 @@
+package authority
+
+import (
+	"context"
+	"encoding/pem"
+	"errors"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// lineRadius is the number of predecessors, and of successors, in the details of a certificate.
+const lineRadius = 10
+
+// issuerSet maps the digests of issuer keys to their CAs.
+type issuerSet map[string]*CA
+
+// issuers returns all generations of the CA with the given name, or of all CAs except the roots if
+// name is empty. It includes the generations that have been retired.
+func (d *Directory) issuers(ctx context.Context, name string) (issuerSet, error) {
+	all, err := d.all(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	retired, err := d.retiredIssuers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for i, n := range retired {
+		former := *n
+		former.keyless, retired[i] = true, &former
+	}
+	name, _, _ = strings.Cut(name, ".")
+	set, known := issuerSet{}, name == ""
+	for _, n := range slices.Concat(retired, all) {
+		if n.baseName() != name && (name != "" || n.Mode == pkitypes.ModeRoot) {
+			continue
+		}
+		if known = true; n.Certificate() != nil {
+			set[certs.KeyDigest(n.Certificate())] = n
+		}
+	}
+	if !known {
+		return nil, pkitypes.ErrNoSuchAuthority.WithHint("list the CAs with `holdfast ca list`")
+	}
+	return set, nil
+}
+
+// listed describes a certificate from this member's local state. n is its issuer.
+func (rs *records) listed(ctx context.Context, n *CA, c policy.Certificate, r *issuedRecord) (pkitypes.ListedCertificate, error) {
+	out := pkitypes.ListedCertificate{IssuedInfo: r.info(c.Serial, rs.o.Now()), CommonName: r.Subject, Via: r.via()}
+	if n != nil {
+		out.Authority, out.Retired = n.Name, n.keyless
+	}
+	switch {
+	case r.Imported:
+		out.Via = "import"
+	case r.By == rs.o.System.String():
+		out.Via = viaHost
+	}
+	kv, err := rs.getKV(ctx, state.RevokedKey(c), true)
+	if err != nil || kv == nil {
+		return out, err
+	}
+	revoked, err := parseRevocation(kv)
+	if err == nil {
+		revoked.mark(&out.IssuedInfo)
+	}
+	return out, err
+}
+
+func (l *Listing) describeAll(ctx context.Context, issuers issuerSet, found []match) ([]pkitypes.ListedCertificate, error) {
+	list := make([]pkitypes.ListedCertificate, len(found))
+	for i, m := range found {
+		r, err := l.records.issued(ctx, m.name, true)
+		if err != nil {
+			return nil, err
+		}
+		if list[i], err = l.records.listed(ctx, issuers[m.name.Issuer], m.name, r); err != nil {
+			return nil, err
+		}
+		list[i].Renewal = m.renewal
+	}
+	return list, nil
+}
+
+// locate returns the record of a certificate of any generation of its CA.
+func (l *Listing) locate(ctx context.Context, issuers issuerSet, name pkitypes.CertificateName) (policy.Certificate, *issuedRecord, error) {
+	serial, err := cleanSerial(name.Serial)
+	if err != nil {
+		return policy.Certificate{}, nil, err
+	}
+	ca, _, _ := strings.Cut(name.Authority, ".")
+	var digests []string
+	for digest, n := range issuers {
+		switch {
+		case n.Name == name.Authority: // imported serial numbers may repeat in another generation
+			digests = slices.Insert(digests, 0, digest)
+		case n.baseName() == ca:
+			digests = append(digests, digest)
+		}
+	}
+	for _, digest := range digests {
+		c := policy.Certificate{Issuer: digest, Serial: serial}
+		if r, err := l.records.issued(ctx, c, true); !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
+			return c, r, err
+		}
+	}
+	return policy.Certificate{}, nil, pkitypes.ErrNoSuchCertificate.WithHint("list the certificates with `holdfast cert list`")
+}
+
+// Find describes the named certificates, and omits those that have no record. It does not use the
+// index, so the results have no Renewal.
+func (l *Listing) Find(ctx context.Context, names []pkitypes.CertificateName) (*pkitypes.CertificatePage, error) {
+	if len(names) > pkitypes.MaxListed {
+		return nil, pkitypes.ErrBadRequest.WithHint("name at most %d certificates per request", pkitypes.MaxListed)
+	}
+	issuers, err := l.directory.issuers(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	out := &pkitypes.CertificatePage{Certificates: []pkitypes.ListedCertificate{}}
+	for _, name := range names {
+		c, r, err := l.locate(ctx, issuers, name)
+		if errors.Is(err, pkitypes.ErrNoSuchCertificate) {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		listed, err := l.records.listed(ctx, issuers[c.Issuer], c, r)
+		if err != nil {
+			return nil, err
+		}
+		out.Certificates = append(out.Certificates, listed)
+	}
+	return out, nil
+}
+
+// Details describes a certificate and its renewal line.
+func (l *Listing) Details(ctx context.Context, name pkitypes.CertificateName) (*pkitypes.CertificateDetails, error) {
+	issuers, err := l.directory.issuers(ctx, name.Authority)
+	if err != nil {
+		return nil, err
+	}
+	c, r, err := l.locate(ctx, issuers, name)
+	if err != nil {
+		return nil, err
+	}
+	out := &pkitypes.CertificateDetails{Renewable: r.renewable(issuers[c.Issuer])}
+	if out.ListedCertificate, err = l.records.listed(ctx, issuers[c.Issuer], c, r); err != nil {
+		return nil, err
+	}
+	if r.DER != nil {
+		out.PEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: r.DER}))
+	}
+	if out.LastUsed, err = l.uses.lastUse(ctx, string(issuedKey(c.Issuer, c.Serial))); err != nil {
+		return nil, err
+	}
+	var line, replacement []match
+	out.Indexing, err = l.withIndex(ctx, func(x *expiryIndex) {
+		e := x.find(c)
+		if e == nil {
+			return
+		}
+		if out.Renewal = e.class.renewal(); e.class == classReplaced {
+			replacement = []match{x.longestLived(e.names).match()}
+		}
+		if e.line == nil {
+			return
+		}
+		all := e.line.entries
+		at := slices.Index(all, e)
+		out.Earlier, out.Later = max(0, at-lineRadius), max(0, len(all)-1-at-lineRadius)
+		for _, other := range all[out.Earlier : len(all)-out.Later] {
+			line = append(line, other.match())
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	list, err := l.describeAll(ctx, issuers, append(line, replacement...))
+	if err != nil {
+		return nil, err
+	}
+	if out.Line = list[:len(line)]; replacement != nil {
+		out.ReplacedBy = &list[len(line)]
+	}
+	return out, nil
+}

@@ -1,0 +1,187 @@
+package authority
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	mathrand "math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+func (c held) serial() string { return c.SerialNumber.Text(16) }
+
+// listing returns "NAME:RENEWAL" for all pages of q.
+func (h *house) listing(q pkitypes.CertificateQuery) (rows []string) {
+	h.t.Helper()
+	for q.Limit = 2; ; {
+		page, err := h.Listing.Page(h.t.Context(), q)
+		h.check(err)
+		if page.Indexing != nil {
+			continue
+		}
+		for _, c := range page.Certificates {
+			rows = append(rows, c.CommonName+":"+string(c.Renewal))
+		}
+		if q.From = page.Next; q.From == "" {
+			if n := page.Counts[q.Window]; q.Search == "" && (q.Unrenewed && n.Unrenewed != len(rows) || !q.Unrenewed && n.All != len(rows)) {
+				h.t.Errorf("%+v: counted %+v, but listed %v", q, n, rows)
+			}
+			return rows
+		}
+	}
+}
+
+func (h *house) revokeSerial(ca string, c held, reason string) []pkitypes.Revoked {
+	h.t.Helper()
+	done, err := h.Revoker.Revoke(h.t.Context(), h.admin, RevokeRequest{Authority: ca, Serial: c.serial(), Reason: reason})
+	h.check(err)
+	return done
+}
+
+// TestListing checks that an index that follows the history, an index whose history was compacted
+// and a new index agree.
+func TestListing(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	h := newHouse(t)
+	h.Listing.step = 3
+	h.create("web")
+	h.create("vpn")
+	h.listing(pkitypes.CertificateQuery{Window: pkitypes.WindowAll})
+	renewed, undone := h.issue("web", "server", "renewed", 0, "r.example"), h.issue("web", "server", "undone", 0, "u.example")
+	h.now = renewed.NotAfter.Add(-10 * day)
+	h.issue("web", "client", "expired", day)
+	h.issue("vpn", "client", "soon", 8*day)
+	h.issue("web", "client", "replaced", 9*day)
+	var hosts []string
+	for i := range 30 {
+		hosts = append(hosts, fmt.Sprintf("host-%d.example", i))
+	}
+	h.issue("web", "server", "many", 20*day, hosts...)
+	h.now = h.now.Add(5 * day)
+	h.issue("web", "client", "replaced", 40*day)
+	h.renew(renewed)
+	withdrawn := h.renew(undone)
+	h.listing(pkitypes.CertificateQuery{Window: pkitypes.WindowAll})
+	h.revokeSerial("web", withdrawn, "superseded")
+
+	check := func(when string) {
+		for q, want := range map[pkitypes.CertificateQuery][]string{
+			{Window: "week", Unrenewed: true}:                {"soon:unrenewed", "undone:unrenewed"},
+			{Window: "week", Search: "RE"}:                   {"replaced:replaced", "renewed:renewed"},
+			{Window: "month", Unrenewed: true}:               {"soon:unrenewed", "undone:unrenewed", "many:unrenewed"},
+			{Window: "valid", Authority: "vpn"}:              {"soon:unrenewed"},
+			{Window: "expired"}:                              {"expired:unrenewed"},
+			{Window: "revoked"}:                              {"undone:"},
+			{Window: "all", Search: "host-29."}:              {"many:unrenewed"},
+			{Window: "all", Search: "r.example"}:             {"renewed:unrenewed", "renewed:renewed"},
+			{Window: "all", Search: withdrawn.serial()[:10]}: {"undone:"},
+			{Window: "all", Unrenewed: true}: {
+				"renewed:unrenewed", "replaced:unrenewed", "many:unrenewed", "undone:unrenewed", "soon:unrenewed", "expired:unrenewed",
+			},
+		} {
+			if got := h.listing(q); !slices.Equal(got, want) {
+				t.Errorf("%s: %+v: got %v, want %v", when, q, got, want)
+			}
+		}
+	}
+	followed := h.Listing.index
+	if check("following"); h.Listing.index != followed {
+		t.Error("the index was rebuilt although the history was available")
+	}
+	h.check(errors.Join(h.SubjectsChanged(t.Context()), h.SubjectsChanged(t.Context())))
+	_, err := h.o.Core.Janitor.Compact(t.Context(), h.o.System, &state.Compact{Space: mvcc.SpaceCA, Revision: h.o.Core.Header(mvcc.SpaceCA).Revision}, true)
+	h.check(err)
+	if check("compacted"); h.Listing.index == followed {
+		t.Error("the index was kept although its history was compacted")
+	}
+	h.Listing.dropIndex()
+	page, err := h.Listing.Page(t.Context(), pkitypes.CertificateQuery{Window: "all", Limit: 1})
+	if h.check(err); page.Indexing == nil || *page.Indexing != (pkitypes.Indexing{Done: 3, Total: 9}) {
+		t.Errorf("the first step: %+v", page.Indexing)
+	}
+	check("dropped")
+
+	d, err := h.Listing.Details(t.Context(), pkitypes.CertificateName{Authority: "web", Serial: withdrawn.serial()})
+	if h.check(err); len(d.Line) != 2 || d.Line[0].Serial != undone.serial() || d.Line[1].Status != "revoked" || d.PEM == "" {
+		t.Errorf("details: %+v", d)
+	}
+}
+
+// TestPreview checks that a dry run changes nothing, and predicts the revocation.
+func TestPreview(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	web := h.create("web")
+	for reason, want := range map[string]int{"keyCompromise": 3, "superseded": 1} {
+		second := h.renew(h.issue("web", "server", reason, 0, "a.example"))
+		third := h.renew(second)
+		holder := policy.NewHolder("bob", certs.Name(third.Certificate, web.Certificate()), policy.RoleClient, true)
+		before := h.o.Core.Header(mvcc.SpaceCA).Revision
+		p, err := h.Revoker.Preview(t.Context(), holder, pkitypes.CertificateName{Authority: "web", Serial: second.serial()}, reason)
+		if h.check(err); len(p.Certificates) != want || p.Own != (want == 3) || p.Permitted || h.o.Core.Header(mvcc.SpaceCA).Revision != before {
+			t.Errorf("%s: %+v", reason, p)
+		}
+		if !slices.EqualFunc(p.Certificates, h.revokeSerial("web", second, reason), func(c pkitypes.ListedCertificate, r pkitypes.Revoked) bool { return c.Serial == r.Serial }) {
+			t.Errorf("%s: the revocation differs from its preview", reason)
+		}
+	}
+	admin := h.issue("admin", "", "only", 0)
+	p, err := h.Revoker.Preview(t.Context(), h.admin, pkitypes.CertificateName{Authority: "admin", Serial: admin.serial()}, "")
+	if h.check(err); !p.LastAdmin || !p.Permitted || p.Hint == "" {
+		t.Errorf("the last admin: %+v", p)
+	}
+}
+
+// TestExpiryOrder compares orders of several blocks with a sorted slice.
+func TestExpiryOrder(t *testing.T) {
+	t.Parallel()
+	random, issuer := mathrand.New(mathrand.NewPCG(1, 2)), &issuerIndex{}
+	orders, in := []*expiryOrder{{}, {}, {}}, map[*indexEntry]*expiryOrder{}
+	for range 8 * maxBlock {
+		e := &indexEntry{issuer: issuer, serial: rand.Text(), notAfter: random.Int64N(1000)}
+		in[e] = orders[random.IntN(2)]
+		in[e].insert(e)
+	}
+	for e, o := range in {
+		if e.notAfter > 200 && e.notAfter < 600 {
+			o.remove(e)
+			delete(in, e)
+		}
+	}
+	for range 50 {
+		from := position{notAfter: random.Int64N(1100) - 50}
+		to := position{notAfter: from.notAfter + random.Int64N(1100)}
+		want := slices.SortedFunc(maps.Keys(in), func(a, b *indexEntry) int { return a.position().compare(b.position()) })
+		want = slices.DeleteFunc(want, func(e *indexEntry) bool { return e.notAfter < from.notAfter || e.notAfter >= to.notAfter })
+		up, down := slices.Collect(mergeOrders(orders, from, to, 1)), slices.Collect(mergeOrders(orders, from, to, -1))
+		slices.Reverse(down)
+		if n := orders[0].count(from, to) + orders[1].count(from, to) + orders[2].count(from, to); n != len(want) || !slices.Equal(up, want) || !slices.Equal(down, want) {
+			t.Fatalf("%v to %v: counted %d, ascending %d, descending %d, want %d", from, to, n, len(up), len(down), len(want))
+		}
+	}
+}
+
+// FuzzCursor checks that no cursor widens a window.
+func FuzzCursor(f *testing.F) {
+	for _, seed := range []string{"", "1.2.3", "-9223372036854775808..", "9223372036854775807.ff.aa", "x.y"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, cursor string) {
+		for _, name := range pkitypes.Windows() {
+			whole := windowOf(name, time.Unix(1e9, 0))
+			if w := whole; w.resume(cursor) == nil && (w.from.compare(whole.from) < 0 || w.to.compare(whole.to) > 0) {
+				t.Errorf("%q widens %s", cursor, name)
+			}
+		}
+	})
+}
