@@ -1,0 +1,183 @@
+package certificates
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/console/web"
+)
+
+// reason is a revocation reason in the form.
+type reason struct{ Name, Title string }
+
+// reasons returns the RFC 5280 reasons that apply to a single certificate.
+func reasons() []reason {
+	return []reason{
+		{"unspecified", "Unspecified"},
+		{"keyCompromise", "Key compromised"},
+		{"superseded", "Superseded (keeps its renewals)"},
+		{"cessationOfOperation", "No longer in use"},
+		{"affiliationChanged", "Affiliation changed"},
+		{"privilegeWithdrawn", "Privilege withdrawn"},
+	}
+}
+
+// revokePage is the data of the template "revoke".
+type revokePage struct {
+	pkitypes.RevocationPreview
+	Selected pkitypes.ListedCertificate
+	CA       string // its current generation, which revokes for all generations
+	Reason   string
+	Reasons  []reason
+	Open     openConnections
+}
+
+// Pending returns the certificates that are not revoked yet.
+func (p revokePage) Pending() []pkitypes.ListedCertificate {
+	return slices.DeleteFunc(slices.Clone(p.Certificates), func(c pkitypes.ListedCertificate) bool { return c.RevokedAt != nil })
+}
+
+// Serials identifies the certificates that the user confirms.
+func (p revokePage) Serials() string {
+	var serials []string
+	for _, c := range p.Certificates {
+		serials = append(serials, c.Serial)
+	}
+	return strings.Join(serials, ",")
+}
+
+// Essential reports whether the cluster refuses the revocation unless it is forced.
+func (p revokePage) Essential() bool { return p.LastAdmin || p.Quorum }
+
+// Command returns the words of the equivalent command. It omits --force, so that the command is
+// safe to copy.
+func (p revokePage) Command() []string {
+	words := []string{"cert", "revoke", p.CA, p.Selected.Serial}
+	if p.Reason != "unspecified" {
+		words = append(words, "--reason", p.Reason)
+	}
+	return words
+}
+
+// builtIn reports whether ca is one of the cluster's issuers, whose certificates only members check.
+func builtIn(ca string) bool {
+	return slices.Contains([]string{"admin", "agent", "client", "kms", "member"}, baseName(ca))
+}
+
+// BuiltIn reports whether the certificate comes from one of the cluster's issuers.
+func (p revokePage) BuiltIn() bool { return builtIn(p.CA) }
+
+// dryRun asks the cluster what the revocation in the query or the form of r would do.
+func dryRun(ctx context.Context, r *web.Request) (revokePage, error) {
+	name, err := requested(r)
+	if err != nil {
+		return revokePage{}, err
+	}
+	p := revokePage{CA: baseName(name.Authority), Reason: cmp.Or(r.FormValue("reason"), "unspecified"), Reasons: reasons()}
+	if !slices.ContainsFunc(p.Reasons, func(known reason) bool { return known.Name == p.Reason }) {
+		return p, web.Invalid("the revocation reason is unknown", "open the certificate, and choose a reason from the list")
+	}
+	body := admintypes.TryRevokeBody{Serial: name.Serial, Reason: p.Reason}
+	if err := r.Cluster.Call(ctx, authorityPath(p.CA, "/revoke/try"), body, &p.RevocationPreview); err != nil {
+		return p, err
+	}
+	if len(p.Certificates) == 0 {
+		return p, pkitypes.ErrNoSuchCertificate
+	}
+	p.Selected = p.Certificates[0]
+	return p, nil
+}
+
+func previewRevocation(r *web.Request) (web.View, error) {
+	ctx, cancel := r.Brief()
+	defer cancel()
+	p, err := dryRun(ctx, r)
+	if err != nil {
+		return web.View{}, err
+	}
+	p.Open = connectionsOf(ctx, r, p.Certificates...)
+	// The page does not refresh, because the user confirms what it shows.
+	return web.View{Template: "revoke", Title: "Revoke " + nameOf(p.Selected), Data: p}, nil
+}
+
+var errPreviewStale = fault.New(fault.Conflict, "the certificate was renewed or revoked after this preview, so nothing was revoked").
+	WithHint("reload the page to see what the revocation affects now")
+
+func revoke(r *web.Request) (web.View, error) {
+	ctx, cancel := r.Brief()
+	defer cancel()
+	p, err := dryRun(ctx, r)
+	if err != nil {
+		return web.View{}, err
+	}
+	if r.PostFormValue("serials") != p.Serials() {
+		return web.View{}, errPreviewStale
+	}
+	var answer admintypes.RevokeAnswer
+	body := admintypes.RevokeBody{Serial: p.Selected.Serial, Reason: p.Reason, Force: r.PostFormValue("force") != ""}
+	if err := r.Cluster.Call(ctx, authorityPath(p.CA, "/revoke"), body, &answer); err != nil {
+		// Revoking the caller's certificate closes the connection before the response, and the
+		// retry is refused. As after an outage, only the check can tell the result.
+		state := web.ProblemOf(err).State
+		if state != "unavailable" && (!p.Own || !p.Permitted || state != "denied") {
+			return web.View{}, err
+		}
+	}
+	serials := strings.Split(p.Serials(), ",")
+	for _, done := range answer.Revoked { // a renewal may have committed since the dry run
+		if !slices.Contains(serials, done.Serial) {
+			serials = append(serials, done.Serial)
+		}
+	}
+	flag := map[bool]string{true: "1"}
+	return web.View{Redirect: web.URL("certificates/revoked", "ca", p.CA, "serials", strings.Join(serials, ","), "own", flag[p.Own], "taken-over", flag[p.TakenOver])}, nil
+}
+
+// checkPage is the data of the template "revoked".
+type checkPage struct {
+	CA                      string
+	Certificates            []pkitypes.ListedCertificate
+	Unrevoked               int // including certificates without a record
+	Open                    openConnections
+	Own, BuiltIn, TakenOver bool
+	Problem                 *web.Problem // why the result is unknown
+}
+
+// checkRevocation reports the result of a revocation from the cluster's current state.
+func checkRevocation(r *web.Request) (web.View, error) {
+	ca := baseName(r.FormValue("ca"))
+	p := checkPage{CA: ca, BuiltIn: builtIn(ca), Own: r.FormValue("own") != "", TakenOver: r.FormValue("taken-over") != ""}
+	var names []pkitypes.CertificateName
+	for serial := range strings.SplitSeq(r.FormValue("serials"), ",") {
+		names = append(names, pkitypes.CertificateName{Authority: ca, Serial: serial})
+	}
+	ctx, cancel := r.Brief()
+	defer cancel()
+	v := web.View{Template: "revoked", Title: "Revocation", Data: &p}
+	var err error
+	if p.Certificates, err = find(ctx, r, names); err != nil {
+		if p.Problem = web.ProblemOf(err); p.Problem.State != "unavailable" && (!p.Own || p.Problem.State != "denied") {
+			return web.View{}, err
+		}
+		v.Refresh = refreshIdle
+		return v, nil
+	}
+	p.Unrevoked = len(names)
+	for _, c := range p.Certificates {
+		if c.RevokedAt != nil {
+			p.Unrevoked--
+		}
+	}
+	switch p.Open = connectionsOf(ctx, r, p.Certificates...); {
+	case p.Unrevoked > 0 || !p.Open.Complete():
+		v.Refresh = refreshIdle
+	case p.Open.Total > 0:
+		v.Refresh = refreshBusy
+	}
+	return v, nil
+}
