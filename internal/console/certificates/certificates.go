@@ -10,7 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -58,6 +60,9 @@ func New() web.Section {
 func orUnsupported(title string, h web.Handler) web.Handler {
 	return func(r *web.Request) (web.View, error) {
 		v, err := h(r)
+		if err != nil && fault.From(err).Kind == fault.Denied && lacksCA(r) {
+			err = pkitypes.ErrNoAuthority.WithHint("only clusters created with `holdfast server` have a built-in CA")
+		}
 		if err == nil || fault.From(err).Kind != fault.Unsupported {
 			return v, err
 		}
@@ -66,6 +71,15 @@ func orUnsupported(title string, h web.Handler) web.Handler {
 			Problem *web.Problem
 		}{title, web.ProblemOf(err)}}, nil
 	}
+}
+
+// lacksCA reports whether the cluster runs `holdfast etcd`. Such a cluster checks the permission
+// first, but no permission would show the user a CA.
+func lacksCA(r *web.Request) bool {
+	ctx, cancel := r.Brief()
+	defer cancel()
+	var self admintypes.AccessSelf
+	return r.Cluster.Call(ctx, admintypes.PathAccessSelf, nil, &self) == nil && self.Mode == string(config.ModeEtcd)
 }
 
 // authorityPath returns the admin API path of a CA. The name must have passed checkName.
