@@ -18,10 +18,9 @@ func withRules(next http.Handler, rules config.HTTPRules) http.Handler {
 		for name, value := range rules.Headers {
 			w.Header().Set(name, value)
 		}
-		at := r.URL.EscapedPath() // the API uses the escaped path too
 		reads := r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions
 		switch {
-		case isBlocked(rules.Blocked, at):
+		case isBlocked(rules.Blocked, r.URL.EscapedPath()), isBlocked(rules.Blocked, r.URL.Path): // the API decodes names
 			http.Error(w, "this endpoint is blocked on this agent (http_config.block_endpoints)", http.StatusForbidden)
 		case !reads && len(rules.WritesFrom) > 0 && !fromOneOf(rules.WritesFrom, r.RemoteAddr):
 			http.Error(w, "writes are not allowed from this address (http_config.allow_write_http_from)", http.StatusForbidden)

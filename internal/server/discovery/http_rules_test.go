@@ -12,7 +12,7 @@ import (
 func TestHTTPRules(t *testing.T) {
 	t.Parallel()
 	h := withRules(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), config.HTTPRules{
-		Headers: map[string]string{"Access-Control-Allow-Origin": "*"}, Blocked: []string{"/v1/event"},
+		Headers: map[string]string{"Access-Control-Allow-Origin": "*"}, Blocked: []string{"/v1/event", "/v1/kv/vault/"},
 		WritesFrom: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("fd00::/8")},
 	})
 	for _, c := range []struct {
@@ -27,6 +27,7 @@ func TestHTTPRules(t *testing.T) {
 		{"PUT", "/v1/kv/a", "[fd00::1]:1", 200},
 		{"PUT", "/v1/kv/a", "[fe80::1%eth0]:1", 403},
 		{"PUT", "/v1/kv/a", "@", 200}, // a unix socket
+		{"GET", "/v1/kv/vault%2Fkey", "127.0.0.1:1", 403},
 		{"GET", "/v1/event/list", "127.0.0.1:1", 403},
 		{"PUT", "/v1/event/fire/x", "127.0.0.1:1", 403},
 	} {
