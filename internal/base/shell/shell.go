@@ -10,7 +10,8 @@ import (
 	"unicode/utf8"
 )
 
-var plainWord = regexp.MustCompile(`^[\pL\pN_@%+=:,./-]+$`)
+// plainWord excludes a leading =, because zsh replaces =NAME with the path of a command.
+var plainWord = regexp.MustCompile(`^[\pL\pN_@%+:,./-][\pL\pN_@%+=:,./-]*$`)
 
 // Quote quotes text, if necessary, so that a shell treats it as one word. The result contains only
 // printable characters: text with other characters is written in the $'…' form.

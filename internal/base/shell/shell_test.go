@@ -12,6 +12,8 @@ func TestQuote(t *testing.T) {
 		"/srv/backups":    "/srv/backups",
 		"":                "''",
 		"`x`":             "'`x`'",
+		"=ls":             "'=ls'",
+		"-a=b":            "-a=b",
 		"#a":              "'#a'",
 		"a b":             "'a b'",
 		"it's $(id)":      `'it'\''s $(id)'`,
