@@ -2,6 +2,7 @@ package keys
 
 import (
 	"fmt"
+	"path"
 	"strconv"
 	"strings"
 
@@ -11,13 +12,20 @@ import (
 // The methods in this file return the arguments of equivalent commands. No command contains a value,
 // so no command can reveal a secret.
 
+// Nameable reports whether a command with the name as an argument would act on exactly that name. An
+// argument ends at a NUL byte, and the Consul commands resolve empty and dot elements of a path.
+func (p place) Nameable() bool {
+	if strings.Contains(p.Name, "\x00") {
+		return false
+	}
+	folder := "/" + strings.TrimSuffix(p.Name, "/")
+	return p.Etcd || p.Name == "" || folder != "/" && path.Clean(folder) == folder
+}
+
 // operand returns a name as the last arguments of a command.
 func (p place) operand() []string {
-	switch {
-	case strings.HasPrefix(p.Name, "-"):
+	if strings.HasPrefix(p.Name, "-") {
 		return []string{"--", p.Name}
-	case !p.Etcd && strings.HasPrefix(p.Name, "/"): // the command removes one slash
-		return []string{"/" + p.Name}
 	}
 	return []string{p.Name}
 }
@@ -68,9 +76,12 @@ type pipeline struct {
 // valuePlaceholder stands for the value in a command.
 const valuePlaceholder = "VALUE"
 
-// SwapCommand writes or deletes the key if it is still as in e.
+// SwapCommand writes or deletes the key if it is still as in e. It has no words if no command can.
 func (p place) SwapCommand(e entry, remove bool) pipeline {
 	if !p.Etcd {
+		if !p.Nameable() {
+			return pipeline{}
+		}
 		condition := fmt.Sprint(" -cas -modify-index=", e.Modified)
 		if remove {
 			return pipeline{Words: p.words("", "kv delete"+condition)}

@@ -1,6 +1,8 @@
 package keys
 
 import (
+	"encoding/base64"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -71,6 +73,31 @@ func TestTallyIsExactAcrossSteps(t *testing.T) {
 		}
 		if row.Bytes != size {
 			t.Errorf("%q has %d bytes, not %d", row.Prefix, size, row.Bytes)
+		}
+	}
+}
+
+func TestTallyFromURLIsBounded(t *testing.T) {
+	t.Parallel()
+	for _, folders := range [][]*usage{slices.Repeat([]*usage{{}}, maxFolders), {{Name: make([]byte, usageName+1)}}} {
+		data, _ := json.Marshal(tally{Root: usage{Folders: folders}})
+		if _, err := decodeTally(base64.RawURLEncoding.EncodeToString(data)); err == nil {
+			t.Errorf("accepted %.80s", data)
+		}
+	}
+}
+
+func TestNameable(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]bool{
+		"": true, "a/": true, "a/.lock": true, "-a": true,
+		"/": false, "/a": false, "a//b": false, "a//": false, "a/../b": false, ".": false, "a\x00b": false,
+	} {
+		if got := (place{consulKeyspace(), name}).Nameable(); got != want {
+			t.Errorf("Consul key %q: got %v", name, got)
+		}
+		if got := (place{etcdKeyspace(), name}).Nameable(); got == (name == "a\x00b") {
+			t.Errorf("etcd key %q: got %v", name, got)
 		}
 	}
 }

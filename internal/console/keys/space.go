@@ -18,7 +18,8 @@ const (
 	innerFolders = 5   // subfolders of another folder
 	innerShare   = 50  // a subfolder is kept if it has at least this fraction, 1/50, of all bytes
 	largestKeys  = 10
-	largestName  = 512
+	largestName  = 512  // bytes in a name that has a link
+	maxFolders   = 1000 // in a whole tally; pruning leaves fewer than half as many
 )
 
 // usage is the size of a folder. Names are bytes, because JSON strings must be UTF-8.
@@ -97,14 +98,17 @@ func decodeTally(text string) (t tally, err error) {
 	if err == nil && text != "" {
 		err = json.Unmarshal(data, &t)
 	}
-	if err != nil || !t.Root.valid(0) || len(t.Largest) > largestKeys {
+	if err != nil || !t.Root.valid(0, new(maxFolders)) || len(t.Largest) > largestKeys {
 		return tally{}, web.Invalid("the state of the scan is malformed", "reload the page")
 	}
 	return t, nil
 }
 
-func (u *usage) valid(depth int) bool {
-	return u != nil && depth <= usageDepth && !slices.ContainsFunc(u.Folders, func(f *usage) bool { return !f.valid(depth + 1) })
+// valid reports whether u is within the limits, and subtracts its folders from left.
+func (u *usage) valid(depth int, left *int) bool {
+	*left--
+	return u != nil && depth <= usageDepth && *left >= 0 && len(u.Name) <= usageName &&
+		!slices.ContainsFunc(u.Folders, func(f *usage) bool { return !f.valid(depth+1, left) })
 }
 
 // usageRow is a line of the result.
@@ -172,7 +176,14 @@ func (k *keyspace) spaceStep(r *web.Request) (web.View, error) {
 		t.add(e.Key, strings.TrimPrefix(e.Key, p.Name), int64(len(e.Key)+len(e.Value)))
 		return true
 	})
-	p.Bytes, p.Folders = t.Root.Bytes, t.Root.rows(p.Name, 0, t.Root.Bytes)
+	p.Bytes, p.Folders = t.Root.Bytes, t.Root.rows("", 0, t.Root.Bytes)
+	for i := range p.Folders {
+		if row := &p.Folders[i]; len(p.Name) > largestName { // each link would repeat the prefix
+			row.Prefix = ""
+		} else if row.Prefix != "" {
+			row.Prefix = p.Name + row.Prefix
+		}
+	}
 	for _, u := range t.Largest {
 		row := usageRow{Label: string(u.Name), Bytes: u.Bytes}
 		if len(u.Name) <= largestName {
