@@ -66,6 +66,7 @@ export class Loader {
         return;
       }
       this.url = reply.next ?? this.url;
+      if (document.hidden) return; // a tab that opens in the background continues when it is shown
       await delay(retry ? Math.min(failures, 3) * 1000 : reply.refresh ?? 0, signal);
     }
   }
