@@ -14,11 +14,11 @@ import (
 // NewAgent returns the console of the Consul agent with the configuration c. The console can do only
 // what api allows the sender of each request to do.
 func NewAgent(c *config.Config, api http.Handler) http.Handler {
-	base := c.Consul.Console
+	base, consul := c.Consul.Console, backend.NewInProcess(api)
 	site := web.New(web.Options{
 		Base: base, Sections: agentSections(), Agent: true, Writable: true, Name: c.Consul.Datacenter,
 		Connect: func(r *http.Request) (*backend.Cluster, backend.Consul, bool) {
-			return nil, backend.InProcess(api, r), true
+			return nil, consul.For(r), true
 		},
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -30,7 +30,7 @@ func FuzzSemaphore(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value []byte) {
 		api := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { json.NewEncoder(w).Encode([]entry{{Value: value}}) })
 		from := httptest.NewRequest(http.MethodGet, "/", nil)
-		r := &reader{Request: &web.Request{Request: from, Consul: backend.InProcess(api, from)}}
+		r := &reader{Request: &web.Request{Request: from, Consul: backend.NewInProcess(api).For(from)}}
 		locks := []heldLock{{Key: "p/s", Session: "s"}}
 		if err := r.addSemaphores(t.Context(), locks); err != nil {
 			t.Fatal(err)

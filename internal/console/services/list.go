@@ -53,8 +53,9 @@ type search string
 func searchOf(r *web.Request) search { return search(strings.TrimSpace(r.Form.Get("q"))) }
 
 // matches reports whether each word of the search occurs in one of the texts, in any case.
+// It ignores the end of a long search, because it is called for every row.
 func (s search) matches(texts ...string) bool {
-	for word := range strings.FieldsSeq(strings.ToLower(string(s))) {
+	for word := range strings.FieldsSeq(strings.ToLower(strings.TrimSuffix(clip(256, string(s)), "…"))) {
 		if !slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(strings.ToLower(text), word) }) {
 			return false
 		}

@@ -28,7 +28,7 @@ func TestEarlierRelease(t *testing.T) {
 	site := web.New(web.Options{
 		Base: "/", Sections: []web.Section{New()}, Agent: true,
 		Connect: func(r *http.Request) (*backend.Cluster, backend.Consul, bool) {
-			return nil, backend.InProcess(api, r), true
+			return nil, backend.NewInProcess(api).For(r), true
 		},
 	})
 	for path, texts := range map[string][]string{

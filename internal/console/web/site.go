@@ -199,6 +199,8 @@ func (s *Site) send(w http.ResponseWriter, status int, state string, t *template
 			return
 		}
 	}
+	// A client that does not read must not keep the reply in memory.
+	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(requestTimeout))
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	enc := json.NewEncoder(w)
