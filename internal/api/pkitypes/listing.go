@@ -85,7 +85,7 @@ type Indexing struct {
 // CertificateDetails describes one certificate and its renewals.
 type CertificateDetails struct {
 	ListedCertificate
-	Renewable bool      `json:"renewable,omitempty"` // it was issued with the permission to renew it
+	Renewable bool      `json:"renewable,omitempty"` // its holder can still renew it with its key
 	LastUsed  time.Time `json:"lastUsed,omitzero"`
 
 	// Line is the part of the renewal line around the certificate, oldest first. Earlier and Later

@@ -129,7 +129,7 @@ func New(o Options) *Authority {
 	a.records = &records{base: b}
 	a.Usage = &Usage{base: b}
 	a.Inventory = &Inventory{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, uses: a.Usage}
-	a.Listing = &Listing{base: b, directory: a.Directory, records: a.records, uses: a.Usage, step: indexStep, lock: make(chan struct{}, 1)}
+	a.Listing = &Listing{base: b, directory: a.Directory, records: a.records, inventory: a.Inventory, uses: a.Usage, step: indexStep, lock: make(chan struct{}, 1)}
 	a.CRLs = &CRLs{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers}
 	a.Responder = &Responder{base: b, directory: a.Directory, signers: a.signers, records: a.records}
 	a.Lifecycle = &Lifecycle{

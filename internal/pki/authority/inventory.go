@@ -146,12 +146,9 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 		if err := decodeRecord(&mvcc.KV{Key: issuedKey(issuer, serial), Value: value}, r); err != nil {
 			return nil, err
 		}
-		renewable := n.certify && n.Ended == nil && r.renewable(n) && !in.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
-		if renewable && r.Grant != "" {
-			var err error
-			if renewable, err = in.grantRenews(ctx, n, r); err != nil {
-				return nil, err
-			}
+		renewable, err := in.renews(ctx, n, r)
+		if err != nil {
+			return nil, err
 		}
 		if in.o.Now().After(r.NotAfter) || generation.keyless { // listed only if it is the certificate that its holder would renew
 			if !renewable {
@@ -175,6 +172,16 @@ func (in *Inventory) certificates(n, generation *CA) CredentialRows {
 		return c, nil
 	}
 	return CredentialRows{Prefix: string(issuedKey(issuer, "")), Kinds: []string{kind}, Read: read}
+}
+
+// renews reports whether n, the current generation of a CA, would renew a certificate now, unless
+// the certificate or its renewal line is revoked.
+func (in *Inventory) renews(ctx context.Context, n *CA, r *issuedRecord) (bool, error) {
+	renewable := n.certify && n.Ended == nil && r.renewable(n) && !in.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
+	if renewable && r.Grant != "" {
+		return in.grantRenews(ctx, n, r)
+	}
+	return renewable, nil
 }
 
 // grantRenews reports whether the grant of a certificate issued by n still allows its renewal.

@@ -29,6 +29,7 @@ type Listing struct {
 	*base
 	directory *Directory
 	records   *records
+	inventory *Inventory
 	uses      *Usage
 	step      int // rows that one request adds to the index
 

@@ -141,6 +141,18 @@ func (l *Listing) Find(ctx context.Context, names []pkitypes.CertificateName) (*
 	return out, nil
 }
 
+// renewable reports whether the holder of a certificate of the named CA can still renew it.
+func (l *Listing) renewable(ctx context.Context, ca string, c policy.Certificate, r *issuedRecord) (bool, error) {
+	if revoked, err := l.records.isRevoked(ctx, c, lineOf(c, r)); err != nil || revoked {
+		return false, err
+	}
+	n, err := l.directory.Lookup(ctx, ca)
+	if err != nil {
+		return false, err
+	}
+	return l.inventory.renews(ctx, n, r)
+}
+
 // Details describes a certificate and its renewal line.
 func (l *Listing) Details(ctx context.Context, name pkitypes.CertificateName) (*pkitypes.CertificateDetails, error) {
 	issuers, err := l.directory.issuers(ctx, name.Authority)
@@ -151,7 +163,10 @@ func (l *Listing) Details(ctx context.Context, name pkitypes.CertificateName) (*
 	if err != nil {
 		return nil, err
 	}
-	out := &pkitypes.CertificateDetails{Renewable: r.renewable(issuers[c.Issuer])}
+	out := new(pkitypes.CertificateDetails)
+	if out.Renewable, err = l.renewable(ctx, issuers[c.Issuer].baseName(), c, r); err != nil {
+		return nil, err
+	}
 	if out.ListedCertificate, err = l.records.listed(ctx, issuers[c.Issuer], c, r); err != nil {
 		return nil, err
 	}

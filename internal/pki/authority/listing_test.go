@@ -117,6 +117,29 @@ func TestListing(t *testing.T) {
 	}
 }
 
+// TestDetailsRenewable checks that a certificate is described as renewable only while it is.
+func TestDetailsRenewable(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	web := h.create("web")
+	check := func(when string, c held, want bool) {
+		t.Helper()
+		d, err := h.Listing.Details(t.Context(), pkitypes.CertificateName{Authority: "web", Serial: c.serial()})
+		if h.check(err); d.Renewable != want {
+			t.Errorf("%s: Renewable is %v", when, d.Renewable)
+		}
+	}
+	first, idle := h.issue("web", "server", "first", 0, "f.example"), h.issue("web", "server", "idle", 0, "i.example")
+	h.now = first.NotAfter.Add(-time.Hour)
+	second := h.renew(first)
+	h.now = first.NotAfter.Add(time.Hour)
+	check("within the grace period", idle, true)
+	h.revokeSerial("web", second, "keyCompromise")
+	check("expired, and its renewal is revoked", first, false)
+	h.now = web.Policy.RenewableUntil(idle.NotAfter).Add(time.Second)
+	check("after the grace period", idle, false)
+}
+
 // TestPreview checks that a dry run changes nothing, and predicts the revocation.
 func TestPreview(t *testing.T) {
 	t.Parallel()
