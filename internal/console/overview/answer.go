@@ -81,7 +81,7 @@ func (l *listing) way(p period, at time.Time) way {
 	if w.Idle {
 		at = p.Until
 	}
-	words := []string{"holdfast", "restore", l.Destination, "--at", at.Format(time.RFC3339Nano)}
+	words := []string{"holdfast", "restore", l.source, "--at", at.Format(time.RFC3339Nano)}
 	if len(l.Clusters) > 1 {
 		words = append(words, "--cluster", p.Cluster)
 	}

@@ -51,7 +51,7 @@ func TestAnswer(t *testing.T) {
 		{name: "idle", progress: progress(1, 40), at: 45, commands: []string{command("40", "new")}},
 		{name: "two clusters", at: 11, commands: []string{command("11", "new"), command("11", "old --history 00000000000002")}},
 	} {
-		a := newListing(plan, c.progress).answer(minute(c.at), minute(60))
+		a := newListing(plan, backup.Status{Progress: c.progress}).answer(minute(c.at), minute(60))
 		var commands []string
 		for _, w := range a.Ways {
 			commands = append(commands, w.Command)
@@ -62,6 +62,18 @@ func TestAnswer(t *testing.T) {
 		if c.reason != "" && (uint64(a.Before.Minute()) != c.before || uint64(a.After.Minute()) != c.after) {
 			t.Errorf("%s: the nearest times are %v and %v, want minutes %d and %d", c.name, a.Before, a.After, c.before, c.after)
 		}
+	}
+}
+
+func TestCommandNamesTheStoredEndpoint(t *testing.T) {
+	t.Parallel()
+	plan := &backupplan.Listing{Destination: "s3://b/p", Current: "c", Clusters: []backupplan.ListedCluster{
+		{ID: "c", Histories: []backupplan.ListedHistory{{ID: 1, Ranges: []backupplan.Range{listedRange(2, 4)}}}},
+	}}
+	status := backup.Status{Schedule: &backup.ScheduleView{To: "s3://b/p", Resolved: "s3://b/p?endpoint=https://s3.example"}}
+	const want = "holdfast restore 's3://b/p?endpoint=https://s3.example' --at 2026-01-01T00:03:00Z --data-dir restored.data"
+	if got := newListing(plan, status).answer(minute(3), minute(60)).Ways[0].Command; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 

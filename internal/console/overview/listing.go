@@ -17,6 +17,9 @@ import (
 type listing struct {
 	*backupplan.Listing
 	periods []period // those of the current cluster first, and then the newest first
+	// source is Destination with the S3 endpoint and region that the cluster has stored. Without
+	// them, a command on another host would look for the bucket at Amazon.
+	source string
 }
 
 // period is a period in which each time can be restored.
@@ -27,11 +30,14 @@ type period struct {
 	End time.Time
 }
 
-// newListing combines the plan with the leader's progress, which may be nil. An idle cluster writes
-// no files, so only the leader can tell that the newest file is still current. Its word counts only
-// if the files at the destination reach exactly the log entry that it names.
-func newListing(l *backupplan.Listing, progress *backup.Progress) *listing {
-	out := &listing{Listing: l}
+// newListing combines the plan with the schedule and the leader's progress, which may be nil. An idle
+// cluster writes no files, so only the leader can tell that the newest file is still current. Its
+// word counts only if the files at the destination reach exactly the log entry that it names.
+func newListing(l *backupplan.Listing, status backup.Status) *listing {
+	out, progress := &listing{Listing: l, source: l.Destination}, status.Progress
+	if s := status.Schedule; s != nil && s.To == l.Destination {
+		out.source = cmp.Or(s.Resolved, s.To)
+	}
 	for _, p := range l.Periods() {
 		end := p.Until
 		if progress != nil && p.Cluster == l.Current && p.Ranges[len(p.Ranges)-1].UntilIndex == progress.Index && progress.Covered.After(end) {
@@ -74,7 +80,7 @@ func (s *section) currentListing(r *web.Request, needed time.Time) *call[*listin
 		if err := callLong(ctx, r, "backup/list", l); err != nil {
 			return nil, err
 		}
-		return newListing(l, status.Progress), nil
+		return newListing(l, status), nil
 	})
 	if c != nil && !covers(c) { // the call was already in progress; the next request starts another
 		return nil
