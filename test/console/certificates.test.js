@@ -245,6 +245,14 @@ test("the console follows a rotation of the cluster CA through all phases", asyn
   await tab.shows("1 certificate is revoked");
 });
 
+test("a rotation of the services root leads to the CAs below it", async () => {
+  await host.holdfast("ca", "init", "below", "--mode", "internal");
+  await host.holdfast("rotate", "ca", "services");
+  await visit("CAs");
+  await tab.shows("holdfast rotate ca below");
+  assert.doesNotMatch(await tab.main.innerText(), /--finish/);
+});
+
 test("under holdfast etcd, the pages say that there is no CA", async () => {
   const etcd = await openUI(await startEtcd());
   for (const title of ["CAs", "Certificates"]) {
