@@ -22,9 +22,9 @@ type LocalOptions struct {
 	Address  netip.AddrPort
 	Cluster  *backend.Cluster
 	Writable bool
-	// Name and Flags are described in web.Options.
-	Name  string
-	Flags []string
+	// Name, ClusterID and Flags are described in web.Options.
+	Name, ClusterID string
+	Flags           func(words []string) []string
 	// SignedIn, if not nil, is called when a browser has used a link.
 	SignedIn func()
 }
@@ -58,7 +58,7 @@ func Listen(o LocalOptions) (*Local, error) {
 		cookie: fmt.Sprintf("holdfast-%d", listener.Addr().(*net.TCPAddr).Port),
 	}
 	l.site = web.New(web.Options{
-		Base: "/", Sections: allSections(), Writable: o.Writable, Name: o.Name, Flags: o.Flags,
+		Base: "/", Sections: allSections(), Writable: o.Writable, Name: o.Name, ClusterID: o.ClusterID, Flags: o.Flags,
 		Connect: func(r *http.Request) (*backend.Cluster, backend.Consul, bool) {
 			secret := r.Header.Get(sessionHeader)
 			// Another port can set further cookies with the same name.

@@ -60,7 +60,7 @@ function load(agent, path, { token, headers, ...options } = {}) {
 
 before(async () => {
   [server, restricted, disabled] = await Promise.all([
-    startAgent({ config: { acl: { ...acl, tokens: { initial_management: root, agent: root } } } }),
+    startAgent({ config: { acl: { ...acl, tokens: { initial_management: root, agent: root } } }, args: ["-ui-url", "http://Consul.example:80/ui/"] }),
     startAgent({ config: {
       ui_config: { enabled: true, content_path: "/tools/consul" },
       http_config: { block_endpoints: ["/v1/catalog/nodes", "/v1/kv"], allow_write_http_from: ["127.0.0.1/32"] },
@@ -210,6 +210,35 @@ test("a foreign Origin or Host is refused", async () => {
   const preflight = await send(`${server.consulURL}/ui/services`, { method: "OPTIONS", headers: { Origin: "http://other.example" } });
   assert.equal(preflight.headers["access-control-allow-origin"], undefined);
   assert.equal((await server.consul("GET", `session/info/${id}`, undefined, root)).length, 1);
+});
+
+test("-ui-url admits a reverse proxy, whether or not it rewrites the Host header", async () => {
+  const Origin = "http://consul.example";
+  for (const [key, headers] of Object.entries({ rewritten: { Origin }, kept: { Origin, Host: "consul.example" } })) {
+    const id = await lock(server, `proxy/${key}`);
+    assert.equal((await load(server, `/ui/locks/session/destroy?id=${id}`, { method: "POST", token: root, headers })).status, 200);
+    assert.deepEqual(await server.consul("GET", `session/info/${id}`, undefined, root), []);
+  }
+  const behindPassword = await load(server, "/ui/services", { headers: { Authorization: "Basic dTpw" } });
+  assert.match(behindPassword.text, /log in/i);
+});
+
+test("a token that may list only one prefix finds it, and saves a large value", async () => {
+  const token = await newToken("app", `key_prefix "app/" { policy = "write" }`);
+  await server.consul("PUT", "kv/app/large", "small", token);
+  const tab = await openAgent(server);
+  await tab.logIn(token);
+  await tab.go("kv");
+  await tab.shows("Type a prefix that you may read");
+  await tab.main.locator("[data-shortcut]").fill("app/");
+  await tab.click(/large/);
+  await tab.click("Edit");
+  const value = "a line of text\n".repeat(5000);
+  await tab.main.locator("textarea").evaluate((area, text) => Object.assign(area, { value: text }).value.length, value);
+  await tab.click("Save");
+  await tab.page.getByText("Saved app/large.").waitFor();
+  assert.equal(atob((await server.consul("GET", "kv/app/large", undefined, token))[0].Value), value);
+  await tab.close();
 });
 
 test("holdfast ui reaches an agent with the token of its environment", async () => {

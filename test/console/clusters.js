@@ -41,7 +41,10 @@ export class Host {
       const [cert, key, ca] = this.credentials().map((file) => readFileSync(file));
       this.connections = new https.Agent({ keepAlive: true, maxSockets: 16, cert, key, ca });
     }
-    if (this.consulURL) await until("the Consul API", () => this.consul("GET", "status/leader"));
+    if (!this.consulURL) return;
+    const { child } = this.process;
+    await until("the Consul API", async () => child.exitCode !== null || this.consul("GET", "status/leader"));
+    if (child.exitCode !== null) throw new Error(`the server has exited:\n${this.process.output}`);
   }
 
   /** @returns {string[]} the certificate, key and CA files of the host's client context */
@@ -174,10 +177,10 @@ export async function startEtcd() {
 
 /**
  * Starts `holdfast consul agent` with the console enabled: a server, or a client of another agent.
- * @param {{name?: string, join?: Host, config?: object}} options config adds to the agent's settings
+ * @param {{name?: string, join?: Host, config?: object, args?: string[]}} options config adds to the agent's settings
  * @returns {Promise<Host>}
  */
-export async function startAgent({ name = "a1", join: other, config = {} } = {}) {
+export async function startAgent({ name = "a1", join: other, config = {}, args = [] } = {}) {
   const host = new Host(name);
   const file = join(host.dir, "agent.json");
   writeFileSync(file, JSON.stringify({
@@ -189,7 +192,7 @@ export async function startAgent({ name = "a1", join: other, config = {} } = {})
   host.consulURL = `http://${host.address}:18500`;
   host.flags = ["--endpoints", host.consulURL];
   host.env.CONSUL_HTTP_ADDR = host.consulURL;
-  host.args = ["consul", "agent", "-config-file", file];
+  host.args = ["consul", "agent", "-config-file", file, ...args];
   await host.start();
   return host;
 }

@@ -1,16 +1,17 @@
 // Tests signing in, navigation and reconnecting, which all pages share.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, readFileSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 
 import { newTab, shutDown, startUI } from "./browser.js";
 import { send, startServer } from "./clusters.js";
-import { Process, environment, newDirectory, until } from "./processes.js";
+import { Process, environment, newDirectory, run, until } from "./processes.js";
 
 /** @import { AddressInfo } from "node:net" */
 /** @import { Tab } from "./browser.js" */
@@ -86,6 +87,21 @@ test("the keyboard, the history and the theme work", async () => {
   await tab.shows("There is no page at this address");
 });
 
+test("every page says that the cluster is read-only, and the remedy names its context", async () => {
+  await tab.go("keys/key?key=first");
+  await tab.click("Edit");
+  await host.holdfast("read-only", "on");
+  await tab.click("Save");
+  await tab.shows(/rejected\s+etcdserver: the cluster is read-only/);
+  const note = tab.page.locator("#cluster-note").filter({ hasText: "This cluster is read-only" });
+  await note.waitFor();
+  await tab.go("overview");
+  const remedy = await tab.main.locator("code", { hasText: "holdfast read-only off" }).innerText();
+  assert.match(remedy, / --context [0-9a-f]{16}$/);
+  await host.holdfast(...remedy.split(" ").slice(1));
+  await note.waitFor({ state: "detached" });
+});
+
 test("a page reports an outage and recovers", async () => {
   await tab.go("overview");
   await host.kill();
@@ -129,6 +145,9 @@ test("the demo prints a link to sample data, and leaves nothing behind", async (
     await sample.go(page);
     await sample.shows(text);
   }
+  const [, env] = await demo.expect(/first run: \. (\S+)\n/);
+  await until("the first backup", () => run(["backup", "status", "--check"], { ...environment(home), XDG_CONFIG_HOME: join(dirname(env), "config") }));
+  assert.match(execFileSync("sh", ["-c", `. ${env} && holdfast consul kv get config/web/timeout && holdfast backup verify backups`], { cwd: dirname(env), encoding: "utf8" }), /^15s/);
   await sample.close();
   await demo.stop("SIGINT");
   assert.equal(demo.child.exitCode, 0, demo.output);

@@ -48,6 +48,8 @@ type Consul struct {
 	// Console is the path at which the HTTP API's ports serve the console, such as "/ui/". If it is
 	// empty, the console is disabled.
 	Console string
+	// BrowserURLs are further origins under which browsers reach the HTTP API, such as a reverse proxy.
+	BrowserURLs URLs
 	// Sockets sets the owner and mode of Unix sockets.
 	Sockets Sockets
 

@@ -47,11 +47,11 @@ member is restarted after ten seconds.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
 			case members == 1:
-				return runDemo(cmd.Context(), cmd.InOrStdin(), cmd.OutOrStdout(), once)
+				return runDemo(cmd, once)
 			case once:
 				return cmdutil.UsageError(errors.New("--once can only be used with a single member"))
 			}
-			return runDemoMembers(cmd.Context(), cmd.InOrStdin(), cmd.OutOrStdout(), members)
+			return runDemoMembers(cmd, members)
 		},
 	}
 	cmd.Flags().IntVar(&members, "members", members, "number of members")
@@ -59,7 +59,8 @@ member is restarted after ten seconds.`,
 	return cmd
 }
 
-func runDemo(ctx context.Context, in io.Reader, out io.Writer, once bool) (err error) {
+func runDemo(cmd *cobra.Command, once bool) (err error) {
+	ctx, out := cmd.Context(), cmd.OutOrStdout()
 	dir, err := os.MkdirTemp("", "holdfast-demo-")
 	if err != nil {
 		return err
@@ -101,7 +102,7 @@ func runDemo(ctx context.Context, in io.Reader, out io.Writer, once bool) (err e
 	if once {
 		return stop()
 	}
-	stopConsole, err := demoConsole{dir: dir, userDir: env.UserConfigDir, consulURL: c.Listen.Consul.String(), in: in, out: out}.start(ctx)
+	stopConsole, err := demoConsole{dir: dir, userDir: env.UserConfigDir, consulURL: c.Listen.Consul.String(), cmd: cmd, out: out}.start(ctx)
 	defer stopConsole()
 	if ctx.Err() != nil {
 		return stop()

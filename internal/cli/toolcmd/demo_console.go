@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/spf13/cobra"
+
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/shell"
@@ -25,7 +27,7 @@ type demoConsole struct {
 	userDir   string   // contains the client context
 	endpoints []string // if empty, those of the client context
 	consulURL string
-	in        io.Reader
+	cmd       *cobra.Command
 	out       io.Writer
 }
 
@@ -71,16 +73,18 @@ func (d demoConsole) start(ctx context.Context) (stop func(), err error) {
 		return stop, err
 	}
 	fmt.Fprintln(d.out, "Adding sample keys, services, certificates and a backup schedule ...")
-	if err := (sample{cluster, d.dir, d.userDir}).store(ctx); err != nil {
+	data := sample{cluster: cluster, dir: d.dir, userDir: d.userDir}
+	if err := data.store(ctx); err != nil {
 		return stop, fmt.Errorf("failed to add the sample data: %w", err)
 	}
-	env, err := d.writeEnvironment(c)
+	env, err := d.writeEnvironment(c, data.recoveryCode)
 	if err != nil {
 		return stop, err
 	}
 	// With --context, a command that is pasted into another terminal cannot reach a real cluster.
 	ui, err := console.Listen(console.LocalOptions{
-		Address: netip.MustParseAddrPort("127.0.0.1:0"), Cluster: cluster, Writable: true, Name: "Demo cluster", Flags: []string{"--context", c.Name},
+		Address: netip.MustParseAddrPort("127.0.0.1:0"), Cluster: cluster, Writable: true, Name: "Demo cluster",
+		Flags: acceptedFlags(d.cmd.Root(), connectionFlag{"context", c.Name}),
 	})
 	if err != nil {
 		return stop, err
@@ -98,15 +102,15 @@ Open the console in a browser. The link works once:
 
 To run the commands that the console shows, first run: . %s
 
-%s`, ui.NewLink(), shell.Quote(env), offerLinks(d.in, d.out, ui))
+%s`, ui.NewLink(), shell.Quote(env), offerLinks(ctx, d.cmd.InOrStdin(), d.out, ui))
 	return stop, nil
 }
 
 // writeEnvironment writes a shell script that points all commands at the demo, and returns its name.
-func (d demoConsole) writeEnvironment(c contexts.Context) (string, error) {
+func (d demoConsole) writeEnvironment(c contexts.Context, recoveryCode string) (string, error) {
 	var script strings.Builder
 	for _, v := range [][2]string{
-		{"XDG_CONFIG_HOME", d.userDir}, {"CONSUL_HTTP_ADDR", d.consulURL},
+		{"XDG_CONFIG_HOME", d.userDir}, {"HOLDFAST_BACKUP_CODE", recoveryCode}, {"CONSUL_HTTP_ADDR", d.consulURL},
 		{"CONSUL_CACERT", c.CAFile}, {"CONSUL_CLIENT_CERT", c.CertFile}, {"CONSUL_CLIENT_KEY", c.KeyFile},
 	} {
 		fmt.Fprintf(&script, "export %s=%s\n", v[0], shell.Quote(v[1]))

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/spf13/cobra"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -51,7 +52,7 @@ type demoProcess struct {
 	exited chan error
 }
 
-func runDemoMembers(ctx context.Context, in io.Reader, out io.Writer, n int) (err error) {
+func runDemoMembers(cmd *cobra.Command, n int) (err error) {
 	if n < 2 || n > maxDemoMembers {
 		return cmdutil.UsageError(fmt.Errorf("--members %d: expected 1 to %d; a cluster of 3 tolerates one failure", n, maxDemoMembers))
 	}
@@ -64,8 +65,8 @@ func runDemoMembers(ctx context.Context, in io.Reader, out io.Writer, n int) (er
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	d := &demoCluster{binary: binary, dir: dir, out: out}
-	ctx, cancel := context.WithCancel(ctx)
+	d := &demoCluster{binary: binary, dir: dir, out: cmd.OutOrStdout()}
+	ctx, cancel := context.WithCancel(cmd.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
@@ -102,7 +103,7 @@ terminal, run:
   %s ctl --endpoints %s endpoint status -w table
 
 `, demoRestartDelay.Seconds(), filepath.Join(dir, "m1", "config"), binary, binary, strings.Join(endpoints, ","))
-	stopConsole, err := demoConsole{dir: dir, userDir: d.members[0].home, endpoints: endpoints, consulURL: d.members[0].consul, in: in, out: d}.start(ctx)
+	stopConsole, err := demoConsole{dir: dir, userDir: d.members[0].home, endpoints: endpoints, consulURL: d.members[0].consul, cmd: cmd, out: d}.start(ctx)
 	defer stopConsole()
 	if err != nil && ctx.Err() == nil {
 		return err

@@ -23,9 +23,10 @@ import (
 type sample struct {
 	cluster      *backend.Cluster
 	dir, userDir string
+	recoveryCode string // of the backups
 }
 
-func (s sample) store(ctx context.Context) error {
+func (s *sample) store(ctx context.Context) error {
 	if err := s.cluster.Etcd(ctx, sampleKeys); err != nil {
 		return err
 	}
@@ -36,11 +37,12 @@ func (s sample) store(ctx context.Context) error {
 }
 
 // runCommands creates CAs, certificates, subjects and backups with the commands that a user runs.
-func (s sample) runCommands(ctx context.Context) error {
+func (s *sample) runCommands(ctx context.Context) error {
 	binary, err := os.Executable()
 	if err != nil {
 		return err
 	}
+	const createCode = "backup recovery create"
 	for _, line := range []string{
 		"ca init web --san dns:**.example.com --cert-ttl 90d",
 		"ca init vpn --mode self-signed",
@@ -48,16 +50,22 @@ func (s sample) runCommands(ctx context.Context) error {
 		"ca issue web --profile server --name api.example.com --host api.example.com --ttl 6d --out api",
 		"ca issue web --profile server --name db.example.com --host db.example.com --out db",
 		"ca issue vpn --profile client --name laptop-17 --ttl 20d --out laptop",
-		"access add checkout --etcd-rw /shop/ --consul-kv-ro config/ --service checkout --out checkout",
+		"access add checkout --etcd-rw shop/ --consul-kv-ro config/ --service checkout --out checkout",
 		"access add monitoring --role operator --out monitoring",
-		"backup recovery create",
+		createCode,
 		"backup schedule backups",
 	} {
 		cmd := exec.CommandContext(ctx, binary, strings.Fields(line)...)
 		// The user's own HOLDFAST_* variables would select another cluster.
 		cmd.Dir, cmd.Env = s.dir, []string{"HOME=" + s.dir, "XDG_CONFIG_HOME=" + s.userDir}
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("holdfast %s: %w\n%s", line, err, out)
+		var notes strings.Builder
+		cmd.Stderr = &notes
+		out, err := cmd.Output()
+		if err != nil {
+			return fmt.Errorf("holdfast %s: %w\n%s", line, err, &notes)
+		}
+		if line == createCode {
+			s.recoveryCode = strings.TrimSpace(string(out))
 		}
 	}
 	return nil
@@ -67,11 +75,11 @@ func (s sample) runCommands(ctx context.Context) error {
 func sampleKeys(ctx context.Context, c *clientv3.Client) error {
 	const settings = "currency: EUR\ncheckout:\n  timeout: %s\n  retries: %d\n  providers: [card, invoice]\n"
 	ops := []clientv3.Op{
-		clientv3.OpPut("/shop/settings.yaml", fmt.Sprintf(settings, "30s", 3)),
-		clientv3.OpPut("/shop/settings.yaml", fmt.Sprintf(settings, "10s", 5)),
-		clientv3.OpPut("/shop/features", `{"newCheckout":true,"recommendations":false,"rolloutPercent":25}`),
-		clientv3.OpPut("/shop/db/host", "db.example.com:5432"),
-		clientv3.OpPut("/shop/db/password", rand.Text()),
+		clientv3.OpPut("shop/settings.yaml", fmt.Sprintf(settings, "30s", 3)),
+		clientv3.OpPut("shop/settings.yaml", fmt.Sprintf(settings, "10s", 5)),
+		clientv3.OpPut("shop/features", `{"newCheckout":true,"recommendations":false,"rolloutPercent":25}`),
+		clientv3.OpPut("shop/db/host", "db.example.com:5432"),
+		clientv3.OpPut("shop/db/password", rand.Text()),
 	}
 	var objects []clientv3.Op
 	for _, kind := range []struct {
@@ -91,7 +99,7 @@ func sampleKeys(ctx context.Context, c *clientv3.Client) error {
 		if err != nil {
 			return err
 		}
-		ops = append(ops, clientv3.OpPut(fmt.Sprintf("/shop/locks/migration/%x", lease.ID), holder, clientv3.WithLease(lease.ID)))
+		ops = append(ops, clientv3.OpPut(fmt.Sprintf("shop/locks/migration/%x", lease.ID), holder, clientv3.WithLease(lease.ID)))
 	}
 	for _, op := range ops {
 		if _, err := c.Do(ctx, op); err != nil {
@@ -140,18 +148,17 @@ func sampleServices(ctx context.Context, c backend.Consul) (err error) {
 	return err
 }
 
-// sampleTraffic sends up to 15 requests per second until ctx is done, so that the charts and the
+// sampleTraffic sends up to 30 requests per second until ctx is done, so that the charts and the
 // live view have something to show. It ignores errors, because the user may kill members.
 func sampleTraffic(ctx context.Context, cluster *backend.Cluster) {
-	for tick := 0; wait.For(ctx, time.Second); tick++ {
+	for tick := 0; wait.For(ctx, time.Duration(60+25*math.Sin(float64(tick)/40))*time.Millisecond); tick++ {
+		op := clientv3.OpGet("shop/features")
+		if tick%5 == 0 {
+			op = clientv3.OpPut("shop/orders", fmt.Sprint(tick/5))
+		}
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
-			_, err := c.Put(ctx, "/shop/orders", fmt.Sprint(tick))
-			for range 8 + int(6*math.Sin(float64(tick)/4)) {
-				if err == nil {
-					_, err = c.Get(ctx, "/shop/features")
-				}
-			}
+			_, err := c.Do(ctx, op)
 			return err
 		})
 		cancel()

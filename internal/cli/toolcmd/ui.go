@@ -1,21 +1,18 @@
 package toolcmd
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
-	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
-	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/console"
@@ -77,11 +74,15 @@ func (f *uiFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	flags := f.connectionFlags(c)
-	if f.target.Context == "" && c.Name != "" {
-		// Stay with this cluster if the user selects another context in the meantime.
-		f.target = *f.target.WithEnvironment()
-		f.target.Context = c.Name
+	f.target = *f.target.WithEnvironment()
+	shown := f.target
+	f.target.Context = c.Name // stay with this cluster if the user selects another context
+	o := console.LocalOptions{Address: address, Writable: f.write, Name: f.target.Endpoints}
+	if o.Name == "" {
+		shown.Context, o.ClusterID = c.Name, c.Name
+		if o.Name = "cluster " + c.Name; c.Name == "" {
+			o.Name = strings.Join(c.Endpoints, ",")
+		}
 	}
 	cluster := backend.NewCluster(resolverOf(&f.target))
 	defer cluster.Close()
@@ -90,25 +91,26 @@ func (f *uiFlags) run(cmd *cobra.Command) error {
 	}
 	var page redirectPage
 	defer page.remove()
-	name, mode := f.clusterName(c), "read-only; pass --write to allow changes"
-	ui, err := console.Listen(console.LocalOptions{Address: address, Cluster: cluster, Writable: f.write, Name: name, Flags: flags, SignedIn: page.remove})
+	o.Cluster, o.Flags, o.SignedIn = cluster, acceptedFlags(cmd.Root(), connectionFlags(&shown)...), page.remove
+	ui, err := console.Listen(o)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return cmdutil.WithHint(err, "choose another port, or omit --listen to use a free port")
 	} else if err != nil {
 		return err
 	}
+	mode := "read-only; pass --write to allow changes"
 	if f.write {
 		mode = "changes are allowed"
 	}
 	link := ui.NewLink()
-	err = cmdutil.PrintResult(cmd, uiResult{ui.URL(), link, f.write}, "The console for %s is running (%s).\nThis link signs in one browser:\n\n  %s\n\n", cmdutil.Printable(name), mode, link)
+	err = cmdutil.PrintResult(cmd, uiResult{ui.URL(), link, f.write}, "The console for %s is running (%s).\nThis link signs in one browser:\n\n  %s\n\n", cmdutil.Printable(o.Name), mode, link)
 	if err != nil {
 		return err
 	}
 	if !f.noBrowser {
 		page.open(link, cmd.ErrOrStderr())
 	}
-	fmt.Fprintln(cmdutil.Notes(cmd), offerLinks(cmd.InOrStdin(), cmdutil.Notes(cmd), ui)+"Press Ctrl-C to stop the console.")
+	fmt.Fprintln(cmdutil.Notes(cmd), offerLinks(cmd.Context(), cmd.InOrStdin(), cmdutil.Notes(cmd), ui)+"Press Ctrl-C to stop the console.")
 	return ui.Serve(cmd.Context())
 }
 
@@ -148,37 +150,4 @@ func checkConnection(cmd *cobra.Command, cluster *backend.Cluster) error {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hint: %s\n", hint)
 	}
 	return nil
-}
-
-// clusterName returns the name under which the console shows the cluster of c.
-func (f *uiFlags) clusterName(c contexts.Context) string {
-	switch {
-	case f.target.WithEnvironment().Endpoints != "":
-		return c.Endpoints[0]
-	case c.Local(): // after a restore, the same socket leads to another cluster
-		host, _ := os.Hostname()
-		return cmp.Or(host, "this host")
-	}
-	return "cluster " + c.Name
-}
-
-// connectionFlags returns the flags with which a command in another terminal reaches the same cluster
-// as the same user. They never contain the password.
-func (f *uiFlags) connectionFlags(c contexts.Context) (flags []string) {
-	t := f.target.WithEnvironment()
-	if all, err := cmdutil.VisibleContexts(cmdutil.ContextDirs()); err == nil && len(all.Contexts) > 1 && (t.Context != "" || t.Endpoints == "") {
-		flags = append(flags, "--context", c.Name)
-	}
-	if t.Endpoints != "" {
-		flags = append(flags, "--endpoints", t.Endpoints)
-	}
-	for _, file := range [][2]string{{"--cacert", t.CAFile}, {"--client-cert", t.CertFile}, {"--client-key", t.KeyFile}} {
-		if path, err := filepath.Abs(file[1]); err == nil && file[1] != "" {
-			flags = append(flags, file[0], path)
-		}
-	}
-	if user, _, _ := t.Login(); user != "" {
-		flags = append(flags, "--user", user)
-	}
-	return flags
 }

@@ -3,6 +3,7 @@ package toolcmd
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"fmt"
 	"html"
 	"io"
@@ -13,9 +14,11 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/term"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/console"
 )
 
@@ -92,15 +95,21 @@ func browserCommand() []string {
 }
 
 // offerLinks prints a new link whenever the user presses Enter, and returns the sentence that says
-// so. It returns "" unless in is a terminal that this process may read.
-func offerLinks(in io.Reader, out io.Writer, ui *console.Local) string {
+// so. It returns "" unless in is a terminal.
+func offerLinks(ctx context.Context, in io.Reader, out io.Writer, ui *console.Local) string {
 	f, ok := in.(*os.File)
-	if !ok || !term.IsTerminal(int(f.Fd())) || !inForeground(f) {
+	if !ok || !term.IsTerminal(int(f.Fd())) {
 		return ""
 	}
+	failBackgroundReads()
 	go func() {
-		for lines := bufio.NewScanner(f); lines.Scan(); {
-			fmt.Fprintf(out, "New console link: %s\n", ui.NewLink())
+		// A read fails while the process is in the background, from which it can return.
+		for lines := bufio.NewReader(f); ; {
+			if _, err := lines.ReadString('\n'); err == nil {
+				fmt.Fprintf(out, "New console link: %s\n", ui.NewLink())
+			} else if !wait.For(ctx, time.Second) {
+				return
+			}
 		}
 	}()
 	return "Press Enter for a new link. "

@@ -2,11 +2,8 @@
 
 package toolcmd
 
-import (
-	"os"
-	"os/exec"
-)
+import "os/exec"
 
 func detach(*exec.Cmd) {}
 
-func inForeground(*os.File) bool { return true }
+func failBackgroundReads() {}

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"slices"
 	"sync"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -16,9 +15,6 @@ import (
 // Resolver returns the current endpoints and a client for them. If all is set, the endpoints include
 // every member, even if the user normally reaches only the member on this host.
 type Resolver func(all bool) (endpoints []string, c *adminclient.Client, err error)
-
-// resolveEvery is how often a Cluster looks for changed endpoints.
-const resolveEvery = 5 * time.Second
 
 // Cluster calls the admin API, the etcd API and the Consul API of a cluster with the credentials of
 // a client context. It follows changes of the context. A Cluster is safe for concurrent use.
@@ -31,11 +27,10 @@ type Cluster struct {
 	own, all route
 }
 
-// route is a cached result of a Resolver.
+// route is the latest result of a Resolver.
 type route struct {
 	endpoints []string
 	client    *adminclient.Client
-	resolved  time.Time
 }
 
 // NewCluster returns a Cluster. It does not connect.
@@ -48,19 +43,15 @@ func NewCluster(resolve Resolver) *Cluster {
 // client returns the client of r. It keeps the client while the endpoints are unchanged, because
 // the client remembers which member responds.
 func (c *Cluster) client(r *route, all bool) (*adminclient.Client, error) {
+	endpoints, client, err := c.resolve(all)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if r.client != nil && time.Since(r.resolved) < resolveEvery {
-		return r.client, nil
-	}
-	endpoints, client, err := c.resolve(all)
 	if err != nil && r.client == nil {
 		return nil, classify(err)
 	}
 	if err == nil && !slices.Equal(endpoints, r.endpoints) {
 		r.endpoints, r.client = endpoints, client
 	}
-	r.resolved = time.Now()
 	return r.client, nil
 }
 

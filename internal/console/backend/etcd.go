@@ -133,7 +133,8 @@ var kindOfCode = map[codes.Code]fault.Kind{
 	codes.DataLoss: fault.Corrupt, codes.Unimplemented: fault.Unsupported,
 }
 
-// classifyEtcd converts an error of etcd's client to a fault. The result wraps err.
+// classifyEtcd converts an error of etcd's client to a fault. The result wraps the errors of
+// package rpctypes.
 func classifyEtcd(err error) error {
 	var own rpctypes.EtcdError
 	code := status.Code(err)
@@ -146,6 +147,8 @@ func classifyEtcd(err error) error {
 		code = codes.DeadlineExceeded
 	case errors.As(err, &own):
 		code = own.Code()
+	case code != codes.Unknown: // the client does not know Holdfast's own errors
+		err = errors.New(status.Convert(err).Message())
 	}
 	return fault.Advise(err, fault.New(kindOfCode[code], "the etcd API returned an error"))
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -86,6 +87,9 @@ type recorder struct {
 
 // Header implements http.ResponseWriter.
 func (r *recorder) Header() http.Header { return r.RawResponse.Header }
+
+// SetReadDeadline lets the API read a large request body, which is already in memory.
+func (r *recorder) SetReadDeadline(time.Time) error { return nil }
 
 // WriteHeader implements http.ResponseWriter.
 func (r *recorder) WriteHeader(status int) { r.Status = status }

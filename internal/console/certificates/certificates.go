@@ -161,7 +161,7 @@ func stateOf(c pkitypes.ListedCertificate) badge {
 		return badge{"Renews automatically", ""}
 	case c.Renewal == pkitypes.Unrenewed && left <= 7*24*time.Hour:
 		return badge{"Not renewed", "warn"}
-	case c.Renewal == pkitypes.Unrenewed && left <= 30*24*time.Hour:
+	case c.Renewal == pkitypes.Unrenewed && left <= min(30*24*time.Hour, c.NotAfter.Sub(c.NotBefore)/2):
 		return badge{"Not renewed", ""}
 	}
 	return badge{"Valid", ""}

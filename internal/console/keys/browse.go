@@ -64,8 +64,10 @@ func (k *keyspace) browse(r *web.Request) (web.View, error) {
 	if err == nil {
 		l, err = s.list(ctx, span{prefix: p.Listed.Name, from: p.From, limit: pageRows})
 	}
-	if p.Denied = errors.Is(err, rpctypes.ErrPermissionDenied); p.Denied {
-		p.Readable = readable(ctx, r)
+	if p.Denied = errors.Is(err, rpctypes.ErrPermissionDenied) || err != nil && strings.Contains(err.Error(), "'key:list'"); p.Denied {
+		if k.Etcd {
+			p.Readable = readable(ctx, r)
+		}
 		return web.View{Template: "browse", Data: p, Title: p.title("")}, nil
 	}
 	if err != nil {

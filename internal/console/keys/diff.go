@@ -3,6 +3,8 @@ package keys
 import (
 	"slices"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/console/web"
 )
 
 // Limits of a diff.
@@ -95,7 +97,7 @@ func compareLines(a, b []string) (d difference) {
 		if d.Truncated = len(d.Lines) == diffLines; d.Truncated {
 			break
 		}
-		l.Text = shorten(diffWidth, strings.TrimSuffix(l.Text, "\n"))
+		l.Text = web.Shorten(diffWidth, strings.TrimSuffix(l.Text, "\n"))
 		d.Lines = append(d.Lines, l)
 	}
 	return d

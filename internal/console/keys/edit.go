@@ -153,7 +153,7 @@ func (k *keyspace) save(r *web.Request) (web.View, error) {
 	s := k.open(r)
 	done, current, err := apply(ctx, s, w)
 	if err != nil || done {
-		return web.View{Redirect: web.URL(k.URL("key"), "key", w.key), Notice: fmt.Sprintf("Saved %s.", shorten(80, w.key))}, err
+		return web.View{Redirect: web.URL(k.URL("key"), "key", w.key), Notice: fmt.Sprintf("Saved %s.", web.Shorten(80, w.key))}, err
 	}
 	if p.Entry = current; current.Exists() {
 		if at := number(r, "at"); at != 0 {
@@ -200,5 +200,5 @@ func (k *keyspace) delete(r *web.Request) (web.View, error) {
 	if !done {
 		notice = "%s had already been deleted."
 	}
-	return web.View{Redirect: web.URL(k.Path, "prefix", place{k, w.key}.Folder()), Notice: fmt.Sprintf(notice, shorten(80, w.key))}, nil
+	return web.View{Redirect: web.URL(k.Path, "prefix", place{k, w.key}.Folder()), Notice: fmt.Sprintf(notice, web.Shorten(80, w.key))}, nil
 }

@@ -6,7 +6,6 @@ package keys
 
 import (
 	"embed"
-	"html/template"
 	"maps"
 	"strconv"
 	"strings"
@@ -48,7 +47,7 @@ func consulKeyspace() *keyspace {
 }
 
 func section(spaces ...*keyspace) web.Section {
-	s := web.Section{Files: files, Routes: map[string]web.Handler{}, Funcs: template.FuncMap{"shorten": shorten}}
+	s := web.Section{Files: files, Routes: map[string]web.Handler{}}
 	for _, k := range spaces {
 		s.Links = append(s.Links, web.Link{Group: "Store", Title: k.Title, Path: k.Path, Icon: k.icon})
 		maps.Copy(s.Routes, k.routes())
@@ -112,7 +111,7 @@ func (k *keyspace) URL(page string) string { return strings.TrimSuffix(k.Path+"/
 // title returns the title of a browser tab.
 func (p place) title(page string) string {
 	var parts []string
-	for _, part := range []string{page, shorten(80, p.Name), p.Title} {
+	for _, part := range []string{page, web.Shorten(80, p.Name), p.Title} {
 		if part != "" {
 			parts = append(parts, part)
 		}
@@ -135,23 +134,4 @@ func (k *keyspace) keyOf(r *web.Request) (place, error) {
 func number(r *web.Request, name string) int64 {
 	n, _ := strconv.ParseInt(r.Form.Get(name), 10, 64)
 	return max(n, 0)
-}
-
-// shorten truncates s to about n bytes, and marks the truncation.
-func shorten(n int, s string) string {
-	if len(s) <= n {
-		return s
-	}
-	return truncate(s, n) + "…"
-}
-
-// truncate returns at most n bytes of s, without splitting a character.
-func truncate(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	for least := max(n-3, 0); n > least && s[n]&0xc0 == 0x80; {
-		n--
-	}
-	return s[:n]
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
+	"holdfast.dev/holdfast/internal/console/web"
 )
 
 // The first bytes of the values that kube-apiserver stores.
@@ -32,7 +33,7 @@ func objectOf(key, value string) *object {
 		o = objectAt(key)
 		parts := strings.SplitN(value[len(encryptedMagic):], ":", 4) // provider, version, name, ciphertext
 		if o.Provider = "unknown provider"; len(parts) == 4 {
-			o.Provider = shorten(100, fmt.Sprintf("%s %s, %s", parts[0], parts[1], parts[2]))
+			o.Provider = web.Shorten(100, fmt.Sprintf("%s %s, %s", parts[0], parts[1], parts[2]))
 		}
 	case strings.HasPrefix(value, protobufMagic):
 		// A runtime.Unknown contains a TypeMeta and the object, which begins with an ObjectMeta.

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"holdfast.dev/holdfast/internal/console/web"
 	"sigs.k8s.io/yaml"
 )
 
@@ -40,14 +41,14 @@ func previewOf(e entry) preview {
 }
 
 func oneLine(s string) string {
-	return shorten(previewBytes, strings.Join(strings.Fields(shorten(8*previewBytes, s)), " "))
+	return web.Shorten(previewBytes, strings.Join(strings.Fields(web.Shorten(8*previewBytes, s)), " "))
 }
 
 // focus moves the preview to the first match of a query in lower case.
 func (p *preview) focus(value, query string) {
 	const lead = 24
 	if at := min(strings.Index(strings.ToLower(value), query), len(value)); p.Text != "" && at > lead {
-		p.Text = "…" + oneLine(value[len(truncate(value, at-lead)):])
+		p.Text = "…" + oneLine(value[len(web.Truncate(value, at-lead)):])
 	}
 }
 
@@ -139,5 +140,5 @@ func (d document) render(format string, limit int) (text string, more bool) {
 			text = string(converted)
 		}
 	}
-	return truncate(text, limit), len(text) > limit
+	return web.Truncate(text, limit), len(text) > limit
 }

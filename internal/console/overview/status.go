@@ -141,5 +141,5 @@ func (s *section) badge(r *web.Request) (web.View, error) {
 	if err != nil {
 		return web.View{}, err
 	}
-	return web.View{Template: "badge", Data: verdictOf(status), Refresh: badgeEvery}, nil
+	return web.View{Template: "badge", Data: overviewPage{Status: status, Result: verdictOf(status)}, Refresh: badgeEvery}, nil
 }

@@ -55,7 +55,7 @@ func searchOf(r *web.Request) search { return search(strings.TrimSpace(r.Form.Ge
 // matches reports whether each word of the search occurs in one of the texts, in any case.
 // It ignores the end of a long search, because it is called for every row.
 func (s search) matches(texts ...string) bool {
-	for word := range strings.FieldsSeq(strings.ToLower(strings.TrimSuffix(clip(256, string(s)), "…"))) {
+	for word := range strings.FieldsSeq(strings.ToLower(web.Truncate(string(s), 256))) {
 		if !slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(strings.ToLower(text), word) }) {
 			return false
 		}
@@ -83,7 +83,11 @@ func byState[T any](r *web.Request, rows []T, stateOf func(T) state) ([]T, []seg
 	segments := []segment{{Title: "All", URL: with(r, "state", ""), Count: len(rows), Current: wanted == ""}}
 	for _, s := range []state{critical, warning, maintenance, passing} {
 		if name := s.param(); counts[name] > 0 || wanted == name {
-			segments = append(segments, segment{s.String(), with(r, "state", name), counts[name], wanted == name})
+			title := s.String()
+			if s == passing {
+				title = "Healthy" // includes rows without checks
+			}
+			segments = append(segments, segment{title, with(r, "state", name), counts[name], wanted == name})
 		}
 	}
 	return kept, segments
@@ -107,16 +111,6 @@ func list[T any](r *web.Request, rows []T, stateOf func(T) state, texts func(T) 
 	slices.SortStableFunc(rows, func(a, b T) int { return int(max(stateOf(b), passing) - max(stateOf(a), passing)) })
 	l.Rows, l.Pager = paginate(r, rows)
 	return l
-}
-
-// clip shortens text to n characters.
-func clip(n int, text string) string {
-	for at := range text {
-		if n--; n < 0 {
-			return text[:at] + "…"
-		}
-	}
-	return text
 }
 
 // firstOf returns the first n texts, and restOf the number of the others.

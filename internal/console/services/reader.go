@@ -10,8 +10,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
-	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
+	"holdfast.dev/holdfast/internal/consul/consulapi"
 )
 
 // visibility describes why a page may lack objects that exist.
@@ -52,7 +52,7 @@ func (r *reader) get(ctx context.Context, path string, query url.Values, into an
 	}
 	r.seen.Filtered = r.seen.Filtered || m.Filtered
 	r.seen.DefaultDeny = m.Header.Get("X-Consul-Default-ACL-Policy") == "deny"
-	hasToken := r.Header.Get(backend.TokenHeader) != "" || r.Header.Get("Authorization") != ""
+	hasToken := consulapi.TokenOf(r.Header) != ""
 	r.seen.Anonymous = r.Cluster == nil && r.seen.DefaultDeny && !hasToken
 	return m.Found, nil
 }

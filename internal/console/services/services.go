@@ -21,7 +21,7 @@ func New() web.Section {
 			{Group: "Discovery", Title: "Locks", Path: "locks", Icon: "lock"},
 		},
 		Files: files,
-		Funcs: template.FuncMap{"clip": clip, "first": firstOf, "rest": restOf, "pairs": pairs},
+		Funcs: template.FuncMap{"first": firstOf, "rest": restOf, "pairs": pairs},
 		Routes: map[string]web.Handler{
 			"GET /services":               listServices,
 			"GET /services/service":       showService,

@@ -180,5 +180,5 @@ func destroySession(request *web.Request) (web.View, error) {
 	if err := r.Consul.Write(ctx, http.MethodPut, "session/destroy/"+backend.Escape(s.ID), nil, nil, nil); err != nil {
 		return web.View{}, err
 	}
-	return web.View{Redirect: "locks/sessions", Notice: "Destroyed the session " + clip(80, s.Title()) + "."}, nil
+	return web.View{Redirect: "locks/sessions", Notice: "Destroyed the session " + web.Shorten(80, s.Title()) + "."}, nil
 }

@@ -4,30 +4,29 @@ import (
 	"fmt"
 	"html/template"
 	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 	"unicode"
 	"unicode/utf8"
-
-	"holdfast.dev/holdfast/internal/base/shell"
 )
 
 // funcs returns the functions that all templates can use.
 func (s *Site) funcs() template.FuncMap {
 	return template.FuncMap{
-		"text": Text, "lines": Lines, "prose": prose, "icon": icon, "link": link, "dict": dict,
-		"size":     func(n any) string { return Size(integer(n)) },
-		"count":    func(n any) string { return Count(integer(n)) },
-		"plural":   func(n any, one, many string) string { return Plural(integer(n), one, many) },
-		"duration": Duration,
-		"time":     func(t time.Time) template.HTML { return timeElement(t, "full") },
-		"clock":    func(t time.Time) template.HTML { return timeElement(t, "clock") },
-		"ago":      func(t time.Time) template.HTML { return timeElement(t, "relative") },
-		"command":  func(words ...any) string { return command(s.o.Flags, flatten(words)) },
-		"writable": func() bool { return s.o.Writable },
-		"agent":    func() bool { return s.o.Agent },
+		"text": Text, "lines": Lines, "shorten": Shorten, "prose": prose, "icon": icon, "link": link, "dict": dict,
+		"size":       func(n any) string { return Size(integer(n)) },
+		"count":      func(n any) string { return Count(integer(n)) },
+		"plural":     func(n any, one, many string) string { return Plural(integer(n), one, many) },
+		"duration":   Duration,
+		"time":       func(t time.Time) template.HTML { return timeElement(t, "full") },
+		"clock":      func(t time.Time) template.HTML { return timeElement(t, "clock") },
+		"ago":        func(t time.Time) template.HTML { return timeElement(t, "relative") },
+		"command":    func(words ...any) string { return s.o.command(flatten(words)) },
+		"connected":  s.o.connected,
+		"startedFor": func() string { return s.o.ClusterID },
+		"writable":   func() bool { return s.o.Writable },
+		"agent":      func() bool { return s.o.Agent },
 	}
 }
 
@@ -53,6 +52,25 @@ func escape(s, keep string) string {
 	return b.String()
 }
 
+// Shorten truncates s to about n bytes, and marks the truncation.
+func Shorten(n int, s string) string {
+	if len(s) <= n {
+		return s
+	}
+	return Truncate(s, n) + "…"
+}
+
+// Truncate returns at most n bytes of s, without splitting a character.
+func Truncate(s string, n int) string {
+	if len(s) <= n {
+		return s
+	}
+	for least := max(n-3, 0); n > least && s[n]&0xc0 == 0x80; {
+		n--
+	}
+	return s[:n]
+}
+
 // prose renders a message in which backquotes enclose commands.
 func prose(s string) template.HTML {
 	parts := strings.Split(Lines(s), "`")
@@ -69,21 +87,6 @@ func prose(s string) template.HTML {
 		}
 	}
 	return template.HTML(b.String())
-}
-
-// command returns a holdfast command line with the connection flags. The Consul commands have
-// Consul's flags and variables instead, and ctl needs --context as its first argument.
-func command(flags, words []string) string {
-	at := slices.Index(words, "--")
-	switch {
-	case words[0] == "consul":
-		flags, at = nil, 0
-	case words[0] == "ctl":
-		at = 1
-	case at < 0:
-		at = len(words)
-	}
-	return "holdfast " + shell.Join(slices.Concat(words[:at], flags, words[at:])...)
 }
 
 // link is URL for templates. Values of any type are formatted, and zero values are omitted.

@@ -8,17 +8,22 @@ import (
 
 func TestFormats(t *testing.T) {
 	t.Parallel()
-	flags := []string{"--context", "c1"}
+	o := Options{Flags: func([]string) []string { return []string{"--context", "c1"} }}
 	for _, c := range [][2]string{
 		{Text("größe <b>"), "größe <b>"},
 		{Text("a\x00\n\xff\u202e\u200bb"), `a\x00\n\xff\u202e\u200bb`},
 		{Lines("a\r\n\tb\x1b\r"), "a\n\tb\\x1b\\r"},
 		{string(prose("run `rm <a>` or `<b>")), "run <code>rm &lt;a&gt;</code> or `&lt;b&gt;"},
 		{link("keys", "prefix", "a&b\xff", "rev", int64(0), "n", 3, "x", nil), "keys?n=3&prefix=a%26b%FF"},
-		{command(flags, []string{"ctl", "get", "--", "a b"}), "holdfast ctl --context c1 get -- 'a b'"},
-		{command(flags, []string{"cert", "list"}), "holdfast cert list --context c1"},
-		{command(flags, []string{"access", "show", "--", "-x"}), "holdfast access show --context c1 -- -x"},
-		{command(flags, []string{"consul", "kv", "get", "$x"}), "holdfast consul kv get '$x'"},
+		{o.command([]string{"ctl", "get", "--", "a b"}), "holdfast ctl --context c1 get -- 'a b'"},
+		{o.command([]string{"cert", "list"}), "holdfast cert list --context c1"},
+		{o.command([]string{"access", "show", "--", "-x"}), "holdfast access show --context c1 -- -x"},
+		{Options{}.command([]string{"consul", "kv", "get", "$x"}), "holdfast consul kv get '$x'"},
+		{o.connected("holdfast read-only off"), "holdfast read-only off --context c1"},
+		{o.connected("holdfast ctl alarm disarm"), "holdfast ctl --context c1 alarm disarm"},
+		{o.connected("holdfast token create | ssh h cat"), "holdfast token create --context c1 | ssh h cat"},
+		{o.connected("holdfast status --endpoints e"), "holdfast status --endpoints e"},
+		{Shorten(3, "größe"), "gr…"},
 		{Size(999), "999 B"}, {Size(999_999), "1.0 MB"}, {Size(1_500_000_000), "1.5 GB"},
 		{Count(-123456), "-123,456"}, {Plural(1000, "key", "keys"), "1,000 keys"},
 		{Duration(0), "0 s"}, {Duration(1250 * time.Microsecond), "1.25 ms"}, {Duration(-71 * time.Hour), "3 days"},

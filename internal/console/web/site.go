@@ -28,8 +28,10 @@ type Options struct {
 	Writable bool
 	// Name identifies the cluster to the user. It is sent only to authenticated browsers.
 	Name string
-	// Flags are the connection flags that the commands shown on pages need.
-	Flags []string
+	// ClusterID, if known, is the cluster that the console was started for.
+	ClusterID string
+	// Flags, if not nil, returns the connection flags for the arguments of a command that a page shows.
+	Flags func(words []string) []string
 	// Connect authenticates a data request and returns the clients that act for its user. If it
 	// returns false, the browser has no session.
 	Connect func(*http.Request) (*backend.Cluster, backend.Consul, bool)

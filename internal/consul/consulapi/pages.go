@@ -15,7 +15,7 @@ import (
 func RefusePages(h http.Handler, names ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fromBrowser(r.Header) && !ownHost(r.Host, names) {
-			writeText(w, http.StatusForbidden, "Permission denied: a browser request used the host name "+quoteHost(r.Host)+", which does not belong to this host: use the host's IP address or localhost")
+			writeText(w, http.StatusForbidden, "Permission denied: a browser request used the host name "+quoteHost(r.Host)+", which does not belong to this host: use the host's IP address or localhost, or start the agent with -ui-url")
 			return
 		}
 		h.ServeHTTP(w, r)

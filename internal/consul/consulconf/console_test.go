@@ -41,3 +41,16 @@ func TestConsole(t *testing.T) {
 		}
 	}
 }
+
+func TestBrowserURLs(t *testing.T) {
+	t.Parallel()
+	r, err := parse(t, []string{"-ui-url", "HTTPS://Consul.example:443/ui/", "-ui-url=http://[::1]:8080"}, minimal)
+	if want := "https://consul.example,http://[::1]:8080"; err != nil || r.Config.Consul.BrowserURLs.String() != want {
+		t.Errorf("got %+v, %v; want %s", r, err, want)
+	}
+	for _, bad := range []string{"", "consul.example", "*", "ftp://consul.example", "http://"} {
+		if _, err := parse(t, []string{"-ui-url=" + bad}, minimal); err == nil || !strings.Contains(err.Error(), "expected a URL") {
+			t.Errorf("-ui-url=%s: %v", bad, err)
+		}
+	}
+}

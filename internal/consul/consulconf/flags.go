@@ -157,6 +157,7 @@ func ownFlags() []flagSpec {
 			r.settings.auditTo = append(r.settings.auditTo, v)
 			return nil
 		}},
+		{name: "ui-url", what: "Holdfast only: an address under which browsers reach this agent through a DNS name or a reverse proxy, such as https://consul.example.com; may be repeated", set: (*reader).addBrowserURL},
 		{name: "close-expired-connections", on: true, what: "Holdfast only: close a client's connections when its certificate expires", set: func(r *reader, v string) (err error) {
 			r.settings.closeExpired, err = strconv.ParseBool(v)
 			return err

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"slices"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
 )
 
 // class specifies how a key is handled. The zero value is invalid, so a row without a class fails
@@ -91,6 +93,7 @@ type settings struct {
 	ui                                     struct {
 		enabled, previousEnabled *bool  // ui_config.enabled and ui
 		path, previousPath       string // ui_config.content_path and ui_content_path
+		urls                     config.URLs
 	}
 	metrics struct {
 		prefix                  string

@@ -300,7 +300,7 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 		Data: a.data, Log: a.log, Now: a.env.Now, Rand: a.env.Rand, Directory: a.measured(), Who: a.system, Binder: a.binder(), Server: c.Server, Gossip: gossip,
 		Node:      catalog.Node{ID: id, Name: a.config.Name, Address: c.Host, Datacenter: c.Datacenter, Meta: meta, TaggedAddresses: discovery.TaggedAddresses(c.Host, c.TaggedAddresses)},
 		FormerIDs: formers, Scripts: c.Scripts, LocalScripts: c.LocalScripts, Services: c.Services, Checks: c.Checks, UpdateInterval: c.UpdateInterval,
-		DNS: c.DNS, Failed: func(err error) { a.fail(err) }, Rules: c.Rules, Admin: a.adminHandler(),
+		DNS: c.DNS, Failed: func(err error) { a.fail(err) }, Rules: c.Rules, Origins: c.BrowserURLs, Admin: a.adminHandler(),
 		DNSOptions: a.measureDNS(dnsSettings(c)),
 		API:        consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: a.defaultPolicy(), Debug: a.debug, Left: func() { a.cancel(errLeft) }, Snapshots: a.snapshots, Metrics: a.metrics},
 		HTTP: []discovery.HTTP{

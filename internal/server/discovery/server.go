@@ -72,6 +72,7 @@ type Options struct {
 	Rules      config.HTTPRules
 	Admin      http.Handler // optional handler for Holdfast's admin API on the same port
 	Console    Console
+	Origins    config.URLs    // further addresses under which browsers reach the HTTP API
 	Answers    *budget.Budget // memory budget for large responses; nil creates a separate budget
 	Failed     func(error)    // called when a listener or the agent has failed permanently
 }
@@ -133,11 +134,18 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 	f.api = answers.Handler(listeners.ReaderOf, consulapi.New(api).Handler())
 	handler := o.Console.mount(withAdmin(f.api, o.Admin), withRules(f.api, o.Rules))
 	// Prevent other sites' web pages from acting with the permissions of the browser's user.
-	handler = withRules(http.NewCrossOriginProtection().Handler(handler), o.Rules)
+	sameOrigin, names := http.NewCrossOriginProtection(), []string{o.Node.Name}
+	for _, u := range o.Origins {
+		if err := sameOrigin.AddTrustedOrigin(u.String()); err != nil {
+			return f, err
+		}
+		names = append(names, u.Hostname())
+	}
+	handler = withRules(sameOrigin.Handler(handler), o.Rules)
 	for _, h := range o.HTTP {
 		served := handler
 		if h.Gate.Plain { // with TLS, the browser has verified the host name
-			served = consulapi.RefusePages(handler, o.Node.Name)
+			served = consulapi.RefusePages(handler, names...)
 		}
 		if err := f.bindHTTP(ctx, h, served); err != nil {
 			return f, err

@@ -64,7 +64,7 @@ export async function request(url, { signal, form }) {
   if (secret()) headers[secretHeader] = secret();
   try {
     const response = await fetch(url, { method: form ? "POST" : "GET", body: form, headers, signal });
-    if (response.headers.get("Content-Type") === "application/json") return await response.json();
+    if (response.headers.get("Content-Type")?.startsWith("application/json")) return await response.json();
     if (response.status < 500) return problem("denied", "The request was refused", await response.text());
   } catch {
     // The server is unreachable, or the request was aborted.
