@@ -214,7 +214,8 @@ test("a foreign Origin or Host is refused", async () => {
 
 test("-ui-url admits a reverse proxy, whether or not it rewrites the Host header", async () => {
   const Origin = "http://consul.example";
-  for (const [key, headers] of Object.entries({ rewritten: { Origin }, kept: { Origin, Host: "consul.example" } })) {
+  for (const [key, Host] of Object.entries({ rewritten: new URL(server.consulURL).host, kept: "consul.example" })) {
+    const headers = { Origin, Host };
     const id = await lock(server, `proxy/${key}`);
     assert.equal((await load(server, `/ui/locks/session/destroy?id=${id}`, { method: "POST", token: root, headers })).status, 200);
     assert.deepEqual(await server.consul("GET", `session/info/${id}`, undefined, root), []);

@@ -63,7 +63,7 @@ func (w *world) openConsole() {
 	c.signal(syscall.SIGKILL, w.patience)
 	c.user, c.cluster = w.admin(), w.history.cluster
 	arguments := "ui -o json --context " + c.cluster
-	w.launch(c.host, arguments, fmt.Sprintf(`HOME=$W/%s exec "$TODAY" %s >console/log 2>&1`, c.user, arguments))
+	w.spawn(c.host, arguments, fmt.Sprintf(`HOME=$W/%s exec "$TODAY" %s >console/log 2>&1`, c.user, arguments))
 	w.await("true", func() error {
 		if !c.running() {
 			failf("the console on %s has exited:\n%s", c.user, c.log())

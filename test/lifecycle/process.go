@@ -33,11 +33,11 @@ func (w *world) install(h *host) {
 // start runs holdfast in the background.
 func (w *world) start(h *host, arguments string) {
 	w.record("start %s %s", h, arguments)
-	w.launch(h, arguments, fmt.Sprintf("daemon %s %s", h, arguments))
+	w.spawn(h, arguments, fmt.Sprintf("daemon %s %s", h, arguments))
 }
 
-// launch runs a command line as the long-running process of a host.
-func (w *world) launch(h *host, arguments, line string) {
+// spawn runs a command line as the long-running process of a host.
+func (w *world) spawn(h *host, arguments, line string) {
 	if err := h.archiveLog(); err != nil {
 		failf("%v", err)
 	}

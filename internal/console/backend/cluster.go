@@ -103,6 +103,9 @@ func (c *Cluster) Get(ctx context.Context, target string) (body []byte, endpoint
 // Consul returns the client for the Consul API.
 func (c *Cluster) Consul() Consul { return Consul{c.consul.send} }
 
+// IsAgent reports whether the latest response of the Consul API came from a Consul agent.
+func (c *Cluster) IsAgent() bool { return c.consul.agent.Load() }
+
 // Close closes the connection to the etcd API.
 func (c *Cluster) Close() error { return c.etcd.close() }
 

@@ -36,14 +36,8 @@ func (s state) Icon() string { return [...]string{"info", "info", "ok", "info", 
 // Failing reports whether a query with ?passing omits an instance in this state.
 func (s state) Failing() bool { return s > passing }
 
-// param returns the value of the parameter that filters by the state. As in Consul, an instance
-// without checks counts as passing.
-func (s state) param() string {
-	if s == unchecked {
-		s = passing
-	}
-	return strings.ToLower(s.String())
-}
+// param returns the value of the parameter that filters by the state.
+func (s state) param() string { return strings.ToLower(strings.ReplaceAll(s.String(), " ", "-")) }
 
 // node, service, check and instance are the parts of the Consul API's objects that pages show.
 type node struct {

@@ -81,13 +81,9 @@ func byState[T any](r *web.Request, rows []T, stateOf func(T) state) ([]T, []seg
 		}
 	}
 	segments := []segment{{Title: "All", URL: with(r, "state", ""), Count: len(rows), Current: wanted == ""}}
-	for _, s := range []state{critical, warning, maintenance, passing} {
+	for _, s := range []state{critical, warning, maintenance, passing, unchecked} {
 		if name := s.param(); counts[name] > 0 || wanted == name {
-			title := s.String()
-			if s == passing {
-				title = "Healthy" // includes rows without checks
-			}
-			segments = append(segments, segment{title, with(r, "state", name), counts[name], wanted == name})
+			segments = append(segments, segment{s.String(), with(r, "state", name), counts[name], wanted == name})
 		}
 	}
 	return kept, segments

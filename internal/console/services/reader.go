@@ -23,6 +23,8 @@ type visibility struct {
 	Anonymous bool
 	// DefaultDeny reports that the user sees only what a rule allows.
 	DefaultDeny bool
+	// RemoteAgent reports that `holdfast ui` is connected to a Consul agent.
+	RemoteAgent bool
 }
 
 // reader makes the reads for one view.
@@ -52,6 +54,7 @@ func (r *reader) get(ctx context.Context, path string, query url.Values, into an
 	}
 	r.seen.Filtered = r.seen.Filtered || m.Filtered
 	r.seen.DefaultDeny = m.Header.Get("X-Consul-Default-ACL-Policy") == "deny"
+	r.seen.RemoteAgent = r.Cluster != nil && r.Cluster.IsAgent()
 	hasToken := consulapi.TokenOf(r.Header) != ""
 	r.seen.Anonymous = r.Cluster == nil && r.seen.DefaultDeny && !hasToken
 	return m.Found, nil
