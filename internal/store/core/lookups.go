@@ -188,6 +188,8 @@ func querySpace(q catalog.Query) (space mvcc.SpaceID, exact bool) {
 		return mvcc.SpaceConsulKV, q.Name != ""
 	case catalog.QueryPairs, catalog.QueryKeys:
 		return mvcc.SpaceConsulKV, false
+	case catalog.QueryLocks:
+		return mvcc.SpaceCatalog, false
 	}
 	return mvcc.SpaceCatalog, true
 }
