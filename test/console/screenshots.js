@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 
 import { newTab, openUI, shutDown } from "./browser.js";
 import { startServer, startThree } from "./clusters.js";
+import { compareCost } from "./cost.js";
 import { Process, environment, newDirectory } from "./processes.js";
 
 /** @import { Tab } from "./browser.js" */
@@ -25,6 +26,9 @@ const path = (name) => fileURLToPath(new URL(name, import.meta.url));
 const names = readdirSync(path("scenes")).filter((name) => !only || name === `${only}.js`);
 /** @type {Section[]} */
 const sections = await Promise.all(names.map((name) => import(`./scenes/${name}`)));
+
+/** @type {Host | undefined} */
+let large;
 
 /** @type {Record<string, () => Promise<Tab>>} */
 const scenes = {
@@ -47,9 +51,12 @@ const scenes = {
     return tab;
   },
   async large() {
-    const host = await startServer();
-    for (const section of sections) await section.large?.(host);
-    return openUI(host, "--write");
+    large = await startServer();
+    for (const [i, section] of sections.entries()) {
+      console.log(`storing the data of scenes/${names[i]}`);
+      await section.large?.(large);
+    }
+    return openUI(large, "--write");
   },
 };
 
@@ -69,6 +76,8 @@ try {
     await tab.page.screenshot({ path: `${file}-dark.png` });
     await tab.page.emulateMedia({ colorScheme: "light" });
   }
+  await tab.close();
+  if (large && !only) await compareCost(large);
 } finally {
   await shutDown();
 }
