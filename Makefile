@@ -66,7 +66,7 @@ vet: ## Run go vet in every module that test and lint cover
 	cd tools/package && $(GO) vet .
 
 lint: vet ## Run vet, gofmt and staticcheck
-	@test -z "$$(gofmt -l cmd internal test tools)" || { echo "not gofmt'ed:"; gofmt -l cmd internal test tools; exit 1; }
+	@! gofmt -l cmd internal test tools | grep -v /node_modules/ | sed "s/^/not gofmt'ed: /" | grep .
 	GOBIN=$(CURDIR)/bin $(GO) -C tools install honnef.co/go/tools/cmd/staticcheck
 	bin/staticcheck ./...
 	cd test && ../bin/staticcheck ./...
@@ -112,7 +112,8 @@ test-console: build test/console/node_modules ## Test the console in headless Ch
 	cd test/console && HOLDFAST_BIN=$(abspath $(BIN)) node --test --test-concurrency=2 --test-reporter=spec $(or $(ONLY),*).test.js
 
 # SCENE is demo (the default), empty, down or large. The demo scene also rewrites the README's
-# image. The large scene stores a million keys and 100,000 certificates, and times each page.
+# image. The large scene stores a million keys and 100,000 certificates, and also compares the
+# CPU time of pages with that on a small member.
 screenshots: build test/console/node_modules ## Save every page of the console in bin/screenshots
 	cd test/console && HOLDFAST_BIN=$(abspath $(BIN)) node screenshots.js $(or $(SCENE),demo) $(ONLY)
 

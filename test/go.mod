@@ -2,6 +2,8 @@ module holdfast.dev/holdfast/test
 
 go 1.26.0
 
+ignore ./console
+
 require (
 	filippo.io/age v1.3.2
 	github.com/anishathalye/porcupine v1.3.1

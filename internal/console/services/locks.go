@@ -163,6 +163,14 @@ type semaphore struct {
 	Holders map[string]bool
 }
 
+// semaphoreOf returns nil unless value describes a semaphore.
+func semaphoreOf(value []byte) *semaphore {
+	if s := new(semaphore); json.Unmarshal(value, s) == nil && s.Limit > 0 {
+		return s
+	}
+	return nil
+}
+
 func (r *reader) addSemaphores(ctx context.Context, locks []heldLock) error {
 	byPrefix := map[string]*semaphore{}
 	for i := range locks {
@@ -175,10 +183,7 @@ func (r *reader) addSemaphores(ctx context.Context, locks []heldLock) error {
 			if err != nil {
 				return err
 			}
-			byPrefix[prefix] = nil
-			if s := new(semaphore); json.Unmarshal(e.Value, s) == nil && s.Limit > 0 {
-				byPrefix[prefix] = s
-			}
+			byPrefix[prefix] = semaphoreOf(e.Value)
 		}
 		locks[i].Semaphore = byPrefix[prefix]
 	}
