@@ -92,7 +92,7 @@ describe("holdfast server", () => {
 
   test("subjects are listed, paged and filtered, and have a page", async () => {
     await section(tab, "Access");
-    await tab.shows("with an admin certificate");
+    await tab.shows("with the permissions of an admin certificate");
     assert.equal((await rows(tab)).length, 100);
     await tab.click("Next page");
     await tab.shows("x1109");
