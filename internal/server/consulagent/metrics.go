@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/dnsapi"
 	"holdfast.dev/holdfast/internal/consul/telemetry"
 	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -101,16 +102,22 @@ func (a *Agent) keepMeasuring() {
 	}
 	look := time.NewTicker(measurePeriod)
 	defer look.Stop()
-	var before replica.Status
+	var progress raftProgress
 	for i := 0; ; i++ {
 		a.metrics.Runtime()
 		if a.member.Load() == nil {
 			a.findServers()
 		}
-		if n := a.voter(); n == nil {
-			before = replica.Status{} // the next member counts from zero
-		} else {
-			before = a.measureMember(n.Raft(), before)
+		if n := a.voter(); n != nil {
+			s := n.Raft()
+			entries, elected := progress.advance(n, s)
+			if s.Self {
+				a.metrics.Count(entries, "raft.apply")
+			}
+			if elected {
+				a.metrics.Count(1, "raft.state.leader")
+			}
+			a.measureMember(s)
 			if i%countPeriod == 0 {
 				a.countCatalog(n.Core())
 			}
@@ -133,20 +140,13 @@ func (a *Agent) findServers() {
 	}
 }
 
-// measureMember reports this server's view of Raft and the cluster, and the counter increments
-// since the last report.
-func (a *Agent) measureMember(s, before replica.Status) replica.Status {
+// measureMember reports this server's view of Raft and the cluster.
+func (a *Agent) measureMember(s replica.Status) {
 	leads := 0.0
 	healthy, tolerance := math.NaN(), math.NaN() // known only on the leader
 	if s.Self {
 		leads = 1
 		healthy, tolerance = a.measureHealth()
-		if before.Term != 0 {
-			a.metrics.Count(int(appended(s)-appended(before)), "raft.apply")
-		}
-		if !before.Self || before.Term != s.Term {
-			a.metrics.Count(1, "raft.state.leader")
-		}
 	}
 	a.metrics.Gauge(leads, "server.isLeader")
 	a.metrics.Gauge(healthy, "autopilot.healthy")
@@ -167,7 +167,27 @@ func (a *Agent) measureMember(s, before replica.Status) replica.Status {
 	dc := a.config.Consul.Datacenter
 	a.metrics.Gauge(float64(servers), "members.servers", "datacenter", dc)
 	a.metrics.Gauge(float64(clients), "members.clients", "datacenter", dc)
-	return s
+}
+
+// raftProgress converts successive samples of a member's status to counter increments.
+type raftProgress struct {
+	member *node.Node
+	before replica.Status
+}
+
+// advance returns the number of entries that n has appended as the leader since the previous sample,
+// and whether n has been elected since then. The first sample of a member covers the time since that
+// member started.
+func (p *raftProgress) advance(n *node.Node, s replica.Status) (entries int, elected bool) {
+	var before replica.Status
+	if p.member == n {
+		before = p.before
+	}
+	p.member, p.before = n, s
+	if !s.Self {
+		return 0, false
+	}
+	return int(appended(s) - appended(before)), !before.Self || before.Term != s.Term
 }
 
 // appended returns the number of proposals that a leader has appended, including forwarded
