@@ -83,6 +83,21 @@ func parseNumber(text string) (n *big.Rat, unit string, err error) {
 	return n, m[2], nil
 }
 
+// RoundedSize formats a number of bytes for display, with a decimal unit, such as "1.5 MB".
+func RoundedSize(n int64) string {
+	switch {
+	case n == 1:
+		return "1 byte"
+	case n < 1000:
+		return fmt.Sprintf("%d bytes", n)
+	}
+	v, units := float64(n)/1000, []string{"kB", "MB", "GB", "TB"}
+	for v >= 999.95 && len(units) > 1 {
+		v, units = v/1000, units[1:]
+	}
+	return fmt.Sprintf("%.1f %s", v, units[0])
+}
+
 // formatSize formats a size in the largest binary unit that divides it evenly.
 func formatSize(n int64) string {
 	unit := "bytes"

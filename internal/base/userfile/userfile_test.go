@@ -216,3 +216,14 @@ func TestDecodeJSON(t *testing.T) {
 		wantError(t, text, err, want)
 	}
 }
+
+func TestRoundedSize(t *testing.T) {
+	t.Parallel()
+	for n, want := range map[int64]string{
+		0: "0 bytes", 1: "1 byte", 999: "999 bytes", 1000: "1.0 kB", 999_999: "1.0 MB", 1_500_000_000: "1.5 GB", 2e15: "2000.0 TB",
+	} {
+		if got := RoundedSize(n); got != want {
+			t.Errorf("RoundedSize(%d) = %q, want %q", n, got, want)
+		}
+	}
+}

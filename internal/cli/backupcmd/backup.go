@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -95,13 +96,13 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 func printWritten(cmd *cobra.Command, f *writtenBackup, output string) error {
 	w := cmd.ErrOrStderr()
 	if f.Path == "-" {
-		fmt.Fprintf(w, "wrote %s to standard output\n", cmdutil.FormatSize(f.bytes))
+		fmt.Fprintf(w, "wrote %s to standard output\n", userfile.RoundedSize(f.bytes))
 		return nil
 	}
 	if f.checked {
-		fmt.Fprintf(w, "wrote %s to %s\n", cmdutil.FormatSize(f.bytes), f.Path)
+		fmt.Fprintf(w, "wrote %s to %s\n", userfile.RoundedSize(f.bytes), f.Path)
 	} else {
-		fmt.Fprintf(w, "S3 acknowledged %s for %s\nnot checked: these credentials are not allowed to read the file (s3:GetObject)\n", cmdutil.FormatSize(f.bytes), f.Path)
+		fmt.Fprintf(w, "S3 acknowledged %s for %s\nnot checked: these credentials are not allowed to read the file (s3:GetObject)\n", userfile.RoundedSize(f.bytes), f.Path)
 	}
 	fmt.Fprintf(w, "check it: holdfast backup verify %s\n", shell.Quote(f.Path))
 	if output != "json" {

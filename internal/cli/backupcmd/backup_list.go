@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -119,7 +120,7 @@ func printListing(out io.Writer, l *backupplan.Listing) error {
 			if i > 0 && i == len(c.Histories)-1 {
 				which = ", the newest"
 			}
-			fmt.Fprintf(w, "  history %s%s: %d files, %s\n", h.ID, which, h.Files, cmdutil.FormatSize(h.Bytes))
+			fmt.Fprintf(w, "  history %s%s: %d files, %s\n", h.ID, which, h.Files, userfile.RoundedSize(h.Bytes))
 			printHistory(w, h)
 		}
 	}
@@ -127,7 +128,7 @@ func printListing(out io.Writer, l *backupplan.Listing) error {
 		fmt.Fprintln(w, "\nmanual backups")
 	}
 	for _, f := range l.Manual {
-		fmt.Fprintf(w, "  %s\tcluster %s\t%s\trevision %d\t%s\t%s\n", cmdutil.Printable(f.File), f.Cluster, cmdutil.FormatTime(f.Time), f.Revision, cmdutil.FormatSize(f.Bytes), describeKeys(f.Code, f.Recipients))
+		fmt.Fprintf(w, "  %s\tcluster %s\t%s\trevision %d\t%s\t%s\n", cmdutil.Printable(f.File), f.Cluster, cmdutil.FormatTime(f.Time), f.Revision, userfile.RoundedSize(f.Bytes), describeKeys(f.Code, f.Recipients))
 	}
 	if len(l.Unusable) > 0 {
 		fmt.Fprintln(w, "\nUNUSABLE files")
@@ -154,7 +155,7 @@ func printHistory(w io.Writer, h backupplan.ListedHistory) {
 		printGaps(r.FromIndex)
 		fmt.Fprintf(w, "    restorable from %s until %s\n      encrypted for %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), describeKeys(r.Code, r.Recipients))
 		for _, f := range r.Full {
-			fmt.Fprintf(w, "      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, cmdutil.FormatSize(f.Bytes))
+			fmt.Fprintf(w, "      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, userfile.RoundedSize(f.Bytes))
 		}
 		fmt.Fprintf(w, "      %s\n", incrementals(r.Incremental))
 	}

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -97,7 +98,7 @@ func (p *pruneFlags) run(cmd *cobra.Command, destination string) error {
 		bytes += f.Size
 	}
 	what := fmt.Sprintf("%d files (%s) of cluster %s, written from %s until %s",
-		len(files), cmdutil.FormatSize(bytes), node.HexID(id), cmdutil.FormatTime(files[0].Time), cmdutil.FormatTime(histories[len(histories)-1].Until()))
+		len(files), userfile.RoundedSize(bytes), node.HexID(id), cmdutil.FormatTime(files[0].Time), cmdutil.FormatTime(histories[len(histories)-1].Until()))
 	switch {
 	case p.yes:
 	case !cmdutil.OnTerminal(cmd):

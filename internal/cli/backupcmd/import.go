@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
 	"holdfast.dev/holdfast/internal/server/logs"
@@ -187,7 +188,7 @@ func printImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.
 		return err
 	}
 	if r.Bytes > limits.DefaultQuota/10*9 {
-		fmt.Fprintf(w, "the data size of %s is near or above the default quota of %s; start the member with a larger quota\n", cmdutil.FormatSize(r.Bytes), cmdutil.FormatSize(limits.DefaultQuota))
+		fmt.Fprintf(w, "the data size of %s is near or above the default quota of %s; start the member with a larger quota\n", userfile.RoundedSize(r.Bytes), userfile.RoundedSize(limits.DefaultQuota))
 	}
 	_, err := fmt.Fprintf(w, "\nstart it: holdfast %s --data-dir %s\n", c.Mode, c.DataDir)
 	return err

@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
@@ -86,7 +87,7 @@ func printStandby(w io.Writer, s *standby.Status, dataDir string, now time.Time)
 	fmt.Fprintf(tw, "follows\t%s at %s\n", cmp.Or(s.Cluster, "an unknown cluster (no data received yet)"), strings.Join(s.From, ","))
 	switch s.State {
 	case standby.StateCopying:
-		fmt.Fprintf(tw, "state\tcopying the full state: %s\n", cmdutil.FormatSize(s.Copied))
+		fmt.Fprintf(tw, "state\tcopying the full state: %s\n", userfile.RoundedSize(s.Copied))
 	case standby.StateWaiting:
 		fmt.Fprintf(tw, "state\tNOT CONNECTED: %s\n", s.Reason)
 	case standby.StateDiverged:

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // Progress reports the number of bytes transferred. The report is updated continuously on a
@@ -39,7 +41,7 @@ func (p *Progress) Add(n int64) {
 		return
 	}
 	p.lastPrinted = now
-	amount := FormatSize
+	amount := userfile.RoundedSize
 	if p.Unit != "" {
 		amount = func(n int64) string { return fmt.Sprint(n, " ", p.Unit) }
 	}

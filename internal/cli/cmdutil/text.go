@@ -1,7 +1,6 @@
 package cmdutil
 
 import (
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -22,19 +21,6 @@ func FormatTime(t time.Time) string {
 		return "none yet"
 	}
 	return t.UTC().Format(time.RFC3339)
-}
-
-// FormatSize formats a number of bytes with a decimal unit, such as "1.5 MB".
-func FormatSize(n int64) string {
-	units := []string{"bytes", "kB", "MB", "GB", "TB"}
-	v, u := float64(n), 0
-	for v >= 1000 && u < len(units)-1 {
-		v, u = v/1000, u+1
-	}
-	if u == 0 {
-		return fmt.Sprintf("%d bytes", n)
-	}
-	return fmt.Sprintf("%.1f %s", v, units[u])
 }
 
 // TokensInvalid is printed after a restore and after a failover, both of which create a new

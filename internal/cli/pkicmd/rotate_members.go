@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -120,7 +121,7 @@ func printMemberKeys(ctx context.Context, t *cmdutil.Target, w io.Writer) {
 		case r != nil && r.Blocked != "":
 			text += "; re-encryption is blocked: " + r.Blocked
 		case r != nil:
-			text += fmt.Sprintf("; %d files (%s) still use previous keys", r.Files, cmdutil.FormatSize(r.Bytes))
+			text += fmt.Sprintf("; %d files (%s) still use previous keys", r.Files, userfile.RoundedSize(r.Bytes))
 		case len(m.state.Generations) == 1:
 			text += "; no previous generation remains"
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -107,10 +108,10 @@ func printSealState(w io.Writer, s admintypes.SealState) {
 	}
 	printSealing(w, datadir.Sealing{Fingerprint: s.Fingerprint, Generation: s.Generation, Key: s.Key, Protects: s.Protects, Slots: newResult("", s).Summary})
 	for _, g := range s.Generations {
-		printField(w, "files", fmt.Sprintf("generation %d: %d files, %s", g.Number, g.Files, cmdutil.FormatSize(g.Bytes)))
+		printField(w, "files", fmt.Sprintf("generation %d: %d files, %s", g.Number, g.Files, userfile.RoundedSize(g.Bytes)))
 	}
 	if r := s.Reencryption; r != nil {
-		printField(w, "rotation", fmt.Sprintf("incomplete: %d files (%s) still use previous data keys", r.Files, cmdutil.FormatSize(r.Bytes)))
+		printField(w, "rotation", fmt.Sprintf("incomplete: %d files (%s) still use previous data keys", r.Files, userfile.RoundedSize(r.Bytes)))
 	}
 	if p := s.Pending; p != nil {
 		printField(w, "pending", fmt.Sprintf("slot %d (%s) is not in use yet, and the previous KEK still opens the keyring", p.Slot, p.Key))
@@ -124,7 +125,7 @@ func printSealState(w io.Writer, s admintypes.SealState) {
 		case v.Error != "":
 			result = "did not finish: " + v.Error
 		}
-		printField(w, "verification", fmt.Sprintf("started %s, %s read, %s", cmdutil.FormatTime(v.Started), cmdutil.FormatSize(v.Bytes), result))
+		printField(w, "verification", fmt.Sprintf("started %s, %s read, %s", cmdutil.FormatTime(v.Started), userfile.RoundedSize(v.Bytes), result))
 	}
 	for _, p := range s.Problems {
 		if p.Reason != admintypes.SealChangePending || s.Pending == nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -74,7 +75,7 @@ func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (
 		failures = append(failures, errors.New("the verification did not finish: "+cmdutil.Printable(v.Error)))
 	}
 	if len(failures) == 0 {
-		k.say(w, fmt.Sprintf("all files are authentic (%s read), and %s opens the keyring", cmdutil.FormatSize(v.Bytes), s.Key))
+		k.say(w, fmt.Sprintf("all files are authentic (%s read), and %s opens the keyring", userfile.RoundedSize(v.Bytes), s.Key))
 	}
 	return newResult(outcomeComplete, s), errors.Join(failures...)
 }

@@ -9,13 +9,15 @@ import (
 	"time"
 	"unicode"
 	"unicode/utf8"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
 // funcs returns the functions that all templates can use.
 func (s *Site) funcs() template.FuncMap {
 	return template.FuncMap{
 		"text": Text, "lines": Lines, "shorten": Shorten, "prose": prose, "icon": icon, "link": link, "dict": dict,
-		"size":       func(n any) string { return Size(integer(n)) },
+		"size":       func(n any) string { return userfile.RoundedSize(integer(n)) },
 		"count":      func(n any) string { return Count(integer(n)) },
 		"plural":     func(n any, one, many string) string { return Plural(integer(n), one, many) },
 		"duration":   Duration,
@@ -123,18 +125,6 @@ func dict(pairs ...any) map[string]any {
 
 // integer converts a number of any type.
 func integer(n any) int64 { return reflect.ValueOf(n).Convert(reflect.TypeFor[int64]()).Int() }
-
-// Size formats a number of bytes with a decimal unit, as the command line does.
-func Size(n int64) string {
-	if n < 1000 {
-		return fmt.Sprintf("%d B", n)
-	}
-	v, units := float64(n)/1000, []string{"kB", "MB", "GB", "TB"}
-	for v >= 999.95 && len(units) > 1 {
-		v, units = v/1000, units[1:]
-	}
-	return fmt.Sprintf("%.1f %s", v, units[0])
-}
 
 // Count formats a number with thousands separators.
 func Count(n int64) string {

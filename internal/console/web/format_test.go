@@ -24,7 +24,6 @@ func TestFormats(t *testing.T) {
 		{o.connected("holdfast token create | ssh h cat"), "holdfast token create --context c1 | ssh h cat"},
 		{o.connected("holdfast status --endpoints e"), "holdfast status --endpoints e"},
 		{Shorten(3, "größe"), "gr…"},
-		{Size(999), "999 B"}, {Size(999_999), "1.0 MB"}, {Size(1_500_000_000), "1.5 GB"},
 		{Count(-123456), "-123,456"}, {Plural(1000, "key", "keys"), "1,000 keys"},
 		{Duration(0), "0 s"}, {Duration(1250 * time.Microsecond), "1.25 ms"}, {Duration(-71 * time.Hour), "3 days"},
 		{sentence("no leader"), "No leader."}, {sentence("https://a: refused"), "https://a: refused."},
