@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -250,7 +251,7 @@ func completeBuiltinProfiles(context.Context, *cobra.Command, []string) []string
 // certificates returns the first page of the certificates that a CA has issued.
 func certificates(ctx context.Context, cmd *cobra.Command, name string) []pkitypes.IssuedInfo {
 	var page pkitypes.IssuedPage
-	if !fetchForCompletion(ctx, cmd, cmdutil.AuthorityPath(name, "/certs"), &page) {
+	if !fetchForCompletion(ctx, cmd, admintypes.AuthorityPath(name, "/certs"), &page) {
 		return nil
 	}
 	return page.Certificates

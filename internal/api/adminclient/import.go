@@ -19,7 +19,7 @@ func (c *Client) Import(ctx context.Context, name string, p pkitypes.Portable, c
 			return nil, endpointError{fmt.Errorf("endpoint %s: refusing to send a CA key in plain text; use https://", e)}
 		}
 	}
-	path, state := "ca/authorities/"+url.PathEscape(name)+"/import", new(pkitypes.Import)
+	path, state := admintypes.AuthorityPath(name, "/import"), new(pkitypes.Import)
 	if err := c.Call(ctx, path, admintypes.ImportBegin{Authority: p, Records: count}, state); err != nil {
 		return nil, err
 	}

@@ -181,7 +181,7 @@ func (a *adder) issue() (keyPEM []byte, signed admintypes.SignAnswer, err error)
 		return nil, signed, err
 	}
 	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), Life: certs.Duration(a.ttl)}
-	err = cmdutil.Call(a.cmd.Context(), &a.target, cmdutil.AuthorityPath(a.result.Kind, "/sign"), body, &signed)
+	err = cmdutil.Call(a.cmd.Context(), &a.target, admintypes.AuthorityPath(a.result.Kind, "/sign"), body, &signed)
 	return keyPEM, signed, err
 }
 

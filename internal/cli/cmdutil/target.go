@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -135,9 +134,6 @@ func (t *Target) clientOf(c contexts.Context, err error) (*adminclient.Client, e
 	if err != nil {
 		return nil, err
 	}
-	if len(c.Endpoints) == 0 {
-		return nil, UsageError(errors.New("no member to connect to: specify a client context or --endpoints"))
-	}
 	t.client, err = t.ClientFor(c)
 	return t.client, err
 }
@@ -145,6 +141,9 @@ func (t *Target) clientOf(c contexts.Context, err error) (*adminclient.Client, e
 // ClientFor returns a client for the members in c. The client authenticates as --user if that flag
 // is set.
 func (t *Target) ClientFor(c contexts.Context) (*adminclient.Client, error) {
+	if len(c.Endpoints) == 0 {
+		return nil, UsageError(errors.New("no member to connect to: specify a client context or --endpoints"))
+	}
 	c, err := t.withCertificate(c)
 	if err != nil {
 		return nil, err
@@ -289,11 +288,6 @@ func Call(ctx context.Context, t *Target, path string, body, into any) error {
 		return err
 	}
 	return members.Call(ctx, path, body, into)
-}
-
-// AuthorityPath returns the API path of a CA, followed by rest.
-func AuthorityPath(name, rest string) string {
-	return "ca/authorities/" + url.PathEscape(name) + rest
 }
 
 // HostEnv returns the TLS environment of a program that runs on a host outside the cluster.

@@ -111,12 +111,12 @@ func bootstrapSwarm(cmd *cobra.Command, t *cmdutil.Target, output, authority, di
 		return err
 	}
 	var root admintypes.SwarmRoot
-	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(authority, "/swarm-root"), nil, &root); err != nil {
+	if err := cmdutil.Call(cmd.Context(), t, admintypes.AuthorityPath(authority, "/swarm-root"), nil, &root); err != nil {
 		return err
 	}
 	request := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})
 	var answer admintypes.SignAnswer
-	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(authority, "/sign"), admintypes.SignBody{Profile: "swarm-node", CSR: string(request)}, &answer); err != nil {
+	if err := cmdutil.Call(cmd.Context(), t, admintypes.AuthorityPath(authority, "/sign"), admintypes.SignBody{Profile: "swarm-node", CSR: string(request)}, &answer); err != nil {
 		return err
 	}
 	chain, err := certs.ParseCertificates([]byte(answer.Certificate))

@@ -129,7 +129,7 @@ command, then "holdfast rotate ca NAME", and then move the swarm back.`,
 // of its key.
 func (m *mover) root(ctx context.Context) (pem string, digest string, err error) {
 	var answer admintypes.SwarmRoot
-	if err := cmdutil.Call(ctx, &m.Target, cmdutil.AuthorityPath(m.name, "/swarm-root"), nil, &answer); err != nil {
+	if err := cmdutil.Call(ctx, &m.Target, admintypes.AuthorityPath(m.name, "/swarm-root"), nil, &answer); err != nil {
 		return "", "", err
 	}
 	certificates, err := certs.ParseCertificates([]byte(answer.Root))
@@ -143,7 +143,7 @@ func (m *mover) root(ctx context.Context) (pem string, digest string, err error)
 func (m *mover) reportState(ctx context.Context, s *swarm.Swarm, b admintypes.SwarmBody) error {
 	for {
 		var answer admintypes.SwarmAnswer
-		err := cmdutil.Call(ctx, &m.Target, cmdutil.AuthorityPath(m.name, "/swarms/"+s.ID), b, &answer)
+		err := cmdutil.Call(ctx, &m.Target, admintypes.AuthorityPath(m.name, "/swarms/"+s.ID), b, &answer)
 		if err != nil || !answer.More {
 			return err
 		}

@@ -191,7 +191,7 @@ func newCAInit() *cobra.Command {
 			}
 			var served adminapi.ACMEAnswer
 			if serveACME {
-				if err = cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(i.Name, "/acme"), acme.Settings{On: true}, &served); err == nil {
+				if err = cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(i.Name, "/acme"), acme.Settings{On: true}, &served); err == nil {
 					err = writeRoots(roots, &served)
 				}
 				if err != nil {
@@ -284,7 +284,7 @@ Previously issued certificates must verify against the renewed certificate.`,
 				return err
 			}
 			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/accept"), admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(chain...))}, &i); err != nil {
+			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/accept"), admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(chain...))}, &i); err != nil {
 				return err
 			}
 			for _, f := range certs.StrictFaults(chain) {
@@ -361,7 +361,7 @@ cfssl clients must trust to connect to the public port.`,
   holdfast ca show web -o ca > ca.pem`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
+			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
 				return err
 			}
 			w := cmd.OutOrStdout()
@@ -382,7 +382,7 @@ cfssl clients must trust to connect to the public port.`,
 				return nil
 			case "spiffe":
 				var bundle json.RawMessage
-				if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/spiffe"), nil, &bundle); err != nil {
+				if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/spiffe"), nil, &bundle); err != nil {
 					return err
 				}
 				return cmdutil.PrintJSON(w, bundle)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/server/adminapi"
@@ -47,7 +48,7 @@ remove a setting, use --external=false, --network none, --profile none or
   # List the accounts. "holdfast credential revoke" revokes an account.
   holdfast credential list --kind acme-account`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path, given := cmdutil.AuthorityPath(args[0], "/acme"), cmd.Flags().Changed
+			path, given := admintypes.AuthorityPath(args[0], "/acme"), cmd.Flags().Changed
 			changes := f.on || f.off || given("external") || given("network") || given("resolver") || given("profile")
 			if f.on && f.off || key && (changes || rootOut != "") {
 				return cmdutil.UsageError(errors.New("specify only one of --on, --off and --new-key; --new-key cannot be combined with other settings"))

@@ -107,7 +107,7 @@ index.txt.attr file that contains the line "unique_subject = no".`,
 					}
 					return out.print(name, page)
 				}
-				if err := eachIssued(cmd, &t.Target, cmdutil.AuthorityPath(name, path), query, each); err != nil {
+				if err := eachIssued(cmd, &t.Target, admintypes.AuthorityPath(name, path), query, each); err != nil {
 					return err
 				}
 			}

@@ -43,7 +43,7 @@ to their defaults. Each change is recorded in the audit log.`,
   holdfast ca policy web --max-ttl 90d`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
+			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
 				return err
 			}
 			next, err := p.next(cmd, set, i.Policy)
@@ -63,7 +63,7 @@ to their defaults. Each change is recorded in the audit log.`,
 				return err
 			}
 			var now pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/policy"), admintypes.PolicyBody{Policy: *next, Revision: i.Revision}, &now); err != nil {
+			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/policy"), admintypes.PolicyBody{Policy: *next, Revision: i.Revision}, &now); err != nil {
 				return err
 			}
 			cmdutil.PrintChanges(cmdutil.Notes(cmd), "the policy of "+now.Name, changes)
@@ -128,7 +128,7 @@ func dryRunPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *cer
 	refused := 0
 	for from := ""; ; {
 		var page pkitypes.PolicyTrial
-		if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(name, "/policy/try"), admintypes.PolicyBody{Policy: *next, From: from}, &page); err != nil {
+		if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(name, "/policy/try"), admintypes.PolicyBody{Policy: *next, From: from}, &page); err != nil {
 			return err
 		}
 		all.Checked += page.Checked
@@ -172,7 +172,7 @@ Nothing is deleted, and the CA can be re-enabled with --undo.`,
   holdfast ca end web --undo`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/end"), admintypes.EndBody{Undo: undo}, &i); err != nil {
+			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/end"), admintypes.EndBody{Undo: undo}, &i); err != nil {
 				return err
 			}
 			if t.output == "json" {

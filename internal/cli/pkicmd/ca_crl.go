@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -55,7 +56,7 @@ as DER if its name ends in .crl or .der.`,
 				kind = pkitypes.DeltaSuffix
 			}
 			var list []byte // fetched first, because fetching may reissue the CRL
-			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0]+kind, "/crl"), nil, &list); err != nil {
+			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0]+kind, "/crl"), nil, &list); err != nil {
 				return err
 			}
 			if delta && containsFullCRL(out) {
@@ -68,7 +69,7 @@ as DER if its name ends in .crl or .der.`,
 			}
 			if t.output != "der" {
 				var i pkitypes.Info
-				if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
+				if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
 					return err
 				}
 				if delta {
@@ -80,7 +81,7 @@ as DER if its name ends in .crl or .der.`,
 				list = pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: list})
 				var previous pkitypes.Info // the previous CA may be under a previous services root
 				if i.Former != "" && i.Mode == pkitypes.ModeInternal && !delta {
-					if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(i.Former, ""), nil, &previous); err != nil {
+					if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(i.Former, ""), nil, &previous); err != nil {
 						return err
 					}
 				}
@@ -89,7 +90,7 @@ as DER if its name ends in .crl or .der.`,
 						continue
 					}
 					var more []byte
-					if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(name+kind, "/crl"), nil, &more); err != nil {
+					if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(name+kind, "/crl"), nil, &more); err != nil {
 						return fmt.Errorf("cannot fetch the CRL of %s, which must accompany the CRL of %s: %w", name, i.Name, err)
 					}
 					list = append(list, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: more})...)
@@ -113,10 +114,10 @@ as DER if its name ends in .crl or .der.`,
 // prints a warning instead.
 func checkSingleCRL(cmd *cobra.Command, t *cmdutil.Target, name, out string) error {
 	var i, previous pkitypes.Info
-	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(name, ""), nil, &i); err != nil || i.Former == "" {
+	if err := cmdutil.Call(cmd.Context(), t, admintypes.AuthorityPath(name, ""), nil, &i); err != nil || i.Former == "" {
 		return err
 	}
-	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(i.Former, ""), nil, &previous); err != nil || previous.CRL == nil || previous.CRL.Revoked == 0 {
+	if err := cmdutil.Call(cmd.Context(), t, admintypes.AuthorityPath(i.Former, ""), nil, &previous); err != nil || previous.CRL == nil || previous.CRL.Revoked == 0 {
 		return err
 	}
 	problem := fmt.Sprintf("DER holds only one CRL, and the CRL of %[1]s omits the revocations (%[3]d) of its previous key, whose certificates are still accepted. "+

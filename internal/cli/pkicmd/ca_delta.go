@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -42,7 +43,7 @@ preserves the URLs.`,
 				return cmdutil.UsageError(errors.New("specify --on or --off, not both"))
 			}
 			var i pkitypes.Info
-			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
+			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
 				return err
 			}
 			if s.On || off || urls {
@@ -53,7 +54,7 @@ preserves the URLs.`,
 				}
 				if urls || s.On != wasOn { // on earlier releases, a redundant request resets the URLs
 					i = pkitypes.Info{}
-					if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/delta"), s, &i); err != nil {
+					if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/delta"), s, &i); err != nil {
 						return err
 					}
 				}

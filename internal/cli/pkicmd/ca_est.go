@@ -38,7 +38,7 @@ preserves the profile setting.`,
 			if on && off {
 				return cmdutil.UsageError(errors.New("specify --on or --off, not both"))
 			}
-			path := cmdutil.AuthorityPath(args[0], "/est")
+			path := admintypes.AuthorityPath(args[0], "/est")
 			var now admintypes.ESTAnswer
 			if err := cmdutil.Call(cmd.Context(), &t.Target, path, nil, &now); err != nil {
 				return err

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
@@ -50,12 +51,12 @@ requester and the recipients.`,
 				return err
 			}
 			var i pkitypes.Info
-			if err := members.Call(cmd.Context(), cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
+			if err := members.Call(cmd.Context(), admintypes.AuthorityPath(args[0], ""), nil, &i); err != nil {
 				return err
 			}
 			p := cmdutil.NewProgress(cmd.ErrOrStderr(), "written")
 			file, err := backupcmd.WriteBackup(cmd.Context(), out, nil, func(ctx context.Context, begin func() (io.Writer, error)) error {
-				return members.Copy(ctx, cmdutil.AuthorityPath(args[0], "/export?"+url.Values{"recipient": recipients}.Encode()), func() (io.Writer, error) {
+				return members.Copy(ctx, admintypes.AuthorityPath(args[0], "/export?"+url.Values{"recipient": recipients}.Encode()), func() (io.Writer, error) {
 					w, err := begin()
 					return io.MultiWriter(w, p), err
 				})

@@ -96,7 +96,7 @@ func newCAGrant() *cobra.Command {
 				return err
 			}
 			var g adminapi.GrantAnswer
-			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/grants"), b, &g); err != nil {
+			if err := cmdutil.Call(cmd.Context(), &t.Target, admintypes.AuthorityPath(args[0], "/grants"), b, &g); err != nil {
 				return err
 			}
 			if err := printGrant(cmd, &t, &g); err != nil || t.output == "json" {

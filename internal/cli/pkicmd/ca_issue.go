@@ -216,7 +216,7 @@ func (o *issueFlags) sign(cmd *cobra.Command, authority string, csr []byte, b ad
 		return adminclient.Request(cmd.Context(), cmdutil.HostEnv(), token, admintypes.RequestBody{Authority: authority, SignBody: b})
 	}
 	var answer admintypes.SignAnswer
-	return &answer, cmdutil.Call(cmd.Context(), &o.Target, cmdutil.AuthorityPath(authority, "/sign"), b, &answer)
+	return &answer, cmdutil.Call(cmd.Context(), &o.Target, admintypes.AuthorityPath(authority, "/sign"), b, &answer)
 }
 
 // report prints a summary of the issued certificate. If where is empty, the full certificate is

@@ -250,7 +250,7 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 }
 
 func revokeCertificates(ctx context.Context, t *cmdutil.Target, name string, b admintypes.RevokeBody) (answer admintypes.RevokeAnswer, err error) {
-	err = cmdutil.Call(ctx, t, cmdutil.AuthorityPath(name, "/revoke"), b, &answer)
+	err = cmdutil.Call(ctx, t, admintypes.AuthorityPath(name, "/revoke"), b, &answer)
 	if issuer, _, _ := strings.Cut(name, "."); issuer == "admin" && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) {
 		err = cmdutil.WithHint(err, "if this command revoked its own certificate, the connection was closed before the response arrived; "+
 			"another admin can check with `holdfast credential list --kind admin`")

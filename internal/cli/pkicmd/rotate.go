@@ -64,7 +64,7 @@ func rotationPath(args []string) string {
 	if len(args) == 0 {
 		return "ca/rotation"
 	}
-	return cmdutil.AuthorityPath(args[0], "/rotation")
+	return admintypes.AuthorityPath(args[0], "/rotation")
 }
 
 const (

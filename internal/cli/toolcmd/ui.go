@@ -125,9 +125,6 @@ func resolverOf(t *cmdutil.Target) backend.Resolver {
 		if err != nil {
 			return nil, nil, err
 		}
-		if len(c.Endpoints) == 0 {
-			return nil, nil, cmdutil.UsageError(errors.New("no member to connect to: specify a client context or --endpoints"))
-		}
 		client, err := t.ClientFor(c)
 		return c.Endpoints, client, err
 	}

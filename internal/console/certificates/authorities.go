@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/console/web"
 )
@@ -27,7 +28,7 @@ type rotation struct {
 }
 
 func readRotation(ctx context.Context, r *web.Request, name string, holders bool) rotation {
-	out, path := rotation{Name: name, Listed: holders}, authorityPath(name, "/rotation")
+	out, path := rotation{Name: name, Listed: holders}, admintypes.AuthorityPath(name, "/rotation")
 	if name == clusterRoot {
 		path = "ca/rotation"
 	}
@@ -118,7 +119,7 @@ func readRoots(ctx context.Context, r *web.Request, all []pkitypes.Info) (roots 
 			continue
 		}
 		var i pkitypes.Info
-		switch err := r.Cluster.Call(ctx, authorityPath(name, ""), nil, &i); {
+		switch err := r.Cluster.Call(ctx, admintypes.AuthorityPath(name, ""), nil, &i); {
 		case err == nil:
 			roots = append(roots, i)
 		case !errors.Is(err, pkitypes.ErrNoSuchAuthority): // a rotation may have just retired the root
@@ -148,7 +149,7 @@ func showAuthority(r *web.Request) (web.View, error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
 	var p authorityPage
-	if err := r.Cluster.Call(ctx, authorityPath(name, ""), nil, &p.Info); err != nil {
+	if err := r.Cluster.Call(ctx, admintypes.AuthorityPath(name, ""), nil, &p.Info); err != nil {
 		return web.View{}, err
 	}
 	rotated, holders := baseName(p.Name), r.FormValue("holders") != ""

@@ -6,7 +6,6 @@ import (
 	"cmp"
 	"embed"
 	"html/template"
-	"net/url"
 	"strings"
 	"time"
 
@@ -81,9 +80,6 @@ func lacksCA(r *web.Request) bool {
 	var self admintypes.AccessSelf
 	return r.Cluster.Call(ctx, admintypes.PathAccessSelf, nil, &self) == nil && self.Mode == string(config.ModeEtcd)
 }
-
-// authorityPath returns the admin API path of a CA. The name must have passed checkName.
-func authorityPath(name, rest string) string { return "ca/authorities/" + url.PathEscape(name) + rest }
 
 // checkName rejects a CA name or serial number that would select another route of the admin API.
 func checkName(what, name string) error {

@@ -3,6 +3,7 @@ package certificates
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/console/web"
+	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 // reason is a revocation reason in the form.
@@ -66,7 +68,7 @@ func (p revokePage) Command() []string {
 
 // builtIn reports whether ca is one of the cluster's issuers, whose certificates only members check.
 func builtIn(ca string) bool {
-	return slices.Contains([]string{"admin", "agent", "client", "kms", "member"}, baseName(ca))
+	return slices.Contains(slices.Collect(maps.Values(authority.Roles())), baseName(ca))
 }
 
 // BuiltIn reports whether the certificate comes from one of the cluster's issuers.
@@ -83,7 +85,7 @@ func dryRun(ctx context.Context, r *web.Request) (revokePage, error) {
 		return p, web.Invalid("the revocation reason is unknown", "open the certificate, and choose a reason from the list")
 	}
 	body := admintypes.TryRevokeBody{Serial: name.Serial, Reason: p.Reason}
-	if err := r.Cluster.Call(ctx, authorityPath(p.CA, "/revoke/try"), body, &p.RevocationPreview); err != nil {
+	if err := r.Cluster.Call(ctx, admintypes.AuthorityPath(p.CA, "/revoke/try"), body, &p.RevocationPreview); err != nil {
 		return p, err
 	}
 	if len(p.Certificates) == 0 {
@@ -120,7 +122,7 @@ func revoke(r *web.Request) (web.View, error) {
 	}
 	var answer admintypes.RevokeAnswer
 	body := admintypes.RevokeBody{Serial: p.Selected.Serial, Reason: p.Reason, Force: r.PostFormValue("force") != ""}
-	if err := r.Cluster.Call(ctx, authorityPath(p.CA, "/revoke"), body, &answer); err != nil {
+	if err := r.Cluster.Call(ctx, admintypes.AuthorityPath(p.CA, "/revoke"), body, &answer); err != nil {
 		// Revoking the caller's certificate closes the connection before the response, and the
 		// retry is refused. As after an outage, only the check can tell the result.
 		state := web.ProblemOf(err).State

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"net/url"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/console/web"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -62,7 +63,7 @@ func show(r *web.Request) (web.View, error) {
 	ctx, cancel := r.Brief()
 	defer cancel()
 	var p showPage
-	if err := r.Cluster.Call(ctx, authorityPath(name.Authority, "/certs/"+url.PathEscape(name.Serial)), nil, &p.CertificateDetails); err != nil {
+	if err := r.Cluster.Call(ctx, admintypes.AuthorityPath(name.Authority, "/certs/"+url.PathEscape(name.Serial)), nil, &p.CertificateDetails); err != nil {
 		return web.View{}, err
 	}
 	p.Encoded, p.Open = encodedOf(p.PEM), connectionsOf(ctx, r, p.ListedCertificate)

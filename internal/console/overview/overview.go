@@ -9,8 +9,6 @@ import (
 	"embed"
 	"html/template"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
@@ -40,7 +38,7 @@ func New() web.Section {
 			{Title: "Backups", Path: "backups", Icon: "backup"},
 		},
 		Files: files,
-		Funcs: template.FuncMap{"capital": capital, "remedy": remedyOf, "moment": backupplan.Moment, "interval": interval, "every": every},
+		Funcs: template.FuncMap{"remedy": remedyOf, "moment": backupplan.Moment, "interval": interval, "every": every},
 		Routes: map[string]web.Handler{
 			"GET /overview":         s.overview,
 			"GET /overview/badge":   s.badge,
@@ -56,17 +54,6 @@ func New() web.Section {
 	}
 }
 
-// capital capitalizes a message that begins with an English word. It leaves other messages alone,
-// because they may begin with the name of a member.
-func capital(text string) string {
-	word, rest, _ := strings.Cut(text, " ")
-	if word == "" || word == "etcd" || strings.HasPrefix(rest, "(") || strings.ContainsFunc(word, func(r rune) bool { return !unicode.IsLetter(r) && r != ':' }) {
-		return text
-	}
-	first, size := utf8.DecodeRuneInString(text)
-	return string(unicode.ToUpper(first)) + text[size:]
-}
-
 // phrase is a part of a remedy.
 type phrase struct {
 	Text          string
@@ -77,9 +64,9 @@ type phrase struct {
 // many of them are safe only under the condition that precedes them.
 func remedyOf(text string) (phrases []phrase) {
 	if strings.Count(text, "`")%2 != 0 {
-		return []phrase{{Text: capital(text)}}
+		return []phrase{{Text: web.Capital(text)}}
 	}
-	for i, part := range strings.Split(capital(text), "`") {
+	for i, part := range strings.Split(web.Capital(text), "`") {
 		code := i%2 == 1
 		phrases = append(phrases, phrase{Text: part, Code: code, Command: code && strings.HasPrefix(part, "holdfast ")})
 	}

@@ -16,7 +16,7 @@ import (
 // funcs returns the functions that all templates can use.
 func (s *Site) funcs() template.FuncMap {
 	return template.FuncMap{
-		"text": Text, "lines": Lines, "shorten": Shorten, "prose": prose, "icon": icon, "link": link, "dict": dict,
+		"text": Text, "lines": Lines, "shorten": Shorten, "capital": Capital, "prose": prose, "icon": icon, "link": link, "dict": dict,
 		"size":       func(n any) string { return userfile.RoundedSize(integer(n)) },
 		"count":      func(n any) string { return Count(integer(n)) },
 		"plural":     func(n any, one, many string) string { return Plural(integer(n), one, many) },
@@ -71,6 +71,17 @@ func Truncate(s string, n int) string {
 		n--
 	}
 	return s[:n]
+}
+
+// Capital capitalizes a message that begins with an English word. It leaves other messages alone,
+// because they may begin with a URL or the name of a member.
+func Capital(text string) string {
+	word, rest, _ := strings.Cut(text, " ")
+	if word == "" || word == "etcd" || strings.HasPrefix(rest, "(") || strings.ContainsFunc(word, func(r rune) bool { return !unicode.IsLetter(r) }) {
+		return text
+	}
+	first, size := utf8.DecodeRuneInString(text)
+	return string(unicode.ToUpper(first)) + text[size:]
 }
 
 // prose renders a message in which backquotes enclose commands.

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"holdfast.dev/holdfast/internal/base/fault"
 )
@@ -44,18 +42,10 @@ func ProblemOf(err error) *Problem {
 	return p
 }
 
-// sentence turns an error message into a sentence. It keeps the case of a first word that is not a
-// plain word, such as a URL.
+// sentence turns an error message into a sentence.
 func sentence(text string) string {
-	if text == "" {
-		return ""
+	if text == "" || strings.ContainsAny(text[len(text)-1:], ".?!") {
+		return Capital(text)
 	}
-	word, _, _ := strings.Cut(text, " ")
-	if first, size := utf8.DecodeRuneInString(text); word != "etcd" && !strings.ContainsFunc(word, func(r rune) bool { return !unicode.IsLetter(r) }) {
-		text = string(unicode.ToUpper(first)) + text[size:]
-	}
-	if strings.ContainsAny(text[len(text)-1:], ".?!") {
-		return text
-	}
-	return text + "."
+	return Capital(text) + "."
 }
