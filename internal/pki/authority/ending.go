@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -174,10 +175,8 @@ func (en *Expirations) needsAttention(ctx context.Context, kv *mvcc.KV) (bool, e
 	if err != nil || line.Ended {
 		return false, err
 	}
-	for _, other := range line.Live {
-		if other.NotAfter.After(e.NotAfter) {
-			return false, nil
-		}
+	if renewed, err := en.renewed(ctx, c, e.NotAfter, line); err != nil || renewed {
+		return false, err
 	}
 	kv, err = en.getKV(ctx, latestKey(c.Issuer, record), true)
 	if err != nil || kv == nil {
@@ -190,7 +189,37 @@ func (en *Expirations) needsAttention(ctx context.Context, kv *mvcc.KV) (bool, e
 	// Several hosts may have certificates for the same names that were issued on the same day. A
 	// certificate therefore counts as superseded only if the newest certificate outlives it by more
 	// than the warning period.
-	return latest.NotAfter.Sub(e.NotAfter) <= e.NotAfter.Sub(warnFrom(record)), nil
+	if latest.NotAfter.Sub(e.NotAfter) <= e.NotAfter.Sub(warnFrom(record)) {
+		return true, nil
+	}
+	revoked, err = en.getKV(ctx, state.RevokedKey(policy.Certificate{Issuer: c.Issuer, Serial: latest.Serial}), true)
+	return revoked != nil, err
+}
+
+// renewed reports whether a certificate is outlived by a later certificate in its line that is not
+// revoked. An earlier certificate does not count, because the holder has replaced it.
+func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAfter time.Time, line *lineRecord) (bool, error) {
+	own, err := en.records.sequence(ctx, c)
+	if err != nil {
+		return false, err
+	}
+	for _, live := range slices.Backward(line.Live) {
+		if !live.NotAfter.After(notAfter) {
+			continue
+		}
+		other := policy.Certificate{Issuer: live.Issuer, Serial: live.Serial}
+		sequence, err := en.records.sequence(ctx, other)
+		if err != nil {
+			return false, err
+		}
+		if sequence < own {
+			continue
+		}
+		if revoked, err := en.getKV(ctx, state.RevokedKey(other), true); err != nil || revoked == nil {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // ExpiringSoon returns up to limit certificates that an admin should renew, ordered by the time at

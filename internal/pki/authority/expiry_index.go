@@ -63,7 +63,7 @@ type indexEntry struct {
 	text     string // see searchText; empty if it is longer than maxSearchText
 	notAfter int64
 	warning  int64        // length of the warning period in seconds
-	sequence int64        // orders the certificates of a renewal line
+	sequence int64        // see sequenceOf
 	line     *indexedLine // nil if the certificate is alone in its line
 	names    uint64       // hash of latestKey and the holding member
 	sibling  *indexEntry  // the next certificate with the same value of names
@@ -88,13 +88,14 @@ type issuerIndex struct {
 // indexedLine is a renewal line. Unlike a lineRecord, it includes expired certificates.
 type indexedLine struct{ entries []*indexEntry } // oldest first
 
-// renewed reports whether a later certificate in the line of e is not revoked.
+// renewed reports whether e is outlived by a later certificate in its line that is not revoked. See
+// Expirations.renewed.
 func (e *indexEntry) renewed() bool {
 	if e.line == nil {
 		return false
 	}
 	for _, later := range slices.Backward(e.line.entries) {
-		if later == e || !later.revoked {
+		if later == e || !later.revoked && later.notAfter > e.notAfter {
 			return later != e
 		}
 	}
@@ -250,11 +251,8 @@ func (x *expiryIndex) addIssued(c policy.Certificate, kv *mvcc.KV) error {
 	}
 	e := &indexEntry{
 		issuer: x.issuers[c.Issuer], serial: strings.Clone(c.Serial), notAfter: r.NotAfter.Unix(), warning: r.NotAfter.Unix() - warnFrom(r).Unix(),
-		sequence: kv.CreateRevision, names: maphash.Bytes(x.seed, append(latestKey(c.Issuer, r), r.Member...)),
+		sequence: sequenceOf(kv, r), names: maphash.Bytes(x.seed, append(latestKey(c.Issuer, r), r.Member...)),
 		revoked: x.unrecorded[c], automatic: r.Member != "" || r.By == x.o.System.String(),
-	}
-	if r.Imported { // imported records arrive in any order, and precede the renewals by this cluster
-		e.sequence = r.NotBefore.Unix() - 1<<40
 	}
 	if text := searchText(r.DN, r.Subject, r.Hosts); len(text) <= maxSearchText {
 		e.text = text
@@ -301,16 +299,16 @@ func (x *expiryIndex) addToLine(e *indexEntry, name string) {
 		return cmp.Or(cmp.Compare(a.sequence, b.sequence), a.position().compare(b.position()))
 	})
 	e.line, l.entries = l, slices.Insert(l.entries, at, e)
-	x.predecessorChanged(l.entries[:at])
+	x.predecessorsChanged(l.entries[:at])
 }
 
-// predecessorChanged marks the last of earlier that is not revoked. It is the only certificate of a
-// line whose class depends on the certificate that follows.
-func (x *expiryIndex) predecessorChanged(earlier []*indexEntry) {
-	for _, e := range slices.Backward(earlier) {
-		if !e.revoked {
-			x.changed[e.names] = true
-			return
+// predecessorsChanged marks the certificates whose class may depend on the certificate that follows
+// earlier in its line. The others are revoked, or already have a renewal in earlier.
+func (x *expiryIndex) predecessorsChanged(earlier []*indexEntry) {
+	var latest int64
+	for _, e := range slices.Backward(earlier[max(0, len(earlier)-maxLive):]) {
+		if !e.revoked && e.notAfter >= latest {
+			x.changed[e.names], latest = true, e.notAfter
 		}
 	}
 }
@@ -322,7 +320,7 @@ func (x *expiryIndex) addRevoked(c policy.Certificate, _ *mvcc.KV) error {
 		return nil
 	}
 	if e.revoked, x.changed[e.names] = true, true; e.line != nil {
-		x.predecessorChanged(e.line.entries[:slices.Index(e.line.entries, e)])
+		x.predecessorsChanged(e.line.entries[:slices.Index(e.line.entries, e)])
 	}
 	return nil
 }

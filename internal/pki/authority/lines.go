@@ -5,11 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -42,6 +44,26 @@ func lineOf(c policy.Certificate, r *issuedRecord) string {
 		return r.Line
 	}
 	return nameText(c)
+}
+
+// sequenceOf returns a number that orders the certificates of a renewal line. kv is the row of r.
+func sequenceOf(kv *mvcc.KV, r *issuedRecord) int64 {
+	if r.Imported { // imported records arrive in any order, and precede the renewals by this cluster
+		return r.NotBefore.Unix() - 1<<40
+	}
+	return kv.CreateRevision
+}
+
+// sequence is like sequenceOf, but reads the row from this member's local state. A certificate
+// without a record precedes all others.
+func (rs *records) sequence(ctx context.Context, c policy.Certificate) (int64, error) {
+	kv, err := rs.getKV(ctx, issuedKey(c.Issuer, c.Serial), true)
+	if err != nil || kv == nil {
+		return math.MinInt64, err
+	}
+	var r issuedRecord
+	err = decodeRecord(kv, &r)
+	return sequenceOf(kv, &r), err
 }
 
 // line reads the row of a renewal line. The result has revision 0 if the row does not exist because

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"maps"
 	mathrand "math/rand/v2"
+	"runtime"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -117,6 +119,63 @@ func TestListing(t *testing.T) {
 	}
 }
 
+// TestListingAgreesWithStatus checks that the listing and the status consider the same certificates
+// to be without a successor.
+func TestListingAgreesWithStatus(t *testing.T) {
+	t.Parallel()
+	const day = 24 * time.Hour
+	h := newHouse(t)
+	web := h.create("web")
+	issue := func(name string) held { return h.issue("web", "server", name, 0, name+".example") }
+	follow := func() { h.listing(pkitypes.CertificateQuery{Window: pkitypes.WindowAll}) }
+	began := h.now
+	renewed, undone, shortened := issue("renewed"), issue("undone"), issue("shortened")
+	issue("replaced")
+	withdrawn := issue("withdrawn")
+
+	h.now = began.Add(day)
+	longer := h.renew(shortened)
+	h.now = began.Add(40 * day)
+	h.renew(renewed)
+	issue("replaced")
+	revoked := []held{h.renew(undone), issue("withdrawn")}
+	follow()
+	for _, c := range revoked {
+		h.revokeSerial("web", c, "superseded")
+	}
+	p := web.Policy
+	p.Life, p.MaxLife = certs.Duration(45*day), certs.Duration(45*day)
+	_, err := h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", p, 0)
+	h.check(err)
+	shorter := h.renew(longer)
+	follow()
+
+	h.now = began.Add(84*day + 12*time.Hour)
+	want := slices.Sorted(slices.Values([]string{undone.serial(), withdrawn.serial(), longer.serial(), shorter.serial()}))
+	h.check(h.Expirations.pruneReminders(t.Context()))
+	expiring, _, err := h.Expirations.ExpiringSoon(t.Context(), 10)
+	h.check(err)
+	var reported []string
+	for _, c := range expiring {
+		reported = append(reported, c.Serial)
+	}
+	if slices.Sort(reported); !slices.Equal(reported, want) {
+		t.Errorf("the status reports %v, want %v", reported, want)
+	}
+	for _, index := range []string{"followed", "new"} {
+		page, err := h.Listing.Page(t.Context(), pkitypes.CertificateQuery{Window: pkitypes.WindowWeek, Unrenewed: true, Limit: 10})
+		h.check(err)
+		var listed []string
+		for _, c := range page.Certificates {
+			listed = append(listed, c.Serial)
+		}
+		if slices.Sort(listed); !slices.Equal(listed, want) {
+			t.Errorf("the %s index lists %v, want %v", index, listed, want)
+		}
+		h.Listing.dropIndex()
+	}
+}
+
 // TestDetailsRenewable checks that a certificate is described as renewable only while it is.
 func TestDetailsRenewable(t *testing.T) {
 	t.Parallel()
@@ -191,6 +250,40 @@ func TestExpiryOrder(t *testing.T) {
 		if n := orders[0].count(from, to) + orders[1].count(from, to) + orders[2].count(from, to); n != len(want) || !slices.Equal(up, want) || !slices.Equal(down, want) {
 			t.Fatalf("%v to %v: counted %d, ascending %d, descending %d, want %d", from, to, n, len(up), len(down), len(want))
 		}
+	}
+}
+
+// BenchmarkIndexMemory reports the live heap of an index per certificate. Each host has a
+// certificate and its renewal.
+func BenchmarkIndexMemory(b *testing.B) {
+	const n = 100_000
+	heap := func() float64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return float64(m.HeapAlloc)
+	}
+	h := newHouse(b)
+	for b.Loop() {
+		before := heap()
+		x, err := newExpiryIndex(b.Context(), h.Listing.base)
+		h.check(err)
+		var previous policy.Certificate
+		for i := range n {
+			c, name := policy.Certificate{Issuer: strings.Repeat("a", 64), Serial: fmt.Sprintf("%032x", i)}, fmt.Sprintf("host-%06d.example.com", i/2)
+			r := issuedRecord{Profile: "server", Subject: name, DN: "/CN=" + name, Hosts: []string{name}, NotBefore: h.now, NotAfter: h.now.Add(time.Duration(i) * time.Minute)}
+			if i%2 == 1 {
+				r.Line = nameText(previous)
+			}
+			row, err := putJSON(issuedKey(c.Issuer, c.Serial), r)
+			h.check(err)
+			h.check(x.rows[0].addRow(&mvcc.KV{Key: row.Key, Value: row.Value, CreateRevision: int64(i)}))
+			previous = c
+		}
+		_, err = x.advance(b.Context(), 0, n)
+		h.check(err)
+		b.ReportMetric((heap()-before)/n, "B/certificate")
+		runtime.KeepAlive(x)
 	}
 }
 
