@@ -2,7 +2,6 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { readdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { after, before, test } from "node:test";
 import { promisify } from "node:util";
@@ -60,6 +59,18 @@ async function lock(session, ...keys) {
 async function contend(on, name, ID, value = "") {
   await on.client("/v3/lease/grant", { ID, TTL: 3600 });
   await on.client("/v3/kv/put", { key: btoa(`${name}/${ID.toString(16)}`), value: btoa(value), lease: ID });
+}
+
+/**
+ * Opens a writable console as a new subject.
+ * @param {Host} on
+ * @param {...string} permissions flags of `holdfast access add`
+ * @returns {Promise<Tab>}
+ */
+async function openAs(on, ...permissions) {
+  const out = join(newDirectory(), "x");
+  await on.holdfast("access", "add", "x", ...permissions, "--out", out);
+  return openUI(on, "--write", "--client-cert", join(out, "cert.pem"), "--client-key", join(out, "key.pem"));
 }
 
 /** @returns {NodeJS.ProcessEnv} the variables with which Consul's tools reach the host */
@@ -193,7 +204,7 @@ test("everything that users wrote stays text", async () => {
     ["Services", "services/service?name=%22", "services/instance?"],
     ["Nodes", "nodes/node?name=node%22"],
     ["Locks", "locks/session?", "locks/session/destroy?", "locks/sessions"],
-    ["Locks", "locks/queue?", "locks/queue?", "locks/lease?", "locks/lease/revoke?", "locks/leases"],
+    ["Locks", "locks/queue?", "locks/lease?", "locks/lease/revoke?", "locks/leases"],
   ]) {
     await open(tab, section);
     await check();
@@ -234,8 +245,10 @@ test("an etcd lock is held by the oldest key, and its lease can be revoked", asy
   await lists(tab, "/election/f2", "/election/f1");
   assert.match(await runEquivalent(tab), /^\/election\/f2\s+\/election\/f1/);
   assert.doesNotMatch(await tab.page.content(), /first-leader/);
-  await tab.click("Show the value");
+  await tab.click("Open the holder's key");
   await tab.shows("first-leader");
+  await tab.page.goBack();
+  await tab.shows("Oldest first");
   await tab.click("00000000000000f2");
   assert.match(await runEquivalent(tab), /attached keys\(\[\/election\/f2\]\)/);
   await tab.click("Revoke lease…");
@@ -250,11 +263,7 @@ test("a user sees only what the permissions allow, and cannot end another's sess
   const [mine, other] = [await lock({ Name: "visible" }, "team/lock"), await lock({ Name: "other" }, "private/lock")];
   await contend(host, "/x/lock", 0xd1);
   await contend(host, "/private/lock", 0xd2);
-  const out = join(newDirectory(), "x");
-  await host.holdfast("access", "add", "x", "--etcd-ro", "/x/", "--consul-kv-ro", "team/", "--out", out);
-  const files = readdirSync(out).map((name) => join(out, name));
-  const [cert, key] = [/(x|client|cert)\.(crt|pem)$/, /key(\.pem)?$/].map((pattern) => files.find((name) => pattern.test(name)) ?? "");
-  const user = await openUI(host, "--write", "--client-cert", cert, "--client-key", key);
+  const user = await openAs(host, "--etcd-ro", "/x/", "--consul-kv-ro", "team/");
   for (const section of ["Services", "Nodes"]) {
     await open(user, section);
     await user.shows(/You do not have permission/);
@@ -273,6 +282,18 @@ test("a user sees only what the permissions allow, and cannot end another's sess
   await user.go(`locks/session/destroy?id=${other}`);
   await user.shows("You do not have permission");
   await user.close();
+});
+
+test("a lock that the user may not read does not hide other locks", async () => {
+  const other = await startServer({ consul: false });
+  await contend(other, "/denied", 0xd1);
+  await contend(other, "/permitted", 0xd2);
+  const user = await openAs(other, "--etcd-ro", "/denied/d1", "--etcd-ro", "/permitted/");
+  await open(user, "Locks");
+  await user.shows(/Some locks are not shown[^]*\/permitted\s+Held/);
+  assert.doesNotMatch(await user.text(), /\/denied/);
+  await user.close();
+  await other.kill();
 });
 
 test("a read-only console shows the commands instead of the actions", async () => {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -120,18 +121,21 @@ func listEtcdLocks(request *web.Request) (web.View, error) {
 	if p.Query != "" && (p.Partial() || p.Problem != nil && p.Problem.State == "denied") {
 		names[string(p.Query)] = true
 	}
-	for batch := range slices.Chunk(slices.Sorted(maps.Keys(names)), parallel) {
-		var denied *web.Problem
-		err := r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) error {
-			found, err := readAll(batch, func(name string) (*queue, error) { return fetchQueue(ctx, c, name) })
-			p.Rows = append(p.Rows, found...)
+	var hidden atomic.Bool
+	p.Rows, err = readAll(slices.Sorted(maps.Keys(names)), func(name string) (q *queue, err error) {
+		denied, err := absent(r.Cluster.Etcd(ctx, func(ctx context.Context, c *clientv3.Client) (err error) {
+			q, err = fetchQueue(ctx, c, name)
 			return err
-		})
-		if denied, err = absent(err); err != nil {
-			return web.View{}, err
+		}))
+		if denied != nil {
+			hidden.Store(true)
 		}
-		p.Hidden = p.Hidden || denied != nil
+		return q, err
+	})
+	if err != nil {
+		return web.View{}, err
 	}
+	p.Hidden = hidden.Load()
 	p.Pager = p.pager("locks", p.Query)
 	r.refused = p.Problem != nil || p.Hidden
 	return r.live("etcd-locks", "", p), nil
@@ -142,7 +146,6 @@ type queuePage struct {
 	Queue *queue // nil if the lock is free
 	Rows  []contender
 	Pager pager
-	Value *string // of the holder's key, if the user asked for it
 }
 
 func showQueue(request *web.Request) (web.View, error) {
@@ -154,14 +157,7 @@ func showQueue(request *web.Request) (web.View, error) {
 			return err
 		}
 		p.Rows, p.Pager = paginate(request, p.Queue.Entries)
-		if !r.Form.Has("value") {
-			return nil
-		}
-		got, err := c.Get(ctx, p.Queue.Entries[0].Key)
-		if err == nil && len(got.Kvs) > 0 {
-			p.Value = new(string(got.Kvs[0].Value))
-		}
-		return err
+		return nil
 	})
 	return r.live("queue", cmp.Or(p.Name, "Lock"), p), err
 }
