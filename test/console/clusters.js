@@ -124,22 +124,44 @@ export function send(url, options, body) {
 }
 
 /**
+ * @param {Host} host
+ * @returns {string[]} the flags of a member on the host
+ */
+function memberFlags(host) {
+  /** @type {(port: number) => string} */
+  const url = (port) => `https://${host.address}:${port}`;
+  host.clientURL = url(12379);
+  return [
+    "--name", host.name, "--data-dir", join(host.dir, "data"), "--advertise-host", host.address,
+    "--listen-client", host.clientURL, "--listen-peer", url(12380), "--listen-public", url(12378),
+  ];
+}
+
+/**
  * Starts a member of `holdfast server` with the Consul API.
  * @param {{name?: string, join?: Host, consul?: boolean, args?: string[]}} options
  * @returns {Promise<Host>}
  */
 export async function startServer({ name = "m1", join: other, consul = true, args = [] } = {}) {
   const host = new Host(name);
-  /** @type {(port: number) => string} */
-  const url = (port) => `https://${host.address}:${port}`;
-  host.clientURL = url(12379);
-  host.consulURL = consul ? url(18501) : "";
-  host.args = [
-    "server", "--name", name, "--data-dir", join(host.dir, "data"), "--advertise-host", host.address,
-    "--listen-client", host.clientURL, "--listen-peer", url(12380), "--listen-public", url(12378),
-    ...(consul ? ["--listen-consul", host.consulURL] : []), ...args,
-  ];
+  host.consulURL = consul ? `https://${host.address}:18501` : "";
+  host.args = ["server", ...memberFlags(host), ...(consul ? ["--listen-consul", host.consulURL] : []), ...args];
   await host.start(other ? { HOLDFAST_JOIN: (await other.holdfast("token", "create")).trim() } : {});
+  return host;
+}
+
+/**
+ * Starts a standby with the name site-b, and waits until it has a complete copy.
+ * @param {Host} primary
+ * @returns {Promise<Host>}
+ */
+export async function startStandby(primary) {
+  const host = new Host("site-b");
+  const out = join(host.dir, "admin");
+  await primary.holdfast("ca", "issue", "admin", "--name", host.name, "--out", out);
+  const credentials = ["--cacert", join(out, "ca.pem"), "--client-cert", join(out, "cert.pem"), "--client-key", join(out, "key.pem")];
+  host.process = new Process(["follow", "--endpoints", primary.clientURL, ...credentials, ...memberFlags(host)], host.env);
+  await until("the standby", () => host.holdfast("follow", "status", "--check", "--data-dir", join(host.dir, "data")));
   return host;
 }
 
