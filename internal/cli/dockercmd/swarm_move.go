@@ -62,8 +62,8 @@ func newSwarmMove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "move NAME --url URL", Short: "Migrate an existing swarm to a Holdfast CA", Args: cobra.ExactArgs(1),
 		Long: `Migrate an existing swarm to the specified CA without service downtime. Run the
-command as root on a manager, with an admin certificate for the cluster. The
-managers must be able to reach the URL that is set with
+command as root on a manager, with the certificate of an admin or a
+ca-operator. The managers must be able to reach the URL that is set with
 "holdfast server --listen-cfssl". Repeat --url for each member that serves the
 CA. The swarm tries the next URL when a member does not respond.
 
@@ -105,9 +105,9 @@ func newSwarmLeave() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "leave NAME", Short: "Return a swarm to Docker's built-in CA", Args: cobra.ExactArgs(1),
 		Long: `Migrate a swarm from the specified CA back to Docker's built-in CA without
-service downtime. Run the command as root on a manager, with an admin
-certificate for the cluster. As with "holdfast swarm move", every node receives
-a new certificate, and the command waits until all nodes are migrated. The
+service downtime. Run the command as root on a manager, with the certificate of
+an admin or a ca-operator. As with "holdfast swarm move", every node receives a
+new certificate, and the command waits until all nodes are migrated. The
 previous node certificates are then revoked.
 
 A CA cannot be rotated while it is in use by a swarm. To rotate the CA, run this
