@@ -178,41 +178,27 @@ func (en *Expirations) needsAttention(ctx context.Context, kv *mvcc.KV) (bool, e
 	if renewed, err := en.renewed(ctx, c, e.NotAfter, line); err != nil || renewed {
 		return false, err
 	}
-	kv, err = en.getKV(ctx, latestKey(c.Issuer, record), true)
-	if err != nil || kv == nil {
-		return err == nil, err
-	}
-	var latest latestRecord
-	if err := json.Unmarshal(kv.Value, &latest); err != nil {
-		return false, fmt.Errorf("read row %s: %w", kv.Key, err)
-	}
-	// Several hosts may have certificates for the same names that were issued on the same day. A
-	// certificate therefore counts as superseded only if the newest certificate outlives it by more
-	// than the warning period.
-	if latest.NotAfter.Sub(e.NotAfter) <= e.NotAfter.Sub(warnFrom(record)) {
-		return true, nil
-	}
-	revoked, err = en.getKV(ctx, state.RevokedKey(policy.Certificate{Issuer: c.Issuer, Serial: latest.Serial}), true)
-	return revoked != nil, err
+	replaced, err := en.replaced(ctx, c, record)
+	return err == nil && !replaced, err
 }
 
-// renewed reports whether a certificate is outlived by a later certificate in its line that is not
-// revoked. An earlier certificate does not count, because the holder has replaced it.
+// renewed reports whether the line of c contains a later certificate that is not revoked and does
+// not expire before c. An earlier certificate does not count, because the holder has replaced it.
 func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAfter time.Time, line *lineRecord) (bool, error) {
 	own, err := en.records.sequence(ctx, c)
 	if err != nil {
 		return false, err
 	}
 	for _, live := range slices.Backward(line.Live) {
-		if !live.NotAfter.After(notAfter) {
+		if live.NotAfter.Before(notAfter) {
 			continue
 		}
 		other := policy.Certificate{Issuer: live.Issuer, Serial: live.Serial}
-		sequence, err := en.records.sequence(ctx, other)
+		its, err := en.records.sequence(ctx, other)
 		if err != nil {
 			return false, err
 		}
-		if sequence < own {
+		if its.compare(own) <= 0 {
 			continue
 		}
 		if revoked, err := en.getKV(ctx, state.RevokedKey(other), true); err != nil || revoked == nil {
@@ -220,6 +206,34 @@ func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAft
 		}
 	}
 	return false, nil
+}
+
+// replaced reports whether c is superseded by the newest certificate that an admin has issued for
+// the same names. That certificate must begin another line, and must be unrevoked or renewed.
+func (en *Expirations) replaced(ctx context.Context, c policy.Certificate, r *issuedRecord) (bool, error) {
+	kv, err := en.getKV(ctx, latestKey(c.Issuer, r), true)
+	if err != nil || kv == nil {
+		return false, err
+	}
+	var latest latestRecord
+	if err := decodeRecord(kv, &latest); err != nil {
+		return false, err
+	}
+	// Several hosts may have certificates for the same names that were issued on the same day. A
+	// certificate therefore counts as superseded only if the newest certificate outlives it by more
+	// than the warning period.
+	other := policy.Certificate{Issuer: c.Issuer, Serial: latest.Serial}
+	if latest.NotAfter.Sub(r.NotAfter) <= r.NotAfter.Sub(warnFrom(r)) || nameText(other) == r.Line {
+		return false, nil
+	}
+	if revoked, err := en.getKV(ctx, state.RevokedKey(other), true); err != nil || revoked == nil {
+		return err == nil, err
+	}
+	line, err := en.records.line(ctx, nameText(other), true)
+	if err != nil {
+		return false, err
+	}
+	return en.renewed(ctx, other, latest.NotAfter, line)
 }
 
 // ExpiringSoon returns up to limit certificates that an admin should renew, ordered by the time at

@@ -62,8 +62,8 @@ type indexEntry struct {
 	serial   string
 	text     string // see searchText; empty if it is longer than maxSearchText
 	notAfter int64
-	warning  int64        // length of the warning period in seconds
-	sequence int64        // see sequenceOf
+	warning  int64 // length of the warning period in seconds
+	sequence sequence
 	line     *indexedLine // nil if the certificate is alone in its line
 	names    uint64       // hash of latestKey and the holding member
 	sibling  *indexEntry  // the next certificate with the same value of names
@@ -88,14 +88,13 @@ type issuerIndex struct {
 // indexedLine is a renewal line. Unlike a lineRecord, it includes expired certificates.
 type indexedLine struct{ entries []*indexEntry } // oldest first
 
-// renewed reports whether e is outlived by a later certificate in its line that is not revoked. See
-// Expirations.renewed.
+// renewed applies the rule of Expirations.renewed to e.
 func (e *indexEntry) renewed() bool {
 	if e.line == nil {
 		return false
 	}
 	for _, later := range slices.Backward(e.line.entries) {
-		if later == e || !later.revoked && later.notAfter > e.notAfter {
+		if later == e || !later.revoked && later.notAfter >= e.notAfter {
 			return later != e
 		}
 	}
@@ -296,18 +295,21 @@ func (x *expiryIndex) addToLine(e *indexEntry, name string) {
 		}
 	}
 	at, _ := slices.BinarySearchFunc(l.entries, e, func(a, b *indexEntry) int {
-		return cmp.Or(cmp.Compare(a.sequence, b.sequence), a.position().compare(b.position()))
+		return cmp.Or(a.sequence.compare(b.sequence), a.position().compare(b.position()))
 	})
 	e.line, l.entries = l, slices.Insert(l.entries, at, e)
 	x.predecessorsChanged(l.entries[:at])
 }
 
 // predecessorsChanged marks the certificates whose class may depend on the certificate that follows
-// earlier in its line. The others are revoked, or already have a renewal in earlier.
+// earlier in its line: those that earlier does not renew, and those that the line replaces.
 func (x *expiryIndex) predecessorsChanged(earlier []*indexEntry) {
+	if len(earlier) > 0 {
+		x.changed[earlier[0].names] = true
+	}
 	var latest int64
 	for _, e := range slices.Backward(earlier[max(0, len(earlier)-maxLive):]) {
-		if !e.revoked && e.notAfter >= latest {
+		if !e.revoked && e.notAfter > latest {
 			x.changed[e.names], latest = true, e.notAfter
 		}
 	}
@@ -325,20 +327,38 @@ func (x *expiryIndex) addRevoked(c policy.Certificate, _ *mvcc.KV) error {
 	return nil
 }
 
-// longestLived returns the unrevoked certificate with the given names that expires last, or nil.
-func (x *expiryIndex) longestLived(names uint64) (last *indexEntry) {
+// replacements holds the two longest-lived certificates that can replace others with the same names.
+// Two are needed because a certificate does not replace its own renewals. Either may be nil.
+type replacements [2]*indexEntry
+
+// replacements applies the rule of Expirations.replaced to all certificates with the given names.
+func (x *expiryIndex) replacements(names uint64) (r replacements) {
 	for e := x.siblings[names]; e != nil; e = e.sibling {
-		if !e.revoked && (last == nil || e.notAfter > last.notAfter) {
-			last = e
+		switch {
+		case e.sequence != sequence{}, e.revoked && !e.renewed():
+		case r[0] == nil || e.notAfter > r[0].notAfter:
+			r = replacements{e, r[0]}
+		case r[1] == nil || e.notAfter > r[1].notAfter:
+			r[1] = e
 		}
 	}
-	return last
+	return r
+}
+
+// of returns the certificate that replaces e, or nil.
+func (r replacements) of(e *indexEntry) *indexEntry {
+	for _, other := range r {
+		if other != nil && other.notAfter-e.notAfter > e.warning && (e.line == nil || other.line != e.line) {
+			return other
+		}
+	}
+	return nil
 }
 
 // classify moves the certificates with the given names to the orders of their classes, and returns
 // the number of moves.
 func (x *expiryIndex) classify(names uint64) (moved int) {
-	last := x.longestLived(names)
+	replacement := x.replacements(names)
 	for e := x.siblings[names]; e != nil; e = e.sibling {
 		c := classUnrenewed
 		switch {
@@ -346,7 +366,7 @@ func (x *expiryIndex) classify(names uint64) (moved int) {
 			c = classRevoked
 		case e.renewed():
 			c = classRenewed
-		case last.notAfter-e.notAfter > e.warning: // as in needsAttention
+		case replacement.of(e) != nil:
 			c = classReplaced
 		case e.automatic:
 			c = classAutomatic

@@ -1,11 +1,11 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -46,20 +46,28 @@ func lineOf(c policy.Certificate, r *issuedRecord) string {
 	return nameText(c)
 }
 
-// sequenceOf returns a number that orders the certificates of a renewal line. kv is the row of r.
-func sequenceOf(kv *mvcc.KV, r *issuedRecord) int64 {
-	if r.Imported { // imported records arrive in any order, and precede the renewals by this cluster
-		return r.NotBefore.Unix() - 1<<40
+// A sequence orders the certificates of a renewal line. The revision only breaks ties, because an
+// import and a restore write records in any order.
+type sequence struct{ issued, revision int64 }
+
+// sequenceOf returns the sequence of r, whose row is kv.
+func sequenceOf(kv *mvcc.KV, r *issuedRecord) sequence {
+	if r.Line == "" { // the first certificate may be backdated by less than its renewals
+		return sequence{}
 	}
-	return kv.CreateRevision
+	return sequence{r.NotBefore.Unix(), kv.CreateRevision}
+}
+
+func (s sequence) compare(other sequence) int {
+	return cmp.Or(cmp.Compare(s.issued, other.issued), cmp.Compare(s.revision, other.revision))
 }
 
 // sequence is like sequenceOf, but reads the row from this member's local state. A certificate
-// without a record precedes all others.
-func (rs *records) sequence(ctx context.Context, c policy.Certificate) (int64, error) {
+// without a record counts as the first.
+func (rs *records) sequence(ctx context.Context, c policy.Certificate) (sequence, error) {
 	kv, err := rs.getKV(ctx, issuedKey(c.Issuer, c.Serial), true)
 	if err != nil || kv == nil {
-		return math.MinInt64, err
+		return sequence{}, err
 	}
 	var r issuedRecord
 	err = decodeRecord(kv, &r)

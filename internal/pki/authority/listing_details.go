@@ -183,7 +183,7 @@ func (l *Listing) Details(ctx context.Context, name pkitypes.CertificateName) (*
 			return
 		}
 		if out.Renewal = e.class.renewal(); e.class == classReplaced {
-			replacement = []match{x.longestLived(e.names).match()}
+			replacement = []match{x.replacements(e.names).of(e).match()}
 		}
 		if e.line == nil {
 			return

@@ -120,59 +120,143 @@ func TestListing(t *testing.T) {
 }
 
 // TestListingAgreesWithStatus checks that the listing and the status consider the same certificates
-// to be without a successor.
+// to be without a successor. Certificates last 90 days, and each case is examined on day 85.
 func TestListingAgreesWithStatus(t *testing.T) {
 	t.Parallel()
 	const day = 24 * time.Hour
-	h := newHouse(t)
-	web := h.create("web")
-	issue := func(name string) held { return h.issue("web", "server", name, 0, name+".example") }
-	follow := func() { h.listing(pkitypes.CertificateQuery{Window: pkitypes.WindowAll}) }
-	began := h.now
-	renewed, undone, shortened := issue("renewed"), issue("undone"), issue("shortened")
-	issue("replaced")
-	withdrawn := issue("withdrawn")
-
-	h.now = began.Add(day)
-	longer := h.renew(shortened)
-	h.now = began.Add(40 * day)
-	h.renew(renewed)
-	issue("replaced")
-	revoked := []held{h.renew(undone), issue("withdrawn")}
-	follow()
-	for _, c := range revoked {
-		h.revokeSerial("web", c, "superseded")
+	issue := func(h *house) held { return h.issue("web", "server", "a", 0, "a.example") }
+	// later advances the clock, and lets the index follow the changes so far.
+	later := func(h *house, days time.Duration) {
+		h.listing(pkitypes.CertificateQuery{Window: pkitypes.WindowAll})
+		h.now = h.now.Add(days * day)
 	}
-	p := web.Policy
-	p.Life, p.MaxLife = certs.Duration(45*day), certs.Duration(45*day)
-	_, err := h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", p, 0)
-	h.check(err)
-	shorter := h.renew(longer)
-	follow()
-
-	h.now = began.Add(84*day + 12*time.Hour)
-	want := slices.Sorted(slices.Values([]string{undone.serial(), withdrawn.serial(), longer.serial(), shorter.serial()}))
-	h.check(h.Expirations.pruneReminders(t.Context()))
-	expiring, _, err := h.Expirations.ExpiringSoon(t.Context(), 10)
-	h.check(err)
-	var reported []string
-	for _, c := range expiring {
-		reported = append(reported, c.Serial)
-	}
-	if slices.Sort(reported); !slices.Equal(reported, want) {
-		t.Errorf("the status reports %v, want %v", reported, want)
-	}
-	for _, index := range []string{"followed", "new"} {
-		page, err := h.Listing.Page(t.Context(), pkitypes.CertificateQuery{Window: pkitypes.WindowWeek, Unrenewed: true, Limit: 10})
+	setLife := func(h *house, days time.Duration) {
+		p := certs.DefaultPolicy()
+		p.Life, p.MaxLife = certs.Duration(days*day), certs.Duration(days*day)
+		_, err := h.Lifecycle.ChangePolicy(h.t.Context(), h.admin, "web", p, 0)
 		h.check(err)
-		var listed []string
+	}
+	// Each function receives a new certificate, and returns the certificates that must be reported.
+	for name, steps := range map[string]func(*house, held) []held{
+		"renewed": func(h *house, first held) []held {
+			later(h, 40)
+			h.renew(first)
+			return nil
+		},
+		"renewed twice in the same second": func(h *house, first held) []held {
+			return []held{h.renew(h.renew(first))}
+		},
+		"the renewal is revoked": func(h *house, first held) []held {
+			later(h, 40)
+			second := h.renew(first)
+			later(h, 1)
+			h.revokeSerial("web", second, "superseded")
+			return []held{first}
+		},
+		"the renewal expires first": func(h *house, first held) []held {
+			later(h, 40)
+			setLife(h, 46)
+			return []held{first, h.renew(first)}
+		},
+		"the second renewal expires first": func(h *house, first held) []held {
+			later(h, 1)
+			second := h.renew(first)
+			later(h, 39)
+			setLife(h, 46)
+			return []held{second, h.renew(second)}
+		},
+		"the first certificate outlives its renewal by far": func(h *house, first held) []held {
+			h.revokeSerial("web", first, "superseded")
+			setLife(h, 300)
+			long := issue(h)
+			later(h, 40)
+			setLife(h, 46)
+			return []held{h.renew(long)}
+		},
+		"only another host with the same names has renewed": func(h *house, first held) []held {
+			second := issue(h)
+			later(h, 60)
+			h.renew(second)
+			return []held{first}
+		},
+		"replaced": func(h *house, _ held) []held {
+			later(h, 40)
+			issue(h)
+			return nil
+		},
+		"the replacement is revoked": func(h *house, first held) []held {
+			later(h, 40)
+			second := issue(h)
+			later(h, 1)
+			h.revokeSerial("web", second, "superseded")
+			return []held{first}
+		},
+		"the replacement is renewed and then revoked": func(h *house, _ held) []held {
+			later(h, 40)
+			second := issue(h)
+			later(h, 1)
+			h.renew(second)
+			h.revokeSerial("web", second, "superseded")
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := newHouse(t)
+			h.create("web")
+			began := h.now
+			var want []string
+			for _, c := range steps(h, issue(h)) {
+				want = append(want, c.serial())
+			}
+			h.now = began.Add(85 * day)
+			h.expectUnrenewed(want)
+		})
+	}
+}
+
+// expectUnrenewed checks which certificates the status reports, and which unrenewed certificates
+// expire within a week according to the current index and a new index.
+func (h *house) expectUnrenewed(serials []string) {
+	h.t.Helper()
+	got := map[string][]string{}
+	h.check(h.Expirations.pruneReminders(h.t.Context()))
+	expiring, _, err := h.Expirations.ExpiringSoon(h.t.Context(), 10)
+	h.check(err)
+	for _, c := range expiring {
+		got["status"] = append(got["status"], c.Serial)
+	}
+	for _, index := range []string{"current index", "new index"} {
+		page, err := h.Listing.Page(h.t.Context(), pkitypes.CertificateQuery{Window: pkitypes.WindowWeek, Unrenewed: true, Limit: 10})
+		h.check(err)
 		for _, c := range page.Certificates {
-			listed = append(listed, c.Serial)
-		}
-		if slices.Sort(listed); !slices.Equal(listed, want) {
-			t.Errorf("the %s index lists %v, want %v", index, listed, want)
+			got[index] = append(got[index], c.Serial)
 		}
 		h.Listing.dropIndex()
+	}
+	slices.Sort(serials)
+	for _, source := range []string{"status", "current index", "new index"} {
+		if slices.Sort(got[source]); !slices.Equal(got[source], serials) {
+			h.t.Errorf("%s: got %v, want %v", source, got[source], serials)
+		}
+	}
+}
+
+// TestSequence checks that the order of a line does not depend on the order in which a restore or an
+// import has written its records.
+func TestSequence(t *testing.T) {
+	t.Parallel()
+	at := time.Unix(1e9, 0)
+	line := []sequence{
+		sequenceOf(&mvcc.KV{CreateRevision: 9}, &issuedRecord{NotBefore: at.Add(time.Minute)}),
+		sequenceOf(&mvcc.KV{CreateRevision: 8}, &issuedRecord{Line: "a/1", NotBefore: at}),
+		sequenceOf(&mvcc.KV{CreateRevision: 2}, &issuedRecord{Line: "a/1", NotBefore: at.Add(time.Hour)}),
+		sequenceOf(&mvcc.KV{CreateRevision: 3}, &issuedRecord{Line: "a/1", NotBefore: at.Add(time.Hour)}),
+	}
+	for i, s := range line[1:] {
+		if line[i].compare(s) >= 0 {
+			t.Errorf("certificate %d does not precede certificate %d", i, i+1)
+		}
 	}
 }
 

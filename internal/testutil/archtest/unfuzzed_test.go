@@ -111,7 +111,6 @@ var unfuzzed = map[string]string{
 	"(*internal/api/adminclient.Renewer).renewAt":            ownAnswer,
 	"(*internal/pki/acme.Server).deleteIdleAccounts":         ownRow,
 	"(*internal/pki/authority.Expirations).ExpiringSoon":     ownRow,
-	"(*internal/pki/authority.Expirations).needsAttention":   ownRow,
 	"internal/server/auditexport.eventTime":                  "the time in a line that this member has made itself",
 	"internal/pki/authority.parseReminder":                   ownRow,
 }
