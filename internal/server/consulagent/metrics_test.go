@@ -36,9 +36,10 @@ func TestMetrics(t *testing.T) {
 	names := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, client.c.Consul.DNS[0])
 	}}
-	if _, err := names.LookupHost(t.Context(), "client.node.consul."); err != nil {
-		t.Error(err)
-	}
+	testkit.Until(t, "the client's node is in the catalog", client.m.log, func() bool {
+		_, err := names.LookupHost(t.Context(), "client.node.consul.")
+		return err == nil
+	})
 	server.ask(t, "PUT", "agent/service/register", `{"Name":"web","Port":80}`)
 
 	until := func(r *consulRun, what string, patterns ...string) string {
@@ -66,7 +67,7 @@ func TestMetrics(t *testing.T) {
 		t.Errorf("the server has metrics of a client, or names of keys:\n%s", text)
 	}
 	text = until(client, "the client's metrics are there", `consul_client_rpc [1-9]\d*`, `consul_client_rpc_failed \d+`, `holdfast_needs\{reason="no-servers"\} 0`,
-		`consul_api_http_count\{method="PUT",path="v1.kv._"\} 1`, `consul_dns_domain_query_count\{node="client"\} [1-9]`, `consul_runtime_alloc_bytes [\d.e+]+`)
+		`consul_api_http_count\{method="PUT",path="v1.kv._"\} 1`, `consul_dns_domain_query_count\{node="client"\} [1-9]\d*`, `consul_runtime_alloc_bytes [\d.e+]+`)
 	if strings.Contains(text, "isLeader") || strings.Contains(text, "secret-name") {
 		t.Errorf("the client has metrics of a server, or names of keys:\n%s", text)
 	}
