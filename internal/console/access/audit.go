@@ -43,8 +43,24 @@ func parseAuditView(r *web.Request) (v auditView, err error) {
 			}
 		}
 	}
+	v.Since, _ = occurrences(v.Since)
+	_, v.Until = occurrences(v.Until)
 	v.before, err = parseCursor(r.Form.Get("before"))
 	return v, err
+}
+
+// occurrences returns the first and the last instant with the local time of t. They differ only in
+// the hour that is repeated when daylight saving time ends.
+func occurrences(t time.Time) (first, last time.Time) {
+	inZoneAfter := func(d time.Duration) time.Time {
+		_, own := t.Zone()
+		_, offset := t.Add(d).Zone()
+		if other := t.Add(time.Duration(own-offset) * time.Second); other.Format(localTime) == t.Format(localTime) {
+			return other
+		}
+		return t
+	}
+	return inZoneAfter(-24 * time.Hour), inZoneAfter(24 * time.Hour)
 }
 
 // URL returns path with the filter of v and further pairs of a name and a value.
