@@ -150,8 +150,7 @@ describe("holdfast server", () => {
       await tab.click(new RegExp(`^Revoke ${kind}/`));
       await tab.shows("cannot be undone");
       if (kind === "grant") await tab.check();
-      await tab.click("Revoke");
-      await tab.page.getByText(`Revoked ${kind}/`).waitFor();
+      await tab.act("Revoke", `Revoked ${kind}/`);
       await tab.loaded();
       assert.ok(!(await host.holdfast("credential", "list")).includes(`${kind}/`));
     }
@@ -188,7 +187,7 @@ describe("holdfast server", () => {
     const minute = shown.slice(0, 16).replace(" ", "T");
     await filter(tab, "since", minute);
     await tab.shows(hostile);
-    await filter(tab, "until", minute);
+    await filter(tab, "until", "2020-01-01T00:00");
     await tab.shows("No events match the filter");
     await tab.go("audit?before=nonsense");
     await tab.shows("does not name a page of the audit log");

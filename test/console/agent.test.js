@@ -236,8 +236,7 @@ test("a token that may list only one prefix finds it, and saves a large value", 
   await tab.click("Edit");
   const value = "a line of text\n".repeat(5000);
   await tab.main.locator("textarea").evaluate((area, text) => Object.assign(area, { value: text }).value.length, value);
-  await tab.click("Save");
-  await tab.page.getByText("Saved app/large.").waitFor();
+  await tab.act("Save", "Saved app/large.");
   assert.equal(atob((await server.consul("GET", "kv/app/large", undefined, token))[0].Value), value);
   await tab.close();
 });

@@ -88,6 +88,16 @@ export class Tab {
   }
 
   /**
+   * Like click, but also waits for a notice, which may disappear before the next page has loaded.
+   * @param {string} name
+   * @param {string} notice
+   * @returns {Promise<void>}
+   */
+  async act(name, notice) {
+    await Promise.all([this.page.getByText(notice).waitFor(), this.click(name)]);
+  }
+
+  /**
    * Follows the first link that matches a selector, if there is one.
    * @param {string} selector
    * @returns {Promise<boolean>}

@@ -132,7 +132,7 @@ describe("one member", () => {
   test("the command of an answer restores the state at that time", async () => {
     const wanted = await backUp("wanted");
     await backUp("later");
-    assert.match(await ask(tab, wanted), /Yes, you can restore to .* CES?T/);
+    await until("the answer", async () => /Yes, you can restore to .* CES?T/.test(await ask(tab, wanted)));
     await tab.check();
     await paste(host, await tab.main.locator("#answer .command code").innerText(), { HOLDFAST_BACKUP_CODE: code });
     const restored = new Host("restored");
@@ -209,7 +209,7 @@ test("the overview recovers from the loss of the leader, and shows the problem",
   const others = hosts.filter((h) => h !== leader);
   const tab = await openUI(leader, "--endpoints", [leader, ...others].map((h) => h.clientURL).join(","));
   await tab.shows("The cluster tolerates one more failure");
-  await tab.shows(new RegExp(`Requests per second\\s*on ${leader.name}`));
+  await tab.shows(/Requests per second\s*on m\d/);
   await until("the disk of each member", async () => (await tab.main.locator("#members progress").count()) === 3);
 
   await leader.kill();

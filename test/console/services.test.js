@@ -229,8 +229,7 @@ test("a search finds the holder of a lock, and its session can be destroyed", as
   await tab.click("Destroy session…");
   assert.match(await tab.text(), /for the next 5 s.*Keys that will be deleted 2 keys/);
   await lists(tab, "pg/main/leader", "pg/main/member");
-  await tab.click("Destroy session");
-  await tab.page.getByText("Destroyed the session patroni.").waitFor();
+  await tab.act("Destroy session", "Destroyed the session patroni.");
   assert.equal(await host.consul("GET", "kv/pg/main/leader"), undefined);
   assert.deepEqual(await host.consul("GET", `session/info/${id}`), []);
 });
@@ -253,8 +252,7 @@ test("an etcd lock is held by the oldest key, and its lease can be revoked", asy
   assert.match(await runEquivalent(tab), /attached keys\(\[\/election\/f2\]\)/);
   await tab.click("Revoke lease…");
   await lists(tab, "/election/f2");
-  await tab.click("Revoke lease");
-  await tab.page.getByText("Revoked the lease 00000000000000f2.").waitFor();
+  await tab.act("Revoke lease", "Revoked the lease 00000000000000f2.");
   await open(tab, "Locks");
   await tab.shows(/\/election\s+Held\s+00000000000000f1\s*0/);
 });

@@ -61,7 +61,10 @@ const extension = (id, value) => sequence(hex(`0603551d${id}`), der(0x04, value)
 /** @type {(days: number) => Date} */
 const inDays = (days) => new Date(Date.now() + days * 86_400_000);
 /** @type {(days: number) => Buffer} */
-const time = (days) => der(0x17, inDays(days).toISOString().replace(/^..|[-:T]|\.\d+/g, ""));
+const time = (days) => {
+  const text = inDays(days).toISOString().replace(/[-:T]|\.\d+/g, "");
+  return text < "2050" ? der(0x17, text.slice(2)) : der(0x18, text);
+};
 
 /**
  * A server certificate that is valid for 90 days, or until it expires if that is later.
