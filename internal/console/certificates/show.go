@@ -20,7 +20,7 @@ type showPage struct {
 }
 
 // encoded holds the facts that only the certificate itself contains.
-type encoded struct{ Key, Fingerprint string }
+type encoded struct{ Key, Fingerprint, Issuer string }
 
 // firstOf returns the first certificate of a PEM text, or nil if there is none.
 func firstOf(pem string) *x509.Certificate {
@@ -36,7 +36,11 @@ func encodedOf(pem string) encoded {
 		return encoded{}
 	}
 	sum := sha256.Sum256(c.Raw)
-	return encoded{certs.KindOf(c.PublicKey), hex.EncodeToString(sum[:])}
+	e := encoded{Key: certs.KindOf(c.PublicKey), Fingerprint: hex.EncodeToString(sum[:])}
+	if dn, err := certs.SubjectOf(&x509.Certificate{RawSubject: c.RawIssuer}); err == nil {
+		e.Issuer = dn.String() // in the notation of subjects
+	}
+	return e
 }
 
 // Advice says how to obtain a successor. It is empty if the certificate needs none.
