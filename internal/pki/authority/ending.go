@@ -32,6 +32,10 @@ const (
 	minReminderLifetime = 7 * 24 * time.Hour
 	// remindAfterExpiry is how long a certificate is still reported after it has expired.
 	remindAfterExpiry = 7 * 24 * time.Hour
+	// renewalSlack is how much earlier than its predecessor a renewal may expire and still count. A
+	// CA cannot backdate a certificate beyond its own creation, which can shorten the renewal of that
+	// certificate by up to an hour. The members' clocks also differ.
+	renewalSlack = 2 * time.Hour
 	// reminderDelay gives the leader time to check a reminder before it is reported.
 	reminderDelay         = time.Minute
 	reminderPage          = 200
@@ -183,14 +187,15 @@ func (en *Expirations) needsAttention(ctx context.Context, kv *mvcc.KV) (bool, e
 }
 
 // renewed reports whether the line of c contains a later certificate that is not revoked and does
-// not expire before c. An earlier certificate does not count, because the holder has replaced it.
+// not expire more than renewalSlack before c. An earlier certificate does not count, because the
+// holder has replaced it.
 func (en *Expirations) renewed(ctx context.Context, c policy.Certificate, notAfter time.Time, line *lineRecord) (bool, error) {
 	own, err := en.records.sequence(ctx, c)
 	if err != nil {
 		return false, err
 	}
 	for _, live := range slices.Backward(line.Live) {
-		if live.NotAfter.Before(notAfter) {
+		if notAfter.Sub(live.NotAfter) > renewalSlack {
 			continue
 		}
 		other := policy.Certificate{Issuer: live.Issuer, Serial: live.Serial}

@@ -94,7 +94,7 @@ func (e *indexEntry) renewed() bool {
 		return false
 	}
 	for _, later := range slices.Backward(e.line.entries) {
-		if later == e || !later.revoked && later.notAfter >= e.notAfter {
+		if later == e || !later.revoked && e.notAfter-later.notAfter <= int64(renewalSlack.Seconds()) {
 			return later != e
 		}
 	}

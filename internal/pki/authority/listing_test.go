@@ -146,6 +146,11 @@ func TestListingAgreesWithStatus(t *testing.T) {
 		"renewed twice in the same second": func(h *house, first held) []held {
 			return []held{h.renew(h.renew(first))}
 		},
+		"the renewal expires an hour earlier": func(h *house, first held) []held {
+			later(h, 40)
+			setLife(h, 50) // the maximum includes the backdated hour
+			return []held{h.renew(first)}
+		},
 		"the renewal is revoked": func(h *house, first held) []held {
 			later(h, 40)
 			second := h.renew(first)
