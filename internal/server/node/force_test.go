@@ -50,6 +50,7 @@ func TestForceOnce(t *testing.T) {
 			members := start(t)
 			sole, others := members[1], []*member{members[0], members[2]}
 			put(t, members[0].anyClient(), "k", "v")
+			wantKey(t, sole.anyClient(), "k", "v") // the other two members can commit the write without this one
 			sole.stop()
 			sole.config.Join, sole.config.Bootstrap.ForceNewCluster = "", true
 			sole.refuses("another member of the cluster is running")

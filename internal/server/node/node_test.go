@@ -241,10 +241,11 @@ func TestForceNewCluster(t *testing.T) {
 	members := etcdCluster(t, 3)
 	startAll(members)
 	put(t, dial(t, members...), "k", "v")
+	sole := members[1]
+	wantKey(t, dial(t, sole), "k", "v") // the other two members can commit the write without this one
 	for _, m := range members {
 		m.stop()
 	}
-	sole := members[1]
 	sole.config.Bootstrap.ForceNewCluster = true
 	sole.start()
 	cl := dial(t, sole)
