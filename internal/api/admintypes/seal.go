@@ -136,6 +136,7 @@ const (
 	SealProviderUnavailable = "key-provider-unavailable" // a restart would wait for the provider
 	SealSourceMismatch      = "kek-source-mismatch"      // a restart would fail
 	SealProviderCircular    = "key-provider-circular"    // the cluster could not restart as a whole
+	SealKeyEphemeral        = "kek-ephemeral"            // the next container would not have the key
 	SealChangePending       = "kek-change-pending"
 	SealReencryptionBlocked = "reencryption-blocked"
 )

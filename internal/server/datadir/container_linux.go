@@ -2,16 +2,18 @@ package datadir
 
 import (
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 )
 
 // mount is one line of /proc/self/mountinfo.
 type mount struct {
-	device string // major:minor
-	root   string // root of the mount within its file system
-	point  string // mount point
-	kind   string // file system type, such as ext4
+	device   string // major:minor
+	root     string // root of the mount within its file system
+	point    string // mount point
+	kind     string // file system type, such as ext4
+	readOnly bool
 }
 
 // mountTable lists the mounts of this process. A later mount hides an earlier mount.
@@ -22,9 +24,9 @@ func parseMounts(text string) (table mountTable) {
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
 	for line := range strings.Lines(text) {
 		head, tail, ok := strings.Cut(line, " - ")
-		if f := strings.Split(head, " "); ok && len(f) >= 5 {
+		if f := strings.Split(head, " "); ok && len(f) >= 6 {
 			kind, _, _ := strings.Cut(tail, " ")
-			table = append(table, mount{device: f[2], root: unescape(f[3]), point: unescape(f[4]), kind: kind})
+			table = append(table, mount{device: f[2], root: unescape(f[3]), point: unescape(f[4]), kind: kind, readOnly: strings.HasPrefix(f[5], "ro")})
 		}
 	}
 	return table
@@ -52,13 +54,15 @@ func (t mountTable) of(path string) (found mount) {
 type containerEvidence struct {
 	runtime bool // this process was started by a container runtime
 	marker  bool // a runtime's marker file exists; it can also be left in an image
+	pod     bool // the kubelet has set its variables
 }
 
 func findContainerEvidence() containerEvidence {
 	exists := func(name string) bool { _, err := os.Lstat(name); return err == nil }
 	return containerEvidence{
 		runtime: os.Getpid() == 1 || slices.Contains([]string{"docker", "podman", "oci", "crio"}, os.Getenv("container")),
-		marker:  exists("/.dockerenv") || exists("/run/.containerenv") || os.Getenv("KUBERNETES_SERVICE_HOST") != "",
+		marker:  exists("/.dockerenv") || exists("/run/.containerenv"),
+		pod:     os.Getenv("KUBERNETES_SERVICE_HOST") != "",
 	}
 }
 
@@ -67,21 +71,79 @@ func (t mountTable) inContainer(s containerEvidence) bool {
 	root := t.of("/")
 	// A virtual machine built from a container image has the marker too, but it has its own disk.
 	ownDisk := root.root == "/" && (root.kind == "ext4" || root.kind == "xfs")
-	kubelet := t.of("/dev/termination-log").point == "/dev/termination-log"
 	stored := slices.ContainsFunc([]string{"/vfs/dir/", "/btrfs/subvolumes/", "/io.containerd."}, func(dir string) bool {
 		return strings.Contains(root.root, dir)
 	})
-	return s.runtime || kubelet || stored || s.marker && !ownDisk
+	// An anonymous volume at the image's path reveals a container that has an init and no marker.
+	declared := anonymousRoot.MatchString(t.of(imageVolume).root)
+	return len(t) > 0 && (s.runtime || declared || t.hasKubeletMounts() || stored || (s.marker || s.pod) && !ownDisk)
 }
 
-// losesKeys reports whether the keys directory would be deleted with the container while the data
-// directory survives. Device numbers are not enough to tell, because the vfs storage driver keeps
-// the root and the volumes on the same disk.
-func (t mountTable) losesKeys(data, keys string, s containerEvidence) bool {
-	root := t.of("/")
-	inRoot := func(path string) bool { // includes bind mounts, such as systemd's ReadWritePaths
-		m := t.of(path)
-		return m == root || m.device == root.device && below(root.root, m.root)
+func (t mountTable) hasKubeletMounts() bool {
+	return t.of("/dev/termination-log").point == "/dev/termination-log" || strings.HasSuffix(t.of("/etc/hosts").root, "/etc-hosts")
+}
+
+// lifetime orders the kinds of storage in a container by how long their files last.
+type lifetime int
+
+const (
+	containerRoot lifetime = iota
+	anonymousVolume
+	emptyDir
+	persistent
+)
+
+func (l lifetime) String() string {
+	return [...]string{"the container's root file system", "an anonymous volume", "an emptyDir volume", "a persistent volume"}[l]
+}
+
+// anonymousRoot matches the directory of a volume that a runtime created for one container. Only the
+// end of the path is known, because a runtime's state can be anywhere, also on a disk of its own.
+var anonymousRoot = regexp.MustCompile(`/[0-9a-f]{64}/(` +
+	`_data|` + // Docker, Podman and nerdctl
+	`volumes/[0-9a-f]{64}|` + // containerd's CRI plugin
+	`userdata/mounts/[^/]+` + // CRI-O with image_volumes = "bind"
+	`)$`)
+
+// lifetimeOf classifies a mount of a container. Device numbers are not enough to tell, because a
+// runtime can keep the root and all volumes on the same disk.
+func (t mountTable) lifetimeOf(m mount) lifetime {
+	switch root := t.of("/"); {
+	case m == root:
+		return containerRoot
+	case anonymousRoot.MatchString(m.root):
+		return anonymousVolume
+	case strings.Contains(m.root, "/kubernetes.io~empty-dir/"):
+		return emptyDir
+	case m.device == root.device && below(root.root, m.root): // such as systemd's ReadWritePaths
+		return containerRoot
 	}
-	return t.inContainer(s) && inRoot(keys) && !inRoot(data)
+	return persistent
+}
+
+// imageVolume is the volume that the container image declares.
+const imageVolume = "/var/lib/holdfast"
+
+// place returns the fields of a Placement that describe a container.
+func (t mountTable) place(dataPath, keyPath string, s containerEvidence) Placement {
+	if !t.inContainer(s) {
+		return Placement{}
+	}
+	data, key := t.of(dataPath), t.of(keyPath)
+	p := Placement{Container: true, Pod: s.pod || t.hasKubeletMounts(), ReadOnly: key.readOnly}
+	dataLasts, keyLasts := t.lifetimeOf(data), t.lifetimeOf(key)
+	if data.kind == "tmpfs" && data.root == "/" { // otherwise it is a directory of the host
+		if dataLasts = containerRoot; p.Pod {
+			dataLasts = emptyDir
+		}
+	}
+	switch {
+	case data == key, dataLasts == containerRoot:
+	case keyLasts < dataLasts, keyLasts == anonymousVolume:
+		p.Ephemeral = keyLasts.String()
+	case p.Pod && key.point == imageVolume && (key.kind == "9p" || key.kind == "virtiofs"):
+		p.Ephemeral = "the image's volume, whose origin the pod's sandbox hides" // gVisor, Kata
+	}
+	p.Volatile = dataLasts != containerRoot && (key.kind == "tmpfs" || key.kind == "ramfs") && key.device != data.device
+	return p
 }

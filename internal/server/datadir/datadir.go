@@ -21,6 +21,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -64,9 +65,9 @@ type Env struct {
 	// UserConfigDir is the directory where `holdfast server` stores its KEK. UserConfigDir is empty
 	// if the user has no such directory.
 	UserConfigDir string
-	// Mounts checks the location of a new key, like the package-level Mounts. If Mounts is nil, any
+	// Mounts checks the location of a key, like the package-level Mounts. If Mounts is nil, any
 	// location is accepted.
-	Mounts func(data, keys string) (apart, lost bool, err error)
+	Mounts func(data, key string) (Placement, error)
 	// ShowRecoveryCode displays a new recovery code on a terminal. If ShowRecoveryCode is nil, no
 	// code is created.
 	ShowRecoveryCode func(code string)
@@ -103,7 +104,8 @@ type Dir struct {
 	key   Key  // the key that opened the keyring
 	code  *seal.Secret
 
-	places []Key // where the next start looks for the KEK
+	places     []Key    // where the next start looks for the KEK
+	placements sync.Map // see knownPlacement
 
 	renewed bool // see Renewed
 	offline bool // opened by a command, not by its member
@@ -198,12 +200,15 @@ func (d *Dir) openKeyring(c *config.Config) error {
 		return errNoDataToKeep.WithHint("there is no member in %s: set --data-dir to the directory of the member whose data you want to keep", d.dir)
 	}
 	if slices.Contains(names, keyringName) {
-		err = d.openRing(places)
+		err = d.adviseDiscarded(d.openRing(places))
 	} else {
 		err = d.makeRing(places, c)
 	}
 	if err != nil {
 		return err
+	}
+	for _, p := range d.placementProblems(d.keys.test.source) {
+		d.env.Log.Error(p.Text, "reason", p.Reason, "hint", p.Hint)
 	}
 	d.env.FS, d.fresh = d.ring.Guard(d.base), !member
 	if member && !d.HasAuditRecord() && !d.isFile(SealedFiles+"/"+StandbyName) { // a standby has no audit log

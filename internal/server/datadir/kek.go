@@ -88,13 +88,15 @@ func (k Key) exists() bool {
 // location that is writable and as durable as the data.
 func (d *Dir) makeKEK(places []Key) (*source, error) {
 	if i := slices.IndexFunc(places, Key.exists); i >= 0 {
-		d.key = places[i]
-		return d.key.load(true, nil)
+		if d.key = places[i]; d.key.configured || !d.knownPlacement(d.key).discards() {
+			return d.key.load(true, nil)
+		}
+		places = places[i : i+1] // refuse it, because a new key must not take the place of a provider
 	}
 	var tried []error
 	for _, k := range places {
 		d.key = k
-		err := k.checkDurable(d.dir)
+		err := k.checkDurable()
 		if err == nil {
 			var s *source
 			if s, err = k.load(true, nil); err == nil || k.configured {
@@ -103,26 +105,7 @@ func (d *Dir) makeKEK(places []Key) (*source, error) {
 		}
 		tried = append(tried, err)
 	}
-	return nil, fault.Advise(fmt.Errorf("%w: %w", ErrKeyLocation, errors.Join(tried...)), ErrKeyLocation.WithHint("choose a location for the KEK. "+
-		"To keep it with this host's other secrets, in a persistent directory that this user can write to, use --seal-kek file:/PATH/%[2]s.kek. "+
-		"If the data directory is the only persistent storage, use --seal-kek file:%[1]s (any copy of the directory then includes the key). "+
-		"The flag also accepts credential:NAME (systemd), passphrase-file:PATH, env:VARIABLE and key providers", filepath.Join(d.dir, insideName), filepath.Base(d.dir)))
-}
-
-// insideName is the file name that hints suggest for a key in the data directory.
-const insideName = "sealing.kek"
-
-// checkDurable returns an error if a new key in this location could be lost while the data
-// survives.
-func (k Key) checkDurable(dir string) error {
-	if k.configured || k.env.Mounts == nil {
-		return nil
-	}
-	_, lost, err := k.env.Mounts(dir, filepath.Dir(k.at))
-	if err != nil || !lost {
-		return err
-	}
-	return fmt.Errorf("%s is on a separate volume, but %s will be lost with the container or at the next reboot", dir, filepath.Dir(k.at))
+	return nil, fault.Advise(fmt.Errorf("%w: %w", ErrKeyLocation, errors.Join(tried...)), ErrKeyLocation.WithHint("%s", d.key.locationHint()))
 }
 
 // openRing unlocks the keyring with the key that findKey finds.
@@ -255,10 +238,8 @@ func (k Key) protects() string {
 	case k.provider == "recovery-file":
 		return "protects the data as long as the recovery code file is stored elsewhere"
 	}
-	if k.env.Mounts != nil {
-		if apart, _, err := k.env.Mounts(k.dir, filepath.Dir(k.at)); err == nil && apart {
-			return "protects a stolen or discarded data disk"
-		}
+	if p, err := k.placement(); err == nil && p.Apart {
+		return "protects a stolen or discarded data disk"
 	}
 	return "protects discarded files but not a stolen disk, because the key is on the same device"
 }

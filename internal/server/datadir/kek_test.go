@@ -143,7 +143,7 @@ func TestLostData(t *testing.T) {
 // TestNewKeyOutlivesData: a new key is made only where it lasts as long as the data; in the data directory only if it is named.
 func TestNewKeyOutlivesData(t *testing.T) {
 	t.Parallel()
-	volume := func(string, string) (apart, lost bool, err error) { return true, true, nil }
+	volume := outsideData(Placement{Apart: true, Volatile: true}).Mounts
 	dir := t.TempDir()
 	c := config.Etcd()
 	c.DataDir = filepath.Join(dir, "data")

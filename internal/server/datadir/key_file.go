@@ -39,10 +39,8 @@ func (k Key) prepareNext(content seal.Secret, now time.Time) (kept string, err e
 	if k.provider != "file" {
 		return "", errNotReplaceable
 	}
-	if k.env.Mounts != nil {
-		if _, lost, err := k.env.Mounts(k.dir, filepath.Dir(k.at)); err != nil || lost {
-			return "", errNotReplaceable
-		}
+	if k.configured = false; k.checkDurable() != nil {
+		return "", errNotReplaceable
 	}
 	return k.file().Prepare(content.Reveal(), now)
 }
@@ -106,7 +104,7 @@ func (k Key) checkNewFile() error {
 		return ErrKeyLocation.WithHint("%v; mount or create that directory first", err)
 	}
 	k.configured = false
-	if err := k.checkDurable(k.dir); err != nil {
+	if err := k.checkDurable(); err != nil {
 		return ErrKeyLocation.WithHint("%v; choose a persistent location for the new key file", err)
 	}
 	return nil

@@ -326,6 +326,7 @@ func (k *Keys) Problems() (problems []admintypes.SealProblem) {
 	test, circular, blocked := k.test, k.circular, k.reencryption.blocked
 	k.mu.Unlock()
 	problems = test.problems(k.d.key)
+	problems = append(problems, k.d.placementProblems(test.source)...)
 	if circular != nil {
 		problems = append(problems, admintypes.SealProblem{Reason: admintypes.SealProviderCircular, Text: circular.Error(), Hint: hintOf(circular)})
 	}

@@ -14,33 +14,35 @@ const (
 	magicOverlay = 0x794c7630
 )
 
-// Mounts compares the file systems of the data and keys directories. The apart result reports
-// whether they are on different devices. The lost result reports whether files in keys can be lost,
-// with the container or at the next reboot, while files in data survive. For a directory that does
-// not exist yet, Mounts checks the nearest existing parent.
-func Mounts(data, keys string) (apart, lost bool, err error) {
+// Mounts compares the storage of a data directory and of its key file. For a path that does not
+// exist yet, Mounts checks the nearest existing parent.
+func Mounts(data, key string) (Placement, error) {
 	dataDev, dataKind, err := device(data)
 	if err != nil {
-		return false, false, err
+		return Placement{}, err
 	}
-	keysDev, kind, err := device(keys)
+	keyDev, kind, err := device(filepath.Dir(key)) // on an overlay, a file has the device of its layer
 	if err != nil {
-		return false, false, err
+		return Placement{}, err
 	}
-	// In a pod, even in-memory volumes survive the replacement of a container.
-	throwAway := inMemory(dataKind) && os.Getenv("KUBERNETES_SERVICE_HOST") == ""
-	apart = dataDev != keysDev
-	if throwAway {
-		return apart, false, nil
+	p := readMounts().place(resolved(data), resolved(key), findContainerEvidence())
+	p.Apart = dataDev != keyDev
+	if !p.Container {
+		p.Volatile = p.Apart && !inMemory(dataKind) && (inMemory(kind) || kind == magicOverlay)
 	}
-	if apart && (inMemory(kind) || kind == magicOverlay) {
-		return true, true, nil
-	}
-	table, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil { // without /proc, only the file system types are known
-		return apart, false, nil
-	}
-	return apart, parseMounts(string(table)).losesKeys(resolved(data), resolved(keys), findContainerEvidence()), nil
+	return p, nil
+}
+
+// InContainerRoot reports whether path is in a container's root file system.
+func InContainerRoot(path string) bool {
+	t := readMounts()
+	path, err := filepath.Abs(path)
+	return err == nil && t.inContainer(findContainerEvidence()) && t.lifetimeOf(t.of(resolved(path))) == containerRoot
+}
+
+func readMounts() mountTable {
+	text, _ := os.ReadFile("/proc/self/mountinfo") // without /proc, only the file system types are known
+	return parseMounts(string(text))
 }
 
 func inMemory(kind int64) bool { return kind == magicTmpfs || kind == magicRamfs }

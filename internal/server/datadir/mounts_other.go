@@ -3,4 +3,7 @@
 package datadir
 
 // Mounts accepts every location, because mount information is not available on this system.
-func Mounts(data, keys string) (apart, lost bool, err error) { return false, false, nil }
+func Mounts(data, key string) (Placement, error) { return Placement{}, nil }
+
+// InContainerRoot returns false, because containers require Linux.
+func InContainerRoot(path string) bool { return false }

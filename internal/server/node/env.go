@@ -29,7 +29,7 @@ type Env struct {
 	ServiceSocket string
 	// Mounts checks the file systems of the data directory and of a new key. If Mounts is nil, any
 	// key location is accepted.
-	Mounts func(data, keys string) (apart, lost bool, err error)
+	Mounts func(data, key string) (datadir.Placement, error)
 	// ShowRecoveryCode displays a recovery code once on a terminal. If ShowRecoveryCode is nil, no
 	// code is created.
 	ShowRecoveryCode func(code string)
