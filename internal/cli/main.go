@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 
@@ -31,8 +30,8 @@ func Main(builtFrom string) int {
 		return consulcmd.Run(args, revision)
 	}
 	disableCoreDumps()
-	if len(os.Args) > 1 && slices.Contains([]string{"/usr/local/bin/etcd", "/usr/local/bin/etcdctl"}, os.Args[1]) {
-		os.Args = os.Args[1:] // in a container, a command meant for the etcd image follows our entrypoint
+	if code, done := runImageCommand(); done {
+		return code
 	}
 	switch strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") {
 	case "etcdctl":

@@ -22,6 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/console"
 	"holdfast.dev/holdfast/internal/consul/consulconf"
 	"holdfast.dev/holdfast/internal/server/consulagent"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
@@ -124,7 +125,9 @@ func consulHelp() string {
 }
 
 // Run runs `consul` with the given arguments and returns its exit code.
-func Run(args []string, revision string) (status int) {
+func Run(args []string, revision string) int { return dispatch(args, consulCommands(revision)) }
+
+func dispatch(args []string, commands []consulCommand) (status int) {
 	stdout := cmdutil.NewCheckedOutput(os.Stdout)
 	defer func() { status = stdout.Exit(status, os.Stderr) }()
 	std := streams{os.Stdin, stdout, os.Stderr}
@@ -138,7 +141,7 @@ func Run(args []string, revision string) (status int) {
 	if args[0] == "-v" || args[0] == "-version" || args[0] == "--version" {
 		args = []string{"version"}
 	}
-	for _, c := range consulCommands(revision) {
+	for _, c := range commands {
 		if c.name != args[0] {
 			continue
 		}
@@ -181,9 +184,10 @@ func runGroup(group string, args []string, std streams, commands []consulCommand
 	return flag.ErrHelp
 }
 
-// consulAgent runs an agent until a signal stops it.
-func consulAgent(args []string, std streams) error {
-	o := consulconf.System()
+func consulAgent(args []string, std streams) error { return runAgent(args, std, consulconf.System()) }
+
+// runAgent runs an agent until a signal stops it.
+func runAgent(args []string, std streams, o consulconf.Options) error {
 	o.DefaultHost = node.DefaultHost
 	result, err := consulconf.Parse(args, o)
 	var f *fault.Error
@@ -207,6 +211,9 @@ func consulAgent(args []string, std streams) error {
 	defer log.Close()
 	for _, w := range result.Warnings {
 		log.Warn(w)
+	}
+	if c := result.Config; c.Consul.Server && result.Scratch == "" && datadir.InContainerRoot(c.DataDir) {
+		log.Warn("the data directory is not on a volume, so this server's data will be lost with the container", "data-dir", c.DataDir)
 	}
 	env := node.System(log.Logger)
 	if cmdutil.IsTerminal(os.Stderr) {

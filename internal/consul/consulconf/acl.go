@@ -19,7 +19,7 @@ import (
 var ErrACL = fault.New(fault.Invalid, "the agent will not run without the access control that its configuration requires")
 
 // localConfig is the environment variable that the entrypoint of Consul's container image writes to
-// a configuration file. The agent does not apply the variable itself.
+// a configuration file. The agent applies the variable only with Options.Image.
 const localConfig = "CONSUL_LOCAL_CONFIG"
 
 // aclSettings holds the ACL keys. A nil field is unset. A key in the acl block takes precedence over
@@ -160,7 +160,7 @@ func (r *reader) acls(o Options) (c config.ConsulACL, err error) {
 	if r.repeatedACL != "" {
 		return c, refuseACL(r.repeatedACL, "the last value would replace the earlier values; merge them into one")
 	}
-	if o.Getenv != nil && o.Getenv(localConfig) != "" {
+	if !o.Image && o.Getenv != nil && o.Getenv(localConfig) != "" {
 		r.noteIgnoredSource(localConfig, func(other *reader) error { return other.file(localConfig, "json", []byte(o.Getenv(localConfig))) })
 	}
 	for _, other := range r.ignoredACLs {

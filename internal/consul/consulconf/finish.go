@@ -79,7 +79,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 
 // applyDevMode applies the settings for a development server (-dev).
 func (r *reader) applyDevMode(s *settings, scratch string) {
-	if s.dataDir != "" {
+	if s.dataDir != "" && s.dataDir != imageDataDir {
 		r.warn("", "data_dir has no effect with -dev: all data is removed when the agent exits")
 	}
 	s.dataDir = filepath.Join(scratch, "data")
@@ -272,6 +272,11 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 		}
 	}
 	if len(clear) == 0 {
+		return nil
+	}
+	if o.Image && s.dev { // a container's published port cannot reach a listener on 127.0.0.1
+		r.warn("", "in the container image, -dev implies -insecure-allow-plaintext")
+		a.AllowPlaintext, a.GossipSealed, a.RPCSealed = true, false, false
 		return nil
 	}
 	return ErrPlaintext.WithHint("enable encryption for %s. Alternatively, bind all listeners to 127.0.0.1, or pass -insecure-allow-plaintext. "+

@@ -47,6 +47,9 @@ type Options struct {
 	AllowPlaintext bool
 	// Scratch is the temporary directory for an agent with -dev.
 	Scratch string
+	// Image adds the settings that the entry point of Consul's container image adds. It requires
+	// Getenv.
+	Image bool
 }
 
 // System returns the Options for the current process. The caller must set DefaultHost.
@@ -62,7 +65,7 @@ func System() Options {
 func Parse(args []string, o Options) (*Result, error) {
 	r := newReader()
 	var paths, fragments []string
-	var later []func() error
+	later := []func() error{func() error { return r.imageFlags(o) }}
 	set := flag.NewFlagSet("agent", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	set.Usage = func() {}
@@ -87,6 +90,9 @@ func Parse(args []string, o Options) (*Result, error) {
 	}
 	if set.NArg() > 0 {
 		return nil, fmt.Errorf("unexpected argument %q", set.Arg(0))
+	}
+	if err := r.imageFiles(o); err != nil {
+		return nil, err
 	}
 	if err := r.paths(paths, o); err != nil {
 		return nil, err
