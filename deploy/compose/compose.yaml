@@ -26,7 +26,8 @@ services:
     stop_grace_period: 30s
     restart: unless-stopped
     healthcheck:
-      test: [CMD, holdfast, ctl, endpoint, health]
+      # Without --endpoints, the check would fail whenever any member of the cluster is down.
+      test: [CMD, holdfast, ctl, "--endpoints=https://127.0.0.1:2379", endpoint, health]
       interval: 10s
       start_period: 30s
 

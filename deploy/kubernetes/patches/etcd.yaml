@@ -1,5 +1,5 @@
 # This kubeadm patch runs the container as root. The image defaults to a non-root user, but kubeadm's etcd
-# certificates and data directory are owned by root.
+# certificates are owned by root.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -16,3 +16,5 @@ spec:
         readOnlyRootFilesystem: true
         capabilities:
           drop: [ALL]
+          # The CIS benchmark and Kubespray give /var/lib/etcd to the user etcd, with mode 0700.
+          add: [DAC_OVERRIDE]
