@@ -65,6 +65,7 @@ func (p *Service) force(cmd *cobra.Command) error {
 			return err
 		}
 	}
+	p.Running = true // after a refusal, start without the flag, so that a later attempt is not ignored
 	err := p.Restart(ctx, service.Once{Flag: "--force-new-cluster"})
 	if errors.Is(err, service.ErrStillStarting) {
 		return cmdutil.WithHint(errors.New("interrupted: the service may have removed the other members already"), "run `holdfast status` to list the members")

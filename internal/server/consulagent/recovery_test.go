@@ -283,6 +283,13 @@ func TestForceFlag(t *testing.T) {
 		t.Fatalf("beside running servers: %v", err)
 	}
 	s.stop(false, s.runs...)
+	s.start(sole) // as a supervisor would
+	sole.m.logs("was refused at an earlier start")
+	s.stop(false, sole)
+	sole.c.Bootstrap.ForceNewCluster = false
+	s.start(sole)
+	s.stop(false, sole)
+	sole.c.Bootstrap.ForceNewCluster = true
 	s.start(sole)
 	s.put(sole, "b")
 	s.start(s.runs[1:]...)

@@ -20,10 +20,43 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// forcedName names the encrypted file which records that --force-new-cluster has been applied. The
-// flag is easily left in a unit file, so the flag is ignored until the member has been started once
-// without the flag.
+// forcedName names the encrypted file which records that --force-new-cluster was applied or
+// refused. The flag is easily left in a unit file, and a supervisor repeats a refused start until
+// the other members happen to be down. The flag is therefore ignored until the member has been
+// started once without it.
 const forcedName = "forced"
+
+// The contents of the file forcedName.
+const (
+	forceApplied = "\x01"
+	forceRefused = "\x02"
+)
+
+// forceRequested reports whether --force-new-cluster takes effect at this start.
+func (d *disk) forceRequested() (bool, error) {
+	outcome, spent, err := d.data.Load(forcedName)
+	switch asked := d.config.Bootstrap.ForceNewCluster; {
+	case err != nil || !spent:
+		return asked, err
+	case !asked:
+		return false, d.data.Remove(forcedName)
+	}
+	what := "applied"
+	if string(outcome) == forceRefused {
+		what = "refused"
+	}
+	d.env.Log.Warn("ignoring --force-new-cluster because it was "+what+" at an earlier start; remove the flag", "hint", "the flag takes effect again after one start without it")
+	return false, nil
+}
+
+// disarmForce records that --force-new-cluster was refused, and adds that to the refusal's hint.
+func (d *disk) disarmForce(refusal error) error {
+	if err := d.data.Store(forcedName, []byte(forceRefused)); err != nil {
+		return errors.Join(refusal, err)
+	}
+	f := fault.From(refusal)
+	return f.WithHint("%s. The flag is now ignored until the member has been started once without it; that start needs no quorum", f.Hint)
+}
 
 var errOthersAnswer = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster is running")
 
@@ -50,22 +83,17 @@ type forcedStart struct {
 // run makes this member the only member of its cluster if --force-new-cluster or its Consul agent
 // requests a forced recovery. The member keeps its data, all other members are removed, and a
 // learner becomes a voter. Every entry in the log is treated as committed.
-func (s *forcedStart) run(ctx context.Context) error {
-	asked, data := s.disk.config.Bootstrap.ForceNewCluster, s.disk.data
-	_, done, err := data.Load(forcedName)
-	if err != nil {
-		return err
-	}
-	if asked && done {
-		s.disk.env.Log.Warn("ignoring --force-new-cluster because it was applied at an earlier start; remove the flag", "hint", "the flag takes effect again after one start without it")
-	}
-	flag := asked && !done
+func (s *forcedStart) run(ctx context.Context, flag bool) error {
+	data := s.disk.data
 	if !data.Fresh() && (flag || s.recover != nil) {
 		known, err := s.readMembers()
 		if err != nil {
 			return err
 		}
 		alone, err := s.decide(ctx, known, flag)
+		if err != nil && flag && fault.From(err).Kind == fault.Conflict && !errors.Is(err, ErrRemoved) {
+			return s.disk.disarmForce(err)
+		}
 		if err == nil && alone {
 			err = s.continueAlone(known)
 		}
@@ -73,13 +101,10 @@ func (s *forcedStart) run(ctx context.Context) error {
 			return err
 		}
 	}
-	switch {
-	case flag:
-		return data.Store(forcedName, []byte{1}) // safe to repeat after a crash: no member can have joined yet
-	case !asked && done:
-		return data.Remove(forcedName)
+	if !flag {
+		return nil
 	}
-	return nil
+	return data.Store(forcedName, []byte(forceApplied)) // safe to repeat after a crash: no member can have joined yet
 }
 
 // decide reports whether the member may continue alone. A Consul agent queries the other servers
@@ -91,7 +116,7 @@ func (s *forcedStart) decide(ctx context.Context, known *knownMembers, flag bool
 	}
 	others := maps.Clone(known.present)
 	delete(others, store.Member())
-	return true, s.refuseWhileOthersAnswer(ctx, others)
+	return true, cmp.Or(s.refuseWhileOthersAnswer(ctx, others), context.Cause(ctx)) // an interrupted probe proves nothing
 }
 
 func (s *forcedStart) continueAlone(known *knownMembers) error {

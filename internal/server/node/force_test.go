@@ -57,6 +57,13 @@ func TestForceOnce(t *testing.T) {
 			for _, m := range others {
 				m.stop()
 			}
+			sole.launch() // as a supervisor would
+			sole.logs("because it was refused at an earlier start")
+			sole.stop()
+			if strings.Contains(sole.log.String(), "forced a new cluster") {
+				t.Fatal("a refused flag took effect at the next start")
+			}
+			sole.rearmForce()
 			sole.start()
 			sole.logs("writes that only the other members had are lost")
 			for line := range strings.Lines(sole.log.String()) {
@@ -97,4 +104,12 @@ func TestForceOnce(t *testing.T) {
 			}
 		})
 	}
+}
+
+// rearmForce starts a stopped member once without --force-new-cluster, and sets the flag again.
+func (m *member) rearmForce() {
+	m.config.Bootstrap.ForceNewCluster = false
+	m.launch()
+	m.stop()
+	m.config.Bootstrap.ForceNewCluster = true
 }

@@ -67,6 +67,7 @@ type Node struct {
 	etcd               *etcdDir       // only under `holdfast etcd`
 	pki                *pki           // only under `holdfast server`
 	secret             *clusterSecret // only under `holdfast server`
+	force              bool           // --force-new-cluster takes effect at this start
 	stateless          bool           // the state could not be opened at startup
 	record             *audit.Record
 	exports            *auditexport.Exporter // exports the audit log
@@ -218,8 +219,11 @@ func (n *Node) openIdentities(context.Context) (err error) {
 }
 
 // openStore opens the log of an existing member, or creates a new member.
-func (n *Node) openStore(ctx context.Context) error {
+func (n *Node) openStore(ctx context.Context) (err error) {
 	n.disk = &disk{config: n.config, env: n.env, data: n.data, fail: n.life.fail, onCorrupt: n.keeper.Report}
+	if n.force, err = n.disk.forceRequested(); err != nil {
+		return err
+	}
 	if n.agentResources != nil {
 		return n.disk.open(ctx, func(context.Context) (*bootstrap.Member, error) { return n.agentResources.New.bootstrap(), nil })
 	}
@@ -242,7 +246,14 @@ func (n *Node) openStore(ctx context.Context) error {
 	}
 	binder := listeners.Binder{Registry: n.access.registry, Log: n.log, Now: n.env.Now, Sockets: listenConfig(n.config)} // there is no audit log yet
 	n.etcd = &etcdDir{disk: n.disk, creator: creator, binder: binder, peerTLS: n.ids.peer, life: n.life}
-	return n.etcd.open(ctx, create)
+	if n.force != n.config.Bootstrap.ForceNewCluster { // an import of etcd's data must ignore the flag too
+		creator.Config = new(*n.config)
+		creator.Config.Bootstrap.ForceNewCluster = false
+	}
+	if err = n.etcd.open(ctx, create); errors.Is(err, errOthersAnswer) {
+		return n.disk.disarmForce(err)
+	}
+	return err
 }
 
 // tryPorts returns an error if the member's ports cannot be opened. A new member must check its
@@ -345,7 +356,7 @@ func (n *Node) forceNewCluster(ctx context.Context) error {
 	if n.agentResources != nil {
 		s.recover = n.agentResources.Recover
 	}
-	return s.run(ctx)
+	return s.run(ctx, n.force)
 }
 
 func (n *Node) refuseCopy(ctx context.Context) error { return n.addresses.checkOldAddresses(ctx) }

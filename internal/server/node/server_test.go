@@ -242,6 +242,7 @@ func TestForceNewServer(t *testing.T) {
 			sole.refuses("another member of the cluster is running")
 			one.stop()
 			next.stop()
+			sole.rearmForce()
 		}
 		sole.start()
 		wantKey(t, sole.client(), "k", "v")
