@@ -64,6 +64,7 @@ func RunEtcd(args []string, revision string) int {
 		log, _ = logs.Open(config.Etcd().Log, streams)
 		err = errors.Join(err, logErr)
 	}
+	cmdutil.SurviveHangup()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	for _, m := range result.Messages {

@@ -198,6 +198,7 @@ func (f *serverFlags) prepare(cmd *cobra.Command, c *config.Config) (*config.Con
 	for _, w := range warnings {
 		log.Warn(w)
 	}
+	cmdutil.SurviveHangup()
 	return final, log, nil
 }
 

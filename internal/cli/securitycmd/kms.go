@@ -63,6 +63,7 @@ abstract socket namespace, where connections from other users are also rejected.
 }
 
 func runKMS(cmd *cobra.Command, f *kmsFlags) error {
+	cmdutil.SurviveHangup()
 	if f.listen == "" {
 		return cmdutil.UsageError(errors.New("--listen is required: unix:///PATH or unix:///@NAME"))
 	}
