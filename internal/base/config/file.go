@@ -62,6 +62,9 @@ func (c *Config) Read(data []byte) error { return userfile.DecodeYAML(data, c) }
 
 // warnings returns warnings about values that are valid YAML but probably unintended.
 func (f *file) warnings() (warnings []string) {
+	if len(f.settings) == 0 {
+		return []string{f.name + ": the configuration file is empty, so the defaults apply"}
+	}
 	for _, s := range f.settings {
 		if at := s.location(); at.Path == "data-dir" && s.Value.Value == "~" && s.Value.ShortTag() == "!!null" {
 			warnings = append(warnings, fmt.Sprintf("%s: %s: ~ means no value in YAML, so the key has no effect; use a path such as ~/holdfast.data", f.name, at))

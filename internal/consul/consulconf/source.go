@@ -68,6 +68,9 @@ func (r *reader) file(name, format string, data []byte) error {
 	if format != "hcl" {
 		r.replacedACL(name, data)
 	}
+	if len(top) == 0 {
+		notes = append(notes, "the configuration file is empty")
+	}
 	if line := notUTF8(data); line > 0 { // encoding/json silently replaces invalid UTF-8
 		notes = append(notes, fmt.Sprintf("line %d: invalid UTF-8 is replaced with \ufffd: save the file as UTF-8", line))
 	}

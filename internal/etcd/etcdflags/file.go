@@ -37,6 +37,9 @@ func (p *parser) readFile(data []byte) error {
 		return err
 	}
 	docs, err := userfile.YAML(data)
+	if err == nil && (len(docs) == 0 || docs[0].Kind == yaml.MappingNode && len(docs[0].Content) == 0) {
+		p.note(slog.LevelWarn, "the configuration file is empty, so the defaults apply", slog.String("path", p.file))
+	}
 	if len(docs) == 0 {
 		return err
 	}
