@@ -19,7 +19,7 @@ func newBackupRecovery() *cobra.Command {
   holdfast backup recovery show`,
 	}
 	var t, shown cmdutil.Target
-	var yes bool
+	var yes, ifMissing bool
 	create := &cobra.Command{
 		Use: "create", Short: "Create the backup recovery code and print it once", Args: cobra.NoArgs,
 		Long: `Create the cluster's backup recovery code and print it. The cluster does not
@@ -27,20 +27,36 @@ store the code. Anyone who has both the code and a backup can read all of the
 cluster's data. Existing backups must still be decrypted with the previous code.
 
 The new code takes effect only after it has been printed successfully. On a
-terminal, the command asks for confirmation before it replaces a code.
+terminal, the command asks for confirmation before it replaces a code. With
+--if-missing, it changes nothing if the cluster has a code. In a script, append
+the output with >>, because > would erase the stored code on the second run.
 
 A member's data directory has a separate recovery code. To create a data
 directory recovery code, use "holdfast seal recovery create".`,
-		Example: "  holdfast backup recovery create > code",
+		Example: `  holdfast backup recovery create > code
+  holdfast backup recovery create --if-missing >> code`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cmdutil.NewCodeChange(cmd, &t, cmdutil.PathBackupCode, yes).Run(cmd.Context()); err != nil {
+			change := cmdutil.NewCodeChange(cmd, &t, cmdutil.PathBackupCode, yes)
+			change.IfMissing = ifMissing
+			if err := change.Prepare(cmd.Context()); err != nil {
 				return err
 			}
-			fmt.Fprintln(cmd.ErrOrStderr(), "the recovery code is now active and will not be shown again: write it down and store it separately from the backups\nany previous code decrypts only the backups that were taken while it was active\nyou can now take a backup with `holdfast backup TO`, or schedule backups with `holdfast backup schedule TO`")
+			previous := change.Previous()
+			if ifMissing && previous != "" {
+				return printCodeKept(cmd, previous)
+			}
+			if err := change.Apply(cmd.Context()); err != nil {
+				return err
+			}
+			if previous != "" {
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: replaced the recovery code %s, which decrypts only the backups that were taken while it was active; in scripts, use --if-missing\n", previous)
+			}
+			fmt.Fprintln(cmd.ErrOrStderr(), "the recovery code is now active and will not be shown again: write it down and store it separately from the backups\nyou can now take a backup with `holdfast backup TO`, or schedule backups with `holdfast backup schedule TO`")
 			return nil
 		},
 	}
 	cmdutil.AddResultFlag(create)
+	create.Flags().BoolVar(&ifMissing, "if-missing", false, "change nothing if the cluster already has a recovery code")
 	cmdutil.AddYesFlag(create, &yes)
 	t.AddFlags(create)
 	t.AddUserFlag(create)
@@ -74,4 +90,18 @@ directory recovery code, use "holdfast seal recovery create".`,
 	shown.AddUserFlag(show)
 	cmd.AddCommand(create, show)
 	return cmd
+}
+
+// printCodeKept reports that --if-missing has found the code with the given ID.
+func printCodeKept(cmd *cobra.Command, id string) error {
+	fmt.Fprintf(cmd.ErrOrStderr(), "the cluster already has the recovery code %s; nothing was changed\n", id)
+	if f, ok := cmdutil.OutputFile(cmd.OutOrStdout()); ok {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+			fmt.Fprintln(cmd.ErrOrStderr(), "warning: the output file is empty. If > has erased your only copy of the code, create a new code without --if-missing and take a backup")
+		}
+	}
+	if !cmdutil.WantsJSON(cmd) {
+		return nil
+	}
+	return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]string{"existing": id})
 }

@@ -42,9 +42,10 @@ type CodeChange struct {
 	Call func(ctx context.Context, path string, body, into any) error
 	yes  bool // replace the code without asking for confirmation
 
-	File     *PendingFiles // if set, receives the code instead of standard output
-	FileName string
-	AsJSON   bool // print the code as {"code": …}
+	File      *PendingFiles // if set, receives the code instead of standard output
+	FileName  string
+	AsJSON    bool // print the code as {"code": …}
+	IfMissing bool // the caller does not call Apply if there is a Previous code
 
 	before admintypes.CodeState
 	legacy bool // the member runs an older release that creates a code in one step
@@ -84,6 +85,9 @@ func (c *CodeChange) Prepare(ctx context.Context) error {
 		return err
 	}
 	replaces := c.path != PathKeyringCode && len(c.before.InForce) > 0
+	if replaces && c.IfMissing {
+		return nil
+	}
 	if c.File == nil && isNullDevice(c.cmd.OutOrStdout()) {
 		if replaces && !c.yes {
 			return WithHint(
@@ -97,6 +101,14 @@ func (c *CodeChange) Prepare(ctx context.Context) error {
 		return nil
 	}
 	return Confirm(c.cmd, fmt.Sprintf("The recovery code %s will not decrypt future backups. Replace it?", c.before.InForce[0]))
+}
+
+// Previous returns the ID of the code that Prepare has found, or "".
+func (c *CodeChange) Previous() string {
+	if len(c.before.InForce) == 0 {
+		return ""
+	}
+	return c.before.InForce[0]
 }
 
 // prepareLegacy replaces the prepare step for an older member that does not support it.
