@@ -112,6 +112,14 @@ groups:
           summary: "The host of a removed member still has admin access or can impersonate the public port"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/alerts.md#a-removed-host-has-access
+      - alert: HoldfastUnrecordedCertificate
+        expr: max by (job) (holdfast_needs{reason="unrecorded-certificate"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A client used a certificate that the cluster has no record of issuing"
+          description: "Run `holdfast status` for the affected certificates and the recommended action."
+          runbook: docs/security/credentials.md#unrecorded-certificates
       - alert: HoldfastKMSKeyDisabled
         expr: max by (job) (holdfast_needs{reason="kms-key-disabled"}) > 0
         labels:

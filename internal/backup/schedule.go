@@ -143,6 +143,11 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 		s.o.Core.RecordRefusal(who, actionSchedule, errUnknownCaller)
 		return nil, errUnknownCaller.WithHint("%s. A manual backup with `holdfast backup TO` does not have this requirement", s.o.AuthHint)
 	}
+	if of, err := s.DrillOf(ctx); err != nil {
+		return nil, err
+	} else if of != "" {
+		return nil, errDrillSchedule
+	}
 	if outdated, ok := s.o.Core.Outdated(0); ok {
 		return nil, errOutdatedLeader.WithHint("member %x (%s) runs an earlier release and takes no scheduled backups while it is the leader; upgrade that member to this release. Until then, take manual backups with `holdfast backup TO`", outdated.ID, outdated.Name)
 	}

@@ -18,7 +18,7 @@ type rowKind struct {
 	tracked bool
 }
 
-// rowKinds defines which state is forward-only. docs/cluster/restore.md describes the same rules
+// rowKinds defines which state is forward-only. docs/reference/restore.md describes the same rules
 // for operators, and forward_users.go has the rules for users and roles. Every row of SpaceCA must
 // have an entry here, which TestEveryRowIsClassified enforces. The first matching entry applies.
 var rowKinds = []rowKind{
@@ -51,6 +51,7 @@ var rowKinds = []rowKind{
 	// over allows them to be listed, renewed, and revoked by name, grant or member.
 	{prefix: "issued/", merge: (*carry).certificate},
 	{prefix: "granted/", merge: (*carry).certificateIndex},
+	{prefix: "unrecorded/", merge: (*carry).certificateIndex},
 	{prefix: "of/", merge: (*carry).certificateIndex},
 	{prefix: "ending/", merge: (*carry).certificateIndex},
 	{prefix: "acme/issued/", merge: (*carry).certificateIndex},
@@ -84,7 +85,7 @@ var rowKinds = []rowKind{
 
 	// These rows describe the original cluster or its members, all of which are treated as removed.
 	{prefix: "pin/"}, {prefix: "adopted/"}, {prefix: "gossip-address/"}, {prefix: "rotation/removed"},
-	{prefix: "succession"},
+	{prefix: "succession"}, {prefix: "drill"},
 
 	// The first entry of the new cluster deletes these rows. token/ holds join tokens, request
 	// tokens and cfssl auth keys. The report lists the last schedule and all standbys.

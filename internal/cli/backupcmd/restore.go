@@ -82,6 +82,11 @@ CAs are restored to the selected point in time. The revision is increased by a
 large offset to force watchers to resynchronize. Existing join tokens become
 invalid.
 
+The restored cluster holds the CA keys of the previous cluster, which therefore
+accepts its certificates. To rehearse a restore, use --drill. A drill has the
+data, but new CA keys. It takes no scheduled backups, does not export its audit
+log, and ignores Consul's join addresses.
+
 Some state is never rolled back: KMS keys, the recovery code, certificate
 records, and all revocations, including removed users and permissions. This
 state is carried over from all later backups that can be read. The command
@@ -101,9 +106,14 @@ the server with its usual configuration and
   # On any other host, restore to a point in time:
   holdfast restore s3://backups/production --at "10m ago" \
       --code-file code --data-dir holdfast.data
-  holdfast server --data-dir holdfast.data`,
+  holdfast server --data-dir holdfast.data
+
+  # Rehearse a restore on a spare host:
+  holdfast restore s3://backups/production --drill --data-dir drill.data`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			switch {
+			case how.drill && forService:
+				return cmdutil.UsageError(errors.New("a drill never replaces the data of holdfast.service: use --drill with --data-dir instead of --service"))
 			case replace && !forService:
 				return clustercmd.ErrReplaceAlone
 			case !forService:

@@ -23,6 +23,7 @@ import (
 type restoreFlags struct {
 	crls   []string
 	skip   bool
+	drill  bool
 	output string
 }
 
@@ -30,11 +31,12 @@ func (f *restoreFlags) define(cmd *cobra.Command) {
 	set := cmd.Flags()
 	set.StringArrayVar(&f.crls, "crl", nil, "file containing a CRL from the previous cluster that is newer than the backup (repeatable)")
 	set.BoolVar(&f.skip, "skip-later-revocations", false, "do not reapply revocations made after the restore point; KMS keys created after that point are always preserved")
+	set.BoolVar(&f.drill, "drill", false, "rehearse: restore the data with new CA keys, as a cluster that cannot affect the original cluster")
 	cmdutil.AddOutputFlag(cmd, &f.output)
 }
 
 func (f *restoreFlags) options() (*node.RestoreOptions, error) {
-	o := &node.RestoreOptions{SkipLaterRevocations: f.skip}
+	o := &node.RestoreOptions{SkipLaterRevocations: f.skip, Drill: f.drill}
 	for _, name := range f.crls {
 		text, err := userfile.ReadFile(name, pemfile.MaxSize)
 		if err != nil {
@@ -58,6 +60,7 @@ type restoreReport struct {
 	Unreadable   []unreadableInterval `json:"unreadable"`
 	RecoveryCode string               `json:"recoveryCode,omitempty"` // ID of the code, not the code itself
 	RootKey      bool                 `json:"rootKey"`
+	Drill        bool                 `json:"drill"`
 	WasReadOnly  bool                 `json:"wasReadOnly"`
 	Standbys     []string             `json:"formerStandbys"`
 	Schedule     string               `json:"scheduleCommand,omitempty"`
@@ -74,7 +77,7 @@ func newRestoreReport(c *config.Config, r *node.Restored) restoreReport {
 	out := restoreReport{
 		Cluster: node.HexID(r.Cluster), FormerCluster: node.HexID(r.Info.Cluster), Time: r.Moment().UTC(), Revision: r.Revision, DataDir: c.DataDir,
 		Carried: r.Carried, FromCRLs: r.FromCRLs, KnownUntil: r.Known.UTC(), Unreadable: []unreadableInterval{},
-		RootKey: r.RootKey, WasReadOnly: r.WasReadOnly, Standbys: append([]string{}, r.Standbys...), Schedule: r.ScheduleCommand,
+		RootKey: r.RootKey, Drill: r.Drill, WasReadOnly: r.WasReadOnly, Standbys: append([]string{}, r.Standbys...), Schedule: r.ScheduleCommand,
 	}
 	for _, i := range r.Unreadable {
 		out.Unreadable = append(out.Unreadable, unreadableInterval{i.From.UTC(), i.Until.UTC(), i.Reason, i.Covered})
@@ -98,11 +101,36 @@ func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Rest
 		printRestored(w, c, r)
 		fmt.Fprintln(w)
 	}
+	if c.Mode == config.ModeServer && !r.Drill {
+		fmt.Fprintln(w, sharedKeysWarning)
+	}
 	if err := printNext(w, c); err != nil {
 		return err
 	}
+	if c.Mode == config.ModeServer && r.Drill {
+		fmt.Fprintf(w, "pass --context %s to the commands of the drill, so that they cannot reach another cluster\n", node.HexID(r.Cluster))
+		return nil
+	}
 	cmdutil.PrintContextSwitch(w, node.HexID(r.Info.Cluster))
 	return nil
+}
+
+const sharedKeysWarning = `WARNING: this cluster holds production's CA keys. Every certificate that it issues, including an admin's, is also accepted by the original cluster.
+To rehearse a restore, use --drill instead.`
+
+// printDrill prints how a drill differs from the original cluster.
+func printDrill(w io.Writer, c *config.Config) {
+	fmt.Fprintln(w, "\nthis cluster is a drill:")
+	switch c.Mode {
+	case config.ModeServer:
+		fmt.Fprintln(w, "  - the CA keys in the backup were checked and then replaced, so neither cluster accepts the other's certificates")
+	case config.ModeConsul:
+		fmt.Fprintln(w, "  - this server ignores the join addresses in its configuration; do not join it to other agents by hand")
+	case config.ModeEtcd:
+		fmt.Fprintln(w, "  - give it addresses that no client of the original cluster uses")
+	}
+	fmt.Fprintln(w, "  - it takes no scheduled backups and does not export its audit log")
+	fmt.Fprintln(w, "  - it contains the original data, including passwords, tokens and KMS keys, so delete it after the drill")
 }
 
 func printRestored(w io.Writer, c *config.Config, r *node.Restored) {
@@ -112,6 +140,11 @@ func printRestored(w io.Writer, c *config.Config, r *node.Restored) {
 	printTallies(w, "NOT carried over because of --skip-later-revocations (repeat any that were intended):", r.Carried.Skipped)
 	if r.FromCRLs > 0 {
 		fmt.Fprintf(w, "\ncertificates revoked because of --crl: %d\n", r.FromCRLs)
+	}
+	if r.Drill { // the steps that follow a real restore do not apply
+		printUnreadable(w, c, r)
+		printDrill(w, c)
+		return
 	}
 	if len(r.Carried.Undone) > 0 {
 		fmt.Fprintln(w, "\nWARNING: the restore has undone these later changes (docs/cluster/restore.md):")
@@ -161,15 +194,15 @@ func quoteAll(names []string) string {
 	return strings.Join(quoted, ", ")
 }
 
-// printUnknownPeriods prints the time ranges from which revocations and keys could not be carried
-// over.
-func printUnknownPeriods(w io.Writer, c *config.Config, r *node.Restored) {
-	at := func(t time.Time, otherwise string) string {
-		if t.IsZero() {
-			return otherwise
-		}
-		return t.UTC().Format(time.RFC3339)
+func timeOr(t time.Time, otherwise string) string {
+	if t.IsZero() {
+		return otherwise
 	}
+	return t.UTC().Format(time.RFC3339)
+}
+
+// printUnreadable prints the time ranges of the later backups that could not be read.
+func printUnreadable(w io.Writer, c *config.Config, r *node.Restored) {
 	if len(r.Unreadable) > 0 {
 		fmt.Fprintln(w, "\nthese later backups could not be read:")
 	}
@@ -181,9 +214,15 @@ func printUnknownPeriods(w io.Writer, c *config.Config, r *node.Restored) {
 		case c.Mode == config.ModeServer:
 			effect += "; any KMS key created in that period is missing, and data encrypted with it cannot be decrypted"
 		}
-		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", at(i.From, "an unknown time"), at(i.Until, "an unknown time"), i.Reason, effect)
+		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", timeOr(i.From, "an unknown time"), timeOr(i.Until, "an unknown time"), i.Reason, effect)
 	}
-	switch known := at(r.Known, "that moment"); c.Mode {
+}
+
+// printUnknownPeriods prints the time ranges from which revocations and keys could not be carried
+// over.
+func printUnknownPeriods(w io.Writer, c *config.Config, r *node.Restored) {
+	printUnreadable(w, c, r)
+	switch known := timeOr(r.Known, "that moment"); c.Mode {
 	case config.ModeServer:
 		fmt.Fprintf(w, "\nrevocations after %s are not in the backups that were read, so revoke those credentials again\n", known)
 		fmt.Fprintln(w, "keys created after that time are also missing")

@@ -168,6 +168,6 @@ func obtained(via string) string {
 	return cmp.Or(map[string]string{
 		"admin": "Issued on request", "host": "Issued by a member for its own host", "grant": "Requested under a grant",
 		"oidc": "Requested with an OIDC token", "acme": "Ordered through ACME", "swarm": "Requested by a Docker swarm manager",
-		"import": "Imported with its CA",
+		"import": "Imported with its CA", "unrecorded": "Unknown: first seen when a client used it",
 	}[via], via)
 }

@@ -111,6 +111,7 @@ type Authority struct {
 	CertificateLog     *CertificateLog
 	Describer          *Describer
 	Usage              *Usage
+	Unrecorded         *Unrecorded
 	Inventory          *Inventory
 	Listing            *Listing
 	Hosts              *Hosts
@@ -128,6 +129,7 @@ func New(o Options) *Authority {
 	a.signers = &signers{base: b, own: a.ClusterIssuers, opened: map[string]cachedKey{}}
 	a.records = &records{base: b}
 	a.Usage = &Usage{base: b}
+	a.Unrecorded = &Unrecorded{base: b, own: a.ClusterIssuers, records: a.records, presented: map[policy.Certificate]*x509.Certificate{}}
 	a.Inventory = &Inventory{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, uses: a.Usage}
 	a.Listing = &Listing{base: b, directory: a.Directory, records: a.records, inventory: a.Inventory, uses: a.Usage, step: indexStep, lock: make(chan struct{}, 1)}
 	a.CRLs = &CRLs{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers}

@@ -167,3 +167,8 @@ const (
 	actionToken = "join token create"
 	actionAdmit = "join token use"
 )
+
+// prefixSpan returns the span of the rows whose keys begin with prefix.
+func prefixSpan(prefix string) storage.Span {
+	return storage.Span{Start: []byte(prefix), End: append([]byte(prefix), 0xff)}
+}

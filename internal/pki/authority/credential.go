@@ -31,6 +31,8 @@ const (
 	viaACME  = "acme"
 	viaSwarm = "swarm" // requested by a swarm manager
 	viaHost  = "host"  // issued by a member for its own host
+
+	viaUnrecorded = "unrecorded" // first seen when a client presented it
 )
 
 // ACMEAccount is the prefix of an ACME account's principal name. It is followed by the account ID.
@@ -60,6 +62,8 @@ func (r *issuedRecord) needsProof() error {
 		return certs.ErrPolicy.WithHint("the certificate was ordered through ACME, which requires validation for each order; renew the certificate with the ACME client")
 	case viaOIDC:
 		return certs.ErrPolicy.WithHint("the certificate was requested with an OIDC token: request a new certificate with a current token")
+	case viaUnrecorded:
+		return errNoRecord
 	case viaSwarm:
 		return certs.ErrPolicy.WithHint("the certificate was requested by a swarm manager and can be renewed only by the swarm")
 	}
@@ -139,6 +143,9 @@ func (rs *records) recordRenewal(ctx context.Context, i *issuance, previous poli
 		return err
 	}
 	i.record.By, i.record.Via, i.record.Parent, i.record.Grant = record.By, record.via(), record.Parent, record.Grant
+	if record.via() == viaUnrecorded { // a renewal must not end the report
+		i.add(nil, put(unrecordedKey(i.name), nil))
+	}
 	if record.By == rs.o.System.String() { // the renewal stays on the same member's host
 		i.record.Member = cmp.Or(i.record.Member, record.Member)
 	}

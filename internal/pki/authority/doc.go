@@ -28,6 +28,7 @@
 //	signers             signers.go          encryption of CA keys
 //	records             records.go          issued and revoked certificates
 //	Usage               last_used.go        last use of credentials
+//	Unrecorded          unrecorded.go       certificates issued elsewhere   records
 //	Inventory           inventory.go        list of active credentials      records, Usage
 //	Listing             listing.go          certificates by expiry          records, Usage
 //	CRLs                crl.go              full and delta CRLs             signers

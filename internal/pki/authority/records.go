@@ -41,6 +41,8 @@ type issuedRecord struct {
 	DER       []byte    `json:"der,omitempty"`
 }
 
+var errNoRecord = pkitypes.ErrNoSuchCertificate.WithHint("the certificate has no record, because the cluster was restored from a backup that predates the certificate; ask an admin for a new certificate")
+
 // issued reads the record of a certificate.
 func (rs *records) issued(ctx context.Context, c policy.Certificate, serializable bool) (*issuedRecord, error) {
 	kv, err := rs.getKV(ctx, issuedKey(c.Issuer, c.Serial), serializable)
@@ -48,7 +50,7 @@ func (rs *records) issued(ctx context.Context, c policy.Certificate, serializabl
 		return nil, err
 	}
 	if kv == nil {
-		return nil, pkitypes.ErrNoSuchCertificate.WithHint("the certificate has no record, because the cluster was restored from a backup that predates the certificate; ask an admin for a new certificate")
+		return nil, errNoRecord
 	}
 	r := new(issuedRecord)
 	if err := json.Unmarshal(kv.Value, r); err != nil {

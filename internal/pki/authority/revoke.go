@@ -310,7 +310,7 @@ func (rv *Revoker) findTargets(ctx context.Context, n *CA, issuer string, r Revo
 	case data == nil && r.Certificate != nil && !r.Certificate.IsCA:
 		// The CA signed the certificate, but the cluster was restored from a backup taken before it
 		// was recorded.
-		v.record = issuedRecord{Profile: "unrecorded", DN: printable(r.Certificate.Subject.String()), DER: r.Certificate.Raw}
+		v.record = issuedRecord{Profile: viaUnrecorded, DN: printable(r.Certificate.Subject.String()), DER: r.Certificate.Raw}
 		v.existing, err = rv.records.revocation(ctx, issuer, serial)
 		return []revocationTarget{v}, false, err
 	case data == nil:
@@ -418,7 +418,7 @@ func (rv *Revoker) checkEssential(ctx context.Context, n *CA, targets []revocati
 		return nil
 	}
 	good := func(issuer, serial string, r *issuedRecord) (bool, error) {
-		if gone[serial] || rv.o.Now().After(r.NotAfter) {
+		if gone[serial] || rv.o.Now().After(r.NotAfter) || r.via() == viaUnrecorded {
 			return false, nil
 		}
 		old, err := rv.records.revocation(ctx, issuer, serial)

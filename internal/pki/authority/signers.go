@@ -67,6 +67,10 @@ func (s *signers) openKey(ctx context.Context, place string) (crypto.Signer, err
 	if err != nil {
 		return nil, err
 	}
+	return s.decryptKey(place, wrapped)
+}
+
+func (s *signers) decryptKey(place string, wrapped []byte) (crypto.Signer, error) {
 	pem, err := s.o.Secrets.Open(authorityKeyPurpose, place, wrapped)
 	if err != nil {
 		return nil, fmt.Errorf("failed to decrypt the key of %s: %w", place, err)

@@ -46,6 +46,11 @@ func (re *Responder) Status(ctx context.Context, n *CA, serial *big.Int) (Certif
 		}
 		return CertificateStatus{Issued: true, RevokedAt: r.At, Reason: r.Reason}, nil
 	}
+	if n.Mode == pkitypes.ModeRole { // presenting a certificate does not make its status good
+		if kv, err := re.getKV(ctx, unrecordedKey(c), true); err != nil || kv != nil {
+			return CertificateStatus{}, err
+		}
+	}
 	kv, err = re.getKV(ctx, issuedKey(c.Issuer, c.Serial), true)
 	return CertificateStatus{Issued: kv != nil}, err
 }

@@ -65,7 +65,7 @@ func DescribeUse(kv *mvcc.KV, system string) (string, error) {
 		return "KMS keys for API servers", nil
 	case "grant":
 		return "a certificate grant", nil
-	case "grantee", "granted", "oidc", "compromised", "acme", "est", "secret": // each of these accompanies a row that is already reported
+	case "grantee", "granted", "unrecorded", "oidc", "compromised", "acme", "est", "secret": // each of these accompanies a row that is already reported
 		return "", nil
 	}
 	return "data of the kind " + kind, nil

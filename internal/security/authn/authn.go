@@ -199,7 +199,7 @@ type Env struct {
 	Removed func(member uint64) bool
 	// Accepted, if not nil, is called for each incoming connection that presents a client
 	// certificate. The function must not block.
-	Accepted func(policy.Certificate)
+	Accepted func(policy.Certificate, *x509.Certificate)
 }
 
 // ErrConfig is wrapped by every error about an invalid Config.

@@ -446,7 +446,7 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 		return nil, nil, err
 	}
 	if id.env.Accepted != nil && c.live.Principal.Kind() == policy.Holder {
-		id.env.Accepted(p.names[0])
+		id.env.Accepted(p.names[0], p.chain[0])
 	}
 	return to, secured, nil
 }

@@ -21,6 +21,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
@@ -50,7 +51,8 @@ type Options struct {
 
 // Exporter sends the audit log to all targets.
 type Exporter struct {
-	targets []*target
+	targets  []*target
+	disabled atomic.Bool
 }
 
 // New returns an Exporter. Call Run to start the export.
@@ -96,6 +98,9 @@ func (e *Exporter) Run(ctx context.Context) {
 	running.Wait()
 }
 
+// Disable is called instead of Run. It removes all targets from the status.
+func (e *Exporter) Disable() { e.disabled.Store(true) }
+
 // Status describes the export progress of one target.
 type Status struct {
 	Target   string     `json:"target"`
@@ -110,6 +115,9 @@ type Status struct {
 
 // Status returns the status of all targets.
 func (e *Exporter) Status() []Status {
+	if e.disabled.Load() {
+		return nil
+	}
 	out := make([]Status, 0, len(e.targets))
 	for _, t := range e.targets {
 		out = append(out, t.status())

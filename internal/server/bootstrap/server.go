@@ -33,22 +33,27 @@ func (cr *Creator) server(ctx context.Context) (*Member, error) {
 		return nil, err
 	}
 	f.Secure = true
-	own, err := authority.NewBootstrap(certs.Source{Now: cr.Env.Now(), Rand: cr.Env.Rand}, f.Cluster)
-	if err != nil {
-		return nil, err
-	}
-	root, err := certs.EncodeKey(own.RootKey)
-	if err != nil {
-		return nil, err
-	}
-	if err := cr.Data.Store(RootKeyFile, root); err != nil { // kept permanently
-		return nil, err
-	}
 	secret := make([]byte, SecretSize)
 	if _, err := io.ReadFull(cr.Env.Rand, secret); err != nil {
 		return nil, err
 	}
-	return f, cr.Certify(own, f, secret)
+	return f, cr.CertifyWithNewCA(f, secret)
+}
+
+// CertifyWithNewCA is like Certify, but creates the cluster CA and stores the key of its root.
+func (cr *Creator) CertifyWithNewCA(f *Member, secret []byte) error {
+	own, err := authority.NewBootstrap(certs.Source{Now: cr.Env.Now(), Rand: cr.Env.Rand}, f.Cluster)
+	if err != nil {
+		return err
+	}
+	root, err := certs.EncodeKey(own.RootKey)
+	if err != nil {
+		return err
+	}
+	if err := cr.Data.Store(RootKeyFile, root); err != nil { // kept permanently
+		return err
+	}
+	return cr.Certify(own, f, secret)
 }
 
 // Certify issues the certificates of a cluster's first member from its CA, and stores them along

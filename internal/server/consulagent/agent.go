@@ -357,6 +357,12 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 		Plaintext: !c.GossipSealed,
 		Tags:      map[string]string{"role": "node", "dc": c.Datacenter, "id": c.NodeID, "vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": ""},
 	}
+	if drill, err := node.IsDrill(a.data); err != nil {
+		return nil, err
+	} else if drill && len(g.RetryJoin) > 0 {
+		a.log.Warn("ignoring the configured join addresses, because this server is a drill")
+		g.RetryJoin = nil
+	}
 	g.AcceptPlaintext, g.SendPlaintext = c.GossipAcceptsPlaintext, c.GossipSendsPlaintext
 	if a.issued != nil {
 		g.Level, g.OnAnnouncement = a.issued.GossipLevel(), a.issued.Announced

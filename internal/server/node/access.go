@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/x509"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -31,9 +32,17 @@ func (a *access) authnEnv() authn.Env {
 }
 
 // accepted records that a client has connected with cert.
-func (a *access) accepted(cert policy.Certificate) {
+func (a *access) accepted(cert policy.Certificate, leaf *x509.Certificate) {
 	if own := a.authority.Load(); own != nil {
 		own.Usage.NoteCertificateUse(cert)
+		own.Unrecorded.Note(cert, leaf)
+	}
+}
+
+// recordUnknown records the certificates that clients have presented and that have no record.
+func (a *access) recordUnknown(ctx context.Context) {
+	if err := a.authority.Load().Unrecorded.Record(ctx); err != nil {
+		a.env.Log.Debug("failed to record a certificate that was issued elsewhere; retrying", "error", err)
 	}
 }
 
@@ -43,7 +52,7 @@ func (a *access) storeLastUses(life *lifetime) {
 	for wait.For(life.ctx, time.Minute) {
 		for _, l := range a.registry.Incoming() {
 			if l.Principal.Kind() == policy.Holder {
-				a.accepted(l.Certificates[0])
+				a.authority.Load().Usage.NoteCertificateUse(l.Certificates[0])
 			}
 		}
 		ctx, cancel := context.WithTimeout(life.ctx, 30*time.Second)

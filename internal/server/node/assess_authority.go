@@ -156,3 +156,29 @@ func expiringCertificate(e pkitypes.ExpiringCertificate, now time.Time) StatusNe
 		Remedy: fmt.Sprintf("%s. If the certificate is no longer needed, run `holdfast ca revoke %s %s --reason cessationOfOperation`", action, e.Authority, e.Serial),
 	}
 }
+
+// maxUnrecorded is the maximum number of unrecorded certificates that the status lists.
+const maxUnrecorded = 10
+
+// unrecordedCertificates lists the valid certificates that clients have used, and that this cluster
+// has no record of issuing.
+func (o *overview) unrecordedCertificates(ctx context.Context) (needs []StatusNeed) {
+	if o.authority == nil {
+		return nil
+	}
+	list, err := o.authority.Unrecorded.Accepted(ctx, maxUnrecorded+1)
+	if err != nil {
+		return []StatusNeed{{Reason: needUnrecorded, What: fmt.Sprintf("cannot read the unrecorded certificates: %v", err), Remedy: "check this member's log"}}
+	}
+	for _, c := range list {
+		needs = append(needs, StatusNeed{
+			Reason: needUnrecorded,
+			What:   fmt.Sprintf("the %s certificate of %q was used, but this cluster has no record of issuing it; a restored copy issued it, or a recovery lost its record", c.Kind, c.Subject),
+			Remedy: "if its holder should have access, issue a replacement first. Then run `holdfast credential revoke " + c.ID + "`",
+		})
+	}
+	if len(needs) > maxUnrecorded {
+		needs[maxUnrecorded].What, needs[maxUnrecorded].Remedy = "more unrecorded certificates were used", "list them with `holdfast credential list --by '(unrecorded)'`"
+	}
+	return needs
+}

@@ -84,7 +84,7 @@ const overdue = 5 * time.Minute
 // assessBackups adds the backup status to s. The caller has just refreshed the reports of the other
 // members.
 func (o *overview) assessBackups(ctx context.Context, s *Status) {
-	if o.backups == nil {
+	if o.backups == nil || o.assessDrill(ctx, s) {
 		return
 	}
 	b, err := o.backups.Status(ctx, system)

@@ -24,6 +24,7 @@ const (
 	needAuthority     = "authority-ends"
 	needIssued        = "issued-certificate-ends"
 	needRemovedHost   = "removed-host-access"
+	needUnrecorded    = "unrecorded-certificate"
 	needKMSKey        = "kms-key-disabled"
 	needCommand       = "command-refused"
 	needReadOnly      = "read-only"
@@ -38,7 +39,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needKMSKey, needCommand,
+		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needUnrecorded, needKMSKey, needCommand,
 		needReadOnly, needStandby, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealProviderCircular, admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 	}

@@ -39,12 +39,14 @@ type Restored struct {
 	Standbys        []string         // the previous cluster's standbys, sorted
 	Recovery        *backup.Recovery // the current recovery code, or nil
 	WasReadOnly     bool
+	Drill           bool // the new cluster has its own keys, and cannot affect the previous cluster
 }
 
-// RestoreOptions selects which revocations made after the recovery point are preserved.
+// RestoreOptions selects what a restore preserves.
 type RestoreOptions struct {
 	CRLs                 [][]byte // contents of CRL files whose entries are also revoked
 	SkipLaterRevocations bool     // ignore revocations in later backups
+	Drill                bool     // see Restored.Drill
 }
 
 // Restore creates the first member of a new cluster from a backup, in an empty data directory.
@@ -64,7 +66,7 @@ func Restore(ctx context.Context, c *config.Config, env Env, from *restore.Sourc
 		if r.Loaded, err = from.Load(ctx, e); err != nil {
 			return err
 		}
-		if err := r.carryOver(e, cmp.Or(o, &RestoreOptions{})); err != nil {
+		if err := n.carryOver(e, r, cmp.Or(o, &RestoreOptions{})); err != nil {
 			return err
 		}
 		return n.convertState(e, f, r, conversion{gap: revisionGap})
@@ -113,7 +115,7 @@ func (n *filledMember) convertState(e *storage.Engine, f *bootstrap.Member, r *R
 
 // carryOver copies state that must never be rolled back, such as revocations, from later backups
 // and CRLs into the restored state in e.
-func (r *Restored) carryOver(e *storage.Engine, o *RestoreOptions) (err error) {
+func (n *filledMember) carryOver(e *storage.Engine, r *Restored, o *RestoreOptions) (err error) {
 	options, err := r.Options()
 	if err != nil {
 		return err
@@ -136,6 +138,9 @@ func (r *Restored) carryOver(e *storage.Engine, o *RestoreOptions) (err error) {
 		if err := restore.Commit(m, system, append(listed, authority.InvalidateCRLs(listed)...)...); err != nil {
 			return err
 		}
+	}
+	if r.Drill = o.Drill; r.Drill {
+		return n.isolate(m, r)
 	}
 	return r.describe(restore.RowsOf(m))
 }
@@ -220,13 +225,15 @@ func (n *filledMember) firstEntry(m *state.Machine, member uint64, how conversio
 // createIdentity issues the certificates of a `holdfast server` member from the restored CA, and
 // stores them along with the cluster's secrets.
 func (n *filledMember) createIdentity(m *state.Machine, f *bootstrap.Member, r *Restored) error {
-	row := func(key []byte) ([]byte, error) {
-		kvs, err := restore.RowsOf(m)(storage.KeySpan(key))
-		if err != nil || len(kvs) == 0 {
-			return nil, err
+	if r.Encryption != nil {
+		if err := n.disk.data.Store(keptEncryptionName, r.Encryption); err != nil {
+			return err
 		}
-		return kvs[0].Value, nil
 	}
+	if r.Drill {
+		return n.creator.CertifyWithNewCA(f, r.Secrets.Cluster)
+	}
+	row := rowOf(m)
 	keys, err := r.Keys()
 	if err != nil {
 		return err
@@ -237,11 +244,6 @@ func (n *filledMember) createIdentity(m *state.Machine, f *bootstrap.Member, r *
 	}
 	if err := n.creator.Certify(own, f, r.Secrets.Cluster); err != nil {
 		return err
-	}
-	if r.Encryption != nil {
-		if err := n.disk.data.Store(keptEncryptionName, r.Encryption); err != nil {
-			return err
-		}
 	}
 	for name, file := range map[string]string{backup.RootKeyRow: bootstrap.RootKeyFile, backup.NextRootKeyRow: bootstrap.NextRootKeyFile} {
 		sealed, err := row([]byte(name))
@@ -262,4 +264,15 @@ func (n *filledMember) createIdentity(m *state.Machine, f *bootstrap.Member, r *
 		r.RootKey = r.RootKey || name == backup.RootKeyRow
 	}
 	return nil
+}
+
+// rowOf returns a function that reads the value of a row of SpaceCA, or nil if there is no such row.
+func rowOf(m *state.Machine) func(key []byte) ([]byte, error) {
+	return func(key []byte) ([]byte, error) {
+		kvs, err := restore.RowsOf(m)(storage.KeySpan(key))
+		if err != nil || len(kvs) == 0 {
+			return nil, err
+		}
+		return kvs[0].Value, nil
+	}
 }

@@ -39,13 +39,14 @@ func (n *Node) run() {
 		n.life.work.Go(n.secret.run)
 		n.life.work.Go(func() { n.life.every(slowPeriod, n.pki.staple) })
 		n.life.work.Go(func() { n.access.storeLastUses(n.life) })
+		n.life.work.Go(func() { n.life.every(slowPeriod, n.access.recordUnknown) })
 	}
 	if limit := n.config.TLS.StaleTrust; limit > 0 {
 		s := staleTrust{limit: limit, core: n.core, registry: n.access.registry, life: n.life}
 		n.life.work.Go(s.confirm)
 		n.life.work.Go(s.cut)
 	}
-	n.life.work.Go(func() { n.exports.Run(n.life.ctx) })
+	n.life.work.Go(n.exportAudit)
 	n.life.work.Go(func() { n.reports.keep(func() { n.needs.update(n.life.ctx, n.overview) }) })
 	n.life.work.Go(func() { runBackups(n.backups, n.pki != nil, n.life) })
 	if n.config.Mode == config.ModeServer {

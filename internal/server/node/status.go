@@ -47,6 +47,7 @@ type Status struct {
 	Backups      *backup.Status       `json:"backups,omitempty"`
 	Audit        []auditexport.Status `json:"audit,omitempty"` // this member's audit log export targets
 	ReadOnly     *StatusReadOnly      `json:"readOnly,omitempty"`
+	DrillOf      string               `json:"drillOf,omitempty"`      // the original cluster, after `restore --drill`
 	TookOverFrom []string             `json:"tookOverFrom,omitempty"` // cluster IDs, oldest first
 	// ReplacedMemberOf is the cluster that this host was a member of before `follow --replace`.
 	ReplacedMemberOf string                  `json:"replacedMemberOf,omitempty"`
@@ -207,6 +208,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 	o.assess(s, cs)
 	s.Needs = append(s.Needs, o.expiringAuthorities(ctx)...)
 	s.Needs = append(s.Needs, o.expiringIssued(ctx)...)
+	s.Needs = append(s.Needs, o.unrecordedCertificates(ctx)...)
 	s.Needs = append(s.Needs, o.neededKMSKeys(ctx)...)
 	o.assessRemoved(ctx, s)
 	o.assessBackups(ctx, s)
