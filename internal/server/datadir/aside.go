@@ -59,6 +59,9 @@ func SetAside(dir string, now time.Time) (aside string, err error) {
 // SetAside is like the package-level SetAside, but for an open directory. Its log and state must be
 // closed. Afterwards, Fresh returns true.
 func (d *Dir) SetAside(now time.Time) (aside string, err error) {
+	if err := d.refuseMove(); err != nil {
+		return "", err
+	}
 	defer d.keys.pause()()
 	if aside, err = moveAside(resolved(d.dir), now); err != nil {
 		return aside, err
@@ -134,6 +137,9 @@ func (d *Dir) finishAside() error {
 		return nil
 	}
 	if err != nil {
+		return err
+	}
+	if err := d.refuseMove(); err != nil {
 		return err
 	}
 	aside, err := moveAside(resolved(d.dir), info.ModTime())

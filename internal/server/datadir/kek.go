@@ -179,6 +179,9 @@ func isWrongKey(err error) bool {
 
 // openWith opens the keyring with the key in one location. It does not change d.
 func (d *Dir) openWith(k Key) (*seal.Keyring, *source, error) {
+	if err := d.refuseLinkedKey(k); err != nil {
+		return nil, nil, err
+	}
 	s, err := k.load(false, nil)
 	if err != nil {
 		return nil, nil, fmt.Errorf("sealing key: %w", err)

@@ -37,6 +37,10 @@ func OpenExisting(c *config.Config, env Env) (*Dir, error) {
 // as that of a Consul client agent. Files that root writes get the owner of the keyring.
 func OpenKeys(c *config.Config, env Env) (*Dir, error) {
 	env.ShowRecoveryCode = nil
+	var err error
+	if env.FS, err = confineShared(env.FS, c.DataDir); err != nil {
+		return nil, err
+	}
 	names, err := env.FS.List(c.DataDir)
 	if err != nil {
 		return nil, err
@@ -51,7 +55,7 @@ func OpenKeys(c *config.Config, env Env) (*Dir, error) {
 		}
 		return nil, cmp.Or(err, error(ErrDamaged.WithHint("%s contains no member", c.DataDir)))
 	}
-	if owner, err := env.FS.Stat(env.FS.PathJoin(c.DataDir, keyringName)); err == nil && os.Geteuid() == 0 {
+	if owner, err := env.FS.Stat(env.FS.PathJoin(c.DataDir, keyringName)); err == nil && os.Geteuid() == 0 && !Confined(env.FS) {
 		env.FS = ownedFS{env.FS, owner}
 	}
 	d, err := open(c, env, true)
@@ -111,20 +115,11 @@ func (d *Dir) ReadAudit(f func(audit.Event) error) (audit.Report, error) {
 // ReadLog calls f for every entry in the Raft log of a data directory. ReadLog does not modify the
 // directory and can be called while the member is running.
 func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
-	dir, err := filepath.Abs(c.DataDir)
+	d, err := Peek(c, env)
 	if err != nil {
 		return err
 	}
-	env.calls = new(providerCalls)
-	d := &Dir{env: env, base: env.FS, dir: dir}
-	places, err := d.kekLocations(c)
-	if err != nil {
-		return err
-	}
-	if err := d.openRing(places); err != nil {
-		return err
-	}
-	return replica.ReadLog(env.FS, dir, d.ring, f)
+	return replica.ReadLog(d.env.FS, d.dir, d.ring, f)
 }
 
 // Scrub verifies every encrypted file, reading at most bytesPerSecond, and checks that no file of the
