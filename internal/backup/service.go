@@ -59,6 +59,8 @@ type Options struct {
 	// Reported returns the progress that the leader last reported to this member, or nil if it is
 	// unknown.
 	Reported func() *Progress
+	// Abandoned returns the value of backupfile.Info.Abandoned. It is nil in modes without failover.
+	Abandoned func(context.Context) ([]string, error)
 	// RootKey returns the key of the cluster's root CA as PEM. ok is false on members that do not
 	// hold the key.
 	RootKey func() (pem []byte, ok bool, err error)
@@ -337,7 +339,10 @@ func (s *Service) fileOptions(ctx context.Context, r Request) (backupfile.Option
 	if s.o.Secret != nil {
 		o.Secrets.Cluster = s.o.Secret()
 	}
-	return o, nil
+	if o.Info.Replaced = s.o.Core.FailedOver(); s.o.Abandoned != nil && !r.Local {
+		o.Info.Abandoned, err = s.o.Abandoned(ctx)
+	}
+	return o, err
 }
 
 // recipients parses a list of age recipients.

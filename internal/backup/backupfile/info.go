@@ -44,6 +44,9 @@ type Info struct {
 	Recipients []string `json:"recipients,omitempty"` // KindState only: offline recipients, shortened by RecipientLabel
 
 	Succession Succession `json:"succession,omitempty"` // set once the signing key has been rotated
+
+	Replaced  bool     `json:"replaced,omitempty"`  // the cluster is read-only because another cluster has taken over
+	Abandoned []string `json:"abandoned,omitempty"` // hexadecimal IDs of the successors that were given up
 }
 
 // Secrets holds the secrets that are needed to use a state in addition to its rows.

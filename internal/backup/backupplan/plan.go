@@ -75,6 +75,9 @@ func Read(ctx context.Context, store blobstore.Store, after string, written ...b
 	for depth := 1; ; depth *= 2 {
 		files := p.withoutHeader(depth)
 		if len(files) == 0 {
+			files = p.unreadForSuccessors()
+		}
+		if len(files) == 0 {
 			return p, inaccessible(read)
 		}
 		if err := parallel(files, func(f *File) error { return f.readHeader(ctx, store) }); err != nil {

@@ -120,11 +120,13 @@ func (h *History) Base(t Target) *File {
 
 // After returns the histories that may contain changes made after h: the later histories of the
 // same cluster, followed by the histories of clusters that may have been created from it by a
-// restore or failover.
+// restore or failover and were not abandoned.
 func (p *Plan) After(c *Cluster, h *History) []*History {
 	later := slices.Clone(c.Histories[slices.Index(c.Histories, h)+1:])
 	for _, next := range p.laterRelatives(c) {
-		later = append(later, next.Histories...)
+		if p.AbandonedBy(next) == nil {
+			later = append(later, next.Histories...)
+		}
 	}
 	return later
 }
@@ -143,31 +145,17 @@ func (p *Plan) laterRelatives(c *Cluster) (later []*Cluster) {
 	return later
 }
 
-// Successor returns the last cluster that was created from c by a restore or failover, or nil if
-// there is none. The timestamps of the newest files do not identify the successor, because the
-// original cluster keeps taking scheduled backups while it is running.
-func (p *Plan) Successor(c *Cluster) *Cluster {
-	for _, next := range slices.Backward(p.laterRelatives(c)) {
-		// A predecessor can also appear to begin later after retention has removed its oldest
-		// files. However, a predecessor has lower revisions.
-		if next.firstRevision() >= c.firstRevision() {
-			return next
-		}
-	}
-	return nil
-}
-
-// Predecessor returns a cluster from which c was created, or nil if there is none or c itself has a
-// Successor. It ignores the order in which the clusters begin, because retention changes that
-// order.
+// Predecessor returns a cluster from which c was created, or nil if there is none, c was abandoned,
+// or c itself has a Successor. It ignores the order in which the clusters begin, because retention
+// changes that order.
 func (p *Plan) Predecessor(c *Cluster) *Cluster {
-	if p.Successor(c) != nil {
+	if p.Successor(c) != nil || p.AbandonedBy(c) != nil {
 		return nil
 	}
 	signers := c.signers()
 	for _, candidate := range slices.Backward(p.Clusters) {
 		related := slices.ContainsFunc(candidate.signers(), func(key string) bool { return slices.Contains(signers, key) })
-		if candidate != c && (p.Successor(candidate) == c || related && candidate.firstRevision() < c.firstRevision()) {
+		if candidate != c && (slices.Contains(p.descendants(candidate), c) || related && candidate.firstRevision() < c.firstRevision()) {
 			return candidate
 		}
 	}
@@ -198,7 +186,9 @@ func (p *Plan) describe() string {
 	var list []string
 	for _, c := range p.Clusters {
 		text := fmt.Sprintf("%016x until %s", c.ID, Moment(c.Newest().Until()))
-		if next := p.Successor(c); next != nil {
+		if p.AbandonedBy(c) != nil {
+			text += " (abandoned)"
+		} else if next := p.Successor(c); next != nil {
 			text += fmt.Sprintf(" (continued by %016x)", next.ID)
 		}
 		list = append(list, text)

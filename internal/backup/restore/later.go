@@ -21,7 +21,7 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 	for i, h := range append([]*backupplan.History{s.history}, s.plan.After(s.cluster, s.history)...) {
 		if id := h.Last().Cluster; !slices.Contains(clusters, id) {
 			clusters = append(clusters, id)
-			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, a successor of this cluster, to carry over later keys and revocations", id))
+			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which was created from this cluster, to carry over later keys and revocations", id))
 		}
 		w := laterWalk{s: s, l: l, keys: keys, at: after, first: len(l.Unreadable)}
 		if i > 0 {

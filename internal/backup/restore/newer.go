@@ -12,11 +12,19 @@ import (
 // selected cluster. The warning is issued only if the target is the newest state or a time after
 // those backups.
 func (s *Source) noteNewer(ctx context.Context) error {
+	by := s.plan.AbandonedBy(s.cluster)
+	if by != nil {
+		s.o.Note(fmt.Sprintf("the failover to this cluster was abandoned; to restore the cluster that stayed in use, pass --cluster %016x", by.ID))
+	}
 	t, until := s.o.target(), s.history.Until()
 	if !t.Latest() && !t.Time.After(until) {
 		return nil
 	}
-	if next := s.plan.Successor(s.cluster); next != nil {
+	for _, other := range s.plan.Outlived(s.cluster) {
+		s.o.Note(fmt.Sprintf("cluster %016x was created from this cluster and has separate writes. Its backups end at %s, and this cluster has backed up writes since then",
+			other.ID, backupplan.Moment(other.Newest().Until())))
+	}
+	if next := s.plan.Successor(s.cluster); next != nil && by == nil {
 		s.o.Note(fmt.Sprintf("cluster %016x has continued this cluster after a failover or a restore. Its writes, up to %s, are NOT included; to restore them, pass --cluster %016[1]x",
 			next.ID, backupplan.Moment(next.Newest().Until())))
 	}

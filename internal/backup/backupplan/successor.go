@@ -1,0 +1,91 @@
+package backupplan
+
+import (
+	"fmt"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+)
+
+// Successor returns the last cluster that has continued c after a restore or failover, or nil if
+// there is none. The timestamps of the newest files do not identify the successor, because the
+// original cluster keeps taking scheduled backups while it is running.
+func (p *Plan) Successor(c *Cluster) *Cluster {
+	for _, next := range slices.Backward(p.descendants(c)) {
+		if !c.outlives(next) {
+			return next
+		}
+	}
+	return nil
+}
+
+// Outlived returns the clusters that were created from c, and whose backups end before c accepted
+// further writes. Nothing records whether such a cluster was given up.
+func (p *Plan) Outlived(c *Cluster) []*Cluster {
+	return slices.DeleteFunc(p.descendants(c), func(next *Cluster) bool { return !c.outlives(next) })
+}
+
+// AbandonedBy returns the cluster whose newest backup says that the failover to c was given up, or
+// nil if there is none.
+func (p *Plan) AbandonedBy(c *Cluster) *Cluster {
+	for _, other := range slices.Backward(p.Clusters) {
+		if slices.Contains(other.newestHeader().Abandoned, fmt.Sprintf("%016x", c.ID)) {
+			return other
+		}
+	}
+	return nil
+}
+
+// descendants returns the clusters that were created from c and were not abandoned, oldest first.
+func (p *Plan) descendants(c *Cluster) []*Cluster {
+	// A predecessor can also appear to begin later after retention has removed its oldest files.
+	// However, a predecessor has lower revisions.
+	return slices.DeleteFunc(p.laterRelatives(c), func(next *Cluster) bool {
+		return next.firstRevision() < c.firstRevision() || p.AbandonedBy(next) != nil
+	})
+}
+
+// outlives reports whether c has backed up new writes since the last backup of next, and has not
+// been made read-only by a successor.
+func (c *Cluster) outlives(next *Cluster) bool {
+	then, now := c.fileAtEndOf(next), c.newestHeader()
+	return then != nil && then.Header != nil && then.Header.Revision != 0 && now.Revision > then.Header.Revision && !now.Replaced
+}
+
+// fileAtEndOf returns the last usable file that c wrote before the backups of next end, or nil.
+func (c *Cluster) fileAtEndOf(next *Cluster) *File {
+	end := next.Newest().Until()
+	return c.lastFile(func(f *File) bool { return f.Problem == nil && !f.Time.After(end) })
+}
+
+// newestHeader returns the last header that was read, or the zero value.
+func (c *Cluster) newestHeader() backupfile.Info {
+	if f := c.lastFile(func(f *File) bool { return f.Header != nil }); f != nil {
+		return *f.Header
+	}
+	return backupfile.Info{}
+}
+
+func (c *Cluster) lastFile(match func(*File) bool) *File {
+	for _, h := range slices.Backward(c.Histories) {
+		for _, f := range slices.Backward(h.Files) {
+			if match(f) {
+				return f
+			}
+		}
+	}
+	return nil
+}
+
+// unreadForSuccessors returns the files whose headers Successor needs, in addition to the files of
+// withoutHeader.
+func (p *Plan) unreadForSuccessors() (files []*File) {
+	for _, c := range p.Clusters {
+		for _, next := range p.descendants(c) {
+			if f := c.fileAtEndOf(next); f != nil && f.Header == nil && !slices.Contains(files, f) {
+				files = append(files, f)
+			}
+		}
+	}
+	return files
+}

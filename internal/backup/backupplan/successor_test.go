@@ -1,0 +1,42 @@
+package backupplan
+
+import (
+	"testing"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
+)
+
+// Cluster 2 was created from cluster 1, which then wrote one more backup.
+func TestSuccessorThatWasGivenUp(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		last                  backupfile.Info
+		recommended, outlived bool
+	}{
+		"idle":              {backupfile.Info{Revision: 5}, true, false},
+		"abandoned":         {backupfile.Info{Revision: 5, Abandoned: []string{"0000000000000002"}}, false, false},
+		"another abandoned": {backupfile.Info{Revision: 5, Abandoned: []string{"0000000000000003"}}, true, false},
+		"later writes":      {backupfile.Info{Revision: 6}, false, true},
+		"fenced late":       {backupfile.Info{Revision: 6, Replaced: true}, true, false},
+	} {
+		var list []blobstore.Object
+		headers := []backupfile.Info{{Revision: 5}, {Revision: 5}, c.last}
+		for i, cluster := range []uint64{1, 2, 1} {
+			n := backupfile.Name{Kind: backupfile.KindState, Cluster: cluster, Index: uint64(i + 1), Time: at(i), History: 1}
+			list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
+		}
+		p := New(list)
+		for _, f := range p.withoutHeader(1) {
+			f.Header = &headers[f.Index-1]
+		}
+		first := p.Cluster(1)
+		if recommended, outlived := p.Successor(first) != nil, len(p.Outlived(first)) > 0; recommended != c.recommended || outlived != c.outlived {
+			t.Errorf("%s: recommended %v, outlived %v", name, recommended, outlived)
+		}
+		want := c.recommended || c.outlived
+		if protected, read := p.Predecessor(p.Cluster(2)) != nil, len(p.After(first, first.Newest())) > 0; protected != want || read != want {
+			t.Errorf("%s: protected from pruning %v, read by a restore %v", name, protected, read)
+		}
+	}
+}
