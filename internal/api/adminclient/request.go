@@ -24,15 +24,24 @@ func RequestAsWorkload(ctx context.Context, env authn.Env, o pkitypes.Origin, b 
 
 // Request uses a request token to obtain a certificate. Like a Client, Request tries the token's
 // endpoints in order. A server must present a certificate that chains to the root pinned by the
-// token.
+// token. If the cluster has failed over, Request continues with its standbys.
 func Request(ctx context.Context, env authn.Env, token certs.Token, b admintypes.RequestBody) (*admintypes.SignAnswer, error) {
 	c := New(Options{Endpoints: token.Endpoints, Env: env})
 	c.pins, b.Token = token.PinsRoot, token.Text()
 	answer := new(admintypes.SignAnswer)
 	err := c.call(ctx, publicRequest(admintypes.PathRequest, b, answer))
+	for range maxFailovers {
+		var trust pkitypes.Trust
+		if !errors.Is(err, pkitypes.ErrTakenOver) || c.call(ctx, publicRequest(admintypes.PathTrust+b.Authority, nil, &trust)) != nil || len(trust.Standbys) == 0 {
+			break
+		}
+		c = New(Options{Endpoints: trust.Standbys, Env: env})
+		c.pins = token.PinsRoot
+		err = c.call(ctx, publicRequest(admintypes.PathRequest, b, answer))
+	}
 	var none endpointErrors
 	if errors.As(err, &none) {
-		err = fault.Advise(err, errNoAnswer.WithHint("check that a member is running and that this host can reach the public ports listed in the token. If the cluster's root was rotated after the token was created (holdfast rotate ca), ask an admin for a new token"))
+		err = fault.Advise(err, errNoAnswer.WithHint("check that a member is running and that this host can reach the public ports listed in the token. After a failover, add --origin with the new cluster's renew.yaml. If the cluster's root was rotated after the token was created (holdfast rotate ca), ask an admin for a new token"))
 	}
 	return answer, err
 }

@@ -26,6 +26,9 @@ func (c *Client) SetReadOnly(ctx context.Context, r admintypes.ReadOnlyChange) (
 		path += "?force"
 	case r.Withdraw != "":
 		path += "?withdraw=" + url.QueryEscape(r.Withdraw)
+		if r.Abandon {
+			path += "&abandon"
+		}
 	}
 	var answer admintypes.ReadOnlyAnswer
 	err = c.Call(ctx, path, admintypes.ReadOnlyRequest{Cluster: r.Cluster, On: r.On, Successor: r.Successor}, &answer)

@@ -24,4 +24,5 @@ type ReadOnlyChange struct {
 	Successor string // if On, the cluster to fail over to
 	Force     bool   // if not On, proceed even if the successor responds
 	Withdraw  string // if not On, proceed only if Withdraw matches the successor, which is aborting its failover
+	Abandon   bool   // with Withdraw, that cluster may never take over again
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
 	"holdfast.dev/holdfast/internal/server/node"
@@ -25,7 +27,7 @@ type standbyFlags struct {
 // NewFollow returns the command `holdfast follow`.
 func NewFollow() *cobra.Command {
 	cmd := newStandbyRun()
-	cmd.AddCommand(newFollowStatus(), newTakeOver(), newReseed(), newSalvage(), newForgetStandby())
+	cmd.AddCommand(newFollowStatus(), newTakeOver(), newAbandon(), newReseed(), newSalvage(), newForgetStandby())
 	cmdutil.Suggest(cmd, "promote failover fail-over", "follow take-over")
 	return cmd
 }
@@ -45,6 +47,7 @@ asynchronous. The standby is not a member, so it does not count toward quorum.
 The standby requires a certificate with the role standby or admin. Also specify
 the server flags to use after "holdfast follow take-over" promotes the standby
 to a member. After a failover, the same command line starts the promoted member.
+To undo a failover, use "holdfast follow abandon".
 
 To fail back, stop the members of the previous cluster and run this command with
 --replace on each member's host. The command renames the existing data directory
@@ -101,9 +104,12 @@ func runFollow(cmd *cobra.Command, c *config.Config, f *serverFlags, t *standbyF
 			from = nil // the current context may belong to a different cluster
 		}
 	} else if targetErr != nil {
-		log.Warn("the connection flags are incomplete; an existing standby continues to follow the same cluster", "error", targetErr)
+		from = onlyEndpoints(&t.Target)
+		log.Warn("the connection flags are incomplete; using the settings in the data directory, if there are any", "error", targetErr)
 	}
-	err = runStandby(cmd.Context(), final, log, from, t.replace)
+	if err = datadir.RefuseRoot(final.DataDir); err == nil || !t.replace {
+		err = runStandby(cmd.Context(), final, log, from, t.replace)
+	}
 	if errors.Is(err, node.ErrNoStandby) && targetErr != nil {
 		err = targetErr
 	}
@@ -133,6 +139,15 @@ func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *node
 
 var errNoCluster = cmdutil.WithHint(errors.New("a standby requires the cluster's endpoints, its CA certificate and an admin certificate: set --endpoints, --cacert, --client-cert and --client-key"),
 	"run `holdfast ca issue admin --name standby --out standby` on a member's host, and copy the three files to this host")
+
+// onlyEndpoints returns the cluster at --endpoints without a certificate, which the data directory
+// must then supply. It returns nil if there are no endpoints.
+func onlyEndpoints(t *cmdutil.Target) *node.RemoteCluster {
+	if endpoints := t.WithEnvironment().Endpoints; endpoints != "" && t.Context == "" {
+		return &node.RemoteCluster{Endpoints: strings.Split(endpoints, ",")}
+	}
+	return nil
+}
 
 // followedCluster returns the cluster that the flags and the client context select.
 func followedCluster(t *cmdutil.Target) (*node.RemoteCluster, error) {

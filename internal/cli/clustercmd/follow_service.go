@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,14 +16,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/logs"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/service"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
+
+var errNoStandbyUnit = cmdutil.WithHint(errors.New("the service cannot run a standby"), "add --or-standby to its ExecStart= with `systemctl edit holdfast`")
 
 // followService runs `holdfast follow --service`.
 func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
@@ -33,29 +34,76 @@ func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
 			return cmdutil.UsageError(errors.New("--service requires --endpoints with the client URLs of the cluster to follow"))
 		}
 		if !p.orStandby {
-			return cmdutil.WithHint(errors.New("the service cannot run a standby"), "add --or-standby to its ExecStart= with `systemctl edit holdfast`")
+			return errNoStandbyUnit
 		}
-		from, err := followedCluster(t)
+		env, err := quietEnv(cmd)
 		if err != nil {
 			return err
 		}
-		err = p.Replace(cmd, replace, func(r *Replacement) error { return p.follow(cmd, r, from) })
-		if key := t.WithEnvironment().KeyFile; err == nil && key != "" {
+		from, err := p.clusterToFollow(cmd.Context(), env, t)
+		if err != nil {
+			return err
+		}
+		err = p.Replace(cmd, replace, func(r *Replacement) error { return p.follow(cmd, env, r, from) })
+		key := t.WithEnvironment().KeyFile
+		if _, missing := os.Stat(key); err == nil && missing == nil {
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "the standby keeps its key in the encrypted data directory; delete %s from this host\n", key)
 		}
 		return err
 	})
 }
 
-// follow copies the cluster described by from, and then starts the service as its standby.
-func (p *Service) follow(cmd *cobra.Command, r *Replacement, from *node.RemoteCluster) error {
-	ctx := cmd.Context()
+// quietEnv returns the environment for a standby that runs within a command, and logs only errors.
+func quietEnv(cmd *cobra.Command) (node.Env, error) {
 	log, err := logs.Open(config.Log{Level: "error", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
 	if err != nil {
-		return err
+		return node.Env{}, err
 	}
-	env := node.System(log.Logger)
-	if err := copyCredentials(from, r.Credentials); err != nil { // the standby renews the copied credentials
+	return node.System(log.Logger), nil
+}
+
+// memberEnv returns the environment in which root opens the service's current data directory.
+func (p *Service) memberEnv(ctx context.Context, env node.Env) (_ node.Env, err error) {
+	env.UserConfigDir = ""
+	if env.FS, err = datadir.Confine(env.FS, p.Config.DataDir); err != nil {
+		return env, err
+	}
+	return env, p.useKey(ctx)
+}
+
+// clusterToFollow returns the cluster that t selects. If the service has a member, that member
+// supplies a certificate that t lacks, and must not be a promoted standby that is still in charge.
+func (p *Service) clusterToFollow(ctx context.Context, env node.Env, t *cmdutil.Target) (*node.RemoteCluster, error) {
+	from, targetErr := followedCluster(t)
+	given := cmp.Or(from, onlyEndpoints(t))
+	isStandby, _ := node.HoldsStandby(p.Config.DataDir)
+	if _, err := os.Stat(filepath.Join(p.Config.DataDir, "CURRENT")); err != nil || isStandby || given == nil || errors.Is(targetErr, cmdutil.ErrUsage) {
+		return from, targetErr
+	}
+	env, err := p.memberEnv(ctx, env)
+	if err != nil {
+		return nil, err
+	}
+	m, err := node.InspectMember(p.Config, env)
+	if errors.Is(err, seal.ErrUnavailable) {
+		return nil, err
+	}
+	if err != nil { // corrupt data, or data whose key is lost, must remain replaceable
+		return from, targetErr
+	}
+	if err := standby.RefusePromoted(ctx, env, m, *given, "--service"); err != nil {
+		return nil, err
+	}
+	if accepted, s, _ := standby.Reach(ctx, env, m, *given, func(*node.Status) bool { return true }); s != nil {
+		return accepted, nil
+	}
+	return from, targetErr
+}
+
+// follow copies the cluster described by from, and then starts the service as its standby.
+func (p *Service) follow(cmd *cobra.Command, env node.Env, r *Replacement, from *node.RemoteCluster) (err error) {
+	ctx := cmd.Context()
+	if err := from.CopyCertificates(r.Credentials); err != nil { // the standby renews the copies
 		return err
 	}
 	if from, err = p.resolve(ctx, env, from); err != nil {
@@ -65,14 +113,8 @@ func (p *Service) follow(cmd *cobra.Command, r *Replacement, from *node.RemoteCl
 	if err := copyCluster(ctx, standby.Options{Config: r.Config, Env: env, From: from}, cmd.ErrOrStderr()); err != nil {
 		return fmt.Errorf("copying the cluster: %w; the service was not changed", err)
 	}
-	for name, path := range credentialFiles(from) {
-		*path = filepath.Join(r.CredentialsTarget(), name)
-	}
-	dir, err := node.OpenStandby(r.Config, env, from) // stores the new paths
-	if err != nil {
-		return err
-	}
-	if err := dir.Close(); err != nil {
+	from.UseCertificatesIn(r.CredentialsTarget())
+	if err := r.storeStandby(env, from); err != nil {
 		return err
 	}
 	var s standby.Status
@@ -153,33 +195,13 @@ func copyCluster(ctx context.Context, o standby.Options, progress io.Writer) (er
 	}
 }
 
-// credentialFiles returns pointers to the paths in from, keyed by the file name of the service's
-// copy.
-func credentialFiles(from *node.RemoteCluster) map[string]*string {
-	files := map[string]*string{"ca.pem": &from.CAFile, "cert.pem": &from.CertFile}
-	maps.DeleteFunc(files, func(_ string, path *string) bool { return *path == "" })
-	return files
-}
-
-// copyCredentials copies the certificates in from to dir, and updates from to refer to the copies.
-// The key is only read, because the standby stores it in its encrypted data directory.
-func copyCredentials(from *node.RemoteCluster, dir string) error {
-	key, err := userfile.ReadFile(from.KeyFile, pemfile.MaxSize)
+// storeStandby creates the standby in the new directory if necessary, and stores from in it.
+func (r *Replacement) storeStandby(env node.Env, from *node.RemoteCluster) error {
+	dir, err := node.OpenStandby(r.Config, env, from)
 	if err != nil {
 		return err
 	}
-	from.Key, from.KeyFile = string(key), ""
-	for name, path := range credentialFiles(from) {
-		content, err := userfile.ReadFile(*path, pemfile.MaxSize)
-		if err != nil {
-			return err
-		}
-		*path = filepath.Join(dir, name)
-		if err := os.WriteFile(*path, content, 0o600); err != nil {
-			return err
-		}
-	}
-	return nil
+	return dir.Close()
 }
 
 // defaultsToService reports whether a local standby command should act on the service. The result

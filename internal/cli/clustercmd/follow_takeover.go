@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/standby"
 )
@@ -24,6 +23,7 @@ func newTakeOver() *cobra.Command {
 	var l localFlags
 	var t standby.TakeOver
 	var codeFile string
+	var dryRun bool
 	cmd := &cobra.Command{
 		Use: "take-over", Short: "Fail over to the standby on this host", Args: cobra.NoArgs,
 		Long: `Fail over to the standby on this host. The command checks that the new member
@@ -40,7 +40,10 @@ may be lost, and the revision is increased by a large offset. The previous
 cluster is made read-only if it becomes reachable again.
 
 Client certificates remain valid, but clients must be configured with the new
-endpoints. Other members join with a token from the new cluster.`,
+endpoints. Other members join with a token from the new cluster.
+
+To rehearse without changing either cluster, add --dry-run. To undo a failover,
+use "holdfast follow abandon".`,
 		Example: "  holdfast follow take-over --data-dir standby.data --code-file recovery-code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := l.config(cmd)
@@ -56,6 +59,9 @@ endpoints. Other members join with a token from the new cluster.`,
 					return fmt.Errorf("--code-file: %s is empty", codeFile)
 				}
 			}
+			if dryRun {
+				return dryRunTakeOver(cmd, c, t, l.output)
+			}
 			taken, runs, err := askStandby(cmd, c, "take-over", t, func(s *standby.Follower) (*standby.TakenOver, error) { return s.TakeOver(cmd.Context(), t) })
 			if err != nil {
 				return err
@@ -68,8 +74,39 @@ endpoints. Other members join with a token from the new cluster.`,
 	}
 	l.define(cmd)
 	cmd.Flags().BoolVar(&t.Lost, "lost", false, "fail over even if the cluster is unreachable or has diverged")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "run the checks and report what a failover would do, without changing anything")
 	cmd.Flags().StringVar(&codeFile, "code-file", "", "file containing the cluster's backup recovery code, which decrypts the root CA key")
 	return cmd
+}
+
+// dryRunPath is the standby's route for `take-over --dry-run`.
+const dryRunPath = "dry-run"
+
+func dryRunTakeOver(cmd *cobra.Command, c *config.Config, t standby.TakeOver, output string) error {
+	d, _, err := askStandby(cmd, c, dryRunPath, t, func(s *standby.Follower) (*standby.DryRun, error) { return s.DryRun(cmd.Context(), t) })
+	if err != nil {
+		return err
+	}
+	w := cmd.OutOrStdout()
+	if output == "json" {
+		return cmdutil.PrintJSON(w, d)
+	}
+	fmt.Fprintf(w, "the checks for a failover from cluster %s passed; the standby is at revision %d\n", d.Former, d.Revision)
+	switch {
+	case d.Complete:
+		fmt.Fprintln(w, "the cluster would become read-only, and no writes would be lost")
+	case d.Diverged:
+		fmt.Fprintln(w, "writes that the cluster acknowledged after the standby diverged would be lost")
+	default:
+		fmt.Fprintf(w, "writes that the cluster acknowledged since %s could be lost\n", d.Covered.Format(time.RFC3339))
+	}
+	if d.CodeChecked {
+		fmt.Fprintln(w, "the recovery code is correct")
+	} else {
+		fmt.Fprintln(w, "without --code-file, the root CA's key would not be recovered")
+	}
+	_, err = fmt.Fprintln(w, "this was a dry run; nothing was changed")
+	return err
 }
 
 // askStandby sends a request to the running standby. If the standby is stopped, askStandby starts a
@@ -78,7 +115,7 @@ func askStandby[T any](cmd *cobra.Command, c *config.Config, path string, body a
 	answer = new(T)
 	err = askLocal(cmd.Context(), c.DataDir, path, body, answer)
 	if running = !errors.Is(err, standby.ErrNotRunning); !running {
-		err = runStopped(cmd, c, func(s *standby.Follower) (err error) {
+		err = runStopped(cmd, c, path == dryRunPath, func(s *standby.Follower) (err error) {
 			answer, err = call(s)
 			return err
 		})
@@ -91,12 +128,15 @@ func askStandby[T any](cmd *cobra.Command, c *config.Config, path string, body a
 
 // runStopped runs a stopped standby until call returns. If no server flags are set, the standby
 // uses the configuration from its last start.
-func runStopped(cmd *cobra.Command, c *config.Config, call func(*standby.Follower) error) error {
-	log, err := logs.Open(config.Log{Level: "error", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
+func runStopped(cmd *cobra.Command, c *config.Config, dryRun bool, call func(*standby.Follower) error) error {
+	if err := datadir.RefuseRoot(c.DataDir); err != nil {
+		return err
+	}
+	env, err := quietEnv(cmd)
 	if err != nil {
 		return err
 	}
-	o := standby.Options{Config: c, Env: node.System(log.Logger), KeptConfig: true}
+	o := standby.Options{Config: c, Env: env, KeptConfig: true, DryRun: dryRun}
 	cmd.Flags().Visit(func(fl *pflag.Flag) { o.KeptConfig = o.KeptConfig && !fl.Hidden })
 	s, err := standby.New(o)
 	if errors.Is(err, node.ErrIsMember) {
@@ -133,7 +173,11 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 	default:
 		fmt.Fprintf(w, "writes that the previous cluster acknowledged since %s may be lost. If it returns, it will be made read-only\n", t.Covered.Format(time.RFC3339))
 	}
-	fmt.Fprintln(w, cmdutil.TokensInvalid)
+	if t.GrantsKept {
+		fmt.Fprintln(w, "join tokens of the previous cluster are invalid; request tokens and cfssl auth keys remain valid")
+	} else {
+		fmt.Fprintln(w, cmdutil.TokensInvalid+"; `holdfast ca grants` marks the affected grants")
+	}
 	if !t.Checked {
 		fmt.Fprintln(w, "the standby runs an earlier release, which does not check that the new member started; run `holdfast status` on this host")
 	}
@@ -149,7 +193,7 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", shell.Quote(dataDir))
 	}
 	cmdutil.PrintContextSwitch(w, t.Former)
-	_, err := fmt.Fprintln(w, "to add more members: holdfast token create")
+	_, err := fmt.Fprintln(w, "to add more members: holdfast token create\nif this was a drill, stop the member and run `holdfast follow abandon`")
 	return err
 }
 
@@ -214,62 +258,4 @@ func awaitStandby(ctx context.Context, dir string) error {
 		case <-time.After(50 * time.Millisecond):
 		}
 	}
-}
-
-func newSalvage() *cobra.Command {
-	c := config.Server()
-	var f serverFlags
-	cmd := &cobra.Command{
-		Use: "salvage", Short: "Serve a standby's previous copy as a read-only cluster", Args: cobra.NoArgs,
-		Long: `Serve a data directory that was moved by "holdfast follow reseed". The command
-runs until it is interrupted. The data is served as a separate, read-only
-cluster that accepts the certificates of the primary cluster. Use the read-only
-cluster to recover lost writes and reapply them to the primary cluster. This
-command does not change the primary cluster.
-
-By default, the peer and public listeners use free loopback ports.`,
-		Example: `  holdfast follow salvage --data-dir standby.data.replaced-20260102T030405Z \
-      --listen-client https://127.0.0.1:12379
-  holdfast ctl --endpoints https://127.0.0.1:12379 get --prefix "" \
-      --cacert admin/ca.pem \
-      --client-cert admin/cert.pem --client-key admin/key.pem`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := useFreePorts(cmd, "listen-peer", "listen-public"); err != nil {
-				return err
-			}
-			final, log, err := f.prepare(cmd, c)
-			if err != nil || log == nil {
-				return err
-			}
-			env := node.System(log.Logger)
-			useServiceKey(final, &env)
-			revision, err := standby.Salvage(cmd.Context(), standby.Options{Config: final, Env: env})
-			if err == nil {
-				log.Info("serving the copy as a separate, read-only cluster", "revision", revision, "endpoints", final.Listen.Client.String())
-				err = serve(cmd.Context(), final, env)
-			}
-			return errors.Join(err, log.Close())
-		},
-	}
-	f.define(cmd.Flags(), c)
-	hideStartFlags(cmd)
-	return cmd
-}
-
-// useFreePorts sets each of the named flags that is still unset to a free loopback port.
-func useFreePorts(cmd *cobra.Command, names ...string) error {
-	for _, name := range names {
-		if cmd.Flags().Changed(name) {
-			continue
-		}
-		l, err := new(net.ListenConfig).Listen(cmd.Context(), "tcp", "127.0.0.1:0")
-		if err != nil {
-			return err
-		}
-		defer l.Close() // keep it open until the loop ends, so that the ports differ
-		if err := cmd.Flags().Set(name, "https://"+l.Addr().String()); err != nil {
-			return err
-		}
-	}
-	return nil
 }

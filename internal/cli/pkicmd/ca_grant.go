@@ -210,6 +210,8 @@ func newCAGrants() *cobra.Command {
 					until := g.Expires.UTC().Format(time.DateTime)
 					if g.Revoked != nil {
 						until = "revoked"
+					} else if g.Invalidated {
+						until = "invalidated by a restore or failover"
 					}
 					if inactive := g.Revoked != nil || now.After(g.Expires) || g.Uses > 0 && g.Used >= g.Uses; inactive && !includeInactive {
 						continue

@@ -60,7 +60,7 @@ func (o *issueFlags) flags(cmd *cobra.Command) {
 	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.StringVar(&o.token, "token-file", "", "file containing a request token from \"holdfast ca grant\", or - for standard input; used instead of the client context and certificate")
 	f.StringVar(&o.oidcToken, "oidc-token-file", "", "file containing an OIDC token, such as a Kubernetes service account token, or - for standard input; requires --origin")
-	f.StringVar(&o.origin, "origin", "", "file containing the cluster's connection settings, as printed by \"holdfast ca grant\"; requires --oidc-token-file")
+	f.StringVar(&o.origin, "origin", "", "file containing the cluster's connection settings, as printed by \"holdfast ca grant\"; requires --oidc-token-file, or --token-file if the cluster has moved")
 	o.authorityTarget.flags(cmd)
 }
 
@@ -186,7 +186,7 @@ func (o *issueFlags) sign(cmd *cobra.Command, authority string, csr []byte, b ad
 	}
 	b.Profile, b.CSR, b.Life = o.profile, string(csr), life
 	switch {
-	case (o.oidcToken == "") != (o.origin == "") || o.oidcToken != "" && o.token != "":
+	case o.token == "" && (o.oidcToken == "") != (o.origin == "") || o.oidcToken != "" && o.token != "":
 		return nil, cmdutil.UsageError(errors.New("--oidc-token-file and --origin must be used together, and without --token-file"))
 	case o.oidcToken != "":
 		cmdutil.WarnUnused(cmd, "with --oidc-token-file")
@@ -212,6 +212,13 @@ func (o *issueFlags) sign(cmd *cobra.Command, authority string, csr []byte, b ad
 		token, err := certs.ParseRequestToken(strings.TrimSpace(string(text)))
 		if err != nil {
 			return nil, fmt.Errorf("--token-file %s: %w", o.token, err)
+		}
+		if o.origin != "" { // the token still pins the root
+			origin, err := certagent.ReadOrigin(o.origin)
+			if err != nil {
+				return nil, err
+			}
+			token.Endpoints = origin.Members
 		}
 		return adminclient.Request(cmd.Context(), cmdutil.HostEnv(), token, admintypes.RequestBody{Authority: authority, SignBody: b})
 	}

@@ -55,6 +55,8 @@ type Grant struct {
 	Uses      int             `json:"uses,omitempty"` // 0 means unlimited
 	Used      int             `json:"used,omitempty"` // counted only if Uses is not 0
 	Revoked   *time.Time      `json:"revoked,omitempty"`
+	// Invalidated is set in lists if a restore or a failover has deleted the token or the cfssl key.
+	Invalidated bool `json:"invalidated,omitempty"`
 
 	revision int64
 }
@@ -162,6 +164,13 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, err
 	}
 	endpoints := gs.o.AllEndpoints()
+	if gs.o.Standbys != nil { // the token stays valid after a planned failover
+		standbys, err := gs.o.Standbys()
+		if err != nil {
+			return nil, none, err
+		}
+		endpoints = slices.Concat(endpoints, standbys)
+	}
 	token, err := certs.NewRequestToken(gs.o.Rand, certs.RootDigest(gs.own.Root()), endpoints[:min(len(endpoints), 16)])
 	if err != nil {
 		return nil, none, err
@@ -409,9 +418,10 @@ func (gs *Grants) Grants(ctx context.Context, authority, from string) (*GrantPag
 			return errStop
 		}
 		if authority == "" || r.Authority == authority {
+			r.Invalidated, err = gs.invalidated(ctx, &r.Grant)
 			out.Grants = append(out.Grants, r.Grant)
 		}
-		return nil
+		return err
 	})
 	if errors.Is(err, errStop) {
 		err = nil

@@ -202,18 +202,15 @@ func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*p
 	c := &pkitypes.Credential{
 		ID: "grant/" + id, Kind: kindRequestToken, Subject: g.To, Authority: g.Authority, Created: g.Created, By: g.By, Parent: g.Parent, Expires: g.Expires,
 	}
-	secret := grantTokenKey(id)
 	switch {
 	case g.Client:
 		c.Kind = kindClientGrant
-		return c, nil
 	case g.OIDC != nil:
 		c.Kind = kindOIDCGrant
-		return c, nil
 	case g.CFSSL:
-		c.Kind, c.Shared, secret = kindCFSSLKey, true, []byte(authKeyPrefix+id)
+		c.Kind, c.Shared = kindCFSSLKey, true
 	}
-	if kv, err := in.getKV(ctx, secret, true); err != nil || kv == nil { // a restore deletes the secret
+	if gone, err := in.invalidated(ctx, &g.Grant); err != nil || gone {
 		return nil, err
 	}
 	return c, nil

@@ -14,7 +14,7 @@ import (
 //
 //	GET  follow?standby=NAME&recipient=age1…&public=HOST:PORT&cluster=ID&after=INDEX&term=TERM&digest=N&origin=N
 //	POST standbys/forget                    ForgetRequest -> {}
-//	POST read-only[?force|?withdraw=NAME]   ReadOnlyRequest -> ReadOnlyAnswer
+//	POST read-only[?force|?withdraw=NAME[&abandon]] ReadOnlyRequest -> ReadOnlyAnswer
 //
 // The follow route continuously streams the data that a standby is missing; see
 // backup.Service.Follow.
@@ -43,7 +43,7 @@ func (a *API) handleStandbys(mux *http.ServeMux) {
 		}
 		q := r.URL.Query()
 		index, err := a.o.SetReadOnly(r.Context(), a.o.Principal(r.Context()), admintypes.ReadOnlyChange{
-			Cluster: req.Cluster, On: req.On, Successor: req.Successor, Force: q.Has("force"), Withdraw: q.Get("withdraw"),
+			Cluster: req.Cluster, On: req.On, Successor: req.Successor, Force: q.Has("force"), Withdraw: q.Get("withdraw"), Abandon: q.Has("abandon"),
 		})
 		answerJSON(w, admintypes.ReadOnlyAnswer{Index: index}, err)
 	})

@@ -27,6 +27,7 @@ func (n *Node) newBackups(a authority.Options) *backup.Service {
 	}
 	if n.pki != nil {
 		o.Secrets, o.Secret, o.RootKey, o.NextRootKey = a.Secrets, a.Secret, a.RootKey, n.pki.nextRootKey
+		o.Abandoned = succession{n.disk, n.core}.givenUp
 	}
 	return backup.New(o)
 }

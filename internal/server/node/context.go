@@ -24,6 +24,9 @@ import (
 // without a home, a directory next to the data directory.
 func contextDirs(env Env, data string) []string {
 	user := env.UserConfigDir
+	if datadir.Confined(env.FS) { // another user controls the directory next to the data
+		return slices.DeleteFunc([]string{user}, func(dir string) bool { return dir == "" })
+	}
 	if user == "" || datadir.Within(data, user) { // the data directory must not contain plaintext files
 		return []string{data + ".config"}
 	}

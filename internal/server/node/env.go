@@ -35,6 +35,8 @@ type Env struct {
 	ShowRecoveryCode func(code string)
 	// TPM is the device of the host's TPM 2.0, or empty if there is none.
 	TPM string
+	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast follow`.
+	ServerCommand bool
 }
 
 // System returns the Env backed by the operating system.

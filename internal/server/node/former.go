@@ -38,6 +38,8 @@ type RemoteCluster struct {
 	// Siblings are the client URLs of that cluster's members.
 	Left     uint64   `json:"left,omitempty"`
 	Siblings []string `json:"siblings,omitempty"`
+	// Abandoned names the successor that this host has abandoned, until the cluster has been told.
+	Abandoned string `json:"abandoned,omitempty"`
 
 	// Key is the PEM key to use instead of KeyFile. It must not be encoded, because a RemoteCluster
 	// can become part of the replicated state.
@@ -81,7 +83,7 @@ func (f *RemoteCluster) Successor(name string) *RemoteCluster {
 	at.Cluster = 0
 	urls, id, _ := strings.Cut(name, " (cluster ")
 	if cluster, err := strconv.ParseUint(strings.TrimSuffix(id, ")"), 16, 64); err == nil {
-		at.Cluster, at.Endpoints = cluster, strings.Split(urls, ",")
+		at.Cluster, at.Endpoints = cluster, strings.FieldsFunc(urls, func(c rune) bool { return c == ',' })
 	}
 	return at
 }

@@ -125,16 +125,17 @@ func (r *renewal) keepHostCredential(ctx context.Context) error {
 // hostCredential returns the admin certificate of this host: that of the client context if the
 // context has a key, and otherwise the encrypted one.
 func (d *disk) hostCredential() (*admintypes.HostCredential, error) {
+	return d.hostCredentialOf(d.store.Cluster())
+}
+
+func (d *disk) hostCredentialOf(cluster uint64) (*admintypes.HostCredential, error) {
 	for _, dir := range contextDirs(d.env, d.data.Root()) {
 		file, err := contexts.Load(dir)
 		if err != nil {
 			continue
 		}
-		if c, err := file.Get(HexID(d.store.Cluster())); err == nil && c.KeyFile != "" {
-			ca, caErr := readFile(c.CAFile)
-			cert, certErr := readFile(c.CertFile)
-			key, keyErr := readFile(c.KeyFile)
-			return &admintypes.HostCredential{CA: string(ca), Cert: string(cert), Key: string(key)}, errors.Join(caErr, certErr, keyErr)
+		if c, err := file.Get(HexID(cluster)); err == nil && c.KeyFile != "" {
+			return (&RemoteCluster{CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}).credential()
 		}
 	}
 	own := new(admintypes.HostCredential)

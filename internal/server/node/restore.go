@@ -84,6 +84,7 @@ type conversion struct {
 	gap         int64  // offset added to the previous cluster's revision
 	readOnlyFor string // if not empty, the new cluster is read-only and names this successor
 	successor   bool   // it replaces the previous cluster; otherwise it may be a test alongside it
+	complete    bool   // it has every write of the previous cluster, including all revocations of grants
 }
 
 // convertState turns the state in e into the state of a new cluster, and creates the files of its
@@ -182,6 +183,9 @@ func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
 // schedule, except in a failover.
 func (n *filledMember) firstEntry(m *state.Machine, member uint64, how conversion) error {
 	gone := []storage.Span{authority.TokenSpan(), backup.StandbySpan()}
+	if how.complete {
+		gone = append(authority.JoinTokenSpans(), backup.StandbySpan())
+	}
 	if !how.successor {
 		for _, key := range backup.ScheduleRows() {
 			gone = append(gone, storage.KeySpan(key))

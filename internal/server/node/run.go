@@ -48,10 +48,15 @@ func (n *Node) run() {
 	}
 	n.life.work.Go(n.exportAudit)
 	n.life.work.Go(func() { n.reports.keep(func() { n.needs.update(n.life.ctx, n.overview) }) })
-	n.life.work.Go(func() { runBackups(n.backups, n.pki != nil, n.life) })
-	if n.config.Mode == config.ModeServer {
+	backups := func() { runBackups(n.backups, n.pki != nil, n.life) }
+	if n.config.Mode != config.ModeServer {
+		n.life.work.Go(backups)
+	} else {
 		n.life.work.Go(func() {
-			succession{n.disk, n.core}.run(n.life, func() bool { return n.replica.Status().Self })
+			if s := (succession{n.disk, n.core}); s.awaitYield(n.life) {
+				n.life.work.Go(backups)
+				s.run(n.life, func() bool { return n.replica.Status().Self })
+			}
 		})
 		n.life.work.Go(func() { succession{n.disk, n.core}.keepClusterView(n.life) })
 	}

@@ -121,19 +121,13 @@ func (s *Standby) open(from *RemoteCluster) error {
 	case exists:
 	case !n.disk.data.Fresh():
 		return ErrIsMember.WithHint("choose an empty directory; %s was not modified", n.disk.data.Root())
-	case from == nil:
+	case from == nil || from.CertFile == "":
 		return ErrNoStandby.WithHint("start a standby with: holdfast follow --data-dir %s", n.disk.data.Root())
 	default:
 		if err := from.checkFiles(n.disk.env); err != nil { // first start only: an existing standby can fail over without them
 			return err
 		}
 		if s.f.Identity, err = backupfile.NewIdentity(); err != nil {
-			return err
-		}
-	}
-	if from != nil {
-		s.f.From = *from
-		if err := n.disk.data.StoreJSON(datadir.StandbyName, &s.f); err != nil {
 			return err
 		}
 	}

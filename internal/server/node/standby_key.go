@@ -28,8 +28,25 @@ func (n standbyNotes) withKey() RemoteCluster {
 	return from
 }
 
+// withUsableFiles returns given, but with the standby's previous certificate if the key file of given
+// is missing and only that certificate matches the stored key. This happens when a standby has
+// inherited the certificate of a member, and is restarted with its original command line.
+func (s *Standby) withUsableFiles(given RemoteCluster) RemoteCluster {
+	usable := func(f RemoteCluster) bool {
+		f = standbyNotes{From: f, Key: s.notes.Key}.withKey()
+		return f.CertFile != "" && f.checkFiles(s.n.disk.env) == nil
+	}
+	if last := s.f.From; given.Key == "" && !fileExists(given.KeyFile) && !usable(given) && (given.CertFile == "" || usable(last)) {
+		given.CAFile, given.CertFile, given.KeyFile = last.CAFile, last.CertFile, last.KeyFile
+	}
+	return given
+}
+
 // KeepKey stores the content of the key file, if the file exists and matches the certificate.
 func (s *Standby) KeepKey() error {
+	if datadir.Confined(s.n.disk.env.FS) {
+		return nil
+	}
 	n := s.noted()
 	key, err := readFile(n.From.KeyFile)
 	from := n.From
@@ -63,7 +80,8 @@ func (s *Standby) AdminKeys() (advice []StatusNeed) {
 			}
 			remedy := "run `rm " + shell.Quote(k.KeyFile) + "`"
 			// A revocation includes renewals, so it would lock out a standby that uses this context.
-			if !datadir.Within(filepath.Dir(filepath.Dir(k.KeyFile)), n.From.CertFile) {
+			key, _ := readFile(k.KeyFile) //nolint:errcheck // an unreadable key is not the stored key
+			if string(key) != n.Key && !datadir.Within(filepath.Dir(filepath.Dir(k.KeyFile)), n.From.CertFile) {
 				remedy = "as an admin of the followed cluster, run `holdfast ca revoke admin --cert " + shell.Quote(k.CertFile) + "`, and then " + remedy
 			}
 			add(k.KeyFile, remedy)

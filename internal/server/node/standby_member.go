@@ -4,30 +4,28 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
+	"reflect"
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// StoppedMember holds the information that `holdfast follow` needs about a member's data directory.
-type StoppedMember struct {
-	clusterView
-	Cluster    uint64
-	WasStandby bool // `holdfast follow` created the member
-}
-
 // clusterView is the member's last known view of its cluster, stored in an encrypted file. The
 // stored state cannot provide this view, because the state is incomplete until the log is replayed.
 type clusterView struct {
-	Members   []string `json:"members,omitempty"`   // client URLs, if there is more than one member
-	Successor string   `json:"successor,omitempty"` // the cluster that has taken over
+	Members    []string `json:"members,omitempty"`    // client URLs, if there is more than one member
+	Successor  string   `json:"successor,omitempty"`  // the cluster that has taken over
+	Former     uint64   `json:"former,omitempty"`     // the cluster that it took over from
+	Settled    bool     `json:"settled,omitempty"`    // it is no longer trying to make Former read-only
+	HadStandby bool     `json:"hadStandby,omitempty"` // without a standby, there can be no successor
+	ByServer   bool     `json:"byServer,omitempty"`   // Env.ServerCommand of the last start
 }
 
 const clusterViewName = "standing"
@@ -44,10 +42,16 @@ func (c succession) keepClusterView(life *lifetime) {
 	keep := func(ctx context.Context) {
 		members, err := c.core.Membership.Members(ctx, system, false)
 		status, serr := c.core.Status(ctx, system)
-		if err != nil || serr != nil {
+		row, _, rerr := c.load(ctx, true)
+		standbys, berr := c.core.Range(ctx, system, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: backup.StandbySpan(), NoCount: true}})
+		if errors.Join(err, serr, rerr, berr) != nil {
 			return
 		}
-		var now clusterView
+		now := clusterView{HadStandby: stored.HadStandby || len(standbys.KVs) > 0, ByServer: c.disk.env.ServerCommand}
+		if n := len(row.Ancestors); n > 0 {
+			now.Former = row.Ancestors[n-1]
+			now.Settled = !slices.ContainsFunc(row.Formers, func(f RemoteCluster) bool { return f.Cluster == now.Former })
+		}
 		for _, m := range members {
 			if len(members) > 1 {
 				now.Members = append(now.Members, m.ClientURLs...)
@@ -56,7 +60,7 @@ func (c succession) keepClusterView(life *lifetime) {
 		if status.ReadOnly != nil {
 			now.Successor = status.ReadOnly.Successor
 		}
-		if now.Successor == stored.Successor && slices.Equal(now.Members, stored.Members) {
+		if reflect.DeepEqual(now, stored) {
 			return
 		}
 		if err := c.disk.data.StoreJSON(clusterViewName, now); err != nil {
@@ -70,51 +74,14 @@ func (c succession) keepClusterView(life *lifetime) {
 	}
 }
 
-// InspectMember reads the data directory of a stopped member.
-func InspectMember(c *config.Config, env Env) (m *StoppedMember, err error) {
-	data, err := datadir.OpenExisting(c, env.DataDir())
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, data.Close()) }()
-	d := newFilledMember(c, env, data).disk
-	if _, err := data.LoadJSON(memberInfoName, &d.info); err != nil {
-		return nil, err
-	}
-	m = &StoppedMember{Cluster: d.info.Cluster}
-	if _, err := data.LoadJSON(clusterViewName, &m.clusterView); err != nil {
-		return nil, err
-	}
-	m.WasStandby, err = d.wasStandby()
-	return m, err
-}
-
-// wasStandby reports whether `holdfast follow` created the member. Earlier releases recorded the
-// member's origin only in the first audit event. If that event has been deleted, wasStandby returns
-// true so that the member still starts as in earlier releases.
-func (d *disk) wasStandby() (bool, error) {
-	if exists, err := d.data.LoadJSON(lineageName, new(lineage)); err != nil || exists || !d.data.HasAuditRecord() {
-		return exists, err
-	}
-	var first audit.Event
-	_, err := audit.Read(d.env.FS, d.data.Ring(), d.data.AuditDir(), func(e audit.Event) error {
-		first = e
-		return io.EOF
-	})
-	if !errors.Is(err, io.EOF) {
-		return false, err
-	}
-	return first.Action == actionTakeOver || first.Seq > 1, nil
-}
-
 // MarkJoining records in an empty data directory that the member about to join is being created by
-// `holdfast follow`. The host's standby has followed the cluster from.
-func MarkJoining(c *config.Config, env Env, from RemoteCluster) error {
+// `holdfast follow`. The host's standby has followed the cluster from, with or without --replace.
+func MarkJoining(c *config.Config, env Env, from RemoteCluster, replace bool) error {
 	data, err := datadir.Open(c, env.DataDir())
 	if err != nil {
 		return err
 	}
-	return errors.Join(data.Reserve(), data.StoreJSON(lineageName, newLineage(0, from)), data.Close())
+	return errors.Join(data.Reserve(), data.StoreJSON(lineageName, newLineage(0, from, &replace)), data.Close())
 }
 
 // left returns the ID of this host's previous cluster, whose client context is obsolete.

@@ -7,6 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
 const notesName = "notes"
@@ -18,6 +19,7 @@ type standbyNotes struct {
 	Diverged string        `json:"diverged,omitempty"` // why the standby has stopped following
 	Asked    bool          `json:"asked,omitempty"`    // a failover has asked a writable cluster to become read-only
 	Key      string        `json:"key,omitempty"`      // PEM key of the standby's certificate
+	Replace  *bool         `json:"replace,omitempty"`  // see lineage.Replace
 }
 
 // note applies change to the metadata and syncs it to disk.
@@ -40,6 +42,12 @@ func (s *Standby) openNotes(given *RemoteCluster) error {
 	if err != nil {
 		return err
 	}
+	if given != nil {
+		s.f.From = s.withUsableFiles(*given)
+		if err := s.n.disk.data.StoreJSON(datadir.StandbyName, &s.f); err != nil {
+			return err
+		}
+	}
 	from, at := &s.notes.From, s.f.From
 	if !exists {
 		*from = at
@@ -60,6 +68,16 @@ func (s *Standby) From() RemoteCluster { return s.noted().withKey() }
 // KeepMembers stores the client URLs of the followed cluster's members.
 func (s *Standby) KeepMembers(urls []string) error {
 	return s.note(func(n *standbyNotes) { n.From.Members = urls })
+}
+
+// KeepReplace stores whether the standby's command line has --replace.
+func (s *Standby) KeepReplace(replace bool) error {
+	return s.note(func(n *standbyNotes) { n.Replace = &replace })
+}
+
+// AbandonReported clears RemoteCluster.Abandoned.
+func (s *Standby) AbandonReported() error {
+	return s.note(func(n *standbyNotes) { n.From.Abandoned = "" })
 }
 
 // Diverged returns the reason why the standby has permanently stopped following, or "" if it has

@@ -117,6 +117,9 @@ func (s *Standby) checkPorts(ctx context.Context) error {
 // Salvage converts the standby into the only member of a separate, read-only cluster. Salvage does
 // not affect the followed cluster.
 func (s *Standby) Salvage() (*Restored, error) {
+	if s.machine == nil {
+		return nil, ErrNoCopy
+	}
 	return s.convert(conversion{readOnlyFor: successorName(s.f.From.Endpoints[0], s.f.Info.Cluster)}, nil, nil)
 }
 
@@ -131,10 +134,10 @@ var ErrNoCopy = fault.New(fault.Conflict, "the standby has not received a full c
 // revisions continue without a gap. If code is the cluster's backup recovery code, the new member
 // also gets the cluster's root key.
 func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*Restored, error) {
-	if err := s.n.disk.data.StoreJSON(lineageName, newLineage(s.f.Info.Cluster, s.From())); err != nil {
+	if err := s.n.disk.data.StoreJSON(lineageName, newLineage(s.f.Info.Cluster, s.From(), s.noted().Replace)); err != nil {
 		return nil, err
 	}
-	return s.convert(conversion{successor: true}, former, code)
+	return s.convert(conversion{successor: true, complete: former == nil}, former, code)
 }
 
 func (s *Standby) convert(how conversion, former *RemoteCluster, code *seal.Secret) (*Restored, error) {

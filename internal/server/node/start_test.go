@@ -40,7 +40,7 @@ func TestJoinOrNothing(t *testing.T) {
 func TestFailbackJoinsOrNothing(t *testing.T) {
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	check(t, node.MarkJoining(two.config, two.env(), node.RemoteCluster{Left: 1}))
+	check(t, node.MarkJoining(two.config, two.env(), node.RemoteCluster{Left: 1}, true))
 	two.refuses("cannot create an empty cluster")
 	one.start()
 	two.config.Join = one.token()

@@ -23,22 +23,8 @@ import (
 const (
 	successionKey   = "succession" // key of the successionRow in SpaceCA
 	formerName      = "former"     // encrypted file with a RemoteCluster that is not yet in the row
-	lineageName     = "lineage"    // encrypted file with the lineage
 	successionPause = 5 * time.Second
 )
-
-// lineage marks the data directory of a member that `holdfast follow` has created.
-type lineage struct {
-	Former uint64 `json:"former,omitempty"` // the cluster that it took over from, or 0 if it joined
-	Left   uint64 `json:"left,omitempty"`   // see RemoteCluster.Left
-	// KeyFile and CertFile are the files of the standby's certificate, which stays valid.
-	KeyFile  string `json:"keyFile,omitempty"`
-	CertFile string `json:"certFile,omitempty"`
-}
-
-func newLineage(former uint64, from RemoteCluster) lineage {
-	return lineage{Former: former, Left: from.Left, KeyFile: from.KeyFile, CertFile: from.CertFile}
-}
 
 // successionRow records a cluster's predecessors and its successor. The row is replicated, so it
 // outlives the member that performed the failover. A later failover inherits the row.
@@ -47,6 +33,7 @@ type successionRow struct {
 	Ancestors []uint64        `json:"ancestors,omitempty"` // oldest first
 	Formers   []RemoteCluster `json:"formers,omitempty"`   // clusters that may still accept writes
 	Successor *RemoteCluster  `json:"successor,omitempty"` // with its last known members
+	Abandoned []uint64        `json:"abandoned,omitempty"` // successors that may no longer take over, oldest first
 }
 
 // succession prevents the clusters on both sides of a failover from accepting writes at the same
@@ -127,9 +114,6 @@ func (c succession) update(ctx context.Context, change func(*successionRow)) err
 // run loops until the member stops. On the leader, the loop makes previous clusters read-only when
 // they return and keeps the successor's addresses up to date.
 func (c succession) run(life *lifetime, leads func() bool) {
-	if !life.awaitReady() {
-		return
-	}
 	for stored, lastLogged := false, ""; life.ctx.Err() == nil; {
 		ctx, cancel := context.WithTimeout(life.ctx, time.Minute)
 		row, _, err := c.load(ctx, true)
@@ -174,7 +158,7 @@ func (c succession) fence(ctx context.Context, row *successionRow, f RemoteClust
 		return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
 	}
 	env, at := c.disk.env, c.withCredentials(f)
-	if f.Dismissed {
+	if f.Dismissed && !slices.Contains(row.Abandoned, f.Cluster) {
 		if due, err := c.dismissalDue(ctx, at); err != nil || !due {
 			return err
 		}
@@ -281,27 +265,44 @@ const forceAdvice = "To allow two writable clusters, run `holdfast read-only off
 
 // setReadOnly implements adminapi.Options.SetReadOnly.
 func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange) (uint64, error) {
-	if !r.On {
-		current, err := c.core.ReadOnly(ctx, who, r.Cluster)
-		switch {
-		case err != nil:
-			return 0, err
-		case current == nil, r.Withdraw != "" && new(RemoteCluster).Successor(r.Withdraw).Cluster != new(RemoteCluster).Successor(current.Successor).Cluster:
-			return 0, nil // proposing an entry could undo a concurrent failover
-		case r.Withdraw != "": // the request may come from a copy of the standby's disk
-			brief, cancel := context.WithTimeout(ctx, 2*time.Second)
-			s, address, _ := c.locateSuccessor(brief, new(RemoteCluster).Successor(current.Successor))
-			cancel()
-			if s != nil {
-				return 0, errSuccessorAnswers.WithHint("cluster %s is running at %s", s.Cluster, address)
-			}
-		case current.Successor != "" && !r.Force && !faultinject.ReviveFormer.Planted():
-			if err := c.dismiss(ctx, current.Successor); err != nil {
-				return 0, err
-			}
-		}
+	current, err := c.core.ReadOnly(ctx, who, r.Cluster) // also checks the permission
+	if err != nil {
+		return 0, err
+	}
+	if r.On {
+		err = c.refuseAbandoned(ctx, r.Successor)
+	} else if r.Withdraw != "" {
+		current, err = c.withdraw(ctx, who, r, current)
+	} else if current != nil && current.Successor != "" && !r.Force && !faultinject.ReviveFormer.Planted() {
+		err = c.dismiss(ctx, current.Successor)
+	}
+	if err != nil || !r.On && current == nil { // proposing an entry could undo a concurrent failover
+		return 0, err
 	}
 	return c.core.SetReadOnly(ctx, who, r.Cluster, &state.SetReadOnly{On: r.On, Successor: r.Successor})
+}
+
+// withdraw handles a successor that gives up its failover. It returns current if the cluster is
+// read-only for that successor, and nil otherwise.
+func (c succession) withdraw(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange, current *state.ReadOnly) (*state.ReadOnly, error) {
+	by := new(RemoteCluster).Successor(r.Withdraw)
+	if current != nil && by.Successor(current.Successor).Cluster == by.Cluster {
+		by.Members = by.Successor(current.Successor).Endpoints
+		brief, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		if s, address, _ := c.locateSuccessor(brief, by); s != nil { // the request may come from a copy of the standby's disk
+			return nil, errSuccessorAnswers.WithHint("cluster %s is running at %s", s.Cluster, address)
+		}
+	} else {
+		current = nil
+	}
+	if !r.Abandon {
+		return current, nil
+	}
+	if err := c.core.RecordControl(who, "abandon failover", "cluster "+HexID(by.Cluster)); err != nil {
+		return nil, err
+	}
+	return current, c.recordAbandoned(ctx, r.Withdraw)
 }
 
 // dismiss returns an error if the successor is reachable. An unreachable successor is made
@@ -351,6 +352,9 @@ func (c succession) assess(ctx context.Context, s *Status) {
 		case f.Rival != "":
 			need.What = "two clusters have taken over from the same cluster: this cluster and the cluster at " + f.Rival + ". Clients may write to both, and writes are not replicated between them"
 			need.Remedy = "choose one cluster and stop the other. Then run `holdfast follow forget former` on the remaining cluster"
+		case strings.Contains(f.Refusal, errAbandoned.Reason):
+			need.What = errAbandoned.Reason + ", and the previous cluster (" + at + ") is in use"
+			need.Remedy = "stop the members of this cluster, and point its clients at the previous cluster"
 		case f.Refusal != "":
 			need.What = "the previous cluster is running, refuses to become read-only, and may accept writes: " + f.Refusal
 			need.Remedy = "stop that cluster or run `holdfast read-only on` against it. Then run `holdfast follow forget former` against this cluster"
@@ -362,7 +366,8 @@ func (c succession) assess(ctx context.Context, s *Status) {
 			continue
 		default:
 			need.What = "the previous cluster (" + at + ") has been unreachable since the failover; if it comes back, clients could still write to it"
-			need.Remedy = "this cluster will make the previous cluster read-only as soon as it responds. If the previous cluster is permanently gone, run `holdfast follow forget former`"
+			need.Remedy = "this cluster will make the previous cluster read-only as soon as it responds. If the previous cluster is permanently gone, run `holdfast follow forget former`. " +
+				"If the failover was a drill or a mistake, stop this member and run `holdfast follow abandon`"
 		}
 		s.Needs = append(s.Needs, need)
 	}

@@ -31,11 +31,7 @@ func (n *Node) locate(ctx context.Context, t *pkitypes.Trust) error {
 	for _, id := range row.Ancestors {
 		t.Ancestors = append(t.Ancestors, HexID(id))
 	}
-	for _, f := range row.Formers {
-		if f.Dismissed {
-			t.Dismissed = append(t.Dismissed, HexID(f.Cluster))
-		}
-	}
+	t.Dismissed = row.givenUp()
 	if err != nil || !t.TakenOver {
 		return err
 	}

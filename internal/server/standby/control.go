@@ -103,19 +103,9 @@ func (f *Follower) serve(ctx context.Context, listener net.Listener) error {
 		s.Advice = f.dir.AdminKeys()
 		answer(w, s, nil)
 	})
-	mux.HandleFunc("POST /take-over", func(w http.ResponseWriter, r *http.Request) {
-		var t TakeOver
-		body, err := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // the server detects an interrupt only after the body is read
-		if err == nil {
-			err = json.Unmarshal(body, &t)
-		}
-		if err != nil {
-			answer(w, nil, err)
-			return
-		}
-		taken, err := f.TakeOver(r.Context(), t)
-		answer(w, taken, err)
-	})
+	mux.HandleFunc("POST /take-over", failoverHandler(f.TakeOver))
+	// A dry run has its own route, because an earlier release would ignore a field and fail over.
+	mux.HandleFunc("POST /dry-run", failoverHandler(f.DryRun))
 	mux.HandleFunc("POST /reseed", func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, io.LimitReader(r.Body, 1<<20)) // the server detects an interrupt only after the body is read
 		reseeded, err := f.Reseed(r.Context())
@@ -136,6 +126,23 @@ func (f *Follower) serve(ctx context.Context, listener net.Listener) error {
 	}
 	<-failed // wait until the listener has removed its file
 	return nil
+}
+
+// failoverHandler serves a request whose body is a TakeOver.
+func failoverHandler[T any](do func(context.Context, TakeOver) (T, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var t TakeOver
+		body, err := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // the server detects an interrupt only after the body is read
+		if err == nil {
+			err = json.Unmarshal(body, &t)
+		}
+		if err != nil {
+			answer(w, nil, err)
+			return
+		}
+		result, err := do(r.Context(), t)
+		answer(w, result, err)
+	}
 }
 
 // reply is the JSON form of a response.

@@ -24,6 +24,8 @@ type Options struct {
 	Replace bool
 	// KeptConfig replaces Config with the configuration of the standby's last start.
 	KeptConfig bool
+	// DryRun keeps the standby from storing Config and from continuing a failover or failback.
+	DryRun bool
 }
 
 // Follower runs one standby.
@@ -61,11 +63,15 @@ func New(o Options) (*Follower, error) {
 	if err != nil {
 		return nil, err
 	}
-	remember := dir.KeepConfig
-	if o.KeptConfig {
-		remember = dir.UseKeptConfig
+	switch {
+	case o.DryRun && dir.Interrupted():
+		err = errUnfinished
+	case o.KeptConfig:
+		err = dir.UseKeptConfig(o.Config)
+	case !o.DryRun:
+		err = dir.KeepConfig(o.Config)
 	}
-	if err := remember(o.Config); err != nil {
+	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
 	f := &Follower{
@@ -139,12 +145,14 @@ type request struct {
 	ctx      context.Context // canceled if the request is withdrawn
 	takeOver TakeOver
 	reseed   bool
+	dryRun   bool
 	answer   chan<- outcome
 }
 
 type outcome struct {
 	taken    *TakenOver
 	reseeded *Reseeded
+	dryRun   *DryRun
 	member   *Member
 	err      error
 }
@@ -210,14 +218,19 @@ func (f *Follower) run(ctx context.Context) (o outcome) {
 		case <-failed:
 			return outcome{err: f.pause()}
 		case <-tick.C:
-			o.member, o.err = f.handleReadOnly(ctx)
+			if !f.o.DryRun {
+				f.finishAbandon(ctx)
+				o.member, o.err = f.handleReadOnly(ctx)
+			}
 		case r := <-f.requests:
 			requestCtx, cancel := context.WithCancel(r.ctx)
 			release := context.AfterFunc(ctx, cancel)
-			if r.reseed {
-				o = outcome{}
+			switch o = (outcome{}); {
+			case r.reseed:
 				o.reseeded, o.err = f.reseed(requestCtx)
-			} else {
+			case r.dryRun:
+				o.dryRun, o.err = f.dryRun(requestCtx, r.takeOver)
+			default:
 				o = f.takeOverOutcome(f.takeOver(ctx, requestCtx, r.takeOver))
 			}
 			release()

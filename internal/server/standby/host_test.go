@@ -84,7 +84,9 @@ func (h *host) until(what string, holds func() bool) {
 // serve starts the host's member and waits until it is ready.
 func (h *host) serve() *host {
 	h.t.Helper()
-	n, err := node.Start(h.t.Context(), new(*h.config), h.env)
+	env := h.env
+	env.ServerCommand = true
+	n, err := node.Start(h.t.Context(), new(*h.config), env)
 	must(h.t, err)
 	h.stop = sync.OnceFunc(func() { must(h.t, stop(n)) })
 	select {

@@ -87,20 +87,20 @@ func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 		return nil, err
 	}
 	f.log.Warn("another former member has taken over; joining its cluster", "cluster", s.Cluster, "copy-set-aside", aside)
-	return &Member{Join: answer.Token}, node.MarkJoining(f.o.Config, f.o.Env, from)
+	return &Member{Join: answer.Token}, node.MarkJoining(f.o.Config, f.o.Env, from, f.o.Replace)
 }
 
 var errNotSetAside = fault.New(fault.Conflict, "the data directory is not a copy that was set aside")
 
 // Salvage turns a copy that was set aside into a separate, read-only cluster, which the caller
-// starts. Salvage returns the copy's revision.
+// starts. Salvage returns the copy's revision, or 0 if the directory already contains a member.
 func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 	if !datadir.IsSetAside(o.Config.DataDir) {
 		return 0, errNotSetAside.WithHint("run `holdfast follow reseed`, which sets the standby's copy aside and prints its path")
 	}
 	dir, err := node.OpenStandby(o.Config, o.Env, nil)
 	if errors.Is(err, node.ErrIsMember) {
-		return 0, errMember.WithHint("if the directory has already been salvaged, start it with `holdfast server` and the same flags")
+		return 0, salvageMember(o)
 	}
 	if err != nil {
 		return 0, err
@@ -114,4 +114,19 @@ func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 		return 0, err
 	}
 	return restored.Revision, nil
+}
+
+// salvageMember accepts a member that was salvaged before or abandoned, because neither affects
+// another cluster.
+func salvageMember(o Options) error {
+	m, err := node.InspectMember(o.Config, o.Env)
+	switch {
+	case err != nil:
+		return err
+	case m.Abandoned:
+		o.Config.Bootstrap.ForceNewCluster = len(m.Members) > 0
+	case !m.Salvaged:
+		return errMember.WithHint("as the directory's owner, start it with `holdfast server` and the same flags")
+	}
+	return nil
 }

@@ -40,7 +40,7 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := f.dir.ServeSeal(ctx); err != nil {
+		if err := errors.Join(f.dir.KeepReplace(o.Replace), f.dir.ServeSeal(ctx)); err != nil {
 			return nil, errors.Join(err, f.close())
 		}
 		f.dir.Keys().Start()
@@ -55,48 +55,7 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 	}
 }
 
-var (
-	errFormerMember = fault.New(fault.Conflict, "the data directory belongs to a former member")
-	errOwnMember    = fault.New(fault.Conflict, "the data directory belongs to a member that was never a standby")
-	errNoSuccessor  = fault.New(fault.Conflict, "no other running cluster was found for this member to follow")
-)
-
-// checkMember decides what `holdfast follow` does with a member's data directory, and reports
-// whether to start the member. If checkMember returns false and no error, the directory now belongs
-// to a standby.
-func checkMember(ctx context.Context, o Options) (start bool, err error) {
-	m, err := node.InspectMember(o.Config, o.Env)
-	if err != nil {
-		return false, err
-	}
-	var from node.RemoteCluster
-	if o.From != nil {
-		from = *o.From
-		from.Members = from.Successor(m.Successor).Endpoints
-	}
-	// A member that was lost or killed does not know that it has a successor, so ask the other
-	// cluster.
-	if s, address, _ := from.Locate(ctx, o.Env, func(s *node.Status) bool { return s.Succeeds(m.Cluster) }); s != nil && m.Successor == "" {
-		m.Successor = address + " (cluster " + s.Cluster + ")"
-	}
-	const replace = "To set the member's data aside and follow the other cluster, add --replace. To start the member, run `holdfast server`"
-	switch {
-	case m.WasStandby && m.Successor == "":
-		return true, nil
-	case !o.Replace && m.Successor != "":
-		return false, errFormerMember.WithHint("another cluster, at %s, has taken over from this member's cluster. %s", m.Successor, replace)
-	case !o.Replace:
-		return false, errOwnMember.WithHint("%s contains data of cluster %s. %s", o.Config.DataDir, node.HexID(m.Cluster), replace)
-	case o.From == nil:
-		return false, node.ErrNoStandby
-	}
-	next, err := Resolve(ctx, o.Env, &from, m.Cluster, m.Members)
-	if err != nil {
-		return false, err
-	}
-	_, err = setAside(o, next)
-	return false, err
-}
+var errNoSuccessor = fault.New(fault.Conflict, "no other running cluster was found for this member to follow")
 
 // Resolve finds the cluster to follow for a standby that replaces a member. The left argument is
 // the ID of that member's cluster, and siblings lists the client URLs of its members.

@@ -77,6 +77,8 @@ const (
 	problemStart    = "the member would fail to start after a failover"
 	problemMetrics  = "cannot serve metrics"
 	problemWithdraw = "cannot make the cluster writable after an unfinished failover"
+	problemAbandon  = "cannot tell the cluster about an abandoned failover"
+	problemRefused  = "the cluster would refuse a failover to this standby"
 	problemJoin     = "cannot join the cluster that took over"
 )
 
@@ -117,6 +119,9 @@ func (f *Follower) keepChecking(ctx context.Context) {
 			return
 		}
 		f.setProblem(problemStart, err)
+		if err := f.dir.CheckAccepted(); !errors.Is(err, node.ErrNoCopy) {
+			f.setProblem(problemRefused, err)
+		}
 		pause := time.Minute
 		if err != nil {
 			pause = refreshRetry

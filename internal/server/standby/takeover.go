@@ -33,14 +33,15 @@ func (t *TakeOver) code() *seal.Secret {
 
 // TakenOver is the result of a successful failover, after the new cluster has accepted a write.
 type TakenOver struct {
-	Former   string    `json:"former"`  // the cluster that was followed
-	Cluster  string    `json:"cluster"` // the new cluster
-	Revision int64     `json:"revision"`
-	Complete bool      `json:"complete"`           // no acknowledged write is missing, and the previous cluster is read-only
-	Covered  time.Time `json:"covered,omitzero"`   // unless Complete, writes after this time may be lost
-	Diverged bool      `json:"diverged,omitempty"` // the previous cluster has a different history
-	RootKey  bool      `json:"rootKey"`
-	Checked  bool      `json:"checked"` // false only from standbys of earlier releases, which do not wait for the write
+	Former     string    `json:"former"`  // the cluster that was followed
+	Cluster    string    `json:"cluster"` // the new cluster
+	Revision   int64     `json:"revision"`
+	Complete   bool      `json:"complete"`           // no acknowledged write is missing, and the previous cluster is read-only
+	Covered    time.Time `json:"covered,omitzero"`   // unless Complete, writes after this time may be lost
+	Diverged   bool      `json:"diverged,omitempty"` // the previous cluster has a different history
+	GrantsKept bool      `json:"grantsKept"`         // request tokens and cfssl auth keys remain valid
+	RootKey    bool      `json:"rootKey"`
+	Checked    bool      `json:"checked"` // false only from standbys of earlier releases, which do not wait for the write
 
 	Sealing datadir.Sealing   `json:"sealing,omitzero"` // the keyring, which the member inherits from the standby
 	Advice  []node.StatusNeed `json:"advice,omitempty"` // the unencrypted admin keys on this host
@@ -295,7 +296,7 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 	}
 	t := &TakenOver{
 		Former: node.HexID(restored.Info.Cluster), Cluster: node.HexID(restored.Cluster), Revision: restored.Revision,
-		Complete: a.former == nil, Diverged: a.diverged, RootKey: restored.RootKey, Checked: true,
+		Complete: a.former == nil, GrantsKept: a.former == nil, Diverged: a.diverged, RootKey: restored.RootKey, Checked: true,
 		Sealing: member.Sealing(), Advice: member.AdminKeys(),
 	}
 	if a.former != nil {

@@ -1,0 +1,29 @@
+package authority
+
+import (
+	"context"
+
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// JoinTokenSpans returns the parts of TokenSpan that hold no secret of a grant.
+func JoinTokenSpans() []storage.Span {
+	return []storage.Span{
+		{Start: []byte(tokenPrefix), End: []byte(authKeyPrefix)},
+		{Start: []byte(tokenPrefix + "cfssl0"), End: grantTokenKey("")}, // IDs are hexadecimal
+	}
+}
+
+// invalidated reports whether a restore or a failover has deleted the request token or the cfssl key
+// of a grant that would otherwise be usable.
+func (b *base) invalidated(ctx context.Context, g *Grant) (bool, error) {
+	if g.Client || g.OIDC != nil || !g.hasUsesLeft(b.o.Now()) {
+		return false, nil
+	}
+	secret := grantTokenKey(g.ID)
+	if g.CFSSL {
+		secret = []byte(authKeyPrefix + g.ID)
+	}
+	kv, err := b.getKV(ctx, secret, true)
+	return kv == nil, err
+}

@@ -1,0 +1,141 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Both clusters record an abandoned failover, because either may be down at the time. The abandoned
+// member stops fencing, and the previous cluster refuses to be fenced by the abandoned cluster.
+
+const (
+	// abandonedName is the encrypted file that names the cluster to which an abandoned member yields.
+	// The name is empty once the member has yielded.
+	abandonedName = "abandoned"
+	// maxAbandoned limits the IDs that a cluster remembers and lists in each backup file.
+	maxAbandoned = 32
+)
+
+var errAbandoned = fault.New(fault.Conflict, "the failover to this cluster was abandoned")
+
+// Abandon marks the stopped member. If it is ever started again, its cluster fences no other
+// cluster, takes no scheduled backups and becomes read-only in favor of the cluster to.
+func (m *StoredMember) Abandon(to *RemoteCluster) error {
+	return m.store(abandonedName, successorName(strings.Join(to.Endpoints[:min(1, len(to.Endpoints))], ""), to.Cluster))
+}
+
+// awaitYield waits until the member is ready and any mark of StoredMember.Abandon has taken effect.
+// It returns false if the member stops first.
+func (c succession) awaitYield(life *lifetime) bool {
+	for again := life.awaitReady(); again; again = wait.For(life.ctx, slowPeriod) {
+		err := c.yield(life.ctx)
+		if err == nil {
+			return true
+		}
+		life.log.Warn("failed to make this abandoned cluster read-only; retrying", "error", err)
+	}
+	return false
+}
+
+// yield moves the mark of an abandoned member into the replicated state. It is idempotent.
+func (c succession) yield(ctx context.Context) error {
+	var to string
+	if _, err := c.disk.data.LoadJSON(abandonedName, &to); err != nil || to == "" {
+		return err
+	}
+	if _, err := c.core.SetReadOnly(ctx, system, 0, &state.SetReadOnly{On: true, Successor: to}); err != nil && !errors.Is(err, ErrSucceeded) {
+		return err
+	}
+	for _, key := range backup.ScheduleRows() {
+		if _, err := c.core.Delete(ctx, system, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(key)}); err != nil {
+			return err
+		}
+	}
+	if err := c.update(ctx, func(r *successionRow) { r.Formers = nil }); err != nil {
+		return err
+	}
+	return c.disk.data.StoreJSON(abandonedName, "")
+}
+
+// recordAbandoned records that the failover to the named cluster was abandoned. The name lists
+// addresses only if that cluster has other members, which are made read-only if they return.
+func (c succession) recordAbandoned(ctx context.Context, name string) error {
+	f := new(RemoteCluster).Successor(name)
+	if f.Cluster == 0 || f.Cluster == c.disk.store.Cluster() {
+		return fault.New(fault.Invalid, "the request does not name another cluster")
+	}
+	f.Dismissed, f.Since = true, c.disk.env.Now().UTC().Truncate(time.Second)
+	return c.update(ctx, func(r *successionRow) {
+		if !slices.Contains(r.Abandoned, f.Cluster) {
+			r.Abandoned = append(r.Abandoned[max(0, len(r.Abandoned)-maxAbandoned+1):], f.Cluster)
+		}
+		if r.drop(f.Cluster); len(f.Endpoints) > 0 {
+			r.Formers = append(r.Formers, *f)
+		}
+	})
+}
+
+// refuseAbandoned returns an error if the failover to the named cluster was abandoned.
+func (c succession) refuseAbandoned(ctx context.Context, name string) error {
+	row, _, err := c.load(ctx, false)
+	if err != nil {
+		return err
+	}
+	return row.refuse(new(RemoteCluster).Successor(name).Cluster)
+}
+
+func (r *successionRow) refuse(successor uint64) error {
+	if slices.Contains(r.Abandoned, successor) {
+		return errAbandoned.WithHint("stop the member or standby of cluster %s, move its data directory away, and start a new standby", HexID(successor))
+	}
+	return nil
+}
+
+// CheckAccepted returns an error if the copy shows that the cluster would refuse this standby as its
+// successor. That happens if the standby's disk was reverted after an abandoned failover.
+func (s *Standby) CheckAccepted() error {
+	s.machineMu.RLock()
+	defer s.machineMu.RUnlock()
+	if s.machine == nil {
+		return ErrNoCopy
+	}
+	value, err := s.row([]byte(successionKey))
+	if err != nil || value == nil {
+		return err
+	}
+	var row successionRow
+	if err := json.Unmarshal(value, &row); err != nil {
+		return err
+	}
+	return row.refuse(s.n.disk.store.Cluster())
+}
+
+// givenUp returns the IDs of the successors that an admin has abandoned or dismissed.
+func (r *successionRow) givenUp() (ids []string) {
+	for _, id := range r.Abandoned {
+		ids = append(ids, HexID(id))
+	}
+	for _, f := range r.Formers {
+		if f.Dismissed && !slices.Contains(r.Abandoned, f.Cluster) {
+			ids = append(ids, HexID(f.Cluster))
+		}
+	}
+	return ids
+}
+
+// givenUp implements backup.Options.Abandoned.
+func (c succession) givenUp(ctx context.Context) ([]string, error) {
+	row, _, err := c.load(ctx, true)
+	return row.givenUp(), err
+}

@@ -1,0 +1,147 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// Abandoned is the result of abandoning a failover.
+type Abandoned struct {
+	Cluster  string   `json:"cluster"`           // the cluster that was given up
+	Former   string   `json:"former"`            // the cluster that the host follows again
+	SetAside string   `json:"setAside"`          // path of the abandoned member's data
+	Members  []string `json:"members,omitempty"` // client URLs of Cluster, if it had several members
+	Reported bool     `json:"reported"`          // Former has been told; otherwise the standby tells it later
+	Writable bool     `json:"writable"`          // Former was then seen not to be read-only
+	Reason   string   `json:"reason,omitempty"`  // why Former has not been told
+}
+
+// Abandonment is a failover that has passed the checks for being abandoned.
+type Abandonment struct {
+	Abandoned
+	From *node.RemoteCluster // the cluster to follow again
+
+	o      Options
+	member *node.StoredMember
+}
+
+var (
+	errNoFailover    = fault.New(fault.Conflict, "there is no failover to abandon")
+	errMembersRun    = fault.New(fault.Conflict, "the cluster to abandon is still running")
+	errNoPredecessor = fault.New(fault.Unavailable, "the cluster from before the failover is unreachable")
+	errNoCertificate = fault.New(fault.NotFound, "this host has no usable certificate for the previous cluster")
+)
+
+// PlanAbandon checks that the failover which created the member's cluster can be abandoned. It
+// changes nothing, and the member on this host may still be running. If o.From is nil, the host
+// follows the same endpoints as before the failover.
+func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
+	if is, _ := node.HoldsStandby(o.Config.DataDir); is {
+		return nil, errNoFailover.WithHint("%s already belongs to a standby; nothing was changed", o.Config.DataDir)
+	}
+	if _, err := os.Stat(filepath.Join(o.Config.DataDir, "CURRENT")); err != nil {
+		return nil, errNoFailover.WithHint("run this command on the host of the promoted standby, with its --data-dir (%v)", err)
+	}
+	m, err := node.InspectMember(o.Config, o.Env)
+	if err != nil {
+		return nil, err
+	}
+	var from node.RemoteCluster
+	if o.From != nil {
+		from = *o.From
+	}
+	if len(from.Endpoints) == 0 {
+		from.Endpoints = m.Followed
+	}
+	switch {
+	case m.Former == 0:
+		return nil, errNoFailover.WithHint("this member has no record of a failover; nothing was changed. Run this command on the host of the promoted standby")
+	case m.Successor != "" && from.Successor(m.Successor).Cluster != m.Former:
+		return nil, errNoFailover.WithHint("another cluster, at %s, has since taken over from this member's cluster. To follow that cluster, run `holdfast follow --replace`", m.Successor)
+	case len(m.Credentials(from)) == 0:
+		return nil, errNoCertificate.WithHint("run `holdfast ca issue admin --name standby --out DIR` on that cluster, and pass the files with --cacert, --client-cert and --client-key")
+	}
+	other := func(s *node.Status) bool {
+		return s.Cluster == node.HexID(m.Cluster) && s.Member != node.HexID(m.Member)
+	}
+	if _, s, address := Reach(ctx, o.Env, m, *from.At(m.Members...), other); s != nil {
+		return nil, errMembersRun.WithHint("stop the member at %s and all other members of cluster %s first; nothing was changed", address, s.Cluster)
+	}
+	from.Cluster = m.Former
+	next, s, _ := Reach(ctx, o.Env, m, from, func(s *node.Status) bool {
+		return from.Is(s) || s.Succeeds(m.Former) && s.Cluster != node.HexID(m.Cluster)
+	})
+	// A settled cluster fences nothing, so it can wait. It may also be the only cluster that is left.
+	if s == nil && m.Settled {
+		return nil, errNoPredecessor.WithHint("start cluster %s, or specify its --endpoints and a certificate that it accepts; nothing was changed", node.HexID(m.Former))
+	}
+	if s != nil {
+		next.Cluster, next.Members = from.Successor(" (cluster "+s.Cluster+")").Cluster, s.ClientURLs()
+	}
+	if next.Left = m.Cluster; s == nil || !s.Succeeds(m.Cluster) {
+		next.Abandoned = m.Name()
+	}
+	result := Abandoned{Cluster: node.HexID(m.Cluster), Former: node.HexID(next.Cluster), Members: slices.Clone(m.Members)}
+	return &Abandonment{Abandoned: result, From: next, o: o, member: m}, ctx.Err()
+}
+
+// Commit marks the member, which must be stopped, and tells the previous cluster. From then on, the
+// member fences no cluster, even if its data is never set aside.
+func (a *Abandonment) Commit(ctx context.Context) error {
+	err := a.member.Abandon(a.From)
+	if errors.Is(err, datadir.ErrLocked) {
+		return errMembersRun.WithHint("stop the member on this host first; nothing was changed")
+	}
+	if err != nil {
+		return err
+	}
+	if err := reportAbandoned(ctx, a.o.Env, a.From); err != nil {
+		a.Reason = oneLine(err)
+		return nil
+	}
+	a.From.Abandoned, a.Reported = "", true
+	s, _, _ := a.From.Locate(context.WithoutCancel(ctx), a.o.Env, func(s *node.Status) bool { return a.From.Is(s) && s.ReadOnly == nil })
+	a.Writable = s != nil
+	return nil
+}
+
+// Replace sets the member's data aside after Commit, and creates a standby in its place.
+func (a *Abandonment) Replace() (err error) {
+	if err = a.member.SaveCertificates(a.From); err == nil {
+		a.SetAside, err = setAside(a.o, a.From)
+	}
+	return err
+}
+
+// reportAbandoned tells the cluster about from.Abandoned, if it is set. The cluster becomes writable
+// if it is read-only for that successor.
+func reportAbandoned(ctx context.Context, env node.Env, from *node.RemoteCluster) error {
+	if from.Abandoned == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
+	defer cancel()
+	_, err := from.Client(env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: from.Cluster, Withdraw: from.Abandoned, Abandon: true})
+	return err
+}
+
+// finishAbandon reports an abandoned failover to a cluster that was unreachable at the time.
+func (f *Follower) finishAbandon(ctx context.Context) {
+	from := f.dir.From()
+	if state := f.Status().State; from.Abandoned == "" || state == StateWaiting || state == StateConnecting {
+		return
+	}
+	err := reportAbandoned(ctx, f.o.Env, &from)
+	if err == nil {
+		err = f.dir.AbandonReported()
+	}
+	f.setProblem(problemAbandon, err)
+}

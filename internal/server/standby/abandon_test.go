@@ -1,0 +1,184 @@
+package standby
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// abandon does what `holdfast follow abandon` does.
+func (h *host) abandon() (*Abandonment, error) {
+	a, err := PlanAbandon(h.t.Context(), Options{Config: new(*h.config), Env: h.env})
+	if err == nil {
+		err = a.Commit(h.t.Context())
+	}
+	if err == nil {
+		err = a.Replace()
+	}
+	return a, err
+}
+
+func TestAbandonPlannedFailover(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	must(t, os.Remove(b.from.KeyFile))
+	b.mustTakeOver(false)
+	name := a.cluster().ReadOnly.Successor
+	_, err := b.abandon()
+	wantError(t, err, errMembersRun)
+	b.stop()
+	a.stop()
+	_, err = a.abandon()
+	wantError(t, err, errNoFailover)
+	_, err = b.abandon()
+	wantError(t, err, errNoPredecessor)
+
+	a.serve()
+	done, err := b.abandon()
+	if must(t, err); !done.Writable || !a.writable() {
+		t.Errorf("the cluster is still read-only: %+v", done.Abandoned)
+	}
+	wantText(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: name}), "was abandoned")
+	_, err = b.abandon()
+	wantError(t, err, errNoFailover)
+	must(t, b.follow(false))
+	b.catchUp(a)
+	b.mustTakeOver(false)
+}
+
+func TestAbandonWhileClusterIsDown(t *testing.T) {
+	t.Parallel()
+	for name, earlier := range map[string]bool{"this release": false, "earlier release": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := newHost(t, "a").serve()
+			b := standbyOf(a, "b")
+			must(t, os.Remove(b.from.KeyFile))
+			a.stop()
+			taken := b.mustTakeOver(true)
+			b.stop()
+			for _, file := range []string{"lineage", "standing"} {
+				if earlier { // only the audit log records the failover, and the standby's key is gone
+					must(t, os.RemoveAll(filepath.Join(b.config.DataDir, datadir.SealedFiles, file)))
+				}
+			}
+			wantText(t, b.follow(true), errPromoted.Reason, "holdfast follow abandon")
+			done, err := b.abandon()
+			if must(t, err); done.Reported || done.Writable {
+				t.Errorf("the result claims contact with a stopped cluster: %+v", done.Abandoned)
+			}
+
+			a.serve()
+			old := newHost(t, "old")
+			old.env.UserConfigDir, old.config.DataDir = b.env.UserConfigDir, done.SetAside
+			old.serve().until("it yields", func() bool { return !old.writable() && len(old.cluster().Needs) == 1 })
+			if old.stop(); !a.writable() {
+				t.Fatal("the abandoned member has made the cluster read-only")
+			}
+
+			// Another member of the abandoned cluster returns before the standby does.
+			must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: b.endpoint() + " (cluster " + taken.Cluster + ")"}))
+			must(t, b.follow(false))
+			a.until("it is writable", a.writable)
+			b.catchUp(a)
+		})
+	}
+}
+
+func TestAbandonClusterWithSeveralMembers(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	a.stop()
+	b.mustTakeOver(true)
+	others := []*host{newHost(t, "b2").join(b), newHost(t, "b3").join(b)}
+	b.until("all three vote", func() bool { s := b.cluster(); return s.Quorum.Voters == 3 && len(s.ClientURLs()) == 3 })
+	b.stop()
+	_, err := b.abandon()
+	wantError(t, err, errMembersRun)
+	for _, h := range others {
+		h.stop()
+	}
+	a.serve()
+	_, err = b.abandon()
+	must(t, err)
+
+	n, err := node.Start(t.Context(), new(*others[0].config), others[0].env) // serve would wait for a quorum
+	must(t, err)
+	defer func() { must(t, stop(n)) }()
+	others[1].serve().until("it is refused and read-only", func() bool {
+		s := others[1].cluster()
+		return s.ReadOnly != nil && slices.ContainsFunc(s.Needs, func(n node.StatusNeed) bool { return strings.Contains(n.What, "was abandoned") })
+	})
+	if !a.writable() {
+		t.Error("the remaining members have made the cluster read-only")
+	}
+}
+
+func TestUnchangedCommandLineKeepsPromotedMember(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	b.stop()
+	must(t, b.follow(true))
+	taken := b.mustTakeOver(false)
+	b.stop()
+	if must(t, b.follow(true)); b.cluster().Cluster != taken.Cluster {
+		t.Fatal("the restart has replaced the member")
+	}
+	c := standbyOf(b, "c")
+	c.mustTakeOver(false)
+	b.stop()
+	wantText(t, b.follow(true), errFormerMember.Reason, "once without --replace")
+	wantError(t, b.follow(false), errFormerMember)
+	must(t, b.follow(true))
+	b.catchUp(c)
+}
+
+func TestFailbackWithoutCertificateFiles(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	b.mustTakeOver(false)
+	for _, file := range []string{b.from.KeyFile, b.from.CertFile, b.from.CAFile} {
+		must(t, os.Remove(file))
+	}
+	a.stop()
+	a.from = &node.RemoteCluster{Endpoints: []string{b.endpoint()}}
+	restartAsStandby := func(h, of *host) {
+		for range 2 {
+			h.stop()
+			must(t, h.follow(true))
+			h.catchUp(of)
+		}
+	}
+	restartAsStandby(a, b)
+	a.mustTakeOver(false)
+	restartAsStandby(b, a)
+}
+
+func TestDryRunChangesNothing(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	var d DryRun
+	dryRun := func(o TakeOver) error { return Ask(t.Context(), b.config.DataDir, "dry-run", o, &d) }
+	wantText(t, dryRun(TakeOver{Code: "wrong"}), "recovery code")
+	if must(t, dryRun(TakeOver{})); !d.Complete || !a.writable() {
+		t.Errorf("with a running cluster: %+v", d)
+	}
+	a.stop()
+	if must(t, dryRun(TakeOver{Lost: true})); d.Complete || d.Covered.IsZero() {
+		t.Errorf("with a stopped cluster: %+v", d)
+	}
+	b.catchUp(a.serve())
+	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: b.endpoint() + " (cluster 01)"}))
+	wantError(t, dryRun(TakeOver{}), node.ErrSucceeded)
+}
