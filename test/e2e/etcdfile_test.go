@@ -120,7 +120,7 @@ func TestFileForEtcd(t *testing.T) {
 			Version            string
 		}
 		check(t, json.Unmarshal([]byte(run(t, programs.etcdutl, "snapshot", "status", f, "-w", "json")), &status))
-		if status.Revision != now.Header.Revision || status.TotalKey != now.Count || status.Version != "3.7.0" {
+		if status.Revision != now.Header.Revision || status.TotalKey != now.Count || status.Version != "3.6.0" {
 			t.Errorf("status of %s: %+v, want revision %d and %d keys", f, status, now.Header.Revision, now.Count)
 		}
 	}

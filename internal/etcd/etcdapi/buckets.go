@@ -20,7 +20,11 @@ import (
 )
 
 // This file generates the contents of each bucket in etcd's database file, in the format that etcd
-// 3.7 writes (docs/formats/etcd-file.md).
+// 3.4 to 3.7 read (docs/formats/etcd-file.md).
+
+// fileVersion is the storage version in a snapshot. etcd refuses a version above its own, and
+// releases before 3.6 ignore the row.
+const fileVersion = "3.6.0"
 
 // storeBuckets returns the buckets of the store, sorted by name.
 func storeBuckets(ctx context.Context, s *state.StoreCopy) ([]etcdfile.Bucket, error) {
@@ -49,7 +53,7 @@ func storeBuckets(ctx context.Context, s *state.StoreCopy) ([]etcdfile.Bucket, e
 		rowBucket("auth", []etcdfile.Row{textRow("authEnabled", enabled), textRow("authRevision", fixed64(s.Auth.Revision()))}),
 		rowBucket("authRoles", roles),
 		rowBucket("authUsers", users),
-		rowBucket("cluster", []etcdfile.Row{textRow("clusterVersion", []byte(ClusterVersion))}),
+		rowBucket("cluster", nil), // without a clusterVersion row, etcd uses its own version
 		keyBucket(ctx, s),
 		leaseBucket(s),
 		rowBucket("members", members),
@@ -222,7 +226,7 @@ func metaRows(s *state.StoreCopy) ([]etcdfile.Row, error) {
 		textRow("confState", voters),
 		textRow("consistent_index", fixed64(s.Index)),
 		textRow("term", fixed64(s.Term)),
-		textRow("storageVersion", []byte(StorageVersion)),
+		textRow("storageVersion", []byte(fileVersion)),
 	}
 	if s.CompactRevision >= 0 {
 		at := appendRevision(nil, s.CompactRevision, 0, false)

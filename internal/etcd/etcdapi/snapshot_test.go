@@ -200,7 +200,7 @@ func TestSnapshot(t *testing.T) {
 	}
 	at := string(appendRevision(nil, gone.Header.Revision, 0, false))
 	meta := f.rows("meta")
-	if string(meta["finishedCompactRev"]) != at || string(meta["scheduledCompactRev"]) != at || string(meta["storageVersion"]) != "3.7.0" ||
+	if string(meta["finishedCompactRev"]) != at || string(meta["scheduledCompactRev"]) != at || string(meta["storageVersion"]) != "3.6.0" ||
 		len(meta["consistent_index"]) != 8 || binary.BigEndian.Uint64(meta["term"]) != 2 || string(meta["confState"]) != `{"voters":[2748],"auto_leave":false}` {
 		t.Errorf("meta: %q", meta)
 	}
@@ -231,7 +231,7 @@ func TestSnapshot(t *testing.T) {
 	for k := range f.rows("alarm") {
 		must(t, proto.Unmarshal([]byte(k), alarm))
 	}
-	if alarm.MemberID != testMember || alarm.Alarm != pb.AlarmType_NOSPACE || string(f.rows("cluster")["clusterVersion"]) != "3.7.0" {
+	if alarm.MemberID != testMember || alarm.Alarm != pb.AlarmType_NOSPACE || len(f.rows("cluster")) != 0 {
 		t.Errorf("alarm: %v", alarm)
 	}
 }
