@@ -100,18 +100,22 @@ member with "etcdctl member add", or with "holdfast token create" if you used
 				return cmdutil.UsageError(errors.New("specify either a file or directory, or a running etcd with --from"))
 			}
 			if from != "" {
-				warnIfSet(cmd, "wal-dir", "with --from")
+				if walDir != "" {
+					return cmdutil.UsageError(errors.New("--wal-dir cannot be used with --from, which reads no files of etcd; Holdfast keeps its own log in --data-dir"))
+				}
 				old.Endpoints = from
 				return importRunning(cmd, c, &old, idle)
 			}
 			cmdutil.WarnUnused(cmd, "without --from")
-			warnIfSet(cmd, "when-idle", "without --from")
+			if cmd.Flags().Changed("when-idle") {
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning: --when-idle has no effect without --from")
+			}
 			return importFile(cmd, c, args[0], walDir)
 		},
 	}
 	t.flags(cmd)
 	f := cmd.Flags()
-	f.StringVar(&walDir, "wal-dir", "", "WAL directory of the stopped etcd, if etcd was started with --wal-dir; ignored with --from")
+	f.StringVar(&walDir, "wal-dir", "", "WAL directory of the stopped etcd, if etcd was started with --wal-dir")
 	f.StringVar(&from, "from", "", "client URLs of a running etcd, comma-separated")
 	old.AddTLSFlags(cmd)
 	for _, name := range []string{"cacert", "client-cert", "client-key"} {
@@ -121,13 +125,6 @@ member with "etcdctl member add", or with "holdfast token create" if you used
 	old.AddUserFlag(cmd)
 	cmdutil.DurationVar(f, &idle, "when-idle", 0, "with --from, cut over automatically after this period without writes, such as 10s, instead of waiting for Enter")
 	return cmd
-}
-
-// warnIfSet is like cmdutil.WarnUnused, for a single flag that is not a connection flag.
-func warnIfSet(cmd *cobra.Command, name, when string) {
-	if cmd.Flags().Changed(name) {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: --%s has no effect %s\n", name, when)
-	}
 }
 
 func importFile(cmd *cobra.Command, c *config.Config, from, walDir string) error {

@@ -19,7 +19,6 @@ func TestImportWarnsAboutUnusedFlags(t *testing.T) {
 	}{
 		{[]string{missing, "--when-idle", "10s"}, "warning: --when-idle has no effect without --from\n"},
 		{[]string{missing, "--wal-dir", missing}, ""},
-		{append([]string{"--wal-dir", missing}, running...), "warning: --wal-dir has no effect with --from\n"},
 		{append([]string{"--when-idle", "10s"}, running...), ""},
 	} {
 		var stderr strings.Builder
@@ -31,5 +30,16 @@ func TestImportWarnsAboutUnusedFlags(t *testing.T) {
 		if err := cmd.ExecuteContext(t.Context()); err == nil || stderr.String() != test.want {
 			t.Errorf("%q: got error %v and stderr %q, want an error and %q", test.args, err, stderr.String(), test.want)
 		}
+	}
+}
+
+func TestImportOfRunningEtcdRefusesWALDir(t *testing.T) {
+	t.Parallel()
+	missing := filepath.Join(t.TempDir(), "missing")
+	cmd := newImportEtcd()
+	cmd.SilenceErrors, cmd.SilenceUsage = true, true
+	cmd.SetArgs([]string{"--from", "https://127.0.0.1:1", "--client-cert", missing, "--wal-dir", missing, "--data-dir", missing})
+	if err := cmd.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), "--wal-dir cannot be used") {
+		t.Errorf("got %v", err)
 	}
 }

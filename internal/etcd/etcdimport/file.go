@@ -44,8 +44,13 @@ func Open(from, walDir string) (*Database, error) {
 	case info.IsDir():
 		return openDir(from, walDir)
 	}
-	if dir := filepath.Dir(from); filepath.Base(from) == "db" && filepath.Base(dir) == "snap" && isDir(filepath.Join(dir, "..", "wal")) {
-		return openDir(filepath.Join(dir, ".."), walDir) // the write-ahead log must be checked too
+	abs, err := filepath.Abs(from)
+	if err != nil {
+		return nil, err
+	}
+	if dir := filepath.Dir(filepath.Dir(abs)); abs == filepath.Join(dir, "snap", "db") &&
+		(walDir != "" || filepath.Base(dir) == "member" || isDir(filepath.Join(dir, "wal"))) {
+		return openDir(dir, walDir) // the write-ahead log must be checked too
 	}
 	if walDir != "" {
 		return nil, fault.New(fault.Invalid, "--wal-dir can only be used with a data directory").WithHint("%s is a file", from)
@@ -61,7 +66,7 @@ func isDir(name string) bool {
 // openDir opens a data directory. It fails unless the database contains every write in the
 // write-ahead log.
 func openDir(dir, walDir string) (*Database, error) {
-	d, m, err := OpenMember(dir, walDir)
+	d, m, err := openMember(dir, walDir, false)
 	if err == nil && m.Unapplied > 0 {
 		err = ErrUnapplied.WithHint("the database ends at entry %d, but the log has writes up to entry %d. Either etcd did not end cleanly, or clients were still writing to other members. %s", m.Applied, m.Unapplied, StopCleanly)
 		return nil, errors.Join(err, d.Close())

@@ -52,13 +52,14 @@ func FuzzLog(f *testing.F) {
 	s.entry(11, 0, requestPut)
 	s.entry(12, 0, requestV2)
 	f.Add(s.Bytes())
+	f.Add(snapshotFile(3))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		log := tail{applied: 10, base: 10}
 		fuzztest.Bounded(t, len(b), func() {
 			if err := log.readRecords(bytes.NewReader(b), int64(len(b))); err == nil && len(log.requests) > len(b) {
 				t.Errorf("%d changes in %d bytes", len(log.requests), len(b))
 			}
-			decodeSnapshot(b)
+			log.members(decodeSnapshot(b), nil)
 		})
 	})
 }

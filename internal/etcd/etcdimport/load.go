@@ -23,6 +23,8 @@ var (
 	bucketRoles  = []byte("authRoles")
 
 	bucketMembers = []byte("members")
+	bucketRemoved = []byte("members_removed")
+	bucketAlarms  = []byte("alarm")
 )
 
 // Imported summarizes the imported data.

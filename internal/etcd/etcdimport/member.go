@@ -10,10 +10,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	bolt "go.etcd.io/bbolt"
-	"google.golang.org/protobuf/encoding/protowire"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -30,6 +29,15 @@ type Member struct {
 	// Unapplied is the index of the last entry after Applied that may change data, or 0 if there is
 	// none.
 	Unapplied uint64
+	// Term and Last are the highest term and log index that the member has seen.
+	Term, Last uint64
+	// Commit is the highest index that the member knew to be committed.
+	Commit uint64
+	// Corrupt reports whether the cluster's CORRUPT alarm is raised.
+	Corrupt bool
+	// Voters is the number of voters according to the database, or 0 if it is unknown. If Restored
+	// is set, it describes the cluster in which the snapshot was taken.
+	Voters int
 	// LogDir is the directory of the write-ahead log.
 	LogDir string
 }
@@ -37,6 +45,11 @@ type Member struct {
 // OpenMember opens the data directory of a stopped etcd, or its "member" subdirectory. Unlike Open,
 // it accepts unapplied writes, because another member may have applied them.
 func OpenMember(dir, walDir string) (*Database, *Member, error) {
+	return openMember(dir, walDir, true)
+}
+
+// openMember is like OpenMember, but leaves Members empty unless withMembers is set.
+func openMember(dir, walDir string, withMembers bool) (*Database, *Member, error) {
 	if isDir(filepath.Join(dir, "member")) {
 		dir = filepath.Join(dir, "member")
 	}
@@ -52,7 +65,7 @@ func OpenMember(dir, walDir string) (*Database, *Member, error) {
 		return nil, nil, err
 	}
 	d.dir = true
-	m, err := d.describe(dir, cmp.Or(walDir, filepath.Join(dir, "wal")))
+	m, err := d.describe(dir, cmp.Or(walDir, filepath.Join(dir, "wal")), withMembers)
 	if err != nil {
 		return nil, nil, errors.Join(err, d.Close())
 	}
@@ -65,15 +78,19 @@ func HasLog(dir string) bool {
 	return len(names) > 0
 }
 
-func (d *Database) describe(dir, walDir string) (*Member, error) {
+func (d *Database) describe(dir, walDir string, withMembers bool) (*Member, error) {
 	applied, err := d.applied()
 	if err != nil {
 		return nil, err
 	}
-	from := applied
-	index, configured := newestSnapshot(filepath.Join(dir, "snap"))
-	if len(configured) > 0 {
-		from = min(from, index)
+	listed, err := d.listedMembers()
+	if err != nil {
+		return nil, err
+	}
+	from, base := applied, configuration{}
+	if withMembers {
+		base = newestSnapshot(filepath.Join(dir, "snap"))
+		from = min(from, base.index)
 	}
 	t, err := openLog(walDir, from, applied)
 	if err != nil {
@@ -85,77 +102,30 @@ func (d *Database) describe(dir, walDir string) (*Member, error) {
 	} else if m.Applied, m.Unapplied, err = d.settle(t); err != nil {
 		return nil, err
 	}
-	if m.Members, err = d.members(t, configured); err != nil {
-		return nil, err
-	}
-	slices.SortFunc(m.Members, func(a, b state.Member) int { return cmp.Compare(a.ID, b.ID) })
-	return m, nil
-}
-
-// members lists the members of the cluster. configured holds the member IDs in the latest Raft
-// snapshot, if there is one. The IDs are needed because a restore by etcd 3.4 leaves the previous
-// cluster's members in the database, although those members are not in the Raft configuration.
-func (d *Database) members(t *tail, configured []uint64) (members []state.Member, err error) {
-	if t.restored() {
-		for _, a := range t.added {
-			m, err := decodeMember(a.member)
-			if err != nil {
-				return nil, ErrCorrupt.WithHint("invalid member in the write-ahead log: %v", err)
-			}
-			members = append(members, m)
+	m.Commit = max(t.commit, t.snapshot, m.Applied)
+	m.Term, m.Last = max(t.term, 1), max(t.last, m.Commit)
+	if walDir != filepath.Join(dir, "wal") && m.Unapplied == 0 {
+		// An unrelated or outdated log would make an incomplete database appear to be complete.
+		if _, ok := listed[m.ID]; !ok && !m.Restored || max(t.last, t.commit) < applied {
+			return nil, errOtherLog.WithHint("%s is the log of member %x and ends at entry %d, but the database has applied entry %d or does not list that member. "+
+				"Specify the --wal-dir that etcd last used with this data directory. If the path is correct: %s", walDir, m.ID, t.last, applied, StopCleanly)
 		}
-		return members, nil
 	}
-	var m state.Member
-	err = d.view(func(tx *bolt.Tx) error {
-		return rows(tx, bucketMembers, func(_, v []byte) (err error) {
-			m, err = decodeMember(v)
-			return err
-		}, func() error {
-			if len(configured) == 0 || slices.Contains(configured, m.ID) || slices.ContainsFunc(t.added, func(a addition) bool { return a.id == m.ID }) {
-				members = append(members, m)
-			}
+	if withMembers {
+		if m.Members, err = t.members(base, listed); err != nil {
+			return nil, err
+		}
+	}
+	return m, d.view(func(tx *bolt.Tx) error {
+		var stored struct{ Voters []uint64 }
+		if json.Unmarshal(tx.Bucket(bucketMeta).Get([]byte("confState")), &stored) == nil { // etcd 3.4 lacks the row
+			m.Voters = len(stored.Voters)
+		}
+		return rows(tx, bucketAlarms, func(k, _ []byte) error {
+			m.Corrupt = m.Corrupt || numberField(k, 2) == uint64(pb.AlarmType_CORRUPT)
 			return nil
-		})
+		}, func() error { return nil })
 	})
-	return members, err
-}
-
-func decodeMember(text []byte) (state.Member, error) {
-	var m struct {
-		ID        uint64   `json:"id"`
-		Name      string   `json:"name"`
-		PeerURLs  []string `json:"peerURLs"`
-		IsLearner bool     `json:"isLearner"`
-	}
-	err := json.Unmarshal(text, &m)
-	return state.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, Learner: m.IsLearner}, err
-}
-
-// newestSnapshot returns the index and the members of the newest Raft snapshot in dir. It returns
-// no members if there is no readable snapshot.
-func newestSnapshot(dir string) (index uint64, members []uint64) {
-	files, _ := os.ReadDir(dir)
-	for _, f := range slices.Backward(files) {
-		if filepath.Ext(f.Name()) == ".snap" {
-			data, _ := os.ReadFile(filepath.Join(dir, f.Name()))
-			return decodeSnapshot(data)
-		}
-	}
-	return 0, nil
-}
-
-func decodeSnapshot(file []byte) (index uint64, members []uint64) {
-	metadata := bytesField(bytesField(file, 2), 2)
-	err := fields(bytesField(metadata, 1), func(n protowire.Number, id uint64, _ []byte) {
-		if (n == 1 || n == 2) && id != 0 { // voters and learners
-			members = append(members, id)
-		}
-	})
-	if err != nil {
-		return 0, nil
-	}
-	return numberField(metadata, 2), members
 }
 
 // Digest returns a hash of everything that Load reads, and the newest revision. Two databases with

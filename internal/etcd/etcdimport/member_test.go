@@ -1,7 +1,9 @@
 package etcdimport
 
 import (
+	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
 	"slices"
@@ -66,7 +68,7 @@ func TestEntriesWithoutEffect(t *testing.T) {
 		"a user":                 {[]*request{{AuthUserAdd: &pb.AuthUserAddRequest{Name: "x"}}}, false},
 	} {
 		last := uint64(40 + len(c.requests))
-		m := describe(t, sample(), nil, func(s *segment) {
+		m := describe(t, sample(), snapshotFile(40), func(s *segment) {
 			for i, r := range c.requests {
 				data, err := proto.Marshal(r)
 				check(t, err)
@@ -81,34 +83,104 @@ func TestEntriesWithoutEffect(t *testing.T) {
 	}
 }
 
-func TestMembers(t *testing.T) {
-	t.Parallel()
-	text := func(id uint64) []byte { return fmt.Appendf(nil, `{"id":%d,"peerURLs":["http://%[1]d"]}`, id) }
-	add := func(s *segment, term, index, id uint64) {
-		s.record(recordEntry, slices.Concat(varint(1, 1), varint(2, term), varint(3, index), field(4, append(varint(3, id), field(4, text(id))...))))
+// snapshotFile returns a .snap file in which member 1, at the URL "a", is the only voter.
+func snapshotFile(index uint64) []byte {
+	const store = `{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"1":{"Children":{"raftAttributes":{"Value":"{\"peerURLs\":[\"a\"]}"}}}}}}}}}}`
+	data := append(field(1, []byte(store)), field(2, append(field(1, varint(1, 1)), varint(2, index)...))...)
+	return append(varint(1, uint64(crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)))), field(2, data)...)
+}
+
+func (s *segment) change(term uint64, c change) {
+	s.record(recordEntry, slices.Concat(varint(1, 1), varint(2, term), varint(3, c.index), field(4, slices.Concat(varint(2, c.kind), varint(3, c.id), field(4, c.member)))))
+}
+
+func peerAt(url string) []byte { return fmt.Appendf(nil, `{"peerURLs":[%q]}`, url) }
+
+// summary lists each member's ID and URL, followed by a question mark for a learner.
+func summary(m *Member) (text string) {
+	for _, member := range m.Members {
+		if text += fmt.Sprintf(" %d%s", member.ID, member.PeerURLs[0]); member.Learner {
+			text += "?"
+		}
 	}
-	restore := func(s *segment) { add(s, 1, 1, 1); add(s, 1, 2, 2); s.record(recordSnapshot, varint(1, 2)) }
+	return text[1:]
+}
+
+// misleading returns a database that lacks member 1, and lists members 2 and 9 as learners.
+func misleading() database {
 	kept := sample()
-	for _, id := range []uint64{1, 2, 3, 9} { // 9 is left over from before the restore
-		kept.set("members", fmt.Append(nil, id), text(id))
+	for _, id := range []int{2, 9} {
+		kept.set("members", fmt.Append(nil, id), fmt.Appendf(nil, `{"id":%d,"peerURLs":["z"],"isLearner":true}`, id))
 	}
-	snapshot := field(2, field(2, append(field(1, append(varint(1, 1), varint(1, 2)...)), varint(2, 2)...)))
+	return kept
+}
+
+func TestMembersComeFromRaft(t *testing.T) {
+	t.Parallel()
+	promote := []byte(`{"isPromote":true}`)
+	for name, c := range map[string]struct {
+		changes []change // follow entry 41, which adds learner 2
+		commit  uint64
+		want    string
+	}{
+		"a learner":                {nil, 41, "1a 2b?"},
+		"a promotion":              {[]change{{42, addVoter, 2, promote}}, 42, "1a 2b"},
+		"an uncommitted promotion": {[]change{{42, addVoter, 2, promote}}, 41, "1a 2b?"},
+		"an overwritten promotion": {[]change{{42, addVoter, 2, promote}, {42, removeMember, 5, nil}}, 42, "1a 2b?"},
+		"an unknown member":        {[]change{{42, addVoter, 5, promote}}, 42, "1a 2b?"},
+		"a moved learner":          {[]change{{42, updateMember, 2, peerAt("c")}}, 42, "1a 2c?"},
+		"a URL in use":             {[]change{{42, addVoter, 3, peerAt("a")}, {43, updateMember, 2, peerAt("a")}}, 43, "1a 2b?"},
+		"a replacement":            {[]change{{42, removeMember, 2, nil}, {43, addVoter, 2, peerAt("b")}, {44, addVoter, 3, peerAt("b")}}, 44, "1a 3b"},
+		"too many learners":        {[]change{{42, addLearner, 3, peerAt("c")}, {43, addVoter, 4, peerAt("c")}}, 43, "1a 2b? 4c"},
+	} {
+		m := describe(t, misleading(), snapshotFile(40), func(s *segment) {
+			s.change(2, change{41, addLearner, 2, peerAt("b")})
+			for _, change := range c.changes {
+				s.change(2, change)
+			}
+			s.record(recordState, append(varint(1, 6), varint(3, c.commit)...))
+		})
+		if got := summary(m); got != c.want || m.Cluster != 7 || m.ID != 1 || m.Term != 6 || m.Last < c.commit {
+			t.Errorf("%s: got %q, want %q: %+v", name, got, c.want, m)
+		}
+	}
+}
+
+func TestMembersWithoutSnapshotFile(t *testing.T) {
+	t.Parallel()
+	corrupt := snapshotFile(40)
+	corrupt[len(corrupt)-1] ^= 1
+	initial := func(s *segment) {
+		s.change(1, change{1, addVoter, 1, peerAt("a")})
+		s.change(1, change{2, addVoter, 2, peerAt("b")})
+	}
+	restore := func(s *segment) { initial(s); s.record(recordSnapshot, varint(1, 2)) }
 	for name, c := range map[string]struct {
 		fill     func(*segment)
 		restored bool
-		want     []uint64
+		want     string
 	}{
-		"restored":          {restore, true, []uint64{1, 2}},
-		"restored and used": {func(s *segment) { restore(s); add(s, 2, 3, 3) }, false, []uint64{1, 2, 3}},
-		"never elected":     {func(s *segment) { add(s, 1, 1, 1); add(s, 1, 2, 2) }, false, []uint64{1, 2}},
+		"never elected":     {initial, false, "1a 2b"},
+		"restored":          {restore, true, "1a 2b"},
+		"restored and used": {func(s *segment) { restore(s); s.change(2, change{3, addVoter, 3, peerAt("c")}) }, false, "1a 2b 3c"},
+		"a snapshot record": {func(s *segment) { s.record(recordSnapshot, append(varint(1, 40), field(3, varint(1, 2))...)) }, false, "2z"},
 	} {
-		m := describe(t, kept, snapshot, c.fill)
-		var ids []uint64
-		for _, member := range m.Members {
-			ids = append(ids, member.ID)
-		}
-		if m.Cluster != 7 || m.ID != 1 || m.Restored != c.restored || !slices.Equal(ids, c.want) {
+		if m := describe(t, misleading(), corrupt, c.fill); m.Restored != c.restored || summary(m) != c.want {
 			t.Errorf("%s: %+v", name, m)
+		}
+	}
+	if _, err := (&tail{since: 30}).members(configuration{}, nil); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("a truncated log: %v", err)
+	}
+}
+
+func TestCorruptAlarmIsReported(t *testing.T) {
+	t.Parallel()
+	for alarm, want := range map[pb.AlarmType]bool{pb.AlarmType_NOSPACE: false, pb.AlarmType_CORRUPT: true} {
+		kept := sample()
+		kept.set("alarm", append(varint(1, 1), varint(2, uint64(alarm))...), []byte{})
+		if m := describe(t, kept, snapshotFile(40), func(*segment) {}); m.Corrupt != want {
+			t.Errorf("%s: %+v", alarm, m)
 		}
 	}
 }

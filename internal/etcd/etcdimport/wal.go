@@ -36,7 +36,10 @@ const (
 	recordSnapshot = 5
 )
 
-var errNoLog = fault.New(fault.NotFound, "etcd's write-ahead log was not found")
+var (
+	errNoLog    = fault.New(fault.NotFound, "etcd's write-ahead log was not found")
+	errOtherLog = fault.New(fault.Conflict, "the write-ahead log in --wal-dir does not match etcd's database")
+)
 
 // segments lists the files of the write-ahead log in dir, oldest first.
 func segments(dir string) (names []string, err error) {
@@ -57,7 +60,8 @@ func openLog(dir string, from, applied uint64) (*tail, error) {
 		if err == nil {
 			err = fmt.Errorf("no .wal files found in %s", dir)
 		}
-		return nil, errNoLog.WithHint("the write-ahead log is required to verify that the database is complete. Specify the log directory with --wal-dir, or restore a file created by `etcdctl snapshot save` (%v)", err)
+		return nil, errNoLog.WithHint("the write-ahead log is required to verify that the database is complete. Specify the log directory with --wal-dir, or restore a file created by `etcdctl snapshot save`. "+
+			"If the log is lost, import a copy of member/snap/db, which may lack the latest writes (%v)", err)
 	}
 	if err != nil {
 		return nil, err
@@ -86,24 +90,21 @@ type tail struct {
 	commit   uint64   // highest index that the member knew to be committed
 
 	cluster, member uint64
-	added           []addition // members that the entries add, applied or not
-	snapshot        uint64     // index of the newest snapshot
-	used            bool       // the log contains more than the entries that add the initial members
+	term            uint64        // highest term in any record
+	since, last     uint64        // the segments contain every entry after since, up to last
+	changes         []change      // applied or not, in log order
+	configuration   configuration // of the newest snapshot record; etcd 3.4 does not write it
+	snapshot        uint64        // index of the newest snapshot
+	used            bool          // the log contains more than the entries that add the initial members
 
 	sum uint32
-}
-
-// addition is an entry that adds a member.
-type addition struct {
-	id     uint64
-	member []byte // as JSON
 }
 
 // restored reports whether the log contains only what `etcdutl snapshot restore` writes: the
 // initial members and a snapshot of them. Once etcd has run, its first leader has appended an entry
 // with a later term.
 func (t *tail) restored() bool {
-	return !t.used && t.snapshot > 0 && t.snapshot == uint64(len(t.added))
+	return !t.used && t.snapshot > 0 && t.snapshot == uint64(len(t.changes))
 }
 
 func (t *tail) segment(name string) error {
@@ -182,9 +183,16 @@ func (t *tail) record(b []byte) error {
 	case recordEntry:
 		return t.entry(data)
 	case recordState:
-		t.commit = numberField(data, 3)
+		t.term, t.commit = max(t.term, numberField(data, 1)), numberField(data, 3)
 	case recordSnapshot:
-		t.snapshot = max(t.snapshot, numberField(data, 1))
+		index := numberField(data, 1)
+		t.snapshot, t.term = max(t.snapshot, index), max(t.term, numberField(data, 2))
+		if c := decodeConfState(index, bytesField(data, 3)); c.index > t.configuration.index {
+			t.configuration = c
+		}
+		if index > t.last {
+			t.since, t.last = index, index
+		}
 		if t.snapshot > t.base+uint64(len(t.requests)) { // the snapshot was received from the leader
 			t.base, t.requests = t.snapshot, nil
 		}
@@ -233,12 +241,17 @@ func (t *tail) entry(b []byte) error {
 	if err != nil {
 		return err
 	}
-	const confChange, addVoter, addLearner = 1, 0, 3
+	const confChange = 1
 	t.used = t.used || kind != confChange || term != 1
+	if index > t.last+1 {
+		t.since = index - 1
+	}
+	t.term, t.last = max(t.term, term), index
+	for n := len(t.changes); n > 0 && t.changes[n-1].index >= index; n-- {
+		t.changes = t.changes[:n-1]
+	}
 	if kind == confChange {
-		if op := numberField(data, 2); op == addVoter || op == addLearner {
-			t.added = append(t.added, addition{numberField(data, 3), bytesField(data, 4)})
-		}
+		t.changes = append(t.changes, change{index, numberField(data, 2), numberField(data, 3), bytesField(data, 4)})
 	}
 	if index <= t.base {
 		t.requests = nil

@@ -148,7 +148,33 @@ func TestDataDirectory(t *testing.T) {
 	if _, err := Open(dir, elsewhere); !errors.Is(err, ErrUnapplied) {
 		t.Errorf("with --wal-dir: %v", err)
 	}
-	if _, err := Open(db, elsewhere); err == nil {
-		t.Error("--wal-dir was passed over")
+	if _, err := Open(db, elsewhere); !errors.Is(err, ErrUnapplied) {
+		t.Errorf("the database file with --wal-dir: %v", err)
+	}
+	if _, err := Open(db, ""); !errors.Is(err, errNoLog) {
+		t.Errorf("the database file without its log: %v", err)
+	}
+}
+
+func TestSeparateLogMustMatchDatabase(t *testing.T) {
+	t.Parallel()
+	dir, wal, kept := t.TempDir(), t.TempDir(), sample()
+	kept.set("members", []byte("1"), []byte(`{"id":1}`))
+	kept.write(t, filepath.Join(dir, "member", "snap", "db"))
+	for _, c := range []struct {
+		member, last uint64
+		want         error
+	}{{2, 40, errOtherLog}, {1, 39, errOtherLog}, {1, 40, nil}} {
+		s := &segment{}
+		s.record(recordIdentity, varint(1, c.member))
+		s.entry(c.last, 0, requestPut)
+		check(t, os.WriteFile(filepath.Join(wal, fmt.Sprintf("%016x-%016x.wal", 0, 0)), s.Bytes(), 0o600))
+		d, err := Open(dir, wal)
+		if !errors.Is(err, c.want) {
+			t.Errorf("%+v: %v", c, err)
+		}
+		if err == nil {
+			check(t, d.Close())
+		}
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/etcd/etcdimport"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -20,6 +19,7 @@ var (
 	errDifferent = fault.New(fault.Conflict, "the members were not restored from the same snapshot with the same flags")
 	errOutdated  = fault.New(fault.Conflict, "the cluster has continued without the data in member/")
 	errAhead     = fault.New(fault.Conflict, "member/ may contain writes that the running cluster does not have")
+	errDiverged  = fault.New(fault.Conflict, "the etcd members have inconsistent data")
 )
 
 const (
@@ -120,7 +120,8 @@ func restoredCluster(o *peerapi.Offer) uint64 {
 func restoredAgain(first uint64) uint64 { return max(^first, 1) }
 
 // agreeRestored requires a majority of the members to have the same snapshot, just as etcd needs a
-// majority to start.
+// majority to start. If the member list comes from the flags, agreeRestored requires all members,
+// because the flags of an absent member may name only that member.
 func (r *round) agreeRestored() (out outcome, differs error) {
 	first := restoredCluster(&r.own)
 	cluster := first
@@ -130,8 +131,11 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 	same, others := 0, 0
 	var running *peerapi.Origin
 	twin := false // a cluster with the same ID is running from an earlier restore
+	var second error
 	for _, m := range r.own.Members {
 		switch s := r.of(m); {
+		case s.Offer != nil && s.Offer.Restored && s.Offer.Alone:
+			second = refuseSecond(m.PeerURLs[0])
 		case s.Offer != nil && s.Offer.Restored && s.Offer.Member == m.ID && restoredCluster(s.Offer) == first:
 			same++
 		case s.Offer != nil:
@@ -140,6 +144,8 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 			running = &peerapi.Origin{Cluster: s.Cluster, Seed: r.own}
 		case s.Origin != nil && s.Origin.Seed.Restored && s.Origin.Seed.Cluster == r.own.Cluster && !knows(s, r.own.Member):
 			differs = errDifferent.WithHint("%s is already running and %s. Restore the same snapshot on this member. Nothing was changed", named(m), difference(&r.own, &s.Origin.Seed))
+		case r.excludes(s):
+			second = refuseSecond(m.PeerURLs[0])
 		default:
 			out.missing = append(out.missing, r.absent(m))
 			if s.Cluster != 0 {
@@ -154,9 +160,11 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 		return out, nil
 	case running != nil:
 		return outcome{origin: running}, nil
+	case second != nil:
+		return outcome{}, second
 	case differs != nil:
 		return outcome{}, differs
-	case same >= quorum(r.own.Members):
+	case same == len(r.own.Members) || same >= quorum(r.own.Members) && !r.own.FromFlags:
 		out.origin = &peerapi.Origin{Cluster: cluster, Seed: r.own}
 	}
 	return out, nil
@@ -177,95 +185,4 @@ func difference(own, other *peerapi.Offer) string {
 		return fmt.Sprintf("has data from etcd cluster %s, while this member has data from cluster %s", hexID(other.Cluster), hexID(own.Cluster))
 	}
 	return "has another member's data directory, or uses different member names"
-}
-
-// awaited reports whether the import has to wait for a member. The function skips learners, which
-// acknowledge no writes, and members without a name, which were added but never started.
-func awaited(m state.Member) bool { return !m.Learner && m.Name != "" }
-
-// seed returns the offer with the highest applied index, or nil if no voter has made an offer.
-func (r *round) seed() (seed *peerapi.Offer) {
-	consider := func(o *peerapi.Offer) {
-		if o == nil || o.Restored || o.Cluster != r.own.Cluster {
-			return
-		}
-		if m, _ := memberOf(o.Members, o.Member); awaited(m) && (seed == nil || o.Applied > seed.Applied || o.Applied == seed.Applied && o.Member < seed.Member) {
-			seed = o
-		}
-	}
-	consider(&r.own)
-	for _, s := range r.answers {
-		consider(s.Offer)
-	}
-	return seed
-}
-
-// agreeStopped requires all voters, because any of them may have the newest writes.
-func (r *round) agreeStopped() (out outcome, err error) {
-	if out.origin, err = r.runningOrigin(); out.origin != nil || err != nil {
-		return out, err
-	}
-	seed, members := r.seed(), r.own.Members
-	if seed != nil {
-		members = seed.Members
-	}
-	if _, ok := memberOf(members, r.own.Member); !ok {
-		return out, errOutdated.WithHint("this member was removed from the etcd cluster. %s", rejoinHint)
-	}
-	offers, others := 0, 0
-	var unapplied error
-	for _, m := range members {
-		switch s := r.of(m); {
-		case !awaited(m):
-		case s.Offer == nil:
-			out.missing = append(out.missing, r.absent(m))
-			if s.Cluster != 0 && s.Cluster != r.own.Cluster {
-				others++
-			}
-		case s.Offer.Restored || s.Offer.Cluster != r.own.Cluster || s.Offer.Member != m.ID:
-			return out, errDifferent.WithHint("%s %s. Give each member its own data directory from the same cluster, or restore a snapshot instead. %s", named(m), difference(&r.own, s.Offer), restoreAllHint)
-		case seed == nil:
-		case s.Offer.Applied == seed.Applied && s.Offer.Unapplied+seed.Unapplied == 0 && s.Offer.Revision != seed.Revision:
-			return out, errDifferent.WithHint("at entry %d, %s has revision %d, but another member has revision %d. %s", seed.Applied, named(m), s.Offer.Revision, seed.Revision, restoreAllHint)
-		case s.Offer.Unapplied > seed.Applied:
-			unapplied = etcdimport.ErrUnapplied.WithHint("the log of %s has writes up to entry %d, but the newest database ends at entry %d. Nothing was changed. %s",
-				named(m), s.Offer.Unapplied, seed.Applied, etcdimport.StopCleanly)
-		default:
-			offers++
-		}
-	}
-	switch {
-	case others >= quorum(members):
-		return out, errOutdated.WithHint("%s. %s", strings.Join(out.missing, "; "), rejoinHint)
-	case len(out.missing) > 0:
-		return out, nil
-	case unapplied != nil:
-		return out, unapplied
-	case offers < quorum(members):
-		return out, fault.New(fault.Conflict, "the etcd cluster has no quorum, because too many of its members have never started").
-			WithHint("to continue with this member alone, start it once with --force-new-cluster")
-	}
-	return outcome{origin: &peerapi.Origin{Cluster: r.own.Cluster, Seed: *seed}}, nil
-}
-
-// runningOrigin returns the origin of the cluster if other members have already started it.
-func (r *round) runningOrigin() (origin *peerapi.Origin, err error) {
-	for url, s := range r.answers {
-		if s.Cluster != r.own.Cluster {
-			continue
-		}
-		if _, listed := memberOf(s.Members, r.own.Member); !listed || knows(s, r.own.Member) {
-			return nil, errOutdated.WithHint("the cluster is running at %s, and this member has either been removed from that cluster or already been started in it. %s", url, rejoinHint)
-		}
-		if s.Origin != nil {
-			origin = &peerapi.Origin{Cluster: s.Cluster, Seed: s.Origin.Seed}
-		}
-	}
-	if origin == nil {
-		return nil, nil
-	}
-	if m, _ := memberOf(origin.Seed.Members, r.own.Member); awaited(m) && max(r.own.Applied, r.own.Unapplied) > origin.Seed.Applied {
-		return nil, errAhead.WithHint("etcd has run on this directory since the other members imported entry %d. Make a copy of member/ and decide which data to keep. %s", origin.Seed.Applied, rejoinHint)
-	}
-	return origin, nil
 }

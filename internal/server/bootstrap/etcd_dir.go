@@ -185,12 +185,7 @@ func (cr *Creator) AskPeers(ctx context.Context, f *Findings, restored []state.M
 	if f.Member == nil || !f.Existing && !f.Restored {
 		return
 	}
-	var urls []string
-	if peers, err := config.ParseInitialCluster(cr.Config.Bootstrap.InitialCluster); err == nil {
-		for _, p := range peers {
-			urls = append(urls, p.URLs.Strings()...)
-		}
-	}
+	urls := cr.otherInitialURLs()
 	if f.Restored && f.Record != nil {
 		urls = slices.Concat(urls, f.Record.Peers, peerURLs(restored))
 	}
@@ -201,6 +196,17 @@ func (cr *Creator) AskPeers(ctx context.Context, f *Findings, restored []state.M
 		}
 		f.Answers, _ = cr.askOthers(ctx, urls)
 	}
+}
+
+// otherInitialURLs returns the peer URLs of the other members in --initial-cluster.
+func (cr *Creator) otherInitialURLs() (urls []string) {
+	peers, _ := config.ParseInitialCluster(cr.Config.Bootstrap.InitialCluster) // empty when discovery is used
+	for _, p := range peers {
+		if p.Name != cr.Config.Name {
+			urls = append(urls, p.URLs.Strings()...)
+		}
+	}
+	return urls
 }
 
 // askOthers queries all the given URLs except this member's own.

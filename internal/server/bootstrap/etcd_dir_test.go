@@ -102,6 +102,12 @@ func TestAgree(t *testing.T) {
 	}
 	snap := func(member uint64) *peerapi.Standing { return offer(member, 3, restored) }
 	old := &peerapi.Standing{Cluster: 7, Members: three(), Met: []uint64{1}}
+	ends := func(last uint64) func(*peerapi.Offer) {
+		return func(o *peerapi.Offer) { o.Term, o.Last, o.Commit = 4, last, o.Applied }
+	}
+	learner := func(o *peerapi.Offer) { o.Members[0].Learner = true }
+	byFlags := offer(1, 3, restored, func(o *peerapi.Offer) { o.FromFlags = true })
+	single := offer(3, 3, restored, with(three()[2:]), func(o *peerapi.Offer) { o.Alone = true })
 	const waits = 0
 	for name, c := range map[string]struct {
 		own, b, c *peerapi.Standing
@@ -115,7 +121,7 @@ func TestAgree(t *testing.T) {
 		"another has applied it":  {offer(1, 5, logTo(9)), offer(2, 9), offer(3, 9), 2, nil},
 		"nobody has applied it":   {offer(1, 9), offer(2, 5, logTo(10)), offer(3, 9), 0, etcdimport.ErrUnapplied},
 		"the last one may have":   {offer(1, 5, logTo(9)), offer(2, 5), nil, waits, nil},
-		"diverged":                {offer(1, 5), offer(2, 5, func(o *peerapi.Offer) { o.Revision = 4 }), nil, 0, errDifferent},
+		"diverged":                {offer(1, 5), offer(2, 5, func(o *peerapi.Offer) { o.Revision = 4 }), offer(3, 5), 0, errDiverged},
 		"another cluster":         {offer(1, 5), offer(2, 5, func(o *peerapi.Offer) { o.Cluster = 8 }), nil, 0, errDifferent},
 		"a copied directory":      {offer(1, 5), offer(1, 5), offer(3, 5), 0, errDifferent},
 		"removed while away":      {offer(1, 5), offer(2, 9, with(three()[1:])), nil, 0, errOutdated},
@@ -127,6 +133,19 @@ func TestAgree(t *testing.T) {
 		"late and ahead":          {offer(1, 10), runs(offer(3, 9)), nil, 0, errAhead},
 		"has run before":          {offer(1, 5), runs(offer(3, 9)), runs(offer(3, 9), 1), 0, errOutdated},
 		"the others restored":     {offer(1, 5), runs(snap(2)), runs(snap(2)), 0, errOutdated},
+
+		"a learner is ahead":      {offer(1, 9, learner), offer(2, 5, learner), offer(3, 5, learner), 0, errDiverged},
+		"a late learner is ahead": {offer(1, 9, learner), runs(offer(2, 5, learner)), nil, 0, errAhead},
+		"a higher revision":       {offer(1, 5, func(o *peerapi.Offer) { o.Revision = 10 }), offer(2, 9), offer(3, 9), 0, errDiverged},
+		"a corruption alarm":      {offer(1, 5), offer(2, 9, func(o *peerapi.Offer) { o.Corrupt = true }), offer(3, 5), 0, errDiverged},
+		"a write on a minority":   {offer(1, 9, ends(9)), offer(2, 9, ends(10), logTo(10)), offer(3, 5, ends(5)), 1, nil},
+		"a write on a majority":   {offer(1, 9, ends(10), logTo(10)), offer(2, 9, ends(10), logTo(10)), offer(3, 5, ends(5)), 0, etcdimport.ErrUnapplied},
+		"a committed write":       {offer(1, 9, ends(9)), offer(2, 9, ends(10), logTo(10), func(o *peerapi.Offer) { o.Commit = 10 }), offer(3, 5, ends(5)), 0, etcdimport.ErrUnapplied},
+
+		"a majority by flags": {byFlags, snap(2), nil, waits, nil},
+		"all by flags":        {byFlags, snap(2), snap(3), 1, nil},
+		"a peer starts alone": {snap(1), snap(2), single, 0, errSecondCluster},
+		"a peer runs alone":   {snap(1), snap(2), &peerapi.Standing{Cluster: 8, Members: three()[2:]}, 0, errSecondCluster},
 
 		"restored alone":           {snap(1), nil, nil, waits, nil},
 		"restored on a majority":   {snap(1), snap(2), nil, 1, nil},
@@ -231,5 +250,48 @@ func TestEtcdRecordFormat(t *testing.T) {
 	err := json.Unmarshal([]byte(golden), &r)
 	if again, _ := json.Marshal(r); err != nil || string(again) != golden {
 		t.Errorf("got %s, %v", again, err)
+	}
+}
+
+func TestImportContinuesHighestTermAndIndex(t *testing.T) {
+	t.Parallel()
+	ends := func(term, last uint64) func(*peerapi.Offer) {
+		return func(o *peerapi.Offer) { o.Term, o.Last = term, last }
+	}
+	late := offer(3, 9, ends(4, 12), func(o *peerapi.Offer) { o.Unapplied = 12 })
+	r := &round{own: *offer(1, 9, ends(4, 9)).Offer, answers: answers{urlB: offer(2, 5, ends(7, 5)), urlC: late}}
+	expect := func(r *round, term, index uint64) *peerapi.Origin {
+		t.Helper()
+		out, err := r.agree()
+		if err != nil || out.origin == nil || out.origin.Term != term || out.origin.Index != index {
+			t.Fatalf("got %+v, %v; want term %d and index %d", out.origin, err, term, index)
+		}
+		return out.origin
+	}
+	origin := expect(r, 7, 12)
+	expect(&round{own: *late.Offer, answers: answers{urlA: {Cluster: 7, Members: three(), Origin: origin}}}, 7, 12)
+	r.answers[urlC] = offer(3, 9) // an earlier release
+	expect(r, 0, 0)
+}
+
+func TestOnlyOneRestoredMemberStartsAlone(t *testing.T) {
+	t.Parallel()
+	alone := func(o *peerapi.Offer) { o.Restored, o.Alone, o.Former = true, true, 5 }
+	origin := func(cluster uint64) *peerapi.Origin {
+		return &peerapi.Origin{Cluster: cluster, Seed: *offer(3, 3, alone).Offer}
+	}
+	for name, c := range map[string]struct {
+		peer *peerapi.Standing
+		want error
+	}{
+		"a lower ID":              {offer(1, 3, alone), errSecondCluster},
+		"a higher ID":             {offer(3, 3, alone), nil},
+		"a higher ID has decided": {&peerapi.Standing{Offer: offer(3, 3, alone).Offer, Origin: origin(8)}, errSecondCluster},
+		"a restored cluster":      {&peerapi.Standing{Cluster: 8, Origin: origin(8)}, errSecondCluster},
+		"the previous cluster":    {&peerapi.Standing{Cluster: 5, Origin: origin(5)}, nil},
+	} {
+		if err := (&round{own: *offer(2, 3, alone).Offer, answers: answers{urlA: c.peer}}).rival(); !errors.Is(err, c.want) {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }

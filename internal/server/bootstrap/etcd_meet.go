@@ -43,8 +43,10 @@ func (cr *Creator) Fit(ctx context.Context, o *peerapi.Offer) error {
 		}
 		o.Cluster, o.Member, o.Members = f.Cluster, f.Member, f.Members
 		slices.SortFunc(o.Members, func(a, b state.Member) int { return cmp.Compare(a.ID, b.ID) })
+		o.FromFlags, o.Alone = true, len(o.Members) == 1
 		return nil
 	}
+	o.Alone = c.Bootstrap.ForceNewCluster || len(o.Members) == 1
 	return contradiction(c, o)
 }
 
@@ -71,15 +73,21 @@ func contradiction(c *config.Config, o *peerapi.Offer) error {
 			named(o.Members[other]), named(own))
 	case o.Restored && len(o.Members) == 1 && len(peers) > 1:
 		return errContradicts.WithHint("--initial-cluster lists %d members, but the snapshot was restored for %s alone. To form one cluster, restore it on every member with --initial-cluster=%s. "+
-			"For a single-member cluster, list only this member in --initial-cluster, or start it once with --force-new-cluster", len(peers), named(own), c.Bootstrap.InitialCluster)
+			"Alternatively, start one member once with --force-new-cluster, and add the others with `etcdctl member add`", len(peers), named(own), c.Bootstrap.InitialCluster)
 	}
 	return nil
 }
 
 // Meet waits until the members with etcd data directories agree on the origin of their cluster.
-// Meanwhile, the caller must serve own to the peers.
-func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin, error) {
-	if cr.Config.Bootstrap.ForceNewCluster || len(own.Members) == 1 {
+// Meanwhile, the caller must serve w to the peers.
+func (cr *Creator) Meet(ctx context.Context, w *peerapi.Waiting, previous Previous) (*peerapi.Origin, error) {
+	own := w.Offer
+	if own.Alone && own.Restored {
+		if err := cr.watchForRivals(ctx, w, previous); err != nil {
+			return nil, err
+		}
+	}
+	if own.Alone {
 		return cr.alone(ctx, own)
 	}
 	r := &round{own: own}
@@ -90,8 +98,7 @@ func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin
 		if seed := r.seed(); seed != nil { // the seed may list members that were added later
 			members = slices.Concat(members, seed.Members)
 		}
-		members = slices.DeleteFunc(slices.Clone(members), func(m state.Member) bool { return m.ID == own.Member })
-		r.answers, r.failures = cr.askOthers(ctx, peerURLs(members))
+		r.answers, r.failures = cr.askOthers(ctx, peerURLs(others(members, own.Member)))
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
@@ -121,6 +128,10 @@ func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin
 }
 
 func waitHint(own *peerapi.Offer) string {
+	if own.FromFlags {
+		return "restore the same snapshot on all other members and start them. To start with only a majority, pass --name, --initial-advertise-peer-urls and " +
+			"the complete --initial-cluster to `etcdutl snapshot restore` on every member"
+	}
 	if own.Restored {
 		return "restore the same snapshot on the other members and start them; a majority is enough. To continue with this member alone, start it once with --force-new-cluster"
 	}
@@ -140,7 +151,8 @@ func (r *round) othersWait() bool {
 // alone returns the origin of a cluster that consists of only this member.
 func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origin, error) {
 	if own.Unapplied > 0 {
-		return nil, etcdimport.ErrUnapplied.WithHint("the log has writes up to entry %d, but the database ends at entry %d. Nothing was changed. %s", own.Unapplied, own.Applied, etcdimport.StopCleanly)
+		return nil, etcdimport.ErrUnapplied.WithHint("the log has writes up to entry %d, but the database ends at entry %d. Nothing was changed. %s. "+
+			"If etcd has lost its quorum, start etcd on this member only, with --force-new-cluster", own.Unapplied, own.Applied, etcdimport.StopCleanly)
 	}
 	self, ok := memberOf(own.Members, own.Member)
 	if !ok || own.Restored {
@@ -154,6 +166,7 @@ func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origi
 		origin.Cluster, err = RandomID(cr.Env.Rand)
 		return origin, err
 	}
+	origin.Index, origin.Term = own.Last, own.Term
 	if len(own.Members) == 1 {
 		return origin, nil
 	}

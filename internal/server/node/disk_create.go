@@ -19,7 +19,7 @@ func (d *disk) buildState(dir string, f *bootstrap.Member) error {
 	return d.fillState(dir, func(e *storage.Engine) error {
 		err := state.Bootstrap(e, f.Cluster, f.Members, f.Level, f.Secure)
 		if err == nil && len(f.Voters) > 0 {
-			err = applyEmpty(e, 1)
+			err = applyEmpty(e)
 		}
 		return err
 	})
@@ -49,17 +49,13 @@ func (d *disk) fillState(dir string, fill func(*storage.Engine) error) error {
 	return errors.Join(err, e.Close())
 }
 
-// applyEmpty applies the empty entries at the start of a new log.
-func applyEmpty(e *storage.Engine, count uint64) error {
+// applyEmpty applies the empty entry at the start of a new log.
+func applyEmpty(e *storage.Engine) error {
 	m, err := state.Open(e, state.Options{})
 	if err != nil {
 		return err
 	}
-	var entries []state.Entry
-	for i := range count {
-		entries = append(entries, state.Entry{Index: i + 1, Term: 1})
-	}
-	_, err = m.Apply(entries)
+	_, err = m.Apply([]state.Entry{{Index: 1, Term: 1}})
 	return errors.Join(err, m.Close())
 }
 

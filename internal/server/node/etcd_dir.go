@@ -8,10 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -28,7 +30,7 @@ import (
 const (
 	etcdRecordName = "etcd" // encrypted file that stores the bootstrap.EtcdRecord
 
-	// importedIndex is the log index of an imported state. The index is not 1, because a member
+	// importedIndex is the lowest log index of an imported state. It is not 1, because a member
 	// that bootstraps an empty state from etcd's flags can get the same IDs, and Raft would assume
 	// that both members have the same data at index 1.
 	importedIndex = 2
@@ -177,7 +179,14 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }() // its lock keeps etcd from starting until the files are renamed
-	offer := peerapi.Offer{Cluster: m.Cluster, Member: m.ID, Members: m.Members, Restored: m.Restored, Applied: m.Applied, Unapplied: m.Unapplied}
+	offer := peerapi.Offer{
+		Cluster: m.Cluster, Member: m.ID, Members: m.Members, Restored: m.Restored, Corrupt: m.Corrupt,
+		Applied: m.Applied, Unapplied: m.Unapplied, Term: m.Term, Last: m.Last, Commit: m.Commit,
+	}
+	previous := bootstrap.Previous{Voters: m.Voters}
+	if f.Record != nil {
+		previous.Peers = f.Record.Peers
+	}
 	if f.Member != nil {
 		offer.Former = f.Member.Cluster
 	}
@@ -188,17 +197,22 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if err := e.creator.Fit(ctx, &offer); err != nil {
 		return err
 	}
-	peers := &peerSide{life: e.life}
-	if err := peers.bindForOffer(ctx, e.binder, d.config, e.peerTLS, peerapi.NewOfferHandler(offer, d.env.Log)); err != nil {
+	peers, waiting := &peerSide{life: e.life}, &peerapi.Waiting{Offer: offer}
+	if err := peers.bindForOffer(ctx, e.binder, d.config, e.peerTLS, waiting.Handler(d.env.Log)); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, peers.close()) }()
-	origin, err := e.creator.Meet(ctx, offer)
+	origin, err := e.creator.Meet(ctx, waiting, previous)
 	if err != nil {
 		return err
 	}
+	origin.Replaced = offer.Former
+	waiting.Chosen.Store(origin)
+	defer e.announce(ctx, origin)()
+	if origin.Term == 0 && !offer.Restored {
+		d.env.Log.Warn("the Raft term and index start again, because another member runs an earlier Holdfast release", "hint", "restart clients that compare terms, such as Patroni")
+	}
 	if f.Member != nil {
-		origin.Replaced = f.Member.Cluster
 		if err := e.setAside("a snapshot was restored into the data directory"); err != nil {
 			return err
 		}
@@ -209,7 +223,7 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if err := e.keep(record); err != nil {
 		return err
 	}
-	if err := e.create(ctx, bootstrap.Imported(origin, &offer), db, f.Files.Path); err != nil {
+	if err := e.create(ctx, origin, bootstrap.Imported(origin, &offer), db, f.Files.Path); err != nil {
 		return err
 	}
 	if err := d.data.RetireEtcd(m.LogDir, d.env.Now()); err != nil {
@@ -221,6 +235,19 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	return e.keep(record)
 }
 
+// announce tells the other members about a restored cluster until stop is called. Once the member
+// runs, notePeers takes over.
+func (e *etcdDir) announce(ctx context.Context, origin *peerapi.Origin) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for again := true; again; again = wait.For(ctx, slowPeriod) {
+			e.creator.Expect(ctx, origin, func(uint64) bool { return true })
+		}
+	})
+	return func() { cancel(); running.Wait() }
+}
+
 // bindForOffer serves web at the peer URLs, behind the same gates that a running member uses.
 func (p *peerSide) bindForOffer(ctx context.Context, b listeners.Binder, c *config.Config, id *authn.Identity, web http.Handler) (err error) {
 	if p.gates, err = b.Bind(ctx, c.Listen.Peer.Strings(), authn.GateOptions{Side: authn.PeerSide, Routes: authn.ServeWeb, TLS: id, Open: true}); err == nil {
@@ -230,8 +257,9 @@ func (p *peerSide) bindForOffer(ctx context.Context, b listeners.Binder, c *conf
 }
 
 // create creates the Raft log and state of the imported member.
-func (e *etcdDir) create(ctx context.Context, f *bootstrap.Member, db *etcdimport.Database, source string) (err error) {
+func (e *etcdDir) create(ctx context.Context, origin *peerapi.Origin, f *bootstrap.Member, db *etcdimport.Database, source string) (err error) {
 	d := e.disk
+	index, term := max(origin.Index, importedIndex), max(origin.Term, 1)
 	fill := func(engine *storage.Engine) error {
 		if err := state.Bootstrap(engine, f.Cluster, f.Members, f.Level, false); err != nil {
 			return err
@@ -245,9 +273,9 @@ func (e *etcdDir) create(ctx context.Context, f *bootstrap.Member, db *etcdimpor
 			return err
 		}
 		d.env.Log.Info("imported etcd's data", "cluster", HexID(f.Cluster), "revision", r.Revision, "keys", r.Keys, "leases", r.Leases, "users", r.Users, "roles", r.Roles)
-		return applyEmpty(engine, importedIndex)
+		return state.StartAt(engine, index, term)
 	}
-	boot := replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: f.Voters, Index: importedIndex}
+	boot := replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: f.Voters, Index: index, Term: term}
 	if d.store, err = replica.Create(d.storeOptions(), boot, func(dir string) error { return d.fillState(dir, fill) }); err != nil {
 		return err
 	}
@@ -258,7 +286,8 @@ func (e *etcdDir) create(ctx context.Context, f *bootstrap.Member, db *etcdimpor
 }
 
 // notePeers stores the addresses of the other members, so that a restore can ask whether they still
-// have a quorum even if this member's state is unreadable.
+// have a quorum even if this member's state is unreadable. It also announces a restored cluster to
+// the members that have not started yet.
 func (e *etcdDir) notePeers(c *core.Core) {
 	s := c.State()
 	if s.Applied == 0 { // without a state, the member list may be incomplete
@@ -274,6 +303,9 @@ func (e *etcdDir) notePeers(c *core.Core) {
 	if err := e.keep(record); err != nil {
 		e.disk.env.Log.Debug("failed to store the addresses of the other members", "error", err)
 	}
+	e.creator.Expect(e.life.ctx, record.Origin, func(id uint64) bool {
+		return slices.ContainsFunc(s.Members, func(m replica.Peer) bool { return m.ID == id && m.Directory == 0 })
+	})
 }
 
 // advice returns recommendations about etcd's files in the data directory. The receiver may be nil.

@@ -34,7 +34,7 @@ func Import(ctx context.Context, c *config.Config, env Env, source string, fill 
 		if err := fill(e); err != nil {
 			return err
 		}
-		return applyEmpty(e, 1)
+		return applyEmpty(e)
 	}); err != nil {
 		return 0, err
 	}

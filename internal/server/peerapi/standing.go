@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"sync"
@@ -48,6 +47,15 @@ type Offer struct {
 	Digest    string     `json:"digest"` // equal digests imply equal states
 	// Former is the cluster whose data the member will set aside, or 0.
 	Former uint64 `json:"former,omitempty,string"`
+	// Term, Last and Commit are the highest term, index and committed index in etcd's log. Earlier
+	// releases omit them.
+	Term   uint64 `json:"term,omitempty"`
+	Last   uint64 `json:"last,omitempty"`
+	Commit uint64 `json:"commit,omitempty"`
+
+	Corrupt   bool `json:"corrupt,omitempty"` // etcd's CORRUPT alarm is raised
+	Alone     bool `json:"alone,omitempty"`   // the member will start a single-member cluster
+	FromFlags bool `json:"-"`                 // Members comes from the server's flags, not from etcd's files
 }
 
 // Origin identifies the etcd data directory that a cluster was created from.
@@ -56,6 +64,10 @@ type Origin struct {
 	Seed    Offer  `json:"seed"`
 	// Replaced is the cluster whose data this member set aside for the import, or 0.
 	Replaced uint64 `json:"replaced,omitempty,string"`
+	// Index and Term are the position at which the cluster continues etcd's log. Both are 0 after a
+	// restore, or if an earlier release took part in the import.
+	Index uint64 `json:"index,omitempty"`
+	Term  uint64 `json:"term,omitempty"`
 }
 
 // Standing describes the process at a peer URL, which is either a member waiting with an Offer, a
@@ -135,14 +147,6 @@ func decodeStanding(data []byte) (*Standing, error) {
 		return nil, errors.New("its answer describes neither a waiting member nor a running member")
 	}
 	return s, nil
-}
-
-// NewOfferHandler returns the handler for a member that is waiting with an etcd data directory.
-func NewOfferHandler(o Offer, log *slog.Logger) http.Handler {
-	h := &handler{cluster: o.Cluster, log: log}
-	mux := http.NewServeMux()
-	mux.Handle("GET "+standingPath, h.serveStanding(func(context.Context) (*Standing, error) { return &Standing{Offer: &o}, nil }))
-	return mux
 }
 
 func (h *handler) serveStanding(standing func(context.Context) (*Standing, error)) http.HandlerFunc {

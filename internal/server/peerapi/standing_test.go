@@ -25,7 +25,7 @@ const (
 func TestOfferIsForMembersOnly(t *testing.T) {
 	t.Parallel()
 	w := httptest.NewRecorder()
-	NewOfferHandler(Offer{Digest: "secret"}, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest(http.MethodGet, standingPath, nil))
+	(&Waiting{Offer: Offer{Digest: "secret"}}).Handler(slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest(http.MethodGet, standingPath, nil))
 	if w.Code != http.StatusForbidden || strings.Contains(w.Body.String(), "secret") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
@@ -60,4 +60,13 @@ func FuzzStanding(f *testing.F) {
 			_ = new(MemberList).UnmarshalJSON(data)
 		})
 	})
+}
+
+func TestExpectRequiresMember(t *testing.T) {
+	t.Parallel()
+	w, member := httptest.NewRecorder(), &Waiting{}
+	member.Handler(slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequest(http.MethodPost, expectPath, nil))
+	if w.Code != http.StatusForbidden || member.ExpectedBy.Load() != nil {
+		t.Errorf("got status %d", w.Code)
+	}
 }

@@ -36,12 +36,12 @@ type StoreOptions struct {
 // Bootstrap describes a new member.
 type Bootstrap struct {
 	Cluster, Member uint64
-	// Voters is the configuration at index 1, term 1, and must be the same on all initial members.
+	// Voters is the initial configuration, and must be the same on all initial members.
 	// Voters is empty for a member that joins an existing cluster. A joining member starts with an
 	// empty log and receives a snapshot.
 	Voters []uint64
-	// Index, if greater than 1, is the index of the initial state.
-	Index uint64
+	// Index and Term are the position of the initial state. Both default to 1.
+	Index, Term uint64
 }
 
 // Options configures a running member. Machine, Source, Stamp, Clock and Rand are required.

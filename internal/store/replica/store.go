@@ -99,7 +99,7 @@ func isStateName(name string) bool {
 }
 
 // Create creates a new member in a directory that does not contain one. It calls build to create
-// the initial state in stateDir, which does not exist yet. The initial state has applied index 1
+// the initial state in stateDir, which does not exist yet. The initial state has the position in boot
 // and the initial configuration, or is empty with applied index 0 for a joining member. It must be
 // durable when build returns. If the process crashes during Create, Create can be called again.
 func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (*Store, error) {
@@ -114,7 +114,8 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 	s.state.Store(1)
 	var hard hardState
 	if len(boot.Voters) > 0 {
-		s.marker.start, hard = position{max(boot.Index, 1), 1}, hardState{term: 1, commit: max(boot.Index, 1)}
+		s.marker.start = position{max(boot.Index, 1), max(boot.Term, 1)}
+		hard = hardState{term: s.marker.start.term, commit: s.marker.start.index}
 	}
 	if err := errors.Join(s.clearForCreate(), s.removeDirectoryFile(), s.clearCorruptMark()); err != nil {
 		return nil, err

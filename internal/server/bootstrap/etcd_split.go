@@ -1,0 +1,105 @@
+package bootstrap
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// This file prevents a snapshot that is restored on several hosts from becoming several clusters.
+// kubeadm gives each node a different --initial-cluster, and the first node's flag names only that
+// node.
+
+var errSecondCluster = fault.New(fault.Conflict, "starting from this snapshot would create a second cluster")
+
+// refuseSecond returns the error for a member that is not part of the cluster at url.
+func refuseSecond(url string) error {
+	return errSecondCluster.WithHint("the member at %s is starting or running a cluster without this member. To join it, run `etcdctl member add NAME --peer-urls=URL` there "+
+		"for this member, move everything out of this data directory, and start with the --initial-cluster and --initial-cluster-state that the command prints. "+
+		"Add one member at a time. Alternatively, repeat the restore. %s", url, restoreAllHint)
+}
+
+// excludes reports whether s is a running cluster in which no member has started at this member's
+// peer URLs.
+func (r *round) excludes(s *peerapi.Standing) bool {
+	self, _ := memberOf(r.own.Members, r.own.Member)
+	return s.Cluster != 0 && !slices.ContainsFunc(s.Members, func(m state.Member) bool {
+		return m.Name != "" && peerapi.SameURLs(m.PeerURLs, self.PeerURLs)
+	})
+}
+
+// rival returns an error if a peer has precedence over this member, which would start alone from a
+// snapshot. Of several such members that have not decided yet, the lowest ID continues.
+func (r *round) rival() error {
+	for url, s := range r.answers {
+		decided := s.Origin != nil && s.Origin.Seed.Restored && s.Origin.Cluster != r.own.Former
+		if o := s.Offer; decided || o != nil && o.Restored && o.Alone && o.Member <= r.own.Member {
+			return refuseSecond(url)
+		}
+	}
+	return nil
+}
+
+// Previous describes the cluster that a member belonged to before a restore.
+type Previous struct {
+	Peers  []string // peer URLs of the other members, if the data directory was kept
+	Voters int      // according to the snapshot; 0 if unknown
+}
+
+// watchForRivals returns an error if another member restores the cluster from which this member is
+// about to start alone.
+func (cr *Creator) watchForRivals(ctx context.Context, w *peerapi.Waiting, previous Previous) error {
+	r := &round{own: w.Offer}
+	urls := slices.Concat(previous.Peers, peerURLs(others(r.own.Members, r.own.Member)), cr.otherInitialURLs())
+	if len(urls) == 0 && previous.Voters == 1 {
+		return nil
+	}
+	for end := cr.Env.Now().Add(meetGrace); ; {
+		last := !cr.Env.Now().Before(end)
+		r.answers, _ = cr.askOthers(ctx, urls)
+		if members := w.ExpectedBy.Load(); members != nil {
+			return errSecondCluster.WithHint("the other members have already restored a cluster that includes this member. Move member/ out of the data directory, and restore "+
+				"their snapshot with this member's --name and --initial-advertise-peer-urls, their --initial-cluster-token, and --initial-cluster=%s. Nothing was changed", initialCluster(*members))
+		}
+		if err := r.rival(); err != nil {
+			return err
+		}
+		if last || !wait.For(ctx, meetPause) {
+			break
+		}
+	}
+	if previous.Voters > 1 && ctx.Err() == nil {
+		cr.Env.Log.Warn("starting a single-member cluster from the snapshot of a larger cluster", "previous-voters", previous.Voters,
+			"hint", "do this on one host only; add each other member with `etcdctl member add`, and start it with an empty data directory")
+	}
+	return ctx.Err()
+}
+
+func others(members []state.Member, self uint64) []state.Member {
+	return slices.DeleteFunc(slices.Clone(members), func(m state.Member) bool { return m.ID == self })
+}
+
+func initialCluster(members []state.Member) string {
+	var parts []string
+	for _, m := range members {
+		for _, url := range m.PeerURLs {
+			parts = append(parts, m.Name+"="+url)
+		}
+	}
+	return strings.Join(parts, ",")
+}
+
+// Expect announces a restored cluster to its absent initial members, so that none of them starts
+// alone. The origin may be nil.
+func (cr *Creator) Expect(ctx context.Context, origin *peerapi.Origin, absent func(id uint64) bool) {
+	if origin == nil || !origin.Seed.Restored {
+		return
+	}
+	members := slices.DeleteFunc(others(origin.Seed.Members, origin.Seed.Member), func(m state.Member) bool { return !absent(m.ID) })
+	cr.Peers.Expect(ctx, peerURLs(members), origin.Seed.Members)
+}
