@@ -328,6 +328,8 @@ type TLS struct {
 	// Client and Peer hold the TLS files for client and peer connections.
 	Client TLSFiles `yaml:"-"`
 	Peer   TLSFiles `yaml:"-"`
+	// Unenforced describes removed settings that ask for certificate checks but have no effect.
+	Unenforced []string `yaml:"-"`
 	// SelfSignedYears is the lifetime, in years, of the certificates that AutoTLS generates.
 	// Default: 1.
 	SelfSignedYears uint `yaml:"-"`

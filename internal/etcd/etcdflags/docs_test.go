@@ -118,7 +118,7 @@ func flagsPage() string {
 		}
 	}
 	b.WriteString(strings.Join(names, ", ") + "\n\n| Flag | Treated as |\n|---|---|\n" + others)
-	b.WriteString("\n## Removed flags\n\nUsing one of these flags makes the server exit with code 2 and the message shown, unless the flag is a boolean set to false. The corresponding environment variable or configuration file key only logs a warning.\n\n| Flag | Message |\n|---|---|\n")
+	b.WriteString("\n## Removed flags\n\nUsing one of these flags makes the server exit with code 2 and the message shown, unless the flag is a boolean set to false. The corresponding environment variable or configuration file key only logs a warning. The exception is a `ca-file` setting without its replacement: a new member refuses to start, and an existing member reports an insecure setting.\n\n| Flag | Message |\n|---|---|\n")
 	gone := removed()
 	for _, name := range slices.Sorted(maps.Keys(gone)) {
 		fmt.Fprintf(&b, "| `--%s` | %s |\n", name, cell(gone[name]))

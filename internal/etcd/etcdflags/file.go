@@ -148,11 +148,19 @@ func (p *parser) fileKey(key string, value *yaml.Node) error {
 			return nil
 		}
 	}
-	if why, ok := removed()[key]; ok {
-		p.note(slog.LevelWarn, fmt.Sprintf("%s in the configuration file has no effect: %s", key, why))
+	if _, ok := removed()[key]; ok {
+		p.removedKey(key, value)
 		return nil
 	}
 	return p.unknownKey(key, value)
+}
+
+// removedKey logs and records the key of a removed flag.
+func (p *parser) removedKey(name string, value *yaml.Node) {
+	p.note(slog.LevelWarn, fmt.Sprintf("%s in the configuration file has no effect: %s", name, removed()[name]))
+	if s, err := scalar(value); !isNull(value) && (s != "" || err != nil) {
+		p.removedKeys = append(p.removedKeys, name)
+	}
 }
 
 // unknownKey logs a key that etcd ignores. A key with a YAML anchor is not logged, because other
@@ -283,7 +291,7 @@ func (p *parser) tlsKey(prefix, key string, n *yaml.Node) error {
 		}
 		name = "peer-skip-client-san-verification"
 	case "ca-file":
-		p.note(slog.LevelWarn, "ca-file in the configuration file has no effect: use trusted-ca-file")
+		p.removedKey(name, n)
 		return nil
 	default:
 		return p.unknownKey(section+"."+key, n)

@@ -67,7 +67,8 @@ type parser struct {
 	file     string
 	version  bool
 
-	inspected map[string]Setting // if not nil, keys of the file are collected here instead of being set
+	removedKeys []string           // removed flags that have a value in the file
+	inspected   map[string]Setting // if not nil, keys of the file are collected here instead of being set
 }
 
 // Parse parses args, which excludes the program name, and the environment. If Parse returns an
@@ -162,6 +163,7 @@ func (p *parser) run(args []string) error {
 	if err := p.checkExplicitFlags(); err != nil {
 		return err
 	}
+	p.noteRemovedCAs(env)
 	p.tolerate()
 	p.derive()
 	literal, err := p.config.ExpandPaths()

@@ -130,7 +130,7 @@ func aliases() []alias {
 
 // removed maps flags from older releases to a message about their replacement. Using a removed flag
 // fails with that message. The corresponding environment variable or configuration file key only
-// causes a warning.
+// causes a warning, except as described at noteRemovedCAs.
 func removed() map[string]string {
 	return map[string]string{
 		"enable-v2":                "the v2 API was removed in etcd 3.6; move clients to the v3 API",

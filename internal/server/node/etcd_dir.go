@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
@@ -60,6 +61,10 @@ func (e *etcdDir) open(ctx context.Context, create func(context.Context) (*boots
 	if err != nil {
 		return err
 	}
+	unenforced := refuseUnenforced(d.config.TLS.Unenforced)
+	if unenforced != nil && (f.Member == nil || action == bootstrap.Import || action == bootstrap.Rejoin) {
+		return unenforced
+	}
 	var record bootstrap.EtcdRecord
 	if f.Record != nil && f.Member != nil {
 		record = bootstrap.EtcdRecord{Origin: f.Record.Origin, LogDir: f.Record.LogDir, Peers: f.Record.Peers}
@@ -88,10 +93,23 @@ func (e *etcdDir) open(ctx context.Context, create func(context.Context) (*boots
 	if err := d.open(ctx, create); err != nil {
 		return err
 	}
+	if unenforced != nil && d.store.Last().Index <= 1 { // created, for example by a restore, but has never served
+		return unenforced
+	}
 	if action != bootstrap.Rejoin { // the stored record was set aside
 		e.record.Store(f.Record)
 	}
 	return e.keep(record)
+}
+
+// refuseUnenforced returns the error for a new member that has any of the given settings. An
+// existing member only reports them, so that an upgrade causes no outage.
+func refuseUnenforced(settings []string) error {
+	if len(settings) == 0 {
+		return nil
+	}
+	return fault.New(fault.Invalid, "a removed security setting would leave this new member open to everyone").
+		WithHint("%s. If the setting belongs to another program, remove it from this member's environment", strings.Join(settings, "; "))
 }
 
 // find gathers the facts that package bootstrap needs to choose an action.

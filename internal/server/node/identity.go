@@ -121,6 +121,7 @@ func (n *Node) insecureSettings() []string {
 	if !n.config.Raft.StrictReconfig {
 		out = append(out, "membership: --strict-reconfig-check is disabled, so a membership change can break quorum")
 	}
+	out = append(out, n.config.TLS.Unenforced...)
 	out = append(out, auditInsecureSettings(n.config)...)
 	out = append(out, n.encryption.warnings...)
 	slices.Sort(out)
