@@ -13,7 +13,7 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 
 .PHONY: build run generate docs clean help vet lint test-quick test test-fips engine-tools \
 	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench bench-long install package release \
-	package-test test-package test-consul-clients test-tls-migration test-keys lint-console \
+	package-test test-package test-image test-consul-clients test-tls-migration test-keys lint-console \
 	test-console screenshots $(ALIASES) $(ALIASES:%=test-%)
 
 # These targets compile with the flags of the release binary, so that they share its build cache.
@@ -358,6 +358,19 @@ package: ## Build deb, rpm, tar.gz and OCI packages in dist/
 # Requires Debian and root. Uses systemd if the machine allows it.
 test-package: ## Install and use each package in a clean root directory
 	tools/package/try
+
+# Requires root, cgroup v1, curl, Debian's docker.io, and kubelet, kubeadm and docker-compose (version 2
+# or later) in PATH. ONLY=docker/compose selects subtests.
+test-image: export CGO_ENABLED := 0
+test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the image under Docker and a kubelet
+	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/image
+	cd test && PATH=$$PATH:/usr/sbin HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/image/*.oci.tar) \
+		HOLDFAST_EARLIER_IMAGE=$$(ls $(CURDIR)/bin/image-5cc28946/*.oci.tar) $(GOTEST) -count=1 -v -run '^TestImage$$/$(ONLY)' ./e2e
+
+# The packages of a released commit.
+bin/image-%/SHA256SUMS:
+	tree=$$(mktemp -d) && trap 'rm -rf $$tree' EXIT && git clone -q --no-checkout . $$tree && git -C $$tree checkout -q $* && \
+		$(GO) -C $$tree/tools/package run . build -arch $$($(GO) env GOARCH) -dist $(abspath $(@D))
 
 # SIGNING_KEY=FILE names the signing key. SKIP_TESTS=1 skips the tests.
 release: ## Check, test, package, sign and locally tag VERSION=x.y.z
