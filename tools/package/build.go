@@ -87,14 +87,16 @@ func packages(ctx context.Context, o options, src source, binary, help, work str
 		return err
 	}
 	name := filepath.Join(o.dist, fmt.Sprintf("holdfast-%s-linux-%s", src.version, src.arch))
-	if err := writeFile(name+".cdx.json", func(w io.Writer) error { return parts.writeSBOM(w, src, binary) }); err != nil {
+	if err := writeFile(name+".cdx.json", func(w io.Writer) error {
+		return parts.writeSBOM(w, src, binary, component{"holdfast", src.version, summary})
+	}); err != nil {
 		return err
 	}
-	system, err := installed(ctx, o.root, binary, help, work, "/usr", parts.licences())
+	system, err := installed(ctx, o.root, binary, help, work, "/usr", parts.licences("Holdfast's binary"))
 	if err != nil {
 		return err
 	}
-	local, err := installed(ctx, o.root, binary, help, work, "/usr/local", parts.licences())
+	local, err := installed(ctx, o.root, binary, help, work, "/usr/local", parts.licences("Holdfast's binary"))
 	if err != nil {
 		return err
 	}
@@ -104,6 +106,11 @@ func packages(ctx context.Context, o options, src source, binary, help, work str
 	if err := writeFile(name+".tar.gz", func(w io.Writer) error { return writeTarGz(w, src, local) }); err != nil {
 		return err
 	}
+	etcdutl, err := buildEtcdutl(ctx, o, src, work, name+".etcdutl.cdx.json")
+	if err != nil {
+		return err
+	}
+	system = append(system, etcdutl...)
 	return writeFile(name+".oci.tar", func(w io.Writer) error { return writeImage(w, src, system, filepath.Join(work, "image")) })
 }
 
@@ -166,22 +173,27 @@ func readSource(ctx context.Context, o options) (source, error) {
 	return source{commit: commit, time: time.Unix(seconds, 0).UTC()}, err
 }
 
-// compile builds the binary for one architecture. Whatever could change the bits is set here.
+// compile builds the binary for one architecture.
 func compile(ctx context.Context, root, commit, arch, dir string) (string, error) {
 	binary := filepath.Join(dir, "holdfast-"+arch)
 	if _, err := os.Stat(binary); err == nil {
 		return binary, nil
 	}
 	// What the go command writes into a binary about git depends on the clone's tags, so the commit is given instead.
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w -X main.builtFrom="+commit, "-o", binary, "./cmd/holdfast")
-	cmd.Dir = root
+	return binary, goBuild(ctx, root, "./cmd/holdfast", "-X main.builtFrom="+commit, arch, binary)
+}
+
+// goBuild builds a program of the module in dir. Whatever could change the bits is set here.
+func goBuild(ctx context.Context, dir, program, ldflags, arch, binary string) error {
+	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w "+ldflags, "-o", binary, program)
+	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+arch, "GOAMD64=v1", "GOARM64=v8.0", "GOEXPERIMENT=", "GOFIPS140=off",
 		"GOFLAGS=-mod=readonly", "GOWORK=off")
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("go build for %s: %w", arch, err)
+		return fmt.Errorf("go build %s for %s: %w", program, arch, err)
 	}
-	return binary, nil
+	return nil
 }
 
 // output runs a command in dir and returns what it prints, without the last line's end.

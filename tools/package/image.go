@@ -29,7 +29,7 @@ const (
 	imageHome = "/var/lib/holdfast"
 )
 
-// writeImage writes an image from nothing: the binary, CA certificates, a user, a directory for data, licences. The file is an OCI layout and
+// writeImage writes an image from nothing: the binary, etcdutl, CA certificates, a user, a directory for data, licences. The file is an OCI layout and
 // has docker's manifest.json too: so `docker load` of every version takes it, and every tool for OCI layouts.
 func writeImage(w io.Writer, src source, tree []file, work string) error {
 	image, err := makeImage(src, tree)
@@ -79,6 +79,7 @@ func makeImage(src source, tree []file) (v1.Image, error) {
 		"etc/ssl/certs/ca-certificates.crt":   roots(),
 		"usr/share/doc/holdfast/LICENSE":      content(tree, "/LICENSE"),
 		"usr/share/doc/holdfast/licenses.txt": content(tree, "/third-party-licenses.txt"),
+		etcdutlLicenses[1:]:                   content(tree, etcdutlLicenses),
 	}
 	var entries []tar.Header
 	for name := range files {
@@ -88,8 +89,14 @@ func makeImage(src source, tree []file) (v1.Image, error) {
 	// OpenShift runs images as any user of the group 0. What the server makes in its home is for its user alone.
 	entries = append(entries, tar.Header{Name: "tmp/", Mode: 0o1777}, tar.Header{Name: imageHome[1:] + "/", Mode: 0o775, Uid: imageUser},
 		tar.Header{Name: imageHome[1:] + "/.config/", Mode: 0o775, Uid: imageUser}) // a volume for the sealing key, apart from the data
+	for _, dir := range []string{"consul/config/", "consul/data/"} { // as in Consul's image
+		entries = append(entries, tar.Header{Name: dir, Mode: 0o775, Uid: imageUser})
+	}
+	files[etcdutlPath[1:]] = content(tree, etcdutlPath)
+	entries = append(entries, tar.Header{Name: etcdutlPath[1:], Mode: 0o755})
+	// The links are relative, so that they also work where a runbook mounts the image on a host.
 	for _, name := range []string{"consul", "etcd", "etcdctl"} { // manifests for their images call them by name or by this path
-		entries = append(entries, tar.Header{Name: "usr/local/bin/" + name, Linkname: "/usr/bin/holdfast", Mode: 0o777})
+		entries = append(entries, tar.Header{Name: "usr/local/bin/" + name, Linkname: "../../bin/holdfast", Mode: 0o777})
 	}
 	base, err := layer(src, entries, files)
 	if err != nil {
@@ -110,7 +117,7 @@ func makeImage(src source, tree []file) (v1.Image, error) {
 	}
 	image := mutate.MediaType(mutate.ConfigMediaType(empty.Image, types.OCIConfigJSON), types.OCIManifestSchema1)
 	history := func(what string) v1.History { return v1.History{Created: v1.Time{Time: src.time}, CreatedBy: what} }
-	image, err = mutate.Append(image, mutate.Addendum{Layer: base, History: history("certificates, user, licences")}, mutate.Addendum{Layer: program, History: history("holdfast")})
+	image, err = mutate.Append(image, mutate.Addendum{Layer: base, History: history("certificates, user, licences, etcdutl")}, mutate.Addendum{Layer: program, History: history("holdfast")})
 	if err != nil {
 		return nil, err
 	}
@@ -120,6 +127,7 @@ func makeImage(src source, tree []file) (v1.Image, error) {
 	}
 	config = config.DeepCopy()
 	config.Created, config.OS, config.Architecture = v1.Time{Time: src.time}, "linux", src.arch
+	// Without the volume declaration, Compose would detach the keys and data of existing containers.
 	config.Config = v1.Config{
 		User: fmt.Sprintf("%d:%[1]d", imageUser), Entrypoint: []string{"/usr/bin/holdfast"}, Cmd: []string{"server"},
 		Env: []string{"PATH=/usr/local/bin:/usr/bin", "HOME=" + imageHome}, WorkingDir: imageHome, Volumes: map[string]struct{}{imageHome: {}},

@@ -42,10 +42,11 @@ func makeAll(t *testing.T) string {
 		t.Fatal(err)
 	}
 	o := options{root: root, dist: t.TempDir(), out: io.Discard}
+	inImage := append(testTree("/usr"), file{etcdutlPath, 0o755, []byte(program)}, file{etcdutlLicenses, 0o644, []byte("others")})
 	err = errors.Join(
 		writeSystemPackages(o, testSource, testTree("/usr")),
 		writeFile(filepath.Join(o.dist, "holdfast.tar.gz"), func(w io.Writer) error { return writeTarGz(w, testSource, testTree("/usr/local")) }),
-		writeFile(filepath.Join(o.dist, "holdfast.oci.tar"), func(w io.Writer) error { return writeImage(w, testSource, testTree("/usr"), t.TempDir()) }),
+		writeFile(filepath.Join(o.dist, "holdfast.oci.tar"), func(w io.Writer) error { return writeImage(w, testSource, inImage, t.TempDir()) }),
 		checksums(o.dist, nil))
 	if err != nil {
 		t.Fatal(err)
@@ -214,7 +215,7 @@ func TestImage(t *testing.T) {
 		}
 		links[h.Name] = h.Linkname
 	}
-	if links["usr/local/bin/etcd"] != "/usr/bin/holdfast" {
+	if links["usr/local/bin/etcd"] != "../../bin/holdfast" {
 		t.Errorf("kubeadm's manifest would not find etcd: %v", links)
 	}
 	n := 0
@@ -362,7 +363,7 @@ func TestLicences(t *testing.T) {
 	if err := p.readLicences("../.."); err != nil || len(p.ids) != 1 || p.ids[0] != "Apache-2.0" {
 		t.Errorf("%v %v", p.ids, err)
 	}
-	if text := (parts{p, {path: "y", version: "v2", texts: p.texts}}).licences(); bytes.Count(text, []byte("Apache License")) == 0 || !bytes.Contains(text, []byte("x v1\ny v2\n")) {
+	if text := (parts{p, {path: "y", version: "v2", texts: p.texts}}).licences("x"); bytes.Count(text, []byte("Apache License")) == 0 || !bytes.Contains(text, []byte("x v1\ny v2\n")) {
 		t.Errorf("%s", text[:300])
 	}
 }

@@ -102,7 +102,7 @@ func (p *part) readLicences(dir string) error {
 }
 
 // licences returns the texts that go with the binary. Modules that share a text stand together above it.
-func (ps parts) licences() []byte {
+func (ps parts) licences(program string) []byte {
 	var order []string
 	names := map[string][]string{}
 	for _, p := range ps {
@@ -115,15 +115,18 @@ func (ps parts) licences() []byte {
 		}
 	}
 	var b bytes.Buffer
-	b.WriteString("Holdfast's binary contains these modules, each under its own licence.\n")
+	b.WriteString(program + " contains these modules, each under its own licence.\n")
 	for _, text := range order {
 		fmt.Fprintf(&b, "\n%s\n%s\n\n%s\n", strings.Repeat("=", 80), strings.Join(names[text], "\n"), text)
 	}
 	return b.Bytes()
 }
 
+// component is the program that an SBOM describes.
+type component struct{ name, version, description string }
+
 // writeSBOM lists the parts in CycloneDX's JSON.
-func (ps parts) writeSBOM(w io.Writer, src source, binary string) error {
+func (ps parts) writeSBOM(w io.Writer, src source, binary string, of component) error {
 	data, err := os.ReadFile(binary)
 	if err != nil {
 		return err
@@ -135,7 +138,7 @@ func (ps parts) writeSBOM(w io.Writer, src source, binary string) error {
 	bom.SerialNumber = fmt.Sprintf("urn:uuid:%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
 	sum = sha256.Sum256(data)
 	bom.Metadata = &cyclonedx.Metadata{Timestamp: src.time.Format(time.RFC3339), Component: &cyclonedx.Component{
-		BOMRef: "holdfast", Type: cyclonedx.ComponentTypeApplication, Name: "holdfast", Version: src.version, Description: summary,
+		BOMRef: of.name, Type: cyclonedx.ComponentTypeApplication, Name: of.name, Version: of.version, Description: of.description,
 		Licenses:   &cyclonedx.Licenses{{License: &cyclonedx.License{ID: "Apache-2.0"}}},
 		Hashes:     &[]cyclonedx.Hash{{Algorithm: cyclonedx.HashAlgoSHA256, Value: fmt.Sprintf("%x", sum)}},
 		Properties: &[]cyclonedx.Property{{Name: "revision", Value: src.commit}, {Name: "platform", Value: "linux/" + src.arch}},
