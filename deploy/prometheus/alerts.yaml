@@ -221,6 +221,14 @@ groups:
           summary: "A member's configured key no longer opens its keyring, so the member could not restart"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/security/member-keys.md#the-source-does-not-open-the-keyring
+      - alert: HoldfastKEKEphemeral
+        expr: max by (job) (holdfast_needs{reason="kek-ephemeral"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A member's key would be lost with its container, which would make its data unreadable"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/cluster/upgrades.md#rescue-a-key-from-a-container
       - alert: HoldfastKeyProviderCircular
         expr: max by (job) (holdfast_needs{reason="key-provider-circular"}) > 0
         labels:

@@ -46,6 +46,20 @@ tests:
               summary: Audit events were deleted before they could be exported
               description: "Run `holdfast status` for the affected members and the recommended action."
               runbook: docs/security/audit-log.md#delivery-failures
+  - name: a key that would be lost with its container
+    interval: 30s
+    input_series:
+      - {series: 'holdfast_needs{job="a", instance="1", reason="kek-ephemeral"}', values: '0x4 1x10'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: HoldfastKEKEphemeral, exp_alerts: []}
+      - eval_time: 4m
+        alertname: HoldfastKEKEphemeral
+        exp_alerts:
+          - exp_labels: {severity: critical, job: a}
+            exp_annotations:
+              summary: "A member's key would be lost with its container, which would make its data unreadable"
+              description: "Run `holdfast status` for the affected members and the recommended action."
+              runbook: docs/cluster/upgrades.md#rescue-a-key-from-a-container
   - name: key problems that pass, and key problems that stay
     interval: 30s
     input_series:
