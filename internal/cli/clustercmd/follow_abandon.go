@@ -113,7 +113,7 @@ func (f *abandonFlags) abandon(cmd *cobra.Command, o standby.Options) (err error
 	if err := a.Commit(cmd.Context()); err != nil {
 		return err
 	}
-	if err := a.Replace(); err != nil {
+	if err := a.Replace(cmd.Context()); err != nil {
 		return fmt.Errorf("the failover was abandoned, but this host is not a standby yet: %w", err)
 	}
 	return f.print(cmd.OutOrStdout(), &a.Abandoned, "the standby is not running; start it with its usual command line")
@@ -136,6 +136,7 @@ func (f *abandonFlags) abandonService(cmd *cobra.Command, p *Service, o standby.
 		return cmdutil.WithHint(errors.New("the member has no record of the previous cluster's addresses; nothing was changed"), "add --endpoints with the client URLs of that cluster")
 	}
 	return p.Replace(cmd, true, func(r *Replacement) error {
+		a.Certify(ctx)
 		from := *a.From // the standby repeats the report, which is harmless
 		if err := from.CopyCertificates(r.Credentials); err != nil {
 			return err
@@ -176,6 +177,9 @@ func (f *abandonFlags) print(w io.Writer, a *standby.Abandoned, next string) err
 		fmt.Fprintf(w, "cluster %s was informed, but may be read-only for another reason; check its status\n", a.Former)
 	default:
 		fmt.Fprintf(w, "cluster %s was NOT informed (%s). The running standby informs it once it responds; until then, it may be read-only\n", a.Former, cmdutil.Printable(a.Reason))
+	}
+	if a.NeedsCertificate {
+		fmt.Fprintln(w, "the standby uses a certificate of the abandoned cluster. Before you revoke that certificate, restart the standby with new files from `holdfast ca issue admin`")
 	}
 	if len(a.Members) > 0 {
 		fmt.Fprintf(w, "the abandoned cluster had several members (%s). On the other hosts, move the data directories away before a member can restart\n", cmdutil.Printable(strings.Join(a.Members, ",")))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/peerapi"
 	"holdfast.dev/holdfast/internal/server/tracing"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -54,7 +55,9 @@ func (n *Node) run() {
 	} else {
 		n.life.work.Go(func() {
 			if s := (succession{n.disk, n.core}); s.awaitYield(n.life) {
-				n.life.work.Go(backups)
+				if !datadir.Confined(n.env.FS) { // root must not write to a destination that the data names
+					n.life.work.Go(backups)
+				}
 				s.run(n.life, func() bool { return n.replica.Status().Self })
 			}
 		})

@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
@@ -53,6 +54,13 @@ func InspectMember(c *config.Config, env Env) (*StoredMember, error) {
 	m.Promoted, m.HadReplace, m.Followed = m.lineage.Former != 0, m.lineage.hadReplace(), m.lineage.Endpoints
 	if host, err := d.hostCredentialOf(m.Cluster); err == nil {
 		m.host = host
+		// Earlier releases recorded only the paths of the standby's certificate and key.
+		if l := &m.lineage; l.Credential == nil && !datadir.Confined(env.FS) {
+			cert, certErr := readFile(l.CertFile)
+			if key, err := readFile(l.KeyFile); certErr == nil && err == nil {
+				l.Credential = &admintypes.HostCredential{CA: host.CA, Cert: string(cert), Key: string(key)}
+			}
+		}
 	}
 	return m, errors.Join(infoErr, viewErr, err)
 }
@@ -133,6 +141,28 @@ func (m *StoredMember) Credentials(from RemoteCluster) (choices []*RemoteCluster
 	}
 	return choices
 }
+
+// UsesHostCertificate reports whether a result of Credentials has the host's admin certificate,
+// which the member's own cluster has issued.
+func (m *StoredMember) UsesHostCertificate(from *RemoteCluster) bool {
+	return from.host != nil && from.host == m.host
+}
+
+// RemoveContext removes the member's client context if it has a key that from does not refer to.
+func (m *StoredMember) RemoveContext(from *RemoteCluster) (err error) {
+	data, err := filepath.Abs(m.config.DataDir)
+	for _, dir := range contextDirs(m.env, data) {
+		file, _ := contexts.Load(dir) //nolint:errcheck // an unreadable file has no usable context
+		if c, missing := file.Get(HexID(m.Cluster)); missing == nil && c.KeyFile != "" && c.KeyFile != from.KeyFile && c.CAFile != from.CAFile {
+			_, failed := contexts.Remove(dir, c.Name)
+			err = errors.Join(err, failed)
+		}
+	}
+	return err
+}
+
+// UseCredential makes f use c instead of files.
+func (f *RemoteCluster) UseCredential(c *admintypes.HostCredential) { f.host = c }
 
 // SaveCertificates makes a result of Credentials usable by a standby, which renews files. If
 // necessary, the certificates are written to the user's configuration directory.

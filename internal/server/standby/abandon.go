@@ -22,6 +22,8 @@ type Abandoned struct {
 	Reported bool     `json:"reported"`          // Former has been told; otherwise the standby tells it later
 	Writable bool     `json:"writable"`          // Former was then seen not to be read-only
 	Reason   string   `json:"reason,omitempty"`  // why Former has not been told
+	// NeedsCertificate is true if the standby has only a certificate of the abandoned cluster.
+	NeedsCertificate bool `json:"needsCertificate,omitempty"`
 }
 
 // Abandonment is a failover that has passed the checks for being abandoned.
@@ -81,7 +83,8 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 	})
 	// A settled cluster fences nothing, so it can wait. It may also be the only cluster that is left.
 	if s == nil && m.Settled {
-		return nil, errNoPredecessor.WithHint("start cluster %s, or specify its --endpoints and a certificate that it accepts; nothing was changed", node.HexID(m.Former))
+		return nil, errNoPredecessor.WithHint("start cluster %s, or specify its --endpoints and a certificate that it accepts; nothing was changed. "+
+			"To follow a restored or unrelated cluster instead, stop the member and move its data directory away", node.HexID(m.Former))
 	}
 	if s != nil {
 		next.Cluster, next.Members = from.Successor(" (cluster "+s.Cluster+")").Cluster, s.ClientURLs()
@@ -113,12 +116,33 @@ func (a *Abandonment) Commit(ctx context.Context) error {
 	return nil
 }
 
-// Replace sets the member's data aside after Commit, and creates a standby in its place.
-func (a *Abandonment) Replace() (err error) {
-	if err = a.member.SaveCertificates(a.From); err == nil {
-		a.SetAside, err = setAside(a.o, a.From)
+// Certify asks the previous cluster for a new certificate if From has a certificate of the abandoned
+// cluster, because admins will be asked to revoke that certificate. On failure, From is unchanged.
+func (a *Abandonment) Certify(ctx context.Context) {
+	if !a.member.UsesHostCertificate(a.From) {
+		return
 	}
-	return err
+	ctx, cancel := context.WithTimeout(ctx, withdrawWait)
+	defer cancel()
+	c, err := newCredential(ctx, a.o.Env, a.From.Client(a.o.Env))
+	if a.NeedsCertificate = err != nil; err == nil {
+		a.From.UseCredential(c)
+	}
+}
+
+// Replace sets the member's data aside after Commit, and creates a standby in its place.
+func (a *Abandonment) Replace(ctx context.Context) (err error) {
+	a.Certify(ctx)
+	if err := a.member.SaveCertificates(a.From); err != nil {
+		return err
+	}
+	if a.SetAside, err = setAside(a.o, a.From); err != nil {
+		return err
+	}
+	if err := a.member.RemoveContext(a.From); err != nil {
+		a.o.Env.Log.Error("failed to remove the client context of the abandoned cluster", "error", err)
+	}
+	return nil
 }
 
 // reportAbandoned tells the cluster about from.Abandoned, if it is set. The cluster becomes writable

@@ -19,7 +19,7 @@ func (h *host) abandon() (*Abandonment, error) {
 		err = a.Commit(h.t.Context())
 	}
 	if err == nil {
-		err = a.Replace()
+		err = a.Replace(h.t.Context())
 	}
 	return a, err
 }
@@ -71,7 +71,7 @@ func TestAbandonWhileClusterIsDown(t *testing.T) {
 			}
 			wantText(t, b.follow(true), errPromoted.Reason, "holdfast follow abandon")
 			done, err := b.abandon()
-			if must(t, err); done.Reported || done.Writable {
+			if must(t, err); done.Reported || done.Writable || done.NeedsCertificate != earlier {
 				t.Errorf("the result claims contact with a stopped cluster: %+v", done.Abandoned)
 			}
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -148,14 +149,33 @@ func adopt(ctx context.Context, member *adminclient.Client, store certagent.Stor
 // reissue requests a certificate on a client port, using admin permissions. The function is the
 // fallback for standbys that cannot reach a public port or whose certificate is not renewable.
 func reissue(ctx context.Context, env node.Env, member *adminclient.Client, store certagent.Store, leaf *x509.Certificate, key crypto.Signer) (*admintypes.SignAnswer, error) {
-	csr, err := x509.CreateCertificateRequest(env.Rand, &x509.CertificateRequest{RawSubject: leaf.RawSubject}, key)
+	answer, err := signAdmin(ctx, env, member, &x509.CertificateRequest{RawSubject: leaf.RawSubject}, key)
+	if err != nil {
+		return nil, err
+	}
+	return answer, store.Put([]byte(answer.Certificate))
+}
+
+// newCredential requests an admin certificate for a new key, so the result is not a renewal.
+func newCredential(ctx context.Context, env node.Env, member *adminclient.Client) (*admintypes.HostCredential, error) {
+	key, err := certs.GenerateKey(env.Rand)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := signAdmin(ctx, env, member, &x509.CertificateRequest{Subject: pkix.Name{CommonName: "standby"}}, key)
+	if err != nil {
+		return nil, err
+	}
+	text, err := certs.EncodeKey(key)
+	return &admintypes.HostCredential{CA: answer.CA, Cert: answer.Certificate, Key: string(text)}, err
+}
+
+func signAdmin(ctx context.Context, env node.Env, member *adminclient.Client, request *x509.CertificateRequest, key crypto.Signer) (*admintypes.SignAnswer, error) {
+	csr, err := x509.CreateCertificateRequest(env.Rand, request, key)
 	if err != nil {
 		return nil, err
 	}
 	answer := new(admintypes.SignAnswer)
 	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
-	if err := member.Call(ctx, adminIssuer+"/sign", body, answer); err != nil {
-		return nil, err
-	}
-	return answer, store.Put([]byte(answer.Certificate))
+	return answer, member.Call(ctx, adminIssuer+"/sign", body, answer)
 }
