@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // awaitMembers waits until the cluster consists of exactly the model's members, all as voters.
@@ -130,6 +132,9 @@ func (w *world) upgrade() {
 		w.awaitWrites(1)
 	}
 	w.awaitMembers()
+	if before == int(state.MaxLevel) { // the released binary has the same feature level
+		return
+	}
 	w.eventually("eval 'on %s upgrade status | grep ^upgraded'", w.admin())
 	w.administer("upgrade finish")
 	awaitJSON(&w.shell, statusLine(w.admin()), fmt.Sprintf(".featureLevel > %d", before), func(s clusterStatus) bool {

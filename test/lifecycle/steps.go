@@ -37,7 +37,7 @@ type step struct {
 var serverMode = &mode{
 	name: "server", steps: serverSteps, mishaps: serverMishaps,
 	starts:     []situation{{members: 1}, {members: 1, released: true}},
-	roundSeeds: 100, lateSeeds: []uint64{65, 77}, planLength: 16,
+	roundSeeds: 124, lateSeeds: []uint64{65, 77}, planLength: 16,
 	spared: func(s situation, _ *step) bool { return s.released },
 	begin:  (*world).bootstrap, check: (*world).check, adopted: (*world).noteCluster, halfway: (*world).checkHalfway,
 }
@@ -111,6 +111,9 @@ var serverSteps = []*step{
 	{name: "revoke", run: (*world).revoke},
 	{name: "access-add", run: (*world).accessAdd, possible: modern, late: 1},
 	{name: "access-remove", run: (*world).accessRemove, possible: modern, late: 1},
+	{name: "drill", run: (*world).drill, possible: rehearsable, late: 2},
+	{name: "drill-lost", run: (*world).drillLost, possible: followed, effect: func(s *situation) { s.released = false }, late: 2},
+	{name: "round-trip", run: (*world).roundTrip, possible: rehearsable, effect: func(s *situation) { s.former = 0 }, late: 2},
 	{name: "rotate-data-keys", run: (*world).rotateDataKeys, possible: modern, late: 2},
 	{name: "rotate-kek", run: (*world).rotateKEK, possible: modern, late: 2},
 	{name: "move-to-provider", run: (*world).moveToProvider, possible: modern, effect: func(s *situation) { s.provider = true }, late: 2},
@@ -123,6 +126,8 @@ var serverSteps = []*step{
 func scheduled(s situation) bool { return s.schedule }
 
 func followed(s situation) bool { return s.standbys > 0 }
+
+func rehearsable(s situation) bool { return followed(s) && modern(s) }
 
 func restored(s *situation) { s.members, s.standbys, s.former, s.schedule = 1, 0, 0, true }
 
