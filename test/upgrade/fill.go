@@ -18,6 +18,8 @@ type Way struct {
 	Args func(s *Server) []string
 	fill func(g *golden) error
 
+	prepare func(s *Server) error // if not nil, it runs before the first start
+
 	admin     string // the port of its admin API
 	discovery bool   // it speaks Consul
 	hashes    bool   // its user may ask for checksums of every space

@@ -81,22 +81,25 @@ func (g *golden) ask(port, method, path string, body any) {
 
 // Write creates the golden data of one way with a binary: NAME.tar.gz and NAME.json in out.
 func Write(binary string, w Way, out string) error {
-	return write(binary, w, filepath.Join(out, w.Name), func(g *golden) error {
-		if err := steps(
-			g.Stop,
-			func() error { return g.rotateKeys(w) },
-			g.Stop,
-			func() error { return g.Open(w, &g.record) }, // what it answers after a restart is what any later start has to answer
-			func() error { return g.answer(w) },
-			g.Stop,
-			func() error { return g.checkBlobFiles(g.record.FeatureLevel) },
-		); err != nil {
-			return err
-		}
-		var err error
-		g.record.Audit, err = g.audit(-1)
+	return write(binary, w, filepath.Join(out, w.Name), func(g *golden) error { return g.rotateAndRecord(w) })
+}
+
+// rotateAndRecord rotates the keys of a filled member, records its answers and stops it.
+func (g *golden) rotateAndRecord(w Way) error {
+	if err := steps(
+		g.Stop,
+		func() error { return g.rotateKeys(w) },
+		g.Stop,
+		func() error { return g.Open(w, &g.record) }, // what it answers after a restart is what any later start has to answer
+		func() error { return g.answer(w) },
+		g.Stop,
+		func() error { return g.checkBlobFiles(g.record.FeatureLevel) },
+	); err != nil {
 		return err
-	})
+	}
+	var err error
+	g.record.Audit, err = g.audit(-1)
+	return err
 }
 
 // checkBlobFiles checks that a member with flushed large values has blob files if, and only if, its
@@ -126,6 +129,11 @@ func write(binary string, w Way, name string, finish func(*golden) error) error 
 	g.record.Release, g.record.Dir = strings.TrimSpace(version), dir
 	if w.Name == "consul" {
 		g.record.ACLToken = managementToken
+	}
+	if w.prepare != nil {
+		if err := w.prepare(g.Server); err != nil {
+			return err
+		}
 	}
 	if err := steps(
 		g.prepare,

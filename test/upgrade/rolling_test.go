@@ -34,6 +34,7 @@ var (
 	releases     = []release{
 		firstRelease,
 		newRelease("c21bc77a61c13d752eec8cfe0c00e47d107fe8e3", 6, true),
+		newRelease("5cc28946a6901a3ff2fbda52213b55fd44706ed0", 9, true),
 	}
 )
 

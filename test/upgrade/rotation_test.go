@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // TestGoldenRotation rotates the data keys and the KEK of each golden data directory, on a running
@@ -200,6 +201,9 @@ func TestRotationNeedsUpgrade(t *testing.T) {
 	}
 	t.Parallel()
 	for _, release := range releases {
+		if release.level >= int(state.SealLevel) {
+			continue // it opens a rotated keyring
+		}
 		t.Run(release.commit[:7], func(t *testing.T) {
 			t.Parallel()
 			r := newRolling(t, release)

@@ -43,5 +43,5 @@ func write(binary, out string, recovery bool) error {
 			return fmt.Errorf("%s, files for a recovery: %w", w.Name, err)
 		}
 	}
-	return nil
+	return upgrade.WriteProviders(binary, out)
 }

@@ -1,0 +1,29 @@
+package upgrade
+
+import (
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+// TestGoldenProviderSlots checks that each provider and the recovery code open a released keyring
+// alone, both before and after the current code has rotated the KEK.
+func TestGoldenProviderSlots(t *testing.T) {
+	t.Parallel()
+	s, r := open(t, filepath.Join("testdata", "format-4-released"), providerName, time.Minute)
+	s.socket = true
+	w, locations := etcdWay(), startProviders(t)
+	eachOpensAlone := func() {
+		t.Helper()
+		for _, source := range append([]string{"recovery-file:" + s.path(sealCodeFile)}, locations...) {
+			check(t, s.cli("debug", "scrub", "--data-dir", s.path("data"), "--seal-kek", source)())
+		}
+	}
+	eachOpensAlone()
+	check(t, s.useProviders(locations...))
+	check(t, s.Open(w, &r))
+	compare(t, s, &r)
+	check(t, s.cli(s.seal(w, false, "rotate", "--kek", "--recovery-file", s.path(sealCodeFile))...)())
+	check(t, s.Stop())
+	eachOpensAlone()
+}
