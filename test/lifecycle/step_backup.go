@@ -13,7 +13,8 @@ type manualBackup struct {
 	at      bound
 }
 
-// backup writes a full backup beside the files of the schedule, and restores it on trial.
+// backup writes a full backup beside the files of the schedule, and restores it on trial, also as a
+// drill.
 func (w *world) backup() {
 	before := w.acknowledged()
 	file := w.newFile("backups/manual") + ".backup"
@@ -26,6 +27,13 @@ func (w *world) backup() {
 			w.expect(w.trial, w.history, atLeast(before))
 			w.expect(w.trial, w.history, exactly(verified))
 		})
+		if !w.trial.released {
+			w.tryRestore(source+" --drill", func(bound) {
+				w.expect(w.trial, w.history, exactly(verified))
+				w.eventually("on trial status --check")
+				w.refused("the drill has its own CA", "on trial status --endpoints $(url %s) --cacert $(context %[1]s ca-file)", w.admin())
+			})
+		}
 	})
 	w.backups.manual = &manualBackup{source, w.step, w.history, verified}
 }
