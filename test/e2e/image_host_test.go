@@ -42,7 +42,7 @@ func newContainerHost(t *testing.T) containerHost {
 		t.Fatalf("the runtimes did not start:\n%s", tail(p.log.String()))
 	}
 	for image, variable := range map[string]string{currentImage: "HOLDFAST_IMAGE", earlierImage: "HOLDFAST_EARLIER_IMAGE"} {
-		h.must(fmt.Sprintf(`name=$(docker load -qi $%s | sed 's/.* //'); docker tag $name %s
+		h.must(fmt.Sprintf(`name=$(docker load -qi $%s | sed -n 's/^Loaded image: //p'); docker tag $name %s
 			ctr -n k8s.io images import $%[1]s; ctr -n k8s.io images tag docker.io/library/{$name,%[2]s}`, variable, image))
 	}
 	h.must(`tar -c pause | docker import -c 'ENTRYPOINT ["/pause"]' - localhost/pause:1
