@@ -237,6 +237,15 @@ groups:
           summary: "A member's key provider depends on this cluster, so the cluster could not restart after a full outage"
           description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/security/key-providers.md#dependency-cycles
+      - alert: HoldfastRecoveryCodeMissing
+        expr: max by (job) (holdfast_needs{reason="recovery-code-missing"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Only a key provider can open a member's data, and the member has no recovery code"
+          description: "Run `holdfast status` for the affected members and the recommended action."
+          runbook: docs/security/encryption-at-rest.md#recovery-codes
       - alert: HoldfastKEKChangePending
         expr: max by (job) (holdfast_needs{reason="kek-change-pending"}) > 0
         for: 1h

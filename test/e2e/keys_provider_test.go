@@ -159,10 +159,10 @@ func (c *provided) move() {
 		stolen, args := c.steal(i), []string{"seal", "rotate", "--to", c.location, c.at(i)}
 		if strings.HasPrefix(c.location, "tpm:") {
 			c.refused(args, "recovery code")
-			code := c.path(fmt.Sprint("code", i))
-			replaceFile(c.t, code, []byte(c.must("seal", "recovery", "create", c.at(i))))
-			args = append(args, "--recovery-file", code)
 		}
+		code := c.path(fmt.Sprint("code", i))
+		replaceFile(c.t, code, []byte(c.must("seal", "recovery", "create", c.at(i))))
+		args = append(args, "--recovery-file", code)
 		c.must(args...)
 		stolen.opensNoFile()
 		stolen.opensNoKeyring(c.keyFile(i))

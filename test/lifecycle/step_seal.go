@@ -100,27 +100,17 @@ func (w *world) moveHosts(hosts []*host) {
 	w.rotateSeal(moving, true, func() {
 		for _, h := range hosts {
 			c := command{host: h, arguments: fmt.Sprintf(`seal rotate --to "%s" %s`, w.provider.location, w.sealTarget(h))}
-			if w.provider.kind() == "tpm:" {
-				c.arguments += " --recovery-file " + w.createSealCode(h)
-			}
+			c.arguments += " --recovery-file " + w.createSealCode(h) // also for hosts that copy the source
 			w.followHints(h, w.perform(c).text())
 			h.fileKEK = false
 		}
 	})
 }
 
-// createSealCode returns a file with a new recovery code for the keyring of a host. A standby has to
-// stop for that.
+// createSealCode returns a file with a new recovery code for the keyring of a host.
 func (w *world) createSealCode(h *host) string {
 	file := w.newFile("seal-code")
-	if !slices.Contains(w.standbys, h) {
-		w.must("on %s seal recovery create %s >%s", h, w.sealTarget(h), file)
-		return file
-	}
-	w.stop(h)
-	w.must("on %s seal recovery create --data-dir $W/%[1]s/data $(kek %[1]s) >%[2]s", h, file)
-	w.start(h, h.arguments)
-	w.awaitStandby(h, w.now())
+	w.must("on %s seal recovery create %s >%s", h, w.sealTarget(h), file)
 	return file
 }
 

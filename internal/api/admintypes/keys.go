@@ -30,7 +30,8 @@ type GossipRotation struct {
 
 // RecoveryAnswer contains a recovery code, which is a secret.
 type RecoveryAnswer struct {
-	Code string `json:"code"`
+	Member string `json:"member,omitempty"` // the member whose keyring the code opens
+	Code   string `json:"code"`
 }
 
 // Plain contains a plaintext, which is a secret.

@@ -27,6 +27,9 @@ const (
 	SealAddSlot    SealOp = "add-slot"    // add a slot for To or Key
 	SealRemoveSlot SealOp = "remove-slot" // remove Slot, and rotate the data keys
 	SealVerify     SealOp = "verify"      // start reading and authenticating every file
+	// SealAddRecovery adds a slot for each of RecoveryCodes that has none. Without codes, it only
+	// shows that the member supports the operation.
+	SealAddRecovery SealOp = "add-recovery"
 )
 
 // SealRequest asks for an operation on the keys of a data directory.
@@ -70,6 +73,7 @@ type SealState struct {
 	Reencryption *SealReencryption `json:"reencryption,omitempty"` // set until all previous generations are destroyed
 	Verification *SealVerification `json:"verification,omitempty"` // the latest verification by this process
 	Problems     []SealProblem     `json:"problems,omitempty"`
+	Warnings     []SealProblem     `json:"warnings,omitempty"` // about the settings of providers; without reasons
 
 	// Unchanged is set in the response to a SealRotateKEK whose KEK was already in use.
 	Unchanged bool `json:"unchanged,omitempty"`
@@ -137,6 +141,7 @@ const (
 	SealSourceMismatch      = "kek-source-mismatch"      // a restart would fail
 	SealProviderCircular    = "key-provider-circular"    // the cluster could not restart as a whole
 	SealKeyEphemeral        = "kek-ephemeral"            // the next container would not have the key
+	SealRecoveryMissing     = "recovery-code-missing"    // only a provider can open the keyring
 	SealChangePending       = "kek-change-pending"
 	SealReencryptionBlocked = "reencryption-blocked"
 )

@@ -210,16 +210,3 @@ func call[T any](parent context.Context, p *provider, f func(context.Context) (T
 	return zero, unavailable("check the provider's health and load, or increase the option timeout in the key location",
 		"%s: no response within %v", p, min(p.timeout, time.Since(began).Round(time.Millisecond)))
 }
-
-// NextRenewal returns when p must be used again so that its token is renewed in time. It returns the
-// zero time if p has no token.
-func NextRenewal(p Provider) time.Time {
-	if own, ok := p.(*provider); ok {
-		if t, ok := own.backend.(*transit); ok {
-			t.server.mu.Lock()
-			defer t.server.mu.Unlock()
-			return t.server.renewAt
-		}
-	}
-	return time.Time{}
-}

@@ -101,20 +101,29 @@ func kmsFailure(method string, err error) error {
 	return unavailable(hint, "%s failed with code %s: %s", method, s.Code(), s.Message())
 }
 
-// currentKeyID checks the plugin's version and health, and returns the ID of its current key.
-func currentKeyID(ctx context.Context, client kmsv2.KeyManagementServiceClient) (string, error) {
+// checkedStatus checks the plugin's version, and returns a status with the ID of its current key.
+//
+// A plugin that reports bad health is still used. After any failed request, aws-encryption-provider
+// reports that for all its keys, so the tests of a dead key would prevent the move to a working key.
+func checkedStatus(ctx context.Context, client kmsv2.KeyManagementServiceClient) (*kmsv2.StatusResponse, error) {
 	s, err := client.Status(ctx, &kmsv2.StatusRequest{})
 	switch {
 	case err != nil:
-		return "", kmsFailure("Status", err)
+		return nil, kmsFailure("Status", err)
 	case s.Version != "v2" && s.Version != "v2beta1":
-		return "", unavailable(hintPluginProtocol, "the plugin reports the unsupported version %q", s.Version)
-	case s.Healthz != "ok":
-		return "", unavailable(hintPluginLog, "the plugin reports that it is unhealthy: %s", s.Healthz)
+		return nil, unavailable(hintPluginProtocol, "the plugin reports the unsupported version %q", s.Version)
 	case s.KeyId == "" || len(s.KeyId) > maxKMSField:
-		return "", unavailable(hintPluginProtocol, "the plugin reports a key ID of %d bytes", len(s.KeyId))
+		return nil, withHealth(s, unavailable(hintPluginProtocol, "the plugin reports a key ID of %d bytes", len(s.KeyId)))
 	}
-	return s.KeyId, nil
+	return s, nil
+}
+
+// withHealth adds the plugin's own explanation to a failure.
+func withHealth(s *kmsv2.StatusResponse, err error) error {
+	if s.Healthz == "ok" {
+		return err
+	}
+	return unavailable(hintPluginLog, "the plugin reports that it is unhealthy: %s; %v", s.Healthz, err)
 }
 
 // checkedEncrypt encrypts key, and applies the protocol's rules to the response.
@@ -124,19 +133,19 @@ func (k kmsPlugin) checkedEncrypt(ctx context.Context, key []byte) (*kmsv2.Encry
 		return nil, err
 	}
 	defer disconnect()
-	id, err := currentKeyID(ctx, client)
+	s, err := checkedStatus(ctx, client)
 	if err != nil {
 		return nil, err
 	}
 	r, err := client.Encrypt(ctx, &kmsv2.EncryptRequest{Uid: UIDPrefix + rand.Text(), Plaintext: key})
 	if err != nil {
-		return nil, kmsFailure("Encrypt", err)
+		return nil, withHealth(s, kmsFailure("Encrypt", err))
 	}
-	if r.KeyId != id { // The key may have been rotated between the two requests.
-		if id, err = currentKeyID(ctx, client); err != nil {
+	if r.KeyId != s.KeyId { // The key may have been rotated between the two requests.
+		if s, err = checkedStatus(ctx, client); err != nil {
 			return nil, err
-		} else if r.KeyId != id {
-			return nil, unavailable(hintPluginLog, "the plugin encrypted with the key %q, but reports the current key %q", r.KeyId, id)
+		} else if r.KeyId != s.KeyId {
+			return nil, unavailable(hintPluginLog, "the plugin encrypted with the key %q, but reports the current key %q", r.KeyId, s.KeyId)
 		}
 	}
 	if len(r.Ciphertext) == 0 || len(r.Ciphertext) > maxKMSField {
@@ -176,7 +185,6 @@ func parseKMSBlob(blob []byte) (*kmsv2.DecryptRequest, error) {
 	return request, nil
 }
 
-// decrypt does not call Status, because a plugin that is unhealthy may still be able to decrypt.
 func (k kmsPlugin) decrypt(ctx context.Context, blob []byte) ([]byte, error) {
 	request, err := parseKMSBlob(blob)
 	if err != nil {
@@ -212,8 +220,8 @@ func (k kmsPlugin) current(ctx context.Context, blob []byte) (bool, error) {
 		return false, err
 	}
 	defer disconnect()
-	id, err := currentKeyID(ctx, client)
-	return id == request.KeyId, err
+	s, err := checkedStatus(ctx, client)
+	return s.GetKeyId() == request.KeyId, err
 }
 
 func (k kmsPlugin) dependencies(ctx context.Context) (Dependencies, error) {

@@ -99,7 +99,7 @@ func TestKMSProtocol(t *testing.T) {
 	}
 	for want, s := range map[string]*scriptedPlugin{
 		"unsupported version":      {status: &kmsv2.StatusResponse{Version: "v1", Healthz: "ok", KeyId: "k"}},
-		"unhealthy: ?[2J a":        {status: &kmsv2.StatusResponse{Version: "v2", Healthz: "\x1b[2J\na", KeyId: "k"}},
+		"unhealthy: ?[2J a":        {status: &kmsv2.StatusResponse{Version: "v2", Healthz: "\x1b[2J\na"}},
 		"key ID of 0 bytes":        {status: &kmsv2.StatusResponse{Version: "v2", Healthz: "ok"}},
 		"key ID of 1025 bytes":     {status: &kmsv2.StatusResponse{Version: "v2", Healthz: "ok", KeyId: strings.Repeat("k", 1025)}},
 		"reports the current key":  {encrypted: &kmsv2.EncryptResponse{KeyId: "other", Ciphertext: []byte{1}}},

@@ -163,6 +163,9 @@ func (t *transit) failure(operation string, r vaultResponse) error {
 	case http.StatusServiceUnavailable:
 		hint = "unseal the server, and check that its cluster has an active node"
 	}
+	if name := t.server.ignoredNamespace(); name != "" {
+		hint += "; " + name + " is set but ignored, so specify the option namespace in the key location"
+	}
 	return unavailable(hint, "the request to %s failed with HTTP status %d: %s", operation, r.status, r.message())
 }
 

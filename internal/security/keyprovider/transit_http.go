@@ -47,15 +47,21 @@ type vaultServer struct {
 	renewed  [sha256.Size]byte // digest of the token to which renewAt applies
 	renewAt  time.Time
 	renewing bool
+	lease    tokenLease // the result of the latest renewal
 }
 
 // vaultResponse contains the fields of all responses that this package reads.
 type vaultResponse struct {
-	status int
-	Errors []string `json:"errors"`
-	Data   struct {
+	status   int
+	Errors   []string `json:"errors"`
+	Warnings []string `json:"warnings"`
+	Data     struct {
 		Ciphertext string `json:"ciphertext"`
 		Plaintext  []byte `json:"plaintext"`
+		TTL        int64  `json:"ttl"`
+		MaxTTL     int64  `json:"explicit_max_ttl"`
+		Period     int64  `json:"period"`
+		Path       string `json:"path"`
 	} `json:"data"`
 	Auth struct {
 		LeaseDuration int64 `json:"lease_duration"`
@@ -125,49 +131,6 @@ func (s *vaultServer) post(ctx context.Context, path string, body map[string]str
 		}
 	}
 	return r, err
-}
-
-// renew starts a renewal of the token if one is due, and waits for at most half of the time that
-// remains. A slow renewal continues in the background: if the client disconnects during a renewal,
-// Vault 1.1 with file storage loses the lease and revokes the token at its next start.
-func (s *vaultServer) renew(ctx context.Context, token string, header http.Header) {
-	digest, began := sha256.Sum256([]byte(token)), time.Now()
-	s.mu.Lock()
-	due := !s.renewing && (digest != s.renewed || !began.Before(s.renewAt))
-	s.renewing = s.renewing || due
-	s.mu.Unlock()
-	if !due {
-		return
-	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		pause := s.sendRenewal(context.WithoutCancel(ctx), header)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.renewing, s.renewed, s.renewAt = false, digest, began.Add(pause)
-	}()
-	deadline, _ := ctx.Deadline() // call always sets a deadline
-	select {
-	case <-done:
-	case <-ctx.Done():
-	case <-time.After(time.Until(deadline) / 2):
-	}
-}
-
-// sendRenewal returns the time until the next renewal, which is a third of the token's TTL and at
-// most an hour. A failure is not an error, because a valid token need not be renewable.
-func (s *vaultServer) sendRenewal(ctx context.Context, header http.Header) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, renewalTimeout)
-	defer cancel()
-	r, err := s.send(ctx, http.MethodPost, "auth/token/renew-self", header, []byte("{}"))
-	switch {
-	case err != nil || r.status >= http.StatusInternalServerError || r.status == http.StatusTooManyRequests:
-		return 0
-	case r.status == http.StatusOK && r.Auth.LeaseDuration > 0:
-		return time.Duration(min(r.Auth.LeaseDuration, 3*3600)) * time.Second / 3
-	}
-	return 5 * time.Minute
 }
 
 func (s *vaultServer) transport() (*http.Transport, error) {

@@ -86,7 +86,7 @@ func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	f := &ringFile{sequence: 1, incarnation: 1, active: 1}
 	_, _ = rand.Read(f.store[:])
 	ringKey, root := randomKey(), randomKey()
-	var proof []KEK
+	proof := map[uint32]KEK{}
 	for i, kek := range keks {
 		s, err := makeSlot(f, uint32(i), kek, ringKey)
 		if err != nil {
@@ -94,7 +94,7 @@ func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 		}
 		f.slots = append(f.slots, s)
 		if _, public := kek.(*recoveryKey); !public {
-			proof = append(proof, kek)
+			proof[s.id] = kek
 		}
 	}
 	if len(proof) == 0 {
@@ -108,7 +108,7 @@ func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	if err := MakeDir(k.fs, k.dir); err != nil {
 		return nil, err
 	}
-	if err := k.store(f, NewSecret(ringKey), proof...); err != nil {
+	if err := k.store(f, NewSecret(ringKey), proof); err != nil {
 		return nil, err
 	}
 	return k, nil
@@ -374,13 +374,13 @@ func deriveGeneration(root []byte) (*generation, error) {
 	return g, nil
 }
 
-// store writes f, whose ring key is ringKey, to disk as the KEYRING and makes it current. Each of
-// keks must unlock f before anything is written. A temporary file is then written, synced, read back
-// and renamed, and the directory is synced.
+// store writes f, whose ring key is ringKey, to disk as the KEYRING and makes it current. Each KEK
+// in proof must open the slot with its ID before anything is written. A temporary file is then
+// written, synced, read back and renamed, and the directory is synced.
 //
 // On error, the previous keyring stays in use, and the disk holds either the previous keyring or f.
 // Every KEK that unlocked the previous keyring also unlocks f, unless the KEK's slot was removed.
-func (k *Keyring) store(f *ringFile, ringKey Secret, keks ...KEK) error {
+func (k *Keyring) store(f *ringFile, ringKey Secret, proof map[uint32]KEK) error {
 	body := f.encode()
 	mac, err := ringMAC(ringKey.Reveal(), body)
 	if err != nil {
@@ -390,8 +390,12 @@ func (k *Keyring) store(f *ringFile, ringKey Secret, keks ...KEK) error {
 	if f, _, _, err = parseRing(raw); err != nil {
 		return fmt.Errorf("refusing to write an invalid keyring: %w", err)
 	}
-	for _, kek := range keks {
-		key, _, err := unlock(context.Background(), f, []KEK{kek})
+	for _, s := range f.slots {
+		kek := proof[s.id]
+		if kek == nil {
+			continue
+		}
+		key, err := openSlot(context.Background(), f, s, kek)
 		if err == nil && !hmac.Equal(key, ringKey.Reveal()) {
 			err = ErrCorrupt
 		}

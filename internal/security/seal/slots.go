@@ -1,6 +1,7 @@
 package seal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,8 +16,11 @@ import (
 
 // Slot describes one of the KEKs that unlock the keyring.
 type Slot struct {
-	ID    uint32
-	KEKID string // KEK.ID
+	ID uint32
+	// KEKID is the ID of the KEK that wrapped the slot. For a provider, it is the only evidence of
+	// whose slot this is: a cloud service selects the key from the ciphertext, and so also decrypts
+	// the slots of its other keys.
+	KEKID string
 	// Direct means that the ring key cannot be replaced without this slot's KEK.
 	Direct bool
 	// Pending means that the slot was added by Stage, and will replace the slots in Replaces.
@@ -63,8 +67,8 @@ func ReadSlots(fs vfs.FS, dir string) (slots []Slot, err error) {
 // OpenedBy returns the ID of the slot that OpenKeyring used. For a new keyring, it is the first slot.
 func (k *Keyring) OpenedBy() uint32 { return k.openedBy }
 
-// AddSlot gives kek a slot, which is durable when AddSlot returns. If kek already has a slot, that
-// slot is written again: as an envelope, and with the current version of a provider's key.
+// AddSlot gives kek a slot, which is durable when AddSlot returns. If kek already has its own
+// slot, that slot is written again: as an envelope, and with the current version of a provider's key.
 func (k *Keyring) AddSlot(kek KEK) (Slot, error) { return k.putSlot(kek, func(*slotNote) {}) }
 
 // Stage is like AddSlot, but marks the slot as the successor of other slots. The mark has no effect
@@ -80,7 +84,7 @@ func (k *Keyring) putSlot(kek KEK, edit func(*slotNote)) (Slot, error) {
 		return Slot{}, err
 	}
 	f := k.successor()
-	_, at, err := unlock(context.Background(), f, []KEK{kek})
+	_, at, err := unlockOwn(context.Background(), f, kek)
 	if errors.Is(err, ErrWrongKEK) {
 		// The sequence number keeps the ID of a removed slot from being used again.
 		id := max(uint64(f.slots[len(f.slots)-1].id)+1, f.sequence-1)
@@ -100,14 +104,14 @@ func (k *Keyring) putSlot(kek KEK, edit func(*slotNote)) (Slot, error) {
 	if f.slots[at], err = makeEnvelope(f, id, kek, note, k.ringKey.Reveal()); err != nil {
 		return Slot{}, err
 	}
-	if err := k.store(f, k.ringKey, kek); err != nil {
+	if err := k.store(f, k.ringKey, map[uint32]KEK{id: kek}); err != nil {
 		return Slot{}, err
 	}
 	return k.Slots()[at], nil
 }
 
 // Rotate removes the slots in drop and starts a new generation of data keys, which encrypts all new
-// files. At least one of keks must open a remaining slot. The slots that keks open are written
+// files. At least one of keks must open a remaining slot. The own slots of keks are written
 // again, and lose the mark of Stage if no slot remains that they replace.
 //
 // Rotate also replaces the ring key, so that neither a removed KEK nor an earlier copy of the
@@ -132,14 +136,12 @@ func (k *Keyring) Rotate(drop []uint32, keks ...KEK) (newRingKey bool, err error
 	if newRingKey {
 		ringKey = NewSecret(randomKey())
 	}
-	var proof []KEK
 	for i, s := range f.slots {
-		if kek := present[s.id]; kek != nil {
+		if kek := present[s.id]; kek != nil && mayOwn(kek, s) {
 			note := k.notes[s.id]
 			if !slices.ContainsFunc(f.slots, func(o ringSlot) bool { return slices.Contains(note.replaces, o.id) }) {
 				note = slotNote{}
 			}
-			proof = append(proof, kek)
 			f.slots[i], err = makeEnvelope(f, s.id, kek, note, ringKey.Reveal())
 		} else if s.isEnvelope() {
 			e, _ := parseEnvelope(s.wrapped) // install has parsed it
@@ -152,7 +154,7 @@ func (k *Keyring) Rotate(drop []uint32, keks ...KEK) (newRingKey bool, err error
 	if err := addGeneration(f, k.ringKey.Reveal(), ringKey.Reveal()); err != nil {
 		return false, err
 	}
-	return newRingKey, k.store(f, ringKey, proof...)
+	return newRingKey, k.store(f, ringKey, present)
 }
 
 // presentKEKs returns the KEK of each slot that one of keks opens, by slot ID. It returns an error
@@ -163,8 +165,8 @@ func presentKEKs(f *ringFile, keks []KEK) (map[uint32]KEK, error) {
 	for _, kek := range keks {
 		if _, at, err := unlock(context.Background(), f, []KEK{kek}); err != nil {
 			failed = err
-		} else {
-			present[f.slots[at].id] = kek
+		} else if s := f.slots[at]; present[s.id] == nil || mayOwn(kek, s) {
+			present[s.id] = kek
 		}
 	}
 	if len(present) == 0 {
@@ -203,7 +205,7 @@ func (k *Keyring) destroyBefore(generation uint32) error {
 	defer k.change.Unlock()
 	f := k.successor()
 	f.gens = slices.DeleteFunc(f.gens, func(g ringGen) bool { return g.number < generation })
-	return k.store(f, k.ringKey)
+	return k.store(f, k.ringKey, nil)
 }
 
 // Intact returns an error unless the KEYRING on disk is the keyring in use.
@@ -212,45 +214,88 @@ func (k *Keyring) Intact() error {
 	return err
 }
 
-// Test checks that kek would unlock the KEYRING on disk at the next start, and returns the ID of its
-// slot. If kek is a Provider whose key has a newer version, outdated is true, and AddSlot moves the
-// slot to that version.
-func (k *Keyring) Test(ctx context.Context, kek KEK) (slot uint32, outdated bool, err error) {
-	f, err := k.readBack()
-	if err != nil {
-		return 0, false, err
-	}
-	key, at, err := unlock(ctx, f, []KEK{kek})
-	if err != nil {
-		return 0, false, err
-	}
-	if _, err := openGen(f, f.gens[0], key); err != nil {
-		return 0, false, err
-	}
-	s := f.slots[at]
-	if p, ok := kek.(Provider); ok && s.isEnvelope() {
-		e, _ := parseEnvelope(s.wrapped) // unlock has parsed it
-		current, err := p.Current(ctx, e.seed)
-		outdated = err == nil && !current // a provider that only decrypts still unlocks the keyring
-	}
-	return s.id, outdated, nil
+// Match is a slot that a KEK has opened.
+type Match struct {
+	Slot uint32
+	// Borrowed means that another provider wrapped the slot, so it opens only as long as that
+	// provider's key exists. AddSlot gives the KEK its own slot.
+	Borrowed bool
+	// Outdated means that the provider's key has a newer version. AddSlot moves the slot to it.
+	Outdated bool
 }
 
-// unlock returns the ring key and the index of the slot that held it. It tries each KEK first on the
-// slots with its ID and then on the other slots, because the same key may now come from a different
-// source.
+// Test checks that kek would unlock the KEYRING on disk at the next start. A provider that fails on
+// its own slot has failed the test, unless it demonstrably works and opens another slot.
+func (k *Keyring) Test(ctx context.Context, kek KEK) (Match, error) {
+	f, err := k.readBack()
+	if err != nil {
+		return Match{}, err
+	}
+	p, isProvider := kek.(Provider)
+	key, at, err := unlockOwn(ctx, f, kek)
+	if isProvider && errors.Is(err, ErrWrongKEK) {
+		ownErr := err
+		key, at, err = unlockAmong(ctx, f, []KEK{kek}, func(s ringSlot) bool { return !mayOwn(kek, s) })
+		if errors.Is(err, ErrWrongKEK) {
+			err = ownErr
+		}
+	}
+	if err == nil {
+		_, err = openGen(f, f.gens[0], key)
+	}
+	if err != nil {
+		return Match{}, err
+	}
+	s := f.slots[at]
+	m := Match{Slot: s.id, Borrowed: !mayOwn(kek, s)}
+	if isProvider && s.isEnvelope() && !m.Borrowed {
+		e, _ := parseEnvelope(s.wrapped) // openSlot has parsed it
+		current, err := p.Current(ctx, e.seed)
+		m.Outdated = err == nil && !current // a provider that only decrypts still unlocks the keyring
+	}
+	return m, nil
+}
+
+// OwnSlot returns the ID of the slot that AddSlot would write again, or ErrWrongKEK if kek has no
+// such slot. A provider is not asked about other slots, whose keys may no longer exist.
+func (k *Keyring) OwnSlot(ctx context.Context, kek KEK) (uint32, error) {
+	f, err := k.readBack()
+	if err != nil {
+		return 0, err
+	}
+	_, at, err := unlockOwn(ctx, f, kek)
+	return f.slots[at].id, err
+}
+
+// mayOwn reports whether s is the own slot of kek, provided that kek opens it. A local key needs no
+// record, because a slot commits to exactly one such key.
+func mayOwn(kek KEK, s ringSlot) bool {
+	_, provider := kek.(Provider)
+	return !provider || s.kekID == kek.ID()
+}
+
+// unlock returns the ring key and the index of the slot that held it. It tries each KEK on the slots
+// with its ID and then on the other slots, because the same key may now come from a different source.
 func unlock(ctx context.Context, f *ringFile, keks []KEK) (key []byte, slot int, err error) {
+	return unlockAmong(ctx, f, keks, func(ringSlot) bool { return true })
+}
+
+// unlockOwn is like unlock, but accepts only a slot that kek may replace.
+func unlockOwn(ctx context.Context, f *ringFile, kek KEK) (key []byte, slot int, err error) {
+	return unlockAmong(ctx, f, []KEK{kek}, func(s ringSlot) bool { return mayOwn(kek, s) })
+}
+
+func unlockAmong(ctx context.Context, f *ringFile, keks []KEK, eligible func(ringSlot) bool) (key []byte, slot int, err error) {
 	if len(keks) == 0 {
 		return nil, 0, errorWithHint(ErrWrongKEK, "provide the key that was used when the store was created"+recoveryHint(f), "no key was given; the keyring can be unlocked with %s", slotNames(f))
 	}
-	var tried []string
 	var failed, refused error
 	hint := "provide one of the listed keys" + recoveryHint(f)
-	for _, kek := range keks {
-		_, provider := kek.(Provider)
-		for _, named := range []bool{true, false} {
-			for i, s := range f.slots {
-				if (s.kekID == kek.ID()) != named {
+	for _, named := range []bool{true, false} {
+		for _, kek := range keks {
+			_, provider := kek.(Provider)
+			for i, s := range slices.Backward(f.slots) { // of two slots with one ID, the older has a lost key
+				if (s.kekID == kek.ID()) != named || !eligible(s) {
 					continue
 				}
 				key, err := openSlot(ctx, f, s, kek)
@@ -269,13 +314,13 @@ func unlock(ctx context.Context, f *ringFile, keks []KEK) (key []byte, slot int,
 				}
 			}
 		}
-		tried = append(tried, describe(kek))
 	}
-	switch {
-	case failed != nil:
-		return nil, 0, failed
-	case refused != nil:
-		return nil, 0, refused
+	if err := cmp.Or(failed, refused); err != nil {
+		return nil, 0, err
+	}
+	var tried []string
+	for _, kek := range keks {
+		tried = append(tried, describe(kek))
 	}
 	return nil, 0, errorWithHint(ErrWrongKEK, hint, "tried %s; the keyring opens with %s", strings.Join(tried, ", "), slotNames(f))
 }

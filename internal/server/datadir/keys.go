@@ -12,7 +12,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/keyfile"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -33,7 +32,9 @@ type Keys struct {
 	change sync.Mutex // held while the source is tested or the slots are changed
 	pass   sync.Mutex // held during a pass of re-encryption; taken after change
 
-	fileLocked bool // guarded by change; see lockKeyFile
+	fileLocked bool                     // guarded by change; see lockKeyFile
+	nextSearch time.Time                // guarded by change; see checkProviders
+	warned     []admintypes.SealProblem // guarded by change; see logWarnings
 
 	hostMu   sync.Mutex // held during calls to host
 	host     Host
@@ -43,7 +44,7 @@ type Keys struct {
 	running      bool       // see Start
 	test         sourceTest
 	queued       *statusTest // see queueTest
-	opened       []uint32    // the slots that the source opened most recently
+	opened       []uint32    // the source's own slots when it last opened the keyring
 	needs        []keyprovider.Dependencies
 	needsOf      string // the providers that needs describes
 	circular     error  // set if a provider depends on this cluster
@@ -66,7 +67,13 @@ type Host struct {
 }
 
 func newKeys(d *Dir, s *source) *Keys {
-	k := &Keys{d: d, test: sourceTest{source: s}, opened: []uint32{d.ring.OpenedBy()}}
+	k := &Keys{d: d, test: sourceTest{source: s}}
+	for _, slot := range d.ring.Slots() {
+		listed := slices.ContainsFunc(s.providers(), func(p keyprovider.Provider) bool { return p.ID() == slot.KEKID })
+		if slot.ID == d.ring.OpenedBy() && (listed || !isProvided(slot)) {
+			k.opened = []uint32{slot.ID}
+		}
+	}
 	k.patience, k.wake = statusPatience, make(chan struct{}, 1)
 	k.ctx, k.cancel = context.WithCancel(context.Background())
 	return k
@@ -204,7 +211,25 @@ func (k *Keys) Do(ctx context.Context, r admintypes.SealRequest) (admintypes.Sea
 	if err := ctx.Err(); err != nil {
 		return admintypes.SealState{}, err
 	}
+	if r.Op == admintypes.SealAddRecovery {
+		return k.addRecovery(r.RecoveryCodes)
+	}
 	return k.perform(r)
+}
+
+// addRecovery adds recovery codes. It does not test the source, because a code is most urgent when
+// the source fails. The caller holds k.change.
+func (k *Keys) addRecovery(codes []string) (admintypes.SealState, error) {
+	if k.ctx.Err() != nil {
+		return admintypes.SealState{}, errClosed
+	}
+	for _, code := range codes {
+		if err := k.d.AddRecoveryCode(code); err != nil {
+			return admintypes.SealState{}, visible(err)
+		}
+		k.d.env.Log.Info("created a recovery code for the keyring")
+	}
+	return k.State(), nil
 }
 
 // perform performs a request. The caller holds k.change.
@@ -223,7 +248,7 @@ func (k *Keys) perform(r admintypes.SealRequest) (admintypes.SealState, error) {
 		return admintypes.SealState{}, visible(err)
 	}
 	k.survey()
-	s := k.State()
+	s := k.stateOf(c.now)
 	if s.Notes, s.Unchanged = c.notes, c.unchanged; s.Pending != nil {
 		s.Pending.Source = c.sourceText
 	}
@@ -243,17 +268,25 @@ func visible(err error) error {
 }
 
 // State returns the latest known state, without any I/O other than a check of the key's device.
-func (k *Keys) State() admintypes.SealState {
-	ring, problems := k.d.ring, k.Problems()
+func (k *Keys) State() admintypes.SealState { return k.stateOf(k.latestTest()) }
+
+func (k *Keys) latestTest() sourceTest {
 	k.mu.Lock()
-	test, work, verification := k.test, k.reencryption, k.verification
+	defer k.mu.Unlock()
+	return k.test
+}
+
+func (k *Keys) stateOf(test sourceTest) admintypes.SealState {
+	ring, problems := k.d.ring, k.problemsOf(test)
+	k.mu.Lock()
+	work, verification := k.reencryption, k.verification
 	if verification != nil {
 		verification = new(*verification)
 	}
 	k.mu.Unlock()
 	s := admintypes.SealState{
 		Fingerprint: ring.Fingerprint(), Key: k.d.key.String(), Protects: k.protects(),
-		Fallback: test.fallback.at, Problems: problems, Verification: verification,
+		Fallback: test.fallback.at, Problems: problems, Warnings: test.source.warnings(), Verification: verification,
 	}
 	for _, slot := range ring.Slots() {
 		s.Slots = append(s.Slots, admintypes.SealSlot{
@@ -290,92 +323,6 @@ func (k *Keys) pending() (seal.Slot, bool) {
 	return seal.Slot{}, false
 }
 
-// nextStep states what completes the change to the KEK of a pending slot.
-func (k *Keys) nextStep(slot seal.Slot) string {
-	k.mu.Lock()
-	test, running, unfinished := k.test, k.running, k.unfinished
-	k.mu.Unlock()
-	key, cancel := k.d.key, fmt.Sprintf("To cancel instead, keep the previous key in place and run `holdfast seal slots remove %d`", slot.ID)
-	switch {
-	case test.opens(slot.ID) && slices.ContainsFunc(slot.Replaces, test.opens):
-		return fmt.Sprintf("%s yields both keys; remove the previous key from it", key)
-	case test.opens(slot.ID) && unfinished != nil:
-		return fmt.Sprintf("the member retries the last step, which failed: %v. %s", unfinished, hintOf(unfinished))
-	case test.opens(slot.ID) && running:
-		return "no action is needed; the member is completing the change"
-	case test.opens(slot.ID):
-		return "start the member with the new key; it then removes the previous slot and rotates the data keys"
-	case key.provider == "file":
-		return fmt.Sprintf("store the new key or location in %s, or set --seal-kek to the new location and restart the member. A running member rereads the file within seconds. %s", key.at, cancel)
-	case key.holdsText():
-		return fmt.Sprintf("store the new key or location in %s, or set --seal-kek to the new location, and then restart the member. %s", key, cancel)
-	}
-	return "set --seal-kek to the new location and restart the member. " + cancel
-}
-
-func hintOf(err error) string {
-	if f := (*fault.Error)(nil); errors.As(err, &f) {
-		return f.Hint
-	}
-	return ""
-}
-
-// Problems returns what an operator must solve, according to the latest test of the source.
-func (k *Keys) Problems() (problems []admintypes.SealProblem) {
-	k.mu.Lock()
-	test, circular, blocked := k.test, k.circular, k.reencryption.blocked
-	k.mu.Unlock()
-	problems = test.problems(k.d.key)
-	problems = append(problems, k.d.placementProblems(test.source)...)
-	if circular != nil {
-		problems = append(problems, admintypes.SealProblem{Reason: admintypes.SealProviderCircular, Text: circular.Error(), Hint: hintOf(circular)})
-	}
-	if slot, ok := k.pending(); ok {
-		problems = append(problems, admintypes.SealProblem{
-			Reason: admintypes.SealChangePending, Hint: k.nextStep(slot),
-			Text: fmt.Sprintf("the change to the key encryption key (KEK) %s is not complete, so the previous KEK still opens the data directory", slot.KEKID),
-		})
-	}
-	if blocked != "" {
-		problems = append(problems, admintypes.SealProblem{
-			Reason: admintypes.SealReencryptionBlocked, Text: "re-encryption is blocked, so the previous data keys cannot be destroyed: " + blocked,
-			Hint: "a running member retries automatically, and removes files that a crash left unfinished when it starts. Check the free disk space, and find corrupt files with `holdfast seal verify`",
-		})
-	}
-	return problems
-}
-
-// Advice returns recommendations about the keys on this host. Their reasons are empty.
-func (k *Keys) Advice() (advice []admintypes.SealProblem) {
-	k.mu.Lock()
-	s := k.test.source
-	k.mu.Unlock()
-	if _, pending := k.pending(); pending {
-		return nil
-	}
-	if tpm := k.d.env.TPM; tpm != "" && s.has("file", "credential") {
-		advice = append(advice, admintypes.SealProblem{
-			Text: "the host has a TPM, which could keep the key encryption key (KEK) off its disks",
-			Hint: "create a recovery code, and run `holdfast seal rotate --to tpm:" + tpm + " --recovery-file CODE` (with the package, add --service)",
-		})
-	}
-	if previous := k.d.key.file().Previous(); k.d.key.provider == "file" && len(previous) > 0 && len(k.Problems()) == 0 {
-		advice = append(advice, admintypes.SealProblem{
-			Text: "a previous key encryption key (KEK) or its location is still in " + strings.Join(previous, ", ") + ", and opens copies of the data directory from before its rotation",
-			Hint: "delete " + k.d.key.at + keyfile.PreviousSuffix + "*, unless another member shares the key file or you still need such a copy",
-		})
-	}
-	if s.external() {
-		for _, path := range k.d.setAsideWithLocalKey() {
-			advice = append(advice, admintypes.SealProblem{
-				Text: "the set-aside directory " + path + " is still encrypted with a key that was on this host, so a stolen disk may reveal its data and CA keys",
-				Hint: "delete that directory when you no longer need it",
-			})
-		}
-	}
-	return advice
-}
-
 // Clusters returns the IDs of the Holdfast clusters that this directory's providers depend on, as
 // far as they are known.
 func (k *Keys) Clusters() (ids []uint64) {
@@ -402,7 +349,10 @@ func (k *Keys) protects() string {
 }
 
 // isLocalKey reports whether a slot belongs to neither a provider nor a recovery code.
-func isLocalKey(s seal.Slot) bool {
+func isLocalKey(s seal.Slot) bool { return !s.Recovery() && !isProvided(s) }
+
+// isProvided reports whether a provider wrapped the slot.
+func isProvided(s seal.Slot) bool {
 	kind, _, _ := strings.Cut(s.KEKID, ":")
-	return !s.Recovery() && !keyprovider.Is(kind)
+	return keyprovider.Is(kind)
 }

@@ -57,8 +57,10 @@ func (c *change) run(ctx context.Context) error {
 	var do func(context.Context) error
 	switch c.request.Op {
 	case admintypes.SealStatus:
+		c.now = c.testStart(ctx, c.now)
 		return nil
 	case admintypes.SealVerify:
+		c.now = c.testStart(ctx, c.now)
 		c.verify(c.rate)
 		return nil
 	case admintypes.SealRotateData:
@@ -88,7 +90,7 @@ func (c *change) confirmCodes(ctx context.Context) error {
 		if err != nil {
 			return errWrongCode.WithHint("%v", err)
 		}
-		id, _, err := c.d.ring.Test(ctx, kek)
+		id, err := c.d.ring.OwnSlot(ctx, kek)
 		if errors.Is(err, seal.ErrWrongKEK) {
 			continue // one command may carry the codes of several members
 		}
@@ -182,11 +184,14 @@ func (c *change) removeSlot(context.Context) error {
 	others := func(match func(seal.Slot) bool) bool {
 		return slices.ContainsFunc(slots, func(o seal.Slot) bool { return o.ID != id && !o.Pending && match(o) })
 	}
+	user, needed := c.plan(c.now, "").neededBy[id]
 	switch {
 	case s.KEKID == "":
 		return seal.ErrNoSlot.WithHint("there is no slot %d; list the slots with `holdfast seal slots list`", id)
 	case c.now.opens(id):
 		return errSlotInUse.WithHint("%s opens slot %d. To replace that key, run `holdfast seal rotate --kek`", c.d.key, id)
+	case needed && c.now.fallbackKEKs == nil:
+		return errSlotInUse.WithHint("%s has failed and may need slot %d. To give up that key, first remove its location from the configured source", c.now.results[user].at, id)
 	case !s.Recovery() && !s.Pending && c.d.offline:
 		return errSlotInUse.WithHint("only the running member can tell whether its configuration needs slot %d; start the member, and remove the slot without --data-dir", id)
 	case !s.Recovery() && !others(func(o seal.Slot) bool { return !o.Recovery() }):
@@ -309,11 +314,11 @@ func (c *change) addSlot(ctx context.Context) error {
 }
 
 // chosen returns the new KEK for a request that names none: a key in the source that has no slot,
-// the current version of a provider's key, or a generated key.
+// or a generated key.
 func (c *change) chosen() (target, error) {
 	for _, r := range c.now.results {
 		if r.kek != nil && errors.Is(r.err, seal.ErrWrongKEK) && r.at.provider != "recovery-file" {
-			if !keyprovider.Is(r.at.provider) && slices.ContainsFunc(c.replaced(), func(id uint32) bool { return !isLocalKey(c.slot(id)) }) {
+			if !keyprovider.Is(r.at.provider) && slices.ContainsFunc(c.plan(c.now, r.kek.ID()).replaces, func(id uint32) bool { return !isLocalKey(c.slot(id)) }) {
 				return target{}, errLeavesProvider.WithHint("nothing was changed. Put the provider's location back into %s. To leave the provider, name a new key with --to or --new-key", c.d.key)
 			}
 			c.note("%s yields a key that had no slot, which becomes the new KEK", r.at)
@@ -322,10 +327,6 @@ func (c *change) chosen() (target, error) {
 	}
 	if c.now.failure() != nil {
 		return target{}, c.sourceError()
-	}
-	if c.now.source.external() {
-		c.note("the KEK stays in its provider, so the slot moves to the provider's current key version; to replace the key itself, rotate it in the provider first")
-		return target{kek: c.now.results[0].kek, inPlace: true}, nil
 	}
 	if c.now.source.lines != nil {
 		return target{}, errNeedsKey.WithHint("%s lists other locations; name the new key with --to LOCATION or --new-key FILE", c.d.key)
@@ -341,6 +342,8 @@ func (c *change) rotateKEK(ctx context.Context) (err error) {
 	switch named := c.request.To != "" || c.request.Key != ""; {
 	case named:
 		t, err = c.requested(ctx)
+	case !c.completed && c.now.failure() == nil && c.now.source.external() && (!isPending || c.plan(c.now, "").arrived):
+		return c.rewrapProviders(ctx)
 	case c.completed, isPending && c.now.failure() == nil:
 		return nil // the request repeats one that was interrupted
 	default:
@@ -352,24 +355,27 @@ func (c *change) rotateKEK(ctx context.Context) (err error) {
 	if t.lines != nil {
 		c.sourceText = string(t.text.Reveal())
 	}
-	id, _, err := c.d.ring.Test(ctx, t.kek)
+	id, err := c.d.ring.OwnSlot(ctx, t.kek)
 	if err != nil && !errors.Is(err, seal.ErrWrongKEK) {
 		return err
 	}
 	known := err == nil
+	inUse := known && slices.Contains(c.now.ownSlots(), id)
 	switch unchanged := t.lines == nil && !t.inPlace || t.lines != nil && (t.inPlace || slices.Equal(t.lines, c.now.source.lines)); {
 	case isPending && !(known && id == pending.ID):
 		return errPending.WithHint("slot %d (%s) was added earlier: %s", pending.ID, pending.KEKID, c.nextStep(pending))
-	case known && c.now.opens(id) && isPending:
+	case inUse && isPending:
 		return nil // the state says what to do
-	case known && c.now.opens(id) && unchanged:
+	case inUse && unchanged:
+		if _, ok := t.kek.(seal.Provider); ok { // an alias may lead to another key without a new key ID
+			if _, err := c.d.ring.AddSlot(t.kek); err != nil {
+				return err
+			}
+			c.now = c.testSource(ctx)
+		}
 		c.unchanged = !c.completed
 		c.note("the configured source already yields this KEK")
-		for _, s := range c.d.ring.Slots() {
-			if !s.Recovery() && !c.now.opens(s.ID) {
-				c.note("%s also opens the keyring; to revoke it, run `holdfast seal slots remove %d`", s.KEKID, s.ID)
-			}
-		}
+		c.noteOtherSlots(id)
 		c.reencrypt(c.rate)
 		return nil
 	case c.overwritesShared(t):
@@ -378,6 +384,35 @@ func (c *change) rotateKEK(ctx context.Context) (err error) {
 		return c.restoreSource(ctx, t, id)
 	}
 	return c.stage(ctx, t)
+}
+
+// rewrapProviders moves the slot of every provider in the source to the current version of its key.
+func (c *change) rewrapProviders(ctx context.Context) error {
+	c.note("the KEK stays in its provider, so the slot moves to the provider's current key version; to replace the key itself, rotate it in the provider first")
+	staged := max(0, slices.IndexFunc(c.now.results, func(r entryTest) bool { return !r.Borrowed && c.slot(r.Slot).Pending }))
+	for i, r := range c.now.results {
+		if i == staged {
+			continue
+		}
+		if _, err := c.d.ring.AddSlot(r.kek); err != nil {
+			return err
+		}
+	}
+	return c.stage(ctx, target{kek: c.now.results[staged].kek, inPlace: true})
+}
+
+// noteOtherSlots names the KEKs that open the keyring in addition to the KEK of the given slot.
+func (c *change) noteOtherSlots(id uint32) {
+	neededBy := c.plan(c.now, "").neededBy
+	for _, s := range c.d.ring.Slots() {
+		switch _, needed := neededBy[s.ID]; {
+		case s.ID == id || s.Recovery():
+		case needed:
+			c.note("%s keeps slot %d, because the configured source may use it", s.KEKID, s.ID)
+		default:
+			c.note("%s also opens the keyring; to revoke it, run `holdfast seal slots remove %d`", s.KEKID, s.ID)
+		}
+	}
 }
 
 // overwritesShared reports whether t would displace a key that another member has stored in the key
@@ -424,35 +459,23 @@ func (c *change) install(kept string) error {
 	return nil
 }
 
-// lastOpened returns the slots that the source opened most recently.
+// lastOpened returns the source's own slots when it last opened the keyring.
 func (k *Keys) lastOpened() []uint32 {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.opened
 }
 
-// replaced returns the slots that a new KEK replaces: those that the source opened last. If the
-// member was started with a recovery code, the key of every other slot is presumed lost.
-func (c *change) replaced() (ids []uint32) {
-	opened := c.lastOpened()
-	if pending, ok := c.pending(); ok {
-		return pending.Replaces
-	}
-	byCode := !slices.ContainsFunc(opened, func(id uint32) bool { return !c.slot(id).Recovery() })
-	for _, s := range c.d.ring.Slots() {
-		if !s.Recovery() && (byCode || slices.Contains(opened, s.ID)) {
-			ids = append(ids, s.ID)
-		}
-	}
-	return ids
-}
-
 // stage adds the pending slot, replaces the key file if possible, and completes the change if the
 // source then opens that slot.
 func (c *change) stage(ctx context.Context, t target) error {
-	replaces, key := c.replaced(), c.d.key
+	successor := ""
+	if t.inPlace {
+		successor = t.kek.ID()
+	}
+	replaces, key := c.plan(c.now, successor).replaces, c.d.key
 	atHand := slices.Concat(replaces, c.now.slots())
-	if id, _, err := c.d.ring.Test(ctx, t.kek); err == nil {
+	if id, err := c.d.ring.OwnSlot(ctx, t.kek); err == nil {
 		atHand = append(atHand, id)
 	}
 	if err := cmp.Or(c.requireEnvelopes(atHand), c.checkDirectory(true)); err != nil {
@@ -481,8 +504,14 @@ func (c *change) stage(ctx context.Context, t target) error {
 		}
 	}
 	var completed bool
-	if c.now, completed = c.reconcile(ctx, c.rate); completed {
+	switch c.now, completed = c.reconcile(ctx, c.rate); {
+	case !completed:
+		return nil
+	case len(s.Replaces) > 0:
 		c.note("the configured source has opened the new slot, so the previous KEK lost its slot and the data keys were rotated")
+	default:
+		c.note("the configured source has opened the slot, and the data keys were rotated")
 	}
+	c.noteOtherSlots(s.ID)
 	return nil
 }

@@ -96,7 +96,7 @@ func TestDeletedLocationFileIsRecreated(t *testing.T) {
 	if s := k.do(request{Op: admintypes.SealStatus}); s.Fallback != "" || !strings.Contains(s.Problems[0].Text, "could not restart") {
 		t.Errorf("without the file: %+v", s)
 	}
-	if s := k.do(move); len(s.Problems) != 0 || len(s.Slots) != 1 || s.Slots[0] != before.Slots[0] || s.Generation != before.Generation {
+	if s := k.do(move); k.Keys().unsettled() || len(s.Slots) != 1 || s.Slots[0] != before.Slots[0] || s.Generation != before.Generation {
 		t.Errorf("state %+v", s)
 	}
 

@@ -70,7 +70,7 @@ func (k *Keys) stateWithout(p keyprovider.Provider) admintypes.SealState {
 		s.Slots[i].Unavailable = slot.Unavailable || slot.Key == p.ID()
 	}
 	if !slices.ContainsFunc(s.Problems, func(p admintypes.SealProblem) bool { return p.Reason == admintypes.SealProviderUnavailable }) {
-		s.Problems = append(s.Problems, admintypes.SealProblem{
+		s.Problems = slices.Insert(s.Problems, 0, admintypes.SealProblem{
 			Reason: admintypes.SealProviderUnavailable,
 			Text:   fmt.Sprintf("%s did not answer within %v, so the test of the configured source is not complete", p, k.patience),
 			Hint:   "check the provider before you restart the member; `holdfast seal verify` waits for the result of the test",

@@ -119,7 +119,9 @@ func (k *keyed) wantProblem(reason string) {
 	k.t.Helper()
 	var got []string
 	for _, p := range k.do(request{Op: admintypes.SealStatus}).Problems {
-		got = append(got, p.Reason)
+		if p.Reason != admintypes.SealRecoveryMissing { // see TestProviderWithoutRecoveryCodeIsAProblem
+			got = append(got, p.Reason)
+		}
 	}
 	if strings.Join(got, ",") != reason {
 		k.t.Fatalf("problems %q, want %q", got, reason)

@@ -35,9 +35,8 @@ type sourceTest struct {
 }
 
 type entryTest struct {
-	entry    // err is also set if the KEK opens no slot
-	slot     uint32
-	outdated bool
+	entry // err is also set if the KEK opens no slot
+	seal.Match
 }
 
 func (t sourceTest) opens(slot uint32) bool { return slices.Contains(t.slots(), slot) }
@@ -45,16 +44,44 @@ func (t sourceTest) opens(slot uint32) bool { return slices.Contains(t.slots(), 
 func (t sourceTest) slots() (ids []uint32) {
 	for _, r := range t.results {
 		if r.err == nil {
-			ids = append(ids, r.slot)
+			ids = append(ids, r.Slot)
 		}
 	}
 	return ids
 }
 
+// ownSlots is like slots, but omits the slots that other providers have wrapped.
+func (t sourceTest) ownSlots() (ids []uint32) {
+	for _, r := range t.results {
+		if r.err == nil && !r.Borrowed {
+			ids = append(ids, r.Slot)
+		}
+	}
+	return ids
+}
+
+// plan applies the slot rules to a test. See slotFacts for successor.
+func (k *Keys) plan(t sourceTest, successor string) slotPlan {
+	f := slotFacts{slots: k.d.ring.Slots(), remembered: k.lastOpened(), successor: successor}
+	for _, r := range t.results {
+		a := answer{provider: keyprovider.Is(r.at.provider), Match: r.Match}
+		if r.kek != nil {
+			a.kek = r.kek.ID()
+		}
+		if r.err == nil {
+			a.verdict = opensSlot
+		} else if errors.Is(r.err, seal.ErrWrongKEK) {
+			a.verdict = wrongKey
+		}
+		f.answers = append(f.answers, a)
+	}
+	return planSlots(f)
+}
+
 // keks returns the KEKs that open a slot other than those in except.
 func (t sourceTest) keks(except ...uint32) (keks []seal.KEK) {
 	for _, r := range t.results {
-		if r.err == nil && !slices.Contains(except, r.slot) {
+		if r.err == nil && !slices.Contains(except, r.Slot) {
 			keks = append(keks, r.kek)
 		}
 	}
@@ -150,8 +177,8 @@ func (k *Keys) testSource(ctx context.Context) sourceTest {
 	}
 	k.mu.Lock()
 	k.test = t
-	if opened := t.slots(); len(opened) > 0 {
-		k.opened = opened
+	if len(t.slots()) > 0 {
+		k.opened = t.ownSlots()
 	}
 	running := k.running
 	k.mu.Unlock()
@@ -197,7 +224,7 @@ func (k *Keys) testEntry(ctx context.Context, e entry, last sourceTest) entryTes
 			}
 		}
 	}
-	r.slot, r.outdated, r.err = k.d.ring.Test(ctx, e.kek)
+	r.Match, r.err = k.d.ring.Test(ctx, e.kek)
 	return r
 }
 
@@ -223,18 +250,14 @@ func (k *Keys) watch() {
 // with a short TTL shortens the interval.
 func (k *Keys) nextTest(last time.Time) time.Time {
 	pause := testEvery
-	if len(k.Problems()) > 0 {
+	if k.unsettled() {
 		pause = testEveryAlert
 	}
 	k.mu.Lock()
-	keks, _ := k.test.source.keks()
+	providers := k.test.source.providers()
 	k.mu.Unlock()
-	for _, kek := range keks {
-		p, ok := kek.(trackedProvider)
-		if !ok {
-			continue
-		}
-		switch due := keyprovider.NextRenewal(p.Provider); {
+	for _, p := range providers {
+		switch due := keyprovider.NextRenewal(p); {
 		case due.After(last):
 			pause = min(pause, max(due.Sub(last), testEveryMin))
 		case !due.IsZero(): // the renewal has failed or is still in progress
@@ -249,17 +272,22 @@ func (k *Keys) nextTest(last time.Time) time.Time {
 func (k *Keys) reconcile(ctx context.Context, rate int) (t sourceTest, completed bool) {
 	t = k.testSource(ctx)
 	slot, pending := k.pending()
-	if pending && !t.opens(slot.ID) && k.resumeInstall(ctx, slot) {
+	if pending && !k.plan(t, "").arrived && k.resumeInstall(ctx, slot) {
 		t = k.testSource(ctx)
 	}
 	if !k.isRunning() || ctx.Err() != nil || errors.Is(t.failure(), context.Canceled) {
 		return t, false
 	}
-	circular := k.checkProviders(ctx, t)
+	k.logWarnings(t.source)
+	if k.wrapSlots(t) {
+		t = k.testSource(ctx)
+	}
+	plan := k.plan(t, "")
+	circular := k.checkProviders(ctx, t, plan.complete)
 	var err error
-	if pending && t.opens(slot.ID) && !slices.ContainsFunc(slot.Replaces, t.opens) {
+	if plan.complete {
 		if err = circular; err == nil {
-			err = k.complete(slot, t, rate)
+			err = k.complete(slot, plan.replaces, t, rate)
 		}
 		completed = err == nil
 	}
@@ -269,17 +297,26 @@ func (k *Keys) reconcile(ctx context.Context, rate int) (t sourceTest, completed
 	if completed {
 		return k.testSource(ctx), true
 	}
-	for _, r := range t.results {
-		if r.err != nil || !r.outdated {
-			continue
-		}
-		if _, err := k.d.ring.AddSlot(r.kek); err != nil {
-			k.d.env.Log.Warn("failed to move the key slot to the provider's current key; retrying", "slot", r.slot, "error", err)
-		} else {
-			k.d.env.Log.Info("the provider has rotated its key, and the key slot now uses the current version", "slot", r.slot, "key", r.kek.ID())
+	return t, false
+}
+
+// wrapSlots gives each provider of the source its own slot under the current version of its key. It
+// reports whether it has written a slot.
+func (k *Keys) wrapSlots(t sourceTest) (written bool) {
+	for _, i := range k.plan(t, "").wrap {
+		r := t.results[i]
+		s, err := k.d.ring.AddSlot(r.kek)
+		switch written = written || err == nil; {
+		case err != nil:
+			k.d.env.Log.Warn("failed to move the key slot to the provider's current key; retrying", "slot", r.Slot, "error", err)
+		case r.Borrowed:
+			k.d.env.Log.Warn("a configured key provider opened only the slot of another provider, and now has its own slot", "slot", s.ID, "key", s.KEKID, "other-slot", r.Slot,
+				"hint", "the other slot was kept; list the slots with `holdfast seal slots list`")
+		default:
+			k.d.env.Log.Info("the provider has rotated its key, and the key slot now uses the current version", "slot", s.ID, "key", s.KEKID)
 		}
 	}
-	return t, false
+	return written
 }
 
 // resumeInstall renames the next content of the key file into place if it opens the pending slot.
@@ -300,7 +337,7 @@ func (k *Keys) resumeInstall(ctx context.Context, pending seal.Slot) bool {
 	if err != nil || next.entries[0].err != nil {
 		return false
 	}
-	if slot, _, err := k.d.ring.Test(ctx, next.entries[0].kek); err != nil || slot != pending.ID {
+	if slot, err := k.d.ring.OwnSlot(ctx, next.entries[0].kek); err != nil || slot != pending.ID {
 		return false
 	}
 	if err := key.file().Install(); err != nil {
@@ -312,13 +349,7 @@ func (k *Keys) resumeInstall(ctx context.Context, pending seal.Slot) bool {
 
 // complete removes the slots that a pending slot replaces, and rotates every key that they could
 // reach. The configured source has just opened the pending slot.
-func (k *Keys) complete(pending seal.Slot, t sourceTest, rate int) error {
-	var drop []uint32
-	for _, s := range k.d.ring.Slots() {
-		if slices.Contains(pending.Replaces, s.ID) {
-			drop = append(drop, s.ID)
-		}
-	}
+func (k *Keys) complete(pending seal.Slot, drop []uint32, t sourceTest, rate int) error {
 	if err := k.requireEnvelopes(slices.Concat(drop, t.slots())); err != nil {
 		return err
 	}
@@ -361,98 +392,6 @@ func (k *Keys) requireEnvelopes(except []uint32) error {
 			keep = "add --recovery-file FILE with that code"
 		}
 		return errDirectSlot.WithHint("slot %d (%s) can follow a rotation only after its key has been supplied once. To keep the slot, %s. Otherwise run `holdfast seal slots remove %[1]d`", s.ID, s.KEKID, keep)
-	}
-	return nil
-}
-
-var errCircular = fault.New(fault.Unsupported, "the key provider depends on this cluster")
-
-// refuseCircular returns an error if a provider with the given dependencies needs this cluster.
-func (k *Keys) refuseCircular(ctx context.Context, needs keyprovider.Dependencies) (err error) {
-	k.hostMu.Lock()
-	defer k.hostMu.Unlock()
-	var member struct {
-		Cluster uint64 `json:",string"`
-	}
-	if _, err := k.d.LoadJSON(MemberName, &member); err != nil {
-		return err
-	}
-	var why string
-	if slices.Contains(needs.Clusters, member.Cluster) {
-		why = "its key is stored in this cluster"
-	} else if k.host.Serves != nil {
-		why, err = k.host.Serves(ctx, needs)
-	}
-	if why != "" {
-		return errCircular.WithHint("%s, so no member could start after all members have stopped. Choose another provider with `holdfast seal rotate --to LOCATION`", why)
-	}
-	return err
-}
-
-// checkProviders returns an error unless the providers that the source uses are known to be
-// independent of this cluster. It asks the providers again only after the source has changed.
-func (k *Keys) checkProviders(ctx context.Context, t sourceTest) error {
-	var providers []keyprovider.Provider
-	var ids string
-	for _, kek := range t.keks() {
-		if p, ok := kek.(keyprovider.Provider); ok {
-			providers, ids = append(providers, p), ids+p.ID()+" "
-		}
-	}
-	k.mu.Lock()
-	needs, known := k.needs, k.needsOf == ids || t.failure() != nil && ids == ""
-	k.mu.Unlock()
-	if !known {
-		needs = nil
-		for _, p := range providers {
-			n, err := p.Dependencies(ctx)
-			if err != nil {
-				return err
-			}
-			needs = append(needs, n)
-		}
-	}
-	var err error
-	for _, n := range needs {
-		err = cmp.Or(err, k.refuseCircular(ctx, n))
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if !known {
-		k.needs, k.needsOf = needs, ids
-	}
-	if err == nil || errors.Is(err, errCircular) {
-		k.circular = err
-	}
-	return err
-}
-
-// RefuseProvidersOf returns an error if a configured provider depends on a cluster. Call it before
-// the directory's member joins or follows that cluster. The function id is called only if a provider
-// depends on any cluster.
-func (k *Keys) RefuseProvidersOf(ctx context.Context, id func() (uint64, error)) error {
-	k.mu.Lock()
-	keks, _ := k.test.source.keks()
-	k.mu.Unlock()
-	for _, kek := range keks {
-		p, ok := kek.(keyprovider.Provider)
-		if !ok {
-			continue
-		}
-		needs, err := p.Dependencies(ctx)
-		if err != nil {
-			return err
-		}
-		if len(needs.Clusters) == 0 {
-			continue
-		}
-		cluster, err := id()
-		if err != nil {
-			return err
-		}
-		if slices.Contains(needs.Clusters, cluster) {
-			return errCircular.WithHint("the key of %s is stored in cluster %016x, so this host could not start while that cluster is down. Empty %s and choose another --seal-kek", p.ID(), cluster, k.d.dir)
-		}
 	}
 	return nil
 }

@@ -24,6 +24,7 @@ type source struct {
 	entries  []entry
 	lines    []string   // the list, if the source holds one
 	recovery []seal.KEK // the recovery keys in the list
+	stale    bool       // a call to load must not reuse a secret from this source
 }
 
 // entry is one KEK of a source, or the reason why it cannot be read.
@@ -72,7 +73,7 @@ func (k Key) load(create bool, last *source) (*source, error) {
 		e := k.entry(create, last)
 		return &source{entries: []entry{e}}, e.err
 	}
-	if last != nil && k.provider != "file" {
+	if last != nil && (k.provider == "env" || k.provider == "credential" && !last.stale) {
 		return k.reload(last), nil // a variable or credential changes only at a restart
 	}
 	text, err := k.readText(create)
@@ -147,6 +148,11 @@ func (k Key) entry(create bool, last *source) entry {
 		}
 		return k.parse(text)
 	}
+	if last != nil && last.stale {
+		if before, e.err = nil, k.checkRereadable(); e.err != nil {
+			return e
+		}
+	}
 	// A passphrase or a code may come from a pipe, or from a medium that is removed after the start.
 	if info, err := os.Stat(k.at); before != nil && (errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular()) {
 		return *before
@@ -196,6 +202,16 @@ func (s *source) keks() (keks []seal.KEK, err error) {
 		err = cmp.Or(err, e.err)
 	}
 	return keks, err
+}
+
+// providers returns the providers of the source.
+func (s *source) providers() (providers []keyprovider.Provider) {
+	for _, e := range s.entries {
+		if p, ok := e.kek.(trackedProvider); ok {
+			providers = append(providers, p.Provider)
+		}
+	}
+	return providers
 }
 
 // has reports whether the source uses one of the given kinds of location.

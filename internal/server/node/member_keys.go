@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -75,34 +76,46 @@ func (m memberKeys) serves(ctx context.Context, needs keyprovider.Dependencies) 
 			return "its address is resolved through Consul DNS, which this cluster serves", nil
 		}
 	}
-	type sign struct {
-		space  mvcc.SpaceID
-		prefix string
-		why    string
-	}
-	var signs []sign
 	for _, id := range needs.Clusters { // a restore or a failover keeps the key IDs of the previous cluster
-		signs = append(signs, sign{mvcc.SpaceCA, fmt.Sprintf("%sholdfast-%016x-", kmskeys.KeyPrefix, id), "its key is stored in this cluster"})
-	}
-	const stored = "this cluster holds the storage of a Vault or OpenBao server (if that is another server, add storage=elsewhere to the location)"
-	if slices.Contains(needs.Stores, "etcd") {
-		signs = append(signs, sign{mvcc.SpaceEtcd, "/vault/core/keyring", stored})
-	}
-	if slices.Contains(needs.Stores, "consul") {
-		signs = append(signs, sign{mvcc.SpaceConsulKV, "vault/core/keyring", stored})
-	}
-	for _, s := range signs {
-		page, err := m.core.Range(ctx, system, core.RangeRequest{
-			Space: s.space, Serializable: true, Query: mvcc.Query{Span: storage.Span{Start: []byte(s.prefix), End: []byte(s.prefix + "\xff")}, Limit: 1, NoCount: true},
-		})
-		if err != nil {
+		prefix := fmt.Sprintf("%sholdfast-%016x-", kmskeys.KeyPrefix, id)
+		span := storage.Span{Start: []byte(prefix), End: []byte(prefix + "\xff")}
+		if found, err := m.hasKey(ctx, mvcc.SpaceCA, span, ""); err != nil {
 			return "", err
+		} else if found {
+			return "its key is stored in this cluster", nil
 		}
-		if len(page.KVs) > 0 {
-			return s.why, nil
+	}
+	for store, space := range map[string]mvcc.SpaceID{"etcd": mvcc.SpaceEtcd, "consul": mvcc.SpaceConsulKV} {
+		if !slices.Contains(needs.Stores, store) {
+			continue
+		}
+		if found, err := m.hasKey(ctx, space, storage.Span{Start: []byte{0}}, vaultKeyring); err != nil {
+			return "", err
+		} else if found {
+			return "this cluster holds the storage of a Vault or OpenBao server (if that is another server, add storage=elsewhere to the location)", nil
 		}
 	}
 	return "", nil
+}
+
+// vaultKeyring is a key that every initialized Vault stores below the path that its admin has chosen.
+const vaultKeyring = "core/keyring"
+
+// hasKey reports whether a key in span has the given suffix.
+func (m memberKeys) hasKey(ctx context.Context, space mvcc.SpaceID, span storage.Span, suffix string) (bool, error) {
+	for ctx.Err() == nil {
+		page, err := m.core.Range(ctx, system, core.RangeRequest{
+			Space: space, Serializable: true, Query: mvcc.Query{Span: span, Limit: 1000, MaxBytes: 1 << 20, KeysOnly: true, NoCount: true},
+		})
+		if err != nil || len(page.KVs) == 0 {
+			return false, err
+		}
+		if slices.ContainsFunc(page.KVs, func(kv mvcc.KV) bool { return bytes.HasSuffix(kv.Key, []byte(suffix)) }) {
+			return true, nil
+		}
+		span.Start = storage.KeySpan(page.KVs[len(page.KVs)-1].Key).End
+	}
+	return false, ctx.Err()
 }
 
 var (

@@ -41,7 +41,8 @@ func needReasons() []string {
 	return []string{
 		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needUnrecorded, needKMSKey, needCommand,
 		needReadOnly, needStandby, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
-		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
+		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
+		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 	}
 }
 
