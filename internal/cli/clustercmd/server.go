@@ -79,6 +79,8 @@ effective configuration and prints every key and its value in the same format.`,
 			switch {
 			case s.service:
 				return s.change(cmd, c)
+			case s.checkKey:
+				return runKeyCheck(cmd, c, &f)
 			case s.replace:
 				return ErrReplaceAlone
 			}

@@ -17,7 +17,7 @@ import (
 )
 
 // serviceFlags holds the flags of `holdfast server` that apply to holdfast.service.
-type serviceFlags struct{ service, replace, orStandby bool }
+type serviceFlags struct{ service, replace, orStandby, checkKey bool }
 
 // ReplaceUsage is the usage text of the --replace flag.
 const ReplaceUsage = "with --service, rename the existing data directory to DATA-DIR.replaced-TIME without prompting"
@@ -29,6 +29,21 @@ func (s *serviceFlags) define(fl *pflag.FlagSet) {
 	fl.BoolVar(&s.service, "service", false, "apply --force-new-cluster or --join-file to holdfast.service, wait until it is ready, and exit (requires root)")
 	fl.BoolVar(&s.replace, "replace", false, ReplaceUsage)
 	fl.BoolVar(&s.orStandby, "or-standby", false, "run as a standby, like \"holdfast follow\", if the data directory contains standby data")
+	fl.BoolVar(&s.checkKey, checkKeyFlag, false, "open the keyring without modifying it, and exit")
+	fl.Lookup(checkKeyFlag).Hidden = true // only Service.checkKey uses it
+}
+
+// runKeyCheck runs `holdfast server --check-key`. It does not open the log of the running member.
+func runKeyCheck(cmd *cobra.Command, flags *config.Config, f *serverFlags) error {
+	c, err := f.loadWithEnv(cmd, flags)
+	if err == nil {
+		_, err = c.Validate()
+	}
+	if err != nil {
+		return err
+	}
+	_, err = datadir.Peek(c, datadir.System(slog.New(slog.DiscardHandler)))
+	return err
 }
 
 // change runs `holdfast server --service`. flags holds the values from the command line.

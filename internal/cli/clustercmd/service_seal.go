@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 
@@ -13,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/service"
 )
 
 // Seal sends a request about its keys to the service's own member or standby.
@@ -43,9 +45,9 @@ func (p *Service) sealContext() (contexts.Context, error) {
 	return c, err
 }
 
-// CheckRestart returns an error if a restart of the service would stop writes only because other
+// CheckQuorum returns an error if a restart of the service would stop writes only because other
 // members are unreachable.
-func (p *Service) CheckRestart(ctx context.Context) error {
+func (p *Service) CheckQuorum(ctx context.Context) error {
 	if isStandby, _ := node.HoldsStandby(p.Config.DataDir); isStandby {
 		return nil
 	}
@@ -53,5 +55,41 @@ func (p *Service) CheckRestart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return checkSafeRestart(s)
+	return checkQuorum(s)
+}
+
+// CheckRestart is like CheckQuorum, but also returns an error if the service could not open its
+// keyring again. The running process cannot tell, because it has only copies of its settings.
+func (p *Service) CheckRestart(ctx context.Context) error {
+	if err := p.checkKey(ctx); err != nil {
+		return err
+	}
+	return p.CheckQuorum(ctx)
+}
+
+// checkKeyFlag makes `holdfast server` exit after it has opened its keyring.
+const checkKeyFlag = "check-key"
+
+func (p *Service) checkKey(ctx context.Context) error {
+	if err := p.Rehearse(ctx, "--"+checkKeyFlag); err != nil {
+		return fmt.Errorf("%s must not be restarted, because a test start did not open its keyring: %w", service.Name, err)
+	}
+	return nil
+}
+
+// CheckServiceKey tests whether this host's service would open its keyring at the next start. The
+// result checked is false unless the caller is root and that keyring has the given fingerprint.
+func CheckServiceKey(ctx context.Context, fingerprint string) (checked bool, err error) {
+	c := ServiceDefaults()
+	if c == nil || os.Geteuid() != 0 || !service.Booted() {
+		return false, nil
+	}
+	local := &Service{Unit: &service.Unit{ConfigDir: contexts.ServiceDir}, Config: c}
+	if s, err := local.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealProgress}); err != nil || s.Fingerprint != fingerprint {
+		return false, nil
+	}
+	if local.Unit, err = service.Open(ctx, service.System()); err != nil {
+		return true, fmt.Errorf("cannot test the next start of %s: %w", service.Name, err)
+	}
+	return true, errors.Join(local.checkKey(ctx), local.Close())
 }

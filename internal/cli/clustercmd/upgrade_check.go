@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/node"
@@ -16,6 +17,7 @@ import (
 func newUpgradeCheck() *cobra.Command {
 	var t cmdutil.Target
 	var wait time.Duration
+	var packaged bool
 	cmd := &cobra.Command{
 		Use: "check", Short: "Check that this member can restart without losing quorum", Args: cobra.NoArgs,
 		Long: `Check that the cluster will keep quorum while one member restarts during a
@@ -29,26 +31,28 @@ its data directory again, because its key provider is unavailable or its key
 encryption key (KEK) is missing or wrong. Run the command on the host of the
 member that you want to restart.
 
-The packages run this check before they restart a member with a new version.
+With --service, the command checks the member or standby of holdfast.service,
+and opens its keyring with the unit's current files. The packages run that check
+before they restart the service with a new version.
+
 With --wait, the command waits for unreachable members, which may be restarting
 too, and for the key provider.`,
 		Example: "  holdfast upgrade check --wait 1m && systemctl restart holdfast",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			members, err := t.Client()
-			if err != nil {
-				return err
+			var err error
+			await := func(check func(context.Context) error) error {
+				return awaitSafeRestart(cmd.Context(), wait, time.Second, check)
 			}
-			err = awaitSafeRestart(cmd.Context(), wait, time.Second, func(ctx context.Context) (node.Status, error) {
-				var s node.Status
-				if err := members.Status(ctx, &s); err != nil {
-					return s, err
+			if packaged {
+				cmdutil.WarnUnused(cmd, "with --service")
+				err = WithService(cmd, nil, func(p *Service) error { return await(p.CheckRestart) })
+			} else {
+				members, clientErr := t.Client()
+				if clientErr != nil {
+					return clientErr
 				}
-				// Have the member test its KEK now. If it declines, the periodic test counts.
-				if keys, err := members.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealStatus, Member: s.Member}); err == nil {
-					s.RestartBlocker = node.RestartBlocker(keys)
-				}
-				return s, nil
-			})
+				err = await(func(ctx context.Context) error { return checkMember(ctx, members) })
+			}
 			result := map[string]any{"safe": err == nil}
 			if err != nil {
 				result["reason"] = err.Error()
@@ -60,18 +64,32 @@ too, and for the key provider.`,
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	cmdutil.DurationVar(cmd.Flags(), &wait, "wait", 0, "how long to wait for unreachable members and key providers")
+	cmd.Flags().BoolVar(&packaged, "service", false, "check the member or standby of holdfast.service (requires root)")
 	return cmd
 }
 
-// awaitSafeRestart polls the status at intervals of pause until the cluster can tolerate the loss
-// of one member. If limit elapses first, awaitSafeRestart returns the last error.
-func awaitSafeRestart(ctx context.Context, limit, pause time.Duration, ask func(context.Context) (node.Status, error)) error {
+// checkMember returns an error if the member that answers must not be restarted.
+func checkMember(ctx context.Context, members *adminclient.Client) error {
+	var s node.Status
+	if err := members.Status(ctx, &s); err != nil {
+		return err
+	}
+	if checked, err := CheckServiceKey(ctx, s.Sealing.Fingerprint); checked {
+		return cmp.Or(err, checkQuorum(&s))
+	}
+	// Have the member test its KEK now. If it declines, the periodic test counts.
+	if keys, err := members.Seal(ctx, admintypes.SealRequest{Op: admintypes.SealStatus, Member: s.Member}); err == nil {
+		s.RestartBlocker = node.RestartBlocker(keys)
+	}
+	return checkSafeRestart(&s)
+}
+
+// awaitSafeRestart calls check at intervals of pause until it succeeds. If limit elapses first,
+// awaitSafeRestart returns the last error.
+func awaitSafeRestart(ctx context.Context, limit, pause time.Duration, check func(context.Context) error) error {
 	end := time.After(limit)
 	for {
-		s, err := ask(ctx)
-		if err == nil {
-			err = checkSafeRestart(&s)
-		}
+		err := check(ctx)
 		if err == nil {
 			return nil
 		}
@@ -91,6 +109,10 @@ func checkSafeRestart(s *node.Status) error {
 	if b := s.RestartBlocker; b != nil {
 		return cmdutil.WithHint(fmt.Errorf("member %s must not be restarted: %s", cmdutil.Printable(s.Name), cmdutil.Printable(b.What)), cmdutil.Printable(b.Remedy))
 	}
+	return checkQuorum(s)
+}
+
+func checkQuorum(s *node.Status) error {
 	q := s.Quorum
 	if s.Learner || q.Answer == q.Voters || q.Answer != q.Needed {
 		return nil // this includes a cluster that has already lost quorum

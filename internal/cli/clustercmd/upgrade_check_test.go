@@ -41,19 +41,19 @@ func TestAwaitSpare(t *testing.T) {
 	silent := node.Status{Quorum: node.StatusQuorum{Voters: 3, Answer: 2, Needed: 2}}
 	whole := node.Status{Quorum: node.StatusQuorum{Voters: 3, Answer: 3, Needed: 2}}
 	asked := 0
-	err := awaitSafeRestart(t.Context(), time.Hour, time.Microsecond, func(context.Context) (node.Status, error) {
+	err := awaitSafeRestart(t.Context(), time.Hour, time.Microsecond, func(context.Context) error {
 		switch asked++; asked {
 		case 1:
-			return node.Status{}, errors.New("no member answers")
+			return errors.New("no member answers")
 		case 2:
-			return silent, nil
+			return checkSafeRestart(&silent)
 		}
-		return whole, nil
+		return checkSafeRestart(&whole)
 	})
 	if err != nil || asked != 3 {
 		t.Errorf("after %d answers: %v", asked, err)
 	}
-	err = awaitSafeRestart(t.Context(), 0, time.Hour, func(context.Context) (node.Status, error) { return silent, nil })
+	err = awaitSafeRestart(t.Context(), 0, time.Hour, func(context.Context) error { return checkSafeRestart(&silent) })
 	if err == nil || !strings.Contains(err.Error(), "2 of 3") {
 		t.Errorf("without waiting: %v", err)
 	}

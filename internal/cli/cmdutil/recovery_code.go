@@ -44,8 +44,9 @@ type CodeChange struct {
 
 	File      *PendingFiles // if set, receives the code instead of standard output
 	FileName  string
-	AsJSON    bool // print the code as {"code": …}
-	IfMissing bool // the caller does not call Apply if there is a Previous code
+	AsJSON    bool   // print the code as {"code": …}
+	Member    string // named in the JSON output
+	IfMissing bool   // the caller does not call Apply if there is a Previous code
 
 	before admintypes.CodeState
 	legacy bool // the member runs an older release that creates a code in one step
@@ -95,7 +96,7 @@ func (c *CodeChange) Prepare(ctx context.Context) error {
 				"redirect standard output to a file, or use --yes to replace the code anyway",
 			)
 		}
-		fmt.Fprintf(c.cmd.ErrOrStderr(), "warning: the recovery code is written to %s; create another code and store it safely\n", os.DevNull)
+		WarnDiscardedCode(c.cmd)
 	}
 	if !replaces || c.yes {
 		return nil
@@ -110,6 +111,16 @@ func (c *CodeChange) Previous() string {
 	}
 	return c.before.InForce[0]
 }
+
+// WarnDiscardedCode prints a warning if a recovery code on standard output would be discarded.
+func WarnDiscardedCode(cmd *cobra.Command) {
+	if isNullDevice(cmd.OutOrStdout()) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the recovery code is written to %s; create another code and store it safely\n", os.DevNull)
+	}
+}
+
+// Ticket returns the ticket that Prepare has received.
+func (c *CodeChange) Ticket() string { return c.before.Ticket }
 
 // prepareLegacy replaces the prepare step for an older member that does not support it.
 func (c *CodeChange) prepareLegacy(ctx context.Context) error {
@@ -216,7 +227,7 @@ func (c *CodeChange) write(ctx context.Context, code string) (err error) {
 		return c.File.Write([]byte(text))
 	}
 	if c.AsJSON {
-		if text, err = JSONText(admintypes.RecoveryAnswer{Code: code}); err != nil {
+		if text, err = JSONText(admintypes.RecoveryAnswer{Member: c.Member, Code: code}); err != nil {
 			return err
 		}
 	}

@@ -1,7 +1,6 @@
 package securitycmd
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -100,72 +98,4 @@ recovery code unlocks the keyring if the KEK is lost.`,
 	}
 	cmd.AddCommand(newSealStatus(), newSealRotate(), newSealSlots(), newSealVerify(), newSealRecovery(), newEncryption(), newReencrypt())
 	return cmd
-}
-
-func newSealRecovery() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "recovery", Short: "Manage the recovery codes of a member's keyring",
-		Example: "  holdfast seal recovery create > code",
-	}
-	var t cmdutil.Target
-	var o offlineFlags
-	create := &cobra.Command{
-		Use: "create", Short: "Create a recovery code for a member's keyring", Args: cobra.NoArgs,
-		Long: `Create a recovery code for a member's keyring. By default, the command uses the
-running member in the client context. With --data-dir, the command uses the data
-directory of a stopped member. For a running standby, etcd member or Consul
-agent, specify its admin socket with --endpoints unix://PATH.
-
-The code is printed once and is not stored. The code is activated only after it
-has been printed successfully. Earlier codes remain valid until you remove them
-with "holdfast seal slots remove".
-
-To unlock a data directory with the code, write the code to a file and start the
-member with --seal-kek recovery-file:PATH.`,
-		Example: `  holdfast seal recovery create > code
-
-  # If the key is lost, start the member with the code.
-  holdfast server --seal-kek recovery-file:code`,
-		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			change := cmdutil.NewCodeChange(cmd, &t, cmdutil.PathKeyringCode, false)
-			if o.dataDir != "" {
-				cmdutil.WarnUnused(cmd, "with --data-dir")
-				d, openErr := o.openWith(datadir.OpenKeys, cmd.ErrOrStderr())
-				if openErr != nil {
-					return openErr
-				}
-				defer func() { err = errors.Join(err, d.Close()) }()
-				change.Call = keyringSteps(d)
-			}
-			if err := change.Run(cmd.Context()); err != nil {
-				return explainWrongPort(cmd.Context(), &t, err)
-			}
-			fmt.Fprintln(cmd.ErrOrStderr(), "the code is active and will not be shown again: write it down and store it away from the host")
-			return nil
-		},
-	}
-	cmdutil.AddResultFlag(create)
-	t.AddFlags(create)
-	o.flags(create, "use this data directory instead of connecting to a running member")
-	cmd.AddCommand(create)
-	return cmd
-}
-
-// keyringSteps returns a function that serves the requests of a CodeChange from the keyring of a
-// stopped member.
-func keyringSteps(d *datadir.Dir) func(ctx context.Context, path string, body, into any) error {
-	return func(ctx context.Context, _ string, body, into any) error {
-		if step, _ := body.(admintypes.CodeStep); step.Code != "" {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-			if err := d.AddRecoveryCode(step.Code); err != nil {
-				return err
-			}
-		}
-		if state, ok := into.(*admintypes.CodeState); ok {
-			state.InForce = d.RecoveryCodes()
-		}
-		return nil
-	}
 }

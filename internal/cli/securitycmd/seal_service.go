@@ -22,6 +22,7 @@ import (
 
 // serviceUnit is the part of clustercmd.Service that a KEK change needs.
 type serviceUnit interface {
+	CheckQuorum(ctx context.Context) error
 	CheckRestart(ctx context.Context) error
 	Cycle(ctx context.Context) error
 	AllowTPM(ctx context.Context, device string) (dropIn string, err error)
@@ -136,7 +137,7 @@ func (s *serviceRotation) allowTPM(ctx context.Context) error {
 // replaceKey adds a slot for the new KEK, stores that KEK in the key file, and restarts the service.
 // It succeeds only if the service uses the new KEK.
 func (s *serviceRotation) replaceKey(ctx context.Context, q admintypes.SealRequest) (state admintypes.SealState, err error) {
-	if err := s.unit.CheckRestart(ctx); err != nil {
+	if err := s.unit.CheckQuorum(ctx); err != nil { // the previous KEK need not work
 		return state, fmt.Errorf("the KEK was not changed: %w", err)
 	}
 	if state, err = s.k.change(ctx, io.Discard, q); err != nil { // the notes describe steps that this command performs

@@ -79,7 +79,9 @@ func (u *fakeUnit) step(f func()) error {
 	return nil
 }
 
-func (u *fakeUnit) CheckRestart(context.Context) error {
+func (u *fakeUnit) CheckRestart(ctx context.Context) error { return u.CheckQuorum(ctx) }
+
+func (u *fakeUnit) CheckQuorum(context.Context) error {
 	if u.refuses {
 		return errors.New("no quorum")
 	}

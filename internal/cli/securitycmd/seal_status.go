@@ -133,4 +133,8 @@ func printSealState(w io.Writer, s admintypes.SealState) {
 			printField(w, "next", p.Hint)
 		}
 	}
+	for _, p := range s.Warnings {
+		printField(w, "warning", p.Text)
+		printField(w, "next", p.Hint)
+	}
 }

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/clustercmd"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -22,6 +24,10 @@ func newSealVerify() *cobra.Command {
 		Long: `Read and authenticate every encrypted file of a member, and check that its
 configured source opens the keyring, as it must at the next start. The command
 changes nothing, and the member keeps serving requests.
+
+The member reads its key files, passphrases and credentials again. A service
+manager supplies credentials and variables only at a start, so run the command
+as root on the host of holdfast.service to test the unit's current files too.
 
 The command exits with status 1 if a file fails verification, if verification
 cannot finish, or if the source does not open the keyring.`,
@@ -42,22 +48,18 @@ cannot finish, or if the source does not open the keyring.`,
 
 // verify verifies the keyring's files and its configured source, and prints the result.
 func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (sealResult, error) {
-	v, err := k.verifyFiles(ctx, stderr, rate)
+	s, err := k.verifyFiles(ctx, stderr, rate)
 	if errors.Is(err, cmdutil.ErrInterrupted) && !k.stopped {
 		err = cmdutil.WithHint(errors.New("interrupted before the verification was complete"), "the member continues the verification; to see its result, run: holdfast seal status"+k.flag)
 	}
 	if err != nil {
 		return sealResult{}, err
 	}
-	s, err := k.ask(ctx, admintypes.SealProgress) // unlike a status request, the verification has waited for the providers
-	if err != nil {
-		return sealResult{}, err
-	}
-	s.Verification = v
+	v := s.Verification
 	for _, f := range v.Findings {
 		k.say(w, fmt.Sprintf("%s: %s: %s", f.Path, f.Kind, f.Error))
 	}
-	for _, p := range s.Problems {
+	for _, p := range slices.Concat(s.Problems, s.Warnings) {
 		k.say(w, p.Text+"; "+p.Hint)
 	}
 	var failures []error
@@ -67,6 +69,9 @@ func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (
 		failures = append(failures, fmt.Errorf("the configured source %s does not open the keyring, so the member could not start now", cmdutil.Printable(s.Key)))
 	} else if slices.ContainsFunc(s.Problems, isSourceProblem) {
 		failures = append(failures, errors.New("the configured source contains a key that might not open the keyring at the next start"))
+	}
+	if err := k.verifyService(ctx, w, s); err != nil {
+		failures = append(failures, err)
 	}
 	if len(v.Findings) > 0 {
 		failures = append(failures, cmdutil.WithHint(fmt.Errorf("%d files failed verification", len(v.Findings)), "see docs/cluster/disk-failures.md#corrupt-files"))
@@ -80,6 +85,19 @@ func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (
 	return newResult(outcomeComplete, s), errors.Join(failures...)
 }
 
+// verifyService tests what the service manager would give the member at its next start, or says that
+// it cannot.
+func (k *keyring) verifyService(ctx context.Context, w io.Writer, s admintypes.SealState) error {
+	if k.stopped {
+		return nil
+	}
+	checked, err := clustercmd.CheckServiceKey(ctx, s.Fingerprint)
+	if kind, _, _ := strings.Cut(s.Key, ":"); !checked && (kind == "credential" || kind == "env") {
+		k.say(w, "the member sees only the copy of "+s.Key+" that it received at its start, so the original was NOT tested; with the package, run this command as root on the member's host")
+	}
+	return err
+}
+
 // sourceOpens reports whether the configured source opened the keyring in the latest test.
 func sourceOpens(s *admintypes.SealState) bool {
 	return slices.ContainsFunc(s.Slots, func(slot admintypes.SealSlot) bool { return slot.InUse })
@@ -91,25 +109,26 @@ func isSourceProblem(p admintypes.SealProblem) bool {
 }
 
 // verifyFiles runs a verification to its end. A verification does not survive a restart of the
-// member, so verifyFiles then starts another one.
-func (k *keyring) verifyFiles(ctx context.Context, stderr io.Writer, rate int64) (*admintypes.SealVerification, error) {
+// member, so verifyFiles then starts another one. It returns the state from the beginning of the
+// verification, when the member tested its source as a start would.
+func (k *keyring) verifyFiles(ctx context.Context, stderr io.Writer, rate int64) (admintypes.SealState, error) {
 	for range 3 {
 		s, err := k.send(ctx, admintypes.SealRequest{Op: admintypes.SealVerify, BytesPerSecond: rate})
 		if err != nil {
-			return nil, err
+			return s, err
 		}
 		p := cmdutil.NewProgress(stderr, k.title+": verified")
-		s, err = k.watch(ctx, p, admintypes.SealProgress, s, func(s *admintypes.SealState) (bool, error) {
+		end, err := k.watch(ctx, p, admintypes.SealProgress, s, func(s *admintypes.SealState) (bool, error) {
 			if s.Verification == nil {
 				return true, nil
 			}
 			p.Add(max(0, s.Verification.Bytes-p.Count))
 			return !s.Verification.Running, nil
 		})
-		if err != nil || s.Verification != nil {
-			return s.Verification, err
+		if s.Verification = end.Verification; err != nil || s.Verification != nil {
+			return s, err
 		}
 		k.say(stderr, "the verification was lost in a restart")
 	}
-	return nil, errors.New("the member keeps restarting during the verification")
+	return admintypes.SealState{}, errors.New("the member keeps restarting during the verification")
 }

@@ -34,7 +34,10 @@ func parseCommandLine(property string) ([]string, error) {
 type unitFile struct {
 	execStart   string
 	credentials map[string]credential
+	service     []setting // the section [Service], in order
 }
+
+type setting struct{ key, value string }
 
 type credential struct {
 	path      string
@@ -44,7 +47,7 @@ type credential struct {
 // parseUnitFile reads the output of `systemctl cat`. A later setting overrides an earlier setting.
 func parseUnitFile(text string) unitFile {
 	f := unitFile{credentials: map[string]credential{}}
-	var continued string
+	var continued, section string
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
 		if strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
@@ -56,6 +59,11 @@ func parseUnitFile(text string) unitFile {
 		}
 		key, value, _ := strings.Cut(continued+line, "=")
 		key, value, continued = strings.TrimSpace(key), strings.TrimSpace(value), ""
+		if strings.HasPrefix(key, "[") {
+			section = key
+		} else if key != "" && section == "[Service]" {
+			f.service = append(f.service, setting{key, value})
+		}
 		switch key {
 		case "ExecStart":
 			f.execStart = value
