@@ -238,6 +238,12 @@ test-rotation: engine-tools build ## Rotate root CAs under etcd, dockerd, nginx 
 test-keys: build ## Test key rotation with crashes, and key providers with outages
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_KEYS=1 HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(GO) test -count=1 -v -parallel 4 -timeout 120m -run '^TestKeys$(ONLY)' ./e2e
 
+# Requires aws-encryption-provider in PATH, or its absolute path in AWS_ENCRYPTION_PROVIDER. The
+# plugin talks only to a mock of AWS KMS on the loopback interface.
+.PHONY: test-aws-kms
+test-aws-kms: build ## Rotate keys behind the real AWS KMS plugin
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_AWS_KMS=1 $(GOTEST) -count=1 -v -run '^TestAWSKeyRotation$$' ./e2e
+
 test-docker: engine-tools build ## Test the Docker plugin, the proxy and Swarm with real engines
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^Test(Docker|Swarm)$$' ./e2e
 
