@@ -47,6 +47,8 @@ type Info struct {
 
 	Replaced  bool     `json:"replaced,omitempty"`  // the cluster is read-only because another cluster has taken over
 	Abandoned []string `json:"abandoned,omitempty"` // hexadecimal IDs of the successors that were given up
+
+	padded bool // set only by ReadInfo; see CheckSize
 }
 
 // Secrets holds the secrets that are needed to use a state in addition to its rows.
@@ -58,6 +60,7 @@ type Secrets struct {
 type header struct {
 	Info     Info      `json:"info"`
 	Recovery *Recovery `json:"recovery,omitempty"`
+	Padded   bool      `json:"padded,omitempty"`
 }
 
 const (
@@ -106,6 +109,7 @@ func ReadInfo(r io.Reader) (Info, error) {
 	if h.Recovery != nil {
 		h.Info.Code = h.Recovery.Code
 	}
+	h.Info.padded = h.Padded
 	return h.Info, err
 }
 

@@ -33,7 +33,10 @@ type Options struct {
 
 // Writer writes one backup file. The file is not valid until Close has been called.
 type Writer struct {
-	sealed io.WriteCloser // age encryption stream
+	sealed io.WriteCloser  // age encryption stream
+	plain  *countingWriter // writes to digest and sealed
+	head   int64           // size of the age header and nonce
+	padded bool
 	digest hash.Hash
 	body   *zstd.Encoder
 	signer ed25519.PrivateKey
@@ -45,7 +48,8 @@ func NewWriter(w io.Writer, o Options) (*Writer, error) {
 		return nil, ErrNoRecovery
 	}
 	o.Info.Signer, _ = o.Signer.Public().(ed25519.PublicKey)
-	head, err := json.Marshal(header{Info: o.Info, Recovery: o.Recovery})
+	padded := o.Info.Kind == KindState
+	head, err := json.Marshal(header{Info: o.Info, Recovery: o.Recovery, Padded: padded})
 	if err != nil {
 		return nil, err
 	}
@@ -60,8 +64,9 @@ func NewWriter(w io.Writer, o Options) (*Writer, error) {
 	for _, r := range o.Recipients {
 		recipients = append(recipients, mixedRecipient{r})
 	}
-	out := &Writer{digest: sha512.New(), signer: o.Signer}
-	if out.sealed, err = age.Encrypt(w, recipients...); err != nil {
+	out := &Writer{digest: sha512.New(), signer: o.Signer, padded: padded}
+	file := &countingWriter{w: w}
+	if out.sealed, err = age.Encrypt(file, recipients...); err != nil {
 		return nil, err
 	}
 	out.digest.Write(head)
@@ -69,12 +74,12 @@ func NewWriter(w io.Writer, o Options) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	plain := io.MultiWriter(out.digest, out.sealed)
-	if _, err := plain.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(secrets))), secrets...)); err != nil {
+	out.head, out.plain = file.n, &countingWriter{w: io.MultiWriter(out.digest, out.sealed)}
+	if _, err := out.plain.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(secrets))), secrets...)); err != nil {
 		return nil, err
 	}
 	clear(secrets)
-	out.body, err = zstd.NewWriter(plain, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(windowBytes))
+	out.body, err = zstd.NewWriter(out.plain, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(windowBytes))
 	return out, err
 }
 
@@ -92,6 +97,11 @@ func (w *Writer) Write(p []byte) (int, error) { return w.body.Write(p) }
 func (w *Writer) Close() error {
 	if err := w.body.Close(); err != nil {
 		return err
+	}
+	if w.padded {
+		if _, err := w.plain.Write(padding(w.head, w.plain.n+ed25519.SignatureSize)); err != nil {
+			return err
+		}
 	}
 	signature, err := w.signer.Sign(nil, w.digest.Sum(nil), signOptions())
 	if err != nil {

@@ -157,6 +157,9 @@ func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []List
 		if r.info, r.err = ReadHeader(ctx, store, r.Name); r.err != nil && Unavailable(ctx, r.err) {
 			return fmt.Errorf("%q: %w", r.Name, r.err)
 		}
+		if r.err == nil {
+			r.err = r.info.CheckSize(r.Bytes)
+		}
 		return context.Cause(ctx)
 	})
 	if err != nil {

@@ -202,7 +202,7 @@ func (p *Plan) withoutHeader(depth int) (files []*File) {
 func (f *File) readHeader(ctx context.Context, store blobstore.Store) error {
 	info, err := ReadHeader(ctx, store, f.String())
 	if err == nil {
-		err = f.Matches(info)
+		err = cmp.Or(f.Matches(info), info.CheckSize(f.Size))
 	}
 	switch {
 	case err == nil:
