@@ -1,6 +1,7 @@
 package seal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/diskspace"
 )
 
 // copyName is the name of a re-encrypted copy until it replaces its original in the same directory.
@@ -21,12 +24,14 @@ const copyName = "REENCRYPT" + tempSuffix
 // The previous generations are destroyed, and done is true, if a second scan finds none of their
 // files and no writer could have created one. Otherwise the caller must call Reencrypt again. The
 // newest segments of the logs are skipped until their writers have started new segments; see
-// StreamWriter.Outdated. A file that cannot be re-encrypted does not stop the pass.
+// StreamWriter.Outdated. A file that cannot be re-encrypted does not stop the pass, unless the
+// volume is full.
 func (s Files) Reencrypt(ctx context.Context, pace Pace) (done bool, err error) {
 	active := s.Ring.Generation()
 	if s.Ring.Generations()[0] == active {
 		return true, nil
 	}
+	s.Space = cmp.Or(s.Space, diskspace.New(s.FS, s.Ring.dir))
 	r := &reencrypter{Files: s, pacer: pacer{Pace: pace, ctx: ctx}, quiet: !s.Ring.writesBefore(active)}
 	outdated := func(f surveyed) bool { return f.head.generation < active }
 	files, _, failed := s.walk(s.Ring.dir)
@@ -40,6 +45,8 @@ func (s Files) Reencrypt(ctx context.Context, pace Pace) (done bool, err error) 
 		switch {
 		case ctx.Err() != nil:
 			return false, ctx.Err()
+		case errors.Is(err, diskspace.ErrFull):
+			return false, fmt.Errorf("re-encrypt %s: %w", f.path, err)
 		case errors.Is(err, ErrIncomplete):
 			empty = append(empty, f.path) // recovery removes it without a key
 		case err != nil && f.own && failed == nil && !errors.Is(err, errChanged) && !errors.Is(err, os.ErrNotExist):
@@ -66,6 +73,14 @@ func (s Files) Reencrypt(ctx context.Context, pace Pace) (done bool, err error) 
 	return err == nil, err
 }
 
+// RemoveCopies removes the unfinished copies that an interrupted Reencrypt has left in dirs.
+func RemoveCopies(fs vfs.FS, dirs ...string) (err error) {
+	for _, dir := range dirs {
+		err = errors.Join(err, removeIfExists(fs, fs.PathJoin(dir, copyName)))
+	}
+	return err
+}
+
 func removeIfExists(fs vfs.FS, path string) error {
 	if err := fs.Remove(path); !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -77,7 +92,8 @@ func removeIfExists(fs vfs.FS, path string) error {
 type reencrypter struct {
 	Files
 	pacer
-	quiet bool // no file of a previous generation was being written when the pass began
+	space *diskspace.Claim // for the copy of the current file
+	quiet bool             // no file of a previous generation was being written when the pass began
 }
 
 // file re-encrypts one file, unless it is still being written.
@@ -86,6 +102,8 @@ func (r *reencrypter) file(f surveyed) error {
 	if err != nil {
 		return err
 	}
+	r.space = r.Space.Claim(diskspace.Rewrite)
+	defer r.space.Release()
 	r.Ring.guard.claim(f.path)
 	if h, ok, err := r.header(f.path); !ok || h != f.head {
 		return errors.Join(err, errChanged)
@@ -99,7 +117,7 @@ func (r *reencrypter) file(f surveyed) error {
 	case f.temporary(), r.Ring.isWriting(place):
 		return nil
 	case f.head.format == formatStream:
-		w, err := r.stream(f, place, nil, r.pace)
+		w, err := r.stream(f, place, nil, r.proceed)
 		if w != nil {
 			err = errors.Join(err, w.Close())
 		}
@@ -114,6 +132,14 @@ func (r *reencrypter) file(f surveyed) error {
 		}
 	}
 	return r.object(f, place)
+}
+
+// proceed claims the space for the next n bytes of a copy, and applies the rate limit.
+func (r *reencrypter) proceed(n int) error {
+	if err := r.space.Use(n); err != nil {
+		return err
+	}
+	return r.pace(n)
 }
 
 func (r *reencrypter) remove(path string) error {
@@ -181,7 +207,7 @@ func (r *reencrypter) copyChunks(w *objectWriter, src *chunkReader) error {
 	defer clear(buf)
 	for at := int64(0); at < src.size; at += aheadBytes {
 		piece := buf[:min(aheadBytes, src.size-at)]
-		if err := r.pace(len(piece)); err != nil {
+		if err := r.proceed(len(piece)); err != nil {
 			return err
 		}
 		if _, err := src.ReadAt(piece, at); err != nil {
@@ -296,7 +322,7 @@ func (f *streamFile) reencrypt(r *reencrypter, file surveyed) error {
 	if old.err != nil {
 		return old.err
 	}
-	w, err := r.stream(file, old.place, new(old.End()), func(int) error { return nil })
+	w, err := r.stream(file, old.place, new(old.End()), r.space.Use)
 	if err != nil {
 		return err
 	}

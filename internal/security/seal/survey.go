@@ -8,12 +8,16 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/diskspace"
 )
 
 // Files identifies the sealed files of a keyring.
 type Files struct {
 	FS   vfs.FS // must not come from Keyring.Guard
 	Ring *Keyring
+	// Space is the volume on which Reencrypt claims space. It defaults to the volume of the keyring.
+	Space *diskspace.Volume
 	// Own reports whether the file or directory at path is one that the program creates. Other
 	// directories are skipped. Other files, such as an operator's copies, are re-encrypted if
 	// possible, but do not keep a generation alive.

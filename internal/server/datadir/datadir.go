@@ -28,6 +28,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -97,6 +98,7 @@ type Dir struct {
 	env   Env    // its FS is guarded once the keyring is open
 	base  vfs.FS // env.FS as it was given
 	dir   string // absolute path
+	space *diskspace.Volume
 	lock  io.Closer
 	ring  *seal.Keyring
 	keys  *Keys
@@ -135,7 +137,7 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 	if env.calls = new(providerCalls); env.Starting != nil {
 		defer context.AfterFunc(env.Starting, env.calls.stop)()
 	}
-	d := &Dir{env: env, base: env.FS, dir: dir, offline: offline}
+	d := &Dir{env: env, base: env.FS, dir: dir, space: diskspace.New(env.FS, dir), offline: offline}
 	if err := seal.MakeDir(env.FS, dir); err != nil {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}

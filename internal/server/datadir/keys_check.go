@@ -42,9 +42,8 @@ func (k *Keys) checkDirectory(all bool) error {
 	k.hostMu.Lock()
 	reserve := max(k.host.Reserve, 0)
 	k.hostMu.Unlock()
-	disk, err := k.d.base.GetDiskUsage(k.d.dir)
-	if err == nil && need > 0 && disk.AvailBytes < uint64(need+reserve) {
-		text := fmt.Errorf("%w: %d MiB are free, and %d MiB are required", errNoRoom, disk.AvailBytes>>20, (need+reserve)>>20+1)
+	if free := k.d.space.Available(); need > 0 && free < need+reserve {
+		text := fmt.Errorf("%w: %d MiB are free, and %d MiB are required", errNoRoom, free>>20, (need+reserve)>>20+1)
 		return fault.Advise(text, errNoRoom.WithHint("free up space on the disk of %s", k.d.dir))
 	}
 	return nil

@@ -29,7 +29,7 @@ type reencryption struct {
 }
 
 func (k *Keys) files() seal.Files {
-	return seal.Files{FS: k.d.base, Ring: k.d.ring, Own: func(path string) bool { return ownPath(k.d.dir, path) }}
+	return seal.Files{FS: k.d.base, Ring: k.d.ring, Space: k.d.space, Own: func(path string) bool { return ownPath(k.d.dir, path) }}
 }
 
 // survey counts the files of each generation. Reencrypt reports the files that cannot be read.

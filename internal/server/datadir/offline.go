@@ -10,10 +10,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/keyfile"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -129,9 +131,9 @@ func (d *Dir) Scrub(ctx context.Context, bytesPerSecond int, report func(seal.Fi
 }
 
 func (d *Dir) scrub(ctx context.Context, pace seal.Pace, report func(seal.Finding)) error {
-	found := false
+	var found []string
 	err := seal.Scrub(ctx, ownFS{d.env.FS, d.dir}, d.ring, d.dir, pace, func(f seal.Finding) {
-		found = true
+		found = append(found, f.Path)
 		report(f)
 	})
 	if err != nil {
@@ -141,10 +143,24 @@ func (d *Dir) scrub(ctx context.Context, pace seal.Pace, report func(seal.Findin
 	for _, path := range paths {
 		report(seal.Finding{Path: path, Offset: -1, Kind: "missing", Err: errMissingFile})
 	}
-	if found { // a corrupt file can prevent the state from being opened
+	if explained(err, found) {
 		return nil
 	}
 	return err
+}
+
+// explained reports whether err only repeats that the files at the given paths are corrupt. A corrupt
+// file can prevent the state from being opened.
+func explained(err error, paths []string) bool {
+	if err == nil || fault.From(err).Kind != fault.Corrupt {
+		return false
+	}
+	for line := range strings.Lines(err.Error()) { // one line for each joined error
+		if !slices.ContainsFunc(paths, func(path string) bool { return strings.Contains(line, path) }) {
+			return false
+		}
+	}
+	return true
 }
 
 var errMissingFile = fmt.Errorf("%w: the state needs this file, but it does not exist", storage.ErrCorrupt)
@@ -161,25 +177,16 @@ func (d *Dir) missingFiles() ([]string, error) {
 // Unlimited is the rate that disables throttling in Scrub.
 const Unlimited = math.MaxInt
 
-// OpenEngine opens the storage engine in one of the state directories. See storage.Options for
-// onFatal and onCorrupt.
-func (d *Dir) OpenEngine(stateDir string, onFatal, onCorrupt func(error)) (*storage.Engine, error) {
-	return storage.Open(storage.Options{
-		FS: seal.NewFS(d.base, d.ring, d.dir), Dir: stateDir, Split: mvcc.Split, Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
-		MakeDurable: func(path string) error { return seal.Rewrite(d.env.FS, path) },
-	})
-}
-
 // withState opens the stored state of a stopped member. The context ends if the engine fails. The
 // log and the engine create files when they are opened, so only the directory's owner may do this.
 func (d *Dir) withState(ctx context.Context, f func(context.Context, *storage.Engine) error) (err error) {
-	s, err := replica.Open(replica.StoreOptions{FS: d.env.FS, Dir: d.dir, Ring: d.ring, Logger: d.env.Log})
+	s, err := replica.Open(d.StoreOptions())
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	ctx, fail := context.WithCancelCause(ctx)
-	e, err := d.OpenEngine(s.StateDir(), fail, nil)
+	e, err := d.OpenEngine(s, s.StateDir(), fail, nil)
 	if err != nil {
 		return err
 	}

@@ -33,10 +33,9 @@ const (
 )
 
 func (d *disk) storeOptions() replica.StoreOptions {
-	return replica.StoreOptions{
-		FS: d.env.FS, Dir: d.data.Root(), Ring: d.data.Ring(), Logger: d.env.Log,
-		FlushEntries: d.config.Raft.SnapshotCount, KeepEntries: d.config.Raft.CatchUpEntries,
-	}
+	o := d.data.StoreOptions()
+	o.FlushEntries, o.KeepEntries = d.config.Raft.SnapshotCount, d.config.Raft.CatchUpEntries
+	return o
 }
 
 // open opens the Raft log of an existing member, or creates a log for the new member that create

@@ -28,7 +28,7 @@ func (d *disk) buildState(dir string, f *bootstrap.Member) error {
 // createFilled creates the Raft log and a state that is populated by fill.
 func (d *disk) createFilled(f *bootstrap.Member, fill func(*storage.Engine) error) error {
 	var failed error // the original error, before Create wraps it
-	o := replica.StoreOptions{FS: d.env.FS, Dir: d.data.Root(), Ring: d.data.Ring(), Logger: d.env.Log}
+	o := d.data.StoreOptions()
 	store, err := replica.Create(o, replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: []uint64{f.Member}}, func(dir string) error {
 		failed = d.fillState(dir, fill)
 		return failed
@@ -43,9 +43,7 @@ func (d *disk) fillState(dir string, fill func(*storage.Engine) error) error {
 	if err != nil {
 		return err
 	}
-	if err = fill(e); err == nil {
-		err = e.Flush()
-	}
+	err = e.Load(func() error { return fill(e) })
 	return errors.Join(err, e.Close())
 }
 

@@ -3,9 +3,6 @@ package node
 import (
 	"errors"
 	"fmt"
-	"math"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -64,7 +61,7 @@ func (d *disk) openMachine(e *storage.Engine, o state.Options) (*state.Machine, 
 }
 
 func (d *disk) openEngine(dir string) (*storage.Engine, error) {
-	return d.data.OpenEngine(dir, d.fail, func(err error) { d.onCorrupt(repair.Corruption{Dir: dir, Err: err, Needed: true}) })
+	return d.data.OpenEngine(d.store, dir, d.fail, func(err error) { d.onCorrupt(repair.Corruption{Dir: dir, Err: err, Needed: true}) })
 }
 
 // skipEntry makes the state machine skip the entry given by --skip-entry.
@@ -105,21 +102,4 @@ func (d *disk) openRecord() (*audit.Record, error) {
 }
 
 // free returns the free space on the disk of the data directory.
-func (d *disk) free() (int64, error) { return freeSpace(d.env.FS, d.data.Root()) }
-
-// freeSpace returns the free space on the file system that contains dir.
-func freeSpace(fs vfs.FS, dir string) (int64, error) {
-	free, _, err := diskSpace(fs, dir)
-	return free, err
-}
-
-// diskSpace returns the free space and the size of the file system that contains dir. Some FUSE file
-// systems report a size of 0, which means that the free space is unknown, not that the file system
-// is full.
-func diskSpace(fs vfs.FS, dir string) (free, total int64, err error) {
-	u, err := fs.GetDiskUsage(dir)
-	if err == nil && u.TotalBytes == 0 {
-		err = errors.New("the file system does not report its size")
-	}
-	return int64(min(u.AvailBytes, math.MaxInt64)), int64(min(u.TotalBytes, math.MaxInt64)), err
-}
+func (d *disk) free() (int64, error) { return d.data.Space().Free() }

@@ -48,7 +48,7 @@ func (s *self) report() *memberReport {
 	if status.Leader != 0 {
 		r.Leader = HexID(status.Leader)
 	}
-	if free, total, err := diskSpace(s.disk.env.FS, s.disk.data.Root()); err == nil {
+	if free, total, err := s.disk.data.Space().Usage(); err == nil {
 		r.FreeDisk, r.TotalDisk = free, total
 	}
 	if status.Self && s.backups != nil {

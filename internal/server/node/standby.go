@@ -137,7 +137,9 @@ func (s *Standby) open(from *RemoteCluster) error {
 	if n.disk.data.Fresh() {
 		return nil
 	}
-	if n.disk.store, err = replica.Open(replica.StoreOptions{FS: n.disk.env.FS, Dir: n.disk.data.Root(), Ring: n.disk.data.Ring(), Logger: n.disk.env.Log, SegmentBytes: 1 << 20}); err != nil { // nothing is written to this log
+	o := n.disk.data.StoreOptions()
+	o.SegmentBytes = 1 << 20 // nothing is written to this log
+	if n.disk.store, err = replica.Open(o); err != nil {
 		return err
 	}
 	n.disk.store.Finish()

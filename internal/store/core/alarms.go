@@ -21,10 +21,12 @@ type Alarms struct {
 	// The following fields are used only by Tick.
 	quotaAt     time.Time // earliest time to propose another quota alarm
 	diskCheckAt time.Time // time of the next disk check
+	reclaimAt   time.Time // earliest time to request another defragmentation
 	full        bool      // this process raised NOSPACE for a full disk and will clear it
 	clearing    bool      // clearing was proposed; full stays set in case the proposal is lost
 	failed      bool      // the last disk check failed
 
+	short     atomic.Bool // NOSPACE is raised, and this member has too little space to clear it
 	inherited atomic.Bool // set by any goroutine if NOSPACE was raised before the last restart
 	cleared   atomic.Bool // set by the applier when the alarm has been cleared
 }
@@ -88,8 +90,23 @@ func (a *Alarms) inherit() {
 	}
 }
 
-// diskInterval is how often free disk space is checked.
-const diskInterval = time.Second
+const (
+	// diskInterval is how often free disk space is checked. Within diskMargin of the reserve, it is
+	// checked on every tick, because writes can use up the reserve in a second.
+	diskInterval = time.Second
+	diskMargin   = 1 << 30
+	// reclaimInterval is how often a member with a full disk looks for space to reclaim.
+	reclaimInterval = 30 * time.Second
+)
+
+// reclaimDue reports whether the janitor should try to free disk space without a new compaction.
+func (a *Alarms) reclaimDue(now time.Time) bool {
+	if !a.short.Load() || now.Before(a.reclaimAt) {
+		return false
+	}
+	a.reclaimAt = now.Add(reclaimInterval)
+	return true
+}
 
 // tickDisk raises NOSPACE while the disk still has space for a compaction, its output tables and
 // the Raft log. tickDisk clears the alarm when the free space reaches twice the reserve, unless the
@@ -119,9 +136,14 @@ func (a *Alarms) tickDisk(now time.Time) {
 	alarm := state.Alarm{Member: a.member, Kind: state.AlarmNoSpace}
 	raised := slices.Contains(g.machine.Alarms(), alarm)
 	within := a.limits.QuotaBytes < 0 || g.machine.Space(mvcc.SpaceEtcd).Bytes() <= a.limits.QuotaBytes
+	a.short.Store(free < 2*a.limits.ReserveBytes && g.machine.HasAlarm(state.AlarmNoSpace))
+	if !raised && free-diskMargin < a.limits.ReserveBytes {
+		a.diskCheckAt = now
+	}
 	switch {
 	case free < a.limits.ReserveBytes && !raised && g.machine.Applied() > 0:
 		a.log.Warn("the disk is nearly full; writes are rejected until space is freed", "free", free, "reserve", a.limits.ReserveBytes)
+		a.short.Store(true)
 		a.full, a.clearing, a.diskCheckAt = true, false, now.Add(a.timeout)
 		a.proposeInternal(&state.AlarmChange{Alarm: alarm, Raise: true}, a.logFailure("the NOSPACE alarm for a full disk"))
 	case a.full && raised && within && free >= 2*a.limits.ReserveBytes:

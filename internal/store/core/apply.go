@@ -287,10 +287,10 @@ func (c *Core) Stage(dir string, r io.Reader) (replica.Staged, error) {
 }
 
 func (c *Core) fill(e *storage.Engine, r io.Reader) (*state.Machine, error) {
-	if _, err := state.ReadSnapshot(r, e); err != nil {
-		return nil, err
-	}
-	if err := e.Flush(); err != nil {
+	if err := e.Load(func() error {
+		_, err := state.ReadSnapshot(r, e)
+		return err
+	}); err != nil {
 		return nil, err
 	}
 	return c.opt.OpenState(e)

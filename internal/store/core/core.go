@@ -254,7 +254,7 @@ func New(o Options) (*Core, error) {
 	c.Access = &Access{base: c.base, lookups: c.Lookups, changed: make(chan struct{})}
 	c.Alarms = &Alarms{base: c.base, freeDisk: o.FreeDisk}
 	c.Checksums = &Checksums{base: c.base, interval: o.CorruptInterval}
-	c.Janitor = newJanitor(c.base, &o, c.Checksums.compareIfDue)
+	c.Janitor = newJanitor(c.base, &o, c.Checksums.compareIfDue, c.Alarms.short.Load)
 	c.compactors = newCompactors(c.base, o.Compaction)
 	c.progress = progress{base: c.base}
 	c.Encryption = &Encryption{c.base}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -19,13 +20,14 @@ type Janitor struct {
 	rows         int                         // rows per sweep step; 0 adapts to the write rate
 	pause        time.Duration               // pause between steps, except during defragmentation
 	compare      func(context.Context) error // compares hashes if a comparison is due
+	diskFull     func() bool                 // reports whether a sweep must be followed by a defragmentation
 	sweepPending atomic.Bool                 // a compaction left rows to delete
 	stepSem      chan struct{}               // held during a step and the pause that follows it
 	wake         chan struct{}               // signaled by Tick if Housekeep may have work
 }
 
-func newJanitor(b *base, o *Options, compare func(context.Context) error) *Janitor {
-	j := &Janitor{base: b, rows: max(o.SweepRows, 0), pause: o.SweepPause, compare: compare, stepSem: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
+func newJanitor(b *base, o *Options, compare func(context.Context) error, diskFull func() bool) *Janitor {
+	j := &Janitor{base: b, rows: max(o.SweepRows, 0), pause: o.SweepPause, compare: compare, diskFull: diskFull, stepSem: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	if j.rows == 0 && j.pause > 0 {
 		j.rows = pausedSweepRows
 	}
@@ -89,9 +91,6 @@ func (j *Janitor) rewrite(ctx context.Context) (retired bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.current, cancel)()
-	if err := g.machine.Engine().Flush(); err != nil {
-		return false, err
-	}
 	// gofail: var defragBeforeCopy struct{}
 	err = g.machine.Engine().Compact(ctx, storage.Span{Start: []byte{0}})
 	return g.current.Err() != nil, err
@@ -102,7 +101,7 @@ func (j *Janitor) rewrite(ctx context.Context) (retired bool, err error) {
 func (j *Janitor) Housekeep(ctx context.Context) error {
 	j.sweepPending.Store(true) // rows may be left over from before a restart
 	for {
-		if err := j.housekeep(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
+		if err := j.housekeep(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) && !errors.Is(err, diskspace.ErrFull) { // the engine logs a lack of space
 			j.log.Error("housekeeping failed", "error", err)
 		}
 		select {
@@ -118,6 +117,11 @@ func (j *Janitor) housekeep(ctx context.Context) error {
 		for _, space := range mvcc.Spaces() {
 			if err := j.sweepAll(ctx, space, j.pause); err != nil {
 				j.sweepPending.Store(true)
+				return err
+			}
+		}
+		if j.diskFull() { // the engine frees space as writes arrive, but the alarm rejects writes
+			if _, err := j.rewrite(ctx); err != nil {
 				return err
 			}
 		}

@@ -66,6 +66,10 @@ func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64
 		return false, ctx.Err()
 	}
 	began, g := j.clock(), j.acquire()
+	if err := g.machine.Engine().Full(); err != nil {
+		g.release()
+		return false, err
+	}
 	var changes uint64
 	for _, id := range mvcc.Spaces() {
 		changes += g.machine.Space(id).Metrics().Changes

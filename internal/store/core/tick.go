@@ -34,6 +34,9 @@ func (c *Core) Tick(now time.Time) {
 	c.Access.tick(now, s.Self)
 	c.Alarms.tickQuota(now)
 	c.Alarms.tickDisk(now)
+	if c.Alarms.reclaimDue(now) {
+		c.Janitor.sweepSoon()
+	}
 	for i := range c.compactors {
 		c.compactors[i].sample(now, s.Self)
 	}

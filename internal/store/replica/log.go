@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -24,6 +25,7 @@ import (
 // fails, the contents of the disk are unknown and the log must not be used again.
 type raftLog struct {
 	fs     vfs.FS
+	space  *diskspace.Volume
 	dir    string
 	ring   *seal.Keyring
 	limits logLimits
@@ -133,6 +135,7 @@ func (l *raftLog) startSegment(number uint64, prev seal.PrevSegment, need int64)
 	if l.zeroed == l.limits.segment && l.prepared.CompareAndSwap(preparedReady, preparedNone) {
 		o.Prepared = l.preparedPath()
 	} else {
+		l.zeroed = max(l.segmentBytes(), need+segmentOverhead)
 		o.Preallocate = l.zeroed
 		l.prepared.CompareAndSwap(preparedBusy, preparedNone)
 	}
@@ -167,13 +170,16 @@ func (l *raftLog) prepare() {
 	if !l.prepared.CompareAndSwap(preparedNone, preparedBusy) {
 		return
 	}
+	if l.segmentBytes() < l.limits.segment {
+		return // prepared stays busy, and roll creates a smaller file
+	}
 	create := seal.PrepareStream
 	if l.writer.Size() >= largeSyncBytes*(l.segmentSyncs+1) {
 		create = seal.ReserveStream
 	}
 	l.preparing.Go(func() {
 		if err := create(l.fs, l.preparedPath(), l.limits.segment); err != nil {
-			l.logger.Warn("failed to preallocate a log segment", "err", err)
+			l.logger.Warn("failed to preallocate a log segment", "err", errors.Join(err, l.fs.Remove(l.preparedPath())))
 			return // prepared stays busy, and roll creates the file itself
 		}
 		l.prepared.Store(preparedReady)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
@@ -20,6 +21,11 @@ type StoreOptions struct {
 	Dir    string // the data directory; the caller must hold its LOCK
 	Ring   *seal.Keyring
 	Logger *slog.Logger
+
+	Space *diskspace.Volume // defaults to the volume of Dir
+	// RemoveUnfinished, if set, frees the space of unfinished files. On a nearly full volume, Open calls
+	// it after reading the log and before allocating anything.
+	RemoveUnfinished func(*Store) error
 
 	SegmentBytes int64 // size at which a new segment is started; default 16 MiB
 	KeepBytes    int64 // amount of log retained for lagging members; default 128 MiB

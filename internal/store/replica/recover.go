@@ -35,7 +35,7 @@ func Open(o StoreOptions) (*Store, error) {
 		return nil, err
 	}
 	s.log = s.newLog(o)
-	if err := s.recoverLog(); err != nil {
+	if err := s.recoverLog(o.RemoveUnfinished); err != nil {
 		return nil, errors.Join(err, s.log.abandon())
 	}
 	return s, s.removeLeftovers()
@@ -43,7 +43,7 @@ func Open(o StoreOptions) (*Store, error) {
 
 // recoverLog replays every segment, starts a new segment, and aligns the start of the log with the
 // marker.
-func (s *Store) recoverLog() error {
+func (s *Store) recoverLog(removeUnfinished func(*Store) error) error {
 	l := s.log
 	numbers, err := listSegments(s.fs, l.dir)
 	if err != nil {
@@ -86,6 +86,9 @@ func (s *Store) recoverLog() error {
 	// durable, and the next segment's header attests to the data.
 	if err := readers[len(readers)-1].MakeDurable(s.fs); err != nil {
 		return fmt.Errorf("failed to sync the recovered log: %w", err)
+	}
+	if err := s.makeRoom(removeUnfinished); err != nil {
+		s.logger.Warn("failed to free disk space before the start", "err", err)
 	}
 	if err := l.startSegment(numbers[len(readers)-1]+1, end, 0); err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -147,7 +148,7 @@ func (r *Replica) stall(err error) bool {
 
 // fetchState asks the other members in turn until one has sent its state.
 func (r *Replica) fetchState(reason error) {
-	if err := r.store.markCorrupt(); err != nil {
+	if err := r.store.markCorrupt(); err != nil && !errors.Is(err, syscall.ENOSPC) { // the corruption would be found again
 		r.halt(err)
 		return
 	}
@@ -157,6 +158,9 @@ func (r *Replica) fetchState(reason error) {
 		r.stepDown()
 		waitReason, alsoCorrupt := "no other member is connected", false
 		for _, id := range r.sources() {
+			if r.lacksSpace() != nil {
+				break
+			}
 			err := r.requestState(id)
 			if err == nil || !r.repair.wanted.Load() {
 				return
@@ -181,6 +185,9 @@ func (r *Replica) fetchState(reason error) {
 				return
 			}
 			waitReason = fmt.Sprintf("no member has an intact state, and assembling one from several members failed: %v", err)
+		}
+		if err := r.lacksSpace(); err != nil { // an intact state exists, so the member keeps running
+			waitReason, lastProgress = "the disk has no room for a second copy of the state: "+err.Error(), r.o.Clock.Now()
 		}
 		r.setRepairWaitReason(waitReason)
 		if r.repair.needed.Load() && r.o.Clock.Now().Sub(lastProgress) > repairTimeoutTicks*r.o.Tick {

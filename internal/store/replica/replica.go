@@ -40,6 +40,7 @@ type Replica struct {
 
 	started   atomic.Bool
 	receiving atomic.Bool // a snapshot is being received
+	oversized atomic.Pointer[oversized]
 	solo      atomic.Bool // reads need no quorum round; see updateSolo
 	applied   atomic.Uint64
 	term      atomic.Uint64

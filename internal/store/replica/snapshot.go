@@ -13,6 +13,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/wire"
 )
 
@@ -348,6 +349,9 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 	if first, _ := r.log.FirstIndex(); repairs && head.index+1 < first {
 		return fmt.Errorf("this member's log begins after entry %d: %w", first-1, errNotNeeded)
 	}
+	if err := r.lacksSpace(); err != nil {
+		return err
+	}
 	r.logger.Info("receiving a snapshot", "peer", hex(from), "index", head.index)
 	rec := &received{number: r.store.marker.state + 1, head: head, done: make(chan error, 1)}
 	decide := r.snapshotStep(rec, from)
@@ -365,6 +369,7 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 // calling ping periodically. If the state is not installed, all of its files are removed.
 func (r *Replica) adopt(in io.Reader, rec *received, decide, ping func()) error {
 	dir := r.store.stateDir(rec.number)
+	defer r.log.space.Stage(dir)()
 	err := r.stage(in, dir, rec)
 	if err == nil && r.repair.wanted.Load() {
 		err = r.catchUp(rec.staged)
@@ -379,6 +384,9 @@ func (r *Replica) adopt(in io.Reader, rec *received, decide, ping func()) error 
 		if e := r.store.fs.RemoveAll(dir); e != nil && !isNotExist(e) {
 			err = errors.Join(err, e)
 		}
+	}
+	if errors.Is(err, diskspace.ErrFull) {
+		r.oversized.Store(&oversized{r.o.Clock.Now(), r.log.space.Available(), err})
 	}
 	return err
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/base/wire"
@@ -124,6 +125,9 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 		return nil, err
 	}
 	if err := build(s.StateDir()); err != nil {
+		if errors.Is(err, diskspace.ErrFull) { // the source of an import may share the volume
+			err = errors.Join(err, s.fs.RemoveAll(s.StateDir()))
+		}
 		return nil, fmt.Errorf("failed to build the initial state: %w", err)
 	}
 	logDir := s.path(logName)
@@ -200,7 +204,7 @@ func (s *Store) newLog(o StoreOptions) *raftLog {
 	orDefault(&limits.segment, 16<<20)
 	orDefault(&limits.keep, 128<<20)
 	orDefault(&limits.cache, 4<<20)
-	return &raftLog{fs: s.fs, dir: s.path(logName), ring: s.ring, limits: limits, id: s.marker.id, logger: s.logger}
+	return &raftLog{fs: s.fs, space: cmp.Or(o.Space, diskspace.New(s.fs, s.dir)), dir: s.path(logName), ring: s.ring, limits: limits, id: s.marker.id, logger: s.logger}
 }
 
 func orDefault[T int | int64](v *T, def T) {

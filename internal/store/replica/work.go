@@ -1,11 +1,14 @@
 package replica
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"holdfast.dev/holdfast/internal/base/diskspace"
 )
 
 // appendWork is a work item for the appender: a raft message or the function do.
@@ -358,7 +361,7 @@ func (r *Replica) trim() {
 	if (disk > 2*r.keepBytes() && cut == durable || stale) && !r.flushing { // flushing does not help if a hold prevents trimming
 		r.flushing = true
 		r.peers.workers.Go(func() {
-			if err := r.o.Machine.Flush(); err != nil {
+			if err := r.o.Machine.Flush(); err != nil && !errors.Is(err, diskspace.ErrFull) { // the log keeps the entries
 				r.halt(fmt.Errorf("failed to flush the state: %w", err))
 			}
 			r.box.put(event{do: func() {

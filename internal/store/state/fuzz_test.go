@@ -119,7 +119,7 @@ func FuzzSnapshotRows(f *testing.F) {
 	if err := it.Close(); err != nil {
 		f.Fatal(err)
 	}
-	info, err := readInfo(b.engine)
+	info, err := ReadInfo(b.engine)
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -62,14 +62,15 @@ type Snapshot struct {
 // The caller must close the snapshot.
 func (m *Machine) NewSnapshot() (*Snapshot, error) {
 	rows := m.engine.NewSnapshot()
-	info, err := readInfo(rows)
+	info, err := ReadInfo(rows)
 	if err != nil {
 		return nil, errors.Join(err, rows.Close())
 	}
 	return &Snapshot{machine: m, rows: rows, info: info}, nil
 }
 
-func readInfo(r storage.Reader) (SnapshotInfo, error) {
+// ReadInfo describes the state in r without opening it.
+func ReadInfo(r storage.Reader) (SnapshotInfo, error) {
 	view, clock, err := loadCluster(r)
 	if err != nil {
 		return SnapshotInfo{}, err
@@ -266,7 +267,7 @@ func readSnapshot(r io.Reader, e *storage.Engine, keep func(key []byte) bool) (S
 	if err != nil {
 		return SnapshotInfo{}, err
 	}
-	stored, err := readInfo(e)
+	stored, err := ReadInfo(e)
 	if err != nil {
 		return SnapshotInfo{}, err
 	}

@@ -24,13 +24,10 @@ func missingBlobFile(path string) error { return fmt.Errorf("%w: %s is missing",
 func checkBlobFiles(db *pebble.DB, fs vfs.FS, dir string) error {
 	paths, err := missingFiles(db, fs, dir)
 	if len(paths) > 0 {
-		return missingBlobFile(paths[0])
+		return errors.Join(missingBlobFile(paths[0]), err)
 	}
 	return err
 }
-
-// rewriteCategory is the category with which Pebble creates the output of a blob file rewrite.
-const rewriteCategory vfs.DiskWriteCategory = "pebble-blob-file-rewrite"
 
 // blobFS is a file system wrapper that reports corrupt and missing blob files as errors.
 type blobFS struct {

@@ -30,6 +30,7 @@ const (
 type blobFiles struct {
 	enabled    atomic.Bool
 	reclaiming atomic.Int32  // number of Compact calls in progress
+	merging    atomic.Int32  // number of those calls that have the space to copy all values
 	input      atomic.Uint64 // number of the file that is being rewritten; there is at most one
 
 	mu        sync.Mutex    // leaf lock
@@ -62,7 +63,10 @@ func (b *blobFiles) policy() pebble.ValueSeparationPolicy {
 		MaxBlobReferenceDepth: blobDepth,
 	}
 	if b.reclaiming.Load() > 0 {
-		p.TargetGarbageRatio, p.MaxBlobReferenceDepth = 0, compactBlobDepth
+		p.TargetGarbageRatio = 0
+	}
+	if b.merging.Load() > 0 {
+		p.MaxBlobReferenceDepth = compactBlobDepth
 	}
 	return p
 }
@@ -96,11 +100,20 @@ func (b *blobFiles) changed() {
 	}
 }
 
-// awaitBlobRewrites returns when the blob files contain no deleted values. Pebble starts a rewrite
-// only if no compaction is due, so the wait can be long while writes saturate the engine.
+// rewritesOverdue reports whether blob file rewrites must no longer wait for compactions to finish.
+func (e *Engine) rewritesOverdue() bool {
+	m := e.db.Metrics().BlobFiles
+	garbage := m.ValueSize - min(m.ValueSize, m.ReferencedValueSize)
+	return garbage > 0 && e.blobs.reclaiming.Load() > 0 || garbage > max(m.ReferencedValueSize, uint64(stopMemTables*e.memTableBytes))
+}
+
+// awaitBlobRewrites returns when the blob files contain no deleted values.
 func (e *Engine) awaitBlobRewrites(ctx context.Context) error {
+	if !e.SeparatesValues() {
+		return nil
+	}
 	// Pebble looks for work whenever a flush ends, even if there was nothing to flush.
-	if err := e.db.Flush(); err != nil {
+	if err := e.Flush(); err != nil {
 		return err
 	}
 	for {
@@ -120,6 +133,7 @@ func (e *Engine) awaitBlobRewrites(ctx context.Context) error {
 // background error.
 func (e *Engine) blobRewritten(info pebble.BlobFileRewriteInfo) {
 	e.generation.Add(1)
+	e.space.ended(info.JobID)
 	if info.Err != nil {
 		e.backgroundError(info.Err)
 	}

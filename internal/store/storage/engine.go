@@ -11,6 +11,7 @@
 //   - After a crash, the engine contains the state as of some batch in Apply order. It never
 //     contains a partial batch, or a later batch without an earlier one.
 //   - Keys are ordered by bytes.Compare and must start with a byte below 0xff.
+//   - Flushes and compactions claim their disk space first. A refused claim is never fatal.
 //   - Options.OnFatal is called once after a failed background write or sync, and Options.OnCorrupt
 //     is called when a corrupt block is found. Data from a corrupt block is never returned.
 //
@@ -26,6 +27,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,6 +46,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -78,6 +81,8 @@ var ErrCorrupt = fault.New(fault.Corrupt, "stored data is corrupt")
 type Options struct {
 	FS  vfs.FS // defaults to the operating system's file system
 	Dir string
+	// Space is the volume that the engine shares with other writers. It defaults to the volume of Dir.
+	Space *diskspace.Volume
 
 	CacheBytes    int64 // block cache size; if 0, it starts at DefaultCacheBytes and grows with the tables
 	MemTableBytes int64 // unflushed bytes that trigger a flush; defaults to DefaultMemTableBytes
@@ -108,6 +113,10 @@ type Options struct {
 	// reports what has been flushed.
 	MakeDurable func(path string) error
 
+	// Intact, if set, is called during Open and reports whether the content is free from any suspicion
+	// of corruption. If it returns false, the engine deletes no table or blob file of an earlier run.
+	Intact func(Reader) bool
+
 	// OnFlushed, if set, is called after each flush has become durable. It must not call the
 	// engine.
 	OnFlushed func()
@@ -134,32 +143,52 @@ type Engine struct {
 	generation atomic.Uint64
 	pool       iteratorPool
 
+	space         claims
+	memTableBytes int64
+
+	closing sync.RWMutex // held for reading by background jobs while they call Pebble
+	closed  bool
+
 	scheduler *scheduler
 	waste     *wasteTracker
 	applied   atomic.Int64 // total size of all applied batches in bytes
 }
 
 // Open opens the directory, creating it if it does not exist.
-func Open(o Options) (*Engine, error) {
+func Open(o Options) (*Engine, error) { return open(o, true) }
+
+func open(o Options, compactions bool) (*Engine, error) {
 	if o.MemTableBytes == 0 {
 		o.MemTableBytes = DefaultMemTableBytes
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	e := &Engine{log: o.Logger, onFatal: o.OnFatal, onCorrupt: o.OnCorrupt, onFlushed: o.OnFlushed, cache: newBlockCache(o.CacheBytes, runtime.GOMAXPROCS(0)), scheduler: newScheduler()}
+	e := &Engine{log: o.Logger, onFatal: o.OnFatal, onCorrupt: o.OnCorrupt, onFlushed: o.OnFlushed, cache: newBlockCache(o.CacheBytes, runtime.GOMAXPROCS(0))}
+	e.scheduler = newScheduler(e.settle, e.rewritesOverdue)
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
-	if err := o.makeDurable(); err != nil {
+	if o.Space == nil {
+		o.Space = diskspace.New(o.FS, o.Dir)
+	}
+	e.space.Volume, e.space.outputs, e.memTableBytes = o.Space, map[string]*output{}, o.MemTableBytes
+	names, err := o.FS.List(o.Dir)
+	if err == nil || errors.Is(err, os.ErrNotExist) {
+		err = o.makeDurable(names)
+	}
+	if err != nil {
 		e.cache.Unref()
-		return nil, fmt.Errorf("storage: failed to sync the files from the previous run: %w", err)
+		return nil, fmt.Errorf("storage: failed to sync the files from the previous run: %w", corruptError(err))
 	}
 	// Pebble enables disk health checks only for its default file system.
 	watched, watcher := vfs.WithDiskHealthChecks(o.FS, slowOperation, nil, e.slow)
 	e.watcher = watcher
-	o.FS = &dirSyncFS{&blobFS{&pacedTables{watched, e}, e}, e}
-	db, err := pebble.Open(o.Dir, e.pebbleOptions(o))
+	held := holdFiles(watched, o.Dir, names)
+	o.FS = &dirSyncFS{&blobFS{&spaceFS{&pacedTables{held, e}, e}, e}, e}
+	po := e.pebbleOptions(o)
+	po.DisableAutomaticCompactions, po.DisableTableStats = !compactions, !compactions
+	db, err := pebble.Open(o.Dir, po)
 	if err == nil {
 		if err = checkBlobFiles(db, o.FS, o.Dir); err != nil {
 			err = errors.Join(err, db.Close())
@@ -175,20 +204,18 @@ func Open(o Options) (*Engine, error) {
 	e.db, e.fs, e.dir, e.waste = db, o.FS, o.Dir, newWasteTracker(e.compactWasted)
 	e.blobs.enabled.Store(db.FormatMajorVersion() >= pebble.FormatValueSeparation)
 	e.cache.count(int64(db.Metrics().Table.Local.LiveSize))
+	if o.Intact == nil || o.Intact(e) {
+		if err := held.release(); err != nil {
+			e.log.Warn("failed to delete obsolete files", "error", err) // retried at the next start
+		}
+	}
 	e.scheduler.opened()
 	return e, nil
 }
 
-func (o *Options) makeDurable() error {
+func (o *Options) makeDurable(names []string) error {
 	if o.MakeDurable == nil {
 		return nil
-	}
-	names, err := o.FS.List(o.Dir)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
 	}
 	for _, name := range names {
 		if !strings.HasPrefix(name, "MANIFEST-") {
@@ -220,8 +247,8 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 		EventListener:               e.listener(),
 	}
 	po.Experimental.CompactionScheduler = e.scheduler
-	po.Experimental.ValueSeparationPolicy = e.blobs.policy
-	po.Experimental.SpanPolicyFunc = inlineOldVersions
+	po.Experimental.ValueSeparationPolicy = e.separationPolicy
+	po.Experimental.SpanPolicyFunc = e.spanPolicy
 	profile := compression()
 	for i := range po.Levels {
 		po.Levels[i] = pebble.LevelOptions{
@@ -234,12 +261,6 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 		po.TargetFileSizes[i] = baseTableBytes << min(i, 2)
 	}
 	return po
-}
-
-// inlineOldVersions keeps the values of old versions next to their keys. Pebble would otherwise move
-// them to the end of the table, and hold them in memory until then, at four times their size.
-func inlineOldVersions([]byte) (_ pebble.SpanPolicy, end []byte, _ error) {
-	return pebble.SpanPolicy{DisableValueSeparationBySuffix: true}, nil, nil
 }
 
 // allocatorClasses returns the size classes of Go's allocator near the block size. A block that is
@@ -256,7 +277,11 @@ func (e *Engine) listener() *pebble.EventListener {
 		DataCorruption: func(info pebble.DataCorruptionInfo) {
 			e.report(fmt.Errorf("storage: table %s: %w", info.Path, corruptError(info.Details)))
 		},
+		TableCreated:    func(info pebble.TableCreateInfo) { e.space.created(info.JobID, info.Path) },
+		BlobFileCreated: func(info pebble.BlobFileCreateInfo) { e.space.created(info.JobID, info.Path) },
+		FlushBegin:      func(info pebble.FlushInfo) { e.space.flushBytes = int64(info.InputBytes) },
 		FlushEnd: func(info pebble.FlushInfo) {
+			e.space.flushEnded()
 			stale()
 			e.scheduler.flushed()
 			e.cache.count(tableBytes(info.Output))
@@ -266,6 +291,7 @@ func (e *Engine) listener() *pebble.EventListener {
 		},
 		CompactionEnd: func(info pebble.CompactionInfo) {
 			stale()
+			e.space.ended(info.JobID)
 			e.blobs.changed()
 			if info.Err != nil {
 				return
@@ -287,6 +313,10 @@ func (e *Engine) listener() *pebble.EventListener {
 // backgroundError handles the failure of a flush or compaction.
 func (e *Engine) backgroundError(err error) {
 	if errors.Is(err, context.Canceled) || errors.Is(err, pebble.ErrCancelledCompaction) {
+		return
+	}
+	if errors.Is(err, diskspace.ErrFull) {
+		e.refuse(err)
 		return
 	}
 	err = corruptError(err)
@@ -394,7 +424,7 @@ func (e *Engine) NewBatch() *Batch {
 // Apply makes the batch visible atomically. On error, none of it is applied. The batch can then be
 // Reset and reused.
 func (e *Engine) Apply(b *Batch) error {
-	if err := e.scheduler.checkCapacity(e.db); err != nil {
+	if err := cmp.Or(e.scheduler.checkCapacity(e.db), e.admitLoaded(int64(b.Bytes())), e.admit()); err != nil {
 		return fmt.Errorf("storage: apply: %w", err)
 	}
 	e.applied.Add(int64(b.Bytes()))
@@ -407,50 +437,13 @@ func (e *Engine) Apply(b *Batch) error {
 	return nil
 }
 
-// Flush makes everything applied so far durable.
-func (e *Engine) Flush() error {
-	if err := e.db.Flush(); err != nil {
-		return fmt.Errorf("storage: flush: %w", e.check(err))
-	}
-	return nil
-}
-
-// Compact rewrites the tables that contain keys in s, and all blob files that contain deleted
-// values, so that deleted data is removed from disk. Reads and writes may run concurrently. It stops
-// early if ctx is done.
-func (e *Engine) Compact(ctx context.Context, s Span) error { return e.compact(ctx, s, true) }
-
-func (e *Engine) compact(ctx context.Context, s Span, blobs bool) error {
-	if s.Empty() {
-		return nil
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	healthy := e.scheduler.healthy // after corruption, a manual compaction would wait forever behind compactions that keep retrying
-	defer context.AfterFunc(healthy, func() { cancel(context.Cause(healthy)) })()
-	if blobs = blobs && e.SeparatesValues(); blobs {
-		e.blobs.reclaiming.Add(1)
-		defer e.blobs.reclaiming.Add(-1)
-	}
-	err := e.db.Compact(ctx, s.Start, s.upper(), false)
-	if err == nil && blobs {
-		err = e.awaitBlobRewrites(ctx)
-	}
-	if err != nil {
-		if healthy.Err() != nil {
-			err = context.Cause(healthy)
-		}
-		return fmt.Errorf("storage: compact: %w", e.check(err))
-	}
-	e.generation.Add(1)
-	e.pool.drain()
-	return nil
-}
-
 // Close waits for background work and closes the files. Unflushed batches are lost. All iterators,
 // snapshots and batches must be closed first.
 func (e *Engine) Close() error {
 	e.waste.close()
+	e.closing.Lock()
+	e.closed = true
+	e.closing.Unlock()
 	e.generation.Add(1)
 	e.pool.drain()
 	err := errors.Join(e.db.Close(), e.watcher.Close())

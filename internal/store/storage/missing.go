@@ -44,29 +44,25 @@ func exists(fs vfs.FS, path string) bool {
 	return !errors.Is(err, os.ErrNotExist)
 }
 
-func missingFiles(db *pebble.DB, fs vfs.FS, dir string) (paths []string, err error) {
-	for {
-		// An iterator keeps the files of the current version from being deleted.
-		version := db.DebugCurrentVersion()
-		pin, err := db.NewIter(nil)
-		if err != nil {
-			return nil, err
+// missingFiles returns the files that do not exist, and an error for the files that it cannot check.
+func missingFiles(db *pebble.DB, fs vfs.FS, dir string) (paths []string, failed error) {
+	err := withLayout(db, func(l layout) {
+		var names []string
+		for _, t := range slices.Concat(l.levels...) {
+			names = append(names, fmt.Sprintf("%06d.sst", t.number))
 		}
-		current := version == db.DebugCurrentVersion()
-		if current {
-			for _, level := range version.Levels {
-				for table := range level.All() {
-					paths = append(paths, fs.PathJoin(dir, fmt.Sprintf("%06d.sst", uint64(table.TableBacking.DiskFileNum))))
-				}
+		for number := range l.blobs {
+			names = append(names, blobName(number))
+		}
+		slices.Sort(names)
+		for _, name := range slices.Compact(names) {
+			path := fs.PathJoin(dir, name)
+			if _, err := fs.Stat(path); errors.Is(err, os.ErrNotExist) {
+				paths = append(paths, path)
+			} else {
+				failed = errors.Join(failed, err)
 			}
-			for file := range version.BlobFiles.All() {
-				paths = append(paths, fs.PathJoin(dir, blobName(uint64(file.Physical.FileNum))))
-			}
-			slices.Sort(paths)
-			paths = slices.DeleteFunc(slices.Compact(paths), func(path string) bool { return exists(fs, path) })
 		}
-		if err := pin.Close(); err != nil || current {
-			return paths, err
-		}
-	}
+	})
+	return paths, errors.Join(failed, err)
 }

@@ -16,14 +16,20 @@ const (
 	corruptPause = 10 * time.Second
 	// compactionPoll is how often the scheduler checks whether a waiting compaction can start.
 	compactionPoll = 100 * time.Millisecond
+	// overdueSlots is the number of concurrent compactions while blob file rewrites are overdue. Pebble
+	// 2.1 picks a rewrite only if no other compaction can start, so sustained writes starve rewrites.
+	// With spare slots, the running compactions soon exclude all other candidates.
+	overdueSlots = 8
 )
 
-// scheduler runs as many compactions as Pebble requests, with two exceptions. Compactions are
-// suspended temporarily after a compaction encounters a corrupt block. Compactions are also
-// deferred until the engine is open, because pebble.Open would otherwise wait for seconds on
-// compactions left over from a crash.
+// scheduler runs as many compactions as Pebble requests, and more while blob file rewrites are
+// overdue. Compactions are suspended temporarily after a compaction encounters a corrupt block or
+// runs out of space. Compactions are also deferred until the engine is open, because pebble.Open
+// would otherwise wait for seconds on compactions left over from a crash.
 type scheduler struct {
 	db      pebble.DBForCompaction
+	settle  func()      // called after each compaction
+	overdue func() bool // reports whether blob file rewrites are overdue
 	wake    chan struct{}
 	stop    chan struct{}
 	stopped chan struct{}
@@ -40,8 +46,8 @@ type scheduler struct {
 	closed  bool
 }
 
-func newScheduler() *scheduler {
-	s := &scheduler{wake: make(chan struct{}, 1), stop: make(chan struct{}), stopped: make(chan struct{})}
+func newScheduler(settle func(), overdue func() bool) *scheduler {
+	s := &scheduler{settle: settle, overdue: overdue, wake: make(chan struct{}, 1), stop: make(chan struct{}), stopped: make(chan struct{})}
 	s.healthy, s.markCorrupt = context.WithCancelCause(context.Background())
 	return s
 }
@@ -54,9 +60,14 @@ func (s *scheduler) opened() {
 
 // reportCorruption records that a compaction has encountered a corrupt block.
 func (s *scheduler) reportCorruption(err error) {
-	s.pause.Store(time.Now().Add(corruptPause).UnixNano())
+	s.delay(corruptPause)
 	s.markCorrupt(err)
 	s.grown.Store(true)
+}
+
+// delay keeps compactions from starting for at least d. Its callers hold Pebble's lock.
+func (s *scheduler) delay(d time.Duration) {
+	s.pause.Store(max(s.pause.Load(), time.Now().Add(d).UnixNano()))
 }
 
 // flushed records that a flush has added a table.
@@ -101,7 +112,7 @@ func (s *scheduler) Unregister() {
 func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed || !s.freeLocked() {
+	if s.closed || !s.freeLocked(0) {
 		s.poke()
 		return false, nil
 	}
@@ -109,8 +120,8 @@ func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 	return true, s
 }
 
-func (s *scheduler) freeLocked() bool {
-	return s.open.Load() && time.Now().UnixNano() >= s.pause.Load() && s.db.GetAllowedWithoutPermission() > s.running
+func (s *scheduler) freeLocked(slots int) bool {
+	return s.open.Load() && time.Now().UnixNano() >= s.pause.Load() && max(slots, s.db.GetAllowedWithoutPermission()) > s.running
 }
 
 // UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler.
@@ -144,8 +155,9 @@ func (s *scheduler) run() {
 func (s *scheduler) grant() {
 	for {
 		s.mu.Lock()
-		free := s.freeLocked()
+		free, spare := s.freeLocked(0), s.freeLocked(overdueSlots)
 		s.mu.Unlock()
+		free = free || spare && s.overdue()
 		s.waiting.Store(!free)
 		if !free {
 			return
@@ -170,6 +182,7 @@ func (s *scheduler) CumulativeStats(pebble.CompactionGrantHandleStats) {}
 
 // Done implements pebble.CompactionGrantHandle.
 func (s *scheduler) Done() {
+	s.settle()
 	s.mu.Lock()
 	s.running--
 	s.mu.Unlock()

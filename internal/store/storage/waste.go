@@ -127,7 +127,7 @@ func (e *Engine) compactWasted(ctx context.Context, s Span) {
 	if e.scheduler.healthy.Err() != nil {
 		return // the compaction would fail, and its initial flush would use up the remaining capacity for new tables
 	}
-	if err := e.compact(ctx, s, false); err != nil && ctx.Err() == nil {
+	if err := e.compactSpan(ctx, s); err != nil && ctx.Err() == nil {
 		e.log.Warn("failed to compact deleted rows that slow down reads", "error", err)
 	}
 }

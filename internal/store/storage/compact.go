@@ -1,0 +1,160 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"holdfast.dev/holdfast/internal/base/diskspace"
+)
+
+// Compact rewrites the tables that contain keys in s, and all blob files that contain deleted
+// values, so that deleted data is removed from disk. Reads and writes may run concurrently. It stops
+// early if ctx is done.
+//
+// If the volume has no room for a copy of the data, Compact works in pieces. It returns
+// diskspace.ErrFull if some pieces do not fit even after the other pieces have freed their space.
+func (e *Engine) Compact(ctx context.Context, s Span) error {
+	if s.Empty() {
+		return nil
+	}
+	e.blobs.reclaiming.Add(1)
+	defer e.blobs.reclaiming.Add(-1)
+	if err := context.Cause(e.scheduler.healthy); err != nil {
+		return fmt.Errorf("storage: compact: %w", e.check(err))
+	}
+	if err := e.Flush(); err != nil {
+		return err
+	}
+	if e.space.Available() > tightBytes+e.DiskBytes() {
+		if err := e.compactAtOnce(ctx, s); !errors.Is(err, diskspace.ErrFull) {
+			return err
+		}
+	}
+	l, err := e.layout()
+	if err != nil {
+		return err
+	}
+	var newest pebble.SeqNum
+	for _, t := range slices.Concat(l.levels...) {
+		newest = max(newest, t.newest)
+	}
+	// A refusal makes later compactions more frugal, so a pass that frees nothing is repeated too.
+	for fruitless := 0; fruitless < 3; {
+		before := e.DiskBytes()
+		if err = e.compactPieces(ctx, s, newest); !errors.Is(err, diskspace.ErrFull) {
+			break
+		}
+		if e.DiskBytes() >= before {
+			fruitless++
+		}
+	}
+	return err
+}
+
+// compactAtOnce compacts s level by level, and merges its blob files.
+func (e *Engine) compactAtOnce(ctx context.Context, s Span) error {
+	e.blobs.merging.Add(1)
+	defer e.blobs.merging.Add(-1)
+	if err := e.compactSpan(ctx, s); err != nil {
+		return err
+	}
+	return e.await(ctx, e.awaitBlobRewrites)
+}
+
+// compactPieces moves the rows up to newest to the last level, one table at a time, and then waits
+// for the blob file rewrites. It skips the tables that do not fit.
+func (e *Engine) compactPieces(ctx context.Context, s Span, newest pebble.SeqNum) error {
+	type position struct {
+		level  int
+		number uint64
+	}
+	tried := map[position]bool{}
+	next := func(l layout) []byte {
+		for level, tables := range slices.Backward(l.levels[:len(l.levels)-1]) {
+			for _, t := range tables {
+				if at := (position{level, t.number}); t.oldest <= newest && !tried[at] && s.Overlaps(Span{Start: t.first}) {
+					tried[at] = true
+					return t.first
+				}
+			}
+		}
+		return nil
+	}
+	var refused error
+	for {
+		l, err := e.layout()
+		if err != nil {
+			return err
+		}
+		key := next(l)
+		if key == nil {
+			break
+		}
+		if err := e.compactSpan(ctx, KeySpan(key)); errors.Is(err, diskspace.ErrFull) {
+			refused = err
+		} else if err != nil {
+			return err
+		}
+	}
+	if err := e.await(ctx, e.awaitBlobRewrites); err != nil {
+		return err
+	}
+	return refused
+}
+
+func (e *Engine) compactSpan(ctx context.Context, s Span) error {
+	if err := e.admitTable(); err != nil || s.Empty() { // Pebble may flush first
+		return err
+	}
+	return e.await(ctx, func(ctx context.Context) error { return e.db.Compact(ctx, s.Start, s.upper(), false) })
+}
+
+// await calls work, which waits for compactions. It cancels the work after corruption or a lack of
+// space, because the work could wait forever behind automatic compactions that keep failing.
+func (e *Engine) await(ctx context.Context, work func(context.Context) error) error {
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("storage: compact: %w", err)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() { cancel(e.obstacle(ctx)) }()
+	err := work(ctx)
+	e.settle()
+	switch healthy := e.scheduler.healthy; {
+	case err == nil:
+		return nil
+	case healthy.Err() != nil:
+		err = context.Cause(healthy)
+	case errors.Is(context.Cause(ctx), diskspace.ErrFull):
+		err = context.Cause(ctx)
+	}
+	return fmt.Errorf("storage: compact: %w", e.check(err))
+}
+
+// obstacle waits until compactions cannot proceed or ctx is done, and returns the reason.
+func (e *Engine) obstacle(ctx context.Context) error {
+	const maxRefusals = 3
+	last := e.space.refused.Load()
+	for refusals := 0; refusals < maxRefusals; {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-e.scheduler.healthy.Done():
+			return context.Cause(e.scheduler.healthy)
+		case <-time.After(compactionPoll):
+		}
+		if err := e.Full(); err != nil {
+			return err
+		}
+		if r := e.space.refused.Load(); r != last {
+			last = r
+			refusals++
+		}
+	}
+	return last.err
+}

@@ -1,0 +1,95 @@
+package storage
+
+import (
+	"bytes"
+	"context"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// layout describes an engine's files at one moment.
+type layout struct {
+	levels [][]table
+	blobs  map[uint64]int64 // size of the live values, by file number
+}
+
+// table describes one table.
+type table struct {
+	number         uint64
+	size           int64
+	first          []byte
+	oldest, newest pebble.SeqNum
+}
+
+// withLayout calls use while none of the files in the layout can be deleted.
+func withLayout(db *pebble.DB, use func(layout)) error {
+	for {
+		// An iterator keeps the files of the current version from being deleted.
+		version := db.DebugCurrentVersion()
+		pin, err := db.NewIter(nil)
+		if err != nil {
+			return err
+		}
+		current := version == db.DebugCurrentVersion()
+		if current {
+			l, live := layout{make([][]table, len(version.Levels)), map[uint64]int64{}}, map[uint64]int64{}
+			for i, level := range version.Levels {
+				for t := range level.All() {
+					l.levels[i] = append(l.levels[i], table{uint64(t.TableBacking.DiskFileNum), int64(t.Size), t.Smallest().UserKey, t.SmallestSeqNum, t.LargestSeqNum})
+					for _, ref := range t.BlobReferences {
+						live[uint64(ref.FileID)] += int64(ref.ValueSize)
+					}
+				}
+			}
+			for file := range version.BlobFiles.All() {
+				l.blobs[uint64(file.Physical.FileNum)] = live[uint64(file.FileID)]
+			}
+			use(l)
+		}
+		if err := pin.Close(); err != nil || current {
+			return err
+		}
+	}
+}
+
+// layout returns the current layout. Background jobs may call it while the engine is being closed.
+func (e *Engine) layout() (l layout, err error) {
+	e.closing.RLock()
+	defer e.closing.RUnlock()
+	if e.closed || !e.scheduler.open.Load() {
+		return l, context.Canceled
+	}
+	err = withLayout(e.db, func(current layout) { l = current })
+	return l, err
+}
+
+// fenceBytes is the minimum amount of table data in a level between two fences.
+const fenceBytes = 8 << 20
+
+// spanPolicy tells Pebble how to write the table that begins at start, and where to end the table.
+//
+// The values of old versions stay next to their keys. Pebble would otherwise move them to the end of
+// the table, and hold them in memory until then, at four times their size.
+//
+// A flushed table normally spans all keys, so its compaction needs space for a copy of a whole level.
+// On a tight volume, a table ends at the next fence, which is the start of a large existing table.
+// A compaction then copies about one table.
+func (e *Engine) spanPolicy(start []byte) (_ pebble.SpanPolicy, fence []byte, _ error) {
+	policy := pebble.SpanPolicy{DisableValueSeparationBySuffix: true}
+	if !e.tight() {
+		return policy, nil, nil
+	}
+	l, _ := e.layout() // fails only while the engine is not open, and fences are optional
+	for i := 1; i < len(l.levels); i++ {
+		var size int64
+		for _, t := range l.levels[i] {
+			if size += t.size; size < fenceBytes {
+				continue
+			}
+			if size = 0; bytes.Compare(t.first, start) > 0 && (fence == nil || bytes.Compare(t.first, fence) < 0) {
+				fence = t.first
+			}
+		}
+	}
+	return policy, fence, nil
+}
