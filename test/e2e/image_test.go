@@ -121,6 +121,7 @@ func (h containerHost) otherCommandsKeepTheirKey() {
 	h.t.Cleanup(func() { h.must("docker rm -fv source") })
 	h.must("install -d -o 65532 /var/lib/files; docker run -d --name source -v /var/lib/files:/files " + currentImage)
 	h.await("docker exec source holdfast ctl put a kept", "OK")
+	h.await("docker logs source", "the data directory is in an anonymous volume")
 	h.must(`docker exec source holdfast backup recovery create >/var/lib/files/code
 		docker exec source holdfast backup /files/backup
 		docker exec source holdfast ctl snapshot save /files/snapshot.db

@@ -22,7 +22,6 @@ import (
 	"holdfast.dev/holdfast/internal/console"
 	"holdfast.dev/holdfast/internal/consul/consulconf"
 	"holdfast.dev/holdfast/internal/server/consulagent"
-	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
@@ -211,9 +210,6 @@ func runAgent(args []string, std streams, o consulconf.Options) error {
 	defer log.Close()
 	for _, w := range result.Warnings {
 		log.Warn(w)
-	}
-	if c := result.Config; c.Consul.Server && result.Scratch == "" && datadir.InContainerRoot(c.DataDir) {
-		log.Warn("the data directory is not on a volume, so this server's data will be lost with the container", "data-dir", c.DataDir)
 	}
 	env := node.System(log.Logger)
 	if cmdutil.IsTerminal(os.Stderr) {

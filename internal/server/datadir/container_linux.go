@@ -132,6 +132,9 @@ func (t mountTable) place(dataPath, keyPath string, s containerEvidence) Placeme
 	data, key := t.of(dataPath), t.of(keyPath)
 	p := Placement{Container: true, Pod: s.pod || t.hasKubeletMounts(), ReadOnly: key.readOnly}
 	dataLasts, keyLasts := t.lifetimeOf(data), t.lifetimeOf(key)
+	if dataLasts <= anonymousVolume && t.of(imageVolume).point == imageVolume { // not in a development container
+		p.DataEphemeral = dataLasts.String()
+	}
 	if data.kind == "tmpfs" && data.root == "/" { // otherwise it is a directory of the host
 		if dataLasts = containerRoot; p.Pod {
 			dataLasts = emptyDir

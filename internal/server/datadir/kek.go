@@ -87,6 +87,7 @@ func (k Key) exists() bool {
 // makeKEK opens the KEK for a new keyring. If there is no KEK, makeKEK creates a KEK in the first
 // location that is writable and as durable as the data.
 func (d *Dir) makeKEK(places []Key) (*source, error) {
+	d.warnEphemeralData()
 	if i := slices.IndexFunc(places, Key.exists); i >= 0 {
 		if d.key = places[i]; d.key.configured || !d.knownPlacement(d.key).discards() {
 			return d.key.load(true, nil)

@@ -33,13 +33,6 @@ func Mounts(data, key string) (Placement, error) {
 	return p, nil
 }
 
-// InContainerRoot reports whether path is in a container's root file system.
-func InContainerRoot(path string) bool {
-	t := readMounts()
-	path, err := filepath.Abs(path)
-	return err == nil && t.inContainer(findContainerEvidence()) && t.lifetimeOf(t.of(resolved(path))) == containerRoot
-}
-
 func readMounts() mountTable {
 	text, _ := os.ReadFile("/proc/self/mountinfo") // without /proc, only the file system types are known
 	return parseMounts(string(text))

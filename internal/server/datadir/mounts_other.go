@@ -4,6 +4,3 @@ package datadir
 
 // Mounts accepts every location, because mount information is not available on this system.
 func Mounts(data, key string) (Placement, error) { return Placement{}, nil }
-
-// InContainerRoot returns false, because containers require Linux.
-func InContainerRoot(path string) bool { return false }

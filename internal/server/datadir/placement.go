@@ -21,9 +21,11 @@ type Placement struct {
 	// Ephemeral names the key's storage, such as "an anonymous volume", if a container runtime
 	// discards that storage and keeps the data.
 	Ephemeral string
-	ReadOnly  bool // the key is on a read-only mount
-	Container bool // this process runs in a container
-	Pod       bool // the container belongs to a Kubernetes pod
+	// DataEphemeral is like Ephemeral, but names the storage of data that a runtime discards.
+	DataEphemeral string
+	ReadOnly      bool // the key is on a read-only mount
+	Container     bool // this process runs in a container
+	Pod           bool // the container belongs to a Kubernetes pod
 }
 
 // insideName is the file name that hints suggest for a key in the data directory.
@@ -70,7 +72,17 @@ func (k Key) locationHint() string {
 	return fmt.Sprintf("choose a location for the KEK. %s"+
 		"To keep it with this host's other secrets, in a persistent directory that this user can write to, use --seal-kek file:/PATH/%s.kek. "+
 		"If the data directory is the only persistent storage, use --seal-kek file:%s (any copy of the directory then includes the key). "+
-		"The flag also accepts credential:NAME (systemd), passphrase-file:PATH, env:VARIABLE and key providers", advice, filepath.Base(k.dir), filepath.Join(k.dir, insideName))
+		"The flag also accepts credential:NAME (systemd), passphrase-file:PATH, env:VARIABLE and key providers. "+
+		"If etcd has a --config-file, set seal-kek in that file instead", advice, filepath.Base(k.dir), filepath.Join(k.dir, insideName))
+}
+
+// warnEphemeralData warns about a new data directory that is outside the container's volumes, as
+// happens if a manifest relies on another image's working directory.
+func (d *Dir) warnEphemeralData() {
+	if p, _ := (Key{provider: "file", at: d.dir, dir: d.dir, env: d.env}).placement(); p.DataEphemeral != "" {
+		d.env.Log.Warn("the data directory is in "+p.DataEphemeral+", so the data can be lost with the container", "data-dir", d.dir,
+			"hint", "to keep the data, set --data-dir to a directory on a named or persistent volume")
+	}
 }
 
 // knownPlacement is like Key.placement, but examines each location only once, because every health
