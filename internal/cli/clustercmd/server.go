@@ -158,6 +158,7 @@ func runServer(cmd *cobra.Command, c *config.Config, f *serverFlags, orStandby b
 		return err
 	}
 	env := node.System(log.Logger)
+	env.ServerCommand = true
 	if cmdutil.IsTerminal(os.Stderr) {
 		env.ShowRecoveryCode = func(code string) { cmdutil.ShowRecoveryCode(cmd.ErrOrStderr(), code) }
 	}

@@ -148,7 +148,7 @@ func open(c *config.Config, env Env, offline bool) (*Dir, error) {
 		env.Log.Warn("the data directory is accessible to other users", "data-dir", dir, "mode", info.Mode().Perm().String(), "hint", "chmod 0700 "+dir)
 	}
 	d.lock, err = env.FS.Lock(env.FS.PathJoin(dir, lockName))
-	if errors.Is(err, fs.ErrPermission) {
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, ErrLink) {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
 	if err != nil {
