@@ -184,3 +184,16 @@ func TestCorruptAlarmIsReported(t *testing.T) {
 		}
 	}
 }
+
+// TestNamesComeFromLog matters because a member without a name is assumed not to have started.
+func TestNamesComeFromLog(t *testing.T) {
+	t.Parallel()
+	for _, request := range [][]byte{
+		slices.Concat(field(2, []byte("PUT")), field(3, []byte("/0/members/1/attributes")), field(4, []byte(`{"name":"n"}`))),
+		field(1301, append(varint(1, 1), field(2, field(1, []byte("n")))...)),
+	} {
+		if m := describe(t, sample(), snapshotFile(40), func(s *segment) { s.entry(41, 0, request) }); m.Members[0].Name != "n" {
+			t.Errorf("%q: %+v", request, m)
+		}
+	}
+}

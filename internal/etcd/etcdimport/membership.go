@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	bolt "go.etcd.io/bbolt"
 
@@ -42,6 +43,25 @@ const (
 type change struct {
 	index, kind, id uint64
 	member          []byte // as JSON; empty for a removal
+}
+
+// publishedName decodes the request with which a starting member publishes its name. The name is
+// empty for any other request.
+func publishedName(request []byte) (id uint64, name string) {
+	if set := bytesField(request, 1301); set != nil { // etcd 3.6 and later
+		return numberField(set, 1), string(bytesField(bytesField(set, 2), 1))
+	}
+	key, isMember := strings.CutPrefix(string(bytesField(request, 3)), "/0/members/") // in the v2 store
+	key, isName := strings.CutSuffix(key, "/attributes")
+	if !isMember || !isName {
+		return 0, ""
+	}
+	id, idErr := strconv.ParseUint(key, 16, 64)
+	m, err := decodeMember(bytesField(request, 4))
+	if idErr != nil || err != nil {
+		return 0, ""
+	}
+	return id, m.Name
 }
 
 // listedMembers returns every member that the database mentions. A removed member has only an ID.
@@ -100,7 +120,7 @@ func (t *tail) members(base configuration, listed map[uint64]storedMember) ([]st
 		case len(m.PeerURLs) == 0:
 			return nil, ErrCorrupt.WithHint("member %x is in the Raft configuration, but has no peer URL. %s", id, importAlone)
 		default:
-			members = append(members, state.Member{ID: id, Name: cmp.Or(listed[id].Name, m.Name), PeerURLs: m.PeerURLs, Learner: m.IsLearner})
+			members = append(members, state.Member{ID: id, Name: cmp.Or(t.names[id], m.Name, listed[id].Name), PeerURLs: m.PeerURLs, Learner: m.IsLearner})
 		}
 	}
 	return members, nil

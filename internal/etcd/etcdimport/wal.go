@@ -90,12 +90,13 @@ type tail struct {
 	commit   uint64   // highest index that the member knew to be committed
 
 	cluster, member uint64
-	term            uint64        // highest term in any record
-	since, last     uint64        // the segments contain every entry after since, up to last
-	changes         []change      // applied or not, in log order
-	configuration   configuration // of the newest snapshot record; etcd 3.4 does not write it
-	snapshot        uint64        // index of the newest snapshot
-	used            bool          // the log contains more than the entries that add the initial members
+	term            uint64            // highest term in any record
+	since, last     uint64            // the segments contain every entry after since, up to last
+	changes         []change          // applied or not, in log order
+	names           map[uint64]string // the name that each member has published last
+	configuration   configuration     // of the newest snapshot record; etcd 3.4 does not write it
+	snapshot        uint64            // index of the newest snapshot
+	used            bool              // the log contains more than the entries that add the initial members
 
 	sum uint32
 }
@@ -252,6 +253,11 @@ func (t *tail) entry(b []byte) error {
 	}
 	if kind == confChange {
 		t.changes = append(t.changes, change{index, numberField(data, 2), numberField(data, 3), bytesField(data, 4)})
+	} else if id, name := publishedName(data); name != "" {
+		if t.names == nil {
+			t.names = map[uint64]string{}
+		}
+		t.names[id] = name
 	}
 	if index <= t.base {
 		t.requests = nil

@@ -70,7 +70,7 @@ func (r *round) agreeStopped() (out outcome, err error) {
 		return out, nil
 	case seed == nil || len(offers) < quorum(members):
 		return out, fault.New(fault.Conflict, "the etcd cluster has no quorum, because too many of its members have never started").
-			WithHint("to continue with this member alone, start it once with --force-new-cluster")
+			WithHint("on the member with the newest data only, start once with --force-new-cluster, and then add the other members again")
 	}
 	if err := r.checkSeed(seed, offers); err != nil {
 		return out, err
