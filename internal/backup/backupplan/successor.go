@@ -26,9 +26,14 @@ func (p *Plan) Outlived(c *Cluster) []*Cluster {
 }
 
 // AbandonedBy returns the cluster whose newest backup says that the failover to c was given up, or
-// nil if there is none.
+// nil if there is none. A standby keeps its cluster ID after an interrupted failover or a revert of
+// its disk, so a backup says nothing about a history of c that began later.
 func (p *Plan) AbandonedBy(c *Cluster) *Cluster {
+	began := c.Newest().Files[0].Time
 	for _, other := range slices.Backward(p.Clusters) {
+		if other == c || other.Newest().Until().Before(began) {
+			continue
+		}
 		if slices.Contains(other.newestHeader().Abandoned, fmt.Sprintf("%016x", c.ID)) {
 			return other
 		}

@@ -40,3 +40,27 @@ func TestSuccessorThatWasGivenUp(t *testing.T) {
 		}
 	}
 }
+
+// Cluster 1 gave up a failover to cluster 2. Cluster 1 was then lost, and the same standby took over.
+func TestFailoverAfterOneThatWasGivenUp(t *testing.T) {
+	t.Parallel()
+	var list []blobstore.Object
+	for i, cluster := range []uint64{1, 2} {
+		n := backupfile.Name{Kind: backupfile.KindState, Cluster: cluster, Index: 1, Time: at(i), History: 1}
+		list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
+	}
+	p := New(list)
+	for _, f := range p.withoutHeader(1) {
+		f.Header = &backupfile.Info{Revision: 5, Abandoned: []string{"0000000000000002"}} // the successor inherits the list
+	}
+	lost, current := p.Cluster(1), p.Cluster(2)
+	if p.Successor(lost) != current {
+		t.Error("the cluster in use is not recommended")
+	}
+	if p.Predecessor(current) != lost {
+		t.Error("its backups are not protected from pruning")
+	}
+	if len(p.After(lost, lost.Newest())) == 0 {
+		t.Error("a restore does not carry over its keys and revocations")
+	}
+}
