@@ -44,8 +44,18 @@ func (n *filledMember) isolate(m *state.Machine, r *Restored) error {
 		}
 		requests = append(requests, replace...)
 	}
-	if err := restore.Commit(m, system, requests...); err != nil {
+	return restore.Commit(m, system, requests...)
+}
+
+// markDrill makes the file drillName agree with the restored state. The backup may come from a
+// drill, and an interrupted drill may have left the file behind.
+func (n *filledMember) markDrill(m *state.Machine) error {
+	of, err := rowOf(m)([]byte(backup.DrillRow))
+	if err != nil {
 		return err
+	}
+	if of == nil {
+		return n.disk.data.Remove(drillName)
 	}
 	return n.disk.data.Store(drillName, []byte{1})
 }

@@ -141,9 +141,14 @@ func (n *filledMember) carryOver(e *storage.Engine, r *Restored, o *RestoreOptio
 		}
 	}
 	if r.Drill = o.Drill; r.Drill {
-		return n.isolate(m, r)
+		err = n.isolate(m, r)
+	} else {
+		err = r.describe(restore.RowsOf(m))
 	}
-	return r.describe(restore.RowsOf(m))
+	if err != nil {
+		return err
+	}
+	return n.markDrill(m)
 }
 
 // describe records the previous cluster's standbys and backup schedule, which the new cluster

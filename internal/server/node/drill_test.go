@@ -1,0 +1,32 @@
+package node_test
+
+import (
+	"os"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// Without the mark in its directory, a Consul server would join the original cluster's agents.
+func TestBackupOfDrillRestoresAsDrill(t *testing.T) {
+	t.Parallel()
+	m := server(t, "production")
+	for i, step := range []struct{ flag, want bool }{{false, false}, {true, true}, {false, true}} {
+		m.start()
+		code := m.recoveryCode()
+		from, err := restore.Find(t.Context(), restore.Options{From: m.backup(), Keys: backupfile.Keys{Code: code}, Getenv: os.Getenv})
+		check(t, err)
+		m.stop()
+		m = server(t, "copy")
+		_, err = node.Restore(t.Context(), m.config, m.env(), from, &node.RestoreOptions{Drill: step.flag})
+		check(t, err)
+		dir, err := datadir.Peek(m.config, m.env().DataDir())
+		check(t, err)
+		if got, err := node.IsDrill(dir); err != nil || got != step.want {
+			t.Errorf("restore %d: marked as a drill: %v, want %v (error: %v)", i+1, got, step.want, err)
+		}
+	}
+}
