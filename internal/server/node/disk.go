@@ -25,6 +25,7 @@ type disk struct {
 
 	info  bootstrap.Info
 	store *replica.Store // the Raft log
+	force bool           // --force-new-cluster takes effect at this start
 }
 
 const (

@@ -44,7 +44,7 @@ func (d *disk) start(o state.Options) *repair.Start {
 		Open:   func() (*state.Machine, error) { return d.openState(o) },
 		Use:    func(e *storage.Engine) (*state.Machine, error) { return d.openMachine(e, o) },
 		Self:   state.Member{ID: d.store.Member(), Name: d.config.Name, PeerURLs: d.config.Advertise.Peer.Strings()},
-		Secure: d.config.Mode == config.ModeServer, Alone: d.config.Bootstrap.ForceNewCluster,
+		Secure: d.config.Mode == config.ModeServer, Alone: d.force,
 	}
 }
 

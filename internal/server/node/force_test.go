@@ -106,6 +106,21 @@ func TestForceOnce(t *testing.T) {
 	}
 }
 
+func TestRefusedForceDoesNotPreventRepair(t *testing.T) {
+	t.Parallel()
+	members := etcdCluster(t, 3)
+	startAll(members)
+	fill(t, members, 10)
+	m := members[1]
+	m.stop()
+	m.config.Bootstrap.ForceNewCluster = true
+	m.refuses("another member of the cluster is running")
+	flipBit(t, m, "OPTIONS-")
+	m.start()
+	m.logs("replaced the corrupt state")
+	wantFilled(t, m, 10)
+}
+
 // rearmForce starts a stopped member once without --force-new-cluster, and sets the flag again.
 func (m *member) rearmForce() {
 	m.config.Bootstrap.ForceNewCluster = false

@@ -67,7 +67,6 @@ type Node struct {
 	etcd               *etcdDir       // only under `holdfast etcd`
 	pki                *pki           // only under `holdfast server`
 	secret             *clusterSecret // only under `holdfast server`
-	force              bool           // --force-new-cluster takes effect at this start
 	stateless          bool           // the state could not be opened at startup
 	record             *audit.Record
 	exports            *auditexport.Exporter // exports the audit log
@@ -221,7 +220,7 @@ func (n *Node) openIdentities(context.Context) (err error) {
 // openStore opens the log of an existing member, or creates a new member.
 func (n *Node) openStore(ctx context.Context) (err error) {
 	n.disk = &disk{config: n.config, env: n.env, data: n.data, fail: n.life.fail, onCorrupt: n.keeper.Report}
-	if n.force, err = n.disk.forceRequested(); err != nil {
+	if n.disk.force, err = n.disk.forceRequested(); err != nil {
 		return err
 	}
 	if n.agentResources != nil {
@@ -246,7 +245,7 @@ func (n *Node) openStore(ctx context.Context) (err error) {
 	}
 	binder := listeners.Binder{Registry: n.access.registry, Log: n.log, Now: n.env.Now, Sockets: listenConfig(n.config)} // there is no audit log yet
 	n.etcd = &etcdDir{disk: n.disk, creator: creator, binder: binder, peerTLS: n.ids.peer, life: n.life}
-	if n.force != n.config.Bootstrap.ForceNewCluster { // an import of etcd's data must ignore the flag too
+	if n.disk.force != n.config.Bootstrap.ForceNewCluster { // an import of etcd's data must ignore the flag too
 		creator.Config = new(*n.config)
 		creator.Config.Bootstrap.ForceNewCluster = false
 	}
@@ -356,7 +355,7 @@ func (n *Node) forceNewCluster(ctx context.Context) error {
 	if n.agentResources != nil {
 		s.recover = n.agentResources.Recover
 	}
-	return s.run(ctx, n.force)
+	return s.run(ctx, n.disk.force)
 }
 
 func (n *Node) refuseCopy(ctx context.Context) error { return n.addresses.checkOldAddresses(ctx) }
