@@ -109,15 +109,15 @@ func checkSafeRestart(s *node.Status) error {
 	if b := s.RestartBlocker; b != nil {
 		return cmdutil.WithHint(fmt.Errorf("member %s must not be restarted: %s", cmdutil.Printable(s.Name), cmdutil.Printable(b.What)), cmdutil.Printable(b.Remedy))
 	}
-	return checkQuorum(s)
-}
-
-func checkQuorum(s *node.Status) error {
 	for _, n := range s.Needs { // a new image replaces the containers of all members
 		if n.Reason == admintypes.SealKeyEphemeral {
 			return cmdutil.WithHint(fmt.Errorf("an upgrade could lose a key: %s", cmdutil.Printable(n.What)), cmdutil.Printable(n.Remedy))
 		}
 	}
+	return checkQuorum(s)
+}
+
+func checkQuorum(s *node.Status) error {
 	q := s.Quorum
 	if s.Learner || q.Answer == q.Voters || q.Answer != q.Needed {
 		return nil // this includes a cluster that has already lost quorum
