@@ -1,0 +1,102 @@
+package e2e
+
+import (
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// startPatroni starts Patroni and PostgreSQL as a client of the cluster.
+func (m *migration) startPatroni() *process {
+	t := m.t
+	installed, _ := filepath.Glob("/usr/lib/postgresql/*/bin") // the pattern is valid
+	out, err := exec.Command("patroni", "--version").Output()
+	version := make([]int, 3)
+	_, _ = fmt.Sscanf(string(out), "patroni %d.%d.%d", &version[0], &version[1], &version[2]) // checked below
+	if len(installed) == 0 || slices.Compare(version, []int{4, 0, 6}) < 0 {
+		t.Fatalf("this test requires PostgreSQL and Patroni 4.0.6 or later: %s %v", out, err)
+	}
+	home, err := os.MkdirTemp("", "holdfast-patroni-") // unlike t.TempDir, reachable for another user
+	check(t, err)
+	owner := &syscall.Credential{Uid: uint32(os.Getuid()), Gid: uint32(os.Getgid()), NoSetGroups: true}
+	if owner.Uid == 0 { // PostgreSQL refuses to run as root
+		owner = &syscall.Credential{Uid: 65534, Gid: 65534}
+	}
+	check(t, os.Chown(home, int(owner.Uid), int(owner.Gid)))
+	asOwner := func(program string, args ...string) *exec.Cmd {
+		cmd := exec.Command(program, args...)
+		cmd.Dir, cmd.SysProcAttr = home, &syscall.SysProcAttr{Credential: owner, Pdeathsig: syscall.SIGTERM}
+		return cmd
+	}
+	t.Cleanup(func() { // PostgreSQL outlives a Patroni process that was killed
+		_ = asOwner(installed[0]+"/pg_ctl", "stop", "-m", "immediate", "-D", "data").Run()
+		check(t, os.RemoveAll(home))
+	})
+	share := func(file string) string {
+		data, err := os.ReadFile(file)
+		check(t, err)
+		file = filepath.Join(home, filepath.Base(file))
+		check(t, os.WriteFile(file, data, 0o644))
+		return file
+	}
+	type object = map[string]any
+	ports := freePorts(t, 2)
+	api, listen := fmt.Sprint("127.0.0.1:", ports[0]), fmt.Sprint("127.0.0.1:", ports[1])
+	id := m.ca.issue("patroni", func(c *x509.Certificate) { c.Subject.CommonName, c.Subject.Organization = "", []string{"patroni"} }) // etcd's gateway rejects a common name
+	config, err := json.Marshal(object{
+		"namespace": "/app/", "scope": "demo", "name": "pg", "restapi": object{"listen": api, "connect_address": api}, "watchdog": object{"mode": "off"},
+		"etcd3": object{
+			"hosts": strings.ReplaceAll(strings.Join(m.endpoints(), ","), "https://", ""), "protocol": "https", "username": "app", "password": "secret",
+			"cacert": share(m.ca.path), "cert": share(id.cert), "key": share(id.key),
+		},
+		"bootstrap": object{"dcs": object{"ttl": 130, "loop_wait": 1, "retry_timeout": 60}, "initdb": []any{"no-sync", object{"auth": "trust"}}},
+		"postgresql": object{
+			"listen": listen, "connect_address": listen, "bin_dir": installed[0], "data_dir": home + "/data", "pgpass": home + "/pgpass",
+			"authentication": object{"superuser": object{"username": "postgres"}, "replication": object{"username": "replicator"}},
+			"parameters":     object{"unix_socket_directories": home, "fsync": "off", "shared_buffers": "8MB"},
+		},
+	})
+	check(t, err)
+	check(t, os.WriteFile(filepath.Join(home, "patroni.yml"), config, 0o644))
+	return launch(t, asOwner("patroni", "patroni.yml"))
+}
+
+// TestMigrationUnderPatroni replaces the binary and rolls back while Patroni runs a primary.
+func TestMigrationUnderPatroni(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, p etcdPrograms) {
+		m := newMigration(t, p)
+		patroni := m.startPatroni()
+		t.Cleanup(func() {
+			if t.Failed() {
+				t.Log(patroni.log.String())
+			}
+		})
+		keepsLeading := func(store string) {
+			t.Helper()
+			from := len(patroni.log.String())
+			within(t, "Patroni renews its lock in "+store, func() bool {
+				log := patroni.log.String()
+				if strings.Contains(strings.ToLower(log), "demot") {
+					t.Fatalf("Patroni has demoted PostgreSQL under %s", store)
+				}
+				return strings.Count(log[from:], "the leader with the lock") >= 5
+			})
+		}
+		if !patroni.log.wait("the leader with the lock", 5*time.Minute) { // includes initdb
+			t.Fatal("Patroni has not started a primary")
+		}
+		m.halt(0, 1, 2)
+		m.runWithKubeadmArgs(0, 1, 2)
+		keepsLeading("Holdfast")
+		m.returnToEtcd()
+		keepsLeading("the restored etcd")
+	})
+}
