@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -100,7 +101,7 @@ func Peek(c *config.Config, env Env) (*Dir, error) {
 		return nil, err
 	}
 	env.calls = new(providerCalls)
-	d := &Dir{env: env, base: env.FS, dir: dir}
+	d := &Dir{env: env, base: env.FS, dir: dir, space: diskspace.New(env.FS, dir)}
 	places, err := d.kekLocations(c)
 	if err != nil {
 		return nil, err

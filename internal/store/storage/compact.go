@@ -22,18 +22,24 @@ func (e *Engine) Compact(ctx context.Context, s Span) error {
 	if s.Empty() {
 		return nil
 	}
+	select {
+	case e.compacting <- struct{}{}:
+		defer func() { <-e.compacting }()
+	case <-ctx.Done():
+		return fmt.Errorf("storage: compact: %w", ctx.Err())
+	}
 	e.blobs.reclaiming.Add(1)
 	defer e.blobs.reclaiming.Add(-1)
 	if err := context.Cause(e.scheduler.healthy); err != nil {
 		return fmt.Errorf("storage: compact: %w", e.check(err))
 	}
-	if err := e.Flush(); err != nil {
-		return err
-	}
 	if e.space.Available() > tightBytes+e.DiskBytes() {
 		if err := e.compactAtOnce(ctx, s); !errors.Is(err, diskspace.ErrFull) {
 			return err
 		}
+	}
+	if err := e.Flush(); err != nil {
+		return err
 	}
 	l, err := e.layout()
 	if err != nil {
@@ -43,23 +49,23 @@ func (e *Engine) Compact(ctx context.Context, s Span) error {
 	for _, t := range slices.Concat(l.levels...) {
 		newest = max(newest, t.newest)
 	}
-	// A refusal makes later compactions more frugal, so a pass that frees nothing is repeated too.
-	for fruitless := 0; fruitless < 3; {
-		before := e.DiskBytes()
-		if err = e.compactPieces(ctx, s, newest); !errors.Is(err, diskspace.ErrFull) {
-			break
-		}
-		if e.DiskBytes() >= before {
-			fruitless++
+	// Another pass can succeed if this pass has freed space or has made compactions more frugal.
+	for {
+		size, policy := e.DiskBytes(), e.separationPolicy()
+		err := e.compactPieces(ctx, s, newest)
+		if !errors.Is(err, diskspace.ErrFull) || e.DiskBytes() > size-1<<20 && e.separationPolicy() == policy {
+			return err
 		}
 	}
-	return err
 }
 
 // compactAtOnce compacts s level by level, and merges its blob files.
 func (e *Engine) compactAtOnce(ctx context.Context, s Span) error {
 	e.blobs.merging.Add(1)
 	defer e.blobs.merging.Add(-1)
+	if err := e.Flush(); err != nil {
+		return err
+	}
 	if err := e.compactSpan(ctx, s); err != nil {
 		return err
 	}
@@ -74,16 +80,18 @@ func (e *Engine) compactPieces(ctx context.Context, s Span, newest pebble.SeqNum
 		number uint64
 	}
 	tried := map[position]bool{}
-	next := func(l layout) []byte {
+	var skipped []Span // flushed tables that begin in these spans belong to a piece that does not fit
+	next := func(l layout) Span {
 		for level, tables := range slices.Backward(l.levels[:len(l.levels)-1]) {
 			for _, t := range tables {
-				if at := (position{level, t.number}); t.oldest <= newest && !tried[at] && s.Overlaps(Span{Start: t.first}) {
+				at, skip := position{level, t.number}, slices.ContainsFunc(skipped, func(o Span) bool { return o.Contains(t.first) })
+				if t.oldest <= newest && !tried[at] && (!skip || level > 0) && s.Overlaps(t.span()) {
 					tried[at] = true
-					return t.first
+					return t.span()
 				}
 			}
 		}
-		return nil
+		return Span{}
 	}
 	var refused error
 	for {
@@ -91,12 +99,12 @@ func (e *Engine) compactPieces(ctx context.Context, s Span, newest pebble.SeqNum
 		if err != nil {
 			return err
 		}
-		key := next(l)
-		if key == nil {
+		piece := next(l)
+		if piece.End == nil {
 			break
 		}
-		if err := e.compactSpan(ctx, KeySpan(key)); errors.Is(err, diskspace.ErrFull) {
-			refused = err
+		if err := e.compactSpan(ctx, KeySpan(piece.Start)); errors.Is(err, diskspace.ErrFull) {
+			refused, skipped = err, append(skipped, piece)
 		} else if err != nil {
 			return err
 		}

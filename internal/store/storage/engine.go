@@ -145,6 +145,7 @@ type Engine struct {
 
 	space         claims
 	memTableBytes int64
+	compacting    chan struct{} // held by Compact, so that concurrent calls do not compete for space
 
 	closing sync.RWMutex // held for reading by background jobs while they call Pebble
 	closed  bool
@@ -165,7 +166,7 @@ func open(o Options, compactions bool) (*Engine, error) {
 		o.Logger = slog.Default()
 	}
 	e := &Engine{log: o.Logger, onFatal: o.OnFatal, onCorrupt: o.OnCorrupt, onFlushed: o.OnFlushed, cache: newBlockCache(o.CacheBytes, runtime.GOMAXPROCS(0))}
-	e.scheduler = newScheduler(e.settle, e.rewritesOverdue)
+	e.scheduler, e.compacting = newScheduler(e.settle, e.rewritesOverdue, e.cramped), make(chan struct{}, 1)
 	if o.FS == nil {
 		o.FS = vfs.Default
 	}
@@ -447,6 +448,7 @@ func (e *Engine) Close() error {
 	e.generation.Add(1)
 	e.pool.drain()
 	err := errors.Join(e.db.Close(), e.watcher.Close())
+	e.settle()
 	e.cache.Unref()
 	if err != nil {
 		return fmt.Errorf("storage: close: %w", corruptError(err))

@@ -17,9 +17,11 @@ type layout struct {
 type table struct {
 	number         uint64
 	size           int64
-	first          []byte
+	first, last    []byte
 	oldest, newest pebble.SeqNum
 }
+
+func (t table) span() Span { return Span{Start: t.first, End: KeySpan(t.last).End} }
 
 // withLayout calls use while none of the files in the layout can be deleted.
 func withLayout(db *pebble.DB, use func(layout)) error {
@@ -35,7 +37,7 @@ func withLayout(db *pebble.DB, use func(layout)) error {
 			l, live := layout{make([][]table, len(version.Levels)), map[uint64]int64{}}, map[uint64]int64{}
 			for i, level := range version.Levels {
 				for t := range level.All() {
-					l.levels[i] = append(l.levels[i], table{uint64(t.TableBacking.DiskFileNum), int64(t.Size), t.Smallest().UserKey, t.SmallestSeqNum, t.LargestSeqNum})
+					l.levels[i] = append(l.levels[i], table{uint64(t.TableBacking.DiskFileNum), int64(t.Size), t.Smallest().UserKey, t.Largest().UserKey, t.SmallestSeqNum, t.LargestSeqNum})
 					for _, ref := range t.BlobReferences {
 						live[uint64(ref.FileID)] += int64(ref.ValueSize)
 					}

@@ -30,6 +30,7 @@ type scheduler struct {
 	db      pebble.DBForCompaction
 	settle  func()      // called after each compaction
 	overdue func() bool // reports whether blob file rewrites are overdue
+	cramped func() bool // reports whether compactions must run one at a time
 	wake    chan struct{}
 	stop    chan struct{}
 	stopped chan struct{}
@@ -46,8 +47,8 @@ type scheduler struct {
 	closed  bool
 }
 
-func newScheduler(settle func(), overdue func() bool) *scheduler {
-	s := &scheduler{settle: settle, overdue: overdue, wake: make(chan struct{}, 1), stop: make(chan struct{}), stopped: make(chan struct{})}
+func newScheduler(settle func(), overdue, cramped func() bool) *scheduler {
+	s := &scheduler{settle: settle, overdue: overdue, cramped: cramped, wake: make(chan struct{}, 1), stop: make(chan struct{}), stopped: make(chan struct{})}
 	s.healthy, s.markCorrupt = context.WithCancelCause(context.Background())
 	return s
 }
@@ -121,6 +122,9 @@ func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 }
 
 func (s *scheduler) freeLocked(slots int) bool {
+	if s.running > 0 && s.cramped() {
+		return false
+	}
 	return s.open.Load() && time.Now().UnixNano() >= s.pause.Load() && max(slots, s.db.GetAllowedWithoutPermission()) > s.running
 }
 

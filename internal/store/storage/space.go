@@ -219,6 +219,13 @@ func (c *claims) ended(job int) {
 	}
 }
 
+func (c *claims) release(path string, o *output) {
+	o.claim.Release()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.outputs, path)
+}
+
 // settle releases the claims of the jobs that have ended, once Pebble has deleted the files that
 // these jobs made obsolete. The caller must not hold Pebble's locks.
 func (e *Engine) settle() {
@@ -226,8 +233,7 @@ func (e *Engine) settle() {
 	c.mu.Lock()
 	for path, o := range c.outputs {
 		if o.ended {
-			defer o.claim.Release()
-			delete(c.outputs, path)
+			defer c.release(path, o)
 		}
 	}
 	c.mu.Unlock()
@@ -253,6 +259,11 @@ func (e *Engine) deleting() bool {
 }
 
 func (e *Engine) tight() bool { return e.space.Available() < tightBytes }
+
+// cramped reports whether concurrent compactions would make each other fail.
+func (e *Engine) cramped() bool {
+	return e.space.refused.Load().recent() && e.space.Available() < 2*maxBlobBytes
+}
 
 // refuse handles a compaction that did not fit. Pebble prefers other key ranges for a while.
 func (e *Engine) refuse(err error) {
