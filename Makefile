@@ -13,11 +13,11 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 
 .PHONY: build run generate docs clean help vet lint test-quick test test-fips engine-tools \
 	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench bench-long install package release \
-	package-test test-package test-image test-consul-clients test-tls-migration test-keys lint-console \
+	package-test test-package test-image test-consul-clients test-tls-migration test-keys test-full-disk lint-console \
 	test-console screenshots $(ALIASES) $(ALIASES:%=test-%)
 
 # These targets compile with the flags of the release binary, so that they share its build cache.
-LIKE_BUILD := docs vet lint test test-quick test-lifecycle test-upgrade test-simulate \
+LIKE_BUILD := test-full-disk docs vet lint test test-quick test-lifecycle test-upgrade test-simulate \
 	test-conformance-quick test-conformance-consul-quick test-consul-clients test-tls-migration
 $(LIKE_BUILD): export CGO_ENABLED := 0
 $(LIKE_BUILD): export GOFLAGS := $(GOFLAGS) -trimpath
@@ -243,6 +243,10 @@ test-keys: build ## Test key rotation with crashes, and key providers with outag
 .PHONY: test-aws-kms
 test-aws-kms: build ## Rotate keys behind the real AWS KMS plugin
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_AWS_KMS=1 $(GOTEST) -count=1 -v -run '^TestAWSKeyRotation$$' ./e2e
+
+# Requires root on Linux, and 3 GiB of memory. ONLY=Repair selects one writer.
+test-full-disk: build ## Run each background writer on a nearly full volume
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_FULL_DISK=1 $(GO) test -exec 'unshare --mount' -count=1 -v -parallel 2 -timeout 60m -run '^TestSmallVolume$(ONLY)' ./e2e
 
 test-docker: engine-tools build ## Test the Docker plugin, the proxy and Swarm with real engines
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^Test(Docker|Swarm)$$' ./e2e
