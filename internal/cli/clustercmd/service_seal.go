@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -71,10 +72,15 @@ func (p *Service) CheckRestart(ctx context.Context) error {
 const checkKeyFlag = "check-key"
 
 func (p *Service) checkKey(ctx context.Context) error {
-	if err := p.Rehearse(ctx, "--"+checkKeyFlag); err != nil {
-		return fmt.Errorf("%s must not be restarted, because a test start did not open its keyring: %w", service.Name, err)
+	err := p.Rehearse(ctx, "--"+checkKeyFlag)
+	if err == nil {
+		return nil
 	}
-	return nil
+	hint := cmp.Or(cmdutil.HintOf(err), "restore the key or its setting")
+	if name, ok := strings.CutPrefix(p.Config.Seal.KEK, "credential:"); ok && p.Running {
+		hint += ". Until the service stops, the credential that it started with is in " + filepath.Join("/run/credentials", service.Name, name)
+	}
+	return cmdutil.WithHint(fmt.Errorf("%s must not be restarted, because a test start did not open its keyring: %v", service.Name, err), hint)
 }
 
 // CheckServiceKey tests whether this host's service would open its keyring at the next start. The

@@ -103,20 +103,24 @@ func TestVerifyResults(t *testing.T) {
 	partly := good
 	partly.Problems = []admintypes.SealProblem{{Reason: admintypes.SealProviderUnavailable}}
 	with := func(v admintypes.SealVerification) admintypes.SealState {
-		return admintypes.SealState{Verification: &v}
+		return admintypes.SealState{Slots: good.Slots, Verification: &v}
 	}
 	running, finished := with(admintypes.SealVerification{Running: true}), with(admintypes.SealVerification{})
+	partly.Verification, locked.Verification = finished.Verification, finished.Verification
+	unreadable := locked
+	unreadable.Problems, unreadable.Verification = []admintypes.SealProblem{{Reason: admintypes.SealSourceMismatch}}, running.Verification
 	for name, c := range map[string]struct {
 		answers []any
 		want    string
 	}{
-		"intact":           {[]any{running, finished, good}, ""},
-		"a restart":        {[]any{running, io.EOF, good, running, finished, good}, ""},
+		"intact":           {[]any{running, finished}, ""},
+		"a restart":        {[]any{running, io.EOF, good, running, finished}, ""},
 		"endless restarts": {[]any{good}, "keeps restarting"},
-		"a finding":        {[]any{with(admintypes.SealVerification{Findings: []admintypes.SealFinding{{Path: "x"}}}), good}, "1 files failed"},
-		"unfinished":       {[]any{with(admintypes.SealVerification{Error: "EIO"}), good}, "did not finish"},
-		"one of two keys":  {[]any{finished, partly}, "might not open"},
-		"another key":      {[]any{finished, locked}, "does not open the keyring"},
+		"a finding":        {[]any{with(admintypes.SealVerification{Findings: []admintypes.SealFinding{{Path: "x"}}})}, "1 files failed"},
+		"unfinished":       {[]any{with(admintypes.SealVerification{Error: "EIO"})}, "did not finish"},
+		"one of two keys":  {[]any{running, partly}, "might not open"},
+		"a remembered key": {[]any{unreadable, finished}, "does not open the keyring"},
+		"another key":      {[]any{running, locked}, "does not open the keyring"},
 	} {
 		var out strings.Builder
 		_, err := scripted(t, "a", c.answers...).verify(t.Context(), &out, io.Discard, 0)

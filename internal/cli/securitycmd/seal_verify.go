@@ -109,8 +109,8 @@ func isSourceProblem(p admintypes.SealProblem) bool {
 }
 
 // verifyFiles runs a verification to its end. A verification does not survive a restart of the
-// member, so verifyFiles then starts another one. It returns the state from the beginning of the
-// verification, when the member tested its source as a start would.
+// member, so verifyFiles then starts another one. It returns the final state, unless the source has
+// failed at the beginning, which is the only time that the member tests it as a start would.
 func (k *keyring) verifyFiles(ctx context.Context, stderr io.Writer, rate int64) (admintypes.SealState, error) {
 	for range 3 {
 		s, err := k.send(ctx, admintypes.SealRequest{Op: admintypes.SealVerify, BytesPerSecond: rate})
@@ -125,6 +125,9 @@ func (k *keyring) verifyFiles(ctx context.Context, stderr io.Writer, rate int64)
 			p.Add(max(0, s.Verification.Bytes-p.Count))
 			return !s.Verification.Running, nil
 		})
+		if !slices.ContainsFunc(s.Problems, isSourceProblem) {
+			s = end
+		}
 		if s.Verification = end.Verification; err != nil || s.Verification != nil {
 			return s, err
 		}

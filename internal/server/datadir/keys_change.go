@@ -475,8 +475,11 @@ func (c *change) stage(ctx context.Context, t target) error {
 	}
 	replaces, key := c.plan(c.now, successor).replaces, c.d.key
 	atHand := slices.Concat(replaces, c.now.slots())
+	onlyOptions := false // the source yields the key already, but through a different text
 	if id, err := c.d.ring.OwnSlot(ctx, t.kek); err == nil {
 		atHand = append(atHand, id)
+		onlyOptions = c.now.opens(id) && slices.Equal(replaces, []uint32{id}) && t.lines != nil &&
+			!slices.ContainsFunc(c.now.results, func(r entryTest) bool { return r.at.String() == t.lines[0] })
 	}
 	if err := cmp.Or(c.requireEnvelopes(atHand), c.checkDirectory(true)); err != nil {
 		return err
@@ -487,6 +490,9 @@ func (c *change) stage(ctx context.Context, t target) error {
 		kept, err = key.prepareNext(t.text, time.Now())
 		if prepared = err == nil; !prepared && t.generated {
 			return errNeedsKey.WithHint("%s was not changed (%v). Run `holdfast seal rotate --new-key FILE`, and then store that file's key in the source. With the package, add --service", key, err)
+		}
+		if !prepared && onlyOptions { // the change would complete at once, without any effect
+			return errNeedsKey.WithHint("%s was not changed (%v). The key already has its slot, so store the new location there yourself", key, err)
 		}
 	}
 	s, err := c.d.ring.Stage(t.kek, replaces)

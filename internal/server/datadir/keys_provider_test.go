@@ -127,3 +127,12 @@ func TestVerificationReadsTheSourceAgain(t *testing.T) {
 		check(t, k.Close())
 	}
 }
+
+func TestOptionsThatCannotBeStoredAreRefused(t *testing.T) {
+	t.Parallel()
+	at := providertest.StartKMS(t).Location()
+	k := newListed(t, at)
+	k.config.Seal.KEK = at
+	k.restart(true)
+	k.refuses(request{Op: admintypes.SealRotateKEK, To: at + "?timeout=1m"}, errNeedsKey)
+}

@@ -26,7 +26,15 @@ func (k *Keys) testStart(ctx context.Context, now sourceTest) sourceTest {
 		}
 	}
 	switch {
-	case len(t.slots()) > 0:
+	case len(t.slots()) > 0: // a start may fail at another default location before it gets here
+		if _, _, t.err = k.d.findKey(k.d.places, func(at Key) (err error) {
+			if at.String() != k.d.key.String() {
+				_, _, err = k.d.openWith(at)
+			}
+			return err
+		}); t.err != nil {
+			t.results = nil
+		}
 	case len(now.slots()) == 0:
 		t.fallback = now.fallback
 	default:

@@ -305,6 +305,9 @@ func (k *Keys) reconcile(ctx context.Context, rate int) (t sourceTest, completed
 func (k *Keys) wrapSlots(t sourceTest) (written bool) {
 	for _, i := range k.plan(t, "").wrap {
 		r := t.results[i]
+		if m, err := k.d.ring.Test(k.ctx, r.kek); err != nil || m != r.Match {
+			continue // the provider changed during the test, and its new key may open nothing
+		}
 		s, err := k.d.ring.AddSlot(r.kek)
 		switch written = written || err == nil; {
 		case err != nil:
