@@ -26,6 +26,38 @@ var errRestoreInterrupted = cmdutil.WithHint(
 	"run the same command again; a member cannot start from a partially restored data directory",
 )
 
+const restoreHelp = `Restore a backup, or perform point-in-time recovery, by creating the first
+member of a new cluster in an empty data directory. The source (FROM) is a file,
+- for standard input, or the directory or s3://BUCKET/PREFIX of a backup
+schedule. With scheduled backups, --at selects any time within the retention
+period. Only the cluster's backup recovery code is required to decrypt the
+backup.
+
+The new cluster has a different ID, so members of the new and previous clusters
+cannot communicate. Client certificates remain valid. Keys, users, services and
+CAs are restored to the selected point in time. The revision is increased by a
+large offset to force watchers to resynchronize. Existing join tokens become
+invalid.
+
+The restored cluster holds the CA keys of the previous cluster, which therefore
+accepts its certificates. To rehearse a restore, use --drill. A drill has the
+data, but new CA keys. It takes no scheduled backups, does not export its audit
+log, and ignores Consul's join addresses.
+
+Some state is never rolled back: KMS keys, the recovery code, certificate
+records, and all revocations, including removed users and permissions. This
+state is carried over from all later backups that can be read. The command
+reports the preserved state, any unreadable backups, and the remaining steps.
+
+After the restore, start the member and add the other members. If Holdfast was
+installed from a package, --service also starts the member. holdfast.service is
+stopped only after the backup has been fully restored. The previous data
+directory is renamed and preserved.
+
+A backup of Consul agents is restored as the data directory of a server. Start
+the server with its usual configuration and
+"holdfast consul agent -server -data-dir DIR".`
+
 // NewRestore returns the command `holdfast restore`.
 func NewRestore() *cobra.Command {
 	var o sourceFlags
@@ -69,37 +101,7 @@ func NewRestore() *cobra.Command {
 	}
 	cmd := &cobra.Command{
 		Use: "restore FROM", Short: "Restore a backup or a point in time as a new cluster", Args: cobra.ExactArgs(1),
-		Long: `Restore a backup, or perform point-in-time recovery, by creating the first
-member of a new cluster in an empty data directory. The source (FROM) is a file,
-- for standard input, or the directory or s3://BUCKET/PREFIX of a backup
-schedule. With scheduled backups, --at selects any time within the retention
-period. Only the cluster's backup recovery code is required to decrypt the
-backup.
-
-The new cluster has a different ID, so members of the new and previous clusters
-cannot communicate. Client certificates remain valid. Keys, users, services and
-CAs are restored to the selected point in time. The revision is increased by a
-large offset to force watchers to resynchronize. Existing join tokens become
-invalid.
-
-The restored cluster holds the CA keys of the previous cluster, which therefore
-accepts its certificates. To rehearse a restore, use --drill. A drill has the
-data, but new CA keys. It takes no scheduled backups, does not export its audit
-log, and ignores Consul's join addresses.
-
-Some state is never rolled back: KMS keys, the recovery code, certificate
-records, and all revocations, including removed users and permissions. This
-state is carried over from all later backups that can be read. The command
-reports the preserved state, any unreadable backups, and the remaining steps.
-
-After the restore, start the member and add the other members. If Holdfast was
-installed from a package, --service also starts the member. holdfast.service is
-stopped only after the backup has been fully restored. The previous data
-directory is renamed and preserved.
-
-A backup of Consul agents is restored as the data directory of a server. Start
-the server with its usual configuration and
-"holdfast consul agent -server -data-dir DIR".`,
+		Long: restoreHelp,
 		Example: `  # As root on a host with the package:
   holdfast restore s3://backups/production --service
 

@@ -121,7 +121,8 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 	}
 	type usable struct {
 		hostAdmin
-		line string
+		line     string
+		recorded bool
 	}
 	var all []usable
 	hostOf := map[string]string{} // maps a renewal line to the member on whose host it started
@@ -137,7 +138,7 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 			}
 			old, err := rm.records.revocation(ctx, issuer, serial)
 			if err == nil && old == nil {
-				all = append(all, usable{hostAdmin{n, SparedAdmin{Serial: serial}}, line})
+				all = append(all, usable{hostAdmin{n, SparedAdmin{Serial: serial}}, line, r.via() != viaUnrecorded})
 			}
 			return true, err
 		}))
@@ -146,7 +147,7 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 	for _, u := range all {
 		u.Member = hostOf[u.line]
 		if u.Member == "" {
-			others = others || !u.issuer.keyless // a certificate from a retired issuer can only be used for renewal
+			others = others || u.recorded && !u.issuer.keyless // a certificate from a retired issuer can only be used for renewal
 		} else if !listed[u.line] {
 			listed[u.line], list = true, append(list, u.hostAdmin)
 		}

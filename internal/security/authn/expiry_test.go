@@ -121,7 +121,7 @@ func TestAcceptedHook(t *testing.T) {
 	a := makeAuthority(t, "CA")
 	good, revoked := a.leaf("good", nil), a.leaf("revoked", nil)
 	used, env := make(chan policy.Certificate, 8), l.env()
-	env.Accepted = func(c policy.Certificate) { used <- c }
+	env.Accepted = func(c policy.Certificate, _ *x509.Certificate) { used <- c }
 	env.Revoked = func(c policy.Certificate) (bool, error) { return c == certs.Name(revoked.Leaf, a.cert), nil }
 	s := l.stand(GateOptions{TLS: l.identityIn(l.mutual(a), env)})
 	for _, cert := range []tls.Certificate{revoked, makeAuthority(t, "other").leaf("stranger", nil)} {
