@@ -298,22 +298,26 @@ func (e *Engine) admit() error {
 }
 
 // admitTable returns diskspace.ErrFull if more flushes would stall writes, because the compactions
-// of the flushed tables do not fit.
+// of the flushed tables do not fit, or because an earlier flush has no space. Each queued flush would
+// occupy a whole memtable, even if it is empty.
 func (e *Engine) admitTable() error {
 	if r := e.space.refused.Load(); r.recent() && e.db.Metrics().Levels[0].Sublevels >= stopSublevels-stopMemTables {
 		return r.err
 	}
-	return e.Full()
+	for e.space.waiting.Load() != nil {
+		if err := e.Full(); err != nil {
+			return err
+		}
+		time.Sleep(spacePoll)
+	}
+	return nil
 }
 
 // Flush makes everything applied so far durable. If the volume has no space, Flush returns
 // diskspace.ErrFull, and the engine remains usable.
 func (e *Engine) Flush() error {
 	var done <-chan struct{}
-	err := e.admit()
-	if err == nil {
-		err = e.admitTable()
-	}
+	err := e.admitTable()
 	if err == nil {
 		done, err = e.db.AsyncFlush()
 	}
