@@ -47,7 +47,7 @@ func (r *round) rival() error {
 
 // Previous describes the cluster that a member belonged to before a restore.
 type Previous struct {
-	Peers  []string // peer URLs of the other members, if the data directory was kept
+	Peers  []string // peer URLs of the other members, from a kept data directory or kubeadm's pods
 	Voters int      // according to the snapshot; 0 if unknown
 }
 

@@ -215,6 +215,13 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if err := e.creator.Fit(ctx, &offer); err != nil {
 		return err
 	}
+	if offer.Alone && offer.Restored {
+		stored, err := db.KubeadmPeers(d.config.Advertise.Peer.Strings())
+		if err != nil {
+			return err
+		}
+		previous.Peers = slices.Concat(previous.Peers, stored)
+	}
 	peers, waiting := &peerSide{life: e.life}, &peerapi.Waiting{Offer: offer}
 	if err := peers.bindForOffer(ctx, e.binder, d.config, e.peerTLS, waiting.Handler(d.env.Log)); err != nil {
 		return err
