@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -67,7 +69,7 @@ func (m *Mirror) Load(ctx context.Context, e *storage.Engine) (*Imported, error)
 		return nil, err
 	}
 	m.polledAt, m.caughtUpAt, m.lastChangeAt = time.Now(), time.Now(), time.Now()
-	m.changes = m.Client.Watch(clientv3.WithRequireLeader(ctx), "", clientv3.WithPrefix(), clientv3.WithRev(m.f.l.Revision()+1), clientv3.WithFragment())
+	m.watch(ctx)
 	if err := m.follow(ctx); err != nil {
 		return nil, errors.Join(err, m.f.abort())
 	}
@@ -115,11 +117,21 @@ func (c *countingReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// watch requests the changes that have not been copied yet.
+func (m *Mirror) watch(ctx context.Context) {
+	m.changes = m.Client.Watch(clientv3.WithRequireLeader(ctx), "", clientv3.WithPrefix(), clientv3.WithRev(m.f.l.Revision()+1), clientv3.WithFragment())
+}
+
+// tokenRetries is how often a watch is repeated after etcd has rejected its token. An etcd member
+// does that if it has not yet applied a login that another member has acknowledged.
+const tokenRetries = 10
+
 // follow copies revisions in order. It returns once the cutover has been requested and etcd has
 // stopped changing.
 func (m *Mirror) follow(ctx context.Context) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+	retries := 0
 	for {
 		select {
 		case <-ctx.Done():
@@ -127,6 +139,10 @@ func (m *Mirror) follow(ctx context.Context) error {
 		case resp, ok := <-m.changes:
 			if !ok {
 				return errors.Join(ctx.Err(), errors.New("etcd closed the watch"))
+			}
+			if err := resp.Err(); err != nil && retries < tokenRetries && strings.Contains(err.Error(), rpctypes.ErrInvalidAuthToken.Error()) {
+				m.changes, retries = nil, retries+1 // the watch protocol carries only the error's text
+				continue
 			}
 			if err := m.applyEvents(&resp); err != nil {
 				return err
@@ -136,6 +152,9 @@ func (m *Mirror) follow(ctx context.Context) error {
 		case <-tick.C:
 			if err := m.poll(ctx); err != nil {
 				return err
+			}
+			if m.changes == nil {
+				m.watch(ctx)
 			}
 		}
 		if m.cutting && m.f.l.Revision() >= m.current {
