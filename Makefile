@@ -14,10 +14,10 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 .PHONY: build run generate docs clean help vet lint test-quick test test-fips engine-tools \
 	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench bench-long install package release \
 	package-test test-package test-image test-consul-clients test-tls-migration test-keys test-full-disk lint-console \
-	test-console screenshots $(ALIASES) $(ALIASES:%=test-%)
+	test-console test-migration screenshots $(ALIASES) $(ALIASES:%=test-%)
 
 # These targets compile with the flags of the release binary, so that they share its build cache.
-LIKE_BUILD := test-full-disk docs vet lint test test-quick test-lifecycle test-upgrade test-simulate \
+LIKE_BUILD := test-migration test-full-disk docs vet lint test test-quick test-lifecycle test-upgrade test-simulate \
 	test-conformance-quick test-conformance-consul-quick test-consul-clients test-tls-migration
 $(LIKE_BUILD): export CGO_ENABLED := 0
 $(LIKE_BUILD): export GOFLAGS := $(GOFLAGS) -trimpath
@@ -174,6 +174,13 @@ test-guides: build ## Run the commands in the tutorials and check their output
 # Mixes each released version with the current code, and opens the files that releases wrote.
 test-upgrade: ## Upgrade and downgrade clusters ROUNDS times (default 10)
 	cd test && HOLDFAST_UPGRADE=$${ROUNDS:-10} $(GO) test -count=1 -v -timeout 60m ./upgrade
+
+# Builds etcd 3.5 to 3.7 from their Go modules into RELEASES. Requires etcd and etcdctl 3.4 in ETCD34
+# (default /usr/bin), PostgreSQL, and Patroni 4.0.6 or later. ONLY=InPlace/3.5.16 selects tests.
+test-migration: RELEASES ?= bin/etcd-releases
+test-migration: $(if $(HOLDFAST_BIN),,build) ## Migrate from five etcd releases and roll back
+	GO=$(GO) test/compat/etcd-releases/build $(RELEASES)
+	cd test && HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) HOLDFAST_ETCD_RELEASES=$(abspath $(RELEASES)) $(GOTEST) -count=1 -v -timeout 60m -run '^Test(Migration|KubeadmRestore)$(ONLY)' ./e2e
 
 # Builds the server from its Go module.
 test-s3: build ## Test backups against a real S3 server

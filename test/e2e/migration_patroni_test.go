@@ -24,6 +24,12 @@ func (m *migration) startPatroni() *process {
 	if len(installed) == 0 || slices.Compare(version, []int{4, 0, 6}) < 0 {
 		t.Fatalf("this test requires PostgreSQL and Patroni 4.0.6 or later: %s %v", out, err)
 	}
+	user := "app"
+	if slices.Compare(version, []int{4, 1, 1}) < 0 {
+		// These releases list the members without logging in, which Holdfast and current etcd refuse.
+		m.mustCtl("auth", "disable")
+		user = ""
+	}
 	home, err := os.MkdirTemp("", "holdfast-patroni-") // unlike t.TempDir, reachable for another user
 	check(t, err)
 	owner := &syscall.Credential{Uid: uint32(os.Getuid()), Gid: uint32(os.Getgid()), NoSetGroups: true}
@@ -54,7 +60,7 @@ func (m *migration) startPatroni() *process {
 	config, err := json.Marshal(object{
 		"namespace": "/app/", "scope": "demo", "name": "pg", "restapi": object{"listen": api, "connect_address": api}, "watchdog": object{"mode": "off"},
 		"etcd3": object{
-			"hosts": strings.ReplaceAll(strings.Join(m.endpoints(), ","), "https://", ""), "protocol": "https", "username": "app", "password": "secret",
+			"hosts": strings.ReplaceAll(strings.Join(m.endpoints(), ","), "https://", ""), "protocol": "https", "username": user, "password": "secret",
 			"cacert": share(m.ca.path), "cert": share(id.cert), "key": share(id.key),
 		},
 		"bootstrap": object{"dcs": object{"ttl": 130, "loop_wait": 1, "retry_timeout": 60}, "initdb": []any{"no-sync", object{"auth": "trust"}}},
@@ -87,7 +93,7 @@ func TestMigrationUnderPatroni(t *testing.T) {
 				if strings.Contains(strings.ToLower(log), "demot") {
 					t.Fatalf("Patroni has demoted PostgreSQL under %s", store)
 				}
-				return strings.Count(log[from:], "the leader with the lock") >= 5
+				return strings.Count(log[from:], "INFO: no action. I am (pg), the leader with the lock") >= 5
 			})
 		}
 		if !patroni.log.wait("the leader with the lock", 5*time.Minute) { // includes initdb
@@ -96,7 +102,15 @@ func TestMigrationUnderPatroni(t *testing.T) {
 		m.halt(0, 1, 2)
 		m.runWithKubeadmArgs(0, 1, 2)
 		keepsLeading("Holdfast")
+		// The guide says to run `patronictl pause`, because Patroni 4.0 demotes PostgreSQL if a member
+		// stops during a lease renewal.
+		const config = `{"ttl":130,"loop_wait":1,"retry_timeout":60,"pause":%t}`
+		m.mustCtl("put", "/app/demo/config", fmt.Sprintf(config, true))
+		if !patroni.log.wait("PAUSE:", time.Minute) {
+			t.Fatal("Patroni has not paused")
+		}
 		m.returnToEtcd()
+		m.mustCtl("put", "/app/demo/config", fmt.Sprintf(config, false))
 		keepsLeading("the restored etcd")
 	})
 }
