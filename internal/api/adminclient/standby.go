@@ -24,10 +24,12 @@ func (c *Client) SetReadOnly(ctx context.Context, r admintypes.ReadOnlyChange) (
 	switch {
 	case r.Force:
 		path += "?force"
+	case r.On && r.Failover != "":
+		path += "?failover=" + url.QueryEscape(r.Failover)
 	case r.Withdraw != "":
 		path += "?withdraw=" + url.QueryEscape(r.Withdraw)
 		if r.Abandon {
-			path += "&abandon"
+			path += "&abandon&failover=" + url.QueryEscape(r.Failover)
 		}
 	}
 	var answer admintypes.ReadOnlyAnswer

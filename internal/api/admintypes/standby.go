@@ -24,5 +24,6 @@ type ReadOnlyChange struct {
 	Successor string // if On, the cluster to fail over to
 	Force     bool   // if not On, proceed even if the successor responds
 	Withdraw  string // if not On, proceed only if Withdraw matches the successor, which is aborting its failover
-	Abandon   bool   // with Withdraw, that cluster may never take over again
+	Abandon   bool   // with Withdraw, that failover may never make this cluster read-only again
+	Failover  string // with On or Abandon, the ID of an unplanned failover, if it has one
 }

@@ -21,8 +21,8 @@ import (
 // abandonFlags holds the flags of `holdfast follow abandon`.
 type abandonFlags struct {
 	localFlags
-	target       cmdutil.Target
-	service, yes bool
+	target              cmdutil.Target
+	service, yes, force bool
 }
 
 func newAbandon() *cobra.Command {
@@ -65,6 +65,7 @@ By default, the standby uses its previous endpoints and certificate.`,
 	f.define(cmd)
 	cmd.Flags().BoolVar(&f.service, "service", false, "stop holdfast.service, abandon its failover and start it as a standby (requires root)")
 	cmd.Flags().BoolVar(&f.yes, "yes", false, "abandon the failover without prompting for confirmation")
+	cmd.Flags().BoolVar(&f.force, "force", false, "abandon a cluster that has had a standby of its own")
 	f.target.AddFlags(cmd)
 	cmd.Flags().Lookup("endpoints").Usage = "comma-separated client URLs of the previous cluster (default: as before the failover)"
 	return cmd
@@ -90,6 +91,10 @@ func (f *abandonFlags) withCertificate() (*node.RemoteCluster, error) {
 // plan runs the checks, and asks for confirmation on a terminal.
 func (f *abandonFlags) plan(cmd *cobra.Command, o standby.Options) (*standby.Abandonment, error) {
 	a, err := standby.PlanAbandon(cmd.Context(), o)
+	if err == nil && a.HadStandby() && !f.force {
+		return nil, cmdutil.WithHint(fmt.Errorf("cluster %s has had a standby, which may have taken over from it; nothing was changed", a.Cluster),
+			"if that standby was promoted, follow it instead, because two clusters would otherwise accept writes. If it was not, add --force")
+	}
 	if err != nil || f.yes {
 		return a, err
 	}

@@ -43,7 +43,7 @@ func (a *API) handleStandbys(mux *http.ServeMux) {
 		}
 		q := r.URL.Query()
 		index, err := a.o.SetReadOnly(r.Context(), a.o.Principal(r.Context()), admintypes.ReadOnlyChange{
-			Cluster: req.Cluster, On: req.On, Successor: req.Successor, Force: q.Has("force"), Withdraw: q.Get("withdraw"), Abandon: q.Has("abandon"),
+			Cluster: req.Cluster, On: req.On, Successor: req.Successor, Force: q.Has("force"), Withdraw: q.Get("withdraw"), Abandon: q.Has("abandon"), Failover: q.Get("failover"),
 		})
 		answerJSON(w, admintypes.ReadOnlyAnswer{Index: index}, err)
 	})

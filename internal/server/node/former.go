@@ -31,6 +31,9 @@ type RemoteCluster struct {
 	Covered   time.Time `json:"covered,omitzero"`  // the failover preserved all writes up to this time
 	Rival     string    `json:"rival,omitempty"`   // another cluster that also took over from it
 	Refusal   string    `json:"refusal,omitempty"` // why it is reachable but still writable
+	// Failover identifies the unplanned failover from this cluster. The successor's cluster ID is
+	// not enough, because a standby whose disk was reverted fails over with the same ID again.
+	Failover string `json:"failover,omitempty"`
 	// Dismissed marks a successor that was unreachable when this cluster was made writable again.
 	Dismissed bool `json:"dismissed,omitempty"`
 

@@ -12,6 +12,7 @@ const lineageName = "lineage" // encrypted file with the lineage
 // the host needs in order to become a standby again.
 type lineage struct {
 	Former    uint64   `json:"former,omitempty"`    // the cluster that it took over from, or 0 if it joined
+	Failover  string   `json:"failover,omitempty"`  // see RemoteCluster.Failover
 	Left      uint64   `json:"left,omitempty"`      // see RemoteCluster.Left
 	Endpoints []string `json:"endpoints,omitempty"` // of the cluster that the standby followed
 	// KeyFile and CertFile are the files of the standby's certificate, which stays valid. Credential

@@ -23,6 +23,7 @@ type clusterView struct {
 	Members    []string `json:"members,omitempty"`    // client URLs, if there is more than one member
 	Successor  string   `json:"successor,omitempty"`  // the cluster that has taken over
 	Former     uint64   `json:"former,omitempty"`     // the cluster that it took over from
+	Failover   string   `json:"failover,omitempty"`   // see RemoteCluster.Failover; empty once Settled
 	Settled    bool     `json:"settled,omitempty"`    // it is no longer trying to make Former read-only
 	HadStandby bool     `json:"hadStandby,omitempty"` // without a standby, there can be no successor
 	ByServer   bool     `json:"byServer,omitempty"`   // Env.ServerCommand of the last start
@@ -50,7 +51,10 @@ func (c succession) keepClusterView(life *lifetime) {
 		now := clusterView{HadStandby: stored.HadStandby || len(standbys.KVs) > 0, ByServer: c.disk.env.ServerCommand}
 		if n := len(row.Ancestors); n > 0 {
 			now.Former = row.Ancestors[n-1]
-			now.Settled = !slices.ContainsFunc(row.Formers, func(f RemoteCluster) bool { return f.Cluster == now.Former })
+			i := slices.IndexFunc(row.Formers, func(f RemoteCluster) bool { return f.Cluster == now.Former })
+			if now.Settled = i < 0; i >= 0 {
+				now.Failover = row.Formers[i].Failover
+			}
 		}
 		for _, m := range members {
 			if len(members) > 1 {

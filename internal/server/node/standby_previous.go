@@ -51,6 +51,7 @@ func InspectMember(c *config.Config, env Env) (*StoredMember, error) {
 		err = m.readOrigin(data)
 	}
 	m.Cluster, m.Member, m.Former = d.info.Cluster, d.info.Member, cmp.Or(m.lineage.Former, m.Former)
+	m.Failover = cmp.Or(m.lineage.Failover, m.Failover)
 	m.Promoted, m.HadReplace, m.Followed = m.lineage.Former != 0, m.lineage.hadReplace(), m.lineage.Endpoints
 	if host, err := d.hostCredentialOf(m.Cluster); err == nil {
 		m.host = host

@@ -134,7 +134,18 @@ var ErrNoCopy = fault.New(fault.Conflict, "the standby has not received a full c
 // revisions continue without a gap. If code is the cluster's backup recovery code, the new member
 // also gets the cluster's root key.
 func (s *Standby) TakeOver(former *RemoteCluster, code *seal.Secret) (*Restored, error) {
-	if err := s.n.disk.data.StoreJSON(lineageName, newLineage(s.f.Info.Cluster, s.From(), s.noted().Replace)); err != nil {
+	l := newLineage(s.f.Info.Cluster, s.From(), s.noted().Replace)
+	if former != nil {
+		if !s.takeOverStarted {
+			id, err := bootstrap.RandomID(s.n.disk.env.Rand)
+			if err != nil {
+				return nil, err
+			}
+			former.Failover = HexID(id)
+		}
+		l.Failover = former.Failover
+	}
+	if err := s.n.disk.data.StoreJSON(lineageName, l); err != nil {
 		return nil, err
 	}
 	return s.convert(conversion{successor: true, complete: former == nil}, former, code)

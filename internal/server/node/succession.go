@@ -34,6 +34,7 @@ type successionRow struct {
 	Formers   []RemoteCluster `json:"formers,omitempty"`   // clusters that may still accept writes
 	Successor *RemoteCluster  `json:"successor,omitempty"` // with its last known members
 	Abandoned []uint64        `json:"abandoned,omitempty"` // successors that may no longer take over, oldest first
+	Undone    []string        `json:"undone,omitempty"`    // the IDs of their unplanned failovers, oldest first
 }
 
 // succession prevents the clusters on both sides of a failover from accepting writes at the same
@@ -158,12 +159,12 @@ func (c succession) fence(ctx context.Context, row *successionRow, f RemoteClust
 		return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
 	}
 	env, at := c.disk.env, c.withCredentials(f)
-	if f.Dismissed && !slices.Contains(row.Abandoned, f.Cluster) {
-		if due, err := c.dismissalDue(ctx, at); err != nil || !due {
+	if f.Dismissed {
+		if due, err := c.dismissalDue(ctx, row, at); err != nil || !due {
 			return err
 		}
 	}
-	_, err := at.Client(env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.Cluster, On: true, Successor: ownName(c.disk.config, row.Cluster)})
+	_, err := at.Client(env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.Cluster, On: true, Successor: ownName(c.disk.config, row.Cluster), Failover: f.Failover})
 	var refusal *fault.Error
 	switch {
 	case errors.Is(err, ErrSucceeded):
@@ -208,18 +209,21 @@ func (c succession) absorbed(ctx context.Context, f *RemoteCluster) bool {
 
 // dismissalDue reports whether a dismissed successor has returned and must be made read-only. A
 // standby keeps its cluster ID, so the same ID may instead belong to a legitimate later failover.
-func (c succession) dismissalDue(ctx context.Context, f *RemoteCluster) (bool, error) {
+func (c succession) dismissalDue(ctx context.Context, row *successionRow, f *RemoteCluster) (bool, error) {
 	s, _, unanswered := f.Locate(ctx, c.disk.env, f.Is)
 	own, err := c.core.ReadOnly(ctx, system, 0) // read second, since a failover changes this cluster first
 	switch {
 	case err != nil:
 		return false, err
-	case own != nil && f.Successor(own.Successor).Cluster == f.Cluster:
+	case own != nil && f.Successor(own.Successor).Cluster == f.Cluster && !slices.Contains(row.Abandoned, f.Cluster):
 		return false, c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
 	case unanswered != nil:
 		return fault.From(unanswered).Kind == fault.Denied, nil // fence records the refusal
 	}
-	return !slices.ContainsFunc(s.Needs, func(n StatusNeed) bool { return n.Reason == needFormer }), nil
+	undecided := func(n StatusNeed) bool {
+		return n.Reason == needFormer && !strings.Contains(n.What, errAbandoned.Reason)
+	}
+	return !slices.ContainsFunc(s.Needs, undecided), nil
 }
 
 // successorOf returns the connection details of the named successor.
@@ -270,7 +274,7 @@ func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r adm
 		return 0, err
 	}
 	if r.On {
-		err = c.refuseAbandoned(ctx, r.Successor)
+		err = c.refuseAbandoned(ctx, r.Successor, r.Failover)
 	} else if r.Withdraw != "" {
 		current, err = c.withdraw(ctx, who, r, current)
 	} else if current != nil && current.Successor != "" && !r.Force && !faultinject.ReviveFormer.Planted() {
@@ -302,7 +306,7 @@ func (c succession) withdraw(ctx context.Context, who policy.Principal, r admint
 	if err := c.core.RecordControl(who, "abandon failover", "cluster "+HexID(by.Cluster)); err != nil {
 		return nil, err
 	}
-	return current, c.recordAbandoned(ctx, r.Withdraw)
+	return current, c.recordAbandoned(ctx, r.Withdraw, r.Failover)
 }
 
 // dismiss returns an error if the successor is reachable. An unreachable successor is made

@@ -70,7 +70,7 @@ func (c succession) yield(ctx context.Context) error {
 
 // recordAbandoned records that the failover to the named cluster was abandoned. The name lists
 // addresses only if that cluster has other members, which are made read-only if they return.
-func (c succession) recordAbandoned(ctx context.Context, name string) error {
+func (c succession) recordAbandoned(ctx context.Context, name, failover string) error {
 	f := new(RemoteCluster).Successor(name)
 	if f.Cluster == 0 || f.Cluster == c.disk.store.Cluster() {
 		return fault.New(fault.Invalid, "the request does not name another cluster")
@@ -80,19 +80,30 @@ func (c succession) recordAbandoned(ctx context.Context, name string) error {
 		if !slices.Contains(r.Abandoned, f.Cluster) {
 			r.Abandoned = append(r.Abandoned[max(0, len(r.Abandoned)-maxAbandoned+1):], f.Cluster)
 		}
+		if failover != "" && !slices.Contains(r.Undone, failover) {
+			r.Undone = append(r.Undone[max(0, len(r.Undone)-maxAbandoned+1):], failover)
+		}
 		if r.drop(f.Cluster); len(f.Endpoints) > 0 {
 			r.Formers = append(r.Formers, *f)
 		}
 	})
 }
 
-// refuseAbandoned returns an error if the failover to the named cluster was abandoned.
-func (c succession) refuseAbandoned(ctx context.Context, name string) error {
+// refuseAbandoned returns an error if the failover to the named cluster was abandoned. Another
+// unplanned failover with the same cluster ID is accepted, because it already serves clients.
+func (c succession) refuseAbandoned(ctx context.Context, name, failover string) error {
 	row, _, err := c.load(ctx, false)
 	if err != nil {
 		return err
 	}
-	return row.refuse(new(RemoteCluster).Successor(name).Cluster)
+	successor := new(RemoteCluster).Successor(name).Cluster
+	if err := row.refuse(successor); err == nil || failover == "" || slices.Contains(row.Undone, failover) {
+		return err
+	}
+	return c.update(ctx, func(r *successionRow) {
+		r.Abandoned = slices.DeleteFunc(r.Abandoned, func(id uint64) bool { return id == successor })
+		r.drop(successor)
+	})
 }
 
 func (r *successionRow) refuse(successor uint64) error {

@@ -90,11 +90,15 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 		next.Cluster, next.Members = from.Successor(" (cluster "+s.Cluster+")").Cluster, s.ClientURLs()
 	}
 	if next.Left = m.Cluster; s == nil || !s.Succeeds(m.Cluster) {
-		next.Abandoned = m.Name()
+		next.Abandoned, next.Failover = m.Name(), m.Failover
 	}
 	result := Abandoned{Cluster: node.HexID(m.Cluster), Former: node.HexID(next.Cluster), Members: slices.Clone(m.Members)}
 	return &Abandonment{Abandoned: result, From: next, o: o, member: m}, ctx.Err()
 }
+
+// HadStandby reports whether a standby has followed the cluster to abandon. That standby may have
+// taken over without the knowledge of either cluster.
+func (a *Abandonment) HadStandby() bool { return a.member.HadStandby }
 
 // Commit marks the member, which must be stopped, and tells the previous cluster. From then on, the
 // member fences no cluster, even if its data is never set aside.
@@ -153,7 +157,7 @@ func reportAbandoned(ctx context.Context, env node.Env, from *node.RemoteCluster
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
 	defer cancel()
-	_, err := from.Client(env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: from.Cluster, Withdraw: from.Abandoned, Abandon: true})
+	_, err := from.Client(env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: from.Cluster, Withdraw: from.Abandoned, Abandon: true, Failover: from.Failover})
 	return err
 }
 

@@ -182,3 +182,30 @@ func TestDryRunChangesNothing(t *testing.T) {
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: b.endpoint() + " (cluster 01)"}))
 	wantError(t, dryRun(TakeOver{}), node.ErrSucceeded)
 }
+
+func TestFailoverOfRevertedStandbyFencesAfterAbandon(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	b.stop()
+	snapshot := filepath.Join(t.TempDir(), "data")
+	must(t, os.CopyFS(snapshot, os.DirFS(b.config.DataDir)))
+	failOver := func() {
+		a.stop()
+		must(t, b.follow(false))
+		b.mustTakeOver(true)
+	}
+	failOver()
+	b.stop()
+	a.serve()
+	_, err := b.abandon()
+	must(t, err)
+
+	must(t, os.RemoveAll(b.config.DataDir))
+	must(t, os.Rename(snapshot, b.config.DataDir))
+	failOver()
+	a.serve().until("the second failover makes it read-only", func() bool { return !a.writable() })
+	if !b.writable() {
+		t.Error("the successor is read-only")
+	}
+}
