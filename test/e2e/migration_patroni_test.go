@@ -40,6 +40,7 @@ func (m *migration) startPatroni() *process {
 	asOwner := func(program string, args ...string) *exec.Cmd {
 		cmd := exec.Command(program, args...)
 		cmd.Dir, cmd.SysProcAttr = home, &syscall.SysProcAttr{Credential: owner, Pdeathsig: syscall.SIGTERM}
+		cmd.WaitDelay = time.Second // PostgreSQL inherits the output pipe
 		return cmd
 	}
 	t.Cleanup(func() { // PostgreSQL outlives a Patroni process that was killed
