@@ -272,6 +272,8 @@ func TestImportContinuesHighestTermAndIndex(t *testing.T) {
 	expect(&round{own: *late.Offer, answers: answers{urlA: {Cluster: 7, Members: three(), Origin: origin}}}, 7, 12)
 	r.answers[urlC] = offer(3, 9) // an earlier release
 	expect(r, 0, 0)
+	r.answers[urlC], r.answers[urlB].Origin = late, &peerapi.Origin{Cluster: 7} // upgraded after b has decided
+	expect(r, 0, 0)
 }
 
 func TestOnlyOneRestoredMemberStartsAlone(t *testing.T) {
@@ -292,6 +294,27 @@ func TestOnlyOneRestoredMemberStartsAlone(t *testing.T) {
 	} {
 		if err := (&round{own: *offer(2, 3, alone).Offer, answers: answers{urlA: c.peer}}).rival(); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestRestoredMemberDoesNotStartBesideRunningMajority(t *testing.T) {
+	t.Parallel()
+	old, etcd := &peerapi.Standing{Cluster: 5, Members: three()}, &peerapi.Standing{Etcd: true}
+	for name, c := range map[string]struct {
+		own   string
+		peers answers
+		want  error
+	}{
+		"a majority":         {urlA, answers{urlB: old, urlC: old}, errPreviousClusterRunning},
+		"a minority":         {urlA, answers{urlB: old}, nil},
+		"a majority of etcd": {urlA, answers{urlB: etcd, urlC: etcd}, errPreviousClusterRunning},
+		"a minority of etcd": {urlA, answers{urlB: etcd}, nil},
+		"a spare host":       {"http://spare:1", answers{urlB: old, urlC: old}, nil},
+	} {
+		err := (&round{answers: c.peers}).refuseRunningMajority([]string{c.own}, Previous{Peers: []string{urlB, urlC}, Voters: 3})
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}
 }

@@ -1,7 +1,9 @@
 package bootstrap
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -45,6 +47,32 @@ func (r *round) rival() error {
 	return nil
 }
 
+// refuseRunningMajority returns an error if the cluster to which this host belonged still has a
+// quorum. That happens if a snapshot is restored into a new directory while the other members run.
+func (r *round) refuseRunningMajority(own []string, previous Previous) error {
+	var etcd []string
+	running := map[uint64][]string{} // by cluster
+	for _, url := range slices.Sorted(maps.Keys(r.answers)) {
+		s, majority := r.answers[url], []string(nil)
+		listed := slices.ContainsFunc(s.Members, func(m state.Member) bool { return peerapi.SameURLs(m.PeerURLs, own) })
+		votes := slices.ContainsFunc(s.Members, func(m state.Member) bool { return !m.Learner && slices.Index(m.PeerURLs, url) == 0 })
+		switch {
+		case s.Etcd && slices.Contains(previous.Peers, url):
+			if etcd = append(etcd, url); len(etcd) > previous.Voters/2 {
+				majority = etcd
+			}
+		case listed && votes:
+			if running[s.Cluster] = append(running[s.Cluster], url); len(running[s.Cluster]) >= quorum(s.Members) {
+				majority = running[s.Cluster]
+			}
+		}
+		if majority != nil {
+			return errPreviousClusterRunning.WithHint("its members respond at %s. To restore, stop all members first. %s", strings.Join(majority, ", "), rejoinHint)
+		}
+	}
+	return nil
+}
+
 // Previous describes the cluster that a member belonged to before a restore.
 type Previous struct {
 	Peers  []string // peer URLs of the other members, from a kept data directory or kubeadm's pods
@@ -66,7 +94,7 @@ func (cr *Creator) watchForRivals(ctx context.Context, w *peerapi.Waiting, previ
 			return errSecondCluster.WithHint("the other members have already restored a cluster that includes this member. Move member/ out of the data directory, and restore "+
 				"their snapshot with this member's --name and --initial-advertise-peer-urls, their --initial-cluster-token, and --initial-cluster=%s. Nothing was changed", initialCluster(*members))
 		}
-		if err := r.rival(); err != nil {
+		if err := cmp.Or(r.rival(), r.refuseRunningMajority(cr.Config.Advertise.Peer.Strings(), previous)); err != nil {
 			return err
 		}
 		if last || !wait.For(ctx, meetPause) {

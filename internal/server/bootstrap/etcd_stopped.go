@@ -81,6 +81,11 @@ func (r *round) agreeStopped() (out outcome, err error) {
 			out.origin.Index, out.origin.Term = max(out.origin.Index, o.Last), max(out.origin.Term, o.Term)
 		}
 	}
+	for _, s := range r.answers { // a member may have changed its release since a peer decided
+		if r.sameCluster(s.Offer) && s.Origin != nil {
+			out.origin.Index, out.origin.Term = s.Origin.Index, s.Origin.Term
+		}
+	}
 	return out, nil
 }
 
