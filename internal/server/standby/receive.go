@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/server/node"
@@ -157,7 +158,9 @@ func (f *Follower) receive(ctx context.Context, in *wire.PartReader, full bool) 
 		after := f.dir.Position()
 		dirty = dirty || after != before
 		if now := f.o.Env.Now(); dirty && now.Sub(flushed) >= flushEvery {
-			if err := f.dir.Flush(); err != nil {
+			if err := f.dir.Flush(); errors.Is(err, diskspace.ErrFull) {
+				return err // the standby continues when there is space
+			} else if err != nil {
 				return localError{err}
 			}
 			flushed, dirty = now, false
