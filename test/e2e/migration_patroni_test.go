@@ -103,15 +103,7 @@ func TestMigrationUnderPatroni(t *testing.T) {
 		m.halt(0, 1, 2)
 		m.runWithKubeadmArgs(0, 1, 2)
 		keepsLeading("Holdfast")
-		// The guide says to run `patronictl pause`, because Patroni 4.0 demotes PostgreSQL if a member
-		// stops during a lease renewal.
-		const config = `{"ttl":130,"loop_wait":1,"retry_timeout":60,"pause":%t}`
-		m.mustCtl("put", "/app/demo/config", fmt.Sprintf(config, true))
-		if !patroni.log.wait("PAUSE:", time.Minute) {
-			t.Fatal("Patroni has not paused")
-		}
 		m.returnToEtcd()
-		m.mustCtl("put", "/app/demo/config", fmt.Sprintf(config, false))
 		keepsLeading("the restored etcd")
 	})
 }

@@ -197,10 +197,10 @@ func (a *API) gateway() (http.Handler, error) {
 		return nil
 	})
 	mux := runtime.NewServeMux(trace, runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{
-		Marshaler: &runtime.JSONPb{
+		Marshaler: streamErrorMarshaler{&runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-		},
+		}},
 	}))
 	ctx, conn := context.Background(), newLoopback(a)
 	for _, register := range []func() error{
