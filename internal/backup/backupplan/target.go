@@ -11,7 +11,7 @@ import (
 )
 
 // Target selects the state to restore. The zero value selects the newest state of the only cluster
-// at a destination.
+// at a destination that was not abandoned.
 type Target struct {
 	Cluster  uint64
 	History  *backupfile.History
@@ -43,9 +43,10 @@ func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
 		}
 	}
 	c := p.Cluster(t.Cluster)
+	inUse := slices.DeleteFunc(slices.Clone(p.Clusters), func(c *Cluster) bool { return len(p.Clusters) > 1 && p.AbandonedBy(c) != nil })
 	switch {
-	case t.Cluster == 0 && len(p.Clusters) == 1:
-		c = p.Clusters[0]
+	case t.Cluster == 0 && len(inUse) == 1:
+		c = inUse[0]
 	case t.Cluster == 0:
 		return nil, nil, errSeveralClusters.WithHint("choose one with --cluster: %s", p.describe())
 	case c == nil:

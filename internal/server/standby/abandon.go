@@ -82,8 +82,8 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 		return from.Is(s) || s.Succeeds(m.Former) && s.Cluster != node.HexID(m.Cluster)
 	})
 	// A settled cluster fences nothing, so it can wait. It may also be the only cluster that is left.
-	if s == nil && m.Settled {
-		return nil, errNoPredecessor.WithHint("start cluster %s, or specify its --endpoints and a certificate that it accepts; nothing was changed. "+
+	if m.Settled && (s == nil || s.Quorum.CanLose < 0) {
+		return nil, errNoPredecessor.WithHint("start a majority of cluster %s, or specify its --endpoints and a certificate that it accepts; nothing was changed. "+
 			"To follow a restored or unrelated cluster instead, stop the member and move its data directory away", node.HexID(m.Former))
 	}
 	if s != nil {
