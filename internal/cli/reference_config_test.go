@@ -77,7 +77,7 @@ func TestConfigurationPage(t *testing.T) {
 	p.section("", reflect.ValueOf(*defaults))
 	var keyless []string
 	p.flags.VisitAll(func(f *pflag.Flag) {
-		if !p.withKey[f.Name] {
+		if !p.withKey[f.Name] && !f.Hidden {
 			keyless = append(keyless, f.Name)
 		}
 	})

@@ -42,7 +42,7 @@ invalid.
 The restored cluster holds the CA keys of the previous cluster, which therefore
 accepts its certificates. To rehearse a restore, use --drill. A drill has the
 data, but new CA keys. It takes no scheduled backups, does not export its audit
-log, and ignores Consul's join addresses.
+log, and does not gossip with Consul agents of another cluster.
 
 Some state is never rolled back: KMS keys, the recovery code, certificate
 records, and all revocations, including removed users and permissions. This

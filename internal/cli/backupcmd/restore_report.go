@@ -125,7 +125,7 @@ func printDrill(w io.Writer, c *config.Config) {
 	case config.ModeServer:
 		fmt.Fprintln(w, "  - the CA keys in the backup were checked and then replaced, so neither cluster accepts the other's certificates")
 	case config.ModeConsul:
-		fmt.Fprintln(w, "  - this server ignores the join addresses in its configuration; do not join it to other agents by hand")
+		fmt.Fprintln(w, "  - this server ignores its join addresses, and no other agent can join it")
 	case config.ModeEtcd:
 		fmt.Fprintln(w, "  - give it addresses that no client of the original cluster uses")
 	}

@@ -98,7 +98,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	config.Merge = g
 	config.MetricLabels = []metrics.Label{{Name: "network", Value: "lan"}} // as in Consul
 	m := config.MemberlistConfig
-	m.MetricLabels = config.MetricLabels
+	m.MetricLabels, m.Label = config.MetricLabels, o.Pool
 	m.LogOutput = config.LogOutput
 	m.BindAddr, m.BindPort = o.Bind, o.Port
 	m.AdvertiseAddr, m.AdvertisePort = o.Advertise, o.AdvertisePort

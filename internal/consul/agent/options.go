@@ -95,6 +95,7 @@ type GossipOptions struct {
 	RetryJoin     []string          // addresses to retry until one responds
 	RetryInterval time.Duration     // defaults to 30 seconds
 	Rejoin        bool              // rejoin previously known members even after Leave
+	Pool          string            // agents gossip only if this label is equal; Consul has none
 	// AcceptPlaintext and SendPlaintext negate encrypt_verify_incoming and encrypt_verify_outgoing.
 	AcceptPlaintext, SendPlaintext bool
 	Level                          GossipLevel // the level that SetGossipLevel set in an earlier run

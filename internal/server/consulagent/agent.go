@@ -357,11 +357,11 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 		Plaintext: !c.GossipSealed,
 		Tags:      map[string]string{"role": "node", "dc": c.Datacenter, "id": c.NodeID, "vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": ""},
 	}
-	if drill, err := node.IsDrill(a.data); err != nil {
+	if drill, err := a.data.IsDrill(); err != nil {
 		return nil, err
-	} else if drill && len(g.RetryJoin) > 0 {
-		a.log.Warn("ignoring the configured join addresses, because this server is a drill")
-		g.RetryJoin = nil
+	} else if drill {
+		a.log.Warn("this server is a drill, so it ignores its join addresses and accepts no other agent")
+		g.RetryJoin, g.Pool = nil, "drill-"+c.NodeID
 	}
 	g.AcceptPlaintext, g.SendPlaintext = c.GossipAcceptsPlaintext, c.GossipSendsPlaintext
 	if a.issued != nil {

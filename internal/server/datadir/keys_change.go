@@ -45,6 +45,11 @@ func (c *change) note(format string, args ...any) {
 
 func (c *change) run(ctx context.Context) error {
 	if c.request.Op == admintypes.SealRotateKEK { // the new KEK depends on what the file contains
+		if drill, err := c.d.IsDrill(); err != nil {
+			return err
+		} else if drill {
+			return errDrillKEK
+		}
 		unlock, err := c.lockKeyFile(ctx)
 		if err != nil {
 			return err
@@ -367,13 +372,15 @@ func (c *change) rotateKEK(ctx context.Context) (err error) {
 	case inUse && isPending:
 		return nil // the state says what to do
 	case inUse && unchanged:
-		if _, ok := t.kek.(seal.Provider); ok { // an alias may lead to another key without a new key ID
+		_, provider := t.kek.(seal.Provider)
+		if provider { // an alias may lead to another key without a new key ID
 			if _, err := c.d.ring.AddSlot(t.kek); err != nil {
 				return err
 			}
 			c.now = c.testSource(ctx)
+			c.note("slot %d was wrapped again, so it now needs the provider's current key", id)
 		}
-		c.unchanged = !c.completed
+		c.unchanged = !c.completed && !provider
 		c.note("the configured source already yields this KEK")
 		c.noteOtherSlots(id)
 		c.reencrypt(c.rate)

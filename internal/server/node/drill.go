@@ -10,22 +10,11 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // A drill is a restored copy that cannot affect the original cluster, even if it is started with
 // that cluster's configuration.
-
-// drillName names the encrypted file that marks the first member of a drill. A Consul agent needs
-// the mark before it has opened the state, which contains backup.DrillRow.
-const drillName = "drill"
-
-// IsDrill reports whether `restore --drill` created the data directory.
-func IsDrill(d *datadir.Dir) (bool, error) {
-	_, ok, err := d.Load(drillName)
-	return ok, err
-}
 
 // isolate turns the restored state into the state of a drill.
 func (n *filledMember) isolate(m *state.Machine, r *Restored) error {
@@ -47,17 +36,14 @@ func (n *filledMember) isolate(m *state.Machine, r *Restored) error {
 	return restore.Commit(m, system, requests...)
 }
 
-// markDrill makes the file drillName agree with the restored state. The backup may come from a
+// markDrill makes the data directory agree with the restored state. The backup may come from a
 // drill, and an interrupted drill may have left the file behind.
 func (n *filledMember) markDrill(m *state.Machine) error {
 	of, err := rowOf(m)([]byte(backup.DrillRow))
 	if err != nil {
 		return err
 	}
-	if of == nil {
-		return n.disk.data.Remove(drillName)
-	}
-	return n.disk.data.Store(drillName, []byte{1})
+	return n.disk.data.MarkDrill(of != nil)
 }
 
 // exportAudit sends the audit log to the configured targets, unless the cluster is a drill. A

@@ -25,7 +25,7 @@ func TestBackupOfDrillRestoresAsDrill(t *testing.T) {
 		check(t, err)
 		dir, err := datadir.Peek(m.config, m.env().DataDir())
 		check(t, err)
-		if got, err := node.IsDrill(dir); err != nil || got != step.want {
+		if got, err := dir.IsDrill(); err != nil || got != step.want {
 			t.Errorf("restore %d: marked as a drill: %v, want %v (error: %v)", i+1, got, step.want, err)
 		}
 	}
