@@ -3,6 +3,8 @@ package datadir
 import (
 	"errors"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -27,7 +29,8 @@ func (d *Dir) OpenEngine(s *replica.Store, stateDir string, onFatal, onCorrupt f
 
 func (d *Dir) engineOptions(s *replica.Store, stateDir string, onFatal, onCorrupt func(error)) storage.Options {
 	o := storage.Options{
-		FS: seal.NewFS(d.base, d.ring, d.dir), Dir: stateDir, Space: d.space, Split: mvcc.Split, Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
+		FS: d.base, Dir: stateDir, Space: d.space, Split: mvcc.Split, Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
+		Encrypt:     func(fs vfs.FS) vfs.FS { return seal.NewFS(fs, d.ring, d.dir) },
 		MakeDurable: func(path string) error { return seal.Rewrite(d.env.FS, path) },
 	}
 	if s != nil && stateDir == s.StateDir() {

@@ -2,7 +2,7 @@
 // Pebble.
 //
 // It provides atomic batches, point reads, prefix-aware iterators, snapshots, and reads of the
-// durable state. It does not interpret the data, and encryption is done by the FS passed to Open.
+// durable state. It does not interpret the data, and encryption is done by Options.Encrypt.
 // It has no write-ahead log, because the Raft log serves that purpose: a batch is atomic and
 // visible when Apply returns, but is durable only after the next Flush.
 //
@@ -81,6 +81,10 @@ var ErrCorrupt = fault.New(fault.Corrupt, "stored data is corrupt")
 type Options struct {
 	FS  vfs.FS // defaults to the operating system's file system
 	Dir string
+	// Encrypt, if set, returns an encrypting view of a file system. The engine applies it to FS, so
+	// that it can resume a partial write below the encryption. If Encrypt is nil, no write is resumed,
+	// because FS may itself be such a view.
+	Encrypt func(vfs.FS) vfs.FS
 	// Space is the volume that the engine shares with other writers. It defaults to the volume of Dir.
 	Space *diskspace.Volume
 
@@ -174,6 +178,9 @@ func open(o Options, compactions bool) (*Engine, error) {
 		o.Space = diskspace.New(o.FS, o.Dir)
 	}
 	e.space.Volume, e.space.outputs, e.memTableBytes = o.Space, map[string]*output{}, o.MemTableBytes
+	if o.Encrypt != nil {
+		o.FS = o.Encrypt(&resumingFS{o.FS, e})
+	}
 	names, err := o.FS.List(o.Dir)
 	if err == nil || errors.Is(err, os.ErrNotExist) {
 		err = o.makeDurable(names)

@@ -56,7 +56,7 @@ type spaceFS struct {
 // claims holds an engine's share of the volume.
 type claims struct {
 	*diskspace.Volume
-	waiting atomic.Pointer[refusal] // set while a flush waits for space
+	waiting atomic.Pointer[refusal] // set while a flush or a blob file waits for space
 	refused atomic.Pointer[refusal] // the last compaction that did not fit
 	inline  atomic.Pointer[refusal] // the last compaction that could not separate inline values
 	loading atomic.Bool             // see Engine.Load
@@ -127,18 +127,27 @@ func (e *Engine) awaitFlushSpace() (*diskspace.Claim, error) {
 	if c.flush != nil {
 		return c.flush, nil
 	}
-	defer c.waiting.Store(nil)
-	for c.flush = c.Claim(diskspace.Flush); ; {
-		err := c.flush.Grow(withOverhead(c.flushBytes))
-		if err == nil {
-			return c.flush, nil
+	c.flush = c.Claim(diskspace.Flush)
+	return c.flush, e.awaitSpace(func() error { return c.flush.Grow(withOverhead(c.flushBytes)) })
+}
+
+// awaitSpace repeats try for as long as it fails for lack of space, or until the engine is closed.
+func (e *Engine) awaitSpace(try func() error) error {
+	var own *refusal
+	defer func() { e.space.waiting.CompareAndSwap(own, nil) }()
+	for {
+		err := abandoned(try())
+		if !errors.Is(err, diskspace.ErrFull) {
+			return err
 		}
-		if c.waiting.CompareAndSwap(nil, &refusal{time.Now(), err}) {
+		if own == nil {
+			own = &refusal{time.Now(), err}
 			e.log.Warn("the storage engine is waiting for disk space", "error", err)
 		}
+		e.space.waiting.CompareAndSwap(nil, own) // repeated, because another writer may have stopped waiting
 		select {
 		case <-e.scheduler.stop:
-			return nil, err
+			return err
 		case <-time.After(spacePoll):
 		}
 	}

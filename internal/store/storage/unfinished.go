@@ -74,6 +74,9 @@ func RemoveUnfinished(o Options) error {
 	if err := scratch.MkdirAll(o.Dir, 0o700); err != nil {
 		return err
 	}
+	if o.Encrypt != nil {
+		o.FS, o.Encrypt = o.Encrypt(o.FS), nil
+	}
 	o.FS = scratchFS{o.FS, scratch}
 	e, err := open(o, false)
 	if err != nil {
