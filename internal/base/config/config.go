@@ -236,8 +236,8 @@ type Limits struct {
 	// negative value disables the quota.
 	QuotaBytes int64 `yaml:"quota-bytes" unit:"bytes"`
 	// ReserveBytes is the amount of free disk space, in bytes, below which the NOSPACE alarm is
-	// raised. The alarm is cleared when twice that amount is free. A value of 0 means 128 MiB, and
-	// a negative value disables the check.
+	// raised. The alarm is cleared when twice that amount is free, or earlier on a small volume. A
+	// value of 0 means 128 MiB, and a negative value disables the check.
 	ReserveBytes int64 `yaml:"reserve-bytes" unit:"bytes"`
 	// MaxTxnOps is the maximum number of operations in one transaction. It must be at least 1.
 	// Default: 128.

@@ -29,6 +29,16 @@ const (
 // ErrFull means that an operation was refused or abandoned before it could fill the volume.
 var ErrFull = fault.New(fault.Exhausted, "there is not enough free disk space")
 
+// ClearLevel returns the free space at which the NOSPACE alarm clears on a volume of the given size,
+// which is 0 if unknown. The level is twice the reserve. A small volume might never have that much
+// free space, so its level is half of its size, but at least an eighth above the reserve.
+func ClearLevel(reserve, size int64) int64 {
+	if size == 0 {
+		return 2 * reserve
+	}
+	return min(2*reserve, max(size/2, reserve+reserve/8))
+}
+
 // Volume is the file system of one data directory. It is safe for concurrent use.
 type Volume struct {
 	fs  vfs.FS

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/console/backend"
 	"holdfast.dev/holdfast/internal/console/web"
 	"holdfast.dev/holdfast/internal/server/node"
@@ -97,8 +98,7 @@ func memberRows(s *node.Status) (rows []memberRow) {
 	for _, m := range s.Members {
 		row := memberRow{StatusMember: m, Queried: m.ID == s.Member, Known: m.AppliedIndex > 0, Lag: newest - m.AppliedIndex}
 		if d := m.Disk; d != nil {
-			// The NOSPACE alarm clears only when twice the reserve is free.
-			row.Used, row.LowDisk = d.Total-d.Free, d.Free < 2*d.Reserve
+			row.Used, row.LowDisk = d.Total-d.Free, d.Free < diskspace.ClearLevel(d.Reserve, d.Total)
 		}
 		rows = append(rows, row)
 	}

@@ -79,7 +79,7 @@ func ownFlags() []flagSpec {
 		{name: "skip-entry", section: own, class: honoured, usage: "Raft log entry to skip, as INDEX:HASH. To recover from an entry that crashes members, start every member once with this flag.", bind: func(c *cfg) binding { return text(&c.SkipEntry) }},
 		{name: "audit-prefixes", section: own, class: honoured, usage: "Comma-separated list of key prefixes whose reads and writes are recorded in the audit log. Values are not recorded.", bind: func(c *cfg) binding { return list(&c.Audit.Prefixes) }},
 		{name: "audit-to", section: own, class: honoured, usage: "Comma-separated list of destinations to which the audit log is streamed: syslog:, syslog+tls://HOST:PORT, file:///PATH, https://HOST/PATH (docs/security/audit-log.md).", bind: func(c *cfg) binding { return list(&c.Audit.To) }},
-		{name: "disk-reserve-bytes", section: own, class: honoured, usage: "Free disk space threshold for raising the NOSPACE alarm. The alarm is cleared when free space reaches twice this value. 0 means 128MiB; a negative value disables the check.", bind: func(c *cfg) binding { return size(&c.Limits.ReserveBytes) }},
+		{name: "disk-reserve-bytes", section: own, class: honoured, usage: "Free disk space threshold for raising the NOSPACE alarm. The alarm is cleared when free space reaches twice this value, or earlier on a small volume. 0 means 128MiB; a negative value disables the check.", bind: func(c *cfg) binding { return size(&c.Limits.ReserveBytes) }},
 		{name: "seal-scrub-bytes-per-second", section: own, class: honoured, usage: "Read rate of the background integrity check of all encrypted files (0 to disable).", bind: func(c *cfg) binding { return size(&c.Seal.ScrubBytesPerSecond) }},
 	}
 }

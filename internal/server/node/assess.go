@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -171,9 +172,10 @@ func noSpace(id string, s *Status, r *memberReport) (cause, remedy string) {
 	case s.Quota > 0 && s.SizeInUse > s.Quota:
 		return fmt.Sprintf("the store uses %d bytes, and its quota is %d", s.SizeInUse, s.Quota),
 			quotaRemedy
-	case r != nil && r.FreeDisk >= 0 && r.Reserve >= 0 && r.FreeDisk < 2*r.Reserve:
+	case r != nil && r.FreeDisk >= 0 && r.Reserve >= 0 && r.FreeDisk < diskspace.ClearLevel(r.Reserve, r.TotalDisk):
 		return fmt.Sprintf("the disk of %s has %d bytes free, and the reserve is %d", name, r.FreeDisk, r.Reserve),
-			"free up space on that disk; the alarm clears automatically when twice the reserve is free"
+			fmt.Sprintf("free up space on that disk, enlarge it, or delete unneeded keys and run `holdfast ctl compact REVISION` with the revision that `holdfast status` shows; "+
+				"the alarm clears automatically when %d bytes are free", diskspace.ClearLevel(r.Reserve, r.TotalDisk))
 	case s.Quota > 0 && s.SizeInUse+s.largest > s.Quota:
 		return fmt.Sprintf("the store uses %d bytes, and a request would have exceeded its quota of %d", s.SizeInUse, s.Quota), quotaRemedy
 	case r == nil:

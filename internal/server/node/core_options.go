@@ -30,7 +30,7 @@ func (n *Node) coreOptions(m *state.Machine, so state.Options) (core.Options, er
 			RequestBytes: int64(c.Limits.MaxRequestBytes), TxnOps: int(c.Limits.MaxTxnOps), QuotaBytes: c.Limits.QuotaBytes,
 			ReserveBytes: c.Limits.ReserveBytes, MaxLearners: learners(c.Raft.MaxLearners),
 		},
-		FreeDisk: n.disk.free, AuditPrefixes: prefixes(c.Audit.Prefixes),
+		FreeDisk: n.disk.free, DiskSize: n.disk.size, AuditPrefixes: prefixes(c.Audit.Prefixes),
 		Election: c.Raft.Election, StaleTrust: c.TLS.StaleTrust,
 		ClusterToken: n.disk.info.Token, NoStrictReconfig: !c.Raft.StrictReconfig,
 		AuthToken: c.Auth.Token, ReadFile: readFile, TokenTTL: time.Duration(c.Auth.TokenTTL) * time.Second, BcryptCost: int(c.Auth.BcryptCost),

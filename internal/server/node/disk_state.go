@@ -101,5 +101,11 @@ func (d *disk) openRecord() (*audit.Record, error) {
 	return audit.Open(o)
 }
 
+// size returns the size of the disk of the data directory, or 0 if it is unknown.
+func (d *disk) size() int64 {
+	_, total, _ := d.data.Space().Usage() // free reports the error
+	return total
+}
+
 // free returns the free space on the disk of the data directory.
 func (d *disk) free() (int64, error) { return d.data.Space().Free() }

@@ -1,10 +1,21 @@
 package node
 
 import (
+	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/config"
 )
+
+func TestDiskAlarmHintNamesTheLevelThatClearsIt(t *testing.T) {
+	t.Parallel()
+	for size, level := range map[int64]string{0: "256", 256: "144", 400: "200", 4096: "256"} {
+		_, hint := noSpace("1", &Status{}, &memberReport{FreeDisk: 100, TotalDisk: size, Reserve: 128})
+		if !strings.Contains(hint, "when "+level+" bytes are free") || !strings.Contains(hint, "ctl compact") {
+			t.Errorf("size %d: %s", size, hint)
+		}
+	}
+}
 
 // TestReserve: the report contains the reserve in force, also if none is configured.
 func TestReserve(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/diskspace"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -17,6 +18,7 @@ import (
 type Alarms struct {
 	*base
 	freeDisk func() (int64, error) // if nil, no alarm is raised for a full disk
+	diskSize func() int64          // may be nil
 
 	// The following fields are used only by Tick.
 	quotaAt     time.Time // earliest time to propose another quota alarm
@@ -109,8 +111,8 @@ func (a *Alarms) reclaimDue(now time.Time) bool {
 }
 
 // tickDisk raises NOSPACE while the disk still has space for a compaction, its output tables and
-// the Raft log. tickDisk clears the alarm when the free space reaches twice the reserve, unless the
-// quota is exceeded.
+// the Raft log. tickDisk clears the alarm when the free space reaches diskspace.ClearLevel, unless
+// the quota is exceeded.
 func (a *Alarms) tickDisk(now time.Time) {
 	if a.cleared.Swap(false) {
 		a.full, a.clearing = false, false
@@ -128,6 +130,11 @@ func (a *Alarms) tickDisk(now time.Time) {
 		return
 	}
 	a.failed = false
+	var size int64
+	if a.diskSize != nil {
+		size = a.diskSize()
+	}
+	enough := free >= diskspace.ClearLevel(a.limits.ReserveBytes, size)
 	if a.inherited.Swap(false) {
 		a.full = true
 	}
@@ -136,7 +143,7 @@ func (a *Alarms) tickDisk(now time.Time) {
 	alarm := state.Alarm{Member: a.member, Kind: state.AlarmNoSpace}
 	raised := slices.Contains(g.machine.Alarms(), alarm)
 	within := a.limits.QuotaBytes < 0 || g.machine.Space(mvcc.SpaceEtcd).Bytes() <= a.limits.QuotaBytes
-	a.short.Store(free < 2*a.limits.ReserveBytes && g.machine.HasAlarm(state.AlarmNoSpace))
+	a.short.Store(!enough && g.machine.HasAlarm(state.AlarmNoSpace))
 	if !raised && free-diskMargin < a.limits.ReserveBytes {
 		a.diskCheckAt = now
 	}
@@ -146,7 +153,7 @@ func (a *Alarms) tickDisk(now time.Time) {
 		a.short.Store(true)
 		a.full, a.clearing, a.diskCheckAt = true, false, now.Add(a.timeout)
 		a.proposeInternal(&state.AlarmChange{Alarm: alarm, Raise: true}, a.logFailure("the NOSPACE alarm for a full disk"))
-	case a.full && raised && within && free >= 2*a.limits.ReserveBytes:
+	case a.full && raised && within && enough:
 		a.log.Info("disk space has been freed; writes are accepted again", "free", free)
 		a.clearing, a.diskCheckAt = true, now.Add(a.timeout)
 		logFailure := a.logFailure("clearing the NOSPACE alarm")

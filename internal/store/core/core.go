@@ -122,6 +122,8 @@ type Options struct {
 	Compaction         AutoCompaction
 	SweepRows          int           // compacted rows per sweep step; 0 adapts to the write rate, or means 1000 if SweepPause is set
 	SweepPause         time.Duration // pause between sweep steps; if 0, the sweep pauses only briefly under write load
+	// DiskSize, if set, returns the size of the disk that holds the data directory, or 0 if unknown.
+	DiskSize func() int64
 	// FreeDisk returns the number of free bytes on the disk that holds the data directory. If
 	// FreeDisk is nil, no alarm is raised for a full disk.
 	FreeDisk      func() (int64, error)
@@ -252,7 +254,7 @@ func New(o Options) (*Core, error) {
 	})
 	c.Lookups = newLookups(c.base, c.hubs)
 	c.Access = &Access{base: c.base, lookups: c.Lookups, changed: make(chan struct{})}
-	c.Alarms = &Alarms{base: c.base, freeDisk: o.FreeDisk}
+	c.Alarms = &Alarms{base: c.base, freeDisk: o.FreeDisk, diskSize: o.DiskSize}
 	c.Checksums = &Checksums{base: c.base, interval: o.CorruptInterval}
 	c.Janitor = newJanitor(c.base, &o, c.Checksums.compareIfDue, c.Alarms.short.Load)
 	c.compactors = newCompactors(c.base, o.Compaction)
