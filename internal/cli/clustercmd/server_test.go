@@ -45,7 +45,7 @@ func TestServerFlags(t *testing.T) {
 	NewServer().Flags().VisitAll(func(f *pflag.Flag) {
 		switch value, ok := values[f.Name]; {
 		case f.Name == "config", f.Name == "print-config":
-		case f.Name == "service", f.Name == "replace", f.Name == "or-standby": // they select what runs
+		case f.Name == "service", f.Name == "replace", f.Name == "or-standby", f.Name == "check-key": // they select what runs
 		case !ok:
 			t.Errorf("--%s needs a value here", f.Name)
 		case reflect.DeepEqual(final("--"+f.Name+"="+value), without):

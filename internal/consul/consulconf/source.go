@@ -68,7 +68,7 @@ func (r *reader) file(name, format string, data []byte) error {
 	if format != "hcl" {
 		r.replacedACL(name, data)
 	}
-	if len(top) == 0 {
+	if len(top) == 0 && !bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) { // {} is a common placeholder
 		notes = append(notes, "the configuration file is empty")
 	}
 	if line := notUTF8(data); line > 0 { // encoding/json silently replaces invalid UTF-8

@@ -41,6 +41,7 @@ func decodeRow(t *testing.T, bucket string, key, value []byte) {
 		decodeRequest(value)
 	case "meta", "auth":
 		decodeNumber(value)
+		countVoters(value)
 	}
 }
 

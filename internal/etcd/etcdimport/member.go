@@ -117,15 +117,21 @@ func (d *Database) describe(dir, walDir string, withMembers bool) (*Member, erro
 		}
 	}
 	return m, d.view(func(tx *bolt.Tx) error {
-		var stored struct{ Voters []uint64 }
-		if json.Unmarshal(tx.Bucket(bucketMeta).Get([]byte("confState")), &stored) == nil { // etcd 3.4 lacks the row
-			m.Voters = len(stored.Voters)
-		}
+		m.Voters = countVoters(tx.Bucket(bucketMeta).Get([]byte("confState")))
 		return rows(tx, bucketAlarms, func(k, _ []byte) error {
 			m.Corrupt = m.Corrupt || numberField(k, 2) == uint64(pb.AlarmType_CORRUPT)
 			return nil
 		}, func() error { return nil })
 	})
+}
+
+// countVoters returns the number of voters in the row confState, or 0. etcd 3.4 lacks the row.
+func countVoters(row []byte) int {
+	var stored struct{ Voters []uint64 }
+	if json.Unmarshal(row, &stored) != nil {
+		return 0
+	}
+	return len(stored.Voters)
 }
 
 // Digest returns a hash of everything that Load reads, and the newest revision. Two databases with
