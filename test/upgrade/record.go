@@ -260,7 +260,7 @@ func passing(path string) []string {
 		fields = append(fields, "peerURLs", "clientURLs")
 	case "/holdfast/v1/status":
 		fields = append(fields, "version", "term", "revision", "raftIndex", "appliedIndex", "featureLevel", "sizeBytes", "sizeInUseBytes", "connections", "certificates", "peerURLs", "clientURLs", "key", "protects",
-			"weakenings", "quotaBytes", "file", "inForce", "adminSocket")
+			"weakenings", "quotaBytes", "file", "inForce", "adminSocket", "disk", "nextCertificate")
 		fields = append(fields, "advice", "what", "remedy", "cause", "text") // prose for people
 	}
 	return fields
