@@ -61,7 +61,7 @@ func TestDisabledKMSKey(t *testing.T) {
 	one.replaceSecret()
 	one.answers("kms/decrypt", decrypt, http.StatusConflict, remedy)
 
-	s, err := node.OpenStandby(next.config, next.env(), &node.RemoteCluster{Endpoints: one.config.Listen.Client.Strings()})
+	s, err := node.OpenStandby(next.config, next.env(), one.asFollowed())
 	check(t, err)
 	recipient, err := s.Recipient()
 	check(t, err)

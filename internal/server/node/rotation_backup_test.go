@@ -66,7 +66,7 @@ func TestBackupKeysReplaced(t *testing.T) {
 	before := m.backup()
 
 	other := server(t, "standby")
-	s, err := node.OpenStandby(other.config, other.env(), &node.RemoteCluster{Endpoints: m.config.Listen.Client.Strings()})
+	s, err := node.OpenStandby(other.config, other.env(), m.asFollowed())
 	check(t, err)
 	defer func() { check(t, s.Close()) }()
 	recipient, err := s.Recipient()

@@ -39,7 +39,7 @@ func TestStandbyCutOff(t *testing.T) {
 		if log != nil {
 			env.Log = log
 		}
-		return node.OpenStandby(next.config, env, &node.RemoteCluster{Endpoints: m.config.Listen.Client.Strings()})
+		return node.OpenStandby(next.config, env, m.asFollowed())
 	}
 	s, err := open(disk)
 	check(t, err)
@@ -141,7 +141,7 @@ func TestStandbySweeps(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	next := server(t, "two")
-	s, err := node.OpenStandby(next.config, next.env(), &node.RemoteCluster{Endpoints: m.config.Listen.Client.Strings()})
+	s, err := node.OpenStandby(next.config, next.env(), m.asFollowed())
 	check(t, err)
 	defer func() { check(t, s.Close()) }()
 	recipient, err := s.Recipient()
@@ -202,4 +202,10 @@ func startsOn(t *testing.T, m *member, fs vfs.FS) {
 	m.ready()
 	wantKey(t, m.client(), "k", "v")
 	m.stop()
+}
+
+// asFollowed returns the endpoints and the certificate with which a standby follows m.
+func (m *member) asFollowed() *node.RemoteCluster {
+	files := m.outbound()
+	return &node.RemoteCluster{Endpoints: m.config.Listen.Client.Strings(), CAFile: files.CAFile, CertFile: files.CertFile, KeyFile: files.KeyFile}
 }
