@@ -125,7 +125,7 @@ func TestPostinst(t *testing.T) {
 		{"upgrade", "configure 1.0", false, "7", "0", "0", "try-restart", false},
 		{"upgrade of a stopped member", "configure 1.0", false, "0", "0", "0", "", false},
 		{"upgrade that would cost the quorum", "configure 1.0", false, "7", "0", "1", "", false},
-		{"upgrade of a standby", "configure 1.0", false, "7", "0", "standby", "try-restart", false},
+		{"upgrade of a running standby whose key fails the check", "configure 1.0", false, "7", "0", "standby", "", false},
 		{"rpm: first installation", "1", false, "0", "0", "0", "start", true},
 		{"rpm: upgrade", "2", false, "7", "0", "0", "try-restart", false},
 		{"a removal that was called off", "abort-remove", false, "0", "0", "0", "", false},
@@ -144,7 +144,7 @@ func TestPostinst(t *testing.T) {
 				write("run/holdfast.installed", "")
 			}
 			write("setup", "exit "+c.setup)
-			write("holdfast", `case $1 in follow) test `+c.spare+` = standby ;; *) test `+c.spare+` = 0 ;; esac`)
+			write("holdfast", `case $1 in follow) test `+c.spare+` = standby ;; *) test "$2 $3" = "check --service" && test `+c.spare+` = 0 ;; esac`)
 			// While a member waits for its quorum, it runs and is not active.
 			systemctl := "systemctl() { case $1 in show) echo MainPID=" + c.pid + " ;; is-active) return 3 ;; *start) echo $1 >>" + dir + "/did ;; esac; }\n"
 			write("postinst", systemctl+strings.NewReplacer("/usr/lib/holdfast/setup", "sh "+dir+"/setup", "/usr/bin/holdfast", "sh "+dir+"/holdfast",
