@@ -110,3 +110,35 @@ func TestKubeadmRestoreOfSingleMembers(t *testing.T) {
 		t.Errorf("%d members are serving, want 1", serving)
 	}
 }
+
+// TestKubeadmRestoreWhileRivalIsDown starts single members while the first restored member is stopped.
+func TestKubeadmRestoreWhileRivalIsDown(t *testing.T) {
+	c, restore := stoppedWithSnapshot(t, true)
+	start := func(i int, want string, flags ...string) {
+		t.Helper()
+		c.members[i] = spawn(t, nil, append(append(c.args(i), c.listing(i)), flags...)...)
+		if c.says(i, want); want != readyLine {
+			<-c.members[i].done
+		}
+	}
+	for i := range 3 {
+		restore(i)
+	}
+	start(0, readyLine)
+	start(1, secondCluster)
+	c.halt(0)
+	start(1, "an earlier start found")
+
+	start(2, readyLine)
+	c.putAt(2, "only in the later cluster")
+	start(0, readyLine)
+	c.says(2, "restored separately")
+	<-c.members[2].done
+	c.putAt(0, "the earlier cluster continues")
+	c.halt(0)
+	start(2, "an earlier start found")
+	start(2, readyLine, "--force-new-cluster")
+	if got, _ := dump(t, c.dial(2)); len(got) != 2 {
+		t.Errorf("the member that yielded has %q, want the snapshot and its own write", got)
+	}
+}

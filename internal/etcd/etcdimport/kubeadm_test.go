@@ -28,3 +28,19 @@ func TestKubeadmPeersComeFromTheStoredPods(t *testing.T) {
 		}
 	}
 }
+
+func TestKubeadmPeersComeFromLeasesIfPodsAreEncrypted(t *testing.T) {
+	t.Parallel()
+	d := sample()
+	d.put(9, 0, 9, 1, "/registry/masterleases/192.0.2.1", "k8s:enc:", 0)
+	d.put(10, 0, 10, 1, "/registry/masterleases/192.0.2.2", "k8s:enc:", 0)
+	d.put(11, 0, 11, 1, "/registry/pods/kube-system/etcd-a", "k8s:enc:", 0)
+	db, err := Open(d.write(t, filepath.Join(t.TempDir(), "snapshot")), "")
+	check(t, err)
+	defer func() { check(t, db.Close()) }()
+	for own, want := range map[string]string{"https://192.0.2.9:2380": "", "https://192.0.2.1:2380": "https://192.0.2.2:2380"} {
+		if got, err := db.KubeadmPeers([]string{own}); err != nil || strings.Join(got, " ") != want {
+			t.Errorf("%s: got %q, %v, want %q", own, got, err, want)
+		}
+	}
+}

@@ -21,6 +21,7 @@ type EtcdRecord struct {
 	Tolerated string          `json:"tolerated,omitempty"` // fingerprint of a member/ that is ignored
 	LogDir    string          `json:"logDir,omitempty"`    // directory of the imported write-ahead log
 	Peers     []string        `json:"peers,omitempty"`     // peer URLs of the other members
+	Rivals    []string        `json:"rivals,omitempty"`    // previous Peers of a restored member, while it runs alone
 }
 
 // Action is what `holdfast etcd` does with its data directory.

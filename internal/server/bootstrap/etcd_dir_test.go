@@ -144,8 +144,8 @@ func TestAgree(t *testing.T) {
 
 		"a majority by flags": {byFlags, snap(2), nil, waits, nil},
 		"all by flags":        {byFlags, snap(2), snap(3), 1, nil},
-		"a peer starts alone": {snap(1), snap(2), single, 0, errSecondCluster},
-		"a peer runs alone":   {snap(1), snap(2), &peerapi.Standing{Cluster: 8, Members: three()[2:]}, 0, errSecondCluster},
+		"a peer starts alone": {snap(1), snap(2), single, 0, ErrSecondCluster},
+		"a peer runs alone":   {snap(1), snap(2), &peerapi.Standing{Cluster: 8, Members: three()[2:]}, 0, ErrSecondCluster},
 
 		"restored alone":           {snap(1), nil, nil, waits, nil},
 		"restored on a majority":   {snap(1), snap(2), nil, 1, nil},
@@ -286,10 +286,10 @@ func TestOnlyOneRestoredMemberStartsAlone(t *testing.T) {
 		peer *peerapi.Standing
 		want error
 	}{
-		"a lower ID":              {offer(1, 3, alone), errSecondCluster},
+		"a lower ID":              {offer(1, 3, alone), ErrSecondCluster},
 		"a higher ID":             {offer(3, 3, alone), nil},
-		"a higher ID has decided": {&peerapi.Standing{Offer: offer(3, 3, alone).Offer, Origin: origin(8)}, errSecondCluster},
-		"a restored cluster":      {&peerapi.Standing{Cluster: 8, Origin: origin(8)}, errSecondCluster},
+		"a higher ID has decided": {&peerapi.Standing{Offer: offer(3, 3, alone).Offer, Origin: origin(8)}, ErrSecondCluster},
+		"a restored cluster":      {&peerapi.Standing{Cluster: 8, Origin: origin(8)}, ErrSecondCluster},
 		"the previous cluster":    {&peerapi.Standing{Cluster: 5, Origin: origin(5)}, nil},
 	} {
 		if err := (&round{own: *offer(2, 3, alone).Offer, answers: answers{urlA: c.peer}}).rival(); !errors.Is(err, c.want) {

@@ -17,13 +17,15 @@ import (
 // kubeadm gives each node a different --initial-cluster, and the first node's flag names only that
 // node.
 
-var errSecondCluster = fault.New(fault.Conflict, "starting from this snapshot would create a second cluster")
+// ErrSecondCluster is returned for a restored member if the other hosts have continued without it.
+var ErrSecondCluster = fault.New(fault.Conflict, "starting from this snapshot would create a second cluster")
+
+const joinRestoredHint = "To join that cluster, run `etcdctl member add NAME --peer-urls=URL` there for this member, move everything out of this data directory, " +
+	"and start with the --initial-cluster and --initial-cluster-state that the command prints. Add one member at a time"
 
 // refuseSecond returns the error for a member that is not part of the cluster at url.
 func refuseSecond(url string) error {
-	return errSecondCluster.WithHint("the member at %s is starting or running a cluster without this member. To join it, run `etcdctl member add NAME --peer-urls=URL` there "+
-		"for this member, move everything out of this data directory, and start with the --initial-cluster and --initial-cluster-state that the command prints. "+
-		"Add one member at a time. Alternatively, repeat the restore. %s", url, restoreAllHint)
+	return ErrSecondCluster.WithHint("the member at %s is starting or running a cluster without this member. %s. Alternatively, repeat the restore. %s", url, joinRestoredHint, restoreAllHint)
 }
 
 // excludes reports whether s is a running cluster in which no member has started at this member's
@@ -35,12 +37,37 @@ func (r *round) excludes(s *peerapi.Standing) bool {
 	})
 }
 
+// restoredApart reports whether s comes from a restore in which this host has never taken part.
+func (r *round) restoredApart(s *peerapi.Standing) bool {
+	self, _ := memberOf(r.own.Members, r.own.Member)
+	return s.Origin != nil && s.Origin.Seed.Restored && s.Origin.Cluster != r.own.Former && !slices.ContainsFunc(s.Members, func(m state.Member) bool {
+		return peerapi.SameURLs(m.PeerURLs, self.PeerURLs) && knows(s, m.ID)
+	})
+}
+
+// CheckRivals returns ErrSecondCluster if a member that still runs alone after a restore must yield
+// to a cluster at urls that was unreachable at the time. A cluster with several members has
+// precedence, and otherwise the earlier restore, so that exactly one of two clusters yields.
+func (cr *Creator) CheckRivals(ctx context.Context, own *peerapi.Origin, urls []string) error {
+	r := &round{own: own.Seed}
+	answers, _ := cr.askOthers(ctx, urls)
+	for url, s := range answers {
+		if s.Cluster == 0 || s.Cluster == own.Cluster || !r.restoredApart(s) {
+			continue
+		}
+		if len(s.Members) > 1 || cmp.Or(s.Origin.Time.Compare(own.Time), cmp.Compare(s.Cluster, own.Cluster)) < 0 {
+			return ErrSecondCluster.WithHint("the member at %s runs a cluster that was restored separately, and lacks the writes that this member has accepted. "+
+				"Keep a copy of this data directory. %s", url, joinRestoredHint)
+		}
+	}
+	return nil
+}
+
 // rival returns an error if a peer has precedence over this member, which would start alone from a
 // snapshot. Of several such members that have not decided yet, the lowest ID continues.
 func (r *round) rival() error {
 	for url, s := range r.answers {
-		decided := s.Origin != nil && s.Origin.Seed.Restored && s.Origin.Cluster != r.own.Former
-		if o := s.Offer; decided || o != nil && o.Restored && o.Alone && o.Member <= r.own.Member {
+		if o := s.Offer; r.restoredApart(s) || o != nil && o.Restored && o.Alone && o.Member <= r.own.Member {
 			return refuseSecond(url)
 		}
 	}
@@ -91,7 +118,7 @@ func (cr *Creator) watchForRivals(ctx context.Context, w *peerapi.Waiting, previ
 		last := !cr.Env.Now().Before(end)
 		r.answers, _ = cr.askOthers(ctx, urls)
 		if members := w.ExpectedBy.Load(); members != nil {
-			return errSecondCluster.WithHint("the other members have already restored a cluster that includes this member. Move member/ out of the data directory, and restore "+
+			return ErrSecondCluster.WithHint("the other members have already restored a cluster that includes this member. Move member/ out of the data directory, and restore "+
 				"their snapshot with this member's --name and --initial-advertise-peer-urls, their --initial-cluster-token, and --initial-cluster=%s. Nothing was changed", initialCluster(*members))
 		}
 		if err := cmp.Or(r.rival(), r.refuseRunningMajority(cr.Config.Advertise.Peer.Strings(), previous)); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -67,7 +68,7 @@ func (e *etcdDir) open(ctx context.Context, create func(context.Context) (*boots
 	}
 	var record bootstrap.EtcdRecord
 	if f.Record != nil && f.Member != nil {
-		record = bootstrap.EtcdRecord{Origin: f.Record.Origin, LogDir: f.Record.LogDir, Peers: f.Record.Peers}
+		record = bootstrap.EtcdRecord{Origin: f.Record.Origin, LogDir: f.Record.LogDir, Peers: f.Record.Peers, Rivals: f.Record.Rivals}
 	}
 	switch action {
 	case bootstrap.Import:
@@ -79,8 +80,11 @@ func (e *etcdDir) open(ctx context.Context, create func(context.Context) (*boots
 		if joined, err = create(ctx); err == nil {
 			err = e.setAside("this member was added again after it had been removed from its cluster")
 		}
-		create, record.Origin = func(context.Context) (*bootstrap.Member, error) { return joined, nil }, nil
+		create, record.Origin, record.Rivals = func(context.Context) (*bootstrap.Member, error) { return joined, nil }, nil, nil
 	case bootstrap.Open, bootstrap.Tolerate:
+		if f.Member != nil {
+			err = e.checkRival(HexID(f.Member.Cluster))
+		}
 	}
 	if err != nil {
 		return err
@@ -165,7 +169,7 @@ func (e *etcdDir) logDir(files *datadir.EtcdFiles) string {
 
 // keep stores the record if it has changed.
 func (e *etcdDir) keep(r bootstrap.EtcdRecord) error {
-	if old := e.record.Load(); old != nil && old.Origin == r.Origin && old.Importing == r.Importing && old.Tolerated == r.Tolerated && slices.Equal(old.Peers, r.Peers) {
+	if old := e.record.Load(); old != nil && reflect.DeepEqual(*old, r) {
 		return nil
 	}
 	if err := e.disk.data.StoreJSON(etcdRecordName, r); err != nil {
@@ -203,7 +207,7 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	}
 	previous := bootstrap.Previous{Voters: m.Voters}
 	if f.Record != nil {
-		previous.Peers = f.Record.Peers
+		previous.Peers = slices.Concat(f.Record.Peers, f.Record.Rivals)
 	}
 	if f.Member != nil {
 		offer.Former = f.Member.Cluster
@@ -215,12 +219,18 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if err := e.creator.Fit(ctx, &offer); err != nil {
 		return err
 	}
+	record := bootstrap.EtcdRecord{Importing: f.Files.Fingerprint, LogDir: m.LogDir}
+	snapshot := fmt.Sprint(f.Files.Fingerprint, "/", f.Files.Made.UnixNano()) // a repeated restore is a new decision
 	if offer.Alone && offer.Restored {
+		if err := e.checkRival(snapshot); err != nil {
+			return err
+		}
 		stored, err := db.KubeadmPeers(d.config.Advertise.Peer.Strings())
 		if err != nil {
 			return err
 		}
 		previous.Peers = slices.Concat(previous.Peers, stored)
+		record.Rivals = previous.Peers
 	}
 	peers, waiting := &peerSide{life: e.life}, &peerapi.Waiting{Offer: offer}
 	if err := peers.bindForOffer(ctx, e.binder, d.config, e.peerTLS, waiting.Handler(d.env.Log)); err != nil {
@@ -229,9 +239,9 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	defer func() { err = errors.Join(err, peers.close()) }()
 	origin, err := e.creator.Meet(ctx, waiting, previous)
 	if err != nil {
-		return err
+		return e.rememberRival(snapshot, err)
 	}
-	origin.Replaced = offer.Former
+	origin.Replaced, origin.Time, record.Origin = offer.Former, d.env.Now().UTC(), origin
 	waiting.Chosen.Store(origin)
 	defer e.announce(ctx, origin)()
 	if origin.Term == 0 && !offer.Restored {
@@ -244,7 +254,6 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 		d.env.Log.Warn("the restored cluster has no backup schedule, because snapshots do not contain the schedule",
 			"hint", "if the previous cluster had a schedule, run `holdfast backup recovery create` and `holdfast backup schedule TO` again")
 	}
-	record := bootstrap.EtcdRecord{Origin: origin, Importing: f.Files.Fingerprint, LogDir: m.LogDir}
 	if err := e.keep(record); err != nil {
 		return err
 	}
@@ -312,7 +321,7 @@ func (e *etcdDir) create(ctx context.Context, origin *peerapi.Origin, f *bootstr
 
 // notePeers stores the addresses of the other members, so that a restore can ask whether they still
 // have a quorum even if this member's state is unreadable. It also announces a restored cluster to
-// the members that have not started yet.
+// the members that have not started yet, and stops a member that turns out to be a second cluster.
 func (e *etcdDir) notePeers(c *core.Core) {
 	s := c.State()
 	if s.Applied == 0 { // without a state, the member list may be incomplete
@@ -323,6 +332,14 @@ func (e *etcdDir) notePeers(c *core.Core) {
 	for _, m := range s.Members {
 		if m.ID != e.disk.store.Member() {
 			record.Peers = append(record.Peers, m.URLs...)
+		}
+	}
+	if len(s.Members) > 1 {
+		record.Rivals = nil
+	} else if len(record.Rivals) > 0 {
+		if err := e.creator.CheckRivals(e.life.ctx, record.Origin, record.Rivals); err != nil {
+			e.life.fail(e.rememberRival(HexID(e.disk.store.Cluster()), err))
+			return
 		}
 	}
 	if err := e.keep(record); err != nil {

@@ -68,6 +68,8 @@ type Origin struct {
 	// restore, or if an earlier release took part in the import.
 	Index uint64 `json:"index,omitempty"`
 	Term  uint64 `json:"term,omitempty"`
+	// Time is when this member imported the data. Earlier releases omit it.
+	Time time.Time `json:"time,omitzero"`
 }
 
 // Standing describes the process at a peer URL, which is either a member waiting with an Offer, a
