@@ -22,6 +22,9 @@ func (i Info) CheckSize(size int64) error {
 	return nil
 }
 
+// ChecksSize reports whether CheckSize can detect truncation. Earlier releases did not pad backups.
+func (i Info) ChecksSize() bool { return i.padded }
+
 // padding returns a skippable zstd frame (RFC 8878) for a file that has head bytes before its first
 // age chunk, and plain other bytes of plaintext.
 func padding(head, plain int64) []byte {

@@ -17,7 +17,7 @@ func TestSizeRevealsTruncation(t *testing.T) {
 		file := write(t, c.options(), body)
 		size := int64(len(file))
 		info, err := ReadInfo(bytes.NewReader(file))
-		if err := errors.Join(err, info.CheckSize(size)); err != nil {
+		if err := errors.Join(err, info.CheckSize(size)); err != nil || !info.ChecksSize() {
 			t.Fatalf("a complete file with %d bytes of data: %v", n, err)
 		}
 		for _, cut := range []int64{size - 1, size / 2, size - 4096, 32 << 10} {
@@ -26,7 +26,7 @@ func TestSizeRevealsTruncation(t *testing.T) {
 			}
 		}
 	}
-	if err := (Info{Kind: KindState}).CheckSize(1000); err != nil {
+	if err := (Info{Kind: KindState}).CheckSize(1000); err != nil || (Info{}).ChecksSize() {
 		t.Errorf("a file of an earlier release: %v", err)
 	}
 }

@@ -59,6 +59,8 @@ type ListedFile struct {
 	Bytes      int64     `json:"bytes"`
 	Code       string    `json:"code,omitempty"`
 	Recipients []string  `json:"recipients,omitempty"`
+	// SizeChecked is false if only a verification can tell whether the file is complete.
+	SizeChecked bool `json:"sizeChecked"`
 }
 
 // UnusableFile is a backup file that cannot be read.
@@ -137,7 +139,7 @@ func (s Span) Ranges() (ranges []Range) {
 func listed(name string, size int64, i *backupfile.Info) ListedFile {
 	return ListedFile{
 		File: name, Cluster: fmt.Sprintf("%016x", i.Cluster), Time: i.Time, Index: i.Index, Revision: i.Revision, Bytes: size,
-		Code: i.Code, Recipients: i.Recipients,
+		Code: i.Code, Recipients: i.Recipients, SizeChecked: i.ChecksSize(),
 	}
 }
 

@@ -128,7 +128,7 @@ func printListing(out io.Writer, l *backupplan.Listing) error {
 		fmt.Fprintln(w, "\nmanual backups")
 	}
 	for _, f := range l.Manual {
-		fmt.Fprintf(w, "  %s\tcluster %s\t%s\trevision %d\t%s\t%s\n", cmdutil.Printable(f.File), f.Cluster, cmdutil.FormatTime(f.Time), f.Revision, userfile.RoundedSize(f.Bytes), describeKeys(f.Code, f.Recipients))
+		fmt.Fprintf(w, "  %s\tcluster %s\t%s\trevision %d\t%s\t%s\n", cmdutil.Printable(f.File), f.Cluster, cmdutil.FormatTime(f.Time), f.Revision, describeSize(f), describeKeys(f.Code, f.Recipients))
 	}
 	if len(l.Unusable) > 0 {
 		fmt.Fprintln(w, "\nUNUSABLE files")
@@ -155,11 +155,18 @@ func printHistory(w io.Writer, h backupplan.ListedHistory) {
 		printGaps(r.FromIndex)
 		fmt.Fprintf(w, "    restorable from %s until %s\n      encrypted for %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), describeKeys(r.Code, r.Recipients))
 		for _, f := range r.Full {
-			fmt.Fprintf(w, "      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, userfile.RoundedSize(f.Bytes))
+			fmt.Fprintf(w, "      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, describeSize(f))
 		}
 		fmt.Fprintf(w, "      %s\n", incrementals(r.Incremental))
 	}
 	printGaps(^uint64(0))
+}
+
+func describeSize(f backupplan.ListedFile) string {
+	if !f.SizeChecked {
+		return userfile.RoundedSize(f.Bytes) + " (earlier release; only `backup verify` can detect truncation)"
+	}
+	return userfile.RoundedSize(f.Bytes)
 }
 
 func incrementals(n int) string {

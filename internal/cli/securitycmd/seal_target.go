@@ -218,6 +218,8 @@ type sealResult struct {
 	Outcome string `json:"outcome,omitempty"`
 	Error   string `json:"error,omitempty"`
 	*admintypes.SealState
+	// CopyOnly reports that a verification could not test the original of a credential or variable.
+	CopyOnly bool `json:"copyOnly,omitempty"`
 	// Summary lists the slots as "ID: KEY", as `holdfast status` does.
 	Summary []string `json:"slots,omitempty"`
 }

@@ -70,7 +70,12 @@ func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (
 	} else if slices.ContainsFunc(s.Problems, isSourceProblem) {
 		failures = append(failures, errors.New("the configured source contains a key that might not open the keyring at the next start"))
 	}
-	if err := k.verifyService(ctx, w, s); err != nil {
+	result, tested := newResult(outcomeComplete, s), s.Key
+	if result.CopyOnly, err = k.verifyService(ctx, s); result.CopyOnly {
+		tested = "the member's copy of " + s.Key
+		k.say(w, "the member sees only the copy of "+s.Key+" that it received at its start, so the original was NOT tested; with the package, run this command as root on the member's host")
+	}
+	if err != nil {
 		failures = append(failures, err)
 	}
 	if len(v.Findings) > 0 {
@@ -80,22 +85,20 @@ func (k *keyring) verify(ctx context.Context, w, stderr io.Writer, rate int64) (
 		failures = append(failures, errors.New("the verification did not finish: "+cmdutil.Printable(v.Error)))
 	}
 	if len(failures) == 0 {
-		k.say(w, fmt.Sprintf("all files are authentic (%s read), and %s opens the keyring", userfile.RoundedSize(v.Bytes), s.Key))
+		k.say(w, fmt.Sprintf("all files are authentic (%s read), and %s opens the keyring", userfile.RoundedSize(v.Bytes), tested))
 	}
-	return newResult(outcomeComplete, s), errors.Join(failures...)
+	return result, errors.Join(failures...)
 }
 
-// verifyService tests what the service manager would give the member at its next start, or says that
-// it cannot.
-func (k *keyring) verifyService(ctx context.Context, w io.Writer, s admintypes.SealState) error {
+// verifyService tests what the service manager would give the member at its next start, or reports
+// that it cannot.
+func (k *keyring) verifyService(ctx context.Context, s admintypes.SealState) (copyOnly bool, err error) {
 	if k.stopped {
-		return nil
+		return false, nil
 	}
 	checked, err := clustercmd.CheckServiceKey(ctx, s.Fingerprint)
-	if kind, _, _ := strings.Cut(s.Key, ":"); !checked && (kind == "credential" || kind == "env") {
-		k.say(w, "the member sees only the copy of "+s.Key+" that it received at its start, so the original was NOT tested; with the package, run this command as root on the member's host")
-	}
-	return err
+	kind, _, _ := strings.Cut(s.Key, ":")
+	return !checked && (kind == "credential" || kind == "env"), err
 }
 
 // sourceOpens reports whether the configured source opened the keyring in the latest test.
