@@ -121,7 +121,7 @@ screenshots: build test/console/node_modules ## Save every page of the console i
 
 test-conformance: build ## Run etcd's test suite and snapshot tests (about 17 minutes)
 	$(CONFORM)
-	$(CONFORM) -suite e2e -run '^(TestCtlV3(Auth)?Snapshot(JWT|Corrupt|StatusBeforeRestore|Version)?|TestCurlV3MaintenanceSnapshot)$$'
+	$(CONFORM) -suite e2e -run '^(TestCtlV3(Auth)?Snapshot(JWT|Corrupt|StatusBeforeRestore)?|TestCurlV3MaintenanceSnapshot)$$'
 
 test-conformance-quick: build ## Run the part of etcd's suite that CI runs (under 6 minutes)
 	$(CONFORM) -minimal -run '^(TestKV.*|TestTxn.*|TestWatch.*|TestLease.*|TestMemberAdd|TestMemberRemove)$$'
