@@ -54,7 +54,7 @@ func (n *Node) run() {
 		n.life.work.Go(backups)
 	} else {
 		n.life.work.Go(func() {
-			if s := (succession{n.disk, n.core}); s.awaitYield(n.life) {
+			if s := (succession{n.disk, n.core}); n.life.awaitReady() {
 				if !datadir.Confined(n.env.FS) { // root must not write to a destination that the data names
 					n.life.work.Go(backups)
 				}
@@ -197,6 +197,9 @@ func (n *Node) becomeReady() {
 				return err
 			}
 			if err := n.renewal.setUp(ctx); err != nil {
+				return err
+			}
+			if err := (succession{n.disk, n.core}).yield(ctx); err != nil {
 				return err
 			}
 			n.pki.staple(ctx)

@@ -27,6 +27,7 @@ type StoredMember struct {
 	Salvaged        bool     // `holdfast follow salvage` created the member
 	Abandoned       bool     // Abandon has marked the member
 	HadReplace      bool     // --replace is part of its usual `holdfast follow` command line
+	ReplaceUnknown  bool     // an earlier release created the member, so HadReplace is a guess
 	Followed        []string // the endpoints of the cluster Former, if they are known
 
 	config  *config.Config
@@ -53,6 +54,7 @@ func InspectMember(c *config.Config, env Env) (*StoredMember, error) {
 	m.Cluster, m.Member, m.Former = d.info.Cluster, d.info.Member, cmp.Or(m.lineage.Former, m.Former)
 	m.Failover = cmp.Or(m.lineage.Failover, m.Failover)
 	m.Promoted, m.HadReplace, m.Followed = m.lineage.Former != 0, m.lineage.hadReplace(), m.lineage.Endpoints
+	m.ReplaceUnknown = m.WasStandby && m.lineage.Replace == nil
 	if host, err := d.hostCredentialOf(m.Cluster); err == nil {
 		m.host = host
 		// Earlier releases recorded only the paths of the standby's certificate and key.
@@ -98,12 +100,12 @@ func (m *StoredMember) store(name string, v any) error {
 	return errors.Join(data.StoreJSON(name, v), data.Close())
 }
 
-// ForgetReplace records that the member's command line no longer has --replace.
-func (m *StoredMember) ForgetReplace() error {
-	if !m.HadReplace {
+// NoteReplace records whether the member's usual command line has --replace.
+func (m *StoredMember) NoteReplace(has bool) error {
+	if m.HadReplace == has && !m.ReplaceUnknown {
 		return nil
 	}
-	m.lineage.Replace = new(false)
+	m.lineage.Replace = &has
 	return m.store(lineageName, m.lineage)
 }
 

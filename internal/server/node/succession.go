@@ -35,6 +35,7 @@ type successionRow struct {
 	Successor *RemoteCluster  `json:"successor,omitempty"` // with its last known members
 	Abandoned []uint64        `json:"abandoned,omitempty"` // successors that may no longer take over, oldest first
 	Undone    []string        `json:"undone,omitempty"`    // the IDs of their unplanned failovers, oldest first
+	Dismissed []uint64        `json:"dismissed,omitempty"` // successors that `read-only off` gave up, oldest first
 }
 
 // succession prevents the clusters on both sides of a failover from accepting writes at the same
@@ -68,7 +69,7 @@ func (c succession) load(ctx context.Context, serializable bool) (row succession
 			row.Ancestors = append(row.Ancestors, l.Former)
 		}
 		row.Cluster, row.Successor = own, nil
-		row.drop(own)
+		row.accept(own)
 	}
 	var f RemoteCluster
 	exists, err := c.disk.data.LoadJSON(formerName, &f)
@@ -333,7 +334,7 @@ func (c succession) dismiss(ctx context.Context, name string) error {
 	f.Dismissed, f.Since = true, c.disk.env.Now().UTC().Truncate(time.Second)
 	return c.update(ctx, func(r *successionRow) {
 		r.drop(f.Cluster)
-		r.Formers, r.Successor = append(r.Formers, *f), nil
+		r.Formers, r.Successor, r.Dismissed = append(r.Formers, *f), nil, remember(r.Dismissed, f.Cluster)
 	})
 }
 

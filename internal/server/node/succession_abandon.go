@@ -10,7 +10,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -35,20 +34,8 @@ func (m *StoredMember) Abandon(to *RemoteCluster) error {
 	return m.store(abandonedName, successorName(strings.Join(to.Endpoints[:min(1, len(to.Endpoints))], ""), to.Cluster))
 }
 
-// awaitYield waits until the member is ready and any mark of StoredMember.Abandon has taken effect.
-// It returns false if the member stops first.
-func (c succession) awaitYield(life *lifetime) bool {
-	for again := life.awaitReady(); again; again = wait.For(life.ctx, slowPeriod) {
-		err := c.yield(life.ctx)
-		if err == nil {
-			return true
-		}
-		life.log.Warn("failed to make this abandoned cluster read-only; retrying", "error", err)
-	}
-	return false
-}
-
-// yield moves the mark of an abandoned member into the replicated state. It is idempotent.
+// yield moves the mark of an abandoned member into the replicated state. It is idempotent, and runs
+// before the member serves clients.
 func (c succession) yield(ctx context.Context) error {
 	var to string
 	if _, err := c.disk.data.LoadJSON(abandonedName, &to); err != nil || to == "" {
@@ -77,16 +64,21 @@ func (c succession) recordAbandoned(ctx context.Context, name, failover string) 
 	}
 	f.Dismissed, f.Since = true, c.disk.env.Now().UTC().Truncate(time.Second)
 	return c.update(ctx, func(r *successionRow) {
-		if !slices.Contains(r.Abandoned, f.Cluster) {
-			r.Abandoned = append(r.Abandoned[max(0, len(r.Abandoned)-maxAbandoned+1):], f.Cluster)
-		}
-		if failover != "" && !slices.Contains(r.Undone, failover) {
-			r.Undone = append(r.Undone[max(0, len(r.Undone)-maxAbandoned+1):], failover)
+		if r.Abandoned = remember(r.Abandoned, f.Cluster); failover != "" {
+			r.Undone = remember(r.Undone, failover)
 		}
 		if r.drop(f.Cluster); len(f.Endpoints) > 0 {
 			r.Formers = append(r.Formers, *f)
 		}
 	})
+}
+
+// remember adds id to a list of at most maxAbandoned IDs.
+func remember[T comparable](list []T, id T) []T {
+	if slices.Contains(list, id) {
+		return list
+	}
+	return append(list[max(0, len(list)-maxAbandoned+1):], id)
 }
 
 // refuseAbandoned returns an error if the failover to the named cluster was abandoned. Another
@@ -97,13 +89,20 @@ func (c succession) refuseAbandoned(ctx context.Context, name, failover string) 
 		return err
 	}
 	successor := new(RemoteCluster).Successor(name).Cluster
-	if err := row.refuse(successor); err == nil || failover == "" || slices.Contains(row.Undone, failover) {
+	if err := row.refuse(successor); err != nil && (failover == "" || slices.Contains(row.Undone, failover)) {
 		return err
 	}
-	return c.update(ctx, func(r *successionRow) {
-		r.Abandoned = slices.DeleteFunc(r.Abandoned, func(id uint64) bool { return id == successor })
-		r.drop(successor)
-	})
+	if !slices.Contains(row.givenUp(), HexID(successor)) {
+		return nil
+	}
+	return c.update(ctx, func(r *successionRow) { r.accept(successor) })
+}
+
+// accept removes every record that the failover to a cluster was given up.
+func (r *successionRow) accept(successor uint64) {
+	is := func(id uint64) bool { return id == successor }
+	r.Abandoned, r.Dismissed = slices.DeleteFunc(r.Abandoned, is), slices.DeleteFunc(r.Dismissed, is)
+	r.drop(successor)
 }
 
 func (r *successionRow) refuse(successor uint64) error {
@@ -134,12 +133,12 @@ func (s *Standby) CheckAccepted() error {
 
 // givenUp returns the IDs of the successors that an admin has abandoned or dismissed.
 func (r *successionRow) givenUp() (ids []string) {
-	for _, id := range r.Abandoned {
-		ids = append(ids, HexID(id))
+	for _, id := range slices.Concat(r.Dismissed, r.Abandoned) {
+		ids = remember(ids, HexID(id))
 	}
 	for _, f := range r.Formers {
-		if f.Dismissed && !slices.Contains(r.Abandoned, f.Cluster) {
-			ids = append(ids, HexID(f.Cluster))
+		if f.Dismissed { // possibly by an earlier release
+			ids = remember(ids, HexID(f.Cluster))
 		}
 	}
 	return ids

@@ -82,7 +82,8 @@ func PlanAbandon(ctx context.Context, o Options) (*Abandonment, error) {
 		return from.Is(s) || s.Succeeds(m.Former) && s.Cluster != node.HexID(m.Cluster)
 	})
 	// A settled cluster fences nothing, so it can wait. It may also be the only cluster that is left.
-	if m.Settled && (s == nil || s.Quorum.CanLose < 0) {
+	// Only the previous cluster can refuse the other members of an unsettled cluster.
+	if (m.Settled || len(m.Members) > 0) && (s == nil || s.Quorum.CanLose < 0) {
 		return nil, errNoPredecessor.WithHint("start a majority of cluster %s, or specify its --endpoints and a certificate that it accepts; nothing was changed. "+
 			"To follow a restored or unrelated cluster instead, stop the member and move its data directory away", node.HexID(m.Former))
 	}
@@ -111,7 +112,9 @@ func (a *Abandonment) Commit(ctx context.Context) error {
 		return err
 	}
 	if err := reportAbandoned(ctx, a.o.Env, a.From); err != nil {
-		a.Reason = oneLine(err)
+		if a.Reason = oneLine(err); len(a.Members) > 0 {
+			return errNoPredecessor.WithHint("it has not recorded that the failover was abandoned (%s). Keep all members of cluster %s stopped, and repeat the command", a.Reason, a.Cluster)
+		}
 		return nil
 	}
 	a.From.Abandoned, a.Reported = "", true

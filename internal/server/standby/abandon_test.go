@@ -69,7 +69,11 @@ func TestAbandonWhileClusterIsDown(t *testing.T) {
 					must(t, os.RemoveAll(filepath.Join(b.config.DataDir, datadir.SealedFiles, file)))
 				}
 			}
+			if earlier { // a writable cluster is the only sign that the flag is new
+				a.serve()
+			}
 			wantText(t, b.follow(true), errPromoted.Reason, "holdfast follow abandon")
+			a.stop()
 			done, err := b.abandon()
 			if must(t, err); done.Reported || done.Writable || done.NeedsCertificate != earlier {
 				t.Errorf("the result claims contact with a stopped cluster: %+v", done.Abandoned)
@@ -78,7 +82,10 @@ func TestAbandonWhileClusterIsDown(t *testing.T) {
 			a.serve()
 			old := newHost(t, "old")
 			old.env.UserConfigDir, old.config.DataDir = b.env.UserConfigDir, done.SetAside
-			old.serve().until("it yields", func() bool { return !old.writable() && len(old.cluster().Needs) == 1 })
+			if old.serve().writable() {
+				t.Error("the abandoned member has accepted a write")
+			}
+			old.until("it yields", func() bool { return !old.writable() && len(old.cluster().Needs) == 1 })
 			if old.stop(); !a.writable() {
 				t.Fatal("the abandoned member has made the cluster read-only")
 			}
@@ -106,6 +113,8 @@ func TestAbandonClusterWithSeveralMembers(t *testing.T) {
 	for _, h := range others {
 		h.stop()
 	}
+	_, err = b.abandon()
+	wantError(t, err, errNoPredecessor)
 	a.serve()
 	_, err = b.abandon()
 	must(t, err)
@@ -129,9 +138,13 @@ func TestUnchangedCommandLineKeepsPromotedMember(t *testing.T) {
 	b.stop()
 	must(t, b.follow(true))
 	taken := b.mustTakeOver(false)
-	b.stop()
-	if must(t, b.follow(true)); b.cluster().Cluster != taken.Cluster {
-		t.Fatal("the restart has replaced the member")
+	for _, earlier := range []bool{false, true} {
+		if b.stop(); earlier { // an earlier release has no record of the flag
+			must(t, os.Remove(filepath.Join(b.config.DataDir, datadir.SealedFiles, "lineage")))
+		}
+		if must(t, b.follow(true)); b.cluster().Cluster != taken.Cluster {
+			t.Fatal("the restart has replaced the member")
+		}
 	}
 	c := standbyOf(b, "c")
 	c.mustTakeOver(false)

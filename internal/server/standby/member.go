@@ -25,7 +25,7 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 		return false, err
 	}
 	if !o.Replace {
-		if err := m.ForgetReplace(); err != nil {
+		if err := m.NoteReplace(false); err != nil {
 			return false, err
 		}
 	}
@@ -33,7 +33,7 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 	if o.From != nil {
 		given = *o.From
 	}
-	if o.Replace && !m.HadReplace {
+	if o.Replace && replaceIsNew(ctx, o.Env, m, given) {
 		if err := RefusePromoted(ctx, o.Env, m, given, abandonFlags(o)); err != nil {
 			return false, fault.Advise(err, errPromoted.WithHint("%s. To start the promoted member, which makes the previous cluster read-only, remove --replace", fault.From(err).Hint))
 		}
@@ -43,7 +43,10 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 	const replace = "To set the member's data aside and follow the other cluster, add --replace. " + serve
 	switch {
 	case m.WasStandby && successor == "":
-		return true, nil
+		if o.Replace && m.ReplaceUnknown {
+			err = m.NoteReplace(true)
+		}
+		return err == nil, err
 	case !o.Replace && successor != "":
 		if err := m.NoteStandby(); err != nil { // so that RefusePromoted finds the successor too
 			return false, err
@@ -67,6 +70,17 @@ func checkMember(ctx context.Context, o Options) (start bool, err error) {
 		_, err = setAside(o, next)
 	}
 	return false, err
+}
+
+// replaceIsNew reports whether --replace was added after the promotion. Earlier releases did not
+// record the flag, and their command lines must keep working. The flag of such a member counts as
+// new only if the previous cluster accepts writes, which a member in use would have prevented.
+func replaceIsNew(ctx context.Context, env node.Env, m *node.StoredMember, from node.RemoteCluster) bool {
+	if !m.ReplaceUnknown {
+		return !m.HadReplace
+	}
+	_, s, _ := Reach(ctx, env, m, from, func(s *node.Status) bool { return s.Cluster == node.HexID(m.Former) && s.ReadOnly == nil })
+	return s != nil
 }
 
 // abandonFlags returns the flags with which `holdfast follow abandon` opens the data directory.
