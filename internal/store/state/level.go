@@ -13,7 +13,7 @@ import (
 // Feature levels. A command is rejected while the cluster's level is below the command's level.
 const (
 	FirstLevel uint32 = 1
-	MaxLevel   uint32 = 9 // the highest level that this build supports
+	MaxLevel   uint32 = 10 // the highest level that this build supports
 
 	// StaticLevel is the initial feature level of a cluster created with --initial-cluster. Each
 	// initial member creates the initial state independently. StaticLevel must never change,
@@ -44,6 +44,9 @@ const (
 	// LargeValueLevel is the first level at which large values are stored apart from their
 	// metadata. Members that do not support this level cannot read such rows.
 	LargeValueLevel uint32 = 9
+	// AgentLevel is the first level at which the gossip keyring and the ACL policy are replicated
+	// state. Members that do not support this level would ignore both records.
+	AgentLevel uint32 = 10
 )
 
 const kindRaiseLevel requestKind = 11
