@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/url"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -64,7 +63,7 @@ if they have the same name.`,
 	return cmd
 }
 
-func list(cmd *cobra.Command, t *cmdutil.Target, query string, printText func(io.Writer, *admintypes.AccessList)) error {
+func list(cmd *cobra.Command, t *cmdutil.Target, query string, printText func(*cmdutil.Table, *admintypes.AccessList)) error {
 	var l admintypes.AccessList
 	if err := cmdutil.Call(cmd.Context(), t, admintypes.PathAccess+query, nil, &l); err != nil {
 		return err
@@ -75,14 +74,14 @@ func list(cmd *cobra.Command, t *cmdutil.Target, query string, printText func(io
 	if cmdutil.WantsJSON(cmd) {
 		return cmdutil.PrintJSON(cmd.OutOrStdout(), l)
 	}
-	w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
+	w := cmdutil.NewTable(cmd.OutOrStdout())
 	printText(w, &l)
 	return w.Flush()
 }
 
-func printTable(w io.Writer, l *admintypes.AccessList) {
+func printTable(w *cmdutil.Table, l *admintypes.AccessList) {
 	const shown = 3
-	fmt.Fprintln(w, "NAME\tKIND\tCERTIFICATES\tEXPIRES (UTC)\tPERMISSIONS")
+	w.Printf("NAME\tKIND\tCERTIFICATES\tEXPIRES (UTC)\tPERMISSIONS\n")
 	for _, i := range l.Identities {
 		lines := i.Lines()
 		if i.User != nil {
@@ -93,7 +92,7 @@ func printTable(w io.Writer, l *admintypes.AccessList) {
 		if more := len(lines) - shown; more > 0 {
 			lines = append(lines[:shown], fmt.Sprintf("and %d more", more))
 		}
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s%s\n", cell(i.Name), i.Kind, i.Certificates, date(i.Expires), cmp.Or(strings.Join(lines, "; "), "none"), adminLabel(i.EquivalentToAdmin))
+		w.Printf("%s\t%s\t%d\t%s\t%s%s\n", cell(i.Name), i.Kind, i.Certificates, date(i.Expires), cmp.Or(strings.Join(lines, "; "), "none"), adminLabel(i.EquivalentToAdmin))
 	}
 }
 
@@ -112,13 +111,13 @@ func adminLabel(equivalent bool) string {
 	return ""
 }
 
-func printDetails(w io.Writer, l *admintypes.AccessList) {
+func printDetails(w *cmdutil.Table, l *admintypes.AccessList) {
 	for n, i := range l.Identities {
 		if n > 0 {
-			fmt.Fprintln(w)
+			w.Row()
 		}
-		fmt.Fprintf(w, "%s, %s%s\n", cell(i.Name), i.Kind, adminLabel(i.EquivalentToAdmin))
-		printSection(w, "permissions", i.Lines())
+		w.Printf("%s, %s%s\n", cell(i.Name), i.Kind, adminLabel(i.EquivalentToAdmin))
+		addSection(w, "permissions", i.Lines())
 		if u := i.User; u != nil {
 			lines := []string{"has no password"}
 			if u.Password {
@@ -130,16 +129,26 @@ func printDetails(w io.Writer, l *admintypes.AccessList) {
 					lines = append(lines, "  "+rule.String())
 				}
 			}
-			printSection(w, "etcd user", lines)
+			addSection(w, "etcd user", lines)
 		}
-		var credentials []string
+		if len(i.Credentials) > 0 {
+			w.Row("credentials (times in UTC):")
+		}
 		for _, c := range i.Credentials {
-			credentials = append(credentials, fmt.Sprintf("%s\texpires %s\tlast used %s", cell(c.ID), date(c.Expires), date(c.LastUsed)))
+			w.Printf("  %s\texpires %s\tlast used %s\n", c.ID, date(c.Expires), date(c.LastUsed))
 		}
-		printSection(w, "credentials (times in UTC)", credentials)
 		if len(i.Standbys) > 0 {
-			fmt.Fprintln(w, "a standby holds a copy of all data and keys")
+			w.Printf("a standby holds a copy of all data and keys\n")
 		}
+	}
+}
+
+func addSection(w *cmdutil.Table, title string, lines []string) {
+	if len(lines) > 0 {
+		w.Printf("%s:\n", title)
+	}
+	for _, line := range lines {
+		w.Printf("  %s\n", line)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -101,10 +100,10 @@ func listBackups(ctx context.Context, destination string) (*backupplan.Listing, 
 }
 
 func printListing(out io.Writer, l *backupplan.Listing) error {
-	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
-	fmt.Fprintf(w, "%s, as of %s\n", cmdutil.Printable(l.Destination), cmdutil.FormatTime(l.Checked))
+	w := cmdutil.NewTable(out)
+	w.Printf("%s, as of %s\n", l.Destination, cmdutil.FormatTime(l.Checked))
 	if len(l.Clusters)+len(l.Manual)+len(l.Unusable) == 0 {
-		fmt.Fprintln(w, "there are no backups")
+		w.Printf("there are no backups\n")
 		return w.Flush()
 	}
 	for _, c := range l.Clusters {
@@ -114,50 +113,50 @@ func printListing(out io.Writer, l *backupplan.Listing) error {
 		} else if l.Current != "" {
 			which = " (a previous or unrelated cluster)"
 		}
-		fmt.Fprintf(w, "\ncluster %s%s\n", c.ID, which)
+		w.Printf("\ncluster %s%s\n", c.ID, which)
 		for i, h := range c.Histories {
 			which = ""
 			if i > 0 && i == len(c.Histories)-1 {
 				which = ", the newest"
 			}
-			fmt.Fprintf(w, "  history %s%s: %d files, %s\n", h.ID, which, h.Files, userfile.RoundedSize(h.Bytes))
+			w.Printf("  history %s%s: %d files, %s\n", h.ID, which, h.Files, userfile.RoundedSize(h.Bytes))
 			printHistory(w, h)
 		}
 	}
 	if len(l.Manual) > 0 {
-		fmt.Fprintln(w, "\nmanual backups")
+		w.Printf("\nmanual backups\n")
 	}
 	for _, f := range l.Manual {
-		fmt.Fprintf(w, "  %s\tcluster %s\t%s\trevision %d\t%s\t%s\n", cmdutil.Printable(f.File), f.Cluster, cmdutil.FormatTime(f.Time), f.Revision, describeSize(f), describeKeys(f.Code, f.Recipients))
+		w.Printf("  %s\tcluster %s\t%s\trevision %d\t%s\t%s\n", f.File, f.Cluster, cmdutil.FormatTime(f.Time), f.Revision, describeSize(f), describeKeys(f.Code, f.Recipients))
 	}
 	if len(l.Unusable) > 0 {
-		fmt.Fprintln(w, "\nUNUSABLE files")
+		w.Printf("\nUNUSABLE files\n")
 	}
 	for _, f := range l.Unusable {
-		fmt.Fprintf(w, "  %s: %s\n", cmdutil.Printable(f.File), cmdutil.Printable(f.Reason))
+		w.Printf("  %s: %s\n", f.File, f.Reason)
 	}
-	fmt.Fprintln(w, "\nThe contents of the files were not read. To check them: holdfast backup verify FROM")
+	w.Printf("\nThe contents of the files were not read. To check them: holdfast backup verify FROM\n")
 	if len(l.Clusters) > 1 {
-		fmt.Fprintln(w, "Retention does not delete the files of a previous cluster. To delete them: holdfast backup prune FROM --cluster ID")
+		w.Printf("Retention does not delete the files of a previous cluster. To delete them: holdfast backup prune FROM --cluster ID\n")
 	}
 	return w.Flush()
 }
 
 // printHistory prints the ranges and gaps of a history in log order.
-func printHistory(w io.Writer, h backupplan.ListedHistory) {
+func printHistory(w *cmdutil.Table, h backupplan.ListedHistory) {
 	gaps := h.Gaps
 	printGaps := func(before uint64) {
 		for ; len(gaps) > 0 && gaps[0].UntilIndex <= before; gaps = gaps[1:] {
-			fmt.Fprintf(w, "    GAP from %s until %s: files are missing or unusable\n", backupplan.Moment(gaps[0].From), backupplan.Moment(gaps[0].Until))
+			w.Printf("    GAP from %s until %s: files are missing or unusable\n", backupplan.Moment(gaps[0].From), backupplan.Moment(gaps[0].Until))
 		}
 	}
 	for _, r := range h.Ranges {
 		printGaps(r.FromIndex)
-		fmt.Fprintf(w, "    restorable from %s until %s\n      encrypted for %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), describeKeys(r.Code, r.Recipients))
+		w.Printf("    restorable from %s until %s\n      encrypted for %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), describeKeys(r.Code, r.Recipients))
 		for _, f := range r.Full {
-			fmt.Fprintf(w, "      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, describeSize(f))
+			w.Printf("      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, describeSize(f))
 		}
-		fmt.Fprintf(w, "      %s\n", incrementals(r.Incremental))
+		w.Printf("      %s\n", incrementals(r.Incremental))
 	}
 	printGaps(^uint64(0))
 }

@@ -2,7 +2,6 @@ package backupcmd
 
 import (
 	"fmt"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -74,13 +73,13 @@ directory recovery code, use "holdfast seal recovery create".`,
 			if cmdutil.WantsJSON(cmd) {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), s)
 			}
-			w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
-			fmt.Fprintf(w, "code\t%s\ncreated\t%s by %s\nsigner\t%s\n", s.Code, s.Created.Format(time.RFC3339), s.By, s.Signer)
+			w := cmdutil.NewTable(cmd.OutOrStdout())
+			w.Printf("code\t%s\ncreated\t%s by %s\nsigner\t%s\n", s.Code, s.Created.Format(time.RFC3339), s.By, s.Signer)
 			switch s.RootKey {
 			case backup.RootKeyKept:
-				fmt.Fprintln(w, "root CA key\tin every backup")
+				w.Printf("root CA key\tin every backup\n")
 			case backup.RootKeyMissing:
-				fmt.Fprintln(w, "root CA key\tnot in backups: the member that holds the key has not run since the code was created")
+				w.Printf("root CA key\tnot in backups: the member that holds the key has not run since the code was created\n")
 			}
 			return w.Flush()
 		},

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -79,34 +78,34 @@ func printBackups(out io.Writer, s *backup.Status, output string) error {
 	if output == "json" {
 		return cmdutil.PrintJSON(out, s)
 	}
-	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
+	w := cmdutil.NewTable(out)
 	if s.Recovery.Code == "" {
-		fmt.Fprintln(w, "recovery code\tnone: holdfast backup recovery create")
+		w.Printf("recovery code\tnone: holdfast backup recovery create\n")
 	} else {
-		fmt.Fprintf(w, "recovery code\t%s, created %s\n", s.Recovery.Code, s.Recovery.Created.Format(time.RFC3339))
+		w.Printf("recovery code\t%s, created %s\n", s.Recovery.Code, s.Recovery.Created.Format(time.RFC3339))
 	}
 	if s.Schedule == nil {
-		fmt.Fprintln(w, "schedule\tnone: holdfast backup schedule TO")
+		w.Printf("schedule\tnone: holdfast backup schedule TO\n")
 		return w.Flush()
 	}
 	seconds := func(n int64) string { return cmdutil.FormatDuration(time.Duration(n) * time.Second) }
-	fmt.Fprintf(w, "schedule\tto %s: full backup every %s, incremental backup every %s, kept for %s\n", s.Schedule.To, seconds(s.Schedule.Every), seconds(s.Schedule.Log), seconds(s.Schedule.Keep))
+	w.Printf("schedule\tto %s: full backup every %s, incremental backup every %s, kept for %s\n", s.Schedule.To, seconds(s.Schedule.Every), seconds(s.Schedule.Log), seconds(s.Schedule.Keep))
 	if p := s.Progress; p != nil {
-		fmt.Fprintf(w, "latest full backup\t%s\ncovered until\t%s\n", cmdutil.FormatTime(p.State), cmdutil.FormatTime(p.Covered))
+		w.Printf("latest full backup\t%s\ncovered until\t%s\n", cmdutil.FormatTime(p.State), cmdutil.FormatTime(p.Covered))
 		if !p.Checked.IsZero() {
-			fmt.Fprintf(w, "files last checked\t%s\n", cmdutil.FormatTime(p.Checked))
+			w.Printf("files last checked\t%s\n", cmdutil.FormatTime(p.Checked))
 		}
 		if !p.Broken.IsZero() {
-			fmt.Fprintf(w, "BROKEN at %s\tfiles are missing or unusable; the leader is taking a new full backup\n", cmdutil.FormatTime(p.Broken))
+			w.Printf("BROKEN at %s\tfiles are missing or unusable; the leader is taking a new full backup\n", cmdutil.FormatTime(p.Broken))
 		}
 		if !p.Missing.IsZero() {
-			fmt.Fprintf(w, "MISSING\tthe full backup of %s has disappeared from the destination\n", cmdutil.FormatTime(p.Missing))
+			w.Printf("MISSING\tthe full backup of %s has disappeared from the destination\n", cmdutil.FormatTime(p.Missing))
 		}
 		if p.Gap != nil {
-			fmt.Fprintf(w, "gap\tfrom %s until %s: holdfast backup list\n", cmdutil.FormatTime(p.Gap.From), cmdutil.FormatTime(p.Gap.Until))
+			w.Printf("gap\tfrom %s until %s: holdfast backup list\n", cmdutil.FormatTime(p.Gap.From), cmdutil.FormatTime(p.Gap.Until))
 		}
 		if p.Failed != "" {
-			fmt.Fprintf(w, "FAILING since %s\t%s\n", p.Since.Format(time.RFC3339), p.Failed)
+			w.Printf("FAILING since %s\t%s\n", p.Since.Format(time.RFC3339), p.Failed)
 		}
 	}
 	return w.Flush()

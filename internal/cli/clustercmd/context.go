@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -82,8 +81,8 @@ func printContexts(w io.Writer, list []contextInfo, output string) error {
 		_, err := fmt.Fprintln(w, "no client contexts found; `holdfast server` writes a context for the user who starts it")
 		return err
 	}
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintln(tw, "CURRENT\tNAME\tCERTIFICATE EXPIRES\tENDPOINTS")
+	tw := cmdutil.NewTable(w)
+	tw.Printf("CURRENT\tNAME\tCERTIFICATE EXPIRES\tENDPOINTS\n")
 	for _, c := range list {
 		current, until := "", "cannot be read"
 		if c.Current {
@@ -95,7 +94,7 @@ func printContexts(w io.Writer, list []contextInfo, output string) error {
 		if !c.Until.IsZero() {
 			until = c.Until.Local().Format("2006-01-02 15:04")
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\n", current, c.Name, until, strings.Join(c.Endpoints, ","))
+		tw.Printf("%s\t%s\t%s\t%s\n", current, c.Name, until, strings.Join(c.Endpoints, ","))
 	}
 	return tw.Flush()
 }

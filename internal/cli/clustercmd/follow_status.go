@@ -4,10 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -83,32 +81,32 @@ func newFollowStatus() *cobra.Command {
 }
 
 func printStandby(w io.Writer, s *standby.Status, dataDir string, now time.Time) error {
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintf(tw, "follows\t%s at %s\n", cmp.Or(s.Cluster, "an unknown cluster (no data received yet)"), strings.Join(s.From, ","))
+	tw := cmdutil.NewTable(w)
+	tw.Printf("follows\t%s at %s\n", cmp.Or(s.Cluster, "an unknown cluster (no data received yet)"), strings.Join(s.From, ","))
 	switch s.State {
 	case standby.StateCopying:
-		fmt.Fprintf(tw, "state\tcopying the full state: %s\n", userfile.RoundedSize(s.Copied))
+		tw.Printf("state\tcopying the full state: %s\n", userfile.RoundedSize(s.Copied))
 	case standby.StateWaiting:
-		fmt.Fprintf(tw, "state\tNOT CONNECTED: %s\n", s.Reason)
+		tw.Printf("state\tNOT CONNECTED: %s\n", s.Reason)
 	case standby.StateDiverged:
-		fmt.Fprintf(tw, "state\tDIVERGED: %s\n", s.Reason)
+		tw.Printf("state\tDIVERGED: %s\n", s.Reason)
 	default:
-		fmt.Fprintf(tw, "state\t%s\n", s.State)
+		tw.Printf("state\t%s\n", s.State)
 	}
 	if s.Hint != "" {
-		fmt.Fprintf(tw, "what to do\t%s\n", withDataDir(s.Hint, dataDir))
+		tw.Printf("what to do\t%s\n", withDataDir(s.Hint, dataDir))
 	}
 	if s.Successor != "" {
-		fmt.Fprintf(tw, "NOT NEEDED\tanother cluster has taken over at %s. %s\n", s.Successor, withDataDir("To follow it, run `holdfast follow reseed`", dataDir))
+		tw.Printf("NOT NEEDED\tanother cluster has taken over at %s. %s\n", s.Successor, withDataDir("To follow it, run `holdfast follow reseed`", dataDir))
 	}
 	if !s.Covered.IsZero() {
-		fmt.Fprintf(tw, "revision\t%d\nup to date as of\t%s (%s ago)\n", s.Revision, s.Covered.Format(time.RFC3339), now.Sub(s.Covered).Round(time.Second))
+		tw.Printf("revision\t%d\nup to date as of\t%s (%s ago)\n", s.Revision, s.Covered.Format(time.RFC3339), now.Sub(s.Covered).Round(time.Second))
 	}
 	for _, p := range s.Problems {
-		fmt.Fprintf(tw, "problem\t%s\n", p)
+		tw.Printf("problem\t%s\n", p)
 	}
 	for _, a := range s.Advice {
-		fmt.Fprintf(tw, "recommended\t%s: %s\n", cmdutil.Printable(a.What), cmdutil.Printable(a.Remedy))
+		tw.Printf("recommended\t%s: %s\n", a.What, a.Remedy)
 	}
 	return tw.Flush()
 }

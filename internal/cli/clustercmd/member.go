@@ -2,10 +2,8 @@ package clustercmd
 
 import (
 	"cmp"
-	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -65,8 +63,8 @@ func clusterStatus(cmd *cobra.Command, t *cmdutil.Target) (*node.Status, error) 
 }
 
 func printMembers(w io.Writer, members []node.StatusMember) error {
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintln(tw, "ID\tNAME\tROLE\tSTATE\tPEER URLS\tCLIENT URLS")
+	tw := cmdutil.NewTable(w)
+	tw.Printf("ID\tNAME\tROLE\tSTATE\tPEER URLS\tCLIENT URLS\n")
 	for _, m := range members {
 		role, state := "follower", "unreachable"
 		switch {
@@ -83,7 +81,7 @@ func printMembers(w io.Writer, members []node.StatusMember) error {
 		case m.Name == "":
 			state = "unstarted"
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\n", m.ID, cmp.Or(cmdutil.Printable(m.Name), "-"), role, state,
+		tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\n", m.ID, cmp.Or(m.Name, "-"), role, state,
 			strings.Join(m.PeerURLs, ","), cmp.Or(strings.Join(m.ClientURLs, ","), "-"))
 	}
 	return tw.Flush()

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -96,8 +95,8 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 		fmt.Fprintf(w, "recommendation: %s\n    %s\n", a.What, a.Remedy)
 	}
 	fmt.Fprintln(w)
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	line := func(key, format string, args ...any) { fmt.Fprintf(tw, "%s\t%s\n", key, fmt.Sprintf(format, args...)) }
+	tw := cmdutil.NewTable(w)
+	line := tw.Field
 	line("cluster", "%s (holdfast %s, feature level %d)", s.Cluster, s.Mode, s.FeatureLevel)
 	role := "follower"
 	switch {
@@ -158,7 +157,7 @@ func printStatus(w io.Writer, s *node.Status, now time.Time) error {
 		if name == "" {
 			name = "(not started)"
 		}
-		fmt.Fprintf(tw, "  %s %s\t%s%s\tpeers %s\tclients %s\t%s\n", mark, m.ID, name, kind, strings.Join(m.PeerURLs, ","), strings.Join(m.ClientURLs, ","), reachability(s, m))
+		tw.Printf("  %s %s\t%s%s\tpeers %s\tclients %s\t%s\n", mark, m.ID, name, kind, strings.Join(m.PeerURLs, ","), strings.Join(m.ClientURLs, ","), reachability(s, m))
 	}
 	if err := tw.Flush(); err != nil {
 		return err
@@ -194,11 +193,11 @@ func reachability(s *node.Status, m node.StatusMember) string {
 	return "UNREACHABLE"
 }
 
-func printCertificates(tw *tabwriter.Writer, s *node.Status, now time.Time) {
+func printCertificates(tw *cmdutil.Table, s *node.Status, now time.Time) {
 	if len(s.Certificates) == 0 {
 		return
 	}
-	fmt.Fprintln(tw, "\ncertificates")
+	tw.Printf("\ncertificates\n")
 	for _, c := range s.Certificates {
 		renews := "needs manual renewal"
 		if c.RenewsItself {
@@ -209,7 +208,7 @@ func printCertificates(tw *tabwriter.Writer, s *node.Status, now time.Time) {
 		if left < 0 {
 			state = "EXPIRED"
 		}
-		fmt.Fprintf(tw, "  %s\t%s\t%s\tuntil %s\t%s\t%s\n", c.Side, c.Use, c.Subject, c.NotAfter.UTC().Format("2006-01-02 15:04"), state, renews)
+		tw.Printf("  %s\t%s\t%s\tuntil %s\t%s\t%s\n", c.Side, c.Use, c.Subject, c.NotAfter.UTC().Format("2006-01-02 15:04"), state, renews)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"text/tabwriter"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -218,10 +217,10 @@ func consulAutopilotHealth(args []string, std streams) error {
 	pretty, err := queryAutopilot("health", args, std, &health)
 	if pretty {
 		fmt.Fprintf(std.out, "Healthy: %t\nFailureTolerance: %d\n\n", health.Healthy, health.FailureTolerance)
-		w := tabwriter.NewWriter(std.out, 0, 0, 2, ' ', 0)
-		fmt.Fprintln(w, "Name\tID\tAddress\tSerfStatus\tLeader\tVoter\tHealthy\tLastContact\tLastIndex")
+		w := cmdutil.NewTable(std.out)
+		w.Printf("Name\tID\tAddress\tSerfStatus\tLeader\tVoter\tHealthy\tLastContact\tLastIndex\n")
 		for _, s := range health.Servers {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%t\t%t\t%t\t%s\t%d\n", cmdutil.Printable(s.Name), cmdutil.Printable(s.ID), cmdutil.Printable(s.Address), s.SerfStatus, s.Leader, s.Voter, s.Healthy, s.LastContact, s.LastIndex)
+			w.Printf("%s\t%s\t%s\t%s\t%t\t%t\t%t\t%s\t%d\n", s.Name, s.ID, s.Address, s.SerfStatus, s.Leader, s.Voter, s.Healthy, s.LastContact, s.LastIndex)
 		}
 		err = w.Flush()
 	}

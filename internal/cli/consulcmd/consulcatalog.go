@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
@@ -165,12 +164,9 @@ func joinPairs(m map[string]string, separator string) string {
 // printColumns prints rows with at least gap spaces between their columns.
 func printColumns(out io.Writer, gap int, rows [][]string) error {
 	var text bytes.Buffer
-	w := tabwriter.NewWriter(&text, 0, 0, gap, ' ', 0)
+	w := cmdutil.NewTableWithGap(&text, gap)
 	for _, row := range rows {
-		for i := range row {
-			row[i] = cmdutil.Printable(row[i])
-		}
-		fmt.Fprintln(w, strings.Join(row, "\t"))
+		w.Row(row...)
 	}
 	if err := w.Flush(); err != nil {
 		return err

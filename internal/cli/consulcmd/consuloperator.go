@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"text/tabwriter"
 
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
@@ -54,10 +53,10 @@ func consulListPeers(args []string, std streams) error {
 	for _, s := range raft.Servers {
 		newest = max(newest, s.LastIndex)
 	}
-	w := tabwriter.NewWriter(std.out, 0, 0, 2, ' ', 0)
-	fmt.Fprint(w, "Node\tID\tAddress\tState\tVoter\tRaftProtocol")
+	w := cmdutil.NewTable(std.out)
+	w.Printf("Node\tID\tAddress\tState\tVoter\tRaftProtocol")
 	if *detailed {
-		fmt.Fprint(w, "\tCommit Index\tTrails Leader By")
+		w.Printf("\tCommit Index\tTrails Leader By")
 	}
 	for _, s := range raft.Servers {
 		state, trails := "follower", fmt.Sprintf("%d commits", newest-s.LastIndex)
@@ -67,12 +66,12 @@ func consulListPeers(args []string, std streams) error {
 		if c.stale || s.LastIndex == 0 { // only the leader knows how far a follower trails
 			trails = "-"
 		}
-		fmt.Fprintf(w, "\n%s\t%s\t%s\t%s\t%t\t%s", cmdutil.Printable(s.Node), cmdutil.Printable(s.ID), cmdutil.Printable(s.Address), state, s.Voter, s.ProtocolVersion)
+		w.Printf("\n%s\t%s\t%s\t%s\t%t\t%s", s.Node, s.ID, s.Address, state, s.Voter, s.ProtocolVersion)
 		if *detailed {
-			fmt.Fprintf(w, "\t%d\t%s", s.LastIndex, trails)
+			w.Printf("\t%d\t%s", s.LastIndex, trails)
 		}
 	}
-	fmt.Fprintln(w)
+	w.Row()
 	return w.Flush()
 }
 

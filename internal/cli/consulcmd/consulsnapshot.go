@@ -13,7 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"text/tabwriter"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
@@ -154,8 +153,8 @@ func inspectSnapshot(name string, std streams) error {
 	if err != nil {
 		return err
 	}
-	w := tabwriter.NewWriter(std.out, 0, 2, 6, ' ', 0)
-	fmt.Fprintf(w, "ID\t%s\nSize\t%d\nIndex\t%d\nTerm\t%d\nVersion\t%d\n\nType\tCount\n----\t----\n", s.Meta.ID, s.Meta.Size, s.Meta.Index, s.Meta.Term, s.Meta.Version)
+	w := cmdutil.NewTableWithGap(std.out, 6)
+	w.Printf("ID\t%s\nSize\t%d\nIndex\t%d\nTerm\t%d\nVersion\t%d\n\nType\tCount\n----\t----\n", s.Meta.ID, s.Meta.Size, s.Meta.Index, s.Meta.Term, s.Meta.Version)
 	count := map[catalog.Verb]int{}
 	for i := range s.Ops {
 		count[s.Ops[i].Verb]++
@@ -164,7 +163,7 @@ func inspectSnapshot(name string, std streams) error {
 		verb catalog.Verb
 		name string
 	}{{catalog.NodeSet, "nodes"}, {catalog.ServiceSet, "services"}, {catalog.CheckSet, "checks"}, {catalog.SessionCreate, "sessions"}, {catalog.KVSet, "keys"}} {
-		fmt.Fprintf(w, "%s\t%d\n", of.name, count[of.verb])
+		w.Printf("%s\t%d\n", of.name, count[of.verb])
 	}
 	acls := map[access.Kind]int{}
 	for _, o := range s.ACLs {
@@ -175,14 +174,14 @@ func inspectSnapshot(name string, std streams) error {
 		name string
 	}{{access.KindToken, "tokens"}, {access.KindPolicy, "policies"}, {access.KindRole, "roles"}, {access.KindAuthMethod, "auth methods"}, {access.KindBindingRule, "binding rules"}} {
 		if len(s.ACLs) > 0 {
-			fmt.Fprintf(w, "ACL %s\t%d\n", of.name, acls[of.kind])
+			w.Printf("ACL %s\t%d\n", of.name, acls[of.kind])
 		}
 	}
 	if _, _, err := s.ACLChange(""); err != nil {
 		fmt.Fprintf(std.err, "warning: Holdfast would refuse to restore this snapshot: %s\n", printableLines(cmdutil.HintOf(err)))
 	}
 	for _, what := range slices.Sorted(maps.Keys(s.Skipped)) {
-		fmt.Fprintf(w, "%s\t%d (not restored by Holdfast)\n", what, s.Skipped[what])
+		w.Printf("%s\t%d (not restored by Holdfast)\n", what, s.Skipped[what])
 	}
 	return w.Flush()
 }

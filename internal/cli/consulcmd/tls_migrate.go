@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
@@ -206,14 +205,14 @@ func (m *migration) confirm(status agenttls.Status, late bool) (approved bool, e
 	if !needed || m.move.Back {
 		return false, nil
 	}
-	w := tabwriter.NewWriter(m.std.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "Node\tAddress\tType\tFingerprint\tOrigin")
+	w := cmdutil.NewTable(m.std.out)
+	w.Printf("Node\tAddress\tType\tFingerprint\tOrigin\n")
 	for i, h := range list {
 		origin := "has a token with node:write"
 		if p := h.Pending; p != nil {
 			list[i].Key, h.Server, origin = p.Key, p.Server, "sent from "+p.From
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", h.Node, h.Address, agentType(h.Server), list[i].Key, origin)
+		w.Printf("%s\t%s\t%s\t%s\t%s\n", h.Node, h.Address, agentType(h.Server), list[i].Key, origin)
 	}
 	if err := w.Flush(); err != nil {
 		return false, err
@@ -281,8 +280,8 @@ func showTLS(name string, args []string, std streams) error {
 	} else {
 		fmt.Fprintf(std.out, "Stage: %s (%s)\n", status.Stage, describeStage(status.Stage))
 	}
-	w := tabwriter.NewWriter(std.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "Node\tStatus\tType\tStage\tFingerprint\tApproved by\tProblem")
+	w := cmdutil.NewTable(std.out)
+	w.Printf("Node\tStatus\tType\tStage\tFingerprint\tApproved by\tProblem\n")
 	for _, h := range status.Hosts {
 		stage, problem := h.Stage.String(), h.Problem
 		if status.Files {
@@ -294,7 +293,7 @@ func showTLS(name string, args []string, std streams) error {
 		if p := h.Pending; p != nil {
 			problem = fmt.Sprintf("the %s key %s from %s waits for approval", agentType(p.Server), p.Key, p.From)
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.Node, h.Status, agentType(h.Server), stage, cmp.Or(h.Key, "-"), cmp.Or(h.ApprovedBy, "-"), cmp.Or(problem, "-"))
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.Node, h.Status, agentType(h.Server), stage, cmp.Or(h.Key, "-"), cmp.Or(h.ApprovedBy, "-"), cmp.Or(problem, "-"))
 	}
 	if err := w.Flush(); err != nil {
 		return err

@@ -8,7 +8,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -317,8 +316,8 @@ func newCAList() *cobra.Command {
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), all)
 			}
-			tw := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
-			fmt.Fprintln(tw, "NAME\tMODE\tSUBJECT\tEXPIRES\tREVOKED")
+			tw := cmdutil.NewTable(cmd.OutOrStdout())
+			tw.Printf("NAME\tMODE\tSUBJECT\tEXPIRES\tREVOKED\n")
 			for _, i := range all.Authorities {
 				until, revoked := "waiting for certificate", "-"
 				switch {
@@ -330,7 +329,7 @@ func newCAList() *cobra.Command {
 				if i.CRL != nil {
 					revoked = fmt.Sprint(i.CRL.Revoked)
 				}
-				fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\n", i.Name, i.Mode, i.Subject, until, revoked)
+				tw.Printf("%s\t%s\t%s\t%s\t%s\n", i.Name, i.Mode, i.Subject, until, revoked)
 			}
 			return tw.Flush()
 		},
@@ -425,8 +424,8 @@ cfssl clients must trust to connect to the public port.`,
 }
 
 func printAuthority(w io.Writer, i *pkitypes.Info) error {
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	line := func(key, format string, args ...any) { fmt.Fprintf(tw, "%s\t%s\n", key, fmt.Sprintf(format, args...)) }
+	tw := cmdutil.NewTable(w)
+	line := tw.Field
 	line("name", "%s (%s)", i.Name, i.Mode)
 	line("subject", "%s", i.Subject)
 	if i.Waiting {

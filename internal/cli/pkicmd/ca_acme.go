@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -182,9 +181,9 @@ func printACME(cmd *cobra.Command, name string, now *adminapi.ACMEAnswer, rootFi
 		fmt.Fprintf(w, "ACME is off for %s; to enable it, run: holdfast ca acme %s --on\n", name, name)
 		return nil
 	}
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	tw := cmdutil.NewTable(w)
 	for _, d := range now.Directories {
-		fmt.Fprintf(tw, "directory\t%s\n", d)
+		tw.Printf("directory\t%s\n", d)
 	}
 	accounts, to, resolver := "open to anyone", "all but loopback, link-local and metadata addresses", "each member's system resolver"
 	if now.External {
@@ -196,8 +195,8 @@ func printACME(cmd *cobra.Command, name string, now *adminapi.ACMEAnswer, rootFi
 	if now.Resolver != "" {
 		resolver = now.Resolver
 	}
-	fmt.Fprintf(tw, "accounts\t%s\nnetworks\t%s\nDNS server\t%s\n", accounts, to, resolver)
-	fmt.Fprintf(tw, "profiles\t%s\n", cmp.Or(strings.Join(now.Profiles, ", "), "server"))
-	fmt.Fprintf(tw, "clients trust\t%s\n", cmp.Or(rootFile, "the output of `holdfast ca show root --output public`"))
+	tw.Printf("accounts\t%s\nnetworks\t%s\nDNS server\t%s\n", accounts, to, resolver)
+	tw.Printf("profiles\t%s\n", cmp.Or(strings.Join(now.Profiles, ", "), "server"))
+	tw.Printf("clients trust\t%s\n", cmp.Or(rootFile, "the output of `holdfast ca show root --output public`"))
 	return tw.Flush()
 }

@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -195,7 +194,7 @@ func eachIssued(cmd *cobra.Command, t *cmdutil.Target, path string, query url.Va
 // number.
 type certPrinter struct {
 	w      io.Writer
-	table  *tabwriter.Writer
+	table  *cmdutil.Table
 	output string
 	showCA bool // whether to print the name of each certificate's CA
 	count  int  // JSON array elements printed, or table rows buffered
@@ -205,16 +204,16 @@ type certPrinter struct {
 const tableLines = 500
 
 func newCertPrinter(w io.Writer, output string, names, connections bool) *certPrinter {
-	p := &certPrinter{w: w, table: tabwriter.NewWriter(w, 0, 4, 2, ' ', 0), output: output, showCA: names}
+	p := &certPrinter{w: w, table: cmdutil.NewTable(w), output: output, showCA: names}
 	if output == "text" {
 		if names {
-			fmt.Fprint(p.table, "CA\t")
+			p.table.Printf("CA\t")
 		}
-		fmt.Fprint(p.table, "SERIAL\tSTATUS\tPROFILE\tSUBJECT\tNAMES\tEXPIRES")
+		p.table.Printf("SERIAL\tSTATUS\tPROFILE\tSUBJECT\tNAMES\tEXPIRES")
 		if connections {
-			fmt.Fprint(p.table, "\tCONNECTIONS")
+			p.table.Printf("\tCONNECTIONS")
 		}
-		fmt.Fprintln(p.table)
+		p.table.Row()
 	}
 	return p
 }
@@ -234,9 +233,7 @@ func (p *certPrinter) print(name string, page []pkitypes.IssuedInfo) error {
 		}
 		return nil
 	}
-	if p.showCA {
-		name += "\t"
-	} else {
+	if !p.showCA {
 		name = ""
 	}
 	printIssued(p.table, name, page)
@@ -274,20 +271,25 @@ func (p *certPrinter) flush() error {
 	return err
 }
 
-// printIssued prints one table row per certificate, each prefixed with first.
-func printIssued(w io.Writer, first string, list []pkitypes.IssuedInfo) {
+// printIssued prints one table row per certificate. The first cell is ca, unless ca is empty.
+func printIssued(w *cmdutil.Table, ca string, list []pkitypes.IssuedInfo) {
 	for _, c := range list {
 		status := c.Status
 		if c.RevokedAt != nil {
 			status += " " + c.RevokedAt.UTC().Format("2006-01-02") + " " + c.Reason
 		}
-		fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t%s", first, c.Serial, status, c.Profile, c.Subject, strings.Join(c.Names, ","), c.NotAfter.UTC().Format("2006-01-02"))
-		before := "\t"
-		for _, l := range c.Connections {
-			fmt.Fprintf(w, "%s%d from %s to %s (%s)", before, l.Count, l.From, l.Member, l.Port)
-			before = ", "
+		if ca != "" {
+			w.Printf("%s\t", ca)
 		}
-		fmt.Fprintln(w)
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s", c.Serial, status, c.Profile, c.Subject, strings.Join(c.Names, ","), c.NotAfter.UTC().Format("2006-01-02"))
+		var connections []string
+		for _, l := range c.Connections {
+			connections = append(connections, fmt.Sprintf("%d from %s to %s (%s)", l.Count, l.From, l.Member, l.Port))
+		}
+		if len(connections) > 0 {
+			w.Printf("\t%s", strings.Join(connections, ", "))
+		}
+		w.Row()
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -123,7 +122,7 @@ func printPolicy(w io.Writer, output string, i *pkitypes.Info) error {
 // dryRunPolicy prints the valid certificates that the policy next would reject, one page at a time.
 func dryRunPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *certs.Policy) error {
 	w := cmd.OutOrStdout()
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	tw := cmdutil.NewTable(w)
 	all := pkitypes.PolicyTrial{Refused: []pkitypes.Refusal{}}
 	refused := 0
 	for from := ""; ; {
@@ -137,10 +136,10 @@ func dryRunPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *cer
 		}
 		for _, r := range page.Refused {
 			if refused++; refused == 1 && t.output == "text" {
-				fmt.Fprintln(tw, "SERIAL\tPROFILE\tSUBJECT\tNAMES\tEXPIRES\tREASON")
+				tw.Printf("SERIAL\tPROFILE\tSUBJECT\tNAMES\tEXPIRES\tREASON\n")
 			}
 			if t.output == "text" {
-				fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\n", r.Serial, r.Profile, r.Subject, strings.Join(r.Names, ","), r.NotAfter.UTC().Format("2006-01-02"), r.Why)
+				tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\n", r.Serial, r.Profile, r.Subject, strings.Join(r.Names, ","), r.NotAfter.UTC().Format("2006-01-02"), r.Why)
 			}
 		}
 		if err := tw.Flush(); err != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -59,11 +58,11 @@ preserves the profile setting.`,
 				_, err := fmt.Fprintf(w, "EST is off for %s; to enable it, run: holdfast ca est %s --on\n", args[0], args[0])
 				return err
 			}
-			tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+			tw := cmdutil.NewTable(w)
 			for _, address := range now.Addresses {
-				fmt.Fprintf(tw, "address\t%s\n", address)
+				tw.Printf("address\t%s\n", address)
 			}
-			fmt.Fprintf(tw, "profile\t%s\n", now.Profile)
+			tw.Printf("profile\t%s\n", now.Profile)
 			return tw.Flush()
 		},
 	}

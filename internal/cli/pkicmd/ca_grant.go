@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -197,9 +196,9 @@ func newCAGrants() *cobra.Command {
 				query.Set("authority", args[0])
 			}
 			all := []authority.Grant{}
-			tw := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
+			tw := cmdutil.NewTable(cmd.OutOrStdout())
 			if t.output == "text" {
-				fmt.Fprintln(tw, "ID\tTO\tEXPIRES\tMAY REQUEST")
+				tw.Printf("ID\tTO\tEXPIRES\tMAY REQUEST\n")
 			}
 			for {
 				var page authority.GrantPage
@@ -227,7 +226,7 @@ func newCAGrants() *cobra.Command {
 					if g.Client {
 						to += " (client certificate)"
 					}
-					fmt.Fprintf(tw, "%s\t%s\t%s\t%s\n", g.ID, to, until, describeGrant(&g))
+					tw.Printf("%s\t%s\t%s\t%s\n", g.ID, to, until, describeGrant(&g))
 				}
 				if err := tw.Flush(); err != nil {
 					return err

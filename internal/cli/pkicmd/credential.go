@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -97,14 +96,14 @@ func printCredentials(w io.Writer, list []pkitypes.Credential) error {
 		}
 		return t.UTC().Format("2006-01-02 15:04")
 	}
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintln(tw, "ID\tKIND\tSUBJECT\tCREATED BY\tEXPIRES (UTC)\tLAST USED (UTC)")
+	tw := cmdutil.NewTable(w)
+	tw.Printf("ID\tKIND\tSUBJECT\tCREATED BY\tEXPIRES (UTC)\tLAST USED (UTC)\n")
 	for _, c := range list {
 		by := c.By
 		if c.Via == "host" && c.Member != "" {
 			by = "member " + c.Member
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\n", cell(c.ID), c.Kind, cell(c.Subject), cell(by), date(c.Expires), date(c.LastUsed))
+		tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\n", cell(c.ID), c.Kind, cell(c.Subject), cell(by), date(c.Expires), date(c.LastUsed))
 	}
 	return tw.Flush()
 }

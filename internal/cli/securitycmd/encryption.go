@@ -9,7 +9,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -243,8 +242,8 @@ func (a *encryptionAudit) failed() (n int64) {
 }
 
 func (a *encryptionAudit) print(w io.Writer) error {
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	fmt.Fprintln(tw, "RESOURCE\tSTORED AS\tVALUES\tSTATE")
+	tw := cmdutil.NewTable(w)
+	tw.Printf("RESOURCE\tSTORED AS\tVALUES\tSTATE\n")
 	for _, c := range a.Counts {
 		resource, state := c.Resource, "as configured"
 		if resource == "" {
@@ -258,10 +257,10 @@ func (a *encryptionAudit) print(w io.Writer) error {
 		case c.Foreign:
 			state = "encrypted by a client"
 		}
-		fmt.Fprintf(tw, "%s\t%s\t%d\t%s\n", resource, c.Stored, c.Keys, state)
+		tw.Printf("%s\t%s\t%d\t%s\n", resource, c.Stored, c.Keys, state)
 	}
 	if len(a.Counts) == 0 {
-		fmt.Fprintln(tw, "(no keys)")
+		tw.Printf("(no keys)\n")
 	}
 	return tw.Flush()
 }

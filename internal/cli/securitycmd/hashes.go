@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -73,12 +72,12 @@ func compareHashes(ctx context.Context, members *adminclient.Client) ([]admintyp
 }
 
 func printHashes(w io.Writer, all []admintypes.HashesAnswer) error {
-	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	tw := cmdutil.NewTable(w)
 	head := []string{"SPACE", "REVISION"}
 	for _, h := range all {
 		head = append(head, h.Member)
 	}
-	fmt.Fprintln(tw, strings.Join(head, "\t"))
+	tw.Row(head...)
 	var differ []string
 	for i, s := range all[0].Spaces {
 		line := []string{s.Space, strconv.FormatInt(s.HashRevision, 10)}
@@ -91,7 +90,7 @@ func printHashes(w io.Writer, all []admintypes.HashesAnswer) error {
 			differ = append(differ, s.Space)
 			line = append(line, "DIFFERENT")
 		}
-		fmt.Fprintln(tw, strings.Join(line, "\t"))
+		tw.Row(line...)
 	}
 	same, equal := all[0].Applied != 0, true
 	for _, h := range all {

@@ -3,7 +3,6 @@ package securitycmd
 import (
 	"fmt"
 	"io"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -56,19 +55,22 @@ with the key. To count them, a member reads the current value of every etcd key.
 			if cmdutil.WantsJSON(cmd) || len(list.Keys) == 0 {
 				return cmdutil.PrintResult(cmd, list, "there are no KMS keys yet; the first request of a plugin creates a key\n")
 			}
-			w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
-			fmt.Fprintln(w, "ID\tNUMBER\tCREATED\tSTATE\tOBJECTS")
+			w := cmdutil.NewTable(cmd.OutOrStdout())
+			w.Printf("ID\tNUMBER\tCREATED\tSTATE\tOBJECTS\n")
 			for _, k := range list.Keys {
 				created := "unknown"
 				if !k.Created.IsZero() {
 					created = cmdutil.FormatTime(k.Created)
 				}
-				fmt.Fprintf(w, "%s\t%d\t%s\t%s\t%d\n", cmdutil.Printable(k.KeyID), k.Number, created, cmdutil.Printable(string(k.State)), k.Objects)
+				w.Printf("%s\t%d\t%s\t%s\t%d\n", k.KeyID, k.Number, created, string(k.State), k.Objects)
+			}
+			if err := w.Flush(); err != nil {
+				return err
 			}
 			if len(list.Keys) > 1 {
-				printKMSCautions(w, list.RecentRotation)
+				printKMSCautions(cmd.OutOrStdout(), list.RecentRotation)
 			}
-			return w.Flush()
+			return nil
 		},
 	}
 	cmdutil.AddResultFlag(cmd)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -49,10 +48,10 @@ source. A slot has one of these states:
 				if cmdutil.WantsJSON(cmd) {
 					return newResult("", s), nil
 				}
-				w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
-				fmt.Fprintf(w, "%s:\nID\tSTATE\tKEY\n", k.title)
+				w := cmdutil.NewTable(cmd.OutOrStdout())
+				w.Printf("%s:\nID\tSTATE\tKEY\n", k.title)
 				for _, slot := range s.Slots {
-					fmt.Fprintf(w, "%d\t%s\t%s\n", slot.ID, slotState(slot), cmdutil.Printable(slot.Key))
+					w.Printf("%d\t%s\t%s\n", slot.ID, slotState(slot), slot.Key)
 				}
 				return newResult("", s), w.Flush()
 			})

@@ -53,6 +53,7 @@ var restrictedImports = []restrictedImport{
 	{"github.com/cespare/xxhash", []string{"store/state"}, "it computes the history digest on every write"},
 	{"mvdan.cc/sh/v3/syntax", []string{"clients/doctor"}, "doctor parses startup scripts"},
 	{"mvdan.cc/sh/v3/interp", nil, "scripts are never executed"},
+	{"text/tabwriter", []string{"cli/cmdutil", "clients/loadgen"}, "cmdutil.Table escapes the names in all tables; loadgen prints only its own figures"},
 	{"github.com/spf13/cobra", []string{"cli/..."}, "only cli defines commands"},
 }
 
