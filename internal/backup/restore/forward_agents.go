@@ -30,10 +30,25 @@ type agentRow struct {
 	other bool // the row is from another history, so it may be older than the restored row
 }
 
-// migrated reports whether r is a cluster row at a stage in which agents trust only known CAs.
-func (r agentRow) migrated() bool {
-	var c struct{ Stage string }
-	return r.key == agentClusterRow && decode(r.value, &c) == nil && slices.Contains([]string{"accept", "prefer", "require", "complete"}, c.Stage)
+// agentStage holds the fields of the cluster row that a migration to TLS changes.
+type agentStage struct {
+	Serial    int64  `json:"serial"`
+	Stage     string `json:"stage"`
+	KeyHolder string `json:"keyHolder,omitempty"`
+	KeyID     int64  `json:"keyID,omitempty"`
+}
+
+func (s agentStage) requiresTLS() bool { return s.Stage == "require" || s.Stage == "complete" }
+
+// newestStage returns the stage of the cluster row with the highest serial.
+func newestStage(rows []agentRow) (newest agentStage) {
+	for _, r := range rows {
+		var s agentStage
+		if r.key == agentClusterRow && decode(r.value, &s) == nil && s.Serial >= newest.Serial {
+			newest = s
+		}
+	}
+	return newest
 }
 
 // agentCluster holds the fields of the cluster row that a revocation changes.
@@ -83,7 +98,10 @@ func (c *carry) carryAgents(later []agentRow) error {
 	if err != nil {
 		return err
 	}
-	if c.report.AgentTLS = slices.ContainsFunc(restored, agentRow.migrated); len(later) == 0 {
+	stage, last := newestStage(restored), newestStage(slices.Concat(restored, later))
+	c.report.AgentTLSRequired = stage.requiresTLS() || last.requiresTLS()
+	c.report.AgentTLS = c.report.AgentTLSRequired || stage.Stage == "accept" || stage.Stage == "prefer"
+	if len(later) == 0 {
 		return nil
 	}
 	a := &agentCarry{carry: c, hosts: map[string]agentHost{}, writes: map[string][]byte{}}
@@ -96,6 +114,12 @@ func (c *carry) carryAgents(later []agentRow) error {
 		var h agentHost
 		a.note(r.key, decode(r.value, &h))
 		a.hosts[r.key] = h
+	}
+	if last.requiresTLS() && !stage.requiresTLS() { // a restore does not undo a migration to TLS
+		if err := overlay(&cluster, last); err != nil {
+			return err
+		}
+		a.changed = true
 	}
 	for _, r := range later {
 		if r.key == agentClusterRow && cluster != nil {
@@ -113,10 +137,7 @@ func (c *carry) carryAgents(later []agentRow) error {
 		}
 	}
 	if a.changed && cluster != nil {
-		known, err := json.Marshal(a.cluster)
-		if err == nil {
-			err = decode(known, &cluster) // keeps the other fields
-		}
+		err := overlay(&cluster, a.cluster)
 		if err == nil {
 			a.writes[agentClusterRow], err = json.Marshal(cluster)
 		}
@@ -129,6 +150,15 @@ func (c *carry) carryAgents(later []agentRow) error {
 		puts = append(puts, &state.Put{Space: mvcc.SpaceSystem, Key: []byte(key), Value: a.writes[key]})
 	}
 	return Commit(c.m, c.who, puts...)
+}
+
+// overlay sets the fields of v in row, and keeps the other fields.
+func overlay(row *fields, v any) error {
+	known, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return decode(known, row)
 }
 
 // note reports a row that cannot be decoded.

@@ -82,3 +82,23 @@ func TestMigrationIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreKeepsTLSRequired(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ restored, later, want string }{
+		{"", "complete", "complete"}, {"accept", "require", "require"}, {"complete", "off", "complete"}, {"off", "prefer", "off"},
+	} {
+		f := newFormer(t)
+		if f.agents("host/c1", `{}`); c.restored != "" {
+			f.agents("cluster", `{"serial":1,"stage":"`+c.restored+`"}`)
+		}
+		f.mark()
+		f.agents("cluster", `{"serial":2,"stage":"`+c.later+`"}`)
+		for name, read := range readers() {
+			o := f.restore(read, false)
+			if row := agentValues(t, o.m)["cluster"]; !strings.Contains(row, `"stage":"`+c.want) || o.AgentTLSRequired != (c.want != "off") {
+				t.Errorf("%+v, %s: the row is %s, and required is %t", c, name, row, o.AgentTLSRequired)
+			}
+		}
+	}
+}

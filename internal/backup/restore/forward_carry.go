@@ -28,6 +28,8 @@ type Carried struct {
 	Undone  []Undone `json:"undone"`
 	// AgentTLS is true if the Consul agents had migrated to TLS. Backups lack their keys.
 	AgentTLS bool `json:"agentTLSMigrated,omitempty"`
+	// AgentTLSRequired is true if they rejected plaintext at the restore point or in the last backup.
+	AgentTLSRequired bool `json:"agentTLSRequired,omitempty"`
 
 	Schedule []byte   `json:"-"` // newest backup schedule row, if it changed after the restore point
 	Standbys []string `json:"-"` // standbys that followed the cluster after the restore point

@@ -156,15 +156,19 @@ func printRestored(w io.Writer, c *config.Config, r *node.Restored) {
 		}
 	}
 	if r.Carried.AgentTLS {
-		fmt.Fprintln(w, agentTLSWarning)
+		start := "this server starts in plaintext, because the migration had not finished: set encrypt to the previous gossip key, and"
+		if r.Carried.AgentTLSRequired {
+			start = "this server requires TLS: start it, and"
+		}
+		fmt.Fprintf(w, agentTLSWarning+"\n", start)
 	}
 	printUnknownPeriods(w, c, r)
 	printDifferences(w, c, r)
 }
 
 const agentTLSWarning = `
-WARNING: the cluster had migrated to TLS, and backups contain neither the agents' keys nor the gossip key (docs/cluster/consul-tls.md):
-  - this server starts in plaintext: set encrypt to the previous gossip key, and approve the server's new key
+WARNING: the cluster had migrated to TLS, and backups do not contain the agents' keys (docs/cluster/consul-tls.md):
+  - %s approve the server's new key
       holdfast consul tls host list
       holdfast consul tls host approve NODE FINGERPRINT
   - the client agents do not trust that key: run "touch DATA_DIR/tls-reset" on each, and restart it with the configuration of a new host`

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
+	"holdfast.dev/holdfast/internal/consul/aclapi"
 	"holdfast.dev/holdfast/internal/store/access"
 )
 
@@ -371,11 +372,15 @@ func (k aclKind) remove(args []string, std streams) error {
 	if err != nil {
 		return err
 	}
-	if _, err := a.send(http.MethodDelete, k.path(key), nil, nil); err != nil {
+	answer, err := a.client.send(http.MethodDelete, "/v1/acl/"+k.path(key), nil)
+	if err != nil {
 		return a.fail(fmt.Sprintf("Error deleting %s %q", k.noun, key), err)
 	}
 	fmt.Fprintf(std.out, "%s %q deleted successfully\n", capitalized(k.noun), key)
-	return nil
+	if text, err := url.PathUnescape(answer.Header.Get(aclapi.WarningHeader)); err == nil && text != "" {
+		fmt.Fprintln(std.err, "WARNING:", text)
+	}
+	return answer.Body.Close()
 }
 
 func capitalized(noun string) string { return strings.ToUpper(noun[:1]) + noun[1:] }

@@ -281,7 +281,7 @@ func showTLS(name string, args []string, std streams) error {
 		fmt.Fprintf(std.out, "Stage: %s (%s)\n", status.Stage, describeStage(status.Stage))
 	}
 	w := cmdutil.NewTable(std.out)
-	w.Printf("Node\tStatus\tType\tStage\tFingerprint\tApproved by\tProblem\n")
+	w.Printf("Node\tStatus\tType\tStage\tFingerprint\tApproved by\tToken\tProblem\n")
 	for _, h := range status.Hosts {
 		stage, problem := h.Stage.String(), h.Problem
 		if status.Files {
@@ -293,7 +293,7 @@ func showTLS(name string, args []string, std streams) error {
 		if p := h.Pending; p != nil {
 			problem = fmt.Sprintf("the %s key %s from %s waits for approval", agentType(p.Server), p.Key, p.From)
 		}
-		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.Node, h.Status, agentType(h.Server), stage, cmp.Or(h.Key, "-"), cmp.Or(h.ApprovedBy, "-"), cmp.Or(problem, "-"))
+		w.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", h.Node, h.Status, agentType(h.Server), stage, cmp.Or(h.Key, "-"), cmp.Or(h.ApprovedBy, "-"), cmp.Or(h.Token, "-"), cmp.Or(problem, "-"))
 	}
 	if err := w.Flush(); err != nil {
 		return err
@@ -309,6 +309,9 @@ func showTLS(name string, args []string, std streams) error {
 // revokedText reports a revocation, and the access that the node's host keeps.
 func revokedText(status agenttls.Status) string {
 	text := "Revoked the node. Its host still knows the gossip key and its ACL tokens; if the\nhost was compromised, rotate the gossip key and delete those tokens."
+	if len(status.Hosts) > 0 {
+		text = "Each host still knows the gossip key and its ACL tokens; rotate the gossip key,\nand delete the tokens that still exist."
+	}
 	if !status.Files && status.Stage < agenttls.Complete {
 		text += "\nThe host can still use plaintext until `holdfast consul tls migrate` finishes."
 	}
@@ -348,8 +351,7 @@ func consulTLSHost(args []string, std streams) error {
 	return runGroup("tls host", args, std, []consulCommand{
 		{"approve", "approve an agent's key: NODE FINGERPRINT", ask("approve", agenttls.Approve, []string{"NODE", "FINGERPRINT"}, say("Approved the key."))},
 		{"list", "list the agents and their keys", func(args []string, std streams) error { return showTLS("tls host list", args, std) }},
-		{"revoke", "revoke an agent's key and certificates: NODE", ask("revoke", agenttls.Revoke, []string{"NODE"},
-			func(status agenttls.Status) error { return say(revokedText(status))(status) })},
+		{"revoke", "revoke an agent's key and certificates: NODE", revokeHost},
 		{"roots", "print the CA certificates of the servers", ask("roots", agenttls.Show, nil, roots)},
 	})
 }

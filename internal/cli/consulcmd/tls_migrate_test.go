@@ -137,6 +137,12 @@ func (h *tlsHost) expectTLS(command, flags, input string, fails bool, pattern st
 	return out
 }
 
+// activeRoot returns the PEM text of the active entry of connect/ca/roots.
+func (h *tlsHost) activeRoot() string {
+	h.t.Helper()
+	return strings.ReplaceAll(h.until("GET", "connect/ca/roots", "", `"RootCert":"([^"]+)"[^}]*"Active":true`), `\n`, "\n")
+}
+
 func writeTemp(t *testing.T, name string, data []byte) string {
 	t.Helper()
 	name = filepath.Join(t.TempDir(), name)
@@ -276,6 +282,9 @@ func TestJoinAfterMigration(t *testing.T) {
 	s1.expectTLS("host approve", "s2 "+key, "", false, "Approved")
 	s1.until("GET", "operator/raft/configuration", "", `"Node":"s2"[^}]*"Voter":true`)
 	s2.works()
+	if all := s1.expectTLS("host roots", "", "", false, ""); s1.activeRoot() != all || s2.activeRoot() != all {
+		t.Error("the active root lacks the CA of a server")
+	}
 	s1.expectTLS("host revoke", "s2", "", true, "break quorum")
 }
 
@@ -316,7 +325,7 @@ func TestAutoEncrypt(t *testing.T) {
 	c1.start()
 	c1.works()
 
-	roots := writeTemp(t, "roots.pem", []byte(s1.expectTLS("host roots", "", "", false, "BEGIN CERTIFICATE")))
+	roots := writeTemp(t, "roots.pem", []byte(s1.activeRoot()))
 	web := &consulClient{address: fmt.Sprintf("https://127.0.0.1:%d", https), caFile: roots, serverName: "web.example.com", token: root}
 	if _, err := web.call("GET", "/v1/kv/works", nil, nil); err != nil {
 		t.Errorf("HTTPS with the issued certificate: %v", err)
@@ -326,7 +335,27 @@ func TestAutoEncrypt(t *testing.T) {
 		t.Errorf("the list: %+v, %v", status, err)
 	}
 
-	s1.expectTLS("host revoke", "c1", "", false, "Revoked")
+	deleteToken := func(accessor string) string {
+		var out strings.Builder
+		if err := aclTokens.remove([]string{fmt.Sprintf("-http-addr=127.0.0.1:%d", c1.http), "-token=" + root, "-accessor-id=" + accessor}, streams{nil, &out, &out}); err != nil {
+			t.Fatal(err)
+		}
+		return out.String()
+	}
+	previous, current := status.Hosts[0].Token, ""
+	c1.until("PUT", "agent/token/agent", fmt.Sprintf(`{"Token":%q}`, tokenOf("c1")), "")
+	testkit.Until(t, "the agent presents its new token", c1.log, func() bool {
+		current = s1.until("GET", "operator/tls", "", `"Token":"([^"]+)"`)
+		return current != previous
+	})
+	if out := deleteToken(previous); strings.Contains(out, "WARNING") {
+		t.Errorf("deleting a replaced token: %s", out)
+	}
+	if out := deleteToken(current); !strings.Contains(out, "host revoke -accessor-id "+current+"\nAgents (1): c1") {
+		t.Errorf("deleting the agent's token: %s", out)
+	}
+	c1.works()
+	s1.expectTLS("host revoke", "-accessor-id "+current, "", false, "Revoked the node c1")
 	pending := s1.until("GET", "operator/tls", "", `"Revoked":true,"Pending":{"Key":"(\w+)"`)
 	// The server closes the agent's connection shortly after the revocation is committed.
 	testkit.Until(t, "the revoked agent cannot write", s1.log, func() bool {

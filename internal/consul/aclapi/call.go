@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -240,7 +241,18 @@ func (c *call) remove(kind access.Kind) (any, error) {
 	if c.name == "" {
 		return nil, badRequest("Missing %s ID or name", kind)
 	}
+	before := c.view
 	_, err := c.apply(access.Op{Verb: access.Delete, Object: access.Named(kind, c.name)})
+	switch {
+	case err != nil:
+	case kind == access.KindToken:
+		c.nameCertificates(func(accessor string) bool { return strings.EqualFold(accessor, c.name) })
+	case kind == access.KindAuthMethod: // its tokens are deleted with it
+		c.nameCertificates(func(accessor string) bool {
+			t := access.Get[*access.Token](before, accessor)
+			return t != nil && strings.EqualFold(t.AuthMethod, c.name)
+		})
+	}
 	return true, err
 }
 

@@ -37,6 +37,10 @@ type Options struct {
 	Log        *slog.Logger
 
 	Node, DownPolicy string // reported in expanded tokens
+
+	// NodesByToken returns the agents that obtained a certificate with a token, by accessor ID. The
+	// ID is empty if it is unknown. NodesByToken is nil if tokens cannot obtain certificates.
+	NodesByToken func(context.Context) (map[string][]string, error)
 }
 
 // Service serves the ACL endpoints. It is safe for concurrent use.

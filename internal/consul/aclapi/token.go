@@ -325,5 +325,8 @@ func (c *call) logout() (any, error) {
 		return nil, refuse(http.StatusForbidden, "Permission denied: token was not created via login")
 	}
 	_, err := c.apply(access.Op{Verb: access.Logout, Object: access.Named(access.KindToken, t.AccessorID)})
+	if err == nil {
+		c.nameCertificates(func(accessor string) bool { return accessor == t.AccessorID })
+	}
 	return true, err
 }

@@ -121,11 +121,14 @@ func (l *lab) add(name, role string, o Options) *machine {
 			Store:  func() (Store, error) { return l, nil },
 			Voters: func(context.Context) ([]string, error) { return []string{"s1"}, nil },
 			Audit:  func(string, string) error { return nil },
-			Authorize: func(_ context.Context, token, node string) (bool, error) {
+			Authorize: func(_ context.Context, token, node string) (string, error) {
 				if l.acls && l.tokens[token] != node {
-					return false, fault.New(fault.Denied, "Permission denied")
+					return "", fault.New(fault.Denied, "Permission denied")
 				}
-				return l.acls && token != "", nil
+				if !l.acls || token == "" {
+					return "", nil
+				}
+				return "id-" + token, nil
 			},
 		}
 	}

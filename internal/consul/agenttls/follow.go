@@ -63,10 +63,10 @@ const (
 )
 
 // lag returns what an operator must do before this server can follow the cluster to stage, or "" if
-// the server needs no help. A restored server has neither its previous key nor the gossip key.
+// the server needs no help. A restored server lacks its previous key.
 func (l *Local) lag(stage Stage) string {
 	h := l.current()
-	if stage < Accept || h.Stage >= Accept {
+	if stage < Accept || h.Stage >= Accept && h.signedBy != nil {
 		return ""
 	}
 	var steps []string
@@ -99,6 +99,7 @@ func (l *Local) replicated(c cluster) error {
 // progress is the state of Run.
 type progress struct {
 	reported report    // the last report that a verified server received
+	token    string    // the ACL token that was sent with that report
 	renewed  bool      // a certificate was issued in this run, so it has the configured names
 	failures int       // consecutive rounds that left something to do
 	next     time.Time // when the next round is due
@@ -184,7 +185,7 @@ func (l *Local) unfinished(p *progress) bool {
 	if l.dormant(h) {
 		return p.reported.Stage != Off
 	}
-	return l.report() != p.reported || l.lacks(h, p) != nil
+	return l.report() != p.reported || l.lacks(h, p) != nil || l.service == nil && l.o.Token() != p.token
 }
 
 var (
@@ -299,7 +300,7 @@ func (l *Local) call(ctx context.Context, address string, p *progress) (final bo
 	}
 	h = l.current()
 	if p.renewed = p.renewed || a.Certificate != nil && h.signedBy != nil; r.Verified || l.dormant(h) {
-		p.reported = r.Report
+		p.reported, p.token = r.Report, r.Token
 	}
 	if err = l.lacks(h, p); !a.Approved && !l.dormant(h) {
 		err = errNoCertificate

@@ -137,7 +137,7 @@ func Open(o Options) (*Local, error) {
 	if _, err := o.Data.LoadJSON(DocumentName, &d); err != nil {
 		return nil, fmt.Errorf("loading this agent's certificate: %w", err)
 	}
-	l.held.document, l.wanted = d, d.Key != nil || o.Pinned || o.Issuing
+	l.held.document, l.wanted = d, d.Key != nil || d.Stage != Off || o.Pinned || o.Issuing
 	if !l.wanted {
 		return l, nil
 	}
@@ -158,6 +158,9 @@ func (l *Local) GossipLevel() agent.GossipLevel { return levelOf(l.Stage()) }
 
 // Roots returns the issuers that this agent trusts.
 func (l *Local) Roots() []*x509.Certificate { return l.current().roots }
+
+// RootsIndex returns a number that increases when Roots changes.
+func (l *Local) RootsIndex() uint64 { return uint64(l.current().Cluster.Changed) }
 
 func levelOf(s Stage) agent.GossipLevel {
 	return [...]agent.GossipLevel{agent.GossipConfigured, agent.GossipConfigured, agent.GossipAccept, agent.GossipSend, agent.GossipRequire, agent.GossipSettled}[s]

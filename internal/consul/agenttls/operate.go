@@ -33,6 +33,8 @@ type Command struct {
 	SkipAbsent bool
 	// Node is the agent to approve or revoke. Approve also needs the fingerprint of its Key.
 	Node, Key string
+	// Token replaces Node in Revoke. It is the accessor ID of the ACL token whose agents are revoked.
+	Token string `json:",omitempty"`
 }
 
 // Status describes the migration and the agents.
@@ -55,6 +57,7 @@ type HostStatus struct {
 
 	Key        string // the fingerprint of the approved key
 	ApprovedBy string
+	Token      string `json:",omitempty"` // the accessor ID of the ACL token that vouches for the key
 	Revoked    bool
 	Pending    *Pending `json:",omitempty"`
 
@@ -87,6 +90,12 @@ func (s *Service) Operate(ctx context.Context, cmd Command, audit func(subject s
 	store, err := s.Store()
 	if err != nil {
 		return Status{}, err
+	}
+	if cmd.Token != "" {
+		if cmd.Verb != Revoke || cmd.Node != "" {
+			return Status{}, errVerb
+		}
+		return retry(func() (Status, error) { return s.revokeByToken(ctx, store, cmd.Token, audit) })
 	}
 	voters, err := s.Voters(ctx)
 	if err != nil {
@@ -139,8 +148,7 @@ func (s *Service) execute(ctx context.Context, rows *records, voters []string, c
 		if err := s.mayRevoke(ctx, rows, voters, cmd.Node); err != nil {
 			return Status{}, err
 		}
-		rows.withdraw(cmd.Node, now)
-		*rows.host(cmd.Node) = host{Revoked: true}
+		rows.revoke(cmd.Node, now)
 	default:
 		return Status{}, errVerb
 	}
@@ -234,7 +242,7 @@ func (s *Service) status(rows *records, voters []string, back, skipAbsent bool) 
 			continue
 		}
 		d.Node, d.Server = name, d.Server || voter || h.Issuer != nil
-		d.Key, d.ApprovedBy, d.Revoked, d.Stage = Fingerprint(h.Key), h.By, h.Revoked, h.Report.Stage
+		d.Key, d.ApprovedBy, d.Token, d.Revoked, d.Stage = Fingerprint(h.Key), h.By, h.Token, h.Revoked, h.Report.Stage
 		if p := h.Pending; p != nil {
 			d.Pending = &Pending{Key: Fingerprint(p.Key), From: p.From, Server: p.Issuer != nil}
 		}

@@ -108,6 +108,7 @@ func (c credentials) equal(o credentials) bool {
 type host struct {
 	credentials            // approved; empty if there are none
 	By          string     `json:"by,omitempty"`
+	Token       string     `json:"token,omitempty"`   // the accessor ID of the ACL token that last vouched for the key
 	Revoked     bool       `json:"revoked,omitempty"` // only an operator can approve the next key
 	Pending     *candidate `json:"pending,omitempty"`
 	Report      report     `json:"report"`
@@ -226,6 +227,7 @@ func (r *records) approve(node string, c credentials, by string, now time.Time) 
 	h := r.host(node)
 	if !h.equal(c) {
 		r.withdraw(node, now)
+		h.Token = ""
 		delete(r.cluster.Revoked, c.Key) // an agent keeps its key when it becomes a server
 	}
 	if c.Issuer != nil && !r.cluster.trusts(c.Issuer) {
@@ -237,6 +239,13 @@ func (r *records) approve(node string, c credentials, by string, now time.Time) 
 	}
 	h.credentials, h.By, h.Revoked, h.Pending, h.Seen = c, by, false, nil, now.Unix()
 	return nil
+}
+
+// revoke withdraws the credentials of a node, and leaves the approval of its next key to an operator.
+func (r *records) revoke(node string, now time.Time) {
+	token := r.host(node).Token
+	r.withdraw(node, now)
+	*r.host(node) = host{Revoked: true, Token: token}
 }
 
 // withdraw revokes the credentials of a node. For a server, that includes all certificates that the

@@ -35,9 +35,9 @@ type ServerOptions struct {
 	Leader func() bool
 	// Voters returns the node names of the voting members.
 	Voters func(ctx context.Context) ([]string, error)
-	// Authorize returns an error if ACLs are enabled and the token lacks node:write. vouches is
-	// false if ACLs are disabled or the token is the anonymous token.
-	Authorize func(ctx context.Context, token, node string) (vouches bool, err error)
+	// Authorize returns an error if ACLs are enabled and the token lacks node:write. accessor is
+	// empty if ACLs are disabled or the token is the anonymous token.
+	Authorize func(ctx context.Context, token, node string) (accessor string, err error)
 	// Audit records that a certificate was issued.
 	Audit func(node, detail string) error
 }
@@ -105,6 +105,12 @@ type enrollment struct {
 	r    request
 	own  bool
 	now  time.Time
+
+	token struct { // see authorize
+		checked  bool
+		accessor string
+		err      error
+	}
 }
 
 var (
@@ -191,14 +197,14 @@ func (e *enrollment) vouch(ctx context.Context) (by string, err error) {
 	if e.r.Issuer != nil {
 		return "", errUnconfirmed
 	}
-	vouches, err := e.Authorize(ctx, e.r.Token, e.r.Node)
+	accessor, err := e.authorize(ctx)
 	member := e.inGossip()
 	switch proved, _ := e.knowsGossipKey(); {
 	case err != nil:
 		return "", err
 	case errors.Is(member, errNameTaken):
 		return "", member
-	case vouches:
+	case accessor != "":
 		return byToken, nil
 	case !e.automatic():
 		return "", errUnconfirmed
@@ -218,6 +224,7 @@ func (e *enrollment) mayWait() bool {
 // serveApproved records the report of a caller whose key is approved, and returns what it needs.
 func (e *enrollment) serveApproved(ctx context.Context) (answer, error) {
 	c, h := &e.rows.cluster, e.rows.host(e.r.Node)
+	e.attribute(ctx, h)
 	if e.r.Verified && (e.r.Report.Stage != h.Report.Stage || c.Stage > Off) {
 		h.Report = e.r.Report
 	}
@@ -260,7 +267,7 @@ func (e *enrollment) issue(ctx context.Context, h *host) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := e.Audit(e.r.Node, "key="+Fingerprint(h.Key)+" serial="+leaf.SerialNumber.Text(16)+" approved-by="+h.By); err != nil {
+	if err := e.Audit(e.r.Node, "key="+Fingerprint(h.Key)+" serial="+leaf.SerialNumber.Text(16)+" approved-by="+h.By+" token="+h.Token); err != nil {
 		return nil, err
 	}
 	return leaf.Raw, nil
@@ -304,8 +311,10 @@ func (s *Service) follow(ctx context.Context) {
 			}
 			last = rows
 		}
-		if remedy := s.local.lag(c.Stage); remedy != warned && !s.local.o.Pinned {
-			if warned = remedy; remedy != "" {
+		if remedy := s.local.lag(c.Stage); remedy != warned {
+			if warned = remedy; remedy != "" && (s.local.o.Pinned || s.local.Stage() >= Require) {
+				s.local.o.Log.Warn("this server requires TLS, and no agent can connect to it yet", "hint", remedy)
+			} else if remedy != "" {
 				s.local.o.Log.Warn("this server uses plaintext, because it has not reached the cluster's TLS stage", "cluster-stage", c.Stage.String(), "hint", remedy)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 )
@@ -63,11 +64,17 @@ func (c *call) roots() error {
 	for i, cert := range have.Certificates {
 		r := wireRoot(cert, have.TrustDomain)
 		r.Active, r.CreateIndex, r.ModifyIndex = i == have.Active, index, index
-		if r.Active {
-			out.ActiveRootID = r.ID
-		}
 		all.WriteString(r.RootCert)
 		out.Roots = append(out.Roots, r)
+	}
+	// Clients trust only the active root, but each server can have its own CA, and a rotation
+	// leaves certificates of two roots in use. The active entry therefore also carries the others.
+	for _, r := range out.Roots {
+		if r.Active {
+			out.ActiveRootID = r.ID
+		} else {
+			out.Roots[have.Active].RootCert += r.RootCert
+		}
 	}
 	known := false
 	if servers, err := c.api.o.Directory.Servers(c.r.Context(), c.who); err == nil {
@@ -100,13 +107,13 @@ func (c *call) newerRoots() (Roots, error) {
 	defer cancel()
 	again := time.NewTicker(rootsEvery)
 	defer again.Stop()
-	for {
+	for before := have; ; {
 		select {
 		case <-ctx.Done():
 			return have, c.r.Context().Err()
 		case <-again.C:
 		}
-		if have, err = c.api.o.Roots(c.r.Context()); err != nil || have.Index > c.read.index {
+		if have, err = c.api.o.Roots(c.r.Context()); err != nil || have.Index > c.read.index || !slices.EqualFunc(have.Certificates, before.Certificates, (*x509.Certificate).Equal) {
 			return have, err
 		}
 	}

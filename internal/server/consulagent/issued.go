@@ -98,19 +98,30 @@ func (a *Agent) voterNames(ctx context.Context) (names []string, err error) {
 }
 
 // authorizeNode checks that a token may write a node, if ACLs are enabled.
-func (a *Agent) authorizeNode(ctx context.Context, token, name string) (vouches bool, err error) {
+func (a *Agent) authorizeNode(ctx context.Context, token, name string) (accessor string, err error) {
 	if !a.acl.tokens.Enabled() {
-		return false, nil
+		return "", nil
 	}
 	caller, err := serverDirectory{a}.Identify(ctx, a.system.WithSecret(token, a.acl.tokens.Mode()), false)
 	if err != nil {
-		return false, err
+		return "", err
 	}
 	if err := caller.Check(policy.Write, policy.Resource{Space: policy.Node, Name: name}); err != nil {
 		a.recordRefusal(caller.Who, "agent certificate", err)
-		return false, err
+		return "", err
 	}
-	return caller.Who.Token() != access.AnonymousID, nil
+	if caller.Who.Token() == access.AnonymousID {
+		return "", nil
+	}
+	return caller.Who.Token(), nil
+}
+
+func (a *Agent) nodesByToken(ctx context.Context) (map[string][]string, error) {
+	store, err := a.issuedStore()
+	if err != nil {
+		return nil, err
+	}
+	return agenttls.NodesByToken(ctx, store)
 }
 
 func (a *Agent) auditIssued(name, detail string) error {

@@ -39,6 +39,9 @@ func (a *Agent) roots(context.Context) (consulapi.Roots, error) {
 	if a.issued != nil {
 		issuers := a.issued.Roots()
 		out.Certificates = append(slices.DeleteFunc(out.Certificates, func(c *x509.Certificate) bool { return slices.ContainsFunc(issuers, c.Equal) }), issuers...)
+		if len(issuers) > 0 {
+			out.Active, out.Index = len(out.Certificates)-len(issuers), a.issued.RootsIndex()
+		}
 	}
 	if a.rpc != nil || len(out.Certificates) > 0 {
 		return out, nil

@@ -231,5 +231,10 @@ func (d *memberDiscovery) joinGossip(f *discovery.Server) error {
 func (d *memberDiscovery) roots(context.Context) (consulapi.Roots, error) {
 	out := consulapi.Roots{Index: 1, TrustDomain: discovery.TrustDomain("", d.disk.store.Cluster())}
 	out.Certificates = append(out.Certificates, d.authority.ClusterIssuers.Roots()...)
+	// The index is the same on all members. It increases when the newest root is added, when that
+	// root begins to sign, and when the previous root is removed.
+	for i, root := range out.Certificates {
+		out.Index = max(out.Index, uint64(4*root.NotBefore.Unix())-uint64(i+len(out.Certificates)))
+	}
 	return out, nil
 }

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/consul/agenttls"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
@@ -146,6 +147,9 @@ func (n *filledMember) carryOver(e *storage.Engine, r *Restored, o *RestoreOptio
 		err = r.describe(restore.RowsOf(m))
 	}
 	if err != nil {
+		return err
+	}
+	if err := agenttls.PrepareRestored(n.disk.data, r.Carried.AgentTLSRequired); err != nil {
 		return err
 	}
 	return n.markDrill(m)
