@@ -23,7 +23,7 @@ function launch() {
   const directories = (process.env.PATH ?? "").split(delimiter);
   const executablePath = ["chromium", "chromium-browser", "google-chrome"].flatMap((name) => directories.map((d) => join(d, name))).find(existsSync);
   assert.ok(executablePath, "chromium is not in PATH; install it with `apt-get install chromium`");
-  return chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
+  return chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP *.example 127.0.0.1"] });
 }
 
 /**

@@ -22,14 +22,18 @@ func RefusePages(h http.Handler, names ...string) http.Handler {
 	})
 }
 
-// fromBrowser reports whether the request headers appear to come from a browser.
+// fromBrowser reports whether the request headers appear to come from a browser. Node.js sends
+// Sec-Fetch-Mode, which a browser never sends without Sec-Fetch-Site. PowerShell calls itself
+// Mozilla, but omits Accept-Language.
 func fromBrowser(h http.Header) bool {
 	for name := range h {
-		if name == "Origin" || name == "Referer" || strings.HasPrefix(name, "Sec-") {
+		if name == "Origin" || name == "Referer" || strings.HasPrefix(name, "Sec-") && name != "Sec-Fetch-Mode" {
 			return true
 		}
 	}
-	return strings.HasPrefix(h.Get("User-Agent"), "Mozilla/")
+	product := h.Get("User-Agent")
+	powerShell := strings.Contains(product, "PowerShell/") && h["Accept-Language"] == nil
+	return strings.HasPrefix(product, "Mozilla/") && !powerShell
 }
 
 // ownHost reports whether a Host header can refer only to this host.

@@ -29,6 +29,8 @@ func TestPagesUnderForeignNames(t *testing.T) {
 		{"GET", "LocalHost.:8500", "Referer", "x", true},
 		{"GET", "node-1:8500", "Referer", "x", true},
 		{"PUT", "consul.service.internal:8500", "User-Agent", "Go-http-client/1.1", true},
+		{"PUT", "consul:8500", "Sec-Fetch-Mode", "cors", true},
+		{"GET", "consul:8500", "User-Agent", "Mozilla/5.0 (Windows NT; Windows NT 10.0; en-US) WindowsPowerShell/5.1.17763.1", true},
 		{"PUT", "consul.service.internal:8500", "", "", true},
 	} {
 		r := httptest.NewRequest(c.method, "/v1/kv/a", nil)
