@@ -72,7 +72,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", kind)
 	w.Header().Set("Content-Transfer-Encoding", "base64")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	io.WriteString(w, body) //nolint:errcheck // the client notices a failed write
+	// strongSwan 5.9 reads the body with a single call, so the body must be one TLS record. After a
+	// flush, net/http passes it on in one piece. The client notices a failed write.
+	_ = http.NewResponseController(w).Flush()
+	_, _ = w.Write([]byte(body))
 }
 
 func (s *Server) serve(c *call, operation string) (kind string, data []byte, err error) {

@@ -390,6 +390,7 @@ func (g *Gate) acceptTLS(ctx context.Context, c *conn) (*route, net.Conn, error)
 			return enrolled.config(m.server), nil
 		}
 		config := serverConfig(id.env.Now, id.settings, m, g.protocols(offered))
+		config.DynamicRecordSizingDisabled = g.options.Side == PublicSide // EST clients expect a response in one record
 		if config.Certificates = id.stapled(m); m.previous != nil && g.options.Side == PublicSide && !followsLinks(hello) {
 			config.Certificates = m.previous
 		}
