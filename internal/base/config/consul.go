@@ -55,6 +55,10 @@ type Consul struct {
 
 	// Retry lists the agents to join. Join attempts are retried until an agent responds.
 	Retry []string
+	// AutoJoin lists the cloud auto-join entries, which may contain credentials. The program at the
+	// path Discover resolves them.
+	AutoJoin []string
+	Discover string
 	// RetryInterval is the interval between join attempts.
 	RetryInterval time.Duration
 

@@ -271,21 +271,22 @@ func (g *gossip) join(ctx context.Context) error {
 			return fmt.Errorf("joining %v: %w", g.o.StartJoin, err)
 		}
 	}
+	retries, attempted := len(g.o.RetryJoin) > 0 || g.o.AutoJoin != nil, g.o.OnFirstJoinAttempt
 	for first := true; ctx.Err() == nil; first = false {
-		joined := 0
-		if len(g.o.RetryJoin) > 0 {
-			var err error
-			if joined, err = g.serf.Join(g.o.RetryJoin, true); joined == 0 {
-				g.a.o.Log.Warn("no agent could be joined; retrying", "addresses", g.o.RetryJoin, "error", err)
-			}
+		addresses, complete := g.joinAddresses(ctx)
+		joined, err := g.serf.Join(addresses, true)
+		if joined == 0 && retries {
+			g.a.o.Log.Warn("no agent could be joined; retrying", "addresses", addresses, "error", err)
 		}
 		if first && joined == 0 && len(g.o.StartJoin) == 0 {
 			g.rejoin(ctx)
 		}
-		if first && g.o.OnFirstJoinAttempt != nil {
-			g.o.OnFirstJoinAttempt()
+		// A failed lookup does not show that there is no cluster, so it must not lead to a bootstrap.
+		if attempted != nil && (complete || joined > 0 || g.serf.NumNodes() > 1) {
+			attempted()
+			attempted = nil
 		}
-		if joined > 0 || len(g.o.RetryJoin) == 0 {
+		if joined > 0 || !retries {
 			return nil
 		}
 		t := time.NewTimer(g.o.RetryInterval)
@@ -296,6 +297,18 @@ func (g *gossip) join(ctx context.Context) error {
 		t.Stop()
 	}
 	return nil
+}
+
+// joinAddresses returns the addresses for one join attempt, and whether every lookup has succeeded.
+func (g *gossip) joinAddresses(ctx context.Context) (addresses []string, complete bool) {
+	if g.o.AutoJoin == nil {
+		return g.o.RetryJoin, true
+	}
+	found, err := g.o.AutoJoin(ctx)
+	if err != nil && ctx.Err() == nil {
+		g.a.o.Log.Warn("cloud auto-join failed", "error", err)
+	}
+	return slices.Concat(g.o.RetryJoin, found), err == nil
 }
 
 // rejoin contacts the members known from the previous run until one of them responds.

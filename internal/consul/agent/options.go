@@ -93,9 +93,11 @@ type GossipOptions struct {
 	Tags          map[string]string // role, dc, id, port, vsn, cluster …; at most 512 bytes encoded
 	StartJoin     []string          // addresses to join at startup; Run fails if none responds
 	RetryJoin     []string          // addresses to retry until one responds
-	RetryInterval time.Duration     // defaults to 30 seconds
-	Rejoin        bool              // rejoin previously known members even after Leave
-	Pool          string            // agents gossip only if this label is equal; Consul has none
+	// AutoJoin, if not nil, adds addresses to each attempt with RetryJoin, even if it returns an error.
+	AutoJoin      func(context.Context) ([]string, error)
+	RetryInterval time.Duration // defaults to 30 seconds
+	Rejoin        bool          // rejoin previously known members even after Leave
+	Pool          string        // agents gossip only if this label is equal; Consul has none
 	// AcceptPlaintext and SendPlaintext negate encrypt_verify_incoming and encrypt_verify_outgoing.
 	AcceptPlaintext, SendPlaintext bool
 	Level                          GossipLevel // the level that SetGossipLevel set in an earlier run

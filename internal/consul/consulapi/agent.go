@@ -3,6 +3,7 @@ package consulapi
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"runtime/debug"
 	"slices"
@@ -34,18 +35,24 @@ func (c *call) agentMetrics() error {
 }
 
 // agentSelf returns a description of this agent. The response exposes no configuration other than
-// the result of Options.Debug.
+// Options.Telemetry and the result of Options.Debug.
 func (c *call) agentSelf() error {
 	a := c.api
-	shown := map[string]any{}
+	// Nomad places jobs by the first three fields, and there is no service mesh. Netdata reads
+	// Prometheus metrics unless their retention is "0s".
+	t := a.o.Telemetry
+	shown := map[string]any{"ConnectEnabled": false, "GRPCPort": -1, "GRPCTLSPort": -1, "DisableCoordinates": true, "Telemetry": map[string]any{
+		"MetricsPrefix": t.Prefix, "DisableHostname": t.DisableHostname, "PrometheusOpts": map[string]string{"Expiration": t.Retention.String(), "Name": t.Prefix},
+	}}
 	if a.o.Debug != nil {
-		shown = a.o.Debug()
+		maps.Copy(shown, a.o.Debug())
 	}
 	n := a.o.Agent.Node()
+	revision, date := buildInfo()
 	type config struct {
 		Datacenter, PrimaryDatacenter, NodeName, NodeID string
 		Server                                          bool
-		Version                                         string
+		Version, Revision, BuildDate                    string
 	}
 	return c.ok(struct {
 		Config      config
@@ -54,7 +61,7 @@ func (c *call) agentSelf() error {
 		Stats       map[string]map[string]string
 		Meta        map[string]string
 	}{
-		config{a.o.Datacenter, a.o.Datacenter, a.o.Node, a.o.NodeID, a.o.Server, a.o.Version},
+		config{a.o.Datacenter, a.o.Datacenter, a.o.Node, a.o.NodeID, a.o.Server, a.o.Version, revision, date},
 		shown,
 		wireMember(a.o.Agent.Self()),
 		c.stats(),
@@ -65,17 +72,23 @@ func (c *call) agentSelf() error {
 // agentVersion returns the Consul API version and the commit that the binary was built from.
 func (c *call) agentVersion() error {
 	out := struct{ SHA, BuildDate, HumanVersion, FIPS string }{HumanVersion: c.api.o.Version}
+	out.SHA, out.BuildDate = buildInfo()
+	return c.ok(out)
+}
+
+// buildInfo returns the commit that the binary was built from and its date, if they are known.
+func buildInfo() (revision, date string) {
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
 			switch s.Key {
 			case "vcs.revision":
-				out.SHA = s.Value
+				revision = s.Value
 			case "vcs.time":
-				out.BuildDate = s.Value
+				date = s.Value
 			}
 		}
 	}
-	return c.ok(out)
+	return revision, date
 }
 
 // lanOnly rejects requests for the WAN pool, which spans datacenters.

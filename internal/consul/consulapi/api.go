@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -72,7 +73,8 @@ type Options struct {
 	Stats func(stats map[string]map[string]string)
 	// Metrics records and serves this agent's metrics. If Metrics is nil, requests to agent/metrics
 	// are rejected.
-	Metrics Metrics
+	Metrics   Metrics
+	Telemetry config.Telemetry // the settings of Metrics
 	// Tracer, if not nil, creates a span for each request.
 	Tracer Tracer
 	// Left, if not nil, is called after agent/leave has removed the agent from the cluster. If Left

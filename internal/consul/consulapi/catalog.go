@@ -72,6 +72,19 @@ func (c *call) catalogNodes() error {
 	return c.writeCatalog(found, out)
 }
 
+// coordinateNodes returns an empty list, like Consul before any node has a coordinate. It reads the
+// nodes for their index, so that a blocking query waits.
+func (c *call) coordinateNodes() error {
+	if err := c.parseReading(); err != nil {
+		return err
+	}
+	found, err := c.lookup(catalog.Query{Kind: catalog.QueryNodes})
+	if err != nil {
+		return err
+	}
+	return c.writeCatalog(found, []node{})
+}
+
 func (c *call) catalogServices() error {
 	if err := c.parseReading(); err != nil {
 		return err

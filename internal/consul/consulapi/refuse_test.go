@@ -46,7 +46,7 @@ func TestRefusals(t *testing.T) {
 		t.Errorf("namespace by header: %d", a.status)
 	}
 	for _, path := range []string{"/v1/query", "/v1/query/q1/execute", "/v1/connect/intentions", "/v1/agent/connect/ca/leaf/web", "/v1/catalog/connect/web", "/v1/health/connect/web",
-		"/v1/config/service-defaults", "/v1/peerings", "/v1/coordinate/nodes", "/v1/operator/raft/configuration", "/v1/namespaces", "/v1/partitions",
+		"/v1/config/service-defaults", "/v1/peerings", "/v1/coordinate/datacenters", "/v1/operator/raft/configuration", "/v1/namespaces", "/v1/partitions",
 		"/v1/agent/metrics/stream", "/v1/agent/monitor", "/v1/agent/host", "/v1/internal/ui/services", "/v1/discovery-chain/web"} {
 		for _, method := range []string{"GET", "PUT", "POST", "DELETE"} {
 			if a := l.do(method, path, ""); a.status != 501 || !strings.Contains(a.body, "not supported in this build") {

@@ -37,6 +37,8 @@ func (a *API) routes() {
 	a.on(get, "/v1/catalog/node/", (*call).catalogNode)
 	a.on(get, "/v1/catalog/node-services/", (*call).catalogNodeServices)
 
+	a.on(get, "/v1/coordinate/nodes", (*call).coordinateNodes)
+
 	a.on(get, "/v1/health/node/", (*call).healthNode)
 	a.on(get, "/v1/health/checks/", (*call).healthChecks)
 	a.on(get, "/v1/health/state/", (*call).healthState)

@@ -202,9 +202,15 @@ func (r *reader) join(s *settings, c *config.Config, o Options) error {
 	}{{"retry_join", s.retryJoin, &a.Retry}, {"recursors", s.recursors, &a.Recursors}} {
 		for _, text := range l.from {
 			if strings.Contains(text, "provider=") {
-				why := l.key + ": cloud auto-join is not supported in this build" // the value may contain credentials
+				if l.to == &a.Retry && o.LookPath != nil {
+					if path, err := o.LookPath("discover"); err == nil {
+						a.AutoJoin, a.Discover = append(a.AutoJoin, text), path
+						continue
+					}
+				}
+				why := l.key + ": cloud auto-join works only in retry_join, and needs go-discover's `discover` program in PATH" // the value may contain credentials
 				if !slices.ContainsFunc(l.from, func(other string) bool { return other != "" && !strings.Contains(other, "provider=") }) {
-					return errors.New(why + "; list the addresses explicitly")
+					return errors.New(why + "; install the program (docs/compat/consul.md#cloud-auto-join), or list the addresses explicitly")
 				}
 				r.warn(l.key, why+"; only the other addresses are used")
 				continue

@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -36,6 +37,8 @@ type Options struct {
 	// Getenv returns an environment variable. If Getenv is nil, the environment is treated as
 	// empty.
 	Getenv func(string) string
+	// LookPath finds an installed program. If LookPath is nil, no program is installed.
+	LookPath func(string) (string, error)
 	// DefaultHost returns the address of this host on its default route.
 	DefaultHost func() (host string, ok bool)
 	// Template evaluates a go-sockaddr template and returns the addresses.
@@ -55,7 +58,7 @@ type Options struct {
 // System returns the Options for the current process. The caller must set DefaultHost.
 func System() Options {
 	return Options{
-		Stderr: os.Stderr, ReadFile: userfile.ReadConfig, ReadDir: os.ReadDir, Template: template.Parse, Getenv: os.Getenv,
+		Stderr: os.Stderr, ReadFile: userfile.ReadConfig, ReadDir: os.ReadDir, Template: template.Parse, Getenv: os.Getenv, LookPath: exec.LookPath,
 		Scratch: filepath.Join(os.TempDir(), "holdfast-dev-"+rand.Text()),
 	}
 }

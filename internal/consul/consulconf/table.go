@@ -204,7 +204,7 @@ func joinKeys() []key {
 	const wan = "WAN federation is not supported in this build. A server refuses to start unless every address in this key is also listed in retry_join"
 	return []key{
 		{name: "start_join", class: renamed, what: "use retry_join", bind: func(s *settings) any { return &s.retryJoin }},
-		{name: "retry_join", class: supported, what: "the addresses of agents to join, as HOST, HOST:PORT or a template. The agent retries until a join succeeds", bind: func(s *settings) any { return &s.retryJoin }},
+		{name: "retry_join", class: supported, what: "the addresses of agents to join, as HOST, HOST:PORT, a template or a cloud auto-join entry (provider=…). The agent retries until a join succeeds", bind: func(s *settings) any { return &s.retryJoin }},
 		{name: "retry_interval", class: supported, what: "the time between join attempts; default 30s", bind: func(s *settings) any { return &s.retryInterval }},
 		{name: "retry_max", class: ignored, only: []any{json.Number("0")}, what: "join attempts are retried indefinitely"},
 		{name: "retry_interval_wan", class: silent, what: "there is no WAN gossip pool"},

@@ -26,7 +26,7 @@ func raftKeys() []key {
 func otherKeys() []key {
 	const (
 		mesh   = "the service mesh is not supported in this build"
-		clouds = "cloud auto-join is not supported in this build; list the addresses in retry_join"
+		clouds = "this form of cloud auto-join is obsolete; use provider=… in retry_join"
 		gone   = "the Atlas service has been discontinued"
 	)
 	return []key{

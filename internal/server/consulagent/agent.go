@@ -308,7 +308,7 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 			{URLs: c.HTTPS, Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, TLS: a.web, Open: true}, Streams: listeners.WebStreams},
 		},
 	}
-	o.API.Operator, o.API.Stats = agentOperator{a}, a.addStats
+	o.API.Operator, o.API.Stats, o.API.Telemetry = agentOperator{a}, a.addStats, c.Telemetry
 	o.Tokens, o.API.ACLs, o.API.Refused = a.acl.tokens, agentDirectory{a}, a.recordRefusal
 	o.API.AgentTLS = a.operateTLS
 	if c.Console != "" && a.hooks.Console != nil {
@@ -362,6 +362,8 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 	} else if drill {
 		a.log.Warn("this server is a drill, so it ignores its join addresses and accepts no other agent")
 		g.RetryJoin, g.Pool = nil, "drill-"+c.NodeID
+	} else if len(c.AutoJoin) > 0 {
+		g.AutoJoin = a.autoJoin
 	}
 	g.AcceptPlaintext, g.SendPlaintext = c.GossipAcceptsPlaintext, c.GossipSendsPlaintext
 	if a.issued != nil {

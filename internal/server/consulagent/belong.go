@@ -41,7 +41,7 @@ func (a *Agent) openMember(ctx context.Context) error {
 			return err
 		}
 		return a.startMember(ctx, nil)
-	case c.Bootstrap && len(a.others(c.Retry)) == 0 && !p.Seen && len(a.expected(p)) == 0:
+	case c.Bootstrap && len(a.others(c.Retry))+len(c.AutoJoin) == 0 && !p.Seen && len(a.expected(p)) == 0:
 		return a.bootstrapAlone(ctx)
 	}
 	return nil
