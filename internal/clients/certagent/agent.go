@@ -61,7 +61,7 @@ func New(c *Config, env authn.Env, log *slog.Logger) (*Agent, error) {
 }
 
 func (a *Agent) newKeeper(c Certificate, s Store) *keeper {
-	k := &keeper{Certificate: c, store: s, tracker: NewTracker(a.env, s.Origin), agent: a, log: a.log.With("certificate", c.Dir), lastLogged: map[string]loggedError{}}
+	k := &keeper{Certificate: c, store: s, tracker: NewTracker(a.env, s.Origin), agent: a, log: a.log.With("certificate", c.Dir), lastLogged: map[string]loggedError{}, refusalDelay: time.Hour}
 	a.keepers = append(a.keepers, k)
 	return k
 }
@@ -92,18 +92,22 @@ type keeper struct {
 	tracker    *Tracker
 	port       ClientPort // set only by NewOwn
 	issuer     string     // set together with port
+	pinned     bool       // see NewPinned
 	agent      *Agent
 	log        *slog.Logger
 
 	adopted *pkitypes.Trust // trust data in the files; nil if the last update failed
 
 	refusedSerial string // serial number of a certificate that the cluster refused to renew
+	refusal       error
+	refusalDelay  time.Duration // the longest wait after a refusal
 	again         time.Time
 	lastLogged    map[string]loggedError // last logged error for each step
 }
 
 // loggedError records an error that has been logged.
 type loggedError struct {
+	err  error
 	text string
 	at   time.Time
 }
@@ -229,13 +233,16 @@ func (k *keeper) due(h *keyPair) time.Time {
 
 func (k *keeper) renewIfDue(ctx context.Context, h *keyPair) (bool, error) {
 	now, serial := k.agent.env.Now(), h.leaf().SerialNumber.Text(16)
-	if now.Before(k.due(h)) && !h.replaced || k.refusedSerial == serial && now.Before(k.again) {
+	if k.refusedSerial != serial || !now.Before(k.again) {
+		k.refusal = nil
+	}
+	if now.Before(k.due(h)) && !h.replaced || k.refusal != nil {
 		return false, nil
 	}
 	answer, err := k.renew(ctx, h)
 	if err != nil {
 		if isRefusal(err) { // if the certificate file is replaced, renewal is retried immediately
-			k.refusedSerial, k.again = serial, now.Add(min(time.Hour, h.leaf().NotAfter.Sub(h.issued)/10))
+			k.refusedSerial, k.refusal, k.again = serial, err, now.Add(min(k.refusalDelay, h.leaf().NotAfter.Sub(h.issued)/10))
 		}
 		return false, err
 	}
@@ -348,7 +355,7 @@ func (k *keeper) report(ctx context.Context, step string, err error) {
 	if err.Error() == last.text && now.Sub(last.at) < time.Hour {
 		return
 	}
-	k.lastLogged[step] = loggedError{err.Error(), now}
+	k.lastLogged[step] = loggedError{err, err.Error(), now}
 	args := []any{"step", step, "error", err}
 	if hint := fault.From(err).Hint; hint != "" {
 		args = append(args, "hint", hint)

@@ -1,10 +1,12 @@
 package certagent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"path/filepath"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
@@ -19,7 +21,7 @@ import (
 type ClientPort interface {
 	// Trust returns the same trust data as the public ports.
 	Trust(ctx context.Context) (pkitypes.Trust, error)
-	// Renew returns a certificate for a DER-encoded CSR.
+	// Renew returns a certificate for a DER-encoded CSR, or errors.ErrUnsupported if there is no port.
 	Renew(ctx context.Context, csr []byte) (pkitypes.EnrolResponse, error)
 	// Learned is called with each up-to-date response from the cluster.
 	Learned(t *pkitypes.Trust) error
@@ -34,25 +36,61 @@ func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Lo
 	return a
 }
 
-// trust fetches trust data from the public ports, and falls back to the client port.
+// NewPinned is like NewOwn, for a standby, which holds a copy of one cluster. While port responds,
+// the Agent follows no other cluster. Renewals keep the key.
+func NewPinned(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Agent {
+	a := NewOwn(s, issuer, port, env, log)
+	k := a.keepers[0]
+	k.NewKey, k.pinned, k.refusalDelay = false, true, time.Minute
+	return a
+}
+
+// Check makes one round of Run, for a program that notices changes in the cluster itself. It returns
+// the errors that keep the files from being up to date.
+func (a *Agent) Check(ctx context.Context) (err error) {
+	for _, k := range a.keepers {
+		if k.reconcile(ctx); k.adopted != nil {
+			k.tracker.CheckIn(ctx, k.store, k.log)
+		}
+		err = errors.Join(err, cmp.Or(k.lastLogged[stepRead].err, k.lastLogged[stepRenew].err, k.refusal, k.lastLogged[stepRefresh].err))
+	}
+	return err
+}
+
+// trust fetches trust data from the public ports or the client port.
 func (k *keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
+	if k.pinned {
+		if t, ok := k.trustFromPort(ctx); ok {
+			return t, nil
+		}
+		return k.tracker.Poll(ctx)
+	}
 	t, err := k.tracker.Poll(ctx)
 	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrTakenOver) {
 		return t, err
 	}
-	t, other := k.port.Trust(ctx)
-	if other != nil || t.Stale {
+	switch t, ok := k.trustFromPort(ctx); {
+	case !ok:
 		return t, err
+	case !t.TakenOver:
+		return t, nil
+	}
+	return k.tracker.Poll(ctx)
+}
+
+// trustFromPort passes the client port's trust data to the tracker, and reports whether the data is
+// up to date.
+func (k *keeper) trustFromPort(ctx context.Context) (pkitypes.Trust, bool) {
+	t, err := k.port.Trust(ctx)
+	if err != nil || t.Stale {
+		return t, false
 	}
 	o, _ := k.tracker.Origin() // the file may be missing
 	o.Authority = k.issuer
 	if o = adminclient.Learn(o, &t, ""); len(o.Members) > 0 {
 		k.tracker.keep(o)
 	}
-	if t.TakenOver {
-		return k.tracker.Poll(ctx)
-	}
-	return t, nil
+	return t, true
 }
 
 // renew renews the certificate through the public ports or the client port. The client port can
@@ -61,6 +99,7 @@ func (k *keeper) renew(ctx context.Context, h *keyPair) (*admintypes.SignAnswer,
 	public, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	answer, err := k.store.renew(public, k.tracker, h, k.NewKey)
+	publicErr := err
 	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrKeyCompromised) || errors.Is(err, pkitypes.ErrTakenOver) {
 		return answer, err
 	}
@@ -71,6 +110,9 @@ func (k *keeper) renew(ctx context.Context, h *keyPair) (*admintypes.SignAnswer,
 	ctx, cancel = context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	enrolled, err := k.port.Renew(ctx, csr)
+	if errors.Is(err, errors.ErrUnsupported) {
+		err = publicErr
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -124,7 +126,7 @@ func (s *Standby) UseKeptConfig(c *config.Config) error {
 	return nil
 }
 
-// Fingerprint returns a string that changes whenever the members or issuers in the copy change.
+// Fingerprint returns a string that changes whenever the copy's members, standbys or issuers do.
 func (s *Standby) Fingerprint() (string, error) {
 	s.machineMu.RLock()
 	defer s.machineMu.RUnlock()
@@ -139,5 +141,9 @@ func (s *Standby) Fingerprint() (string, error) {
 	for _, i := range issuers {
 		text = fmt.Append(text, i.SerialNumber, " ")
 	}
-	return string(text), err
+	standbys, rowsErr := restore.RowsOf(s.machine)(backup.StandbySpan())
+	for _, kv := range standbys {
+		text = append(text, kv.Key...)
+	}
+	return string(text), cmp.Or(err, rowsErr)
 }

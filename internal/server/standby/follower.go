@@ -41,10 +41,11 @@ type Follower struct {
 	closed   bool         // dir is closed
 	replaced bool         // a new standby has replaced dir
 
-	mu       sync.Mutex
-	status   Status
-	problems map[string]string // current problems, by background task
-	changed  chan struct{}     // closed when status has changed
+	mu        sync.Mutex
+	status    Status
+	problems  map[string]string // current problems, by background task
+	successor []string          // client URLs of a successor that the tracker has found
+	changed   chan struct{}     // closed when status has changed
 
 	ended  chan struct{} // closed when Run returns
 	result outcome       // result of Run; valid once ended is closed

@@ -26,7 +26,6 @@ import (
 const (
 	refreshEvery = 5 * time.Minute // while nothing changes
 	refreshRetry = 5 * time.Second // while disconnected, or after a failure
-	renewRetry   = time.Minute     // after a rejection, since each creates an audit event
 	adminIssuer  = "ca/authorities/admin"
 )
 
@@ -57,6 +56,7 @@ func (f *Follower) keepAccess(ctx context.Context) {
 				return
 			}
 			f.setProblem(problemAccess, err)
+			f.noteSuccessor(&a.found)
 			failed = err != nil || members == nil
 		}
 		select {
@@ -67,93 +67,100 @@ func (f *Follower) keepAccess(ctx context.Context) {
 	}
 }
 
-// access maintains the certificate files that a standby uses to connect to its cluster, as
-// `holdfast cert agent` does for other programs.
-type access struct {
-	env     node.Env
-	tracker *certagent.Tracker // used only for check-ins; changes are detected in the copy
-
-	refused *x509.Certificate // certificate whose renewal was rejected
-	refusal error
-	retryAt time.Time // time of the next attempt
+// noteSuccessor reports a failover that the copy does not show, because the followed cluster was
+// lost. The standby keeps its copy until a reseed, since the copy may have newer writes.
+func (f *Follower) noteSuccessor(t *pkitypes.Trust) {
+	var endpoints []string
+	var problem error
+	if slices.Contains(t.Ancestors, node.HexID(f.followed())) {
+		endpoints, problem = t.Endpoints, fmt.Errorf("to follow cluster %s, run `holdfast follow reseed`", t.Cluster)
+	}
+	f.mu.Lock()
+	f.successor = endpoints
+	f.mu.Unlock()
+	f.setProblem(problemSucceeded, problem)
 }
 
-func (a *access) authn() authn.Env {
-	return authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.env.Log}
+// access connects a standby to the tracker of the other host programs. It implements
+// certagent.ClientPort with the followed cluster.
+type access struct {
+	env   node.Env
+	store certagent.Store
+	agent *certagent.Agent
+
+	member *adminclient.Client // nil while the cluster is unreachable
+	found  pkitypes.Trust      // the cluster that the last refresh found, which can be a successor
 }
 
 // refresh updates the files. The method returns the members' client URLs if the cluster is
 // reachable.
 func (a *access) refresh(ctx context.Context, from *node.RemoteCluster) (members []string, err error) {
-	status, address, err := from.Locate(ctx, a.env, from.Is)
+	a.member, a.found = nil, pkitypes.Trust{}
+	status, address, unreached := from.Locate(ctx, a.env, from.Is)
 	if status != nil {
-		members = status.ClientURLs()
-	} else if fault.From(err).Kind != fault.Denied {
-		return nil, nil // the follower already reports an unreachable cluster
+		members, a.member = status.ClientURLs(), from.At(address).Client(a.env)
 	}
 	store := certagent.Store{Cert: from.CertFile, Key: from.KeyFile, KeyText: from.Key, CA: from.CAFile, Origin: filepath.Join(filepath.Dir(from.CertFile), certagent.OriginFile)}
 	if err := store.CheckWritable(); err != nil {
 		return members, fmt.Errorf("the standby's user must be able to write its certificate and CA files: %w", err)
 	}
-	leaf, key, err := store.Pair()
-	if err != nil {
+	if a.agent == nil || a.store != store {
+		a.store, a.agent = store, certagent.NewPinned(store, "admin", a, authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.env.Log}, a.env.Log)
+	}
+	if err = a.agent.Check(ctx); status != nil {
 		return members, err
 	}
-	var member *adminclient.Client
-	var replaced bool
-	if status != nil {
-		member = from.At(address).Client(a.env)
-		replaced, err = adopt(ctx, member, store, leaf)
-	} else { // the standby was down during a rotation, or its certificate has expired
-		replaced, err = store.Refresh(ctx, a.authn())
+	if a.found.Cluster == node.HexID(from.Cluster) {
+		return a.found.Endpoints, err
 	}
-	if a.tracker == nil {
-		a.tracker = certagent.NewTracker(a.authn(), store.Origin)
+	if fault.From(unreached).Kind != fault.Denied {
+		return nil, nil // the follower already reports an unreachable cluster
 	}
-	defer a.tracker.CheckIn(ctx, store, a.env.Log)
-	now := a.env.Now()
-	if err != nil || !replaced && now.Before(leaf.NotBefore.Add(leaf.NotAfter.Sub(leaf.NotBefore)*2/3)) {
-		return members, err
-	}
-	if leaf.Equal(a.refused) && now.Before(a.retryAt) {
-		return members, a.refusal
-	}
-	answer, err := store.Renew(ctx, a.authn(), false)
-	if err != nil && member != nil && !errors.Is(err, pkitypes.ErrRenewRevoked) {
-		answer, err = reissue(ctx, a.env, member, store, leaf, key)
-	}
-	if err != nil {
-		if fault.From(err).Kind == fault.Denied {
-			a.refused, a.refusal, a.retryAt = leaf, err, now.Add(renewRetry)
-		}
-		return members, err
-	}
-	a.env.Log.Info("renewed the certificate for the followed cluster", "file", from.CertFile, "until", answer.NotAfter.UTC().Format(time.RFC3339))
-	return members, nil
+	return nil, err
 }
 
-// adopt stores the roots received from a member, and reports whether the issuer of leaf was
-// rotated.
-func adopt(ctx context.Context, member *adminclient.Client, store certagent.Store, leaf *x509.Certificate) (replaced bool, err error) {
-	var info pkitypes.Info
-	if err := member.Call(ctx, adminIssuer, nil, &info); err != nil {
-		return false, err
+// Trust implements certagent.ClientPort.
+func (a *access) Trust(ctx context.Context) (t pkitypes.Trust, err error) {
+	if a.member == nil {
+		return t, errors.ErrUnsupported
 	}
-	chain, err := certs.ParseCertificates([]byte(info.Chain))
-	if err != nil {
-		return false, err
-	}
-	return leaf.CheckSignatureFrom(chain[0]) != nil, store.Adopt(&info)
+	err = a.member.Call(ctx, admintypes.PathOwnTrust, nil, &t)
+	return t, err
 }
 
-// reissue requests a certificate on a client port, using admin permissions. The function is the
-// fallback for standbys that cannot reach a public port or whose certificate is not renewable.
-func reissue(ctx context.Context, env node.Env, member *adminclient.Client, store certagent.Store, leaf *x509.Certificate, key crypto.Signer) (*admintypes.SignAnswer, error) {
-	answer, err := signAdmin(ctx, env, member, &x509.CertificateRequest{RawSubject: leaf.RawSubject}, key)
-	if err != nil {
-		return nil, err
+// Learned implements certagent.ClientPort.
+func (a *access) Learned(t *pkitypes.Trust) error {
+	a.found = *t
+	return nil
+}
+
+// Renew implements certagent.ClientPort. It uses the standby's admin permissions, so it also replaces
+// a certificate that is not renewable. That request needs a CSR with a subject.
+func (a *access) Renew(ctx context.Context, _ []byte) (r pkitypes.EnrolResponse, err error) {
+	if a.member == nil {
+		return r, errors.ErrUnsupported
 	}
-	return answer, store.Put([]byte(answer.Certificate))
+	leaf, key, err := a.store.Pair()
+	if err != nil {
+		return r, err
+	}
+	answer, err := signAdmin(ctx, a.env, a.member, &x509.CertificateRequest{RawSubject: leaf.RawSubject}, key)
+	if err != nil {
+		return r, err
+	}
+	chain, chainErr := certs.ParseCertificates([]byte(answer.Certificate))
+	roots, rootsErr := certs.ParseCertificates([]byte(answer.CA))
+	if err := errors.Join(chainErr, rootsErr); err != nil {
+		return r, err
+	}
+	for _, c := range chain {
+		r.Chain = append(r.Chain, c.Raw)
+	}
+	for _, c := range roots[1:] {
+		r.Others = append(r.Others, c.Raw)
+	}
+	r.Root = roots[0].Raw
+	return r, nil
 }
 
 // newCredential requests an admin certificate for a new key, so the result is not a renewal.

@@ -80,6 +80,23 @@ func TestStandbyLearnsMembers(t *testing.T) {
 	b.catchUp(a2)
 }
 
+func TestStandbyFindsSuccessorOfLostCluster(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b, c := standbyOf(a, "b"), standbyOf(a, "c")
+	b.until("it knows the other standby", func() bool {
+		o, _ := certagent.ReadOrigin(filepath.Join(b.dir, certagent.OriginFile))
+		return len(o.Standbys) == 2
+	})
+	a.stop()
+	taken := c.mustTakeOver(true)
+	b.await("it names the successor", func(s Status) bool { return strings.Contains(fmt.Sprint(s), "to follow cluster "+taken.Cluster) })
+	var done Reseeded
+	if must(t, Ask(t.Context(), b.config.DataDir, "reseed", struct{}{}, &done)); done.Cluster != taken.Cluster {
+		t.Errorf("the standby follows cluster %s, want %s", done.Cluster, taken.Cluster)
+	}
+}
+
 // The certificate is renewed after two thirds of its lifetime, also without a public port.
 func TestRenew(t *testing.T) {
 	t.Parallel()
@@ -91,7 +108,7 @@ func TestRenew(t *testing.T) {
 		after   time.Duration
 		public  bool
 		renewed bool
-	}{{19, true, false}, {21, true, true}, {39, true, false}, {42, false, true}} {
+	}{{17, true, false}, {21, true, true}, {38, true, false}, {42, false, true}} {
 		a.env.Now = func() time.Time { return time.Now().Add(c.after * 24 * time.Hour) }
 		b.env.Now = a.env.Now
 		if !c.public {

@@ -39,7 +39,9 @@ func (f *Follower) reseed(ctx context.Context) (*Reseeded, error) {
 	if (s.State == StateFollowing || s.State == StateCopying) && s.Successor == "" {
 		return &Reseeded{Cluster: s.Cluster}, nil
 	}
-	from.Members = slices.Concat(from.Members, from.Successor(s.Successor).Endpoints)
+	f.mu.Lock()
+	from.Members = slices.Concat(from.Members, from.Successor(s.Successor).Endpoints, f.successor)
+	f.mu.Unlock()
 	next, status, err := current(ctx, f.o.Env, &from, 0)
 	if err != nil {
 		return nil, fault.Advise(err, errNothingToCopy.WithHint("the standby has kept its copy. To follow a cluster at another address, first restart `holdfast follow` with that cluster's --endpoints"))

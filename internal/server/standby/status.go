@@ -73,13 +73,14 @@ func (s *Status) Lags(now time.Time) (problems []string) {
 
 // Messages for the problems that background tasks report.
 const (
-	problemAccess   = "cannot keep the certificate and the roots up to date"
-	problemStart    = "the member would fail to start after a failover"
-	problemMetrics  = "cannot serve metrics"
-	problemWithdraw = "cannot make the cluster writable after an unfinished failover"
-	problemAbandon  = "cannot tell the cluster about an abandoned failover"
-	problemRefused  = "the cluster would refuse a failover to this standby"
-	problemJoin     = "cannot join the cluster that took over"
+	problemSucceeded = "another standby has taken over"
+	problemAccess    = "cannot keep the certificate and the roots up to date"
+	problemStart     = "the member would fail to start after a failover"
+	problemMetrics   = "cannot serve metrics"
+	problemWithdraw  = "cannot make the cluster writable after an unfinished failover"
+	problemAbandon   = "cannot tell the cluster about an abandoned failover"
+	problemRefused   = "the cluster would refuse a failover to this standby"
+	problemJoin      = "cannot join the cluster that took over"
 )
 
 // Status returns the standby's current status.
