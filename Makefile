@@ -225,6 +225,13 @@ test-revocation: build ## Measure how fast a revocation closes 200 connections
 test-revocation-million: build ## Test revocation with a CRL of a million entries
 	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_REVOKED=$(or $(REVOKED),1000000) $(GO) test -count=1 -v -timeout 60m -run 'TestRevocationMillion$$' ./e2e
 
+# Builds step and go-discover from their Go modules. Requires root, certbot, lego, caddy, strongSwan's
+# pki, node, pwsh and jq.
+.PHONY: test-programs
+test-programs: build ## Run real ACME, EST and HTTP clients, and cloud auto-join
+	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/programs install tool
+	cd test && PATH=$(CURDIR)/bin:$$PATH $(GO) run ./guides -binary $(abspath $(BIN)) guides/testdata/*.md
+
 # Requires cfssl and curl (apt-get install golang-cfssl curl).
 test-cfssl: build ## Test the real cfssl as a client of a grant
 	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_CFSSL=1 $(GO) test -count=1 -v -run 'TestCFSSLClient$$' ./e2e
