@@ -155,9 +155,21 @@ type AccessAdd struct {
 	Adopt  bool `json:"adopt,omitempty"`  // accept existing credentials with the name
 	Update bool `json:"update,omitempty"` // replace the permissions of an existing subject
 
+	// ConsulToken, if not nil, also gives the subject a token for Consul client agents.
+	ConsulToken *ConsulToken `json:"consulToken,omitempty"`
+
 	// The remaining fields apply only under `holdfast etcd`.
 	Password string `json:"password,omitempty"` // of a new user; if empty, the user has no password
 	Existing bool   `json:"existing,omitempty"` // the password has been in use, so it must not be given to a new user
+}
+
+// KindConsulToken is the kind of credential that AccessAdd.ConsulToken creates.
+const KindConsulToken = "consul-token"
+
+// ConsulToken describes a new token of a subject. The secret stays on the caller's host.
+type ConsulToken struct {
+	Digest  string    `json:"digest"` // SHA-256 of the secret, in hexadecimal
+	Expires time.Time `json:"expires,omitzero"`
 }
 
 // AccessAdded is the response to AccessAdd.

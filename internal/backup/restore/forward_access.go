@@ -56,12 +56,14 @@ func (c *carry) carryAccess(step accessStep) error {
 	}
 	p := &accessPlan{accessStep: step, c: c, now: c.m.Access(), planned: map[objectID]bool{}}
 	planKind[*access.Subject](p)
+	planKind[*access.SubjectToken](p)
 	planKind[*access.Token](p)
 	planKind[*access.BindingRule](p)
 	planKind[*access.AuthMethod](p)
 	planKind[*access.Role](p)
 	planKind[*access.Policy](p)
 	p.addDependencies()
+	p.keepEnforcement()
 	if step.incomplete && !c.skip {
 		c.reportUndone("acl-unconfirmed", "", "some ACL changes after an unreadable interval depend on objects from that interval; "+
 			"the affected tokens were deleted where possible, so review the remaining tokens, roles and policies", "holdfast consul acl token list")
@@ -102,6 +104,19 @@ func planKind[T interface {
 	}
 }
 
+// keepEnforcement plans to carry over an ACL policy that became stricter after the restore point.
+func (p *accessPlan) keepEnforcement() {
+	have := p.now.Enforcement().Policy
+	later := &access.Enforcement{Policy: have.Stricter(p.after.Enforcement().Policy)}
+	switch {
+	case later.Policy == have:
+	case !p.c.m.Supports(accessRequest(access.Op{Object: later})):
+		p.c.reportUndone("acl-enforcement", "", "the cluster later recorded its ACL policy ("+later.Policy.String()+"); give every restored server the acl block")
+	case p.c.revoke(topic{"acl-enforcement", "stricter ACL policy of the servers"}, later.Policy.String()):
+		p.imports = append(p.imports, later)
+	}
+}
+
 func sameContents(a, b access.Object) bool { return a == b || access.Hash(a) == access.Hash(b) }
 
 // replaced reports whether after is a new credential that reuses the key of a deleted credential.
@@ -109,6 +124,8 @@ func replaced(before, after, have access.Object) bool {
 	switch after := after.(type) {
 	case *access.Subject:
 		return after.CreateIndex != before.Meta().CreateIndex
+	case *access.SubjectToken:
+		return !sameContents(before, after)
 	case *access.Token:
 		had := have.(*access.Token)
 		return !sameContents(before, after) && (after.SecretID != had.SecretID || after.Expires != had.Expires || after.AuthMethod != had.AuthMethod)
@@ -151,6 +168,8 @@ func accessTopic(kind access.Kind, how string) topic {
 	switch kind {
 	case access.KindSubject:
 		name, plural = "subject", "subjects"
+	case access.KindSubjectToken:
+		name, plural = "consul-token", "Consul tokens of subjects"
 	case access.KindPolicy:
 		plural = "ACL policies"
 	}
@@ -189,6 +208,10 @@ func lookUp(v *access.View, id objectID) access.Object {
 		return orNil(access.Get[*access.BindingRule](v, id.key))
 	case access.KindToken:
 		return orNil(access.Get[*access.Token](v, id.key))
+	case access.KindSubjectToken:
+		return orNil(access.Get[*access.SubjectToken](v, id.key))
+	case access.KindEnforcement:
+		return orNil(access.Get[*access.Enforcement](v, id.key))
 	case access.KindSubject:
 		return orNil(access.Get[*access.Subject](v, id.key))
 	}

@@ -85,7 +85,7 @@ func (s *accessStep) assume(op access.Op, now int64) {
 			s.apply(now, access.Op{Verb: access.Bootstrap, Object: op.Object})
 		}
 	case access.Create, access.Update:
-		credential := id.kind == access.KindToken || id.kind == access.KindSubject
+		credential := id.kind == access.KindToken || id.kind == access.KindSubject || id.kind == access.KindSubjectToken
 		switch {
 		case credential && op.Verb == access.Create: // an existing credential was deleted in the gap
 			if exists && !access.IsBuiltin(op.Object) {

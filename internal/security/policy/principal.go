@@ -116,6 +116,17 @@ func (p Principal) WithSecret(secret string, mode ACLMode) Principal {
 	return Principal{kind: p.kind, name: p.name, issuer: p.issuer, serial: p.serial, acl: mode, secret: secret}
 }
 
+// Carrying returns p with a secret that matters only if ACLs turn out to apply. It is for a server
+// that does not know its cluster's ACL policy yet. The system becomes an unauthenticated caller,
+// because the request is not its own.
+func (p Principal) Carrying(secret string) Principal {
+	if p.kind == System {
+		p.kind, p.open = Anonymous, true
+	}
+	p.secret = secret
+	return p
+}
+
 // WithAgentSecret is like WithSecret, but for a request that an agent makes on its own behalf. If p
 // has a certificate that was issued for one node, the result keeps that node's identity.
 func (p Principal) WithAgentSecret(secret string, mode ACLMode) Principal {

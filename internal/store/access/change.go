@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // Verb is the type of an Op. The values are stored in the Raft log and must never change.
@@ -19,7 +20,7 @@ const (
 	// keeps its secret, locality, auth method and times.
 	Update
 	// Delete removes an object if it exists. Deleting an auth method also deletes its binding rules
-	// and tokens.
+	// and tokens, and deleting a subject also deletes its tokens.
 	Delete
 	// Check fails unless the object exists and Op.Index is its ModifyIndex.
 	Check
@@ -162,11 +163,7 @@ func (e *editor) do(op *Op) (Object, *fault.Error) {
 	case Delete:
 		e.delete(old)
 	case Touch:
-		if old != nil && old.(*Token).LastUsed < e.now {
-			used := *old.(*Token)
-			used.LastUsed = e.now
-			e.write(&used)
-		}
+		e.touch(old)
 	case Expire:
 		e.expire()
 	case Clear:
@@ -175,6 +172,22 @@ func (e *editor) do(op *Op) (Object, *fault.Error) {
 		return e.load(Clone(op.Object), old)
 	}
 	return nil, nil
+}
+
+// touch records the use of a token, which is nil if it has been deleted.
+func (e *editor) touch(o Object) {
+	switch t := o.(type) {
+	case *Token:
+		if used := *t; used.LastUsed < e.now {
+			used.LastUsed = e.now
+			e.write(&used)
+		}
+	case *SubjectToken:
+		if used := *t; used.LastUsed < e.now {
+			used.LastUsed = e.now
+			e.write(&used)
+		}
+	}
 }
 
 func (e *editor) create(o, old Object) (Object, *fault.Error) {
@@ -186,6 +199,11 @@ func (e *editor) create(o, old Object) (Object, *fault.Error) {
 		o.Created, o.LastUsed = e.now, 0
 	case *Subject:
 		o.Created = e.now
+	case *SubjectToken:
+		if s := Get[*Subject](e.View, o.Subject()); s == nil || s.Issuer() != policy.RoleClient {
+			return nil, ErrNotFound.WithHint("there is no client subject %q", o.Subject())
+		}
+		o.Created, o.LastUsed = e.now, 0
 	}
 	if f := cmp.Or(e.link(o), e.checkAlias(o)); f != nil {
 		return nil, f
@@ -343,6 +361,12 @@ func (e *editor) delete(o Object) {
 		return
 	case *Token:
 		e.revoke(o)
+	case *Subject:
+		for _, t := range All[*SubjectToken](e.View) {
+			if t.Subject() == o.Name {
+				e.remove(t)
+			}
+		}
 	case *AuthMethod:
 		for _, r := range All[*BindingRule](e.View) {
 			if r.AuthMethod == o.Name {
@@ -381,7 +405,7 @@ func (e *editor) revoke(t *Token) {
 func (e *editor) expire() {
 	var due []Object
 	e.View.nextExpiry = 0
-	for _, kind := range [...]Kind{KindToken, KindRevocation} {
+	for _, kind := range [...]Kind{KindToken, KindRevocation, KindSubjectToken} {
 		for found := range e.View.objects[kind].each {
 			if at := expiry(found.Object); at != 0 && at <= e.now {
 				due = append(due, found.Object)

@@ -232,7 +232,12 @@ func Clone[T Object](o T) T {
 // Hash returns a digest of the contents of o. It does not cover the indexes or the time of a
 // token's last use.
 func Hash(o Object) [sha256.Size]byte {
-	if t, ok := o.(*Token); ok {
+	switch t := o.(type) {
+	case *SubjectToken:
+		unused := *t
+		unused.LastUsed = 0
+		o = &unused
+	case *Token:
 		unused := *t
 		unused.LastUsed = 0
 		o = &unused

@@ -17,10 +17,12 @@ const (
 	KindRevocation
 	KindSubject
 	kindSettings
+	KindSubjectToken
+	KindEnforcement
 	numKinds
 )
 
-var kindNames = [numKinds]string{"", "policy", "role", "auth method", "binding rule", "token", "revocation", "subject", "settings"}
+var kindNames = [numKinds]string{"", "policy", "role", "auth method", "binding rule", "token", "revocation", "subject", "settings", "subject token", "enforcement"}
 
 // String returns the name of k.
 func (k Kind) String() string {
@@ -30,8 +32,8 @@ func (k Kind) String() string {
 	return kindNames[k]
 }
 
-// Object is a *Policy, *Role, *AuthMethod, *BindingRule, *Token, *Revocation or *Subject. An object
-// that a View returns must not be modified.
+// Object is a *Policy, *Role, *AuthMethod, *BindingRule, *Token, *Revocation, *Subject,
+// *SubjectToken or *Enforcement. An object that a View returns must not be modified.
 type Object interface {
 	Kind() Kind
 	Key() string // unique among the objects of its kind
@@ -228,6 +230,10 @@ func Named(kind Kind, key string) Object {
 		return &Revocation{AccessorID: key}
 	case KindSubject:
 		return &Subject{Name: key}
+	case KindSubjectToken:
+		return &SubjectToken{ID: key}
+	case KindEnforcement:
+		return &Enforcement{}
 	case kindSettings:
 		return &settings{}
 	}
@@ -240,6 +246,8 @@ func alias(o Object) string {
 	switch o := o.(type) {
 	case *Token:
 		return o.SecretID
+	case *SubjectToken:
+		return o.Digest
 	case *Policy:
 		return fold(o.Name)
 	case *Role:

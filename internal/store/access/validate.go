@@ -45,7 +45,7 @@ func (op *Op) validate() *fault.Error {
 		return malformed
 	}
 	kind := op.Object.Kind()
-	needsToken := op.Verb == Bootstrap || op.Verb == Logout || op.Verb == Touch
+	needsToken := op.Verb == Bootstrap || op.Verb == Logout || op.Verb == Touch && kind != KindSubjectToken
 	if kind == kindSettings || kind == KindRevocation && op.Verb != Import || needsToken && kind != KindToken {
 		return malformed
 	}
@@ -100,6 +100,14 @@ func validObject(o Object, verb Verb) *fault.Error {
 		return cmp.Or(validIdentities(o.Identities), validLinks(verb, o.Policies), validLinks(verb, o.Roles))
 	case *Subject:
 		return validSubject(o)
+	case *SubjectToken:
+		if verb != Create || !o.valid() {
+			return ErrInvalid.WithHint("the token of a subject needs the SHA-256 digest of its secret, and cannot be changed")
+		}
+	case *Enforcement:
+		if o.Policy.Mode > policy.ACLAllow {
+			return ErrInvalid.WithHint("unknown ACL mode")
+		}
 	}
 	return nil
 }

@@ -29,7 +29,8 @@ type entry struct {
 
 type cachedGrant struct {
 	policy.Grant
-	from *ruleCache
+	from    *ruleCache
+	subject *Subject // the source of the grant of a SubjectToken
 }
 
 // ruleCache lets tokens with the same policies and roles share their merged rules. Its address
@@ -94,6 +95,8 @@ func (v *View) unset(o Object) {
 func expiry(o Object) int64 {
 	switch o := o.(type) {
 	case *Token:
+		return o.Expires
+	case *SubjectToken:
 		return o.Expires
 	case *Revocation:
 		return o.Until
@@ -206,6 +209,9 @@ func (v *View) OfSubject(name string) *policy.Grant {
 
 // OfToken implements policy.Grants.
 func (v *View) OfToken(accessor string) *policy.Grant {
+	if e := v.objects[KindSubjectToken].get(accessor); e != nil {
+		return v.ofSubjectToken(e)
+	}
 	e := v.objects[KindToken].get(accessor)
 	if e == nil {
 		return nil

@@ -164,6 +164,9 @@ func (a *Access) precheck(who policy.Principal, r *state.AccessChange) error {
 	if err := a.checkPermissions(who, r); err != nil {
 		return err
 	}
+	if !a.Supports(r.Change) {
+		return ErrAccessNeedsUpgrade
+	}
 	if err := state.Validate(r); err != nil {
 		return err
 	}
@@ -172,6 +175,16 @@ func (a *Access) precheck(who policy.Principal, r *state.AccessChange) error {
 	}
 	return nil
 }
+
+// Supports reports whether the cluster's feature level allows ch.
+func (a *Access) Supports(ch access.Change) bool {
+	g := a.acquire()
+	defer g.release()
+	return g.machine.Supports(&state.AccessChange{Change: ch})
+}
+
+// Enforcement returns this member's copy of the record of the cluster's ACL policy.
+func (a *Access) Enforcement() access.Enforcement { return a.accessView().Enforcement() }
 
 // Login creates the token of a login that the caller has verified. ch must also check the auth
 // method and the binding rules that the login was verified with. who is used only for the audit
@@ -202,6 +215,8 @@ func describeChange(ch *access.Change) string {
 			if o.AuthMethod != "" {
 				text += " of auth method " + o.AuthMethod
 			}
+		case *access.Enforcement:
+			text += ": " + o.Policy.String()
 		case *access.Subject:
 			if op.Verb != access.Delete {
 				text += fmt.Sprintf(" roles %v rules %v", o.Roles, o.Rules)
@@ -272,7 +287,11 @@ func (a *Access) tick(now time.Time, leads bool) {
 	a.nextAt = now.Add(accessInterval)
 	var ch access.Change
 	for _, accessor := range a.usage.take(now) {
-		ch.Ops = append(ch.Ops, access.Op{Verb: access.Touch, Object: access.Named(access.KindToken, accessor)})
+		kind := access.KindToken
+		if access.Get[*access.SubjectToken](a.accessView(), accessor) != nil {
+			kind = access.KindSubjectToken
+		}
+		ch.Ops = append(ch.Ops, access.Op{Verb: access.Touch, Object: access.Named(kind, accessor)})
 	}
 	if leads && a.accessView().ExpiryDue(now.UnixMilli()) {
 		ch.Ops = append(ch.Ops, access.Op{Verb: access.Expire})

@@ -103,34 +103,31 @@ func (b *base) resolve(ctx context.Context, who *policy.Principal) error {
 		}
 		token, _ = b.findACLToken(who)
 	}
-	if token == nil && who.Token() == "" {
+	if token.Accessor == "" && who.Token() == "" {
 		if err := b.linearize(ctx); err != nil {
 			return err
 		}
-		if token, _ = b.findACLToken(who); token == nil {
+		if token, _ = b.findACLToken(who); token.Accessor == "" {
 			b.delay.hold(ctx)
 		}
 	}
 	now := b.clock().UnixMilli()
-	if token == nil || token.ExpiredAt(now) {
+	if token.Accessor == "" || token.Expires != 0 && token.Expires <= now {
 		return state.ErrTokenNotFound
 	}
 	if now-token.LastUsed >= usePrecision.Milliseconds() {
-		b.usage.note(token.AccessorID)
+		b.usage.note(token.Accessor)
 	}
-	*who = who.WithToken(token.AccessorID)
+	*who = who.WithToken(token.Accessor)
 	return nil
 }
 
 // findACLToken returns the token of who, and reports whether the cluster supports ACLs.
-func (b *base) findACLToken(who *policy.Principal) (_ *access.Token, supported bool) {
+func (b *base) findACLToken(who *policy.Principal) (_ access.Bearer, supported bool) {
 	g := b.acquire()
 	view, level := g.machine.Access(), g.machine.FeatureLevel()
 	g.release()
-	if who.Token() != "" {
-		return access.Get[*access.Token](view, who.Token()), level >= state.AccessLevel
-	}
-	return view.TokenBySecret(who.Secret()), level >= state.AccessLevel
+	return view.Bearer(who.Token(), who.Secret()), level >= state.AccessLevel
 }
 
 // awaitLevel returns once the cluster has reached state.AccessLevel. A new cluster reaches that

@@ -19,10 +19,18 @@ type AccessChange struct {
 }
 
 func (*AccessChange) kind() requestKind   { return kindAccessChange }
-func (*AccessChange) level() uint32       { return AccessLevel }
 func (*AccessChange) name() string        { return "access change" }
 func (*AccessChange) space() mvcc.SpaceID { return 0 } // revoking access must succeed during an alarm
 func (*AccessChange) cost() int64         { return 0 }
+
+func (r *AccessChange) level() uint32 {
+	for _, op := range r.Ops {
+		if op.Object != nil && op.Object.Kind() >= access.KindSubjectToken {
+			return AgentLevel
+		}
+	}
+	return AccessLevel
+}
 
 func (r *AccessChange) size() int { return 16 + len(access.AppendChange(nil, &r.Change)) }
 
@@ -58,8 +66,11 @@ func (r *AccessChange) authorize(a authorizer, who policy.Principal) (*fault.Err
 func (a *authorizer) accessOp(who *policy.Principal, op *access.Op) *fault.Error {
 	switch op.Verb {
 	case access.Create, access.Update, access.Delete, access.Check:
-		if op.Object != nil && op.Object.Kind() == access.KindSubject {
+		switch op.Object.(type) {
+		case *access.Subject, *access.SubjectToken:
 			return a.control(who, policy.AccessManage)
+		case *access.Enforcement:
+			return systemOnly(who)
 		}
 		return a.allConsul(who)
 	case access.Bootstrap: // the store accepts only the first caller
