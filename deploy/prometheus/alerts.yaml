@@ -120,6 +120,24 @@ groups:
           summary: "A client used a certificate that the cluster has no record of issuing"
           description: "Run `holdfast status` for the affected certificates and the recommended action."
           runbook: docs/security/credentials.md#unrecorded-certificates
+      - alert: HoldfastAgentSilent
+        expr: max by (job) (holdfast_needs{reason="agent-silent"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A Consul agent has lost contact with the cluster"
+          description: "Run `holdfast status` for the affected agents and the recommended action."
+          runbook: docs/cluster/consul-agents.md#connect-agents-to-holdfast-server
+      - alert: HoldfastAgentBehind
+        expr: max by (job) (holdfast_needs{reason="agent-behind"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A Consul agent is behind in a rotation"
+          description: "Run `holdfast status` for the affected agents and the recommended action."
+          runbook: docs/cluster/consul-agents.md#connect-agents-to-holdfast-server
       - alert: HoldfastKMSKeyDisabled
         expr: max by (job) (holdfast_needs{reason="kms-key-disabled"}) > 0
         labels:

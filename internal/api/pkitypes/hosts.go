@@ -90,4 +90,6 @@ type Trust struct {
 	TakenOver bool     `json:"takenOver,omitempty"` // this cluster has been replaced in a failover
 	Successor string   `json:"successor,omitempty"` // ID of the cluster that replaced this cluster
 	Dismissed []string `json:"dismissed,omitempty"` // lost successors, from which an admin has failed back to this cluster
+
+	Discovery *Discovery `json:"discovery,omitempty"` // set only for the issuers of agents and admins
 }

@@ -39,6 +39,12 @@ type Rotation struct {
 	Clients        []string `json:"clients,omitempty"`
 	PreviousServed bool     `json:"previousServed,omitempty"`
 
+	// These fields are set only for the cluster CA. They describe the Consul agents that the next
+	// step would cut off or, outside a rotation, the agents that are not enrolled.
+	AgentsBehind int        `json:"agentsBehind,omitempty"`
+	Agents       []Agent    `json:"agents,omitempty"`      // the first agents counted in AgentsBehind
+	AgentsUntil  *time.Time `json:"agentsUntil,omitempty"` // when a staged rotation stops waiting for them
+
 	// These fields are set by Hosts.AddHosts in package authority.
 	HostsBehind int    `json:"hostsBehind,omitempty"`
 	Hosts       []Host `json:"hosts,omitempty"` // the first hosts counted in HostsBehind

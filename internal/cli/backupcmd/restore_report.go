@@ -244,6 +244,8 @@ func printDifferences(w io.Writer, c *config.Config, r *node.Restored) {
 	}
 	if c.Mode == config.ModeServer {
 		item(cmdutil.TokensInvalid)
+		item("Consul agents find this cluster only at the previous cluster's addresses. For each agent that `holdfast status` names, or that is newer than the restore point, " +
+			"run `holdfast consul enroll NAME -out DIR` and copy the files into the agent's -identity directory")
 		if !r.RootKey {
 			item("the root CA key was not in the backup")
 		}

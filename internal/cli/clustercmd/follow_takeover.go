@@ -105,6 +105,7 @@ func dryRunTakeOver(cmd *cobra.Command, c *config.Config, t standby.TakeOver, ou
 	} else {
 		fmt.Fprintln(w, "without --code-file, the root CA's key would not be recovered")
 	}
+	printSteps(w, d.Advice)
 	_, err = fmt.Fprintln(w, "this was a dry run; nothing was changed")
 	return err
 }
@@ -185,9 +186,7 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 		fmt.Fprintln(w, "the root CA's key was not recovered. Only `holdfast rotate ca --issuers` needs it, and `holdfast rotate ca` creates a new root")
 	}
 	PrintSealing(w, t.Sealing)
-	for _, a := range t.Advice {
-		fmt.Fprintf(w, "%s: %s\n", cmdutil.Printable(a.What), cmdutil.Printable(a.Remedy))
-	}
+	printSteps(w, t.Advice)
 	fmt.Fprintln(w, "admin keys on the previous cluster's hosts are valid in this cluster too. To find and remove them, run `holdfast doctor holdfast` on each of those hosts")
 	if !running {
 		fmt.Fprintf(w, "\nthe member is not running, so clients cannot write yet. Run the standby's command line again, or add its flags to: holdfast server --data-dir %s\n", shell.Quote(dataDir))
@@ -195,6 +194,12 @@ func printTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, running b
 	cmdutil.PrintContextSwitch(w, t.Former)
 	_, err := fmt.Fprintln(w, "to add more members: holdfast token create\nif this was a drill, stop the member and run `holdfast follow abandon`")
 	return err
+}
+
+func printSteps(w io.Writer, steps []node.StatusNeed) {
+	for _, a := range steps {
+		fmt.Fprintf(w, "%s: %s\n", cmdutil.Printable(a.What), cmdutil.Printable(a.Remedy))
+	}
 }
 
 func newReseed() *cobra.Command {

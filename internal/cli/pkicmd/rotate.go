@@ -192,6 +192,7 @@ access: every reachable member has adopted the current phase, and all
 certificates issued to clients before that phase have expired. If no
 certificates have been issued to clients, the rotation completes within seconds.
 A member that is unavailable during the rotation catches up when it reconnects.
+The staged phase also waits for Consul agents that do not trust the new CA yet.
 
 --apply and --finish do not wait for other certificate holders. Clients that
 have not renewed their certificates lose access. "holdfast cert agent" keeps
@@ -207,7 +208,7 @@ root signs the CAs that are created or rotated afterwards. The previous root is
 retired when it has no remaining intermediate CAs, or when you run --finish.
 
 With --issuers, the root is kept, so ca.pem does not change and the staged phase
-does not wait for clients. --issuers requires a connection to the member that
+waits only for Consul agents. --issuers requires a connection to the member that
 stores the root key. The root key is stored on the member that bootstrapped the
 cluster or last rotated the root.`,
 		Example: `  # Rotate the cluster's root and issuers.
@@ -272,7 +273,7 @@ func awaitAdoption(ctx context.Context, t *cmdutil.Target, path string, last *pk
 		if err := cmdutil.Call(ctx, t, path, nil, &r); err != nil {
 			return err
 		}
-		if *last = r; len(r.Waiting) == 0 && (!hasLiveLaggingHost(&r) || time.Since(start) > hostWait) {
+		if *last = r; len(r.Waiting) == 0 && (!hasLiveLaggingHost(&r) && !hasCatchingUpAgent(&r) || time.Since(start) > hostWait) {
 			return nil
 		}
 		select {
@@ -319,6 +320,7 @@ func printRotation(w io.Writer, r *pkitypes.Rotation, args []string, output stri
 	}
 	printPhase(w, r, args)
 	printHosts(w, r)
+	printAgents(w, r)
 	printPinning(w, r)
 	return nil
 }

@@ -188,6 +188,7 @@ func (p *rotationPlan) explainMode(ctx context.Context, err error) error {
 func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...string) {
 	var r pkitypes.Rotation
 	err := cmdutil.Call(ctx, p.t, rotationPath(args), nil, &r)
+	p.planAgents(&r)
 	if p.planPinning(&r); err == nil && r.Phase != pkitypes.Idle {
 		err = pkitypes.ErrRotating
 	}

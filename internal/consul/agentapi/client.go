@@ -44,6 +44,9 @@ type ClientOptions struct {
 	ACLs bool
 	// AgentToken returns the ACL token for calls that the agent makes as the system. It may be nil.
 	AgentToken func() string
+	// Trusts returns the key digests of the member issuers that this agent trusts. It is nil unless
+	// the agent is enrolled.
+	Trusts func() string
 	// Intn returns a random number in [0, n). It must be safe for concurrent use.
 	Intn  func(n int) int
 	Now   func() time.Time
@@ -316,6 +319,9 @@ func (c *Client) attemptOn(ctx context.Context, g *generation, address string, q
 	}
 	r.Header.Set("Content-Type", contentType)
 	c.present(r.Header, q.who)
+	if c.o.Trusts != nil {
+		r.Header.Set(headerTrusts, c.o.Trusts())
+	}
 	if q.page != "" {
 		r.Header.Set(headerPage, q.page)
 	}

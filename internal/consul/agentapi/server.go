@@ -50,6 +50,9 @@ type ServerOptions struct {
 	// Principal returns the principal of an accepted connection. If Principal is nil, every
 	// connection is treated as policy.Nobody.
 	Principal func(net.Conn) policy.Principal
+	// Contact, if not nil, is called for each authenticated call with the principal of its connection,
+	// the agent's IP address and the agent's ClientOptions.Trusts. Contact must not block.
+	Contact func(who policy.Principal, address, trusts string)
 	// Join admits a new member if the principal is allowed to join. If Join is nil, all join
 	// requests are rejected.
 	Join func(ctx context.Context, who policy.Principal, j JoinRequest) (JoinAnswer, error)
@@ -213,6 +216,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 		s.answer(w, nil, refusal{ErrUnauthenticated})
 		return
 	}
+	s.noteContact(r, from.conn)
 	body, err := s.admit(w, r)
 	if err == nil && from.stopping.Err() != nil {
 		err = refusal{ErrStopping}

@@ -80,6 +80,8 @@ type Options struct {
 	// Locate fills in the fields of a Trust that tell hosts how to reach the cluster: Partial,
 	// Endpoints and Ancestors.
 	Locate func(context.Context, *pkitypes.Trust) error
+	// Discovery returns what Consul agents need to reach the members.
+	Discovery func(context.Context) (*pkitypes.Discovery, error)
 }
 
 // Authority is one member's instance of the cluster's certificate authority. Its exported fields
@@ -115,6 +117,7 @@ type Authority struct {
 	Inventory          *Inventory
 	Listing            *Listing
 	Hosts              *Hosts
+	AgentContacts      *AgentContacts
 
 	mover Mover
 }
@@ -148,7 +151,8 @@ func New(o Options) *Authority {
 	a.Joining = &Joining{base: b, own: a.ClusterIssuers, members: a.MemberCertificates}
 	a.Swarms = &Swarms{base: b, directory: a.Directory, signers: a.signers, records: a.records, signing: a.Signing, revoker: a.Revoker}
 	a.EST = &EST{base: b, own: a.ClusterIssuers, directory: a.Directory, grants: a.Grants, signing: a.Signing, renewals: a.Renewals}
-	a.ClusterRotation = &ClusterRotation{base: b, own: a.ClusterIssuers, records: a.records, removals: a.Removals, grants: a.Grants, est: a.EST}
+	a.AgentContacts = &AgentContacts{base: b, own: a.ClusterIssuers, records: a.records, calls: map[string]contactRecord{}}
+	a.ClusterRotation = &ClusterRotation{base: b, own: a.ClusterIssuers, records: a.records, removals: a.Removals, grants: a.Grants, est: a.EST, agents: a.AgentContacts}
 	services := &servicesRotation{base: b, directory: a.Directory, signers: a.signers, crls: a.CRLs}
 	a.NamedRotation = &NamedRotation{
 		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, swarms: a.Swarms,

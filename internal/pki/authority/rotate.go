@@ -54,6 +54,7 @@ type ClusterRotation struct {
 	removals *Removals
 	grants   *Grants
 	est      *EST
+	agents   *AgentContacts
 
 	staging sync.Mutex // held by Stage
 }
@@ -334,6 +335,9 @@ func (ro *ClusterRotation) Rotation(ctx context.Context) (*pkitypes.Rotation, er
 		return nil, err
 	}
 	out := r.describe()
+	if err := ro.addAgents(ctx, r, out); err != nil {
+		return nil, err
+	}
 	if out.Clients, err = ro.pinningClients(ctx); err != nil || r.Phase == pkitypes.Idle {
 		return out, err
 	}
@@ -417,7 +421,8 @@ func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 }
 
 // advance performs the next step of the rotation when the step is safe. A step is safe when every
-// reachable member has adopted the current phase, and the last client-held certificate has expired.
+// reachable member has adopted the current phase, the last client-held certificate has expired,
+// and the Consul agents trust the new CA.
 func (ro *ClusterRotation) advance(ctx context.Context) error {
 	r, err := ro.phase(ctx, true)
 	if err != nil || r.Phase == pkitypes.Idle || ro.o.Now().Before(r.Until) {
@@ -428,6 +433,9 @@ func (ro *ClusterRotation) advance(ctx context.Context) error {
 		return err
 	}
 	if r.Phase == pkitypes.Staged {
+		if waits, err := ro.waitsForAgents(ctx, r); err != nil || waits {
+			return err
+		}
 		_, err = ro.apply(ctx)
 		return err
 	}

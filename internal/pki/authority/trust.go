@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -76,6 +77,8 @@ func (d *Describer) Trust(ctx context.Context, name string) (*pkitypes.Trust, er
 	}
 	if n.Mode != pkitypes.ModeRole {
 		t.Endpoints = nil
+	} else if err == nil && d.o.Discovery != nil && (n.role == policy.RoleAgent || n.role == policy.RoleAdmin) {
+		t.Discovery, err = d.o.Discovery(ctx)
 	}
 	return t, err
 }

@@ -28,6 +28,9 @@ func (n *Node) openAuthority(context.Context) error {
 		o.Secrets, o.Secret = n.pki.secret, n.pki.secret.Keys
 		o.RootKey, o.KeepRootKey = n.pki.rootKey, n.pki.keepRootKey
 		o.Credentials, o.Standbys, o.Locate = append(acme.CredentialRows(), standbyCredentials()), n.standbyEndpoints, n.locate
+		o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) {
+			return describeDiscovery(ctx, n.core, n.authority)
+		}
 		o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.acme.Clients(ctx) }
 		o.BackUpRootKey = func(ctx context.Context, pem []byte) ([]byte, error) { return n.backups.SealNextRootKey(ctx, pem) }
 	}

@@ -44,8 +44,8 @@ const (
 
 // serveAgents serves RPCs from Consul client agents. Callers need a certificate with the agent
 // role.
-func serveAgents(c *core.Core, rpc net.Listener, life *lifetime) {
-	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c.Directory(), Principal: discovery.PrincipalOf, Log: life.log})
+func serveAgents(c *core.Core, contacts *authority.AgentContacts, rpc net.Listener, life *lifetime) {
+	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c.Directory(), Principal: discovery.PrincipalOf, Contact: contacts.Note, Log: life.log})
 	life.watchGate(listeners.IgnoreClosed(s.Serve(life.ctx, rpc)))
 }
 

@@ -29,6 +29,8 @@ const (
 	needCommand       = "command-refused"
 	needReadOnly      = "read-only"
 	needStandby       = "standby-missing"
+	needAgentSilent   = "agent-silent"
+	needAgentBehind   = "agent-behind"
 	needFormer        = "former-cluster"
 	needBackup        = "backup-fails"
 	needBackupMissing = "backup-missing"
@@ -40,7 +42,7 @@ const (
 func needReasons() []string {
 	return []string{
 		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needUnrecorded, needKMSKey, needCommand,
-		needReadOnly, needStandby, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
+		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,
 	}

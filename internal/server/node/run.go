@@ -41,6 +41,7 @@ func (n *Node) run() {
 		n.life.work.Go(func() { n.life.every(slowPeriod, n.pki.staple) })
 		n.life.work.Go(func() { n.access.storeLastUses(n.life) })
 		n.life.work.Go(func() { n.life.every(slowPeriod, n.access.recordUnknown) })
+		n.life.work.Go(func() { n.life.every(slowPeriod, n.recordAgents) })
 	}
 	if limit := n.config.TLS.StaleTrust; limit > 0 {
 		s := staleTrust{limit: limit, core: n.core, registry: n.access.registry, life: n.life}
@@ -70,7 +71,7 @@ func (n *Node) run() {
 		}).run)
 	}
 	if n.peers.rpc != nil {
-		n.life.work.Go(func() { serveAgents(n.core, n.peers.rpc, n.life) })
+		n.life.work.Go(func() { serveAgents(n.core, n.authority.AgentContacts, n.peers.rpc, n.life) })
 	}
 	if l := n.config.Listen; len(l.Consul) > 0 || l.DNS != "" || l.Gossip != "" {
 		d := &memberDiscovery{

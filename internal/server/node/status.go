@@ -212,6 +212,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 	s.Needs = append(s.Needs, o.neededKMSKeys(ctx)...)
 	o.assessRemoved(ctx, s)
 	o.assessBackups(ctx, s)
+	o.assessAgents(ctx, s) // after assessBackups, which recognizes a drill
 	o.assessStandbys(ctx, s, cs.ReadOnly)
 	if s.Refused > o.refusedBeforeStart {
 		s.Needs = append(s.Needs, StatusNeed{

@@ -3,6 +3,7 @@ package standby
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -18,6 +19,8 @@ type DryRun struct {
 	Covered     time.Time `json:"covered,omitzero"` // unless Complete, writes after this time may be lost
 	Diverged    bool      `json:"diverged,omitempty"`
 	CodeChecked bool      `json:"codeChecked"` // a recovery code was given, and is correct
+
+	Advice []node.StatusNeed `json:"advice,omitempty"` // about the Consul agents that would not follow
 }
 
 var errUnfinished = fault.New(fault.Conflict, "an earlier failover was interrupted").WithHint("start the standby to complete or roll back that failover")
@@ -58,6 +61,9 @@ func (f *Follower) dryRun(ctx context.Context, t TakeOver) (*DryRun, error) {
 	d := &DryRun{DryRun: true, Former: s.Cluster, Revision: s.Revision, Complete: complete, Diverged: s.State == StateDiverged, CodeChecked: t.Code != ""}
 	if !complete {
 		d.Covered = s.Covered
+	}
+	if cluster != nil {
+		d.Advice = slices.DeleteFunc(cluster.Advice, func(a node.StatusNeed) bool { return a.Reason != node.AdviceUnenrolled })
 	}
 	return d, nil
 }

@@ -44,7 +44,7 @@ type TakenOver struct {
 	Checked    bool      `json:"checked"` // false only from standbys of earlier releases, which do not wait for the write
 
 	Sealing datadir.Sealing   `json:"sealing,omitzero"` // the keyring, which the member inherits from the standby
-	Advice  []node.StatusNeed `json:"advice,omitempty"` // the unencrypted admin keys on this host
+	Advice  []node.StatusNeed `json:"advice,omitempty"` // about Consul agents, and the unencrypted admin keys on this host
 }
 
 // TakeOver asks Run to fail over and waits for the result. If ctx is canceled before the copy is
@@ -297,7 +297,7 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 	t := &TakenOver{
 		Former: node.HexID(restored.Info.Cluster), Cluster: node.HexID(restored.Cluster), Revision: restored.Revision,
 		Complete: a.former == nil, GrantsKept: a.former == nil, Diverged: a.diverged, RootKey: restored.RootKey, Checked: true,
-		Sealing: member.Sealing(), Advice: member.AdminKeys(),
+		Sealing: member.Sealing(), Advice: append(member.AgentSteps(context.WithoutCancel(ctx)), member.AdminKeys()...),
 	}
 	if a.former != nil {
 		t.Covered = a.former.Covered

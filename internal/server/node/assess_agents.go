@@ -1,0 +1,96 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// AdviceUnenrolled is the reason of the advice about Consul agents that are not enrolled.
+const AdviceUnenrolled = "agent-unenrolled"
+
+// agentCatchUp is how long an enrolled agent may take to adopt a phase of a rotation.
+const agentCatchUp = 20 * time.Second
+
+const (
+	revokeAgentAdvice = "If a host is gone, run `holdfast ca revoke agent --name NAME`"
+	enrollAgainAdvice = "check that each agent runs and can reach the members' public and peer ports. If the cluster was restored or has new addresses, " +
+		"run `holdfast consul enroll NAME -out DIR` and copy the files into the agent's -identity directory"
+	gossipRemedy = "restart the members with --listen-gossip ADDRESS:8301"
+)
+
+func agentNames(agents []pkitypes.Agent) string { return pkitypes.AgentNames(agents, len(agents)) }
+
+// assessAgents reports the Consul agents that have lost contact or are behind in a rotation.
+func (o *overview) assessAgents(ctx context.Context, s *Status) {
+	// The agents do not belong to a drill, or to a cluster that has been replaced.
+	if o.authority == nil || o.authority.ClusterIssuers.Root() == nil || o.core.FailedOver() || s.DrillOf != "" {
+		return
+	}
+	r, err := o.authority.ClusterRotation.Agents(ctx)
+	if err != nil {
+		s.Needs = append(s.Needs, StatusNeed{Reason: needAgentSilent, What: fmt.Sprintf("cannot read the Consul agents: %v", err), Remedy: "check this member's log"})
+		return
+	}
+	if s.FeatureLevel >= state.AgentLevel { // earlier releases do not record the agents that call them
+		s.Needs = append(s.Needs, agentNeeds(needAgentSilent, "have lost contact with the cluster", r.Lost)...)
+	}
+	if o.env.Now().Sub(r.Since) < agentCatchUp {
+		r.Behind = slices.DeleteFunc(r.Behind, func(a pkitypes.Agent) bool { return a.Enrolled })
+	}
+	behind := "are behind in the rotation of the cluster CA, because they still use a certificate of the previous CA"
+	if r.Phase == pkitypes.Staged {
+		behind = "delay the rotation of the cluster CA, because they are not known to trust the new CA"
+	}
+	s.Needs = append(s.Needs, agentNeeds(needAgentBehind, behind, r.Behind)...)
+	s.Advice = append(s.Advice, unenrolledAdvice(r.Unenrolled)...)
+	if r.InContact == 0 {
+		return
+	}
+	if d, err := describeDiscovery(ctx, o.core, o.authority); err == nil && !d.Gossip {
+		s.Needs = append(s.Needs, StatusNeed{Reason: needAgentSilent, What: "no member takes part in gossip, so the failure of a Consul agent's host is not detected", Remedy: gossipRemedy})
+	}
+}
+
+// agentNeeds describes a problem separately for enrolled and other agents, whose remedies differ.
+func agentNeeds(reason, problem string, agents []pkitypes.Agent) (needs []StatusNeed) {
+	for _, group := range []struct {
+		enrolled     bool
+		kind, remedy string
+	}{{true, "", enrollAgainAdvice}, {false, "are not enrolled and ", pkitypes.EnrollAdvice}} {
+		if some := slices.DeleteFunc(slices.Clone(agents), func(a pkitypes.Agent) bool { return a.Enrolled != group.enrolled }); len(some) > 0 {
+			needs = append(needs, StatusNeed{Reason: reason, What: "these Consul agents " + group.kind + problem + ": " + agentNames(some), Remedy: group.remedy + ". " + revokeAgentAdvice})
+		}
+	}
+	return needs
+}
+
+func unenrolledAdvice(agents []pkitypes.Agent) []StatusNeed {
+	if len(agents) == 0 {
+		return nil
+	}
+	return []StatusNeed{{
+		Reason: AdviceUnenrolled, Remedy: pkitypes.EnrollAdvice,
+		What: "Consul agents that are not enrolled follow neither a failover nor a CA rotation (" + agentNames(agents) + ")",
+	}}
+}
+
+// AgentSteps returns what the Consul agents need after a failover to this member.
+func (n *Node) AgentSteps(ctx context.Context) []StatusNeed {
+	r, err := n.authority.ClusterRotation.Agents(ctx)
+	if err != nil {
+		return []StatusNeed{{What: fmt.Sprintf("cannot read the Consul agents (%v)", err), Remedy: "run `holdfast status`"}}
+	}
+	steps := unenrolledAdvice(r.Unenrolled)
+	if slices.ContainsFunc(r.Lost, func(a pkitypes.Agent) bool { return a.Enrolled }) {
+		steps = append(steps, StatusNeed{What: "enrolled Consul agents switch to this cluster if they can reach it", Remedy: "`holdfast status` names the agents that have not switched"})
+	}
+	if len(r.Lost)+r.InContact > 0 && n.config.Listen.Gossip == "" {
+		steps = append(steps, StatusNeed{What: "this member takes no part in gossip, which Consul agents need", Remedy: gossipRemedy})
+	}
+	return steps
+}
