@@ -1,11 +1,7 @@
 package agent
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/base64"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"net"
@@ -16,17 +12,14 @@ import (
 	"time"
 
 	metrics "github.com/hashicorp/go-metrics"
-	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
-
-	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 const (
 	membersName = "agent-gossip-members"
 	keysName    = "agent-gossip-keys"
 
-	persistInterval = 5 * time.Second // how often changed members and keys are persisted
+	persistInterval = 5 * time.Second // how often changed members are persisted
 	maxEventSize    = 1024            // maximum encoded size of a user event, including name, filters and payload
 	eventPrefix     = "event:"        // prefix of user event names in serf
 	reconnectLimit  = 72 * time.Hour  // how long the agent tries to reach a failed member
@@ -38,39 +31,16 @@ type gossip struct {
 	a              *Agent
 	o              GossipOptions
 	serf           *serf.Serf
-	ring           *memberlist.Keyring // serf's keyring; see keys
-	stage          *gossipStage        // nil if the configuration always requires encryption
+	stage          *gossipStage
+	rekeyed        chan struct{} // signals that the agent has received a key that it had missed
 	log            *serfLog
 	events         chan serf.Event
 	changedMembers chan []string // names of members that changed, for reconcile
 	nameConflict   atomic.Bool   // another agent uses the same node name; cleared when the catalog accepts this agent
 
-	configured    string // hash of the key configured at this or an earlier startup
 	storedMembers []string
 
-	keysMu        sync.Mutex
-	storedKeys    [][]byte // most recently persisted keys
-	persistFailed bool     // the last attempt to persist the keys failed
-}
-
-// storedKeyring is the persisted form of the keyring.
-type storedKeyring struct {
-	Configured string   // hex SHA-256 of the configured key at the time the keyring was saved
-	Keys       [][]byte // primary key first
-	Learned    bool     `json:",omitempty"` // the keys came from a migration to TLS
-}
-
-// ParseGossipKey decodes the "encrypt" configuration value, which must be 16, 24 or 32 bytes in
-// base64.
-func ParseGossipKey(text string) ([]byte, error) {
-	key, err := base64.StdEncoding.DecodeString(text)
-	if err == nil {
-		err = memberlist.ValidateKey(key)
-	}
-	if err != nil { // do not expose err, which may contain part of the key
-		return nil, &Error{Kind: fault.Invalid, Text: "Invalid gossip encryption key: it must be 16, 24 or 32 bytes in base64", Hint: "generate a key with: openssl rand -base64 32"}
-	}
-	return key, nil
+	keysMu sync.Mutex // serializes changes of stage, and is acquired before its lock
 }
 
 // newGossip opens the gossip listeners and starts serf.
@@ -78,7 +48,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	if o.Port == 0 && o.Advertise != "" && o.AdvertisePort == 0 && o.Advertise != o.Bind {
 		return nil, errors.New("cannot advertise a different address when gossip listens on a random port")
 	}
-	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), changedMembers: make(chan []string, 512)}
+	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), changedMembers: make(chan []string, 512), rekeyed: make(chan struct{}, 1)}
 	if o.RetryInterval == 0 {
 		g.o.RetryInterval = defaultRetryInterval
 	}
@@ -110,16 +80,11 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	if o.quick {
 		shortenTimeouts(config)
 	}
-	learned, err := g.openKeyring()
-	if err == nil {
-		err = g.openStage(learned)
-	}
-	if err != nil {
+	if err := g.openKeyring(); err != nil {
 		return nil, err
 	}
-	m.Keyring = g.ring
-	m.GossipVerifyIncoming, m.GossipVerifyOutgoing = g.stage == nil, g.stage == nil
-	err = listenGossip(m, g.persistKeys, g.stage)
+	m.Keyring, m.GossipVerifyIncoming, m.GossipVerifyOutgoing = g.stage.ring, false, false
+	transport, err := listenGossip(m, g.acceptQueries, g.stage)
 	if err == nil {
 		if g.serf, err = serf.Create(config); err != nil {
 			err = errors.Join(err, m.Transport.Shutdown())
@@ -128,7 +93,9 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to start gossip on %s: %w", net.JoinHostPort(o.Bind, strconv.Itoa(o.Port)), err)
 	}
-	g.persistKeys() // persist now, because the key may not be configured at the next startup
+	// memberlist does not use the delegate again until it has received a message or joined a pool.
+	m.Delegate = queryFilter{m.Delegate, g.stage}
+	transport.open.Store(true)
 	return g, nil
 }
 
@@ -142,72 +109,19 @@ func shortenTimeouts(c *serf.Config) {
 	c.QueryTimeoutMult = 100
 }
 
-// errNoKey means that there is no gossip key and plaintext gossip was not explicitly allowed.
-var errNoKey = fault.New(fault.Invalid, "gossip has no key")
-
-// openKeyring creates the keyring, or leaves it nil if gossip is unencrypted. The stored keyring is
-// used if the configured key is unchanged or no longer set, so a key needs to be configured only
-// once. A different configured key replaces the stored keyring. learned reports whether the keys
-// came from a migration to TLS and no key is configured.
-func (g *gossip) openKeyring() (learned bool, err error) {
-	var kept storedKeyring
-	ok, err := g.a.loadDocument(keysName, &kept)
-	if err != nil {
-		return false, fmt.Errorf("loading the gossip keyring: %w", err)
-	}
-	ok = ok && len(kept.Keys) > 0
-	keys := [][]byte{g.o.Key}
-	same := func(k []byte) bool { return string(k) == string(g.o.Key) }
-	if g.o.Key != nil {
-		if err := memberlist.ValidateKey(g.o.Key); err != nil {
-			return false, errors.New("a gossip key must be 16, 24 or 32 bytes long")
-		}
-		g.configured = keyHash(g.o.Key)
-	}
-	switch {
-	case !ok && g.o.Key == nil && g.o.Plaintext:
-		return false, nil
-	case !ok && g.o.Key == nil:
-		return false, errNoKey.WithHint("set encrypt to the key that the other agents use (`holdfast consul keygen` generates a new key). No key is stored from an earlier run, " +
-			"so gossip with other hosts would be unencrypted; to allow that, pass -insecure-allow-plaintext")
-	case !ok:
-	case g.o.Key == nil:
-		keys, g.configured, learned = kept.Keys, kept.Configured, kept.Learned
-		g.a.o.Log.Info("no gossip key is configured; using the key stored by an earlier run")
-	case kept.Configured == g.configured:
-		keys = kept.Keys
-		if !same(keys[0]) {
-			g.a.o.Log.Info("the gossip key was rotated; using the keyring's primary key instead of the configured key")
-		}
-	case slices.ContainsFunc(kept.Keys, same):
-		keys = append(keys, slices.DeleteFunc(kept.Keys, same)...)
-	default:
-		g.a.o.Log.Warn("the configured gossip key is not in the stored keyring; using the configured key and discarding the keyring")
-	}
-	g.ring, err = memberlist.NewKeyring(keys, keys[0])
-	if err != nil {
-		return false, errors.New("the stored gossip keyring contains a key with an invalid length")
-	}
-	return learned, nil
-}
-
-func keyHash(key []byte) string {
-	sum := sha256.Sum256(append([]byte("holdfast gossip key\x00"), key...))
-	return hex.EncodeToString(sum[:])
-}
-
 // run handles serf events until ctx is done, then shuts serf down.
 func (g *gossip) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	go func() { done <- g.join(ctx) }()
-	reconciled := make(chan struct{})
-	go func() { defer close(reconciled); g.reconcile(ctx) }()
+	var work sync.WaitGroup
+	work.Go(func() { g.reconcile(ctx) })
+	work.Go(func() { g.joinAfterRekey(ctx) })
 	err := g.serve(ctx, done)
 	cancel()
 	err = errors.Join(err, g.serf.Shutdown())
 	g.log.off.Store(true)
-	<-reconciled
+	work.Wait()
 	return err
 }
 
@@ -327,26 +241,49 @@ func (g *gossip) rejoin(ctx context.Context) {
 	}
 }
 
-// persistKeys persists the keyring if it has changed.
-func (g *gossip) persistKeys() {
-	g.keysMu.Lock()
-	defer g.keysMu.Unlock()
-	keys, learned := g.keys()
-	if slices.EqualFunc(keys, g.storedKeys, bytes.Equal) {
-		return
+// rememberServers persists the RPC addresses of the live servers. It keeps earlier addresses while
+// there is room, because the servers disappear one by one when this agent is cut off.
+func (g *gossip) rememberServers() {
+	const limit = 8
+	err := g.changeKeys(func(k *storedKeyring, _ *GossipLevel) error {
+		var live []string
+		for _, m := range g.serf.Members() {
+			if m.Status == serf.StatusAlive && m.Tags["role"] == "consul" && m.Name != g.a.o.Node.Name && len(k.Keys) > 0 {
+				live = append(live, net.JoinHostPort(m.Addr.String(), m.Tags["port"]))
+			}
+		}
+		slices.Sort(live)
+		for _, earlier := range k.Servers {
+			if !slices.Contains(live, earlier) {
+				live = append(live, earlier)
+			}
+		}
+		k.Servers = live[:min(len(live), limit)]
+		return nil
+	})
+	if err != nil {
+		g.a.o.Log.Error("failed to persist the addresses of the servers", "error", err)
 	}
-	err := g.a.save(keysName, storedKeyring{Configured: g.configured, Keys: keys, Learned: learned})
-	if err == nil {
-		g.storedKeys = slices.Clone(keys)
-	} else if !g.persistFailed { // log only once, because every packet triggers a retry
-		g.a.o.Log.Error("failed to persist the gossip keyring; this agent may lack the current key after a restart", "error", err)
-	}
-	g.persistFailed = err != nil
 }
 
-// persistState persists the keys and members if they have changed.
+// joinAfterRekey joins the pool whenever the agent has received a key that it had missed.
+func (g *gossip) joinAfterRekey(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-g.rekeyed:
+		}
+		addresses, _ := g.joinAddresses(ctx)
+		if joined, _ := g.serf.Join(addresses, true); joined == 0 {
+			g.rejoin(ctx)
+		}
+	}
+}
+
+// persistState persists the servers and members if they have changed.
 func (g *gossip) persistState() {
-	g.persistKeys()
+	g.rememberServers()
 	if g.serf.State() != serf.SerfAlive {
 		return
 	}

@@ -8,15 +8,17 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"log"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 )
 
-// This file encrypts gossip in memberlist's wire format, so that an agent with a gossipStage can
-// talk to agents on which memberlist encrypts. docs/formats/agent-tls.md describes the format.
+// This file encrypts gossip in memberlist's wire format, so that the agent can talk to agents on
+// which memberlist encrypts. docs/formats/agent-tls.md describes the format.
 
 const (
 	cipherVersion   = 1           // first byte of an encrypted payload
@@ -24,11 +26,13 @@ const (
 	encryptedStream = 10          // first byte of an encrypted stream message
 	streamHeader    = 1 + 4       // encryptedStream and the length of the payload
 	maxStreamBytes  = 20 << 20    // memberlist's limit
+	emptyError      = "\x0d\x80"  // memberlist's error message, without a text
 )
 
+// These are memberlist's texts.
 var (
-	errPlaintextGossip = errors.New("the remote agent's gossip is not encrypted")
-	errGossipCipher    = errors.New("no installed key decrypts the remote agent's gossip")
+	errPlaintextGossip = errors.New("encryption is configured but remote state is not encrypted")
+	errGossipCipher    = errors.New("no installed keys could decrypt the message")
 )
 
 func gossipAEAD(key []byte) (cipher.AEAD, error) {
@@ -72,12 +76,32 @@ type stagedTransport struct {
 	streams chan net.Conn
 	stop    chan struct{}
 	once    sync.Once
+	open    atomic.Bool // until this is set, everything that arrives is dropped
+
+	// serf changes its keyring and acknowledges the change without notifying its caller, so the
+	// moment before a packet is sent is the only opportunity to store the keys first.
+	beforeSend func()
 }
 
-func newStagedTransport(inner memberlist.NodeAwareTransport, stage *gossipStage) *stagedTransport {
-	t := &stagedTransport{NodeAwareTransport: inner, stage: stage, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), stop: make(chan struct{})}
-	go relay(inner.PacketCh(), t.packets, t.stop, t.openPacket)
-	go relay(inner.StreamCh(), t.streams, t.stop, func(c net.Conn) (net.Conn, bool) { return &stagedStream{Conn: c, stage: stage}, true })
+func newStagedTransport(inner memberlist.NodeAwareTransport, stage *gossipStage, beforeSend func(), logger *log.Logger) *stagedTransport {
+	t := &stagedTransport{
+		NodeAwareTransport: inner, stage: stage, beforeSend: beforeSend,
+		packets: make(chan *memberlist.Packet), streams: make(chan net.Conn), stop: make(chan struct{}),
+	}
+	go relay(inner.PacketCh(), t.packets, t.stop, func(p *memberlist.Packet) (*memberlist.Packet, bool) {
+		p, ok := t.openPacket(p)
+		if !ok {
+			logger.Printf("[ERR] memberlist: Decrypt packet failed: %v %s", errGossipCipher, memberlist.LogAddress(p.From))
+		}
+		return p, ok && t.open.Load()
+	})
+	go relay(inner.StreamCh(), t.streams, t.stop, func(c net.Conn) (net.Conn, bool) {
+		if !t.open.Load() {
+			_ = c.Close() // nothing has been written
+			return nil, false
+		}
+		return &stagedStream{Conn: c, stage: stage, accepted: true}, true
+	})
 	return t
 }
 
@@ -124,6 +148,7 @@ func (t *stagedTransport) WriteTo(packet []byte, to string) (time.Time, error) {
 
 // WriteToAddress implements memberlist.NodeAwareTransport.
 func (t *stagedTransport) WriteToAddress(packet []byte, to memberlist.Address) (_ time.Time, err error) {
+	t.beforeSend()
 	if keys, _, encrypt := t.stage.current(); encrypt {
 		if packet, err = sealGossip(keys[0], nil, packet); err != nil {
 			return time.Time{}, err
@@ -157,8 +182,9 @@ func (t *stagedTransport) Shutdown() error {
 // passes that message to a single Write.
 type stagedStream struct {
 	net.Conn
-	stage   *gossipStage
-	message io.Reader // nil before the first Read
+	stage    *gossipStage
+	message  io.Reader // nil before the first Read
+	accepted bool      // the remote agent dialed
 }
 
 // Write implements net.Conn.
@@ -181,6 +207,9 @@ func (c *stagedStream) Write(b []byte) (int, error) {
 func (c *stagedStream) Read(b []byte) (_ int, err error) {
 	if c.message == nil {
 		if c.message, err = c.stage.openStream(c.Conn); err != nil {
+			if c.accepted && (errors.Is(err, errGossipCipher) || errors.Is(err, errPlaintextGossip)) {
+				_, _ = c.Write([]byte(emptyError)) // the remote agent cannot decrypt this either, and reports why
+			}
 			return 0, err
 		}
 	}

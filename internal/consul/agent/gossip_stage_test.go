@@ -44,7 +44,7 @@ func TestGossipLevels(t *testing.T) {
 			t.Errorf("level %d: an agent without the key became a member", c.level)
 		}
 		// serf would reveal the keys of its keyring to a plaintext query.
-		if exposed := bytes.Equal(staged.gossip.ring.GetPrimaryKey(), k); exposed != c.exposing || (staged.gossip.checkKeyring() == nil) != c.exposing {
+		if exposed := bytes.Equal(staged.gossip.stage.ring.GetPrimaryKey(), k); exposed != c.exposing || (staged.gossip.checkKeyring() == nil) != c.exposing {
 			t.Errorf("level %d: serf has the key: %t", c.level, exposed)
 		}
 		if c.exposing { // a query needs packets in both directions
@@ -79,7 +79,7 @@ func FuzzGossipCipher(f *testing.F) {
 	for _, seed := range [][]byte{packet, stream, message, stream[:20], {encryptedStream, 255, 255, 255, 255}, nil} {
 		f.Add(seed)
 	}
-	stage := &gossipStage{level: GossipRequire, private: [][]byte{k}}
+	stage := &gossipStage{level: GossipRequire, kept: storedKeyring{Keys: [][]byte{k}}}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if p, ok := (&stagedTransport{stage: stage}).openPacket(&memberlist.Packet{Buf: data}); ok && (!bytes.Equal(p.Buf, message) || len(data) != len(packet)) || !ok && bytes.Equal(data, packet) {
 			t.Fatalf("packet %x: accepted=%t", data, ok)

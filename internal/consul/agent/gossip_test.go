@@ -427,13 +427,13 @@ func TestKeyring(t *testing.T) {
 	// Somebody writes the new key into the configuration, and later a third one.
 	ob.Gossip.Key = k2
 	b = build(t, ob)
-	if keys := b.gossip.ring.GetKeys(); len(keys) != 1 || string(keys[0]) != string(k2) {
+	if keys := b.Keyring().Keys; len(keys) != 1 || string(keys[0]) != string(k2) {
 		t.Errorf("%d keys", len(keys))
 	}
 	start(t, b)()
 	ob.Gossip.Key = key(t, 32)
 	b = build(t, ob)
-	if keys := b.gossip.ring.GetKeys(); len(keys) != 1 || string(keys[0]) != string(ob.Gossip.Key) {
+	if keys := b.Keyring().Keys; len(keys) != 1 || string(keys[0]) != string(ob.Gossip.Key) {
 		t.Errorf("%d keys: the configuration must win over a ring that does not have its key", len(keys))
 	}
 	start(t, b)()
@@ -456,7 +456,7 @@ func TestKeyGivenOnce(t *testing.T) {
 		if !a.Encrypted() {
 			t.Fatal("gossip is plain text")
 		}
-		return a.gossip.ring.GetKeys()
+		return a.Keyring().Keys
 	}
 	for _, plaintext := range []bool{false, true} {
 		if keys := ringOf(nil, plaintext); len(keys) != 1 || !bytes.Equal(keys[0], k1) {

@@ -90,6 +90,7 @@ type GossipOptions struct {
 	AdvertisePort int               // defaults to Port
 	Key           []byte            // AES-GCM key of 16, 24 or 32 bytes (see ParseGossipKey); nil uses the stored key
 	Plaintext     bool              // allow unencrypted gossip instead of failing when there is no key
+	Fetched       bool              // without a key, gossip with no other agent until SetKeyring provides the keys
 	Tags          map[string]string // role, dc, id, port, vsn, cluster …; at most 512 bytes encoded
 	StartJoin     []string          // addresses to join at startup; Run fails if none responds
 	RetryJoin     []string          // addresses to retry until one responds

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -48,8 +47,8 @@ func (a *Agent) Encrypted() bool {
 
 // GossipVerifies reports whether incoming and outgoing gossip must be encrypted.
 func (a *Agent) GossipVerifies() (in, out bool) {
-	if a.gossip == nil || a.gossip.stage == nil {
-		return a.gossip != nil, a.gossip != nil
+	if a.gossip == nil {
+		return false, false
 	}
 	_, in, out = a.gossip.stage.current()
 	return in, out
@@ -104,60 +103,4 @@ func (a *Agent) ForceLeave(node string, prune bool) error {
 		return a.gossip.serf.RemoveFailedNodePrune(node)
 	}
 	return a.gossip.serf.RemoveFailedNode(node)
-}
-
-// ListKeys returns the gossip keys of every member.
-func (a *Agent) ListKeys() (KeyringAnswer, error) {
-	return a.keyringOp(func(k *serf.KeyManager) (*serf.KeyResponse, error) { return k.ListKeys() })
-}
-
-// InstallKey installs a key (base64) on every member, for decryption.
-func (a *Agent) InstallKey(key string) (KeyringAnswer, error) {
-	return a.keyringOpWithKey(key, (*serf.KeyManager).InstallKey)
-}
-
-// UseKey makes every member encrypt with an installed key.
-func (a *Agent) UseKey(key string) (KeyringAnswer, error) {
-	return a.keyringOpWithKey(key, (*serf.KeyManager).UseKey)
-}
-
-// RemoveKey removes a non-primary key from every member.
-func (a *Agent) RemoveKey(key string) (KeyringAnswer, error) {
-	return a.keyringOpWithKey(key, (*serf.KeyManager).RemoveKey)
-}
-
-// AdoptKey makes key the primary key of this agent only. Call AdoptKey when the agent has missed a
-// key rotation.
-func (a *Agent) AdoptKey(key []byte) error {
-	if a.gossip == nil || a.gossip.checkKeyring() != nil || bytes.Equal(a.gossip.ring.GetPrimaryKey(), key) {
-		return nil
-	}
-	return errors.Join(a.gossip.ring.AddKey(key), a.gossip.ring.UseKey(key))
-}
-
-func (a *Agent) keyringOpWithKey(key string, do func(*serf.KeyManager, string) (*serf.KeyResponse, error)) (KeyringAnswer, error) {
-	if _, err := ParseGossipKey(key); err != nil {
-		return KeyringAnswer{}, err
-	}
-	return a.keyringOp(func(k *serf.KeyManager) (*serf.KeyResponse, error) { return do(k, key) })
-}
-
-// keyringOp runs a keyring operation on all members. If the operation fails on some members,
-// keyringOp returns both the responses and an error.
-func (a *Agent) keyringOp(do func(*serf.KeyManager) (*serf.KeyResponse, error)) (KeyringAnswer, error) {
-	if a.gossip == nil {
-		return KeyringAnswer{}, noGossip()
-	}
-	if err := a.gossip.checkKeyring(); err != nil {
-		return KeyringAnswer{}, err
-	}
-	r, err := do(a.gossip.serf.KeyManager())
-	if r == nil {
-		return KeyringAnswer{}, err
-	}
-	answer := KeyringAnswer{Keys: r.Keys, PrimaryKeys: r.PrimaryKeys, Messages: r.Messages, NumNodes: r.NumNodes}
-	if err != nil {
-		return answer, &Error{Kind: fault.Unavailable, Text: err.Error(), Hint: "retry the operation"}
-	}
-	return answer, nil
 }
