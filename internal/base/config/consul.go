@@ -74,6 +74,9 @@ type Consul struct {
 	// RPCSealed requires a finished migration to TLS. It is set if other hosts can reach the agent,
 	// no key enables TLS for RPC, and plaintext was not explicitly allowed.
 	RPCSealed bool
+	// Identity is the directory of an agent that is enrolled in a cluster of `holdfast server`. If
+	// it is set, GossipKey, Retry, AutoEncrypt and RPCFiles are empty.
+	Identity string
 	// AutoEncrypt configures the certificates that servers issue to agents.
 	AutoEncrypt AutoEncrypt
 	// RPCFiles and HTTPSFiles configure TLS for RPC and for the HTTP API.

@@ -79,6 +79,7 @@ func consulCommands(revision string) []consulCommand {
 		{"acl", "manage ACL tokens, policies, roles and auth methods", consulACL},
 		{"agent", "run an agent (see `holdfast consul agent -help`)", consulAgent},
 		{"catalog", "list data centers, nodes or services", consulCatalog},
+		{"enroll", "create an agent's identity for `holdfast server`: NAME -out DIR", consulEnroll},
 		{"event", "fire a user event: -name NAME [PAYLOAD]", consulEvent},
 		{"force-leave", "force a failed member to leave the cluster: NODE", consulForceLeave},
 		{"info", "show the agent's runtime statistics", consulInfo},

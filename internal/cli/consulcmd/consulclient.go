@@ -390,12 +390,13 @@ func consulValidate(args []string, std streams) error {
 	set := flag.NewFlagSet("consul validate", flag.ContinueOnError)
 	quiet := set.Bool("quiet", false, "print nothing if the configuration is valid")
 	plaintext := set.Bool("insecure-allow-plaintext", false, "validate as if the agent were started with -insecure-allow-plaintext")
+	identity := set.String("identity", "", "validate as if the agent were started with -identity `DIR`")
 	format := set.String("config-format", "", "configuration file format: json or hcl (default: determined by the file extension)")
 	if err := parse(set, args, std, "validate [-quiet] [-config-format FORMAT] [-insecure-allow-plaintext] PATH...", 1, -1); err != nil {
 		return err
 	}
 	o := consulconf.System()
-	o.Format, o.AllowPlaintext = *format, *plaintext
+	o.Format, o.AllowPlaintext, o.Identity = *format, *plaintext, *identity
 	o.DefaultHost = node.DefaultHost
 	result, err := consulconf.ParseFiles(set.Args(), o)
 	if err == nil {

@@ -90,9 +90,10 @@ type keeper struct {
 	store      Store
 	attributes Attributes // owner and mode of the certificate and key files
 	tracker    *Tracker
-	port       ClientPort // set only by NewOwn
-	issuer     string     // set together with port
-	pinned     bool       // see NewPinned
+	port       ClientPort                  // set only by NewOwn
+	issuer     string                      // set together with port
+	pinned     bool                        // see NewPinned
+	notify     func(*pkitypes.Trust) error // may be nil
 	agent      *Agent
 	log        *slog.Logger
 
@@ -157,10 +158,10 @@ func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) boo
 // learned passes a response from the cluster to the application, and returns an error if the
 // response cannot be stored.
 func (k *keeper) learned(t *pkitypes.Trust) error {
-	if k.port == nil || t.Cluster == "" || t.Stale || t.TakenOver {
+	if k.notify == nil || t.Cluster == "" || t.Stale || t.TakenOver {
 		return k.tracker.Unsaved()
 	}
-	return errors.Join(k.port.Learned(t), k.tracker.Unsaved())
+	return errors.Join(k.notify(t), k.tracker.Unsaved())
 }
 
 // refresh fetches and stores the cluster's current trust data.
@@ -197,6 +198,9 @@ func (k *keeper) reconcile(ctx context.Context) time.Duration {
 		if h, err = k.store.load(); err != nil {
 			k.report(ctx, stepRead, err)
 			return maxCheckInterval / 10
+		}
+		if k.adopted != nil {
+			k.report(ctx, stepRefresh, k.learned(k.adopted))
 		}
 	}
 	k.agent.metrics.expiry.WithLabelValues(k.Dir).Set(float64(h.leaf().NotAfter.Unix()))

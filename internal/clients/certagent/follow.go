@@ -35,6 +35,14 @@ func (s Store) CheckWritable() error {
 	return nil
 }
 
+// Adopt stores the public ports and roots that a member has reported for the certificate's CA.
+func (s Store) Adopt(o pkitypes.Origin, bundle string) error {
+	if err := writeOrigin(s.Origin, o); err != nil {
+		return err
+	}
+	return s.keepCA([]byte(bundle))
+}
+
 // adopt stores the CA bundle from a response, and records in h whether the certificate's issuer has
 // been rotated.
 func (s Store) adopt(t *pkitypes.Trust, h *keyPair) error {

@@ -32,7 +32,16 @@ type ClientPort interface {
 func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Agent {
 	a := &Agent{env: env, log: log, metrics: newMetrics()}
 	k := a.newKeeper(Certificate{Dir: filepath.Dir(s.Cert), NewKey: true}, s)
-	k.port, k.issuer = port, issuer
+	k.port, k.issuer, k.notify = port, issuer, port.Learned
+	return a
+}
+
+// NewFollower is like NewOwn for a program that has no client port. learned is called with each
+// up-to-date response from the cluster and after each renewal, and may read the store. Renewals keep
+// the key, so `holdfast cert agent` can safely run for the same directory.
+func NewFollower(s Store, learned func(*pkitypes.Trust) error, env authn.Env, log *slog.Logger) *Agent {
+	a := &Agent{env: env, log: log, metrics: newMetrics()}
+	a.newKeeper(Certificate{Dir: filepath.Dir(s.Cert)}, s).notify = learned
 	return a
 }
 

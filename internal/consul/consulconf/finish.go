@@ -56,7 +56,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 		return nil, fmt.Errorf("dns_config.udp_answer_limit must be > 0, not %d", s.udpAnswers)
 	}
 	for _, step := range []func(*settings, *config.Config, Options) error{
-		r.names, r.bootstrapMode, r.addresses, r.console, r.federation, r.join, r.tls, r.logging, r.raft, r.autopilot, r.definitions, r.plaintext, r.gossipVerification, r.telemetry, r.warnMissingPrerequisites,
+		r.identity, r.names, r.bootstrapMode, r.addresses, r.console, r.federation, r.join, r.tls, r.logging, r.raft, r.autopilot, r.definitions, r.plaintext, r.gossipVerification, r.telemetry, r.warnMissingPrerequisites,
 	} {
 		if err := step(s, c, o); err != nil {
 			return nil, err
@@ -246,6 +246,7 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 	a := c.Consul
 	a.AllowPlaintext = s.allowPlaintext
 	if s.allowPlaintext {
+		a.GossipSealed = a.Identity != ""
 		return nil
 	}
 	reachable := func(host string) bool {
@@ -254,7 +255,9 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 	}
 	var clear []string
 	gossip, _, _ := net.SplitHostPort(a.Gossip)
-	if reachable(a.Bind) || reachable(a.Host) || reachable(gossip) {
+	if a.Identity != "" { // the cluster supplies the gossip key and the certificate
+		a.GossipSealed = true
+	} else if reachable(a.Bind) || reachable(a.Host) || reachable(gossip) {
 		a.GossipSealed = true
 		if a.GossipKey == "" && !hasKeyring(s.dataDir, o) {
 			clear = append(clear, "gossip on "+a.Gossip+" (set encrypt to a key from `holdfast consul keygen`)")

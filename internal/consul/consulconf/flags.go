@@ -137,6 +137,10 @@ func ownFlags() []flagSpec {
 			}
 			return r.flag("node-meta", "node_meta", map[string]any{k: val})
 		}},
+		{name: "identity", what: "Holdfast only: the directory from `holdfast consul enroll`, which connects a client agent to a cluster of `holdfast server`", set: func(r *reader, v string) error {
+			r.settings.identity = v
+			return nil
+		}},
 		{name: "seal-kek", what: "Holdfast only: the location of the key encryption key (KEK) for the data directory (default: file:DATA_DIR.kek)", set: func(r *reader, v string) error {
 			r.settings.sealKEK = v
 			return nil

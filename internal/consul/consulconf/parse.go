@@ -48,6 +48,8 @@ type Options struct {
 	Format string
 	// AllowPlaintext is the equivalent of the -insecure-allow-plaintext flag for ParseFiles.
 	AllowPlaintext bool
+	// Identity is the equivalent of the -identity flag for ParseFiles.
+	Identity string
 	// Scratch is the temporary directory for an agent with -dev.
 	Scratch string
 	// Image adds the settings that the entry point of Consul's container image adds. It requires
@@ -116,7 +118,7 @@ func Parse(args []string, o Options) (*Result, error) {
 // ParseFiles is like Parse but reads only files and directories. It is used by `consul validate`.
 func ParseFiles(paths []string, o Options) (*Result, error) {
 	r := newReader()
-	r.settings.allowPlaintext = o.AllowPlaintext
+	r.settings.allowPlaintext, r.settings.identity = o.AllowPlaintext, o.Identity
 	if err := r.paths(paths, o); err != nil {
 		return nil, err
 	}

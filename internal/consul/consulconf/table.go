@@ -88,6 +88,7 @@ type settings struct {
 	headers                                map[string]string
 	blocked, writesFrom                    []string
 	allowPlaintext, dev                    bool
+	identity                               string
 	sealKEK, skipEntry, adminSocket        string
 	auditTo                                []string
 	ui                                     struct {

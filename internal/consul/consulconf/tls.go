@@ -48,6 +48,9 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 		b    tlsBlock
 		to   *config.ConsulTLS
 	}{{"tls.internal_rpc", mergeTLSBlocks(rpc, s.defaults, s.flat), &a.RPCFiles}, {"tls.https", mergeTLSBlocks(https, s.defaults, s.flat), &a.HTTPSFiles}} {
+		if side.to == &a.RPCFiles && a.Identity != "" {
+			continue
+		}
 		t := config.ConsulTLS{
 			CAFile: value(side.b.caFile), CertFile: value(side.b.certFile), KeyFile: value(side.b.keyFile),
 			VerifyIncoming: value(side.b.verifyIncoming), VerifyOutgoing: value(side.b.verifyOutgoing), MinVersion: "TLS1.2",

@@ -56,23 +56,24 @@ type Agent struct {
 	log    *slog.Logger
 	system policy.Principal
 
-	metrics   *telemetry.Metrics
-	blocking  atomic.Int64 // blocking queries in progress on this server
-	cutOff    atomic.Bool  // no server responded to this agent's last probe
-	data      *datadir.Dir
-	seal      *node.SealSocket // nil without -admin-socket
-	registry  *authn.Registry
-	rpc, web  *authn.Identity // nil if that listener has no TLS
-	serverCAs *authn.Identity // verifies servers for auto_encrypt.tls; nil without that key
-	issued    *agenttls.Local // nil if certificate files alone secure RPC
-	gates     []*authn.Gate   // the RPC and replication port; empty on a client agent
-	acl       aclState
-	serving   *agentapi.Server
-	client    *agentapi.Client
-	snapshots consulapi.Snapshots              // forwards to a server on a client agent
-	discovery atomic.Pointer[discovery.Server] // set before anything runs
-	member    atomic.Pointer[node.Node]        // nil while this server is not in a cluster, including after a removal
-	local     atomic.Bool                      // the local member serves queries; until then, other servers do
+	metrics    *telemetry.Metrics
+	blocking   atomic.Int64 // blocking queries in progress on this server
+	cutOff     atomic.Bool  // no server responded to this agent's last probe
+	data       *datadir.Dir
+	seal       *node.SealSocket // nil without -admin-socket
+	registry   *authn.Registry
+	rpc, web   *authn.Identity // nil if that listener has no TLS
+	serverCAs  *authn.Identity // verifies servers for auto_encrypt.tls; nil without that key
+	issued     *agenttls.Local // nil if certificate files alone secure RPC
+	enrollment *enrollment     // nil without -identity
+	gates      []*authn.Gate   // the RPC and replication port; empty on a client agent
+	acl        aclState
+	serving    *agentapi.Server
+	client     *agentapi.Client
+	snapshots  consulapi.Snapshots              // forwards to a server on a client agent
+	discovery  atomic.Pointer[discovery.Server] // set before anything runs
+	member     atomic.Pointer[node.Node]        // nil while this server is not in a cluster, including after a removal
+	local      atomic.Bool                      // the local member serves queries; until then, other servers do
 
 	// State for starting and maintaining a server's member.
 	peers          *peerPort
@@ -86,13 +87,14 @@ type Agent struct {
 	recovering     atomic.Pointer[standing] // set while a recovery is waiting
 	membershipWork sync.WaitGroup           // tracks the goroutine that starts members
 
-	ctx     context.Context //nolint:containedctx // canceled by Stop or after a fatal error
-	cancel  context.CancelCauseFunc
-	owned   sync.WaitGroup
-	ready   chan struct{}
-	done    chan struct{}
-	pid     string     // path of the PID file, once it is written
-	admitMu sync.Mutex // serializes the admission of servers
+	ctx      context.Context //nolint:containedctx // canceled by Stop or after a fatal error
+	cancel   context.CancelCauseFunc
+	owned    sync.WaitGroup
+	ready    chan struct{}
+	done     chan struct{}
+	pid      string     // path of the PID file, once it is written
+	reopenMu sync.Mutex // held while discovery is reopened, reloaded or drained
+	admitMu  sync.Mutex // serializes the admission of servers
 
 	mu    sync.Mutex
 	fault error
@@ -118,7 +120,7 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 		ready: make(chan struct{}), done: make(chan struct{}), contacted: make(chan struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openMetrics, a.openACLs, a.openIssued, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.openAdminSocket, a.writePid} {
+	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openEnrollment, a.openMetrics, a.openACLs, a.openIssued, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.openAdminSocket, a.writePid} {
 		if err := step(ctx); err != nil {
 			a.cancel(err)
 			return nil, errors.Join(node.Advise(err), a.closeParts())
@@ -203,7 +205,7 @@ func (a *Agent) binder() listeners.Binder {
 // replication port.
 func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.client = agentapi.NewClient(agentapi.ClientOptions{
-		Servers: a.otherServers, Dial: a.dialRPC, ACLs: a.acl.tokens.Enabled(), AgentToken: a.agentToken, Plain: !a.requiresTLS(), Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
+		Servers: a.otherServers, Dial: a.dialRPC, Trusts: a.enrollment.trusts(), ACLs: a.acl.tokens.Enabled(), AgentToken: a.agentToken, Plain: !a.requiresTLS(), Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
 	})
 	a.acl.resolver = agentapi.NewResolver(agentapi.ResolverOptions{Client: a.client, DownPolicy: a.downPolicy()})
 	if !a.config.Consul.Server {
@@ -227,6 +229,9 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 // dialRPC connects to a server's RPC port.
 func (a *Agent) dialRPC(ctx context.Context, address string) (net.Conn, error) {
 	dialer := &net.Dialer{Timeout: 5 * time.Second}
+	if a.enrollment != nil {
+		return a.dialMember(ctx, dialer, address)
+	}
 	if a.rpc == nil {
 		return a.issued.DialRPC(ctx, dialer, address)
 	}
@@ -234,8 +239,11 @@ func (a *Agent) dialRPC(ctx context.Context, address string) (net.Conn, error) {
 }
 
 // otherServers returns the addresses of the other servers that are alive according to gossip, plus
-// any new addresses that gossip has not accepted yet.
+// any new addresses that gossip has not accepted yet. An enrolled agent uses its tracker instead.
 func (a *Agent) otherServers() (out []string) {
+	if a.enrollment != nil {
+		return a.enrollment.servers()
+	}
 	f := a.discovery.Load()
 	if f == nil {
 		return nil
@@ -285,7 +293,9 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("loading this node's ID: %w", err)
 	}
-	c.NodeID = id
+	if c.NodeID != id { // other goroutines read the ID while discovery is reopened
+		c.NodeID = id
+	}
 	formers, err := discovery.FormerIDs(a.data)
 	if err != nil {
 		return fmt.Errorf("loading this node's previous IDs: %w", err)
@@ -328,7 +338,9 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 		o.Members = a.memberNames
 	}
 	f, err := discovery.Open(ctx, o)
-	a.discovery.Store(f)
+	if err == nil {
+		a.discovery.Store(f)
+	}
 	return err
 }
 
@@ -369,6 +381,9 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 	if a.issued != nil {
 		g.Level, g.OnAnnouncement = a.issued.GossipLevel(), a.issued.Announced
 	}
+	if a.enrollment != nil {
+		g.Tags[clusterTag] = a.enrollment.view.Load().Cluster
+	}
 	g.OnMember = func(m agent.Member) { a.claims.note(m, a.env.Now()) }
 	if c.Server {
 		g.Tags["role"], g.Tags["port"], g.Tags["raft_vsn"] = "consul", strconv.Itoa(c.RPCPort), "3"
@@ -407,6 +422,10 @@ func (a *Agent) run() {
 	}
 	if a.issued != nil {
 		a.owned.Go(func() { a.issued.Run(a.ctx) })
+	}
+	if a.enrollment != nil {
+		a.owned.Go(a.runTracker)
+		a.owned.Go(a.followView)
 	}
 	a.owned.Go(a.awaitLeader)
 	a.owned.Go(a.watchTLS)
@@ -512,7 +531,9 @@ func (a *Agent) Stop(ctx context.Context, leave bool) error {
 func (a *Agent) end() error {
 	cause := context.Cause(a.ctx)
 	a.log.Info("closing the agent", "node", a.config.Name, "data-dir", a.data.Root())
+	a.reopenMu.Lock()
 	a.discovery.Load().Drain()
+	a.reopenMu.Unlock()
 	if errors.Is(cause, errStopped) || errors.Is(cause, errLeft) {
 		cause = nil
 	}
@@ -570,10 +591,13 @@ func (a *Agent) Reload(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("reload: %w", err)
 	}
+	a.reopenMu.Lock()
+	defer a.reopenMu.Unlock()
 	a.reloadTokens(&c.Consul.ACL)
 	if err := a.discovery.Load().Reload(ctx, c.Consul.Services, c.Consul.Checks); err != nil {
 		return fmt.Errorf("reload: %w", err)
 	}
+	a.config.Consul.Services, a.config.Consul.Checks = c.Consul.Services, c.Consul.Checks // for reopenDiscovery
 	if a.hooks.SetLevel != nil {
 		if err := a.hooks.SetLevel(c.Log.Level); err != nil {
 			return err

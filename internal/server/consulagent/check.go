@@ -2,6 +2,7 @@ package consulagent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -25,7 +26,7 @@ func Check(ctx context.Context, c *config.Config, env node.Env) error {
 		return err
 	}
 	a := &Agent{config: c, env: env, log: env.Log, registry: authn.NewRegistry()}
-	return a.openTLS(ctx)
+	return errors.Join(a.openTLS(ctx), a.openEnrollment(ctx))
 }
 
 // dnsSettings returns the DNS options from the configuration.

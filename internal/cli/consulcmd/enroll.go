@@ -1,0 +1,192 @@
+package consulcmd
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/pem"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/signal"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/shell"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// agentCA is the built-in issuer of agent certificates.
+const agentCA = "agent"
+
+// enrolling is one run of `holdfast consul enroll`. Its exported fields are the JSON output.
+type enrolling struct {
+	Name      string `json:"name"`
+	Directory string `json:"directory"`
+	Serial    string `json:"serial"`
+	Created   bool   `json:"created"` // false if the directory already contained the identity
+
+	target cmdutil.Target
+}
+
+func consulEnroll(args []string, std streams) (err error) {
+	var e enrolling
+	set := flag.NewFlagSet("consul enroll", flag.ContinueOnError)
+	set.StringVar(&e.Directory, "out", "", "`directory` to write the identity to; an existing identity of the node is kept, and receives the cluster's current addresses")
+	output := set.String("output", "text", "text or json")
+	connection := new(cobra.Command)
+	e.target.AddFlags(connection)
+	connection.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			set.Func(f.Name, f.Usage, f.Value.Set)
+		}
+	})
+	if len(args) > 0 && !strings.HasPrefix(args[0], "-") { // package flag stops at the first argument
+		args = slices.Concat(args[1:], args[:1])
+	}
+	if err := parse(set, args, std, "enroll NAME -out DIR", 1, 1); err != nil {
+		return err
+	}
+	switch e.Name = set.Arg(0); {
+	case e.Directory == "":
+		return errors.New("-out DIR is required")
+	case *output != "text" && *output != "json":
+		return fmt.Errorf("-output %q: expected text or json", *output)
+	case !regexp.MustCompile(`^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$`).MatchString(e.Name):
+		return fmt.Errorf("node name %q is not a valid host name", e.Name)
+	}
+	if e.Directory, _, err = userfile.Path(e.Directory); err != nil {
+		return err
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := e.run(ctx); err != nil {
+		return err
+	}
+	if *output == "json" {
+		return cmdutil.PrintJSON(std.out, &e)
+	}
+	result := "enrolled " + e.Name
+	if !e.Created {
+		result = e.Name + " is already enrolled; its directory has the cluster's current addresses"
+	}
+	_, err = fmt.Fprintf(std.out, "%s\n%s contains a private key. Move it to the agent's host, and run there: holdfast consul agent -identity %[2]s -data-dir PATH\n", result, shell.Quote(e.Directory))
+	return err
+}
+
+func (e *enrolling) run(ctx context.Context) error {
+	var issuer pkitypes.Info
+	if err := cmdutil.Call(ctx, &e.target, admintypes.AuthorityPath(agentCA, ""), nil, &issuer); err != nil {
+		return err
+	}
+	if issuer.Renew == nil {
+		return cmdutil.WithHint(errors.New("no member has a public port, through which agents follow the cluster"), "restart the members with --listen-public")
+	}
+	if err := e.checkCluster(ctx); err != nil {
+		return err
+	}
+	store := certagent.In(e.Directory)
+	if _, err := os.Lstat(store.Cert); errors.Is(err, fs.ErrNotExist) {
+		return e.create(ctx, issuer.Renew)
+	}
+	if err := e.checkExisting(ctx, store); err != nil {
+		return err
+	}
+	return store.Adopt(*issuer.Renew, issuer.CA)
+}
+
+// checkCluster returns an error if an agent with this name could not work in the cluster.
+func (e *enrolling) checkCluster(ctx context.Context) error {
+	var status node.Status
+	if err := cmdutil.Call(ctx, &e.target, admintypes.PathStatus, nil, &status); err != nil {
+		return err
+	}
+	if status.FeatureLevel < state.AgentLevel {
+		return state.ErrFeatureLevel.WithHint("upgrade all members to this release and finish the upgrade; see: holdfast upgrade status")
+	}
+	if slices.ContainsFunc(status.Members, func(m node.StatusMember) bool { return strings.EqualFold(m.Name, e.Name) }) {
+		return cmdutil.WithHint(fmt.Errorf("%s is the name of a member", e.Name), "choose another node name for the agent")
+	}
+	var trust pkitypes.Trust
+	switch err := cmdutil.Call(ctx, &e.target, admintypes.PathOwnTrust, nil, &trust); {
+	case err != nil:
+		return err
+	case trust.TakenOver:
+		return pkitypes.ErrTakenOver
+	case trust.Discovery == nil:
+		return errors.New("only an admin can enroll an agent")
+	case !trust.Discovery.Gossip:
+		return cmdutil.WithHint(errors.New("no member takes part in gossip, which Consul agents need"), "restart the members with --listen-gossip ADDRESS:8301")
+	}
+	return nil
+}
+
+// checkExisting returns an error unless the cluster still renews the certificate in the directory.
+// An identity is never replaced, so a repeated command cannot readmit a revoked host.
+func (e *enrolling) checkExisting(ctx context.Context, store certagent.Store) error {
+	unusable := func(why any) error {
+		return cmdutil.WithHint(fmt.Errorf("%s contains no usable identity of %s: %v", e.Directory, e.Name, why), "if the host should have access to this cluster, run the command with a new directory")
+	}
+	leaf, _, err := store.Pair()
+	if err != nil {
+		return unusable(err)
+	}
+	if leaf.Subject.CommonName != e.Name {
+		return unusable(fmt.Sprintf("the certificate is for %q", leaf.Subject.CommonName))
+	}
+	e.Serial = leaf.SerialNumber.Text(16)
+	var details pkitypes.CertificateDetails
+	switch err := cmdutil.Call(ctx, &e.target, admintypes.AuthorityPath(agentCA, "/certs/"+e.Serial), nil, &details); {
+	case errors.Is(err, pkitypes.ErrNoSuchCertificate):
+		return unusable("this cluster has no record of the certificate")
+	case err != nil:
+		return err
+	case details.RevokedAt != nil:
+		return unusable("the certificate is revoked")
+	case !details.Renewable:
+		return unusable("the certificate cannot be renewed")
+	}
+	return nil
+}
+
+// create writes a new key and its certificate.
+func (e *enrolling) create(ctx context.Context, origin *pkitypes.Origin) error {
+	files, err := cmdutil.CreateFiles(e.Directory, true, 0o600, certagent.KeyFile, certagent.CertFile, certagent.CAFile, certagent.OriginFile)
+	if err != nil {
+		return err
+	}
+	defer files.Discard()
+	key, err := certs.GenerateKey(rand.Reader)
+	if err != nil {
+		return err
+	}
+	keyText, keyErr := certs.EncodeKey(key)
+	originText, originErr := origin.Text()
+	csr, err := certs.NewLeafRequest(certs.Source{Now: cmdutil.Now(), Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: e.Name}}, nil)
+	if err := errors.Join(keyErr, originErr, err); err != nil {
+		return err
+	}
+	var answer admintypes.SignAnswer
+	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
+	if err := cmdutil.Call(ctx, &e.target, admintypes.AuthorityPath(agentCA, "/sign"), body, &answer); err != nil {
+		return err
+	}
+	if err := files.Write(keyText, []byte(answer.Certificate), []byte(answer.CA), originText); err != nil {
+		return cmdutil.UnwrittenCertificate(err, agentCA, answer.Serial)
+	}
+	e.Serial, e.Created = answer.Serial, true
+	return nil
+}
