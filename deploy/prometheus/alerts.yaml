@@ -138,6 +138,14 @@ groups:
           summary: "A Consul agent is behind in a rotation"
           description: "Run `holdfast status` for the affected agents and the recommended action."
           runbook: docs/cluster/consul-agents.md#connect-agents-to-holdfast-server
+      - alert: HoldfastNameCollision
+        expr: max by (job) (holdfast_needs{reason="name-collision"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "A client certificate has the common name of another subject or user"
+          description: "Run `holdfast status` for the affected certificates and the recommended action."
+          runbook: docs/certificates/issuing.md#common-names-of-client-certificates
       - alert: HoldfastKMSKeyDisabled
         expr: max by (job) (holdfast_needs{reason="kms-key-disabled"}) > 0
         labels:

@@ -51,7 +51,7 @@ const (
 	followPollInterval    = 20 * time.Millisecond // interval between polls for new entries
 	followConfirmInterval = time.Second           // interval between confirmations that the standby is up to date
 	followRecordInterval  = time.Minute           // interval between updates of the standby's last-seen time
-	maxFollowDuration     = time.Hour             // maximum stream duration; reconnecting rechecks permissions
+	maxFollowDuration     = time.Hour             // maximum stream duration; reconnecting authenticates again
 )
 
 // Follow streams the data that a standby is missing to w until ctx is done. The stream is a
@@ -174,6 +174,10 @@ func (f *follower) drain(ctx context.Context) error {
 
 // send sends entries as one incremental backup.
 func (f *follower) send(ctx context.Context, entries []replica.Entry) error {
+	// Removing an etcd user or its role closes no connection.
+	if err := f.s.o.Core.Permit(f.by, f.s.needed(policy.Follow)); err != nil {
+		return err
+	}
 	o, err := f.s.fileOptions(ctx, Request{Recipients: []string{f.r.Recipient}, Local: true})
 	if err != nil {
 		return err

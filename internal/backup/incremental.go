@@ -25,6 +25,10 @@ func (s *Service) copyLog(ctx context.Context) (complete bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	// A removed recipient must not receive the entries that follow its removal.
+	if now, err := s.Scheduled(ctx); err != nil || now == nil || now.revision != c.schedule.revision {
+		return false, err
+	}
 	for c.at.Index < head.Index {
 		entries, ok, err := s.o.Replica.AppliedAfter(c.at.Index, logBytes)
 		if err == nil && !ok {

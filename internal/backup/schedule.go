@@ -26,7 +26,8 @@ type Schedule struct {
 	Created    time.Time     `json:"created"`
 	// Resolved is To with the endpoint and region that are stored with the credentials, if there
 	// are any. It is for display only.
-	Resolved string `json:"resolved,omitempty"`
+	Resolved string    `json:"resolved,omitempty"`
+	Added    Additions `json:"added,omitzero"`
 
 	revision int64 // revision of the schedule row, which changes on every update
 }
@@ -221,6 +222,7 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 	if resolved := want.settings.Resolve(schedule.To); resolved != schedule.To {
 		schedule.Resolved = resolved
 	}
+	schedule.attribute(have.view, s.additionBy(who))
 	row, err := json.Marshal(schedule)
 	if err != nil {
 		return false, err

@@ -121,7 +121,7 @@ func (v *ScheduleView) Command() string {
 }
 
 func (s *Schedule) view() *ScheduleView {
-	return &ScheduleView{To: s.To, Every: seconds(s.Every), Log: seconds(s.Log), Keep: seconds(s.Keep), Recipients: s.Recipients, By: s.By, Created: s.Created, Resolved: s.Resolved}
+	return &ScheduleView{To: s.To, Every: seconds(s.Every), Log: seconds(s.Log), Keep: seconds(s.Keep), Recipients: s.Recipients, By: s.By, Created: s.Created, Resolved: s.Resolved, Added: s.Added}
 }
 
 func (v *ScheduleView) schedule() *Schedule {

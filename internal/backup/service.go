@@ -119,12 +119,20 @@ const (
 // permission on all keys.
 func (s *Service) allow(who policy.Principal, right policy.Action, action, subject string) error {
 	if s.o.Secrets == nil {
-		return s.o.Core.Administer(who, policy.SnapshotRead, action, subject)
+		return s.o.Core.Administer(who, s.needed(right), action, subject)
 	}
 	if err := s.o.Core.Require(who, right, action); err != nil {
 		return err
 	}
 	return s.o.Core.RecordControl(who, action, subject)
+}
+
+// needed returns the permission that this cluster requires in place of right.
+func (s *Service) needed(right policy.Action) policy.Action {
+	if s.o.Secrets == nil {
+		return policy.SnapshotRead
+	}
+	return right
 }
 
 // row reads one row and returns nil if it does not exist. The read is linearizable unless local is

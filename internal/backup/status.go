@@ -78,6 +78,7 @@ type ScheduleView struct {
 	By         string    `json:"by"`
 	Created    time.Time `json:"created"`
 	Resolved   string    `json:"resolved,omitempty"` // see Schedule
+	Added      Additions `json:"added,omitzero"`
 }
 
 // Status returns the backup status as seen by this member.

@@ -2,6 +2,7 @@ package adminclient
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -67,6 +68,9 @@ func (l *CRLClient) List(ctx context.Context, name string, known CRLVersion) (de
 		if der, now, err = l.listOf(ctx, members[at], name, known); err == nil {
 			l.first = at
 			return der, now, nil
+		}
+		if errors.Is(err, pkitypes.ErrKeyRetired) {
+			return nil, known, err
 		}
 		failed = append(failed, attempt{members[at], err})
 	}

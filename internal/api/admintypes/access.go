@@ -131,6 +131,16 @@ type AccessList struct {
 	Identities  []Identity `json:"identities"`
 	// EtcdRoles includes the roles that no user has. It is set only if the request gave no name.
 	EtcdRoles []EtcdRole `json:"etcdRoles,omitempty"`
+	// AdminGroups is set only if the request gave no name. Unlisted names the members that did not
+	// report their group.
+	AdminGroups []AdminGroup `json:"adminGroups,omitempty"`
+	Unlisted    []string     `json:"unlistedMembers,omitempty"`
+}
+
+// AdminGroup is a group on a member's host whose users are admins on its admin socket.
+type AdminGroup struct {
+	Group  string `json:"group"`
+	Member string `json:"member"`
 }
 
 // AccessSelf describes the caller as the member sees it.
@@ -198,13 +208,14 @@ type AccessRemove struct {
 
 // AccessRemoved is the response to AccessRemove.
 type AccessRemoved struct {
-	Name     string             `json:"name"`
-	Kind     string             `json:"kind"`
-	Roles    []string           `json:"roles,omitempty"` // the built-in roles that the identity had
-	Revoked  []pkitypes.Revoked `json:"revoked"`
-	Grants   []string           `json:"grants,omitempty"`   // IDs of the revoked grants
-	Standbys []string           `json:"standbys,omitempty"` // the standbys that no longer follow the cluster
-	User     bool               `json:"etcdUser,omitempty"` // an etcd user was deleted
+	Name       string             `json:"name"`
+	Kind       string             `json:"kind"`
+	Roles      []string           `json:"roles,omitempty"` // the built-in roles that the identity had
+	Revoked    []pkitypes.Revoked `json:"revoked"`
+	Grants     []string           `json:"grants,omitempty"`     // IDs of the revoked grants
+	JoinTokens []string           `json:"joinTokens,omitempty"` // IDs of the revoked join tokens
+	Standbys   []string           `json:"standbys,omitempty"`   // the standbys that no longer follow the cluster
+	User       bool               `json:"etcdUser,omitempty"`   // an etcd user was deleted
 	// Unenforced is set under `holdfast etcd` while user authentication is disabled.
 	Unenforced bool `json:"unenforced,omitempty"`
 	// Next is set if the removal is not complete. The client must repeat the request with it.

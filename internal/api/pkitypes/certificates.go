@@ -66,9 +66,10 @@ type Credential struct {
 	Expires   time.Time `json:"expires,omitzero"`
 	LastUsed  time.Time `json:"lastUsed,omitzero"`
 	Renewable bool      `json:"renewable,omitempty"`
-	Member    string    `json:"member,omitempty"` // the member whose host holds the credential
-	Serial    string    `json:"serial,omitempty"` // serial number of a standby's admin certificate
-	Shared    bool      `json:"shared,omitempty"` // whether every member can read the credential's secret
+	Member    string    `json:"member,omitempty"`  // the member whose host holds the credential
+	Serial    string    `json:"serial,omitempty"`  // serial number of a standby's admin certificate
+	Shared    bool      `json:"shared,omitempty"`  // whether every member can read the credential's secret
+	Removal   string    `json:"removal,omitempty"` // how to remove an outlet, as an instruction; empty for other kinds
 }
 
 // CredentialQuery selects credentials. The zero value selects all credentials except the
@@ -79,10 +80,15 @@ type CredentialQuery struct {
 	Admins []string // serial numbers of admin certificates; selects credentials created with these certificates or their renewals
 	Shared bool     // select only credentials with Credential.Shared set
 	From   string   // CredentialPage.Next of the previous page
+
+	Outlets      bool // select only the kinds in OutletKinds
+	Unattributed bool // with By, also select the outlets whose creator is unknown
 }
 
 // CredentialPage is a page of credentials. A page can be empty even if Next is set.
 type CredentialPage struct {
 	Credentials []Credential `json:"credentials"`
 	Next        string       `json:"next,omitempty"`
+	// Unlisted names the members that did not report their outlets. It is set on the last page.
+	Unlisted []string `json:"unlistedMembers,omitempty"`
 }

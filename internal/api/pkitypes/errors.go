@@ -18,6 +18,9 @@ var (
 // ErrKeyCompromised is returned for a request that contains, or is signed with, a compromised key.
 var ErrKeyCompromised = fault.New(fault.Denied, "the key was revoked as compromised")
 
+// ErrKeyRetired is returned to a host that polls the CRL of a key whose rotation has finished.
+var ErrKeyRetired = fault.New(fault.NotFound, "the key of the CA has been retired, so its CRL is no longer updated")
+
 // ErrNoCRL is returned for a CA that has not signed a CRL yet.
 var ErrNoCRL = fault.New(fault.Unavailable, "the CA has no CRL yet")
 

@@ -57,6 +57,9 @@ var rowKinds = []rowKind{
 	{prefix: "acme/issued/", merge: (*carry).certificateIndex},
 	{prefix: "latest/", merge: (*carry).latestCertificate},
 
+	// An exported CA key stays outside the cluster.
+	{prefix: "exported/", merge: (*carry).certificateIndex},
+
 	// CRL numbers must not decrease, because relying parties keep the CRL with the highest number.
 	{prefix: "crl/", merge: (*carry).crlNumber},
 	{prefix: "delta/", merge: (*carry).crlNumber},
@@ -85,7 +88,7 @@ var rowKinds = []rowKind{
 
 	// These rows describe the original cluster or its members, all of which are treated as removed.
 	{prefix: "pin/"}, {prefix: "adopted/"}, {prefix: "gossip-address/"}, {prefix: "rotation/removed"},
-	{prefix: "succession"}, {prefix: "drill"},
+	{prefix: "succession"}, {prefix: "drill"}, {prefix: "key-slot/"},
 
 	// The first entry of the new cluster deletes these rows. token/ holds join tokens, request
 	// tokens and cfssl auth keys. The report lists the last schedule and all standbys.

@@ -52,8 +52,10 @@ const unenforced = "note: user authentication is disabled, so every client has a
 // removal is the result of `holdfast access remove`.
 type removal struct {
 	admintypes.AccessRemoved
-	// Remaining lists the credentials that the identity created for others, which are still valid.
+	// Remaining lists the credentials that the identity created for others, which are still valid,
+	// and the outlets that it has or may have added.
 	Remaining []pkitypes.Credential `json:"remaining,omitempty"`
+	Unlisted  []string              `json:"unlistedMembers,omitempty"` // see pkitypes.CredentialPage
 }
 
 func newRemove() *cobra.Command {
@@ -62,13 +64,14 @@ func newRemove() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "remove NAME", Short: "End all access of a person or program", Args: cobra.ExactArgs(1),
 		Long: `Revoke all certificates of an identity and their renewals, which closes its
-connections and ends its watches. Also revoke its grants and the certificates
-that it obtained with them, and delete its etcd user and its permissions. Adding
-the name again does not make any of these credentials valid.
+connections and ends its watches. Also revoke its tokens, all grants to its name
+and the certificates that it obtained with them, and delete its etcd user and
+its permissions. Adding the name again makes none of these credentials valid.
 
 If the command is interrupted, run it again. The last admin cannot be removed.
 Credentials that an admin or CA operator created for others remain valid, and
-the command lists them.`,
+so do the backup recipients and other outlets that an admin added. The command
+lists them.`,
 		Example: `  holdfast access remove web
   holdfast access remove ann --kind admin`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -83,6 +86,7 @@ the command lists them.`,
 				}
 				r.Kind, r.From = page.Kind, page.Next
 				page.Revoked, page.Grants = append(done.Revoked, page.Revoked...), append(done.Grants, page.Grants...)
+				page.JoinTokens = append(done.JoinTokens, page.JoinTokens...)
 				done.AccessRemoved = page
 			}
 			if done.Revoked == nil {
@@ -103,20 +107,19 @@ the command lists them.`,
 // findRemaining lists the credentials that the identity created. The removal has already succeeded,
 // so a failure only prints a note.
 func (r *removal) findRemaining(cmd *cobra.Command, t *cmdutil.Target) {
-	if r.Kind != policy.AdminRole.String() && !slices.Contains(r.Roles, policy.CAOperatorRole.String()) {
+	if r.Kind != admintypes.KindUser && r.Kind != policy.AdminRole.String() && !slices.Contains(r.Roles, policy.CAOperatorRole.String()) {
 		return
 	}
-	for query := (url.Values{"by": {r.Name}}); ; {
-		var page pkitypes.CredentialPage
-		if err := cmdutil.Call(cmd.Context(), t, "credentials?"+query.Encode(), nil, &page); err != nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "note: credentials that this identity created remain valid, but could not be listed; run `holdfast credential list --by %s`\n", shell.Quote(r.Name))
-			return
-		}
-		if r.Remaining = append(r.Remaining, page.Credentials...); page.Next == "" {
-			return
-		}
-		query.Set("from", page.Next)
+	query := url.Values{"by": {r.Name}}
+	if !slices.Contains(r.Roles, policy.CAOperatorRole.String()) {
+		query.Set("unattributed", "")
 	}
+	found, err := cmdutil.ListCredentials(cmd.Context(), t, query)
+	if err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "note: credentials that this identity created remain valid, but could not be listed; run `holdfast credential list --by %s`\n", shell.Quote(r.Name))
+	}
+	r.Remaining, r.Unlisted = found.Credentials, found.Unlisted
+	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, r.Unlisted)
 }
 
 func (r *removal) print(cmd *cobra.Command) error {
@@ -131,18 +134,25 @@ func (r *removal) print(cmd *cobra.Command) error {
 	for _, id := range r.Grants {
 		fmt.Fprintf(&b, "revoked the grant %s\n", id)
 	}
+	for _, id := range r.JoinTokens {
+		fmt.Fprintf(&b, "revoked the join token %s\n", id)
+	}
 	if r.User {
 		fmt.Fprintf(&b, "deleted the etcd user %s\n", cell(r.Name))
 	}
 	fmt.Fprintf(&b, "removed %s (%s)\n", cell(r.Name), r.Kind)
-	if len(r.Remaining) > 0 {
+	created := slices.DeleteFunc(slices.Clone(r.Remaining), func(c pkitypes.Credential) bool { return c.Removal != "" })
+	if len(created) > 0 {
 		fmt.Fprintf(&b, "\n%s created these credentials, which remain valid (holdfast credential revoke ID):\n", cell(r.Name))
 	}
-	for _, c := range r.Remaining {
+	for _, c := range created {
 		fmt.Fprintf(&b, "  %s  %s\n", cell(c.ID), cell(c.Subject))
 	}
+	cmdutil.PrintOutlets(&b, r.Remaining)
 	if slices.Contains(r.Roles, policy.StandbyRole.String()) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: a standby keeps its copy of the data and of all keys; if its host is not trusted, run `holdfast rotate --all`")
+	} else if r.Kind == policy.AdminRole.String() {
+		fmt.Fprintln(cmd.ErrOrStderr(), "note: an admin can have copied all keys with a backup; if this admin is not trusted, remove the credentials that it added, and then run `holdfast rotate --all --code-out FILE`")
 	}
 	if r.Unenforced {
 		fmt.Fprintln(cmd.ErrOrStderr(), unenforced)

@@ -31,8 +31,9 @@ func newList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list", Short: "List everyone who has access", Args: cobra.NoArgs,
 		Long: `List the subjects that "holdfast access add" created, all other holders of
-admin, client, agent and KMS certificates, the standbys, and etcd's users.
-Identities that can obtain all permissions are marked as equivalent to admin.
+admin, client, agent and KMS certificates, the standbys, etcd's users, and the
+admin group of each member. Identities that can obtain all permissions are
+marked as equivalent to admin.
 
 Join tokens are also equivalent to admin. "holdfast credential list" shows them.`,
 		Example: "  holdfast access list",
@@ -71,6 +72,7 @@ func list(cmd *cobra.Command, t *cmdutil.Target, query string, printText func(*c
 	if l.Mode == string(config.ModeEtcd) && !l.AuthEnabled {
 		fmt.Fprintln(cmd.ErrOrStderr(), unenforced)
 	}
+	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), "admin groups", l.Unlisted)
 	if cmdutil.WantsJSON(cmd) {
 		return cmdutil.PrintJSON(cmd.OutOrStdout(), l)
 	}
@@ -93,6 +95,9 @@ func printTable(w *cmdutil.Table, l *admintypes.AccessList) {
 			lines = append(lines[:shown], fmt.Sprintf("and %d more", more))
 		}
 		w.Printf("%s\t%s\t%d\t%s\t%s%s\n", cell(i.Name), i.Kind, i.Certificates, date(i.Expires), cmp.Or(strings.Join(lines, "; "), "none"), adminLabel(i.EquivalentToAdmin))
+	}
+	for _, g := range l.AdminGroups {
+		w.Printf("%s\tgroup\t-\t-\tadmin group on the host of member %s%s\n", g.Group, g.Member, adminLabel(true))
 	}
 }
 

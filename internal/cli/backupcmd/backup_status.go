@@ -82,7 +82,7 @@ func printBackups(out io.Writer, s *backup.Status, output string) error {
 	if s.Recovery.Code == "" {
 		w.Printf("recovery code\tnone: holdfast backup recovery create\n")
 	} else {
-		w.Printf("recovery code\t%s, created %s\n", s.Recovery.Code, s.Recovery.Created.Format(time.RFC3339))
+		w.Printf("recovery code\t%s, created %s by %s\n", s.Recovery.Code, s.Recovery.Created.Format(time.RFC3339), s.Recovery.By)
 	}
 	if s.Schedule == nil {
 		w.Printf("schedule\tnone: holdfast backup schedule TO\n")
@@ -90,6 +90,10 @@ func printBackups(out io.Writer, s *backup.Status, output string) error {
 	}
 	seconds := func(n int64) string { return cmdutil.FormatDuration(time.Duration(n) * time.Second) }
 	w.Printf("schedule\tto %s: full backup every %s, incremental backup every %s, kept for %s\n", s.Schedule.To, seconds(s.Schedule.Every), seconds(s.Schedule.Log), seconds(s.Schedule.Keep))
+	w.Printf("destination\t%s\n", cmdutil.AddedBy(s.Schedule.Added.Destination.By))
+	for _, r := range s.Schedule.Recipients {
+		w.Printf("recipient\t%s (%s)\n", r, cmdutil.AddedBy(s.Schedule.Added.Recipients[r].By))
+	}
 	if p := s.Progress; p != nil {
 		w.Printf("latest full backup\t%s\ncovered until\t%s\n", cmdutil.FormatTime(p.State), cmdutil.FormatTime(p.Covered))
 		if !p.Checked.IsZero() {

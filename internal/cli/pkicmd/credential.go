@@ -26,7 +26,8 @@ func NewCredential() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "credential", Aliases: []string{"credentials"}, Short: "List and revoke certificates, tokens and other credentials",
 		Long: `List and revoke credentials: certificates, join tokens, grants, cfssl keys, ACME
-accounts and their keys, KMS identities, and standbys.`,
+accounts and their keys, KMS identities, and the outlets through which data
+leaves the cluster, such as backup recipients and standbys.`,
 		Example: `  holdfast credential list
   holdfast credential revoke join-token/5f0c1e9a7b3d2c41`,
 	}
@@ -48,14 +49,23 @@ The kinds are:
 
   admin, client, agent, kms   certificates of the cluster's built-in issuers
   certificate                 certificates of named CAs
-  join-token, standby
+  join-token
   request-token, client-grant, cfssl-key, oidc-grant
-  acme-account, acme-key`,
+  acme-account, acme-key
+
+Data leaves the cluster through these kinds, which are called outlets:
+
+  backup-recipient, backup-destination, backup-recovery-code, standby
+  key-slot, audit-destination, ca-export
+
+"holdfast etcd" and Consul servers have only the first four kinds of outlets.`,
 		Example: `  holdfast credential list
   holdfast credential list --kind acme-account
   holdfast credential list --by ann`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			list, err := listCredentials(cmd.Context(), &t.Target, url.Values{"kind": {kind}, "by": {by}})
+			found, err := cmdutil.ListCredentials(cmd.Context(), &t.Target, url.Values{"kind": {kind}, "by": {by}})
+			list := found.Credentials
+			cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, found.Unlisted)
 			switch {
 			case err != nil:
 				return err
@@ -71,22 +81,8 @@ The kinds are:
 	cmd.Flags().StringVar(&kind, "kind", "", "list only credentials of this kind")
 	cmd.Flags().StringVar(&by, "by", "", "list only credentials created by this user")
 	t.flags(cmd)
+	t.AddUserFlag(cmd)
 	return cmd
-}
-
-// listCredentials reads all pages of a query.
-func listCredentials(ctx context.Context, t *cmdutil.Target, query url.Values) ([]pkitypes.Credential, error) {
-	all := []pkitypes.Credential{}
-	for {
-		var page pkitypes.CredentialPage
-		if err := cmdutil.Call(ctx, t, "credentials?"+query.Encode(), nil, &page); err != nil {
-			return nil, err
-		}
-		if all = append(all, page.Credentials...); page.Next == "" {
-			return all, nil
-		}
-		query.Set("from", page.Next)
-	}
 }
 
 func printCredentials(w io.Writer, list []pkitypes.Credential) error {
@@ -132,7 +128,8 @@ func newCredentialRevoke() *cobra.Command {
 		Long: `Revoke a credential by ID, as shown by "holdfast credential list". Revoking a
 certificate also revokes its predecessors and renewals, and closes all
 connections that use those certificates. Revoking a standby revokes its admin
-certificate.
+certificate. Revoking a backup recipient removes it from the schedule. For other
+outlets, the command fails and names the command that replaces or removes them.
 
 Certificates obtained with a revoked grant or ACME account can no longer be
 renewed. These certificates remain valid until they expire. Use --certificates
@@ -161,6 +158,7 @@ to also revoke the certificates.`,
 	f.BoolVar(&r.certificates, "certificates", false, "also revoke all certificates issued to the grant or ACME account")
 	f.BoolVar(&r.force, "force", false, "allow revoking the last admin certificate")
 	r.t.flags(cmd)
+	r.t.AddUserFlag(cmd)
 	return cmd
 }
 
@@ -176,8 +174,11 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 	effect = map[string]string{
 		"grant": "it can no longer obtain or renew certificates", "acme-account": "it can no longer order certificates",
 		"join-token": "it can no longer be used to join the cluster", "acme-key": "it can no longer be used to create an account",
+		pkitypes.KindBackupRecipient: "new backups are not encrypted for it; it still decrypts earlier backups and the keys that they contain",
 	}[kind]
 	switch {
+	case effect == "" && !isCertificate && slices.Contains(pkitypes.OutletKinds(), kind):
+		return "", r.explainOutlet(ctx, kind)
 	case rest == "" || effect == "" && !isCertificate:
 		return "", cmdutil.UsageError(fmt.Errorf("%q is not a credential ID; see `holdfast credential list`", r.ID))
 	case r.certificates && !obtains:
@@ -210,6 +211,20 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 	return effect, nil
 }
 
+// explainOutlet returns the error for an outlet that needs a replacement or a step on a host.
+func (r *revocation) explainOutlet(ctx context.Context, kind string) error {
+	found, err := cmdutil.ListCredentials(ctx, &r.t.Target, url.Values{"kind": {kind}})
+	if err != nil {
+		return err
+	}
+	for _, c := range found.Credentials {
+		if c.ID == r.ID {
+			return cmdutil.WithHint(fmt.Errorf("this command cannot remove %s", cell(r.ID)), cell(c.Removal))
+		}
+	}
+	return cmdutil.WithHint(fmt.Errorf("credential %q not found", r.ID), "see: holdfast credential list --kind "+kind)
+}
+
 func (r *revocation) certificate(cmd *cobra.Command, name, serial string) error {
 	answer, err := revokeCertificates(cmd.Context(), &r.t.Target, name, admintypes.RevokeBody{Serial: serial, Reason: r.reason, Force: r.force})
 	if err != nil {
@@ -220,11 +235,11 @@ func (r *revocation) certificate(cmd *cobra.Command, name, serial string) error 
 }
 
 func (r *revocation) standby(cmd *cobra.Command, name string) error {
-	list, err := listCredentials(cmd.Context(), &r.t.Target, url.Values{"kind": {"standby"}})
+	found, err := cmdutil.ListCredentials(cmd.Context(), &r.t.Target, url.Values{"kind": {"standby"}})
 	if err != nil {
 		return err
 	}
-	for _, c := range list {
+	for _, c := range found.Credentials {
 		if c.ID != r.ID {
 			continue
 		}
@@ -288,14 +303,17 @@ func createdByRevoked(cmd *cobra.Command, t *cmdutil.Target, issuer string, revo
 	if len(query) == 0 {
 		return nil
 	}
-	list, err := listCredentials(cmd.Context(), t, query)
+	found, err := cmdutil.ListCredentials(cmd.Context(), t, query)
 	if err != nil {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: credentials created by this admin remain valid, but could not be listed; another admin can run `holdfast credential list --by NAME`")
 	}
-	return list
+	cmdutil.NoteUnlisted(cmd.ErrOrStderr(), cmdutil.HostOutlets, found.Unlisted)
+	return found.Credentials
 }
 
 func printRemaining(w io.Writer, list []pkitypes.Credential) error {
+	cmdutil.PrintOutlets(w, list)
+	list = slices.DeleteFunc(slices.Clone(list), func(c pkitypes.Credential) bool { return c.Removal != "" })
 	if len(list) == 0 {
 		return nil
 	}

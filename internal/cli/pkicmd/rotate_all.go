@@ -74,7 +74,7 @@ func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
 			failed++
 		}
 		if output != "json" && i.Outcome != outcomeUnused {
-			fmt.Fprintf(w, "%-24s %s\n", i.What, i.Text)
+			fmt.Fprintf(w, "%-24s %s\n", cmdutil.Printable(i.What), cmdutil.Printable(i.Text))
 		}
 	}
 	switch {
@@ -137,7 +137,11 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	if err := cmdutil.Call(ctx, p.t, "ca/authorities", nil, &all); err != nil {
 		return p.explainMode(ctx, err)
 	}
-	p.addStep("the cluster secret", "would be rotated", p.secret) // first, because it encrypts the new keys
+	p.planOutlets(ctx)
+	if err := p.planBackups(ctx); err != nil { // first, so that the previous recovery code opens no backup with a new key
+		return err
+	}
+	p.addStep("the cluster secret", "would be rotated", p.secret) // before the keys that it encrypts
 	if hasInternal(all.Authorities) {                             // before the CAs that it signs
 		p.addStep("the services root", "would be rotated, unless CAs remain under a previous root", p.stage(servicesRoot))
 	}
@@ -154,9 +158,6 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 		return outcomeReplaced, "a new key is in use; previous keys still decrypt", cmdutil.Call(ctx, p.t, "kms/rotate", struct{}{}, new(pkitypes.KeyStatus))
 	})
 	p.addStep("gossip key", "would be rotated if this member uses gossip", p.gossip)
-	if err := p.planBackups(ctx); err != nil {
-		return err
-	}
 	p.planShared(ctx)
 	p.planMembers(ctx)
 	p.planAuthority(ctx, "the cluster's own CA") // last, because this command's certificate may be rejected seconds later

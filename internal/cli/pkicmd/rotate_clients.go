@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
 // This file reports which hosts and clients a rotation affects.
@@ -72,11 +73,11 @@ func (p *rotationPlan) planPinning(r *pkitypes.Rotation) {
 // planShared adds a manual step for each secret that every member can read but only its holder can
 // replace.
 func (p *rotationPlan) planShared(ctx context.Context) {
-	list, err := listCredentials(ctx, p.t, url.Values{"shared": {""}})
+	found, err := cmdutil.ListCredentials(ctx, p.t, url.Values{"shared": {""}})
 	if err != nil {
 		p.addManualStep("cfssl and ACME keys", "could not be listed and were not rotated; see `holdfast ca grants`", nil)
 	}
-	for _, c := range list {
+	for _, c := range found.Credentials {
 		what, create := "ACME account key", "a new key (`holdfast ca acme "+c.Authority+" --new-key`)"
 		if c.Kind == "cfssl-key" {
 			what, create = "cfssl key of "+cell(c.Subject), "a new cfssl grant with the same limits (`holdfast ca grants "+c.Authority+"` shows them)"

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"log/slog"
 	"reflect"
@@ -230,7 +231,10 @@ func (f *Follower) session(ctx context.Context, l *caState, looked func()) error
 		var signers []string
 		for _, name := range trust.Lists {
 			before := l.lists[name]
-			if err := f.update(ctx, l, name, slices.Contains(trust.Deltas, name), certificates); err != nil {
+			if err := f.update(ctx, l, name, slices.Contains(trust.Deltas, name), certificates); errors.Is(err, pkitypes.ErrKeyRetired) {
+				delete(l.lists, name)
+				continue // keepOnly removes its issuer
+			} else if err != nil {
 				return fmt.Errorf("loading CRL of %s: %w", name, err)
 			}
 			if signer := l.lists[name].signer; before.signer != "" && before.signer != signer {

@@ -72,6 +72,9 @@ type Options struct {
 	Refused func(PublicRefusal)
 	// Credentials describes the kinds of credentials that other packages store.
 	Credentials []CredentialRows
+	// Outlets lists the outlets of backups and of the members' hosts. If kind is not empty, it may
+	// omit the other kinds.
+	Outlets func(ctx context.Context, kind string) (pkitypes.CredentialPage, error)
 	// ACMEClients describes the ACME clients of each CA that serves ACME.
 	ACMEClients func(context.Context) ([]string, error)
 	// Standbys returns the addresses (HOST:PORT) of the public ports that standbys open on

@@ -29,6 +29,7 @@ const (
 type CRL struct {
 	Authority string
 	Number    int64
+	Issuer    string // digest of the signing key
 	Made      time.Time
 	Size      int64
 	Whole     []byte // the encoded CRL; nil for a large CRL, which Write streams instead
@@ -63,6 +64,20 @@ func (rl *CRLs) Get(ctx context.Context, name string) (*CRL, error) {
 	n, err := rl.directory.lookupServed(ctx, name, true)
 	if err != nil {
 		return nil, err
+	}
+	return rl.openCRL(ctx, n, delta)
+}
+
+// GetMaintained is like Get, but refuses the last CRL of a retired key, which lacks all later
+// revocations.
+func (rl *CRLs) GetMaintained(ctx context.Context, name string) (*CRL, error) {
+	name, delta := strings.CutSuffix(name, pkitypes.DeltaSuffix)
+	n, err := rl.directory.lookupServed(ctx, name, true)
+	if err != nil {
+		return nil, err
+	}
+	if n.keyless {
+		return nil, pkitypes.ErrKeyRetired
 	}
 	return rl.openCRL(ctx, n, delta)
 }
@@ -112,7 +127,7 @@ func (rl *CRLs) openCRL(ctx context.Context, n *CA, delta bool) (*CRL, error) {
 	if r == nil {
 		return nil, none
 	}
-	l := &CRL{Authority: n.Name, Number: r.Number, Made: r.createdAt(), crls: rl, n: n, r: r}
+	l := &CRL{Authority: n.Name, Issuer: certs.KeyDigest(n.Certificate()), Number: r.Number, Made: r.createdAt(), crls: rl, n: n, r: r}
 	if l.Size, err = r.template(n).Size(r.Signature); err == nil && l.Size <= maxCachedCRLBytes {
 		l.Whole, err = rl.cachedDER(ctx, n, r)
 	}

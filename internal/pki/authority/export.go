@@ -35,6 +35,9 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 	if err != nil {
 		return err
 	}
+	if err := m.recordExport(ctx, who, n); err != nil {
+		return err
+	}
 	enc, issuer := json.NewEncoder(w), certs.KeyDigest(n.Certificate())
 	if err := enc.Encode(p); err != nil {
 		return err

@@ -18,10 +18,10 @@ import (
 // CredentialKinds lists the kinds of credentials. The kind of a certificate from a built-in issuer
 // is the name of that issuer.
 func CredentialKinds() []string {
-	return []string{
+	return append([]string{
 		"admin", "client", "agent", "kms", kindCertificate, kindJoinToken, kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant,
-		"acme-account", "acme-key", "standby",
-	}
+		"acme-account", "acme-key",
+	}, pkitypes.OutletKinds()...)
 }
 
 const (
@@ -55,6 +55,8 @@ type Inventory struct {
 	directory *Directory
 	records   *records
 	uses      *Usage
+
+	search collisionSearch
 }
 
 // Credentials returns a page of credentials.
@@ -102,7 +104,7 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 			return nil, err
 		}
 	}
-	return out, nil
+	return out, in.addOutlets(ctx, q, created, out)
 }
 
 // sources returns the row ranges that can contain matches for q, in key order.
@@ -116,6 +118,9 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 		return nil, err
 	}
 	for _, n := range current {
+		if n.Mode != pkitypes.ModeRole && n.Mode != pkitypes.ModeRoot && n.Certificate() != nil {
+			all = append(all, exportRows(n))
+		}
 		notRequested := n.Mode != pkitypes.ModeRole && q.Kind == "" && q.By == "" && len(q.Admins) == 0
 		if q.Shared || notRequested || n.Name != n.baseName() || n.Mode == pkitypes.ModeRoot || n.role == policy.RoleMember || n.Certificate() == nil {
 			continue
@@ -129,7 +134,7 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 		}
 	}
 	all = slices.DeleteFunc(all, func(r CredentialRows) bool {
-		return q.Kind != "" && !slices.Contains(r.Kinds, q.Kind) || q.Shared && !r.Shared
+		return q.Kind != "" && !slices.Contains(r.Kinds, q.Kind) || q.Shared && !r.Shared || q.Outlets && !slices.Contains(pkitypes.OutletKinds(), r.Kinds[0])
 	})
 	slices.SortStableFunc(all, func(a, b CredentialRows) int { return cmp.Compare(a.Prefix, b.Prefix) })
 	return slices.CompactFunc(all, func(a, b CredentialRows) bool { return a.Prefix == b.Prefix }), nil
@@ -232,7 +237,7 @@ func (in *Inventory) readJoinToken(_ context.Context, id string, value []byte) (
 // createdBy returns a predicate that matches the credentials of the creator specified in q.
 func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) (func(*pkitypes.Credential) (bool, error), error) {
 	if len(q.Admins) == 0 {
-		return func(c *pkitypes.Credential) (bool, error) { return q.By == "" || c.By == q.By, nil }, nil
+		return func(c *pkitypes.Credential) (bool, error) { return q.MatchesCreator(c), nil }, nil
 	}
 	issuers, err := in.directory.revocable(ctx, in.own.roleCA(Roles()[policy.RoleAdmin]))
 	if err != nil {
@@ -253,7 +258,7 @@ func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) 
 	parents := map[string]bool{}
 	return func(c *pkitypes.Credential) (bool, error) {
 		if c.Parent == "" { // earlier releases recorded only the creator's name
-			return names[c.By] && c.Via != viaGrant && c.Via != viaOIDC, nil
+			return c.Unattributed() || names[c.By] && c.Via != viaGrant && c.Via != viaOIDC, nil
 		}
 		if is, known := parents[c.Parent]; known {
 			return is, nil

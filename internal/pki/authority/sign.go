@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
@@ -62,6 +63,7 @@ type Signing struct {
 	uses      *Usage
 
 	issuingCache issuingCache
+	searching    sync.Mutex // see holdsPredecessor
 	pruning      pruneState // used only by Maintain
 }
 
@@ -202,6 +204,9 @@ func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *CA, f
 	shorter := r.Life != 0 && r.Life < time.Duration(n.Policy.For(form.Name).Life) // a shorter lifetime than the default means that the certificate should expire
 	i.record.Renewable = new(!shorter && i.record.needsProof() == nil)
 	if err := s.grants.recordUse(grant, i, n); err != nil {
+		return nil, err
+	}
+	if err := s.refuseTakenName(ctx, n, i, grant); err != nil {
 		return nil, err
 	}
 	if r.holder.Serial != "" {

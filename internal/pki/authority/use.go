@@ -16,7 +16,7 @@ func builtinRowPrefixes() []string {
 	return []string{
 		"root/", "secret/issuer/", "secret/root/", "secret/gossip", "gossip-address/", "pin/", "crl/", "crl-floor/", "changed/", "journal/", heldByPrefix, requestPrefix, tokenPrefix,
 		"encryption/", "secret/encryption/", rotationKey, adoptedPrefix, "secret/backup/signer", "backup/signer", "backup/newest", "backup/root-key",
-		"backup/recovery-withdrawn", usedPrefix, linePrefix, hostPrefix, sparedKey, certlog.Rows, certlog.KeyRow,
+		"backup/recovery-withdrawn", usedPrefix, linePrefix, hostPrefix, sparedKey, keySlotPrefix, certlog.Rows, certlog.KeyRow,
 	}
 }
 
@@ -65,7 +65,7 @@ func DescribeUse(kv *mvcc.KV, system string) (string, error) {
 		return "KMS keys for API servers", nil
 	case "grant":
 		return "a certificate grant", nil
-	case "grantee", "granted", "unrecorded", "oidc", "compromised", "acme", "est", "secret": // each of these accompanies a row that is already reported
+	case "grantee", "granted", "exported", "unrecorded", "oidc", "compromised", "acme", "est", "secret": // each of these accompanies a row that is already reported
 		return "", nil
 	}
 	return "data of the kind " + kind, nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 
@@ -74,7 +75,8 @@ type keyringCodes struct {
 	owner      string // names the keyring in tickets
 	log        *slog.Logger
 	allows     func(who policy.Principal) bool
-	administer func(who policy.Principal, action string) error // authorizes and records a step
+	administer func(who policy.Principal, action string) error            // authorizes and records a step
+	added      func(ctx context.Context, who policy.Principal, id string) // optional; records the creator of a code
 
 	mu        sync.Mutex
 	withdrawn int // number of withdrawals; each invalidates all earlier tickets
@@ -92,6 +94,9 @@ func memberCodes(o *Options) *keyringCodes {
 	return &keyringCodes{
 		ring: o.Keyring, owner: member, log: o.Log,
 		allows: func(who policy.Principal) bool { return o.Core.Allows(who, policy.KeyRotate) },
+		added: func(ctx context.Context, who policy.Principal, id string) {
+			o.Authority.Inventory.RecordKeySlot(ctx, who, o.Member, id)
+		},
 		administer: func(who policy.Principal, action string) error {
 			return o.Authority.Administer(who, policy.KeyRotate, action, member)
 		},
@@ -119,7 +124,7 @@ func (k *keyringCodes) allow(who policy.Principal, action, ticket string) error 
 }
 
 // Commit implements codeKeeper.
-func (k *keyringCodes) Commit(_ context.Context, who policy.Principal, ticket, code string) ([]string, error) {
+func (k *keyringCodes) Commit(ctx context.Context, who policy.Principal, ticket, code string) ([]string, error) {
 	if err := k.allow(who, actionRecovery, ticket); err != nil {
 		return nil, err
 	}
@@ -128,8 +133,14 @@ func (k *keyringCodes) Commit(_ context.Context, who policy.Principal, ticket, c
 	if ticket != k.ticket() {
 		return nil, errWithdrawn
 	}
+	before := k.ring.RecoveryCodes()
 	if err := k.ring.AddRecoveryCode(code); err != nil {
 		return nil, err
+	}
+	for _, id := range k.ring.RecoveryCodes() {
+		if k.added != nil && !slices.Contains(before, id) {
+			k.added(ctx, who, id)
+		}
 	}
 	k.log.Info("created a recovery code for the keyring", "by", who.String())
 	return k.ring.RecoveryCodes(), nil

@@ -25,6 +25,7 @@ func ConsulHandler(principal func(context.Context) policy.Principal, member func
 	serveUpgrades(mux, principal, member)
 	serveConsulAccess(mux, principal, member)
 	backups{principal, backupsOf, log}.register(mux)
+	backups{principal, backupsOf, log}.serveCredentials(mux)
 	audits{principal, recordOf}.register(mux)
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+admintypes.PathJoinCluster, func(w http.ResponseWriter, _ *http.Request) { writeFault(w, errConsulJoin) })
 	return mux

@@ -2,6 +2,7 @@ package adminapi
 
 import (
 	"bufio"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
@@ -24,10 +25,11 @@ func (a *API) serveCRL(w http.ResponseWriter, r *http.Request) {
 
 // SendList responds to an unauthenticated request with the current CRL of a CA.
 func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
+	get := a.o.Authority.CRLs.GetMaintained
 	if r.URL.RawQuery != admintypes.QueryPresent {
-		name = a.o.Authority.Directory.NameAt(r.Context(), name, r.URL.Path)
+		get, name = a.o.Authority.CRLs.Get, a.o.Authority.Directory.NameAt(r.Context(), name, r.URL.Path)
 	}
-	list, err := a.o.Authority.CRLs.Get(r.Context(), name)
+	list, err := get(r.Context(), name)
 	if err != nil {
 		writeFault(w, err)
 		return
@@ -42,6 +44,9 @@ func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 // requires a free slot in turns.
 func (a *API) writeCRL(w http.ResponseWriter, r *http.Request, list *authority.CRL, turns chan struct{}) {
 	tag := `"` + strconv.FormatInt(list.Number, 10) + `"`
+	if r.URL.RawQuery == admintypes.QueryPresent { // the CRLs of two keys can have the same number and date
+		tag = fmt.Sprintf(`"%d-%.16s"`, list.Number, list.Issuer)
+	}
 	known := r.Header.Get("If-None-Match") == tag
 	if list.Whole == nil && turns != nil && !known {
 		select {

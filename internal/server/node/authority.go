@@ -27,7 +27,8 @@ func (n *Node) openAuthority(context.Context) error {
 	if n.pki != nil {
 		o.Secrets, o.Secret = n.pki.secret, n.pki.secret.Keys
 		o.RootKey, o.KeepRootKey = n.pki.rootKey, n.pki.keepRootKey
-		o.Credentials, o.Standbys, o.Locate = append(acme.CredentialRows(), standbyCredentials()), n.standbyEndpoints, n.locate
+		o.Credentials, o.Standbys, o.Locate = acme.CredentialRows(), n.standbyEndpoints, n.locate
+		o.Outlets = n.outlets
 		o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) {
 			return describeDiscovery(ctx, n.core, n.authority)
 		}
@@ -49,7 +50,7 @@ func (n *Node) openAuthority(context.Context) error {
 		ACME: n.acme, Backups: n.backups, Record: n.record, Connected: n.connected.all,
 		Authority: n.authority, Core: n.core, Member: n.disk.store.Member(), Now: n.env.Now, Log: n.log,
 		Principal: callerOf, Status: func(ctx context.Context, who policy.Principal) (any, error) { return n.Status(ctx, who) }, Keyring: n.data,
-		Subjects:        subjects.New(subjects.Options{Mode: n.config.Mode, Core: n.core, Authority: n.authority, Backups: n.backups, Consul: consulEndpoint(n.config)}),
+		Subjects:        subjects.New(subjects.Options{Mode: n.config.Mode, Core: n.core, Authority: n.authority, Backups: n.backups, Consul: consulEndpoint(n.config), AdminGroups: n.adminGroups}),
 		RotateGossipKey: n.rotateGossipKey,
 		ForgetFormer:    succession{n.disk, n.core}.forget,
 		SetReadOnly:     succession{n.disk, n.core}.setReadOnly,
@@ -61,7 +62,7 @@ func (n *Node) openAuthority(context.Context) error {
 	if n.secret != nil {
 		ao.ReplaceSecret, ao.SecretReplaced = n.secret.rotate, n.secret.describe
 		ao.Seal = func(ctx context.Context, who policy.Principal, r admintypes.SealRequest) (admintypes.SealState, error) {
-			return n.memberKeys().do(ctx, who, r)
+			return n.memberKeys().do(ctx, who, r, n.authority.Inventory)
 		}
 	}
 	n.admin = adminapi.New(ao)

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/keyprovider"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -122,8 +123,9 @@ var (
 	errNoSuchMember = fault.New(fault.NotFound, "the cluster has no such member")
 )
 
-// do performs an admin's request on the member that it names.
-func (m memberKeys) do(ctx context.Context, who policy.Principal, r admintypes.SealRequest) (s admintypes.SealState, err error) {
+// do performs an admin's request on the member that it names. The inventory records who added
+// the slot of a key that the request supplies.
+func (m memberKeys) do(ctx context.Context, who policy.Principal, r admintypes.SealRequest, inventory *authority.Inventory) (s admintypes.SealState, err error) {
 	action := "seal " + string(r.Op)
 	members, err := m.core.Membership.Members(ctx, system, false)
 	if err != nil {
@@ -143,10 +145,24 @@ func (m memberKeys) do(ctx context.Context, who policy.Principal, r admintypes.S
 			return s, err
 		}
 	}
-	if members[at].ID == m.member {
-		s, err = m.keys.Do(ctx, r)
-	} else {
-		s, err = m.forward(ctx, members[at].ID, names[at], r)
+	perform := func(r admintypes.SealRequest) (admintypes.SealState, error) {
+		if members[at].ID == m.member {
+			return m.keys.Do(ctx, r)
+		}
+		return m.forward(ctx, members[at].ID, names[at], r)
+	}
+	var before admintypes.SealState
+	suppliesKey := r.To != "" || r.Key != "" || r.Op == admintypes.SealAddRecovery
+	if suppliesKey {
+		before, err = perform(admintypes.SealRequest{Op: admintypes.SealProgress})
+	}
+	if err == nil {
+		s, err = perform(r)
+	}
+	for _, slot := range s.Slots {
+		if suppliesKey && !slices.ContainsFunc(before.Slots, func(old admintypes.SealSlot) bool { return old.Key == slot.Key }) {
+			inventory.RecordKeySlot(ctx, who, members[at].ID, slot.Key)
+		}
 	}
 	s.Member, s.Members = names[at], names
 	return s, err

@@ -25,6 +25,7 @@ const (
 	needIssued        = "issued-certificate-ends"
 	needRemovedHost   = "removed-host-access"
 	needUnrecorded    = "unrecorded-certificate"
+	needNameCollision = "name-collision"
 	needKMSKey        = "kms-key-disabled"
 	needCommand       = "command-refused"
 	needReadOnly      = "read-only"
@@ -41,7 +42,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needUnrecorded, needKMSKey, needCommand,
+		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needCommand,
 		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,

@@ -68,6 +68,7 @@ type memberReport struct {
 	Public       []string                 `json:"public,omitempty"`       // HOST:PORT of its public ports
 	Keys         []admintypes.SealProblem `json:"keys,omitempty"`         // problems with the keys of its data directory
 	Advice       []StatusNeed             `json:"advice,omitempty"`       // recommendations about files on its host
+	Host         *hostReport              `json:"host,omitempty"`         // nil in earlier releases
 }
 
 // contact holds what this member has learned about a peer outside the Raft log.

@@ -44,6 +44,7 @@ func (s *self) report() *memberReport {
 	for _, a := range s.disk.data.Keys().Advice() {
 		r.Advice = append(r.Advice, StatusNeed{What: a.Text, Remedy: a.Hint})
 	}
+	r.Host = s.reportHost()
 	r.KMSRefusals = s.kmsKeys.Refusals()
 	if status.Leader != 0 {
 		r.Leader = HexID(status.Leader)

@@ -209,6 +209,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 	s.Needs = append(s.Needs, o.expiringAuthorities(ctx)...)
 	s.Needs = append(s.Needs, o.expiringIssued(ctx)...)
 	s.Needs = append(s.Needs, o.unrecordedCertificates(ctx)...)
+	s.Needs = append(s.Needs, o.nameCollisions(ctx)...)
 	s.Needs = append(s.Needs, o.neededKMSKeys(ctx)...)
 	o.assessRemoved(ctx, s)
 	o.assessBackups(ctx, s)

@@ -2,14 +2,10 @@ package node
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
-	"strings"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
-	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 // This file provides client hosts with the cluster's endpoints, and with the endpoints that it
@@ -61,20 +57,4 @@ func (*Standby) PublicEndpoints(c *config.Config) []string {
 	own := *c
 	deriveServer(&own)
 	return publicEndpoints(&own)
-}
-
-// standbyCredentials includes standbys in the list of credentials. A standby has the permissions of
-// its admin certificate.
-func standbyCredentials() authority.CredentialRows {
-	return authority.CredentialRows{
-		Prefix: string(backup.StandbySpan().Start), Kinds: []string{"standby"},
-		Read: func(_ context.Context, name string, value []byte) (*pkitypes.Credential, error) {
-			var s backup.Standby
-			err := json.Unmarshal(value, &s)
-			_, serial, _ := strings.Cut(s.Certificate, "/")
-			return &pkitypes.Credential{
-				ID: "standby/" + name, Kind: "standby", Subject: name, Created: s.Since, By: s.By, Parent: s.Certificate, LastUsed: s.Seen, Serial: serial,
-			}, err
-		},
-	}
 }

@@ -1,6 +1,7 @@
 package subjects
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -48,7 +49,7 @@ func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes
 		case i == nil && try > 0:
 			return out, nil
 		case i == nil:
-			return s.removeRemains(ctx, who, r, out)
+			return s.removeRemains(ctx, who, r, all, out)
 		}
 		if err := checkRemovable(who, i, all, now); err != nil {
 			return nil, err
@@ -66,15 +67,19 @@ func (s *Service) Remove(ctx context.Context, who policy.Principal, r admintypes
 	return nil, errRemains
 }
 
-// removeRemains handles a name that has no access. An interrupted removal can still have left the
-// certificates that the name obtained from named CAs.
-func (s *Service) removeRemains(ctx context.Context, who policy.Principal, r admintypes.AccessRemove, out *admintypes.AccessRemoved) (*admintypes.AccessRemoved, error) {
-	if s.o.Mode == config.ModeServer && (r.Kind == "" || r.Kind == kindClient) {
-		out.Kind = kindClient
+// removeRemains handles a name that has no access to the cluster itself. The name can still have
+// grants, or the certificates from named CAs that an interrupted removal has left.
+func (s *Service) removeRemains(ctx context.Context, who policy.Principal, r admintypes.AccessRemove, all []*admintypes.Identity, out *admintypes.AccessRemoved) (*admintypes.AccessRemoved, error) {
+	otherKind := slices.ContainsFunc(all, func(i *admintypes.Identity) bool { return i.Name == r.Name })
+	if s.o.Mode == config.ModeServer && (r.From != "" || !otherKind) {
+		out.Kind = cmp.Or(r.Kind, kindClient)
+		if err := s.revokeJoinTokens(ctx, who, out); err != nil {
+			return nil, err
+		}
 		if err := s.revokeGrants(ctx, who, r.From, out); err != nil {
 			return nil, err
 		}
-		if r.From != "" || out.Next != "" || len(out.Revoked)+len(out.Grants) > 0 {
+		if r.From != "" || out.Next != "" || len(out.Revoked)+len(out.Grants)+len(out.JoinTokens) > 0 {
 			return out, nil
 		}
 	}
@@ -97,8 +102,8 @@ func checkRemovable(who policy.Principal, i *admintypes.Identity, all []*adminty
 	return nil
 }
 
-// revoke revokes the certificates and grants of i. Members close the connections of a revoked
-// certificate, which ends its watches and blocking queries.
+// revoke revokes the certificates, tokens and grants of i. Members close the connections of a
+// revoked certificate, which ends its watches and blocking queries.
 func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintypes.Identity, from string, out *admintypes.AccessRemoved) error {
 	if i.Kind == admintypes.KindUser {
 		return nil
@@ -107,15 +112,40 @@ func (s *Service) revoke(ctx context.Context, who policy.Principal, i *admintype
 	if err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		return err
 	}
-	if out.Revoked = append(out.Revoked, revoked...); i.Kind != kindClient {
-		return nil
+	if out.Revoked = append(out.Revoked, revoked...); i.Kind == kindAdmin {
+		if err := s.revokeJoinTokens(ctx, who, out); err != nil {
+			return err
+		}
 	}
 	return s.revokeGrants(ctx, who, from, out)
 }
 
-// revokeGrants revokes the grants for the client certificates of out.Name, and the certificates
-// that were issued under those grants. If a grant has more than one page of certificates, it sets
-// out.Next and returns.
+// revokeJoinTokens revokes the unused join tokens that out.Name has requested. Each of them would
+// make its holder an admin again.
+func (s *Service) revokeJoinTokens(ctx context.Context, who policy.Principal, out *admintypes.AccessRemoved) error {
+	for q, more := (pkitypes.CredentialQuery{Kind: "join-token"}), true; more; more = q.From != "" {
+		page, err := s.o.Authority.Inventory.Credentials(ctx, q)
+		if err != nil {
+			return err
+		}
+		for _, c := range page.Credentials {
+			if !c.CreatedBy(out.Name) || c.Member != "" {
+				continue
+			}
+			id := strings.TrimPrefix(c.ID, q.Kind+"/")
+			if err := s.o.Authority.Joining.RevokeToken(ctx, who, id); err != nil && !errors.Is(err, pkitypes.ErrNoSuchToken) {
+				return err
+			}
+			out.JoinTokens = append(out.JoinTokens, id)
+		}
+		q.From = page.Next
+	}
+	return nil
+}
+
+// revokeGrants revokes the grants to out.Name, and the certificates that were issued under those
+// grants. A grant to a client certificate belongs only to the client with that name. If a grant has
+// more than one page of certificates, revokeGrants sets out.Next and returns.
 func (s *Service) revokeGrants(ctx context.Context, who policy.Principal, from string, out *admintypes.AccessRemoved) error {
 	first, position, _ := strings.Cut(from, "/")
 	for next, more := first, true; more; more = next != "" {
@@ -124,7 +154,7 @@ func (s *Service) revokeGrants(ctx context.Context, who policy.Principal, from s
 			return err
 		}
 		for _, g := range grants.Grants {
-			if !g.Client || g.To != out.Name {
+			if g.To != out.Name || g.Client && out.Kind != kindClient {
 				continue
 			}
 			if g.Revoked == nil {

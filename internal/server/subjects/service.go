@@ -27,6 +27,8 @@ type Options struct {
 	Authority *authority.Authority
 	Backups   *backup.Service
 	Consul    string // the URL of this member's Consul API; empty if it has none
+	// AdminGroups lists the admin groups, and the members that did not report theirs. It is optional.
+	AdminGroups func(context.Context) (groups []admintypes.AdminGroup, unlisted []string, err error)
 }
 
 // Service serves `holdfast access` on one member. It is safe for concurrent use.
@@ -143,8 +145,11 @@ func (s *Service) List(ctx context.Context, who policy.Principal, name string) (
 		for _, role := range now.users.Roles() {
 			out.EtcdRoles = append(out.EtcdRoles, describeRole(now.users, role))
 		}
+		if s.o.Mode == config.ModeServer && s.o.AdminGroups != nil {
+			out.AdminGroups, out.Unlisted, err = s.o.AdminGroups(ctx)
+		}
 	}
-	return out, nil
+	return out, err
 }
 
 func unknown(name string) error {

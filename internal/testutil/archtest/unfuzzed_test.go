@@ -43,7 +43,7 @@ var unfuzzed = map[string]string{
 	"(*internal/pki/kmskeys.Keys).inventory":                 ownRow,
 	"internal/pki/acme.readAccount":                          ownRow,
 	"internal/pki/acme.readExternal":                         ownRow,
-	"internal/server/node.standbyCredentials":                ownRow,
+	"internal/pki/authority.exportRows":                ownRow,
 	"internal/server/auditexport.displayName":                commandLine,
 	"internal/cli.memberIDs":                                 ownAnswer + ", as etcdctl prints it",
 	"internal/api/adminclient.publicRequest":                 ownAnswer + "; the client pins its root by a digest",
