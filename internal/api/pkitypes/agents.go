@@ -11,7 +11,7 @@ import (
 type Discovery struct {
 	Issuers string            `json:"issuers"` // the member issuers that the cluster trusts, in PEM
 	Servers []DiscoveryServer `json:"servers"`
-	Gossip  bool              `json:"gossip"` // at least one of Servers takes part in gossip
+	Gossip  []string          `json:"gossip"` // IP:PORT of the servers that take part in gossip
 }
 
 // DiscoveryServer is a voting member as a Consul agent sees it.

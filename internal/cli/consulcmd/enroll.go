@@ -128,7 +128,7 @@ func (e *enrolling) checkCluster(ctx context.Context) error {
 		return pkitypes.ErrTakenOver
 	case trust.Discovery == nil:
 		return errors.New("only an admin can enroll an agent")
-	case !trust.Discovery.Gossip:
+	case len(trust.Discovery.Gossip) == 0:
 		return cmdutil.WithHint(errors.New("no member takes part in gossip, which Consul agents need"), "restart the members with --listen-gossip ADDRESS:8301")
 	}
 	return nil

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"slices"
+	"reflect"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -128,7 +128,7 @@ func (a *Agent) learn(t *pkitypes.Trust) error {
 	if err != nil {
 		return err
 	}
-	if old := e.view.Load(); view.Cluster != old.Cluster || view.trusts != old.trusts || view.serial != old.serial || !slices.Equal(view.Servers, old.Servers) {
+	if !reflect.DeepEqual(view, e.view.Load()) {
 		if err := a.rpc.Replace(issued); err != nil {
 			return err
 		}

@@ -30,9 +30,9 @@ func describeDiscovery(ctx context.Context, c *core.Core, a *authority.Authority
 	if err != nil {
 		return nil, err
 	}
-	gossip := map[string]bool{}
+	gossip := map[string]string{}
 	for _, kv := range page.KVs {
-		gossip[string(kv.Key)] = true
+		gossip[string(kv.Key)] = string(kv.Value)
 	}
 	trusted := a.ClusterIssuers.Trusted()
 	issuers := []*x509.Certificate{trusted.Signs.Issuers[policy.RoleMember]}
@@ -43,7 +43,9 @@ func describeDiscovery(ctx context.Context, c *core.Core, a *authority.Authority
 	for _, s := range servers {
 		if s.Voter && s.Address != "" {
 			d.Servers = append(d.Servers, pkitypes.DiscoveryServer{ID: s.ID, RPC: s.Address})
-			d.Gossip = d.Gossip || gossip[gossipRows+HexID(s.ID)]
+			if at := gossip[gossipRows+HexID(s.ID)]; at != "" {
+				d.Gossip = append(d.Gossip, at)
+			}
 		}
 	}
 	return d, nil

@@ -51,7 +51,7 @@ func (o *overview) assessAgents(ctx context.Context, s *Status) {
 	if r.InContact == 0 {
 		return
 	}
-	if d, err := describeDiscovery(ctx, o.core, o.authority); err == nil && !d.Gossip {
+	if d, err := describeDiscovery(ctx, o.core, o.authority); err == nil && len(d.Gossip) == 0 {
 		s.Needs = append(s.Needs, StatusNeed{Reason: needAgentSilent, What: "no member takes part in gossip, so the failure of a Consul agent's host is not detected", Remedy: gossipRemedy})
 	}
 }
