@@ -96,6 +96,7 @@ type rolling struct {
 	former  string // the release's binary
 	today   string
 	pairs   bool // it speaks Consul too
+	gossip  bool // the members gossip
 
 	running sync.WaitGroup
 	rest    context.CancelFunc
@@ -216,6 +217,9 @@ func (r *rolling) startServers() {
 			"server", "--name", fmt.Sprintf("m%d", i), "--data-dir", m.path("data"), "--seal-kek", "file:" + m.path("key"), "--advertise-host", "127.0.0.1",
 			"--listen-client", loopback("https", m.port("client")), "--listen-peer", loopback("https", m.port("peer")), "--listen-public", loopback("https", m.port("public")),
 			"--listen-consul", loopback("https", m.port("consul")),
+		}
+		if r.gossip {
+			r.args[i] = append(r.args[i], "--listen-gossip", fmt.Sprintf("127.0.0.1:%d", m.port("gossip")))
 		}
 		args := r.args[i]
 		if i > 0 {

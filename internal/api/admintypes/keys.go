@@ -24,8 +24,13 @@ type KeyAnswer struct {
 // GossipRotation is the result of a gossip key rotation.
 type GossipRotation struct {
 	Agents int      `json:"agents"`           // number of agents that use the new key
-	Away   []string `json:"away,omitempty"`   // agents that did not respond
+	Away   []string `json:"away,omitempty"`   // agents that are down and cannot fetch the key
 	Former int      `json:"former,omitempty"` // number of previous keys kept for the agents in Away
+
+	Behind   []string `json:"behind,omitempty"`   // live agents without which the rotation was finished
+	Enrolled []string `json:"enrolled,omitempty"` // agents that enrolled since a holder of a previous key was revoked
+	Exposed  []string `json:"exposed,omitempty"`  // revoked hosts that may know the new key
+	ByGossip bool     `json:"byGossip,omitempty"` // the key was sent under the previous key, not over RPC
 }
 
 // RecoveryAnswer contains a recovery code, which is a secret.

@@ -214,4 +214,7 @@ func (a *agentCarry) withdraw(key string, revoked bool) {
 		a.changed = true
 	}
 	a.hosts[key], a.writes[key] = agentHost{Revoked: revoked}, fmt.Appendf(nil, `{"revoked":%t}`, revoked)
+	if revoked { // the serial is the time of the last change, so it is not earlier than the revocation
+		a.writes[key] = fmt.Appendf(nil, `{"revoked":true,"revokedAt":%d}`, a.cluster.Serial)
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
@@ -23,6 +24,9 @@ var errUnknownSecret = errors.New("the row is encrypted with a cluster secret th
 
 // open decrypts a row that is encrypted with a cluster secret.
 func (c *carry) open(key string, sealed []byte) ([]byte, error) {
+	if key == gossipkeys.PlainRow {
+		return sealed, nil
+	}
 	purpose, place := backup.SealedRows()[key], key
 	for _, rows := range authority.OwnSealedRows() {
 		if strings.HasPrefix(key, rows.Prefix) {
@@ -107,7 +111,11 @@ func (c *carry) gossipKey(r change) error {
 		}
 	}
 	if err != nil || !c.certain {
-		c.reportUndone("gossip-key", "", "the gossip key was rotated after the restore point, and the previous key is in use again", "holdfast rotate gossip")
+		remedy := "holdfast rotate gossip"
+		if r.key == gossipkeys.PlainRow {
+			remedy = "holdfast consul keyring"
+		}
+		c.reportUndone("gossip-key", "", "the gossip key was rotated after the restore point, and the previous key is in use again", remedy)
 		return nil
 	}
 	delete(c.undone, [2]string{"gossip-key", ""})

@@ -3,6 +3,7 @@ package restore
 import (
 	"strings"
 
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -30,6 +31,7 @@ var rowKinds = []rowKind{
 	{prefix: kmskeys.DisabledPrefix, merge: (*carry).disabledKMSKey, tracked: true},
 	{prefix: "rotation/secret", merge: (*carry).clusterSecret},
 	{prefix: "secret/gossip", merge: (*carry).gossipKey, tracked: true},
+	{prefix: gossipkeys.PlainRow, merge: (*carry).gossipKey, tracked: true},
 	{prefix: recoveryRow, merge: (*carry).recoveryCode, tracked: true},
 	{prefix: openSignerRow, merge: (*carry).withRecoveryCode, tracked: true},
 	{prefix: sealedSignerRow, merge: (*carry).withRecoveryCode, tracked: true},

@@ -43,7 +43,14 @@ func consulKeyring(args []string, std streams) error {
 		fmt.Fprintln(std.out, "==> "+what)
 		body, err := json.Marshal(struct{ Key string }{key})
 		if err == nil {
-			_, err = c.call(method, "/v1/operator/keyring", nil, body)
+			body, err = c.call(method, "/v1/operator/keyring", nil, body)
+		}
+		var r keyringResponse
+		if err == nil && len(body) > 0 {
+			err = json.Unmarshal(body, &r)
+		}
+		for _, node := range slices.Sorted(maps.Keys(r.Messages)) {
+			fmt.Fprintf(std.err, "WARNING: node %q: %s\n", node, r.Messages[node])
 		}
 		return err
 	}

@@ -364,8 +364,13 @@ func TestAutoEncrypt(t *testing.T) {
 		_, _, err := c1.request(brief, "PUT", "kv/works", "revoked")
 		return err != nil
 	})
+	s1.awaitReplicatedKeyring()
+	for _, step := range []string{"-install=" + nextGossipKey, "-use=" + nextGossipKey, "-remove=" + firstGossipKey} {
+		s1.expectKeyring(step, false, "")
+	}
 	s1.expectTLS("host approve", "c1 "+pending, "", false, "Approved")
 	c1.works()
+	c1.until("GET", "operator/keyring", "", `"PrimaryKeys":{"`+nextGossipKey+`":2}`)
 	if logs := s1.log.String() + c1.log.String(); strings.Contains(logs, right) {
 		t.Error("a log contains the agent's token")
 	}

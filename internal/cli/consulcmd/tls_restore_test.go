@@ -26,6 +26,8 @@ func TestRestoredServerRequiresTLS(t *testing.T) {
 	s1 := startTLSHost(t, "s1", nil, "server=true\nbootstrap=true")
 	s1.works()
 	s1.expectTLS("migrate", "-yes", "", false, "reached the stage complete")
+	s1.awaitReplicatedKeyring() // the restored server gets this key from the backup
+	gossip := s1.until("GET", "operator/keyring", "", `"Keys":\s*{\s*"([^"]+)"`)
 	admin := &consulClient{address: fmt.Sprintf("http://127.0.0.1:%d", s1.http)}
 	recovery, err := callJSON[struct{ Code string }](admin, "POST", "/holdfast/v1/backup/recovery", nil, []byte("{}"))
 	check(err)
@@ -54,7 +56,6 @@ func TestRestoredServerRequiresTLS(t *testing.T) {
 	key := s1.until("GET", "operator/tls", "", `"Pending":{"Key":"(\w+)".*host approve`)
 	s1.expectTLS("host approve", "s1 "+key, "", false, "Approved")
 	roots := writeTemp(t, "ca.pem", []byte(s1.expectTLS("host roots", "", "", false, "BEGIN CERTIFICATE")))
-	gossip := s1.until("GET", "operator/keyring", "", `"Keys":\s*{\s*"([^"]+)"`)
 	startTLSHost(t, "c1", s1, fmt.Sprintf("encrypt=%q\nca_file=%q\nverify_server_hostname=true\nauto_encrypt { tls=true }", gossip, roots)).works()
 	s1.expectTLS("migrate", "", "", false, "2 live agents have reached the stage complete")
 }

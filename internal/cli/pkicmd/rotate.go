@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
@@ -379,14 +380,16 @@ func newRotateGossip() *cobra.Command {
 	var finish bool
 	cmd := &cobra.Command{
 		Use: "gossip", Short: "Rotate the gossip encryption key of members and agents", Args: cobra.NoArgs,
-		Long: `Rotate the gossip encryption key. The command installs a new key on every agent,
-makes it the primary key, and removes the previous key. If some agents are
-unreachable, the previous key is kept for those agents until you run --finish.
+		Long: `Rotate the gossip encryption key. The command adds a new key, makes it the
+primary key, and removes the previous key. Agents fetch the keys with their
+certificates, so a revoked host does not receive the new key, and an agent that
+is down receives it when it returns.
 
-Agents keep the new key across restarts, even if their configuration contains
-the previous key. New agents, and agents that were unreachable when the previous
-key was removed, require the current key. To print the key, run
-"holdfast consul keygen -cluster". For a cluster that runs
+Until all members and agents are upgraded, the key travels by gossip. The
+command then stops if a revoked host would receive the key. If agents of an
+earlier release are down, the previous key is kept until you run --finish.
+
+To print the key, run "holdfast consul keygen -cluster". For a cluster that runs
 "holdfast consul agent", use "holdfast consul keyring" instead.`,
 		Example: "  holdfast rotate gossip",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -396,18 +399,45 @@ key was removed, require the current key. To print the key, run
 			}
 			w := cmd.OutOrStdout()
 			if t.output == "json" {
-				return cmdutil.PrintJSON(w, answer)
+				return errors.Join(cmdutil.PrintJSON(w, answer), gossipExposure(answer))
 			}
-			fmt.Fprintf(w, "%d agents use the new key\n", answer.Agents)
+			if err := gossipExposure(answer); err != nil {
+				return err
+			}
+			fmt.Fprintln(w, strings.Join(describeGossip(answer), "\n"))
 			if answer.Former > 0 {
 				fmt.Fprintf(w, "the previous key is kept for these unreachable agents: %s\nwhen they return or are no longer needed, run: holdfast rotate gossip --finish\n", strings.Join(answer.Away, ", "))
 			}
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&finish, "finish", false, "remove the previous keys without creating a new key")
+	cmd.Flags().BoolVar(&finish, "finish", false, "complete the last rotation, even if agents are behind")
 	t.flags(cmd)
 	return cmd
+}
+
+// describeGossip returns the result of a rotation, followed by what the admin must check.
+func describeGossip(r admintypes.GossipRotation) []string {
+	lines := []string{fmt.Sprintf("%d agents use the new key", r.Agents)}
+	if len(r.Behind) > 0 {
+		lines = append(lines, fmt.Sprintf("these agents have not confirmed the key, and cannot gossip without it: %q", r.Behind))
+	}
+	if len(r.Enrolled) > 0 {
+		lines = append(lines, fmt.Sprintf("these agents enrolled since a revocation and receive the key: %q (if you do not know one of them, remove it and rotate again)", r.Enrolled))
+	}
+	if r.ByGossip {
+		lines = append(lines, "the key traveled by gossip, which any holder of the previous key can read (agents fetch it once all members and agents are upgraded)")
+	}
+	return lines
+}
+
+// gossipExposure returns an error if a rotation has not excluded every revoked host.
+func gossipExposure(r admintypes.GossipRotation) error {
+	if len(r.Exposed) == 0 {
+		return nil
+	}
+	return fault.New(fault.Invalid, "a revoked host may know the current gossip key").
+		WithHint("the key is older than the revocation of %q; run `holdfast rotate gossip`", r.Exposed)
 }
 
 // rotateGossip rotates the gossip key or, if finish is true, removes the previous keys. If an agent

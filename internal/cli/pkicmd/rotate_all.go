@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -259,10 +260,13 @@ func (p *rotationPlan) secret(ctx context.Context) (outcome, text string, err er
 func (p *rotationPlan) gossip(ctx context.Context) (outcome, text string, err error) {
 	var g admintypes.GossipRotation
 	err = rotateGossip(ctx, p.t, false, &g)
-	if err != nil && fault.From(err).Kind == fault.Conflict {
+	if errors.Is(err, gossipkeys.ErrNoGossip) {
 		return outcomeUnused, "this member does not use gossip", nil
 	}
-	text = fmt.Sprintf("%d agents use the new key", g.Agents)
+	if err == nil {
+		err = gossipExposure(g)
+	}
+	text = strings.Join(describeGossip(g), "; ")
 	if g.Former > 0 {
 		return outcomeStarted, text + "; the previous key is kept for " + strings.Join(g.Away, ", ") + " until you run `holdfast rotate gossip --finish`", err
 	}

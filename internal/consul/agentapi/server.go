@@ -65,6 +65,8 @@ type ServerOptions struct {
 	// Operator handles `consul operator` requests. If Operator is nil, all operator requests are
 	// rejected.
 	Operator Operator
+	// Keyring manages the gossip keyring. If Keyring is nil, its calls are not registered.
+	Keyring Keyring
 	// ACL is this server's ACL mode, which applies to the calls of all agents. Unless ACL is
 	// policy.ACLOff, ACLs is required.
 	ACL  policy.ACLMode
@@ -194,6 +196,10 @@ func (s *Server) handler() http.Handler {
 		pathIdentify: s.identify, pathACL: s.acl,
 	} {
 		mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, c) })
+	}
+	if s.o.Keyring != nil {
+		mux.HandleFunc("POST "+pathFetchKeyring, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, s.fetchKeyring) })
+		mux.HandleFunc("POST "+pathOperateKeyring, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, s.operateKeyring) })
 	}
 	if s.o.Standing != nil {
 		mux.HandleFunc("POST "+pathStanding, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, s.standing) })

@@ -113,6 +113,9 @@ type host struct {
 	Pending     *candidate `json:"pending,omitempty"`
 	Report      report     `json:"report"`
 	Seen        int64      `json:"seen,omitempty"` // Unix time of a call, at most seenPrecision old
+	// Unix milliseconds of the approval of Key, and of the last revocation of this node name.
+	ApprovedAt int64 `json:"approvedAt,omitempty"`
+	RevokedAt  int64 `json:"revokedAt,omitempty"`
 }
 
 // candidate is a key that waits for approval.
@@ -227,7 +230,7 @@ func (r *records) approve(node string, c credentials, by string, now time.Time) 
 	h := r.host(node)
 	if !h.equal(c) {
 		r.withdraw(node, now)
-		h.Token = ""
+		h.Token, h.ApprovedAt = "", now.UnixMilli()
 		delete(r.cluster.Revoked, c.Key) // an agent keeps its key when it becomes a server
 	}
 	if c.Issuer != nil && !r.cluster.trusts(c.Issuer) {
@@ -245,7 +248,7 @@ func (r *records) approve(node string, c credentials, by string, now time.Time) 
 func (r *records) revoke(node string, now time.Time) {
 	token := r.host(node).Token
 	r.withdraw(node, now)
-	*r.host(node) = host{Revoked: true, Token: token}
+	*r.host(node) = host{Revoked: true, RevokedAt: now.UnixMilli(), Token: token}
 }
 
 // withdraw revokes the credentials of a node. For a server, that includes all certificates that the
@@ -261,5 +264,5 @@ func (r *records) withdraw(node string, now time.Time) {
 	c.Revoked[h.Key] = now.Add(certificateLife + 24*time.Hour).Unix()
 	c.Roots = slices.DeleteFunc(c.Roots, func(root []byte) bool { return bytes.Equal(root, h.Issuer) })
 	c.touch(now, h.Issuer != nil)
-	*h = host{Pending: h.Pending, Seen: h.Seen}
+	*h = host{Pending: h.Pending, Seen: h.Seen, RevokedAt: h.RevokedAt}
 }

@@ -67,6 +67,8 @@ type Options struct {
 	// Operator serves operator/raft and operator/autopilot. If Operator is nil, operator requests
 	// are rejected.
 	Operator Operator
+	// Keyring serves operator/keyring. If Keyring is nil, the endpoint is not supported.
+	Keyring Keyring
 	// AgentTLS serves AgentTLSPath. If AgentTLS is nil, the endpoint is not supported.
 	AgentTLS AgentTLS
 	// Stats, if not nil, adds entries to the Stats of agent/self.

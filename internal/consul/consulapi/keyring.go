@@ -1,10 +1,13 @@
 package consulapi
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // keyring is the JSON representation of a datacenter's gossip keys.
@@ -18,17 +21,39 @@ type keyring struct {
 	NumNodes    int
 }
 
+// Keyring sends a keyring operation to a server, which authorizes and audits it.
+type Keyring func(ctx context.Context, who policy.Principal, cmd gossipkeys.Command) (gossipkeys.Result, error)
+
+func (a *API) keyringRoutes() {
+	on := func(method string, do handler) {
+		if a.o.Keyring == nil {
+			do = needs(policy.Write, policy.Keyring, func(*call) error { return refuse(http.StatusBadRequest, "gossip is not running on this agent") })
+		}
+		a.on(method, keyringPath, do)
+	}
+	on(http.MethodGet, (*call).keyringList)
+	on(http.MethodPost, keyringChange(gossipkeys.Install, (*agent.Agent).InstallKey))
+	on(http.MethodPut, keyringChange(gossipkeys.Use, (*agent.Agent).UseKey))
+	on(http.MethodDelete, keyringChange(gossipkeys.Remove, (*agent.Agent).RemoveKey))
+}
+
 // keyringList always returns a single keyring, because there is no WAN gossip.
 func (c *call) keyringList() error {
-	answer, err := c.api.o.Agent.ListKeys()
+	r, err := c.api.o.Keyring(c.r.Context(), c.who, gossipkeys.Command{Verb: gossipkeys.List})
 	if err != nil {
-		return c.gossipFailed(err)
+		return err
 	}
-	return c.ok([]keyring{{Datacenter: c.api.o.Datacenter, Messages: answer.Messages, Keys: answer.Keys, PrimaryKeys: answer.PrimaryKeys, NumNodes: answer.NumNodes}})
+	if r.ByGossip {
+		if r.KeyringAnswer, err = c.api.o.Agent.ListKeys(); err != nil {
+			return c.gossipFailed(err)
+		}
+	}
+	return c.ok([]keyring{{Datacenter: c.api.o.Datacenter, Messages: r.Messages, Keys: r.Keys, PrimaryKeys: r.PrimaryKeys, NumNodes: r.NumNodes}})
 }
 
 // keyringChange returns a handler that applies a keyring operation to the key in the request body.
-func keyringChange(do func(*agent.Agent, string) (agent.KeyringAnswer, error)) handler {
+// The response is empty, as in Consul, unless there are warnings about some nodes.
+func keyringChange(verb string, byGossip func(*agent.Agent, string) (agent.KeyringAnswer, error)) handler {
 	return func(c *call) error {
 		data, err := c.body(maxBody)
 		if err != nil {
@@ -38,8 +63,17 @@ func keyringChange(do func(*agent.Agent, string) (agent.KeyringAnswer, error)) h
 		if err := json.Unmarshal(data, &body); err != nil {
 			return refuse(http.StatusBadRequest, "Request decode failed: %v", err)
 		}
-		if _, err := do(c.api.o.Agent, body.Key); err != nil {
-			return c.gossipFailed(err)
+		r, err := c.api.o.Keyring(c.r.Context(), c.who, gossipkeys.Command{Verb: verb, Key: body.Key})
+		if err != nil {
+			return err
+		}
+		if r.ByGossip {
+			if _, err := byGossip(c.api.o.Agent, body.Key); err != nil {
+				return c.gossipFailed(err)
+			}
+		}
+		if len(r.Messages) > 0 {
+			return c.ok(struct{ Messages map[string]string }{r.Messages})
 		}
 		return c.done()
 	}

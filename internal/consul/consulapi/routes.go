@@ -3,7 +3,6 @@ package consulapi
 import (
 	"net/http"
 
-	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -56,10 +55,7 @@ func (a *API) routes() {
 	a.on(put, "/v1/event/fire/", needs(policy.Browse, policy.Event, (*call).eventFire))
 	a.on(get, "/v1/event/list", needs(policy.Browse, policy.Event, (*call).eventList))
 
-	a.on(get, keyringPath, needs(policy.Read, policy.Keyring, (*call).keyringList)) // the response contains the keys
-	a.on(http.MethodPost, keyringPath, needs(policy.Write, policy.Keyring, keyringChange((*agent.Agent).InstallKey)))
-	a.on(put, keyringPath, needs(policy.Write, policy.Keyring, keyringChange((*agent.Agent).UseKey)))
-	a.on(del, keyringPath, needs(policy.Write, policy.Keyring, keyringChange((*agent.Agent).RemoveKey)))
+	a.keyringRoutes()
 
 	a.on(get, "/v1/connect/ca/roots", (*call).roots)
 	a.on(get, "/v1/agent/connect/ca/roots", (*call).roots)

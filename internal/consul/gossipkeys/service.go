@@ -147,7 +147,7 @@ func (s *Service) current(ctx context.Context) (*snapshot, error) {
 	case n.coverage == Plaintext:
 		n.Keys, n.replicated, n.ready = nil, false, false
 	case s.o.Secrets == nil && n.Cluster != n.cluster:
-		if own := s.ownKeys(); len(own) > 0 && n.index(own[0]) < 0 && !slices.Contains(n.Retired, idOf(own[0])) {
+		if own, configured := s.o.Agent().GossipKeys(); configured && n.index(own[0]) < 0 && !slices.Contains(n.Retired, idOf(own[0])) {
 			s.o.Log.Info("this server's gossip key is unknown to the restored keyring, and replaces it")
 			n.Keys = keysOf(own)
 		}

@@ -53,7 +53,7 @@
 //	servicesRotation    rotate_services.go  rotation of the services root   signers, CRLs
 //	NamedRotation       rotate_named.go     rotation of named CAs           signers, records,
 //	                                                                        Swarms, both rotations
-//	SharedSecrets       sealed.go           gossip key, re-encryption       Removals
+//	SharedSecrets       sealed.go           re-encryption                   Removals
 //	Expirations         ending.go           expiry warnings                 records
 //	CertificateLog      log.go              certificate log
 //	Describer           describe.go         CA details, trust anchors       CRLs

@@ -42,6 +42,9 @@ func OwnSealedRows() []SealedRows {
 const (
 	secretRows    = "secret/"
 	secretRowName = "rotation/secret"
+
+	// Package gossipkeys writes this secret.
+	gossipPurpose, gossipPlace = "gossip key", "gossip"
 )
 
 // SecretRow describes the current cluster secret. The row exists only after the first rotation of
@@ -53,7 +56,7 @@ type SecretRow struct {
 	Done  bool      `json:"done,omitempty"` // no data is encrypted with a previous secret anymore
 }
 
-// SharedSecrets stores the gossip key and the row that describes the cluster secret. It re-encrypts
+// SharedSecrets stores the row that describes the cluster secret. It re-encrypts
 // rows when the cluster secret is rotated.
 type SharedSecrets struct {
 	*base

@@ -31,7 +31,7 @@ func (a *API) serveGossipKey(w http.ResponseWriter, r *http.Request) {
 	err := a.o.Authority.Administer(who, policy.KeyRotate, "gossip key read", "for agents")
 	var key []byte
 	if err == nil {
-		key, err = a.o.Authority.SharedSecrets.GossipKey(r.Context())
+		key, err = a.o.GossipKey(r.Context())
 	}
 	answerJSON(w, admintypes.KeyAnswer{Key: base64.StdEncoding.EncodeToString(key)}, err)
 }

@@ -53,6 +53,8 @@ type Options struct {
 	Subjects *subjects.Service
 	// Record is this member's audit log.
 	Record *audit.Record
+	// GossipKey returns the primary gossip key.
+	GossipKey func(ctx context.Context) ([]byte, error)
 	// RotateGossipKey rotates the gossip key of all agents or, if finish is set, removes the
 	// previous keys.
 	RotateGossipKey func(ctx context.Context, finish bool) (admintypes.GossipRotation, error)

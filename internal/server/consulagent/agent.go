@@ -24,6 +24,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/agenttls"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/consul/telemetry"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
@@ -68,6 +69,7 @@ type Agent struct {
 	enrollment *enrollment     // nil without -identity
 	gates      []*authn.Gate   // the RPC and replication port; empty on a client agent
 	acl        aclState
+	keyring    *gossipkeys.Service // nil on a client agent
 	serving    *agentapi.Server
 	client     *agentapi.Client
 	snapshots  consulapi.Snapshots              // forwards to a server on a client agent
@@ -219,9 +221,10 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 		a.peers = &peerPort{from: listeners.Join(listeners.RoutesOf(a.gates, (*authn.Gate).Peer))}
 	}
 	a.snapshots = consulapi.NewLocalSnapshots(a.snapshotStore, a.config.Consul.Datacenter, a.log)
+	a.keyring = a.newKeyring()
 	a.serving = agentapi.NewServer(agentapi.ServerOptions{
 		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf,
-		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, ACL: a.acl.tokens.Mode(), ACLs: serverDirectory{a}, Log: a.log,
+		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, Keyring: a.keyring, ACL: a.acl.tokens.Mode(), ACLs: serverDirectory{a}, Log: a.log,
 	})
 	return err
 }
@@ -321,6 +324,7 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 	o.API.Operator, o.API.Stats, o.API.Telemetry = agentOperator{a}, a.addStats, c.Telemetry
 	o.Tokens, o.API.ACLs, o.API.Refused = a.acl.tokens, agentDirectory{a}, a.recordRefusal
 	o.API.AgentTLS = a.operateTLS
+	o.API.Keyring = a.operateKeyring
 	if c.Console != "" && a.hooks.Console != nil {
 		o.Console = discovery.Console{Path: c.Console, New: func(api http.Handler) http.Handler { return a.hooks.Console(a.config, api) }}
 	}
@@ -383,6 +387,7 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 	}
 	if a.enrollment != nil {
 		g.Tags[clusterTag] = a.enrollment.view.Load().Cluster
+		g.Fetched = true
 	}
 	g.OnMember = func(m agent.Member) { a.claims.note(m, a.env.Now()) }
 	if c.Server {
@@ -427,6 +432,7 @@ func (a *Agent) run() {
 		a.owned.Go(a.runTracker)
 		a.owned.Go(a.followView)
 	}
+	a.owned.Go(a.followKeyring)
 	a.owned.Go(a.awaitLeader)
 	a.owned.Go(a.watchTLS)
 	a.owned.Go(a.keepMeasuring)

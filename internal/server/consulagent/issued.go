@@ -37,7 +37,7 @@ func (a *Agent) openIssued(context.Context) (err error) {
 		Node: a.config.Name, Domain: c.Datacenter + "." + c.Domain, Names: agenttls.Names{DNS: c.AutoEncrypt.DNS, IP: c.AutoEncrypt.IP}, Data: a.data, Env: a.authnEnv(),
 		Issuing: a.rpc != nil, Pinned: c.AutoEncrypt.TLS || c.RPCSealed, Files: a.serverCAs,
 		NodeID: func() string { return c.NodeID }, Gossip: func() agenttls.Gossip { return a.discovery.Load().Agent() },
-		Token: a.agentToken, Servers: a.otherServers, Reconnect: a.reconnect,
+		Token: a.agentToken, Servers: a.issuingServers, Reconnect: a.reconnect,
 	}
 	if c.AutoEncrypt.TLS && c.HTTPSFiles.CertFile == "" {
 		o.HTTPS = a.web

@@ -42,6 +42,7 @@ func (n *Node) openAuthority(context.Context) error {
 			Account: func(id string) policy.Principal { return policy.NewSystem(authority.ACMEAccount + id) },
 		})
 	}
+	n.gossipKeys = n.newGossipKeys(o.Secrets)
 	n.backups = n.newBackups(o)
 	if n.secret != nil {
 		n.secret.authority, n.secret.core = n.authority, n.core
@@ -52,6 +53,7 @@ func (n *Node) openAuthority(context.Context) error {
 		Principal: callerOf, Status: func(ctx context.Context, who policy.Principal) (any, error) { return n.Status(ctx, who) }, Keyring: n.data,
 		Subjects:        subjects.New(subjects.Options{Mode: n.config.Mode, Core: n.core, Authority: n.authority, Backups: n.backups, Consul: consulEndpoint(n.config), AdminGroups: n.adminGroups}),
 		RotateGossipKey: n.rotateGossipKey,
+		GossipKey:       n.gossipKeys.PrimaryKey,
 		ForgetFormer:    succession{n.disk, n.core}.forget,
 		SetReadOnly:     succession{n.disk, n.core}.setReadOnly,
 		Join: (&transfer{

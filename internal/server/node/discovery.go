@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/consul/dnsapi"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
@@ -44,8 +45,8 @@ const (
 
 // serveAgents serves RPCs from Consul client agents. Callers need a certificate with the agent
 // role.
-func serveAgents(c *core.Core, contacts *authority.AgentContacts, rpc net.Listener, life *lifetime) {
-	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c.Directory(), Principal: discovery.PrincipalOf, Contact: contacts.Note, Log: life.log})
+func serveAgents(c *core.Core, contacts *authority.AgentContacts, keys *gossipkeys.Service, rpc net.Listener, life *lifetime) {
+	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c.Directory(), Principal: discovery.PrincipalOf, Contact: contacts.Note, Keyring: keys, Log: life.log})
 	life.watchGate(listeners.IgnoreClosed(s.Serve(life.ctx, rpc)))
 }
 
@@ -57,6 +58,7 @@ type memberDiscovery struct {
 	core      *core.Core
 	replica   *replica.Replica
 	authority *authority.Authority
+	keys      *gossipkeys.Service
 	binder    listeners.Binder
 	identity  *authn.Identity
 	answers   *budget.Budget
@@ -82,6 +84,13 @@ func (d *memberDiscovery) run() {
 	d.opened.Store(f)
 	defer d.opened.Store(nil)
 	d.life.log.Info("serving discovery", "consul", d.config.Listen.Consul.String(), "dns", d.config.Listen.DNS, "gossip", d.config.Listen.Gossip)
+	if d.config.Listen.Gossip != "" {
+		fetch := func(ctx context.Context, q gossipkeys.Query) (gossipkeys.Keyring, error) {
+			return d.keys.FetchKeyring(ctx, system, q)
+		}
+		d.life.work.Go(func() { (&gossipkeys.Follower{Agent: f.Agent, Fetch: fetch, Log: d.life.log}).Run(d.life.ctx) })
+		d.life.work.Go(func() { d.keys.Run(d.life.ctx) })
+	}
 	look := time.NewTicker(gossipEvery)
 	defer look.Stop()
 	for d.life.ctx.Err() == nil {
@@ -123,6 +132,9 @@ func (d *memberDiscovery) open(ctx context.Context) (*discovery.Server, error) {
 		Failed: d.life.fail, DNSOptions: dnsapi.Options{Domain: serverDomain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
 		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.core.CheckTrust, Refused: d.core.RecordRefusal,
 			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.core.Copies, nil }, serverDatacenter, d.life.log)},
+	}
+	if gossip != nil {
+		o.API.Keyring = d.keys.OperateKeyring
 	}
 	if d.tracer != nil {
 		o.API.Tracer = d.tracer
@@ -170,7 +182,7 @@ func (d *memberDiscovery) gossip(ctx context.Context, id, host string) (*agent.G
 	} else if bind == "" {
 		bind = "0.0.0.0"
 	}
-	key, err := d.authority.SharedSecrets.GossipKey(ctx)
+	key, err := d.keys.PrimaryKey(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("reading the cluster's gossip key: %w", err)
 	}
@@ -218,7 +230,7 @@ func (d *memberDiscovery) joinGossip(f *discovery.Server) error {
 		}
 	}
 	if len(errs) > 0 { // the key may have been rotated before this member joined
-		key, err := d.authority.SharedSecrets.GossipKey(ctx)
+		key, err := d.keys.PrimaryKey(ctx)
 		if err == nil {
 			err = f.Agent().AdoptKey(key)
 		}

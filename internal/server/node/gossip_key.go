@@ -2,82 +2,108 @@ package node
 
 import (
 	"context"
-	"encoding/base64"
-	"errors"
-	"io"
-	"slices"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// errNoGossip is returned by a member that does not participate in gossip.
-var errNoGossip = fault.New(fault.Conflict, "gossip is not enabled on this member")
-
-const gossipKeyBytes = 32
-
-// rotateGossipKey installs a new gossip key on every agent and makes it the primary key.
-// rotateGossipKey also removes the previous keys, unless an agent is unreachable and would be
-// unable to rejoin. If finish is set, no key is created and the previous keys are always removed.
-func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer admintypes.GossipRotation, err error) {
-	d := n.discoveryServer.Load()
-	if d == nil || n.config.Listen.Gossip == "" {
-		return answer, errNoGossip.WithHint("use a member that was started with --listen-gossip; if there is none, no gossip key is in use")
-	}
-	defer func() {
-		if e, ok := errors.AsType[*agent.Error](err); ok && e.Kind == fault.Unavailable {
-			err = admintypes.ErrGossipIncomplete
-		}
-	}()
-	a := d.Agent()
-	if !finish {
-		next := make([]byte, gossipKeyBytes)
-		if _, err := io.ReadFull(n.env.Rand, next); err != nil {
-			return answer, err
-		}
-		text := base64.StdEncoding.EncodeToString(next)
-		if _, err := a.InstallKey(text); err != nil {
-			return answer, err // agents that already installed the key do not use it
-		}
-		if err := n.authority.SharedSecrets.SetGossipKey(ctx, next); err != nil {
-			return answer, err
-		}
-		if _, err := a.UseKey(text); err != nil {
-			return answer, err
-		}
-	}
-	for _, m := range a.Members() {
-		if m.Status == agent.MemberFailed {
-			answer.Away = append(answer.Away, m.Name)
-		}
-	}
-	slices.Sort(answer.Away)
-	return answer, n.dropGossipKeys(ctx, a, finish, &answer)
+func (n *Node) newGossipKeys(secrets gossipkeys.Secrets) *gossipkeys.Service {
+	return gossipkeys.NewService(gossipkeys.Options{
+		Core: func() (*core.Core, error) { return n.core, nil },
+		Agent: func() *agent.Agent {
+			if d := n.discoveryServer.Load(); d != nil && n.config.Listen.Gossip != "" {
+				return d.Agent()
+			}
+			return nil
+		},
+		Issuer: poolIssuer{n.core, n.authority}, Secrets: secrets, System: system, Now: n.env.Now, Rand: n.env.Rand, Log: n.log,
+	})
 }
 
-// dropGossipKeys removes all gossip keys except the cluster's current key.
-func (n *Node) dropGossipKeys(ctx context.Context, a *agent.Agent, finish bool, answer *admintypes.GossipRotation) error {
-	key, err := n.authority.SharedSecrets.GossipKey(ctx)
+// These errors are not conflicts, which `rotate --all` takes to mean that there is no gossip key.
+var (
+	errGossipStarting  = admintypes.ErrGossipIncomplete.WithHint("gossip has not started on this member yet; run the command again")
+	errGossipElsewhere = fault.New(fault.Invalid, "other members use gossip, but this member does not").
+				WithHint("send the command to a member that was started with --listen-gossip")
+)
+
+func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (admintypes.GossipRotation, error) {
+	if n.config.Listen.Gossip == "" {
+		return admintypes.GossipRotation{}, n.explainNoGossip(ctx)
+	}
+	if n.discoveryServer.Load() == nil {
+		return admintypes.GossipRotation{}, errGossipStarting
+	}
+	r, err := n.gossipKeys.Rotate(ctx, finish)
+	return admintypes.GossipRotation(r), err
+}
+
+// explainNoGossip tells a cluster without gossip from one in which only other members gossip.
+func (n *Node) explainNoGossip(ctx context.Context) error {
+	members, err := n.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return err
 	}
-	installed, err := a.ListKeys()
-	if err != nil {
-		return err
-	}
-	answer.Agents = installed.NumNodes
-	for text := range installed.Keys {
-		if text == base64.StdEncoding.EncodeToString(key) {
-			continue
-		}
-		if len(answer.Away) > 0 && !finish {
-			answer.Former++
-			continue
-		}
-		if _, err := a.RemoveKey(text); err != nil {
+	for _, m := range members {
+		rows, err := n.core.Membership.InternalRows(ctx, mvcc.SpaceCA, storage.KeySpan([]byte(gossipRows+HexID(m.ID))), true)
+		if err != nil {
 			return err
 		}
+		if len(rows.KVs) > 0 && m.ID != n.MemberID() {
+			return errGossipElsewhere
+		}
 	}
-	return nil
+	return gossipkeys.ErrNoGossip
+}
+
+// poolIssuer implements gossipkeys.Issuer with the cluster's CA.
+type poolIssuer struct {
+	core      *core.Core
+	authority *authority.Authority
+}
+
+// Coverage implements gossipkeys.Issuer.
+func (poolIssuer) Coverage(context.Context) (gossipkeys.Coverage, error) {
+	return gossipkeys.AllCertified, nil
+}
+
+// Hosts implements gossipkeys.Issuer.
+func (p poolIssuer) Hosts(ctx context.Context) (gossipkeys.Hosts, error) {
+	hosts := gossipkeys.Hosts{}
+	err := p.authority.Removals.PoolCertificates(ctx, func(c authority.PoolCertificate) {
+		h := hosts[c.Name]
+		if h.Revoked = h.Revoked.Latest(gossipkeys.Moment{Time: c.RevokedAt.UnixMilli(), Revision: c.Revoked}); c.Revoked == 0 {
+			h.Valid, h.Enrolled = h.Valid || c.Valid, h.Enrolled.Latest(gossipkeys.Moment{Revision: c.Enrolled})
+		}
+		hosts[c.Name] = h
+	})
+	if err != nil {
+		return nil, err
+	}
+	members, err := memberNames(ctx, p.core)
+	for _, name := range members {
+		h := hosts[name]
+		h.Valid = true
+		hosts[name] = h
+	}
+	return hosts, err
+}
+
+// Admit implements gossipkeys.Issuer. Members read their own state, so their certificates are not
+// admitted.
+func (p poolIssuer) Admit(ctx context.Context, who policy.Principal, _ string) (issued bool, err error) {
+	cert, _ := who.Certificate()
+	rows, err := p.core.Membership.InternalRows(ctx, mvcc.SpaceCA, storage.KeySpan(state.RevokedKey(cert)), false)
+	if err == nil && (len(rows.KVs) > 0 || who.Role() != policy.RoleAgent && !who.IsAdmin()) {
+		err = gossipkeys.ErrNotAdmitted
+	}
+	return err == nil, err
 }

@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/etcd/etcdapi"
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
@@ -88,7 +89,8 @@ type Node struct {
 	connected          connections // addresses of all members
 	needs              needCounts
 	repairs            *repairs
-	renewal            *renewal // renews certificates; only under `holdfast server`
+	renewal            *renewal            // renews certificates; only under `holdfast server`
+	gossipKeys         *gossipkeys.Service // used only under `holdfast server`
 	discoveryServer    atomic.Pointer[discovery.Server]
 	api                *etcdapi.API
 	clients            *clientSide

@@ -71,12 +71,12 @@ func (n *Node) run() {
 		}).run)
 	}
 	if n.peers.rpc != nil {
-		n.life.work.Go(func() { serveAgents(n.core, n.authority.AgentContacts, n.peers.rpc, n.life) })
+		n.life.work.Go(func() { serveAgents(n.core, n.authority.AgentContacts, n.gossipKeys, n.peers.rpc, n.life) })
 	}
 	if l := n.config.Listen; len(l.Consul) > 0 || l.DNS != "" || l.Gossip != "" {
 		d := &memberDiscovery{
 			config: n.config, env: n.env, disk: n.disk, core: n.core, replica: n.replica, authority: n.authority,
-			binder: n.binder(), identity: n.ids.discovery, answers: n.answers, tracer: n.tracer, life: n.life, opened: &n.discoveryServer,
+			binder: n.binder(), identity: n.ids.discovery, answers: n.answers, tracer: n.tracer, life: n.life, opened: &n.discoveryServer, keys: n.gossipKeys,
 		}
 		d.binder.Sockets = nil // the socket options apply only to etcd's ports
 		n.life.work.Go(d.run)
