@@ -63,6 +63,7 @@ type program struct {
 	removed      bool // an admin has removed it
 
 	holder           *credential // of a subject
+	grantee          *credential // the request token that was issued to a subject
 	accessor, secret string      // of a token
 }
 

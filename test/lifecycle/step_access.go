@@ -42,6 +42,11 @@ func (w *world) accessAdd() {
 	w.administer("access add %s %s --out %[1]s", p.name, strings.Join(p.grants(), " "))
 	p.holder = &credential{kind: subjectKind, name: p.name, key: newKey(), public: publicTransport(w.names)}
 	holdCertificate(w, p.holder)
+	printed := w.must("on %s %s", w.admin(), strings.ReplaceAll(grantTo, "$NAME", p.name)).stdout
+	p.grantee = &credential{kind: subjectKind, name: p.name, key: newKey(), public: p.holder.public, printed: printed}
+	if err := w.attempt(p.grantee, func() error { return useRequestToken(w, p.grantee, w.admin()) }); err != nil {
+		failf("the grant to %s is refused: %v", p.name, err)
+	}
 }
 
 func (w *world) accessRemove() {
@@ -57,6 +62,11 @@ func (w *world) checkSubjects(h *host) {
 		if p.ended == 0 {
 			w.checkProgram(p, h, withCertificate(h, w.acceptedCertificate(c, h)))
 			continue
+		}
+		if g := p.grantee; p.removed {
+			if w.attempt(g, func() error { return useRequestToken(w, g, h) }) == nil || w.attempt(g, func() error { return g.renew(h, g.newest()) }) == nil {
+				failf("%s was removed in step %d, but its grant still obtains certificates from %s", p.name, p.ended, h)
+			}
 		}
 		for i, cert := range c.line {
 			w.checkProgram(p, h, withCertificate(h, &cert))

@@ -86,6 +86,8 @@ type members struct {
 	lists map[string][]byte
 	down  error
 	sent  int
+
+	retired string // the name of a CRL whose key has been retired
 }
 
 func (m *members) set(f func()) { m.mu.Lock(); f(); m.mu.Unlock() }
@@ -99,6 +101,9 @@ func (m *members) Trust(context.Context) (pkitypes.Trust, error) {
 func (m *members) List(_ context.Context, name string, known adminclient.CRLVersion) ([]byte, adminclient.CRLVersion, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if name == m.retired {
+		return nil, known, pkitypes.ErrKeyRetired
+	}
 	list, ok := m.lists[name]
 	if m.down != nil || !ok {
 		return nil, known, errors.Join(m.down, errNone)
@@ -182,6 +187,25 @@ func TestFollow(t *testing.T) {
 		m.set(func() { m.down = nil })
 		wait.For(t.Context(), 2*time.Second)
 		wants(t, f, docker.leaf(9), nil)
+	})
+}
+
+func TestRetiredKeyIsDroppedAtNextPoll(t *testing.T) {
+	testkit.ParallelWithFakeClock(t)
+	synctest.Test(t, func(t *testing.T) {
+		current, previous := newIssuing(t, "docker"), newIssuing(t, "docker")
+		m := &members{
+			trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(current.cert, previous.cert)), Lists: []string{"docker", "docker.0"}},
+			lists: map[string][]byte{"docker": current.list(1), "docker.0": previous.list(1)},
+		}
+		f, _ := follow(t, m)
+		run(t, f)
+		wait.For(t.Context(), time.Second)
+		wants(t, f, previous.leaf(8), nil)
+		m.set(func() { m.retired = "docker.0" }) // the trust bundle may come from a member that lags
+		wait.For(t.Context(), pollEvery)
+		wants(t, f, previous.leaf(8), ErrUnknownIssuer)
+		wants(t, f, current.leaf(8), nil)
 	})
 }
 

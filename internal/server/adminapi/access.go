@@ -33,7 +33,7 @@ func serveAccess(mux *http.ServeMux, principal func(context.Context) policy.Prin
 }
 
 // serveConsulAccess registers the routes of serveAccess on a Consul agent, which serves only checks.
-func serveConsulAccess(mux *http.ServeMux, principal func(context.Context) policy.Principal, member func() (*core.Core, error)) {
+func serveConsulAccess(mux *http.ServeMux, principal func(context.Context) policy.Principal, member func() (*core.Core, error), listPolicy func() bool) {
 	refuse := func(w http.ResponseWriter, _ *http.Request) { writeFault(w, admintypes.ErrConsulAgent) }
 	mux.HandleFunc(admintypes.AdminPrefix+admintypes.PathAccess, refuse)
 	mux.HandleFunc(admintypes.AdminPrefix+admintypes.PathAccess+"/", refuse)
@@ -42,7 +42,7 @@ func serveConsulAccess(mux *http.ServeMux, principal func(context.Context) polic
 		if err != nil {
 			return nil, err
 		}
-		return subjects.New(subjects.Options{Mode: config.ModeConsul, Core: c}).Check(ctx, who, r)
+		return subjects.New(subjects.Options{Mode: config.ModeConsul, Core: c, ListPolicy: listPolicy()}).Check(ctx, who, r)
 	})
 }
 

@@ -19,11 +19,12 @@ var errConsulJoin = fault.New(fault.Unsupported, "only a member started with `ho
 
 // ConsulHandler serves the subset of the admin API that is available on Consul agents: upgrades,
 // backups, the audit log and permission checks. The function arguments return the components of
-// this host's member, or an error that explains why the host has no member.
-func ConsulHandler(principal func(context.Context) policy.Principal, member func() (*core.Core, error), backupsOf func() (*backup.Service, error), recordOf func() (*core.Core, *audit.Record, error), log *slog.Logger) http.Handler {
+// this host's member, or an error that explains why the host has no member. listPolicy returns
+// enable_key_list_policy.
+func ConsulHandler(principal func(context.Context) policy.Principal, member func() (*core.Core, error), backupsOf func() (*backup.Service, error), recordOf func() (*core.Core, *audit.Record, error), listPolicy func() bool, log *slog.Logger) http.Handler {
 	mux := http.NewServeMux()
 	serveUpgrades(mux, principal, member)
-	serveConsulAccess(mux, principal, member)
+	serveConsulAccess(mux, principal, member, listPolicy)
 	backups{principal, backupsOf, log}.register(mux)
 	backups{principal, backupsOf, log}.serveCredentials(mux)
 	audits{principal, recordOf}.register(mux)

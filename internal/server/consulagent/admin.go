@@ -17,11 +17,12 @@ import (
 // adminHandler serves Holdfast's admin API. Without ACLs, any client that can reach the admin API
 // has full access, as with Consul's API. With ACLs, the request's token determines the permissions.
 func (a *Agent) adminHandler() http.Handler {
+	listPolicy := func() bool { return a.withListPolicy(core.LookupRequest{}).ListPolicy }
 	if !a.acl.tokens.Enabled() {
-		return adminapi.ConsulHandler(authn.PrincipalFromContext, a.ownCore, a.ownBackups, a.ownRecord, a.log)
+		return adminapi.ConsulHandler(authn.PrincipalFromContext, a.ownCore, a.ownBackups, a.ownRecord, listPolicy, a.log)
 	}
 	return adminapi.Identified(a.identifyAdmin, func(principal func(context.Context) policy.Principal) http.Handler {
-		return adminapi.ConsulHandler(principal, a.ownCore, a.ownBackups, a.ownRecord, a.log)
+		return adminapi.ConsulHandler(principal, a.ownCore, a.ownBackups, a.ownRecord, listPolicy, a.log)
 	})
 }
 

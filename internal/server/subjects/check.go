@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
@@ -27,6 +28,7 @@ type question struct {
 	who      policy.Principal
 	verb     policy.Verb
 	resource policy.Resource
+	grant    *pkitypes.Credential // a grant to the client certificate of who, or nil
 }
 
 // Check reports whether an identity has a permission, and why.
@@ -42,8 +44,11 @@ func (s *Service) Check(ctx context.Context, who policy.Principal, r admintypes.
 	if q.verb, q.resource, err = parsePermission(r.Verb, r.Resource, r.Prefix, space); err != nil {
 		return nil, err
 	}
-	d := policy.Decide(&q.view, &q.who, q.verb, &q.resource)
-	return &admintypes.AccessDecision{Allowed: d.Allowed, Permission: q.permission(), Reason: q.reason(d)}, nil
+	allowed, reason, err := s.decide(*q)
+	if err != nil {
+		return nil, err
+	}
+	return &admintypes.AccessDecision{Allowed: allowed, Permission: q.permission(), Reason: reason}, nil
 }
 
 // askAsIdentity returns a question for the principal that a member gives to the identity.
@@ -69,6 +74,11 @@ func (s *Service) askAsIdentity(ctx context.Context, who policy.Principal, r adm
 		}
 	}
 	q := &question{snapshot: now, who: policy.NewHolder(i.Name, policy.Certificate{}, role, s.o.Mode == config.ModeEtcd)}
+	for _, c := range i.Credentials {
+		if c.Kind == "client-grant" {
+			q.grant = &c
+		}
+	}
 	if now.users.Enabled() {
 		q.who = q.who.WithUser(i.Name, now.users.Revision(), false)
 	}
@@ -165,7 +175,7 @@ func (q *question) reason(d policy.Decision) string {
 	case policy.ByAnyCaller:
 		return "the request needs no specific permission"
 	case policy.ByOwnNode:
-		return "the role agent may write the node with its own name"
+		return "the role agent may write the node with its own name, and the services on that node"
 	case policy.OtherNode:
 		return "the role agent may write only the node with its own name, and the services on that node"
 	case policy.UnknownToken:

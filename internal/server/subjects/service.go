@@ -22,6 +22,8 @@ import (
 type Options struct {
 	Mode config.Mode
 	Core *core.Core
+	// ListPolicy is a Consul server's enable_key_list_policy.
+	ListPolicy bool
 
 	// The remaining fields are used only under `holdfast server`.
 	Authority *authority.Authority
@@ -53,16 +55,12 @@ const (
 	kindKMS    = "kms"
 )
 
-// authorize returns an error unless who may perform right. `holdfast etcd` has no built-in roles,
-// so there the caller must be allowed to manage users.
+// authorize returns an error unless who may perform right.
 func (s *Service) authorize(who policy.Principal, right policy.Action) error {
-	switch s.o.Mode {
-	case config.ModeServer:
-		return s.o.Core.Permit(who, right)
-	case config.ModeEtcd:
-		return s.o.Core.Permit(who, policy.AuthAdmin)
+	if s.o.Mode == config.ModeConsul {
+		return admintypes.ErrConsulAgent
 	}
-	return admintypes.ErrConsulAgent
+	return s.o.Core.Permit(who, s.required(right))
 }
 
 // snapshot holds the subjects and users at one moment.

@@ -1,0 +1,155 @@
+package e2e
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// checkedRequests pairs the arguments of `access check` with a request that needs that permission.
+// SELF stands for the caller's name. shows is set if a denial only filters the response.
+var checkedRequests = []struct{ check, request, body, shows string }{
+	{"read /rw", "POST /v3/kv/range", `{"key":"L3J3"}`, ""},
+	{"write /rw", "POST /v3/kv/put", `{"key":"L3J3"}`, ""},
+	{"read /ro", "POST /v3/kv/range", `{"key":"L3Jv"}`, ""},
+	{"write /ro", "POST /v3/kv/put", `{"key":"L3Jv"}`, ""},
+	{"write consul-kv:ro/a", "PUT /v1/kv/ro/a", "", ""},
+	{"write consul-kv:rw/a", "PUT /v1/kv/rw/a", "", ""},
+	{"read consul-kv:ro/a", "GET /v1/kv/ro/a", "", ""},
+	{"list consul-kv:ro/", "GET /v1/kv/ro/?keys", "", "ro/a"},
+	{"write node:SELF", "PUT /v1/catalog/register", `{"Node":"SELF","Address":"127.0.0.3"}`, ""},
+	{"write node:other", "PUT /v1/catalog/register", `{"Node":"other","Address":"127.0.0.3"}`, ""},
+	{"read node:other", "GET /v1/catalog/nodes", "", "other"},
+	{"write service:db", "PUT /v1/catalog/register", `{"Node":"SELF","SkipNodeUpdate":true,"Service":{"Service":"db"}}`, ""},
+	{"write service:mail", "PUT /v1/catalog/register", `{"Node":"SELF","SkipNodeUpdate":true,"Service":{"Service":"mail"}}`, ""},
+	{"read service:db", "GET /v1/catalog/service/db", "", "db"},
+	{"write session:SELF", "PUT /v1/session/create", `{"Node":"SELF","Checks":[]}`, ""},
+	{"write session:other", "PUT /v1/session/create", `{"Node":"other","Checks":[]}`, ""},
+	{"read session:other", "GET /v1/session/node/other", "", "other"},
+	{"read agent:m0", "GET /v1/agent/self", "", ""},
+	{"write event:deploy", "PUT /v1/event/fire/deploy", "", ""},
+	{"read event:deploy", "GET /v1/event/list", "", "deploy"},
+	{"read keyring:", "GET /v1/operator/keyring", "", ""},
+	{"read operator:", "GET /v1/operator/raft/configuration", "", ""},
+	{"do health", "GET /health", "", ""},
+	{"do status", "POST /v3/maintenance/status", "{}", ""},
+	{"do member-list", "POST /v3/cluster/member/list", "{}", ""},
+	{"do member-remove", "POST /v3/cluster/member/remove", `{"ID":1}`, ""},
+	{"do alarm-list", "POST /v3/maintenance/alarm", "{}", ""},
+	{"do hash", "POST /v3/maintenance/hash", "{}", ""},
+	{"do compact", "POST /v3/kv/compaction", `{"revision":1}`, ""},
+	{"do lease-grant", "POST /v3/lease/grant", `{"TTL":60}`, ""},
+	{"do lease-read", "POST /v3/lease/timetolive", `{"ID":1}`, ""},
+	{"do auth-status", "POST /v3/auth/status", "{}", ""},
+	{"do auth-change", "POST /v3/auth/user/list", "{}", ""},
+	{"do audit-read", "GET /holdfast/v1/audit/key", "", ""},
+	{"do ca-read", "GET /holdfast/v1/ca/authorities", "", ""},
+	{"do ca-manage", "POST /holdfast/v1/ca/authorities/web/est", "{}", ""},
+	{"do ca-issue", "POST /holdfast/v1/ca/authorities/web/sign", "{}", ""},
+	{"do ca-revoke", "POST /holdfast/v1/ca/authorities/web/revoke", "{}", ""},
+	{"do ca-transfer", "GET /holdfast/v1/ca/authorities/web/export", "", ""},
+	{"do cluster-ca-use", "POST /holdfast/v1/ca/authorities/client/sign", "{}", ""},
+	{"do join-manage", "POST /holdfast/v1/tokens", "{}", ""},
+	{"do key-rotate", "POST /holdfast/v1/recovery/prepare", "{}", ""},
+	{"do kms-use", "GET /holdfast/v1/kms/status", "", ""},
+	{"do encryption-manage", "GET /holdfast/v1/kms/keys", "", ""},
+	{"do backup-take", "GET /holdfast/v1/backup", "", ""},
+	{"do backup-manage", "POST /holdfast/v1/backup/recovery/prepare", "{}", ""},
+	{"do follow", "POST /holdfast/v1/standbys/forget", `{"standby":"none"}`, ""},
+	{"do access-read", "GET /holdfast/v1/access", "", ""},
+	{"do access-manage", "POST /holdfast/v1/access/remove", `{"name":"none"}`, ""},
+}
+
+// requester returns a function that sends requests with the certificate in a directory. A port that
+// rejects the certificate counts as status 403.
+func (s *secured) requester(dir, consul string) func(request, body string) (int, string) {
+	cert, err := tls.LoadX509KeyPair(s.path(dir, "cert.pem"), s.path(dir, "key.pem"))
+	check(s.t, err)
+	ca, err := os.ReadFile(s.path(dir, "ca.pem"))
+	check(s.t, err)
+	transport := &http.Transport{TLSClientConfig: &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: x509.NewCertPool()}}
+	transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(ca)
+	s.t.Cleanup(transport.CloseIdleConnections)
+	return func(request, body string) (int, string) {
+		method, path, _ := strings.Cut(request, " ")
+		base := s.endpoint(0)
+		if strings.HasPrefix(path, "/v1/") {
+			base = consul
+		}
+		r, err := http.NewRequestWithContext(s.t.Context(), method, base+path, strings.NewReader(body))
+		check(s.t, err)
+		r.Header.Set("Content-Type", "application/json")
+		response, err := transport.RoundTrip(r)
+		if err != nil {
+			return http.StatusForbidden, err.Error()
+		}
+		defer response.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		check(s.t, err)
+		return response.StatusCode, string(text)
+	}
+}
+
+func TestAccessCheckAgreesWithRequests(t *testing.T) {
+	t.Parallel()
+	ports := freePorts(t, 2)
+	consul := fmt.Sprintf("https://127.0.0.1:%d", ports[0])
+	s := newSecured(t, 1, func(int) []string {
+		return []string{"--listen-consul", consul, "--listen-gossip", fmt.Sprintf("127.0.0.1:%d", ports[1])}
+	})
+	if !s.members[0].log.wait("serving discovery", time.Minute) {
+		t.Fatal("the member does not serve discovery")
+	}
+	names := []string{"program", "twin", "user", "stranger"}
+	for _, role := range policy.BuiltinRoles() {
+		names = append(names, "an-"+role.String())
+		s.must("access", "add", "an-"+role.String(), "--role", role.String())
+	}
+	for _, command := range []string{
+		"access add program --etcd-rw /rw --etcd-ro /ro --consul-kv-rw rw/ --consul-kv-ro ro/ --service db --consul-sessions",
+		"access add twin --role agent", "ca issue client --name user --out user", "ca issue client --name stranger --out stranger",
+		"ca init web --mode self-signed", "ca grant web --to program --client",
+		"ctl user add root --no-password", "ctl user grant-role root root", "ctl user add user --no-password", "ctl user grant-role user root",
+	} {
+		s.must(strings.Fields(command)...)
+	}
+	admin := s.requester("an-admin", consul)
+	for _, name := range names {
+		admin("PUT /v1/catalog/register", `{"Address":"127.0.0.2","Node":"`+strings.Replace(name, "twin", "TWIN", 1)+`"}`)
+	}
+	for _, c := range checkedRequests { // creates what the filtered reads look for
+		within(t, c.request, func() bool {
+			_, text := admin(c.request, strings.ReplaceAll(c.body, "SELF", "an-admin"))
+			return strings.Contains(text, c.shows)
+		})
+	}
+	for _, auth := range []string{"disable", "enable"} {
+		s.must("ctl", "auth", auth)
+		for _, name := range names {
+			send := s.requester(name, consul)
+			for _, c := range checkedRequests {
+				verb, resource, _ := strings.Cut(strings.ReplaceAll(c.check, "SELF", name), " ")
+				status, text := admin("POST /holdfast/v1/access/check", fmt.Sprintf(`{"name":%q,"verb":%q,"resource":%q}`, name, verb, resource))
+				var d admintypes.AccessDecision
+				if err := json.Unmarshal([]byte(text), &d); err != nil || status != http.StatusOK {
+					t.Fatalf("access check %s %s: %d %s", name, c.check, status, text)
+				}
+				status, text = send(c.request, strings.ReplaceAll(c.body, "SELF", name))
+				denied := status == http.StatusForbidden || strings.Contains(text, "user name not found") || !strings.Contains(text, c.shows)
+				if denied == d.Allowed {
+					t.Errorf("auth %sd, %s %s: the check says %v, but the request returns %d %.80q", auth, name, c.check, d.Allowed, status, text)
+				}
+			}
+		}
+	}
+}
