@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -32,6 +33,7 @@ type contactRecord struct {
 	Holder   string    `json:"holder,omitempty"`  // CLUSTER/MEMBER that hears from the agent
 	Released time.Time `json:"released,omitzero"` // when Holder was cleared
 	Left     bool      `json:"left,omitempty"`    // the agent has announced that it stops
+	Isolated time.Time `json:"isolated,omitzero"` // since when Holder has not seen the agent in gossip
 }
 
 // contactDetails is what a call shows about an agent.
@@ -69,7 +71,7 @@ func (c *AgentContacts) Note(who policy.Principal, address, trusts string) {
 // AgentSightings is what a member knows about agents besides their calls.
 type AgentSightings struct {
 	Connected map[policy.Certificate]bool // the certificates of open RPC connections
-	Left      map[string]bool             // for agents that gossip reports as alive or left, which it is
+	Left      map[string]bool             // has the agents that are alive or have left; nil without gossip
 }
 
 // Record brings the rows up to date. Each member calls it every second, from one goroutine.
@@ -88,8 +90,14 @@ func (c *AgentContacts) Record(ctx context.Context, look func() AgentSightings) 
 	var expired []*mvcc.KV
 	review := func(name string, row contactRecord, revision int64) error {
 		next := c.updated(row, calls[name], holders[row.Holder], now)
-		if left, known := sightings.Left[name]; known && !holders[next.Holder] {
+		switch left, known := sightings.Left[name]; {
+		case known && !holders[next.Holder]:
 			next.Left = left
+		case next.Holder != c.holderName(c.o.Member):
+		case known || sightings.Left == nil:
+			next.Left, next.Isolated = left, time.Time{}
+		default:
+			next.Isolated = cmp.Or(row.Isolated, now)
 		}
 		if delete(calls, name); next == row {
 			return nil
@@ -159,7 +167,7 @@ func (c *AgentContacts) updated(row, call contactRecord, held bool, now time.Tim
 		}
 	case row.Holder == self && now.Sub(c.started) > contactSilence,
 		row.Holder != "" && !held && now.Sub(row.Seen) > 2*pkitypes.CheckInInterval:
-		row.Holder, row.Released = "", now
+		row.Holder, row.Released, row.Isolated = "", now, time.Time{}
 	}
 	return row
 }

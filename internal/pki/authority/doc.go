@@ -59,6 +59,7 @@
 //	Describer           describe.go         CA details, trust anchors       CRLs
 //	Hosts               hosts.go            check-ins from hosts            records, Renewals,
 //	                                                                        Describer, Usage
+//	AgentContacts       agent_contacts.go   calls from Consul agents        records
 //	Transfers           import.go           import and export               signers, records,
 //	                                                                        CRLs, Lifecycle
 //

@@ -59,6 +59,7 @@ func (c *AgentContacts) report(ctx context.Context, r *rotation) (out AgentRepor
 		unenrolled := recent && !a.Enrolled
 		if holders[row.Holder] {
 			out.InContact++
+			a.Lost = !row.Isolated.IsZero() && now.Sub(row.Isolated) > contactSilence // its services count as failed
 		}
 		if !a.Lost && !a.Behind && !unenrolled {
 			return nil

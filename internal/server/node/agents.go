@@ -61,13 +61,14 @@ func (n *Node) recordAgents(ctx context.Context) {
 }
 
 func (n *Node) agentSightings() authority.AgentSightings {
-	s := authority.AgentSightings{Connected: map[policy.Certificate]bool{}, Left: map[string]bool{}}
+	s := authority.AgentSightings{Connected: map[policy.Certificate]bool{}}
 	for _, l := range n.access.registry.Incoming() {
 		if l.Side == authn.PeerSide && l.Principal.Role() == policy.RoleAgent {
 			s.Connected[l.Certificates[0]] = true
 		}
 	}
-	if d := n.discoveryServer.Load(); d != nil {
+	if d := n.discoveryServer.Load(); d != nil && n.config.Listen.Gossip != "" {
+		s.Left = map[string]bool{}
 		for _, m := range d.Agent().Members() {
 			if m.Status == agent.MemberAlive || m.Status == agent.MemberLeft {
 				s.Left[m.Name] = m.Status == agent.MemberLeft

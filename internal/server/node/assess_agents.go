@@ -18,7 +18,7 @@ const agentCatchUp = 20 * time.Second
 
 const (
 	revokeAgentAdvice = "If a host is gone, run `holdfast ca revoke agent --name NAME`"
-	enrollAgainAdvice = "check that each agent runs and can reach the members' public and peer ports. If the cluster was restored or has new addresses, " +
+	enrollAgainAdvice = "check that each agent runs and can reach the members' public, peer and gossip ports. If the cluster was restored or has new addresses, " +
 		"run `holdfast consul enroll NAME -out DIR` and copy the files into the agent's -identity directory"
 	gossipRemedy = "restart the members with --listen-gossip ADDRESS:8301"
 )
@@ -50,6 +50,14 @@ func (o *overview) assessAgents(ctx context.Context, s *Status) {
 	s.Advice = append(s.Advice, unenrolledAdvice(r.Unenrolled)...)
 	if r.InContact == 0 {
 		return
+	}
+	if names, err := o.gossipKeys.Behind(ctx); err != nil {
+		s.Advice = append(s.Advice, StatusNeed{What: fmt.Sprintf("cannot determine which Consul agents have the current gossip keyring: %v", err), Remedy: "check this member's log"})
+	} else if len(names) > 0 {
+		s.Needs = append(s.Needs, StatusNeed{
+			Reason: needAgentBehind, What: fmt.Sprintf("Consul agents have not confirmed the current gossip keyring (%d): %q", len(names), names[:min(len(names), 20)]),
+			Remedy: "check each agent's log, and that the agent can write to its data directory. " + revokeAgentAdvice,
+		})
 	}
 	if d, err := describeDiscovery(ctx, o.core, o.authority); err == nil && len(d.Gossip) == 0 {
 		s.Needs = append(s.Needs, StatusNeed{Reason: needAgentSilent, What: "no member takes part in gossip, so the failure of a Consul agent's host is not detected", Remedy: gossipRemedy})

@@ -413,7 +413,7 @@ func (n *Node) openReplica(context.Context) error {
 		roundTrips: n.metrics.roundTrips, life: n.life, returned: make(chan struct{}, 1),
 	}
 	n.overview = &overview{
-		self: n.self, core: n.core, registry: n.access.registry, reports: n.reports, authority: n.authority,
+		self: n.self, core: n.core, registry: n.access.registry, reports: n.reports, authority: n.authority, gossipKeys: n.gossipKeys,
 		encryption: c.Seal.EncryptionConfig, insecureSettings: n.insecureSettings, refusedBeforeStart: n.refusedBeforeStart,
 	}
 	n.replica.Handle(methodReport, n.reports.serve)

@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -156,7 +157,8 @@ type overview struct {
 	registry           *authn.Registry
 	reports            *reports
 	authority          *authority.Authority // nil if a Consul agent runs the member
-	encryption         string               // this member's encryption configuration file
+	gossipKeys         *gossipkeys.Service
+	encryption         string // this member's encryption configuration file
 	insecureSettings   func() []string
 	refusedBeforeStart uint64 // commands rejected because of a bug before this start
 }
