@@ -33,6 +33,7 @@ func (w *world) status(h *host) clusterStatus {
 // check tests the invariants. When it returns, the backups and the standbys have all that the step
 // did.
 func (w *world) check() {
+	w.checkDiscovery()
 	w.encrypt()
 	w.awaitWrites(1)
 	written, now := w.acknowledged(), w.now()
@@ -55,6 +56,7 @@ func (w *world) check() {
 	if w.backups.scheduled {
 		w.checkSchedule(written, now)
 	}
+	w.awaitTrackers()
 	w.checkStatus()
 }
 

@@ -28,10 +28,25 @@ context() { # HOST FIELD
 	awk -v field="$2:" '$1 == "current:" { current = $2 } $2 == "name:" { name = $3 }
 		name == current && $1 == field { print $2 }' "$W/$1/.config/holdfast/client.yaml"
 }
-api() { # HOST PATH [CURL-ARGUMENT...]
+admin_curl() { # HOST [CURL-ARGUMENT...]
 	curl -sS --fail-with-body -m 30 --cacert "$(context "$1" ca-file)" --cert "$(context "$1" cert-file)" \
-		--key "$(context "$1" key-file)" -H 'Content-Type: application/json' "$(url "$1")/holdfast/v1/$2" "${@:3}"
+		--key "$(context "$1" key-file)" -H 'Content-Type: application/json' "${@:2}"
 }
+api() { admin_curl "$1" "$(url "$1")/holdfast/v1/$2" "${@:3}"; } # HOST PATH [CURL-ARGUMENT...]
+
+# Service discovery under `holdfast server`.
+agent_host() { mkdir "$W/$1" && ln -s "$2" "$W/$1/holdfast" && echo "$3" >"$W/$1/url"; } # NAME BINARY URL
+listens() { sed -E "s/.*--listen-$2 ([^ ]*).*/\1/" "$W/$1/listen"; }
+member_v1() { admin_curl "$1" "$(listens "$1" consul)/v1/$2"; }
+agent_v1() { curl -sS --fail-with-body -m 30 "$(url "$1")/v1/$2" "${@:3}"; }
+register() { agent_v1 "$1" agent/service/register -X PUT -d "{\"Name\":\"$2\",\"Tags\":[\"$3\"]}"; } # AGENT SERVICE TAG
+meddle() ( # AGENT KEY: tries to read the keyring and to change the cluster
+	register "$1" intruder intruder &
+	agent_v1 "$1" event/fire/intruder -X PUT &
+	agent_v1 "$1" operator/keyring &
+	agent_v1 "$1" operator/keyring -d "{\"Key\":\"$2\"}" &
+	wait
+)
 
 # incrementals CLUSTER lists the incremental backups of a cluster, the newest first.
 incrementals() { ls -t "$W/backups/$1"-*.log.age; }

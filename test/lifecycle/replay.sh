@@ -1,4 +1,4 @@
-# The rest stands in for what the test does in Go. It needs jq.
+# The rest stands in for what the test does in Go. It needs jq and dig.
 fault() { echo "FAULT: $*" >&2; exit 1; }
 must() { "$@" || fault "failed: $*"; }
 refused() { ! "$@" || fault "was not refused: $*"; }
@@ -11,6 +11,7 @@ await() {
 }
 is() { "${@:2}" | jq -e "$1"; } # FILTER COMMAND...
 differs() { [ "$("${@:2}")" != "$1" ]; }
+resolves() { dig +short -p "$1" @127.0.0.1 "$2" | grep -x 127.0.0.1; } # PORT NAME
 now() { date -u +%FT%T.%NZ; }
 
 start() { daemon "$@" & echo $! >"$W/$1/pid"; }

@@ -84,7 +84,7 @@ func runPlan(t *testing.T, s settings, p plan) (o outcome) {
 		o.took, o.finished = time.Since(began).Round(time.Second), true
 		if o.failure != "" {
 			o.details = strings.Join(w.outputs[max(0, len(w.outputs)-8):], "\n")
-			for _, h := range slices.Concat(w.members, w.standbys, w.former.members) {
+			for _, h := range slices.Concat(w.members, w.standbys, w.former.members, w.discovery.agents) {
 				o.details += fmt.Sprintf("\n--- log of %s\n%s", h, h.log())
 			}
 			for _, h := range w.hosts {

@@ -89,6 +89,7 @@ func (w *world) recoverFrom(source string, released bool, parent *history, s spa
 	r := w.perform(command{host: h, arguments: fmt.Sprintf("restore %s $(identity %s)", source, h)})
 	w.serve(h, "")
 	w.adopt(parent, s, h)
+	w.reconnectAgents(r)
 	w.followHints(h, r.text())
 	w.must("on %s %s", h, scheduleArguments)
 	w.backups.scheduled = true
@@ -105,5 +106,6 @@ func (w *world) importSnapshot() {
 	w.adopt(w.history, atLeast(before), h)
 	w.followHints(h, r.text())
 	w.ledger, w.backups = ledger{}, backups{}
+	w.dropAgents()
 	w.furnish()
 }

@@ -31,6 +31,9 @@ func (w *world) rehearse(flags string) {
 	w.must("%s", promote)
 	w.adopt(production, atLeast(w.acknowledged()), h)
 	w.awaitWrites(1)
+	if w.discovery.agents != nil {
+		w.checkDiscovery()
+	}
 	if !h.released {
 		w.checkGrant(h, token, !lost)
 	}

@@ -114,8 +114,11 @@ func (w *world) rotateSecret() {
 	w.changes(func() { w.administer("rotate secret") }, fmt.Sprintf("secret_since %s", w.admin()))
 }
 
+// rotateGossip excludes a removed agent.
 func (w *world) rotateGossip() {
+	w.removeAgent()
 	w.changes(func() { w.administer("rotate gossip") }, fmt.Sprintf("on %s consul keygen -cluster", w.admin()))
+	w.checkRemovedAgent()
 }
 
 func (w *world) rotateKMS() {

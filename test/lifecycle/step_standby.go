@@ -93,6 +93,7 @@ func (w *world) succeed(successors []*host, s span) {
 	w.crash(w.former.members...)
 	w.former = formerCluster{members: w.members}
 	w.adopt(w.history, s, slices.Clone(successors)...)
+	w.checkDiscovery()
 	w.former.root = w.rotation("")
 	w.standbys = slices.DeleteFunc(slices.Clone(w.standbys), func(h *host) bool { return slices.Contains(w.members, h) })
 }

@@ -48,6 +48,7 @@ type world struct {
 	issuer    *oidcIssuer // nil until a step needs it
 	provider  keyProvider // of the step move-to-provider
 	console   console
+	discovery discovery
 
 	// Only the etcd and Consul modes use the rest.
 	probes   int       // writes so far that asked which cluster a host serves
@@ -144,6 +145,7 @@ func (w *world) bootstrap(s situation) {
 	w.serve(first, "")
 	w.adopt(new(history), span{}, first)
 	w.furnish()
+	w.checkDiscovery()
 }
 
 // furnish gives a new cluster a recovery code and the named CA "web".
