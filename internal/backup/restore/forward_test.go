@@ -554,3 +554,12 @@ func BenchmarkRevocations(b *testing.B) {
 		})
 	}
 }
+
+func TestConsulKeyringIsCarriedOver(t *testing.T) {
+	t.Parallel()
+	f := newFormer(t)
+	f.put("gossip-keyring", "old")
+	f.mark()
+	f.put("gossip-keyring", "next")
+	f.restore(readLog, false).want("gossip-keyring", "next")
+}

@@ -26,7 +26,8 @@
 //
 // # Lock order
 //
-// Agent.syncing is acquired before Agent.mu. The gossip locks are leaf locks. The Directory is
+// Agent.syncing is acquired before Agent.mu. gossip.keysMu is acquired before gossipStage.mu and
+// the locks of serf. The Directory is
 // never called while mu is held.
 //
 // # Stored documents

@@ -32,6 +32,7 @@ type gossip struct {
 	o              GossipOptions
 	serf           *serf.Serf
 	stage          *gossipStage
+	queried        chan struct{} // see KeysQueried
 	rekeyed        chan struct{} // signals that the agent has received a key that it had missed
 	log            *serfLog
 	events         chan serf.Event
@@ -48,7 +49,8 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	if o.Port == 0 && o.Advertise != "" && o.AdvertisePort == 0 && o.Advertise != o.Bind {
 		return nil, errors.New("cannot advertise a different address when gossip listens on a random port")
 	}
-	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), changedMembers: make(chan []string, 512), rekeyed: make(chan struct{}, 1)}
+	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), changedMembers: make(chan []string, 512)}
+	g.queried, g.rekeyed = make(chan struct{}, 1), make(chan struct{}, 1)
 	if o.RetryInterval == 0 {
 		g.o.RetryInterval = defaultRetryInterval
 	}

@@ -160,7 +160,17 @@ func (g *gossip) acceptQueriesLocked() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.kept = k
+	select {
+	case g.queried <- struct{}{}:
+	default:
+	}
 }
+
+// KeysQueried returns a channel that receives a value after a query has changed this agent's keys.
+func (a *Agent) KeysQueried() <-chan struct{} { return a.gossip.queried }
+
+// ConfiguredKey returns GossipOptions.Key, which a rotation may have replaced.
+func (a *Agent) ConfiguredKey() []byte { return a.gossip.o.Key }
 
 // Keyring holds the gossip keys of an agent.
 type Keyring struct {

@@ -60,7 +60,20 @@ func (f *Follower) step(ctx context.Context) (again bool, err error) {
 	if len(own.Keys) > 0 {
 		q.Proof = proofOf(own.Keys[0], q.Node)
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	queried := a.KeysQueried()
+	go func() {
+		select {
+		case <-queried: // the report is outdated
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
 	k, err := f.Fetch(ctx, q)
+	if ctx.Err() != nil {
+		return true, nil
+	}
 	if err != nil {
 		return false, err
 	}

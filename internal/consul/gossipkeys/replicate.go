@@ -63,8 +63,8 @@ func (s *Service) prepare(ctx context.Context) (n *snapshot, c *census, err erro
 // keyring. The agents that are not known to be down must also have this server's primary key,
 // because this server may have missed a rotation.
 func (s *Service) replicate(ctx context.Context, n *snapshot, c *census) error {
-	own := s.ownKeys()
-	if a := s.o.Agent(); a == nil || !a.Encrypted() || len(own) == 0 || slices.ContainsFunc(c.failed, c.silent) {
+	a, own := s.o.Agent(), s.ownKeys()
+	if a == nil || !a.Encrypted() || len(own) == 0 || slices.ContainsFunc(c.failed, c.silent) {
 		return nil
 	}
 	primary := idOf(own[0])
@@ -77,6 +77,9 @@ func (s *Service) replicate(ctx context.Context, n *snapshot, c *census) error {
 		return err
 	}
 	n.Keys, n.replicated = keysOf(own), true
+	if k := a.ConfiguredKey(); k != nil && n.index(k) < 0 { // it must not return after a restore
+		n.Retired = []string{idOf(k)}
+	}
 	if err := s.store(ctx, n); err != nil {
 		return err
 	}

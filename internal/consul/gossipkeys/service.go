@@ -147,9 +147,9 @@ func (s *Service) current(ctx context.Context) (*snapshot, error) {
 	case n.coverage == Plaintext:
 		n.Keys, n.replicated, n.ready = nil, false, false
 	case s.o.Secrets == nil && n.Cluster != n.cluster:
-		if own, configured := s.o.Agent().GossipKeys(); configured && n.index(own[0]) < 0 && !slices.Contains(n.Retired, idOf(own[0])) {
-			s.o.Log.Info("this server's gossip key is unknown to the restored keyring, and replaces it")
-			n.Keys = keysOf(own)
+		if k := s.o.Agent().ConfiguredKey(); k != nil && n.index(k) < 0 && !slices.Contains(n.Retired, idOf(k)) {
+			s.o.Log.Warn("the configured gossip key is unknown to the restored keyring, and replaces it", "hint", "unless the key is newer than the backup, rotate it with `holdfast consul keyring`")
+			n.Keys = []key{{Secret: k}}
 		}
 	default:
 		return n, nil

@@ -168,6 +168,23 @@ func TestRevocationDuringRotation(t *testing.T) {
 	}
 }
 
+func TestRestoredKeyringYieldsOnlyToUnknownConfiguredKey(t *testing.T) {
+	l, restored := newLab(t), bytes.Repeat([]byte{2}, keySize)
+	for retired, want := range map[string][]byte{idOf(l.first): restored, "another": l.first} {
+		n, err := l.current(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.Keys, n.Retired, n.cluster = []key{{Secret: restored}}, []string{retired}, n.cluster+1
+		if err := l.store(t.Context(), n); err != nil {
+			t.Fatal(err)
+		}
+		if n, _, err = l.prepare(t.Context()); err != nil || len(n.Keys) != 1 || n.index(want) != 0 {
+			t.Errorf("retired %s: unexpected keyring, %v", retired, err)
+		}
+	}
+}
+
 func FuzzRing(f *testing.F) {
 	f.Add([]byte(`{"keys":[{"secret":"X4SYOinf2pTAcAHRhpj7dA==","after":{"time":1}}],"cluster":"7"}`))
 	f.Add(make([]byte, keySize))
