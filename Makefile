@@ -145,6 +145,11 @@ test-consul-clients: build ## Run real Consul clients with least-privilege ACL t
 	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/consul/template install tool
 	cd test && PATH=$(CURDIR)/bin:$$PATH HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_CLIENTS=1 $(GOTEST) -count=1 -v ./clients
 
+# Requires Consul 1.7.3, which conda-forge provides, on the PATH or its absolute path in CONSUL_BIN.
+.PHONY: test-consul-migration
+test-consul-migration: build ## Migrate five Consul agents by the guide, and roll back
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_MIGRATE_FROM=$${CONSUL_BIN:-consul} $(GOTEST) -count=1 -v -timeout 20m -run '^TestConsulMigration$$' ./clients
+
 test-conformance-k8s: build ## Test encryption and KMS v2 against Kubernetes' packages
 	cd test/compat/k8s && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 ./...
 

@@ -4,4 +4,6 @@
 //
 // `make test-consul-clients` runs the tests. HOLDFAST_BIN can also name a binary of Consul, to check
 // the tests themselves.
+//
+// `make test-consul-migration` runs the commands of docs/guides/migrating-from-consul.md.
 package clients

@@ -65,6 +65,8 @@ type Consul struct {
 	// GossipKey is a base64-encoded key of 16, 24 or 32 bytes. If GossipKey is empty, the key
 	// stored by an earlier start is used. If no key is stored, gossip is unencrypted.
 	GossipKey string
+	// NoKeyringFile prevents the import of Consul's keyring file, which Consul did not maintain.
+	NoKeyringFile bool
 	// GossipSealed requires encrypted gossip. It is set if other hosts can reach the gossip port
 	// and plaintext was not explicitly allowed.
 	GossipSealed bool

@@ -416,6 +416,9 @@ func consulValidate(args []string, std streams) error {
 	if *quiet {
 		return nil
 	}
+	for _, problem := range consulagent.ImportProblems(result.Config) {
+		fmt.Fprintf(std.err, "warning: migration from Consul: %s\n", problem)
+	}
 	for _, w := range result.Warnings {
 		fmt.Fprintf(std.err, "warning: %s\n", w)
 	}

@@ -238,6 +238,9 @@ func (r *reader) join(s *settings, c *config.Config, o Options) error {
 			return errors.New("encrypt: expected 16, 24 or 32 bytes in base64 (`holdfast consul keygen` generates a key)") // the message must not contain the key
 		}
 	}
-	a.GossipKey = s.encrypt
+	a.GossipKey, a.NoKeyringFile = s.encrypt, s.noKeyringFile
+	if s.noKeyringFile {
+		r.warn("", "disable_keyring_file applies only to Consul's file: the gossip keyring is always stored in the data directory, encrypted at rest")
+	}
 	return nil
 }

@@ -287,8 +287,11 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 }
 
 // hasKeyring reports whether an agent has run in the data directory before. A previously used
-// directory may contain a gossip key, which only the agent can decrypt.
+// directory may contain a gossip key, which only the agent can decrypt or import from Consul.
 func hasKeyring(dataDir string, o Options) bool {
-	entries, err := o.ReadDir(dataDir)
-	return err == nil && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "KEYRING" })
+	has := func(dir, name string) bool {
+		entries, err := o.ReadDir(dir)
+		return err == nil && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == name })
+	}
+	return has(dataDir, "KEYRING") || has(filepath.Join(dataDir, "serf"), "local.keyring")
 }

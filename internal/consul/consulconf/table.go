@@ -53,7 +53,7 @@ type settings struct {
 	sockets                                struct{ user, group, mode string }
 	retryJoin                              []string
 	retryInterval                          time.Duration
-	rejoin                                 bool
+	rejoin, noKeyringFile                  bool
 	encrypt                                string
 	verifyGossipIn, verifyGossipOut        bool
 	autoEncrypt                            autoEncryptSettings
@@ -218,7 +218,7 @@ func joinKeys() []key {
 		{name: "encrypt", class: supported, what: "the gossip key: 16, 24 or 32 bytes in base64 (`holdfast consul keygen` generates a key)", bind: func(s *settings) any { return &s.encrypt }},
 		{name: "encrypt_verify_incoming", class: supported, what: "reject unencrypted gossip if there is a gossip key; default: true. The value false needs -insecure-allow-plaintext, and `holdfast consul tls migrate` overrides it", bind: func(s *settings) any { return &s.verifyGossipIn }},
 		{name: "encrypt_verify_outgoing", class: supported, what: "encrypt outgoing gossip if there is a gossip key; default: true. The value false needs -insecure-allow-plaintext, and `holdfast consul tls migrate` overrides it", bind: func(s *settings) any { return &s.verifyGossipOut }},
-		{name: "disable_keyring_file", class: ignored, only: []any{false}, what: "the gossip keyring is always stored in the data directory, encrypted at rest"},
+		{name: "disable_keyring_file", class: supported, what: "do not import Consul's keyring file; Holdfast's own keyring is always stored in the data directory, encrypted at rest", bind: func(s *settings) any { return &s.noKeyringFile }},
 	}
 }
 

@@ -122,7 +122,7 @@ func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*A
 		ready: make(chan struct{}), done: make(chan struct{}), contacted: make(chan struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openEnrollment, a.openMetrics, a.openACLs, a.openIssued, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.openAdminSocket, a.writePid} {
+	for _, step := range []func(context.Context) error{a.openDataDir, a.importConsul, a.openTLS, a.openEnrollment, a.openMetrics, a.openACLs, a.openIssued, a.openRPC, a.openDiscovery, a.finishImport, a.writePlainFiles, a.openMember, a.ensureRoot, a.openAdminSocket, a.writePid} {
 		if err := step(ctx); err != nil {
 			a.cancel(err)
 			return nil, errors.Join(node.Advise(err), a.closeParts())

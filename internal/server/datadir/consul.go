@@ -25,7 +25,7 @@ func (d *Dir) checkConsulFiles(c *config.Consul, names, foreign []string) error 
 			if !member && (exists(name, "raft", "raft.db") || exists(name, "raft", "wal") || len(snapshots) > 0) {
 				return ErrForeign.WithHint("%s contains Consul server data, which Holdfast cannot read, so the server would start empty. "+
 					"Start Consul again and run `consul snapshot save FILE`. Then stop Consul, rename that directory, start Holdfast, "+
-					"and run `holdfast consul snapshot restore FILE` once for the cluster (docs/cluster/consul-agents.md)", d.Path(d.env.FS.PathJoin(name, "raft")))
+					"and run `holdfast consul snapshot restore FILE` once for the cluster (docs/guides/migrating-from-consul.md)", d.Path(d.env.FS.PathJoin(name, "raft")))
 			}
 		}
 	}
@@ -40,9 +40,12 @@ func (d *Dir) checkConsulFiles(c *config.Consul, names, foreign []string) error 
 	if own, err := (ownFS{d.env.FS, d.dir}).List(d.Path("log")); err == nil && len(own) == 0 && !exists(SealedFiles) {
 		return ErrForeign.WithHint("the path %s is reserved for the Raft log: rename that directory, and change log_file if it refers to that directory", d.Path("log"))
 	}
-	if exists("node-id") && (exists("services") || exists("checks") || exists("serf", "local.keyring")) {
-		d.env.Log.Warn("this data directory was used by Consul; its gossip keys and the services and checks registered through the HTTP API are not migrated",
-			"data-dir", d.dir, "hint", "set encrypt and register the services again; definitions in configuration files are not affected")
-	}
 	return nil
+}
+
+// OwnNames returns the sorted names of the entries that Holdfast has created in the directory.
+func (d *Dir) OwnNames() ([]string, error) {
+	names, err := d.env.FS.List(d.dir)
+	slices.Sort(names)
+	return slices.DeleteFunc(names, func(name string) bool { return !ownName(name) || name == "lost+found" }), err
 }
