@@ -40,7 +40,7 @@ var checkedRequests = []struct{ check, request, body, shows string }{
 	{"write event:deploy", "PUT /v1/event/fire/deploy", "", ""},
 	{"read event:deploy", "GET /v1/event/list", "", "deploy"},
 	{"read keyring:", "GET /v1/operator/keyring", "", ""},
-	{"read operator:", "GET /v1/operator/raft/configuration", "", ""},
+	{"write operator:", "PUT /v1/agent/force-leave/none", "", ""},
 	{"do health", "GET /health", "", ""},
 	{"do status", "POST /v3/maintenance/status", "{}", ""},
 	{"do member-list", "POST /v3/cluster/member/list", "{}", ""},
@@ -53,6 +53,8 @@ var checkedRequests = []struct{ check, request, body, shows string }{
 	{"do auth-status", "POST /v3/auth/status", "{}", ""},
 	{"do auth-change", "POST /v3/auth/user/list", "{}", ""},
 	{"do audit-read", "GET /holdfast/v1/audit/key", "", ""},
+	{"do upgrade-finish", "POST /holdfast/v1/upgrade/finish", "{}", ""},
+	{"do read-only", "POST /holdfast/v1/read-only", "{}", ""},
 	{"do ca-read", "GET /holdfast/v1/ca/authorities", "", ""},
 	{"do ca-manage", "POST /holdfast/v1/ca/authorities/web/est", "{}", ""},
 	{"do ca-issue", "POST /holdfast/v1/ca/authorities/web/sign", "{}", ""},
@@ -145,7 +147,7 @@ func TestAccessCheckAgreesWithRequests(t *testing.T) {
 					t.Fatalf("access check %s %s: %d %s", name, c.check, status, text)
 				}
 				status, text = send(c.request, strings.ReplaceAll(c.body, "SELF", name))
-				denied := status == http.StatusForbidden || strings.Contains(text, "user name not found") || !strings.Contains(text, c.shows)
+				denied := status == http.StatusForbidden || strings.Contains(text, "user name not found") || strings.Contains(text, "user name is empty") || !strings.Contains(text, c.shows)
 				if denied == d.Allowed {
 					t.Errorf("auth %sd, %s %s: the check says %v, but the request returns %d %.80q", auth, name, c.check, d.Allowed, status, text)
 				}

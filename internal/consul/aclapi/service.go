@@ -20,6 +20,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -41,6 +42,8 @@ type Options struct {
 	// NodesByToken returns the agents that obtained a certificate with a token, by accessor ID. The
 	// ID is empty if it is unknown. NodesByToken is nil if tokens cannot obtain certificates.
 	NodesByToken func(context.Context) (map[string][]string, error)
+	// Outlets lists the backup recipients and the other outlets of the cluster. It is optional.
+	Outlets func(context.Context) ([]pkitypes.Credential, error)
 }
 
 // Service serves the ACL endpoints. It is safe for concurrent use.

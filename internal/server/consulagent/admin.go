@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
@@ -54,6 +55,15 @@ func (a *Agent) ownBackups() (*backup.Service, error) {
 		return n.Backups(), nil
 	}
 	return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no state")
+}
+
+// outlets implements aclapi.Options.Outlets.
+func (a *Agent) outlets(ctx context.Context) ([]pkitypes.Credential, error) {
+	backups, err := a.ownBackups()
+	if err != nil {
+		return nil, err
+	}
+	return backups.Outlets(ctx)
 }
 
 // ownRecord returns the core and the audit log of this server's member. A client agent has no core

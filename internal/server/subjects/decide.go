@@ -15,6 +15,7 @@ import (
 func (s *Service) decide(q question) (allowed bool, reason string, err error) {
 	r := &q.resource
 	r.Action = s.required(r.Action)
+	q.who = s.callerOf(q.who, r.Action)
 	if q.verb == policy.List && !s.o.ListPolicy {
 		q.verb = policy.Read
 	}
@@ -46,6 +47,15 @@ func (s *Service) required(a policy.Action) policy.Action {
 		return policy.AuthAdmin
 	}
 	return a
+}
+
+// callerOf returns who as the API that serves a sees it. The admin API of `holdfast server` ignores
+// etcd's users.
+func (s *Service) callerOf(who policy.Principal, a policy.Action) policy.Principal {
+	if s.o.Mode == config.ModeServer && (a == policy.AuditRead || a == policy.FinishUpgrade || a == policy.MakeReadOnly) {
+		return who.WithUser("", 0, false)
+	}
+	return who
 }
 
 // catalogDenial returns why the state machine would deny a write to the node that owns the resource,

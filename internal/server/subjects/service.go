@@ -105,7 +105,7 @@ func (s *Service) Self(ctx context.Context, who policy.Principal) (*admintypes.A
 		}
 	}
 	may := func(a policy.Action, name string) bool {
-		return policy.Decide(&now.view, &who, policy.Do, &policy.Resource{Space: policy.Control, Action: a, Name: name}).Allowed
+		return policy.Decide(&now.view, new(s.callerOf(who, a)), policy.Do, &policy.Resource{Space: policy.Control, Action: a, Name: name}).Allowed
 	}
 	for _, a := range policy.Actions() {
 		if may(a, "") {
