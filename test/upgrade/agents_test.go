@@ -54,16 +54,20 @@ func TestRollingAgents(t *testing.T) {
 	p.upgradeMember(2)
 	check(t, admin.await("the upgrade is finished", admin.cli("upgrade", "finish")))
 	p.expect("web", "db", "stolen")
+	p.restartAgent("stolen", p.former) // an upgraded member sees its certificate
+	p.expect("web", "db", "stolen")
 	p.rotate(true, 6)
 
 	t.Log("the only older agent has been removed, and another agent is off")
 	check(t, admin.cli("access", "remove", "stolen")())
+	check(t, admin.cli("access", "add", "stolen", "--role", "agent", "--out", admin.path("replacement"))())
+	p.refused("still take part: stolen", "rotate", "gossip")
 	p.restartAgent("db", p.today)
 	p.enroll("newcomer", p.today)
 	p.expect("web", "db", "stolen", "newcomer")
 	check(t, p.agents["db"].Stop())
 	p.expect("web", "stolen", "newcomer")
-	if r := p.rotate(false, 5); !slices.Equal(r.Enrolled, []string{"newcomer"}) {
+	if r := p.rotate(false, 5); !slices.Equal(r.Enrolled, []string{"newcomer", "stolen"}) {
 		t.Errorf("enrolled since the revocation: %q", r.Enrolled)
 	}
 	p.restartAgent("db", p.today)

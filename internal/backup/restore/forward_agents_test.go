@@ -47,7 +47,7 @@ func TestAgentsStayRevoked(t *testing.T) {
 	want := map[string]string{
 		"cluster": `{"keyID":1,"revoked":{"later":6,"revoked":5},"roots":["AQ=="],"serial":9,"stage":"complete"}`,
 		"host/s1": before["host/s1"], "host/same": before["host/same"], "host/replaced": `{"revoked":false}`,
-		"host/s2": `{"revoked":true}`, "host/revoked": `{"revoked":true}`, "host/later": `{"revoked":true}`,
+		"host/s2": `{"revoked":true,"revokedAt":9}`, "host/revoked": `{"revoked":true,"revokedAt":9}`, "host/later": `{"revoked":true,"revokedAt":9}`,
 	}
 	const tally = "agent=later,replaced,revoked,s2 agent-key=later,revoked"
 	for name, read := range readers() {

@@ -27,8 +27,7 @@
 // # Lock order
 //
 // Agent.syncing is acquired before Agent.mu. gossip.keysMu is acquired before gossipStage.mu and
-// the locks of serf. The Directory is
-// never called while mu is held.
+// the locks of serf. The Directory is never called while mu is held.
 //
 // # Stored documents
 //

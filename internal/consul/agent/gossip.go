@@ -40,6 +40,7 @@ type gossip struct {
 	nameConflict   atomic.Bool   // another agent uses the same node name; cleared when the catalog accepts this agent
 
 	storedMembers []string
+	failedAt      sync.Map // maps the name of a failed member to the time.Time of its failure
 
 	keysMu sync.Mutex // serializes changes of stage, and is acquired before its lock
 }
@@ -163,6 +164,13 @@ func (g *gossip) handleEvent(e serf.Event) {
 		names := make([]string, 0, len(e.Members))
 		for _, m := range e.Members {
 			names = append(names, m.Name)
+			switch e.Type {
+			case serf.EventMemberFailed:
+				g.failedAt.Store(m.Name, g.a.o.Now())
+			case serf.EventMemberJoin, serf.EventMemberReap:
+				g.failedAt.Delete(m.Name)
+			default: // after force-leave, memberlist still regards the member as failed
+			}
 		}
 		if e.Type == serf.EventMemberJoin { // the new member may be the first reachable server
 			g.a.wake()

@@ -3,6 +3,7 @@ package agent
 import (
 	"encoding/base64"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/hashicorp/serf/serf"
@@ -27,6 +28,14 @@ func (f queryFilter) NotifyMsg(message []byte) {
 	if len(message) > 0 && (message[0] != serfQuery || f.stage.exposed()) {
 		f.Delegate.NotifyMsg(message)
 	}
+}
+
+// JustFailed reports whether a member has failed so recently that queries are still sent to it. A
+// suspended process reads them when it resumes.
+func (a *Agent) JustFailed(name string) bool {
+	value, _ := a.gossip.failedAt.Load(name)
+	at, ok := value.(time.Time)
+	return ok && a.o.Now().Sub(at) <= memberlist.DefaultLANConfig().GossipToTheDeadTime+time.Second
 }
 
 // ListKeys returns the gossip keys of every member.

@@ -97,6 +97,7 @@ func TestMembers(t *testing.T) {
 	}
 	stop() // without a word
 	until(t, "the silent one is failed", func() bool { return statusOf(a, "node-02") == MemberFailed })
+	until(t, "the failure is recent", func() bool { return a.JustFailed("node-02") && !a.JustFailed("node-01") })
 	if err := a.ForceLeave("nobody", false); err == nil || err.Error() != "agent: No node found with name 'nobody'" {
 		t.Error(err)
 	}

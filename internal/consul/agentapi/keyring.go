@@ -37,7 +37,8 @@ func (c *Client) FetchKeyring(ctx context.Context, q gossipkeys.Query, remembere
 	}
 	err = ErrNoServers
 	for _, address := range servers {
-		_, err = c.attempt(ctx, address, rpcRequest{path: pathFetchKeyring, body: body, wait: gossipkeys.MaxWait, decode: into(&k)})
+		k = gossipkeys.Keyring{}
+		_, err = c.attempt(ctx, address, rpcRequest{path: pathFetchKeyring, body: body, wait: gossipkeys.MaxWait, decode: func(body []byte) error { return decodeKeyring(body, &k) }})
 		if err == nil {
 			return k, nil
 		}
@@ -54,22 +55,21 @@ func (c *Client) OperateKeyring(ctx context.Context, who policy.Principal, cmd g
 	if err != nil {
 		return r, err
 	}
-	_, err = c.invoke(ctx, rpcRequest{path: pathOperateKeyring, who: who, body: body, write: cmd.Verb != gossipkeys.List, decode: into(&r)})
+	_, err = c.invoke(ctx, rpcRequest{path: pathOperateKeyring, who: who, body: body, write: cmd.Verb != gossipkeys.List, decode: func(body []byte) error { return decodeKeyring(body, &r) }})
 	return r, err
 }
 
-func into[T any](v *T) func([]byte) error {
-	return func(body []byte) error {
-		if *v = *new(T); json.Unmarshal(body, v) != nil {
-			return ErrBadAnswer
-		}
-		return nil
+// decodeKeyring decodes the request or the response of a keyring call.
+func decodeKeyring(body []byte, into any) error {
+	if json.Unmarshal(body, into) != nil {
+		return ErrBadAnswer
 	}
+	return nil
 }
 
 func (s *Server) fetchKeyring(ctx context.Context, from caller, body []byte) (result []byte, err error) {
 	var q gossipkeys.Query
-	if len(body) > maxText || json.Unmarshal(body, &q) != nil {
+	if len(body) > maxText || decodeKeyring(body, &q) != nil {
 		return nil, refusal{ErrMalformed}
 	}
 	err = s.block(ctx, from, gossipkeys.MaxWait, func(ctx context.Context) error {
@@ -84,7 +84,7 @@ func (s *Server) fetchKeyring(ctx context.Context, from caller, body []byte) (re
 
 func (s *Server) operateKeyring(ctx context.Context, from caller, body []byte) (result []byte, err error) {
 	var cmd gossipkeys.Command
-	if len(body) > maxText || json.Unmarshal(body, &cmd) != nil {
+	if len(body) > maxText || decodeKeyring(body, &cmd) != nil {
 		return nil, refusal{ErrMalformed}
 	}
 	err = s.work(ctx, func(ctx context.Context) error {

@@ -2,7 +2,6 @@ package gossipkeys
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,6 +31,8 @@ type census struct {
 	reports map[string]reportRow
 	// Sorted node names. Only revoked, which lists live members, includes revoked hosts.
 	alive, failed, left, revoked []string
+	// lingering lists the revoked hosts that have failed, but to which gossip is still sent.
+	lingering []string
 }
 
 func (s *Service) census(ctx context.Context, n *snapshot, hosts Hosts) (*census, error) {
@@ -45,8 +46,8 @@ func (s *Service) census(ctx context.Context, n *snapshot, hosts Hosts) (*census
 	}
 	c := &census{hosts: hosts, reports: map[string]reportRow{}}
 	for _, kv := range rows.KVs {
-		var r reportRow
-		if err := json.Unmarshal(kv.Value, &r); err != nil {
+		r, err := decodeReport(kv.Value)
+		if err != nil {
 			return nil, fmt.Errorf("read row %q: %w", kv.Key, err)
 		}
 		c.reports[strings.TrimPrefix(string(kv.Key), reportPrefix)] = r
@@ -57,6 +58,8 @@ func (s *Service) census(ctx context.Context, n *snapshot, hosts Hosts) (*census
 		case c.isRevoked(m.Name):
 			if live {
 				c.revoked = append(c.revoked, m.Name)
+			} else if a.JustFailed(m.Name) {
+				c.lingering = append(c.lingering, m.Name)
 			}
 		case live:
 			c.alive = append(c.alive, m.Name)
@@ -131,6 +134,9 @@ func (c *census) checkRecipients(n *snapshot) error {
 	}
 	if len(c.revoked) > 0 {
 		return errRevokedHost.WithHint("keys travel by gossip in this cluster, and these revoked hosts still take part: %s. %s", list(c.revoked), remedy)
+	}
+	if len(c.lingering) > 0 {
+		return ErrUnconfirmed.WithHint("gossip is sent to a failed agent for 30 seconds, so the key could reach these revoked hosts: %s. Run the command again after that time", list(c.lingering))
 	}
 	unknown := filter(c.alive, func(name string) bool { return !c.hosts[name].Valid && !c.hosts[c.reports[name].Holder].Valid })
 	if len(unknown) > 0 && n.coverage == AllCertified && c.hosts.lastRevocation() != (Moment{}) {

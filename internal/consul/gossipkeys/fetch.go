@@ -42,6 +42,11 @@ type reportRow struct {
 	Holder string `json:"holder,omitempty"`
 }
 
+func decodeReport(value []byte) (r reportRow, err error) {
+	err = json.Unmarshal(value, &r)
+	return r, err
+}
+
 // Query is an agent's request for the keyring.
 type Query struct {
 	Node   string `json:"node"`
@@ -155,8 +160,8 @@ func (s *Service) record(ctx context.Context, n *snapshot, node string, r report
 		return err
 	}
 	for _, kv := range rows.KVs {
-		var old reportRow
-		if bytes.Equal(kv.Value, value) || r.Holder != node && r.Holder != "" && json.Unmarshal(kv.Value, &old) == nil && (old.Holder == node || old.Holder == "") {
+		old, err := decodeReport(kv.Value)
+		if bytes.Equal(kv.Value, value) || r.Holder != node && r.Holder != "" && err == nil && (old.Holder == node || old.Holder == "") {
 			return nil
 		}
 	}

@@ -27,12 +27,18 @@ type Host struct {
 	Valid    bool   // one of the certificates is valid
 	Enrolled Moment // the latest enrollment; a renewal is not an enrollment
 	Revoked  Moment // the latest revocation, or zero
+	// Unclaimed means that the last agent with this name used a certificate that is now revoked. The
+	// name then stands for that host, even if another certificate has been issued.
+	Unclaimed bool
 }
 
 // Hosts maps node names to their certificates.
 type Hosts map[string]Host
 
-func (hs Hosts) revoked(name string) bool { return !hs[name].Valid && hs[name].Revoked != Moment{} }
+func (hs Hosts) revoked(name string) bool {
+	h := hs[name]
+	return h.Unclaimed || !h.Valid && h.Revoked != Moment{}
+}
 
 func (hs Hosts) lastRevocation() (last Moment) {
 	for _, h := range hs {

@@ -185,11 +185,14 @@ func TestRestoredKeyringYieldsOnlyToUnknownConfiguredKey(t *testing.T) {
 	}
 }
 
-func FuzzRing(f *testing.F) {
+func FuzzRows(f *testing.F) {
 	f.Add([]byte(`{"keys":[{"secret":"X4SYOinf2pTAcAHRhpj7dA==","after":{"time":1}}],"cluster":"7"}`))
 	f.Add(make([]byte, keySize))
 	f.Add([]byte(`{}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
+		if r, err := decodeReport(value); err == nil && len(r.Keys) > len(value) {
+			t.Error("a report has more keys than bytes")
+		}
 		if r, err := decodeRing(value); err == nil && len(value) > 0 && len(r.Keys) == 0 {
 			t.Error("a row without a key was accepted")
 		}

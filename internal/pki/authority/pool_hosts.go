@@ -15,6 +15,7 @@ import (
 // key.
 type PoolCertificate struct {
 	Name      string
+	Calling   bool // an agent of this name last called a member with this certificate
 	Valid     bool
 	Enrolled  int64     // the revision of an agent's first certificate, and otherwise 0
 	Revoked   int64     // the revision of the revocation, or 0
@@ -61,7 +62,16 @@ func (rm *Removals) poolCertificate(ctx context.Context, kv *mvcc.KV, role polic
 		c.Enrolled = kv.CreateRevision
 	}
 	name := parseName(strings.TrimPrefix(string(kv.Key), issuedPrefix))
-	row, err := rm.getKV(ctx, state.RevokedKey(name), true)
+	var contact contactRecord
+	row, err := rm.getKV(ctx, []byte(contactPrefix+c.Name), true)
+	if err == nil && row != nil {
+		err = decodeRecord(row, &contact)
+	}
+	if err != nil {
+		return c, err
+	}
+	c.Calling = contact.Certificate == nameText(name)
+	row, err = rm.getKV(ctx, state.RevokedKey(name), true)
 	if err != nil {
 		return c, err
 	}
