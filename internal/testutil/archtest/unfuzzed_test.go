@@ -44,6 +44,7 @@ var unfuzzed = map[string]string{
 	"(*internal/pki/kmskeys.Keys).inventory":                 ownRow,
 	"internal/pki/acme.readAccount":                          ownRow,
 	"internal/pki/acme.readExternal":                         ownRow,
+"internal/pki/authority.collidingCredential": ownRow,
 	"internal/pki/authority.exportRows":                      ownRow,
 	"internal/server/auditexport.displayName":                commandLine,
 	"internal/cli.memberIDs":                                 ownAnswer + ", as etcdctl prints it",
