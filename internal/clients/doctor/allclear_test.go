@@ -270,6 +270,7 @@ func TestConsulSetups(t *testing.T) {
 		{"somebody's image", "== c.yml\nservices: {one: {image: progrium/consul, command: -server -bootstrap}}", notUnderstood},
 		{"a unit with its file", "== consul.service\n[Service]\nExecStart=consul agent -data-dir=/d -config-dir=/x/consul.d\n== a.json named\n" + secure, ""},
 		{"a part of a configuration", "== a.hcl\nclient_addr = \"0.0.0.0\"", notRead},
+		{"an enrolled agent", "== a.sh\nconsul agent -identity /i -data-dir=/d -bind=10.0.0.1", ""},
 		{"-dev on another address", "== a.sh\nconsul agent -dev -bind=10.0.0.1", open},
 		{"deny without ACLs", "== a.sh\nconsul agent -data-dir=/d -bind=127.0.0.1 -hcl 'acl { default_policy = \"deny\" }'", "setting-ignored"},
 		{"a key in a variable", "== a.json\n" + `{"data_dir": "/d", "encrypt": "${KEY}", "ca_file": "ca", "verify_server_hostname": true}`, notResolved},

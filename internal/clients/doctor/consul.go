@@ -92,8 +92,10 @@ func (c consul) evaluate(x *audit, p *process) {
 	if nested, flat := a.text("acl.default_policy"), a.text("acl_default_policy"); nested == "deny" && flat != "" && flat != nested {
 		x.addUnevaluated(notUnderstood, a.locationOf("acl_default_policy"), "acl_default_policy conflicts with acl.default_policy and may override it; remove acl_default_policy")
 	}
-	a.gossip()
-	a.rpc()
+	if !a.has("-identity") { // an enrolled agent always encrypts both
+		a.gossip()
+		a.rpc()
+	}
 	a.api()
 	a.files()
 }

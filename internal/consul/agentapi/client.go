@@ -215,7 +215,7 @@ func (c *Client) invoke(ctx context.Context, q rpcRequest) ([]byte, error) {
 	for {
 		servers := c.o.Servers()
 		if len(servers) == 0 {
-			return nil, ErrNoServers
+			return nil, c.noServers()
 		}
 		address, pause := c.choice.pick(servers)
 		if pause == 0 {

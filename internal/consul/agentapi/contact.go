@@ -26,3 +26,11 @@ func (s *Server) noteContact(r *http.Request, who policy.Principal) {
 	}
 	s.o.Contact(who, host, trusts)
 }
+
+// noServers returns ErrNoServers with the hint that fits this agent.
+func (c *Client) noServers() error {
+	if c.o.Trusts == nil {
+		return ErrNoServers
+	}
+	return ErrNoServers.WithHint("this agent has not reached a public port of its cluster yet; renew.yaml in its -identity directory lists them")
+}

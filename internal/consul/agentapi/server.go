@@ -320,7 +320,7 @@ func (s *Server) answer(w http.ResponseWriter, result []byte, err error) {
 	case errors.As(err, &unstarted):
 		head, result = appendFault([]byte{answerRefused}, unstarted.err), nil
 	case err != nil:
-		if fault.From(err).Kind == fault.Internal {
+		if fault.From(err).Kind == fault.Internal && !errors.Is(err, context.Canceled) { // the caller may disconnect
 			s.o.Log.Error("agent RPC failed", "error", err)
 		}
 		head, result = appendFault([]byte{answerFault}, err), nil

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/consul/gossipkeys"
@@ -38,6 +39,9 @@ var (
 func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (admintypes.GossipRotation, error) {
 	if n.config.Listen.Gossip == "" {
 		return admintypes.GossipRotation{}, n.explainNoGossip(ctx)
+	}
+	if n.core.FailedOver() { // the agents still answer gossip probes, but fetch keys from the successor
+		return admintypes.GossipRotation{}, pkitypes.ErrTakenOver
 	}
 	if n.discoveryServer.Load() == nil {
 		return admintypes.GossipRotation{}, errGossipStarting
