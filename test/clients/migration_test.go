@@ -279,6 +279,11 @@ func (m *migration) rollBack() {
 	}
 	m.startConsul()
 	m.run(m.hosts[0], m.documented("restore holdfast.snap"))
+	if m.autoEncrypt {
+		m.stop(m.hosts[:3])
+		m.stop(m.hosts[3:])
+		m.startConsul()
+	}
 }
 
 type serviceState struct {
@@ -301,10 +306,13 @@ func (m *migration) describe(h *host) (text string, ok bool) {
 	var checks map[string]checkState
 	var health []checkState
 	var rings []struct{ Keys map[string]int }
-	for path, answer := range (object{"agent/services": &services, "agent/checks": &checks, "catalog/node/" + h.name: &node, "health/node/" + h.name: &health, "operator/keyring": &rings}) {
+	for path, answer := range (object{"agent/services": &services, "agent/checks": &checks, "catalog/node/" + h.name: &node, "health/node/" + h.name: &health}) {
 		if err := m.on(h).call(http.MethodGet, path, nil, answer); err != nil {
 			return err.Error(), false
 		}
+	}
+	if err := m.on(m.hosts[0]).call(http.MethodGet, "operator/keyring", nil, &rings); err != nil { // Consul requires a server
+		return err.Error(), false
 	}
 	delete(node.Services, "consul")
 	health = slices.DeleteFunc(health, func(c checkState) bool { return c.CheckID == "serfHealth" && c.Status == "passing" })
