@@ -174,5 +174,20 @@ func (w *world) checkStatus() {
 			w.endPreviousRoot()
 		}
 	}
-	w.eventually("on %s status --check", w.admin())
+	line := fmt.Sprintf("on %s status --check", w.admin())
+	w.unrecorded(func() {
+		w.await(line, func() error {
+			r := w.ask("%s", line)
+			if needs := w.status(w.admin()).Needs; r.ok() || len(needs) > 0 && len(slices.DeleteFunc(needs, namesProbes)) == 0 {
+				return nil
+			}
+			return fmt.Errorf("`%s` fails with %s", line, r)
+		})
+	})
+}
+
+// namesProbes reports whether a problem concerns only the agent certificates in the ledger. The test
+// calls with them like an agent that is not enrolled and soon loses contact.
+func namesProbes(need statusNeed) bool {
+	return strings.HasPrefix(need.What, "these Consul agents are not enrolled") && !strings.Contains(need.What, `"agent`)
 }

@@ -300,6 +300,9 @@ func (a *Agent) knownToGossip(j agentapi.JoinRequest) bool {
 func (a *Agent) insecureACLSettings() (out []string) {
 	c := a.config.Consul
 	if !c.ACL.Enabled {
+		if c.Identity != "" {
+			return []string{"any client that can reach the HTTP API can read the catalog and change this node's services"}
+		}
 		return []string{"Consul's access rules apply: ACLs are disabled, so any client that can reach the HTTP API or the RPC port has full access"}
 	}
 	if c.Server && c.ACL.DefaultPolicy == "allow" {

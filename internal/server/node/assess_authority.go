@@ -84,7 +84,9 @@ func (o *overview) assessRemoved(ctx context.Context, s *Status) {
 			Remedy: "run `holdfast rotate ca --finish` once these clients have the current root, and then remove the previous root from the clients; `holdfast rotate status` lists the clients",
 		})
 	}
-	s.Advice = append(s.Advice, rotationAdvice(e))
+	if !o.core.FailedOver() { // hosts and agents follow the successor, so the keys must be rotated there
+		s.Advice = append(s.Advice, rotationAdvice(e))
+	}
 }
 
 // rotationAdvice recommends rotating keys after a member was removed. This is advice rather than a
