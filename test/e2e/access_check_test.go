@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -137,21 +138,26 @@ func TestAccessCheckAgreesWithRequests(t *testing.T) {
 	}
 	for _, auth := range []string{"disable", "enable"} {
 		s.must("ctl", "auth", auth)
+		var callers sync.WaitGroup
 		for _, name := range names {
 			send := s.requester(name, consul)
-			for _, c := range checkedRequests {
-				verb, resource, _ := strings.Cut(strings.ReplaceAll(c.check, "SELF", name), " ")
-				status, text := admin("POST /holdfast/v1/access/check", fmt.Sprintf(`{"name":%q,"verb":%q,"resource":%q}`, name, verb, resource))
-				var d admintypes.AccessDecision
-				if err := json.Unmarshal([]byte(text), &d); err != nil || status != http.StatusOK {
-					t.Fatalf("access check %s %s: %d %s", name, c.check, status, text)
+			callers.Go(func() {
+				for _, c := range checkedRequests {
+					verb, resource, _ := strings.Cut(strings.ReplaceAll(c.check, "SELF", name), " ")
+					status, text := admin("POST /holdfast/v1/access/check", fmt.Sprintf(`{"name":%q,"verb":%q,"resource":%q}`, name, verb, resource))
+					var d admintypes.AccessDecision
+					if err := json.Unmarshal([]byte(text), &d); err != nil || status != http.StatusOK {
+						t.Errorf("access check %s %s: %d %s", name, c.check, status, text)
+						return
+					}
+					status, text = send(c.request, strings.ReplaceAll(c.body, "SELF", name))
+					denied := status == http.StatusForbidden || strings.Contains(text, "user name not found") || strings.Contains(text, "user name is empty") || !strings.Contains(text, c.shows)
+					if denied == d.Allowed {
+						t.Errorf("auth %sd, %s %s: the check says %v, but the request returns %d %.80q", auth, name, c.check, d.Allowed, status, text)
+					}
 				}
-				status, text = send(c.request, strings.ReplaceAll(c.body, "SELF", name))
-				denied := status == http.StatusForbidden || strings.Contains(text, "user name not found") || strings.Contains(text, "user name is empty") || !strings.Contains(text, c.shows)
-				if denied == d.Allowed {
-					t.Errorf("auth %sd, %s %s: the check says %v, but the request returns %d %.80q", auth, name, c.check, d.Allowed, status, text)
-				}
-			}
+			})
 		}
+		callers.Wait()
 	}
 }
