@@ -87,6 +87,7 @@ func (p poolIssuer) Hosts(ctx context.Context) (gossipkeys.Hosts, error) {
 		if h.Revoked = h.Revoked.Latest(gossipkeys.Moment{Time: c.RevokedAt.UnixMilli(), Revision: c.Revoked}); c.Revoked == 0 {
 			h.Valid, h.Enrolled = h.Valid || c.Valid, h.Enrolled.Latest(gossipkeys.Moment{Revision: c.Enrolled})
 		}
+		h.Unclaimed = h.Unclaimed || c.Calling && c.Revoked != 0
 		hosts[c.Name] = h
 	})
 	if err != nil {
@@ -95,7 +96,7 @@ func (p poolIssuer) Hosts(ctx context.Context) (gossipkeys.Hosts, error) {
 	members, err := memberNames(ctx, p.core)
 	for _, name := range members {
 		h := hosts[name]
-		h.Valid = true
+		h.Valid, h.Unclaimed = true, false
 		hosts[name] = h
 	}
 	return hosts, err
