@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -121,6 +122,12 @@ var routes = map[string]route{
 // decidedByAgent reports whether the agent that receives a request resolves the token itself.
 func decidedByAgent(c *aclCase) bool {
 	return routes[c.Do].local || strings.HasPrefix(c.Do, "event.") || strings.HasPrefix(c.Do, "keyring.") || c.Do == "force-leave"
+}
+
+// needsLocalACLs reports whether ACLs apply to a request only if the agent itself enables them.
+func needsLocalACLs(c *aclCase) bool {
+	return c.As == recovery || strings.HasPrefix(routes[c.Do].path, "acl/") || strings.HasPrefix(c.Do, "slot.") || strings.HasPrefix(c.Do, "local.") ||
+		slices.Contains([]string{"self", "metrics", "leave", "reload"}, c.Do)
 }
 
 const unknownID = "0badc0de-0000-4000-8000-000000000000"

@@ -73,6 +73,9 @@ func (r *aclRunner) startCluster() error {
 			acl["tokens"].(object)["master"] = managerSecret
 		} else {
 			conf["retry_join"], conf["retry_interval"] = []string{r.cluster.gossip}, "1s"
+			if r.world.name == tokensOnly {
+				conf["acl"] = object{"tokens": object{"agent": managerSecret}}
+			}
 		}
 		args := []string{"consul", "agent", "-config-file", s.path("agent.json")}
 		if r.consul {
@@ -98,7 +101,7 @@ func (r *aclRunner) awaitAgent(name string) error {
 	c := &aclCase{As: manager, Client: name == clientNode}
 	for limit := time.Now().Add(time.Minute); ; <-tick.C {
 		got, err := r.send(c, "GET", "acl/policies", "")
-		if err == nil && got.status == http.StatusOK {
+		if err == nil && (got.status == http.StatusOK || c.Client && r.world.name == tokensOnly) {
 			if got, err = r.send(c, "GET", "health/node/"+name, ""); err == nil && strings.Contains(got.raw, "serfHealth") {
 				return nil
 			}

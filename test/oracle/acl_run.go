@@ -46,11 +46,14 @@ type cachedPermissions struct {
 // aclSettings names a world for each combination of default_policy and enable_key_list_policy.
 var aclSettings = []string{"acl-deny", "acl-deny-list", "acl-allow", "acl-allow-list"}
 
+// tokensOnly is the world whose client agent has tokens, but does not enable ACLs.
+const tokensOnly = "acl-deny-tokens"
+
 // aclWorlds returns a runner for each world of Consul's API.
 func aclWorlds(binary string, o options) (all []*aclRunner) {
 	names := aclSettings
 	if o.against == "holdfast" {
-		names = append(slices.Clone(names), "subjects-consul")
+		names = append(slices.Clone(names), tokensOnly, "subjects-consul")
 	}
 	for _, name := range names {
 		all = append(all, &aclRunner{
@@ -200,6 +203,9 @@ func (r *aclRunner) clear() error {
 		if c.As = manager; r.world.withSubjects && (c.Client || strings.HasPrefix(c.Do, "slot.") || c.Do == "token.write") {
 			continue
 		}
+		if r.world.name == tokensOnly && c.Client && needsLocalACLs(&c) {
+			continue
+		}
 		path, body := r.request(&c)
 		if got, err := r.send(&c, routes[c.Do].method, path, body); err != nil || got.status != http.StatusOK {
 			return fmt.Errorf("%s: %d %s %v", path, got.status, got.raw, err)
@@ -232,6 +238,9 @@ func (r *aclRunner) adapt(c *aclCase) bool {
 	}
 	c.Policies = slices.DeleteFunc(slices.Clone(c.Policies), missing("policy"))
 	c.Roles = slices.DeleteFunc(slices.Clone(c.Roles), missing("role"))
+	if r.world.name == tokensOnly && needsLocalACLs(c) {
+		c.Client = false
+	}
 	if r.consul && c.Client && (strings.HasPrefix(c.Do, "keyring.") || c.Do == "snapshot.restore") {
 		r.variants[onlyOnServers]++
 		c.Client = false

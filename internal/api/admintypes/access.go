@@ -208,14 +208,15 @@ type AccessRemove struct {
 
 // AccessRemoved is the response to AccessRemove.
 type AccessRemoved struct {
-	Name       string             `json:"name"`
-	Kind       string             `json:"kind"`
-	Roles      []string           `json:"roles,omitempty"` // the built-in roles that the identity had
-	Revoked    []pkitypes.Revoked `json:"revoked"`
-	Grants     []string           `json:"grants,omitempty"`     // IDs of the revoked grants
-	JoinTokens []string           `json:"joinTokens,omitempty"` // IDs of the revoked join tokens
-	Standbys   []string           `json:"standbys,omitempty"`   // the standbys that no longer follow the cluster
-	User       bool               `json:"etcdUser,omitempty"`   // an etcd user was deleted
+	Name         string             `json:"name"`
+	Kind         string             `json:"kind"`
+	Roles        []string           `json:"roles,omitempty"` // the built-in roles that the identity had
+	Revoked      []pkitypes.Revoked `json:"revoked"`
+	Grants       []string           `json:"grants,omitempty"` // IDs of the revoked grants
+	ConsulTokens []string           `json:"consulTokens,omitempty"`
+	JoinTokens   []string           `json:"joinTokens,omitempty"` // IDs of the revoked join tokens
+	Standbys     []string           `json:"standbys,omitempty"`   // the standbys that no longer follow the cluster
+	User         bool               `json:"etcdUser,omitempty"`   // an etcd user was deleted
 	// Unenforced is set under `holdfast etcd` while user authentication is disabled.
 	Unenforced bool `json:"unenforced,omitempty"`
 	// Next is set if the removal is not complete. The client must repeat the request with it.

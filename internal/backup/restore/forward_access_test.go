@@ -263,3 +263,22 @@ func TestRestoredTokensHaveTheirLaterPermissions(t *testing.T) {
 		t.Errorf("only %d writes were allowed, so the histories test too little", allowed)
 	}
 }
+
+func TestSubjectTokensAndACLPolicyAreForwardOnly(t *testing.T) {
+	t.Parallel()
+	token := func(subject, secret string) *access.SubjectToken {
+		digest := access.SecretDigest(secret)
+		return &access.SubjectToken{ID: access.SubjectTokenID(subject, digest), Digest: digest}
+	}
+	f := newFormer(t)
+	f.access(access.Create, &access.Subject{Name: "app"}, &access.Subject{Name: "again"}, token("app", "kept"), token("app", "revoked"), token("again", "old"))
+	f.mark()
+	f.access(access.Delete, token("app", "revoked"), &access.Subject{Name: "again"})
+	f.access(access.Create, &access.Subject{Name: "again"}, &access.Enforcement{Policy: access.ACLSettings{Mode: policy.ACLDeny}})
+	for name, read := range readers() {
+		v := f.restore(read, false).m.Access()
+		if left := access.All[*access.SubjectToken](v); len(left) != 1 || left[0].ID != token("app", "kept").ID || v.Enforcement().Policy.Mode != policy.ACLDeny {
+			t.Errorf("%s: restored the tokens %+v with %v", name, left, v.Enforcement().Policy)
+		}
+	}
+}

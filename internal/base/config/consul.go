@@ -145,6 +145,8 @@ type Consul struct {
 // ConsulACL holds the ACL settings of a Consul agent. The zero value disables ACLs.
 type ConsulACL struct {
 	Enabled bool
+	// Disabled is set if the configuration states that ACLs are disabled, instead of omitting the key.
+	Disabled bool
 	// DefaultPolicy is allow or deny.
 	DefaultPolicy string
 	// DownPolicy is extend-cache, async-cache, deny or allow.

@@ -137,6 +137,9 @@ func (r *removal) print(cmd *cobra.Command) error {
 	for _, id := range r.JoinTokens {
 		fmt.Fprintf(&b, "revoked the join token %s\n", id)
 	}
+	for _, id := range r.ConsulTokens {
+		fmt.Fprintf(&b, "revoked %s\n", cell(id))
+	}
 	if r.User {
 		fmt.Fprintf(&b, "deleted the etcd user %s\n", cell(r.Name))
 	}

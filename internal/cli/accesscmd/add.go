@@ -18,13 +18,14 @@ import (
 
 // adder holds the flags and the progress of `holdfast access add`.
 type adder struct {
-	cmd        *cobra.Command
-	target     cmdutil.Target
-	flags      permissionFlags
-	request    admintypes.AccessAdd
-	dir        string // empty if no credentials are written
-	ttl        time.Duration
-	noPassword bool
+	cmd         *cobra.Command
+	target      cmdutil.Target
+	flags       permissionFlags
+	request     admintypes.AccessAdd
+	dir         string // empty if no credentials are written
+	ttl         time.Duration
+	noPassword  bool
+	consulToken bool
 
 	result addition
 	next   []string // what the user can do next
@@ -33,11 +34,12 @@ type adder struct {
 // addition is the result of `holdfast access add`.
 type addition struct {
 	admintypes.AccessAdded
-	Directory string    `json:"directory,omitempty"`
-	Written   []string  `json:"written,omitempty"` // the files that this run has created
-	Serial    string    `json:"serial,omitempty"`
-	Expires   time.Time `json:"expires,omitzero"`
-	Renewable bool      `json:"renewable,omitempty"`
+	Directory   string    `json:"directory,omitempty"`
+	Written     []string  `json:"written,omitempty"` // the files that this run has created
+	Serial      string    `json:"serial,omitempty"`
+	Expires     time.Time `json:"expires,omitzero"`
+	Renewable   bool      `json:"renewable,omitempty"`
+	ConsulToken string    `json:"consulToken,omitempty"` // the ID of the credential, not its secret
 }
 
 const addHelp = `Create a subject with the given permissions, issue its certificate, and test the
@@ -48,6 +50,10 @@ certificate against the cluster. The --out directory receives these files:
   ca.pem       The CA certificate that verifies the members.
   renew.yaml   The settings for "holdfast cert agent DIR".
   env          The environment variables for holdfast, etcdctl and Consul.
+
+With --consul-token, the file consul-token holds a token with which the program
+uses the Consul agent on its own host. The token has the subject's Consul
+permissions. It expires only if --ttl is less than 30d.
 
 The permissions apply at once, whether or not user authentication is enabled.
 Running the command again changes nothing. With another --out directory, or on
@@ -89,6 +95,7 @@ func newAdd() *cobra.Command {
 	f.BoolVar(&a.request.Update, "update", false, "replace the permissions of an existing subject")
 	f.BoolVar(&a.request.Adopt, "adopt", false, "also give the permissions to existing credentials that have the name")
 	f.BoolVar(&a.noPassword, "no-password", false, "under \"holdfast etcd\", create a user without a password, for a client certificate whose common name is NAME")
+	f.BoolVar(&a.consulToken, "consul-token", false, "also issue a token for use with the local Consul agent")
 	addCommonFlags(cmd, &a.target)
 	return cmd
 }
@@ -108,6 +115,8 @@ func (a *adder) run() (err error) {
 		return cmdutil.UsageError(errors.New("--ttl: expected a duration such as 90d or 36h"))
 	case a.noPassword && a.dir != "":
 		return cmdutil.UsageError(errors.New("--no-password writes no files; omit --out"))
+	case a.consulToken && a.dir == "":
+		return cmdutil.UsageError(errors.New("--consul-token writes a file; add --out DIR"))
 	case ttl && a.dir == "":
 		return cmdutil.UsageError(errors.New("--ttl applies only to a new certificate; add --out DIR"))
 	}
@@ -116,6 +125,9 @@ func (a *adder) run() (err error) {
 		return err
 	}
 	if caller.Mode == string(config.ModeEtcd) {
+		if a.consulToken {
+			return cmdutil.UsageError(errors.New("--consul-token applies only under `holdfast server`; omit it"))
+		}
 		err = a.addUser()
 	} else {
 		err = a.addSubject()
@@ -131,6 +143,13 @@ func (a *adder) run() (err error) {
 
 // send sends the request, and stores the response in the result.
 func (a *adder) send() error {
+	if a.consulToken {
+		return a.sendWithToken()
+	}
+	return a.call()
+}
+
+func (a *adder) call() error {
 	return cmdutil.Call(a.cmd.Context(), &a.target, admintypes.PathAccessAdd, a.request, &a.result.AccessAdded)
 }
 
@@ -165,6 +184,9 @@ func (a *adder) describe(w io.Writer) {
 			verb = "has recorded"
 		}
 		fmt.Fprintf(w, "the cluster %s the certificate %s, which expires on %s\n", verb, r.Serial, r.Expires.UTC().Format(time.DateOnly))
+	}
+	if r.ConsulToken != "" {
+		fmt.Fprintf(w, "the cluster has recorded the token %s\n", r.ConsulToken)
 	}
 	printSection(w, "next", a.next)
 }

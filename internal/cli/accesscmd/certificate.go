@@ -114,7 +114,7 @@ func (a *adder) keepCertificate(endpoints []string) error {
 		return cmdutil.WithHint(fmt.Errorf("%s already contains the %s certificate of %s", a.dir, self.Kind, cell(self.Name)), hint)
 	}
 	if a.ttl != 0 {
-		a.note("--ttl has no effect, because %s already contains a certificate", a.dir)
+		a.note("--ttl has no effect on the certificate, because %s already contains a certificate", a.dir)
 	}
 	if err := a.send(); err != nil {
 		return err
@@ -123,7 +123,10 @@ func (a *adder) keepCertificate(endpoints []string) error {
 	if err != nil {
 		return err
 	}
-	return a.writeEnv(env)
+	if err := a.writeEnv(env); err != nil || !a.consulToken {
+		return err
+	}
+	return a.switchEnvToToken(env)
 }
 
 // clusterIsDown reports whether the command's own credentials get no response either.
@@ -160,10 +163,10 @@ func (a *adder) newCertificate() error {
 	if err := files.Write(key, []byte(signed.CA), origin, env.text(a.request.Name), []byte(signed.Certificate)); err != nil {
 		return cmdutil.UnwrittenCertificate(err, a.result.Kind, signed.Serial)
 	}
-	if a.result.Written = names; origin != nil {
+	if a.result.Written = append(names, a.result.Written...); origin != nil {
 		return nil
 	}
-	a.result.Written = slices.DeleteFunc(names, func(name string) bool { return name == certagent.OriginFile })
+	a.result.Written = slices.DeleteFunc(a.result.Written, func(name string) bool { return name == certagent.OriginFile })
 	return os.Remove(a.path(certagent.OriginFile))
 }
 
@@ -193,6 +196,9 @@ func (a *adder) certificateEnv() (environment, error) {
 		{cmdutil.CAVariable, files.CA}, {cmdutil.CertVariable, files.Cert}, {cmdutil.KeyVariable, files.Key},
 		{"ETCDCTL_ENDPOINTS", strings.Join(a.result.Endpoints, ",")},
 		{"ETCDCTL_CACERT", files.CA}, {"ETCDCTL_CERT", files.Cert}, {"ETCDCTL_KEY", files.Key},
+	}
+	if a.consulToken { // Consul's clients default to the local agent, which uses any member
+		return append(env, [2]string{tokenVariable, filepath.Join(dir, tokenFile)}), err
 	}
 	if a.result.Consul != "" {
 		env = append(env, [2]string{"CONSUL_HTTP_ADDR", a.result.Consul})
@@ -258,7 +264,7 @@ func (a *adder) advise() {
 	} else {
 		a.note("this certificate cannot be renewed; renewal requires a lifetime of at least 30d and a member with a public port")
 	}
-	if r.Consul == "" && slices.ContainsFunc(r.Rules, func(r admintypes.Rule) bool { return r.Space != policy.EtcdKey.String() }) {
+	if r.Consul == "" && !a.consulToken && slices.ContainsFunc(r.Rules, func(r admintypes.Rule) bool { return r.Space != policy.EtcdKey.String() }) {
 		a.note("this member does not serve Consul's API; start a member with --listen-consul, and set CONSUL_HTTP_ADDR to that URL")
 	}
 }

@@ -51,7 +51,7 @@ The kinds are:
   certificate                 certificates of named CAs
   join-token
   request-token, client-grant, cfssl-key, oidc-grant
-  acme-account, acme-key
+  acme-account, acme-key, consul-token
 
 Data leaves the cluster through these kinds, which are called outlets:
 
@@ -175,6 +175,7 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 		"grant": "it can no longer obtain or renew certificates", "acme-account": "it can no longer order certificates",
 		"join-token": "it can no longer be used to join the cluster", "acme-key": "it can no longer be used to create an account",
 		pkitypes.KindBackupRecipient: "new backups are not encrypted for it; it still decrypts earlier backups and the keys that they contain",
+		admintypes.KindConsulToken:   "the servers no longer accept it",
 	}[kind]
 	switch {
 	case effect == "" && !isCertificate && slices.Contains(pkitypes.OutletKinds(), kind):

@@ -35,6 +35,7 @@ func tokenKinds() []tokenKind {
 		{"oidc-grant", "OIDC grant", false, "it can no longer obtain certificates.", true},
 		{"acme-account", "ACME account", false, "it can no longer order certificates.", true},
 		{"acme-key", "ACME key", false, "it can no longer be used to create an account.", false},
+		{"consul-token", "Consul token", false, "the servers no longer accept it. The certificates of its subject remain valid.", false},
 		{"standby", "Standby", true, "", false},
 	}
 }

@@ -28,6 +28,7 @@ type Agent struct {
 	// nodeRejected is true while the catalog rejects this node, for example because another node
 	// has its name. It is guarded by syncing.
 	nodeRejected bool
+	refused      refusals
 	kick         chan struct{} // wakes the sync loop; capacity 1
 
 	mu struct {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -23,7 +25,7 @@ func (a *Agent) runAlias(ctx context.Context, c *check) {
 	for {
 		a.mu.Lock()
 		changed := a.mu.changed
-		_, found := a.mu.services[c.def.AliasService]
+		target, found := a.mu.services[c.def.AliasService]
 		var checks []catalog.Check
 		for id, other := range a.mu.checks {
 			// Skip node-level alias checks, because two of them would depend on each other.
@@ -32,16 +34,45 @@ func (a *Agent) runAlias(ctx context.Context, c *check) {
 			}
 		}
 		a.mu.Unlock()
-		status, output := aliasOf(c.def, a.o.Node.Name, found, checks)
-		a.mu.Lock()
-		a.reportLocked(c, status, output, true)
-		a.mu.Unlock()
+		var retry <-chan time.Time
+		mayRead, err := a.aliasReader(ctx, c)
+		status, output := Critical, "The token of this alias check is unknown."
+		switch {
+		case err != nil:
+			retry = time.After(aliasRetry)
+		case found && !mayRead(policy.Service, target.s.Name): // as if the service did not exist
+			retry, found = time.After(aliasRetry), false
+			fallthrough
+		default:
+			for i := range checks { // a hidden check of the node still counts
+				if checks[i].ServiceID == "" && !mayRead(policy.Node, a.o.Node.Name) {
+					checks[i].Name, checks[i].Output = "node", "the details require node:read"
+				}
+			}
+			status, output = aliasOf(c.def, a.o.Node.Name, found, checks)
+		}
+		if err == nil || fault.From(err).Kind == fault.Unauthenticated { // an outage leaves the status unchanged
+			a.mu.Lock()
+			a.reportLocked(c, status, output, true)
+			a.mu.Unlock()
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
+		case <-retry:
 		}
 	}
+}
+
+// aliasReader returns what an alias check may read on this agent. A check in a configuration file
+// may read everything, because the author of that file controls the agent.
+func (a *Agent) aliasReader(ctx context.Context, c *check) (func(policy.Space, string) bool, error) {
+	if c.local || !a.o.Tokens.Used() {
+		return func(policy.Space, string) bool { return true }, nil
+	}
+	caller, err := a.o.Identify(ctx, a.o.Tokens.PresentLocally(a.o.Who, a.checkCredential(c).secret), true)
+	return caller.MayRead, err
 }
 
 // followRemote runs an alias check for another node by watching the catalog.
@@ -49,6 +80,9 @@ func (a *Agent) followRemote(ctx context.Context, c *check) {
 	var index uint64
 	for ctx.Err() == nil {
 		who := a.principal(a.checkCredential(c))
+		if !c.local { // a caller never reads with the identity of the agent
+			who = a.o.Tokens.Present(a.o.Who, a.checkCredential(c).secret)
+		}
 		checks, err := a.o.Directory.Lookup(ctx, who, core.LookupRequest{
 			Query: catalog.Query{Kind: catalog.QueryNodeChecks, Name: c.def.AliasNode}, MinIndex: index, Wait: aliasWait})
 		var node core.Answer

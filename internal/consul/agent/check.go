@@ -270,7 +270,7 @@ func (a *Agent) reapCritical(ctx context.Context) {
 			}
 		}
 		for id, check := range expired {
-			err := a.dropServiceLocked(id)
+			err := a.dropServiceLocked(configuration{}, id)
 			a.o.Log.Info("deregistered service because its check stayed critical", "service", id, "check", check, "error", err)
 		}
 		a.mu.Unlock()

@@ -48,10 +48,12 @@ type Options struct {
 	Who       policy.Principal // the principal for reading and writing the catalog
 	// Tokens holds the agent's ACL tokens. If Tokens is nil, everything is synced as Who.
 	Tokens *agenttoken.Slots
-	Store  Store
-	Log    *slog.Logger
-	Now    func() time.Time
-	Rand   io.Reader // source of jitter and IDs, including event IDs
+	// Identify returns the permissions of the token of an alias check. Tokens requires it.
+	Identify func(ctx context.Context, who policy.Principal, serializable bool) (core.Caller, error)
+	Store    Store
+	Log      *slog.Logger
+	Now      func() time.Time
+	Rand     io.Reader // source of jitter and IDs, including event IDs
 
 	Gossip *GossipOptions // nil disables gossip
 

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -10,6 +11,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/consul/agenttoken"
 )
 
 // index lists the stored definitions, so that Store needs no method to list documents.
@@ -17,6 +19,10 @@ type index struct {
 	Services   []string
 	Checks     []string
 	Configured []string // checks defined in the configuration; only their results are stored
+
+	// These maps hold ACL tokens by ID. GoneServices and GoneChecks are the deregistrations that may
+	// not have reached the catalog; an empty token stands for the agent's slots.
+	ServiceTokens, CheckTokens, GoneServices, GoneChecks map[string]string `json:",omitempty"`
 }
 
 const indexName = "agent-index"
@@ -62,10 +68,10 @@ func (a *Agent) persistService(s *service) error {
 	if err := a.save(documentName("service", s.s.ID), def); err != nil {
 		return err
 	}
-	if old != nil && !old.local {
+	if old != nil && !old.local && old.def.Token == s.def.Token {
 		return nil
 	}
-	return a.saveIndex(func(i *index) { i.Services = append(i.Services, s.s.ID) })
+	return a.saveIndex(func(i *index) { i.Services, i.ServiceTokens[s.s.ID] = append(i.Services, s.s.ID), s.def.Token })
 }
 
 func (a *Agent) persistCheck(c *check) error {
@@ -75,25 +81,31 @@ func (a *Agent) persistCheck(c *check) error {
 	if err := a.save(documentName("check", c.def.ID), def); err != nil {
 		return err
 	}
-	if old != nil && !old.local {
+	if old != nil && !old.local && old.def.Token == c.def.Token {
 		return nil
 	}
-	return a.saveIndex(func(i *index) { i.Checks = append(i.Checks, c.def.ID) })
+	return a.saveIndex(func(i *index) { i.Checks, i.CheckTokens[c.def.ID] = append(i.Checks, c.def.ID), c.def.Token })
 }
 
 // saveIndex builds the index, applies change to it and persists it.
 func (a *Agent) saveIndex(change func(*index)) error {
-	var i index
+	i := index{ServiceTokens: map[string]string{}, CheckTokens: map[string]string{}, GoneServices: secretsOf(a.mu.goneServices), GoneChecks: secretsOf(a.mu.goneChecks)}
+	for _, id := range a.skipped.Services {
+		i.ServiceTokens[id] = a.skipped.ServiceTokens[id]
+	}
+	for _, id := range slices.Concat(a.skipped.Checks, a.orphans) {
+		i.CheckTokens[id] = a.skipped.CheckTokens[id]
+	}
 	for id, s := range a.mu.services {
 		if !s.local {
-			i.Services = append(i.Services, id)
+			i.Services, i.ServiceTokens[id] = append(i.Services, id), s.def.Token
 		}
 	}
 	for id, c := range a.mu.checks {
 		if c.local {
 			i.Configured = append(i.Configured, id)
 		} else {
-			i.Checks = append(i.Checks, id)
+			i.Checks, i.CheckTokens[id] = append(i.Checks, id), c.def.Token
 		}
 	}
 	i.Services = append(i.Services, a.skipped.Services...)
@@ -103,7 +115,36 @@ func (a *Agent) saveIndex(change func(*index)) error {
 		slices.Sort(*list)
 		*list = slices.Compact(*list)
 	}
+	for _, tokens := range []map[string]string{i.ServiceTokens, i.CheckTokens} {
+		maps.DeleteFunc(tokens, func(_, token string) bool { return token == "" })
+	}
 	return a.save(indexName, i)
+}
+
+// secretsOf returns the stored form of pending deregistrations. The tokens of slots are not stored.
+func secretsOf(gone map[string]credential) map[string]string {
+	secrets := map[string]string{}
+	for id, c := range gone {
+		if secrets[id] = ""; c.slot == agenttoken.None {
+			secrets[id] = c.secret
+		}
+	}
+	return secrets
+}
+
+// resumeDeregistrations queues the stored deregistrations. Comparing with the catalog does not find
+// them again if the agent's identity may not read the services.
+func (a *Agent) resumeDeregistrations(i index) {
+	for id, token := range i.GoneServices {
+		if a.mu.services[id] == nil {
+			a.mu.goneServices[id] = a.credentialOf(token, true, false)
+		}
+	}
+	for id, token := range i.GoneChecks {
+		if a.mu.checks[id] == nil {
+			a.mu.goneChecks[id] = a.credentialOf(token, true, false)
+		}
+	}
 }
 
 // forgetService removes the stored definition of a service, if there is one.
@@ -153,6 +194,7 @@ func (a *Agent) restoreAll() error {
 	if err := a.load(before); err != nil {
 		return err
 	}
+	a.resumeDeregistrations(before)
 	if err := a.configure(a.o.Services, a.o.Checks); err != nil {
 		return err
 	}
@@ -181,6 +223,7 @@ func (a *Agent) restoreAll() error {
 // Definitions that the options no longer allow, such as scripts, are skipped with a warning but
 // remain stored.
 func (a *Agent) load(i index) error {
+	a.skipped.ServiceTokens, a.skipped.CheckTokens = i.ServiceTokens, i.CheckTokens
 	for _, id := range i.Services {
 		var def ServiceDefinition
 		ok, err := a.loadDocument(documentName("service", id), &def)
@@ -190,6 +233,7 @@ func (a *Agent) load(i index) error {
 		if !ok {
 			continue
 		}
+		def.Token = cmp.Or(def.Token, i.ServiceTokens[id])
 		s, _, err := a.service(def, false)
 		if err != nil {
 			a.o.Log.Warn("skipping persisted service", "service", id, "error", err)
@@ -213,6 +257,7 @@ func (a *Agent) loadCheck(id string) error {
 	if ok, err := a.loadDocument(documentName("check", id), &def); err != nil || !ok {
 		return err
 	}
+	def.Token = cmp.Or(def.Token, a.skipped.CheckTokens[id])
 	if def.kind() != "" {
 		if err := a.check(&def, false); err != nil {
 			a.o.Log.Warn("skipping persisted check", "check", id, "error", err)

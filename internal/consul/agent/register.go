@@ -86,7 +86,7 @@ func (a *Agent) addService(by Requester, def ServiceDefinition, s *catalog.Servi
 			continue
 		}
 		if replaceChecks && !named[id] {
-			if err := a.dropCheckLocked(id); err != nil {
+			if err := a.dropCheckLocked(by, id); err != nil {
 				return err
 			}
 			continue
@@ -113,7 +113,7 @@ func (a *Agent) DeregisterService(ctx context.Context, by Requester, id string) 
 	a.mu.Lock()
 	err := a.permitServiceLocked(by, id)
 	if err == nil {
-		err = a.dropServiceLocked(id)
+		err = a.dropServiceLocked(by, id)
 	}
 	a.mu.Unlock()
 	if err != nil {
@@ -123,23 +123,23 @@ func (a *Agent) DeregisterService(ctx context.Context, by Requester, id string) 
 	return nil
 }
 
-func (a *Agent) dropServiceLocked(id string) error {
+func (a *Agent) dropServiceLocked(by Requester, id string) error {
 	s, ok := a.mu.services[id]
 	if !ok {
 		return unknownService(id)
 	}
-	if err := a.forgetService(id); err != nil {
-		return err
-	}
+	a.mu.goneServices[id] = a.removerOf(by, a.credentialOf(s.def.Token, s.local, false)) // stored with the index
+	err := a.forgetService(id)
 	for _, check := range sortedKeys(a.mu.checks) {
-		if a.mu.checks[check].c.ServiceID == id {
-			if err := a.dropCheckLocked(check); err != nil {
-				return err
-			}
+		if err == nil && a.mu.checks[check].c.ServiceID == id {
+			err = a.dropCheckLocked(by, check)
 		}
 	}
+	if err != nil {
+		delete(a.mu.goneServices, id)
+		return err
+	}
 	delete(a.mu.services, id)
-	a.mu.goneServices[id] = a.credentialOf(s.def.Token, s.local, false)
 	a.changedLocked()
 	return nil
 }
@@ -245,7 +245,7 @@ func (a *Agent) DeregisterCheck(ctx context.Context, by Requester, id string) er
 	}
 	err := a.permitCheckLocked(by, id)
 	if err == nil {
-		err = a.dropCheckLocked(id)
+		err = a.dropCheckLocked(by, id)
 	}
 	if err == nil {
 		a.changedLocked()
@@ -258,12 +258,13 @@ func (a *Agent) DeregisterCheck(ctx context.Context, by Requester, id string) er
 	return nil
 }
 
-func (a *Agent) dropCheckLocked(id string) error {
+func (a *Agent) dropCheckLocked(by Requester, id string) error {
+	a.mu.goneChecks[id] = a.removerOf(by, a.checkCredential(a.mu.checks[id])) // stored with the index
 	if err := a.forgetCheck(id); err != nil {
+		delete(a.mu.goneChecks, id)
 		return err
 	}
 	a.stopLocked(a.mu.checks[id])
-	a.mu.goneChecks[id] = a.checkCredential(a.mu.checks[id])
 	delete(a.mu.checks, id)
 	return nil
 }
@@ -310,7 +311,7 @@ func (a *Agent) maintainLocked(by Requester, def *CheckDefinition, on bool) erro
 	}
 	defer a.changedLocked()
 	if !on {
-		return a.dropCheckLocked(def.ID)
+		return a.dropCheckLocked(by, def.ID)
 	}
 	def.Status = Critical
 	return a.addCheckLocked(def, false)
@@ -380,14 +381,14 @@ func (a *Agent) dropUnconfigured(services, checks map[string]bool) error {
 	defer a.mu.Unlock()
 	for _, id := range sortedKeys(a.mu.services) {
 		if a.mu.services[id].local && !services[id] {
-			if err := a.dropServiceLocked(id); err != nil {
+			if err := a.dropServiceLocked(configuration{}, id); err != nil {
 				return err
 			}
 		}
 	}
 	for _, id := range sortedKeys(a.mu.checks) {
 		if a.mu.checks[id].local && !checks[id] {
-			if err := a.dropCheckLocked(id); err != nil {
+			if err := a.dropCheckLocked(configuration{}, id); err != nil {
 				return err
 			}
 		}

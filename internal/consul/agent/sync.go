@@ -223,6 +223,7 @@ func nextBatch(units []unit) int {
 // the catalog rejects or denies a unit, the remaining units are still written. If node is set, the
 // node is written even when there are no units.
 func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
+	a.refused.keepOnly(units)
 	var first error
 	if node && (len(units) == 0 || units[0].as.token) { // only the agent's identity updates the node
 		if first = a.propose(ctx, nil); !continues(first) {
@@ -236,6 +237,8 @@ func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
 		err := a.propose(ctx, batch)
 		if refused, ok := err.(*rejectedError); ok && !refused.node && (len(batch) > 1 || refused.denied && batch[0].fallback.token) {
 			err = a.writeEach(ctx, batch, refused.denied)
+		} else {
+			a.noteResult(batch, err)
 		}
 		if !continues(err) {
 			return err
@@ -264,9 +267,10 @@ func (a *Agent) writeEach(ctx context.Context, batch []unit, denied bool) error 
 		if refused, ok := err.(*rejectedError); ok && refused.denied && batch[0].fallback.token {
 			u := batch[0]
 			if u.as = u.fallback; a.propose(ctx, []unit{u}) == nil {
-				err = nil
+				err, n = nil, 1 // the units that follow have not been written
 			}
 		}
+		a.noteResult(batch[:n], err)
 		if !continues(err) {
 			return err
 		}
@@ -424,7 +428,7 @@ func (a *Agent) compareServicesLocked(existing []catalog.Service, partial bool) 
 			local.synced = sameService(&local.s, remote)
 		case remote.ID != ConsulService: // the leader manages the consul service
 			if _, known := a.mu.goneServices[remote.ID]; !known {
-				a.mu.goneServices[remote.ID] = credential{}
+				a.mu.goneServices[remote.ID] = a.credentialOf("", true, false)
 			}
 		}
 	}
@@ -449,7 +453,7 @@ func (a *Agent) compareChecksLocked(existing []catalog.Check, partial bool) {
 			local.synced = sameCheck(&local.c, remote, !local.deferUntil.IsZero())
 		} else if remote.ID != SerfHealth && remote.ServiceID != ConsulService {
 			if _, known := a.mu.goneChecks[remote.ID]; !known {
-				a.mu.goneChecks[remote.ID] = credential{}
+				a.mu.goneChecks[remote.ID] = a.credentialOf("", true, false)
 			}
 		}
 	}

@@ -90,7 +90,7 @@ func (a *Agent) credentialOf(token string, configured, nodeLevel bool) credentia
 	switch {
 	case token != "" && slots.Used():
 		return credential{token: true, secret: token}
-	case !slots.Enabled():
+	case !slots.Privileged():
 		return credential{}
 	}
 	c := credential{token: true}
@@ -135,14 +135,23 @@ func (a *Agent) denied(err error, what string, c credential) error {
 	if f == nil || f.Kind != fault.Denied && f.Kind != fault.Unauthenticated || !a.o.Tokens.Used() {
 		return err
 	}
-	if !c.token && !a.o.Tokens.Enabled() { // the server may have refused the agent's certificate
+	if !c.token && !a.o.Tokens.Privileged() { // the server may have refused the agent's certificate
 		return &rejectedError{cause: err, denied: true}
 	}
 	return &rejectedError{what: what + " with " + a.describe(c), text: cmp.Or(f.Hint, f.Reason), denied: true}
 }
 
-// storedToken returns the token to persist with a definition. An agent without ACLs persists none,
-// because an earlier release would skip such a definition.
+// removerOf returns the credential that removes a service or check from the catalog if the agent's
+// identity is refused. That is the token of by, which has just been authorized, or else registered.
+func (a *Agent) removerOf(by Requester, registered credential) credential {
+	if by.Token() != "" {
+		return a.credentialOf(by.Token(), false, false)
+	}
+	return registered
+}
+
+// storedToken returns the token to persist within a definition. Releases without ACLs would skip
+// such a definition, so an agent without ACLs keeps the token only in the index.
 func (a *Agent) storedToken(token string) string {
 	if a.o.Tokens.Enabled() {
 		return token

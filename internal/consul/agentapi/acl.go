@@ -11,17 +11,15 @@ import (
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/consul/aclapi"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/store/core"
 )
 
 const pathACL = "/agent/1/acl"
 
-// ErrACLsDisabled is returned by a server whose configuration does not enable ACLs.
+// ErrACLsDisabled is returned by a server that does not enforce ACLs.
 var ErrACLsDisabled = fault.New(fault.Unsupported, "ACL support disabled")
 
-// ACLs resolves tokens and serves the endpoints below /v1/acl/ on a server.
+// ACLs serves the endpoints below /v1/acl/ on a server.
 type ACLs interface {
-	Identify(ctx context.Context, who policy.Principal, serializable bool) (core.Caller, error)
 	ServeACL(ctx context.Context, who policy.Principal, r aclapi.Request) (aclapi.Response, error)
 }
 
@@ -46,7 +44,7 @@ func (s *Server) acl(ctx context.Context, from caller, body []byte) (result []by
 	switch {
 	case err != nil:
 		return nil, refusal{err}
-	case s.o.ACL == policy.ACLOff:
+	case s.o.ACL == nil || from.who.ACL() == policy.ACLOff:
 		return nil, refusal{ErrACLsDisabled}
 	}
 	serve := func(ctx context.Context) error {

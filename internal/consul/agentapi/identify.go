@@ -24,6 +24,7 @@ const pathIdentify = "/agent/1/identify"
 const (
 	// identifyTime is shorter than quickCallTimeout, so that a server without a leader still responds.
 	identifyTime = 2 * time.Second
+	openPatience = time.Second            // wait for servers that last reported that they have no ACLs
 	freshFor     = 500 * time.Millisecond // age after which a cached token is resolved again
 	maxCached    = 16 << 20               // total size of the cached tokens, in bytes
 	cachedBytes  = 1 << 10                // size of a cached token without its rules
@@ -49,21 +50,25 @@ func (s *Server) identify(ctx context.Context, from caller, body []byte) (result
 	switch {
 	case !r.Done():
 		return nil, refusal{ErrMalformed}
-	case s.o.ACL == policy.ACLOff:
+	case from.who.ACL() == policy.ACLOff && s.o.ACL == nil:
 		return []byte{byte(policy.ACLOff)}, nil
 	}
 	err = s.work(ctx, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, identifyTime)
 		defer cancel()
-		caller, err := s.o.ACLs.Identify(ctx, from.who, serializable)
+		caller, err := s.o.Identify(ctx, from.who, serializable)
 		if err != nil {
 			return err
+		}
+		if caller.Who.ACL() == policy.ACLOff { // only a server that has the state may say so
+			result = []byte{byte(policy.ACLOff)}
+			return nil
 		}
 		grant := caller.View.Grants.OfToken(caller.Who.Token())
 		if grant == nil { // deleted since it was resolved
 			return state.ErrTokenNotFound
 		}
-		result = access.AppendGrant(appendText([]byte{byte(s.o.ACL), flagByte(caller.Leaderless)}, caller.Who.Token()), grant)
+		result = access.AppendGrant(appendText([]byte{byte(caller.Who.ACL()), flagByte(caller.Leaderless)}, caller.Who.Token()), grant)
 		return nil
 	})
 	return result, err
@@ -130,6 +135,13 @@ type ResolverOptions struct {
 	// DownPolicy applies while no server responds: "extend-cache" or "async-cache" keeps using
 	// cached tokens, "allow" allows everything, and any other value denies everything.
 	DownPolicy string
+	// Unconfigured is set if the agent's configuration does not enable ACLs. Unless the servers are
+	// known to enforce ACLs, no failure of a server then keeps the agent from serving its endpoints.
+	Unconfigured bool
+	// Last is the ACL mode that a server reported before the agent was restarted. Learned, if not
+	// nil, is called whenever a server reports another mode.
+	Last    policy.ACLMode
+	Learned func(policy.ACLMode)
 }
 
 // Resolver resolves tokens for the endpoints of an agent that has no replicated state. It caches a
@@ -162,7 +174,27 @@ type resolution struct {
 
 // NewResolver returns a resolver with an empty cache.
 func NewResolver(o ResolverOptions) *Resolver {
-	return &Resolver{o: o, log: o.Client.o.Log, cached: map[tokenKey]*identity{}, pending: map[tokenKey]*resolution{}}
+	r := &Resolver{o: o, log: o.Client.o.Log, cached: map[tokenKey]*identity{}, pending: map[tokenKey]*resolution{}}
+	if o.Last != policy.ACLOff {
+		r.seen.Store(int32(o.Last) + 1)
+	}
+	return r
+}
+
+// Informed reports whether a server has reported its ACL mode.
+func (r *Resolver) Informed() bool { return r.seen.Load() != 0 }
+
+// learn records the ACL mode of a server.
+func (r *Resolver) learn(mode policy.ACLMode) {
+	if r.seen.Swap(int32(mode)+1) == int32(mode)+1 {
+		return
+	}
+	if mode == policy.ACLOff && !r.o.Unconfigured {
+		r.log.Warn("ACLs are enabled on this agent but disabled on a server, so this agent allows all requests", "hint", "set acl.enabled on every server")
+	}
+	if r.o.Learned != nil {
+		r.o.Learned(mode)
+	}
 }
 
 // Identify returns the permissions of who, which must carry a secret. If serializable is set, the
@@ -180,15 +212,21 @@ func (r *Resolver) Identify(ctx context.Context, who policy.Principal, serializa
 		if id != nil {
 			return r.caller(who, id)
 		}
+		var impatient <-chan time.Time
+		if r.o.Unconfigured && r.seen.Load() == int32(policy.ACLOff)+1 && !access.IsSubjectSecret(who.Secret()) {
+			impatient = r.o.Client.o.After(openPatience)
+		}
 		select {
 		case <-call.done:
+		case <-impatient:
+			return r.down(key, who)
 		case <-ctx.Done():
 			return core.Caller{}, context.Cause(ctx)
 		}
 		switch {
 		case call.err == nil:
 			return r.caller(who, call.id)
-		case !call.answered:
+		case !call.answered, r.o.Unconfigured && fault.From(call.err).Kind == fault.Unavailable:
 			return r.down(key, who)
 		case !errors.Is(call.err, state.ErrTokenNotFound) || !call.asked.Before(began):
 			return core.Caller{}, call.err
@@ -221,10 +259,8 @@ func (r *Resolver) lookUp(ctx context.Context, key tokenKey, who policy.Principa
 func (r *Resolver) resolve(ctx context.Context, key tokenKey, who policy.Principal, call *resolution) {
 	defer close(call.done)
 	call.id, call.answered, call.err = r.o.Client.identify(ctx, who, call.serializable)
-	if call.err == nil {
-		if mode := int32(call.id.mode) + 1; r.seen.Swap(mode) != mode && call.id.mode == policy.ACLOff {
-			r.log.Warn("ACLs are enabled on this agent but disabled on a server, so this agent allows all requests", "hint", "set acl.enabled on every server")
-		}
+	if call.err == nil && !access.IsSubjectSecret(who.Secret()) {
+		r.learn(call.id.mode)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -266,24 +302,28 @@ func (r *Resolver) down(key tokenKey, who policy.Principal) (core.Caller, error)
 		r.mu.Lock()
 		id := r.cached[key]
 		r.mu.Unlock()
-		switch {
-		case id != nil:
+		switch denies := r.seen.Load() == int32(policy.ACLDeny)+1; {
+		case id != nil && (id.mode == policy.ACLDeny || !denies):
 			return r.caller(who, id)
-		case who.ACL() == policy.ACLAllow && r.seen.Load() != int32(policy.ACLDeny)+1:
+		case who.ACL() == policy.ACLAllow && !denies && !access.IsSubjectSecret(who.Secret()):
 			return r.caller(who, &identity{})
 		}
 	}
 	return core.Caller{}, ErrTokenUnresolved
 }
 
+func (r *Resolver) caller(who policy.Principal, id *identity) (core.Caller, error) {
+	return id.caller(who, r.o.Client.o.Now())
+}
+
 // caller returns who with the permissions of id. Without ACLs, the caller may do everything except
 // manage ACLs, which only a server can authorize.
-func (r *Resolver) caller(who policy.Principal, id *identity) (core.Caller, error) {
+func (id *identity) caller(who policy.Principal, at time.Time) (core.Caller, error) {
 	mode, token := id.mode, &id.token
 	if mode == policy.ACLOff {
 		mode, token = policy.ACLAllow, &policy.OneToken{Accessor: access.AnonymousID, Grant: &policy.Grant{}}
 	}
-	now := r.o.Client.o.Now().UnixMilli()
+	now := at.UnixMilli()
 	if expires := token.Grant.Expires; expires != 0 && expires <= now {
 		return core.Caller{}, state.ErrTokenNotFound
 	}

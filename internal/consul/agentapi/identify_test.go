@@ -35,6 +35,9 @@ func webGrant() *policy.Grant {
 }
 
 func (k *tokens) Identify(_ context.Context, who policy.Principal, _ bool) (core.Caller, error) {
+	if who.ACL() == policy.ACLOff {
+		return core.Caller{Who: who}, nil
+	}
 	k.calls.Add(1)
 	if err := k.err.Load(); err != nil && *err != nil {
 		return core.Caller{}, *err
@@ -58,9 +61,11 @@ type resolving struct {
 	cutOff  atomic.Bool
 }
 
+func enforce(mode policy.ACLMode) func() policy.ACLMode { return func() policy.ACLMode { return mode } }
+
 func newResolving(t *testing.T, mode policy.ACLMode, down string) *resolving {
 	r := &resolving{}
-	address, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open, ACL: mode, ACLs: &r.tokens})
+	address, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open, ACL: enforce(mode), ACLs: &r.tokens, Identify: r.tokens.Identify})
 	o, began := options(), time.Now()
 	o.Now = func() time.Time { return began.Add(time.Duration(r.elapsed.Load())) }
 	o.Servers = func() []string {
@@ -110,8 +115,8 @@ func TestResolverCache(t *testing.T) {
 func TestServerWithoutLeaderIsTheLastResort(t *testing.T) {
 	t.Parallel()
 	isolated, current := &tokens{leaderless: true}, &tokens{}
-	first, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open, ACL: policy.ACLDeny, ACLs: isolated})
-	second, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open, ACL: policy.ACLDeny, ACLs: current})
+	first, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open, ACL: enforce(policy.ACLDeny), ACLs: isolated, Identify: isolated.Identify})
+	second, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open, ACL: enforce(policy.ACLDeny), ACLs: current, Identify: current.Identify})
 	o := options()
 	o.Servers = func() []string { return []string{first, second} }
 	c, who := client(t, o), anybody.WithSecret("web", policy.ACLDeny)
@@ -155,7 +160,7 @@ func TestForwardedCaller(t *testing.T) {
 	t.Parallel()
 	k := &tokens{}
 	node := policy.NewHolder("n1", policy.Certificate{Issuer: "aa", Serial: "1"}, policy.RoleAgent, true)
-	address, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: func(net.Conn) policy.Principal { return node }, ACL: policy.ACLDeny, ACLs: k})
+	address, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: func(net.Conn) policy.Principal { return node }, ACL: enforce(policy.ACLDeny), ACLs: k, Identify: k.Identify})
 	o := options(address)
 	o.AgentToken = func() string { return "agent" }
 	c, long := client(t, o), strings.Repeat("\n", 1<<20)
@@ -214,6 +219,11 @@ func FuzzACLMessages(f *testing.F) {
 		if r, err := decodeACLRequest(b); err == nil {
 			if again, err := decodeACLRequest(appendACLRequest(nil, &r)); err != nil || again.Path != r.Path || again.Blocks() != r.Blocks() || string(again.Body) != string(r.Body) {
 				t.Errorf("%+v became %+v, %v", r, again, err)
+			}
+		}
+		if a, err := decodeApproval(b); err == nil {
+			if again, err := decodeApproval(appendApproval(nil, a)); err != nil || again != a || a.Check(&core.Caller{}) == nil {
+				t.Errorf("the approval %+v changed, or needs no permission: %+v, %v", a, again, err)
 			}
 		}
 		if r, err := decodeACLResponse(b); err == nil {

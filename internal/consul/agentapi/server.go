@@ -67,11 +67,15 @@ type ServerOptions struct {
 	Operator Operator
 	// Keyring manages the gossip keyring. If Keyring is nil, its calls are not registered.
 	Keyring Keyring
-	// ACL is this server's ACL mode, which applies to the calls of all agents. Unless ACL is
-	// policy.ACLOff, ACLs is required.
-	ACL  policy.ACLMode
+	// ACL returns the ACL mode that a Consul server enforces on the calls of all agents, and requires
+	// ACLs. If ACL is nil, only the tokens of subjects have an effect, as under `holdfast server`.
+	ACL  func() policy.ACLMode
 	ACLs ACLs
-	Log  *slog.Logger
+	// Identify resolves tokens. It is required if a token can have an effect.
+	Identify func(ctx context.Context, who policy.Principal, serializable bool) (core.Caller, error)
+	// Approve decides what agents may do to other agents. If Approve is nil, nothing is approved.
+	Approve Approver
+	Log     *slog.Logger
 
 	MaxActive   int // concurrent calls across all connections; defaults to 1,024
 	MaxBlocking int // blocking queries across all connections; defaults to 16,384
@@ -193,7 +197,7 @@ func (s *Server) handler() http.Handler {
 	mux := http.NewServeMux()
 	for path, c := range map[string]call{
 		pathDiscover: s.discover, pathRenew: s.renew, pathServers: s.servers, pathJoin: s.join, pathLookup: s.lookup, pathOperate: s.operate,
-		pathIdentify: s.identify, pathACL: s.acl,
+		pathIdentify: s.identify, pathACL: s.acl, pathApprove: s.approve,
 	} {
 		mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, c) })
 	}
@@ -230,6 +234,9 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 	if err != nil {
 		s.answer(w, nil, err)
 		return
+	}
+	if from.who.ACL() != policy.ACLDeny { // the server may have learned the policy while the body arrived
+		from = s.callerOf(r)
 	}
 	result, err := c(r.Context(), from, body)
 	switch {

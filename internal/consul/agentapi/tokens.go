@@ -59,18 +59,21 @@ func (s *Server) callerOf(r *http.Request) caller {
 	from, _ := r.Context().Value(callerKey{}).(caller)
 	from.conn, from.details = from.who, r.URL.RawQuery == queryDetails
 	from.limit, from.firstKey = decodePage(r.Header)
-	if s.o.ACL == policy.ACLOff {
-		return from
-	}
 	escaped := r.Header.Get(headerToken)
 	secret, err := url.QueryUnescape(escaped)
 	if err != nil {
 		secret = escaped
 	}
-	if r.Header.Get(headerOwn) != "" {
-		from.who = from.conn.WithAgentSecret(secret, s.o.ACL)
-	} else {
-		from.who = from.conn.WithSecret(secret, s.o.ACL)
+	switch own := r.Header.Get(headerOwn) != ""; {
+	case s.o.ACL == nil:
+		// Applications that were moved from Consul still send its tokens, which have no effect.
+		if !own && access.IsSubjectSecret(secret) {
+			from.who = from.conn.WithSecret(secret, policy.ACLDeny)
+		}
+	case own:
+		from.who = from.conn.WithAgentSecret(secret, s.o.ACL())
+	default:
+		from.who = from.conn.WithSecret(secret, s.o.ACL())
 	}
 	return from
 }

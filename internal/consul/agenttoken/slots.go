@@ -64,6 +64,9 @@ const documentName = "agent-tokens"
 type Options struct {
 	// Mode is the ACL mode in this agent's configuration.
 	Mode policy.ACLMode
+	// Enforced is set on a server, and replaces Mode. It returns the mode that the server enforces.
+	// Until the server has the cluster's state, known is false and the actual mode may be stricter.
+	Enforced func() (mode policy.ACLMode, known bool)
 	// Forwards is set on a client agent. Such an agent passes tokens to the servers even if its own
 	// configuration does not enable ACLs.
 	Forwards bool
@@ -77,6 +80,7 @@ type Options struct {
 // empty.
 type Slots struct {
 	mode     policy.ACLMode
+	enforced func() (policy.ACLMode, bool)
 	forwards bool
 	store    Store
 	current  atomic.Pointer[contents]
@@ -94,7 +98,7 @@ type contents struct {
 
 // Open returns the slots, with any tokens that were persisted earlier.
 func Open(o Options) (*Slots, error) {
-	s := &Slots{mode: o.Mode, forwards: o.Forwards, store: o.Store, configured: o.Configured, set: map[string]string{}}
+	s := &Slots{mode: o.Mode, enforced: o.Enforced, forwards: o.Forwards, store: o.Store, configured: o.Configured, set: map[string]string{}}
 	if o.Store != nil {
 		data, ok, err := o.Store.Load(documentName)
 		if err != nil {
@@ -117,27 +121,56 @@ func (s *Slots) publish() {
 	}
 }
 
-// Mode returns the ACL mode in this agent's configuration.
-func (s *Slots) Mode() policy.ACLMode {
-	if s == nil {
-		return policy.ACLOff
+func (s *Slots) state() (mode policy.ACLMode, known bool) {
+	switch {
+	case s == nil:
+		return policy.ACLOff, true
+	case s.enforced != nil:
+		return s.enforced()
 	}
-	return s.mode
+	return s.mode, !s.forwards
 }
 
-// Enabled reports whether this agent's configuration enables ACLs.
+// Mode returns the ACL mode that this agent enforces on its own endpoints.
+func (s *Slots) Mode() policy.ACLMode {
+	mode, _ := s.state()
+	return mode
+}
+
+// Enabled reports whether this agent enforces ACLs on its own endpoints.
 func (s *Slots) Enabled() bool { return s.Mode() != policy.ACLOff }
 
-// Used reports whether a token has any effect on this agent or on the servers that it calls.
-func (s *Slots) Used() bool { return s != nil && (s.forwards || s.Enabled()) }
+// Used reports whether a token can have an effect on this agent or on the servers that it calls.
+func (s *Slots) Used() bool {
+	mode, known := s.state()
+	return mode != policy.ACLOff || !known
+}
+
+// Privileged reports whether the agent's own identity may have permissions that ACLs deny to a
+// caller without a token, or whether such a caller has a token after all.
+func (s *Slots) Privileged() bool {
+	return s.Used() && (!s.forwards || s.Enabled() || s.Get(Agent) != "" || s.Get(Default) != "" || s.Get(Registration) != "")
+}
 
 // Present returns who as a caller that presents secret to the servers. An empty secret selects the
 // anonymous token. If tokens are not used, Present returns who unchanged.
 func (s *Slots) Present(who policy.Principal, secret string) policy.Principal {
-	if s.Used() && !s.Enabled() {
+	switch mode, known := s.state(); {
+	case known || mode != policy.ACLOff:
+		return who.WithSecret(secret, mode)
+	case s.forwards:
 		return who.WithSecret(secret, policy.ACLDeny) // the server replaces the mode with its own
 	}
-	return who.WithSecret(secret, s.Mode())
+	return who.Carrying(secret)
+}
+
+// PresentLocally is like Present, for a caller whose permissions the agent asks for. If no server
+// has ever responded, an agent without ACLs allows the request.
+func (s *Slots) PresentLocally(who policy.Principal, secret string) policy.Principal {
+	if s.Used() && !s.Enabled() {
+		return who.WithSecret(secret, policy.ACLAllow)
+	}
+	return s.Present(who, secret)
 }
 
 // Get returns the token in a slot, or "" if the slot is empty.

@@ -25,14 +25,16 @@ var errACLsDisabled = refuse(http.StatusUnauthorized, "ACL support disabled")
 
 // aclRoutes adds the endpoints that exist only while ACLs are enabled.
 func (a *API) aclRoutes() {
-	if !a.o.Tokens.Enabled() {
-		disabled := func(*call) error { return errACLsDisabled }
-		a.on(anyMethod, aclPath, disabled)
-		a.on(anyMethod, tokenPath, disabled)
-		return
+	enabled := func(do handler) handler {
+		return func(c *call) error {
+			if !a.o.Tokens.Enabled() {
+				return errACLsDisabled
+			}
+			return do(c)
+		}
 	}
-	a.on(anyMethod, aclPath, (*call).acl)
-	a.on(http.MethodPut, tokenPath, needs(policy.Write, policy.Agent, (*call).agentToken))
+	a.on(anyMethod, aclPath, enabled((*call).acl))
+	a.on(http.MethodPut, tokenPath, enabled(needs(policy.Write, policy.Agent, (*call).agentToken)))
 }
 
 func (c *call) acl() error {

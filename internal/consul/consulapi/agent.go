@@ -310,6 +310,13 @@ func (c *call) agentServiceRegister() error {
 	if err := c.refuseToken("service", def.Token); err != nil {
 		return err
 	}
+	checks := slices.Clone(def.Checks)
+	if def.Check != nil {
+		checks = append(checks, *def.Check)
+	}
+	if err := c.permitAliases(checks...); err != nil {
+		return err
+	}
 	if isUnspecified(def.Address) {
 		return refuse(http.StatusBadRequest, unspecifiedAddress, def.Address)
 	}
@@ -359,6 +366,9 @@ func (c *call) agentCheckRegister() error {
 		return err
 	}
 	if err := c.refuseToken("check", def.Token); err != nil {
+		return err
+	}
+	if err := c.permitAliases(def); err != nil {
 		return err
 	}
 	return c.change(func() error { return c.api.o.Agent.RegisterCheck(c.r.Context(), c, def) })

@@ -10,6 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
@@ -37,6 +38,9 @@ type Options struct {
 	Admit func(policy.Principal) error
 	// Refused, if not nil, records that an endpoint of this agent denied a request.
 	Refused func(who policy.Principal, action string, err error)
+	// Approve has a server decide the operations that concern other agents. If Approve is nil, they
+	// are denied.
+	Approve agentapi.Approver
 	// Tokens holds the agent's ACL mode and tokens. If ACLs are enabled, ACLs is required.
 	Tokens *agenttoken.Slots
 	ACLs   ACLs

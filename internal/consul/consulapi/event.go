@@ -33,9 +33,6 @@ func (c *call) eventFire() error {
 	if err := c.needName("Missing name"); err != nil {
 		return err
 	}
-	if err := c.require(policy.Write, policy.Event, c.name); err != nil {
-		return err
-	}
 	payload, err := c.body(maxBody)
 	if err != nil {
 		return err

@@ -29,7 +29,15 @@ func (a *API) keyringRoutes() {
 		if a.o.Keyring == nil {
 			do = needs(policy.Write, policy.Keyring, func(*call) error { return refuse(http.StatusBadRequest, "gossip is not running on this agent") })
 		}
-		a.on(method, keyringPath, do)
+		a.on(method, keyringPath, func(c *call) error {
+			if c.hasRecoveryToken() && a.o.Tokens.Enabled() { // no server knows it; name the missing permission
+				if method == http.MethodGet {
+					return needs(policy.Read, policy.Keyring, do)(c)
+				}
+				return needs(policy.Write, policy.Keyring, do)(c)
+			}
+			return do(c)
+		})
 	}
 	on(http.MethodGet, (*call).keyringList)
 	on(http.MethodPost, keyringChange(gossipkeys.Install, (*agent.Agent).InstallKey))

@@ -71,9 +71,10 @@ func (c *call) seesRoot(hidden policy.Space) bool {
 	if hidden != policy.NoSpace {
 		return false
 	}
-	if !c.api.o.Tokens.Enabled() && c.who.Role() != policy.RoleClient {
+	if !c.api.o.Tokens.Used() && c.who.Role() != policy.RoleClient {
 		return true
 	}
+	c.shared = true
 	return c.identify(c.r.Context(), true) == nil && c.caller.Decide(policy.Read, policy.Resource{Space: policy.Key, Prefix: true}).Allowed
 }
 

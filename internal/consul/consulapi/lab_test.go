@@ -20,6 +20,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -264,6 +265,13 @@ func startWith(t testing.TB, gossip *agent.GossipOptions, change func(o *Options
 	l.compared()
 	o := Options{Directory: l.dir, Agent: l.agent, Principal: func(context.Context) policy.Principal { return who }, Rand: rand.Reader, Log: log,
 		Node: "dev1", NodeID: ownNodeID, Datacenter: "dc1", Version: "1.22.0", Server: true, DefaultPolicy: "allow"}
+	o.Approve = func(ctx context.Context, who policy.Principal, a agentapi.Approval) error {
+		caller, err := o.Directory.Identify(ctx, who, true)
+		if err != nil {
+			return err
+		}
+		return a.Check(&caller)
+	}
 	if change != nil {
 		change(&o)
 	}

@@ -55,21 +55,26 @@ func TokenOf(h http.Header) string {
 // identify sets c.caller. If serializable is set, the permissions may be slightly out of date.
 func (c *call) identify(ctx context.Context, serializable bool) error {
 	o, who := &c.api.o, c.who
-	if !o.Tokens.Enabled() {
+	if !o.Tokens.Enabled() && !(c.shared && o.Tokens.Used()) {
 		// The certificate or the listener determines the permissions of everyone except subjects.
 		if who = o.Principal(c.r.Context()); who.Role() != policy.RoleClient || who.OpenWhenAuthOff() {
 			c.caller = core.Caller{Who: who}
 			return nil
 		}
-	} else if recovery := o.Tokens.Get(agenttoken.Recovery); recovery != "" && subtle.ConstantTimeCompare([]byte(recovery), []byte(who.Secret())) == 1 {
+	} else if c.hasRecoveryToken() {
 		c.caller = recoveryCaller(who, o.Node)
 		return nil
 	}
-	caller, err := o.Directory.Identify(ctx, who, serializable)
+	caller, err := o.Directory.Identify(ctx, o.Tokens.PresentLocally(who, who.Secret()), serializable)
 	if err == nil {
 		c.caller = caller
 	}
 	return err
+}
+
+func (c *call) hasRecoveryToken() bool {
+	recovery := c.api.o.Tokens.Get(agenttoken.Recovery)
+	return recovery != "" && subtle.ConstantTimeCompare([]byte(recovery), []byte(c.who.Secret())) == 1
 }
 
 // recoveryCaller returns the permissions of the recovery token, which may write this agent and read
@@ -139,6 +144,16 @@ func needs(verb policy.Verb, space policy.Space, do handler) handler {
 	}
 }
 
+// shared wraps an endpoint that shows what other agents have gossiped, or whose changes the agent
+// writes to the catalog. The caller has the permissions that the servers report, even if this
+// agent's configuration does not enable ACLs.
+func shared(do handler) handler {
+	return func(c *call) error {
+		c.shared = true
+		return do(c)
+	}
+}
+
 // needsWithoutACLs wraps an endpoint that requires no token, or whose token a server checks. Without
 // ACLs, the caller's certificate must still grant the permission.
 func needsWithoutACLs(verb policy.Verb, space policy.Space, do handler) handler {
@@ -154,7 +169,7 @@ func needsWithoutACLs(verb policy.Verb, space policy.Space, do handler) handler 
 // registers wraps an endpoint that changes services or checks. The agent checks the permission for
 // each object through MayWrite. A caller without rules needs permission to write the whole node.
 func registers(do handler) handler {
-	return func(c *call) error {
+	return shared(func(c *call) error {
 		if err := c.identify(c.r.Context(), true); err != nil {
 			return err
 		}
@@ -164,7 +179,7 @@ func registers(do handler) handler {
 			}
 		}
 		return do(c)
-	}
+	})
 }
 
 // pause waits until changed is closed, ctx is done or the caller is due to be identified again. It

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // handler handles one request. If it returns an error, serve writes the error response.
@@ -68,7 +70,9 @@ func cleaned(at string) string {
 func (a *API) serve(w http.ResponseWriter, r *http.Request) {
 	c, h := &call{api: a, w: w, r: r}, w.Header()
 	c.setHeader("X-Content-Type-Options", "nosniff")
-	if a.o.DefaultPolicy != "" {
+	if a.o.Tokens.Mode() == policy.ACLDeny {
+		c.setHeader("X-Consul-Default-Acl-Policy", "deny")
+	} else if a.o.DefaultPolicy != "" {
 		c.setHeader("X-Consul-Default-Acl-Policy", a.o.DefaultPolicy)
 	}
 	at := r.URL.EscapedPath()

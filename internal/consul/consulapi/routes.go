@@ -3,6 +3,7 @@ package consulapi
 import (
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/consul/agentapi"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -52,8 +53,8 @@ func (a *API) routes() {
 	a.on(get, "/v1/snapshot", (*call).snapshotSave)
 	a.on(put, "/v1/snapshot", (*call).snapshotRestore)
 
-	a.on(put, "/v1/event/fire/", needs(policy.Browse, policy.Event, (*call).eventFire))
-	a.on(get, "/v1/event/list", needs(policy.Browse, policy.Event, (*call).eventList))
+	a.on(put, "/v1/event/fire/", approved(agentapi.EventFire, (*call).eventFire))
+	a.on(get, "/v1/event/list", shared(needs(policy.Browse, policy.Event, (*call).eventList)))
 
 	a.keyringRoutes()
 
@@ -74,10 +75,10 @@ func (a *API) agentRoutes() {
 	a.on(get, "/v1/agent/self", needs(policy.Read, policy.Agent, (*call).agentSelf))
 	a.on(get, "/v1/agent/version", needsWithoutACLs(policy.Browse, policy.Node, (*call).agentVersion))
 	a.on(get, "/v1/agent/metrics", needs(policy.Read, policy.Agent, (*call).agentMetrics))
-	a.on(get, "/v1/agent/members", needs(policy.Browse, policy.Node, (*call).agentMembers))
-	a.on(put, "/v1/agent/join/", needs(policy.Write, policy.Agent, (*call).agentJoin))
+	a.on(get, "/v1/agent/members", shared(needs(policy.Browse, policy.Node, (*call).agentMembers)))
+	a.on(put, "/v1/agent/join/", joins((*call).agentJoin))
 	a.on(put, "/v1/agent/leave", needs(policy.Write, policy.Agent, (*call).agentLeave))
-	a.on(put, "/v1/agent/force-leave/", needs(policy.Write, policy.Operator, (*call).agentForceLeave))
+	a.on(put, "/v1/agent/force-leave/", approved(agentapi.ForceLeave, (*call).agentForceLeave))
 	a.on(put, "/v1/agent/reload", needs(policy.Write, policy.Agent, (*call).agentReload))
 	a.on(put, "/v1/agent/maintenance", registers((*call).agentMaintenance))
 

@@ -52,6 +52,9 @@ func (c *call) stats() map[string]map[string]string {
 			"encrypted": strconv.FormatBool(o.Agent.Encrypted()),
 		},
 	}
+	if refused := o.Agent.Refused(); refused > 0 {
+		stats["agent"]["refused_changes"] = strconv.Itoa(refused)
+	}
 	if o.Stats != nil {
 		o.Stats(stats)
 	}

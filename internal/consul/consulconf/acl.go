@@ -141,6 +141,10 @@ func refuseACL(key, hint string) error {
 // acls returns the ACL configuration, or an error if an ACL setting would be lost.
 func (r *reader) acls(o Options) (c config.ConsulACL, err error) {
 	a := &r.settings.acl
+	if all := a.config(); len(all.Tokens) > 0 { // the servers may enforce ACLs even if this agent does not
+		c.Tokens = all.Tokens
+	}
+	c.Disabled, c.PersistTokens = a.off(), a.persistence
 	switch {
 	case a.on():
 		if c, err = r.enabledACLs(); err != nil {
@@ -176,12 +180,21 @@ func (r *reader) warnACLsDisabled() {
 	for _, name := range slices.Sorted(maps.Keys(r.written)) {
 		switch isPolicy := strings.HasSuffix(name, "default_policy"); {
 		case !strings.HasPrefix(name, "acl") || name == "acl.enabled":
+		case isSlotKey(name) && !r.settings.server && !r.settings.dev:
+		case isSlotKey(name):
+			r.warn(name, name+" has no effect unless the cluster enforces ACLs: acl.enabled is not set to true")
 		case isPolicy && r.settings.acl.enablingKey() == name:
 			r.warn(name, name+" has no effect: acl.enabled is false, so every request is allowed")
 		case !isPolicy:
 			r.warn(name, name+" has no effect: ACLs are disabled")
 		}
 	}
+}
+
+// isSlotKey reports whether a key sets one of the tokens that an agent presents to the servers.
+func isSlotKey(name string) bool {
+	slot, ok := agenttoken.Named(strings.TrimPrefix(name, "acl.tokens."))
+	return ok && slot != agenttoken.Recovery && slot != agenttoken.Replication
 }
 
 // enabledACLs validates the ACL keys and applies their defaults.

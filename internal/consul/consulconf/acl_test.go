@@ -94,7 +94,7 @@ func TestACLsOff(t *testing.T) {
 		{map[string]string{"a.json": off, localConfig: `{"acl": {"enabled": true}}`}, ""},
 		{map[string]string{"a.json": `{"acl_default_policy": "deny"}`, "-hcl": `acl { enabled = false }`}, "acl_default_policy has no effect"},
 		{map[string]string{"a.hcl": `acl { enabled = false, default_policy = "deny" }`}, "acl.default_policy has no effect"},
-		{map[string]string{"a.hcl": `acl { tokens { agent = "x" } }`}, "acl.tokens.agent has no effect"},
+		{map[string]string{"a.hcl": `acl { tokens { agent = "x" } }`}, ""},
 		{map[string]string{"a.json": `{"acl_master_token": "x"}`}, "acl_master_token has no effect"},
 		{map[string]string{".a.json": `{"server": true}`}, "hidden"},
 	} {

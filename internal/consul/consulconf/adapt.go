@@ -58,7 +58,7 @@ func (r *reader) reserved(id string) bool {
 // adaptService adapts a service and its checks. seen contains the IDs of the checks that are
 // defined later. adaptService adds the IDs of the service's checks to seen.
 func (r *reader) adaptService(s *agent.ServiceDefinition, seen map[string]bool) {
-	r.dropToken(&s.Token)
+	r.noteToken(s.Token)
 	if net.ParseIP(s.Address).IsUnspecified() {
 		r.warn("", fmt.Sprintf("service %q: clients cannot connect to the address %s; using the node's address instead", s.Name, s.Address))
 		s.Address = ""
@@ -88,7 +88,7 @@ func (r *reader) adaptService(s *agent.ServiceDefinition, seen map[string]bool) 
 }
 
 func (r *reader) adaptCheck(k *agent.CheckDefinition) {
-	r.dropToken(&k.Token)
+	r.noteToken(k.Token)
 	if k.Shell != "" && k.DockerContainerID == "" {
 		r.warn("", "shell has no effect in a check without docker_container_id")
 		k.Shell = ""
@@ -99,9 +99,8 @@ func (r *reader) adaptCheck(k *agent.CheckDefinition) {
 	}
 }
 
-func (r *reader) dropToken(token *string) {
-	if *token != "" && !r.settings.acl.on() {
-		r.warn("", "token has no effect in a service or check: ACLs are disabled")
-		*token = ""
+func (r *reader) noteToken(token string) {
+	if s := r.settings; token != "" && !s.acl.on() && (s.server || s.dev) {
+		r.warn("", "token has no effect in a service or check unless the cluster enforces ACLs")
 	}
 }

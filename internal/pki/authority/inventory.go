@@ -20,7 +20,7 @@ import (
 func CredentialKinds() []string {
 	return append([]string{
 		"admin", "client", "agent", "kms", kindCertificate, kindJoinToken, kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant,
-		"acme-account", "acme-key",
+		"acme-account", "acme-key", "consul-token",
 	}, pkitypes.OutletKinds()...)
 }
 
@@ -38,6 +38,9 @@ type CredentialRows struct {
 	Prefix string // ends with a slash
 	Kinds  []string
 	Shared bool // the range may contain credentials with Credential.Shared set
+	// Names, if not nil, lists credentials that are not stored in SpaceCA, in order. Each of them
+	// counts as a row without a value.
+	Names func(ctx context.Context) ([]string, error)
 	// Read describes the row whose key is Prefix followed by name. It returns nil if the row does
 	// not grant access.
 	Read func(ctx context.Context, name string, value []byte) (*pkitypes.Credential, error)
@@ -78,7 +81,7 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 		if string(span.Start) >= string(span.End) {
 			continue
 		}
-		err := in.scan(ctx, span, seen > 0, func(kv *mvcc.KV) error {
+		err := in.scanRows(ctx, rows, span, seen > 0, func(kv *mvcc.KV) error {
 			if seen++; seen > searchPage || len(out.Credentials) == scanPage {
 				out.Next = string(kv.Key)
 				return errStop
@@ -105,6 +108,20 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 		}
 	}
 	return out, in.addOutlets(ctx, q, created, out)
+}
+
+// scanRows calls f with each of the rows in span.
+func (in *Inventory) scanRows(ctx context.Context, rows CredentialRows, span storage.Span, local bool, f func(*mvcc.KV) error) error {
+	if rows.Names == nil {
+		return in.scan(ctx, span, local, f)
+	}
+	names, err := rows.Names(ctx)
+	for _, name := range names {
+		if key := rows.Prefix + name; err == nil && key >= string(span.Start) {
+			err = f(&mvcc.KV{Key: []byte(key)})
+		}
+	}
+	return err
 }
 
 // sources returns the row ranges that can contain matches for q, in key order.

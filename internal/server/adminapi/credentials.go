@@ -85,8 +85,10 @@ func (a *API) revokeCredential(ctx context.Context, b admintypes.RevokeCredentia
 		return none, a.o.ACME.RevokeKey(ctx, who, id[1], id[2])
 	case len(id) == 2 && id[0] == pkitypes.KindBackupRecipient && !b.Certificates:
 		return none, a.o.Backups.RemoveRecipient(ctx, who, id[1], overSocket(ctx))
+	case len(id) == 3 && id[0] == admintypes.KindConsulToken && !b.Certificates:
+		return none, a.o.Subjects.RevokeToken(ctx, who, id[1]+"/"+id[2])
 	case len(id) == 2 && id[0] == "join-token" && !b.Certificates:
 		return none, a.o.Authority.Joining.RevokeToken(ctx, who, id[1])
 	}
-	return nil, pkitypes.ErrBadRequest.WithHint("expected the ID of a join token, a backup recipient, an ACME account or an ACME key; certificates can be revoked only for an account")
+	return nil, pkitypes.ErrBadRequest.WithHint("expected the ID of a join token, a Consul token, a backup recipient, an ACME account or an ACME key; certificates can be revoked only for an account")
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
@@ -26,7 +27,10 @@ import (
 type aclState struct {
 	tokens   *agenttoken.Slots
 	resolver *agentapi.Resolver // resolves tokens while this agent has no voting member
-	service  *aclapi.Service    // nil unless this is a server with ACLs
+	service  *aclapi.Service    // nil on a client agent
+
+	learned  atomic.Pointer[access.ACLSettings] // see learnPolicy
+	learning sync.Mutex                         // held while learned is stored
 
 	// prepared is closed once the initial management token exists, or cannot be created. It is
 	// closed from the start unless this is a server with ACLs.
@@ -44,7 +48,7 @@ func aclMode(c *config.ConsulACL) policy.ACLMode {
 	return policy.ACLDeny
 }
 
-// defaultPolicy returns the value of the header X-Consul-Default-ACL-Policy.
+// defaultPolicy returns the default policy that this agent enforces.
 func (a *Agent) defaultPolicy() string {
 	if a.acl.tokens.Mode() == policy.ACLDeny {
 		return "deny"
@@ -56,6 +60,12 @@ func (a *Agent) defaultPolicy() string {
 func (a *Agent) openACLs(context.Context) (err error) {
 	c := a.config.Consul
 	o := agenttoken.Options{Mode: aclMode(&c.ACL), Forwards: !c.Server, Configured: c.ACL.Tokens}
+	if err := a.loadLearnedPolicy(); err != nil {
+		return err
+	}
+	if c.Server {
+		o.Enforced = a.enforcedMode
+	}
 	if c.ACL.PersistTokens {
 		o.Store = a.data
 	}
@@ -66,6 +76,8 @@ func (a *Agent) openACLs(context.Context) (err error) {
 	a.acl.prepared = make(chan struct{})
 	if !c.Server || !c.ACL.Enabled {
 		close(a.acl.prepared)
+	}
+	if !c.Server {
 		return nil
 	}
 	a.acl.service = aclapi.New(aclapi.Options{
@@ -95,7 +107,7 @@ func (a *Agent) reloadTokens(next *config.ConsulACL) {
 		next.PersistTokens != c.PersistTokens || next.InitialManagement != c.InitialManagement {
 		a.log.Warn("the ACL settings have changed, but a reload applies only the agent's tokens", "hint", "restart the agent to apply the other ACL settings")
 	}
-	if c.Enabled && next.Enabled {
+	if next.Enabled || !c.Enabled {
 		a.acl.tokens.Reload(next.Tokens)
 		a.warnOverriddenTokens()
 	}
@@ -200,7 +212,7 @@ func onceReady[T any](ctx context.Context, a *Agent, call func() (T, error)) (T,
 	return call()
 }
 
-// readyStore applies onceReady to the calls that begin the save or restore of a snapshot.
+// readyStore applies the server's ACL policy to the save or restore of a snapshot.
 type readyStore struct {
 	consulapi.Store
 	a *Agent
@@ -208,24 +220,37 @@ type readyStore struct {
 
 // CopyConsul implements consulapi.Store. A token is refused before read is called.
 func (s readyStore) CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error {
-	_, err := onceReady(ctx, s.a, func() (any, error) { return nil, s.Store.CopyConsul(ctx, who, stale, read) })
+	if err := s.a.awaitPolicy(ctx); err != nil {
+		return err
+	}
+	_, err := onceReady(ctx, s.a, func() (any, error) { return nil, s.Store.CopyConsul(ctx, s.a.underPolicy(who), stale, read) })
 	return err
 }
 
 // MayRestoreConsul implements consulapi.Store.
 func (s readyStore) MayRestoreConsul(ctx context.Context, who policy.Principal) error {
-	_, err := onceReady(ctx, s.a, func() (any, error) { return nil, s.Store.MayRestoreConsul(ctx, who) })
+	if err := s.a.awaitPolicy(ctx); err != nil {
+		return err
+	}
+	_, err := onceReady(ctx, s.a, func() (any, error) { return nil, s.Store.MayRestoreConsul(ctx, s.a.underPolicy(who)) })
 	return err
+}
+
+// RestoreConsul implements consulapi.Store.
+func (s readyStore) RestoreConsul(ctx context.Context, who policy.Principal, r *state.ConsulRestore) (int, error) {
+	return s.Store.RestoreConsul(ctx, s.a.underPolicy(who), r)
 }
 
 // identifyOn resolves the token of who on this server's member.
 func (a *Agent) identifyOn(ctx context.Context, n *node.Node, who policy.Principal, serializable bool) (core.Caller, error) {
-	return askMember(ctx, a, n, false, func(clusterDirectory) (core.Caller, error) { return n.Core().Identify(ctx, who, serializable) })
+	return askMember(ctx, a, n, false, func(clusterDirectory) (core.Caller, error) {
+		return n.Core().Identify(ctx, a.underPolicy(who), serializable)
+	})
 }
 
 // resolved returns who with its token resolved, for the calls of package core that expect that.
 func (a *Agent) resolved(ctx context.Context, n *node.Node, who policy.Principal, serializable bool) (policy.Principal, error) {
-	if who.ACL() == policy.ACLOff {
+	if who = a.underPolicy(who); who.ACL() == policy.ACLOff {
 		return who, nil
 	}
 	caller, err := a.identifyOn(ctx, n, who, serializable)
@@ -240,7 +265,7 @@ func (s agentDirectory) Identify(ctx context.Context, who policy.Principal, seri
 	return s.a.acl.resolver.Identify(ctx, who, serializable)
 }
 
-// Identify implements agentapi.ACLs.
+// Identify resolves a token for another agent.
 func (o serverDirectory) Identify(ctx context.Context, who policy.Principal, serializable bool) (core.Caller, error) {
 	if n := o.a.voter(); n != nil {
 		return o.a.identifyOn(ctx, n, who, serializable)
@@ -275,7 +300,7 @@ func (a *Agent) serveACL(ctx context.Context, who policy.Principal, r aclapi.Req
 		a.metrics.Gauge(float64(a.blocking.Add(1)), "rpc.queries_blocking")
 		defer func() { a.metrics.Gauge(float64(a.blocking.Add(-1)), "rpc.queries_blocking") }()
 	}
-	return a.acl.service.Serve(ctx, who, r)
+	return a.acl.service.Serve(ctx, a.underPolicy(who), r)
 }
 
 // recordRefusal writes a denial of one of this agent's endpoints to the audit log of its member.
@@ -299,13 +324,19 @@ func (a *Agent) knownToGossip(j agentapi.JoinRequest) bool {
 // insecureACLSettings lists the ACL settings that are less secure than Holdfast's defaults.
 func (a *Agent) insecureACLSettings() (out []string) {
 	c := a.config.Consul
-	if !c.ACL.Enabled {
+	if mismatch := a.policyMismatch(); mismatch != "" {
+		out = append(out, "acl: "+mismatch)
+	}
+	if !c.Server && !c.ACL.Enabled && a.enforcedPolicy().Mode != policy.ACLOff {
+		return []string{"acl: the servers enforce ACLs, but acl.enabled is not set here, so any client of the HTTP API can inspect, reload and stop this agent"}
+	}
+	if !a.acl.tokens.Enabled() {
 		if c.Identity != "" {
 			return []string{"any client that can reach the HTTP API can read the catalog and change this node's services"}
 		}
 		return []string{"Consul's access rules apply: ACLs are disabled, so any client that can reach the HTTP API or the RPC port has full access"}
 	}
-	if c.Server && c.ACL.DefaultPolicy == "allow" {
+	if c.Server && a.acl.tokens.Mode() == policy.ACLAllow {
 		out = append(out, "acl: default_policy is allow, so a request without a token may do everything that no rule denies, except manage ACLs")
 	}
 	if c.ACL.DownPolicy == "allow" {
@@ -324,7 +355,7 @@ func (a *Agent) insecureACLSettings() (out []string) {
 
 // withListPolicy applies this server's enable_key_list_policy to a query.
 func (a *Agent) withListPolicy(r core.LookupRequest) core.LookupRequest {
-	r.ListPolicy = a.config.Consul.ACL.KeyListPolicy
+	r.ListPolicy = a.enforcedPolicy().KeyList
 	return r
 }
 

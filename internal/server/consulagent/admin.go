@@ -19,9 +19,6 @@ import (
 // has full access, as with Consul's API. With ACLs, the request's token determines the permissions.
 func (a *Agent) adminHandler() http.Handler {
 	listPolicy := func() bool { return a.withListPolicy(core.LookupRequest{}).ListPolicy }
-	if !a.acl.tokens.Enabled() {
-		return adminapi.ConsulHandler(authn.PrincipalFromContext, a.ownCore, a.ownBackups, a.ownRecord, listPolicy, a.log)
-	}
 	return adminapi.Identified(a.identifyAdmin, func(principal func(context.Context) policy.Principal) http.Handler {
 		return adminapi.ConsulHandler(principal, a.ownCore, a.ownBackups, a.ownRecord, listPolicy, a.log)
 	})
@@ -29,6 +26,9 @@ func (a *Agent) adminHandler() http.Handler {
 
 // identifyAdmin resolves the token of a request to the admin API.
 func (a *Agent) identifyAdmin(r *http.Request) (policy.Principal, error) {
+	if err := a.awaitPolicy(r.Context()); err != nil {
+		return policy.Principal{}, err
+	}
 	secret := consulapi.TokenOf(r.Header)
 	if secret == "" {
 		secret = a.acl.tokens.Get(agenttoken.Default)

@@ -209,7 +209,10 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.client = agentapi.NewClient(agentapi.ClientOptions{
 		Servers: a.otherServers, Dial: a.dialRPC, Trusts: a.enrollment.trusts(), ACLs: a.acl.tokens.Enabled(), AgentToken: a.agentToken, Plain: !a.requiresTLS(), Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
 	})
-	a.acl.resolver = agentapi.NewResolver(agentapi.ResolverOptions{Client: a.client, DownPolicy: a.downPolicy()})
+	a.acl.resolver = agentapi.NewResolver(agentapi.ResolverOptions{
+		Client: a.client, DownPolicy: a.downPolicy(), Unconfigured: !a.config.Consul.ACL.Enabled,
+		Last: a.acl.learned.Load().Mode, Learned: a.learnMode,
+	})
 	if !a.config.Consul.Server {
 		a.snapshots = a.client
 		return nil
@@ -224,7 +227,8 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.keyring = a.newKeyring()
 	a.serving = agentapi.NewServer(agentapi.ServerOptions{
 		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf,
-		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, Keyring: a.keyring, ACL: a.acl.tokens.Mode(), ACLs: serverDirectory{a}, Log: a.log,
+		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, Keyring: a.keyring,
+		ACL: a.acl.tokens.Mode, ACLs: serverDirectory{a}, Identify: serverDirectory{a}.Identify, Approve: a.approveOwn, Log: a.log,
 	})
 	return err
 }
@@ -315,13 +319,14 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 		FormerIDs: formers, Scripts: c.Scripts, LocalScripts: c.LocalScripts, Services: c.Services, Checks: c.Checks, UpdateInterval: c.UpdateInterval,
 		DNS: c.DNS, Failed: func(err error) { a.fail(err) }, Rules: c.Rules, Origins: c.BrowserURLs, Admin: a.adminHandler(),
 		DNSOptions: a.measureDNS(dnsSettings(c)),
-		API:        consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: a.defaultPolicy(), Debug: a.debug, Left: func() { a.cancel(errLeft) }, Snapshots: a.snapshots, Metrics: a.metrics},
+		API:        consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "allow", Debug: a.debug, Left: func() { a.cancel(errLeft) }, Snapshots: a.snapshots, Metrics: a.metrics},
 		HTTP: []discovery.HTTP{
 			{URLs: c.HTTP, Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, Plain: true, Open: true}, Streams: listeners.WebStreams, Opened: func(path string) error { return ownSocket(path, c.Sockets) }},
 			{URLs: c.HTTPS, Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, TLS: a.web, Open: true}, Streams: listeners.WebStreams},
 		},
 	}
 	o.API.Operator, o.API.Stats, o.API.Telemetry = agentOperator{a}, a.addStats, c.Telemetry
+	o.API.Approve = a.approve
 	o.Tokens, o.API.ACLs, o.API.Refused = a.acl.tokens, agentDirectory{a}, a.recordRefusal
 	o.API.AgentTLS = a.operateTLS
 	o.API.Keyring = a.operateKeyring
@@ -422,7 +427,8 @@ func (a *Agent) run() {
 		a.owned.Go(func() { a.ended(a.peers.serve()) })
 		a.membershipWork.Go(a.maintainMembership)
 	}
-	if a.acl.service != nil {
+	a.owned.Go(a.followPolicy)
+	if !a.aclsPrepared() {
 		a.owned.Go(a.prepareACLs)
 	}
 	if a.issued != nil {

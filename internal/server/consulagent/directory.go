@@ -77,17 +77,21 @@ type agentDirectory struct{ a *Agent }
 
 // Discover implements discovery.Directory.
 func (s agentDirectory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
-	return askAny(ctx, s.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
+	return askAny(ctx, s.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, s.a.underPolicy(who), ops) })
 }
 
 // Lookup implements discovery.Directory.
 func (s agentDirectory) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
-	return askAny(ctx, s.a, false, func(d clusterDirectory) (core.Answer, error) { return d.Lookup(ctx, who, s.a.withListPolicy(r)) })
+	return askAny(ctx, s.a, false, func(d clusterDirectory) (core.Answer, error) {
+		return d.Lookup(ctx, s.a.underPolicy(who), s.a.withListPolicy(r))
+	})
 }
 
 // RenewSession implements discovery.Directory.
 func (s agentDirectory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
-	return askAny(ctx, s.a, false, func(d clusterDirectory) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
+	return askAny(ctx, s.a, false, func(d clusterDirectory) (catalog.Session, error) {
+		return d.RenewSession(ctx, s.a.underPolicy(who), id)
+	})
 }
 
 // Servers implements discovery.Directory. Servers never waits for a cluster, and returns an empty
@@ -109,17 +113,21 @@ type serverDirectory struct{ a *Agent }
 
 // Discover implements agentapi.Directory.
 func (o serverDirectory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
-	return askOwn(ctx, o.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
+	return askOwn(ctx, o.a, true, func(d clusterDirectory) (catalog.Outcome, error) { return d.Discover(ctx, o.a.underPolicy(who), ops) })
 }
 
 // Lookup implements agentapi.Directory.
 func (o serverDirectory) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
-	return askOwn(ctx, o.a, false, func(d clusterDirectory) (core.Answer, error) { return d.Lookup(ctx, who, o.a.withListPolicy(r)) })
+	return askOwn(ctx, o.a, false, func(d clusterDirectory) (core.Answer, error) {
+		return d.Lookup(ctx, o.a.underPolicy(who), o.a.withListPolicy(r))
+	})
 }
 
 // RenewSession implements agentapi.Directory.
 func (o serverDirectory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
-	return askOwn(ctx, o.a, false, func(d clusterDirectory) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
+	return askOwn(ctx, o.a, false, func(d clusterDirectory) (catalog.Session, error) {
+		return d.RenewSession(ctx, o.a.underPolicy(who), id)
+	})
 }
 
 // Servers implements agentapi.Directory. Servers also works on a learner, because other servers

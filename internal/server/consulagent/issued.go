@@ -99,6 +99,9 @@ func (a *Agent) voterNames(ctx context.Context) (names []string, err error) {
 
 // authorizeNode checks that a token may write a node, if ACLs are enabled.
 func (a *Agent) authorizeNode(ctx context.Context, token, name string) (accessor string, err error) {
+	if err := a.awaitPolicy(ctx); err != nil {
+		return "", err
+	}
 	if !a.acl.tokens.Enabled() {
 		return "", nil
 	}

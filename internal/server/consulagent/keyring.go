@@ -63,7 +63,7 @@ func (a *Agent) operateKeyring(ctx context.Context, who policy.Principal, cmd go
 	return askAny(ctx, a, cmd.Verb != gossipkeys.List, func(d clusterDirectory) (gossipkeys.Result, error) {
 		client, ok := d.(*agentapi.Client)
 		if !ok {
-			return a.keyring.OperateKeyring(ctx, who, cmd)
+			return a.keyring.OperateKeyring(ctx, a.underPolicy(who), cmd)
 		}
 		if !a.requiresTLS() {
 			cmd.Key = ""

@@ -105,6 +105,7 @@ func (a *Agent) keepMeasuring() {
 	var progress raftProgress
 	for i := 0; ; i++ {
 		a.metrics.Runtime()
+		a.metrics.Gauge(float64(a.discovery.Load().Agent().Refused()), "agent.refused_changes")
 		if a.member.Load() == nil {
 			a.findServers()
 		}

@@ -119,7 +119,7 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 		return f, err
 	}
 	f.agent, err = agent.New(agent.Options{
-		Node: o.Node, FormerIDs: o.FormerIDs, Directory: o.Directory, Who: o.Who, Tokens: o.Tokens, Store: agentStore{o.Data}, Log: o.Log, Now: o.Now, Rand: o.Rand,
+		Node: o.Node, FormerIDs: o.FormerIDs, Directory: o.Directory, Who: o.Who, Tokens: o.Tokens, Identify: o.Directory.Identify, Store: agentStore{o.Data}, Log: o.Log, Now: o.Now, Rand: o.Rand,
 		Gossip: o.Gossip, Scripts: o.Scripts, LocalScripts: o.LocalScripts, Secure: f.secure, Services: services, Checks: checks,
 		UpdateInterval: o.UpdateInterval, Server: o.Server, IsLeader: o.Leader, RaftMembers: o.Members,
 	})

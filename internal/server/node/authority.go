@@ -32,6 +32,7 @@ func (n *Node) openAuthority(context.Context) error {
 		o.Discovery = func(ctx context.Context) (*pkitypes.Discovery, error) {
 			return describeDiscovery(ctx, n.core, n.authority)
 		}
+		o.Credentials = append(o.Credentials, subjects.TokenCredentials(n.core, system))
 		o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.acme.Clients(ctx) }
 		o.BackUpRootKey = func(ctx context.Context, pem []byte) ([]byte, error) { return n.backups.SealNextRootKey(ctx, pem) }
 	}

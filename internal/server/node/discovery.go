@@ -46,7 +46,7 @@ const (
 // serveAgents serves RPCs from Consul client agents. Callers need a certificate with the agent
 // role.
 func serveAgents(c *core.Core, contacts *authority.AgentContacts, keys *gossipkeys.Service, rpc net.Listener, life *lifetime) {
-	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c.Directory(), Principal: discovery.PrincipalOf, Contact: contacts.Note, Keyring: keys, Log: life.log})
+	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c.Directory(), Principal: discovery.PrincipalOf, Identify: c.Identify, Approve: approver(c), Contact: contacts.Note, Keyring: keys, Log: life.log})
 	life.watchGate(listeners.IgnoreClosed(s.Serve(life.ctx, rpc)))
 }
 
@@ -130,7 +130,7 @@ func (d *memberDiscovery) open(ctx context.Context) (*discovery.Server, error) {
 			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
 		Leader: func() bool { return d.replica.Status().Self }, Members: func(ctx context.Context) ([]string, error) { return memberNames(ctx, d.core) },
 		Failed: d.life.fail, DNSOptions: dnsapi.Options{Domain: serverDomain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
-		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.core.CheckTrust, Refused: d.core.RecordRefusal,
+		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.core.CheckTrust, Refused: d.core.RecordRefusal, Approve: approver(d.core),
 			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.core.Copies, nil }, serverDatacenter, d.life.log)},
 	}
 	if gossip != nil {

@@ -27,6 +27,7 @@ const (
 	needUnrecorded    = "unrecorded-certificate"
 	needNameCollision = "name-collision"
 	needKMSKey        = "kms-key-disabled"
+	needACLs          = "acl-mismatch"
 	needCommand       = "command-refused"
 	needReadOnly      = "read-only"
 	needStandby       = "standby-missing"
@@ -42,7 +43,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needCommand,
+		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needDisk, needCertificate, needAuthority, needIssued, needRemovedHost, needUnrecorded, needNameCollision, needKMSKey, needACLs, needCommand,
 		needReadOnly, needStandby, needAgentSilent, needAgentBehind, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
 		admintypes.SealProviderUnavailable, admintypes.SealSourceMismatch, admintypes.SealKeyEphemeral, admintypes.SealProviderCircular, admintypes.SealRecoveryMissing,
 		admintypes.SealChangePending, admintypes.SealReencryptionBlocked,

@@ -213,6 +213,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 	s.Needs = append(s.Needs, o.unrecordedCertificates(ctx)...)
 	s.Needs = append(s.Needs, o.nameCollisions(ctx)...)
 	s.Needs = append(s.Needs, o.neededKMSKeys(ctx)...)
+	s.Needs = append(s.Needs, o.aclMismatch(members)...)
 	o.assessRemoved(ctx, s)
 	o.assessBackups(ctx, s)
 	o.assessAgents(ctx, s) // after assessBackups, which recognizes a drill

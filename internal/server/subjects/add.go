@@ -37,6 +37,9 @@ func (s *Service) Add(ctx context.Context, who policy.Principal, r admintypes.Ac
 	}
 	add := s.addSubject
 	if s.o.Mode == config.ModeEtcd {
+		if r.ConsulToken != nil {
+			return nil, errInvalid.WithHint("`holdfast etcd` has no Consul API")
+		}
 		add = s.addUser
 	}
 	for try := 1; ; try++ {
@@ -122,8 +125,15 @@ func (s *Service) addSubject(ctx context.Context, who policy.Principal, r admint
 		}
 		op.Verb, op.Index = access.Update, old.ModifyIndex
 	}
-	if out.Created || len(out.Granted)+len(out.Withdrawn) > 0 {
-		if _, err := s.o.Core.Access.Change(ctx, who, access.Change{Ops: []access.Op{op}}); err != nil {
+	ops, err := tokenOps(who, r.ConsulToken, subject, now.subjects)
+	if err != nil {
+		return nil, err
+	}
+	if !out.Created && len(out.Granted)+len(out.Withdrawn) == 0 {
+		op.Verb = access.Check
+	}
+	if op.Verb != access.Check || len(ops) > 0 {
+		if _, err := s.o.Core.Access.Change(ctx, who, access.Change{Ops: append([]access.Op{op}, ops...)}); err != nil {
 			return nil, err
 		}
 	}

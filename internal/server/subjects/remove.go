@@ -209,5 +209,10 @@ func (s *Service) delete(ctx context.Context, who policy.Principal, i *admintype
 	if _, err := s.o.Core.Access.Change(ctx, who, change); err != nil {
 		return err
 	}
+	for _, c := range i.Credentials { // deleted together with the subject
+		if c.Kind == admintypes.KindConsulToken {
+			out.ConsulTokens = append(out.ConsulTokens, c.ID)
+		}
+	}
 	return s.o.Authority.SubjectsChanged(ctx)
 }

@@ -1,0 +1,188 @@
+package consulagent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/store/access"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// A server enforces the strictest of three ACL settings: its configuration, the cluster's record,
+// and what it last learned. The last covers the time in which its copy of the record is missing or
+// may be behind. docs/decisions/0210-servers-decide.md gives the reasons.
+
+// learnedPolicyName names the encrypted file with the ACL settings that this agent last learned.
+const learnedPolicyName = "acl-policy"
+
+// askPolicyEvery is how often an agent without ACLs asks whether the servers have enabled them.
+const askPolicyEvery = time.Minute
+
+// configuredPolicy returns the ACL settings in this agent's configuration.
+func (a *Agent) configuredPolicy() access.ACLSettings {
+	c := &a.config.Consul.ACL
+	return access.ACLSettings{Mode: aclMode(c), KeyList: c.KeyListPolicy}
+}
+
+// enforcedPolicy returns the ACL settings that this server enforces.
+func (a *Agent) enforcedPolicy() access.ACLSettings {
+	s := a.configuredPolicy().Stricter(*a.acl.learned.Load())
+	if n := a.member.Load(); n != nil {
+		s = s.Stricter(n.Core().Access.Enforcement().Policy)
+	}
+	return s
+}
+
+// enforcedMode implements agenttoken.Options.Enforced.
+func (a *Agent) enforcedMode() (mode policy.ACLMode, known bool) {
+	known = a.voter() != nil // read first, so that the mode is at least as recent
+	return a.enforcedPolicy().Mode, known
+}
+
+// underPolicy applies this server's policy to a caller just before the member sees it. The request
+// may have arrived before the server knew the policy.
+func (a *Agent) underPolicy(who policy.Principal) policy.Principal {
+	mode := a.enforcedPolicy().Mode
+	switch {
+	case !a.config.Consul.Server || who.Kind() == policy.System || mode == policy.ACLOff || mode == who.ACL():
+		return who
+	case who.ACL() == policy.ACLOff:
+		return who.WithSecret(who.Secret(), mode)
+	}
+	return who.WithAgentSecret(who.Secret(), mode) // keeps a node identity that the caller already had
+}
+
+// awaitPolicy holds a request for the member's own data while the member may have received tokens,
+// but not yet the record that protects them.
+func (a *Agent) awaitPolicy(ctx context.Context) error {
+	for waited := time.Duration(0); a.config.Consul.Server && a.voter() == nil && !a.acl.tokens.Enabled(); waited += leaderPeriod {
+		if a.member.Load() == nil {
+			return ErrNoCluster.WithHint("send the request to another server")
+		}
+		if waited >= holdTime || !wait.For(ctx, leaderPeriod) {
+			return core.ErrNoLeader.WithHint("this server has not caught up with its cluster yet; send the request to another server")
+		}
+	}
+	return nil
+}
+
+func (a *Agent) loadLearnedPolicy() error {
+	var s access.ACLSettings
+	data, ok, err := a.data.Load(learnedPolicyName)
+	if err == nil && ok {
+		err = json.Unmarshal(data, &s)
+	}
+	if err != nil {
+		return fmt.Errorf("loading the cluster's ACL policy: %w", err)
+	}
+	a.acl.learned.Store(&s)
+	return nil
+}
+
+// learnPolicy keeps s in force across restarts, until the cluster reports other settings.
+func (a *Agent) learnPolicy(s access.ACLSettings) {
+	a.acl.learning.Lock()
+	defer a.acl.learning.Unlock()
+	if *a.acl.learned.Swap(&s) == s {
+		return
+	}
+	data, err := json.Marshal(s)
+	if err == nil {
+		err = a.data.Store(learnedPolicyName, data)
+	}
+	if err != nil {
+		a.log.Warn("failed to store the cluster's ACL policy", "error", err)
+	}
+}
+
+// learnMode records the mode that another server has reported.
+func (a *Agent) learnMode(mode policy.ACLMode) {
+	if a.ctx.Err() == nil {
+		a.learnPolicy(access.ACLSettings{Mode: mode})
+	}
+}
+
+// followPolicy keeps the learned policy and, on a voting server, the cluster's record up to date.
+func (a *Agent) followPolicy() {
+	var (
+		current  *node.Node // the member whose state a leader has confirmed
+		asked    time.Time
+		mismatch string
+		failures repeated
+	)
+	for delay := time.Duration(0); wait.For(a.ctx, delay); {
+		if delay = leaderPeriod; !a.config.Consul.Server && (a.config.Consul.ACL.Enabled || a.acl.resolver.Informed()) {
+			delay = askPolicyEvery
+		}
+		n := a.voter()
+		if n == nil {
+			if due := !a.acl.resolver.Informed() && a.env.Now().Sub(asked) >= time.Second || delay == askPolicyEvery; due && a.enforcedPolicy().Mode == policy.ACLOff {
+				asked = a.env.Now()
+				_, _ = a.acl.resolver.Identify(a.ctx, a.system.WithSecret("", policy.ACLAllow), true) // calls learnPolicy
+			}
+			continue
+		}
+		if n.Raft().Leader == 0 {
+			continue
+		}
+		if n != current && n.Core().ConfirmTrust(a.ctx) != nil {
+			continue
+		}
+		current = n
+		err := a.reportPolicy(n)
+		if errors.Is(err, access.ErrChanged) || errors.Is(err, access.ErrExists) { // another server was first
+			continue
+		}
+		if failures.isNew(err) && a.ctx.Err() == nil {
+			a.log.Warn("failed to report this server's ACL settings to the cluster; retrying", "error", err)
+		}
+		if err != nil {
+			delay = 5 * time.Second
+		}
+		a.learnPolicy(a.configuredPolicy().Stricter(n.Core().Access.Enforcement().Policy))
+		now := a.policyMismatch()
+		if now != "" && now != mismatch {
+			a.log.Warn("this server's ACL settings differ from the cluster's ACL policy", "mismatch", now, "hint", node.ACLMismatchRemedy)
+		}
+		mismatch = now
+	}
+}
+
+// reportPolicy adds this server's settings to the record, and updates the record's policy if all
+// voters agree.
+func (a *Agent) reportPolicy(n *node.Node) error {
+	c, record := a.config.Consul, n.Core().Access.Enforcement()
+	if record.ModifyIndex == 0 && !c.ACL.Enabled {
+		return nil
+	}
+	servers, err := n.Core().Servers(a.ctx, a.system)
+	if err != nil {
+		return err
+	}
+	var voters []uint64
+	for _, s := range slices.DeleteFunc(servers, func(s core.Server) bool { return !s.Voter }) {
+		voters = append(voters, s.ID)
+	}
+	own := access.ServerReport{NodeID: c.NodeID, Member: n.MemberID(), Settings: a.configuredPolicy(), Deliberate: c.ACL.Enabled || c.ACL.Disabled}
+	op, due := record.Report(n.ClusterID(), n.Last().Epoch, voters, own)
+	if change := (access.Change{Ops: []access.Op{op}}); due && n.Core().Access.Supports(change) {
+		_, err = n.Core().Access.Change(a.ctx, a.system, change)
+	}
+	return err
+}
+
+// policyMismatch describes what this server enforces beyond its configuration, or returns "".
+func (a *Agent) policyMismatch() string {
+	own, enforced := a.configuredPolicy(), a.enforcedPolicy()
+	if !a.config.Consul.Server || own == enforced {
+		return ""
+	}
+	return fmt.Sprintf("this server is configured with %s, but enforces the cluster's policy, %s", own, enforced)
+}

@@ -1,0 +1,109 @@
+package consulagent_test
+
+import (
+	"strings"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// awaitStatus waits until a request without a token gets the given status.
+func (r *consulRun) awaitStatus(t *testing.T, request string, status int) {
+	t.Helper()
+	testkit.Until(t, request+" changes its status", r.m.log, func() bool { return r.as(t, "", request).status == status })
+}
+
+func TestClientWithOnlyTokensLendsNothing(t *testing.T) {
+	t.Parallel()
+	server := aclAgent(t, "server", nil, true)
+	server.start(t)
+	defer func() { server.end(false) }()
+	client := aclAgent(t, "client", server, false)
+	client.c.Consul.ACL = config.ConsulACL{Tokens: map[string]string{"agent": rootToken}}
+	client.start(t)
+	defer func() { client.end(false) }()
+	web, _ := server.token(t, "web", `service "web" { policy = "write" }`)
+	client.want(t, web, `PUT agent/service/register {"Name":"web","Check":{"AliasService":"db"}}`, 200, "")
+	client.want(t, rootToken, `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200, "")
+	client.want(t, rootToken, "PUT agent/check/fail/service:db?note=private", 200, "")
+	client.want(t, rootToken, "PUT event/fire/deploy", 200, "")
+	for _, request := range []string{
+		"PUT event/fire/x", "PUT agent/force-leave/server", "PUT agent/join/" + server.c.Consul.Gossip, "GET operator/keyring",
+		`PUT agent/service/register {"Name":"x"}`, "PUT agent/service/deregister/db", "PUT agent/check/pass/service:db", "PUT agent/maintenance?enable=true",
+		`PUT agent/check/register {"Name":"alias","ServiceID":"web","AliasService":"db"}`,
+	} {
+		client.want(t, "", request, 403, "lacks permission")
+		client.want(t, web, request, 403, "lacks permission")
+	}
+	client.await(t, "GET event/list", "deploy")
+	client.want(t, "", "GET event/list", 200, "!deploy")
+	client.want(t, "", "GET agent/members", 200, "!server")
+	for _, event := range []string{"deploy through agent client", "agent force-leave"} {
+		server.await(t, "GET "+admintypes.AdminPrefix+"audit", event)
+	}
+	client.want(t, rootToken, `PUT agent/service/register {"Name":"reader","Check":{"AliasService":"db"}}`, 200, "")
+	server.await(t, "GET health/checks/reader", "private")
+	server.await(t, "GET health/checks/web", "could not be found")
+
+	// A refusal is reported, and retried with the same token after a restart.
+	const later = "1b7f0a52-3b6e-4d0c-9d55-0a6d1f3c2b11"
+	client.want(t, web, `PUT agent/service/register {"ID":"later","Name":"web","Token":"`+later+`"}`, 200, "")
+	client.want(t, "", "GET agent/self", 200, `"refused_changes":"1"`)
+	client.m.logs("the catalog refused a change")
+	client.end(false)
+	server.want(t, rootToken, `PUT acl/token {"SecretID":"`+later+`","Policies":[{"Name":"web"}]}`, 200, "")
+	client.c.Consul.ACL = config.ConsulACL{}
+	client.start(t)
+	server.await(t, "GET catalog/service/web", "later")
+
+	// Without a server, only known tokens work, and only on this node.
+	client.want(t, rootToken, "GET agent/members", 200, "server")
+	server.end(false)
+	client.want(t, rootToken, "PUT event/fire/x", 500, "")
+	client.want(t, rootToken, "PUT agent/service/deregister/db", 200, "")
+	client.end(false)
+	client.m, client.end = launchConsul(t, client.c, false)
+	client.want(t, "", "PUT agent/service/deregister/web", 403, "no server is available")
+	client.end(false)
+	server.start(t)
+	client.start(t)
+	server.await(t, "GET catalog/services", `!"db"`)
+}
+
+func TestServerWithoutACLBlockEnforcesTheRecord(t *testing.T) {
+	t.Parallel()
+	first := aclAgent(t, "first", nil, true)
+	first.start(t)
+	defer func() { first.end(false) }()
+	first.want(t, rootToken, "PUT kv/a 1", 200, "true")
+	second := aclAgent(t, "second", first, true)
+	second.c.Consul.ACL = config.ConsulACL{}
+	second.m, second.end = launchConsul(t, second.c, false)
+	defer func() { second.end(false) }()
+	requests := []string{"GET snapshot?stale", "GET " + admintypes.AdminPrefix + "audit", "PUT event/fire/x", "PUT kv/a 2", "GET kv/a?stale"}
+	testkit.Until(t, "the second server reports the mismatch", second.m.log, func() bool {
+		for _, request := range requests {
+			if got := second.as(t, "", request); got.status == 200 {
+				t.Fatalf("%s succeeded without a token while the server was joining", request)
+			}
+		}
+		return strings.Contains(second.m.log.String(), "differ from the cluster's ACL policy")
+	})
+	second.m.logs("promoted to a voting member")
+	for _, request := range append(requests, "PUT agent/leave", "GET kv/?keys") {
+		second.want(t, "", request, 403, "")
+	}
+	second.want(t, rootToken, "GET acl/token/self", 200, "AccessorID")
+
+	first.end(false)
+	second.end(false)
+	second.m, second.end = launchConsul(t, second.c, false)
+	second.awaitStatus(t, "GET kv/a?stale", 403)
+
+	first.c.Consul.ACL = config.ConsulACL{}
+	first.start(t)
+	first.awaitStatus(t, "GET kv/a", 200)
+	second.awaitStatus(t, "GET kv/a", 200)
+}

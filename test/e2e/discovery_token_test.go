@@ -1,0 +1,86 @@
+package e2e
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// TestSubjectUsesItsLocalAgent follows the Consul tokens of a subject from creation to removal.
+func TestSubjectUsesItsLocalAgent(t *testing.T) {
+	t.Parallel()
+	ports := freePorts(t, 3)
+	s := newSecured(t, 1, func(int) []string { return []string{"--listen-gossip", fmt.Sprint("127.0.0.1:", ports[0])} })
+	s.eventually("consul", "enroll", "web1", "-out", "web1")
+	spawn(t, nil, "consul", "agent", "-identity", s.path("web1"), "-data-dir", s.path("web1.data"), "-bind", "127.0.0.1",
+		"-http-port", fmt.Sprint(ports[1]), "-serf-lan-port", fmt.Sprint(ports[2]), "-dns-port=-1")
+	send := func(token, request string, want int) error {
+		parts := append(strings.SplitN(request, " ", 3), "")
+		r, err := http.NewRequestWithContext(t.Context(), parts[0], fmt.Sprintf("http://127.0.0.1:%d/v1/%s", ports[1], parts[1]), strings.NewReader(parts[2]))
+		if err != nil {
+			return err
+		}
+		r.Header.Set("X-Consul-Token", token)
+		response, err := http.DefaultClient.Do(r)
+		if err != nil {
+			return err
+		}
+		defer response.Body.Close()
+		if body, _ := io.ReadAll(response.Body); response.StatusCode != want {
+			return fmt.Errorf("%s: %s %s, want %d", request, response.Status, body, want)
+		}
+		return nil
+	}
+	read := func(dir, name string) string {
+		data, err := os.ReadFile(s.path(dir, name))
+		check(t, err)
+		return string(data)
+	}
+	add := func(more ...string) []string {
+		return append([]string{"access", "add", "app", "--consul-kv-rw", "app/", "--service", "app"}, more...)
+	}
+	s.refused([]string{"access", "add", "other", "--role", "operator", "--consul-token"}, "Consul permissions")
+	s.must(add("--out", "one")...)
+	id := regexp.MustCompile(`consul-token/\S+`).FindString(s.must(add("--out", "one", "--consul-token")...))
+	s.must(add("--out", "one", "--consul-token")...)
+	s.must(add("--out", "two", "--consul-token")...)
+	if env := read("one", "env"); !strings.Contains(env, "CONSUL_HTTP_TOKEN_FILE=") || strings.Contains(env, "CONSUL_CLIENT_KEY=") {
+		t.Errorf("the environment does not use the token:\n%s", env)
+	}
+	if list := s.must("credential", "list"); strings.Count(list, "consul-token/app/") != 2 {
+		t.Errorf("expected two tokens:\n%s", list)
+	}
+	one, two := read("one", "consul-token"), read("two", "consul-token")
+	until(t, "the agent forwards the token", func() error { return send(one, "PUT kv/app/a 1", 200) })
+	for _, request := range []string{"PUT kv/other 1", "PUT event/fire/x", "PUT agent/force-leave/m0", "GET operator/keyring"} {
+		check(t, send(one, request, 403))
+		check(t, send("", request, 403))
+	}
+	check(t, send("", "PUT kv/app/a 1", 403))
+	check(t, send(one, `PUT agent/service/register {"Name":"db"}`, 403))
+	check(t, send(one, `PUT agent/service/register {"Name":"app"}`, 200))
+	until(t, "the service is in the catalog", func() error {
+		if out, err := s.run("consul", "catalog", "services", fmt.Sprint("-http-addr=127.0.0.1:", ports[1])); !strings.Contains(out, "app") {
+			return fmt.Errorf("%s: %v", out, err)
+		}
+		return nil
+	})
+	check(t, send("a-token-from-consul", "GET catalog/services", 200))
+
+	blocked := make(chan error, 1)
+	go func() { blocked <- send(two, "GET kv/app/a?index=1000000&wait=30s", 403) }()
+	s.must("credential", "revoke", id)
+	check(t, send(one, "GET kv/app/a", 403))
+	check(t, send(two, "GET kv/app/a", 200))
+	s.refused(add("--out", "one", "--consul-token"), "does not contain a valid token")
+	if out := s.must("access", "remove", "app"); !strings.Contains(out, "consul-token/app/") {
+		t.Errorf("the removal does not name the token:\n%s", out)
+	}
+	check(t, <-blocked)
+	s.must(add("--out", "three")...)
+	check(t, send(two, "GET kv/app/a", 403))
+}
