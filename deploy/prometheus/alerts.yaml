@@ -146,6 +146,15 @@ groups:
           summary: "A client certificate has the common name of another subject or user"
           description: "Run `holdfast status` for the affected certificates and the recommended action."
           runbook: docs/certificates/issuing.md#common-names-of-client-certificates
+      - alert: HoldfastACLMismatch
+        expr: max by (job) (holdfast_needs{reason="acl-mismatch"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The ACL settings of the Consul servers differ"
+          description: "Give every server the same acl block."
+          runbook: docs/security/consul-acls.md#enable-acls
       - alert: HoldfastKMSKeyDisabled
         expr: max by (job) (holdfast_needs{reason="kms-key-disabled"}) > 0
         labels:
