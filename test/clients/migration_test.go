@@ -165,7 +165,11 @@ func (m *migration) startAll(hosts []*host, command string) {
 	for _, h := range hosts {
 		m.await(h.name+" knows a leader", func() bool {
 			if h.agent.exited() {
-				m.t.Fatalf("%s has exited", h.name)
+				// On a busy host, a client agent of Consul 1.7.3 can panic in a race at its start.
+				if !strings.Contains(h.agent.log.String(), "consul.(*Client).monitorACLMode") {
+					m.t.Fatalf("%s has exited", h.name)
+				}
+				h.agent = m.shell(h, "exec "+command)
 			}
 			var leader string
 			return m.as(h, "").call(http.MethodGet, "status/leader", nil, &leader) == nil && leader != ""

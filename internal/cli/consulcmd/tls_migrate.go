@@ -254,7 +254,7 @@ func (m *migration) finish(status agenttls.Status) {
 	fmt.Fprintf(m.std.out, "%d live agents have reached the stage %s.\n", reached, status.Stage)
 	if status.Stage == agenttls.Complete {
 		fmt.Fprintln(m.std.out, "They keep it across restarts. A new host needs encrypt, ca_file and\nauto_encrypt.tls; see docs/cluster/consul-tls.md.")
-		fmt.Fprintln(m.std.out, "Store the gossip key from `holdfast consul keyring -list` in a safe place.\nBackups do not contain it, and a restored server needs it.")
+		fmt.Fprintln(m.std.out, "`holdfast consul keyring -list` shows the value for encrypt.")
 	}
 }
 
