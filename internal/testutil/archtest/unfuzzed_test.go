@@ -114,6 +114,7 @@ var unfuzzed = map[string]string{
 	"(*internal/consul/consuldir.State).readEach":            handsOn,
 	"(*internal/consul/consuldir.State).readFile":            handsOn,
 	"internal/server/consulagent.readConsul":                 handsOn,
+	"(*internal/server/consulagent.Agent).openEnrollment":    "decodes an encrypted file that this agent wrote, with the standard library",
 	"(internal/cli/consulcmd.aclKind).remove":                ownAnswer,
 	"internal/cli/consulcmd.readSnapshot":                    handsOn,
 	"internal/cli/pkicmd.readCheckpoint":                     handsOn,
