@@ -156,6 +156,8 @@ func (r *removal) print(cmd *cobra.Command) error {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: a standby keeps its copy of the data and of all keys; if its host is not trusted, run `holdfast rotate --all`")
 	} else if r.Kind == policy.AdminRole.String() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: an admin can have copied all keys with a backup; if this admin is not trusted, remove the credentials that it added, and then run `holdfast rotate --all --code-out FILE`")
+	} else if r.Kind == policy.AgentRole.String() {
+		fmt.Fprintln(cmd.ErrOrStderr(), "note: the host still knows the gossip key; to exclude it from gossip, run `holdfast rotate gossip`")
 	}
 	if r.Unenforced {
 		fmt.Fprintln(cmd.ErrOrStderr(), unenforced)
