@@ -126,7 +126,7 @@ func decidedByAgent(c *aclCase) bool {
 
 // needsLocalACLs reports whether ACLs apply to a request only if the agent itself enables them.
 func needsLocalACLs(c *aclCase) bool {
-	return c.As == recovery || strings.HasPrefix(routes[c.Do].path, "acl/") || strings.HasPrefix(c.Do, "slot.") || strings.HasPrefix(c.Do, "local.") ||
+	return strings.HasPrefix(routes[c.Do].path, "acl/") || strings.HasPrefix(c.Do, "slot.") || strings.HasPrefix(c.Do, "local.") ||
 		slices.Contains([]string{"self", "metrics", "leave", "reload"}, c.Do)
 }
 

@@ -238,6 +238,9 @@ func (r *aclRunner) adapt(c *aclCase) bool {
 	}
 	c.Policies = slices.DeleteFunc(slices.Clone(c.Policies), missing("policy"))
 	c.Roles = slices.DeleteFunc(slices.Clone(c.Roles), missing("role"))
+	if r.world.name == tokensOnly && c.Client && c.As == recovery { // that agent has no recovery token
+		return false
+	}
 	if r.world.name == tokensOnly && needsLocalACLs(c) {
 		c.Client = false
 	}

@@ -98,7 +98,7 @@ func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catal
 	if err := requireForwardable(who); err != nil {
 		return catalog.Outcome{}, err
 	}
-	body, err := c.invoke(ctx, rpcRequest{path: c.detailed(pathDiscover, who), who: who, body: catalog.AppendOps(nil, ops), write: true})
+	body, err := c.invoke(ctx, rpcRequest{path: pathDiscover + "?" + queryDetails, who: who, body: catalog.AppendOps(nil, ops), write: true})
 	if err != nil {
 		if denied, ok := errors.AsType[*deniedOps](err); ok {
 			return denied.outcome, denied.fault

@@ -23,13 +23,13 @@ const (
 	forwarded reach = iota + 1
 	// decidedByServers routes run on the agent, but concern other agents or the catalog.
 	decidedByServers
-	// ownHost routes read or change only this agent.
-	ownHost
+	// thisAgent routes read or change only this agent.
+	thisAgent
 	// public routes need no permission.
 	public
 )
 
-// reaches classifies every supported route. Before you add a route as ownHost or public, check
+// reaches classifies every supported route. Before you add a route as thisAgent or public, check
 // that it neither changes nor reveals anything beyond this agent.
 func reaches() map[string]reach {
 	all := map[string]reach{}
@@ -42,7 +42,7 @@ func reaches() map[string]reach {
 		decidedByServers: `PUT:event/fire/ GET:event/list GET:agent/members PUT:agent/join/ PUT:agent/force-leave/ PUT:agent/maintenance
 			PUT:agent/service/register PUT:agent/service/deregister/ PUT:agent/service/maintenance/ PUT:agent/check/register PUT:agent/check/deregister/
 			PUT:agent/check/pass/ PUT:agent/check/warn/ PUT:agent/check/fail/ PUT:agent/check/update/`,
-		ownHost: `GET:agent/self GET:agent/metrics PUT:agent/leave PUT:agent/reload PUT:agent/token/ GET:agent/services GET:agent/service/ GET:agent/checks
+		thisAgent: `GET:agent/self GET:agent/metrics PUT:agent/leave PUT:agent/reload PUT:agent/token/ GET:agent/services GET:agent/service/ GET:agent/checks
 			GET:agent/health/service/id/ GET:agent/health/service/name/`,
 		public: `GET:status/leader GET:status/peers GET:catalog/datacenters GET:agent/version GET:connect/ca/roots GET:agent/connect/ca/roots`,
 	} {

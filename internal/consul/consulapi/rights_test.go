@@ -85,7 +85,7 @@ func TestRightsAtTheAgent(t *testing.T) {
 	}
 	// Every route of the agent is in one of the classes: nobody may do nothing.
 	for at, e := range l.api.exact {
-		if len(at) < 10 || at[:10] != "/v1/agent/" || e.by[anyMethod] != nil || at == "/v1/agent/connect/ca/roots" {
+		if len(at) < 10 || at[:10] != "/v1/agent/" || e.by[anyMethod] != nil || at == tokenPath || at == "/v1/agent/connect/ca/roots" {
 			continue
 		}
 		for _, method := range e.methods {

@@ -2,7 +2,6 @@ package consulagent
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -49,9 +48,12 @@ func (a *Agent) enforcedMode() (mode policy.ACLMode, known bool) {
 // underPolicy applies this server's policy to a caller just before the member sees it. The request
 // may have arrived before the server knew the policy.
 func (a *Agent) underPolicy(who policy.Principal) policy.Principal {
+	if !a.config.Consul.Server || who.Kind() == policy.System {
+		return who
+	}
 	mode := a.enforcedPolicy().Mode
 	switch {
-	case !a.config.Consul.Server || who.Kind() == policy.System || mode == policy.ACLOff || mode == who.ACL():
+	case mode == policy.ACLOff || mode == who.ACL():
 		return who
 	case who.ACL() == policy.ACLOff:
 		return who.WithSecret(who.Secret(), mode)
@@ -73,11 +75,18 @@ func (a *Agent) awaitPolicy(ctx context.Context) error {
 	return nil
 }
 
+func storedPolicy(s access.ACLSettings) string { return fmt.Sprintf("%d %t", s.Mode, s.KeyList) }
+
 func (a *Agent) loadLearnedPolicy() error {
 	var s access.ACLSettings
 	data, ok, err := a.data.Load(learnedPolicyName)
-	if err == nil && ok {
-		err = json.Unmarshal(data, &s)
+	if ok { // anything but a known weaker setting counts as the strictest
+		s = access.ACLSettings{Mode: policy.ACLDeny, KeyList: true}
+		for _, known := range []access.ACLSettings{{}, {Mode: policy.ACLAllow}, {Mode: policy.ACLAllow, KeyList: true}, {Mode: policy.ACLDeny}} {
+			if string(data) == storedPolicy(known) {
+				s = known
+			}
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("loading the cluster's ACL policy: %w", err)
@@ -93,11 +102,7 @@ func (a *Agent) learnPolicy(s access.ACLSettings) {
 	if *a.acl.learned.Swap(&s) == s {
 		return
 	}
-	data, err := json.Marshal(s)
-	if err == nil {
-		err = a.data.Store(learnedPolicyName, data)
-	}
-	if err != nil {
+	if err := a.data.Store(learnedPolicyName, []byte(storedPolicy(s))); err != nil {
 		a.log.Warn("failed to store the cluster's ACL policy", "error", err)
 	}
 }

@@ -9,6 +9,11 @@ import (
 
 // approve is the agentapi.Approver of this agent's HTTP API.
 func (a *Agent) approve(ctx context.Context, who policy.Principal, r agentapi.Approval) error {
+	if n := a.member.Load(); n != nil && n.IsLeader() { // just elected, so it is about to be ready
+		if err := a.awaitPolicy(ctx); err != nil {
+			return err
+		}
+	}
 	if a.voter() != nil {
 		return a.approveOwn(ctx, who, r)
 	}

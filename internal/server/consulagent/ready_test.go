@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -30,7 +31,7 @@ func (s lateToken) CopyConsul(ctx context.Context, who policy.Principal, _ bool,
 func TestSnapshotsWaitForTheInitialToken(t *testing.T) {
 	t.Parallel()
 	starting := func() readyStore {
-		a := &Agent{acl: aclState{prepared: make(chan struct{})}}
+		a := &Agent{config: &config.Config{Consul: &config.Consul{}}, acl: aclState{prepared: make(chan struct{})}}
 		return readyStore{lateToken{a: a}, a}
 	}
 	if err := starting().MayRestoreConsul(t.Context(), policy.Principal{}); err != nil {

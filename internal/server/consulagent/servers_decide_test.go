@@ -100,7 +100,7 @@ func TestServerWithoutACLBlockEnforcesTheRecord(t *testing.T) {
 	first.end(false)
 	second.end(false)
 	second.m, second.end = launchConsul(t, second.c, false)
-	second.awaitStatus(t, "GET kv/a?stale", 403)
+	second.want(t, "", "GET agent/self", 403, "")
 
 	first.c.Consul.ACL = config.ConsulACL{}
 	first.start(t)
