@@ -1,6 +1,7 @@
 package consulapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -41,6 +42,7 @@ func (c *call) agentSelf() error {
 	// Nomad places jobs by the first three fields, and there is no service mesh. Netdata reads
 	// Prometheus metrics unless their retention is "0s".
 	t := a.o.Telemetry
+	t.Prefix = cmp.Or(t.Prefix, "consul")
 	shown := map[string]any{"ConnectEnabled": false, "GRPCPort": -1, "GRPCTLSPort": -1, "DisableCoordinates": true, "Telemetry": map[string]any{
 		"MetricsPrefix": t.Prefix, "DisableHostname": t.DisableHostname, "PrometheusOpts": map[string]string{"Expiration": t.Retention.String(), "Name": t.Prefix},
 	}}
