@@ -23,6 +23,7 @@ var unfuzzed = map[string]string{
 	"internal/cli/consulcmd.queryAutopilot":                  ownAnswer,
 	"internal/cli/pkicmd.readCertificates":                   "it only passes the file to certs.ParseCertificates, which has a target",
 	"(*internal/cli/consulcmd.migration).confirm":            commandLine,
+	"(*internal/etcd/etcdimport.Database).KubeadmPeers":      "parses only the member's own peer URL",
 	"internal/cli/consulcmd.parseCount":                      commandLine,
 	"internal/cli/consulcmd.parsePeriod":                     commandLine,
 	"internal/cli/consulcmd.parseSwitch":                     commandLine,
