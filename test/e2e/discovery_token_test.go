@@ -69,7 +69,11 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 		}
 		return nil
 	})
-	check(t, send("a-token-from-consul", "GET catalog/services", 200))
+	check(t, send("1b7f0a52-3b6e-4d0c-9d55-0a6d1f3c2b11", "GET catalog/services", 200)) // left over from Consul
+	for _, damaged := range []string{one[1:], one[:8], one[:30], `"` + one + `"`} {
+		check(t, send(damaged, "GET catalog/services", 403))
+		check(t, send(damaged, `PUT agent/service/register {"Name":"db"}`, 403))
+	}
 
 	blocked := make(chan error, 1)
 	go func() { blocked <- send(two, "GET kv/app/a?index=1000000&wait=30s", 403) }()

@@ -22,6 +22,14 @@ const (
 	JoinPool   Operation = "agent join"
 )
 
+// Operations that an agent decides from the permissions that a server has reported. The agent
+// submits only those that it has refused, so that a server audits them.
+const (
+	ChangeService Operation = "agent service change"
+	ChangeNode    Operation = "agent node change"
+	AliasService  Operation = "agent alias check"
+)
+
 // Approval asks a server whether a caller may have an agent perform an operation.
 type Approval struct {
 	Operation Operation
@@ -38,6 +46,12 @@ func (a Approval) Check(caller *core.Caller) error {
 		return caller.Check(policy.Write, policy.Resource{Space: policy.Event, Name: a.Name})
 	case ForceLeave:
 		return caller.Check(policy.Write, policy.Resource{Space: policy.Operator})
+	case ChangeService:
+		return caller.Check(policy.Write, policy.Resource{Space: policy.Service, Name: a.Name, Owner: a.Node})
+	case ChangeNode:
+		return caller.Check(policy.Write, policy.Resource{Space: policy.Node, Name: a.Name, Owner: a.Node})
+	case AliasService:
+		return caller.Check(policy.Read, policy.Resource{Space: policy.Service, Name: a.Name, Owner: a.Node})
 	case JoinPool:
 		return caller.Check(policy.Write, policy.Resource{Space: policy.Agent, Name: a.Node, Owner: a.Node})
 	}

@@ -70,6 +70,8 @@ type Options struct {
 	// Forwards is set on a client agent. Such an agent passes tokens to the servers even if its own
 	// configuration does not enable ACLs.
 	Forwards bool
+	// Enrolled is set on an agent that is enrolled with `holdfast server`.
+	Enrolled bool
 	// Configured holds the tokens from the configuration, by slot name.
 	Configured map[string]string
 	// Store, if not nil, persists the tokens that Set receives.
@@ -82,6 +84,7 @@ type Slots struct {
 	mode     policy.ACLMode
 	enforced func() (policy.ACLMode, bool)
 	forwards bool
+	enrolled bool
 	store    Store
 	current  atomic.Pointer[contents]
 
@@ -98,7 +101,7 @@ type contents struct {
 
 // Open returns the slots, with any tokens that were persisted earlier.
 func Open(o Options) (*Slots, error) {
-	s := &Slots{mode: o.Mode, enforced: o.Enforced, forwards: o.Forwards, store: o.Store, configured: o.Configured, set: map[string]string{}}
+	s := &Slots{mode: o.Mode, enforced: o.Enforced, forwards: o.Forwards, enrolled: o.Enrolled, store: o.Store, configured: o.Configured, set: map[string]string{}}
 	if o.Store != nil {
 		data, ok, err := o.Store.Load(documentName)
 		if err != nil {
@@ -155,6 +158,7 @@ func (s *Slots) Privileged() bool {
 // Present returns who as a caller that presents secret to the servers. An empty secret selects the
 // anonymous token. If tokens are not used, Present returns who unchanged.
 func (s *Slots) Present(who policy.Principal, secret string) policy.Principal {
+	secret = s.checkable(secret)
 	switch mode, known := s.state(); {
 	case known || mode != policy.ACLOff:
 		return who.WithSecret(secret, mode)

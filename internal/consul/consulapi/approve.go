@@ -48,3 +48,28 @@ func joins(do handler) handler {
 		return needs(policy.Write, policy.Agent, do)(c)
 	}
 }
+
+// permission is the right to apply a verb to one object.
+type permission struct {
+	verb  policy.Verb
+	space policy.Space
+	name  string
+}
+
+// submitDenial has a server check and audit a change that this client agent has refused.
+func (c *call) submitDenial() {
+	if c.denial == nil || c.lacks == (permission{}) || c.api.o.Server || c.hasRecoveryToken() {
+		return
+	}
+	op := agentapi.ChangeService
+	if c.lacks.space == policy.Node {
+		op = agentapi.ChangeNode
+	} else if c.lacks.verb == policy.Read {
+		op = agentapi.AliasService
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.r.Context()), confirmTimeout)
+	defer cancel()
+	if o := &c.api.o; o.Approve != nil {
+		_ = o.Approve(ctx, c.who, agentapi.Approval{Operation: op, Node: o.Node, Name: c.lacks.name}) // the refusal stands
+	}
+}

@@ -30,6 +30,7 @@ type call struct {
 	slot     agenttoken.Slot  // the slot that supplied the secret of who, if the request has none
 	caller   core.Caller      // set by identify
 	denial   error            // the last permission check of this agent that failed
+	lacks    permission       // what the last failed call of check required
 	shared   bool             // the servers' policy applies even if this agent has no ACLs; see shared
 	hid      bool             // a list of this agent was filtered
 	read     queryOptions     // set by parseReading

@@ -96,7 +96,7 @@ func (c *call) hasRules() bool {
 func (c *call) check(verb policy.Verb, space policy.Space, name string) error {
 	err := c.caller.Check(verb, policy.Resource{Space: space, Name: name, Owner: c.api.o.Node})
 	if err != nil {
-		c.denial = err
+		c.denial, c.lacks = err, permission{verb, space, name}
 	}
 	return err
 }
@@ -170,6 +170,7 @@ func needsWithoutACLs(verb policy.Verb, space policy.Space, do handler) handler 
 // each object through MayWrite. A caller without rules needs permission to write the whole node.
 func registers(do handler) handler {
 	return shared(func(c *call) error {
+		defer c.submitDenial()
 		if err := c.identify(c.r.Context(), true); err != nil {
 			return err
 		}

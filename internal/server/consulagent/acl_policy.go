@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/consul/agent"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/access"
@@ -109,8 +111,12 @@ func (a *Agent) learnPolicy(s access.ACLSettings) {
 
 // learnMode records the mode that another server has reported.
 func (a *Agent) learnMode(mode policy.ACLMode) {
+	s := access.ACLSettings{Mode: mode}
+	if a.config.Consul.Server {
+		s = s.Stricter(a.configuredPolicy())
+	}
 	if a.ctx.Err() == nil {
-		a.learnPolicy(access.ACLSettings{Mode: mode})
+		a.learnPolicy(s)
 	}
 }
 
@@ -122,6 +128,9 @@ func (a *Agent) followPolicy() {
 		mismatch string
 		failures repeated
 	)
+	if a.config.Consul.Server { // it may restart without its acl block before it becomes a voter
+		a.learnPolicy(a.enforcedPolicy())
+	}
 	for delay := time.Duration(0); wait.For(a.ctx, delay); {
 		if delay = leaderPeriod; !a.config.Consul.Server && (a.config.Consul.ACL.Enabled || a.acl.resolver.Informed()) {
 			delay = askPolicyEvery
@@ -151,7 +160,9 @@ func (a *Agent) followPolicy() {
 		if err != nil {
 			delay = 5 * time.Second
 		}
-		a.learnPolicy(a.configuredPolicy().Stricter(n.Core().Access.Enforcement().Policy))
+		if s := a.configuredPolicy().Stricter(n.Core().Access.Enforcement().Policy); s.Mode != policy.ACLOff || a.mayDisableACLs(n) {
+			a.learnPolicy(s)
+		}
 		now := a.policyMismatch()
 		if now != "" && now != mismatch {
 			a.log.Warn("this server's ACL settings differ from the cluster's ACL policy", "mismatch", now, "hint", node.ACLMismatchRemedy)
@@ -186,8 +197,48 @@ func (a *Agent) reportPolicy(n *node.Node) error {
 // policyMismatch describes what this server enforces beyond its configuration, or returns "".
 func (a *Agent) policyMismatch() string {
 	own, enforced := a.configuredPolicy(), a.enforcedPolicy()
+	if a.config.Consul.Server && enforced.Mode == policy.ACLOff {
+		if on, _ := a.announcedACLs(); len(on) > 0 {
+			return "this server allows every request, but ACLs are enabled on " + strings.Join(on, ", ")
+		}
+	}
 	if !a.config.Consul.Server || own == enforced {
 		return ""
 	}
 	return fmt.Sprintf("this server is configured with %s, but enforces the cluster's policy, %s", own, enforced)
+}
+
+// aclTag is the gossip tag of a server whose configuration enables ACLs, as in Consul.
+const aclTag = "acls"
+
+// announcedACLs returns the names of the live servers with and without aclTag.
+func (a *Agent) announcedACLs() (on, off []string) {
+	f := a.discovery.Load()
+	if f == nil {
+		return nil, nil
+	}
+	for _, m := range f.Agent().Members() {
+		switch {
+		case m.Tags["role"] != "consul" || m.Status != agent.MemberAlive:
+		case m.Tags[aclTag] == "1":
+			on = append(on, m.Name)
+		default:
+			off = append(off, m.Name)
+		}
+	}
+	slices.Sort(on)
+	return on, off
+}
+
+// mayDisableACLs reports whether this server may forget the policy that it has learned, given that
+// none is recorded. The record may be missing only because the feature level does not allow it yet.
+func (a *Agent) mayDisableACLs(n *node.Node) bool {
+	if a.config.Consul.ACL.Disabled || a.acl.learned.Load().Mode == policy.ACLOff {
+		return true
+	}
+	_, off := a.announcedACLs()
+	servers, err := n.Core().Servers(a.ctx, a.system)
+	return err == nil && !slices.ContainsFunc(servers, func(s core.Server) bool {
+		return s.Voter && s.ID != n.MemberID() && !slices.Contains(off, s.Name)
+	})
 }

@@ -59,7 +59,7 @@ func (a *Agent) defaultPolicy() string {
 // openACLs loads the agent's tokens.
 func (a *Agent) openACLs(context.Context) (err error) {
 	c := a.config.Consul
-	o := agenttoken.Options{Mode: aclMode(&c.ACL), Forwards: !c.Server, Configured: c.ACL.Tokens}
+	o := agenttoken.Options{Mode: aclMode(&c.ACL), Forwards: !c.Server, Enrolled: c.Identity != "", Configured: c.ACL.Tokens}
 	if err := a.loadLearnedPolicy(); err != nil {
 		return err
 	}

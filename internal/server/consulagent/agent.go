@@ -378,6 +378,9 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 		Plaintext: !c.GossipSealed,
 		Tags:      map[string]string{"role": "node", "dc": c.Datacenter, "id": c.NodeID, "vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": ""},
 	}
+	if c.Server && c.ACL.Enabled {
+		g.Tags[aclTag] = "1"
+	}
 	if drill, err := a.data.IsDrill(); err != nil {
 		return nil, err
 	} else if drill {

@@ -29,6 +29,8 @@ func TestClientWithOnlyTokensLendsNothing(t *testing.T) {
 	client.want(t, rootToken, `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200, "")
 	client.want(t, rootToken, "PUT agent/check/fail/service:db?note=private", 200, "")
 	client.want(t, rootToken, "PUT event/fire/deploy", 200, "")
+	client.want(t, web, `PUT agent/service/register {"Name":"payroll"}`, 403, "lacks permission")
+	server.await(t, "GET "+admintypes.AdminPrefix+"audit", "payroll")
 	for _, request := range []string{
 		"PUT event/fire/x", "PUT agent/force-leave/server", "PUT agent/join/" + server.c.Consul.Gossip, "GET operator/keyring",
 		`PUT agent/service/register {"Name":"x"}`, "PUT agent/service/deregister/db", "PUT agent/check/pass/service:db", "PUT agent/maintenance?enable=true",
@@ -106,4 +108,34 @@ func TestServerWithoutACLBlockEnforcesTheRecord(t *testing.T) {
 	first.start(t)
 	first.awaitStatus(t, "GET kv/a", 200)
 	second.awaitStatus(t, "GET kv/a", 200)
+}
+
+func TestServerWithoutACLBlockKeepsAnUnrecordedPolicy(t *testing.T) {
+	t.Parallel()
+	first := aclAgent(t, "first", nil, true)
+	enabled := first.c.Consul.ACL
+	first.c.Consul.ACL = config.ConsulACL{}
+	first.start(t)
+	defer func() { first.end(false) }()
+	second := aclAgent(t, "second", first, true)
+	second.c.Consul.ACL = enabled
+	second.start(t)
+	defer func() { second.end(false) }()
+	first.m.logs("but ACLs are enabled on second")
+
+	third := aclAgent(t, "third", first, true)
+	third.start(t)
+	defer func() { third.end(false) }()
+	third.m.logs("promoted to a voting member")
+	third.awaitStatus(t, "PUT kv/a 1", 403)
+	third.end(false)
+	third.c.Consul.ACL = config.ConsulACL{}
+	third.start(t)
+	third.m.logs("but enforces the cluster's policy")
+	third.want(t, "", "PUT kv/a 1", 403, "")
+
+	second.end(false)
+	second.c.Consul.ACL = config.ConsulACL{}
+	second.start(t)
+	third.awaitStatus(t, "PUT kv/a 1", 200)
 }
