@@ -9,14 +9,15 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/consul/gossipkeys"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // The keys of Consul agents that were revoked or replaced after the restore point stay revoked, and
-// so do the issuers of such servers. Later approvals are lost. The rows are in SpaceSystem, and
-// docs/formats/agent-tls.md describes them.
+// so do the issuers of such servers. Later approvals are lost, except those that rest on an ACL
+// token. The rows are in SpaceSystem, and docs/formats/agent-tls.md describes them.
 const (
 	agentPrefix     = "agent-tls/"
 	agentClusterRow = agentPrefix + "cluster"
@@ -59,9 +60,11 @@ type agentCluster struct {
 }
 
 type agentHost struct {
-	Key     string
-	Issuer  []byte
-	Revoked bool
+	Key       string
+	Issuer    []byte
+	Revoked   bool
+	RevokedAt int64
+	By, Token string
 }
 
 // readAgentRows returns the rows of the agents in m.
@@ -101,6 +104,7 @@ func (c *carry) carryAgents(later []agentRow) error {
 	stage, last := newestStage(restored), newestStage(slices.Concat(restored, later))
 	c.report.AgentTLSRequired = stage.requiresTLS() || last.requiresTLS()
 	c.report.AgentTLS = c.report.AgentTLSRequired || stage.Stage == "accept" || stage.Stage == "prefer"
+	c.reportKnownGossipKey(slices.Concat(restored, later))
 	if len(later) == 0 {
 		return nil
 	}
@@ -136,6 +140,7 @@ func (c *carry) carryAgents(later []agentRow) error {
 			a.note(r.key, a.mergeHost(r))
 		}
 	}
+	a.keepEnrolled(later)
 	if a.changed && cluster != nil {
 		err := overlay(&cluster, a.cluster)
 		if err == nil {
@@ -150,6 +155,44 @@ func (c *carry) carryAgents(later []agentRow) error {
 		puts = append(puts, &state.Put{Space: mvcc.SpaceSystem, Key: []byte(key), Value: a.writes[key]})
 	}
 	return Commit(c.m, c.who, puts...)
+}
+
+// reportKnownGossipKey names the rotation if the backups lack one after the revocation of an agent.
+func (c *carry) reportKnownGossipKey(rows []agentRow) {
+	hosts := gossipkeys.Hosts{}
+	for _, r := range rows {
+		var h agentHost
+		if name, ok := strings.CutPrefix(r.key, agentHostPrefix); ok && decode(r.value, &h) == nil {
+			if h.Revoked { // earlier releases recorded no time
+				h.RevokedAt = max(h.RevokedAt, 1)
+			}
+			hosts[name] = gossipkeys.Host{Revoked: hosts[name].Revoked.Latest(gossipkeys.Moment{Time: h.RevokedAt})}
+		}
+	}
+	if names, err := hosts.Knowing(c.currentValue(gossipkeys.PlainRow)); err == nil && len(names) > 0 {
+		c.reportUndone("gossip-key", "", fmt.Sprintf("the restored gossip key must be rotated, because revoked agents know it (%d): %q", len(names), names[:min(len(names), maxNames)]), "holdfast consul keyring")
+	}
+}
+
+// keepEnrolled carries over the rows of client agents that enrolled with an ACL token. Their
+// certificates are valid without a row, but could not be revoked by that token. A renewal still
+// needs a valid token.
+func (a *agentCarry) keepEnrolled(later []agentRow) {
+	seen := map[string]bool{}
+	for _, r := range slices.Backward(later) {
+		name, isHost := strings.CutPrefix(r.key, agentHostPrefix)
+		have, exists := a.hosts[r.key]
+		var h agentHost
+		if !isHost || seen[name] || have.Key != "" || have.Revoked || r.other && exists || decode(r.value, &h) != nil {
+			continue
+		}
+		seen[name] = true
+		_, revoked := a.cluster.Revoked[h.Key]
+		if h.Key != "" && !revoked && h.Issuer == nil && (h.By == "token" || h.By == "gossip" && h.Token != "") {
+			a.writes[r.key] = r.value
+			a.kept.add(topic{"agent-enrollment", "Consul agents that enrolled with an ACL token"}, name)
+		}
+	}
 }
 
 // overlay sets the fields of v in row, and keeps the other fields.

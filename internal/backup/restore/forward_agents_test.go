@@ -102,3 +102,33 @@ func TestRestoreKeepsTLSRequired(t *testing.T) {
 		}
 	}
 }
+
+func TestAgentsEnrolledByTokenKeepTheirRows(t *testing.T) {
+	t.Parallel()
+	row := func(key string) string { return `{"key":"` + key + `","by":"token","token":"t"}` }
+	f := newFormer(t)
+	f.agents("cluster", `{"serial":1,"roots":["AQ=="]}`, "host/replaced", row("old"))
+	f.mark()
+	f.agents("host/late", row("late"), "host/replaced", row("new"), "host/gone", row("gone"), "host/manual", `{"key":"m","by":"operator"}`)
+	f.agents("host/gone", `{"revoked":true}`)
+	for name, read := range readers() {
+		got := agentValues(t, f.restore(read, false).m)
+		if got["host/late"] != row("late") || got["host/replaced"] != row("new") || got["host/manual"] != "" || !strings.Contains(got["host/gone"], `"revoked":true`) {
+			t.Errorf("%s: rows %v", name, got)
+		}
+	}
+}
+
+func TestGossipKeyOfRevokedAgentIsReported(t *testing.T) {
+	t.Parallel()
+	for after, want := range map[string]bool{"4": true, "5": false} {
+		f := newFormer(t)
+		f.do(&state.Put{Space: mvcc.SpaceCA, Key: []byte("gossip-keyring"), Value: []byte(`{"keys":[{"secret":"AQ==","after":{"time":` + after + `}}]}`)})
+		f.agents("host/gone", `{"revoked":true,"revokedAt":5}`)
+		f.mark()
+		undone := f.restore(func(*former, *Later) {}, false).Undone
+		if slices.ContainsFunc(undone, func(u Undone) bool { return u.Kind == "gossip-key" }) != want {
+			t.Errorf("a key added after %s: %v", after, undone)
+		}
+	}
+}

@@ -266,7 +266,7 @@ func (p *rotationPlan) gossip(ctx context.Context) (outcome, text string, err er
 	if err == nil {
 		err = gossipExposure(g)
 	}
-	text = strings.Join(describeGossip(g), "; ")
+	text = strings.Join(describeGossip(g), "; ") + "; to exclude a removed member, run `holdfast rotate gossip` again after the rotation of the cluster CA has finished"
 	if g.Former > 0 {
 		return outcomeStarted, text + "; the previous key is kept for " + strings.Join(g.Away, ", ") + " until you run `holdfast rotate gossip --finish`", err
 	}

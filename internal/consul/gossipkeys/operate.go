@@ -142,7 +142,10 @@ func (s *Service) change(ctx context.Context, n *snapshot, hosts Hosts, cmd Comm
 	var exposed []string
 	switch cmd.Verb {
 	case Install:
-		err = n.install(key{Secret: secret, After: hosts.lastRevocation()})
+		k := key{Secret: secret, After: hosts.lastRevocation()}
+		if k.Excludes, err = s.excluded(ctx); err == nil {
+			err = n.install(k)
+		}
 	case Use:
 		err = n.use(secret)
 		exposed = hosts.knowing(n.Keys[0])

@@ -36,6 +36,9 @@ type key struct {
 	// After is the latest revocation before the key was added. Hosts that were revoked later may
 	// know the key.
 	After Moment `json:"after,omitzero"`
+	// Excludes is the last removed member, if that member could no longer create a certificate when
+	// the key was added.
+	Excludes string `json:"excludes,omitempty"`
 	// Pending is the start of the unfinished rotation that created the key.
 	Pending time.Time `json:"pending,omitzero"`
 }
@@ -113,7 +116,7 @@ func (r *ring) install(k key) error {
 	case len(r.Keys) >= maxKeys:
 		return errFullRing
 	case slices.Contains(r.Retired, idOf(k.Secret)):
-		k.After = Moment{}
+		k.After, k.Excludes = Moment{}, ""
 	}
 	r.Keys = append(r.Keys, k)
 	return nil

@@ -64,10 +64,14 @@ func (s *Service) Rotate(ctx context.Context, finish bool) (r Rotation, err erro
 
 // stage adds the key of a rotation, or returns the key of a recent attempt if no host has been
 // revoked since then.
-func (s *Service) stage(n *snapshot, hosts Hosts) ([]byte, error) {
+func (s *Service) stage(ctx context.Context, n *snapshot, hosts Hosts) ([]byte, error) {
+	excluded, err := s.excluded(ctx)
+	if err != nil {
+		return nil, err
+	}
 	switch i := n.pending(); {
 	case i < 0:
-	case s.o.Now().Sub(n.Keys[i].Pending).Abs() < resumeWithin && len(hosts.knowing(n.Keys[i])) == 0:
+	case s.o.Now().Sub(n.Keys[i].Pending).Abs() < resumeWithin && len(hosts.knowing(n.Keys[i])) == 0 && n.Keys[i].Excludes == excluded:
 		return n.Keys[i].Secret, nil
 	case i == 0:
 		n.Keys[0].Pending = time.Time{}
@@ -78,7 +82,7 @@ func (s *Service) stage(n *snapshot, hosts Hosts) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return secret, n.install(key{Secret: secret, After: hosts.lastRevocation(), Pending: s.o.Now().UTC()})
+	return secret, n.install(key{Secret: secret, After: hosts.lastRevocation(), Excludes: excluded, Pending: s.o.Now().UTC()})
 }
 
 func (s *Service) rotateReplicated(ctx context.Context, n *snapshot, hosts Hosts, finish bool) (r Rotation, err error) {
@@ -106,7 +110,7 @@ func (s *Service) rotateReplicated(ctx context.Context, n *snapshot, hosts Hosts
 	}
 	secret := n.Keys[max(n.pending(), 0)].Secret
 	if !finish {
-		if secret, err = s.stage(n, hosts); err != nil {
+		if secret, err = s.stage(ctx, n, hosts); err != nil {
 			return r, err
 		}
 	}

@@ -68,6 +68,9 @@ type Options struct {
 	Now     func() time.Time
 	Rand    io.Reader
 	Log     *slog.Logger
+	// LastRemoved returns the last removed member, if any, and whether it knows the key of a CA that
+	// is still trusted. It is nil in Consul mode, whose servers share no CA key.
+	LastRemoved func(context.Context) (member string, knowsCA bool, err error)
 }
 
 // Service is the part of a server that manages the keyring.

@@ -198,3 +198,24 @@ func FuzzRows(f *testing.F) {
 		}
 	})
 }
+
+func TestExposureLastsUntilRotationExcludesHost(t *testing.T) {
+	l, member, knowsCA := newLab(t), "", false
+	l.o.LastRemoved = func(context.Context) (string, bool, error) { return member, knowsCA, nil }
+	expectThenRotate := func(want Exposure) {
+		t.Helper()
+		if got, err := l.Exposure(t.Context()); err != nil || fmt.Sprint(got) != fmt.Sprint(want) {
+			t.Fatalf("want %+v, got %+v, %v", want, got, err)
+		}
+		if _, err := l.Rotate(t.Context(), false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	l.revoked.Store("gone", true)
+	expectThenRotate(Exposure{Hosts: []string{"gone"}})
+	member, knowsCA = "m2", true
+	expectThenRotate(Exposure{Member: "m2", CAFirst: true})
+	knowsCA = false
+	expectThenRotate(Exposure{Member: "m2"})
+	expectThenRotate(Exposure{})
+}

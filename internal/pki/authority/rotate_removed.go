@@ -32,8 +32,9 @@ type keyInUse struct{ id, what string }
 
 // These descriptions identify the keys that ExposedKeys treats specially.
 const (
-	previousKey  = "the public port's issuer from before the rotation"
-	sharedSecret = "cfssl or ACME account keys"
+	clusterCAKeys = "the cluster CA"
+	previousKey   = "the public port's issuer from before the rotation"
+	sharedSecret  = "cfssl or ACME account keys"
 )
 
 // Removals revokes the certificates of removed members and records which keys they had access to.
@@ -62,7 +63,7 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	t := rm.own.Trusted()
 	for _, g := range []*Generation{&t.Signs, t.Other} {
 		if g != nil {
-			add(g.Issuers[policy.RoleMember], "the cluster CA")
+			add(g.Issuers[policy.RoleMember], clusterCAKeys)
 		}
 	}
 	if issuer := rm.own.PreviousIssuer(); issuer != nil {
@@ -139,6 +140,21 @@ func (rm *Removals) ExposedKeys(ctx context.Context) (*pkitypes.ExposedKeys, err
 		return nil, err
 	}
 	return e, nil
+}
+
+// LastRemoved returns the most recently removed member, or "", and whether that member had access to
+// a cluster CA that is still trusted. It reads this member's local state.
+func (rm *Removals) LastRemoved(ctx context.Context) (member string, knowsCA bool, err error) {
+	kv, err := rm.getKV(ctx, []byte(removalKey), true)
+	if err != nil || kv == nil {
+		return "", false, err
+	}
+	var r removal
+	if err := decodeRecord(kv, &r); err != nil {
+		return "", false, err
+	}
+	keys, err := rm.keysInUse(ctx)
+	return r.Member, slices.ContainsFunc(keys, func(k keyInUse) bool { return k.what == clusterCAKeys && slices.Contains(r.Keys, k.id) }), err
 }
 
 // revokeRemoved revokes the certificates of removed members. Maintain repeats it until it succeeds.

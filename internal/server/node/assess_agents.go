@@ -48,6 +48,7 @@ func (o *overview) assessAgents(ctx context.Context, s *Status) {
 	}
 	s.Needs = append(s.Needs, agentNeeds(needAgentBehind, behind, r.Behind)...)
 	s.Advice = append(s.Advice, unenrolledAdvice(r.Unenrolled)...)
+	s.Advice = append(s.Advice, o.gossipExposure(ctx)...)
 	if r.InContact == 0 {
 		return
 	}
@@ -62,6 +63,27 @@ func (o *overview) assessAgents(ctx context.Context, s *Status) {
 	if d, err := describeDiscovery(ctx, o.core, o.authority); err == nil && len(d.Gossip) == 0 {
 		s.Needs = append(s.Needs, StatusNeed{Reason: needAgentSilent, What: "no member takes part in gossip, so the failure of a Consul agent's host is not detected", Remedy: gossipRemedy})
 	}
+}
+
+// gossipExposure advises a rotation for as long as a removed host may know a gossip key.
+func (o *overview) gossipExposure(ctx context.Context) []StatusNeed {
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // status must also respond without a quorum
+	defer cancel()
+	advice := StatusNeed{Remedy: "run `holdfast rotate gossip`"}
+	switch e, err := o.gossipKeys.Exposure(ctx); {
+	case err != nil:
+		advice = StatusNeed{What: fmt.Sprintf("cannot determine whether a revoked host knows the gossip key: %v", err), Remedy: "check this member's log"}
+	case e.Member != "":
+		advice.What = fmt.Sprintf("a removed member (%s) may know the gossip key", e.Member)
+		if e.CAFirst {
+			advice.Remedy = "after a rotation of the cluster CA has finished, " + advice.Remedy
+		}
+	case len(e.Hosts) > 0:
+		advice.What = fmt.Sprintf("revoked hosts may know the gossip key (%d): %q", len(e.Hosts), e.Hosts[:min(len(e.Hosts), 20)])
+	default:
+		return nil
+	}
+	return []StatusNeed{advice}
 }
 
 // agentNeeds describes a problem separately for enrolled and other agents, whose remedies differ.

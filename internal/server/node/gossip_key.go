@@ -26,6 +26,7 @@ func (n *Node) newGossipKeys(secrets gossipkeys.Secrets) *gossipkeys.Service {
 			return nil
 		},
 		Issuer: poolIssuer{n.core, n.authority}, Secrets: secrets, System: system, Now: n.env.Now, Rand: n.env.Rand, Log: n.log,
+		LastRemoved: func(ctx context.Context) (string, bool, error) { return n.authority.Removals.LastRemoved(ctx) },
 	})
 }
 
