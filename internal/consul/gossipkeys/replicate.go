@@ -19,6 +19,8 @@ const (
 	tendEvery  = time.Second
 	retryLimit = 10 * time.Second // the longest pause while an agent prevents replication
 	pruneEvery = 24 * time.Hour
+
+	restartTime = 5 * time.Minute // how long an agent that has left is expected to return
 )
 
 // Run moves the keyring into the replicated state as soon as that is possible, and deletes the
@@ -64,7 +66,7 @@ func (s *Service) prepare(ctx context.Context) (n *snapshot, c *census, err erro
 // because this server may have missed a rotation.
 func (s *Service) replicate(ctx context.Context, n *snapshot, c *census) error {
 	a, own := s.o.Agent(), s.ownKeys()
-	if a == nil || !a.Encrypted() || len(own) == 0 || slices.ContainsFunc(c.failed, c.silent) {
+	if a == nil || !a.Encrypted() || len(own) == 0 || slices.ContainsFunc(c.failed, c.silent) || s.mayBeRestarting(c) {
 		return nil
 	}
 	primary := idOf(own[0])
@@ -85,6 +87,23 @@ func (s *Service) replicate(ctx context.Context, n *snapshot, c *census) error {
 	}
 	s.o.Log.Info("the gossip keyring is now replicated; agents fetch it from the servers")
 	return nil
+}
+
+// mayBeRestarting reports whether an agent that does not fetch the keyring has left recently. A
+// client agent leaves the pool at every restart.
+func (s *Service) mayBeRestarting(c *census) (recent bool) {
+	now, departed := s.o.Now(), map[string]time.Time{}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range filter(c.left, c.silent) {
+		since, ok := s.departed[name]
+		if !ok {
+			since = now
+		}
+		departed[name], recent = since, recent || now.Sub(since) < restartTime
+	}
+	s.departed = departed
+	return recent
 }
 
 // unseen returns the agents in the catalog that gossip has not reported to this server, which is

@@ -78,9 +78,10 @@ type Service struct {
 	o       Options
 	watcher chan struct{} // holds a token while a call polls the local state; see awaitChange
 
-	mu      sync.Mutex           // leaf lock
-	woken   chan struct{}        // closed when the polling call has seen a change
-	lagging map[string]time.Time // when Behind first saw each agent behind
+	mu       sync.Mutex           // leaf lock
+	woken    chan struct{}        // closed when the polling call has seen a change
+	lagging  map[string]time.Time // when Behind first saw each agent behind
+	departed map[string]time.Time // when mayBeRestarting first saw that each agent had left
 }
 
 // NewService returns a Service. A server that gossips must also call Run.

@@ -219,3 +219,21 @@ func TestExposureLastsUntilRotationExcludesHost(t *testing.T) {
 	expectThenRotate(Exposure{Member: "m2"})
 	expectThenRotate(Exposure{})
 }
+
+func TestOlderAgentThatHasJustLeftDelaysReplication(t *testing.T) {
+	l := newLab(t)
+	n, c, err := l.prepare(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	o, now := l.o, time.Now()
+	o.Now = func() time.Time { return now }
+	s := NewService(o)
+	n.replicated, c.left = false, []string{"older"}
+	for _, want := range []bool{false, true} {
+		if err := s.replicate(t.Context(), n, c); err != nil || n.replicated != want {
+			t.Fatalf("replicated: %t, %v", n.replicated, err)
+		}
+		now = now.Add(restartTime)
+	}
+}
