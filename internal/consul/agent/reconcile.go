@@ -20,6 +20,7 @@ const (
 	leadershipEvery      = 250 * time.Millisecond // how often the agent polls for leadership
 	strayCriticalAfter   = time.Minute            // how long a node may be missing from gossip before it becomes critical
 	strayDeregisterAfter = 10 * time.Minute       // how long a node may be missing before it is deregistered
+	supersedeAfter       = 15 * time.Second       // how long gossip must show another agent under a node's name
 	reconcileBatch       = 32                     // members per proposal
 
 	outputAlive  = "Agent alive and reachable"
@@ -31,8 +32,9 @@ const (
 type reconciler struct {
 	g        *gossip
 	strays   map[string]time.Time // when each node with a serfHealth check was first found missing from gossip
+	claims   map[string]time.Time // when each name was first found with another ID in gossip
 	failures failureLog           // logs catalog write failures
-	recheck  bool                 // gossip and Raft disagree about a server, so the next pass runs early
+	recheck  bool                 // gossip disagrees with Raft or the catalog, so the next pass runs early
 }
 
 // reconcile runs until ctx is done. It reconciles changed members immediately, and all members when
@@ -56,7 +58,7 @@ func (g *gossip) reconcile(ctx context.Context) {
 		case <-leads.C:
 		}
 		if !g.a.o.IsLeader() {
-			due, r.strays = time.Time{}, nil
+			due, r.strays, r.claims = time.Time{}, nil, nil
 			continue
 		}
 		now := g.a.o.Now()
@@ -109,7 +111,7 @@ func (g *gossip) collectChanged(names []string) []string {
 
 func (r *reconciler) begin() {
 	if r.strays == nil {
-		r.strays = map[string]time.Time{}
+		r.strays, r.claims = map[string]time.Time{}, map[string]time.Time{}
 	}
 }
 
@@ -224,7 +226,7 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 		case !existing:
 			set.SkipNodeUpdate = true // if the node has just registered itself, keep its more complete data
 			ops = append(ops, set)
-		case mayReplace(set.Node, &found.Nodes[0], currentChecks):
+		case r.mayReplace(set.Node, &found.Nodes[0], currentChecks):
 			// Mark the check critical first, which frees the name and invalidates the previous
 			// node's sessions.
 			ops = append(health(m.Name, Critical, outputFailed, currentChecks), set)
@@ -253,13 +255,25 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 
 // mayReplace reports whether member may replace node, which has the same name but a different ID.
 // The IDs differ when an agent loses its data directory and returns with a new ID. The member may
-// replace the node if the node has failed or if the member and the node have the same address.
-func mayReplace(member, node *catalog.Node, checks []catalog.Check) bool {
+// replace the node if the node has failed or if the member and the node have the same address. It
+// also replaces a node that gossip has never seen fail, as after a restore, once a delay has passed.
+func (r *reconciler) mayReplace(member, node *catalog.Node, checks []catalog.Check) bool {
+	since, claimed := r.claims[member.Name]
+	delete(r.claims, member.Name)
 	if member.ID == "" || node.ID == "" || strings.EqualFold(member.ID, node.ID) {
 		return false
 	}
-	return member.Address == node.Address ||
-		slices.ContainsFunc(checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.Status == Critical })
+	now := r.g.a.o.Now()
+	if !claimed {
+		since = now
+	}
+	if member.Address == node.Address || now.Sub(since) >= supersedeAfter ||
+		slices.ContainsFunc(checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.Status == Critical }) {
+		return true
+	}
+	r.begin()
+	r.claims[member.Name], r.recheck = since, true
+	return false
 }
 
 // consulService returns the operations for the service "consul", which every server has. Raft
