@@ -37,15 +37,18 @@ func (f *Follower) keepAccess(ctx context.Context) {
 	}
 	a := &access{env: f.o.Env}
 	var outline string
-	var lastRefresh time.Time
+	var lastRefresh, lastChange time.Time
 	for failed := false; ; {
 		now, err := f.dir.Fingerprint()
-		pause := refreshEvery
+		// A member can act on a change later than the copy receives it, so the pause grows gradually.
+		pause := min(lastRefresh.Sub(lastChange)+time.Second, refreshEvery)
 		if failed || f.Status().State == StateWaiting {
 			pause = refreshRetry
 		}
 		if err == nil && now != outline || time.Since(lastRefresh) >= pause {
-			outline, lastRefresh = now, time.Now()
+			if lastRefresh = time.Now(); now != outline || lastChange.IsZero() {
+				outline, lastChange = now, lastRefresh
+			}
 			from := f.dir.From()
 			members, err := a.refresh(ctx, &from)
 			err = errors.Join(err, f.dir.KeepKey())
