@@ -125,6 +125,9 @@ func (d *Dir) checkNames(c *config.Config) error {
 			return ErrForeign.WithHint("%s has no member but contains %q, which does not belong to Holdfast; use an empty directory, such as --data-dir %s", d.dir, foreign[seen], filepath.Join(d.dir, "holdfast.data"))
 		}
 	}
+	foreign = slices.DeleteFunc(foreign, func(name string) bool { // an agent imports these from Consul
+		return c.Consul != nil && slices.Contains([]string{"acl-tokens.json", "services", "checks", "serf"}, name)
+	})
 	if len(foreign) > 0 {
 		d.env.Log.Warn("ignoring unrelated files in the data directory", "data-dir", d.dir, "names", foreign[:min(len(foreign), 10)], "count", len(foreign))
 	}
