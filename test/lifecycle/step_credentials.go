@@ -36,6 +36,7 @@ type credentialKind struct {
 	request *request                               // what its certificates are accepted for
 	stream  *request                               // a request whose answer does not end
 
+	agents     bool // it needs the feature level of enrolled agents
 	singleUse  bool // a second credential shows that the use works
 	unscripted bool // only the test can create it, so a reproduction omits it
 }
@@ -62,6 +63,7 @@ var credentialKinds = []*credentialKind{
 		create: []string{grantTo + " --oidc-issuer $ISSUER --oidc-ca issuer.pem --audience holdfast --claim sub=$NAME"},
 	},
 	{name: "acme-account", create: []string{acmeOn, acmeKey}, prepare: register, use: useACMEAccount, unscripted: true},
+	{name: "consul-token", create: []string{"access add $NAME --discover --consul-token --out $NAME"}, use: useConsulToken, agents: true},
 	{name: "acme-key", create: []string{acmeOn, acmeKey}, use: useACMEKey, singleUse: true},
 	{name: "standby", create: []string{"ca issue admin" + issueName}, prepare: beginFollowing, request: statusRequest, stream: followRequest, unscripted: true},
 }
@@ -181,7 +183,7 @@ func (w *world) unrevoked(kind *credentialKind) *credential {
 // issueCredentials creates a credential of each kind that has none.
 func (w *world) issueCredentials() {
 	for _, kind := range credentialKinds {
-		if w.unrevoked(kind) == nil {
+		if w.unrevoked(kind) == nil && (!kind.agents || w.enrolls()) {
 			w.newCredential(kind)
 		}
 	}
@@ -234,6 +236,9 @@ func (w *world) mustWork(c *credential) {
 // failover or a rotation may have ended the ledger's credential; then it creates a new credential.
 func (w *world) revokeCredentials() {
 	for _, kind := range credentialKinds {
+		if kind.agents && !w.enrolls() {
+			continue
+		}
 		c := w.unrevoked(kind)
 		if c != nil && !w.isListed(c, w.admin()) {
 			w.ledger.credentials = slices.DeleteFunc(w.ledger.credentials, func(other *credential) bool { return other == c })
