@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -62,6 +64,21 @@ func (w *world) checkDiscovery() {
 	for _, h := range d.agents {
 		w.awaitAlive(h)
 	}
+}
+
+// useConsulToken reads the catalog through an agent. Only the current cluster has agents, so a token
+// cannot be used with any other host.
+func useConsulToken(w *world, c *credential, h *host) error {
+	if w.discovery.agents == nil || !slices.Contains(w.members, h) {
+		return errRefused
+	}
+	token, err := os.ReadFile(filepath.Join(w.dir, c.name, "consul-token"))
+	if err != nil {
+		return err
+	}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: requestLimit}
+	_, err = readAnswer(client.Get(w.discovery.agents[0].url + "/v1/catalog/nodes?token=" + strings.TrimSpace(string(token))))
+	return err
 }
 
 // awaitAlive waits until the admin's member sees an agent alive.

@@ -8,8 +8,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -35,9 +33,8 @@ const requestLimit = 30 * time.Second
 type request struct {
 	method, path string // openStream replaces $NAME and $RECIPIENT in the path
 	body         string
-	token        string // the Consul token that an agent forwards
-	agent        bool   // it is the RPC of Consul agents, at the peer port
-	consul       bool   // it goes to the port of the Consul API
+	agent        bool // it is the RPC of Consul agents, at the peer port
+	consul       bool // it goes to the port of the Consul API
 }
 
 var (
@@ -87,7 +84,6 @@ func (r *request) begin(ctx context.Context, conn *http.ClientConn) (*http.Respo
 	}
 	if message.Header.Set("Content-Type", "application/json"); r.agent {
 		message.Header.Set("Content-Type", "application/x-holdfast-agent")
-		message.Header.Set("Holdfast-Token", r.token)
 	}
 	response, err := conn.RoundTrip(message)
 	if err != nil && ctx.Err() == nil {
@@ -116,26 +112,6 @@ func (r *request) once(h *host, cert *tls.Certificate) error {
 	defer conn.Close()
 	_, err = r.send(conn)
 	return err
-}
-
-// useConsulToken has a member resolve a token, as an agent does. The connection has the host's admin
-// certificate, so only the token can be the reason for a refusal.
-func useConsulToken(w *world, c *credential, h *host) error {
-	token, readErr := os.ReadFile(filepath.Join(w.dir, c.name, "consul-token"))
-	client, err := h.connect()
-	if err := errors.Join(readErr, err); err != nil {
-		return err
-	}
-	r := request{method: http.MethodPost, path: "/agent/1/identify", body: "\x00", agent: true, token: strings.TrimSpace(string(token))}
-	switch err := r.once(h, &client.Transport.(*http.Transport).TLSClientConfig.Certificates[0]); {
-	case err == nil:
-		return nil
-	case strings.Contains(err.Error(), "ACL not found"):
-		return fmt.Errorf("%w: %w", errRefused, err)
-	default:
-		h.disconnect() // the certificate may have been renewed
-		return errors.New(err.Error())
-	}
 }
 
 // readAnswer returns the body of an answer, and an error unless its status is 200.

@@ -36,7 +36,7 @@ type credentialKind struct {
 	request *request                               // what its certificates are accepted for
 	stream  *request                               // a request whose answer does not end
 
-	agents     bool // it needs the feature level of enrolled agents
+	agents     bool // it is used through an enrolled agent
 	singleUse  bool // a second credential shows that the use works
 	unscripted bool // only the test can create it, so a reproduction omits it
 }
@@ -183,7 +183,7 @@ func (w *world) unrevoked(kind *credentialKind) *credential {
 // issueCredentials creates a credential of each kind that has none.
 func (w *world) issueCredentials() {
 	for _, kind := range credentialKinds {
-		if w.unrevoked(kind) == nil && (!kind.agents || w.enrolls()) {
+		if w.unrevoked(kind) == nil && (!kind.agents || w.discovery.agents != nil) {
 			w.newCredential(kind)
 		}
 	}
@@ -236,7 +236,7 @@ func (w *world) mustWork(c *credential) {
 // failover or a rotation may have ended the ledger's credential; then it creates a new credential.
 func (w *world) revokeCredentials() {
 	for _, kind := range credentialKinds {
-		if kind.agents && !w.enrolls() {
+		if kind.agents && w.discovery.agents == nil {
 			continue
 		}
 		c := w.unrevoked(kind)
