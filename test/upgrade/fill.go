@@ -354,9 +354,10 @@ func fillServer(g *golden) error {
 		cli("ca", "crl", "self", "--out", "self.crl"),
 		cli("token", "create", "--ttl", "720h"),
 		cli("kms", "enroll", "control-plane", "--out", "kms"),
-		cli("access", "add", "web", "--etcd-rw", "/web/", "--consul-kv-ro", "app/", "--service", "web", "--out", "web"),
+		cli("access", "add", "web", "--etcd-rw", "/web/", "--consul-kv-ro", "app/", "--service", "web", "--consul-token", "--out", "web"),
 		cli("access", "add", "monitoring", "--role", "operator", "--out", "monitoring"),
 		cli("access", "add", "removed", "--etcd-ro", "/", "--out", "removed"),
+		cli("consul", "enroll", "agent1", "-out", "agent1"),
 		cli("access", "remove", "removed"),
 		g.fillKeys,
 		g.fillStore,
@@ -365,7 +366,7 @@ func fillServer(g *golden) error {
 		return err
 	}
 	g.askStore()
-	for _, path := range []string{"status", "ca/authorities", "ca/authorities/self/certs", "ca/authorities/inner/certs", "ca/authorities/admin/certs", "kms/status", "encryption/status", "access"} {
+	for _, path := range []string{"status", "ca/authorities", "ca/authorities/self/certs", "ca/authorities/inner/certs", "ca/authorities/admin/certs", "kms/status", "encryption/status", "access", "credentials"} {
 		g.ask("client", http.MethodGet, "/holdfast/v1/"+path, nil)
 	}
 	g.ask("client", http.MethodPost, "/holdfast/v1/encryption/stored", map[string]string{"key": b64("/registry/secrets/default/one")})

@@ -201,7 +201,7 @@ func (l *Local) complain(err error) {
 		l.complaint = text
 		attrs := []any{"error", text}
 		if strings.Contains(text, "node:write") || strings.Contains(text, "ACL not found") {
-			attrs = append(attrs, "hint", "set acl.tokens.agent to a token with node:write for this node, and reload the agent")
+			attrs = append(attrs, "hint", "if the servers enforce ACLs, set acl.tokens.agent to a token with node:write for this node, and reload the agent")
 		}
 		l.o.Log.Warn("this agent's certificate or TLS stage is not up to date; retrying", attrs...)
 	}

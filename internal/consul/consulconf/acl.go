@@ -180,6 +180,7 @@ func (r *reader) warnACLsDisabled() {
 	for _, name := range slices.Sorted(maps.Keys(r.written)) {
 		switch isPolicy := strings.HasSuffix(name, "default_policy"); {
 		case !strings.HasPrefix(name, "acl") || name == "acl.enabled":
+		case name == "acl.enable_token_persistence": // tokens are stored in any case
 		case isSlotKey(name) && !r.settings.server && !r.settings.dev:
 		case isSlotKey(name):
 			r.warn(name, name+" has no effect unless the cluster enforces ACLs: acl.enabled is not set to true")

@@ -34,6 +34,7 @@ func TestStartsAsConsulDoes(t *testing.T) {
 		{`"server": true, "ports": {"https": 1}, ` + pair, "RPC is unencrypted", "https=[https://127.0.0.1:1] peer=http://"},
 		{`"server": true, "ca_file": "a"`, "RPC is unencrypted", "peer=http://"},
 		{`"encrypt_verify_incoming": false`, "", ""},
+		{`"ca_file": "a", "auto_encrypt": {"tls": true}`, "host approve", ""},
 		{`"session_ttl_min": "1s"`, "has no effect", ""},
 		{`"server": true, "auto_encrypt": {"allow_tls": true}`, "has no effect", ""},
 		{`"config_entries": {"bootstrap": [{"kind": "proxy-defaults"}]}`, "has no effect", ""},

@@ -92,6 +92,9 @@ func (r *reader) applyDevMode(s *settings, scratch string) {
 // warnMissingPrerequisites warns about keys that have no effect because a key that they depend on
 // is missing.
 func (r *reader) warnMissingPrerequisites(s *settings, c *config.Config, _ Options) error {
+	if acl := s.acl.config(); s.autoEncrypt.tls && !s.server && s.encrypt == "" && !acl.Enabled && len(acl.Tokens) == 0 {
+		r.warn("auto_encrypt.tls", "auto_encrypt.tls: without a gossip key or an ACL token, this agent gets a certificate only after `holdfast consul tls host approve`")
+	}
 	for _, k := range []struct {
 		name, needs string
 		has         bool
