@@ -366,7 +366,7 @@ func fillServer(g *golden) error {
 		return err
 	}
 	g.askStore()
-	for _, path := range []string{"status", "ca/authorities", "ca/authorities/self/certs", "ca/authorities/inner/certs", "ca/authorities/admin/certs", "kms/status", "encryption/status", "access", "credentials"} {
+	for _, path := range []string{"status", "ca/authorities", "ca/authorities/self/certs", "ca/authorities/inner/certs", "ca/authorities/admin/certs", "kms/status", "encryption/status", "access", "credentials?kind=consul-token"} {
 		g.ask("client", http.MethodGet, "/holdfast/v1/"+path, nil)
 	}
 	g.ask("client", http.MethodPost, "/holdfast/v1/encryption/stored", map[string]string{"key": b64("/registry/secrets/default/one")})
