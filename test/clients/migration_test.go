@@ -223,7 +223,10 @@ func (m *migration) fill() {
 	var session struct{ ID string }
 	m.await("a session exists", func() bool { return m.call(put, "session/create", nil, &session) == nil })
 	m.must(put, "kv/lock?acquire="+session.ID, session.ID, nil)
-	m.run(m.hosts[0], fmt.Sprintf("consul keyring -install %s; consul keyring -use %[1]s; consul keyring -remove %s", rotatedKey, configuredKey))
+	// Gossip does not guarantee that a query reaches every agent, so Consul's steps may need repeating.
+	for _, step := range []string{"-install " + rotatedKey, "-use " + rotatedKey, "-remove " + configuredKey} {
+		m.await("all agents confirm keyring "+step, func() bool { return m.wait(m.shell(m.hosts[0], "consul keyring "+step)) == nil })
+	}
 }
 
 func (m *migration) expectLock() {
