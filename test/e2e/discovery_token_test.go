@@ -17,7 +17,7 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 	s := newSecured(t, 1, func(int) []string { return []string{"--listen-gossip", fmt.Sprint("127.0.0.1:", ports[0])} })
 	s.eventually("consul", "enroll", "web1", "-out", "web1")
 	spawn(t, nil, "consul", "agent", "-identity", s.path("web1"), "-data-dir", s.path("web1.data"), "-bind", "127.0.0.1",
-		"-http-port", fmt.Sprint(ports[1]), "-serf-lan-port", fmt.Sprint(ports[2]), "-dns-port=-1")
+		"-http-port", fmt.Sprint(ports[1]), "-serf-lan-port", fmt.Sprint(ports[2]), "-dns-port=-1", "-hcl", `acl { tokens { agent_recovery = "recovery" } }`)
 	send := func(token, request string, want int) error {
 		parts := append(strings.SplitN(request, " ", 3), "")
 		r, err := http.NewRequestWithContext(t.Context(), parts[0], fmt.Sprintf("http://127.0.0.1:%d/v1/%s", ports[1], parts[1]), strings.NewReader(parts[2]))
@@ -69,7 +69,20 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 		}
 		return nil
 	})
-	check(t, send("1b7f0a52-3b6e-4d0c-9d55-0a6d1f3c2b11", "GET catalog/services", 200)) // left over from Consul
+	const leftover = "1b7f0a52-3b6e-4d0c-9d55-0a6d1f3c2b11" // a token that Consul issued
+	check(t, send(leftover, "GET catalog/services", 200))
+	check(t, send("recovery", `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200))
+	for _, request := range []string{
+		"PUT agent/service/deregister/db", "PUT agent/check/pass/service:db", "PUT agent/maintenance?enable=true", "PUT agent/leave",
+		`PUT catalog/deregister {"Node":"web1"}`, "PUT session/create",
+	} {
+		for _, token := range []string{"", leftover, one, one + "0"} {
+			check(t, send(token, request, 403))
+		}
+	}
+	check(t, send("", "PUT agent/reload", 200))
+	check(t, send("recovery", "PUT agent/maintenance?enable=false", 200))
+	check(t, send("recovery", "PUT kv/app/a 1", 403))
 	for _, damaged := range []string{one[1:], one[:8], one[:30], `"` + one + `"`} {
 		check(t, send(damaged, "GET catalog/services", 403))
 		check(t, send(damaged, `PUT agent/service/register {"Name":"db"}`, 403))

@@ -37,7 +37,8 @@ func (w *world) startEnrolled(dns int) *host {
 	w.must(`agent_host %s "$TODAY" %s`, h, h.url)
 	w.eventually("on %s consul enroll %s -out %[2]s/identity", w.admin(), h) // the member may not gossip yet
 	w.must("on %s consul enroll %s -out %[2]s/identity | grep 'already enrolled'", w.admin(), h)
-	w.start(h, fmt.Sprintf("consul agent -identity %s/identity -data-dir %[1]s/data -bind 127.0.0.1 -http-port %d -dns-port %d -serf-lan-port %d", h, port, dns, w.freePort()))
+	w.must(`echo 'acl { tokens { agent_recovery = "admin-of-%s" } }' >%[1]s/agent.hcl`, h)
+	w.start(h, fmt.Sprintf("consul agent -identity %s/identity -config-file %[1]s/agent.hcl -data-dir %[1]s/data -bind 127.0.0.1 -http-port %d -dns-port %d -serf-lan-port %d", h, port, dns, w.freePort()))
 	return h
 }
 

@@ -38,7 +38,7 @@ api() { admin_curl "$1" "$(url "$1")/holdfast/v1/$2" "${@:3}"; } # HOST PATH [CU
 agent_host() { mkdir "$W/$1" && ln -s "$2" "$W/$1/holdfast" && echo "$3" >"$W/$1/url"; } # NAME BINARY URL
 listens() { sed -E "s/.*--listen-$2 ([^ ]*).*/\1/" "$W/$1/listen"; }
 member_v1() { admin_curl "$1" "$(listens "$1" consul)/v1/$2"; }
-agent_v1() { curl -sS --fail-with-body -m 30 "$(url "$1")/v1/$2" "${@:3}"; }
+agent_v1() { curl -sS --fail-with-body -m 30 -H "X-Consul-Token: admin-of-$1" "$(url "$1")/v1/$2" "${@:3}"; }
 register() { agent_v1 "$1" agent/service/register -X PUT -d "{\"Name\":\"$2\",\"Tags\":[\"$3\"]}"; } # AGENT SERVICE TAG
 meddle() ( # AGENT KEY: tries to read the keyring and to change the cluster
 	register "$1" intruder intruder &

@@ -76,7 +76,9 @@ func (c *call) open() error {
 			return err
 		}
 	}
-	c.presentToken()
+	if err := c.presentToken(); err != nil {
+		return err
+	}
 	dc := c.query.Get("dc")
 	if long := c.query.Get("datacenter"); long != "" { // takes precedence over ?dc
 		dc = long

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -26,10 +27,10 @@ const (
 
 // presentToken sets the principal that the directory receives. The query parameter takes precedence
 // over the headers, and the agent's default token applies if the request has no token.
-func (c *call) presentToken() {
+func (c *call) presentToken() error {
 	slots := c.api.o.Tokens
 	if !slots.Used() {
-		return
+		return nil
 	}
 	if c.token = c.query.Get("token"); c.token == "" {
 		c.token = TokenOf(c.r.Header)
@@ -38,8 +39,23 @@ func (c *call) presentToken() {
 	if secret == "" {
 		secret, c.slot = slots.For(agenttoken.Default)
 	}
+	// `holdfast server` treats a call without the token of a subject as the agent's own.
+	switch {
+	case !slots.Enrolled():
+	case c.isRecoveryToken(secret): // the host's admin, who can read the agent's key
+		c.token, secret = "", ""
+	case c.r.Method == http.MethodGet || c.endpoint == reloadPath:
+	case !access.IsSubjectSecret(secret):
+		return errNoSubjectToken
+	default:
+		c.shared = true
+	}
 	c.who = slots.Present(c.who, secret)
+	return nil
 }
+
+var errNoSubjectToken = refuse(http.StatusForbidden, "Permission denied: an enrolled agent makes changes only for a caller with a token. "+
+	"An application needs a token from `holdfast access add NAME --service SERVICE --consul-token`. To manage the agent itself, use its acl.tokens.agent_recovery")
 
 // TokenOf returns the ACL token in the headers of a request, or "" if there is none.
 func TokenOf(h http.Header) string {
@@ -72,9 +88,11 @@ func (c *call) identify(ctx context.Context, serializable bool) error {
 	return err
 }
 
-func (c *call) hasRecoveryToken() bool {
+func (c *call) hasRecoveryToken() bool { return c.isRecoveryToken(c.who.Secret()) }
+
+func (c *call) isRecoveryToken(secret string) bool {
 	recovery := c.api.o.Tokens.Get(agenttoken.Recovery)
-	return recovery != "" && subtle.ConstantTimeCompare([]byte(recovery), []byte(c.who.Secret())) == 1
+	return recovery != "" && subtle.ConstantTimeCompare([]byte(recovery), []byte(secret)) == 1
 }
 
 // recoveryCaller returns the permissions of the recovery token, which may write this agent and read

@@ -10,6 +10,7 @@ import (
 const (
 	kvPath      = "/v1/kv/"
 	keyringPath = "/v1/operator/keyring"
+	reloadPath  = "/v1/agent/reload"
 )
 
 // routes adds all supported endpoints.
@@ -79,7 +80,7 @@ func (a *API) agentRoutes() {
 	a.on(put, "/v1/agent/join/", joins((*call).agentJoin))
 	a.on(put, "/v1/agent/leave", needs(policy.Write, policy.Agent, (*call).agentLeave))
 	a.on(put, "/v1/agent/force-leave/", approved(agentapi.ForceLeave, (*call).agentForceLeave))
-	a.on(put, "/v1/agent/reload", needs(policy.Write, policy.Agent, (*call).agentReload))
+	a.on(put, reloadPath, needs(policy.Write, policy.Agent, (*call).agentReload))
 	a.on(put, "/v1/agent/maintenance", registers((*call).agentMaintenance))
 
 	a.on(get, "/v1/agent/services", needs(policy.Browse, policy.Service, (*call).agentServices))

@@ -332,7 +332,7 @@ func (a *Agent) insecureACLSettings() (out []string) {
 	}
 	if !a.acl.tokens.Enabled() {
 		if c.Identity != "" {
-			return []string{"any client that can reach the HTTP API can read the catalog and change this node's services"}
+			return []string{"any client that can reach the HTTP API can read the catalog"}
 		}
 		return []string{"Consul's access rules apply: ACLs are disabled, so any client that can reach the HTTP API or the RPC port has full access"}
 	}
