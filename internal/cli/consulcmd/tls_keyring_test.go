@@ -22,7 +22,7 @@ func (h *tlsHost) expectKeyring(flag string, fails bool, pattern string) {
 
 func (h *tlsHost) awaitReplicatedKeyring() {
 	h.t.Helper()
-	testkit.Until(h.t, "the keyring is replicated", h.log, func() bool { return strings.Contains(h.log.String(), "keyring is now replicated") })
+	testkit.Until(h.t, "the keyring is replicated", func() bool { return strings.Contains(h.log.String(), "keyring is now replicated") })
 }
 
 // TestKeyringExcludesRevokedHost rotates the key of a migrated cluster while a revoked agent runs
@@ -55,7 +55,7 @@ func TestKeyringExcludesRevokedHost(t *testing.T) {
 	if _, _, err := revoked.request(t.Context(), "PUT", fmt.Sprintf("agent/join/127.0.0.1:%d", s1.gossip), ""); err == nil {
 		t.Error("the revoked agent can still join")
 	}
-	testkit.Until(t, "the server rejects the revoked agent's gossip", s1.log, func() bool { return strings.Contains(s1.log.String(), "no installed keys") })
+	testkit.Until(t, "the server rejects the revoked agent's gossip", func() bool { return strings.Contains(s1.log.String(), "no installed keys") })
 	off.start()
 	off.works()
 	off.expectKeyring("-list", false, `:\n  `+nextGossipKey+` \[3/3\]\n<nil>`)

@@ -105,11 +105,12 @@ func (h *tlsHost) until(method, path, body, pattern string) string {
 	h.t.Helper()
 	var found []string
 	re := regexp.MustCompile(pattern)
-	testkit.Until(h.t, fmt.Sprintf("%s %s on %s matches %s", method, path, h.name, pattern), &testkit.Log{}, func() bool {
+	testkit.Until(h.t, fmt.Sprintf("%s %s on %s matches %s", method, path, h.name, pattern), func() bool {
 		answer, _, err := h.request(h.t.Context(), method, path, body)
 		found = re.FindStringSubmatch(answer)
 		return err == nil && found != nil
 	})
+
 	return found[len(found)-1]
 }
 
@@ -319,7 +320,7 @@ func TestAutoEncrypt(t *testing.T) {
 	https, right := testkit.FreePort(t), tokenOf("c1")
 	client := common + fmt.Sprintf("ports { https=%d }\nauto_encrypt { tls=true, dns_san=[\"web.example.com\"] }\nacl { enabled=true, tokens { agent=%q } }", https, tokenOf("another"))
 	c1 := startTLSHost(t, "c1", s1, client)
-	testkit.Until(t, "the token of another node is refused", c1.log, func() bool { return strings.Contains(c1.log.String(), "node:write") })
+	testkit.Until(t, "the token of another node is refused", func() bool { return strings.Contains(c1.log.String(), "node:write") })
 	c1.stop()
 	c1.config = regexp.MustCompile(`agent="[^"]+"`).ReplaceAllString(c1.config, fmt.Sprintf("agent=%q", right))
 	c1.start()
@@ -344,10 +345,11 @@ func TestAutoEncrypt(t *testing.T) {
 	}
 	previous, current := status.Hosts[0].Token, ""
 	c1.until("PUT", "agent/token/agent", fmt.Sprintf(`{"Token":%q}`, tokenOf("c1")), "")
-	testkit.Until(t, "the agent presents its new token", c1.log, func() bool {
+	testkit.Until(t, "the agent presents its new token", func() bool {
 		current = s1.until("GET", "operator/tls", "", `"Token":"([^"]+)"`)
 		return current != previous
 	})
+
 	if out := deleteToken(previous); strings.Contains(out, "WARNING") {
 		t.Errorf("deleting a replaced token: %s", out)
 	}
@@ -358,12 +360,13 @@ func TestAutoEncrypt(t *testing.T) {
 	s1.expectTLS("host revoke", "-accessor-id "+current, "", false, "Revoked the node c1")
 	pending := s1.until("GET", "operator/tls", "", `"Revoked":true,"Pending":{"Key":"(\w+)"`)
 	// The server closes the agent's connection shortly after the revocation is committed.
-	testkit.Until(t, "the revoked agent cannot write", s1.log, func() bool {
+	testkit.Until(t, "the revoked agent cannot write", func() bool {
 		brief, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		_, _, err := c1.request(brief, "PUT", "kv/works", "revoked")
 		return err != nil
 	})
+
 	s1.awaitReplicatedKeyring()
 	for _, step := range []string{"-install=" + nextGossipKey, "-use=" + nextGossipKey, "-remove=" + firstGossipKey} {
 		s1.expectKeyring(step, false, "")

@@ -99,10 +99,11 @@ func (l *lab) start(who policy.Principal, d *disk) *agent.Agent {
 	var running sync.WaitGroup
 	running.Go(func() { f.Run(l.t.Context()) })
 	l.t.Cleanup(func() { running.Wait(); _ = a.Close() })
-	testkit.Until(l.t, "the agent has confirmed the keyring", &testkit.Log{}, func() bool {
+	testkit.Until(l.t, "the agent has confirmed the keyring", func() bool {
 		n, c, err := l.prepare(l.t.Context())
 		return err == nil && len(c.unconfirmed(n)) == 0
 	})
+
 	return a
 }
 

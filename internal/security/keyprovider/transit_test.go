@@ -222,7 +222,7 @@ func TestTransitToken(t *testing.T) {
 	if left := time.Until(s.renewAt); left > time.Second/3 {
 		t.Fatalf("a lease of one second is renewed after %v", left)
 	}
-	testkit.Until(t, "the renewal to be due", new(testkit.Log), func() bool { return time.Now().After(s.renewAt) })
+	testkit.Until(t, "the renewal to be due", func() bool { return time.Now().After(s.renewAt) })
 	check(t, unwrap(t, p, wrapped))
 	if n := renewals(); n != 3 {
 		t.Fatalf("the tokens were renewed %d times", n)
@@ -253,12 +253,13 @@ func TestSlowRenewalIsNotAbandoned(t *testing.T) {
 	check(t, os.WriteFile(tokenFile, []byte("s.first"), 0o600))
 	p := impatient(t, "transit:"+server.URL+"/t/k?token-file="+tokenFile)
 	successes := 0
-	testkit.Until(t, "requests to succeed during the renewal", new(testkit.Log), func() bool {
+	testkit.Until(t, "requests to succeed during the renewal", func() bool {
 		if wrapError(t, p) == nil {
 			successes++
 		}
 		return successes == 3
 	})
+
 	finish()
 	if <-abandoned {
 		t.Error("the client disconnected during the renewal")

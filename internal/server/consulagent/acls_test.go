@@ -78,10 +78,11 @@ func (r *consulRun) want(t *testing.T, token, request string, status int, text s
 func (r *consulRun) await(t *testing.T, request, text string) {
 	t.Helper()
 	rest, absent := strings.CutPrefix(text, "!")
-	testkit.Until(t, request+" shows "+text, r.m.log, func() bool {
+	testkit.Until(t, request+" shows "+text, func() bool {
 		got := r.as(t, rootToken, request)
 		return got.status == 200 && strings.Contains(got.body, rest) != absent
 	})
+
 }
 
 // token creates a token with the given rules.
@@ -297,7 +298,7 @@ func TestServersNeedNoTokens(t *testing.T) {
 			}
 		}
 	}
-	testkit.Until(t, "the quorum is lost", first.m.log, func() bool { return first.as(t, "", "GET status/leader").body == `""` })
+	testkit.Until(t, "the quorum is lost", func() bool { return first.as(t, "", "GET status/leader").body == `""` })
 	first.want(t, rootToken, "GET kv/a?stale", 200, "")
 	first.want(t, "", "GET kv/a?stale", 403, "key:read")
 	first.want(t, rootToken, "GET agent/self", 200, "")

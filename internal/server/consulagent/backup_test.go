@@ -92,11 +92,12 @@ func TestBackupAndRestore(t *testing.T) {
 	agent.ask(t, "PUT", "kv/after", "the schedule")
 	written := time.Now()
 	for _, server := range []*consulRun{one, two} { // one of them does not lead
-		testkit.Until(t, server.c.Name+" tells of a copy", server.m.log, func() bool {
+		testkit.Until(t, server.c.Name+" tells of a copy", func() bool {
 			var s backup.Status
 			_, text := server.admin(t, "", "GET", "backup/schedule", "")
 			return json.Unmarshal(text, &s) == nil && s.Progress != nil && s.Progress.Covered.After(written)
 		})
+
 	}
 	one.end(false)
 	two.end(false)
@@ -114,7 +115,7 @@ func TestBackupAndRestore(t *testing.T) {
 	one.start(t)
 	defer func() { one.end(false) }()
 	defer func() { agent.end(false) }()
-	testkit.Until(t, "the agent goes on", agent.m.log, func() bool {
+	testkit.Until(t, "the agent goes on", func() bool {
 		req, err := http.NewRequestWithContext(t.Context(), "GET", agent.c.Consul.HTTP[0]+"/v1/health/service/web?passing", nil)
 		check(t, err)
 		resp, err := http.DefaultClient.Do(req)
@@ -124,6 +125,7 @@ func TestBackupAndRestore(t *testing.T) {
 		check(t, err)
 		return bytes.Contains(data, []byte(`"Service":"web"`))
 	})
+
 	if got := agent.ask(t, "GET", "kv/lock", ""); !strings.Contains(got, session.ID) {
 		t.Errorf("the lock is %s", got)
 	}
@@ -144,9 +146,10 @@ func TestBackupAndRestore(t *testing.T) {
 	if got := two.ask(t, "GET", "kv/more?raw&stale", ""); got != "x" {
 		t.Errorf("the new server has %q", got)
 	}
-	testkit.Until(t, "the catalog has the three nodes", one.m.log, func() bool {
+	testkit.Until(t, "the catalog has the three nodes", func() bool {
 		return strings.Count(one.ask(t, "GET", "health/state/passing", ""), `"serfHealth"`) == 3
 	})
+
 	if _, err := os.Stat(former); err != nil {
 		t.Error(err)
 	}

@@ -104,10 +104,11 @@ func TestConsulNodeID(t *testing.T) {
 	for _, id := range []string{"", "11111111-2222-3333-4444-555555555555", "22222222-2222-3333-4444-555555555555", "11111111-2222-3333-4444-555555555555"} {
 		c.Consul.NodeID = id
 		m, stop := runConsul(t, c, true)
-		testkit.Until(t, "the catalog has the id "+id, m.log, func() bool {
+		testkit.Until(t, "the catalog has the id "+id, func() bool {
 			text := nodes()
 			return strings.Contains(text, `"Node":"one"`) && strings.Contains(text, `"ID":"`+id)
 		})
+
 		stop()
 	}
 }

@@ -25,7 +25,7 @@ type member struct {
 }
 
 func (m *member) env() node.Env {
-	m.log = &testkit.Log{}
+	m.log = testkit.NewLog(m.t, m.config.Name)
 	env := node.System(slog.New(slog.NewTextHandler(m.log, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	env.UserConfigDir = ""
 	return env
@@ -34,5 +34,5 @@ func (m *member) env() node.Env {
 // logs waits until the member's log holds text.
 func (m *member) logs(text string) {
 	m.t.Helper()
-	testkit.Until(m.t, "the log holds "+text, m.log, func() bool { return strings.Contains(m.log.String(), text) })
+	testkit.Until(m.t, "the log holds "+text, func() bool { return strings.Contains(m.log.String(), text) })
 }

@@ -36,10 +36,11 @@ func TestMetrics(t *testing.T) {
 	names := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, network, client.c.Consul.DNS[0])
 	}}
-	testkit.Until(t, "the client's node is in the catalog", client.m.log, func() bool {
+	testkit.Until(t, "the client's node is in the catalog", func() bool {
 		_, err := names.LookupHost(t.Context(), "client.node.consul.")
 		return err == nil
 	})
+
 	server.ask(t, "PUT", "agent/service/register", `{"Name":"web","Port":80}`)
 
 	until := func(r *consulRun, what string, patterns ...string) string {

@@ -78,14 +78,14 @@ func (s *servers) try(r *consulRun, method, path, body string) string {
 
 func (s *servers) put(r *consulRun, key string) {
 	s.t.Helper()
-	testkit.Until(s.t, r.c.Name+" writes "+key, r.m.log, func() bool { return s.try(r, "PUT", "kv/"+key, "kept") == "true" })
+	testkit.Until(s.t, r.c.Name+" writes "+key, func() bool { return s.try(r, "PUT", "kv/"+key, "kept") == "true" })
 }
 
 // form waits until these servers are the voters of one cluster, at their present addresses, and have the key.
 func (s *servers) form(key string, runs ...*consulRun) {
 	s.t.Helper()
 	for _, r := range runs {
-		testkit.Until(s.t, r.c.Name+" is in the cluster", r.m.log, func() bool {
+		testkit.Until(s.t, r.c.Name+" is in the cluster", func() bool {
 			var config struct {
 				Servers []struct{ Voter bool }
 			}
@@ -96,6 +96,7 @@ func (s *servers) form(key string, runs ...*consulRun) {
 			}
 			return ok && s.try(r, "GET", "kv/"+key+"?raw", "") == "kept"
 		})
+
 	}
 }
 
@@ -163,7 +164,7 @@ func TestNeverBootstrapsAgain(t *testing.T) {
 	s := formed(t, 2)
 	old := s.runs[0]
 	s.stop(false, s.runs[1])
-	testkit.Until(t, "the leader is gone", old.m.log, func() bool { return s.try(old, "GET", "status/leader", "") == `""` })
+	testkit.Until(t, "the leader is gone", func() bool { return s.try(old, "GET", "status/leader", "") == `""` })
 	fresh := &consulRun{c: consulServer(t, "fresh")}
 	fresh.c.Consul.Retry = []string{old.c.Consul.Gossip}
 	s.runs = append(s.runs, fresh)
@@ -243,7 +244,7 @@ func TestPeersFile(t *testing.T) {
 
 	s.stop(false, lagging)
 	s.put(newest, "b")
-	testkit.Until(t, "the newest has the write", newest.m.log, func() bool { return s.try(newest, "GET", "kv/b?raw&stale", "") == "kept" })
+	testkit.Until(t, "the newest has the write", func() bool { return s.try(newest, "GET", "kv/b?raw&stale", "") == "kept" })
 	s.stop(false, s.runs...)
 
 	check(t, os.WriteFile(peersFile(newest), []byte(`[{"id": "s1"}]`), 0o600))

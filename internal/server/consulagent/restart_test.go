@@ -150,7 +150,7 @@ func TestConsulRestarts(t *testing.T) {
 	passing := func(r *consulRun, service string) int {
 		return strings.Count(r.ask(t, "GET", "health/service/"+service+"?passing", ""), `"Service":{`)
 	}
-	testkit.Until(t, "the services are looked at", runs[0].m.log, func() bool {
+	testkit.Until(t, "the services are looked at", func() bool {
 		return passing(runs[0], "well") == 2 && strings.Count(runs[0].ask(t, "GET", "health/service/dead", ""), `"Status":"critical"`) == 2
 	})
 
@@ -169,15 +169,17 @@ func TestConsulRestarts(t *testing.T) {
 	before = runs[0].known(t, false)
 	for _, a := range agents {
 		a.end(true)
-		testkit.Until(t, a.c.Name+" is out of the catalog", runs[0].m.log, func() bool {
+		testkit.Until(t, a.c.Name+" is out of the catalog", func() bool {
 			return !strings.Contains(runs[0].ask(t, "GET", "catalog/nodes", ""), `"`+a.c.Name+`"`)
 		})
+
 		a.start(t)
-		testkit.Until(t, a.c.Name+" is back with what it had", a.m.log, func() bool {
+		testkit.Until(t, a.c.Name+" is back with what it had", func() bool {
 			if passing(runs[0], "dead")+passing(runs[0], "file") > 0 {
 				t.Error("for a moment a service was healthy that is not")
 			}
 			return runs[0].known(t, false) == before
 		})
+
 	}
 }

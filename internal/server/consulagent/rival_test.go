@@ -15,11 +15,12 @@ func TestForcedAfterRemoval(t *testing.T) {
 	kept, stale := s.runs[:2], s.runs[2]
 	s.stop(false, stale)
 	address := stale.c.Consul.RPC
-	testkit.Until(t, "the server is removed", kept[0].m.log, func() bool {
+	testkit.Until(t, "the server is removed", func() bool {
 		s.try(kept[0], "DELETE", "operator/raft/peer?address="+address, "")
 		peers := s.try(kept[0], "GET", "status/peers", "")
 		return strings.HasPrefix(peers, "[") && !strings.Contains(peers, address)
 	})
+
 	s.put(kept[0], "b")
 	s.form("b", kept...)
 	s.stop(false, kept...)
@@ -32,13 +33,14 @@ func TestForcedAfterRemoval(t *testing.T) {
 	s.put(kept[0], "d")
 	s.form("d", kept...)
 	s.start(stale)
-	testkit.Until(t, "the conflict is reported, or the forced server gives way", kept[0].m.log, func() bool {
-		if strings.Contains(stale.m.log.String(), "was removed from its cluster") { // it has dialed a former peer while it read its log
+	testkit.Until(t, "the conflict is reported, or the forced server gives way", func() bool {
+		if strings.Contains(stale.m.log.String(), "was removed from its cluster") {
 			kept = s.runs
 			return true
 		}
 		return strings.Contains(kept[0].m.log.String(), "servers from another cluster") && strings.Contains(kept[1].m.log.String(), "servers from another cluster")
 	})
+
 	s.form("b", kept...)
 }
 

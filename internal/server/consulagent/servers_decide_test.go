@@ -12,7 +12,7 @@ import (
 // awaitStatus waits until a request without a token gets the given status.
 func (r *consulRun) awaitStatus(t *testing.T, request string, status int) {
 	t.Helper()
-	testkit.Until(t, request+" changes its status", r.m.log, func() bool { return r.as(t, "", request).status == status })
+	testkit.Until(t, request+" changes its status", func() bool { return r.as(t, "", request).status == status })
 }
 
 func TestClientWithOnlyTokensLendsNothing(t *testing.T) {
@@ -85,7 +85,7 @@ func TestServerWithoutACLBlockEnforcesTheRecord(t *testing.T) {
 	second.m, second.end = launchConsul(t, second.c, false)
 	defer func() { second.end(false) }()
 	requests := []string{"GET snapshot?stale", "GET " + admintypes.AdminPrefix + "audit", "PUT event/fire/x", "PUT kv/a 2", "GET kv/a?stale"}
-	testkit.Until(t, "the second server reports the mismatch", second.m.log, func() bool {
+	testkit.Until(t, "the second server reports the mismatch", func() bool {
 		for _, request := range requests {
 			if got := second.as(t, "", request); got.status == 200 {
 				t.Fatalf("%s succeeded without a token while the server was joining", request)
@@ -93,6 +93,7 @@ func TestServerWithoutACLBlockEnforcesTheRecord(t *testing.T) {
 		}
 		return strings.Contains(second.m.log.String(), "differ from the cluster's ACL policy")
 	})
+
 	second.m.logs("promoted to a voting member")
 	for _, request := range append(requests, "PUT agent/leave", "GET kv/?keys") {
 		second.want(t, "", request, 403, "")

@@ -160,7 +160,7 @@ func TestShortTokenIsRenewedBetweenTests(t *testing.T) {
 	writeKey(t, k.key+"-token", "token")
 	k.do(request{Op: admintypes.SealRotateKEK, To: "transit:" + vault.URL + "/transit/k?token-file=" + k.key + "-token"})
 	began, before := time.Now(), renewals.Load()
-	testkit.Until(t, "the token is renewed twice", k.log, func() bool { return renewals.Load() >= before+2 })
+	testkit.Until(t, "the token is renewed twice", func() bool { return renewals.Load() >= before+2 })
 	if waited := time.Since(began); waited > testEvery {
 		t.Errorf("two renewals took %v", waited)
 	}

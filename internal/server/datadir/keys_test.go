@@ -44,7 +44,7 @@ func check(t *testing.T, err error) {
 func newKeyed(t *testing.T, prepare func(key string)) *keyed {
 	t.Helper()
 	home := t.TempDir()
-	k := &keyed{t: t, config: config.Etcd(), key: filepath.Join(home, "key"), log: new(testkit.Log)}
+	k := &keyed{t: t, config: config.Etcd(), key: filepath.Join(home, "key"), log: testkit.NewLog(t, "the member")}
 	k.config.DataDir, k.config.Seal.KEK = filepath.Join(home, "data"), "file:"+k.key
 	if prepare != nil {
 		prepare(k.key)
@@ -108,10 +108,11 @@ func (k *keyed) refuses(r request, want error) {
 // settled waits until no change and no re-encryption is in progress.
 func (k *keyed) settled() admintypes.SealState {
 	k.t.Helper()
-	testkit.Until(k.t, "the rotation finishes", k.log, func() bool {
+	testkit.Until(k.t, "the rotation finishes", func() bool {
 		s := k.Keys().State()
 		return s.Pending == nil && s.Reencryption == nil
 	})
+
 	return k.do(request{Op: admintypes.SealStatus})
 }
 
@@ -225,7 +226,7 @@ func TestInterruptedReplacementResumes(t *testing.T) {
 
 func TestSharedKeyFile(t *testing.T) {
 	t.Parallel()
-	a, b := newKeyed(t, nil), &keyed{t: t, config: config.Etcd(), log: new(testkit.Log)}
+	a, b := newKeyed(t, nil), &keyed{t: t, config: config.Etcd(), log: testkit.NewLog(t, "the member")}
 	b.config.DataDir, b.config.Seal.KEK = filepath.Join(t.TempDir(), "data"), a.config.Seal.KEK
 	b.restart(true)
 	check(t, b.Store("secret", []byte("content")))
@@ -386,12 +387,12 @@ func TestVerifyReportsCorruptFile(t *testing.T) {
 	k := newKeyed(t, nil)
 	check(t, os.Truncate(k.Path(SealedFiles, "secret"), 130))
 	k.do(request{Op: admintypes.SealVerify})
-	testkit.Until(t, "the verification ends", k.log, func() bool { return !k.Keys().State().Verification.Running })
+	testkit.Until(t, "the verification ends", func() bool { return !k.Keys().State().Verification.Running })
 	if v := k.Keys().State().Verification; len(v.Findings) != 1 || v.Findings[0].Path != k.Path(SealedFiles, "secret") {
 		t.Errorf("verification %+v", v)
 	}
 	k.do(request{Op: admintypes.SealRotateData})
-	testkit.Until(t, "re-encryption is blocked", k.log, func() bool { return len(k.Keys().Problems()) == 1 })
+	testkit.Until(t, "re-encryption is blocked", func() bool { return len(k.Keys().Problems()) == 1 })
 	k.wantProblem(admintypes.SealReencryptionBlocked)
 }
 

@@ -43,7 +43,7 @@ func TestAdminListenerRecreatesItsSocket(t *testing.T) {
 	}()
 	logged := func(text string, times int) {
 		t.Helper()
-		testkit.Until(t, text, log, func() bool { return strings.Count(log.String(), text) == times })
+		testkit.Until(t, text, func() bool { return strings.Count(log.String(), text) == times })
 	}
 	serves := func(recreations int) {
 		t.Helper()

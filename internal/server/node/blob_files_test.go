@@ -45,7 +45,7 @@ func (m *member) blobFiles() []string {
 func fillBlobs(t *testing.T, cl *clientv3.Client, members ...*member) {
 	t.Helper()
 	for _, m := range members {
-		testkit.Until(t, "the feature level allows blob files", m.log, func() bool { return m.node.FeatureLevelForTest(t.Context()) >= state.LargeValueLevel })
+		testkit.Until(t, "the feature level allows blob files", func() bool { return m.node.FeatureLevelForTest(t.Context()) >= state.LargeValueLevel })
 	}
 	for i := range blobKeys {
 		put(t, cl, blobKey(i), blobValue(i, 0))
@@ -85,10 +85,11 @@ func wantRepaired(t *testing.T, m *member, path string) {
 	t.Helper()
 	m.logs("replaced the corrupt state")
 	wantBlobs(t, dial(t, m), 0)
-	testkit.Until(t, "the corrupt state is deleted", m.log, func() bool {
+	testkit.Until(t, "the corrupt state is deleted", func() bool {
 		_, err := os.Stat(filepath.Dir(path))
 		return errors.Is(err, os.ErrNotExist)
 	})
+
 	if len(m.blobFiles()) == 0 {
 		t.Error("the new state has no blob file")
 	}
@@ -255,7 +256,7 @@ func TestRotationDuringBlobRewrite(t *testing.T) {
 	wantBlobs(t, cl, replaced)
 	resume()
 	check(t, <-defragmented)
-	testkit.Until(t, "the previous keys are destroyed", m.log, func() bool { return len(keys(admintypes.SealProgress).Generations) == 1 })
+	testkit.Until(t, "the previous keys are destroyed", func() bool { return len(keys(admintypes.SealProgress).Generations) == 1 })
 	wantBlobs(t, cl, replaced)
 
 	// A sole member cannot repair itself, so the values must come from the re-encrypted files.

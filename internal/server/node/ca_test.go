@@ -663,9 +663,9 @@ func TestSigningPortTaken(t *testing.T) {
 	m.start()
 	c := m.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "swarm", Mode: pkitypes.ModeSelfSigned}, nil)
-	testkit.Until(t, "the port is taken", m.log, func() bool { return strings.Contains(m.log.String(), "address already in use") })
+	testkit.Until(t, "the port is taken", func() bool { return strings.Contains(m.log.String(), "address already in use") })
 	check(t, taken.Close())
-	testkit.Until(t, "the endpoint opens", m.log, func() bool { return strings.Contains(m.log.String(), "serving a certificate authority over CFSSL") })
+	testkit.Until(t, "the endpoint opens", func() bool { return strings.Contains(m.log.String(), "serving a certificate authority over CFSSL") })
 	var page pkitypes.IssuedPage
 	c.must(http.MethodGet, "/swarm/certs", nil, &page)
 	if len(page.Certificates) != 1 {

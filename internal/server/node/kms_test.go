@@ -121,16 +121,18 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 	one.rotateGossip(1)
 	current()
 	cl, id := one.client(), one.memberNamed("removed").ID
-	testkit.Until(t, "the member is removed", one.log, func() bool { // refused while connections are new
+	testkit.Until(t, "the member is removed", func() bool {
 		_, err := cl.MemberRemove(timeout(t), id)
 		return err == nil
 	})
+
 	if removed.ended() == nil {
 		t.Error("the removed member exits without an error")
 	}
-	testkit.Until(t, "the removed member's configuration is deleted", one.log, func() bool {
+	testkit.Until(t, "the removed member's configuration is deleted", func() bool {
 		return one.node.RowsForTest(t.Context(), "secret/encryption/") == 1
 	})
+
 	one.rotateGossip(1)
 	one.answers("backup/rotate", "{}", http.StatusOK, "")
 	current()
@@ -162,7 +164,7 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 	if n := remaining(raw(one)); n != len(old) {
 		t.Fatalf("the search finds %d of %d values before the compaction", n, len(old))
 	}
-	testkit.Until(t, "the superseded values are deleted", one.log, func() bool {
+	testkit.Until(t, "the superseded values are deleted", func() bool {
 		ahead.Add(int64(10 * time.Second))
 		return remaining(raw(one))+remaining(raw(two)) == 0
 	})

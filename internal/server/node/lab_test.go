@@ -35,7 +35,7 @@ type member struct {
 }
 
 func (m *member) env() node.Env {
-	m.log = &testkit.Log{}
+	m.log = testkit.NewLog(m.t, m.config.Name)
 	env := node.System(slog.New(slog.NewTextHandler(m.log, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	env.UserConfigDir = m.user
 	if m.now != nil {
@@ -79,7 +79,7 @@ func (m *member) ready() {
 // logs waits until the member's log holds text.
 func (m *member) logs(text string) {
 	m.t.Helper()
-	testkit.Until(m.t, "the log holds "+text, m.log, func() bool { return strings.Contains(m.log.String(), text) })
+	testkit.Until(m.t, "the log holds "+text, func() bool { return strings.Contains(m.log.String(), text) })
 }
 
 func (m *member) stop() {

@@ -179,11 +179,12 @@ func TestMetricsOfAlerts(t *testing.T) {
 	cl := dial(t, m)
 	put(t, cl, "before", "v")
 	var before map[string]*dto.MetricFamily
-	testkit.Until(t, "the member has heard from the others", m.log, func() bool { // its first round may have come before they listened
+	testkit.Until(t, "the member has heard from the others", func() bool {
 		before = m.scrape()
 		silent, exists := question{"holdfast_needs", map[string]string{"reason": "member-silent"}}.value(before)
 		return exists && silent == 0
 	})
+
 	resp, err := http.Get(m.config.Advertise.Client[0].String() + "/holdfast/v1/status") // it asks the others
 	check(t, err)
 	check(t, resp.Body.Close())

@@ -71,14 +71,15 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 	slowMember.Store(slow)
 	put(t, cl, "k", "v")
 	slow.logs("log syncs are persistently slow")
-	testkit.Until(t, "the member reports its disk", slow.log, func() bool { return problem(slow) != "" })
+	testkit.Until(t, "the member reports its disk", func() bool { return problem(slow) != "" })
 	if what := problem(others[0]); !strings.Contains(what, "the disk of "+slow.config.Name) {
 		t.Errorf("another member reports %q", what)
 	}
-	testkit.Until(t, "a startup probe succeeds despite the slow disk", slow.log, func() bool {
+	testkit.Until(t, "a startup probe succeeds despite the slow disk", func() bool {
 		ok, _ := slow.probe("/readyz")
 		return ok
 	})
+
 	for _, path := range []string{"/readyz", "/readyz/disk_latency"} {
 		if ok, body := slow.probe(path); ok || !strings.Contains(body, "[-]disk_latency failed: the disk is slow") {
 			t.Errorf("%s: %s", path, body)
@@ -97,10 +98,11 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 
 	slowMember.Store(nil)
 	slow.logs("log syncs are no longer slow")
-	testkit.Until(t, "the member is ready again", slow.log, func() bool {
+	testkit.Until(t, "the member is ready again", func() bool {
 		ok, _ := slow.probe("/readyz")
 		return ok
 	})
+
 	if what := problem(others[0]); what != "" {
 		t.Errorf("after the recovery, the status reports %q", what)
 	}

@@ -117,7 +117,7 @@ func TestDamageFoundByScrub(t *testing.T) {
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("%s is still there: %v", path, err)
 	}
-	testkit.Until(t, "the metric falls", hurt.log, func() bool { return hurt.scrape()["holdfast_damaged_files"].GetMetric()[0].GetGauge().GetValue() == 0 })
+	testkit.Until(t, "the metric falls", func() bool { return hurt.scrape()["holdfast_damaged_files"].GetMetric()[0].GetGauge().GetValue() == 0 })
 }
 
 // TestDamageIsRead: what a client reads is damaged. It gets every key, from this member or another one, and the member replaces its state.

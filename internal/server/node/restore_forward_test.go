@@ -41,11 +41,12 @@ func TestForwardOnlyState(t *testing.T) {
 	post(m, "backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":1,"keep":7776000}`, place), nil)
 	covered := func() time.Time {
 		now := time.Now()
-		testkit.Until(t, "an incremental backup", m.log, func() bool {
+		testkit.Until(t, "an incremental backup", func() bool {
 			var s backup.Status
 			m.admin(http.MethodGet, "backup/schedule", "", &s)
 			return s.Progress != nil && s.Progress.Covered.After(now)
 		})
+
 		return now
 	}
 	covered()
@@ -86,11 +87,12 @@ func TestForwardOnlyState(t *testing.T) {
 			x.start()
 			put(t, x.client(), "k", "v")
 
-			testkit.Until(t, "everything is encrypted with the later secret", x.log, func() bool {
+			testkit.Until(t, "everything is encrypted with the later secret", func() bool {
 				var s admintypes.SecretRotation
 				x.admin(http.MethodGet, "cluster-secret", "", &s)
 				return s.Done
 			})
+
 			if _, opened, err := x.node.OpenedForTest(t.Context(), previousSecrets); err != nil || opened > 0 {
 				t.Errorf("the previous cluster secret opens %d rows: %v", opened, err)
 			}

@@ -234,11 +234,12 @@ func TestMoments(t *testing.T) {
 	}
 	covered := func(since time.Time) {
 		t.Helper()
-		testkit.Until(t, "a copy of the log", m.log, func() bool {
+		testkit.Until(t, "a copy of the log", func() bool {
 			var s backup.Status
 			m.admin(http.MethodGet, "backup/schedule", "", &s)
 			return s.Progress != nil && s.Progress.Covered.After(since)
 		})
+
 	}
 	covered(time.Time{})
 	put(t, cl, "k", "first")
@@ -274,10 +275,11 @@ func TestMoments(t *testing.T) {
 			}
 			x.start()
 			wantKey(t, x.client(), "k", want.value)
-			testkit.Until(t, "the revocation list has the certificate", x.log, func() bool {
+			testkit.Until(t, "the revocation list has the certificate", func() bool {
 				list, _ := x.list("client")
 				return len(list.RevokedCertificateEntries) == 1
 			})
+
 		})
 	}
 	x := server(t, "x")

@@ -44,10 +44,11 @@ func TestBackupWhileStaged(t *testing.T) {
 	if !next.node.HasRootKeyForTest() {
 		t.Error("the restored cluster lacks the key of its root")
 	}
-	testkit.Until(t, "the client context has both roots", m.log, func() bool {
+	testkit.Until(t, "the client context has both roots", func() bool {
 		var r pkitypes.Rotation
 		return m.admin(http.MethodGet, "ca/rotation", "", &r) == http.StatusOK && len(r.Waiting) == 0
 	})
+
 	step(m, "apply")
 	last := server(t, "three")
 	last.restored(restore.Options{From: m.backup(), Keys: backupfile.Keys{Code: code}})

@@ -25,10 +25,11 @@ func (m *member) replaceSecret() {
 	if code, text := m.adminAnswer(http.MethodPost, "cluster-secret", "{}"); code != http.StatusOK {
 		m.t.Fatalf("%d %s\n%s", code, text, m.log)
 	}
-	testkit.Until(m.t, "everything is sealed anew", m.log, func() bool {
+	testkit.Until(m.t, "everything is sealed anew", func() bool {
 		m.admin(http.MethodGet, "cluster-secret", "", &s)
 		return s.Done
 	})
+
 	sealed, opened, err := m.node.OpenedForTest(m.t.Context(), former)
 	if err != nil || opened != 0 || sealed < 6 {
 		m.t.Errorf("the former secret opens %d of %d: %v", opened, sealed, err)
@@ -111,11 +112,12 @@ func TestRestoreAcrossSecrets(t *testing.T) {
 	}
 	covered := func(since time.Time) {
 		t.Helper()
-		testkit.Until(t, "a copy of the log", m.log, func() bool {
+		testkit.Until(t, "a copy of the log", func() bool {
 			var s backup.Status
 			m.admin(http.MethodGet, "backup/schedule", "", &s)
 			return s.Progress != nil && s.Progress.Covered.After(since)
 		})
+
 	}
 	covered(time.Time{})
 	m.replaceSecret()

@@ -227,7 +227,7 @@ func TestSecuredTraces(t *testing.T) {
 	m.logs("serving discovery")
 	m.consul(http.MethodPut, "/v1/kv/secret-key", "secret-value")
 	want := []string{"one: PUT /v1/kv/", "one: apply", "one: commit", "one: queue", "one: sync log"}
-	testkit.Until(t, "the request is traced", m.log, func() bool {
+	testkit.Until(t, "the request is traced", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		i := slices.IndexFunc(c.spans, func(s collectedSpan) bool { return s.String() == want[0] })
@@ -243,6 +243,7 @@ func TestSecuredTraces(t *testing.T) {
 		slices.Sort(got)
 		return slices.Equal(got, want)
 	})
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if raw := c.raw.String(); strings.Contains(raw, "secret") {

@@ -41,7 +41,7 @@ func newHost(t *testing.T, name string) *host {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "standby") // short: the path of a unix socket is limited
 	must(t, err)
-	h := &host{t: t, dir: dir, config: config.Server(), log: new(testkit.Log), stop: func() {}}
+	h := &host{t: t, dir: dir, config: config.Server(), log: testkit.NewLog(t, "the member"), stop: func() {}}
 	c := h.config
 	c.Name, c.DataDir, c.Advertise.Host = name, filepath.Join(dir, "data"), "127.0.0.1"
 	for _, u := range []config.URLs{c.Listen.Client, c.Listen.Peer, c.Listen.Public} {
@@ -78,7 +78,7 @@ func (h *host) endpoint() string { return h.config.Listen.Client.String() }
 
 func (h *host) until(what string, holds func() bool) {
 	h.t.Helper()
-	testkit.Until(h.t, h.config.Name+": "+what, h.log, holds)
+	testkit.Until(h.t, h.config.Name+": "+what, holds)
 }
 
 // serve starts the host's member and waits until it is ready.

@@ -130,7 +130,7 @@ func TestSelectors(t *testing.T) {
 				return true
 			}
 			for _, r := range selectors {
-				if s.test && !r.tests || slices.Contains(r.via, s.pkg) || !slices.Contains(r.names, sel.Sel.Name) && !slices.Contains(r.names, "*") {
+				if (s.test || within(s.pkg, "internal/testutil")) && !r.tests || slices.Contains(r.via, s.pkg) || !slices.Contains(r.names, sel.Sel.Name) && !slices.Contains(r.names, "*") {
 					continue
 				}
 				if r.pkgPath != "" {

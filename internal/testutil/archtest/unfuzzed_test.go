@@ -131,4 +131,6 @@ var unfuzzed = map[string]string{
 var unfuzzedPackages = map[string]string{
 	"internal/clients/loadgen":       "a client that its user points at a server, to measure it",
 	"internal/testutil/providertest": "decodes the responses of programs that a test has started",
+	"internal/testutil/clustertest":  "decodes the responses of members that a test has started",
+	"internal/testutil/testca":       "parses the certificates that it has just signed",
 }

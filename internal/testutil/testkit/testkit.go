@@ -1,91 +1,109 @@
-// Package testkit provides helpers for tests that run complete members and agents: a log buffer,
-// free ports, and polling for a condition. It does not start any processes or servers.
+// Package testkit provides what every test of a running server needs: ports, directories, logs,
+// child processes, and waiting for a condition. It imports only the standard library, so the tests of
+// any package can use it. Package clustertest builds clusters from these parts.
 //
-// FreePort never returns a port that is claimed by a running test in any process. The helpers use
-// no fixed sleeps. Log.mu is a leaf lock.
+// Everything that a function acquires is released by the cleanup of its TB. All locks are leaves.
 package testkit
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
+	"os"
 	"sync"
-	"testing"
-	"time"
 )
 
-// Log is a log buffer that is safe for concurrent use.
-type Log struct {
-	mu sync.Mutex
-	b  bytes.Buffer
+// TB is the part of testing.TB that the harness uses. A program that is not a test passes a Scope.
+type TB interface {
+	Helper()
+	Cleanup(func())
+	Fatalf(format string, args ...any)
+	Logf(format string, args ...any)
+	Failed() bool
 }
 
-// Write implements io.Writer.
-func (l *Log) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-// String returns everything written so far.
-func (l *Log) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
-// claims keeps ClaimPort's listeners reachable, so that the garbage collector does not close them.
-var claims = new(sync.Map)
-
-// FreePort returns an unused port and reserves it until t finishes.
-func FreePort(t testing.TB) int {
+// Check fails t if err is not nil.
+func Check(t TB, err error) {
 	t.Helper()
-	port, release, err := ClaimPort()
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v", err)
 	}
-	t.Cleanup(release)
-	return port
 }
 
-// ClaimPort is like FreePort, but for code without a testing.TB. No other test can claim the port
-// until release is called or this process exits.
-func ClaimPort() (port int, release func(), err error) {
-	for range 1000 {
-		// Stay below the kernel's ephemeral port range.
-		port := 10_000 + rand.IntN(20_000)
-		// Claim the port with an abstract socket. Tests of other packages run concurrently, and
-		// would otherwise see the port as free before it is used and whenever its member is down.
-		claim, err := net.Listen("unix", fmt.Sprintf("@holdfast-test-port-%d", port))
-		if err != nil {
-			continue
-		}
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err != nil {
-			claim.Close()
-			continue
-		}
-		claims.Store(port, claim)
-		return port, func() { claims.Delete(port); claim.Close() }, l.Close()
-	}
-	return 0, nil, errors.New("no free port")
-}
-
-// Until waits up to a minute for condition to return true. On timeout, it fails the test and prints
-// the log.
-func Until(t testing.TB, what string, log *Log, condition func() bool) {
+// TempDir returns a new directory. Unlike testing.T.TempDir, its path leaves room for the name of a
+// Unix socket.
+func TempDir(t TB) string {
 	t.Helper()
-	deadline := time.NewTimer(time.Minute)
-	defer deadline.Stop()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			t.Fatalf("timed out waiting for: %s\n%s", what, log)
+	dir, err := os.MkdirTemp("", "holdfast")
+	Check(t, err)
+	t.Cleanup(func() { Check(t, os.RemoveAll(dir)) })
+	return dir
+}
+
+// Scope is a TB for programs, and for resources that must end before their test. Calls that can
+// fail must run inside Try. The zero value is ready to use.
+type Scope struct {
+	mu       sync.Mutex
+	cleanups []func()
+	failed   bool
+}
+
+type failure struct{ error }
+
+// Try calls f, and returns the error with which f called Fatalf, if any.
+func (s *Scope) Try(f func()) (err error) {
+	defer func() {
+		switch r := recover().(type) {
+		case nil:
+		case failure:
+			err = r.error
+		default:
+			panic(r)
 		}
+	}()
+	f()
+	return nil
+}
+
+// Close runs the cleanup functions in reverse order.
+func (s *Scope) Close() (err error) {
+	for {
+		s.mu.Lock()
+		last := len(s.cleanups) - 1
+		if last < 0 {
+			s.mu.Unlock()
+			return err
+		}
+		f := s.cleanups[last]
+		s.cleanups = s.cleanups[:last]
+		s.mu.Unlock()
+		err = errors.Join(err, s.Try(f))
 	}
+}
+
+// Helper implements TB.
+func (s *Scope) Helper() {}
+
+// Cleanup implements TB.
+func (s *Scope) Cleanup(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cleanups = append(s.cleanups, f)
+}
+
+// Fatalf implements TB. It ends the enclosing call of Try.
+func (s *Scope) Fatalf(format string, args ...any) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failed = true
+	panic(failure{fmt.Errorf(format, args...)})
+}
+
+// Logf implements TB. It writes to standard error.
+func (s *Scope) Logf(format string, args ...any) { fmt.Fprintf(os.Stderr, format+"\n", args...) }
+
+// Failed implements TB.
+func (s *Scope) Failed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.failed
 }
