@@ -1,0 +1,263 @@
+# The suites of `make test-integration` and `make verify`. Run these targets from the root of the
+# repository. test/verify/suites.go assigns each suite to a tier and lists the programs that it needs.
+
+##@ Compatibility tests
+
+test-conformance: build ## Run etcd's test suite and snapshot tests (about 17 minutes)
+	$(CONFORM)
+	$(CONFORM) -suite e2e -run '^(TestCtlV3(Auth)?Snapshot(JWT|Corrupt|StatusBeforeRestore)?|TestCurlV3MaintenanceSnapshot)$$'
+
+test-conformance-quick: build ## Run the part of etcd's suite that CI runs (under 6 minutes)
+	$(CONFORM) -minimal -run '^(TestKV.*|TestTxn.*|TestWatch.*|TestLease.*|TestMemberAdd|TestMemberRemove)$$'
+
+# Compares the results with test/compat/etcd/e2e-failures.txt. Each test runs in its own namespaces.
+# Requires unshare, ip and curl.
+test-conformance-e2e: build ## Run etcd's e2e suite, JOBS tests at a time (default 4)
+	$(CONFORM) -suite e2e -apart $(or $(JOBS),4)
+
+test-conformance-consul: build ## Run Consul's client tests and OpenTofu's consul backend
+	$(CONSUL) -all
+	$(CONSUL) -opentofu
+
+# Covers KV, sessions, locks, semaphores, transactions, status and events.
+test-conformance-consul-quick: build ## Run the Consul client tests that CI runs
+	$(CONSUL)
+
+# Builds consul-template from its Go module. Requires OpenTofu's tofu in PATH, and Debian's patroni,
+# postgresql and python3-consul.
+test-consul-clients: build ## Run real Consul clients with least-privilege ACL tokens
+	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/consul/template install tool
+	cd test && PATH=$(CURDIR)/bin:$$PATH HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_CLIENTS=1 $(GOTEST) -count=1 -v ./clients
+
+# Requires Consul 1.7.3, which conda-forge provides, on the PATH or its absolute path in CONSUL_BIN.
+.PHONY: test-consul-migration
+test-consul-migration: build ## Migrate five Consul agents by the guide, and roll back
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_MIGRATE_FROM=$${CONSUL_BIN:-consul} $(GOTEST) -count=1 -v -timeout 20m -run '^TestConsulMigration$$' ./clients
+
+test-conformance-k8s: build ## Test encryption and KMS v2 against Kubernetes' packages
+	cd test/compat/k8s && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 ./...
+
+test-conformance-k8s-storage: build ## Run Kubernetes' storage tests on Holdfast and on etcd
+	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_STORAGE=1 $(GO) test -count=1 -timeout 60m -run '^TestStorage$$'
+
+# The first run builds kube-apiserver from its Go module, which takes many minutes.
+test-apiserver: build ## Migrate a running kube-apiserver, and retire its KMS keys
+	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 120m .
+
+# Runs every scenario three times with fault injection.
+test-robustness: ## Run etcd's robustness suite (15 to 30 minutes)
+	cd test/compat/robustness && $(GO) run .
+
+test-robustness-quick: ## Run two scenarios of the robustness suite once
+	cd test/compat/robustness && $(GO) run . -quick
+
+##@ End-to-end tests
+
+test-e2e: build ## Run the end-to-end tests in test/e2e
+	cd test && $(GO) test -count=1 -v -timeout 30m ./e2e
+
+# Some commands require root, and are skipped otherwise.
+test-guides: build ## Run the commands in the tutorials and check their output
+	.ci/guides
+
+# Mixes each released version with the current code, and opens the files that releases wrote.
+test-upgrade: ## Upgrade and downgrade clusters ROUNDS times (default 10)
+	cd test && HOLDFAST_UPGRADE=$${ROUNDS:-10} $(GO) test -count=1 -v -timeout 60m ./upgrade
+
+# Builds etcd 3.5 to 3.7 from their Go modules into RELEASES. Requires etcd and etcdctl 3.4 in ETCD34
+# (default /usr/bin), PostgreSQL, and Patroni 4.0.6 or later. ONLY=InPlace/3.5.16 selects tests.
+test-migration: RELEASES ?= bin/etcd-releases
+test-migration: $(if $(HOLDFAST_BIN),,build) ## Migrate from five etcd releases and roll back
+	GO=$(GO) test/compat/etcd-releases/build $(RELEASES)
+	cd test && HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) HOLDFAST_ETCD_RELEASES=$(abspath $(RELEASES)) $(GOTEST) -count=1 -v -timeout 60m -run '^Test(Migration|KubeadmRestore)$(ONLY)' ./e2e
+
+# Builds the server from its Go module.
+test-s3: build ## Test backups against a real S3 server
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -run TestS3 ./e2e
+
+# Requires Prometheus (apt-get install prometheus).
+test-alerts: build ## Check that Prometheus raises alerts for a broken cluster
+	promtool check rules deploy/prometheus/alerts.yaml
+	cd deploy/prometheus && promtool test rules alerts_test.yaml
+	cd test && $(GO) test -count=1 -v -timeout 20m -run 'TestAlerts$$' ./e2e
+
+# Replaces both running and failed servers, in three rounds.
+test-consul-servers: build ## Replace three Consul servers one by one during writes
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run 'TestConsulServersReplaced$$' ./e2e
+
+# Requires tcpdump and permission to capture on the loopback interface. The capture is restricted to
+# the test's own ports.
+test-tls-migration: ## Move five Consul agents to TLS under load, and inspect their packets
+	HOLDFAST_CAPTURE=1 $(GO) test -count=1 -v -timeout 10m -run 'TestMigrateUnderLoad$$' ./internal/cli/consulcmd
+
+# Sends CASES requests (default 100000) of every kind from every kind of caller, generated from
+# SEED. WORLDS selects server configurations; see docs/development/oracle.md.
+test-oracle: build ## Check authorization against a model
+	cd test && $(GO) run ./oracle -binary ../$(BIN) -cases $${CASES:-100000} -seed $${SEED:-1} -world "$$WORLDS"
+
+# Builds etcd from its Go module.
+test-oracle-etcd: ## Check etcd against the same authorization model
+	cd test && $(GO) run ./oracle -against etcd -cases $${CASES:-100000} -seed $${SEED:-1} -world "$$WORLDS"
+
+# Requires Consul 1.7.3 on the PATH, or its path in CONSUL_BIN.
+test-oracle-consul: ## Check Consul against the same model of ACLs
+	cd test && $(GO) run ./oracle -against consul -consul "$${CONSUL_BIN:-consul}" -cases $${CASES:-100000} -seed $${SEED:-1} -world "$$WORLDS"
+
+##@ Certificate and key tests
+
+# Revokes 20 times on three members.
+test-revocation: build ## Measure how fast a revocation closes 200 connections
+	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_REVOCATION=1 $(GO) test -count=1 -v -timeout 30m -run 'TestRevocation$$' ./e2e
+
+# Revokes 1,000 connections 50 times, and writes while a CRL is signed. REVOKED sets the number of
+# revoked serial numbers. Requires openssl.
+test-revocation-million: build ## Test revocation with a CRL of a million entries
+	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_REVOKED=$(or $(REVOKED),1000000) $(GO) test -count=1 -v -timeout 60m -run 'TestRevocationMillion$$' ./e2e
+
+# Builds step and go-discover from their Go modules. Requires root, certbot, lego, caddy, strongSwan's
+# pki, node, pwsh and jq.
+.PHONY: test-programs
+test-programs: build ## Run real ACME, EST and HTTP clients, and cloud auto-join
+	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/programs install tool
+	cd test && PATH=$(CURDIR)/bin:$$PATH $(GO) run ./guides -binary $(abspath $(BIN)) guides/testdata/*.md
+
+# Requires cfssl and curl (apt-get install golang-cfssl curl).
+test-cfssl: build ## Test the real cfssl as a client of a grant
+	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_CFSSL=1 $(GO) test -count=1 -v -run 'TestCFSSLClient$$' ./e2e
+
+# Also tests age and an index of RECORDS lines (default 100000). Requires Debian's easy-rsa, age,
+# zstd and a JRE.
+test-moving-in: build ## Import CAs from easy-rsa and keytool
+	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_MOVING_IN=$(or $(RECORDS),100000) $(GO) test -count=1 -v -timeout 60m -run 'TestMoveIn' ./e2e
+
+# Also kills members during ROUNDS rotations (default 20). Requires kube-apiserver in PATH or in
+# KUBE_APISERVER.
+test-rotation: engine-tools build ## Rotate root CAs under etcd, dockerd, nginx and kube-apiserver
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_ROTATION=$(or $(ROUNDS),20) $(GO) test -count=1 -v -timeout 60m -run '^Test(RootRotation|RotateAll|RotationKilled)$$' ./e2e
+
+# Kills a member before every file operation of each rotation; STEPS=5 kills before every fifth.
+# ONLY=Killed/kek FIRST=40 resumes one test at a given step. The tests of a provider are skipped
+# unless swtpm or vault is in PATH, or in SWTPM or VAULT.
+test-keys: build ## Test key rotation with crashes, and key providers with outages
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_KEYS=1 HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(GO) test -count=1 -v -parallel 4 -timeout 120m -run '^TestKeys$(ONLY)' ./e2e
+
+# Requires aws-encryption-provider in PATH, or its absolute path in AWS_ENCRYPTION_PROVIDER. The
+# plugin talks only to a mock of AWS KMS on the loopback interface.
+.PHONY: test-aws-kms
+test-aws-kms: build ## Rotate keys behind the real AWS KMS plugin
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_AWS_KMS=1 $(GOTEST) -count=1 -v -run '^TestAWSKeyRotation$$' ./e2e
+
+# Requires root on Linux, and 3 GiB of memory. ONLY=Repair selects one writer.
+test-full-disk: build ## Run each background writer on a nearly full volume
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_FULL_DISK=1 $(GO) test -exec 'unshare --mount' -count=1 -v -parallel 2 -timeout 60m -run '^TestSmallVolume$(ONLY)' ./e2e
+
+test-docker: engine-tools build ## Test the Docker plugin, the proxy and Swarm with real engines
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^Test(Docker|Swarm)$$' ./e2e
+
+# Covers new members, a rotation, a failover and service account tokens. Requires kube-apiserver in
+# PATH or in KUBE_APISERVER.
+test-hosts: engine-tools build ## Test the KMS and Docker plugins through cluster changes
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_HOSTS=1 $(GO) test -count=1 -v -timeout 30m -run '^Test(RealHostsFollow|ServiceAccountToken)$$' ./e2e
+
+# Fails if dockerd cannot run. Otherwise the tests that need it would be skipped and appear to pass.
+engine-tools:
+	@PATH=$$PATH:/usr/sbin:/sbin; dockerd --version && unshare --net --mount --pid --fork true || { echo "this needs root and dockerd: apt-get install docker.io"; exit 1; }
+
+##@ Fault tests
+
+# Runs HOUSE rounds (default 5) on three members.
+test-house: build ## Kill members during every kind of operation (about 9 minutes)
+	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_HOUSE=$${HOUSE:-5} $(GO) test -count=1 -v -timeout 60m -run 'TestHouse$$' ./e2e
+
+# Runs on one member and on three.
+test-torture: build ## Kill members 100 times at random under load
+	cd test && HOLDFAST_TORTURE=1 $(GO) test -count=1 -v -timeout 60m -run TestKill ./e2e
+
+# A step is a change to a file. By default, the tests kill at every few steps; STEPS=1 kills at
+# every step. KILL=TestKilledJoin FIRST=117 resumes one test at a given step.
+test-steps: build ## Kill backup, restore, import, join and replacement midway
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(GO) test -count=1 -v -parallel 14 -timeout 300m -run '$(or $(KILL),TestKilled)' ./e2e
+
+# Checks the history that clients observed. LAB passes options, such as LAB="-for 1h -members 5".
+test-lab: ## Inject random faults into real members (10 minutes, as root)
+	cd test && $(GO) run ./lab $(LAB)
+
+# Each cluster runs for 30 virtual minutes. FIRST is the first seed (default 1), PROCS is the number
+# of processes (default 2), and MINUTES limits the run time. FLIPS=1 continuously flips bits in the
+# members' state.
+test-simulate: ## Simulate SEEDS clusters (default 5000)
+	cd test && $(if $(FLIPS),SIM_FLIPS=1) $(if $(MINUTES),SIM_MINUTES=$(MINUTES)) SIM_SEEDS=$(or $(SEEDS),5000) SIM_FIRST=$(or $(FIRST),1) SIM_PROCS=$(or $(PROCS),2) $(GO) test -count=1 -v -timeout 0 -run 'TestSeeds$$' ./simulation
+
+test-simulate-planted: ## Check that 200 simulation seeds find each planted bug
+	cd test && SIM_PLANTED=1 $(GO) test -count=1 -v -timeout 0 -run 'TestPlantedSeeds$$' ./simulation
+
+# MODE is server, etcd or consul. SEEDS is the number of sequences; the default covers every pair of
+# steps. FIRST is the first seed (default 1), PROCS is the number of processors (default 2), and
+# MINUTES limits the run time. PLAN='STEP …' runs one sequence. PROVIDER is kms, holdfast, transit
+# or tpm; by default, the seed selects the key provider.
+test-lifecycle: $(if $(HOLDFAST_BIN),,build) ## Run random sequences of operator commands and failures
+	mkdir -p bin
+	cd test && HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) LIFECYCLE_MODE=$(or $(MODE),server) LIFECYCLE_SEEDS=$(SEEDS) LIFECYCLE_FIRST=$(FIRST) LIFECYCLE_PROCS=$(PROCS) LIFECYCLE_MINUTES=$(MINUTES) LIFECYCLE_PLAN='$(PLAN)' LIFECYCLE_PROVIDER=$(PROVIDER) LIFECYCLE_OUT=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 0 -run 'TestSeeds$$' ./lifecycle
+
+test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted fixes
+	cd test && LIFECYCLE_PLANTED=1 $(GO) test -count=1 -v -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle
+
+# Runs the rows of docs/reference/reliability.md that have their own test. Appends the results to
+# SCORECARD_RESULTS (default bin/scorecard.jsonl).
+test-scorecard: build ## Run the reliability scorecard in full (hours)
+	cd test && SCORECARD=full SCORECARD_RESULTS=$${SCORECARD_RESULTS:-$(CURDIR)/bin/scorecard.jsonl} $(GO) test -count=1 -v -timeout 600m ./scorecard/...
+	cd test && SCORECARD=full SCORECARD_RESULTS=$${SCORECARD_RESULTS:-$(CURDIR)/bin/scorecard.jsonl} HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_HOUSE=1 $(GO) test -count=1 -v -timeout 300m -run 'TestHouse$$|TestRow' ./e2e
+
+# Runs three members with a fault every 20 s. FOR sets the duration. Writes samples, profiles and
+# logs to bin/soak.
+test-soak: build ## Check for resource leaks under load and faults (2 hours)
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SOAK=$(or $(FOR),2h) HOLDFAST_SOAK_OUT=$(CURDIR)/bin/soak $(GO) test -count=1 -v -timeout 0 -run 'TestSoak$$' ./e2e
+
+# Runs two targets at a time and prints a table. FUZZ=pattern selects targets, and RESUME=1
+# continues an earlier run.
+fuzz: ## Run each fuzz target for FUZZTIME (default 30s)
+	.ci/fuzz
+
+fuzz-seeds: ## Run the fuzz corpora and check that they reach every decoder
+	.ci/fuzz -seeds
+
+##@ Performance (use an idle machine)
+
+# Uses KUBE_APISERVER, or builds kube-apiserver. The settings are in
+# docs/development/kubernetes-tests.md.
+test-kubernetes-load: build ## Compare Holdfast and etcd under a large Kubernetes load
+	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_LOAD=1 $(GO) test -count=1 -timeout 120m -run '^TestLoad$$'
+
+# Measures startup time, memory, disk usage, paginated lists, and responses with 50 service
+# instances.
+test-scale: build ## Measure a million keys and the cost of service discovery
+	cd test && HOLDFAST_SCALE=1 $(GO) test -count=1 -v -timeout 60m -run 'TestScale|TestCostOfDiscovery|TestLatencyUnderLoad' ./e2e
+
+# Draws docs/reference/growth.svg, and compacts as many versions under load. The default requires 10
+# GB of disk space.
+test-growth: build ## Measure resource usage up to KEYS keys (default 10 million)
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_GROWTH=$(or $(KEYS),10000000) HOLDFAST_CHART=$(CURDIR)/docs/reference/growth.svg $(GO) test -count=1 -v -timeout 120m -run TestGrowth ./e2e
+
+# Signs and stores CERTIFICATES certificates (default 8000), on one member and on three.
+# Prints the CPU time per certificate as a multiple of a bare CSR check and x509.CreateCertificate.
+test-signing: build ## Measure certificates and OCSP responses per second
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SIGNING=$(or $(CERTIFICATES),8000) $(GO) test -count=1 -v -run 'TestSigningRate$$' ./e2e
+
+##@ Packages
+
+# Requires Debian and root. Uses systemd if the machine allows it.
+test-package: ## Install and use each package in a clean root directory
+	tools/package/try
+
+# Requires root, cgroup v1, curl, Debian's docker.io, and kubelet, kubeadm and docker-compose (version 2
+# or later) in PATH. ONLY=docker/compose selects subtests.
+test-image: export CGO_ENABLED := 0
+test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the image under Docker and a kubelet
+	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/image
+	cd test && PATH=$$PATH:/usr/sbin HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/image/*.oci.tar) \
+		HOLDFAST_EARLIER_IMAGE=$$(ls $(CURDIR)/bin/image-5cc28946/*.oci.tar) $(GOTEST) -count=1 -v -run '^TestImage$$/$(ONLY)' ./e2e
+
+# The packages of a released commit.
+bin/image-%/SHA256SUMS:
+	tree=$$(mktemp -d) && trap 'rm -rf $$tree' EXIT && git clone -q --no-checkout . $$tree && git -C $$tree checkout -q $* && \
+		$(GO) -C $$tree/tools/package run . build -arch $$($(GO) env GOARCH) -dist $(abspath $(@D))
