@@ -1,0 +1,22 @@
+package record
+
+import "fmt"
+
+// Logger is a test, or the testkit.Scope of a program.
+type Logger interface {
+	Logf(format string, args ...any)
+}
+
+// Figure reports a result for a scenario of docs/reference/reliability.md. `make verify` copies the
+// text from the log to that page, so it must consist of complete sentences on one line.
+func Figure(t Logger, scenario, format string, args ...any) {
+	t.Logf("figure %s: %s", scenario, fmt.Sprintf(format, args...))
+}
+
+// Target is like Figure, for a guarantee about time. A miss is reported, but does not fail the test.
+func Target(t Logger, scenario string, met bool, format string, args ...any) {
+	if !met {
+		format = "**Missed.** " + format
+	}
+	Figure(t, scenario, format, args...)
+}
