@@ -1,35 +1,22 @@
 # Every target needs only Go, unless its comment lists other requirements.
 GO      ?= go
 BIN     := bin/holdfast
-CONFORM := cd test/compat/etcd && $(GO) run ./conformance -binary ../../../$(BIN)
-CONSUL  := cd test/compat/consul && $(GO) run ./conformance -binary ../../../$(BIN)
 
-# These targets are named test-NAME. The plain NAME is an alias, defined at the end of this file.
-ALIASES := race conformance conformance-quick conformance-e2e conformance-consul \
-	conformance-consul-quick conformance-k8s conformance-k8s-storage apiserver robustness \
-	robustness-quick e2e guides upgrade s3 alerts consul-servers oracle oracle-etcd oracle-consul \
-	revocation revocation-million cfssl moving-in rotation docker hosts house torture steps lab simulate \
-	simulate-planted scorecard soak kubernetes-load scale growth signing
-
-.PHONY: build run generate docs clean help vet lint test-quick test test-fips engine-tools \
-	test-lifecycle test-lifecycle-planted fuzz fuzz-seeds bench bench-long install package release \
-	package-test test-package test-image test-consul-clients test-tls-migration test-keys test-full-disk lint-console \
-	test-console test-migration screenshots $(ALIASES) $(ALIASES:%=test-%)
-
-# These targets compile with the flags of the release binary, so that they share its build cache.
-LIKE_BUILD := test-migration test-full-disk docs vet lint test test-quick test-lifecycle test-upgrade test-simulate \
-	test-conformance-quick test-conformance-consul-quick test-consul-clients test-tls-migration
-$(LIKE_BUILD): export CGO_ENABLED := 0
-$(LIKE_BUILD): export GOFLAGS := $(GOFLAGS) -trimpath
+# Everything compiles with the flags of the release binary, and therefore shares its build cache.
+export CGO_ENABLED := 0
+export GOFLAGS := $(filter-out -trimpath,$(GOFLAGS)) -trimpath
+export PATH := $(PATH):/usr/sbin:/sbin:$(CURDIR)/bin/conda/bin
 
 # The vet target makes the vet pass of go test redundant. Tests that run whole members mostly wait
 # for timers, so more of them run in parallel than a small machine has cores.
-GOTEST := $(GO) test -vet=off -parallel 4 -timeout 30m
+GOTEST := $(GO) test -vet=off -parallel 8 -timeout 30m
+
+.PHONY: $(shell sed -n 's/^\([a-z][a-z0-9-]*\):.*/\1/p' Makefile test/suites.mk)
 
 ##@ Build and run
 
 build: ## Build bin/holdfast
-	CGO_ENABLED=0 $(GO) build -trimpath -o $(BIN) ./cmd/holdfast
+	$(GO) build -o $(BIN) ./cmd/holdfast
 
 run: build ## Start a secured demo server; stop it with Ctrl-C
 	$(BIN) demo
@@ -45,56 +32,46 @@ docs: ## Rewrite the generated documentation pages
 	$(GOTEST) -count=1 -run '^Test(Commands|Configuration)Page$$' ./internal/cli -rewrite
 	$(GOTEST) -count=1 -run '^TestFlagsPage$$' ./internal/etcd/etcdflags -rewrite
 	$(GOTEST) -count=1 -run '^TestPage$$' ./internal/consul/consulconf ./internal/clients/doctor -rewrite
+	$(GO) -C test build -o ../bin/verify ./verify && bin/verify -page
 
 clean: ## Remove bin and dist
 	rm -rf bin dist
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^##@ / { printf "%s%s:\n", groups++ ? "\n" : "", substr($$0, 5) } \
-		/^[a-z0-9-]+:.*## / { printf "  %-30s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
-	@printf '\nThe comments in the Makefile describe the settings and requirements of each target.\n'
+		/^[a-z0-9-]+:.*## / { printf "  %-18s %s\n", $$1, $$2 }' Makefile
+	@printf '\nThe comments in the Makefile describe the settings. test/suites.mk has a target for each suite.\n'
 
-##@ Everyday checks
-
-vet: ## Run go vet in every module that test and lint cover
-	$(GO) vet ./...
-	cd test && $(GO) vet ./...
-	cd test/compat/etcd && $(GO) vet ./conformance
-	cd test/compat/consul && $(GO) vet ./conformance
-	cd test/compat/robustness && $(GO) vet .
-	cd test/bench && $(GO) vet ./...
-	cd tools/package && $(GO) vet .
-
-lint: vet ## Run vet, gofmt and staticcheck
-	@! gofmt -l cmd internal test tools | grep -v /node_modules/ | sed "s/^/not gofmt'ed: /" | grep .
-	GOBIN=$(CURDIR)/bin $(GO) -C tools install honnef.co/go/tools/cmd/staticcheck
-	bin/staticcheck ./...
-	cd test && ../bin/staticcheck ./...
-	cd test/compat/etcd && ../../../bin/staticcheck ./conformance
-	cd test/compat/consul && ../../../bin/staticcheck ./conformance
-	cd test/compat/robustness && ../../../bin/staticcheck .
-	cd test/bench && ../../bin/staticcheck ./...
-	cd tools/package && ../../bin/staticcheck .
-
-test-quick: ## Run the short package tests, except internal/server/node
-	$(GOTEST) -short $$($(GO) list ./... | grep -v '/internal/server/node$$')
+##@ Checks
 
 # The results in test/ depend on the binary, which Go's test cache does not track, so they need
 # -count=1.
-test: vet build ## Run vet, all package tests and the short end-to-end tests
-	$(GOTEST) ./...
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short ./...
-	cd test/compat/etcd && $(GOTEST) ./conformance
-	cd test/compat/consul && $(GOTEST) ./conformance
-	cd test/compat/robustness && $(GOTEST) .
-	cd test/bench && $(GOTEST) .
-	cd tools/package && $(GOTEST) .
+test: build ## Run the package tests and a short test of each mode
+	$(GOTEST) -p 4 -short ./...
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 ./smoke
 
-test-fips: export GODEBUG := fips140=on
-test-fips: test ## Run make test in Go's FIPS 140-3 mode
+# Some of these suites compute and others wait, so JOBS of them run at a time (default 3). The
+# longest come first. Requires gcc, curl, openssl, swtpm and what test-console requires.
+INTEGRATION := test-simulate-quick test-console test-suites-quick test-slow test-conformance-quick \
+	test-lifecycle-quick test-race-quick test-conformance-consul-quick test-tools
+test-integration: ## Run the other tests of CI
+	$(MAKE) --no-print-directory --keep-going --output-sync --jobs=$(or $(JOBS),3) $(INTEGRATION)
 
-test-race: ## Run the package tests with the race detector
-	$(GO) test -race ./...
+# See docs/development/verify.md.
+verify: $(if $(LIST),,build) ## Run every other suite (hours); takes ONLY, MINUTES and LIST=1
+	@$(GO) -C test build -o ../bin/verify ./verify
+	@bin/verify -only='$(ONLY)' -minutes='$(or $(MINUTES),0)' -jobs='$(or $(JOBS),1)' -short=$(or $(SHORT),0) -list=$(or $(LIST),0)
+
+vet:
+	.ci/each-module $(GO) vet
+
+lint: vet ## Run vet, gofmt and staticcheck in every module
+	@! gofmt -l .ci cmd internal test tools | grep -v /node_modules/ | sed "s/^/not gofmt'ed: /" | grep .
+	GOBIN=$(CURDIR)/bin $(GO) -C tools install honnef.co/go/tools/cmd/staticcheck
+	.ci/each-module $(CURDIR)/bin/staticcheck
+
+vulncheck: build ## Check the binary against Go's vulnerability database
+	$(GO) -C tools tool govulncheck -mode binary $(abspath $(BIN))
 
 ##@ Console
 
@@ -147,9 +124,5 @@ package: ## Build deb, rpm, tar.gz and OCI packages in dist/
 # SIGNING_KEY=FILE names the signing key. SKIP_TESTS=1 skips the tests.
 release: ## Check, test, package, sign and locally tag VERSION=x.y.z
 	cd tools/package && $(GO) run . release $(if $(SIGNING_KEY),-key $(abspath $(SIGNING_KEY))) $(if $(SKIP_TESTS),-skip-tests) "$(VERSION)"
-
-# The previous names of the test targets.
-$(ALIASES): %: test-%
-package-test: test-package
 
 include test/suites.mk

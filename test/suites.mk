@@ -1,6 +1,49 @@
 # The suites of `make test-integration` and `make verify`. Run these targets from the root of the
 # repository. test/verify/suites.go assigns each suite to a tier and lists the programs that it needs.
 
+CONFORM := cd test/compat/etcd && $(GO) run ./conformance -binary ../../../$(BIN)
+CONSUL  := cd test/compat/consul && $(GO) run ./conformance -binary ../../../$(BIN)
+
+##@ Package tests, and the short forms of other suites
+
+test-slow: ## Run the package tests that `make test` skips or shortens
+	tests=$$(.ci/slow-tests) && $(GOTEST) $$tests
+
+test-suites-quick: build ## Run the short tests of the suites in test/
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short $$($(GO) list ./... | grep -Ev '/(smoke|simulation)$$')
+
+# The simulation has a virtual clock, so it can yield to the suites that run beside it.
+test-simulate-quick: ## Run the tests of the simulation, and 40 more seeds
+	cd test && nice $(GOTEST) -count=1 -short ./simulation
+	cd test && SIM_SEEDS=40 SIM_FIRST=1000 SIM_PROCS=2 nice $(GOTEST) -count=1 -v -run 'TestSeeds$$' ./simulation
+
+test-lifecycle-quick: export HOLDFAST_BIN := $(abspath $(BIN))
+test-lifecycle-quick: build ## Run a few lifecycle sequences in each mode
+	$(MAKE) test-lifecycle FIRST=3 SEEDS=2
+	$(MAKE) test-lifecycle MODE=etcd PLAN='3: etcd: swap-lagging snapshot restore-member-dir remove-and-add'
+	$(MAKE) test-lifecycle MODE=consul PLAN='replace-dead leave-and-return peers-json'
+
+test-tools: ## Test the tools, and the runners of other projects' suites
+	cd test/compat/etcd && $(GOTEST) ./conformance
+	cd test/compat/consul && $(GOTEST) ./conformance
+	cd test/compat/robustness && $(GOTEST) .
+	cd test/bench && $(GOTEST) .
+	cd tools && $(GOTEST) ./...
+	cd tools/package && $(GOTEST) .
+
+CONCURRENT := backup base/budget clients/certagent clients/proxy consul/agent consul/agentapi consul/gossipkeys \
+	etcd/etcdapi security/audit security/authn store/core store/replica store/watch
+test-race-quick: ## Run the short tests of the concurrent packages with the race detector
+	CGO_ENABLED=1 $(GOTEST) -race -short $(CONCURRENT:%=./internal/%)
+
+test-race: ## Run all package tests with the race detector
+	CGO_ENABLED=1 $(GOTEST) -race -count=1 -v -parallel 4 -timeout 90m ./...
+
+test-fips: export GODEBUG := fips140=on
+test-fips: build ## Run all package tests and the short end-to-end tests in FIPS 140-3 mode
+	$(GOTEST) -count=1 -v ./...
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short ./smoke ./e2e ./upgrade
+
 ##@ Compatibility tests
 
 test-conformance: build ## Run etcd's test suite and snapshot tests (about 17 minutes)
@@ -30,7 +73,6 @@ test-consul-clients: build ## Run real Consul clients with least-privilege ACL t
 	cd test && PATH=$(CURDIR)/bin:$$PATH HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_CLIENTS=1 $(GOTEST) -count=1 -v ./clients
 
 # Requires Consul 1.7.3, which conda-forge provides, on the PATH or its absolute path in CONSUL_BIN.
-.PHONY: test-consul-migration
 test-consul-migration: build ## Migrate five Consul agents by the guide, and roll back
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_MIGRATE_FROM=$${CONSUL_BIN:-consul} $(GOTEST) -count=1 -v -timeout 20m -run '^TestConsulMigration$$' ./clients
 
@@ -116,7 +158,6 @@ test-revocation-million: build ## Test revocation with a CRL of a million entrie
 
 # Builds step and go-discover from their Go modules. Requires root, certbot, lego, caddy, strongSwan's
 # pki, node, pwsh and jq.
-.PHONY: test-programs
 test-programs: build ## Run real ACME, EST and HTTP clients, and cloud auto-join
 	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/programs install tool
 	cd test && PATH=$(CURDIR)/bin:$$PATH $(GO) run ./guides -binary $(abspath $(BIN)) guides/testdata/*.md
@@ -143,7 +184,6 @@ test-keys: build ## Test key rotation with crashes, and key providers with outag
 
 # Requires aws-encryption-provider in PATH, or its absolute path in AWS_ENCRYPTION_PROVIDER. The
 # plugin talks only to a mock of AWS KMS on the loopback interface.
-.PHONY: test-aws-kms
 test-aws-kms: build ## Rotate keys behind the real AWS KMS plugin
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_AWS_KMS=1 $(GOTEST) -count=1 -v -run '^TestAWSKeyRotation$$' ./e2e
 
@@ -251,7 +291,6 @@ test-package: ## Install and use each package in a clean root directory
 
 # Requires root, cgroup v1, curl, Debian's docker.io, and kubelet, kubeadm and docker-compose (version 2
 # or later) in PATH. ONLY=docker/compose selects subtests.
-test-image: export CGO_ENABLED := 0
 test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the image under Docker and a kubelet
 	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/image
 	cd test && PATH=$$PATH:/usr/sbin HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/image/*.oci.tar) \
@@ -261,3 +300,14 @@ test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the ima
 bin/image-%/SHA256SUMS:
 	tree=$$(mktemp -d) && trap 'rm -rf $$tree' EXIT && git clone -q --no-checkout . $$tree && git -C $$tree checkout -q $* && \
 		$(GO) -C $$tree/tools/package run . build -arch $$($(GO) env GOARCH) -dist $(abspath $(@D))
+
+# The previous names of targets.
+ALIASES := race conformance conformance-quick conformance-e2e conformance-consul \
+	conformance-consul-quick conformance-k8s conformance-k8s-storage apiserver robustness \
+	robustness-quick e2e guides upgrade s3 alerts consul-servers oracle oracle-etcd oracle-consul \
+	revocation revocation-million cfssl moving-in rotation docker hosts house torture steps lab simulate \
+	simulate-planted scorecard soak kubernetes-load scale growth signing
+.PHONY: $(ALIASES)
+$(ALIASES): %: test-%
+package-test: test-package
+test-quick: test

@@ -23,10 +23,10 @@ func release(ctx context.Context, o options, version string, skipTests bool) err
 	if skipTests {
 		fmt.Fprintln(o.out, "TESTS SKIPPED, as SKIP_TESTS=1 says")
 	} else {
-		cmd := exec.CommandContext(ctx, "make", "test")
+		cmd := exec.CommandContext(ctx, "make", "lint", "test", "test-integration")
 		cmd.Dir, cmd.Stdout, cmd.Stderr = o.root, o.out, os.Stderr
 		if err := cmd.Run(); err != nil {
-			return fmt.Errorf("make test: %w: nothing was released", err)
+			return fmt.Errorf("%s: %w: nothing was released", cmd, err)
 		}
 	}
 	if err := build(ctx, o); err != nil {

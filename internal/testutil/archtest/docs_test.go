@@ -129,7 +129,7 @@ func repository(t *testing.T) map[string]string {
 			return err
 		case d.IsDir() && (name == ".git" || name == "bin" || name == "dist" || d.Name() == "testdata" || d.Name() == "node_modules"):
 			return fs.SkipDir
-		case d.IsDir() || !slices.Contains([]string{".md", ".go", ".mod"}, path.Ext(name)) && name != "Makefile" &&
+		case d.IsDir() || !slices.Contains([]string{".md", ".go", ".mod", ".mk"}, path.Ext(name)) && name != "Makefile" &&
 			!within(name, ".ci") && !within(name, "deploy") && !within(name, "tools/package/files"):
 			return nil
 		}
