@@ -71,7 +71,7 @@ lint: vet ## Run vet, gofmt and staticcheck in every module
 	.ci/each-module $(CURDIR)/bin/staticcheck
 
 vulncheck: build ## Check the binary against Go's vulnerability database
-	$(GO) -C tools tool govulncheck -mode binary $(abspath $(BIN))
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 -mode binary $(BIN)
 
 ##@ Console
 
