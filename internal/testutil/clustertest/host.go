@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"crypto/tls"
 	"fmt"
 	"os"
 	"os/exec"
@@ -51,6 +52,8 @@ type Host struct {
 	Flags  []string       // follow the harness's flags, and therefore override them
 	Env    []string       // for the server and for commands
 	Config map[string]any // overrides the keys of a Consul agent's file; nil removes a key
+	// ClientTLS, if set, replaces the admin's certificates in requests to this host.
+	ClientTLS *tls.Config
 
 	c       *Cluster
 	role    role

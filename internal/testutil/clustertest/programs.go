@@ -40,6 +40,16 @@ func Binary(t testkit.TB) string {
 	return Build(t, "holdfast", ".", "./cmd/holdfast")
 }
 
+// LabBinary is like Binary, but returns a build with the hooks of package faultinject. It builds the
+// working tree unless HOLDFAST_LAB_BIN is set.
+func LabBinary(t testkit.TB) string {
+	t.Helper()
+	if path := os.Getenv("HOLDFAST_LAB_BIN"); path != "" {
+		return absolute(t, path)
+	}
+	return Build(t, "holdfast-lab", ".", "-tags", "laboratory", "./cmd/holdfast")
+}
+
 // Release returns the binary of a commit. It builds the commit unless a variable such as
 // HOLDFAST_RELEASE_c21bc77 is set.
 func Release(t testkit.TB, commit string) string {

@@ -24,6 +24,8 @@ func (h *Host) TLS() (*tls.Config, error) {
 	switch {
 	case h.plaintext():
 		return nil, nil
+	case h.ClientTLS != nil:
+		return h.ClientTLS.Clone(), nil
 	case h.c.Mode == Etcd:
 		return h.c.ClientCert.ClientTLS(h.c.CA), nil
 	}

@@ -123,7 +123,13 @@ func (h *Host) View() (View, error) {
 	return v, nil
 }
 
-func (h *Host) etcdView() (v View, err error) {
+func (h *Host) etcdView() (View, error) {
+	return EtcdView(func(path string, out any) error { return h.Call(Client, "POST "+path, "{}", out) })
+}
+
+// EtcdView returns the View of a member that is not a Host, without the feature level. post sends an
+// empty request to etcd's JSON API.
+func EtcdView(post func(path string, out any) error) (v View, err error) {
 	var status struct {
 		Header struct {
 			ID string `json:"member_id"`
@@ -137,10 +143,10 @@ func (h *Host) etcdView() (v View, err error) {
 			IsLearner bool
 		}
 	}
-	if err := h.Call(Client, "POST /v3/maintenance/status", "{}", &status); err != nil {
+	if err := post("/v3/maintenance/status", &status); err != nil {
 		return v, err
 	}
-	err = h.Call(Client, "POST /v3/cluster/member/list", "{}", &list)
+	err = post("/v3/cluster/member/list", &list)
 	v = View{Self: status.Header.ID, Leader: status.Leader, Applied: status.Applied}
 	for _, m := range list.Members {
 		if !m.IsLearner {

@@ -20,6 +20,19 @@ func Permanent(err error) error { return permanent{err} }
 // limit has passed or ctx is done. The interval grows with the time that has passed, so that quick
 // events are noticed early and long waits use little CPU time. Poll works in a synctest bubble.
 func Poll(ctx context.Context, limit time.Duration, probe func() error) error {
+	return poll(ctx, limit, probe, func(waited time.Duration) time.Duration {
+		return min(time.Millisecond+waited/8, 200*time.Millisecond)
+	})
+}
+
+// PollSlowly is like Poll, for a probe that is expensive, such as one that runs a command.
+func PollSlowly(ctx context.Context, limit time.Duration, probe func() error) error {
+	return poll(ctx, limit, probe, func(waited time.Duration) time.Duration {
+		return min(150*time.Millisecond+waited/2, time.Second)
+	})
+}
+
+func poll(ctx context.Context, limit time.Duration, probe func() error, interval func(waited time.Duration) time.Duration) error {
 	for began := time.Now(); ; {
 		err := probe()
 		if p, ok := errors.AsType[permanent](err); ok || err == nil {
@@ -30,7 +43,7 @@ func Poll(ctx context.Context, limit time.Duration, probe func() error) error {
 			return fmt.Errorf("timed out after %s: %w", limit, err)
 		}
 		select {
-		case <-time.After(min(time.Millisecond+waited/8, 200*time.Millisecond)):
+		case <-time.After(interval(waited)):
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", context.Cause(ctx), err)
 		}
