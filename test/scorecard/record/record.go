@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Figure is one line of the results file.
-type Figure struct {
+// result is one line of the results file.
+type result struct {
 	Row     int                `json:"row"` // of the scorecard
 	Test    string             `json:"test"`
 	Setting string             `json:"setting"` // "short" or "full"
@@ -36,7 +36,7 @@ func Pick[T any](short, full T) T {
 // Row records one figure of a row.
 func Row(t *testing.T, row int, figure string, numbers map[string]float64) {
 	t.Helper()
-	f := Figure{Row: row, Test: t.Name(), Setting: Pick("short", "full"), Figure: figure, Numbers: numbers, Failed: t.Failed(), Time: time.Now().UTC().Truncate(time.Second)}
+	f := result{Row: row, Test: t.Name(), Setting: Pick("short", "full"), Figure: figure, Numbers: numbers, Failed: t.Failed(), Time: time.Now().UTC().Truncate(time.Second)}
 	line, err := json.Marshal(f)
 	if err != nil {
 		t.Fatal(err)

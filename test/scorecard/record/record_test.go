@@ -23,8 +23,8 @@ func TestRow(t *testing.T) {
 	if len(lines) != 2 {
 		t.Fatalf("%d lines", len(lines))
 	}
-	var a, b Figure
-	for i, f := range []*Figure{&a, &b} {
+	var a, b result
+	for i, f := range []*result{&a, &b} {
 		if err := json.Unmarshal([]byte(lines[i]), f); err != nil {
 			t.Fatal(err)
 		}
