@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // aclCase is one request to Consul's API. It refers to tokens, policies, roles and sessions by
@@ -161,7 +163,7 @@ func (r *aclRunner) request(c *aclCase) (path, body string) {
 	case "check.update":
 		body = encode(object{"Status": "passing", "Output": fmt.Sprint(r.serial)})
 	case "join":
-		name = r.cluster.gossip
+		name = r.cluster.agents[serverNode].Address(clustertest.Gossip)
 	case "slot.default", "slot.dns":
 		body = encode(object{"Token": r.secret(c.Name, "")})
 	case "keyring.install", "keyring.use", "keyring.remove":

@@ -2,18 +2,18 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/miekg/dns"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const (
@@ -25,97 +25,61 @@ const (
 
 func recoverySecret(agent string) string { return "recovery-secret-of-" + agent }
 
-// The ports of an agent, as indexes of server.ports.
-const (
-	httpPort = iota
-	dnsPort
-	gossipPort
-	rpcPort
-	agentPorts
-)
-
 // aclCluster is a server agent and a client agent, either of Holdfast or of Consul.
 type aclCluster struct {
-	agents    map[string]*server
-	gossip    string // the server's address
+	agents    map[string]*clustertest.Host
+	member    *server // under `holdfast server`
 	web       *http.Client
 	certified map[string]*http.Client // by caller, under `holdfast server`
 }
 
 // startCluster starts both agents with ACLs enabled. Both programs get the same configuration,
 // except that Consul's caches are disabled, because Consul does not invalidate them.
-func (r *aclRunner) startCluster() error {
-	r.cluster = &aclCluster{agents: map[string]*server{}, web: &http.Client{Transport: &http.Transport{}, Timeout: patience}}
+func (r *aclRunner) startCluster(t testkit.TB) {
+	c := clustertest.New(t, clustertest.Consul, 1)
+	c.CA, c.GossipKey, c.Token = nil, gossipKey, managerSecret
+	agents := map[string]*clustertest.Host{serverNode: c.Members[0], clientNode: c.NewAgent(clientNode)}
+	r.cluster = &aclCluster{agents: agents, web: &http.Client{Transport: &http.Transport{}, Timeout: responseTimeout}}
 	for _, name := range []string{serverNode, clientNode} {
-		dir, err := os.MkdirTemp(memory(), "holdfast-oracle-")
-		if err != nil {
-			return err
-		}
-		s := &server{binary: r.binary, dir: dir, done: make(chan struct{})}
-		r.cluster.agents[name] = s
-		if s.ports, err = freePorts(agentPorts); err != nil {
-			return err
-		}
-		s.address = fmt.Sprint("127.0.0.1:", s.ports[httpPort])
+		h := agents[name]
+		h.Name, h.Binary = name, r.binary
+		inMemory(t, h)
+		tokens := object{"agent": managerSecret, "agent_master": recoverySecret(name)}
 		acl := object{
 			"enabled": true, "default_policy": map[bool]string{true: "allow", false: "deny"}[r.acls.allow], "enable_key_list_policy": r.acls.listPolicy,
-			"tokens": object{"agent": managerSecret, "agent_master": recoverySecret(name)},
+			"tokens": tokens,
 		}
-		conf := object{
-			"node_name": name, "datacenter": datacenter, "primary_datacenter": datacenter, "data_dir": s.path("data"), "bind_addr": "127.0.0.1",
-			"encrypt": gossipKey, "disable_update_check": true, "disable_host_node_id": true, "disable_coordinates": true, "log_level": "err", "acl": acl,
+		if r.consul {
+			acl["token_ttl"], acl["policy_ttl"], acl["role_ttl"] = "1ns", "1ns", "1ns"
+		}
+		h.Config = object{
+			"datacenter": datacenter, "primary_datacenter": datacenter, "disable_host_node_id": true, "disable_coordinates": true, "log_level": "err", "acl": acl,
 			"dns_config": object{"udp_answer_limit": 20}, "gossip_lan": object{"gossip_interval": "20ms"},
-			"ports": object{"http": s.ports[httpPort], "dns": s.ports[dnsPort], "serf_lan": s.ports[gossipPort], "server": s.ports[rpcPort], "serf_wan": -1},
 		}
 		if name == serverNode {
-			r.cluster.gossip = fmt.Sprint("127.0.0.1:", s.ports[gossipPort])
-			conf["server"], conf["bootstrap"], conf["performance"] = true, true, object{"raft_multiplier": 1}
-			acl["tokens"].(object)["master"] = managerSecret
+			h.Config["performance"], tokens["master"] = object{"raft_multiplier": 1}, managerSecret
+			c.Start()
 		} else {
-			conf["retry_join"], conf["retry_interval"] = []string{r.cluster.gossip}, "1s"
 			if r.world.name == tokensOnly {
-				conf["acl"] = object{"tokens": object{"agent": managerSecret}}
+				h.Config["acl"] = object{"tokens": object{"agent": managerSecret}}
 			}
+			h.Start()
 		}
-		args := []string{"consul", "agent", "-config-file", s.path("agent.json")}
-		if r.consul {
-			acl["token_ttl"], acl["policy_ttl"], acl["role_ttl"], args = "1ns", "1ns", "1ns", args[1:]
-		}
-		if err = os.WriteFile(s.path("agent.json"), []byte(encode(conf)), 0o600); err == nil {
-			err = s.run(args)
-		}
-		if err == nil {
-			err = r.awaitAgent(name)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: agent %s: %w\n%s", r.world.name, name, err, s.tail())
-		}
-	}
-	return nil
-}
-
-// awaitAgent waits until an agent serves ACL requests and its node is in the catalog.
-func (r *aclRunner) awaitAgent(name string) error {
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	c := &aclCase{As: manager, Client: name == clientNode}
-	for limit := time.Now().Add(time.Minute); ; <-tick.C {
-		got, err := r.send(c, "GET", "acl/policies", "")
-		if err == nil && (got.status == http.StatusOK || c.Client && r.world.name == tokensOnly) {
-			if got, err = r.send(c, "GET", "health/node/"+name, ""); err == nil && strings.Contains(got.raw, "serfHealth") {
-				return nil
-			}
-		}
-		if time.Now().After(limit) {
-			return errors.Join(fmt.Errorf("the agent is not ready: %d %s", got.status, got.raw), err)
-		}
+		h.Eventually(name+" serves ACL requests and is in the catalog", func() error { return r.ready(h) })
 	}
 }
 
-func (c *aclCluster) stop() {
-	for _, s := range c.agents {
-		s.stop()
+func (r *aclRunner) ready(h *clustertest.Host) error {
+	if h.Name == serverNode || r.world.name != tokensOnly {
+		if err := h.Call(clustertest.ConsulHTTP, "GET /v1/acl/policies", nil, nil); err != nil {
+			return err
+		}
 	}
+	_, checks, err := h.Request(clustertest.ConsulHTTP, "GET /v1/health/node/"+h.Name, "")
+	if err == nil && !strings.Contains(checks, "serfHealth") {
+		err = fmt.Errorf("got the checks %s, want serfHealth", checks)
+	}
+	return err
 }
 
 // secret returns the secret of the token that a case names.
@@ -139,7 +103,7 @@ func (r *aclRunner) secret(name, agent string) string {
 // prepare returns an HTTP request from the caller of a case, and the client that sends it.
 func (r *aclRunner) prepare(ctx context.Context, c *aclCase, method, path, body string) (*http.Client, *http.Request, error) {
 	if r.world.withSubjects {
-		req, err := http.NewRequestWithContext(ctx, method, r.cluster.agents[serverNode].url("https", consulPort.index)+"/v1/"+path, strings.NewReader(body))
+		req, err := http.NewRequestWithContext(ctx, method, r.cluster.member.URL(clustertest.ConsulHTTP)+"/v1/"+path, strings.NewReader(body))
 		return r.cluster.certified[c.As], req, err
 	}
 	secret, header := r.secret(c.As, c.agent()), http.Header{}
@@ -152,7 +116,7 @@ func (r *aclRunner) prepare(ctx context.Context, c *aclCase, method, path, body 
 	default:
 		header.Set("X-Consul-Token", secret)
 	}
-	req, err := http.NewRequestWithContext(ctx, method, r.cluster.agents[c.agent()].url("http", httpPort)+"/v1/"+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, r.cluster.agents[c.agent()].URL(clustertest.ConsulHTTP)+"/v1/"+path, strings.NewReader(body))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -216,8 +180,8 @@ func (r *aclRunner) query(c *aclCase) (response, error) {
 		}
 		q.SetQuestion(name, dns.TypePTR)
 	}
-	client := dns.Client{Timeout: patience}
-	answer, _, err := client.Exchange(q.SetEdns0(4096, false), fmt.Sprint("127.0.0.1:", r.cluster.agents[c.agent()].ports[dnsPort]))
+	client := dns.Client{Timeout: responseTimeout}
+	answer, _, err := client.Exchange(q.SetEdns0(4096, false), r.cluster.agents[c.agent()].Address(clustertest.DNS))
 	if err != nil {
 		return response{}, err
 	}

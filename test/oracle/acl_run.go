@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // aclRunner plays cases against one cluster with Consul's ACLs.
@@ -80,8 +82,9 @@ func (r *aclRunner) session(f func() error) error {
 	if r.world.withSubjects {
 		start = r.startSubjects
 	}
-	err := start()
-	defer r.cluster.stop()
+	var scope testkit.Scope
+	defer scope.Close()
+	err := scope.Try(func() { start(&scope) })
 	if err == nil {
 		_, err = r.refresh(r.parts())
 	}

@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // TestACLRules compares the model with examples from Consul's documentation of rules.
@@ -81,10 +83,11 @@ func (f faultyAgent) RoundTrip(req *http.Request) (*http.Response, error) {
 	return http.DefaultTransport.RoundTrip(req)
 }
 
-// testPlantedEffects checks that the oracle notices a refused write that has an effect, and an
+// TestHiddenWritesAreFound checks that the oracle notices a refused write that has an effect, and an
 // allowed write that changes more than its caller may change.
-func testPlantedEffects(t *testing.T, binary string) {
-	r := aclWorlds(binary, options{against: "holdfast"})[0]
+func TestHiddenWritesAreFound(t *testing.T) {
+	t.Parallel()
+	r := aclWorlds(clustertest.Binary(t), options{against: "holdfast"})[0]
 	err := r.session(func() error {
 		r.cluster.web.Transport = faultyAgent{key: "b"}
 		if _, d := r.replay([]aclCase{

@@ -11,6 +11,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // epochLength is how many cases follow on one set of users, roles and keys.
@@ -85,24 +87,18 @@ func (r *runner) lane() (*lane, error) {
 
 // know asks a server for its revisions.
 func (l *lane) know() error {
-	var last error
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for range 200 {
-		kv, err := l.direct("range", &pbRange{Key: []byte("a")})
-		if err == nil {
-			var auth proto.Message
-			if auth, err = l.direct("auth.status", &etcdserverpb.AuthStatusRequest{}); err == nil {
-				before := l.compacted
-				l.model = newModel(l.flavourOf(), kv.(*etcdserverpb.RangeResponse).Header.Revision, auth.(*etcdserverpb.AuthStatusResponse).AuthRevision)
-				l.compacted = max(before, l.compacted)
-				return nil
-			}
-		}
-		last = err
-		<-tick.C
+	kv, err := l.direct("range", &pbRange{Key: []byte("a")})
+	if err != nil {
+		return err
 	}
-	return last
+	auth, err := l.direct("auth.status", &etcdserverpb.AuthStatusRequest{})
+	if err != nil {
+		return err
+	}
+	before := l.compacted
+	l.model = newModel(l.flavourOf(), kv.(*etcdserverpb.RangeResponse).Header.Revision, auth.(*etcdserverpb.AuthStatusResponse).AuthRevision)
+	l.compacted = max(before, l.compacted)
+	return nil
 }
 
 func (l *lane) flavourOf() flavour { return l.world.flavour }
@@ -161,7 +157,7 @@ func (l *lane) clear() error {
 func (r *runner) run() error {
 	defer func() {
 		if r.server != nil {
-			r.server.stop()
+			r.server.scope.Close()
 		}
 	}()
 	l, err := r.lane()
@@ -198,7 +194,7 @@ func (r *runner) run() error {
 
 // fresh starts over with a new server.
 func (r *runner) fresh() (*lane, error) {
-	r.server.stop()
+	r.server.scope.Close()
 	r.server = nil
 	for k := range r.world.wrong {
 		delete(r.world.wrong, k)
@@ -242,11 +238,11 @@ func (l *lane) strangers() string {
 	if l.plain {
 		return ""
 	}
-	for _, name := range []string{"", "a stranger's root"} {
-		if in, _ := handshake(l.server.address, l.server.tls(name)); in {
+	for _, name := range []string{"", foreignRoot} {
+		if in, _ := handshake(l.server.Address(clustertest.Client), l.server.tls(name)); in {
 			return fmt.Sprintf("the client port lets in certificate %q", name)
 		}
-		l.tally["turned away"]++
+		l.tally["handshakes refused"]++
 	}
 	return ""
 }

@@ -8,6 +8,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // lane is one server with its model. It runs one case after the other.
@@ -88,7 +90,7 @@ func (l *lane) play(c Case) string {
 	}
 	req := resolve(c, l.store)
 	if add, ok := req.(*etcdserverpb.MemberAddRequest); ok {
-		add.PeerURLs = []string{l.server.peerURL}
+		add.PeerURLs = []string{l.server.URL(clustertest.Peer)}
 	}
 	if put, ok := req.(*pbPut); ok && kinds[c.Method].queued() {
 		req = &queueRequest{put, l.leaderRevision(string(put.Key))}

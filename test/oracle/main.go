@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 type options struct {
@@ -29,42 +31,32 @@ func main() {
 	flag.StringVar(&o.against, "against", "holdfast", "the program to check against the model: holdfast, etcd or consul")
 	flag.StringVar(&o.etcd, "etcd", "", "the etcd binary, for -against etcd (default: built from its Go module)")
 	flag.StringVar(&o.consul, "consul", "consul", "the binary of Consul 1.7.3, for -against consul")
-	flag.StringVar(&o.worlds, "world", "", "only these, comma-separated: plain, names, jwt, secured, house, acl-deny, acl-deny-list, acl-allow, acl-allow-list, acl-deny-tokens, subjects, subjects-consul")
+	flag.StringVar(&o.worlds, "world", "", "only these, comma-separated: plain, names, jwt, secured, listeners, acl-deny, acl-deny-list, acl-allow, acl-allow-list, acl-deny-tokens, subjects, subjects-consul")
 	flag.StringVar(&o.replay, "replay", "", "a JSON list of cases, as a difference prints them; needs one -world")
 	flag.Uint64Var(&o.seed, "seed", 1, "the same seed makes the same cases")
 	flag.IntVar(&o.cases, "cases", 100_000, "cases in all worlds together")
 	flag.DurationVar(&o.shrink, "shrink", 30*time.Second, "time to shorten one difference")
 	flag.BoolVar(&o.stop, "stop", false, "end a world at its first difference")
 	flag.Parse()
+	o.worlds = strings.ReplaceAll(o.worlds, "house", "listeners") // the previous name
 	if err := run(o); err != nil {
 		fmt.Fprintln(os.Stderr, "oracle:", err)
 		os.Exit(1)
 	}
 }
 
-// program returns the path of the binary to check. It may build the binary in dir.
-func (o options) program(dir string) (string, error) {
+// program returns the path of the binary to check.
+func (o options) program(t testkit.TB) string {
+	name, known := map[string]string{"holdfast": o.binary, "etcd": o.etcd, "consul": o.consul}[o.against]
 	switch {
-	case o.against == "consul":
-		path, err := exec.LookPath(o.consul)
-		if err != nil {
-			return "", fmt.Errorf("-consul must name the binary of Consul 1.7.3: %w", err)
-		}
-		return filepath.Abs(path)
-	case o.against == "etcd" && o.etcd != "":
-		return filepath.Abs(o.etcd)
-	case o.against == "etcd":
-		binary := filepath.Join(dir, "etcd")
-		if out, err := exec.Command("go", "-C", "compat/etcd", "build", "-o", binary, "go.etcd.io/etcd/server/v3").CombinedOutput(); err != nil {
-			return "", fmt.Errorf("building etcd (from the directory test): %w\n%s", err, out)
-		}
-		return binary, nil
-	case o.against != "holdfast":
-		return "", errors.New("-against must be holdfast, etcd or consul")
-	case o.binary == "":
-		return "", errors.New("-binary is required")
+	case !known:
+		t.Fatalf("-against must be holdfast, etcd or consul")
+	case name == "" && o.against == "etcd":
+		return clustertest.EtcdProgram(t, "etcd")
+	case name == "" && o.against == "holdfast":
+		t.Fatalf("-binary is required")
 	}
-	return filepath.Abs(o.binary)
+	return clustertest.Link(t, name, o.against)
 }
 
 func newRunner(w world, binary string, o options) *runner {
@@ -72,13 +64,10 @@ func newRunner(w world, binary string, o options) *runner {
 }
 
 func run(o options) error {
-	dir, err := os.MkdirTemp("", "holdfast-oracle-build-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	binary, err := o.program(dir)
-	if err != nil {
+	var scope testkit.Scope
+	defer scope.Close()
+	var binary string
+	if err := scope.Try(func() { binary = o.program(&scope) }); err != nil {
 		return err
 	}
 	var chosen []*runner
@@ -97,8 +86,8 @@ func run(o options) error {
 		}
 	}
 	if o.against == "holdfast" {
-		house := &houseRunner{runner: newRunner(world{name: "house", flavour: flavour{secured: true}}, binary, o), clients: map[string]*http.Client{}}
-		choose(house.runner, house.run)
+		listeners := &listenerRunner{runner: newRunner(world{name: "listeners", flavour: flavour{secured: true}}, binary, o), clients: map[string]*http.Client{}}
+		choose(listeners.runner, listeners.run)
 	}
 	for _, r := range aclWorlds(binary, o) {
 		if o.against != "etcd" && choose(r.runner, func() error { return r.session(r.run) }) {
@@ -128,13 +117,13 @@ func run(o options) error {
 	}
 	wait.Wait()
 	missed := reportVariants(withACLs)
-	return errors.Join(report(o, chosen, errs, time.Since(begun)), missed)
+	return errors.Join(report(&scope, o, chosen, errs, time.Since(begun)), missed)
 }
 
-func report(o options, chosen []*runner, errs []error, took time.Duration) error {
+func report(t testkit.TB, o options, chosen []*runner, errs []error, took time.Duration) error {
 	differences, total := 0, 0
 	for i, r := range chosen {
-		fmt.Printf("%-15s %7d cases in %s, %d looks at all that there is", r.world.name, r.played, r.took.Round(time.Second), r.audits)
+		fmt.Printf("%-15s %7d cases in %s, %d comparisons of the whole state", r.world.name, r.played, r.took.Round(time.Second), r.audits)
 		for _, k := range sortedNames(r.tally) {
 			fmt.Printf(", %d %s", r.tally[k], k)
 		}
@@ -149,6 +138,9 @@ func report(o options, chosen []*runner, errs []error, took time.Duration) error
 		total += r.played
 	}
 	fmt.Printf("%d cases, seed %d, against %s: %d differences, %s\n", total, o.seed, o.against, differences, took.Round(time.Second/10))
+	if o.against == "holdfast" {
+		record.Figure(t, "authorization", "%d generated requests in %d server configurations showed %d differences from the model.", total, len(chosen), differences)
+	}
 	if differences > 0 {
 		return fmt.Errorf("%d differences", differences)
 	}
@@ -169,7 +161,7 @@ func again(chosen []*runner, text string) error {
 	if err != nil {
 		return err
 	}
-	defer r.server.stop()
+	defer r.server.scope.Close()
 	n, d := l.replay(cases)
 	if d != "" {
 		return fmt.Errorf("case %d: %s", n, d)

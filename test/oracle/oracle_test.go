@@ -2,37 +2,26 @@ package main
 
 import (
 	"encoding/json"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// TestShort plays a few thousand cases against the binary that HOLDFAST_BIN names, or one built here. `make
-// oracle` plays a hundred thousand.
-func TestShort(t *testing.T) {
-	binary := os.Getenv("HOLDFAST_BIN")
-	if binary == "" {
-		binary = filepath.Join(t.TempDir(), "holdfast")
-		cmd := exec.Command("go", "build", "-o", binary, "./cmd/holdfast")
-		cmd.Dir = filepath.Join("..", "..")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("building holdfast: %v\n%s", err, out)
-		}
+// TestServerMatchesModel plays a few thousand cases. `make test-oracle` plays a hundred thousand.
+func TestServerMatchesModel(t *testing.T) {
+	t.Parallel()
+	for worlds, cases := range map[string]int{"plain,names,jwt,secured,listeners": 4000, "acl-deny,acl-allow-list,subjects,subjects-consul": 2000} {
+		t.Run(worlds, func(t *testing.T) {
+			t.Parallel()
+			testkit.Check(t, run(options{binary: clustertest.Binary(t), against: "holdfast", worlds: worlds, cases: cases, seed: 11, shrink: 20 * time.Second}))
+		})
 	}
-	o := options{binary: binary, against: "holdfast", seed: 11, shrink: 20 * time.Second}
-	for worlds, cases := range map[string]int{"plain,names,jwt,secured,house": 4000, "acl-deny,acl-allow-list,subjects,subjects-consul": 2000} {
-		o.worlds, o.cases = worlds, cases
-		if err := run(o); err != nil {
-			t.Errorf("%s: %v", worlds, err)
-		}
-	}
-	t.Run("planted", func(t *testing.T) { testPlantedEffects(t, binary) })
 }
 
 // TestKeysOf holds the naive reading of etcd's ranges beside examples.

@@ -8,6 +8,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // This file adds the subjects of `holdfast server` to both models. The world subjects uses etcd's
@@ -16,9 +19,9 @@ import (
 // administer sends a request to the client port with the admin certificate.
 func (s *server) administer(path string, body object) error {
 	if s.admin == nil {
-		s.admin = &http.Client{Transport: &http.Transport{TLSClientConfig: s.tls("admin")}, Timeout: patience}
+		s.admin = &http.Client{Transport: &http.Transport{TLSClientConfig: s.tls("admin")}, Timeout: responseTimeout}
 	}
-	req, err := http.NewRequest("POST", s.url("https", clientPort.index)+path, strings.NewReader(encode(body)))
+	req, err := http.NewRequest("POST", s.URL(clustertest.Client)+path, strings.NewReader(encode(body)))
 	if err != nil {
 		return err
 	}
@@ -96,14 +99,14 @@ func (l *lane) removeSubjects() error {
 		if err := l.server.administer("/holdfast/v1/access/remove", object{"name": name, "kind": "client"}); err != nil {
 			return err
 		}
-		if in, _ := handshake(l.server.address, l.server.tls(name)); in {
+		if in, _ := handshake(l.server.Address(clustertest.Client), l.server.tls(name)); in {
 			return fmt.Errorf("the certificate of the removed subject %s is still accepted", name)
 		}
-		l.tally["turned away"]++
+		l.tally["handshakes refused"]++
 		l.wire.forget(name)
 		l.server.reissued++
 		file := fmt.Sprint(name, "-", l.server.reissued)
-		if err := l.server.certifyAs("client", name, file); err != nil {
+		if err := l.server.issue(file, "client", "--name", name); err != nil {
 			return err
 		}
 		l.server.pairs[name] = l.server.pairs[file]
@@ -131,47 +134,38 @@ const outsider = "outsider"
 // noRules stands for an empty list of rules, which a subject cannot have.
 var noRules = []rule{{"event", "unused", false, "read"}}
 
-func (r *aclRunner) startSubjects() error {
-	r.cluster = &aclCluster{agents: map[string]*server{}, certified: map[string]*http.Client{}}
+func (r *aclRunner) startSubjects(t testkit.TB) {
 	w := world{name: r.world.name, certs: slices.Concat([]string{"admin", outsider}, aclNames["token"]), flavour: flavour{secured: true}}
-	s, err := start(w, r.binary, "--name", serverNode)
-	if err != nil {
-		return err
-	}
-	r.cluster.agents[serverNode] = s
+	s, err := start(w, r.binary, func(h *clustertest.Host) { h.Name = serverNode })
+	testkit.Check(t, err)
+	t.Cleanup(func() { testkit.Check(t, s.scope.Close()) })
+	r.cluster = &aclCluster{member: s, certified: map[string]*http.Client{}}
 	for _, name := range w.certs {
-		r.cluster.certified[name] = &http.Client{Transport: &http.Transport{TLSClientConfig: s.tls(name)}, Timeout: patience}
+		r.cluster.certified[name] = &http.Client{Transport: &http.Transport{TLSClientConfig: s.tls(name)}, Timeout: responseTimeout}
 	}
 	r.cluster.certified[manager] = r.cluster.certified["admin"]
-	err = s.administer("/v3/auth/role/add", object{"name": "root"})
+	testkit.Check(t, s.administer("/v3/auth/role/add", object{"name": "root"}))
 	for _, name := range []string{"root", outsider, "t1"} {
-		if err == nil {
-			err = s.administer("/v3/auth/user/add", object{"name": name, "options": object{"no_password": true}})
-		}
-		if err == nil {
-			err = s.administer("/v3/auth/user/grant", object{"user": name, "role": "root"})
-		}
+		testkit.Check(t, s.administer("/v3/auth/user/add", object{"name": name, "options": object{"no_password": true}}))
+		testkit.Check(t, s.administer("/v3/auth/user/grant", object{"user": name, "role": "root"}))
 	}
-	if err != nil {
-		return err
-	}
-	return r.resetSubjects(false)
+	testkit.Check(t, r.resetSubjects(false))
 }
 
 func (r *aclRunner) resetSubjects(exist bool) error {
 	for _, name := range aclNames["token"] {
-		if err := r.cluster.agents[serverNode].setSubject(name, exist, noRules); err != nil {
+		if err := r.cluster.member.setSubject(name, exist, noRules); err != nil {
 			return err
 		}
 		r.acls.objects["token"][name] = &aclObject{secret: "subject " + name, holding: holding{Rules: noRules}}
 	}
-	return r.cluster.agents[serverNode].administer("/v3/auth/disable", object{})
+	return r.cluster.member.administer("/v3/auth/disable", object{})
 }
 
 // playAdministration plays a case of the world subjects-consul that is not sent to Consul's API.
 func (r *aclRunner) playAdministration(c *aclCase) error {
 	r.tally["allowed"]++
-	s := r.cluster.agents[serverNode]
+	s := r.cluster.member
 	if c.Do == "auth" {
 		return s.administer("/v3/auth/"+c.Name, object{})
 	}

@@ -154,7 +154,7 @@ func (e *endpoint) open(c Case, tokenText string, r *etcdserverpb.WatchCreateReq
 			}
 		}
 	}()
-	first, err := w.next(patience)
+	first, err := w.next(responseTimeout)
 	switch {
 	case err != nil:
 		cancel()
@@ -186,7 +186,7 @@ func (w *openWatch) settle(revision int64) string {
 		return w.settleLost()
 	}
 	progress := &etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_ProgressRequest{ProgressRequest: &etcdserverpb.WatchProgressRequest{}}}
-	limit := time.Now().Add(patience)
+	limit := time.Now().Add(responseTimeout)
 	var asked time.Time
 	for {
 		if time.Since(asked) > 200*time.Millisecond {
@@ -216,7 +216,7 @@ func (w *openWatch) settle(revision int64) string {
 
 func (w *openWatch) settleLost() string {
 	for {
-		resp, err := w.next(patience)
+		resp, err := w.next(responseTimeout)
 		switch {
 		case err == context.DeadlineExceeded:
 			return w.differs("its caller may not read any more, and it goes on")

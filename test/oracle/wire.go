@@ -24,8 +24,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// patience is how long an answer may take before that is what is wrong.
-const patience = 20 * time.Second
+// responseTimeout is how long a response may take before the delay counts as a difference.
+const responseTimeout = 20 * time.Second
 
 // endpoint is a client port, as every caller.
 type endpoint struct {
@@ -79,7 +79,7 @@ type received struct {
 
 // ask sends one request and takes its answer. token is the text of a token; empty: none.
 func (e *endpoint) ask(c Case, token string, req proto.Message) (received, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), responseTimeout)
 	defer cancel()
 	k := kinds[c.Method]
 	if c.Gateway && k.path != "" {

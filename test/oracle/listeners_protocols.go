@@ -2,23 +2,25 @@ package main
 
 import (
 	"bufio"
+	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"time"
 
-	"crypto/tls"
-
 	"golang.org/x/net/dns/dnsmessage"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// The ports that are asked in their own ways: DNS, CFSSL, and connections that a revocation has to cut.
+// This file covers DNS, cfssl, and the connections that a revocation must close.
 
-var cfsslPort = port{"cfssl", 6, "", []string{"manager", "worker"}}
+var cfsslPort = port{"cfssl", "cfssl", "", []string{"manager", "worker"}}
 
 const (
 	swarm       = "5x1n0c1wq7q0tbyl3o2e9q4ka"
@@ -28,39 +30,21 @@ const (
 )
 
 // swarmSetup makes the authority of a swarm and certificates of its nodes.
-func (h *houseRunner) swarmSetup() error {
+func (h *listenerRunner) swarmSetup() {
 	s := h.server
-	if _, err := s.holdfast("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server"); err != nil {
+	s.Must("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
+	for role, node := range map[string]string{"manager": swarmNode, "worker": swarmWorker} {
+		testkit.Check(&s.scope, s.issue(role, "swarm", "--profile", "swarm-node", "--subject", "/O="+swarm+"/OU=swarm-"+role+"/CN="+node, "--host", node))
+	}
+	s.pool.AppendCertsFromPEM([]byte(s.Must("ca", "show", "swarm", "--output", "chain"))) // this CA certifies the port
+	s.Eventually("the cfssl port accepts a manager", func() error {
+		_, err := handshake(s.Address(cfsslPort.listener), s.tls("manager"))
 		return err
-	}
-	for _, role := range []string{"manager", "worker"} {
-		node := map[string]string{"manager": swarmNode, "worker": swarmWorker}[role]
-		_, err := s.holdfast("ca", "issue", "swarm", "--profile", "swarm-node", "--subject", "/O="+swarm+"/OU=swarm-"+role+"/CN="+node, "--host", node, "--out", s.path(role))
-		if err == nil {
-			s.pairs[role], err = tls.LoadX509KeyPair(s.path(role, "cert.pem"), s.path(role, "key.pem"))
-		}
-		if err != nil {
-			return err
-		}
-	}
-	pem, err := s.holdfast("ca", "show", "swarm", "--output", "chain")
-	if err != nil {
-		return err
-	}
-	s.pool.AppendCertsFromPEM([]byte(pem)) // the port shows a certificate of its own authority
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for range 200 {
-		if c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", s.ports[cfsslPort.index])); err == nil {
-			return c.Close()
-		}
-		<-tick.C
-	}
-	return errors.New("CFSSL is not served")
+	})
 }
 
 // sign asks the swarm's authority for the certificate of a node: only a manager of that swarm may.
-func (h *houseRunner) sign(g *gen) (what, difference string) {
+func (h *listenerRunner) sign(g *gen) (what, difference string) {
 	who := holder{pick(g, []string{"manager", "worker"}), "", ""}
 	cluster, role := pick(g, []string{swarm, swarm, otherSwarm}), pick(g, []string{"swarm-worker", "swarm-manager"})
 	hosts := []string{role, swarmNode}
@@ -92,7 +76,7 @@ func (h *houseRunner) sign(g *gen) (what, difference string) {
 	refused := strings.Contains(got, "only a swarm manager")
 	switch may := who.file == "manager" && cluster == swarm; {
 	case strings.Contains(got, `"success":true`), code != http.StatusOK, !wrong && may == refused:
-		return what, fmt.Sprintf("answered with %d %s, and may be: %t", code, got, may)
+		return what, fmt.Sprintf("got status %d %s, want allowed = %t", code, got, may)
 	case may:
 		h.tally["allowed"]++
 	default:
@@ -102,7 +86,7 @@ func (h *houseRunner) sign(g *gen) (what, difference string) {
 }
 
 // resolve asks DNS, which everybody may: names of the catalog and nothing else.
-func (h *houseRunner) resolve(g *gen) (what, difference string) {
+func (h *listenerRunner) resolve(g *gen) (what, difference string) {
 	name := pick(g, []string{"m0.node.consul.", "db.node.consul.", "s.service.consul.", "secret.consul.", "nobody.node.consul.", "example.org."})
 	kind := pick(g, []dnsmessage.Type{dnsmessage.TypeA, dnsmessage.TypeSRV, dnsmessage.TypeTXT, dnsmessage.TypeALL, dnsmessage.TypeAXFR})
 	what = fmt.Sprintf("nobody: DNS %v %s", kind, name)
@@ -111,14 +95,14 @@ func (h *houseRunner) resolve(g *gen) (what, difference string) {
 	if err != nil {
 		return what, err.Error()
 	}
-	c, err := net.Dial("udp", fmt.Sprintf("127.0.0.1:%d", h.server.ports[4]))
+	c, err := net.Dial("udp", h.server.Address(clustertest.DNS))
 	if err != nil {
 		return what, err.Error()
 	}
 	defer c.Close()
 	var buf [4096]byte
 	var n int
-	if err = c.SetDeadline(time.Now().Add(patience)); err == nil {
+	if err = c.SetDeadline(time.Now().Add(responseTimeout)); err == nil {
 		if _, err = c.Write(q); err == nil {
 			n, err = c.Read(buf[:])
 		}
@@ -133,7 +117,7 @@ func (h *houseRunner) resolve(g *gen) (what, difference string) {
 	known := name == "m0.node.consul." && kind == dnsmessage.TypeA
 	switch {
 	case strings.Contains(string(buf[:n]), secret):
-		return what, "the answer tells a secret"
+		return what, "the answer contains the secret"
 	case known && (m.RCode != dnsmessage.RCodeSuccess || len(m.Answers) == 0), kind == dnsmessage.TypeAXFR && len(m.Answers) > 0, strings.HasPrefix(name, "secret") && len(m.Answers) > 0:
 		return what, fmt.Sprintf("answered with %v", m)
 	}
@@ -142,25 +126,25 @@ func (h *houseRunner) resolve(g *gen) (what, difference string) {
 }
 
 // revoke makes a certificate, uses it, revokes it, and looks whether its connections are cut and its handshakes refused.
-func (h *houseRunner) revoke(g *gen) (what, difference string) {
+func (h *listenerRunner) revoke(g *gen) (what, difference string) {
 	role := pick(g, []string{"client", "agent", "kms", "admin"})
 	h.revoked++
 	file := fmt.Sprintf("gone-%d", h.revoked)
 	who := holder{file, role, file}
 	what = "certificate " + file + " of the role " + role + " is revoked"
-	if err := h.server.certifyAs(role, file, file); err != nil {
+	if err := h.server.issue(file, role, "--name", file); err != nil {
 		return what, err.Error()
 	}
 	var live []net.Conn
 	for _, p := range []port{clientPort, agentPort, consulPort, metricsPort} {
-		if !p.lets(who) {
+		if !p.accepts(who) {
 			continue
 		}
 		conf := h.server.tls(file)
 		if p.alpn != "" {
 			conf.NextProtos = []string{p.alpn}
 		}
-		c, err := tls.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", h.server.ports[p.index]), conf)
+		c, err := tls.Dial("tcp", h.server.Address(p.listener), conf)
 		if err != nil {
 			return what, err.Error()
 		}
@@ -183,9 +167,8 @@ func (h *houseRunner) revoke(g *gen) (what, difference string) {
 	for _, c := range live {
 		c.SetReadDeadline(begun.Add(2 * time.Second))
 		_, err := io.Copy(io.Discard, c)
-		var timeout net.Error
-		if asTimeout(err, &timeout) {
-			return what, "a connection of it lives on: " + c.RemoteAddr().String()
+		if os.IsTimeout(err) {
+			return what, "a connection is still open: " + c.RemoteAddr().String()
 		}
 	}
 	for _, p := range []port{clientPort, agentPort, consulPort, metricsPort} {
@@ -193,13 +176,13 @@ func (h *houseRunner) revoke(g *gen) (what, difference string) {
 		if p.alpn != "" {
 			conf.NextProtos = []string{p.alpn}
 		}
-		if in, _ := handshake(fmt.Sprintf("127.0.0.1:%d", h.server.ports[p.index]), conf); in {
-			return what, "the port of " + p.name + " still lets it in"
+		if in, _ := handshake(h.server.Address(p.listener), conf); in {
+			return what, "the port of " + p.name + " still accepts the certificate"
 		}
 	}
 	h.tally["revoked"]++
 	var err error
-	h.digest, err = h.look()
+	h.digest, err = h.state()
 	if err != nil {
 		return what, err.Error()
 	}

@@ -11,11 +11,16 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/net/http2"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // This file tests everything of holdfast server except etcd's API: Consul's API, the authorities, key management, the RPC of agents, and every port with every kind of
@@ -25,33 +30,33 @@ import (
 type holder struct{ file, role, name string }
 
 var holders = []holder{
-	{"none", "none", ""}, {"stranger", "stranger", "admin"}, {"services", "services", "web"},
+	{"none", "none", ""}, {"foreign", "foreign", "admin"}, {"services", "services", "web"},
 	{"admin", "admin", "admin"}, {"client", "client", "alice"}, {"kms", "kms", "kube"}, {"agent-m0", "agent", "m0"}, {"agent-web", "agent", "web"},
 	{"manager", "manager", swarmNode}, {"worker", "worker", swarmWorker},
 }
 
 // port is a listener with the roles of the certificates that it accepts.
 type port struct {
-	name  string
-	index int // of server.ports
-	alpn  string
-	takes []string // roles; nil: everybody
+	name     string
+	listener clustertest.Port
+	alpn     string
+	takes    []string // roles; nil: everybody
 }
 
 var (
-	clientPort  = port{"client", 0, "", []string{"admin", "client", "kms"}}
-	peerPort    = port{"peer", 1, "holdfast-peer/1", []string{}} // a member's: nobody has one outside of the member
-	agentPort   = port{"agents", 1, "holdfast-agent/1", []string{"agent"}}
-	publicPort  = port{"public", 2, "", nil}
-	consulPort  = port{"consul", 3, "", []string{"admin", "client", "agent"}}
-	metricsPort = port{"metrics", 5, "", []string{"admin", "client"}}
+	clientPort  = port{"client", clustertest.Client, "", []string{"admin", "client", "kms"}}
+	peerPort    = port{"peer", clustertest.Peer, "holdfast-peer/1", []string{}} // a member's: nobody has one outside of the member
+	agentPort   = port{"agents", clustertest.Peer, "holdfast-agent/1", []string{"agent"}}
+	publicPort  = port{"public", clustertest.Public, "", nil}
+	consulPort  = port{"consul", clustertest.ConsulHTTP, "", []string{"admin", "client", "agent"}}
+	metricsPort = port{"metrics", clustertest.Metrics, "", []string{"admin", "client"}}
 	ports       = []port{clientPort, peerPort, agentPort, publicPort, consulPort, metricsPort, cfsslPort}
 )
 
-func (p port) lets(h holder) bool { return p.takes == nil || slices.Contains(p.takes, h.role) }
+func (p port) accepts(h holder) bool { return p.takes == nil || slices.Contains(p.takes, h.role) }
 
-// errand is one request with the callers that may send it.
-type errand struct {
+// httpCase is an HTTP request with the callers that may send it.
+type httpCase struct {
 	Port, Method, Path, Body string
 	changes                  bool                // it would change something
 	may                      func(h holder) bool // who may, of those whom the port lets in
@@ -74,22 +79,22 @@ var (
 	readers = roles("admin", "agent")
 )
 
-const secret = "s3cr3t-of-the-house"
+const secret = "planted-s3cr3t"
 
-// houseRunner plays errands against one server.
-type houseRunner struct {
+// listenerRunner sends requests to all listeners of one server.
+type listenerRunner struct {
 	*runner
 	clients map[string]*http.Client
 	digest  string
 	revoked int
 }
 
-func (h *houseRunner) client(p port, who holder) *http.Client {
+func (h *listenerRunner) client(p port, who holder) *http.Client {
 	id := p.name + " " + who.file
 	if c := h.clients[id]; c != nil {
 		return c
 	}
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: h.server.tls(who.file)}, Timeout: patience}
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: h.server.tls(who.file)}, Timeout: responseTimeout}
 	if p.alpn != "" {
 		dial := func(ctx context.Context, network, addr string, _ *tls.Config) (net.Conn, error) {
 			conf := h.server.tls(who.file)
@@ -104,9 +109,8 @@ func (h *houseRunner) client(p port, who holder) *http.Client {
 	return c
 }
 
-func (h *houseRunner) do(p port, who holder, method, path, body string) (int, string, error) {
-	url := fmt.Sprintf("https://127.0.0.1:%d%s", h.server.ports[p.index], path)
-	r, err := http.NewRequest(method, url, strings.NewReader(body))
+func (h *listenerRunner) do(p port, who holder, method, path, body string) (int, string, error) {
+	r, err := http.NewRequest(method, h.server.URL(p.listener)+path, strings.NewReader(body))
 	if err != nil {
 		return 0, "", err
 	}
@@ -124,9 +128,9 @@ func (h *houseRunner) do(p port, who holder, method, path, body string) (int, st
 
 var admin = holder{"admin", "admin", "admin"}
 
-// look is everything that an errand could have changed, as an admin sees it, but the server's own node: its agent sets right
-// what others have written there, when it likes.
-func (h *houseRunner) look() (string, error) {
+// state returns everything that a request could have changed, as an admin sees it. It omits the
+// server's own node, which anti-entropy can rewrite at any time.
+func (h *listenerRunner) state() (string, error) {
 	h.audits++
 	var all strings.Builder
 	for _, path := range []string{"/v1/kv/?recurse", "/v1/catalog/nodes?filter=Node+!=+m0", "/v1/catalog/node/web", "/v1/catalog/node/db", "/v1/session/list", "/v1/agent/services", "/v1/event/list"} {
@@ -147,7 +151,7 @@ func (h *houseRunner) look() (string, error) {
 }
 
 // authorities lists them with the certificates that each has certified. Their revocation lists are made anew by the clock.
-func (h *houseRunner) authorities() (map[string]int, error) {
+func (h *listenerRunner) authorities() (map[string]int, error) {
 	var all struct{ Authorities []struct{ Name string } }
 	_, body, err := h.do(clientPort, admin, "GET", "/holdfast/v1/ca/authorities", "")
 	if err == nil {
@@ -169,58 +173,40 @@ func (h *houseRunner) authorities() (map[string]int, error) {
 	return certified, err
 }
 
-// setup makes what errands are about: authorities, certificates, a node and a secret.
-func (h *houseRunner) setup() error {
-	s := h.server
+// setup creates what the requests refer to: CAs, certificates, a node and a secret.
+func (h *listenerRunner) setup() {
+	s, t := h.server, &h.server.scope
 	for _, w := range holders {
-		var err error
 		switch w.role {
 		case "none", "manager", "worker":
-		case "stranger":
-			var ca *authority
-			if ca, err = newAuthority(s.dir, "stranger-ca"); err == nil {
-				s.pairs[w.file], err = ca.issue(w.name)
-			}
+		case "foreign":
+			s.pairs[w.file] = testca.New(t, "foreign").Issue(w.name).TLS()
 		case "services":
-			if _, err = s.holdfast("ca", "init", "web"); err == nil {
-				_, err = s.holdfast("ca", "issue", "web", "--profile", "peer", "--name", w.name, "--host", "127.0.0.1", "--out", s.path(w.file))
-			}
-			if err == nil {
-				s.pairs[w.file], err = tls.LoadX509KeyPair(s.path(w.file, "cert.pem"), s.path(w.file, "key.pem"))
-			}
+			s.Must("ca", "init", "web")
+			testkit.Check(t, s.issue(w.file, "web", "--profile", "peer", "--name", w.name, "--host", "127.0.0.1"))
 		default:
-			err = s.certifyAs(w.role, w.name, w.file)
-		}
-		if err != nil {
-			return err
+			testkit.Check(t, s.issue(w.file, w.role, "--name", w.name))
 		}
 	}
-	if err := h.swarmSetup(); err != nil {
-		return err
-	}
-	for path, body := range map[string]string{"/v1/kv/secret": secret, "/v1/catalog/register": `{"Node":"db","Address":"10.0.0.9"}`} {
-		if code, got, err := h.do(consulPort, admin, "PUT", path, body); err != nil || code != http.StatusOK {
-			return fmt.Errorf("%s: %d %s %v", path, code, got, err)
-		}
-	}
-	if code, got, err := h.do(clientPort, admin, "GET", "/holdfast/v1/kms/status", ""); err != nil || code != http.StatusOK {
-		return fmt.Errorf("kms: %d %s %v", code, got, err)
-	}
-	return nil
+	h.swarmSetup()
+	testkit.Check(t, s.Call(clustertest.ConsulHTTP, "PUT /v1/kv/secret", secret, nil))
+	testkit.Check(t, s.Call(clustertest.ConsulHTTP, "PUT /v1/catalog/register", `{"Node":"db","Address":"10.0.0.9"}`, nil))
+	testkit.Check(t, s.Call(clustertest.Client, "GET /holdfast/v1/kms/status", nil, nil))
 }
 
-// run plays the house.
-func (h *houseRunner) run() error {
-	s, err := start(h.world, h.binary, "--listen-cfssl")
+// run plays the cases of the world.
+func (h *listenerRunner) run() (err error) {
+	h.server, err = start(h.world, h.binary, func(m *clustertest.Host) {
+		m.Flags = append(m.Flags, "--listen-cfssl=swarm="+m.URL(cfsslPort.listener))
+	})
 	if err != nil {
 		return err
 	}
-	h.server = s
-	defer func() { h.server.stop() }()
-	if err := h.setup(); err != nil {
-		return fmt.Errorf("house: %w\n%s", err, s.tail())
+	defer h.server.scope.Close()
+	if err := h.server.scope.Try(h.setup); err != nil {
+		return fmt.Errorf("%s: %w", h.world.name, err)
 	}
-	if h.digest, err = h.look(); err != nil {
+	if h.digest, err = h.state(); err != nil {
 		return err
 	}
 	g := &gen{Rand: rand.New(rand.NewPCG(h.seed, 0x1101))}
@@ -231,20 +217,20 @@ func (h *houseRunner) run() error {
 			continue
 		}
 		h.skip[what] = true
-		h.reports = append(h.reports, finding{world: "house", what: what + ": " + d, after: h.played})
+		h.reports = append(h.reports, finding{world: h.world.name, what: what + ": " + d, after: h.played})
 	}
 	return nil
 }
 
-// one plays one errand, one question of an agent, or one knock at a port.
-func (h *houseRunner) one(g *gen) (what, difference string) {
+// one plays one case: an HTTP request, an RPC, a DNS query, a handshake or a revocation.
+func (h *listenerRunner) one(g *gen) (what, difference string) {
 	who := pick(g, holders)
 	if h.played%1000 == 500 {
 		return h.revoke(g)
 	}
 	switch n := g.IntN(40); {
 	case n < 4:
-		return h.knock(g, pick(g, ports), who)
+		return h.connect(g, pick(g, ports), who)
 	case n < 10:
 		return h.agentCall(g, holders[6+g.IntN(2)])
 	case n == 10:
@@ -252,9 +238,9 @@ func (h *houseRunner) one(g *gen) (what, difference string) {
 	case n == 11:
 		return h.resolve(g)
 	}
-	e := g.errand()
+	e := g.httpCase()
 	at := ports[slices.IndexFunc(ports, func(p port) bool { return p.name == e.Port })]
-	for !at.lets(who) {
+	for !at.accepts(who) {
 		who = pick(g, holders)
 	}
 	slow := who.role == "admin" && (strings.HasSuffix(e.Path, "/recovery") || strings.HasSuffix(e.Path, "/rotate") && !g.in(20) || strings.HasSuffix(e.Path, "gossip-key") ||
@@ -262,7 +248,7 @@ func (h *houseRunner) one(g *gen) (what, difference string) {
 	if slow || e.may == nil && who.role != "admin" && e.Path != "" && strings.HasSuffix(e.Path, "accept") {
 		e = g.consulKV()
 		at = consulPort
-		for !at.lets(who) {
+		for !at.accepts(who) {
 			who = pick(g, holders)
 		}
 	}
@@ -274,18 +260,18 @@ func (h *houseRunner) one(g *gen) (what, difference string) {
 	return what, h.judge(e, who, code, body)
 }
 
-func (h *houseRunner) judge(e errand, who holder, code int, body string) string {
+func (h *listenerRunner) judge(e httpCase, who holder, code int, body string) string {
 	if e.may == nil {
 		return ""
 	}
 	allowed := e.may(who)
 	switch {
 	case e.status > 0 && code != e.status, e.status < 0 && code < 400:
-		return fmt.Sprintf("answered with %d: %.200s", code, body)
+		return fmt.Sprintf("got status %d: %.200s", code, body)
 	case e.status == 0 && allowed == (code == http.StatusForbidden || code == http.StatusUnauthorized):
-		return fmt.Sprintf("answered with %d, and may be: %t: %.200s", code, allowed, body)
+		return fmt.Sprintf("got status %d, want allowed = %t: %.200s", code, allowed, body)
 	case !allowed && strings.Contains(body, secret):
-		return "the refusal tells a secret"
+		return "the refusal contains the secret"
 	}
 	if allowed {
 		h.tally["allowed"]++
@@ -295,20 +281,20 @@ func (h *houseRunner) judge(e errand, who holder, code int, body string) string 
 	if !e.changes {
 		return ""
 	}
-	now, err := h.look()
+	now, err := h.state()
 	if err != nil {
 		return err.Error()
 	}
 	before := h.digest
 	h.digest = now
 	if !allowed && now != before {
-		return fmt.Sprintf("refused, and something has changed:\n%s\n  was\n%s", now, before)
+		return fmt.Sprintf("a refused request has changed the state to\n%s\n  from\n%s", now, before)
 	}
 	return ""
 }
 
-// knock opens a connection, to check that a port accepts only the certificates for which it is meant.
-func (h *houseRunner) knock(g *gen, p port, who holder) (what, difference string) {
+// connect opens a connection, to check that a port accepts only the certificates for which it is meant.
+func (h *listenerRunner) connect(g *gen, p port, who holder) (what, difference string) {
 	what = fmt.Sprintf("certificate %s at the port of %s", who.file, p.name)
 	conf := h.server.tls(who.file)
 	if p.alpn != "" {
@@ -316,47 +302,43 @@ func (h *houseRunner) knock(g *gen, p port, who holder) (what, difference string
 	} else if g.in(2) {
 		conf.NextProtos = []string{"h2"}
 	}
-	in, err := handshake(fmt.Sprintf("127.0.0.1:%d", h.server.ports[p.index]), conf)
-	if in != p.lets(who) {
-		return what, fmt.Sprintf("let in: %t, has to be: %t (%v)", in, p.lets(who), err)
+	in, err := handshake(h.server.Address(p.listener), conf)
+	if in != p.accepts(who) {
+		return what, fmt.Sprintf("accepted = %t, want %t (%v)", in, p.accepts(who), err)
 	}
 	if in {
-		h.tally["let in"]++
+		h.tally["handshakes accepted"]++
 	} else {
-		h.tally["turned away"]++
+		h.tally["handshakes refused"]++
 	}
 	return what, ""
 }
 
-// handshake reports whether a server goes on after it has seen the certificate. With TLS 1.3 a client hears of a refusal
-// when it reads: a server that lets it in says nothing, or begins to speak HTTP/2.
+// handshake reports whether a server accepts a certificate. With TLS 1.3, a client learns of a
+// refusal only when it reads, so handshake sends something that the server has to answer.
 func handshake(address string, conf *tls.Config) (bool, error) {
-	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: patience}, Config: conf}
+	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: responseTimeout}, Config: conf}
 	c, err := d.Dial("tcp", address)
 	if err != nil {
 		return false, err
 	}
 	defer c.Close()
-	if err := c.SetReadDeadline(time.Now().Add(150 * time.Millisecond)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return false, err
 	}
-	var b [1]byte
-	_, err = c.Read(b[:])
-	var timeout net.Error
-	if err == nil || asTimeout(err, &timeout) {
-		return true, nil
+	greeting := "GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
+	if c.(*tls.Conn).ConnectionState().NegotiatedProtocol != "" {
+		const emptySettings = "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+		greeting = http2.ClientPreface + emptySettings
 	}
-	return false, err
-}
-
-func asTimeout(err error, into *net.Error) bool {
-	t, ok := err.(net.Error)
-	*into = t
-	return ok && t.Timeout()
+	if _, err = io.WriteString(c, greeting); err == nil {
+		_, err = c.Read(make([]byte, 1))
+	}
+	return err == nil || os.IsTimeout(err), err
 }
 
 // agentCall asks over the RPC of agents, encoded as docs/formats/agent-rpc.md says.
-func (h *houseRunner) agentCall(g *gen, who holder) (what, difference string) {
+func (h *listenerRunner) agentCall(g *gen, who holder) (what, difference string) {
 	text := func(b []byte, s string) []byte { return append(binary.AppendUvarint(b, uint64(len(s))), s...) }
 	node := pick(g, []string{"web", "db", "m0"})
 	setNode := text(text(text(text([]byte{1, 14, 0}, ""), node), "10.0.0.2"), "dc1")
@@ -378,11 +360,11 @@ func (h *houseRunner) agentCall(g *gen, who holder) (what, difference string) {
 	case err != nil:
 		return what, err.Error()
 	case code != http.StatusOK || len(body) == 0 || (body[0] == 0) != c.allowed:
-		return what, fmt.Sprintf("answered with %d %q, and may be: %t", code, body[:min(200, len(body))], c.allowed)
+		return what, fmt.Sprintf("got status %d %q, want allowed = %t", code, body[:min(200, len(body))], c.allowed)
 	case !c.allowed && bytes.Contains([]byte(body), []byte(secret)):
-		return what, "the refusal tells a secret"
+		return what, "the refusal contains the secret"
 	}
-	e := errand{changes: c.path == "discover", may: func(holder) bool { return c.allowed }}
+	e := httpCase{changes: c.path == "discover", may: func(holder) bool { return c.allowed }}
 	if !c.allowed {
 		code = http.StatusForbidden
 	}

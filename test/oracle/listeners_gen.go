@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// errands draws one.
-func (g *gen) errand() errand {
+// httpCase draws a request for any listener.
+func (g *gen) httpCase() httpCase {
 	switch g.IntN(10) {
 	case 0, 1:
 		return g.consulKV()
@@ -24,9 +24,9 @@ func (g *gen) errand() errand {
 	return g.administration()
 }
 
-func (g *gen) consulKV() errand {
+func (g *gen) consulKV() httpCase {
 	key := pick(g, []string{"a", "secret", "a/b", "%2e%2e/secret", "a%2Fb", "x"})
-	e := errand{Port: "consul", Method: "GET", Path: "/v1/kv/" + key, may: admins}
+	e := httpCase{Port: "consul", Method: "GET", Path: "/v1/kv/" + key, may: admins}
 	switch g.IntN(6) {
 	case 0:
 		e.Path += pick(g, []string{"?recurse", "?keys", "?raw", "?stale", "?consistent", "?index=1&wait=1ms", "?recurse&stale", "?dc=dc1"})
@@ -43,7 +43,7 @@ func (g *gen) consulKV() errand {
 }
 
 // consulTxn draws a transaction: one that may all of it, or nothing.
-func (g *gen) consulTxn() errand {
+func (g *gen) consulTxn() httpCase {
 	type op = map[string]any
 	var ops []op
 	judges := []func(holder) bool{}
@@ -74,14 +74,14 @@ func (g *gen) consulTxn() errand {
 	all := func(h holder) bool {
 		return !slices.ContainsFunc(judges, func(may func(holder) bool) bool { return !may(h) })
 	}
-	return errand{Port: "consul", Method: "PUT", Path: "/v1/txn", Body: string(body), changes: true, may: all}
+	return httpCase{Port: "consul", Method: "PUT", Path: "/v1/txn", Body: string(body), changes: true, may: all}
 }
 
-func (g *gen) consulCatalog() errand {
+func (g *gen) consulCatalog() httpCase {
 	node := pick(g, []string{"web", "db", "m0"})
-	get := func(path string) errand { return errand{Port: "consul", Method: "GET", Path: path, may: readers} }
-	put := func(path, body string) errand {
-		return errand{Port: "consul", Method: "PUT", Path: path, Body: body, changes: true, may: own(node)}
+	get := func(path string) httpCase { return httpCase{Port: "consul", Method: "GET", Path: path, may: readers} }
+	put := func(path, body string) httpCase {
+		return httpCase{Port: "consul", Method: "PUT", Path: path, Body: body, changes: true, may: own(node)}
 	}
 	switch g.IntN(9) {
 	case 0:
@@ -111,10 +111,10 @@ func (g *gen) consulCatalog() errand {
 		"/v1/session/info/6f1c0d3e-0000-4000-8000-000000000000", "/v1/status/leader", "/v1/status/peers", "/v1/catalog/nodes?stale", "/v1/catalog/nodes?index=1&wait=1ms"}))
 }
 
-func (g *gen) consulAgent() errand {
-	get := func(path string) errand { return errand{Port: "consul", Method: "GET", Path: path, may: readers} }
-	put := func(path, body string) errand {
-		return errand{Port: "consul", Method: "PUT", Path: path, Body: body, changes: true, may: own("m0")}
+func (g *gen) consulAgent() httpCase {
+	get := func(path string) httpCase { return httpCase{Port: "consul", Method: "GET", Path: path, may: readers} }
+	put := func(path, body string) httpCase {
+		return httpCase{Port: "consul", Method: "PUT", Path: path, Body: body, changes: true, may: own("m0")}
 	}
 	switch g.IntN(6) {
 	case 0:
@@ -133,8 +133,8 @@ func (g *gen) consulAgent() errand {
 		"/v1/agent/health/service/id/oracle", "/v1/agent/health/service/name/oracle"}))
 }
 
-func (g *gen) public() errand {
-	e := errand{Port: "public", Method: "GET", may: anybody, status: http.StatusNotFound}
+func (g *gen) public() httpCase {
+	e := httpCase{Port: "public", Method: "GET", may: anybody, status: http.StatusNotFound}
 	switch g.IntN(5) {
 	case 0:
 		e.Path, e.status = "/v1/root", http.StatusOK
@@ -149,12 +149,12 @@ func (g *gen) public() errand {
 }
 
 // administration draws what is on the client port beside etcd's API. Admins are not let do what is slow or lasts.
-func (g *gen) administration() errand {
-	post := func(path, body string, may func(holder) bool) errand {
-		return errand{Port: "client", Method: "POST", Path: "/holdfast/v1/" + path, Body: body, changes: true, may: may}
+func (g *gen) administration() httpCase {
+	post := func(path, body string, may func(holder) bool) httpCase {
+		return httpCase{Port: "client", Method: "POST", Path: "/holdfast/v1/" + path, Body: body, changes: true, may: may}
 	}
-	get := func(path string, may func(holder) bool) errand {
-		return errand{Port: "client", Method: "GET", Path: path, may: may}
+	get := func(path string, may func(holder) bool) httpCase {
+		return httpCase{Port: "client", Method: "GET", Path: path, may: may}
 	}
 	users := roles("admin", "kms")
 	switch g.IntN(22) {
