@@ -1,11 +1,10 @@
 package clients
 
 import (
+	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"syscall"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -25,15 +25,8 @@ const (
 // migration is a cluster that follows docs/guides/migrating-from-consul.md.
 type migration struct {
 	*site
-	hosts       []*host // three servers, then two client agents
-	autoEncrypt bool    // also selects a management token in the configuration
-	serverPort  int     // the RPC port of the first server
-}
-
-type host struct {
-	name  string
-	http  int
-	agent *process
+	hosts       []*clustertest.Host // three servers, then two client agents
+	autoEncrypt bool                // also selects a management token in the configuration
 }
 
 // TestConsulMigration is `make test-consul-migration`.
@@ -53,81 +46,67 @@ func TestConsulMigration(t *testing.T) {
 			m.expectLock()
 			m.expectServiceTokens()
 
-			m.on(m.hosts[3]).must(http.MethodPut, "kv/later", "from Holdfast", nil)
+			m.on(m.hosts[3]).must("PUT /v1/kv/later", "from Holdfast", nil)
 			m.rollBack()
 			m.expect("after the rollback", before)
-			m.on(m.hosts[4]).must(http.MethodPut, "agent/service/register", object{"Name": "late"}, nil)
+			m.on(m.hosts[4]).must("PUT /v1/agent/service/register", object{"Name": "late"}, nil)
 			before = m.settled()
 			m.migrate(true)
 			m.expect("after the second migration", before)
 
-			m.on(m.hosts[4]).must(http.MethodPut, "agent/service/deregister/late", nil, nil)
+			m.on(m.hosts[4]).must("PUT /v1/agent/service/deregister/late", nil, nil)
 			before = m.settled()
 			m.stop(m.hosts[3:])
 			m.run(m.hosts[3], m.documented("rm -rf"))
 			m.startAll(m.hosts[3:], m.documented("consul agent"))
 			m.expect("after a restart with and without Consul's files", before)
 			if got := m.value("later"); got != "from Holdfast" {
-				t.Errorf("the KV entry that was written before the rollback is %q", got)
+				t.Errorf("the KV entry that was written before the rollback is %q, want %q", got, "from Holdfast")
 			}
 		})
 	}
 }
 
 func newMigration(t *testing.T, autoEncrypt bool) *migration {
-	m := &migration{site: &site{t: t, dir: t.TempDir()}, autoEncrypt: autoEncrypt}
-	for name, variable := range map[string]string{"consul": "HOLDFAST_MIGRATE_FROM", "holdfast": "HOLDFAST_BIN"} {
-		program, err := exec.LookPath(os.Getenv(variable))
-		check(t, err)
-		check(t, os.Symlink(program, m.path(name)))
-	}
-	t.Cleanup(func() {
-		for _, h := range m.hosts {
-			if t.Failed() && h.agent != nil {
-				t.Logf("%s:\n%s", h.name, tail(h.agent.log.String()))
-			}
-		}
-	})
-	t.Log(m.run(&host{}, "consul version"))
-	m.run(&host{}, "consul tls ca create; for role in server server server client client; do consul tls cert create -$role; done")
-	var join []string
-	for i, name := range []string{"server1", "server2", "server3", "client1", "client2"} {
-		h, gossip := &host{name: name, http: testkit.FreePort(t)}, testkit.FreePort(t)
-		files := m.path(fmt.Sprintf("dc1-%s-consul-%d", name[:6], i%3))
-		acl := object{"enabled": true, "default_policy": "deny", "enable_token_persistence": true}
-		c := object{
-			"node_name": name, "data_dir": m.path(name), "bind_addr": "127.0.0.1", "retry_join": join, "retry_interval": "1s",
-			"disable_update_check": true, "enable_script_checks": true, "encrypt": configuredKey, "acl": acl, "performance": object{"raft_multiplier": 2},
-			"ca_file": m.path("consul-agent-ca.pem"), "verify_outgoing": true, "verify_server_hostname": true,
-			"ports": object{"http": h.http, "serf_lan": gossip, "server": testkit.FreePort(t), "dns": -1, "serf_wan": -1},
-		}
-		if i < 3 || !autoEncrypt {
-			maps.Copy(c, object{"cert_file": files + ".pem", "key_file": files + "-key.pem", "verify_incoming": true})
+	c := clustertest.New(t, clustertest.Consul, 3)
+	c.CA, c.GossipKey = nil, configuredKey // the certificates come from `consul tls`
+	m := &migration{site: &site{Cluster: c, t: t}, autoEncrypt: autoEncrypt}
+	m.hosts = append(slices.Clone(c.Members), c.NewAgent("client1"), c.NewAgent("client2"))
+	check(t, os.Symlink(clustertest.Link(t, os.Getenv("HOLDFAST_MIGRATE_FROM"), "consul"), c.Path("consul")))
+	check(t, os.Symlink(clustertest.Binary(t), c.Path("holdfast")))
+	t.Log(m.run(c.Admin, "consul version"))
+	m.run(c.Admin, "consul tls ca create; for role in server server server client client; do consul tls cert create -$role; done")
+	for i, h := range m.hosts {
+		acl, role := object{"enabled": true, "default_policy": "deny", "enable_token_persistence": true}, "client"
+		h.Config = object{
+			"enable_script_checks": true, "acl": acl, "performance": object{"raft_multiplier": 2}, "autopilot": nil,
+			"ca_file": c.Path("consul-agent-ca.pem"), "verify_outgoing": true, "verify_server_hostname": true,
 		}
 		if i < 3 {
-			maps.Copy(c, object{"server": true, "bootstrap_expect": 3, "auto_encrypt": object{"allow_tls": autoEncrypt}})
-			join = append(join, fmt.Sprint("127.0.0.1:", gossip))
+			role, h.Config["auto_encrypt"] = "server", object{"allow_tls": autoEncrypt}
 		}
-		if i == 0 {
-			m.serverPort = c["ports"].(object)["server"].(int)
+		if i < 3 || !autoEncrypt {
+			files := c.Path(fmt.Sprintf("dc1-%s-consul-%d", role, i%3))
+			maps.Copy(h.Config, object{"cert_file": files + ".pem", "key_file": files + "-key.pem", "verify_incoming": true})
 		}
 		switch {
 		case autoEncrypt && i < 3:
 			acl["tokens"] = object{"master": initialToken}
 		case autoEncrypt: // Consul enrolls before it serves HTTP, at the join address and its own server port
-			c["auto_encrypt"], acl["tokens"] = object{"tls": true}, object{"agent": initialToken}
-			c["ports"].(object)["server"] = m.serverPort
+			h.Config["auto_encrypt"], acl["tokens"] = object{"tls": true}, object{"agent": initialToken}
+			h.Config["ports"] = object{
+				"http": h.Port(clustertest.ConsulHTTP), "serf_lan": h.Port(clustertest.Gossip), "server": c.Members[0].Port(clustertest.Peer), "dns": -1, "serf_wan": -1,
+			}
 		}
-		check(t, os.Mkdir(m.path(name+".d"), 0o700))
-		m.writeJSON(name+".d/agent.json", c)
-		m.hosts = append(m.hosts, h)
+		check(t, os.Mkdir(h.Path("consul.d"), 0o700))
+		check(t, os.Rename(h.WriteConfig(), h.Path("consul.d", "agent.json")))
 	}
 	return m
 }
 
 // on directs the following requests to h.
-func (m *migration) on(h *host) *site {
-	m.port = h.http
+func (m *migration) on(h *clustertest.Host) *site {
+	m.agent = h
 	return m.site
 }
 
@@ -145,41 +124,45 @@ func (m *migration) documented(text string) string {
 }
 
 // shell starts commands with the directories and the address of h.
-func (m *migration) shell(h *host, commands string) *process {
-	commands = strings.NewReplacer("/etc/consul.d", m.path(h.name+".d"), "/opt/consul", m.path(h.name)).Replace(commands)
-	return m.start(m.on(h).client(m.management, "bash", "-eo", "pipefail", "-c", "PATH=$HOME:$PATH\n"+commands))
+func (m *migration) shell(h *clustertest.Host, commands string) *testkit.Process {
+	commands = strings.NewReplacer("/etc/consul.d", h.Path("consul.d"), "/opt/consul", h.DataDir).Replace(commands)
+	return testkit.Spawn(m.t, m.on(h).client(m.Token, "bash", "-eo", "pipefail", "-c", "PATH=$HOME:$PATH\n"+commands))
 }
 
-func (m *migration) run(h *host, commands string) string {
+func (m *migration) run(h *clustertest.Host, commands string) string {
 	m.t.Helper()
 	p := m.shell(h, commands)
-	check(m.t, m.wait(p))
-	return p.log.String()
+	check(m.t, outcome(p))
+	return p.Log.String()
 }
 
 // startAll starts agents, and waits until they know a leader.
-func (m *migration) startAll(hosts []*host, command string) {
+func (m *migration) startAll(hosts []*clustertest.Host, command string) {
 	for _, h := range hosts {
-		h.agent = m.shell(h, "exec "+command)
+		h.Process = m.shell(h, "exec "+command)
 	}
 	for _, h := range hosts {
-		m.await(h.name+" knows a leader", func() bool {
-			if h.agent.exited() {
+		testkit.Until(m.t, h.Name+" knows a leader", func() bool {
+			if !h.Running() {
 				// On a busy host, a client agent of Consul 1.7.3 can panic in a race at its start.
-				if !strings.Contains(h.agent.log.String(), "consul.(*Client).monitorACLMode") {
-					m.t.Fatalf("%s has exited", h.name)
+				if !h.Log.Contains("consul.(*Client).monitorACLMode") {
+					m.t.Fatalf("%s has exited", h.Name)
 				}
-				h.agent = m.shell(h, "exec "+command)
+				h.Process = m.shell(h, "exec "+command)
 			}
 			var leader string
-			return m.as(h, "").call(http.MethodGet, "status/leader", nil, &leader) == nil && leader != ""
+			var err error
+			m.as(h, "", func() { err = h.Call(clustertest.ConsulHTTP, "GET /v1/status/leader", nil, &leader) })
+			return err == nil && leader != ""
 		})
 	}
 }
 
-// as returns a site that sends requests to h with the given token.
-func (m *migration) as(h *host, token string) *site {
-	return &site{t: m.t, port: h.http, management: token}
+// as calls f, whose requests go to h with the given token.
+func (m *migration) as(h *clustertest.Host, token string, f func()) {
+	defer func(previous string) { m.Token = previous }(m.Token)
+	m.agent, m.Token = h, token
+	f()
 }
 
 func (m *migration) startConsul() {
@@ -187,45 +170,50 @@ func (m *migration) startConsul() {
 	m.startAll(m.hosts[3:], "consul agent -config-dir /etc/consul.d")
 }
 
-func (m *migration) stop(hosts []*host) {
+func (m *migration) stop(hosts []*clustertest.Host) {
 	for _, h := range hosts {
-		check(m.t, h.agent.Process.Signal(syscall.SIGTERM))
+		if !h.Running() {
+			m.t.Fatalf("%s has exited, want it to be running", h)
+		}
+		h.Signal(syscall.SIGTERM)
 	}
 	for _, h := range hosts {
-		m.await(h.name+" exits", h.agent.exited)
+		_ = h.Wait() // an agent that does not leave gracefully exits with status 1
 	}
 }
 
 // fill gives Consul state that is in no configuration file.
 func (m *migration) fill() {
-	const put = http.MethodPut
-	first := struct{ SecretID string }{initialToken}
-	m.await("ACLs are bootstrapped", func() bool { return m.autoEncrypt || m.on(m.hosts[0]).call(put, "acl/bootstrap", nil, &first) == nil })
-	m.management = first.SecretID
+	if m.autoEncrypt {
+		m.Token = initialToken
+	} else {
+		m.bootstrapACLs()
+	}
 	for _, h := range m.hosts {
-		m.await(h.name+" has left the legacy ACL mode", func() bool { return m.on(h).call(http.MethodGet, "acl/policies", nil, nil) == nil })
+		testkit.Eventually(m.t, h.Name+" has left the legacy ACL mode", func() error { return h.Call(clustertest.ConsulHTTP, "GET /v1/acl/policies", nil, nil) })
 	}
 	web := m.token("web", []string{`service "web" { policy = "write" }`})
 	reader := m.token("reader", []string{`key "public" { policy = "read" }`})
 	for _, h := range m.hosts {
-		m.on(h).must(put, "agent/token/agent", object{"Token": m.token(h.name, agentRules(h.name))}, nil)
-		m.must(put, "agent/token/default", object{"Token": reader}, nil)
-		m.as(h, web).must(put, "agent/service/register", object{
-			"ID": "web1", "Name": "web", "Address": "127.0.0.1", "Port": 80, "Tags": []string{h.name}, "Meta": object{"zone": "a"}, "Weights": object{"Passing": 3, "Warning": 2},
-			"Checks": []object{{"CheckID": "beat", "TTL": "1h", "Notes": "a note"}, {"HTTP": "http://" + m.address() + "/v1/status/leader", "Interval": "1s"}},
-		}, nil)
-		m.must(put, "agent/check/warn/beat?note=slow", nil, nil)
-		m.must(put, "agent/check/register", object{"Name": "script", "Args": []string{"true"}, "Interval": "1s"}, nil)
+		m.on(h).must("PUT /v1/agent/token/agent", object{"Token": m.token(h.Name, agentRules(h.Name))}, nil)
+		m.must("PUT /v1/agent/token/default", object{"Token": reader}, nil)
+		service := object{
+			"ID": "web1", "Name": "web", "Address": "127.0.0.1", "Port": 80, "Tags": []string{h.Name}, "Meta": object{"zone": "a"}, "Weights": object{"Passing": 3, "Warning": 2},
+			"Checks": []object{{"CheckID": "beat", "TTL": "1h", "Notes": "a note"}, {"HTTP": h.URL(clustertest.ConsulHTTP) + "/v1/status/leader", "Interval": "1s"}},
+		}
+		m.as(h, web, func() { m.must("PUT /v1/agent/service/register", service, nil) })
+		m.must("PUT /v1/agent/check/warn/beat?note=slow", nil, nil)
+		m.must("PUT /v1/agent/check/register", object{"Name": "script", "Args": []string{"true"}, "Interval": "1s"}, nil)
 	}
-	m.on(m.hosts[4]).must(put, "agent/maintenance?enable=true&reason=disk", nil, nil)
-	m.on(m.hosts[3]).must(put, "agent/service/maintenance/web1?enable=true&reason=deployment", nil, nil)
-	m.must(put, "kv/public", "for all", nil)
+	m.on(m.hosts[4]).must("PUT /v1/agent/maintenance?enable=true&reason=disk", nil, nil)
+	m.on(m.hosts[3]).must("PUT /v1/agent/service/maintenance/web1?enable=true&reason=deployment", nil, nil)
+	m.must("PUT /v1/kv/public", "for all", nil)
 	var session struct{ ID string }
-	m.await("a session exists", func() bool { return m.call(put, "session/create", nil, &session) == nil })
-	m.must(put, "kv/lock?acquire="+session.ID, session.ID, nil)
+	testkit.Eventually(m.t, "a session exists", func() error { return m.agent.Call(clustertest.ConsulHTTP, "PUT /v1/session/create", nil, &session) })
+	m.must("PUT /v1/kv/lock?acquire="+session.ID, session.ID, nil)
 	// Gossip does not guarantee that a query reaches every agent, so Consul's steps may need repeating.
 	for _, step := range []string{"-install " + rotatedKey, "-use " + rotatedKey, "-remove " + configuredKey} {
-		m.await("all agents confirm keyring "+step, func() bool { return m.wait(m.shell(m.hosts[0], "consul keyring "+step)) == nil })
+		testkit.Eventually(m.t, "all agents confirm keyring "+step, func() error { return outcome(m.shell(m.hosts[0], "consul keyring "+step)) })
 	}
 }
 
@@ -234,8 +222,8 @@ func (m *migration) expectLock() {
 		Session string
 		Value   []byte
 	}
-	if m.must(http.MethodGet, "kv/lock", nil, &lock); lock[0].Session != string(lock[0].Value) {
-		m.t.Errorf("the lock is held by %q", lock[0].Session)
+	if m.must("GET /v1/kv/lock", nil, &lock); lock[0].Session != string(lock[0].Value) {
+		m.t.Errorf("the lock is held by %q, want %q", lock[0].Session, lock[0].Value)
 	}
 }
 
@@ -253,7 +241,7 @@ func (m *migration) migrate(again bool) {
 			m.run(h, m.documented("raft /opt/consul/raft.consul"))
 		}
 		if again {
-			m.moveOutdatedFiles(h, m.wait(m.shell(h, "exec "+start)))
+			m.moveOutdatedFiles(h, outcome(m.shell(h, "exec "+start)))
 		}
 	}
 	m.startAll(m.hosts[:3], start)
@@ -267,14 +255,14 @@ func (m *migration) migrate(again bool) {
 }
 
 // moveOutdatedFiles follows the hint of an agent that has refused to start after a rollback.
-func (m *migration) moveOutdatedFiles(h *host, refusal error) {
+func (m *migration) moveOutdatedFiles(h *clustertest.Host, refusal error) {
 	names := regexp.MustCompile(`out of the data directory: ([\w .-]+)`).FindStringSubmatch(fmt.Sprint(refusal))
 	if names == nil {
-		m.t.Fatalf("%s after a rollback: %v", h.name, refusal)
+		m.t.Fatalf("%s after a rollback: %v", h.Name, refusal)
 	}
 	aside := m.t.TempDir()
 	for name := range strings.FieldsSeq(names[1]) {
-		check(m.t, os.Rename(filepath.Join(m.path(h.name), name), filepath.Join(aside, name)))
+		check(m.t, os.Rename(filepath.Join(h.DataDir, name), filepath.Join(aside, name)))
 	}
 }
 
@@ -303,8 +291,8 @@ type serviceState struct {
 
 type checkState struct{ CheckID, Name, Status, Notes, ServiceID string }
 
-// describe returns the state of an agent. ok is false until its probes pass and the catalog agrees.
-func (m *migration) describe(h *host) (text string, ok bool) {
+// describe returns the state of an agent. It fails until its probes pass and the catalog agrees.
+func (m *migration) describe(h *clustertest.Host) (string, error) {
 	var node struct {
 		Node     struct{ ID string }
 		Services map[string]serviceState
@@ -313,41 +301,37 @@ func (m *migration) describe(h *host) (text string, ok bool) {
 	var checks map[string]checkState
 	var health []checkState
 	var rings []struct{ Keys map[string]int }
-	for path, answer := range (object{"agent/services": &services, "agent/checks": &checks, "catalog/node/" + h.name: &node, "health/node/" + h.name: &health}) {
-		if err := m.on(h).call(http.MethodGet, path, nil, answer); err != nil {
-			return err.Error(), false
+	for path, answer := range (object{"agent/services": &services, "agent/checks": &checks, "catalog/node/" + h.Name: &node, "health/node/" + h.Name: &health}) {
+		if err := h.Call(clustertest.ConsulHTTP, "GET /v1/"+path, nil, answer); err != nil {
+			return "", err
 		}
 	}
-	if err := m.on(m.hosts[0]).call(http.MethodGet, "operator/keyring", nil, &rings); err != nil { // Consul requires a server
-		return err.Error(), false
+	if err := m.hosts[0].Call(clustertest.ConsulHTTP, "GET /v1/operator/keyring", nil, &rings); err != nil { // Consul requires a server
+		return "", err
 	}
 	delete(node.Services, "consul")
 	health = slices.DeleteFunc(health, func(c checkState) bool { return c.CheckID == "serfHealth" && c.Status == "passing" })
-	ok = fmt.Sprint(services) == fmt.Sprint(node.Services) && len(health) == len(checks) &&
+	var defaultTokenApplies bool
+	m.as(h, "", func() { defaultTokenApplies = m.value("public") == "for all" && m.value("lock") == "" })
+	ok := fmt.Sprint(services) == fmt.Sprint(node.Services) && len(health) == len(checks) &&
 		!slices.ContainsFunc(health, func(c checkState) bool { return c != checks[c.CheckID] }) &&
 		checks["script"].Status == "passing" && checks["service:web1:2"].Status == "passing" &&
 		len(rings) == 1 && maps.Equal(rings[0].Keys, map[string]int{rotatedKey: len(m.hosts)}) &&
-		m.as(h, "").value("public") == "for all" && m.as(h, "").value("lock") == ""
+		defaultTokenApplies
 	if !ok {
-		return fmt.Sprintln(services, checks, node, health, rings), false
+		return "", errors.New(fmt.Sprintln(services, checks, node, health, rings, defaultTokenApplies))
 	}
-	return fmt.Sprintln(h.name, node.Node.ID, services, checks), true
+	return fmt.Sprintln(h.Name, node.Node.ID, services, checks), nil
 }
 
 // settled waits until the catalog agrees with every agent, and returns the state of the agents.
 func (m *migration) settled() (all string) {
-	var text string
-	defer func() {
-		if m.t.Failed() {
-			m.t.Log(text)
-		}
-	}()
 	for _, h := range m.hosts {
-		m.await(h.name+" has settled", func() (ok bool) {
-			text, ok = m.describe(h)
-			return ok
+		h.Eventually("the catalog agrees with "+h.Name, func() error {
+			text, err := m.describe(h)
+			all += text
+			return err
 		})
-		all += text
 	}
 	return all
 }
@@ -363,8 +347,8 @@ func (m *migration) expect(when, want string) {
 // the service's own token permits. Setting any agent token starts a full sync.
 func (m *migration) expectServiceTokens() {
 	for _, h := range m.hosts {
-		m.on(h).must(http.MethodPut, "catalog/deregister", object{"Node": h.name, "ServiceID": "web1"}, nil)
-		m.must(http.MethodPut, "agent/token/replication", object{"Token": ""}, nil)
+		m.on(h).must("PUT /v1/catalog/deregister", object{"Node": h.Name, "ServiceID": "web1"}, nil)
+		m.must("PUT /v1/agent/token/replication", object{"Token": ""}, nil)
 	}
 	m.settled()
 }

@@ -3,13 +3,13 @@ package clients
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -18,7 +18,7 @@ const nobody = 65534
 
 // database is a Patroni member with its PostgreSQL server.
 type database struct {
-	*process
+	*testkit.Process
 	name string
 	port int
 }
@@ -29,7 +29,7 @@ func startPatroni(s *site, name, token string) *database {
 	if len(installed) == 0 {
 		s.t.Fatal("PostgreSQL is not installed; run `apt-get install postgresql`")
 	}
-	bin, home, port := installed[0], s.path(name), testkit.FreePort(s.t)
+	bin, home, port := installed[0], s.Path(name), testkit.FreePort(s.t)
 	check(s.t, os.Mkdir(home, 0o700))
 	var user *syscall.Credential
 	if os.Getuid() == 0 {
@@ -39,7 +39,7 @@ func startPatroni(s *site, name, token string) *database {
 	api, listen := fmt.Sprint("127.0.0.1:", testkit.FreePort(s.t)), fmt.Sprint("127.0.0.1:", port)
 	config := s.writeJSON(name+".yml", object{
 		"scope": "demo", "name": name, "restapi": object{"listen": api, "connect_address": api}, "watchdog": object{"mode": "off"},
-		"consul": object{"host": s.address(), "token": token, "register_service": true, "service_check_interval": "1s"},
+		"consul": object{"host": s.agent.Address(clustertest.ConsulHTTP), "token": token, "register_service": true, "service_check_interval": "1s"},
 		"bootstrap": object{
 			"dcs":    object{"ttl": 60, "loop_wait": 1, "retry_timeout": 20},
 			"initdb": []any{"no-sync", object{"auth": "trust"}},
@@ -59,13 +59,13 @@ func startPatroni(s *site, name, token string) *database {
 	})
 	cmd := s.command("patroni", config)
 	cmd.SysProcAttr.Credential = user
-	return &database{s.start(cmd), name, port}
+	return &database{testkit.Spawn(s.t, cmd), name, port}
 }
 
 // awaitRole waits until a member has a role, and until the catalog lists it as healthy in that role.
 func (d *database) awaitRole(s *site, role string) (err error) {
-	s.await(d.name+" is a running "+role, func() bool {
-		if log := d.log.String(); d.exited() || strings.Contains(log, "Permission denied") {
+	testkit.Until(s.t, d.name+" is a running "+role, func() bool {
+		if log := d.Log.String(); !d.Running() || strings.Contains(log, "Permission denied") {
 			err = errors.New(log)
 		}
 		// Patroni 4 has renamed the role.
@@ -77,10 +77,10 @@ func (d *database) awaitRole(s *site, role string) (err error) {
 	}
 	// Patroni registers its service before it updates its key.
 	var services object
-	if s.must(http.MethodGet, "agent/services", nil, &services); services["demo/"+d.name] == nil {
+	if s.must("GET /v1/agent/services", nil, &services); services["demo/"+d.name] == nil {
 		return fmt.Errorf("%s is running, but its service is not registered", d.name)
 	}
-	s.await("the catalog lists "+d.name, func() bool { return slices.Equal(s.instances("demo?passing&tag="+role), []int{d.port}) })
+	testkit.Until(s.t, "the catalog lists "+d.name, func() bool { return slices.Equal(s.instances("demo?passing&tag="+role), []int{d.port}) })
 	return nil
 }
 
@@ -94,12 +94,12 @@ func failOverPatroni(s *site, token string) error {
 	if err := second.awaitRole(s, "replica"); err != nil {
 		return err
 	}
-	check(s.t, first.Process.Signal(syscall.SIGTERM))
-	if err := errors.Join(s.wait(first.process), second.awaitRole(s, "primary")); err != nil {
+	first.Signal(syscall.SIGTERM)
+	if err := errors.Join(outcome(first.Process), second.awaitRole(s, "primary")); err != nil {
 		return err
 	}
 	if leader := s.value("service/demo/leader"); leader != second.name {
-		return fmt.Errorf("the leader key names %q after the failover", leader)
+		return fmt.Errorf("the leader key names %q after the failover, want %q", leader, second.name)
 	}
 	return nil
 }
