@@ -13,13 +13,14 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 const (
@@ -40,34 +41,19 @@ func findConsul(ctx context.Context) string {
 }
 
 // startAgent starts Consul or Holdfast as a single Consul server, from the same configuration file.
-func (b *bench) startAgent(ctx context.Context, c *cluster, server string) error {
-	ports, err := freePorts(4)
-	if err != nil {
+func (c *cluster) startAgent() {
+	h := c.Members[0]
+	h.Name = "bench"
+	h.Config = map[string]any{"bootstrap": true, "bootstrap_expect": nil, "autopilot": nil, "performance": map[string]int{"raft_multiplier": 1}}
+	h.Launch()
+	h.Eventually("the leader has registered its own node", func() error {
+		var nodes []struct{}
+		err := h.Call(clustertest.ConsulHTTP, "GET /v1/catalog/nodes", nil, &nodes)
+		if err == nil && len(nodes) == 0 {
+			err = errors.New("the catalog is empty")
+		}
 		return err
-	}
-	config, err := json.Marshal(map[string]any{
-		"server": true, "bootstrap": true, "node_name": "bench", "data_dir": filepath.Join(c.dir, "data"),
-		"bind_addr": "127.0.0.1", "client_addr": "127.0.0.1", "disable_update_check": true,
-		"performance": map[string]int{"raft_multiplier": 1},
-		"ports":       map[string]int{"http": ports[0], "dns": ports[1], "serf_lan": ports[2], "server": ports[3], "serf_wan": -1},
 	})
-	if err != nil {
-		return err
-	}
-	name := filepath.Join(c.dir, "agent.json")
-	if err := os.WriteFile(name, config, 0o600); err != nil {
-		return err
-	}
-	c.endpoints, c.dns = []string{fmt.Sprintf("http://127.0.0.1:%d", ports[0])}, fmt.Sprintf("127.0.0.1:%d", ports[1])
-	binary, args := b.binary, []string{"consul", "agent", "-config-file", name}
-	if server == consul {
-		binary, args = b.consul, args[1:]
-	}
-	if err := c.spawn(binary, args); err != nil {
-		return err
-	}
-	// The server registers its own node after it has become the leader.
-	return b.await(ctx, c.endpoints[0]+"/v1/catalog/nodes", `"bench"`)
 }
 
 // httpCall sends a request, and returns the body of a successful response.
@@ -94,7 +80,7 @@ func measureAgent(ctx context.Context, c *cluster, w workload) (sample, error) {
 	defer web.CloseIdleConnections()
 	var clients []func(n int) error
 	if w.command == kvGet {
-		get, err := prepareKV(ctx, web, c.endpoints[0], w.size)
+		get, err := prepareKV(ctx, web, c.Members[0].URL(clustertest.ConsulHTTP), w.size)
 		if err != nil {
 			return sample{}, err
 		}
@@ -102,12 +88,12 @@ func measureAgent(ctx context.Context, c *cluster, w workload) (sample, error) {
 	} else {
 		for i := range instances {
 			entry := fmt.Appendf(nil, `{"Node":"web%d","Address":"127.0.1.%d","Service":{"Service":"web","Port":80}}`, i, i+1)
-			if _, err := httpCall(ctx, web, http.MethodPut, c.endpoints[0]+"/v1/catalog/register", entry); err != nil {
+			if _, err := httpCall(ctx, web, http.MethodPut, c.Members[0].URL(clustertest.ConsulHTTP)+"/v1/catalog/register", entry); err != nil {
 				return sample{}, err
 			}
 		}
 		for range w.clients {
-			conn, err := net.Dial("udp", c.dns)
+			conn, err := net.Dial("udp", c.Members[0].Address(clustertest.DNS))
 			if err != nil {
 				return sample{}, err
 			}

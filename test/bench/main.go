@@ -1,5 +1,5 @@
 // Command bench compares Holdfast with etcd and Consul. The servers take turns on one machine, and
-// each gets a new cluster, the same certificates and the same load.
+// each gets a new cluster, the same kind of certificates and the same load.
 //
 // The load generator for the etcd API is `holdfast bench`. With -generator etcd it is etcd's own
 // benchmark tool, as a cross-check of puts and reads. The generator shares the machine with the
@@ -13,13 +13,15 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // Without -rounds, each workload runs once. The workloads are then repeated, up to defaultRounds,
@@ -70,8 +72,6 @@ type bench struct {
 	errs               []error // of the measurements that did not complete
 }
 
-func (b *bench) file(name string) string { return filepath.Join(b.work, name) }
-
 func run(ctx context.Context, o options) (err error) {
 	b := &bench{options: o, results: results{Long: o.long}}
 	if o.long {
@@ -120,11 +120,9 @@ func (b *bench) measureAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if b.work, err = os.MkdirTemp(b.dir, "holdfast-bench-"); err != nil {
-		return err
-	}
-	defer os.RemoveAll(b.work)
-	if err := errors.Join(b.build(ctx), b.certificates()); err != nil {
+	var scope testkit.Scope
+	defer scope.Close()
+	if err := scope.Try(func() { b.prepare(&scope) }); err != nil {
 		return err
 	}
 	groups = b.runnable(ctx, groups)
@@ -175,23 +173,20 @@ func (b *bench) note(text string) {
 	b.results.Notes = append(b.results.Notes, text)
 }
 
-// build builds the programs that the options do not provide.
-func (b *bench) build(ctx context.Context) error {
-	var builds [][]string
+// prepare creates the parent of the data directories, and finds or builds the programs.
+func (b *bench) prepare(t testkit.TB) {
+	work, err := os.MkdirTemp(b.dir, "holdfast-bench-")
+	testkit.Check(t, err)
+	t.Cleanup(func() { testkit.Check(t, os.RemoveAll(work)) })
+	b.work, err = filepath.Abs(work)
+	testkit.Check(t, err)
 	if b.etcd == "" {
-		b.etcd = b.file("etcd")
-		builds = append(builds, []string{"-C", "../compat/etcd", "build", "-o", b.etcd, "go.etcd.io/etcd/server/v3"})
+		b.etcd = clustertest.EtcdProgram(t, "etcd")
 	}
+	b.binary, b.etcd = clustertest.Link(t, b.binary, "holdfast"), clustertest.Link(t, b.etcd, "etcd")
 	if b.generator == "etcd" {
-		b.tool = b.file("benchmark")
-		builds = append(builds, []string{"build", "-o", b.tool, "go.etcd.io/etcd/v3/tools/benchmark"})
+		b.tool = clustertest.Build(t, "benchmark", "test/bench", "go.etcd.io/etcd/v3/tools/benchmark")
 	}
-	for _, args := range builds {
-		if out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
-		}
-	}
-	return nil
 }
 
 // round measures a group on every server. A failed measurement is reported, and does not discard
@@ -214,11 +209,12 @@ func (b *bench) round(ctx context.Context, g group, round int) {
 
 // turn starts a new cluster, runs the workloads of a group, and removes the cluster.
 func (b *bench) turn(ctx context.Context, g group, server string, round int) error {
-	c, err := b.start(ctx, server, max(g[0].members, 1))
-	if err != nil {
+	var scope testkit.Scope
+	defer scope.Close()
+	var c *cluster
+	if err := scope.Try(func() { c = b.start(&scope, server, max(g[0].members, 1)) }); err != nil {
 		return err
 	}
-	defer c.stop()
 	for _, w := range g {
 		begin := time.Now()
 		s, err := b.measure(ctx, c, w.scaled(b.scale))

@@ -87,7 +87,7 @@ func measureIdle(ctx context.Context, c *cluster, w workload) (sample, error) {
 
 // arguments returns the command line of `holdfast bench` for a workload.
 func (b *bench) arguments(c *cluster, w workload) []string {
-	args := []string{"bench", w.command, "--endpoints", strings.Join(c.endpoints, ","), "--output", "json", "--keep", "--seed", "1", "--timeout", "30s",
+	args := []string{"bench", w.command, "--endpoints", strings.Join(c.Endpoints(), ","), "--output", "json", "--keep", "--seed", "1", "--timeout", "30s",
 		"--warmup", w.warmup.String(), "--keys", strconv.Itoa(w.keys), "--clients", strconv.Itoa(w.clients), "--conns", strconv.Itoa(connections(w.clients))}
 	if w.size > 0 {
 		args = append(args, "--value-size", strconv.Itoa(w.size))
@@ -97,11 +97,9 @@ func (b *bench) arguments(c *cluster, w workload) []string {
 	} else {
 		args = append(args, "--duration", w.length.String())
 	}
-	if c.secure {
-		args = append(args, "--cacert", b.file("ca.pem"), "--cert", b.file("client.pem"), "--key", b.file("client-key.pem"))
-	}
-	for _, m := range c.members {
-		args = append(args, "--server-pid", strconv.Itoa(m.Process.Pid))
+	args = append(args, c.credentials()...)
+	for _, m := range c.Members {
+		args = append(args, "--server-pid", strconv.Itoa(m.Pid()))
 	}
 	return append(args, w.flags...)
 }
@@ -152,10 +150,8 @@ const toolKey = "benchkey"
 
 // putToolKey writes toolKey: the tool reads only a key that somebody wrote.
 func (b *bench) putToolKey(ctx context.Context, c *cluster, w workload) error {
-	args := []string{"ctl", "--endpoints", c.endpoints[0]}
-	if c.secure {
-		args = append(args, "--cert", b.file("client.pem"), "--key", b.file("client-key.pem"), "--cacert", b.file("ca.pem"))
-	}
+	args := []string{"ctl", "--endpoints", c.Endpoints()[0]}
+	args = append(args, c.credentials()...)
 	out, err := exec.CommandContext(ctx, b.binary, append(args, "put", toolKey, strings.Repeat("v", w.size))...).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("writing the key to read: %w\n%s", err, out)
@@ -168,10 +164,8 @@ const toolRequests = 50_000
 
 // measureByTool measures with etcd's own benchmark tool.
 func (b *bench) measureByTool(ctx context.Context, c *cluster, w workload) (sample, error) {
-	base := []string{"--endpoints", strings.Join(c.endpoints, ","), "--conns", strconv.Itoa(connections(w.clients)), "--clients", strconv.Itoa(w.clients)}
-	if c.secure {
-		base = append(base, "--cert", b.file("client.pem"), "--key", b.file("client-key.pem"), "--cacert", b.file("ca.pem"))
-	}
+	base := []string{"--endpoints", strings.Join(c.Endpoints(), ","), "--conns", strconv.Itoa(connections(w.clients)), "--clients", strconv.Itoa(w.clients)}
+	base = append(base, c.credentials()...)
 	total := toolRequests
 	if w.clients == 1 {
 		total /= 20

@@ -31,4 +31,7 @@ require (
 	golang.org/x/exp v0.0.0-20250808145144-a408d31f581a // indirect
 	golang.org/x/sys v0.35.0 // indirect
 	gopkg.in/yaml.v3 v3.0.1 // indirect
+	holdfast.dev/holdfast v0.0.0
 )
+
+replace holdfast.dev/holdfast => ../harness

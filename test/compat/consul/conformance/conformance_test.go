@@ -96,9 +96,7 @@ func TestFirstDay(t *testing.T) {
 
 func TestFixtures(t *testing.T) {
 	dir := t.TempDir()
-	if err := fixtures(dir); err != nil {
-		t.Fatal(err)
-	}
+	fixtures(t, dir)
 	for _, f := range []string{"client_certs/rootca.crt", "client_certs/server.crt", "client_certs/client.key", "hostname/Alice.crt", "hostname/CertAuth.crt", "ca_path/cert1.crt"} {
 		if data, err := os.ReadFile(filepath.Join(dir, f)); err != nil || !strings.HasPrefix(string(data), "-----BEGIN ") {
 			t.Errorf("%s: %v", f, err)

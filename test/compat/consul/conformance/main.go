@@ -25,6 +25,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 type options struct {
@@ -126,7 +128,9 @@ func layOut(dir, binary string) error {
 	if err != nil || !strings.Contains(string(out), `"Version"`) {
 		return fmt.Errorf("%s does not know `consul version -format=json`: %w\n%s", binary, err, out)
 	}
-	return fixtures(filepath.Join(dir, "test"))
+	var scope testkit.Scope
+	defer scope.Close()
+	return scope.Try(func() { fixtures(&scope, filepath.Join(dir, "test")) })
 }
 
 // runSuite builds a suite, runs it and adds the outcome of each of its tests to results.
