@@ -7,11 +7,9 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/kubernetes"
-	"go.uber.org/zap"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -25,6 +23,8 @@ import (
 	suite "k8s.io/apiserver/pkg/storage/testing"
 	"k8s.io/apiserver/pkg/storage/value"
 	"k8s.io/utils/clock"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // What the storage suite takes for granted: the place of its objects, and how their stored values begin.
@@ -52,7 +52,7 @@ type backend struct {
 // newBackend connects to the store of a cluster.
 func newBackend(t *testing.T, c *cluster) *backend {
 	t.Helper()
-	client, err := kubernetes.New(clientv3.Config{Endpoints: []string{c.clientURL()}, TLS: c.tls("apiserver-etcd-client"), DialTimeout: time.Minute, Logger: zap.NewNop()})
+	client, err := kubernetes.New(c.storeConfig())
 	check(t, err)
 	t.Cleanup(func() { client.Close() })
 	b := &backend{client: client, lists: suite.NewKubernetesRecorder(client.Kubernetes), prefixer: suite.NewPrefixTransformer([]byte(valuePrefix), false), transformer: &switchable{}}
@@ -76,7 +76,7 @@ func newBackend(t *testing.T, c *cluster) *backend {
 	check(t, err)
 	t.Cleanup(store.Close)
 	b.Interface = store
-	within(t, "the layer believes that the store reports progress", func() error {
+	testkit.Eventually(t, "the layer believes that the store reports progress", func() error {
 		if !feature.DefaultFeatureSupportChecker.Supports(storage.RequestWatchProgress) {
 			return errors.New("it does not")
 		}
@@ -158,9 +158,9 @@ func (b *backend) compact(ctx context.Context, t *testing.T, resourceVersion str
 		turn, _, compacted, err = etcd3.Compact(ctx, b.client.Client, turn, revision)
 		check(t, err)
 	}
-	within(t, "the compaction is heard of", func() error {
+	testkit.Eventually(t, "the compaction is heard of", func() error {
 		if heard := b.CompactRevision(); heard != revision {
-			return fmt.Errorf("revision %d, not %d", heard, revision)
+			return fmt.Errorf("revision %d, want %d", heard, revision)
 		}
 		return nil
 	})
@@ -174,10 +174,10 @@ func (b *backend) frugal(t *testing.T, page, objects uint64) {
 		calls++
 	}
 	if got := b.prefixer.GetReadsAndReset(); got != objects {
-		t.Errorf("%d objects were read, not %d", got, objects)
+		t.Errorf("%d objects were read, want %d", got, objects)
 	}
 	if got := b.reads.GetReadsAndReset() + b.reads.GetStreamReadsAndReset(); got != calls {
-		t.Errorf("the store was called %d times, not %d", got, calls)
+		t.Errorf("the store was called %d times, want %d", got, calls)
 	}
 }
 

@@ -24,6 +24,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/leaderelection"
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // kind is what a writer writes: objects with one text that changes.
@@ -449,13 +451,13 @@ func (c *clients) compare(t *testing.T, when string) {
 
 		w := c.watchers[i]
 		informer := c.informers.ForResource(corev1.SchemeGroupVersion.WithResource(k.resource)).Informer()
-		within(t, when+": the watcher and the informer of "+k.resource, func() error {
+		testkit.Eventually(t, when+": the watcher and the informer of "+k.resource+" are current", func() error {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			seen := maps.Clone(w.have)
 			delete(seen, "shared")
 			if !maps.Equal(seen, want) {
-				return fmt.Errorf("the watcher has other objects: %d, not %d", len(seen), len(want))
+				return fmt.Errorf("the watcher has other objects: %d, want %d", len(seen), len(want))
 			}
 			if n := w.missed(c.writes[k.resource]); n > 0 {
 				return fmt.Errorf("the watcher has missed %d of %d writes", n, len(c.writes[k.resource]))
@@ -478,11 +480,11 @@ func (k kind) informed(store cache.Store, want map[string]string) error {
 			continue
 		}
 		if n++; want[o.GetName()] != k.sum(o) {
-			return fmt.Errorf("the informer has %s as %s, not %s", o.GetName(), k.sum(o), want[o.GetName()])
+			return fmt.Errorf("the informer has %s as %s, want %s", o.GetName(), k.sum(o), want[o.GetName()])
 		}
 	}
 	if n != len(want) {
-		return fmt.Errorf("the informer has %d objects, not %d", n, len(want))
+		return fmt.Errorf("the informer has %d objects, want %d", n, len(want))
 	}
 	return nil
 }
@@ -498,21 +500,6 @@ func same(t *testing.T, what string, got, want map[string]string) {
 		}
 	}
 	if lost+other > 0 || len(got) != len(want) {
-		t.Errorf("%s: there are %d, not %d; %d are lost, %d are different", what, len(got), len(want), lost, other)
-	}
-}
-
-// within asks f until it finds nothing wrong.
-func within(t *testing.T, what string, f func() error) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); ; sleep(t.Context(), brief) {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Errorf("%s: %v", what, err)
-			return
-		}
+		t.Errorf("%s: there are %d, want %d; %d are lost, %d are different", what, len(got), len(want), lost, other)
 	}
 }

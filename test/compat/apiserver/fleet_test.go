@@ -20,6 +20,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const (
@@ -76,7 +78,7 @@ func newFleet(t *testing.T, config *rest.Config, s shape) *fleet {
 		check(t, err)
 		f.clients, f.objectWatches, f.leaseWatches = append(f.clients, client), append(f.objectWatches, &tally{}), append(f.leaseWatches, &tally{})
 	}
-	within(t, "the API server has made the namespace of Leases", func() error {
+	testkit.Eventually(t, "the API server has made the namespace of Leases", func() error {
 		_, err := f.clients[0].CoreV1().Namespaces().Get(ctx, corev1.NamespaceNodeLease, metav1.GetOptions{})
 		return err
 	})
@@ -164,11 +166,14 @@ func (f *fleet) awaitEvents() {
 	ctx, cancel := context.WithTimeout(f.ctx, 30*time.Second)
 	defer cancel()
 	for _, y := range slices.Concat(f.objectWatches, f.leaseWatches) {
-		for y.got.Load() < y.want.Load() && ctx.Err() == nil {
-			sleep(ctx, brief)
-		}
-		if y.got.Load() != y.want.Load() || y.gotSum.Load() != y.wantSum.Load() {
-			f.fail("a watch has delivered %d events, which are not the %d that were written", y.got.Load(), y.want.Load())
+		err := testkit.Poll(ctx, testkit.Patience, func() error {
+			if y.got.Load() != y.want.Load() || y.gotSum.Load() != y.wantSum.Load() {
+				return fmt.Errorf("got %d events, want exactly the %d that were written", y.got.Load(), y.want.Load())
+			}
+			return nil
+		})
+		if err != nil {
+			f.fail("a watch: %v", err)
 		}
 	}
 }
@@ -284,7 +289,7 @@ func (f *fleet) list(namespace string, want int) time.Duration {
 	if err != nil {
 		f.fail("a list: %v", err)
 	} else if len(got.Items) != want {
-		f.fail("a list has %d objects, not %d", len(got.Items), want)
+		f.fail("a list has %d objects, want %d", len(got.Items), want)
 	}
 	return took
 }
@@ -322,6 +327,6 @@ func listPages(t *testing.T, config *rest.Config, want int) {
 		}
 	}
 	if got != want {
-		t.Errorf("a paged list has %d objects, not %d", got, want)
+		t.Errorf("a paged list has %d objects, want %d", got, want)
 	}
 }

@@ -13,6 +13,9 @@ import (
 	"testing"
 
 	"sigs.k8s.io/yaml"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // inside is the directory of the test, for the process that runs in namespaces of its own.
@@ -27,22 +30,20 @@ func TestKubeadm(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("kubeadm wants to be root")
 	}
-	dir := t.TempDir()
-	all := programs(t, dir)
-	kubeadm := cached(t, "kubeadm", "KUBEADM")
-	check(t, os.Rename(all["etcd"], filepath.Join(dir, "real-etcd")))
-	for name, path := range map[string]string{"etcd": all["holdfast"], "holdfast": all["holdfast"], "kube-apiserver": all["kube-apiserver"], "kubeadm": kubeadm} {
-		if at := filepath.Join(dir, name); at != path {
-			check(t, os.Symlink(path, at))
-		}
-	}
-	for _, store := range []string{"Local", "External"} {
-		t.Run(store, func(t *testing.T) {
-			cmd := exec.Command("/proc/self/exe", "-test.run=^TestInside"+store+"$", "-test.v")
+	for name, scenario := range map[string]func(*testing.T){"local": replaceLocalEtcd, "external": useExternalStore} {
+		t.Run(name, func(t *testing.T) {
+			if os.Getenv(inside) != "" {
+				scenario(t)
+				return
+			}
+			dir := nodePrograms(t, "holdfast")
+			check(t, os.Symlink(program(t, "holdfast"), filepath.Join(dir, "holdfast")))
+			check(t, os.Symlink(program(t, "etcd"), filepath.Join(dir, "real-etcd")))
+			cmd := exec.Command("/proc/self/exe", "-test.run=^TestKubeadm$/^"+name+"$", "-test.v")
 			cmd.Env = append(os.Environ(), inside+"="+dir, "HOME="+t.TempDir(), "XDG_CONFIG_HOME=")
 			cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET}
 			out, err := cmd.CombinedOutput()
-			if err != nil || !strings.Contains(string(out), "--- PASS") {
+			if err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
 				t.Fatalf("%v\n%s", err, out)
 			}
 		})
@@ -57,9 +58,6 @@ type host struct {
 
 func newHost(t *testing.T) *host {
 	h := &host{t, os.Getenv(inside)}
-	if h.dir == "" {
-		t.Skip("TestKubeadm runs it")
-	}
 	for _, line := range []string{
 		"ip link set lo up", "ip link add test0 type veth peer name test1", "ip link set test1 up", "ip addr add " + address + "/24 dev test0", "ip link set test0 up", "ip route add default dev test0",
 		"mount -t tmpfs tmpfs /etc", "mount -t tmpfs tmpfs /var/lib",
@@ -78,7 +76,8 @@ func (h *host) configure(name string, change ...string) string {
 	text, err := os.ReadFile(filepath.Join("..", "..", "..", "deploy", "kubernetes", name))
 	check(h.t, err)
 	node := "localAPIEndpoint: {advertiseAddress: " + address + "}\nnodeRegistration: {name: node1}\n"
-	all := strings.Replace(string(text), "\netcd:\n", "\nkubernetesVersion: v"+version+"\netcd:\n", 1)
+	release := strings.TrimSpace(run(h.t, h.program("kubeadm"), "version", "-o", "short"))
+	all := strings.Replace(string(text), "\netcd:\n", "\nkubernetesVersion: "+release+"\netcd:\n", 1)
 	if before, after, ok := strings.Cut(all, "kind: InitConfiguration\n"); ok {
 		all = before + "kind: InitConfiguration\n" + node + after
 	} else {
@@ -123,7 +122,7 @@ func (h *host) shell(commands string) {
 }
 
 // start runs the program of a manifest that kubeadm has written; instead, if it is given, in its place.
-func (h *host) start(manifest string, instead ...string) (*process, pod) {
+func (h *host) start(manifest string, instead ...string) (*testkit.Process, pod) {
 	h.t.Helper()
 	text, err := os.ReadFile("/etc/kubernetes/manifests/" + manifest)
 	check(h.t, err)
@@ -131,14 +130,14 @@ func (h *host) start(manifest string, instead ...string) (*process, pod) {
 	check(h.t, yaml.Unmarshal(text, &p))
 	command := slices.Clone(p.Spec.Containers[0].Command)
 	copy(command, instead)
-	return launch(h.t, exec.Command(h.program(command[0]), command[1:]...)), p
+	return testkit.Spawn(h.t, exec.Command(h.program(command[0]), command[1:]...)), p
 }
 
 // ready waits until the API server says that it works, which needs the store.
-func (h *host) ready(p *process) {
+func (h *host) ready(p *testkit.Process) {
 	h.t.Helper()
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}} //nolint:gosec // readiness only
-	p.await(h.t, "ready", func() error { return answers(client, "https://"+address+":6443/readyz") })
+	p.Eventually("the API server is ready", func() error { return answers(client, "https://"+address+":6443/readyz") })
 }
 
 func answers(client *http.Client, url string) error {
@@ -153,8 +152,8 @@ func answers(client *http.Client, url string) error {
 	return nil
 }
 
-// TestInsideLocal begins with the control plane that kubeadm makes by default, and puts Holdfast in its etcd's place.
-func TestInsideLocal(t *testing.T) {
+// replaceLocalEtcd begins with the control plane that kubeadm makes by default, and puts Holdfast in its etcd's place.
+func replaceLocalEtcd(t *testing.T) {
 	h := newHost(t)
 	patch, err := os.ReadFile("../../../deploy/kubernetes/patches/etcd.yaml")
 	check(t, err)
@@ -168,35 +167,35 @@ func TestInsideLocal(t *testing.T) {
 	etcd, _ := h.start("etcd.yaml", "real-etcd")
 	api, _ := h.start("kube-apiserver.yaml")
 	h.ready(api)
-	etcd.stop(t)
+	stopStore(t, etcd)
 	h.shell(h.commands("from kubeadm's etcd", "NODE", "node1", "ADDRESS", address, "kubeadm.yaml", config, "/root/", t.TempDir()))
 
 	store, p := h.start("etcd.yaml")
 	if user := p.Spec.SecurityContext.RunAsUser; user == nil || *user != 0 || !strings.HasPrefix(p.Spec.Containers[0].Image, "localhost/etcd:") {
-		t.Errorf("kubeadm has written %+v", p)
+		t.Errorf("kubeadm has written %+v, want user 0 and the image localhost/etcd", p)
 	}
 	for _, probe := range []string{"/readyz", "/livez"} { // those of the manifest
-		store.await(t, probe, func() error { return answers(http.DefaultClient, "http://127.0.0.1:2381"+probe) })
+		store.Eventually(probe+" succeeds", func() error { return answers(http.DefaultClient, "http://127.0.0.1:2381"+probe) })
 	}
 	h.ready(api) // the same process: it has waited
-	api.end(t)
-	store.stop(t)
+	stopAPI(t, api)
+	stopStore(t, store)
 
 	again, _ := h.start("etcd.yaml") // with the key and the data that the volumes keep
-	again.says(t, "ready to serve client requests")
+	again.AwaitLog(clustertest.ReadyLine)
 	out := run(t, h.program("etcdctl"), "--endpoints=https://127.0.0.1:2379", "--cacert=/etc/kubernetes/pki/etcd/ca.crt", "--cert=/etc/kubernetes/pki/etcd/healthcheck-client.crt",
 		"--key=/etc/kubernetes/pki/etcd/healthcheck-client.key", "get", "--prefix", "/registry/namespaces/", "--keys-only")
 	if !strings.Contains(out, "/registry/namespaces/kube-system") {
-		t.Errorf("after a restart the store has %q", out)
+		t.Errorf("after a restart the store has %q, want the namespace kube-system", out)
 	}
-	again.stop(t)
+	stopStore(t, again)
 }
 
-// TestInsideExternal gives the API server the rights that the page names, and no others.
-func TestInsideExternal(t *testing.T) {
+// useExternalStore gives the API server the rights that the page names, and no others.
+func useExternalStore(t *testing.T) {
 	h := newHost(t)
-	store := launch(t, exec.Command(h.program("holdfast"), "server", "--data-dir", filepath.Join(t.TempDir(), "data"), "--advertise-host", address))
-	store.says(t, "ready to serve client requests")
+	store := testkit.Spawn(t, exec.Command(h.program("holdfast"), "server", "--data-dir", filepath.Join(t.TempDir(), "data"), "--advertise-host", address))
+	store.AwaitLog(clustertest.ReadyLine)
 	certificate := filepath.Join(t.TempDir(), "kube-apiserver")
 	h.shell(h.commands("rights of an API server", "--out kube-apiserver", "--out "+certificate))
 	check(t, os.MkdirAll("/etc/kubernetes/pki", 0o755))
@@ -209,8 +208,8 @@ func TestInsideExternal(t *testing.T) {
 	out := run(t, h.program("etcdctl"), "--endpoints=https://"+address+":2379", "--cacert=/etc/kubernetes/pki/holdfast/ca.pem", "--cert=/etc/kubernetes/pki/holdfast/cert.pem",
 		"--key=/etc/kubernetes/pki/holdfast/key.pem", "compact", "2") // as the API server does every five minutes
 	if !strings.Contains(out, "compacted revision 2") {
-		t.Error(out)
+		t.Errorf("got %q, want compacted revision 2", out)
 	}
-	api.end(t)
-	store.stop(t)
+	stopAPI(t, api)
+	stopStore(t, store)
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/go-logr/logr"
 	"k8s.io/klog/v2"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // shape is the size of the load.
@@ -40,37 +42,36 @@ func TestLoad(t *testing.T) {
 	if s.nodes%s.watchers != 0 {
 		t.Fatalf("NODES (%d) has to be a multiple of WATCHERS (%d)", s.nodes, s.watchers)
 	}
-	binaries := stores(t, t.TempDir())
-	binaries["kube-apiserver"] = cached(t, "kube-apiserver", "KUBE_APISERVER")
+	apiserver := program(t, "kube-apiserver")
 	var all report
 	for turn := range setting(t, "TURNS", 2) {
-		for _, store := range contenders {
-			name := fmt.Sprint(store.name, " ", turn+1)
+		for _, store := range stores {
+			name := fmt.Sprint(store, " ", turn+1)
 			t.Run(name, func(t *testing.T) {
-				all.columns, all.store = append(all.columns, name), store.name
-				s.turn(t, store, binaries, &all)
+				all.columns, all.store = append(all.columns, name), store
+				s.turn(t, store, &all)
 			})
 		}
 	}
 	fmt.Printf("\n%s; %d objects of %d bytes, %d watching clients, %d nodes, %s at each rate\n\n%s\n",
-		strings.TrimSpace(run(t, binaries["kube-apiserver"], "--version")), s.objects, objectSize, s.watchers, s.nodes, s.phase, &all)
+		strings.TrimSpace(run(t, apiserver, "--version")), s.objects, objectSize, s.watchers, s.nodes, s.phase, &all)
 }
 
 // turn measures one store, from an empty directory on.
-func (s shape) turn(t *testing.T, store contender, binaries map[string]string, r *report) {
-	c := newCluster(t, binaries)
-	server := store.start(c, "data")
+func (s shape) turn(t *testing.T, store string, r *report) {
+	c := newCluster(t)
+	server := c.startStore(store, "data")
 	api := c.startAPI("--vmodule=cache_watcher=1") // logs each watch that it closes
 	f := newFleet(t, c.config(), s)
 	defer func() { r.add("failures", "%d", f.failures.Load()) }()
 
 	// cost reports the store's CPU time for n requests, including the work that the store defers.
 	cost := func(row string, n int, work func()) {
-		server.settle(t)
-		used := server.cpu(t)
+		drain(t, server)
+		used := cpuTime(t, server)
 		work()
-		server.settle(t)
-		r.cost(row, server.cpu(t)-used, n)
+		drain(t, server)
+		r.cost(row, cpuTime(t, server)-used, n)
 	}
 	var resumed []string
 	var before int64
@@ -89,7 +90,7 @@ func (s shape) turn(t *testing.T, store contender, binaries map[string]string, r
 	stepEnded()
 
 	measure := func(rate int, steady bool) string {
-		used, apiUsed := server.cpu(t), api.cpu(t)
+		used, apiUsed := cpuTime(t, server), cpuTime(t, api)
 		began := time.Now()
 		latencies := f.renew(rate, steady)
 		took, n := time.Since(began), float64(len(latencies))
@@ -102,8 +103,8 @@ func (s shape) turn(t *testing.T, store contender, binaries map[string]string, r
 			}
 		}
 		r.add(at+"updates a second", "%.0f", n/max(took, s.phase).Seconds())
-		r.cost(at+"CPU of the store per update, µs", server.cpu(t)-used, len(latencies))
-		r.add(at+"CPU of the API server per update, µs", "%.0f", float64((api.cpu(t)-apiUsed).Microseconds())/n)
+		r.cost(at+"CPU of the store per update, µs", cpuTime(t, server)-used, len(latencies))
+		r.add(at+"CPU of the API server per update, µs", "%.0f", float64((cpuTime(t, api)-apiUsed).Microseconds())/n)
 		r.add(at+"update p50 / p99, ms", "%s", percentiles(latencies))
 		stepEnded()
 		return at
@@ -115,14 +116,14 @@ func (s shape) turn(t *testing.T, store contender, binaries map[string]string, r
 
 	cost("CPU of the store per list of a namespace from the watch cache, µs", listRounds*s.watchers, f.listNamespaces)
 	r.add("one list of all objects, ms", "%d", f.list("", s.objects).Milliseconds())
-	r.add("peak memory of the store, MiB", "%d", server.peak(t)>>20)
+	r.add("peak memory of the store, MiB", "%d", peakMemory(t, server)>>20)
 	got, want := f.events()
 	r.add("events delivered / due", "%d / %d", got, want)
 	r.add("watches that had to be resumed, in steps 2 to 5", "%s", strings.Join(resumed, " + "))
-	r.add("events that the closed watches could buffer", "%s", closedWatches(api.out.String()))
+	r.add("events that the closed watches could buffer", "%s", closedWatches(api.Log.String()))
 
 	f.stop()
-	api.end(t)
+	stopAPI(t, api)
 	c.startAPI("--watch-cache-sizes=configmaps#0")
 	cost("CPU of the store per list of all objects without the watch cache, µs", listRounds, func() {
 		for range listRounds {
@@ -204,23 +205,23 @@ func (r *report) String() string {
 	return b.String()
 }
 
-// fields returns the words that follow the last mark in a file of the process in /proc.
-func (p *process) fields(t *testing.T, file, mark string) []string {
+// procFields returns the words that follow the last mark in a file of the process in /proc.
+func procFields(t *testing.T, p *testkit.Process, file, mark string) []string {
 	t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.cmd.Process.Pid, file))
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", p.Pid(), file))
 	check(t, err)
 	at := strings.LastIndex(string(text), mark)
 	if at < 0 {
-		t.Fatalf("%s of %s has no %q", file, p.name, mark)
+		t.Fatalf("%s of %s has no %q", file, p, mark)
 	}
 	return strings.Fields(string(text[at+len(mark):]))
 }
 
-// cpu returns the time that the process has run, in the kernel and outside.
-func (p *process) cpu(t *testing.T) (sum time.Duration) {
+// cpuTime returns the time that the process has run, in the kernel and outside.
+func cpuTime(t *testing.T, p *testkit.Process) (sum time.Duration) {
 	t.Helper()
 	// The file "stat" counts only hundredths of a second. The threads of a Go server do not exit.
-	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", p.cmd.Process.Pid))
+	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", p.Pid()))
 	check(t, err)
 	for _, file := range threads {
 		text, err := os.ReadFile(file)
@@ -231,26 +232,26 @@ func (p *process) cpu(t *testing.T) (sum time.Duration) {
 		sum += ran
 	}
 	if sum == 0 {
-		t.Fatalf("the kernel reports no CPU time for %s", p.name)
+		t.Fatalf("the kernel reports no CPU time for %s", p)
 	}
 	return sum
 }
 
-// peak returns the most bytes that the process has had in memory, those of mapped files among them.
-func (p *process) peak(t *testing.T) int {
+// peakMemory returns the most bytes that the process has had in memory, those of mapped files among them.
+func peakMemory(t *testing.T, p *testkit.Process) int {
 	t.Helper()
-	kib, err := strconv.Atoi(p.fields(t, "status", "VmHWM:")[0])
+	kib, err := strconv.Atoi(procFields(t, p, "status", "VmHWM:")[0])
 	check(t, err)
 	return kib << 10
 }
 
-// settle gives a store up to three seconds for work that it has put off, which would be charged to the next measurement.
-func (p *process) settle(t *testing.T) {
+// drain gives a store up to three seconds for work that it has put off, which would be charged to the next measurement.
+func drain(t *testing.T, p *testkit.Process) {
 	t.Helper()
 	for range 10 {
-		before := p.cpu(t)
+		before := cpuTime(t, p)
 		sleep(t.Context(), 300*time.Millisecond)
-		if p.cpu(t)-before <= 10*time.Millisecond {
+		if cpuTime(t, p)-before <= 10*time.Millisecond {
 			return
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"sigs.k8s.io/yaml"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // site is a network of control plane nodes that only the test has.
@@ -21,7 +23,7 @@ type site struct {
 	t        *testing.T
 	bin      string // the programs; etcd is the store under test
 	sealed   bool   // the store is Holdfast
-	switched *process
+	switched *testkit.Process
 	nodes    []*node
 }
 
@@ -29,25 +31,19 @@ type site struct {
 type node struct {
 	*site
 	name, address, dir string
-	holder             *process // keeps the namespaces
-	store, api         *process
+	holder             *testkit.Process // keeps the namespaces
+	store, api         *testkit.Process
 }
 
-func isolated(t *testing.T) *process {
+func isolated(t *testing.T) *testkit.Process {
 	cmd := exec.Command("sleep", "infinity")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET}
-	return launch(t, cmd)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
+	return testkit.Spawn(t, cmd)
 }
 
-func (p *process) pid() string { return strconv.Itoa(p.cmd.Process.Pid) }
-
-func newSite(t *testing.T, programs map[string]string, store string) *site {
-	s := &site{t: t, bin: t.TempDir(), sealed: store == "holdfast", switched: isolated(t)}
-	for _, name := range []string{"etcdctl", "etcdutl", "kubeadm", "kube-apiserver"} {
-		check(t, os.Symlink(programs[name], filepath.Join(s.bin, name)))
-	}
-	check(t, os.Symlink(programs[store], filepath.Join(s.bin, "etcd")))
-	run(t, "nsenter", "-t", s.switched.pid(), "-n", "sh", "-ec", "ip link add switch type bridge; ip link set switch up")
+func newSite(t *testing.T, store string) *site {
+	s := &site{t: t, bin: nodePrograms(t, store), sealed: store == "holdfast", switched: isolated(t)}
+	run(t, "nsenter", "-t", strconv.Itoa(s.switched.Pid()), "-n", "sh", "-ec", "ip link add switch type bridge; ip link set switch up")
 	return s
 }
 
@@ -56,8 +52,8 @@ func (s *site) addNode() *node {
 	i := len(s.nodes) + 1
 	n := &node{site: s, name: fmt.Sprint("node", i), address: fmt.Sprint("10.77.0.", i), dir: s.t.TempDir(), holder: isolated(s.t)}
 	s.nodes = append(s.nodes, n)
-	run(s.t, "nsenter", "-t", s.switched.pid(), "-n", "sh", "-ec",
-		fmt.Sprintf("ip link add %[1]s type veth peer name eth0 netns %[2]s; ip link set %[1]s master switch up", n.name, n.holder.pid()))
+	run(s.t, "nsenter", "-t", strconv.Itoa(s.switched.Pid()), "-n", "sh", "-ec",
+		fmt.Sprintf("ip link add %[1]s type veth peer name eth0 netns %[2]s; ip link set %[1]s master switch up", n.name, strconv.Itoa(n.holder.Pid())))
 	n.shell(`ip link set lo up; ip addr add ADDRESS/24 dev eth0; ip link set eth0 up; ip route add default dev eth0
 		mkdir -p etc/kubernetes/pki/etcd var/lib; mount --bind etc /etc; mount --bind var/lib /var/lib
 		echo 127.0.0.1 localhost >/etc/hosts`)
@@ -87,7 +83,7 @@ func peers(nodes ...*node) string {
 }
 
 func (n *node) command(args ...string) *exec.Cmd {
-	cmd := exec.Command("nsenter", slices.Concat([]string{"-t", n.holder.pid(), "-m", "-n"}, args)...)
+	cmd := exec.Command("nsenter", slices.Concat([]string{"-t", strconv.Itoa(n.holder.Pid()), "-m", "-n"}, args)...)
 	cmd.Env = []string{"PATH=" + n.bin + ":" + os.Getenv("PATH")}
 	return cmd
 }
@@ -95,14 +91,7 @@ func (n *node) command(args ...string) *exec.Cmd {
 // try runs commands as an admin types them, and returns their standard output. NODE and ADDRESS stand for those of n.
 func (n *node) try(commands string) (string, error) {
 	commands = strings.NewReplacer("NODE", n.name, "ADDRESS", n.address).Replace(commands)
-	var stderr strings.Builder
-	cmd := n.command("sh", "-ec", "cd "+n.dir+"\n"+commands)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		err = fmt.Errorf("%s: %s: %w\n%s%s", n.name, commands, err, out, &stderr)
-	}
-	return string(out), err
+	return testkit.Output(n.command("sh", "-ec", "cd "+n.dir+"\n"+commands))
 }
 
 func (n *node) shell(commands string) string {
@@ -158,7 +147,7 @@ type staticPod struct {
 
 // startPod runs the command of a manifest. As in a container, its volumes are mount points and the rest of /var/lib is empty and
 // read-only. A variable such as ETCD_NAME=… replaces the corresponding flag.
-func (n *node) startPod(manifest string, variables ...string) *process {
+func (n *node) startPod(manifest string, variables ...string) *testkit.Process {
 	n.t.Helper()
 	text, err := os.ReadFile(n.path("/etc/kubernetes/manifests/" + manifest))
 	check(n.t, err)
@@ -179,18 +168,14 @@ func (n *node) startPod(manifest string, variables ...string) *process {
 	}
 	cmd := n.command(slices.Concat([]string{"unshare", "-m", "sh", "-ec", mounts + `mount -o remount,ro /var/lib; exec "$0"/"$@"`, n.bin}, container.Command)...)
 	cmd.Env = append(cmd.Env, variables...)
-	started := launch(n.t, cmd)
-	started.name = n.name + " " + container.Command[0]
-	return started
+	return testkit.Spawn(n.t, cmd)
 }
 
 // succeeds repeats commands until they succeed, while p runs.
-func (n *node) succeeds(p *process, commands string) (out string) {
+func (n *node) succeeds(p *testkit.Process, commands string) (out string) {
 	n.t.Helper()
-	p.await(n.t, commands, func() (err error) {
-		if out, err = n.try(commands); err != nil {
-			n.shell("sleep 0.2") // each attempt starts processes
-		}
+	p.Eventually(n.name+" can run "+commands, func() (err error) {
+		out, err = n.try(commands)
 		return err
 	})
 	return out

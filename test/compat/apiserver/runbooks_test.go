@@ -17,11 +17,9 @@ func TestRunbooks(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("kubeadm wants to be root")
 	}
-	all := programs(t, t.TempDir())
-	all["kubeadm"] = cached(t, "kubeadm", "KUBEADM")
 	for _, store := range []string{"holdfast", "etcd"} {
-		t.Run(store+"/one", func(t *testing.T) { oneMember(newSite(t, all, store)) })
-		t.Run(store+"/three", func(t *testing.T) { threeMembers(newSite(t, all, store)) })
+		t.Run(store+"/one", func(t *testing.T) { oneMember(newSite(t, store)) })
+		t.Run(store+"/three", func(t *testing.T) { threeMembers(newSite(t, store)) })
 	}
 }
 
@@ -34,14 +32,14 @@ func oneMember(s *site) {
 
 	s.t.Log("kubeadm's copy before an upgrade")
 	copied := n.objects()
-	n.api.end(s.t)
+	stopAPI(s.t, n.api)
 	const backup = "/etc/kubernetes/tmp/kubeadm-backup-etcd-DATE-TIME"
 	n.shell("mkdir -p " + backup + "; cp -r /var/lib/etcd " + backup)
 	n.shell(n.runbook("credentials") + "etcdctl del --prefix /registry/secrets/default/")
-	n.store.stop(s.t)
+	stopStore(s.t, n.store)
 	n.shell("cp -r " + backup + " /var/lib/etcd") // kubeadm's automatic rollback, which only adds a subdirectory
 	startStores(n)
-	n.store.stop(s.t)
+	stopStore(s.t, n.store)
 	n.shell(n.runbook("roll back"))
 	startStores(n)
 	n.has(copied)
@@ -63,9 +61,9 @@ func oneMember(s *site) {
 	s.t.Log("a restart keeps the writes after the restore")
 	n.write("fourth")
 	written := n.objects()
-	n.store.stop(s.t)
+	stopStore(s.t, n.store)
 	startStores(n)
-	n.api.end(s.t)
+	stopAPI(s.t, n.api)
 	n.has(written)
 }
 
@@ -111,7 +109,7 @@ func threeMembers(s *site) {
 	c.write("reused")
 	agree(b, c, d)
 	written := c.objects()
-	c.api.end(s.t)
+	stopAPI(s.t, c.api)
 	b.has(written)
 }
 
@@ -140,8 +138,8 @@ func (n *node) replace(failed, fresh *node, others ...*node) {
 	if id == nil {
 		n.t.Fatalf("%s is not a member", failed.name)
 	}
-	check(n.t, failed.store.cmd.Process.Kill())
-	<-failed.store.done
+	check(n.t, failed.store.Cmd.Process.Kill())
+	<-failed.store.Done()
 	n.succeeds(n.store, credentials+"etcdctl put elected yes")
 	// Each command is refused until the members have been connected for some seconds.
 	for command := range strings.Lines(n.runbook("replace", "ID", id[1], "NODE", fresh.name, "ADDRESS", fresh.address)) {
@@ -172,9 +170,9 @@ func (n *node) backUpAndStop(name string) objects {
 	}
 	n.write(name + "-lost")
 	n.shell(curl + "-f -X DELETE " + namespace + "secrets/" + name)
-	n.api.end(n.t)
+	stopAPI(n.t, n.api)
 	for _, other := range n.nodes {
-		other.store.stop(n.t)
+		stopStore(n.t, other.store)
 	}
 	return saved
 }

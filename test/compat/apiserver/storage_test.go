@@ -173,12 +173,11 @@ func TestStorage(t *testing.T) {
 	}
 	klog.SetLogger(logr.Discard()) // the layer logs the errors that the suite provokes
 	exported := storageFunctions(t)
-	binaries := stores(t, t.TempDir())
 	table := "| store | lists | passed | failed | skipped | not run | of |\n|---|---|---|---|---|---|---|\n"
-	for _, store := range contenders {
+	for _, store := range stores {
 		for _, lists := range []string{"streamed", "paged"} {
 			outcomes := map[string]string{}
-			t.Run(store.name+"/"+lists, func(t *testing.T) {
+			t.Run(store+"/"+lists, func(t *testing.T) {
 				gatetesting.SetFeatureGateDuringTest(t, gates.DefaultFeatureGate, features.EtcdRangeStream, lists == "streamed")
 				for _, s := range storageCases {
 					t.Run(strings.TrimSpace(s.name+" "+s.variant), func(t *testing.T) {
@@ -193,7 +192,7 @@ func TestStorage(t *testing.T) {
 								outcomes[s.name] = "passed"
 							}
 						})
-						s.on(t, store, binaries)
+						s.on(t, store)
 					})
 				}
 			})
@@ -201,7 +200,7 @@ func TestStorage(t *testing.T) {
 			for _, name := range exported {
 				counts[outcomes[name]]++
 			}
-			table += fmt.Sprintf("| %s | %s | %d | %d | %d | %d | %d |\n", store.name, lists, counts["passed"], counts["failed"], counts["skipped"], counts[""], len(exported))
+			table += fmt.Sprintf("| %s | %s | %d | %d | %d | %d | %d |\n", store, lists, counts["passed"], counts["failed"], counts["skipped"], counts[""], len(exported))
 		}
 	}
 	fmt.Print("\n", table, "\n")
@@ -212,12 +211,12 @@ func TestStorage(t *testing.T) {
 	}
 }
 
-func (s storageCase) on(t *testing.T, store contender, binaries map[string]string) {
+func (s storageCase) on(t *testing.T, store string) {
 	if s.off != "" {
 		gatetesting.SetFeatureGateDuringTest(t, gates.DefaultFeatureGate, s.off, false)
 	}
-	c := newCluster(t, binaries)
-	store.start(c, "data", s.flags...)
+	c := newCluster(t)
+	c.startStore(store, "data", s.flags...)
 	s.run(t.Context(), t, newBackend(t, c))
 	if !feature.DefaultFeatureSupportChecker.Supports(storage.RangeStream) {
 		t.Error("the layer has given up RangeStream, and has read pages instead")

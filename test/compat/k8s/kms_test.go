@@ -17,6 +17,9 @@ import (
 	"k8s.io/apiserver/pkg/storage/value"
 	"k8s.io/apiserver/pkg/storage/value/encrypt/envelope/kmsv2"
 	kmsservice "k8s.io/kms/pkg/service"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // apiServer uses a KMS v2 plugin like a kube-apiserver: it polls Status, makes a new seed when the key changes, and encrypts and decrypts
@@ -94,7 +97,7 @@ func (a *apiServer) write(key, plain string) []byte {
 		a.t.Fatal(err)
 	}
 	if bytes.Contains(stored, []byte(plain)) {
-		a.t.Fatalf("%q", stored)
+		a.t.Fatalf("the stored value %q contains the plaintext", stored)
 	}
 	return stored
 }
@@ -107,24 +110,25 @@ func (a *apiServer) reads(key string, stored []byte, want string, wantStale bool
 	}
 }
 
-// TestKMS takes Kubernetes' own client of KMS v2 through keys, rotation, restarts and refusals, on three members.
-func TestKMS(t *testing.T) {
-	l := newLab(t)
-	one := l.member("one")
-	for _, name := range []string{"two", "three"} {
-		token, _, _ := strings.Cut(l.must("token", "create"), "\n")
-		l.member(name, "--join", token)
-	}
-	socket := filepath.Join(l.dir, "kms.sock")
+// startPlugin starts the plugin with the identity that `kms enroll` has written.
+func startPlugin(h *clustertest.Host, endpoint string) *testkit.Process {
+	p := h.Spawn("kms", "--listen", endpoint, "--identity", "identity")
+	p.AwaitLog("using the current key")
+	return p
+}
+
+// TestKMSPluginServesKubernetesClient covers rotation, restarts and refusals, on three members.
+func TestKMSPluginServesKubernetesClient(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 3)
+	one, socket := c.Members[0], c.Path("kms.sock")
 	endpoint := "unix://" + socket
-	l.must("kms", "enroll", "control-plane-1", "--out", "identity")
-	plugin := l.start("using the current key", "kms", "--listen", endpoint, "--identity", "identity")
+	c.Must("kms", "enroll", "control-plane-1", "--out", "identity")
+	plugin := startPlugin(one, endpoint)
 	if info, err := os.Stat(socket); err != nil || info.Mode() != fs.ModeSocket|0o600 {
-		t.Errorf("%v %v", info.Mode(), err)
+		t.Errorf("got %v, %v; want a socket with mode 0600", info, err)
 	}
-	if out, err := l.call("kms", "--listen", endpoint, "--identity", "identity"); err == nil || !strings.Contains(out, "another process is already listening on the socket") {
-		t.Errorf("a live socket is taken over: %v\n%s", err, out)
-	}
+	one.Refused([]string{"kms", "--listen", endpoint, "--identity", "identity"}, "another process is already listening on the socket")
 	a := newAPIServer(t, endpoint, "first")
 	a.mustPoll()
 	first := a.state.Load().EncryptedObjectKeyID
@@ -135,7 +139,7 @@ func TestKMS(t *testing.T) {
 	}
 
 	// Rotation: the id flips, old values are stale and readable.
-	l.must("kms", "rotate")
+	c.Must("kms", "rotate")
 	a.mustPoll()
 	second := a.state.Load().EncryptedObjectKeyID
 	if second == first {
@@ -145,25 +149,25 @@ func TestKMS(t *testing.T) {
 	newer := a.write("/registry/secrets/a/2", "the second secret")
 
 	// Another API server, which has no seed in memory, after the plugin and the founder were killed.
-	plugin.kill() // leaves its socket file, which nobody listens on
-	one.kill()
-	plugin.run("using the current key")
+	plugin.Kill() // leaves its socket file, which nobody listens on
+	one.Kill()
+	startPlugin(one, endpoint)
 	b := newAPIServer(t, endpoint, "second")
-	until(t, "a status from the two members left", b.poll)
+	testkit.Eventually(t, "the two remaining members serve the plugin", b.poll)
 	b.reads("/registry/secrets/a/1", old, "the first secret", true)
 	b.reads("/registry/secrets/a/2", newer, "the second secret", false)
 	if got := b.state.Load().EncryptedObjectKeyID; got != second {
 		t.Errorf("the key id %s changed without a rotation: %s", second, got)
 	}
-	one.run("ready to serve client requests")
+	c.Start()
 
-	mangled(t, l, b)
-	wrongRoles(t, l)
-	revoked(t, l, a)
+	mangled(t, c, b)
+	wrongRoles(t, c)
+	revoked(t, c, a)
 }
 
 // mangled sends invalid ciphertexts to the plugin itself.
-func mangled(t *testing.T, l *lab, a *apiServer) {
+func mangled(t *testing.T, c *clustertest.Cluster, a *apiServer) {
 	t.Helper()
 	ctx := t.Context()
 	sealed, err := a.service.Encrypt(ctx, "uid", []byte("a seed of 32 bytes, more or less"))
@@ -172,12 +176,12 @@ func mangled(t *testing.T, l *lab, a *apiServer) {
 	}
 	plain, err := a.service.Decrypt(ctx, "another uid", &kmsservice.DecryptRequest{Ciphertext: sealed.Ciphertext, KeyID: sealed.KeyID})
 	if err != nil || string(plain) != "a seed of 32 bytes, more or less" {
-		t.Fatalf("%q %v", plain, err)
+		t.Fatalf("decrypted to %q, %v; want the seed", plain, err)
 	}
 	refuse := func(what string, r *kmsservice.DecryptRequest) {
 		t.Helper()
 		if plain, err := a.service.Decrypt(ctx, "uid", r); err == nil {
-			t.Errorf("%s: %q", what, plain)
+			t.Errorf("%s: decrypted to %q, want an error", what, plain)
 		}
 	}
 	flipped := bytes.Clone(sealed.Ciphertext)
@@ -187,7 +191,7 @@ func mangled(t *testing.T, l *lab, a *apiServer) {
 	refuse("an unknown key", &kmsservice.DecryptRequest{Ciphertext: sealed.Ciphertext, KeyID: "holdfast-0-9-0"})
 	refuse("a path for a key", &kmsservice.DecryptRequest{Ciphertext: sealed.Ciphertext, KeyID: "../encryption/x"})
 	refuse("no key", &kmsservice.DecryptRequest{Ciphertext: sealed.Ciphertext})
-	l.must("kms", "rotate")
+	c.Must("kms", "rotate")
 	status, err := a.service.Status(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -202,31 +206,29 @@ func mangled(t *testing.T, l *lab, a *apiServer) {
 }
 
 // wrongRoles: a client of the store may not use keys, and a client with the role kms may do nothing else.
-func wrongRoles(t *testing.T, l *lab) {
+func wrongRoles(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
-	l.must("ca", "issue", "client", "--name", "alice", "--out", "alice")
-	endpoints := strings.ReplaceAll(strings.TrimSpace(readFile(t, l.dir+"/identity/endpoints")), "\n", ",")
+	c.Must("ca", "issue", "client", "--name", "alice", "--out", "alice")
+	endpoints := strings.ReplaceAll(strings.TrimSpace(readFile(t, c.Path("identity", "endpoints"))), "\n", ",")
 	asAlice := []string{"--endpoints", endpoints, "--cacert", "identity/ca.pem", "--cert", "alice/cert.pem", "--key", "alice/key.pem"}
 	asPlugin := []string{"--endpoints", endpoints, "--cacert", "identity/ca.pem", "--cert", "identity/identity.pem", "--key", "identity/identity.pem"}
-	for _, c := range [][]string{
+	for _, args := range [][]string{
 		append([]string{"kms", "status"}, asAlice...), append([]string{"kms", "rotate"}, asAlice...), append([]string{"kms", "enroll", "mallory", "--out", "mallory"}, asAlice...),
 		append([]string{"kms", "rotate"}, asPlugin...), append([]string{"kms", "enroll", "mallory", "--out", "mallory"}, asPlugin...),
 		append([]string{"seal", "encryption", "status"}, asPlugin...), append([]string{"debug", "raw-get", "--stored", "/registry/x"}, asPlugin...),
 		append([]string{"token", "create"}, asPlugin...), append([]string{"ca", "list"}, asAdminFlags(asPlugin)...),
 		append([]string{"ctl", "get", "/registry/x"}, asPlugin...), append([]string{"ctl", "put", "/registry/x", "y"}, asPlugin...), append([]string{"ctl", "member", "list"}, asPlugin...),
 	} {
-		if out, err := l.call(c...); err == nil || !strings.Contains(out, "permission denied") {
-			t.Errorf("%v: %v\n%s", c[:2], err, out)
-		}
+		c.Admin.Refused(args, "permission denied")
 	}
-	if out, err := l.call(append([]string{"kms", "status"}, asPlugin...)...); err != nil {
-		t.Errorf("%v\n%s", err, out)
-	}
-	stranger := l.start("the cluster is not responding yet", append([]string{"kms", "--listen", "unix:///@holdfast-test-" + filepath.Base(l.dir)}, asAlice...)...)
-	defer stranger.stop()
-	a := newAPIServer(t, "unix:///@holdfast-test-"+filepath.Base(l.dir), "stranger")
+	c.Must(append([]string{"kms", "status"}, asPlugin...)...)
+	endpoint := "unix:///@holdfast-test-" + filepath.Base(c.Dir)
+	plugin := c.Admin.Spawn(append([]string{"kms", "--listen", endpoint}, asAlice...)...)
+	defer plugin.Stop()
+	plugin.AwaitLog("the cluster is not responding yet")
+	a := newAPIServer(t, endpoint, "unauthorized")
 	if err := a.poll(); err == nil || !strings.Contains(err.Error(), "permission denied") {
-		t.Errorf("a plugin with a client's certificate: %v", err)
+		t.Errorf("a plugin with a client's certificate: got %v, want permission denied", err)
 	}
 }
 
@@ -244,12 +246,12 @@ func asAdminFlags(flags []string) []string {
 }
 
 // revoked: after its certificate was revoked, the plugin returns that reason at once.
-func revoked(t *testing.T, l *lab, a *apiServer) {
+func revoked(t *testing.T, c *clustertest.Cluster, a *apiServer) {
 	t.Helper()
 	if _, err := a.service.Status(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	l.must("ca", "revoke", "kms", "--name", "control-plane-1", "--reason", "keyCompromise")
+	c.Must("ca", "revoke", "kms", "--name", "control-plane-1", "--reason", "keyCompromise")
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	_, err := a.service.Status(ctx)
@@ -271,25 +273,25 @@ func readFile(t testing.TB, name string) string {
 	return string(data)
 }
 
-// TestStatusWithoutCluster: while no member answers, Status fails with the reason.
-func TestStatusWithoutCluster(t *testing.T) {
-	l := newLab(t)
-	one := l.member("one")
-	l.must("kms", "enroll", "cp", "--out", "identity")
-	endpoint := "unix://" + filepath.Join(l.dir, "kms.sock")
-	l.start("using the current key", "kms", "--listen", endpoint, "--identity", "identity")
+func TestKMSStatusReportsUnreachableCluster(t *testing.T) {
+	t.Parallel()
+	c := clustertest.Start(t, clustertest.Server, 1)
+	one := c.Members[0]
+	c.Must("kms", "enroll", "cp", "--out", "identity")
+	endpoint := "unix://" + c.Path("kms.sock")
+	startPlugin(one, endpoint)
 	a := newAPIServer(t, endpoint, "alone")
 	a.mustPoll()
-	one.kill()
+	one.Kill()
 	if err := a.poll(); err == nil || !strings.Contains(err.Error(), "no member of the cluster answers") {
-		t.Errorf("%v", err)
+		t.Errorf("got %v, want an error that says that no member answers", err)
 	}
-	one.run("ready to serve client requests")
-	until(t, "the status after a restart", a.poll)
+	c.Start()
+	testkit.Eventually(t, "the restarted member serves the plugin", a.poll)
 	var status struct {
 		Encryption json.RawMessage `json:"encryption"`
 	}
-	if err := json.Unmarshal([]byte(l.must("status", "-o", "json")), &status); err != nil || status.Encryption != nil {
-		t.Errorf("%s %v", status.Encryption, err)
+	if err := json.Unmarshal([]byte(c.Must("status", "-o", "json")), &status); err != nil || status.Encryption != nil {
+		t.Errorf("got the encryption status %s, %v; want none", status.Encryption, err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"k8s.io/apiserver/pkg/storage/value"
 
 	"holdfast.dev/holdfast/internal/store/k8sencrypt"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const path = "/registry/secrets/one/s1"
@@ -155,7 +157,9 @@ func variants(stored []byte) [][]byte {
 }
 
 func TestTheirOwnFiles(t *testing.T) {
-	dir := moduleDir(t, "k8s.io/apiserver") + "/pkg/server/options/encryptionconfig/testdata"
+	module, err := testkit.Output(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "k8s.io/apiserver"))
+	testkit.Check(t, err)
+	dir := strings.TrimSpace(module) + "/pkg/server/options/encryptionconfig/testdata"
 	var files []string
 	for _, pattern := range []string{"/*/*.yaml", "/*/*/*.yaml", "/*/*/*.json"} {
 		more, err := filepath.Glob(dir + pattern)
@@ -257,8 +261,8 @@ func TestResourceRules(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !bytes.HasPrefix(stored, []byte(ours.Writes([]byte(key)))) {
-			t.Errorf("%s: %q, Holdfast writes %q", key, stored, ours.Writes([]byte(key)))
+		if !bytes.HasPrefix(stored, []byte(ours.WritePrefix([]byte(key)))) {
+			t.Errorf("%s: %q, Holdfast writes %q", key, stored, ours.WritePrefix([]byte(key)))
 		}
 		readBoth(t, ours, theirs.TransformerForResource(gr), key, stored)
 	}
