@@ -70,7 +70,7 @@ test-conformance-consul-quick: build ## Run the Consul client tests that CI runs
 # postgresql and python3-consul.
 test-consul-clients: build ## Run real Consul clients with least-privilege ACL tokens
 	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/consul/template install tool
-	cd test && PATH=$(CURDIR)/bin:$$PATH HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_CLIENTS=1 $(GOTEST) -count=1 -v ./clients
+	cd test && PATH=$(CURDIR)/bin:$$PATH HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_CLIENTS=1 $(GOTEST) -count=1 -v -run '^TestPolicies$$' ./clients
 
 # Requires Consul 1.7.3, which conda-forge provides, on the PATH or its absolute path in CONSUL_BIN.
 test-consul-migration: build ## Migrate five Consul agents by the guide, and roll back
@@ -82,9 +82,9 @@ test-conformance-k8s: build ## Test encryption and KMS v2 against Kubernetes' pa
 test-conformance-k8s-storage: build ## Run Kubernetes' storage tests on Holdfast and on etcd
 	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_STORAGE=1 $(GO) test -count=1 -timeout 60m -run '^TestStorage$$'
 
-# The first run builds kube-apiserver from its Go module, which takes many minutes.
+# Requires root. Builds kube-apiserver and kubeadm unless they are in PATH, which takes many minutes.
 test-apiserver: build ## Migrate a running kube-apiserver, and retire its KMS keys
-	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 120m .
+	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 120m -skip '^Test(Storage|Load)$$' .
 
 # Runs every scenario three times with fault injection.
 test-robustness: ## Run etcd's robustness suite (15 to 30 minutes)
@@ -263,7 +263,7 @@ fuzz-seeds: ## Run the fuzz corpora and check that they reach every decoder
 
 ##@ Performance (use an idle machine)
 
-# Uses KUBE_APISERVER, or builds kube-apiserver. The settings are in
+# Builds kube-apiserver unless it is in PATH or in KUBE_APISERVER. The settings are in
 # docs/development/kubernetes-tests.md.
 test-kubernetes-load: build ## Compare Holdfast and etcd under a large Kubernetes load
 	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_LOAD=1 $(GO) test -count=1 -timeout 120m -run '^TestLoad$$'
