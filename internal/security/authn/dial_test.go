@@ -59,7 +59,7 @@ func TestDialVerifies(t *testing.T) {
 			c, err := tc.id.Dial(t.Context(), nil, s.address, Target{Host: tc.host, Protocols: []string{"http/1.1"}})
 			if err == nil {
 				defer c.Close()
-				if live, ok := Inspect(c); !ok || !live.Outbound || live.Certificates[0] != certs.Name(tc.cert.Leaf, a.cert) {
+				if live, ok := Inspect(c); !ok || !live.Outbound || live.Certificates[0] != certs.Name(tc.cert.Leaf, a.Cert) {
 					t.Errorf("%+v", live)
 				}
 				if _, _, ok := PeerIdentity(c); ok {
@@ -139,7 +139,7 @@ func TestPeerAutoTLS(t *testing.T) {
 	// The client side of the same flags still verifies nobody away: auto-tls with a CA verifies.
 	a := makeAuthority(t, "CA")
 	strict := l.identity(Config{Side: PeerSide, AutoTLS: true, AutoTLSHosts: []string{"127.0.0.1"}, AutoTLSStore: &memStore{},
-		TrustedCAFile: l.file("ca.crt", certs.EncodeCertificates(a.cert)), MinVersion: "TLS1.2"})
+		TrustedCAFile: l.file("ca.crt", certs.EncodeCertificates(a.Cert)), MinVersion: "TLS1.2"})
 	if c, err := strict.Dial(t.Context(), nil, s.address, Target{}); err == nil {
 		c.Close()
 		t.Error("with a CA an impostor was believed")
@@ -243,7 +243,7 @@ func TestAddressCheck(t *testing.T) {
 func TestAddressCheckOnGate(t *testing.T) {
 	l := newLab(t)
 	a := makeAuthority(t, "CA")
-	stranger := clientTLS(a.cert, nil, a.leaf("elsewhere", func(c *x509.Certificate) { c.IPAddresses, c.DNSNames = []net.IP{net.IPv4(10, 9, 9, 9)}, nil }))
+	stranger := clientTLS(a.Cert, nil, a.leaf("elsewhere", func(c *x509.Certificate) { c.IPAddresses, c.DNSNames = []net.IP{net.IPv4(10, 9, 9, 9)}, nil }))
 	for _, tc := range []struct {
 		side Side
 		skip bool
@@ -324,11 +324,11 @@ func TestPostQuantum(t *testing.T) {
 	c := l.mutual(a)
 	c.CipherSuites = []string{"TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305"}
 	s := l.stand(GateOptions{TLS: l.identity(c)})
-	conn, _ := s.session(t, clientTLS(a.cert, nil, me))
+	conn, _ := s.session(t, clientTLS(a.Cert, nil, me))
 	if cs := conn.ConnectionState(); cs.CurveID != tls.X25519MLKEM768 || cs.Version != tls.VersionTLS13 {
 		t.Errorf("%v %x", cs.CurveID, cs.Version)
 	}
-	old := tls12(clientTLS(a.cert, nil, me))
+	old := tls12(clientTLS(a.Cert, nil, me))
 	old.CipherSuites = []uint16{tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384}
 	if got := s.get(t, old, false); got.err == nil {
 		t.Error("a cipher suite that was not asked for")
@@ -337,14 +337,14 @@ func TestPostQuantum(t *testing.T) {
 	if got := s.get(t, old, false); got.err != nil {
 		t.Error(got.err)
 	}
-	ancient := clientTLS(a.cert, nil, me)
+	ancient := clientTLS(a.Cert, nil, me)
 	ancient.MinVersion, ancient.MaxVersion = tls.VersionTLS10, tls.VersionTLS11
 	if got := s.get(t, ancient, false); got.err == nil {
 		t.Error("TLS 1.1 was served")
 	}
 	strict := c
 	strict.MinVersion, strict.CipherSuites = "", nil
-	if got := l.stand(GateOptions{TLS: l.identity(strict)}).get(t, tls12(clientTLS(a.cert, nil, me)), false); got.err == nil {
+	if got := l.stand(GateOptions{TLS: l.identity(strict)}).get(t, tls12(clientTLS(a.Cert, nil, me)), false); got.err == nil {
 		t.Error("TLS 1.2 was served although the default floor is 1.3")
 	}
 }

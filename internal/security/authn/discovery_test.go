@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"net"
 	"strings"
 	"sync"
@@ -17,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // arrival is a connection that a port of members and agents handed on.
@@ -111,7 +111,7 @@ func TestSharedPortIssued(t *testing.T) {
 func (l *lab) consulTLS(a *authority, name string, cert tls.Certificate) Config {
 	c := Config{Side: PeerSide, SkipClientSANVerify: true, RefuseWeak: true, MinVersion: "TLS1.2"}
 	c.CertFile, c.KeyFile = l.pair(name, cert)
-	c.TrustedCAFile = l.file("ca.crt", certs.EncodeCertificates(a.cert))
+	c.TrustedCAFile = l.file("ca.crt", certs.EncodeCertificates(a.Cert))
 	return c
 }
 
@@ -155,8 +155,8 @@ func TestSharedPortFiles(t *testing.T) {
 		} else if err == nil {
 			c.Close()
 		}
-		for name, c := range map[string]*tls.Config{"without a certificate": clientTLS(a.cert, []string{AgentProtocol}),
-			"of another CA": clientTLS(a.cert, []string{AgentProtocol}, makeAuthority(t, "other").leaf("x", nil))} {
+		for name, c := range map[string]*tls.Config{"without a certificate": clientTLS(a.Cert, []string{AgentProtocol}),
+			"of another CA": clientTLS(a.Cert, []string{AgentProtocol}, makeAuthority(t, "other").leaf("x", nil))} {
 			c.ServerName = "server.dc1.consul"
 			if conn, err := tls.Dial("tcp", s.address, c); err == nil {
 				t.Cleanup(func() { conn.Close() })
@@ -187,7 +187,7 @@ func TestRootsOnly(t *testing.T) {
 		t.Errorf("%+v %v", got, ok)
 	}
 	other := makeAuthority(t, "other")
-	wrong := l.identity(Config{Side: PeerSide, RootsFile: l.file("other.crt", certs.EncodeCertificates(other.cert)), AnyServer: true})
+	wrong := l.identity(Config{Side: PeerSide, RootsFile: l.file("other.crt", certs.EncodeCertificates(other.Cert)), AnyServer: true})
 	if c, err := wrong.Dial(t.Context(), nil, s.address, Target{Protocols: []string{AgentProtocol}}); err == nil {
 		c.Close()
 		t.Error("a server of another CA is believed")
@@ -235,19 +235,10 @@ func TestWeakRefused(t *testing.T) {
 	serial, _ := certs.NewSerial(rand.Reader)
 	template := &x509.Certificate{SerialNumber: serial, Subject: pkix.Name{CommonName: "weak"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
-	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, weak.Public(), a.key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	leaf, _ := x509.ParseCertificate(der)
-	key, err := x509.MarshalPKCS8PrivateKey(weak)
-	if err != nil {
-		t.Fatal(err)
-	}
+	pair := testca.Sign(t, template, weak, a.Pair)
 	good := l.consulTLS(a, "good", a.leaf("good", nil))
 	bad := good
-	bad.CertFile = l.file("weak.crt", certs.EncodeCertificates(leaf))
-	bad.KeyFile = l.file("weak.key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
+	bad.CertFile, bad.KeyFile = pair.CertFile(), pair.KeyFile()
 	_, err = New(bad, l.env())
 	var f *fault.Error
 	if err == nil || !strings.Contains(err.Error(), bad.CertFile) || !strings.Contains(err.Error(), "1024") {
@@ -260,15 +251,15 @@ func TestWeakRefused(t *testing.T) {
 	}
 	// Somebody comes with the weak certificate.
 	s := l.stand(GateOptions{Side: DiscoverySide, TLS: l.identity(func() Config { c := good; c.Side = DiscoverySide; return c }()), Routes: ServeWeb, Open: true})
-	if got := s.get(t, clientTLS(a.cert, nil, tls.Certificate{Certificate: [][]byte{der}, PrivateKey: weak, Leaf: leaf}), false); got.err == nil {
+	if got := s.get(t, clientTLS(a.Cert, nil, pair.TLS()), false); got.err == nil {
 		t.Errorf("a weak certificate came in: %+v", got)
 	}
-	if got := s.get(t, clientTLS(a.cert, nil, a.leaf("x", nil)), false); got.err != nil {
+	if got := s.get(t, clientTLS(a.Cert, nil, a.leaf("x", nil)), false); got.err != nil {
 		t.Errorf("a good one did not: %v", got.err)
 	}
-	sha1 := *leaf
+	sha1 := *pair.Cert
 	sha1.SignatureAlgorithm = x509.SHA1WithRSA
-	sha1.PublicKey = a.cert.PublicKey
+	sha1.PublicKey = a.Cert.PublicKey
 	if err := good.checkFileStrength("f.crt", []*x509.Certificate{&sha1}); err == nil || !strings.Contains(err.Error(), "f.crt") || !strings.Contains(fault.From(err).Hint, "-sha256") {
 		t.Errorf("SHA-1: %v", err)
 	}
@@ -281,7 +272,7 @@ func TestSecureOutgoing(t *testing.T) {
 	c := l.mutual(a)
 	c.RootsFile, c.TrustedCAFile, c.ClientCertAuth = c.TrustedCAFile, "", false
 	s := l.stand(GateOptions{TLS: l.identity(c), Routes: ServeWeb, Open: true})
-	roots := l.file("roots.crt", certs.EncodeCertificates(a.cert))
+	roots := l.file("roots.crt", certs.EncodeCertificates(a.Cert))
 	for _, test := range []struct {
 		name string
 		o    Outbound

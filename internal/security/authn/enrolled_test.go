@@ -16,31 +16,22 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // enrolledPair returns a certificate with the given unit, or a CA if by is the zero Pair.
 func enrolledPair(t *testing.T, by Pair, name, unit string, life time.Duration) Pair {
 	t.Helper()
-	key, err := certs.GenerateKey(rand.Reader)
-	serial, err2 := certs.NewSerial(rand.Reader)
-	if err := errors.Join(err, err2); err != nil {
-		t.Fatal(err)
-	}
+	key := testca.NewKey(t)
 	c := &x509.Certificate{
-		SerialNumber: serial, Subject: pkix.Name{CommonName: name, OrganizationalUnit: []string{unit}}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(life),
+		Subject: pkix.Name{CommonName: name, OrganizationalUnit: []string{unit}}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(life),
 		BasicConstraintsValid: true, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
 	if by.Key == nil {
 		c.Subject.Organization = []string{name}
 		c.IsCA, c.KeyUsage, by = true, x509.KeyUsageCertSign, Pair{Chain: []*x509.Certificate{c}, Key: key}
 	}
-	der, err := x509.CreateCertificate(rand.Reader, c, by.Chain[0], key.Public(), by.Key)
-	if err == nil {
-		c, err = x509.ParseCertificate(der)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	c = testca.Sign(t, c, key, &testca.Pair{Cert: by.Chain[0], Key: by.Key}).Cert
 	return Pair{Chain: []*x509.Certificate{c}, Key: key}
 }
 

@@ -21,7 +21,7 @@ func TestCloseExpired(t *testing.T) {
 	id := l.identity(l.mutual(a))
 	s, start := l.stand(GateOptions{TLS: id, Open: true}), l.clock().Truncate(time.Second)
 	client := func(name string, life time.Duration) *tls.Config {
-		return clientTLS(a.cert, nil, a.leaf(name, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = start.Add(-time.Hour), start.Add(life) }))
+		return clientTLS(a.Cert, nil, a.leaf(name, func(c *x509.Certificate) { c.NotBefore, c.NotAfter = start.Add(-time.Hour), start.Add(life) }))
 	}
 	remain := func(at time.Duration, want int) {
 		t.Helper()
@@ -122,14 +122,14 @@ func TestAcceptedHook(t *testing.T) {
 	good, revoked := a.leaf("good", nil), a.leaf("revoked", nil)
 	used, env := make(chan policy.Certificate, 8), l.env()
 	env.Accepted = func(c policy.Certificate, _ *x509.Certificate) { used <- c }
-	env.Revoked = func(c policy.Certificate) (bool, error) { return c == certs.Name(revoked.Leaf, a.cert), nil }
+	env.Revoked = func(c policy.Certificate) (bool, error) { return c == certs.Name(revoked.Leaf, a.Cert), nil }
 	s := l.stand(GateOptions{TLS: l.identityIn(l.mutual(a), env)})
 	for _, cert := range []tls.Certificate{revoked, makeAuthority(t, "other").leaf("stranger", nil)} {
-		if s.get(t, clientTLS(a.cert, nil, cert), false).err == nil || len(used) != 0 {
+		if s.get(t, clientTLS(a.Cert, nil, cert), false).err == nil || len(used) != 0 {
 			t.Fatalf("%s is accepted, or counts as used", cert.Leaf.Subject)
 		}
 	}
-	if got := s.get(t, clientTLS(a.cert, nil, good), false); got.err != nil || len(used) != 1 || <-used != certs.Name(good.Leaf, a.cert) {
+	if got := s.get(t, clientTLS(a.Cert, nil, good), false); got.err != nil || len(used) != 1 || <-used != certs.Name(good.Leaf, a.Cert) {
 		t.Errorf("the good certificate does not count as used: %v", got.err)
 	}
 }

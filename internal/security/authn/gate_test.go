@@ -22,6 +22,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestOnePort: every kind of client finds its server on one TLS port and on one plain port, as the same principal.
@@ -40,17 +41,17 @@ func TestOnePort(t *testing.T) {
 			name, proto string
 			got         answer
 		}{
-			{"HTTP/1.1 by ALPN", "HTTP/1.1", s.get(t, clientTLS(a.cert, []string{"http/1.1"}, me), false)},
-			{"HTTP/1.1 without ALPN", "HTTP/1.1", s.get(t, clientTLS(a.cert, nil, me), false)},
-			{"HTTP/2 web client", "HTTP/2.0", s.get(t, clientTLS(a.cert, nil, me), true)},
-			{"grpc-go", "", s.call(t, credentials.NewTLS(clientTLS(a.cert, nil, me)))},
-			{"gRPC that offers http/1.1 too", "", s.call(t, credentials.NewTLS(clientTLS(a.cert, []string{"h2", "http/1.1"}, me)))},
+			{"HTTP/1.1 by ALPN", "HTTP/1.1", s.get(t, clientTLS(a.Cert, []string{"http/1.1"}, me), false)},
+			{"HTTP/1.1 without ALPN", "HTTP/1.1", s.get(t, clientTLS(a.Cert, nil, me), false)},
+			{"HTTP/2 web client", "HTTP/2.0", s.get(t, clientTLS(a.Cert, nil, me), true)},
+			{"grpc-go", "", s.call(t, credentials.NewTLS(clientTLS(a.Cert, nil, me)))},
+			{"gRPC that offers http/1.1 too", "", s.call(t, credentials.NewTLS(clientTLS(a.Cert, []string{"h2", "http/1.1"}, me)))},
 		} {
 			if tc.got.err != nil || tc.got.who != holder || tc.got.proto != tc.proto {
 				t.Errorf("%s: %+v", tc.name, tc.got)
 			}
 		}
-		until(t, "five connections", func() bool { n := s.Counts(); return n.GRPC-before.GRPC+n.Web-before.Web == 5 })
+		testkit.Until(t, "five connections", func() bool { n := s.Counts(); return n.GRPC-before.GRPC+n.Web-before.Web == 5 })
 		if n := s.Counts().GRPC - before.GRPC; n != 1 {
 			t.Errorf("%d connections went to grpc-go's own server; want 1", n)
 		}
@@ -62,7 +63,7 @@ func TestOnePort(t *testing.T) {
 		if got := s.call(t, plainCreds()); got.err != nil || got.who != anonymous {
 			t.Errorf("plain gRPC: %+v", got)
 		}
-		until(t, "plain gRPC on grpc-go's own server", func() bool { return s.Counts().GRPC > 0 })
+		testkit.Until(t, "plain gRPC on grpc-go's own server", func() bool { return s.Counts().GRPC > 0 })
 	}
 	closed := l.stand(GateOptions{Plain: true})
 	if got := closed.get(t, nil, false); got.who != describe(policy.Principal{}) {
@@ -71,13 +72,14 @@ func TestOnePort(t *testing.T) {
 	if got := secure.get(t, nil, false); got.err == nil && got.who != "" {
 		t.Errorf("plain text on a TLS port: %+v", got)
 	}
-	if got := plain.get(t, clientTLS(a.cert, nil, me), false); got.err == nil {
+	if got := plain.get(t, clientTLS(a.Cert, nil, me), false); got.err == nil {
 		t.Errorf("TLS on a plain port: %+v", got)
 	}
 }
 
 // TestCurl: the real curl, with each of its HTTP versions.
 func TestCurl(t *testing.T) {
+	testkit.Slow(t)
 	curl, err := exec.LookPath("curl")
 	if err != nil {
 		t.Skip("no curl here")
@@ -117,24 +119,24 @@ func TestSplitPorts(t *testing.T) {
 	me := a.leaf("me", nil)
 	rpc, web := l.stand(GateOptions{TLS: id, Routes: ServeGRPC, Open: true}), l.stand(GateOptions{TLS: id, Routes: ServeWeb, Open: true})
 	for _, protocols := range [][]string{{"h2"}, {"h2", "http/1.1"}} {
-		if got := rpc.call(t, credentials.NewTLS(clientTLS(a.cert, protocols, me))); got.err != nil {
+		if got := rpc.call(t, credentials.NewTLS(clientTLS(a.Cert, protocols, me))); got.err != nil {
 			t.Errorf("gRPC offering %q on the gRPC port: %v", protocols, got.err)
 		}
 	}
-	until(t, "two connections", func() bool { return rpc.Counts().GRPC == 2 })
-	if got := rpc.get(t, clientTLS(a.cert, []string{"http/1.1"}, me), false); got.err == nil {
+	testkit.Until(t, "two connections", func() bool { return rpc.Counts().GRPC == 2 })
+	if got := rpc.get(t, clientTLS(a.Cert, []string{"http/1.1"}, me), false); got.err == nil {
 		t.Errorf("HTTP/1.1 on the gRPC port: %+v", got)
 	}
 	l.log.await(t, "rejected connection", "this port supports only gRPC (h2)")
 	for _, h2 := range []bool{false, true} {
-		if got := web.get(t, clientTLS(a.cert, nil, me), h2); got.err != nil {
+		if got := web.get(t, clientTLS(a.Cert, nil, me), h2); got.err != nil {
 			t.Error(got.err)
 		}
 	}
-	if got := rpc.call(t, credentials.NewTLS(clientTLS(a.cert, nil))); got.err == nil {
+	if got := rpc.call(t, credentials.NewTLS(clientTLS(a.Cert, nil))); got.err == nil {
 		t.Error("the gRPC port took a client without certificate")
 	}
-	if got := web.get(t, clientTLS(a.cert, nil), true); got.err == nil {
+	if got := web.get(t, clientTLS(a.Cert, nil), true); got.err == nil {
 		t.Error("the web port took a client without certificate")
 	}
 }
@@ -175,7 +177,7 @@ func TestHalfOpen(t *testing.T) {
 	}
 	// Another address comes through at once.
 	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
-	c, err := (&tls.Dialer{NetDialer: from, Config: clientTLS(a.cert, nil, a.leaf("me", nil))}).DialContext(t.Context(), "tcp", s.address)
+	c, err := (&tls.Dialer{NetDialer: from, Config: clientTLS(a.Cert, nil, a.leaf("me", nil))}).DialContext(t.Context(), "tcp", s.address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,8 +191,8 @@ func TestHalfOpen(t *testing.T) {
 	for _, c := range silent {
 		c.Close()
 	}
-	until(t, "no handshake pending", func() bool { return s.Counts().Pending == 0 })
-	if got := s.get(t, clientTLS(a.cert, nil, a.leaf("me", nil)), false); got.err != nil {
+	testkit.Until(t, "no handshake pending", func() bool { return s.Counts().Pending == 0 })
+	if got := s.get(t, clientTLS(a.Cert, nil, a.leaf("me", nil)), false); got.err != nil {
 		t.Fatal(got.err)
 	}
 }
@@ -200,7 +202,7 @@ func TestMaxConnections(t *testing.T) {
 	l := newLab(t)
 	a := makeAuthority(t, "CA")
 	s := l.stand(GateOptions{TLS: l.identity(l.mutual(a)), MaxConnections: 2, Now: l.bursts})
-	config := clientTLS(a.cert, nil, a.leaf("me", nil))
+	config := clientTLS(a.Cert, nil, a.leaf("me", nil))
 	one, _ := s.session(t, config)
 	s.session(t, config)
 	if got := s.get(t, config, false); got.err == nil {
@@ -208,7 +210,7 @@ func TestMaxConnections(t *testing.T) {
 	}
 	l.log.await(t, "rejected connection", errTooManyConnections.Error())
 	one.Close()
-	until(t, "there is room again", func() bool { return s.open.Load() == 1 })
+	testkit.Until(t, "there is room again", func() bool { return s.open.Load() == 1 })
 	if got := s.get(t, config, false); got.err != nil {
 		t.Fatal(got.err)
 	}
@@ -219,9 +221,7 @@ func TestMaxConnections(t *testing.T) {
 
 // TestHandshakeDeadline: a client that stops in the middle is closed after handshakeTimeout, and the log says so.
 func TestHandshakeDeadline(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes the 10 seconds of the limit")
-	}
+	testkit.Slow(t)
 	l := newLab(t)
 	a := makeAuthority(t, "CA")
 	for _, s := range []*stand{l.stand(GateOptions{TLS: l.identity(l.mutual(a))}), l.stand(GateOptions{Plain: true})} {
@@ -247,7 +247,7 @@ func TestGateEnds(t *testing.T) {
 	l := newLab(t)
 	a := makeAuthority(t, "CA")
 	s := l.stand(GateOptions{TLS: l.identity(l.mutual(a)), MaxHandshakes: 1, MaxHandshakesPerAddress: 1})
-	conn, ended := s.session(t, clientTLS(a.cert, nil, a.leaf("me", nil)))
+	conn, ended := s.session(t, clientTLS(a.Cert, nil, a.leaf("me", nil)))
 	var half []net.Conn
 	for range 3 {
 		c, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", s.address)
@@ -257,7 +257,7 @@ func TestGateEnds(t *testing.T) {
 		defer c.Close()
 		half = append(half, c)
 	}
-	until(t, "4 connections", func() bool { return s.Counts().Accepted == 4 })
+	testkit.Until(t, "4 connections", func() bool { return s.Counts().Accepted == 4 })
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -493,7 +493,7 @@ func TestUnixSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.standOn(socket, GateOptions{TLS: l.identity(l.mutual(a)), Open: true})
-	tr := &http.Transport{TLSClientConfig: clientTLS(a.cert, nil, a.leaf("me", nil)), DisableKeepAlives: true,
+	tr := &http.Transport{TLSClientConfig: clientTLS(a.Cert, nil, a.leaf("me", nil)), DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return (&net.Dialer{}).DialContext(ctx, "unix", path)
 		}}
@@ -522,7 +522,7 @@ func TestSilentProbe(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Close()
-	until(t, "the end of the probe", func() bool { return s.Counts().Rejected == 1 })
+	testkit.Until(t, "the end of the probe", func() bool { return s.Counts().Rejected == 1 })
 	if strings.Contains(l.log.String(), "rejected connection") {
 		t.Error(l.log.String())
 	}
@@ -537,15 +537,15 @@ func TestServerEndsFirst(t *testing.T) {
 	if err := s.Web().Close(); err != nil {
 		t.Fatal(err)
 	}
-	known := clientTLS(a.cert, nil, a.leaf("me", nil))
+	known := clientTLS(a.Cert, nil, a.leaf("me", nil))
 	if got := s.get(t, known, false); got.err == nil {
 		t.Fatal("an ended server answered")
 	}
-	if got := s.get(t, clientTLS(a.cert, nil), false); got.err == nil {
+	if got := s.get(t, clientTLS(a.Cert, nil), false); got.err == nil {
 		t.Fatal("a stranger was answered")
 	}
 	l.log.await(t, "rejected connection on client endpoint", "didn't provide a certificate")
-	until(t, "no handshake pending", func() bool { return s.Counts().Pending == 0 })
+	testkit.Until(t, "no handshake pending", func() bool { return s.Counts().Pending == 0 })
 	if n := strings.Count(l.log.String(), "rejected connection"); n != 1 {
 		t.Error(l.log.String())
 	}

@@ -2,14 +2,14 @@ package authn
 
 import (
 	"bytes"
-	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"io"
 	"net"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // countedSocket counts writes, and fails them once it is told to.
@@ -28,15 +28,10 @@ func (s *countedSocket) Write(b []byte) (int, error) {
 
 // gatheringPair returns a connection after its handshake, its socket, and the client.
 func gatheringPair(t *testing.T) (net.Conn, *countedSocket, *tls.Conn) {
-	public, key, _ := ed25519.GenerateKey(rand.Reader)
-	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, key)
-	if err != nil {
-		t.Fatal(err)
-	}
 	near, far := net.Pipe()
 	socket := &countedSocket{Conn: near}
 	below := &conn{Conn: socket, budget: -1, registry: NewRegistry()}
-	server := tls.Server(below, &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, SessionTicketsDisabled: true})
+	server := tls.Server(below, &tls.Config{Certificates: []tls.Certificate{testca.New(t, "server").TLS()}, SessionTicketsDisabled: true})
 	client, shaken := tls.Client(far, &tls.Config{InsecureSkipVerify: true}), make(chan error)
 	t.Cleanup(func() { far.Close() })
 	go func() { shaken <- client.Handshake() }()

@@ -7,7 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/pem"
 	"fmt"
 	"io"
@@ -18,7 +17,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -33,6 +32,8 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // lab is one test's clock, log, registry and files.
@@ -40,7 +41,7 @@ type lab struct {
 	t        *testing.T
 	dir      string
 	registry *Registry
-	log      *logBook
+	log      labLog
 
 	mu    sync.Mutex
 	now   time.Time
@@ -50,7 +51,7 @@ type lab struct {
 func newLab(t *testing.T) *lab {
 	t.Helper()
 	t.Parallel()
-	return &lab{t: t, dir: t.TempDir(), registry: NewRegistry(), log: &logBook{grown: make(chan struct{}, 1)}, now: time.Now()}
+	return &lab{t: t, dir: t.TempDir(), registry: NewRegistry(), log: labLog{testkit.NewLog(t, "the listeners")}, now: time.Now()}
 }
 
 func (l *lab) clock() time.Time {
@@ -113,120 +114,49 @@ func (l *lab) identityIn(c Config, env Env) *Identity {
 	return id
 }
 
-// logBook collects log lines and wakes those who wait for one.
-type logBook struct {
-	mu    sync.Mutex
-	text  bytes.Buffer
-	grown chan struct{}
-}
+// labLog is the log of a lab.
+type labLog struct{ *testkit.Log }
 
-func (b *logBook) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.text.Write(p)
-	select {
-	case b.grown <- struct{}{}:
-	default:
-	}
-	return len(p), nil
-}
+func (l labLog) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
-func (b *logBook) logger() *slog.Logger { return slog.New(slog.NewTextHandler(b, nil)) }
-
-func (b *logBook) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
-}
-
-// await waits for a line that holds all of parts.
-func (b *logBook) await(t *testing.T, parts ...string) {
+// await waits for a single line that contains all parts.
+func (l labLog) await(t *testing.T, parts ...string) {
 	t.Helper()
-	late := time.After(5 * time.Second)
-	for {
-		for line := range strings.SplitSeq(b.String(), "\n") {
-			all := true
-			for _, p := range parts {
-				all = all && strings.Contains(line, p)
-			}
-			if all {
-				return
-			}
-		}
-		select {
-		case <-b.grown:
-		case <-late:
-			text := b.String()
-			t.Fatalf("no log line with %q in:\n%s", parts, text[max(0, len(text)-3000):])
-		}
-	}
+	testkit.Until(t, fmt.Sprintf("a log line contains %q", parts), func() bool {
+		return slices.ContainsFunc(strings.Split(l.String(), "\n"), func(line string) bool {
+			return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) })
+		})
+	})
 }
 
-// authority is a CA of a test, outside Holdfast's own profiles.
+// authority is a CA whose certificates stay valid while a test advances the clock.
 type authority struct {
-	t    *testing.T
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
+	*testca.Pair
+	t *testing.T
+}
+
+func longLived(c *x509.Certificate) {
+	c.NotBefore, c.NotAfter = time.Now().Add(-24*time.Hour), time.Now().Add(90*24*time.Hour)
 }
 
 func makeAuthority(t *testing.T, name string) *authority {
-	t.Helper()
-	a := &authority{t: t}
-	a.key, _ = certs.GenerateKey(rand.Reader)
-	a.cert = a.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, IsCA: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-	}, nil, a.key)
-	return a
+	return &authority{testca.New(t, name, longLived), t}
 }
 
-// under makes an intermediate of a.
+// under returns an intermediate CA of a.
 func (a *authority) under(name string) *authority {
-	a.t.Helper()
-	b := &authority{t: a.t}
-	b.key, _ = certs.GenerateKey(rand.Reader)
-	b.cert = a.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, IsCA: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-	}, a.cert, b.key)
-	return b
+	return &authority{a.Issue(name, testca.AsCA, longLived), a.t}
 }
 
-func (a *authority) sign(t, parent *x509.Certificate, key *ecdsa.PrivateKey) *x509.Certificate {
-	a.t.Helper()
-	if parent == nil {
-		parent = t
-	}
-	if t.SerialNumber == nil {
-		t.SerialNumber, _ = certs.NewSerial(rand.Reader)
-	}
-	if t.NotAfter.IsZero() {
-		t.NotBefore, t.NotAfter = time.Now().Add(-24*time.Hour), time.Now().Add(90*24*time.Hour)
-	}
-	t.BasicConstraintsValid = true
-	der, err := x509.CreateCertificate(rand.Reader, t, parent, key.Public(), a.key)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	c, err := x509.ParseCertificate(der)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	return c
-}
-
-// leaf makes a certificate for 127.0.0.1 and localhost, both usages, changed by edit.
+// leaf returns a certificate followed by chain. If edit is not nil, it changes the template.
 func (a *authority) leaf(name string, edit func(*x509.Certificate), chain ...*x509.Certificate) tls.Certificate {
 	a.t.Helper()
-	key, _ := certs.GenerateKey(rand.Reader)
-	t := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, DNSNames: []string{"localhost"},
-	}
-	if edit != nil {
-		edit(t)
-	}
-	c := a.sign(t, a.cert, key)
-	pair := tls.Certificate{Certificate: [][]byte{c.Raw}, PrivateKey: key, Leaf: c}
+	pair := a.Issue(name, longLived, func(c *x509.Certificate) {
+		c.BasicConstraintsValid = true
+		if edit != nil {
+			edit(c)
+		}
+	}).TLS()
 	for _, i := range chain {
 		pair.Certificate = append(pair.Certificate, i.Raw)
 	}
@@ -240,7 +170,7 @@ func (a *authority) crl(number int64, next time.Time, certificates ...tls.Certif
 	for _, c := range certificates {
 		lines = append(lines, certs.Revocation{Serial: c.Leaf.SerialNumber, At: time.Now()})
 	}
-	der, err := certs.SignCRL(certs.Source{Now: time.Now().Add(-48*time.Hour + time.Duration(number)*time.Minute), Rand: rand.Reader}, certs.Authority{Certificate: a.cert, Signer: a.key}, big.NewInt(number), next, lines)
+	der, err := certs.SignCRL(certs.Source{Now: time.Now().Add(-48*time.Hour + time.Duration(number)*time.Minute), Rand: rand.Reader}, certs.Authority{Certificate: a.Cert, Signer: a.Key}, big.NewInt(number), next, lines)
 	if err != nil {
 		a.t.Fatal(err)
 	}
@@ -274,7 +204,7 @@ func (l *lab) mutual(a *authority) Config {
 	l.t.Helper()
 	c := Config{Side: ClientSide, ClientCertAuth: true, MinVersion: "TLS1.2"}
 	c.CertFile, c.KeyFile = l.pair("server", a.leaf("server", nil))
-	c.TrustedCAFile = l.file("ca.crt", certs.EncodeCertificates(a.cert))
+	c.TrustedCAFile = l.file("ca.crt", certs.EncodeCertificates(a.Cert))
 	return c
 }
 
@@ -443,16 +373,6 @@ func mustLive(t *testing.T, c *tls.Conn, ended <-chan struct{}) {
 	case <-ended:
 		t.Fatal("the connection was cut")
 	default:
-	}
-}
-
-// until waits for something that happens soon in another goroutine and that nothing announces.
-func until(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for late := time.Now().Add(5 * time.Second); !is(); runtime.Gosched() {
-		if time.Now().After(late) {
-			t.Fatal("waited in vain for " + what)
-		}
 	}
 }
 

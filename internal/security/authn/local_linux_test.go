@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // asUser calls f on a thread that has the given effective user and supplementary group. The thread
@@ -95,6 +96,7 @@ func askLocal(t *testing.T, path string) string {
 }
 
 func TestAdminSocketRefusesOtherUsers(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	dir := sharedDir(t)
 	for _, c := range []struct {
@@ -122,6 +124,7 @@ func TestAdminSocketRefusesOtherUsers(t *testing.T) {
 }
 
 func TestClientRefusesUntrustedSocket(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	for mode, want := range map[os.FileMode]error{0o755: nil, 0o777 | os.ModeSticky: ErrUntrustedSocket} {
 		parent := sharedDir(t)

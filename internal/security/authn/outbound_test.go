@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestDialPinned: a joiner talks to a server under the pinned root only, and for the address that it dialled.
@@ -86,8 +87,8 @@ func TestOutboundConfig(t *testing.T) {
 	a := makeAuthority(t, "CA")
 	s := l.stand(GateOptions{TLS: l.identity(l.mutual(a)), Routes: ServeWeb})
 	certFile, keyFile := l.pair("me", a.leaf("me", nil))
-	caFile := l.file("ca.crt", certs.EncodeCertificates(a.cert))
-	otherCA := l.file("other.crt", certs.EncodeCertificates(makeAuthority(t, "CA").cert))
+	caFile := l.file("ca.crt", certs.EncodeCertificates(a.Cert))
+	otherCA := l.file("other.crt", certs.EncodeCertificates(makeAuthority(t, "CA").Cert))
 	ask := func(o Outbound) error {
 		config, err := OutboundConfig(o, l.env())
 		if err != nil {
@@ -120,7 +121,7 @@ func TestManyWebRequests(t *testing.T) {
 	a := makeAuthority(t, "CA")
 	s := l.stand(GateOptions{TLS: l.identity(l.mutual(a)), Open: true})
 	for _, name := range []string{"alice", "bob"} {
-		tr := &http.Transport{TLSClientConfig: clientTLS(a.cert, nil, a.leaf(name, nil)), ForceAttemptHTTP2: true}
+		tr := &http.Transport{TLSClientConfig: clientTLS(a.Cert, nil, a.leaf(name, nil)), ForceAttemptHTTP2: true}
 		for range 20 {
 			req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+s.address+"/", nil)
 			res, err := tr.RoundTrip(req)
@@ -135,7 +136,7 @@ func TestManyWebRequests(t *testing.T) {
 		}
 		tr.CloseIdleConnections()
 	}
-	until(t, "two connections", func() bool { return s.Counts().Web == 2 })
+	testkit.Until(t, "two connections", func() bool { return s.Counts().Web == 2 })
 }
 
 // TestPossession: a stolen certificate without its key makes no principal, registers nothing and is refused.
@@ -150,13 +151,13 @@ func TestPossession(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		config := clientTLS(a.cert, nil, tls.Certificate{Certificate: stolen.Certificate, PrivateKey: thief})
+		config := clientTLS(a.Cert, nil, tls.Certificate{Certificate: stolen.Certificate, PrivateKey: thief})
 		config.MinVersion, config.MaxVersion = version, version
 		if got := s.get(t, config, false); got.err == nil {
 			t.Errorf("version %x: served as %s", version, got.who)
 		}
 	}
-	until(t, "two refusals", func() bool { return s.Counts().Rejected == 2 })
+	testkit.Until(t, "two refusals", func() bool { return s.Counts().Rejected == 2 })
 	if all, _ := l.registry.Count(); all != 0 || s.Counts().Web != 0 {
 		t.Error("a thief came through")
 	}

@@ -27,8 +27,7 @@ func TestRefusals(t *testing.T) {
 	c.CRLFile = l.file("crl.pem", crlPEM(a.crl(1, time.Now().Add(time.Hour), revoked)))
 	s := l.stand(GateOptions{TLS: l.identity(c), Open: true, Now: l.bursts})
 	day := 24 * time.Hour
-	plain := a.leaf("not a CA", nil)
-	sub := &authority{t: t, cert: plain.Leaf, key: plain.PrivateKey.(*ecdsa.PrivateKey)}
+	sub := &authority{a.Issue("not a CA", longLived, func(c *x509.Certificate) { c.BasicConstraintsValid = true }), t}
 
 	crowd := a.leaf("crowd", func(c *x509.Certificate) {
 		for i := range maxChainNames + 1 {
@@ -37,7 +36,7 @@ func TestRefusals(t *testing.T) {
 	})
 	long := a.leaf("long", nil)
 	for range maxChainCertificates {
-		long.Certificate = append(long.Certificate, a.under("filler").cert.Raw)
+		long.Certificate = append(long.Certificate, a.under("filler").Cert.Raw)
 	}
 	for name, tc := range map[string]struct {
 		certs []tls.Certificate
@@ -52,15 +51,15 @@ func TestRefusals(t *testing.T) {
 		"revoked":        {[]tls.Certificate{revoked}, "its CA revoked it"},
 		"too many names": {[]tls.Certificate{crowd}, "its chain has 1 certificates"},
 		"too long":       {[]tls.Certificate{long}, "its chain has 9 certificates"},
-		"signed by leaf": {[]tls.Certificate{sub.leaf("child", nil, sub.cert)}, "no CA that is trusted here signed it"},
+		"signed by leaf": {[]tls.Certificate{sub.leaf("child", nil, sub.Cert)}, "no CA that is trusted here signed it"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for proto, got := range map[string]answer{
-				"http/1.1": s.get(t, clientTLS(a.cert, nil, tc.certs...), false),
-				"h2 web":   s.get(t, clientTLS(a.cert, nil, tc.certs...), true),
-				"gRPC":     s.call(t, credentials.NewTLS(clientTLS(a.cert, nil, tc.certs...))),
-				"TLS 1.2":  s.get(t, tls12(clientTLS(a.cert, nil, tc.certs...)), false),
+				"http/1.1": s.get(t, clientTLS(a.Cert, nil, tc.certs...), false),
+				"h2 web":   s.get(t, clientTLS(a.Cert, nil, tc.certs...), true),
+				"gRPC":     s.call(t, credentials.NewTLS(clientTLS(a.Cert, nil, tc.certs...))),
+				"TLS 1.2":  s.get(t, tls12(clientTLS(a.Cert, nil, tc.certs...)), false),
 			} {
 				if got.err == nil {
 					t.Errorf("%s: served as %s", proto, got.who)
@@ -75,7 +74,7 @@ func TestRefusals(t *testing.T) {
 	}
 	t.Run("good", func(t *testing.T) {
 		t.Parallel()
-		good := clientTLS(a.cert, nil, a.leaf("alice", nil))
+		good := clientTLS(a.Cert, nil, a.leaf("alice", nil))
 		want := `kind=2 role=0 name="alice" open=true`
 		if got := s.get(t, good, false); got.err != nil || got.who != want {
 			t.Errorf("web: %+v", got)
@@ -99,10 +98,10 @@ func TestHandshakeBytes(t *testing.T) {
 	a := makeAuthority(t, "CA")
 	s := l.stand(GateOptions{TLS: l.identity(l.mutual(a))})
 	huge := a.leaf("huge", nil)
-	for len(huge.Certificate)*len(a.cert.Raw) < handshakeBytes+10_000 {
-		huge.Certificate = append(huge.Certificate, a.cert.Raw)
+	for len(huge.Certificate)*len(a.Cert.Raw) < handshakeBytes+10_000 {
+		huge.Certificate = append(huge.Certificate, a.Cert.Raw)
 	}
-	if got := s.get(t, clientTLS(a.cert, nil, huge), false); got.err == nil {
+	if got := s.get(t, clientTLS(a.Cert, nil, huge), false); got.err == nil {
 		t.Fatal("served")
 	}
 	l.log.await(t, "rejected connection", errHandshakeTooLong.Error())
@@ -144,11 +143,11 @@ func TestConfigRefused(t *testing.T) {
 		}
 	}
 	for name, i := range map[string]*Issued{
-		"no issuer":           {Server: Pair{Chain: []*x509.Certificate{a.cert}, Key: a.key}},
+		"no issuer":           {Server: Pair{Chain: []*x509.Certificate{a.Cert}, Key: a.Key}},
 		"open client side":    {NoClientCert: true},
-		"issuer without role": {Issuers: []Issuer{{Certificate: a.cert}}},
+		"issuer without role": {Issuers: []Issuer{{Certificate: a.Cert}}},
 		"issuer is a leaf":    {Issuers: []Issuer{{Certificate: a.leaf("x", nil).Leaf, Role: policy.RoleClient}}},
-		"wrong key":           {Server: Pair{Chain: []*x509.Certificate{a.leaf("x", nil).Leaf}, Key: a.key}, Issuers: []Issuer{{a.cert, policy.RoleClient}}},
+		"wrong key":           {Server: Pair{Chain: []*x509.Certificate{a.leaf("x", nil).Leaf}, Key: a.Key}, Issuers: []Issuer{{a.Cert, policy.RoleClient}}},
 	} {
 		if _, err := New(Config{Side: ClientSide, Issued: i}, l.env()); err == nil {
 			t.Errorf("issued, %s: accepted", name)
@@ -174,10 +173,10 @@ func TestTrustedCAAlone(t *testing.T) {
 	c := l.mutual(a)
 	c.ClientCertAuth = false
 	s := l.stand(GateOptions{TLS: l.identity(c), Open: true})
-	if got := s.get(t, clientTLS(a.cert, nil), false); got.err == nil {
+	if got := s.get(t, clientTLS(a.Cert, nil), false); got.err == nil {
 		t.Fatalf("served without certificate: %+v", got)
 	}
-	if got := s.get(t, clientTLS(a.cert, nil, a.leaf("root", nil)), false); got.who != `kind=2 role=0 name="" open=true` {
+	if got := s.get(t, clientTLS(a.Cert, nil, a.leaf("root", nil)), false); got.who != `kind=2 role=0 name="" open=true` {
 		t.Fatalf("%+v", got)
 	}
 }
@@ -199,7 +198,7 @@ func TestAllowedNames(t *testing.T) {
 		{cn, a.leaf("bob", nil), true}, {cn, a.leaf("Bob", nil), false}, {cn, a.leaf("", nil), false},
 		{host, wild, true}, {host, address, true}, {host, a.leaf("db.example.com", nil), false},
 	} {
-		if got := tc.s.get(t, clientTLS(a.cert, nil, tc.cert), false); (got.err == nil) != tc.ok {
+		if got := tc.s.get(t, clientTLS(a.Cert, nil, tc.cert), false); (got.err == nil) != tc.ok {
 			t.Errorf("%s %v: %v", tc.cert.Leaf.Subject, tc.cert.Leaf.DNSNames, got.err)
 		}
 	}
@@ -215,7 +214,7 @@ func TestNoResumption(t *testing.T) {
 	env.Revoked = func(policy.Certificate) (bool, error) { return bad, nil }
 	s := l.stand(GateOptions{TLS: l.identityIn(l.mutual(a), env)})
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		config := clientTLS(a.cert, nil, a.leaf("alice", nil))
+		config := clientTLS(a.Cert, nil, a.leaf("alice", nil))
 		config.MinVersion, config.MaxVersion = version, version
 		config.ClientSessionCache = tls.NewLRUClientSessionCache(8)
 		for range 3 {

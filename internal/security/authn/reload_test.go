@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestReloadCertificate: a new server certificate is shown on the next handshake; a broken one is not.
@@ -25,7 +26,7 @@ func TestReloadCertificate(t *testing.T) {
 	s := l.stand(GateOptions{TLS: id})
 	me := a.leaf("me", nil)
 	shown := func() string {
-		conn, _ := s.session(t, clientTLS(a.cert, nil, me))
+		conn, _ := s.session(t, clientTLS(a.Cert, nil, me))
 		return conn.ConnectionState().PeerCertificates[0].Subject.CommonName
 	}
 	if got := shown(); got != "server" {
@@ -79,10 +80,10 @@ func TestReloadSameSecond(t *testing.T) {
 	a := makeAuthority(t, "CA")
 	c := l.mutual(a)
 	one, two := makeAuthority(t, "CA one"), makeAuthority(t, "CA two")
-	onePEM, twoPEM := certs.EncodeCertificates(one.cert), certs.EncodeCertificates(two.cert)
+	onePEM, twoPEM := certs.EncodeCertificates(one.Cert), certs.EncodeCertificates(two.Cert)
 	for len(onePEM) != len(twoPEM) {
 		two = makeAuthority(t, "CA two")
-		twoPEM = certs.EncodeCertificates(two.cert)
+		twoPEM = certs.EncodeCertificates(two.Cert)
 	}
 	if err := os.WriteFile(c.TrustedCAFile, onePEM, 0o600); err != nil {
 		t.Fatal(err)
@@ -110,13 +111,13 @@ func TestReloadCA(t *testing.T) {
 	old, next := makeAuthority(t, "old CA"), makeAuthority(t, "next CA")
 	id := l.identity(l.mutual(old))
 	s := l.stand(GateOptions{TLS: id})
-	oldMe, nextMe := clientTLS(old.cert, nil, old.leaf("old me", nil)), clientTLS(old.cert, nil, next.leaf("next me", nil))
+	oldMe, nextMe := clientTLS(old.Cert, nil, old.leaf("old me", nil)), clientTLS(old.Cert, nil, next.leaf("next me", nil))
 	if got := s.get(t, nextMe, false); got.err == nil {
 		t.Fatal("the next CA is believed already")
 	}
 	_, ended := s.session(t, oldMe)
 
-	l.file("ca.crt", certs.EncodeCertificates(old.cert, next.cert))
+	l.file("ca.crt", certs.EncodeCertificates(old.Cert, next.Cert))
 	l.advance(id, reloadEvery)
 	if got := s.get(t, nextMe, false); got.err != nil {
 		t.Fatal(got.err)
@@ -130,7 +131,7 @@ func TestReloadCA(t *testing.T) {
 	}
 	l.log.await(t, "cannot be used", "--trusted-ca-file")
 
-	l.file("ca.crt", certs.EncodeCertificates(next.cert))
+	l.file("ca.crt", certs.EncodeCertificates(next.Cert))
 	l.advance(id, reloadEvery)
 	mustEnd(t, ended)
 	mustLive(t, conn, nextEnded)
@@ -151,9 +152,9 @@ func TestReloadCRL(t *testing.T) {
 			c.CRLFile = l.file("crl", encode(a.crl(1, time.Time{}.AddDate(3000, 0, 0))))
 			id := l.identity(c)
 			s := l.stand(GateOptions{TLS: id, Open: true})
-			_, ended := s.session(t, clientTLS(a.cert, nil, victim))
-			conn, otherEnded := s.session(t, clientTLS(a.cert, nil, bystander))
-			rpc, rpcEnded := grpcStream(t, s, credentials.NewTLS(clientTLS(a.cert, nil, victim)))
+			_, ended := s.session(t, clientTLS(a.Cert, nil, victim))
+			conn, otherEnded := s.session(t, clientTLS(a.Cert, nil, bystander))
+			rpc, rpcEnded := grpcStream(t, s, credentials.NewTLS(clientTLS(a.Cert, nil, victim)))
 			defer rpc()
 
 			l.file("crl", encode(a.crl(2, time.Now().Add(time.Hour), victim)))
@@ -161,11 +162,11 @@ func TestReloadCRL(t *testing.T) {
 			mustEnd(t, ended)
 			mustEnd(t, rpcEnded)
 			mustLive(t, conn, otherEnded)
-			if got := s.get(t, clientTLS(a.cert, nil, victim), false); got.err == nil {
+			if got := s.get(t, clientTLS(a.Cert, nil, victim), false); got.err == nil {
 				t.Fatal("the revoked one came in again")
 			}
 			l.log.await(t, "closing a connection whose certificate is no longer accepted", errRevoked.Error(), "CN=victim", victim.Leaf.SerialNumber.Text(16))
-			if n := l.registry.Holders(certs.Name(victim.Leaf, a.cert)); n != 0 {
+			if n := l.registry.Holders(certs.Name(victim.Leaf, a.Cert)); n != 0 {
 				t.Errorf("%d connections of the revoked one in the registry", n)
 			}
 
@@ -176,10 +177,10 @@ func TestReloadCRL(t *testing.T) {
 			} {
 				l.file("crl", data)
 				l.advance(id, reloadEvery)
-				if got := s.get(t, clientTLS(a.cert, nil, victim), false); got.err == nil {
+				if got := s.get(t, clientTLS(a.Cert, nil, victim), false); got.err == nil {
 					t.Fatalf("%s freed the revoked one", why)
 				}
-				if got := s.get(t, clientTLS(a.cert, nil, bystander), false); got.err != nil {
+				if got := s.get(t, clientTLS(a.Cert, nil, bystander), false); got.err != nil {
 					t.Fatalf("%s locked the bystander out: %v", why, got.err)
 				}
 			}
@@ -187,7 +188,7 @@ func TestReloadCRL(t *testing.T) {
 				t.Fatal(err)
 			}
 			l.advance(id, reloadEvery)
-			if got := s.get(t, clientTLS(a.cert, nil, victim), false); got.err == nil {
+			if got := s.get(t, clientTLS(a.Cert, nil, victim), false); got.err == nil {
 				t.Fatal("a list that is gone freed the revoked one")
 			}
 			l.log.await(t, "is older than the loaded CRL")
@@ -204,12 +205,12 @@ func TestCRLScope(t *testing.T) {
 	leafA, leafB := a.leaf("a", nil), b.leaf("b", nil)
 	twin := b.leaf("twin", func(c *x509.Certificate) { c.SerialNumber = leafA.Leaf.SerialNumber })
 	victim := a.leaf("not revoked by an impostor", nil)
-	leafM := middle.leaf("m", nil, middle.cert)
-	leafM2 := middle.leaf("m2", nil, middle.cert)
+	leafM := middle.leaf("m", nil, middle.Cert)
+	leafM2 := middle.leaf("m2", nil, middle.Cert)
 	soon := time.Now().Add(time.Hour)
 
 	c := l.mutual(a)
-	c.TrustedCAFile = l.file("ca.crt", certs.EncodeCertificates(a.cert, b.cert))
+	c.TrustedCAFile = l.file("ca.crt", certs.EncodeCertificates(a.Cert, b.Cert))
 	c.CRLFile = l.file("crl", crlPEM(a.crl(1, soon, leafA), impostor.crl(9, soon, victim), middle.crl(1, soon, leafM)))
 	id := l.identity(c)
 	s := l.stand(GateOptions{TLS: id})
@@ -217,7 +218,7 @@ func TestCRLScope(t *testing.T) {
 		cert tls.Certificate
 		ok   bool
 	}{{leafA, false}, {twin, true}, {leafB, true}, {victim, true}, {leafM, false}, {leafM2, true}} {
-		if got := s.get(t, clientTLS(a.cert, nil, tc.cert), false); (got.err == nil) != tc.ok {
+		if got := s.get(t, clientTLS(a.Cert, nil, tc.cert), false); (got.err == nil) != tc.ok {
 			t.Errorf("%s: %v", tc.cert.Leaf.Subject, got.err)
 		}
 	}
@@ -227,11 +228,11 @@ func TestCRLScope(t *testing.T) {
 	}
 
 	// The intermediate itself revoked: everything below it goes, live connections too.
-	_, ended := s.session(t, clientTLS(a.cert, nil, leafM2))
-	l.file("crl", crlPEM(a.crl(2, soon, leafA, tls.Certificate{Leaf: middle.cert})))
+	_, ended := s.session(t, clientTLS(a.Cert, nil, leafM2))
+	l.file("crl", crlPEM(a.crl(2, soon, leafA, tls.Certificate{Leaf: middle.Cert})))
 	l.advance(id, reloadEvery)
 	mustEnd(t, ended)
-	if got := s.get(t, clientTLS(a.cert, nil, leafM2), false); got.err == nil {
+	if got := s.get(t, clientTLS(a.Cert, nil, leafM2), false); got.err == nil {
 		t.Error("a certificate of a revoked intermediate came in")
 	}
 }
@@ -241,7 +242,7 @@ func TestRevokedHook(t *testing.T) {
 	l := newLab(t)
 	a := makeAuthority(t, "CA")
 	me := a.leaf("me", nil)
-	name := certs.Name(me.Leaf, a.cert)
+	name := certs.Name(me.Leaf, a.Cert)
 	answers := make(chan error, 8) // nil: not revoked
 	errRow := errors.New("disk on fire")
 	env := l.env()
@@ -259,7 +260,7 @@ func TestRevokedHook(t *testing.T) {
 		}
 	}
 	s := l.stand(GateOptions{TLS: l.identityIn(l.mutual(a), env)})
-	config := clientTLS(a.cert, nil, me)
+	config := clientTLS(a.Cert, nil, me)
 	answers <- nil
 	answers <- nil
 	_, ended := s.session(t, config)
@@ -285,7 +286,7 @@ func TestRevokedHook(t *testing.T) {
 	if got := s.get(t, config, false); got.err == nil {
 		t.Error("a revocation during the handshake was missed")
 	}
-	until(t, "no connection in the registry", func() bool { all, _ := l.registry.Count(); return all == 0 })
+	testkit.Until(t, "no connection in the registry", func() bool { all, _ := l.registry.Count(); return all == 0 })
 }
 
 // TestRevokedIntermediate: a row that revokes an intermediate keeps out what it signed.
@@ -293,14 +294,14 @@ func TestRevokedIntermediate(t *testing.T) {
 	l := newLab(t)
 	a := makeAuthority(t, "CA")
 	sub := a.under("sub")
-	gone := certs.Name(sub.cert, a.cert)
+	gone := certs.Name(sub.Cert, a.Cert)
 	env := l.env()
 	env.Revoked = func(c policy.Certificate) (bool, error) { return c == gone, nil }
 	s := l.stand(GateOptions{TLS: l.identityIn(l.mutual(a), env)})
-	if got := s.get(t, clientTLS(a.cert, nil, sub.leaf("below", nil, sub.cert)), false); got.err == nil {
+	if got := s.get(t, clientTLS(a.Cert, nil, sub.leaf("below", nil, sub.Cert)), false); got.err == nil {
 		t.Error("a certificate of a revoked intermediate came in")
 	}
-	if got := s.get(t, clientTLS(a.cert, nil, a.leaf("beside", nil)), false); got.err != nil {
+	if got := s.get(t, clientTLS(a.Cert, nil, a.leaf("beside", nil)), false); got.err != nil {
 		t.Error(got.err)
 	}
 }
@@ -392,15 +393,15 @@ func TestCADirectory(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(l.dir, "cas", "below"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	l.file("cas/.hidden.pem", certs.EncodeCertificates(second.cert))
-	l.file("cas/below/second.pem", certs.EncodeCertificates(second.cert))
+	l.file("cas/.hidden.pem", certs.EncodeCertificates(second.Cert))
+	l.file("cas/below/second.pem", certs.EncodeCertificates(second.Cert))
 	if _, err := OutboundConfig(Outbound{CAFile: c.TrustedCAFile}, l.env()); err == nil {
 		t.Fatal("a directory without a CA is accepted")
 	}
-	l.file("cas/first.pem", certs.EncodeCertificates(first.cert))
+	l.file("cas/first.pem", certs.EncodeCertificates(first.Cert))
 	id := l.identity(c)
 	s := l.stand(GateOptions{TLS: id})
-	client := clientTLS(first.cert, nil, second.leaf("client", nil))
+	client := clientTLS(first.Cert, nil, second.leaf("client", nil))
 	expect := func(trusted bool) {
 		t.Helper()
 		l.advance(id, reloadEvery)
@@ -409,7 +410,7 @@ func TestCADirectory(t *testing.T) {
 		}
 	}
 	expect(false)
-	file := l.file("cas/second.pem", certs.EncodeCertificates(second.cert))
+	file := l.file("cas/second.pem", certs.EncodeCertificates(second.Cert))
 	expect(true)
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)

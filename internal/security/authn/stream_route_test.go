@@ -33,7 +33,7 @@ func TestStreamRoute(t *testing.T) {
 	go func() { served <- g.Serve() }()
 	client := a.leaf("ann", nil)
 	for want, offered := range map[string][]string{"": nil, "http/1.1": {"h2", "http/1.1"}, "h2": {"h2"}, "postgresql": {"postgresql", "x"}} {
-		config := clientTLS(a.cert, offered, client)
+		config := clientTLS(a.Cert, offered, client)
 		config.ServerName = "localhost"
 		c, err := tls.Dial("tcp", socket.Addr().String(), config)
 		if err != nil {

@@ -1,9 +1,11 @@
 package catalog
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -181,19 +183,19 @@ func (b *bench) fails(want map[int]string, ops ...Op) {
 	}
 }
 
-// dump returns every row of the engine.
+// dump returns every key of the engine with a digest of its value.
 func (b *bench) dump() string {
 	b.t.Helper()
 	it, err := b.e.NewIter(storage.Span{})
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	out := ""
+	var out strings.Builder
 	for ok := it.First(); ok; ok = it.Next() {
-		out += fmt.Sprintf("%x=%x\n", it.Key(), it.Value())
+		fmt.Fprintf(&out, "%x=%x\n", it.Key(), sha256.Sum256(it.Value()))
 	}
 	if err := it.Close(); err != nil {
 		b.t.Fatal(err)
 	}
-	return out
+	return out.String()
 }

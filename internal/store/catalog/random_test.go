@@ -106,11 +106,13 @@ func TestAgainstModel(t *testing.T) {
 		m.level = b.level
 		d := drawing{Rand: rand.New(rand.NewPCG(seed, 7)), m: m}
 		asked := questions()
-		indexes := map[Query]uint64{}
+		indexes, answers := map[Query]uint64{}, map[Query]string{}
+		for _, q := range asked {
+			answers[q] = printAnswer(m.answer(q))
+		}
 		failures, changes := 0, 0
 		for step := range 250 {
 			b.time += int64(d.IntN(3))
-			before := d.m
 			kv, cat := b.kv.Revision(), b.cat.Revision()
 			system := d.IntN(2) == 0
 			var batches [][]Op
@@ -148,10 +150,11 @@ func TestAgainstModel(t *testing.T) {
 				}
 				index := a.Index
 				a.Index = 0
-				if got, want := show(a), show(d.m.answer(q)); got != want {
-					t.Fatalf("seed %d step %d: %s\n%+v\nis      %s\nshould be %s", seed, step, describe(batches...), q, got, want)
+				want := printAnswer(d.m.answer(q))
+				if got := printAnswer(a); got != want {
+					t.Fatalf("seed %d step %d: %s\n%+v\ngot  %q\nwant %q", seed, step, describe(batches...), q, got, want)
 				}
-				changed := show(before.answer(q)) != show(d.m.answer(q))
+				changed := answers[q] != want
 				woken := b.woken(q)
 				if changed {
 					changes++
@@ -164,7 +167,7 @@ func TestAgainstModel(t *testing.T) {
 				case !woken && index != max(indexes[q], 1):
 					t.Fatalf("seed %d step %d: %+v was not woken, but its index went from %d to %d", seed, step, q, indexes[q], index)
 				}
-				indexes[q] = index
+				indexes[q], answers[q] = index, want
 			}
 		}
 		b.checkRows()
@@ -179,8 +182,6 @@ func mayFade(q Query, a Answer) bool {
 	return len(a.Checks)+len(a.Sessions) == 0 &&
 		(q.Kind == QueryServiceChecks || q.Kind == QueryNodeChecks || q.Kind == QueryNodeSessions)
 }
-
-func show(a Answer) string { return fmt.Sprintf("%q", printAnswer(a)) }
 
 func describe(batches ...[]Op) string {
 	s := ""

@@ -73,7 +73,7 @@ func TestReplace(t *testing.T) {
 			}
 			index := a.Index
 			a.Index = 0
-			return show(a), index
+			return printAnswer(a), index
 		}
 		for _, q := range questions() {
 			before[q], indexes[q] = look(q)

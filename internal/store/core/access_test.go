@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func (m *member) changeAccess(verb access.Verb, o access.Object) {
@@ -160,7 +161,7 @@ func TestBlockingAccessRead(t *testing.T) {
 		answer, err = m.Access.Read(m.ctx, reader, AccessRequest{MinIndex: self.View.Revision(), Wait: time.Hour})
 		return err
 	})
-	until(t, "the read waits", func() bool { return m.Lookups.count.Load() == 1 })
+	testkit.Until(t, "the read waits", func() bool { return m.Lookups.count.Load() == 1 })
 	m.changeAccess(access.Create, &access.Token{AccessorID: "new", SecretID: "s"})
 	if must(t, wait()); answer.View.TokenBySecret("s") == nil || m.Lookups.count.Load() != 0 {
 		t.Error("the read did not return the change")

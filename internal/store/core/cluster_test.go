@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/store/watch"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // trio returns the first of three members. It leads; the others have been connected for a long time.
@@ -180,7 +181,7 @@ func TestPromote(t *testing.T) {
 	var all []state.Member
 	promote := func() func() error {
 		wait := later(t, func() (err error) { all, err = m.Membership.MemberPromote(m.ctx, m.anon, added.ID); return err })
-		until(t, "waiting for the log's next tick", func() bool {
+		testkit.Until(t, "waiting for the log's next tick", func() bool {
 			m.leadership.mu.Lock()
 			defer m.leadership.mu.Unlock()
 			return m.leadership.tick != nil
@@ -233,7 +234,7 @@ func TestConfBusyIsTriedAgain(t *testing.T) {
 		_, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://b:1"}, true)
 		return err
 	})
-	until(t, "waiting for the clock", func() bool {
+	testkit.Until(t, "waiting for the clock", func() bool {
 		m.leadership.mu.Lock()
 		defer m.leadership.mu.Unlock()
 		return m.leadership.tick != nil
@@ -593,7 +594,7 @@ func TestInstall(t *testing.T) {
 	// A running reader keeps the old machine.
 	g := m.acquire()
 	installed := later(t, staged.Install)
-	until(t, "swapped", func() bool { return m.current.Load() != g })
+	testkit.Until(t, "swapped", func() bool { return m.current.Load() != g })
 	if page, err := g.machine.Space(mvcc.SpaceEtcd).Read(g.machine.Engine(), query("a").Query); err != nil || len(page.KVs) != 1 {
 		t.Fatal(page, err)
 	}

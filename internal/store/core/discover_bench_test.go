@@ -9,6 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // The benchmarks below come in pairs that do the same work with etcd's and with Consul's requests: neither may cost much more.
@@ -118,7 +119,7 @@ func wakeAll(b *testing.B, m *member, q catalog.Query, change func(i int) catalo
 				answered <- err
 			}()
 		}
-		until(b, "all wait, and nobody reads", func() bool { return m.Counters().Waiters == n && m.current.Load().refs.Load() == 1 })
+		testkit.Until(b, "all wait, and nobody reads", func() bool { return m.Counters().Waiters == n && m.current.Load().refs.Load() == 1 })
 		begun := time.Now()
 		next := m.discover(change(i))
 		for range n {

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/store/watch"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // configOf returns a configuration for secrets with these providers, in order: "gcm:NAME", "box:NAME" or "identity".
@@ -320,7 +321,7 @@ func TestNoPlaintextReachesTheLog(t *testing.T) {
 			Failure: []state.Op{{Put: &state.Put{Space: mvcc.SpaceEtcd, Key: []byte(sec2), Value: []byte("canary-three")}}}}, false)
 		return err
 	})
-	until(t, "the batch", func() bool {
+	testkit.Until(t, "the batch", func() bool {
 		m.loop.mu.Lock()
 		defer m.loop.mu.Unlock()
 		return len(m.loop.kept) == 1
@@ -353,7 +354,7 @@ func TestConfigurationChangesDuringAWrite(t *testing.T) {
 			_, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte(sec1), Value: []byte("v")})
 			return err
 		})
-		until(t, "the batch", func() bool {
+		testkit.Until(t, "the batch", func() bool {
 			m.loop.mu.Lock()
 			defer m.loop.mu.Unlock()
 			return len(m.loop.kept) == 1

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/store/watch"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestPutGetDelete(t *testing.T) {
@@ -196,7 +197,7 @@ func TestGroupCommit(t *testing.T) {
 			return err
 		}))
 	}
-	until(t, "all queued", func() bool { return m.proposals.waitingNow() == n })
+	testkit.Until(t, "all queued", func() bool { return m.proposals.waitingNow() == n })
 	m.loop.release()
 	seen := map[int64]bool{}
 	for i, wait := range waits {
@@ -233,7 +234,7 @@ func TestBatchesAreBounded(t *testing.T) {
 			return err
 		}))
 	}
-	until(t, "all queued", func() bool { return m.proposals.waitingNow() == 5 })
+	testkit.Until(t, "all queued", func() bool { return m.proposals.waitingNow() == 5 })
 	m.loop.release()
 	for _, wait := range waits {
 		must(t, wait())
@@ -249,7 +250,7 @@ func TestTooManyRequests(t *testing.T) {
 	m.loop.set(func() { m.loop.hold = true })
 	big := &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a"), Value: make([]byte, 700)}
 	first := later(t, func() error { _, err := m.Put(m.ctx, m.anon, big); return err })
-	until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
+	testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 	_, err := m.Put(m.ctx, m.anon, big)
 	want(t, err, ErrTooManyRequests)
 	m.loop.release()
@@ -274,9 +275,9 @@ func TestLargeRequests(t *testing.T) {
 	must(t, m.Publish(m.ctx, "a", nil))
 	m.loop.set(func() { m.loop.hold = true })
 	first := later(t, func() error { return put(1 << 20) })
-	until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
+	testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 	second := later(t, func() error { return put(limits.FirstMaxRequest + 1) })
-	until(t, "queued", func() bool { return m.proposals.waitingNow() == 2 })
+	testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 2 })
 	m.loop.release()
 	must(t, first())
 	must(t, second())
@@ -296,7 +297,7 @@ func TestTimeouts(t *testing.T) {
 		m := start(t, nil)
 		m.loop.set(func() { m.loop.hold = true })
 		wait := put(m)
-		until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
+		testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 		m.pass(m.timeout - 1)
 		if m.proposals.waitingNow() != 1 {
 			t.Fatal("too early")
@@ -312,7 +313,7 @@ func TestTimeouts(t *testing.T) {
 		m := start(t, nil)
 		m.loop.set(func() { m.loop.keep = true })
 		wait := put(m)
-		until(t, "pulled", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return len(m.loop.kept) == 1 })
+		testkit.Until(t, "pulled", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return len(m.loop.kept) == 1 })
 		m.pass(m.timeout)
 		want(t, wait(), ErrTimeout)
 		m.loop.release() // it is applied all the same, and answered to nobody
@@ -324,7 +325,7 @@ func TestTimeouts(t *testing.T) {
 		m := start(t, nil)
 		m.loop.set(func() { m.loop.keep = true })
 		wait := put(m)
-		until(t, "pulled", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return len(m.loop.kept) == 1 })
+		testkit.Until(t, "pulled", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return len(m.loop.kept) == 1 })
 		m.Lost(m.loop.kept[0], replica.ErrLeaderChanged)
 		m.pass(m.timeout)
 		want(t, wait(), ErrTimeoutLeaderFail)
@@ -333,7 +334,7 @@ func TestTimeouts(t *testing.T) {
 		m := start(t, nil)
 		m.loop.set(func() { m.loop.hold = true; m.loop.status.LeaderSince = m.time.Now().Add(1) })
 		wait := put(m)
-		until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
+		testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 		m.pass(m.timeout)
 		want(t, wait(), ErrTimeoutLeaderFail)
 	})
@@ -344,7 +345,7 @@ func TestTimeouts(t *testing.T) {
 			m.loop.status = replica.Status{Leadership: replica.Leadership{Leader: 9, Term: 1}, Peers: []replica.PeerStatus{{Peer: replica.Peer{ID: 9}}}}
 		})
 		wait := put(m)
-		until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
+		testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 		m.pass(m.timeout)
 		want(t, wait(), ErrTimeoutConnection)
 	})
@@ -358,7 +359,7 @@ func TestLostButNotLogged(t *testing.T) {
 		_, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a"), Value: []byte("1")})
 		return err
 	})
-	until(t, "pulled", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return len(m.loop.kept) == 1 })
+	testkit.Until(t, "pulled", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return len(m.loop.kept) == 1 })
 	var data []byte
 	m.loop.set(func() { data, m.loop.kept, m.loop.keep = m.loop.kept[0], nil, false })
 	m.Lost(data, replica.ErrDropped)
@@ -380,7 +381,7 @@ func TestDuplicateBatchIsAppliedOnce(t *testing.T) {
 		_, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a"), Value: []byte("1")})
 		return err
 	})
-	until(t, "pulled", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return len(m.loop.kept) == 1 })
+	testkit.Until(t, "pulled", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return len(m.loop.kept) == 1 })
 	again := bytes.Clone(m.loop.kept[0])
 	m.loop.release()
 	must(t, wait())
@@ -399,7 +400,7 @@ func TestCancellation(t *testing.T) {
 		_, err := m.Put(ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a"), Value: []byte("1")})
 		return err
 	})
-	until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
+	testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 	cancel()
 	want(t, wait(), context.Canceled)
 	m.loop.release()
@@ -420,7 +421,7 @@ func TestStopped(t *testing.T) {
 		_, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a")})
 		return err
 	})
-	until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
+	testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 	stream := m.NewWatchStream(m.anon, mvcc.SpaceEtcd)
 	received := later(t, func() error { _, err := stream.Recv(m.ctx); return err })
 	m.Close()
@@ -440,7 +441,7 @@ func TestReadWithoutLeader(t *testing.T) {
 	m.put("a", "1")
 	m.loop.set(func() { m.loop.block = true })
 	wait := later(t, func() error { _, err := m.Range(m.ctx, m.anon, query("a")); return err })
-	until(t, "asked", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return m.loop.reads == 1 })
+	testkit.Until(t, "asked", func() bool { m.loop.mu.Lock(); defer m.loop.mu.Unlock(); return m.loop.reads == 1 })
 	local := query("a")
 	local.Serializable = true
 	page, err := m.Range(m.ctx, m.anon, local)
@@ -451,7 +452,7 @@ func TestReadWithoutLeader(t *testing.T) {
 	// A caller that comes in the meantime joins the next round, and may stop waiting.
 	ctx, cancel := context.WithCancel(m.ctx)
 	joined := later(t, func() error { _, err := m.Range(ctx, m.anon, query("a")); return err })
-	until(t, "joined", func() bool { m.readRounds.mu.Lock(); defer m.readRounds.mu.Unlock(); return m.readRounds.next != nil })
+	testkit.Until(t, "joined", func() bool { m.readRounds.mu.Lock(); defer m.readRounds.mu.Unlock(); return m.readRounds.next != nil })
 	cancel()
 	want(t, joined(), context.Canceled)
 	m.pass(m.timeout + 1)
@@ -479,7 +480,7 @@ func TestReadRoundsAreShared(t *testing.T) {
 	for range 40 {
 		waits = append(waits, read())
 	}
-	until(t, "gathered", func() bool {
+	testkit.Until(t, "gathered", func() bool {
 		m.readRounds.mu.Lock()
 		defer m.readRounds.mu.Unlock()
 		return m.readRounds.next != nil && m.readRounds.next.members == 40

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/store/watch"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func (m *member) grant(id, ttl int64) {
@@ -435,7 +436,7 @@ func TestRenewWaitsForALeader(t *testing.T) {
 		}
 		return err
 	})
-	until(t, "waiting for the clock", func() bool {
+	testkit.Until(t, "waiting for the clock", func() bool {
 		follower.leadership.mu.Lock()
 		defer follower.leadership.mu.Unlock()
 		return follower.leadership.tick != nil
@@ -447,7 +448,7 @@ func TestRenewWaitsForALeader(t *testing.T) {
 	follower.loop.set(func() { follower.loop.status.Leader = 0 })
 	follower.pass(1)
 	wait = later(t, func() error { _, err := follower.Leases.LeaseRenew(follower.ctx, follower.anon, 1); return err })
-	until(t, "waiting for the clock", func() bool {
+	testkit.Until(t, "waiting for the clock", func() bool {
 		follower.leadership.mu.Lock()
 		defer follower.leadership.mu.Unlock()
 		return follower.leadership.tick != nil

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // discover applies a batch that must succeed, and returns its index.
@@ -62,7 +63,7 @@ func (m *member) blocked(ctx context.Context, who policy.Principal, r LookupRequ
 		found, err = m.Lookups.Lookup(ctx, who, r)
 		return err
 	})
-	until(m.t, "the lookup waits", func() bool { return m.Counters().Waiters == before+1 })
+	testkit.Until(m.t, "the lookup waits", func() bool { return m.Counters().Waiters == before+1 })
 	return func() (Answer, error) {
 		m.t.Helper()
 		err := wait()
@@ -304,7 +305,7 @@ func TestBlockingLookup(t *testing.T) {
 		m := start(t, nil)
 		m.waitFor(pair1("a"), 1)
 		// A waiting lookup may be between two reads; no read lasts for ever.
-		until(t, "only the present one holds the machine", func() bool { return m.current.Load().refs.Load() == 1 })
+		testkit.Until(t, "only the present one holds the machine", func() bool { return m.current.Load().refs.Load() == 1 })
 	})
 }
 
@@ -342,7 +343,7 @@ func TestBlockingLookupWithoutLeader(t *testing.T) {
 	// There is a leader again, but no tick has come yet: a new lookup waits, and ends when the leader is lost again.
 	m.loop.set(func() { m.loop.status.Leader = 9 })
 	strict = m.waitFor(pair1("a"), index)
-	until(t, "waiting for the clock", func() bool {
+	testkit.Until(t, "waiting for the clock", func() bool {
 		m.leadership.mu.Lock()
 		defer m.leadership.mu.Unlock()
 		return m.leadership.tick != nil
@@ -487,7 +488,7 @@ func TestFanOut(t *testing.T) {
 		go ask(pair1("a"))
 		go ask(catalog.Query{Kind: catalog.QueryPairs, Name: "a"})
 	}
-	until(t, "all wait", func() bool { return m.Counters().Waiters == 2*n })
+	testkit.Until(t, "all wait", func() bool { return m.Counters().Waiters == 2*n })
 	index = m.discover(kvSet("a", "2"))
 	for range 2 * n {
 		select {

@@ -244,7 +244,7 @@ const (
 
 func newEngine(t testing.TB) *storage.Engine {
 	t.Helper()
-	e, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "state", Split: mvcc.Split, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	e, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "state", Split: mvcc.Split, CacheBytes: 32 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -395,21 +395,6 @@ func later(t testing.TB, f func() error) func() error {
 			return err
 		case <-time.After(30 * time.Second):
 			return errors.New("still waiting after 30 s")
-		}
-	}
-}
-
-// until waits for a condition that another goroutine brings about.
-func until(t testing.TB, what string, f func() bool) {
-	t.Helper()
-	deadline := time.After(30 * time.Second)
-	tick := time.NewTicker(100 * time.Microsecond)
-	defer tick.Stop()
-	for !f() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatal("never: " + what)
 		}
 	}
 }

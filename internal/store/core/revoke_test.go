@@ -6,6 +6,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func (m *member) revoke(who policy.Principal, id int64) error {
@@ -26,7 +27,7 @@ func TestRevokeNamesItsRevision(t *testing.T) {
 		revoked, err = m.Leases.LeaseRevoke(m.ctx, m.anon, 1)
 		return err
 	})
-	until(t, "the revocation is queued", func() bool { return m.proposals.waitingNow() == 1 })
+	testkit.Until(t, "the revocation is queued", func() bool { return m.proposals.waitingNow() == 1 })
 	write := later(t, func() error {
 		res, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("other")})
 		if err == nil {
@@ -34,7 +35,7 @@ func TestRevokeNamesItsRevision(t *testing.T) {
 		}
 		return err
 	})
-	until(t, "both are queued", func() bool { return m.proposals.waitingNow() == 2 })
+	testkit.Until(t, "both are queued", func() bool { return m.proposals.waitingNow() == 2 })
 	m.loop.release()
 	must(t, revocation())
 	must(t, write())

@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func denied(t testing.TB, err error) {
@@ -330,7 +331,7 @@ func TestSessionRenewalsAreForwarded(t *testing.T) {
 		_, err := follower.Sessions.RenewSession(follower.ctx, follower.anon, sid(1))
 		return err
 	})
-	until(t, "waiting for the clock", func() bool {
+	testkit.Until(t, "waiting for the clock", func() bool {
 		follower.leadership.mu.Lock()
 		defer follower.leadership.mu.Unlock()
 		return follower.leadership.tick != nil

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // together runs a request of a member, and applies its entry on the other members before the calling one.
@@ -20,7 +21,7 @@ func together(t *testing.T, m *member, f func() error, others ...*member) []byte
 	m.loop.set(func() { m.loop.keep = true })
 	wait := later(t, f)
 	var data []byte
-	until(t, "in the log", func() bool {
+	testkit.Until(t, "in the log", func() bool {
 		m.loop.mu.Lock()
 		defer m.loop.mu.Unlock()
 		if len(m.loop.kept) > 0 {

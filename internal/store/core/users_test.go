@@ -23,6 +23,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func (m *member) canRead(who policy.Principal, key string) error {
@@ -206,12 +207,12 @@ func TestStoreChangesDuringAProposal(t *testing.T) {
 	root, alice := m.login("root", "secret"), m.login("alice", "pw-alice")
 	m.loop.set(func() { m.loop.hold = true })
 	add := later(t, func() error { return m.Users.UserAdd(m.ctx, root, "bob", "x", false) })
-	until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
+	testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 	put := later(t, func() error {
 		_, err := m.Put(m.ctx, alice, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a")})
 		return err
 	})
-	until(t, "queued", func() bool { return m.proposals.waitingNow() == 2 })
+	testkit.Until(t, "queued", func() bool { return m.proposals.waitingNow() == 2 })
 	m.loop.release()
 	must(t, add())
 	must(t, put())

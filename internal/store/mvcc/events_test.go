@@ -10,11 +10,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestEventsOfQuietKeys: between the changes of a span lie stretches of other keys, long and short. Events finds what a filter over all
 // events finds, and for few keys it does not read those stretches.
 func TestEventsOfQuietKeys(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	x := openInstance(t, vfs.NewMem(), indexLimits{maxLeaf, maxFanout})
 	defer x.close(t)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"hash/crc32"
-	"maps"
 	"slices"
 
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -14,6 +13,7 @@ import (
 type model struct {
 	rev, compacted int64
 	versions       map[string][]modelVersion // by key, oldest first
+	keys           []string                  // of versions, sorted
 	log            []RevisionEvents
 	leases         map[int64]Lease
 
@@ -58,7 +58,7 @@ func (m *model) at(key string, rev int64) (KV, bool) {
 
 func (m *model) live(span storage.Span, rev int64) []KV {
 	var out []KV
-	for _, key := range slices.Sorted(maps.Keys(m.versions)) {
+	for _, key := range m.keys {
 		if kv, ok := m.at(key, rev); ok && span.Contains([]byte(key)) {
 			out = append(out, kv)
 		}
@@ -98,6 +98,9 @@ func (m *model) put(key, value []byte, o PutOptions) (*KV, error) {
 
 func (m *model) push(kv KV, e Event) {
 	v := modelVersion{KV: kv, sub: len(m.pending), deleted: e.Type == EventDelete}
+	if i, found := slices.BinarySearch(m.keys, string(kv.Key)); !found {
+		m.keys = slices.Insert(m.keys, i, string(kv.Key))
+	}
 	m.versions[string(kv.Key)] = append(m.versions[string(kv.Key)], v)
 	e.KV = kv
 	m.pending = append(m.pending, e)
@@ -219,7 +222,7 @@ func (m *model) keyAt(key string, mod int64) (KV, bool) {
 
 func showKV(kv KV) string {
 	value := "-"
-	if len(kv.Value) >= maxSmallValue {
+	if len(kv.Value) > 256 { // quoting long values is slow
 		value = fmt.Sprintf("(%d bytes, CRC %08x)", len(kv.Value), crc32.ChecksumIEEE(kv.Value))
 	} else if kv.Value != nil {
 		value = fmt.Sprintf("%q", kv.Value)

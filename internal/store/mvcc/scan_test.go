@@ -10,11 +10,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestReadsOverDeletedKeys: the head of a queue lies behind all that was taken out. When reads keep stepping over those rows, the engine removes
 // them, though nobody writes any more. Reads of live keys make it rewrite nothing.
 func TestReadsOverDeletedKeys(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		e, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "data", Split: Split}) // with tables as large as a member's

@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // thinKEK hides nothing worth mentioning: the tests are about the log, not about keys.
@@ -314,24 +315,10 @@ func (c *cluster) restartClean(n *node) error {
 	return c.restart(n, n.fs)
 }
 
-// eventually waits for f. It polls: the members have no common event to wait for.
-func (c *cluster) eventually(what string, f func() bool) {
-	c.t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !f() {
-		select {
-		case <-tick.C:
-		case <-c.ctx.Done():
-			c.t.Fatalf("waited in vain: %s", what)
-		}
-	}
-}
-
 func (c *cluster) leader(among ...uint64) *node {
 	c.t.Helper()
 	var lead *node
-	c.eventually("a leader", func() bool {
+	testkit.Until(c.t, "there is a leader", func() bool {
 		for _, id := range among {
 			if c.nodes[id].r.Status().Self {
 				lead = c.nodes[id]
@@ -361,7 +348,7 @@ func (c *cluster) put(n *node, id string) {
 
 func (c *cluster) converge(ids ...uint64) {
 	c.t.Helper()
-	c.eventually("equal ledgers", func() bool {
+	testkit.Until(c.t, "the ledgers are equal", func() bool {
 		first := c.nodes[ids[0]].ledger.list()
 		for _, id := range ids[1:] {
 			if fmt.Sprint(c.nodes[id].ledger.list()) != fmt.Sprint(first) {

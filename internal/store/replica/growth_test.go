@@ -527,6 +527,7 @@ func (g *growth) step() {
 // TestGrowth lets clusters grow from one founder, shrink and be replaced under crashes. REPLICA_SEEDS sets how many;
 // REPLICA_SEED prints the trace of one.
 func TestGrowth(t *testing.T) {
+	t.Parallel()
 	current := uint64(0)
 	defer func() {
 		if p := recover(); p != nil || t.Failed() {

@@ -3,6 +3,8 @@ package replica
 import (
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestIdleTicks: a sole member without work ticks less often, and an event restores the usual
@@ -32,7 +34,7 @@ func TestIdleTicks(t *testing.T) {
 	}
 	self := Peer{ID: 1, URLs: []string{urlOf(1)}}
 	c, n, periods, fire := run(self)
-	c.eventually("slower ticks", func() bool {
+	testkit.Until(c.t, "the ticks are slower", func() bool {
 		fire <- time.Time{}
 		return <-periods == idleTicks*tick
 	})

@@ -12,6 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // reborn makes a member anew on an empty disk, with the options that it had.
@@ -42,7 +44,7 @@ func TestRebornMemberDoesNotVote(t *testing.T) {
 	members, voters := c.founders()
 	c.put(c.leader(1, 2, 3), "before")
 	c.converge(1, 2, 3)
-	c.eventually("everybody to have met everybody", func() bool {
+	testkit.Until(c.t, "all members have met", func() bool {
 		for _, a := range voters {
 			for _, b := range voters {
 				if a != b && c.nodes[a].r.store.peerDirectory(b) == 0 {
@@ -97,7 +99,7 @@ func TestRebornSoleFounderIsTold(t *testing.T) {
 	}
 	c.put(first, "x")
 	c.converge(1, 2)
-	c.eventually("the learner to have met the founder", func() bool { return c.nodes[2].r.store.peerDirectory(1) != 0 })
+	testkit.Until(c.t, "the learner has met the founder", func() bool { return c.nodes[2].r.store.peerDirectory(1) != 0 })
 	if err := first.kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +188,7 @@ func TestSecondProcessIsRefused(t *testing.T) {
 	c := newCluster(t, 2)
 	one, two := c.nodes[1], c.nodes[2]
 	c.leader(1, 2)
-	c.eventually("a link each way", func() bool {
+	testkit.Until(c.t, "there is a link in each direction", func() bool {
 		one.r.peers.mu.Lock()
 		defer one.r.peers.mu.Unlock()
 		return one.r.peers.inbound[2] != nil && one.r.peers.peers[2].link != nil
@@ -216,7 +218,7 @@ func TestSecondProcessIsRefused(t *testing.T) {
 	if err := two.kill(); err != nil {
 		t.Fatal(err)
 	}
-	c.eventually("the next run to be taken", func() bool { return one.r.peers.checkIntroduction(2, copied) == verdictAccepted })
+	testkit.Until(c.t, "the next run is accepted", func() bool { return one.r.peers.checkIntroduction(2, copied) == verdictAccepted })
 }
 
 func TestIntroductionEncoding(t *testing.T) {

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -9,14 +10,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestLargeEntryPassesEveryLink: an entry larger than links and queues hold at a time gets from a follower to the leader and to
 // all, and writes go on behind it.
 func TestLargeEntryPassesEveryLink(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs half a gigabyte")
-	}
+	testkit.Slow(t)
+	defer debug.SetGCPercent(debug.SetGCPercent(10)) // reusing large buffers is cheaper than faulting in new ones
 	c := emptyCluster(t)
 	c.tune = func(n *node) { n.opts.Tick = 300 * time.Millisecond } // as for members on busy hosts: a smaller one is over before 70 MB are copied
 	members := []Peer{{ID: 1, URLs: []string{urlOf(1)}}, {ID: 2, URLs: []string{urlOf(2)}}, {ID: 3, URLs: []string{urlOf(3)}}}
@@ -33,11 +35,11 @@ func TestLargeEntryPassesEveryLink(t *testing.T) {
 	large := strings.Repeat("x", 70<<20)
 	for !follower.ledger.has(large) { // an election drops a forwarded proposal, and a starved machine causes elections
 		term, answer := follower.r.Status().Term, follower.desk.start(large)
-		c.eventually("an answer or an election", func() bool { return len(answer) > 0 || follower.r.Status().Term != term })
+		testkit.Until(c.t, "the proposal is answered or the term changes", func() bool { return len(answer) > 0 || follower.r.Status().Term != term })
 	}
 	c.put(lead, "behind it")
 	for id, n := range c.nodes {
-		c.eventually("the next entry everywhere", func() bool { return n.ledger.has("behind it") })
+		testkit.Until(c.t, "the member has applied the next entry", func() bool { return n.ledger.has("behind it") })
 		if !n.ledger.has(large) {
 			t.Errorf("member %d lacks the large entry", id)
 		}

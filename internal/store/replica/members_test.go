@@ -7,9 +7,12 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestThreeMembers(t *testing.T) {
@@ -55,7 +58,7 @@ func TestFiveMembersTakeTurns(t *testing.T) {
 		if err := c.nodes[all[round]].r.TransferLeader(c.ctx, to); err != nil {
 			t.Fatalf("transfer to %d: %v", to, err)
 		}
-		c.eventually("the transferee leads", func() bool { return c.nodes[to].r.Status().Self })
+		testkit.Until(c.t, "the transferee leads", func() bool { return c.nodes[to].r.Status().Self })
 	}
 	c.converge(all...)
 	if got := len(c.nodes[1].ledger.list()); got != want {
@@ -68,15 +71,15 @@ func TestLeaderContact(t *testing.T) {
 	c := newCluster(t, 3)
 	lead := c.leader(1, 2, 3)
 	other := c.nodes[lead.id%3+1]
-	c.eventually("both hear of a leader", func() bool {
+	testkit.Until(c.t, "both hear of a leader", func() bool {
 		return !other.r.Status().LeaderContact.IsZero() && !lead.r.Status().LeaderContact.IsZero()
 	})
 	for _, n := range []*node{lead, other} {
 		first := n.r.Status().LeaderContact
-		c.eventually("they go on hearing", func() bool { return n.r.Status().LeaderContact.After(first) })
+		testkit.Until(c.t, "the leader makes contact again", func() bool { return n.r.Status().LeaderContact.After(first) })
 	}
 	c.net.isolate(other.id, lead.id, 6-lead.id-other.id)
-	c.eventually("it knows no leader", func() bool { return other.r.Status().Leader == 0 })
+	testkit.Until(c.t, "it knows no leader", func() bool { return other.r.Status().Leader == 0 })
 	s := other.r.Status()
 	if !s.LeaderContact.Before(s.NoLeaderSince) {
 		t.Errorf("heard of a leader at %v, lost it at %v", s.LeaderContact, s.NoLeaderSince)
@@ -94,7 +97,7 @@ func TestTransferRefusals(t *testing.T) {
 		t.Errorf("transfer to a stranger: %v", err)
 	}
 	other := c.nodes[lead.id%3+1]
-	c.eventually("the follower knows the leader", func() bool { return other.r.Status().Leader == lead.id })
+	testkit.Until(c.t, "the follower knows the leader", func() bool { return other.r.Status().Leader == lead.id })
 	if err := other.r.TransferLeader(c.ctx, 99); !errors.Is(err, ErrBadTransferee) {
 		t.Errorf("transfer to a stranger, asked of a follower: %v", err)
 	}
@@ -111,7 +114,7 @@ func TestStopHandsOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	rest := slices.DeleteFunc([]uint64{1, 2, 3}, func(id uint64) bool { return id == lead.id })
-	c.eventually("somebody else leads at once", func() bool {
+	testkit.Until(c.t, "somebody else leads at once", func() bool {
 		return c.nodes[rest[0]].r.Status().Self || c.nodes[rest[1]].r.Status().Self
 	})
 	if s := lead.r.Status(); s.Leader == lead.id {
@@ -257,15 +260,15 @@ func TestMembership(t *testing.T) {
 	}
 	c.create(2, nil, nil).start()
 	c.converge(1, 2)
-	c.eventually("the learner knows what it is", func() bool { s := c.nodes[2].r.Status(); return s.Learner && s.Leader == 1 })
+	testkit.Until(c.t, "the learner knows what it is", func() bool { s := c.nodes[2].r.Status(); return s.Learner && s.Leader == 1 })
 	// The leader counts a snapshot after the joiner's answer, which may come after it has caught up.
-	c.eventually("the joiner has started from a snapshot", func() bool { return lead.r.Status().Counters.SnapshotsSent > 0 })
+	testkit.Until(c.t, "the joiner has started from a snapshot", func() bool { return lead.r.Status().Counters.SnapshotsSent > 0 })
 	two.Learner = false
 	// Asked of the learner, which forwards it.
 	if err := c.nodes[2].r.ProposeConf(c.ctx, ledgerChange(AddVoter, two)); err != nil {
 		t.Fatal(err)
 	}
-	c.eventually("a voter", func() bool { return !c.nodes[2].r.Status().Learner })
+	testkit.Until(c.t, "the learner is a voter", func() bool { return !c.nodes[2].r.Status().Learner })
 	c.put(c.nodes[2], "from two")
 	three := Peer{ID: 3, URLs: []string{urlOf(3)}}
 	if err := lead.r.ProposeConf(c.ctx, ledgerChange(AddVoter, three)); err != nil {
@@ -336,7 +339,7 @@ func TestOnlyOneChangeAtATime(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	c.eventually("all know", func() bool {
+	testkit.Until(c.t, "all know", func() bool {
 		for id := uint64(1); id <= 3; id++ {
 			if len(c.nodes[id].ledger.State().Members) != 7 {
 				return false
@@ -360,7 +363,7 @@ func TestLaggardGetsASnapshot(t *testing.T) {
 	for i := range 80 {
 		c.put(lead, fmt.Sprint("big", i, big))
 	}
-	c.eventually("the log is cut", func() bool { return lead.r.Status().First > 20 })
+	testkit.Until(c.t, "the log is cut", func() bool { return lead.r.Status().First > 20 })
 	if err := c.restart(c.nodes[3], c.nodes[3].fs); err != nil {
 		t.Fatal(err)
 	}
@@ -444,7 +447,7 @@ func TestEntryLimits(t *testing.T) {
 	for i := range 200 {
 		c.put(n, fmt.Sprint("a", i))
 	}
-	c.eventually("a short log", func() bool {
+	testkit.Until(c.t, "the log is short", func() bool {
 		s := n.r.Status()
 		return s.Last-s.First <= 60 && s.Applied > 200
 	})
@@ -460,6 +463,11 @@ func TestEntryLimits(t *testing.T) {
 // TestFounderDoesNotElectItself: a founder that was the only voter once, crashes after others have become voters, and comes
 // back from what was synced, knows of them: it must not lead alone by the configuration that it was made with.
 func TestFounderDoesNotElectItself(t *testing.T) {
+	testkit.RandomWithFakeClock(t)
+	synctest.Test(t, testFounderDoesNotElectItself)
+}
+
+func testFounderDoesNotElectItself(t *testing.T) {
 	c := newCluster(t, 1)
 	lead := c.leader(1)
 	c.put(lead, "alone")

@@ -7,12 +7,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // damage has a member's machine refuse everything from now on, as one does whose tables do not verify.
@@ -57,7 +59,7 @@ func TestRepair(t *testing.T) {
 			writer := c.nodes[hurt.id%3+1]
 			stop := c.writeAlong(writer)
 			hurt.ledger.damage()
-			c.eventually("a repair", func() bool { return hurt.r.Status().Counters.Repairs == 1 })
+			testkit.Until(c.t, "the state is repaired", func() bool { return hurt.r.Status().Counters.Repairs == 1 })
 			written := stop()
 			if s := hurt.r.Status(); s.Stalled || !s.RepairSince.IsZero() {
 				t.Error("the repair is over, but Status does not say so")
@@ -93,7 +95,7 @@ func TestRepairWhileApplying(t *testing.T) {
 		if !hurt.r.Repair(storage.ErrCorrupt, false) {
 			t.Fatal("a member of three says that it is alone")
 		}
-		c.eventually("a repair", func() bool { return hurt.r.Status().Counters.Repairs == uint64(i+1) })
+		testkit.Until(c.t, "the state is repaired", func() bool { return hurt.r.Status().Counters.Repairs == uint64(i+1) })
 	}
 	if n := len(stop()); n == 0 {
 		t.Error("nothing was written meanwhile")
@@ -121,7 +123,7 @@ func TestRepairAtStart(t *testing.T) {
 	if !hurt.r.Repair(storage.ErrCorrupt, true) {
 		t.Fatal("a member without a state says that it is alone")
 	}
-	c.eventually("a repair", func() bool { return hurt.r.Status().Counters.Repairs == 1 })
+	testkit.Until(c.t, "the state is repaired", func() bool { return hurt.r.Status().Counters.Repairs == 1 })
 	c.put(hurt, "afterwards")
 	c.converge(1, 2)
 	hurt.loseState = false
@@ -136,24 +138,27 @@ func TestRepairAtStart(t *testing.T) {
 func TestNoRepair(t *testing.T) {
 	for _, n := range []int{1, 2} {
 		t.Run(fmt.Sprint(n, " members"), func(t *testing.T) {
-			c := newCluster(t, n)
-			all := []uint64{1, 2}[:n]
-			lead := c.leader(all...)
-			for _, id := range all {
-				c.nodes[id].ledger.damage()
-			}
-			lead.desk.start("lost?")
-			for _, id := range all {
-				select {
-				case err := <-c.nodes[id].ended:
-					c.nodes[id].cancel = nil
-					if !errors.Is(err, storage.ErrCorrupt) {
-						t.Errorf("member %d ended with %v", id, err)
-					}
-				case <-c.ctx.Done():
-					t.Fatalf("member %d goes on: %+v", id, c.nodes[id].r.Status())
+			testkit.RandomWithFakeClock(t)
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, n)
+				all := []uint64{1, 2}[:n]
+				lead := c.leader(all...)
+				for _, id := range all {
+					c.nodes[id].ledger.damage()
 				}
-			}
+				lead.desk.start("lost?")
+				for _, id := range all {
+					select {
+					case err := <-c.nodes[id].ended:
+						c.nodes[id].cancel = nil
+						if !errors.Is(err, storage.ErrCorrupt) {
+							t.Errorf("member %d ended with %v", id, err)
+						}
+					case <-c.ctx.Done():
+						t.Fatalf("member %d goes on: %+v", id, c.nodes[id].r.Status())
+					}
+				}
+			})
 		})
 	}
 }
@@ -194,7 +199,7 @@ func TestCrashAtEachStepOfARepair(t *testing.T) {
 	mu.Unlock()
 	hurt.ledger.damage()
 	hurt.desk.start("third")
-	c.eventually("a repair", func() bool { return hurt.r.Status().Counters.Repairs == 1 })
+	testkit.Until(c.t, "the state is repaired", func() bool { return hurt.r.Status().Counters.Repairs == 1 })
 	c.converge(1, 2, 3)
 	if err := hurt.kill(); err != nil {
 		t.Fatal(err)

@@ -3,6 +3,8 @@ package replica
 import (
 	"fmt"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestHeldLog: the log stays for whoever copies it, and the machine is not made to flush again and again because of that.
@@ -11,7 +13,7 @@ func TestHeldLog(t *testing.T) {
 	n := c.leader(1)
 	c.put(n, "first")
 	settle := func() { // the status reports an entry only after its put has returned
-		c.eventually("the status is current", func() bool { return n.r.Status().Applied >= n.ledger.State().Applied })
+		testkit.Until(c.t, "the status is current", func() bool { return n.r.Status().Applied >= n.ledger.State().Applied })
 	}
 	settle()
 	held := n.r.Status().Applied
@@ -28,7 +30,7 @@ func TestHeldLog(t *testing.T) {
 		return n.ledger.flushes
 	}
 	write("a")
-	c.eventually("something is durable", func() bool { return n.ledger.State().Durable > held })
+	testkit.Until(c.t, "something is durable", func() bool { return n.ledger.State().Durable > held })
 	before := flushes()
 	write("b")
 	if more := flushes() - before; more > 1 { // one may have been under way
@@ -40,7 +42,7 @@ func TestHeldLog(t *testing.T) {
 		t.Fatalf("%d entries, %v, %v", len(entries), ok, err)
 	}
 	n.r.Hold(0)
-	c.eventually("the log is cut", func() bool { return n.r.Status().First > held+1 })
+	testkit.Until(c.t, "the log is cut", func() bool { return n.r.Status().First > held+1 })
 	if _, ok, err := n.r.AppliedAfter(held, 1); ok || err != nil {
 		t.Errorf("entries that were cut: %v, %v", ok, err)
 	}

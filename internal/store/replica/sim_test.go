@@ -332,6 +332,7 @@ func (s *sim) step() {
 }
 
 func TestSimulation(t *testing.T) {
+	t.Parallel()
 	current := uint64(0)
 	defer func() {
 		if p := recover(); p != nil || t.Failed() {

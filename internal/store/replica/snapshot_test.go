@@ -12,6 +12,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // A crash at each step of receiving a snapshot: the disk is cloned before every operation that makes something durable,
@@ -33,7 +35,7 @@ func TestCrashAtEachStepOfASnapshot(t *testing.T) {
 	for i := range 80 {
 		c.put(lead, fmt.Sprint("big", i, big))
 	}
-	c.eventually("the log is cut", func() bool { return lead.r.Status().First > 20 })
+	testkit.Until(c.t, "the log is cut", func() bool { return lead.r.Status().First > 20 })
 	before := lag.ledger.State().Applied
 
 	var mu sync.Mutex
@@ -55,7 +57,7 @@ func TestCrashAtEachStepOfASnapshot(t *testing.T) {
 	if err := c.restart(lag, lag.fs); err != nil {
 		t.Fatal(err)
 	}
-	c.eventually("a snapshot is installed", func() bool { return lag.r.Status().Counters.SnapshotsTaken > 0 })
+	testkit.Until(c.t, "a snapshot is installed", func() bool { return lag.r.Status().Counters.SnapshotsTaken > 0 })
 	c.converge(all...)
 	if err := lag.kill(); err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // knock opens a raw connection to a member and says something.
@@ -141,7 +142,7 @@ func TestFalseNamesAreDropped(t *testing.T) {
 	if _, err := conn.Write(messagesFrame(m)); err != nil {
 		t.Fatal(err)
 	}
-	c.eventually("the message under its own name", func() bool { return n.r.Status().Term >= term+3 })
+	testkit.Until(c.t, "the message with the correct sender is accepted", func() bool { return n.r.Status().Term >= term+3 })
 	if got := n.r.Status().Term; got >= term+10 {
 		t.Errorf("term %d: a message under a false name was taken", got)
 	}
@@ -212,7 +213,7 @@ func TestForwardedProposals(t *testing.T) {
 	if first.Index == 0 || second.Index <= first.Index {
 		t.Fatalf("answers %+v and %+v", first, second)
 	}
-	c.eventually("both are applied", func() bool { return n.ledger.State().Applied >= second.Index })
+	testkit.Until(c.t, "both are applied", func() bool { return n.ledger.State().Applied >= second.Index })
 	if n.ledger.dups != 1 || len(n.ledger.list()) != 1 {
 		t.Errorf("applied %q, %d duplicates", n.ledger.list(), n.ledger.dups)
 	}
@@ -249,7 +250,7 @@ func TestCalls(t *testing.T) {
 	defer close(hold)
 	one := c.nodes[1].r
 	c.leader(1, 2)
-	c.eventually("a link", func() bool { return one.peers.link(2) != nil })
+	testkit.Until(c.t, "the link is up", func() bool { return one.peers.link(2) != nil })
 	big := strings.Repeat("y", 3<<20)
 	if got, err := one.Call(c.ctx, 2, "echo", []byte(big)); err != nil || string(got) != "\x01"+big {
 		t.Errorf("echo: %d bytes, %v", len(got), err)
@@ -277,7 +278,7 @@ func TestCalls(t *testing.T) {
 		_, err := one.Call(c.ctx, 2, "hold", nil)
 		broken <- err
 	}()
-	c.eventually("the call is being served", func() bool {
+	testkit.Until(c.t, "the call is being served", func() bool {
 		l := one.peers.link(2)
 		if l == nil {
 			return false
@@ -300,21 +301,21 @@ func TestAddressChange(t *testing.T) {
 	if err := lead.r.ProposeConf(c.ctx, ledgerChange(Update, Peer{ID: other.id, URLs: []string{"mem://nowhere"}})); err != nil {
 		t.Fatal(err)
 	}
-	c.eventually("the old address is dialed no more", func() bool {
+	testkit.Until(c.t, "the old address is dialed no more", func() bool {
 		lead.r.peers.mu.Lock()
 		defer lead.r.peers.mu.Unlock()
 		return lead.r.peers.peers[other.id].link == nil
 	})
 	// The link that the member has dialed is up. It carries nothing to the member: whoever cannot be reached is isolated, and
 	// does not believe for long that it has a leader.
-	c.eventually("nothing reaches it", func() bool { return other.r.Status().Leader == 0 })
+	testkit.Until(c.t, "nothing reaches it", func() bool { return other.r.Status().Leader == 0 })
 	lead.r.peers.mu.Lock()
 	inbound := lead.r.peers.inbound[other.id]
 	lead.r.peers.mu.Unlock()
 	if inbound == nil || lead.r.peers.link(other.id) != nil {
 		t.Errorf("inbound link %v, link in use %v; want one that is not used", inbound, lead.r.peers.link(other.id))
 	}
-	c.eventually("it reaches the leader, and the leader does not reach it", func() bool {
+	testkit.Until(c.t, "it reaches the leader, and the leader does not reach it", func() bool {
 		peers := lead.r.Status().Peers
 		i := slices.IndexFunc(peers, func(p PeerStatus) bool { return p.ID == other.id })
 		return i >= 0 && peers[i].Reaches && peers[i].ActiveSince.IsZero()
@@ -322,7 +323,7 @@ func TestAddressChange(t *testing.T) {
 	if err := lead.r.ProposeConf(c.ctx, ledgerChange(Update, Peer{ID: other.id, URLs: []string{urlOf(other.id)}})); err != nil {
 		t.Fatal(err)
 	}
-	c.eventually("the new one is", func() bool {
+	testkit.Until(c.t, "the new address is dialed", func() bool {
 		lead.r.peers.mu.Lock()
 		defer lead.r.peers.mu.Unlock()
 		return lead.r.peers.peers[other.id].link != nil
