@@ -1,20 +1,18 @@
 package e2e
 
 import (
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // checkedRequests pairs the arguments of `access check` with a request that needs that permission.
@@ -75,17 +73,12 @@ var checkedRequests = []struct{ check, request, body, shows string }{
 
 // requester returns a function that sends requests with the certificate in a directory. A port that
 // rejects the certificate counts as status 403.
-func (s *secured) requester(dir, consul string) func(request, body string) (int, string) {
-	cert, err := tls.LoadX509KeyPair(s.path(dir, "cert.pem"), s.path(dir, "key.pem"))
-	check(s.t, err)
-	ca, err := os.ReadFile(s.path(dir, "ca.pem"))
-	check(s.t, err)
-	transport := &http.Transport{TLSClientConfig: &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: x509.NewCertPool()}}
-	transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(ca)
+func (s *testCluster) requester(dir, consul string) func(request, body string) (int, string) {
+	transport := &http.Transport{TLSClientConfig: loadIdentity(s.t, s.Path(dir))}
 	s.t.Cleanup(transport.CloseIdleConnections)
 	return func(request, body string) (int, string) {
 		method, path, _ := strings.Cut(request, " ")
-		base := s.endpoint(0)
+		base := s.Members[0].URL(clustertest.Client)
 		if strings.HasPrefix(path, "/v1/") {
 			base = consul
 		}
@@ -105,18 +98,13 @@ func (s *secured) requester(dir, consul string) func(request, body string) (int,
 
 func TestAccessCheckAgreesWithRequests(t *testing.T) {
 	t.Parallel()
-	ports := freePorts(t, 2)
-	consul := fmt.Sprintf("https://127.0.0.1:%d", ports[0])
-	s := newSecured(t, 1, func(int) []string {
-		return []string{"--listen-consul", consul, "--listen-gossip", fmt.Sprintf("127.0.0.1:%d", ports[1])}
-	})
-	if !s.members[0].log.wait("serving discovery", time.Minute) {
-		t.Fatal("the member does not serve discovery")
-	}
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP, clustertest.Gossip)))
+	consul := s.Admin.URL(clustertest.ConsulHTTP)
+	s.Members[0].AwaitLog("serving discovery")
 	names := []string{"program", "twin", "user", "stranger"}
 	for _, role := range policy.BuiltinRoles() {
 		names = append(names, "an-"+role.String())
-		s.must("access", "add", "an-"+role.String(), "--role", role.String())
+		s.Must("access", "add", "an-"+role.String(), "--role", role.String())
 	}
 	for _, command := range []string{
 		"access add program --etcd-rw /rw --etcd-ro /ro --consul-kv-rw rw/ --consul-kv-ro ro/ --service db --consul-sessions",
@@ -124,20 +112,20 @@ func TestAccessCheckAgreesWithRequests(t *testing.T) {
 		"ca init web --mode self-signed", "ca grant web --to program --client",
 		"ctl user add root --no-password", "ctl user grant-role root root", "ctl user add user --no-password", "ctl user grant-role user root",
 	} {
-		s.must(strings.Fields(command)...)
+		s.Must(strings.Fields(command)...)
 	}
 	admin := s.requester("an-admin", consul)
 	for _, name := range names {
 		admin("PUT /v1/catalog/register", `{"Address":"127.0.0.2","Node":"`+strings.Replace(name, "twin", "TWIN", 1)+`"}`)
 	}
 	for _, c := range checkedRequests { // creates what the filtered reads look for
-		within(t, c.request, func() bool {
+		testkit.Until(t, c.request, func() bool {
 			_, text := admin(c.request, strings.ReplaceAll(c.body, "SELF", "an-admin"))
 			return strings.Contains(text, c.shows)
 		})
 	}
 	for _, auth := range []string{"disable", "enable"} {
-		s.must("ctl", "auth", auth)
+		s.Must("ctl", "auth", auth)
 		var callers sync.WaitGroup
 		for _, name := range names {
 			send := s.requester(name, consul)

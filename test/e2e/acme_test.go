@@ -8,9 +8,9 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
-	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,9 +23,10 @@ import (
 	"github.com/go-acme/lego/v4/lego"
 	"github.com/go-acme/lego/v4/registration"
 	"github.com/miekg/dns"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // orderer is an account of lego, and its way to prove a name: it publishes a record on a DNS server of its own. Its requests go to one member, as
@@ -86,45 +87,25 @@ func newOrderer(t *testing.T) *orderer {
 	return o
 }
 
-// lead returns the member that leads.
-func (s *secured) lead() int {
-	s.t.Helper()
-	conf, _ := s.issue("admin", "looker")
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{s.endpoint(0)}, TLS: conf, DialTimeout: 10 * time.Second})
-	check(s.t, err)
-	defer c.Close()
-	for i := range s.client {
-		ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
-		status, err := c.Status(ctx, s.endpoint(i))
-		cancel()
-		check(s.t, err)
-		if status.Leader == status.Header.MemberId {
-			return i
-		}
-	}
-	s.t.Fatal("nobody leads")
-	return 0
-}
-
-// TestACMEOverMembers: lego begins an order at the leader, which is killed before the name is proven. Another member goes on with the order, and the
+// TestACMEOrderSurvivesLossOfLeader: lego begins an order at the leader, which is killed before the name is proven. Another member goes on with the order, and the
 // third one renews and revokes.
-func TestACMEOverMembers(t *testing.T) {
+func TestACMEOrderSurvivesLossOfLeader(t *testing.T) {
 	t.Parallel()
-	s := newSecured(t, 3)
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 3))
 	o := newOrderer(t)
-	s.must("ca", "init", "web", "--mode", "self-signed", "--san", "dns:**.example")
-	s.must("ca", "acme", "web", "--on", "--resolver", o.nameserver)
+	s.Must("ca", "init", "web", "--mode", "self-signed", "--san", "dns:**.example")
+	s.Must("ca", "acme", "web", "--on", "--resolver", o.nameserver)
 	trust, _ := s.issue("client", "lego")
 	trust.Certificates = nil
-	leader := s.lead()
+	leader := slices.Index(s.Members, s.Leader())
 	o.member.Store(int32(leader))
 	conf := lego.NewConfig(o)
-	conf.CADirURL = fmt.Sprintf("https://127.0.0.1:%d/acme/web/directory", s.public[0])
+	conf.CADirURL = s.Members[0].URL(clustertest.Public) + "/acme/web/directory"
 	conf.Certificate.KeyType = certcrypto.EC256
 	conf.HTTPClient = &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{
 		TLSClientConfig: trust, DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprintf("127.0.0.1:%d", s.public[o.member.Load()]))
+			return new(net.Dialer).DialContext(ctx, "tcp", s.Members[o.member.Load()].Address(clustertest.Public))
 		},
 	}}
 	client, err := lego.NewClient(conf)
@@ -134,10 +115,8 @@ func TestACMEOverMembers(t *testing.T) {
 	check(t, err)
 
 	o.published = func(string) {
-		s.members[leader].kill()
-		for _, i := range []int{(leader + 1) % 3, (leader + 2) % 3} { // lego does not repeat a request that fails during the election
-			s.eventually("ctl", "--endpoints", s.endpoint(i), "get", "x")
-		}
+		s.Members[leader].Kill()
+		s.Settle() // lego does not repeat a request that fails during the election
 		o.member.Store(int32((leader + 1) % 3))
 		o.published = func(string) {}
 	}
@@ -146,7 +125,7 @@ func TestACMEOverMembers(t *testing.T) {
 	chain, err := certs.ParseCertificates(got.Certificate)
 	check(t, err)
 	if len(chain) != 2 || chain[0].CheckSignatureFrom(chain[1]) != nil || strings.Join(chain[0].DNSNames, " ") != "a.example b.example" {
-		t.Errorf("%v", chain[0].DNSNames)
+		t.Errorf("got a certificate for %v, want a valid chain for a.example and b.example", chain[0].DNSNames)
 	}
 
 	o.member.Store(int32((leader + 2) % 3))
@@ -154,6 +133,11 @@ func TestACMEOverMembers(t *testing.T) {
 	check(t, err)
 	check(t, client.Certificate.Revoke(next.Certificate))
 	if err := client.Certificate.Revoke(next.Certificate); err == nil || !strings.Contains(err.Error(), "alreadyRevoked") {
-		t.Errorf("revoked again: %v", err)
+		t.Errorf("revoking again: got %v, want alreadyRevoked", err)
 	}
+}
+
+// Timeout implements lego's challenge.ProviderTimeout. lego waits one interval for each name.
+func (o *orderer) Timeout() (timeout, interval time.Duration) {
+	return testkit.Patience, 10 * time.Millisecond
 }

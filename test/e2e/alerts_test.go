@@ -13,18 +13,21 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // prometheus is a real one that scrapes a cluster as docs/cluster/alerts.md has it.
 type prometheus struct {
 	t   *testing.T
 	url string
-	p   *process
+	p   *testkit.Process
 }
 
-func newPrometheus(t *testing.T, s *secured, targets []int) *prometheus {
+func newPrometheus(t *testing.T, s *testCluster, targets []int) *prometheus {
 	t.Helper()
-	s.must("ca", "issue", "client", "--name", "prometheus", "--out", s.path("prometheus"))
+	s.Must("ca", "issue", "client", "--name", "prometheus", "--out", s.Path("prometheus"))
 	rules, err := filepath.Abs("../../deploy/prometheus/alerts.yaml")
 	check(t, err)
 	var list []string
@@ -36,14 +39,14 @@ func newPrometheus(t *testing.T, s *secured, targets []int) *prometheus {
 		"rule_files": []string{rules},
 		"scrape_configs": []any{map[string]any{
 			"job_name": "holdfast", "scrape_interval": "1s", "scheme": "https", "static_configs": []any{map[string]any{"targets": list}},
-			"tls_config": map[string]string{"ca_file": s.path("prometheus", "ca.pem"), "cert_file": s.path("prometheus", "cert.pem"), "key_file": s.path("prometheus", "key.pem")},
+			"tls_config": map[string]string{"ca_file": s.Path("prometheus", "ca.pem"), "cert_file": s.Path("prometheus", "cert.pem"), "key_file": s.Path("prometheus", "key.pem")},
 		}},
 	})
 	check(t, err)
-	check(t, os.WriteFile(s.path("prometheus.yaml"), config, 0o600))
-	port := freePorts(t, 1)[0]
-	cmd := exec.Command("prometheus", "--config.file", s.path("prometheus.yaml"), "--storage.tsdb.path", s.path("tsdb"), fmt.Sprintf("--web.listen-address=127.0.0.1:%d", port))
-	return &prometheus{t, fmt.Sprintf("http://127.0.0.1:%d", port), launch(t, cmd)}
+	check(t, os.WriteFile(s.Path("prometheus.yaml"), config, 0o600))
+	port := testkit.FreePort(t)
+	cmd := exec.Command("prometheus", "--config.file", s.Path("prometheus.yaml"), "--storage.tsdb.path", s.Path("tsdb"), fmt.Sprintf("--web.listen-address=127.0.0.1:%d", port))
+	return &prometheus{t, fmt.Sprintf("http://127.0.0.1:%d", port), testkit.Spawn(t, cmd)}
 }
 
 // active returns the alerts that are pending or firing, and since when.
@@ -76,26 +79,24 @@ func (p *prometheus) active() (map[string]time.Time, error) {
 // scraped waits until Prometheus has metrics of so many members.
 func (p *prometheus) scraped(members int) {
 	p.t.Helper()
-	for end := time.Now().Add(time.Minute); ; <-time.After(100 * time.Millisecond) {
+	p.p.Eventually("Prometheus has scraped all members", func() error {
 		resp, err := http.Get(p.url + "/api/v1/query?query=" + url.QueryEscape(`holdfast_needs{reason="no-quorum"}`))
 		var answer struct{ Data struct{ Result []any } }
 		if err == nil {
 			err = errors.Join(json.NewDecoder(resp.Body).Decode(&answer), resp.Body.Close())
 		}
 		if err == nil && len(answer.Data.Result) == members {
-			return
+			return nil
 		}
-		if time.Now().After(end) {
-			p.t.Fatalf("Prometheus knows %d members, %v\n%s", len(answer.Data.Result), err, tail(p.p.log.String()))
-		}
-	}
+		return fmt.Errorf("got %d members (%v), want %d", len(answer.Data.Result), err, members)
+	})
 }
 
 // wait waits until exactly these alerts are active, and returns when the last of them came.
 func (p *prometheus) wait(after string, want ...string) (last time.Time) {
 	p.t.Helper()
 	slices.Sort(want)
-	for end := time.Now().Add(2 * time.Minute); ; <-time.After(100 * time.Millisecond) {
+	p.p.Eventually("the alerts match the state: "+after, func() error {
 		active, err := p.active()
 		var names []string
 		last = time.Time{}
@@ -107,57 +108,46 @@ func (p *prometheus) wait(after string, want ...string) (last time.Time) {
 		}
 		slices.Sort(names)
 		if err == nil && slices.Equal(names, want) {
-			return last
+			return nil
 		}
-		if time.Now().After(end) {
-			p.t.Fatalf("%s: Prometheus has %v (%v), not %v\n%s", after, names, err, want, tail(p.p.log.String()))
-		}
-	}
+		return fmt.Errorf("got alerts %v (%v), want %v", names, err, want)
+	})
+	return last
 }
 
-// TestAlerts breaks a cluster under a real Prometheus: each fault has its alert, no fault has another one, and all end when it is mended.
-func TestAlerts(t *testing.T) {
+// TestAlertsFireOnlyForTheirFault breaks a cluster under a real Prometheus: each fault has its alert, no fault has another one, and all end when it is mended.
+func TestAlertsFireOnlyForTheirFault(t *testing.T) {
 	if _, err := exec.LookPath("prometheus"); testing.Short() || errors.Is(err, exec.ErrNotFound) {
 		t.Skip("needs prometheus (apt-get install prometheus) and minutes: `make test-alerts` runs it")
 	}
-	ports := freePorts(t, 3)
 	config := filepath.Join(t.TempDir(), "holdfast.yaml")
 	check(t, os.WriteFile(config, []byte("limits:\n  quota-bytes: 4000000\n"), 0o600))
-	s := newSecured(t, 3, func(i int) []string {
-		return []string{"--config", config, "--listen-metrics", fmt.Sprintf("https://127.0.0.1:%d", ports[i])}
-	})
-	p := newPrometheus(t, s, ports)
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 3, clustertest.Flags("--config", config), clustertest.Listen(clustertest.Metrics)))
+	p := newPrometheus(t, s, s.ports(clustertest.Metrics))
 	p.scraped(3)
-	restart := func(i int) {
-		args := s.members[i].cmd.Args[1:]
-		if at := slices.Index(args, "--join"); at >= 0 {
-			args = args[:at]
-		}
-		s.members[i] = start(t, s.env(i), args...)
-	}
 	for _, fault := range []struct {
 		what        string
 		cause, mend func()
 		want        []string
 	}{
 		{"nothing", func() {}, func() {}, nil},
-		{"a member is killed", func() { s.members[2].kill() }, func() { restart(2) }, []string{"HoldfastDown", "HoldfastMemberSilent"}},
-		{"two of three are killed", func() { s.members[1].kill(); s.members[2].kill() }, func() { restart(1); restart(2) },
+		{"a member is killed", func() { s.Members[2].Kill() }, s.Start, []string{"HoldfastDown", "HoldfastMemberSilent"}},
+		{"two of three are killed", func() { s.Members[1].Kill(); s.Members[2].Kill() }, s.Start,
 			[]string{"HoldfastDown", "HoldfastMemberSilent", "HoldfastMemberCutOff", "HoldfastNoQuorum"}},
 		{"the store is full", func() {
 			for i := 0; ; i++ {
-				if _, err := s.run("ctl", "put", fmt.Sprintf("fill/%d", i), strings.Repeat("x", 100_000)); err != nil {
+				if _, err := s.Run("ctl", "put", fmt.Sprintf("fill/%d", i), strings.Repeat("x", 100_000)); err != nil {
 					return
 				}
 			}
 		}, func() {
-			s.must("ctl", "del", "--prefix", "fill/")
+			s.Must("ctl", "del", "--prefix", "fill/")
 			var status struct{ Revision int64 }
-			check(t, json.Unmarshal([]byte(s.must("status", "--output", "json")), &status))
-			s.must("ctl", "compact", fmt.Sprint(status.Revision))
-			s.must("ctl", "alarm", "disarm")
+			check(t, json.Unmarshal([]byte(s.Must("status", "--output", "json")), &status))
+			s.Must("ctl", "compact", fmt.Sprint(status.Revision))
+			s.Must("ctl", "alarm", "disarm")
 		}, []string{"HoldfastNoSpace", "HoldfastStoreFills"}},
-		{"the cluster is made read-only", func() { s.must("read-only", "on") }, func() { s.must("read-only", "off") }, []string{"HoldfastReadOnly"}},
+		{"the cluster is made read-only", func() { s.Must("read-only", "on") }, func() { s.Must("read-only", "off") }, []string{"HoldfastReadOnly"}},
 	} {
 		fault.cause()
 		from := time.Now()
@@ -166,6 +156,6 @@ func TestAlerts(t *testing.T) {
 			t.Logf("%s: %s after %.1f s", fault.what, strings.Join(fault.want, ", "), max(at.Sub(from).Seconds(), 0))
 		}
 		fault.mend()
-		p.wait(fault.what + ", and it is mended")
+		p.wait(fault.what + ", and has recovered")
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -21,30 +20,26 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // The tests of this file send the same requests to Holdfast and to the real etcd. They allow the differences that docs/compat/etcd.md
 // lists, and no others.
 
 // besideEtcd starts a cluster of n members of each store.
-func besideEtcd(t *testing.T, n int) (holdfast, etcd *cluster) {
+func besideEtcd(t *testing.T, n int) (holdfast, etcd *testCluster) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("make test-e2e runs it")
 	}
-	programs, err := builtEtcd()
-	check(t, err)
-	etcd = layOutCluster(t, n)
-	for i := range n {
-		etcd.members[i] = launch(t, exec.Command(programs.etcd, etcd.args(i)[1:]...))
-	}
-	for i := range n {
-		etcd.ready(i)
-	}
-	return newCluster(t, n), etcd
+	t.Parallel()
+	original := func(h *clustertest.Host) { h.Binary = clustertest.EtcdProgram(t, "etcd") }
+	return withClients(t, clustertest.Start(t, clustertest.Etcd, n)), withClients(t, clustertest.Start(t, clustertest.Etcd, n, original))
 }
 
-func TestRangesBesideEtcd(t *testing.T) {
+func TestEtcdReturnsTheSameRanges(t *testing.T) {
 	a, b := besideEtcd(t, 1)
 	holdfast, etcd := pb.NewKVClient(a.dial().ActiveConnection()), pb.NewKVClient(b.dial().ActiveConnection())
 	fillForRanges(t, a.dial())
@@ -182,9 +177,9 @@ func rangeDifference(r *pb.RangeRequest, got, want *pb.RangeResponse) string {
 	return ""
 }
 
-// TestWatchesBesideEtcd: a client with gRPC's default limit reads nothing while large values are replaced, and then gets the same events
+// TestEtcdSendsTheSameWatchFragments: a client with gRPC's default limit reads nothing while large values are replaced, and then gets the same events
 // from both stores. A large revision comes in the same fragments.
-func TestWatchesBesideEtcd(t *testing.T) {
+func TestEtcdSendsTheSameWatchFragments(t *testing.T) {
 	holdfast, etcd := besideEtcd(t, 1)
 	if got, want := largeEvents(t, holdfast.dial()), largeEvents(t, etcd.dial()); !slices.Equal(got, want) {
 		t.Errorf("got\n%s\netcd:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -218,8 +213,8 @@ func largeEvents(t *testing.T, c *clientv3.Client) (seen []string) {
 	return seen
 }
 
-// TestNoQuorumBesideEtcd: a member without a quorum answers the same calls as a member of etcd.
-func TestNoQuorumBesideEtcd(t *testing.T) {
+// TestEtcdAnswersTheSameCallsWithoutQuorum: a member without a quorum answers the same calls as a member of etcd.
+func TestEtcdAnswersTheSameCallsWithoutQuorum(t *testing.T) {
 	holdfast, etcd := besideEtcd(t, 2)
 	want, got := callsWithoutQuorum(t, etcd), callsWithoutQuorum(t, holdfast)
 	for name := range want {
@@ -230,18 +225,16 @@ func TestNoQuorumBesideEtcd(t *testing.T) {
 	}
 }
 
-func callsWithoutQuorum(t *testing.T, c *cluster) map[string]string {
+func callsWithoutQuorum(t *testing.T, c *testCluster) map[string]string {
 	cl := c.dial(0)
 	lease, err := cl.Grant(t.Context(), 600)
 	check(t, err)
-	c.members[1].kill()
-	for tick := time.Tick(50 * time.Millisecond); ; <-tick {
-		st, err := cl.Status(t.Context(), c.endpoint(0))
+	c.Members[1].Kill()
+	testkit.Until(t, "the member has lost its leader", func() bool {
+		st, err := cl.Status(t.Context(), c.Members[0].URL(clustertest.Client))
 		check(t, err)
-		if st.Leader == 0 {
-			break
-		}
-	}
+		return st.Leader == 0
+	})
 	key, id := []byte("k"), int64(lease.ID)
 	stale := &pb.RangeRequest{Key: key, Serializable: true}
 	calls := map[string]proto.Message{

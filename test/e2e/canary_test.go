@@ -14,25 +14,22 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
-// TestCanary writes unique markers as keys, values, user, role and password. It then causes everything that copies data (compaction, flushes, a
+// TestNoPlaintextReachesFilesOrLogs writes unique markers as keys, values, user, role and password. It then causes everything that copies data (compaction, flushes, a
 // snapshot to a lagging member, restarts), and searches for the markers in every file of every data directory, in the temporary directory and in
 // the logs.
-func TestCanary(t *testing.T) {
+func TestNoPlaintextReachesFilesOrLogs(t *testing.T) {
 	t.Parallel()
-	c := layOutCluster(t, 3, "--snapshot-count", "200", "--snapshot-catchup-entries", "50", "--log-level", "debug")
-	temp := filepath.Join(c.dir, "tmp")
+	c := withClients(t, clustertest.New(t, clustertest.Etcd, 3, clustertest.Flags("--snapshot-count", "200", "--snapshot-catchup-entries", "50", "--log-level", "debug")))
+	temp := c.Path("tmp")
 	check(t, os.Mkdir(temp, 0o700))
-	start := func(i int) {
-		c.members[i] = spawn(t, []string{"TMPDIR=" + temp}, c.args(i)...)
+	for _, m := range c.Members {
+		m.Env = []string{"TMPDIR=" + temp}
 	}
-	for i := range c.members {
-		start(i)
-	}
-	for i := range c.members {
-		c.ready(i)
-	}
+	c.Start()
 	mark := fmt.Sprintf("canary%d", time.Now().UnixNano())
 	key, value, user, role, password := "k-"+mark, "v-"+mark, "u-"+mark, "r-"+mark, "p-"+mark
 
@@ -61,37 +58,33 @@ func TestCanary(t *testing.T) {
 	}
 
 	// A member that lags far enough gets a snapshot.
-	c.members[2].kill()
-	c.awaitLeader(0, 1)
-	for i := range 3000 {
+	c.Members[2].Kill()
+	c.Settle()
+	inParallel(t, 16, 3000, func(i int) error {
 		_, err := cl.Put(ctx, fmt.Sprintf("%s-%d", key, i%50), strings.Repeat(value, 20))
-		check(t, err)
-	}
+		return err
+	})
 	got, err := cl.Get(ctx, key)
 	check(t, err)
 	_, err = cl.Compact(ctx, got.Header.Revision, clientv3.WithCompactPhysical())
 	check(t, err)
 	for i := range 2 {
-		_, err = cl.Defragment(ctx, c.endpoint(i))
+		_, err = cl.Defragment(ctx, c.Members[i].URL(clustertest.Client))
 		check(t, err)
 	}
-	start(2)
-	c.ready(2)
-	if !c.members[2].log.wait("installed a snapshot", 30*time.Second) {
-		t.Fatalf("the member that lagged got no snapshot:\n%s", tail(c.members[2].log.String()))
-	}
+	c.Members[2].Start()
+	c.Members[2].AwaitLog("installed a snapshot")
 	late := c.dial(2)
 	got, err = late.Get(ctx, key)
 	check(t, err)
 	if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != value {
 		t.Fatalf("the lagging member does not have the key: %v", got)
 	}
-	c.members[0].kill()
-	start(0)
-	c.ready(0)
-	for _, m := range c.members {
-		if err := m.stop(); err != nil {
-			t.Errorf("a member did not end cleanly: %v\n%s", err, tail(m.log.String()))
+	c.Members[0].Kill()
+	c.Members[0].Start()
+	for _, m := range c.Members {
+		if err := m.Stop(); err != nil {
+			t.Errorf("a member did not exit cleanly: %v\n%s", err, m.Log.Tail())
 		}
 	}
 
@@ -105,7 +98,7 @@ func TestCanary(t *testing.T) {
 			}
 		}
 	}
-	check(t, filepath.WalkDir(c.dir, func(path string, d fs.DirEntry, err error) error {
+	check(t, filepath.WalkDir(c.Dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
@@ -117,10 +110,10 @@ func TestCanary(t *testing.T) {
 		search(path, append([]byte(filepath.Base(path)+"\n"), data...))
 		return nil
 	}))
-	for i, m := range c.members {
-		search(fmt.Sprintf("the log of member %d", i), []byte(m.log.String()))
+	for i, m := range c.Members {
+		search(fmt.Sprintf("the log of member %d", i), []byte(m.Log.String()))
 	}
-	t.Logf("searched %d files, %d bytes, and the logs of %d members", files, size, len(c.members))
+	t.Logf("searched %d files, %d bytes, and the logs of %d members", files, size, len(c.Members))
 	if files < 10 {
 		t.Errorf("only %d files: the search did not look at the data directories", files)
 	}

@@ -7,29 +7,31 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
-// TestCFSSLClient: the real cfssl gets certificates with the configuration of a grant. It has no command that revokes at a server: curl does that, with
+// TestCFSSLClientObtainsCertificatesWithGrant: the real cfssl gets certificates with the configuration of a grant. It has no command that revokes at a server: curl does that, with
 // what cfssl says of the certificate.
-func TestCFSSLClient(t *testing.T) {
+func TestCFSSLClientObtainsCertificatesWithGrant(t *testing.T) {
 	t.Parallel()
 	if os.Getenv("HOLDFAST_CFSSL") == "" {
 		t.Skip("make test-cfssl")
 	}
-	s := newSecured(t, 1)
-	write := func(name, text string) { check(t, os.WriteFile(s.path(name), []byte(text), 0o600)) }
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	write := func(name, text string) { check(t, os.WriteFile(s.Path(name), []byte(text), 0o600)) }
 	sh := func(want, line string) []byte {
 		t.Helper()
 		cmd := exec.Command("sh", "-c", line)
-		cmd.Dir = s.dir
+		cmd.Dir = s.Dir
 		out, err := cmd.CombinedOutput()
 		if !strings.Contains(string(out), want) {
 			t.Fatalf("%s does not say %q: %v\n%s", line, want, err, out)
 		}
 		return out
 	}
-	s.must("ca", "init", "web")
-	text := s.must("ca", "grant", "web", "--to", "ci", "--cfssl", "--profile", "server,client", "--host", "*.ci.example")
+	s.Must("ca", "init", "web")
+	text := s.Must("ca", "grant", "web", "--to", "ci", "--cfssl", "--profile", "server,client", "--host", "*.ci.example")
 	var config struct {
 		Keys    map[string]struct{ Key string } `json:"auth_keys"`
 		Remotes map[string]string
@@ -38,14 +40,14 @@ func TestCFSSLClient(t *testing.T) {
 	key, remote := config.Keys["web"].Key, config.Remotes["web"]
 	write("cfssl.json", text)
 	write("wrong.json", strings.Replace(text, key, strings.Repeat("0", 64), 1))
-	write("two.json", strings.Replace(text, remote, fmt.Sprintf("https://127.0.0.1:%d,%s", s.client[0], remote), 1)) // the first one refuses the handshake
-	write("root.pem", s.must("ca", "show", "root", "--output", "chain"))
+	write("two.json", strings.Replace(text, remote, fmt.Sprintf("https://127.0.0.1:%d,%s", s.Members[0].Port(clustertest.Client), remote), 1)) // the first one refuses the handshake
+	write("root.pem", s.Must("ca", "show", "root", "--output", "chain"))
 	write("csr.json", `{"CN":"a.ci.example","hosts":["a.ci.example"],"key":{"algo":"rsa","size":2048}}`)
 	const with = " -config cfssl.json -tls-remote-ca root.pem "
 
 	sh("CN", "cfssl info"+with+"| cfssljson -bare ca && openssl x509 -in ca.pem -noout -subject")
 	sh("a.pem: OK", "cfssl gencert"+with+"csr.json | cfssljson -bare a && openssl verify -CAfile ca.pem -purpose sslserver -verify_hostname a.ci.example a.pem")
-	s.must("rotate", "secret")
+	s.Must("rotate", "secret")
 	sh("b.pem: OK", "cfssl sign"+with+"-profile client -hostname a.ci.example,b.ci.example a.csr | cfssljson -bare b && openssl verify -CAfile ca.pem -purpose sslclient -verify_hostname b.ci.example b.pem")
 	sh("BEGIN CERTIFICATE-", "cfssl sign -config two.json -tls-remote-ca root.pem a.csr")
 	sh("*.ci.example", "cfssl sign"+with+"-hostname bank.example a.csr")
@@ -58,7 +60,7 @@ func TestCFSSLClient(t *testing.T) {
 	revoke := "curl -sS --cacert root.pem -d @revoke.json " + remote + "/api/v1/cfssl/revoke"
 	sh("requires the grant's auth key", revoke)
 	sh(`"success":true`, revoke+" -u ci:"+key)
-	s.must("ca", "crl", "web", "--out", "list.pem")
+	s.Must("ca", "crl", "web", "--out", "list.pem")
 	s.verdict("certificate revoked", "-CAfile", "ca.pem", "-CRLfile", "list.pem", "a.pem")
 	s.verdict(": OK", "-CAfile", "ca.pem", "-CRLfile", "list.pem", "b.pem")
 }

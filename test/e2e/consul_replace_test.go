@@ -9,11 +9,14 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// TestConsulServersReplaced replaces each of three servers three times, with the default Autopilot
+// TestConsulServersAreReplacedWithoutLosingWrites replaces each of three servers three times, with the default Autopilot
 // configuration and without any command, while a client agent writes.
-func TestConsulServersReplaced(t *testing.T) {
+func TestConsulServersAreReplacedWithoutLosingWrites(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes minutes: make test-consul-servers")
 	}
@@ -25,58 +28,56 @@ func TestConsulServersReplaced(t *testing.T) {
 		{newFirst: true, leaves: true, leads: true}, {sameName: true}, {sameAddress: true, leads: true},
 		{sameName: true, sameAddress: true}, {leaves: true}, {newFirst: true, leads: true},
 	}
-	const client = 3
-	n := 4 + len(steps)
-	c := &consulCluster{t: t, dir: t.TempDir(), http: freePorts(t, n), dns: freePorts(t, n), serf: freePorts(t, n), rpc: freePorts(t, n), agents: make([]*process, n)}
-	guidePKI(t, c.dir)
-	start := func(i int, name string) {
-		conf := map[string]any{"node_name": name, "encrypt": nil, "autopilot": nil, "retry_join": []string{fmt.Sprint("127.0.0.1:", c.serf[client])}}
-		if i != client {
-			conf["server"], conf["bootstrap_expect"], conf["leave_on_terminate"] = true, 3, true
-		}
-		c.write(i, conf)
-		c.agents[i] = c.spawn(i)
+	c := clustertest.New(t, clustertest.Consul, 0)
+	c.GossipKey = ""
+	client := c.NewAgent("client")
+	client.Launch()
+	newServer := func() *clustertest.Host {
+		h := c.NewMember()
+		h.Config = map[string]any{"autopilot": nil, "bootstrap_expect": 3, "leave_on_terminate": true, "retry_join": []string{client.Address(clustertest.Gossip)}, "retry_interval": "1s"}
+		return h
 	}
-	for _, i := range []int{client, 0, 1, 2} {
-		start(i, fmt.Sprint("n", i+1))
+	for range 3 {
+		newServer()
 	}
-	servers := []int{0, 1, 2} // the oldest first
-	c.awaitPeers(client, servers...)
-	acknowledged := c.keepWriting(client)
+	c.Start()
+	awaitPeers(t, client, c.Members...)
+	acknowledged := keepWriting(t, client)
 
 	for k, step := range steps {
 		began := time.Now()
-		old, fresh := servers[0], 4+k
-		leader, peers := c.awaitPeers(client, servers...)
-		if want := map[bool]int{true: old, false: servers[1]}[step.leads]; leader != want { // only to cover both roles
-			c.cli(client, "operator raft transfer-leader -id "+peers[want].ID, true, "Success")
+		old := c.Members[0]
+		leader, peers := awaitPeers(t, client, c.Members...)
+		if want := map[bool]*clustertest.Host{true: old, false: c.Members[1]}[step.leads]; leader != want { // only to cover both roles
+			consulPrints(t, client, "operator raft transfer-leader -id "+peers[want].ID, true, "Success")
 		}
-		name := fmt.Sprint("n", fresh+1)
+		fresh := newServer()
 		if step.sameName {
-			name = peers[old].Node
+			fresh.Name = old.Name
 		}
 		if step.sameAddress {
-			c.serf[fresh], c.rpc[fresh] = c.serf[old], c.rpc[old]
+			fresh.SetPort(clustertest.Gossip, old.Port(clustertest.Gossip))
+			fresh.SetPort(clustertest.Peer, old.Port(clustertest.Peer))
 		}
-		if servers = append(servers, fresh); step.newFirst {
-			start(fresh, name)
-			c.awaitPeers(client, servers...)
+		if step.newFirst {
+			fresh.Launch()
+			awaitPeers(t, client, c.Members...)
 		}
 		if step.leaves {
-			check(t, c.agents[old].stop())
+			check(t, old.Stop())
 		} else {
-			c.agents[old].kill()
+			old.Kill()
 		}
 		if !step.newFirst {
-			start(fresh, name)
+			fresh.Launch()
 		}
-		if !c.agents[fresh].log.wait("promoted to a voting member", 3*time.Minute) {
-			t.Fatalf("step %d %+v: the new server has no vote:\n%s", k+1, step, tail(c.agents[fresh].log.String()))
+		if !logsWithin(fresh.Process, "promoted to a voting member", 3*time.Minute) {
+			t.Fatalf("step %d %+v: the new server has no vote:\n%s", k+1, step, fresh.Log.Tail())
 		}
-		servers = servers[1:]
-		c.awaitPeers(client, servers...)
+		c.Forget(old)
+		awaitPeers(t, client, c.Members...)
 		before := len(acknowledged(false))
-		until(t, "writes continue", func() error {
+		testkit.Eventually(t, "writes continue", func() error {
 			if len(acknowledged(false)) == before {
 				return fmt.Errorf("no write was acknowledged after step %d", k+1)
 			}
@@ -86,12 +87,12 @@ func TestConsulServersReplaced(t *testing.T) {
 	}
 
 	keys := acknowledged(true)
-	for _, i := range servers {
+	for _, h := range c.Members {
 		var pairs []struct {
 			Key   string
 			Value []byte
 		}
-		body := c.await(time.Minute, "all keys", i, "/v1/kv/?recurse&consistent", func(status int, _ string) bool { return status == http.StatusOK })
+		body := awaitResponse(t, h, "/v1/kv/?recurse&consistent", func(status int, _ string) bool { return status == http.StatusOK })
 		check(t, json.Unmarshal([]byte(body), &pairs))
 		stored := map[string]string{}
 		for _, p := range pairs {
@@ -99,27 +100,27 @@ func TestConsulServersReplaced(t *testing.T) {
 		}
 		for _, key := range keys {
 			if stored[key] != key {
-				t.Fatalf("n%d has %q for the acknowledged key %s", i+1, stored[key], key)
+				t.Fatalf("%s has %q for the acknowledged key %s", h, stored[key], key)
 			}
 		}
 	}
 	t.Logf("all %d acknowledged writes are on all three servers", len(keys))
 }
 
-// keepWriting writes new keys through agent i. The result returns the acknowledged keys, and with
+// keepWriting writes new keys through an agent. The result returns the acknowledged keys, and with
 // stop it ends the writes first.
-func (c *consulCluster) keepWriting(i int) func(stop bool) []string {
+func keepWriting(t *testing.T, h *clustertest.Host) func(stop bool) []string {
 	var (
 		mu      sync.Mutex
 		keys    []string
 		writing sync.WaitGroup
 	)
-	ctx, cancel := context.WithCancel(c.t.Context())
-	c.t.Cleanup(writing.Wait)
+	ctx, cancel := context.WithCancel(t.Context())
+	t.Cleanup(writing.Wait)
 	writing.Go(func() {
 		for k := 0; ctx.Err() == nil; k++ {
 			key := fmt.Sprint("key", k)
-			if _, body := c.ask(i, http.MethodPut, "/v1/kv/"+key, key); body == "true" {
+			if putKV(h, key, key) == nil {
 				mu.Lock()
 				keys = append(keys, key)
 				mu.Unlock()

@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
-	"encoding/json"
 	"fmt"
 	"io"
 	"io/fs"
@@ -16,10 +14,15 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // guidePKI makes a CA and one certificate for every host with openssl, as the guide does, but with SHA-256.
@@ -70,230 +73,160 @@ extendedKeyUsage = serverAuth,clientAuth
 	}
 }
 
-// consulCluster are agents of the guide on one host, each on an address of its own.
-type consulCluster struct {
-	t                    *testing.T
-	dir, key             string
-	http, dns, serf, rpc []int // ports
-	agents               []*process
-	servers              int
-}
-
-func newConsulCluster(t *testing.T, servers, clients int) *consulCluster {
+// awaitResponse repeats a GET request of Consul's API until good accepts the response, and returns its body.
+func awaitResponse(t *testing.T, h *clustertest.Host, path string, good func(status int, body string) bool) (body string) {
 	t.Helper()
-	n := servers + clients
-	c := &consulCluster{t: t, dir: t.TempDir(), servers: servers, http: freePorts(t, n), dns: freePorts(t, n), serf: freePorts(t, n), rpc: freePorts(t, n), agents: make([]*process, n)}
-	guidePKI(t, c.dir)
-	out, err := runHoldfast(t, "consul", "keygen")
-	check(t, err)
-	c.key = strings.TrimSpace(out)
-	for i := range n {
-		c.write(i, nil)
-		c.agents[i] = c.spawn(i)
-	}
-	return c
-}
-
-func (c *consulCluster) path(i int) string { return filepath.Join(c.dir, fmt.Sprintf("n%d.json", i+1)) }
-
-// write writes the configuration of agent i, with changes.
-func (c *consulCluster) write(i int, change map[string]any) {
-	c.t.Helper()
-	conf := map[string]any{
-		"node_name": fmt.Sprintf("n%d", i+1), "bind_addr": "127.0.0.1", "bootstrap": i == 0, "server": i < c.servers, "datacenter": "nyc2",
-		"data_dir": filepath.Join(c.dir, fmt.Sprintf("d%d", i+1)), "encrypt": c.key,
-		"ca_file": filepath.Join(c.dir, "ca.cert"), "cert_file": filepath.Join(c.dir, "consul.cert"), "key_file": filepath.Join(c.dir, "consul.key"),
-		"verify_incoming": true, "verify_outgoing": true, "log_level": "INFO",
-		"ports":      map[string]any{"http": c.http[i], "dns": c.dns[i], "serf_lan": c.serf[i], "server": c.rpc[i]},
-		"retry_join": []string{fmt.Sprintf("127.0.0.1:%d", c.serf[0]), fmt.Sprintf("127.0.0.1:%d", c.serf[1])}, "retry_interval": "1s",
-		"autopilot": map[string]any{"server_stabilization_time": "0s"},
-	}
-	if i >= c.servers {
-		delete(conf, "bootstrap")
-	}
-	for k, v := range change {
-		if conf[k] = v; v == nil {
-			delete(conf, k)
+	h.Eventually(h.Name+" returns the expected response to "+path, func() (err error) {
+		var status int
+		if status, body, err = h.Request(clustertest.ConsulHTTP, "GET "+path, ""); err == nil && !good(status, body) {
+			err = fmt.Errorf("got %d %s", status, body)
 		}
+		return err
+	})
+	return body
+}
+
+// putKV writes a Consul KV entry through an agent.
+func putKV(h *clustertest.Host, key, value string) error {
+	status, body, err := h.Request(clustertest.ConsulHTTP, "PUT /v1/kv/"+key, value)
+	if err == nil && (status != http.StatusOK || body != "true") {
+		err = fmt.Errorf("writing %s on %s: got %d %s, want true", key, h, status, body)
 	}
-	data, err := json.Marshal(conf)
-	check(c.t, err)
-	check(c.t, os.WriteFile(c.path(i), data, 0o600))
+	return err
 }
 
-func (c *consulCluster) spawn(i int) *process {
-	c.t.Helper()
-	return spawn(c.t, nil, "consul", "agent", "-config-file", c.path(i))
+func hasPeers(n int) func(int, string) bool {
+	return func(_ int, body string) bool { return strings.Count(body, "127.0.0.1:") == n }
 }
 
-func (c *consulCluster) url(i int, path string) string {
-	return fmt.Sprintf("http://127.0.0.1:%d%s", c.http[i], path)
-}
-
-// ask sends one request to agent i; the answer is empty when there is none.
-func (c *consulCluster) ask(i int, method, path, body string) (int, string) {
-	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 15*time.Second)
-	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, method, c.url(i, path), strings.NewReader(body))
-	check(c.t, err)
-	a, err := http.DefaultClient.Do(r)
-	if err != nil {
-		return 0, ""
-	}
-	defer a.Body.Close()
-	data, err := io.ReadAll(a.Body)
-	if err != nil {
-		return 0, ""
-	}
-	return a.StatusCode, string(data)
-}
-
-// await asks until the answer is as wanted.
-func (c *consulCluster) await(limit time.Duration, what string, i int, path string, good func(status int, body string) bool) string {
-	c.t.Helper()
-	end := time.Now().Add(limit)
-	for {
-		status, body := c.ask(i, http.MethodGet, path, "")
-		if good(status, body) {
-			return body
-		}
-		if time.Now().After(end) {
-			c.t.Fatalf("%s: agent n%d answers %d %s\n%s", what, i+1, status, body, tail(c.agents[i].log.String()))
-		}
-		wait(c.t.Context(), 50*time.Millisecond)
-	}
-}
-
+// contains accepts a successful response that contains all parts.
 func contains(parts ...string) func(int, string) bool {
-	return func(_ int, body string) bool {
+	return func(status int, body string) bool {
 		for _, p := range parts {
 			if !strings.Contains(body, p) {
 				return false
 			}
 		}
-		return true
+		return status == http.StatusOK
 	}
 }
 
-// formed waits until every server is a voter that every agent knows.
-func (c *consulCluster) formed() {
-	c.t.Helper()
-	for i := range c.agents {
-		c.await(90*time.Second, "the cluster", i, "/v1/status/peers", func(_ int, body string) bool {
-			return strings.Count(body, "127.0.0.1:") == c.servers
-		})
-		c.await(30*time.Second, "a leader", i, "/v1/status/leader", contains("127.0.0.1:"))
-	}
-	for i := range c.servers {
-		if !c.agents[i].log.wait(readyLine, 30*time.Second) {
-			c.t.Fatalf("server n%d is not ready:\n%s", i+1, tail(c.agents[i].log.String()))
-		}
-	}
-}
-
-// resolver asks the DNS of agent i.
-func (c *consulCluster) resolver(i int) *net.Resolver {
+// resolver asks the DNS of an agent.
+func resolver(h *clustertest.Host) *net.Resolver {
 	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return (&net.Dialer{}).DialContext(ctx, network, fmt.Sprintf("127.0.0.1:%d", c.dns[i]))
+		return (&net.Dialer{}).DialContext(ctx, network, h.Address(clustertest.DNS))
 	}}
 }
 
-// TestConsulGuide is the guide end to end: three servers and a client with certificates of openssl and a gossip key.
-func TestConsulGuide(t *testing.T) {
+// guideCluster has the three servers and the client agent of the guide.
+type guideCluster struct {
+	*clustertest.Cluster
+	t      *testing.T
+	agent  *clustertest.Host
+	agents []*clustertest.Host // including the servers
+}
+
+// TestConsulGuideYieldsSecuredCluster is the guide end to end: three servers and a client with certificates of openssl and a gossip key.
+func TestConsulGuideYieldsSecuredCluster(t *testing.T) {
 	t.Parallel()
-	c := newConsulCluster(t, 3, 1)
-	c.formed()
-	const client, canary = 3, "a-canary-that-nobody-else-writes"
-	if status, body := c.ask(client, http.MethodPut, "/v1/kv/app/secret", canary); status != 200 || body != "true" {
-		t.Fatalf("put: %d %s", status, body)
+	c := &guideCluster{Cluster: clustertest.New(t, clustertest.Consul, 3), t: t}
+	guidePKI(t, c.Dir)
+	c.GossipKey = strings.TrimSpace(c.Must("consul", "keygen"))
+	c.agent = c.NewAgent("client")
+	c.agents = append(slices.Clone(c.Members), c.agent)
+	for i, h := range c.agents {
+		h.Config = map[string]any{
+			"bootstrap": i == 0, "bootstrap_expect": nil, "datacenter": "nyc2", "log_level": "INFO",
+			"ca_file": c.Path("ca.cert"), "cert_file": c.Path("consul.cert"), "key_file": c.Path("consul.key"),
+		}
+		h.Launch()
 	}
-	for i := range c.agents {
-		c.await(5*time.Second, "the pair", i, "/v1/kv/app/secret?raw", contains(canary))
+	c.Settle()
+	for _, h := range c.agents {
+		awaitResponse(t, h, "/v1/status/peers", hasPeers(3))
+		awaitResponse(t, h, "/v1/status/leader", contains("127.0.0.1:"))
 	}
-	out, err := runHoldfast(t, "consul", "members", "-http-addr", fmt.Sprintf("127.0.0.1:%d", c.http[client]))
-	check(t, err)
+	for _, h := range c.Members {
+		h.AwaitLog(clustertest.ReadyLine)
+	}
+
+	const canary = "a-canary-that-nobody-else-writes"
+	check(t, putKV(c.agent, "app/secret", canary))
+	for _, h := range c.agents {
+		awaitResponse(t, h, "/v1/kv/app/secret?raw", contains(canary))
+	}
+	out := c.Must("consul", "members", "-http-addr", c.agent.Address(clustertest.ConsulHTTP))
 	for i, kind := range []string{"server", "server", "server", "client"} {
-		if !strings.Contains(out, fmt.Sprintf("n%d ", i+1)) || strings.Count(out, "alive") != 4 || !strings.Contains(out, kind) {
-			t.Errorf("members:\n%s", out)
+		if !regexp.MustCompile(c.agents[i].Name+" .* alive +"+kind).MatchString(out) || strings.Count(out, "alive") != 4 {
+			t.Errorf("want four live agents, with the %s %s; got:\n%s", kind, c.agents[i], out)
 		}
 	}
-	c.services(client)
-	c.strangers()
-	c.survives(client)
+	c.discoversService()
+	c.rejectsStrangers()
+	c.survivesLossOfLeader()
 	// Everything that is on a disk is sealed.
-	check(t, filepath.WalkDir(c.dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || filepath.Dir(path) == c.dir {
+	check(t, filepath.WalkDir(c.Dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() || filepath.Dir(path) == c.Dir || d.Name() == "consul.json" {
 			return err
 		}
 		data, err := os.ReadFile(path)
-		if err == nil && (bytes.Contains(data, []byte(canary)) || bytes.Contains(data, []byte(c.key))) {
+		if err == nil && (bytes.Contains(data, []byte(canary)) || bytes.Contains(data, []byte(c.GossipKey))) {
 			t.Errorf("%s holds a value or the gossip key in the clear", path)
 		}
 		return err
 	}))
 	for i := range c.agents {
 		began := time.Now()
-		c.agents[i].cmd.Process.Signal(syscall.SIGINT)
+		c.agents[i].Signal(syscall.SIGINT)
 		select {
-		case <-c.agents[i].done:
-			if c.agents[i].err != nil {
-				t.Errorf("n%d ends with %v:\n%s", i+1, c.agents[i].err, tail(c.agents[i].log.String()))
+		case <-c.agents[i].Done():
+			if c.agents[i].Wait() != nil {
+				t.Errorf("%s exited with %v, want status 0:\n%s", c.agents[i], c.agents[i].Wait(), c.agents[i].Log.Tail())
 			}
 		case <-time.After(10 * time.Second):
-			t.Errorf("n%d has not ended %s after SIGINT:\n%s", i+1, time.Since(began), tail(c.agents[i].log.String()))
+			t.Errorf("%s has not ended %s after SIGINT:\n%s", c.agents[i], time.Since(began), c.agents[i].Log.Tail())
 		}
 	}
 }
 
-// services registers one with an http and a ttl check at agent i, and finds it over HTTP and DNS.
-func (c *consulCluster) services(i int) {
+// discoversService registers a service with an HTTP and a TTL check, and finds it over HTTP and DNS.
+func (c *guideCluster) discoversService() {
 	t := c.t
 	t.Helper()
 	web := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "well") }))
 	t.Cleanup(web.Close)
 	def := fmt.Sprintf(`{"Name": "web", "Tags": ["v1"], "Port": 8080, "Checks": [{"CheckID": "alive", "Name": "alive", "HTTP": %q, "Interval": "200ms"}, {"CheckID": "beat", "Name": "beat", "TTL": "60s"}]}`, web.URL)
-	if status, body := c.ask(i, http.MethodPut, "/v1/agent/service/register", def); status != 200 {
-		t.Fatalf("register: %d %s", status, body)
+	check(t, c.agent.Call(clustertest.ConsulHTTP, "PUT /v1/agent/service/register", def, nil))
+	for _, at := range c.agents {
+		awaitResponse(t, at, "/v1/health/service/web", contains(`"Service":"web"`, `"Status":"critical"`))
 	}
-	for at := range c.agents {
-		c.await(5*time.Second, "the service, critical", at, "/v1/health/service/web", contains(`"Service":"web"`, `"Status":"critical"`))
-	}
-	if status, body := c.ask(i, http.MethodPut, "/v1/agent/check/pass/beat", ""); status != 200 {
-		t.Fatalf("pass: %d %s", status, body)
-	}
-	for at := range c.agents {
-		c.await(10*time.Second, "the service, passing", at, "/v1/health/service/web?passing", contains(`"Service":"web"`))
-		hosts, err := c.resolver(at).LookupHost(t.Context(), "web.service.consul.")
+	check(t, c.agent.Call(clustertest.ConsulHTTP, "PUT /v1/agent/check/pass/beat", nil, nil))
+	for _, at := range c.agents {
+		awaitResponse(t, at, "/v1/health/service/web?passing", contains(`"Service":"web"`))
+		hosts, err := resolver(at).LookupHost(t.Context(), "web.service.consul.")
 		if err != nil || len(hosts) != 1 || hosts[0] != "127.0.0.1" {
-			t.Errorf("DNS of n%d: %v %v", at+1, hosts, err)
+			t.Errorf("DNS of %s: got %v (%v), want 127.0.0.1", at, hosts, err)
 		}
-		_, records, err := c.resolver(at).LookupSRV(t.Context(), "web", "v1", "service.consul.")
-		if err != nil || len(records) != 1 || records[0].Port != 8080 || records[0].Target != "n4.node.nyc2.consul." {
-			t.Errorf("SRV of n%d: %+v %v", at+1, records, err)
+		_, records, err := resolver(at).LookupSRV(t.Context(), "web", "v1", "service.consul.")
+		if err != nil || len(records) != 1 || records[0].Port != 8080 || records[0].Target != "client.node.nyc2.consul." {
+			t.Errorf("SRV of %s: got %+v (%v), want port 8080 of the client", at, records, err)
 		}
 	}
 }
 
-// strangers try to get in.
-func (c *consulCluster) strangers() {
+// rejectsStrangers checks that RPC requires a certificate of the CA, and gossip the key.
+func (c *guideCluster) rejectsStrangers() {
 	t := c.t
 	t.Helper()
-	caPEM, err := os.ReadFile(filepath.Join(c.dir, "ca.cert"))
+	pair, err := tls.LoadX509KeyPair(c.Path("consul.cert"), c.Path("consul.key"))
 	check(t, err)
-	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM(caPEM)
-	pair, err := tls.LoadX509KeyPair(filepath.Join(c.dir, "consul.cert"), filepath.Join(c.dir, "consul.key"))
-	check(t, err)
-	stranger := newAuthority(t, t.TempDir(), "other").issue("stranger", nil)
-	foreign, err := tls.LoadX509KeyPair(stranger.cert, stranger.key)
-	check(t, err)
+	foreign := testca.New(t, "other").Issue("stranger").TLS()
 	rpc := func(certs ...tls.Certificate) error {
 		conf := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"holdfast-agent/1"}}
 		if len(certs) > 0 {
 			conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &certs[0], nil }
 		}
-		conn, err := tls.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", c.rpc[0]), conf)
+		conn, err := tls.Dial("tcp", c.Members[0].Address(clustertest.Peer), conf)
 		if err != nil {
 			return err
 		}
@@ -314,7 +247,7 @@ func (c *consulCluster) strangers() {
 	if err := rpc(foreign); err == nil {
 		t.Error("RPC with a certificate of another CA is answered")
 	}
-	plain, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", c.rpc[0]))
+	plain, err := net.Dial("tcp", c.Members[0].Address(clustertest.Peer))
 	check(t, err)
 	defer plain.Close()
 	fmt.Fprint(plain, "POST /agent/1/servers HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -324,104 +257,63 @@ func (c *consulCluster) strangers() {
 	}
 	// Gossip without the key, and with another one.
 	for name, key := range map[string]any{"plain": nil, "other": base64.StdEncoding.EncodeToString(make([]byte, 32))} {
-		ports := freePorts(t, 3)
-		conf := map[string]any{"node_name": name, "datacenter": "nyc2", "bind_addr": "127.0.0.1", "data_dir": filepath.Join(t.TempDir(), "d"), "retry_join": []string{fmt.Sprintf("127.0.0.1:%d", c.serf[0])},
-			"ports": map[string]any{"http": ports[0], "dns": ports[1], "serf_lan": ports[2]}}
-		if key != nil {
-			conf["encrypt"] = key
+		stranger := c.NewAgent(name)
+		stranger.Config["datacenter"], stranger.Config["encrypt"] = "nyc2", key
+		stranger.Launch()
+		stranger.AwaitLog("no agent could be joined")
+		if body := awaitResponse(t, c.Admin, "/v1/agent/members", contains()); strings.Contains(body, fmt.Sprintf("%q", name)) {
+			t.Errorf("the agent %s has joined without the gossip key: %s", name, body)
 		}
-		data, err := json.Marshal(conf)
-		check(t, err)
-		file := filepath.Join(t.TempDir(), "c.json")
-		check(t, os.WriteFile(file, data, 0o600))
-		p := spawn(t, nil, "consul", "agent", "-config-file", file)
-		if !p.log.wait("no agent could be joined", time.Minute) { // it goes on trying, as with retry_join
-			t.Errorf("gossip %s: the agent was let in:\n%s", name, tail(p.log.String()))
-		}
-		if _, body := c.ask(0, http.MethodGet, "/v1/agent/members", ""); strings.Contains(body, fmt.Sprintf("%q", name)) {
-			t.Errorf("gossip %s: %s", name, body)
-		}
-		p.kill()
+		stranger.Kill()
 	}
 }
 
-// survives kills the leader, works on without it, and starts it again.
-func (c *consulCluster) survives(client int) {
+// survivesLossOfLeader kills the leader, writes without it, and starts it again.
+func (c *guideCluster) survivesLossOfLeader() {
 	t := c.t
 	t.Helper()
-	_, leader := c.ask(client, http.MethodGet, "/v1/status/leader", "")
-	victim := -1
-	for i := range c.servers {
-		if strings.Contains(leader, fmt.Sprintf(":%d", c.rpc[i])) {
-			victim = i
-		}
-	}
-	if victim < 0 {
-		t.Fatalf("nobody leads: %s", leader)
-	}
-	c.agents[victim].kill()
-	written := false
-	for end := time.Now().Add(30 * time.Second); !written && time.Now().Before(end); wait(t.Context(), 100*time.Millisecond) {
-		status, body := c.ask(client, http.MethodPut, "/v1/kv/app/after", "the kill")
-		written = status == 200 && strings.TrimSpace(body) == "true"
-	}
-	if !written {
-		t.Fatalf("no write through the client after the leader was killed:\n%s", tail(c.agents[client].log.String()))
-	}
-	c.await(30*time.Second, "the killed server", client, fmt.Sprintf("/v1/health/node/n%d", victim+1), contains(`"serfHealth"`, `"critical"`))
-	c.agents[victim] = c.spawn(victim)
-	c.await(30*time.Second, "the server that came back", victim, "/v1/kv/app/after?raw&stale", contains("the kill"))
-	c.await(30*time.Second, "its health", client, fmt.Sprintf("/v1/health/node/n%d", victim+1), contains(`"serfHealth"`, `"passing"`))
-	c.await(30*time.Second, "the service after the kill", victim, "/v1/health/service/web?passing", contains(`"Service":"web"`))
+	victim, client := c.Leader(), c.agent
+	victim.Kill()
+	client.Eventually("writes resume", func() error { return putKV(client, "app/after", "the kill") })
+	awaitResponse(t, client, "/v1/health/node/"+victim.Name, contains(`"serfHealth"`, `"critical"`))
+	victim.Launch()
+	awaitResponse(t, victim, "/v1/kv/app/after?raw&stale", contains("the kill"))
+	awaitResponse(t, client, "/v1/health/node/"+victim.Name, contains(`"serfHealth"`, `"passing"`))
+	awaitResponse(t, victim, "/v1/health/service/web?passing", contains(`"Service":"web"`))
 }
 
-// TestConsulExpect: servers with bootstrap_expect found one cluster together; one that leaves gives its vote up.
-func TestConsulExpect(t *testing.T) {
+// TestConsulServerThatLeavesLosesItsVote: servers with bootstrap_expect found one cluster together; one that leaves gives its vote up.
+func TestConsulServerThatLeavesLosesItsVote(t *testing.T) {
 	t.Parallel()
-	c := newConsulCluster(t, 0, 3)
-	for _, p := range c.agents {
-		p.kill()
-	}
-	c.servers = 3
-	for i := range c.agents {
-		check(t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprintf("d%d", i+1))))
-		c.write(i, map[string]any{"bootstrap": nil, "bootstrap_expect": 3})
-		c.agents[i] = c.spawn(i)
-	}
-	c.formed()
-	if status, body := c.ask(1, http.MethodPut, "/v1/kv/x", "y"); status != 200 {
-		t.Fatalf("%d %s", status, body)
-	}
-	_, err := runHoldfast(t, "consul", "leave", "-http-addr", fmt.Sprintf("127.0.0.1:%d", c.http[2]))
-	check(t, err)
-	<-c.agents[2].done
-	c.servers = 2
-	c.await(30*time.Second, "the vote of the server that left", 0, "/v1/status/peers", func(_ int, body string) bool { return strings.Count(body, "127.0.0.1:") == 2 })
-	c.await(30*time.Second, "the node that left", 0, "/v1/catalog/nodes", func(_ int, body string) bool { return !strings.Contains(body, `"n3"`) })
+	c := clustertest.Start(t, clustertest.Consul, 3)
+	check(t, putKV(c.Members[1], "x", "y"))
+	c.Members[2].Must("consul", "leave")
+	<-c.Members[2].Done()
+	awaitResponse(t, c.Admin, "/v1/status/peers", hasPeers(2))
+	awaitResponse(t, c.Admin, "/v1/catalog/nodes", func(status int, body string) bool { return status == http.StatusOK && !strings.Contains(body, `"m2"`) })
 }
 
-// TestConsulReload: SIGHUP takes services and the log's level anew; an error leaves the old ones in force.
-func TestConsulReload(t *testing.T) {
+// TestConsulReloadAppliesOnlyValidConfiguration: SIGHUP takes services and the log's level anew; an error leaves the old ones in force.
+func TestConsulReloadAppliesOnlyValidConfiguration(t *testing.T) {
 	t.Parallel()
-	c := newConsulCluster(t, 1, 1)
-	c.write(0, map[string]any{"service": map[string]any{"name": "one", "port": 1}, "retry_join": nil})
-	c.await(60*time.Second, "a leader", 0, "/v1/status/leader", contains("127.0.0.1:"))
+	c := clustertest.Start(t, clustertest.Consul, 1)
+	server, agent := c.Admin, c.NewAgent("client")
+	agent.Start()
+	server.Config["service"] = map[string]any{"name": "one", "port": 1}
+	file := server.WriteConfig()
 	hup := func(line string) {
 		t.Helper()
-		check(t, c.agents[0].cmd.Process.Signal(syscall.SIGHUP))
-		if !c.agents[0].log.wait(line, 10*time.Second) {
-			t.Fatalf("no %q in:\n%s", line, tail(c.agents[0].log.String()))
-		}
+		server.Signal(syscall.SIGHUP)
+		server.AwaitLog(line)
 	}
 	hup("reloaded services")
-	c.await(10*time.Second, "the service", 1, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
-	check(t, os.WriteFile(c.path(0), []byte(`{"data_dri": 1}`), 0o600))
+	awaitResponse(t, agent, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
+	check(t, os.WriteFile(file, []byte(`{"data_dri": 1}`), 0o600))
 	hup("invalid config key data_dri")
-	c.await(10*time.Second, "the service", 1, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
-	c.write(0, map[string]any{"service": map[string]any{"name": "two", "port": 2}})
-	if status, body := c.ask(0, http.MethodPut, "/v1/agent/reload", ""); status != 200 {
-		t.Fatalf("%d %s", status, body)
-	}
-	c.await(10*time.Second, "the other service", 1, "/v1/catalog/service/two", contains(`"ServiceName":"two"`))
-	c.await(10*time.Second, "the service that is gone", 1, "/v1/catalog/service/one", contains("[]"))
+	awaitResponse(t, agent, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
+	server.Config["service"] = map[string]any{"name": "two", "port": 2}
+	server.WriteConfig()
+	check(t, server.Call(clustertest.ConsulHTTP, "PUT /v1/agent/reload", nil, nil))
+	awaitResponse(t, agent, "/v1/catalog/service/two", contains(`"ServiceName":"two"`))
+	awaitResponse(t, agent, "/v1/catalog/service/one", contains("[]"))
 }

@@ -11,25 +11,27 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // crowdedService is a member with 50 instances of the service web, each on a node of its own, with two checks.
 type crowdedService struct {
-	*secured
+	*testCluster
 	http      *http.Client
 	base, dns string
 }
 
 func newCrowdedService(t *testing.T) *crowdedService {
 	t.Helper()
-	ports := freePorts(t, 2)
-	c := &crowdedService{base: fmt.Sprintf("https://127.0.0.1:%d", ports[0]), dns: fmt.Sprintf("127.0.0.1:%d", ports[1])}
-	c.secured = newSecured(t, 1, func(int) []string { return []string{"--listen-consul", c.base, "--listen-dns", c.dns} })
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.ConsulHTTP, clustertest.DNS)))
+	c := &crowdedService{testCluster: s, base: s.Admin.URL(clustertest.ConsulHTTP), dns: s.Admin.Address(clustertest.DNS)}
 	conf, _ := c.issue("admin", "reader")
 	c.http = &http.Client{Transport: &http.Transport{TLSClientConfig: conf, MaxIdleConnsPerHost: 16, DisableCompression: true}, Timeout: time.Minute}
 	t.Cleanup(c.http.CloseIdleConnections)
 	for i := range 50 {
-		until(t, "a registration", func() error { return c.register(i, "passing") })
+		testkit.Eventually(t, "an instance is registered", func() error { return c.register(i, "passing") })
 	}
 	return c
 }
@@ -56,8 +58,8 @@ func (c *crowdedService) register(i int, status string) error {
 		"Checks":[{"CheckID":"up","Name":"up","Status":"passing"},{"CheckID":"web","Name":"web","ServiceID":"web","Status":%[4]q}]}`, i, i%5, i%2, status), io.Discard)
 }
 
-// TestSharedAnswers: answers are encoded once for all who ask the same, but nobody gets that of other parameters, or one from before a change.
-func TestSharedAnswers(t *testing.T) {
+// TestSharedResponsesMatchQueryAndState: answers are encoded once for all who ask the same, but nobody gets that of other parameters, or one from before a change.
+func TestSharedResponsesMatchQueryAndState(t *testing.T) {
 	t.Parallel()
 	c := newCrowdedService(t)
 	for round := range 6 {
@@ -83,14 +85,14 @@ func TestSharedAnswers(t *testing.T) {
 			check(t, c.ask(http.MethodGet, "/v1/"+path, "", &body))
 			check(t, json.Unmarshal([]byte(body.String()), &entries))
 			if len(entries) != want.entries || !strings.HasPrefix(body.String(), want.begins) {
-				t.Fatalf("round %d, %s: %d entries, %.60s", round, path, len(entries), body.String())
+				t.Fatalf("round %d, %s: got %d entries in %.60s, want %+v", round, path, len(entries), body.String(), want)
 			}
 		}
 	}
 }
 
-// TestCostOfDiscovery prints the member's CPU time for an answer with 50 instances.
-func TestCostOfDiscovery(t *testing.T) {
+// TestScaleReportsCostOfDiscovery prints the member's CPU time for an answer with 50 instances.
+func TestScaleReportsCostOfDiscovery(t *testing.T) {
 	if os.Getenv("HOLDFAST_SCALE") == "" {
 		t.Skip("a measurement; `make test-scale` runs it")
 	}
@@ -113,7 +115,7 @@ func TestCostOfDiscovery(t *testing.T) {
 			}
 			r, _, err := client.ExchangeWithConn(new(dns.Msg).SetQuestion("web.service.consul.", dns.TypeSRV).SetEdns0(size, false), conn)
 			if err == nil && len(r.Answer) < least {
-				err = fmt.Errorf("%d records", len(r.Answer))
+				err = fmt.Errorf("got %d records, want at least %d", len(r.Answer), least)
 			}
 			return err
 		}
@@ -135,16 +137,16 @@ func TestCostOfDiscovery(t *testing.T) {
 		{"SRV, what fits into 1,232 bytes", srv(1232, 10)},
 	} {
 		const n = 10_000
-		before := spent(t, c.members[0])
+		before := spent(t, c.Members[0].Process)
 		inParallel(t, 8, n, load.ask)
-		t.Logf("%s: %d us an answer", load.name, (spent(t, c.members[0])-before).Microseconds()/n)
+		t.Logf("%s: %d us an answer", load.name, (spent(t, c.Members[0].Process)-before).Microseconds()/n)
 	}
 }
 
 // spent returns the CPU time that a process has used.
-func spent(t *testing.T, p *process) time.Duration {
+func spent(t *testing.T, p *testkit.Process) time.Duration {
 	t.Helper()
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.cmd.Process.Pid))
+	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", p.Pid()))
 	check(t, err)
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')'):]))
 	var user, system time.Duration

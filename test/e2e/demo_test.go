@@ -9,30 +9,32 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
-// TestDemoMembers: a member of the demo is killed and comes back, while writes go on. Nothing is left at the end.
-func TestDemoMembers(t *testing.T) {
+// TestDemoRestartsKilledMemberAndCleansUp: a member of the demo is killed and comes back, while writes go on. Nothing is left at the end.
+func TestDemoRestartsKilledMemberAndCleansUp(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("takes half a minute")
 	}
-	tmp := t.TempDir()
-	p := spawn(t, []string{"HOME=" + tmp, "TMPDIR=" + tmp}, "demo", "--members", "3")
-	if !p.log.wait("Press Ctrl-C to stop the demo", time.Minute) {
-		t.Fatalf("no cluster:\n%s", p.log.String())
-	}
-	m := regexp.MustCompile(`m2 +pid (\d+)`).FindStringSubmatch(p.log.String())
+	host := clustertest.New(t, clustertest.Server, 0).NewHost("demo")
+	tmp := host.Path("home")
+	host.Env = []string{"TMPDIR=" + tmp}
+	p := host.Spawn("demo", "--members", "3")
+	p.AwaitLog("Press Ctrl-C to stop the demo")
+	m := regexp.MustCompile(`m2 +pid (\d+)`).FindStringSubmatch(p.Log.String())
 	if m == nil {
-		t.Fatalf("no pid of m2:\n%s", p.log.String())
+		t.Fatalf("no pid of m2:\n%s", p.Log.String())
 	}
 	pid, err := strconv.Atoi(m[1])
 	check(t, err)
 	check(t, syscall.Kill(pid, syscall.SIGKILL))
-	if !p.log.wait("m2 is back", time.Minute) || !p.log.wait(" 0 got no response", time.Second) {
-		t.Errorf("m2 did not come back, or writes failed:\n%s", p.log.String())
+	if !logsWithin(p, "m2 is back", time.Minute) || !logsWithin(p, " 0 got no response", time.Second) {
+		t.Errorf("m2 did not come back, or writes failed:\n%s", p.Log.String())
 	}
-	check(t, p.stop())
+	check(t, p.Stop())
 	if left, err := filepath.Glob(filepath.Join(tmp, "holdfast-demo-*")); err != nil || len(left) > 0 {
 		t.Errorf("left behind: %s", strings.Join(left, " "))
 	}

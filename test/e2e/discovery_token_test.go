@@ -8,19 +8,22 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestSubjectUsesItsLocalAgent follows the Consul tokens of a subject from creation to removal.
 func TestSubjectUsesItsLocalAgent(t *testing.T) {
 	t.Parallel()
-	ports := freePorts(t, 3)
-	s := newSecured(t, 1, func(int) []string { return []string{"--listen-gossip", fmt.Sprint("127.0.0.1:", ports[0])} })
-	s.eventually("consul", "enroll", "web1", "-out", "web1")
-	spawn(t, nil, "consul", "agent", "-identity", s.path("web1"), "-data-dir", s.path("web1.data"), "-bind", "127.0.0.1",
-		"-http-port", fmt.Sprint(ports[1]), "-serf-lan-port", fmt.Sprint(ports[2]), "-dns-port=-1", "-hcl", `acl { tokens { agent_recovery = "recovery" } }`)
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Listen(clustertest.Gossip)))
+	host := s.NewHost("web1")
+	s.Admin.Retry("consul", "enroll", "web1", "-out", "web1")
+	host.Spawn("consul", "agent", "-identity", s.Path("web1"), "-data-dir", s.Path("web1.data"), "-bind", "127.0.0.1",
+		"-http-port", fmt.Sprint(host.Port(clustertest.ConsulHTTP)), "-serf-lan-port", fmt.Sprint(host.Port(clustertest.Gossip)), "-dns-port=-1", "-hcl", `acl { tokens { agent_recovery = "recovery" } }`)
 	send := func(token, request string, want int) error {
 		parts := append(strings.SplitN(request, " ", 3), "")
-		r, err := http.NewRequestWithContext(t.Context(), parts[0], fmt.Sprintf("http://127.0.0.1:%d/v1/%s", ports[1], parts[1]), strings.NewReader(parts[2]))
+		r, err := http.NewRequestWithContext(t.Context(), parts[0], fmt.Sprintf("http://127.0.0.1:%d/v1/%s", host.Port(clustertest.ConsulHTTP), parts[1]), strings.NewReader(parts[2]))
 		if err != nil {
 			return err
 		}
@@ -36,26 +39,26 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 		return nil
 	}
 	read := func(dir, name string) string {
-		data, err := os.ReadFile(s.path(dir, name))
+		data, err := os.ReadFile(s.Path(dir, name))
 		check(t, err)
 		return string(data)
 	}
 	add := func(more ...string) []string {
 		return append([]string{"access", "add", "app", "--consul-kv-rw", "app/", "--service", "app"}, more...)
 	}
-	s.refused([]string{"access", "add", "other", "--role", "operator", "--consul-token"}, "Consul permissions")
-	s.must(add("--out", "one")...)
-	id := regexp.MustCompile(`consul-token/\S+`).FindString(s.must(add("--out", "one", "--consul-token")...))
-	s.must(add("--out", "one", "--consul-token")...)
-	s.must(add("--out", "two", "--consul-token")...)
+	s.Admin.Refused([]string{"access", "add", "other", "--role", "operator", "--consul-token"}, "Consul permissions")
+	s.Must(add("--out", "one")...)
+	id := regexp.MustCompile(`consul-token/\S+`).FindString(s.Must(add("--out", "one", "--consul-token")...))
+	s.Must(add("--out", "one", "--consul-token")...)
+	s.Must(add("--out", "two", "--consul-token")...)
 	if env := read("one", "env"); !strings.Contains(env, "CONSUL_HTTP_TOKEN_FILE=") || strings.Contains(env, "CONSUL_CLIENT_KEY=") {
 		t.Errorf("the environment does not use the token:\n%s", env)
 	}
-	if list := s.must("credential", "list"); strings.Count(list, "consul-token/app/") != 2 {
+	if list := s.Must("credential", "list"); strings.Count(list, "consul-token/app/") != 2 {
 		t.Errorf("expected two tokens:\n%s", list)
 	}
 	one, two := read("one", "consul-token"), read("two", "consul-token")
-	until(t, "the agent forwards the token", func() error { return send(one, "PUT kv/app/a 1", 200) })
+	testkit.Eventually(t, "the agent forwards the token", func() error { return send(one, "PUT kv/app/a 1", 200) })
 	for _, request := range []string{"PUT kv/other 1", "PUT event/fire/x", "PUT agent/force-leave/m0", "GET operator/keyring"} {
 		check(t, send(one, request, 403))
 		check(t, send("", request, 403))
@@ -63,8 +66,8 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 	check(t, send("", "PUT kv/app/a 1", 403))
 	check(t, send(one, `PUT agent/service/register {"Name":"db"}`, 403))
 	check(t, send(one, `PUT agent/service/register {"Name":"app"}`, 200))
-	until(t, "the service is in the catalog", func() error {
-		if out, err := s.run("consul", "catalog", "services", fmt.Sprint("-http-addr=127.0.0.1:", ports[1])); !strings.Contains(out, "app") {
+	testkit.Eventually(t, "the service is in the catalog", func() error {
+		if out, err := s.Run("consul", "catalog", "services", fmt.Sprint("-http-addr=127.0.0.1:", host.Port(clustertest.ConsulHTTP))); !strings.Contains(out, "app") {
 			return fmt.Errorf("%s: %v", out, err)
 		}
 		return nil
@@ -90,14 +93,14 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 
 	blocked := make(chan error, 1)
 	go func() { blocked <- send(two, "GET kv/app/a?index=1000000&wait=30s", 403) }()
-	s.must("credential", "revoke", id)
+	s.Must("credential", "revoke", id)
 	check(t, send(one, "GET kv/app/a", 403))
 	check(t, send(two, "GET kv/app/a", 200))
-	s.refused(add("--out", "one", "--consul-token"), "does not contain a valid token")
-	if out := s.must("access", "remove", "app"); !strings.Contains(out, "consul-token/app/") {
+	s.Admin.Refused(add("--out", "one", "--consul-token"), "does not contain a valid token")
+	if out := s.Must("access", "remove", "app"); !strings.Contains(out, "consul-token/app/") {
 		t.Errorf("the removal does not name the token:\n%s", out)
 	}
 	check(t, <-blocked)
-	s.must(add("--out", "three")...)
+	s.Must(add("--out", "three")...)
 	check(t, send(two, "GET kv/app/a", 403))
 }

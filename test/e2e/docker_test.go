@@ -12,11 +12,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // engine is a dockerd in namespaces of its own: /run is its own, because dockerd looks for plugins there only, and its processes end with the test.
 type engine struct {
-	*secured
+	*testCluster
 	inner          string // a process in the namespaces
 	port           int
 	daemon, plugin *insider
@@ -24,7 +27,8 @@ type engine struct {
 
 // insider is a program in the engine's namespaces. It is the child of nsenter, which does not pass signals on.
 type insider struct {
-	*process
+	*testkit.Process
+	t     *testing.T
 	inner *os.Process // unlike a process ID, it never names another process later
 }
 
@@ -39,7 +43,6 @@ func dockerTools(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("only root can run dockerd")
 	}
-	t.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin")
 	for _, name := range []string{"dockerd", "containerd", "docker", "unshare", "nsenter", "pgrep"} {
 		if _, err := exec.LookPath(name); err != nil {
 			t.Skipf("%s is missing: apt-get install docker.io util-linux procps", name)
@@ -47,36 +50,36 @@ func dockerTools(t *testing.T) {
 	}
 }
 
-func newEngine(t *testing.T, s *secured) *engine {
+func newEngine(t *testing.T, s *testCluster) *engine {
 	t.Helper()
-	e := &engine{secured: s, port: freePorts(t, 1)[0]}
-	e.must("ca", "init", "docker", "--mode", "self-signed", "--profiles", "docker-engine,docker-client")
-	e.must("ca", "issue", "docker", "--profile", "docker-engine", "--name", "engine", "--host", "127.0.0.1", "--out", e.path("engine"))
+	e := &engine{testCluster: s, port: testkit.FreePort(t)}
+	e.Must("ca", "init", "docker", "--mode", "self-signed", "--profiles", "docker-engine,docker-client")
+	e.Must("ca", "issue", "docker", "--profile", "docker-engine", "--name", "engine", "--host", "127.0.0.1", "--out", e.Path("engine"))
 	var trusted []byte
 	for _, name := range []string{"team", "stray"} { // authorities with a root above them
-		e.must("ca", "init", name)
+		e.Must("ca", "init", name)
 		e.client(name, name+"-client")
-		more, err := os.ReadFile(e.path(name+"-client", "ca.pem"))
+		more, err := os.ReadFile(e.Path(name+"-client", "ca.pem"))
 		check(t, err)
 		trusted = append(trusted, more...)
 	}
-	own, err := os.ReadFile(e.path("engine", "ca.pem"))
+	own, err := os.ReadFile(e.Path("engine", "ca.pem"))
 	check(t, err)
-	check(t, os.WriteFile(e.path("trusted.pem"), append(trusted, own...), 0o600))
-	check(t, os.WriteFile(e.path("team.yaml"), []byte(e.must("ca", "show", "team", "--output", "renew")), 0o600))
+	check(t, os.WriteFile(e.Path("trusted.pem"), append(trusted, own...), 0o600))
+	check(t, os.WriteFile(e.Path("team.yaml"), []byte(e.Must("ca", "show", "team", "--output", "renew")), 0o600))
 	for _, name := range []string{"team-client", "stray-client"} {
-		check(t, os.WriteFile(e.path(name, "ca.pem"), own, 0o600)) // by which docker verifies the engine
+		check(t, os.WriteFile(e.Path(name, "ca.pem"), own, 0o600)) // by which docker verifies the engine
 	}
-	outer := launch(t, exec.Command("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private",
+	outer := testkit.Spawn(t, exec.Command("unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private",
 		"sh", "-c", "mount -t tmpfs tmpfs /run && echo mounted && exec sleep 1000"))
-	if !outer.log.wait("mounted", 10*time.Second) {
-		t.Skipf("no namespaces here: %s", outer.log)
+	if !logsWithin(outer, "mounted", 10*time.Second) {
+		t.Skipf("no namespaces here: %s", outer.Log)
 	}
-	pid, err := exec.Command("pgrep", "-P", fmt.Sprint(outer.cmd.Process.Pid)).Output()
+	pid, err := exec.Command("pgrep", "-P", fmt.Sprint(outer.Pid())).Output()
 	check(t, err)
 	e.inner = strings.TrimSpace(string(pid))
-	check(t, os.WriteFile(e.path("rules.yaml"), []byte("users: {ann: all, bob: read-only}\nothers: none\n"), 0o600))
-	check(t, os.WriteFile(e.path("daemon.json"), []byte(`{"authorization-plugins": ["holdfast"]}`), 0o600))
+	check(t, os.WriteFile(e.Path("rules.yaml"), []byte("users: {ann: all, bob: read-only}\nothers: none\n"), 0o600))
+	check(t, os.WriteFile(e.Path("daemon.json"), []byte(`{"authorization-plugins": ["holdfast"]}`), 0o600))
 	e.startPlugin()
 	t.Cleanup(func() {
 		made, err := filepath.Glob("/sys/fs/cgroup/*" + e.cgroup())
@@ -91,35 +94,32 @@ func newEngine(t *testing.T, s *secured) *engine {
 
 func (e *engine) startDaemon() {
 	e.t.Helper()
-	e.daemon = e.inside("dockerd", "--config-file", e.path("daemon.json"), "--bridge=none", "--iptables=false", "--ip6tables=false", "--storage-driver=vfs",
-		"--data-root", e.path("docker"), "--exec-root", e.path("run"), "--pidfile", e.path("docker.pid"), "--cgroup-parent", e.cgroup(), "-H", e.socket(),
-		"-H", fmt.Sprintf("tcp://127.0.0.1:%d", e.port), "--tlsverify", "--tlscacert", e.path("trusted.pem"), "--tlscert", e.path("engine", "cert.pem"), "--tlskey", e.path("engine", "key.pem"))
+	e.daemon = e.inside("dockerd", "--config-file", e.Path("daemon.json"), "--bridge=none", "--iptables=false", "--ip6tables=false", "--storage-driver=vfs",
+		"--data-root", e.Path("docker"), "--exec-root", e.Path("run"), "--pidfile", e.Path("docker.pid"), "--cgroup-parent", e.cgroup(), "-H", e.socket(),
+		"-H", fmt.Sprintf("tcp://127.0.0.1:%d", e.port), "--tlsverify", "--tlscacert", e.Path("trusted.pem"), "--tlscert", e.Path("engine", "cert.pem"), "--tlskey", e.Path("engine", "key.pem"))
 	e.t.Cleanup(e.stopDaemon) // before it is killed and the namespaces end, so that it unmounts what it has mounted
-	if !e.daemon.log.wait("API listen on", 60*time.Second) {
-		e.t.Fatalf("dockerd does not run:\n%s", tail(e.daemon.log.String()))
-	}
+	e.daemon.AwaitLog("API listen on")
 }
 
 func (e *engine) stopDaemon() {
 	e.daemon.inner.Signal(syscall.SIGTERM) // it may have exited
 	select {
-	case <-e.daemon.done:
+	case <-e.daemon.Done():
 	case <-time.After(30 * time.Second):
-		e.t.Error("dockerd does not end")
+		e.t.Error("dockerd did not exit after SIGTERM")
 	}
 }
 
-func (e *engine) cgroup() string { return fmt.Sprintf("/holdfast-e2e-%d", os.Getpid()) }
-func (e *engine) socket() string { return "unix://" + e.path("docker.sock") }
+func (e *engine) cgroup() string { return fmt.Sprintf("/holdfast-e2e-%d-%d", os.Getpid(), e.port) }
+func (e *engine) socket() string { return "unix://" + e.Path("docker.sock") }
 
 // inside runs a program in the engine's namespaces.
 func (e *engine) inside(args ...string) *insider {
 	e.t.Helper()
 	cmd := exec.Command("nsenter", append([]string{"--target", e.inner, "--mount", "--pid"}, args...)...)
-	cmd.Env = append(os.Environ(), e.env(0)...)
-	cmd.WaitDelay = 5 * time.Second // programs that dockerd has started have its output open
-	i := &insider{process: launch(e.t, cmd)}
-	within(e.t, args[0]+" is started", func() bool {
+	cmd.Env = append(os.Environ(), "HOME="+e.Admin.Path("home"))
+	i := &insider{t: e.t, Process: testkit.Spawn(e.t, cmd)}
+	testkit.Until(e.t, args[0]+" is started", func() bool {
 		child, err := exec.Command("pgrep", "-P", fmt.Sprint(cmd.Process.Pid)).Output()
 		if err != nil {
 			return false
@@ -136,16 +136,14 @@ func (e *engine) inside(args ...string) *insider {
 
 func (e *engine) startPlugin() {
 	e.t.Helper()
-	e.plugin = e.inside(build(e.t).holdfast, "docker", "authz", e.path("engine"), e.path("team.yaml"), "--rules", e.path("rules.yaml"), "--grace", "3s")
-	if !e.plugin.log.wait("serving dockerd", 20*time.Second) {
-		e.t.Fatalf("the plugin does not run:\n%s", e.plugin.log)
-	}
+	e.plugin = e.inside(clustertest.Binary(e.t), "docker", "authz", e.Path("engine"), e.Path("team.yaml"), "--rules", e.Path("rules.yaml"), "--grace", "3s")
+	e.plugin.AwaitLog("serving dockerd")
 }
 
 // client issues a certificate for somebody.
 func (e *engine) client(authority, name string) {
 	e.t.Helper()
-	e.must("ca", "issue", authority, "--profile", "docker-client", "--name", name, "--out", e.path(name))
+	e.Must("ca", "issue", authority, "--profile", "docker-client", "--name", name, "--out", e.Path(name))
 }
 
 // docker runs docker's client as somebody at a port; as nobody it is root at the engine's own socket.
@@ -153,10 +151,10 @@ func (e *engine) docker(who string, port int, args ...string) *exec.Cmd {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	e.t.Cleanup(cancel)
 	host := e.socket()
-	env := []string{"PATH=" + os.Getenv("PATH"), "HOME=" + e.path("home0")}
+	env := []string{"PATH=" + os.Getenv("PATH"), "HOME=" + e.Admin.Path("home")}
 	if who != "" {
 		host = fmt.Sprintf("tcp://127.0.0.1:%d", port)
-		env = append(env, "DOCKER_TLS_VERIFY=1", "DOCKER_CERT_PATH="+e.path(who))
+		env = append(env, "DOCKER_TLS_VERIFY=1", "DOCKER_CERT_PATH="+e.Path(who))
 	}
 	cmd := exec.CommandContext(ctx, "docker", append([]string{"-H", host}, args...)...)
 	cmd.Env = env
@@ -172,11 +170,12 @@ func (e *engine) says(refused bool, want, who string, port int, args ...string) 
 	}
 }
 
-// TestDocker: a real dockerd refuses clients by rules, by revocations and while the cluster is away, and says why; and `holdfast proxy` in front of
+// TestDockerRefusesRevokedAndUnauthorizedClients: a real dockerd refuses clients by rules, by revocations and while the cluster is away, and says why; and `holdfast proxy` in front of
 // its socket cuts `docker events` when the certificate of who watches is revoked.
-func TestDocker(t *testing.T) {
+func TestDockerRefusesRevokedAndUnauthorizedClients(t *testing.T) {
+	t.Parallel()
 	dockerTools(t)
-	e := newEngine(t, newSecured(t, 1))
+	e := newEngine(t, withClients(t, clustertest.Start(t, clustertest.Server, 1)))
 	for _, name := range []string{"ann", "bob", "eve", "carl"} {
 		e.client("docker", name)
 	}
@@ -185,50 +184,44 @@ func TestDocker(t *testing.T) {
 	e.says(true, "this engine's rules do not allow bob to make this request (POST ", "bob", e.port, "volume", "create", "more")
 	e.says(true, "this engine's rules do not allow eve to make this request", "eve", e.port, "ps")
 	e.says(false, "more", "", 0, "volume", "create", "more")
-	if !e.plugin.log.wait(`from="local socket"`, time.Second) {
-		t.Errorf("the plugin has not logged what root did:\n%s", e.plugin.log)
-	}
-	check(t, os.WriteFile(e.path("rules.yaml"), []byte("others: all"), 0o600))
+	e.plugin.AwaitLog(`from="local socket"`)
+	check(t, os.WriteFile(e.Path("rules.yaml"), []byte("others: all"), 0o600))
 	e.plugin.signal(syscall.SIGHUP)
-	if !e.plugin.log.wait("reloaded the rules", 10*time.Second) {
-		t.Error("SIGHUP does nothing")
-	}
+	e.plugin.AwaitLog("reloaded the rules")
 	e.says(false, "CONTAINER", "eve", e.port, "ps")
 
 	// Several authorities: dockerd trusts all of them, and the plugin those that it follows.
 	e.says(false, "CONTAINER", "team-client", e.port, "ps")
 	e.says(true, "from a CA whose revocations this host does not track", "stray-client", e.port, "ps")
-	e.must("ca", "revoke", "team", "--name", "team-client")
-	within(t, "a client of the second authority is refused", func() bool {
+	e.Must("ca", "revoke", "team", "--name", "team-client")
+	testkit.Until(t, "a client of the second authority is refused", func() bool {
 		out, err := e.docker("team-client", e.port, "ps").CombinedOutput()
 		return err != nil && strings.Contains(string(out), "the certificate is revoked")
 	})
 
-	proxyPort := freePorts(t, 1)[0]
-	proxy := e.inside(build(t).holdfast, "proxy", e.path("engine"), "--listen", fmt.Sprintf("127.0.0.1:%d", proxyPort), "--to", e.socket(), "--grace", "3s")
-	if !proxy.log.wait("msg=serving", 20*time.Second) {
-		t.Fatalf("the proxy does not run:\n%s", proxy.log)
-	}
+	proxyPort := testkit.FreePort(t)
+	proxy := e.inside(clustertest.Binary(t), "proxy", e.Path("engine"), "--listen", fmt.Sprintf("127.0.0.1:%d", proxyPort), "--to", e.socket(), "--grace", "3s")
+	proxy.AwaitLog("msg=serving")
 	e.says(false, "many", "bob", proxyPort, "volume", "ls")
 	e.containers(proxyPort)
 
 	// Revoked while events are watched.
 	for _, name := range []string{"bob", "carl"} {
-		events := launch(t, e.docker(name, proxyPort, "events"))
-		within(t, "events are watched", func() bool {
+		events := testkit.Spawn(t, e.docker(name, proxyPort, "events"))
+		testkit.Until(t, "events are watched", func() bool {
 			e.says(false, "", "", 0, "volume", "create", fmt.Sprintf("v%d", time.Now().UnixNano()))
-			return strings.Contains(events.log.String(), "volume create")
+			return events.Log.Contains("volume create")
 		})
 		begun := time.Now()
-		e.must("ca", "revoke", "docker", "--name", name)
+		e.Must("ca", "revoke", "docker", "--name", name)
 		revoked := time.Now()
 		select {
-		case <-events.done:
+		case <-events.Done():
 			t.Logf("docker events ended %.2f s after the revocation, %.2f s after the command for it began", time.Since(revoked).Seconds(), time.Since(begun).Seconds())
 		case <-time.After(5 * time.Second): // a second, unless the machine is busy
-			t.Error("docker events runs on with a revoked certificate")
+			t.Error("docker events is still running, want it to end after the revocation")
 		}
-		within(t, "the plugin knows it too", func() bool {
+		testkit.Until(t, "the plugin refuses the revoked certificate", func() bool {
 			out, err := e.docker(name, e.port, "ps").CombinedOutput()
 			return err != nil && strings.Contains(string(out), "the certificate is revoked")
 		})
@@ -236,52 +229,52 @@ func TestDocker(t *testing.T) {
 	}
 
 	// The cluster is away, and comes back.
-	member := e.members[0].cmd.Process
+	member := e.Members[0].Cmd.Process
 	check(t, member.Signal(syscall.SIGSTOP))
 	defer member.Signal(syscall.SIGCONT)
 	for _, port := range []int{e.port, proxyPort} {
-		within(t, "clients are refused while the cluster is away", func() bool {
+		testkit.Until(t, "clients are refused while the cluster is away", func() bool {
 			out, err := e.docker("ann", port, "ps").CombinedOutput()
 			return err != nil && strings.Contains(string(out), "the Holdfast cluster is not responding")
 		})
 	}
 	e.says(false, "CONTAINER", "", 0, "ps")
 	check(t, member.Signal(syscall.SIGCONT))
-	within(t, "clients are let in again", func() bool { return e.docker("ann", e.port, "ps").Run() == nil })
-	within(t, "by the proxy too", func() bool { return e.docker("ann", proxyPort, "ps").Run() == nil })
+	testkit.Until(t, "clients are accepted again", func() bool { return e.docker("ann", e.port, "ps").Run() == nil })
+	testkit.Until(t, "the proxy accepts clients again", func() bool { return e.docker("ann", proxyPort, "ps").Run() == nil })
 
 	// The plugin is away: dockerd waits for it. Without it, the way back is the engine's configuration.
 	e.stopPlugin()
-	waiting := launch(t, e.docker("ann", e.port, "ps"))
+	waiting := testkit.Spawn(t, e.docker("ann", e.port, "ps"))
 	e.startPlugin()
-	<-waiting.done
-	if waiting.err != nil {
-		t.Errorf("a request did not wait for the plugin: %v\n%s", waiting.err, waiting.log)
+	<-waiting.Done()
+	if waiting.Wait() != nil {
+		t.Errorf("a request did not wait for the plugin: %v\n%s", waiting.Wait(), waiting.Log)
 	}
 	e.stopPlugin()
-	check(t, os.WriteFile(e.path("daemon.json"), []byte(`{}`), 0o600))
+	check(t, os.WriteFile(e.Path("daemon.json"), []byte(`{}`), 0o600))
 	e.daemon.signal(syscall.SIGHUP)
-	within(t, "dockerd asks nobody any more", func() bool { return e.docker("", 0, "ps").Run() == nil })
+	testkit.Until(t, "dockerd serves without the plugin", func() bool { return e.docker("", 0, "ps").Run() == nil })
 }
 
 func (e *engine) stopPlugin() {
 	e.t.Helper()
 	e.plugin.signal(syscall.SIGTERM)
-	<-e.plugin.done
+	<-e.plugin.Done()
 }
 
 // containers runs a program in a container whose input ends before its output, through the proxy.
 func (e *engine) containers(proxyPort int) {
 	e.t.Helper()
-	check(e.t, os.MkdirAll(e.path("image"), 0o700))
+	check(e.t, os.MkdirAll(e.Path("image"), 0o700))
 	source := "package main\n\nimport (\n\t\"fmt\"\n\t\"io\"\n\t\"os\"\n)\n\nfunc main() {\n\tall, err := io.ReadAll(os.Stdin)\n\tfmt.Println(len(all), \"bytes\", err)\n}\n"
-	check(e.t, os.WriteFile(e.path("image", "main.go"), []byte(source), 0o600))
-	compile := exec.Command("go", "build", "-o", e.path("image", "count"), e.path("image", "main.go"))
+	check(e.t, os.WriteFile(e.Path("image", "main.go"), []byte(source), 0o600))
+	compile := exec.Command("go", "build", "-o", e.Path("image", "count"), e.Path("image", "main.go"))
 	compile.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := compile.CombinedOutput(); err != nil {
 		e.t.Fatalf("%v: %s", err, out)
 	}
-	layer, err := exec.Command("tar", "-c", "-C", e.path("image"), "count").Output()
+	layer, err := exec.Command("tar", "-c", "-C", e.Path("image"), "count").Output()
 	check(e.t, err)
 	load := e.docker("", 0, "import", "-", "count")
 	load.Stdin = bytes.NewReader(layer)
@@ -299,6 +292,6 @@ func (e *engine) containers(proxyPort int) {
 		return
 	}
 	if out, err := run("ann"); err != nil || out != "5 bytes <nil>\n" {
-		e.t.Errorf("%q, %v", out, err)
+		e.t.Errorf("the container printed %q (%v), want 5 bytes", out, err)
 	}
 }

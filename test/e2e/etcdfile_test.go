@@ -5,113 +5,69 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // etcdPrograms are the real server and its offline tool.
 type etcdPrograms struct{ etcd, etcdutl string }
 
-var builtEtcd = sync.OnceValues(func() (etcdPrograms, error) {
-	own, err := builtPrograms()
-	if err != nil {
-		return etcdPrograms{}, err
-	}
-	dir := filepath.Dir(own.etcdctl)
-	p := etcdPrograms{etcd: filepath.Join(dir, "etcd"), etcdutl: filepath.Join(dir, "etcdutl")}
-	for to, module := range map[string]string{p.etcd: "go.etcd.io/etcd/server/v3", p.etcdutl: "go.etcd.io/etcd/etcdutl/v3"} {
-		if out, err := exec.Command("go", "-C", filepath.Join("..", "compat", "etcd"), "build", "-o", to, module).CombinedOutput(); err != nil {
-			return etcdPrograms{}, fmt.Errorf("building %s: %w\n%s", module, err, out)
-		}
-	}
-	return p, nil
-})
-
 // run runs a program that must succeed and returns what it printed.
 func run(t *testing.T, program string, args ...string) string {
 	t.Helper()
-	out, err := exec.Command(program, args...).Output()
-	if err != nil {
-		var failed *exec.ExitError
-		errors.As(err, &failed)
-		t.Fatalf("%s %s: %v\n%s", filepath.Base(program), strings.Join(args, " "), err, failed.Stderr)
-	}
-	return string(out)
+	out, err := testkit.Output(exec.Command(program, args...))
+	check(t, err)
+	return out
 }
 
-// plainServer is one member that speaks HTTP: Holdfast or the real etcd.
-type plainServer struct {
-	t             *testing.T
-	client, peer  string
-	name, dataDir string
-	*process      // of Holdfast
-}
-
-func newPlainServer(t *testing.T, name string) *plainServer {
-	ports := freePorts(t, 2)
-	s := &plainServer{t: t, name: name, dataDir: filepath.Join(t.TempDir(), name)}
-	s.client, s.peer = fmt.Sprintf("http://127.0.0.1:%d", ports[0]), fmt.Sprintf("http://127.0.0.1:%d", ports[1])
-	return s
-}
-
-func (s *plainServer) flags() []string {
-	return []string{
-		"--name", s.name, "--data-dir", s.dataDir, "--listen-client-urls", s.client, "--advertise-client-urls", s.client,
-		"--listen-peer-urls", s.peer, "--initial-advertise-peer-urls", s.peer, "--initial-cluster", s.name + "=" + s.peer,
-	}
-}
-
-func (s *plainServer) dial(user string) *clientv3.Client {
-	s.t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{s.client}, DialTimeout: 30 * time.Second, Logger: zap.NewNop(), Username: user, Password: user})
-	check(s.t, err)
-	s.t.Cleanup(func() { c.Close() })
-	return c
+// dialAs logs in as a user whose password is the user's name.
+func (c *testCluster) dialAs(user string) *clientv3.Client {
+	c.t.Helper()
+	config := c.config(c.Endpoints())
+	config.Username, config.Password, config.DialTimeout = user, user, testkit.Patience
+	return c.connect(config)
 }
 
 // startRestored starts the real etcd on a snapshot.
-func startRestored(t *testing.T, programs etcdPrograms, file string) *plainServer {
+func startRestored(t *testing.T, file string) *testCluster {
 	t.Helper()
-	s := newPlainServer(t, "restored")
-	run(t, programs.etcdutl, "snapshot", "restore", file, "--data-dir", s.dataDir, "--name", s.name,
-		"--initial-cluster", s.name+"="+s.peer, "--initial-advertise-peer-urls", s.peer)
-	log := newLogBuffer()
-	cmd := exec.Command(programs.etcd, s.flags()...)
-	cmd.Stdout, cmd.Stderr = log, log
-	check(t, cmd.Start())
-	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
-	if !log.wait(readyLine, 60*time.Second) {
-		t.Fatalf("etcd does not start on the snapshot:\n%s", tail(log.String()))
-	}
-	return s
+	c := withClients(t, clustertest.New(t, clustertest.Etcd, 1))
+	c.CA = nil
+	check(t, os.Mkdir(c.Members[0].DataDir, 0o700))
+	c.placeSnapshot(0, file)
+	c.startEtcd()
+	return c
 }
 
-// TestFileForEtcd moves a store into the real etcd, with etcd's own tools, and looks for differences.
-func TestFileForEtcd(t *testing.T) {
-	programs, err := builtEtcd()
-	check(t, err)
+// TestEtcdRestoresExportedSnapshot moves a store into the real etcd, with etcd's own tools, and looks for differences.
+func TestEtcdRestoresExportedSnapshot(t *testing.T) {
+	t.Parallel()
 	keys := 30_000
 	if testing.Short() {
 		keys = 1_500
 	}
-	from := newPlainServer(t, "holdfast")
-	from.process = start(t, nil, append([]string{"etcd"}, from.flags()...)...)
-	compacted := fillForEtcd(t, from.dial(""), keys)
+	from := withClients(t, clustertest.New(t, clustertest.Etcd, 1))
+	from.CA = nil
+	from.Start()
+	compacted := fillForEtcd(t, from.dialAs(""), keys)
 
 	dir := t.TempDir()
 	file, again := filepath.Join(dir, "etcdctl.db"), filepath.Join(dir, "holdfast.db")
-	run(t, build(t).etcdctl, "--endpoints", from.client, "--user", "root:root", "snapshot", "save", file)
-	run(t, build(t).holdfast, "ctl", "--endpoints", from.client, "--user", "root:root", "snapshot", "save", again)
-	a := from.dial("root")
+	run(t, clustertest.EtcdProgram(t, "etcdctl"), "--endpoints", from.Members[0].URL(clustertest.Client), "--dial-timeout=1m", "--user", "root:root", "snapshot", "save", file)
+	from.Must("ctl", "--endpoints", from.Members[0].URL(clustertest.Client), "--dial-timeout=1m", "--user", "root:root", "snapshot", "save", again)
+	a := from.dialAs("root")
 	now, err := a.Get(t.Context(), "\x00", clientv3.WithFromKey(), clientv3.WithCountOnly())
 	check(t, err)
 	for _, f := range []string{file, again} {
@@ -119,17 +75,17 @@ func TestFileForEtcd(t *testing.T) {
 			Revision, TotalKey int64
 			Version            string
 		}
-		check(t, json.Unmarshal([]byte(run(t, programs.etcdutl, "snapshot", "status", f, "-w", "json")), &status))
+		check(t, json.Unmarshal([]byte(run(t, clustertest.EtcdProgram(t, "etcdutl"), "snapshot", "status", f, "-w", "json")), &status))
 		if status.Revision != now.Header.Revision || status.TotalKey != now.Count || status.Version != "3.6.0" {
 			t.Errorf("status of %s: %+v, want revision %d and %d keys", f, status, now.Header.Revision, now.Count)
 		}
 	}
-	if table := run(t, programs.etcdutl, "snapshot", "status", file, "-w", "table"); !strings.Contains(table, fmt.Sprint(now.Header.Revision)) {
+	if table := run(t, clustertest.EtcdProgram(t, "etcdutl"), "snapshot", "status", file, "-w", "table"); !strings.Contains(table, fmt.Sprint(now.Header.Revision)) {
 		t.Errorf("status as a table:\n%s", table)
 	}
 
-	to := startRestored(t, programs, file)
-	b := to.dial("root")
+	to := startRestored(t, file)
+	b := to.dialAs("root")
 	compareStores(t, a, b, compacted)
 	compareUsers(t, a, b)
 	put, err := b.Put(t.Context(), "new", "value")
@@ -211,26 +167,26 @@ func compareStores(t *testing.T, a, b *clientv3.Client, compacted int64) {
 			check(t, err)
 		}
 		if all[0].Header.Revision != all[1].Header.Revision || len(all[0].Kvs) != len(all[1].Kvs) {
-			t.Fatalf("revision %d: %d keys of %d, and %d of %d", revision, len(all[0].Kvs), all[0].Header.Revision, len(all[1].Kvs), all[1].Header.Revision)
+			t.Fatalf("revision %d: want %d keys at revision %d, got %d at %d", revision, len(all[0].Kvs), all[0].Header.Revision, len(all[1].Kvs), all[1].Header.Revision)
 		}
 		for i, kv := range all[0].Kvs {
 			if got := all[1].Kvs[i]; got.String() != kv.String() {
-				t.Fatalf("revision %d: %.200s, and %.200s", revision, kv, got)
+				t.Fatalf("revision %d: want %.200s, got %.200s", revision, kv, got)
 			}
 		}
 	}
 	if _, err := b.Get(ctx, "x", clientv3.WithRev(compacted-1)); !errors.Is(err, rpctypes.ErrCompacted) {
-		t.Errorf("below the compaction: %v", err)
+		t.Errorf("reading a compacted revision: got %v, want ErrCompacted", err)
 	}
 	if want, got := eventsSince(t, a, compacted, now.Header.Revision), eventsSince(t, b, compacted, now.Header.Revision); !slices.Equal(want, got) {
-		t.Errorf("%d events since the compaction, and %d, or others", len(want), len(got))
+		t.Errorf("the events since the compaction differ: want %d, got %d", len(want), len(got))
 	}
 	leases, err := b.Leases(ctx)
 	check(t, err)
 	wantLeases, err := a.Leases(ctx)
 	check(t, err)
 	if len(leases.Leases) != 1 || leases.Leases[0] != wantLeases.Leases[0] {
-		t.Fatalf("leases %v, and %v", wantLeases.Leases, leases.Leases)
+		t.Fatalf("want the leases %v, got %v", wantLeases.Leases, leases.Leases)
 	}
 	var attached [2]int
 	for i, c := range []*clientv3.Client{a, b} {
@@ -238,11 +194,11 @@ func compareStores(t *testing.T, a, b *clientv3.Client, compacted int64) {
 		check(t, err)
 		attached[i] = len(info.Keys)
 		if info.GrantedTTL != 3600 || info.TTL < 3000 {
-			t.Errorf("lease: %+v", info.TTL)
+			t.Errorf("got the TTL %d of %d, want at least 3000 of 3600", info.TTL, info.GrantedTTL)
 		}
 	}
 	if attached[0] != attached[1] || attached[0] == 0 {
-		t.Errorf("keys of the lease: %d, and %d", attached[0], attached[1])
+		t.Errorf("keys of the lease: want %d (not 0), got %d", attached[0], attached[1])
 	}
 }
 
@@ -286,36 +242,35 @@ func compareUsers(t *testing.T, a, b *clientv3.Client) {
 		check(t, err)
 		defer as.Close()
 		if _, err := as.Get(ctx, "/registry/2"); err != nil {
-			t.Errorf("ann reads what she may: %v", err)
+			t.Errorf("a permitted read failed: %v", err)
 		}
 		if _, err := as.Put(ctx, "/registry/2", ""); !errors.Is(err, rpctypes.ErrPermissionDenied) {
-			t.Errorf("ann writes what she may only read: %v", err)
+			t.Errorf("a forbidden write: got %v, want ErrPermissionDenied", err)
 		}
 	}
 	if seen[0] != seen[1] {
-		t.Errorf("users and roles:\n%s\n%s", seen[0], seen[1])
+		t.Errorf("users and roles: want\n%s\ngot\n%s", seen[0], seen[1])
 	}
 }
 
-// TestFileForEtcdOfAServer: under `holdfast server` the admin gets one, without anything that is Holdfast's own, and other clients
+// TestOnlyAdminExportsSnapshotForEtcd: under `holdfast server` the admin gets one, without anything that is Holdfast's own, and other clients
 // get none.
-func TestFileForEtcdOfAServer(t *testing.T) {
-	programs, err := builtEtcd()
-	check(t, err)
-	s := newSecured(t, 1)
-	s.must("ctl", "put", "key", "value")
-	s.must("ctl", "snapshot", "save", s.path("file.db"))
-	restored := startRestored(t, programs, s.path("file.db")).dial("")
+func TestOnlyAdminExportsSnapshotForEtcd(t *testing.T) {
+	t.Parallel()
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s.Must("ctl", "put", "key", "value")
+	s.Must("ctl", "snapshot", "save", s.Path("file.db"))
+	restored := startRestored(t, s.Path("file.db")).dialAs("")
 	all, err := restored.Get(t.Context(), "\x00", clientv3.WithFromKey())
 	check(t, err)
 	if len(all.Kvs) != 1 || string(all.Kvs[0].Key) != "key" || string(all.Kvs[0].Value) != "value" {
-		t.Errorf("%v", all.Kvs)
+		t.Errorf("got %v, want only key=value", all.Kvs)
 	}
-	s.must("ca", "issue", "client", "--name", "reader", "--out", "reader")
-	s.refused([]string{"ctl", "--endpoints", s.endpoint(0), "--cacert", "reader/ca.pem", "--cert", "reader/cert.pem", "--key", "reader/key.pem",
-		"snapshot", "save", s.path("no.db")}, "permission denied")
-	check(t, s.members[0].stop())
-	record := s.must("debug", "audit", "--data-dir", s.path("d0"))
+	s.Must("ca", "issue", "client", "--name", "reader", "--out", "reader")
+	s.Admin.Refused([]string{"ctl", "--endpoints", s.Members[0].URL(clustertest.Client), "--cacert", "reader/ca.pem", "--cert", "reader/cert.pem", "--key", "reader/key.pem",
+		"snapshot", "save", s.Path("no.db")}, "permission denied")
+	check(t, s.Members[0].Stop())
+	record := s.Must("debug", "audit", "--data-dir", s.Admin.DataDir)
 	var outcomes []string
 	for line := range strings.Lines(record) {
 		var e struct{ Action, Outcome string }
@@ -325,6 +280,6 @@ func TestFileForEtcdOfAServer(t *testing.T) {
 		}
 	}
 	if !slices.Equal(outcomes, []string{"asked", "permission denied"}) {
-		t.Errorf("snapshots in the audit record: %q", outcomes)
+		t.Errorf("snapshots in the audit log: got %q, want one request and one denial", outcomes)
 	}
 }

@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"hash/fnv"
 	"math/rand/v2"
@@ -13,6 +15,9 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // rounds is how often a test does its worst: few times in the quick run, often with HOLDFAST_TORTURE.
@@ -25,7 +30,7 @@ func rounds(few, often int) int {
 
 // load is writers that go on until stopped. Each key is written once, with a value that follows from it.
 type load struct {
-	c      *cluster
+	c      *testCluster
 	prefix string
 	size   int
 	cancel context.CancelFunc
@@ -35,7 +40,7 @@ type load struct {
 	last   atomic.Pointer[error]
 }
 
-func startLoad(c *cluster, prefix string, writers, size int) *load {
+func startLoad(c *testCluster, prefix string, writers, size int) *load {
 	ctx, cancel := context.WithCancel(context.Background())
 	l := &load{c: c, prefix: prefix, size: size, cancel: cancel, keys: make([][]string, writers)}
 	for w := range writers {
@@ -75,17 +80,14 @@ func (l *load) value(key string) string {
 // more waits until n further writes have been acknowledged.
 func (l *load) more(n int64) {
 	l.c.t.Helper()
-	target, deadline := l.acked.Load()+n, time.Now().Add(60*time.Second)
-	for l.acked.Load() < target {
-		if time.Now().After(deadline) {
-			var last error
-			if p := l.last.Load(); p != nil {
-				last = *p
-			}
-			l.c.t.Fatalf("no progress for a minute; the last error: %v\n%s", last, tail(l.c.members[0].log.String()))
+	target := l.acked.Load() + n
+	testkit.Eventually(l.c.t, "more writes are acknowledged", func() error {
+		got := l.acked.Load()
+		if got >= target {
+			return nil
 		}
-		wait(context.Background(), 2*time.Millisecond)
-	}
+		return fmt.Errorf("got %d, want %d; last error: %v", got, target, *cmp.Or(l.last.Load(), new(error)))
+	})
 }
 
 // stop ends the writers and asks every given member for every acknowledged key.
@@ -129,7 +131,7 @@ func (l *load) verify(member int) {
 }
 
 // sameHashes wants every member to hold the same.
-func (c *cluster) sameHashes() {
+func (c *testCluster) sameHashes() {
 	c.t.Helper()
 	hashes := c.hashes()
 	for i, h := range hashes {
@@ -139,12 +141,12 @@ func (c *cluster) sameHashes() {
 	}
 }
 
-// TestKillAroundSnapshots kills receiver or sender while a snapshot is on its way or being installed.
-func TestKillAroundSnapshots(t *testing.T) {
+// TestTortureKillsAroundSnapshotsLoseNoWrite kills receiver or sender while a snapshot is on its way or being installed.
+func TestTortureKillsAroundSnapshotsLoseNoWrite(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes a minute")
+		t.Skip("takes a minute; `make test-torture` runs it")
 	}
-	c := newCluster(t, 3, "--snapshot-count", "200", "--snapshot-catchup-entries", "50")
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 3, clustertest.Flags("--snapshot-count", "200", "--snapshot-catchup-entries", "50")))
 	fill := startLoad(c, "fill", 8, 20<<10)
 	fill.more(1500) // about 30 MB: a snapshot takes a while
 	fill.stop()
@@ -154,76 +156,75 @@ func TestKillAroundSnapshots(t *testing.T) {
 	installed := 0
 	for range rounds(6, 40) {
 		v := rng.IntN(3)
-		c.members[v].kill()
+		c.Members[v].Kill()
 		l.more(1500)
-		c.restart(v)
+		c.Members[v].Launch()
 		stage := []string{"receiving a snapshot", "sending a snapshot", "installed a snapshot"}[rng.IntN(3)]
 		victim := v
 		found := false
 		deadline := time.Now().Add(20 * time.Second)
+		// The kill must follow the log line closely, so the interval is fixed and short.
 		for !found && time.Now().Before(deadline) {
 			if stage == "sending a snapshot" {
-				for i := range c.members {
-					if i != v && strings.Contains(c.members[i].log.String(), stage) {
+				for i := range c.Members {
+					if i != v && c.Members[i].Log.Contains(stage) {
 						victim, found = i, true
 					}
 				}
 			} else {
-				found = strings.Contains(c.members[v].log.String(), stage)
+				found = c.Members[v].Log.Contains(stage)
 			}
 			wait(context.Background(), time.Millisecond)
 		}
 		if !found {
-			t.Errorf("no %q within 20s:\n%s", stage, tail(c.members[v].log.String()))
+			t.Errorf("no %q within 20s:\n%s", stage, c.Members[v].Log.Tail())
 			break
 		}
 		wait(context.Background(), time.Duration(rng.IntN(150))*time.Millisecond)
 		killed[fmt.Sprintf("%s, the receiver: %v", stage, victim == v)]++
-		c.members[victim].kill()
-		installed += strings.Count(c.members[victim].log.String(), "installed a snapshot")
-		c.restart(victim)
-		c.ready(victim)
-		c.ready(v)
+		c.Members[victim].Kill()
+		installed += strings.Count(c.Members[victim].Log.String(), "installed a snapshot")
+		c.Members[victim].Start()
+		c.Members[v].AwaitReady()
 	}
 	l.more(100)
 	l.stop(0, 1, 2)
-	for i, m := range c.members {
+	for i, m := range c.Members {
 		fill.verify(i)
-		installed += strings.Count(m.log.String(), "installed a snapshot")
+		installed += strings.Count(m.Log.String(), "installed a snapshot")
 	}
 	c.sameHashes()
 	t.Logf("killed: %v; %d snapshots installed, %d writes acknowledged", killed, installed, l.acked.Load())
 }
 
-// TestKillDuringStart kills a member again and again before it is ready, and once it has just begun to serve.
-func TestKillDuringStart(t *testing.T) {
+// TestTortureKillsDuringStartupLoseNoWrite kills a member again and again before it is ready, and once it has just begun to serve.
+func TestTortureKillsDuringStartupLoseNoWrite(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, "--snapshot-count", "300", "--snapshot-catchup-entries", "100")
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--snapshot-count", "300", "--snapshot-catchup-entries", "100")))
 	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 4))
 	for range rounds(2, 8) {
 		l := startLoad(c, fmt.Sprintf("p%d", rng.Uint64()), 4, 300)
 		l.more(500)
 		l.cancel()
 		l.done.Wait()
-		c.members[0].kill()
+		c.Members[0].Kill()
 		for range rounds(10, 30) {
-			c.restart(0)
+			c.Members[0].Launch()
 			wait(context.Background(), time.Duration(rng.IntN(120))*time.Millisecond)
-			c.members[0].kill()
-			if log := c.members[0].log.String(); strings.Contains(log, `"level":"fatal"`) || strings.Contains(log, "panic") {
-				t.Fatalf("a start after a kill failed:\n%s", tail(log))
+			c.Members[0].Kill()
+			if log := c.Members[0].Log.String(); strings.Contains(log, `"level":"fatal"`) || strings.Contains(log, "panic") {
+				t.Fatalf("a start after a kill failed:\n%s", log)
 			}
 		}
-		c.restart(0)
-		c.ready(0)
+		c.Members[0].Start()
 		l.verify(0)
 	}
 }
 
-// TestKillDuringCompaction kills while the history is compacted and the tables are rewritten.
-func TestKillDuringCompaction(t *testing.T) {
+// TestTortureKillsDuringCompactionLoseNoWrite kills while the history is compacted and the tables are rewritten.
+func TestTortureKillsDuringCompactionLoseNoWrite(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, "--snapshot-count", "300", "--snapshot-catchup-entries", "100")
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--snapshot-count", "300", "--snapshot-catchup-entries", "100")))
 	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 5))
 	l := startLoad(c, "load", 4, 2000)
 	compactions := 0
@@ -241,17 +242,37 @@ func TestKillDuringCompaction(t *testing.T) {
 				if _, err := cl.Compact(ctx, resp.Header.Revision-10); err == nil {
 					compactions++
 				}
-				_, _ = cl.Defragment(ctx, c.endpoint(0)) // the kill comes while it runs
+				_, _ = cl.Defragment(ctx, c.Members[0].URL(clustertest.Client)) // the kill comes while it runs
 			}
 		})
 		wait(ctx, time.Duration(20+rng.IntN(300))*time.Millisecond)
-		c.members[0].kill()
+		c.Members[0].Kill()
 		cancel()
 		busy.Wait()
-		c.restart(0)
-		c.ready(0)
+		c.Members[0].Start()
 	}
 	l.more(50)
 	l.stop(0)
 	t.Logf("%d compactions, %d writes acknowledged", compactions, l.acked.Load())
+}
+
+// wait paces a load or times a fault. It returns false if ctx ends before d has passed.
+func wait(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// logsWithin reports whether p prints text before it exits and before limit has passed. Unlike
+// Process.AwaitLog, it leaves the verdict to a test in which a start may be refused.
+func logsWithin(p *testkit.Process, text string, limit time.Duration) bool {
+	return testkit.Poll(context.Background(), limit, func() error {
+		if p.Running() && !p.Log.Contains(text) {
+			return errors.New("not printed")
+		}
+		return nil
+	}) == nil && p.Log.Contains(text)
 }

@@ -16,6 +16,9 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // The allowed consequences of one flipped bit. Everything else fails the test.
@@ -53,11 +56,11 @@ type flipSpan struct {
 	from, to, used int64
 }
 
-// TestBitFlips flips one random bit in a copy of the data directory of a stopped or killed member. It starts the member, reads everything at two
+// TestCorruptionIsNeverServed flips one random bit in a copy of the data directory of a stopped or killed member. It starts the member, reads everything at two
 // revisions, and runs the hash over all revisions and a scrub. For each position, one of these must happen: the member refuses to start or to
 // read, with an error; or it returns every acknowledged byte and the scrub names the file; or the bit has no meaning. HOLDFAST_FLIPS is the number
 // of positions (1,000 for the full test). HOLDFAST_SEED repeats a run on new directories.
-func TestBitFlips(t *testing.T) {
+func TestCorruptionIsNeverServed(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes minutes; `make test-e2e` runs it")
 	}
@@ -69,7 +72,7 @@ func TestBitFlips(t *testing.T) {
 		}
 	}
 	rng := rand.New(rand.NewPCG(seed, 11))
-	c := layOutCluster(t, 1, "--snapshot-count", "200", "--snapshot-catchup-entries", "60", "--seal-scrub-bytes-per-second", "0")
+	c := withClients(t, clustertest.New(t, clustertest.Etcd, 1, clustertest.Flags("--snapshot-count", "200", "--snapshot-catchup-entries", "60", "--seal-scrub-bytes-per-second", "0")))
 	masters := []*flipMaster{makeFlipMaster(t, c, rng, "killed"), makeFlipMaster(t, c, rng, "stopped")}
 	outcomes := map[string]map[string]int{}
 	for i := range flips {
@@ -90,14 +93,13 @@ func TestBitFlips(t *testing.T) {
 }
 
 // makeFlipMaster lets a member live: tables with history, log and audit files of several runs, and an end.
-func makeFlipMaster(t *testing.T, c *cluster, rng *rand.Rand, end string) *flipMaster {
+func makeFlipMaster(t *testing.T, c *testCluster, rng *rand.Rand, end string) *flipMaster {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	m := &flipMaster{dir: c.dataDir(0) + "." + end, want: map[string]string{}}
-	check(t, os.RemoveAll(c.dataDir(0)))
-	c.restart(0)
-	c.ready(0)
+	m := &flipMaster{dir: c.Members[0].DataDir + "." + end, want: map[string]string{}}
+	check(t, os.RemoveAll(c.Members[0].DataDir))
+	c.Members[0].Start()
 	cl := c.dial()
 	put := func(k, v string) int64 {
 		resp, err := cl.Put(ctx, k, v)
@@ -115,14 +117,13 @@ func makeFlipMaster(t *testing.T, c *cluster, rng *rand.Rand, end string) *flipM
 	for i := range 400 {
 		put(fmt.Sprintf("key-%05d", i%250), value())
 	}
-	_, err := cl.Defragment(ctx, c.endpoint(0))
+	_, err := cl.Defragment(ctx, c.Members[0].URL(clustertest.Client))
 	check(t, err)
 	c.mustCtl("user", "add", "alice:secret")
 	c.mustCtl("role", "add", "reader")
 	cl.Close()
-	c.members[0].kill()
-	c.restart(0)
-	c.ready(0)
+	c.Members[0].Kill()
+	c.Members[0].Start()
 
 	cl = c.dial()
 	for i := range 150 {
@@ -143,17 +144,17 @@ func makeFlipMaster(t *testing.T, c *cluster, rng *rand.Rand, end string) *flipM
 	for i := range 40 {
 		put(fmt.Sprintf("last-%05d", i%20), value())
 	}
-	hash, err := cl.HashKV(ctx, c.endpoint(0), 0)
+	hash, err := cl.HashKV(ctx, c.Members[0].URL(clustertest.Client), 0)
 	check(t, err)
 	m.hash = hash.Hash
 	cl.Close()
 	if end == "killed" {
-		c.members[0].kill()
+		c.Members[0].Kill()
 	} else {
-		check(t, c.members[0].stop())
+		check(t, c.Members[0].Stop())
 	}
 	check(t, os.RemoveAll(m.dir))
-	check(t, os.Rename(c.dataDir(0), m.dir))
+	check(t, os.Rename(c.Members[0].DataDir, m.dir))
 	m.classes = spansByClass(t, m.dir)
 	return m
 }
@@ -215,11 +216,11 @@ func classOf(rel string) string {
 }
 
 // flip flips a bit of span in a fresh copy of m and returns what came of it.
-func (m *flipMaster) flip(t *testing.T, c *cluster, class string, span flipSpan, rng *rand.Rand) string {
+func (m *flipMaster) flip(t *testing.T, c *testCluster, class string, span flipSpan, rng *rand.Rand) string {
 	t.Helper()
-	check(t, os.RemoveAll(c.dataDir(0)))
-	check(t, linkTree(c.dataDir(0), m.dir))
-	path := filepath.Join(c.dataDir(0), span.file)
+	check(t, os.RemoveAll(c.Members[0].DataDir))
+	check(t, linkTree(c.Members[0].DataDir, m.dir))
+	path := filepath.Join(c.Members[0].DataDir, span.file)
 	data, err := os.ReadFile(path)
 	check(t, err)
 	at := span.from + rng.Int64N(span.to-span.from)
@@ -228,18 +229,19 @@ func (m *flipMaster) flip(t *testing.T, c *cluster, class string, span flipSpan,
 	check(t, os.WriteFile(path, data, 0o600))
 	where := fmt.Sprintf("%s at %d of %d", span.file, at, len(data))
 
-	p := spawn(t, c.env(), c.args(0)...)
-	defer p.kill()
+	c.Members[0].Launch()
+	p := c.Members[0].Process
+	defer p.Kill()
 	what := m.outcome(t, c, p, path, where, data)
 	if what == "" && at >= span.used {
 		what = beyondTheEnd
 	}
-	if log := p.log.String(); strings.Contains(log, "panic:") || strings.Contains(log, "goroutine ") {
-		t.Errorf("%s: a Go trace:\n%s", where, tail(log))
+	if log := p.Log.String(); strings.Contains(log, "panic:") || strings.Contains(log, "goroutine ") {
+		t.Errorf("%s: a Go trace:\n%s", where, log)
 	}
 	switch {
 	case what == "":
-		t.Errorf("%s: everything is right, but no scrub finds the damage", where)
+		t.Errorf("%s: the data is correct, but the scrub does not report the corruption", where)
 		return "UNNOTICED"
 	case mustBeFoundAtStart(class) && what != refusedAtStart && what != beyondTheEnd && what != droppedWhole:
 		t.Errorf("%s: %s, but it must be found at start", where, what)
@@ -269,13 +271,13 @@ func linkTree(dir, master string) error {
 const startLimit = 15 * time.Second
 
 // outcome waits for the member to serve or to refuse, reads, stops it and scrubs. Empty: nothing noticed the damage.
-func (m *flipMaster) outcome(t *testing.T, c *cluster, p *process, path, where string, damaged []byte) string {
+func (m *flipMaster) outcome(t *testing.T, c *testCluster, p *testkit.Process, path, where string, damaged []byte) string {
 	t.Helper()
-	if !p.log.wait(readyLine, startLimit) {
+	if !logsWithin(p, clustertest.ReadyLine, startLimit) {
 		select {
-		case <-p.done:
+		case <-p.Done():
 		case <-time.After(time.Second): // its log has ended a moment before
-			t.Errorf("%s: neither serves nor ends:\n%s", where, tail(p.log.String()))
+			t.Errorf("%s: the member hangs, want it to serve or exit:\n%s", where, p.Log.Tail())
 			return "HANGS"
 		}
 		m.mustSayWhy(t, p, where)
@@ -288,21 +290,21 @@ func (m *flipMaster) outcome(t *testing.T, c *cluster, p *process, path, where s
 			return "SERVED WRONG"
 		}
 		select {
-		case <-p.done:
+		case <-p.Done():
 		case <-time.After(startLimit):
-			t.Errorf("%s: the read failed (%v), but the member goes on:\n%s", where, err, tail(p.log.String()))
+			t.Errorf("%s: the read failed (%v), but the member is still running:\n%s", where, err, p.Log.Tail())
 		}
 		m.mustSayWhy(t, p, where)
 		return refusedAtRead
 	}
-	if err := p.stop(); err != nil { // a compaction may have met it meanwhile
+	if err := p.Stop(); err != nil { // a compaction may have met it meanwhile
 		m.mustSayWhy(t, p, where)
 		return refusedAtRead
 	}
 	if now, err := os.ReadFile(path); err != nil || !bytes.Equal(now, damaged) {
 		return droppedWhole
 	}
-	out, err := runHoldfast(t, "debug", "scrub", "--made-by", "etcd", "--data-dir", c.dataDir(0))
+	out, err := c.Run("debug", "scrub", "--made-by", "etcd", "--data-dir", c.Members[0].DataDir)
 	if err != nil {
 		if !strings.Contains(out, path) {
 			t.Errorf("%s: the scrub does not name the file:\n%s", where, out)
@@ -313,12 +315,12 @@ func (m *flipMaster) outcome(t *testing.T, c *cluster, p *process, path, where s
 }
 
 // mustSayWhy wants an ended process to have failed, with the reason on its last line.
-func (m *flipMaster) mustSayWhy(t *testing.T, p *process, where string) {
+func (m *flipMaster) mustSayWhy(t *testing.T, p *testkit.Process, where string) {
 	t.Helper()
-	lines := strings.Split(strings.TrimSpace(p.log.String()), "\n")
+	lines := strings.Split(strings.TrimSpace(p.Log.String()), "\n")
 	last := lines[len(lines)-1]
-	if p.err == nil || !strings.Contains(last, "error") {
-		t.Errorf("%s: it ended (%v) without saying why: %s", where, p.err, last)
+	if p.Wait() == nil || !strings.Contains(last, "error") {
+		t.Errorf("%s: the member exited with %v, want an error on the last line: %s", where, p.Wait(), last)
 	}
 	if os.Getenv("HOLDFAST_SHOW") != "" {
 		t.Logf("%s: %s", where, last)
@@ -330,10 +332,10 @@ type servedWrong struct{ what string }
 func (w *servedWrong) Error() string { return w.what }
 
 // readBack reads every key at both revisions and the hash over all of them. Another error than servedWrong is a refusal.
-func (m *flipMaster) readBack(c *cluster) error {
+func (m *flipMaster) readBack(c *testCluster) error {
 	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
 	defer cancel()
-	cl, err := clientv3.New(c.config(c.endpoints()))
+	cl, err := clientv3.New(c.config(c.Endpoints()))
 	if err != nil {
 		return err
 	}
@@ -354,7 +356,7 @@ func (m *flipMaster) readBack(c *cluster) error {
 			return &servedWrong{fmt.Sprintf("at revision %d there are %d keys (count %d), and not the %d that were acknowledged", at.rev, len(got), resp.Count, len(at.want))}
 		}
 	}
-	hash, err := cl.HashKV(ctx, c.endpoint(0), 0)
+	hash, err := cl.HashKV(ctx, c.Members[0].URL(clustertest.Client), 0)
 	if err != nil {
 		return err
 	}

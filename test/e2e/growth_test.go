@@ -5,12 +5,17 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 const (
@@ -38,8 +43,8 @@ func growthKeys(t *testing.T) int {
 	return most
 }
 
-// TestGrowth measures what should not grow with the number of keys, from 10,000 keys on. It prints a table, and draws HOLDFAST_CHART.
-func TestGrowth(t *testing.T) {
+// TestGrowthReportsCostByNumberOfKeys measures what should not grow with the number of keys, from 10,000 keys on. It prints a table, and draws HOLDFAST_CHART.
+func TestGrowthReportsCostByNumberOfKeys(t *testing.T) {
 	var all []grown
 	for keys, most := growthHot, growthKeys(t); keys <= most; keys *= 10 {
 		if !t.Run(strconv.Itoa(keys), func(t *testing.T) { all = append(all, grow(t, keys)) }) {
@@ -61,25 +66,25 @@ func TestGrowth(t *testing.T) {
 func scattered(i int) string { return scaleKey(int(uint32(i) * 2654435761)) }
 
 func grow(t *testing.T, keys int) grown {
-	c := newCluster(t, 1, "--quota-backend-bytes", strconv.Itoa(32<<30))
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(32<<30))))
 	ctx, cl, g := t.Context(), c.dial(), grown{keys: keys}
 	began := time.Now()
 	c.fill(keys, keys)
-	awaitIdle(t, c.members[0])
-	t.Logf("written in %v, with %v of CPU", time.Since(began).Round(time.Second), spent(t, c.members[0]).Round(time.Second))
-	g.disk = float64(diskUsage(t, c.dataDir(0))) / float64(keys*growthPayload)
+	awaitIdle(t, c.Members[0].Process)
+	t.Logf("written in %v, with %v of CPU", time.Since(began).Round(time.Second), spent(t, c.Members[0].Process).Round(time.Second))
+	g.disk = float64(diskUsage(t, c.Members[0].DataDir)) / float64(keys*growthPayload)
 
 	cost := func(n int, request func() error) float64 { // with the flushes and compactions that follow
-		before := spent(t, c.members[0])
+		before := spent(t, c.Members[0].Process)
 		inParallel(t, 64, n, func(int) error { return request() })
-		awaitIdle(t, c.members[0])
-		return float64((spent(t, c.members[0]) - before).Microseconds()) / float64(n)
+		awaitIdle(t, c.Members[0].Process)
+		return float64((spent(t, c.Members[0].Process) - before).Microseconds()) / float64(n)
 	}
 	read := func(among int) func() error {
 		return func() error {
 			r, err := cl.Get(ctx, scattered(rand.IntN(among)))
 			if err == nil && len(r.Kvs) != 1 {
-				err = fmt.Errorf("a key that was written: %v", r)
+				err = fmt.Errorf("got %v, want one key", r)
 			}
 			return err
 		}
@@ -91,28 +96,27 @@ func grow(t *testing.T, keys int) grown {
 	g.page = cost(growthRequests/50, func() error {
 		r, err := cl.Get(ctx, scaleKey(rand.IntN(1<<31)), clientv3.WithRange("l"), clientv3.WithLimit(500))
 		if err == nil && len(r.Kvs) != 500 {
-			err = fmt.Errorf("a page has %d keys", len(r.Kvs))
+			err = fmt.Errorf("a page has %d keys, want 500", len(r.Kvs))
 		}
 		return err
 	})
 	g.hotPut, g.put = cost(growthRequests, put(growthHot)), cost(growthRequests, put(keys))
-	g.memory = peakMemory(t, c.members[0])
+	g.memory = peakMemory(t, c.Members[0].Process)
 
-	c.members[0].kill()
+	c.Members[0].Kill()
 	began = time.Now()
-	c.restart(0)
-	c.ready(0)
+	c.Members[0].Start()
 	count, err := c.dial().Get(ctx, "k", clientv3.WithPrefix(), clientv3.WithCountOnly())
 	g.start = time.Since(began)
 	if err != nil || count.Count != int64(keys) {
-		t.Fatalf("after kill -9: %v, %v", count, err)
+		t.Fatalf("after kill -9: got %v (%v), want %d keys", count, err, keys)
 	}
-	t.Logf("%+v; the start took %v of CPU", g, spent(t, c.members[0]))
+	t.Logf("%+v; the start took %v of CPU", g, spent(t, c.Members[0].Process))
 	return g
 }
 
 // fill writes versions of the first keys in turn, many in a transaction.
-func (c *cluster) fill(versions, keys int) {
+func (c *testCluster) fill(versions, keys int) {
 	cl := c.dial()
 	inParallel(c.t, 8, versions/scalePerTxn, func(batch int) error {
 		ops := make([]clientv3.Op, scalePerTxn)
@@ -125,7 +129,7 @@ func (c *cluster) fill(versions, keys int) {
 }
 
 // awaitIdle returns when a member has next to nothing to do.
-func awaitIdle(t *testing.T, p *process) {
+func awaitIdle(t *testing.T, p *testkit.Process) {
 	for before := time.Duration(-time.Hour); t.Context().Err() == nil; wait(t.Context(), time.Second) {
 		now := spent(t, p)
 		if now-before <= 30*time.Millisecond {
@@ -136,29 +140,31 @@ func awaitIdle(t *testing.T, p *process) {
 }
 
 // peakMemory returns the most that a process has had resident, in bytes.
-func peakMemory(t *testing.T, p *process) int64 { return statusBytes(t, p, "VmHWM") }
+func peakMemory(t *testing.T, p *testkit.Process) int64 { return statusBytes(t, p, "VmHWM") }
 
-// TestGrowthCompaction is row 15: puts go on at a steady rate while all but a hundredth of the versions are compacted and removed.
-func TestGrowthCompaction(t *testing.T) {
+// TestGrowthCompactionLetsPutsContinue checks that puts go on at a steady rate while all but a hundredth of the versions are compacted and removed.
+func TestGrowthCompactionLetsPutsContinue(t *testing.T) {
 	versions := growthKeys(t)
-	c := newCluster(t, 1, "--quota-backend-bytes", strconv.Itoa(32<<30))
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(32<<30))))
 	c.fill(versions, versions/100)
-	awaitIdle(t, c.members[0])
+	awaitIdle(t, c.Members[0].Process)
 	cl := c.dial()
 	put := func(ctx context.Context) error { _, err := cl.Put(ctx, "steady", randomValue()); return err }
 	t.Logf("puts before: %v", steadily(t, 10*time.Millisecond, put, func() { wait(t.Context(), 10*time.Second) }))
 
 	now, err := cl.Get(t.Context(), "steady")
 	check(t, err)
-	disk, logged, began := diskUsage(t, c.dataDir(0)), len(c.members[0].log.String()), time.Now()
+	disk, logged, began := diskUsage(t, c.Members[0].DataDir), len(c.Members[0].Log.String()), time.Now()
 	meanwhile := steadily(t, 10*time.Millisecond, put, func() {
 		_, err = c.dial().Compact(t.Context(), now.Header.Revision, clientv3.WithCompactPhysical())
 	})
 	check(t, err)
+	record.Figure(t, "large-compaction", "Compacting %s revisions took %.0f s. Meanwhile, %s puts took %s (p99; maximum %s).",
+		thousands(versions), time.Since(began).Seconds(), thousands(len(meanwhile)), rounded(meanwhile[len(meanwhile)*99/100]), rounded(slices.Max(meanwhile)))
 	t.Logf("%d versions are compacted in %v; puts meanwhile: %v", versions, time.Since(began).Round(time.Second), meanwhile)
-	for line := range strings.Lines(c.members[0].log.String()[logged:]) { // stalls, and slow syncs and applies
+	for line := range strings.Lines(c.Members[0].Log.String()[logged:]) { // stalls, and slow syncs and applies
 		t.Log(strings.TrimSpace(line))
 	}
-	awaitIdle(t, c.members[0])
-	t.Logf("on disk %d MiB before, %d MiB afterwards; at most %d MiB of memory", disk>>20, diskUsage(t, c.dataDir(0))>>20, peakMemory(t, c.members[0])>>20)
+	awaitIdle(t, c.Members[0].Process)
+	t.Logf("on disk %d MiB before, %d MiB afterwards; at most %d MiB of memory", disk>>20, diskUsage(t, c.Members[0].DataDir)>>20, peakMemory(t, c.Members[0].Process)>>20)
 }

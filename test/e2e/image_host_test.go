@@ -7,8 +7,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const (
@@ -31,16 +34,16 @@ func newContainerHost(t *testing.T) containerHost {
 		_, err := exec.LookPath(name)
 		check(t, err)
 	}
-	h := containerHost{t, t.TempDir()}
+	h := containerHost{t, testkit.TempDir(t)}
 	check(t, os.CopyFS(filepath.Join(h.dir, "deploy"), os.DirFS("../../deploy")))
 	if out, err := exec.Command("go", "build", "-o", h.dir, "./testdata/pause").CombinedOutput(); err != nil {
 		t.Fatalf("building pause: %v\n%s", err, out)
 	}
-	p := launch(t, exec.Command("testdata/container-host", h.dir))
-	t.Cleanup(func() { p.stop() })
-	if !p.log.wait("API listen on", 2*time.Minute) {
-		t.Fatalf("the runtimes did not start:\n%s", tail(p.log.String()))
-	}
+	host := exec.Command("testdata/container-host", h.dir)
+	host.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM} // lets the script clean up
+	p := testkit.Spawn(t, host)
+	t.Cleanup(func() { p.Stop() })
+	p.AwaitLog("API listen on")
 	for image, variable := range map[string]string{currentImage: "HOLDFAST_IMAGE", earlierImage: "HOLDFAST_EARLIER_IMAGE"} {
 		h.must(fmt.Sprintf(`name=$(docker load -qi $%s | sed -n 's/^Loaded image: //p'); docker tag $name %s
 			ctr -n k8s.io images import $%[1]s; ctr -n k8s.io images tag docker.io/library/{$name,%[2]s}`, variable, image))
@@ -67,7 +70,7 @@ func (h containerHost) run(script string) (string, error) {
 	defer cancel()
 	out, err := h.command(ctx, script).CombinedOutput()
 	if err != nil {
-		err = fmt.Errorf("%s: %w\n%s", script, err, tail(string(out)))
+		err = fmt.Errorf("%s: %w\n%s", script, err, string(out))
 	}
 	return strings.TrimSpace(string(out)), err
 }
@@ -82,9 +85,9 @@ func (h containerHost) must(script string) string {
 // await repeats a script until it succeeds and prints want.
 func (h containerHost) await(script, want string) (out string) {
 	h.t.Helper()
-	until(h.t, "waiting for "+want, func() (err error) {
+	testkit.Eventually(h.t, "waiting for "+want, func() (err error) {
 		if out, err = h.run(script); err == nil && !strings.Contains(out, want) {
-			err = fmt.Errorf("%s printed:\n%s", script, tail(out))
+			err = fmt.Errorf("%s printed:\n%s", script, out)
 		}
 		return err
 	})
@@ -94,7 +97,7 @@ func (h containerHost) await(script, want string) (out string) {
 func (h containerHost) refuses(script, want string) {
 	h.t.Helper()
 	if out, err := h.run(script); err == nil || !strings.Contains(out, want) {
-		h.t.Fatalf("%s: want a failure with %q, got %v:\n%s", script, want, err, tail(out))
+		h.t.Fatalf("%s: want a failure with %q, got %v:\n%s", script, want, err, out)
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const (
@@ -24,8 +26,8 @@ func imageModes() []imageMode {
 	}
 }
 
-// TestImage is `make test-image`.
-func TestImage(t *testing.T) {
+// TestImageKeepsDataWhenContainersAreReplaced is `make test-image`.
+func TestImageKeepsDataWhenContainersAreReplaced(t *testing.T) {
 	h := newContainerHost(t)
 	h.subtest("docker", func(h containerHost) {
 		h.replaceEachMode(engineRuntime("docker"))
@@ -35,7 +37,7 @@ func TestImage(t *testing.T) {
 		h.subtest("compose", containerHost.composeHealthAndRestore)
 	})
 	h.subtest("kubelet", func(h containerHost) {
-		launch(h.t, h.command(h.t.Context(), "exec kubelet --config kubelet.yaml --node-ip 10.88.0.1"))
+		testkit.Spawn(h.t, h.command(h.t.Context(), "exec kubelet --config kubelet.yaml --node-ip 10.88.0.1"))
 		h.replaceEachMode(podRuntime("member"))
 		h.subtest("kubeadm", containerHost.kubeadmRestore)
 	})
@@ -46,7 +48,7 @@ func (h containerHost) prepare(r containerRuntime) {
 	h.must(emptyData)
 	h.t.Cleanup(func() {
 		if log, _ := h.run(r.log); h.t.Failed() {
-			h.t.Log(tail(log))
+			h.t.Log(log)
 		}
 		h.run(r.remove) // the container may not exist
 	})

@@ -6,63 +6,44 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// realEtcd is the etcd of test/compat/etcd, built once, or the one that HOLDFAST_ETCD names, of another release.
-var realEtcd = sync.OnceValues(func() (string, error) {
-	if other := os.Getenv("HOLDFAST_ETCD"); other != "" {
-		return other, nil
-	}
-	p, err := builtPrograms()
-	if err != nil {
-		return "", err
-	}
-	binary := filepath.Join(filepath.Dir(p.etcdctl), "etcd")
-	if out, err := exec.Command("go", "-C", filepath.Join("..", "compat", "etcd"), "build", "-o", binary, "go.etcd.io/etcd/server/v3").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building etcd: %w\n%s", err, out)
-	}
-	return binary, nil
-})
+// launchEtcd starts the real etcd in the place of a member. Commands and later starts use Holdfast.
+func launchEtcd(h *clustertest.Host, binary string, flags ...string) {
+	h.Binary = binary
+	h.Launch(flags...)
+	h.Binary = ""
+}
 
 // startEtcd runs the real etcd as the cluster's only member. The same flags start Holdfast in its place.
-func (c *cluster) startEtcd() {
+func (c *testCluster) startEtcd() {
 	c.t.Helper()
-	binary, err := realEtcd()
-	check(c.t, err)
-	c.members[0] = launch(c.t, exec.Command(binary, c.args(0)[1:]...))
-	c.ready(0)
+	launchEtcd(c.Members[0], clustertest.EtcdProgram(c.t, "etcd"))
+	c.Members[0].AwaitReady()
 }
 
 // stopEtcd ends it as an init system would. It reports the signal as its end.
-func (c *cluster) stopEtcd() {
+func (c *testCluster) stopEtcd() {
 	c.t.Helper()
-	if err := c.members[0].stop(); err != nil && err.Error() != "signal: terminated" {
+	if err := c.Members[0].Stop(); err != nil && err.Error() != "signal: terminated" {
 		c.t.Fatal(err)
 	}
 }
 
-// startOn runs Holdfast as the only member, on a data directory that was imported.
-func (c *cluster) startOn(dir string) {
-	c.t.Helper()
-	args := c.args(0)
-	args[slices.Index(args, "--data-dir")+1] = dir
-	c.members[0] = spawn(c.t, nil, args...)
-	c.ready(0)
-}
-
-func (c *cluster) importArgs(dir string, from ...string) []string {
-	return append([]string{"import", "etcd", "--data-dir", dir, "--name", "m0", "--peer-urls", fmt.Sprintf("https://127.0.0.1:%d", c.peerPorts[0])}, from...)
+func (c *testCluster) importArgs(dir string, from ...string) []string {
+	return append([]string{"import", "etcd", "--data-dir", dir, "--name", "m0", "--peer-urls", c.Members[0].URL(clustertest.Peer)}, from...)
 }
 
 // dump is everything that clients can read, a line a key, and the revision.
@@ -193,15 +174,15 @@ func (w *writers) stop() {
 	w.done.Wait()
 }
 
-// TestFromEtcd moves a real etcd while clients write and watch, and imports its snapshot and its stopped directory too: whichever way,
+// TestEtcdImportPreservesDataAndWatches moves a real etcd while clients write and watch, and imports its snapshot and its stopped directory too: whichever way,
 // Holdfast answers in its place as it did, and those who watch go on.
-func TestFromEtcd(t *testing.T) {
+func TestEtcdImportPreservesDataAndWatches(t *testing.T) {
 	t.Parallel()
 	n := 200_000
 	if testing.Short() {
 		n = 3000
 	}
-	c := layOutCluster(t, 1)
+	c := withClients(t, clustertest.New(t, clustertest.Etcd, 1))
 	c.startEtcd()
 	cl := c.dial()
 	fill(t, cl, n)
@@ -213,43 +194,37 @@ func TestFromEtcd(t *testing.T) {
 	watch, w := &reflector{}, startWriters(t, cl)
 	go watch.run(t.Context(), cl, list.Header.Revision)
 
-	moved := filepath.Join(c.dir, "moved")
+	moved := c.Path("moved")
 	began := time.Now()
-	cmd := exec.Command(build(t).holdfast, c.importArgs(moved, "--from", c.endpoint(0), "--cacert", c.ca.path, "--cert", c.client.cert, "--key", c.client.key)...)
+	cmd := c.Admin.Command(c.importArgs(moved, "--from", c.Members[0].URL(clustertest.Client), "--cacert", c.CA.CertFile(), "--cert", c.ClientCert.CertFile(), "--key", c.ClientCert.KeyFile())...)
 	enter, err := cmd.StdinPipe()
 	check(t, err)
-	p := launch(t, cmd)
-	if !p.log.wait("stop the writers", 5*time.Minute) {
-		t.Fatalf("it does not follow:\n%s", tail(p.log.String()))
+	p := testkit.Spawn(t, cmd)
+	if !logsWithin(p, "stop the writers", 5*time.Minute) {
+		t.Fatalf("the import has not caught up:\n%s", p.Log.Tail())
 	}
 	t.Logf("%d keys copied in %s while %d writes were acknowledged", n, time.Since(began).Round(time.Millisecond), w.acked.Load())
 	w.stop()
 	stopped := time.Now()
 	_, err = io.WriteString(enter, "\n")
 	check(t, err)
-	if <-p.done; p.err != nil {
-		t.Fatalf("%v\n%s", p.err, tail(p.log.String()))
+	if <-p.Done(); p.Wait() != nil {
+		t.Fatalf("%v\n%s", p.Wait(), p.Log.Tail())
 	}
 	copied := time.Since(stopped)
 	want, revision := dump(t, cl)
-	file := filepath.Join(c.dir, "snapshot.db")
+	file := c.Path("snapshot.db")
 	c.mustCtl("snapshot", "save", file)
 	c.stopEtcd()
 	handed := time.Now()
-	c.startOn(moved)
+	c.Admin.Start("--data-dir", moved)
 	put, err := cl.Put(t.Context(), "/live/first", "") // the same client
 	check(t, err)
 	t.Logf("the pause: %s of copying and %s until Holdfast has taken a write", copied.Round(time.Millisecond), time.Since(handed).Round(time.Millisecond))
 	if put.Header.Revision != revision+1 {
 		t.Errorf("the first write has revision %d, after %d", put.Header.Revision, revision)
 	}
-	for end := time.Now().Add(time.Minute); watch.last.Load() < put.Header.Revision; {
-		if time.Now().After(end) {
-			t.Fatalf("the watch stands at %d, not %d", watch.last.Load(), put.Header.Revision)
-		}
-		_, err := cl.Get(t.Context(), "x")
-		check(t, err)
-	}
+	testkit.Until(t, "the watch reaches the first write", func() bool { return watch.last.Load() >= put.Header.Revision })
 	if text := watch.failed.Load(); text != nil {
 		t.Errorf("the watch: %s", *text)
 	}
@@ -258,71 +233,67 @@ func TestFromEtcd(t *testing.T) {
 	got, _ := dump(t, cl)
 	sameDump(t, "copied while it ran", got, want)
 	c.mustCtl("auth", "enable")
-	if out, err := c.etcdctlAs(pair{cert: c.client.cert, key: c.client.key}, "--user", "app:secret", "get", "/live/0/0"); err != nil || !strings.Contains(out, "/live/0/0") {
-		t.Errorf("a user of etcd: %v %s", err, out)
+	if out, err := c.etcdctl("--user", "app:secret", "get", "/live/0/0"); err != nil || !strings.Contains(out, "/live/0/0") {
+		t.Errorf("an imported user cannot read: %v %s", err, out)
 	}
-	check(t, c.members[0].stop())
+	check(t, c.Members[0].Stop())
 
-	for _, from := range []string{file, c.dataDir(0)} {
-		dir := filepath.Join(c.dir, "from-"+filepath.Base(from))
+	for _, from := range []string{file, c.Members[0].DataDir} {
+		dir := c.Path("from-" + filepath.Base(from))
 		began := time.Now()
-		out, err := runHoldfast(t, c.importArgs(dir, from)...)
+		out, err := c.Run(c.importArgs(dir, from)...)
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", from, err, out)
 		}
 		t.Logf("%s imported in %s", filepath.Base(from), time.Since(began).Round(time.Millisecond))
-		c.startOn(dir)
+		c.Admin.Start("--data-dir", dir)
 		got, at := dump(t, c.dial())
 		if sameDump(t, from, got, want); at != revision {
 			t.Errorf("%s: revision %d, want %d", from, at, revision)
 		}
-		check(t, c.members[0].stop())
+		check(t, c.Members[0].Stop())
 	}
 }
 
-// TestFromKilledEtcd: writes that only etcd's log has are not left behind in silence, and a directory that was half filled is not taken
+// TestImportRefusesIncompleteDirectories: writes that only etcd's log has are not left behind in silence, and a directory that was half filled is not taken
 // for an empty one.
-func TestFromKilledEtcd(t *testing.T) {
+func TestImportRefusesIncompleteDirectories(t *testing.T) {
 	t.Parallel()
-	c := layOutCluster(t, 1)
+	c := withClients(t, clustertest.New(t, clustertest.Etcd, 1))
 	c.startEtcd()
 	cl := c.dial()
 	fill(t, cl, 1000)
-	half := filepath.Join(c.dir, "half")
-	cmd := exec.Command(build(t).holdfast, c.importArgs(half, "--from", c.endpoint(0), "--cacert", c.ca.path, "--cert", c.client.cert, "--key", c.client.key, "--when-idle", "1h")...)
-	p := launch(t, cmd)
-	if !p.log.wait("behind", time.Minute) {
-		t.Fatalf("it does not follow:\n%s", tail(p.log.String()))
-	}
-	p.kill()
+	half := c.Path("half")
+	cmd := c.Admin.Command(c.importArgs(half, "--from", c.Members[0].URL(clustertest.Client), "--cacert", c.CA.CertFile(), "--cert", c.ClientCert.CertFile(), "--key", c.ClientCert.KeyFile(), "--when-idle", "1h")...)
+	p := testkit.Spawn(t, cmd)
+	p.AwaitLog("behind")
+	p.Kill()
 	_, err := cl.Put(t.Context(), "last", "acknowledged")
 	check(t, err)
-	c.members[0].cmd.Process.Signal(syscall.SIGKILL)
-	<-c.members[0].done
+	c.Members[0].Kill()
 
-	if out, err := runHoldfast(t, c.importArgs(filepath.Join(c.dir, "new"), c.dataDir(0))...); err == nil || !strings.Contains(out, "write-ahead log contains writes") || !strings.Contains(out, "SIGTERM") {
-		t.Fatalf("after a kill: %v\n%s", err, out)
+	if out, err := c.Run(c.importArgs(c.Path("new"), c.Members[0].DataDir)...); err == nil || !strings.Contains(out, "write-ahead log contains writes") || !strings.Contains(out, "SIGTERM") {
+		t.Fatalf("importing a killed etcd: want a refusal that names the write-ahead log, got %v\n%s", err, out)
 	}
-	args := c.args(0)
-	args[slices.Index(args, "--data-dir")+1] = half
-	if out, err := runHoldfast(t, args...); err == nil || !strings.Contains(out, "was interrupted") {
-		t.Fatalf("a half filled directory: %v\n%s", err, tail(out))
+	args := append(c.Members[0].Args(), "--data-dir", half)
+	if out, err := c.Run(args...); err == nil || !strings.Contains(out, "was interrupted") {
+		t.Fatalf("starting after an interrupted import: want a refusal, got %v\n%s", err, out)
 	}
 	c.startEtcd() // as the hint says
-	if out, err := runHoldfast(t, c.importArgs(half, c.dataDir(0))...); err == nil || !strings.Contains(out, "etcd is still running") {
-		t.Fatalf("while it runs: %v\n%s", err, out)
+	if out, err := c.Run(c.importArgs(half, c.Members[0].DataDir)...); err == nil || !strings.Contains(out, "etcd is still running") {
+		t.Fatalf("importing the directory of a running etcd: want a refusal, got %v\n%s", err, out)
 	}
 	c.stopEtcd()
-	if out, err := runHoldfast(t, c.importArgs(half, c.dataDir(0))...); err != nil {
+	if out, err := c.Run(c.importArgs(half, c.Members[0].DataDir)...); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	c.startOn(half)
+	c.Admin.Start("--data-dir", half)
 	got, err := cl.Get(t.Context(), "last")
 	check(t, err)
 	if len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "acknowledged" {
-		t.Errorf("the last write: %v", got.Kvs)
+		t.Errorf("the last write: got %v, want acknowledged", got.Kvs)
 	}
 	if _, err := os.Stat(half + ".kek"); err != nil {
-		t.Errorf("the key: %v", err)
+		t.Errorf("want a key file next to the data directory: %v", err)
 	}
 }

@@ -13,7 +13,9 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // awsLab is a member whose KEK is behind the real aws-encryption-provider and a mock of AWS KMS.
@@ -23,7 +25,7 @@ type awsLab struct {
 	cloud    providertest.Cloud
 	endpoint string
 	shared   bool // one process serves all keys
-	plugins  []*process
+	plugins  []*testkit.Process
 }
 
 func awsKey(name string) string { return "arn:aws:kms:us-west-2:111122223333:key/" + name }
@@ -31,7 +33,7 @@ func awsKey(name string) string { return "arn:aws:kms:us-west-2:111122223333:key
 // serve replaces the running plugins with plugins that serve the given key at each location.
 func (a *awsLab) serve(keys map[string]string) {
 	for _, p := range a.plugins {
-		check(a.t, p.stop())
+		check(a.t, p.Stop())
 	}
 	a.plugins = nil
 	var groups [][]string
@@ -43,13 +45,13 @@ func (a *awsLab) serve(keys map[string]string) {
 	}
 	for _, args := range groups {
 		// Without a region and credentials, the plugin would ask the instance metadata service.
-		args = append(args, "--region=us-west-2", "--kms-endpoint="+a.endpoint, fmt.Sprint("--health-port=127.0.0.1:", freePorts(a.t, 1)[0]))
+		args = append(args, "--region=us-west-2", "--kms-endpoint="+a.endpoint, fmt.Sprint("--health-port=127.0.0.1:", testkit.FreePort(a.t)))
 		cmd := exec.Command(cmp.Or(os.Getenv("AWS_ENCRYPTION_PROVIDER"), "aws-encryption-provider"), args...)
 		cmd.Env = []string{"HOME=" + a.t.TempDir(), "AWS_EC2_METADATA_DISABLED=true", "AWS_ACCESS_KEY_ID=dummy", "AWS_SECRET_ACCESS_KEY=dummy"}
-		a.plugins = append(a.plugins, launch(a.t, cmd))
+		a.plugins = append(a.plugins, testkit.Spawn(a.t, cmd))
 	}
 	for at := range keys {
-		until(a.t, "the plugin listens", func() error {
+		testkit.Eventually(a.t, "the plugin listens", func() error {
 			c, err := net.Dial("unix", strings.TrimPrefix(at, "kms:"))
 			if err != nil {
 				return err
@@ -62,7 +64,7 @@ func (a *awsLab) serve(keys map[string]string) {
 func (a *awsLab) rotate(outcome string, args ...string) {
 	a.t.Helper()
 	var r struct{ Outcome string }
-	check(a.t, json.Unmarshal([]byte(a.must(append([]string{"seal", "rotate", "-o", "json"}, args...)...)), &r))
+	check(a.t, json.Unmarshal([]byte(a.Must(append([]string{"seal", "rotate", "-o", "json"}, args...)...)), &r))
 	if r.Outcome != outcome {
 		a.t.Fatalf("seal rotate %v is %s, want %s", args, r.Outcome, outcome)
 	}
@@ -84,9 +86,9 @@ func (a *awsLab) startsWithOnly(key string) {
 	a.nothingLost(0)
 }
 
-// TestAWSKeyRotation follows both options for a key rotation in the plugin's README, and then moves
+// TestAWSKeyRotationLosesNoData follows both options for a key rotation in the plugin's README, and then moves
 // away from disabled keys.
-func TestAWSKeyRotation(t *testing.T) {
+func TestAWSKeyRotationLosesNoData(t *testing.T) {
 	if os.Getenv("HOLDFAST_AWS_KMS") == "" {
 		t.Skip("make test-aws-kms")
 	}
@@ -102,7 +104,7 @@ func TestAWSKeyRotation(t *testing.T) {
 			list(first)
 			check(t, os.Symlink(source+"-data", source)) // like a Secret, which the member cannot replace
 			a.serve(map[string]string{first: "a"})
-			a.loaded = newLoaded(newSecured(t, 1, func(int) []string { return []string{"--seal-kek", "file:" + source} }))
+			a.loaded = newLoaded(withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Flags("--seal-kek", "file:"+source))))
 
 			t.Log("add the new key, switch the order, re-encrypt, and remove the previous key")
 			a.serve(map[string]string{first: "a", second: "b"})
@@ -122,7 +124,7 @@ func TestAWSKeyRotation(t *testing.T) {
 			t.Log("move away from a disabled key")
 			a.serve(map[string]string{first: "c", second: "b"})
 			a.cloud.Set(awsKey("b"), providertest.Disabled)
-			a.refused([]string{"seal", "verify"}, "DisabledException")
+			a.Admin.Refused([]string{"seal", "verify"}, "DisabledException")
 			a.rotate("pending", "--to", first)
 			list(first)
 			a.wantSlots(first)

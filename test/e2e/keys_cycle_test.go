@@ -5,13 +5,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
-func TestKeysVaultStoredUnderAnyPath(t *testing.T) {
+func TestKeysCannotMoveToVaultStoredInCluster(t *testing.T) {
 	longKeysTest(t)
 	vault := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"storage_type": "etcd"}`) }))
 	t.Cleanup(vault.Close)
-	l, move := newLoaded(newSecured(t, 1)), []string{"seal", "rotate", "--to", "transit:" + vault.URL + "/transit/k"}
+	l, move := newLoaded(withClients(t, clustertest.Start(t, clustertest.Server, 1))), []string{"seal", "rotate", "--to", "transit:" + vault.URL + "/transit/k"}
 	for batch := range 11 { // more than one page of the search
 		var puts []any
 		for i := range 100 {
@@ -19,7 +21,7 @@ func TestKeysVaultStoredUnderAnyPath(t *testing.T) {
 		}
 		check(t, l.post(0, "/v3/kv/txn", map[string]any{"success": puts}, new(any)))
 	}
-	l.refused(move, "no valid ciphertext") // the search has found nothing
-	l.must("ctl", "put", "/teams/x/secrets/core/keyring", "x")
-	l.refused(move, "depends on this cluster")
+	l.Admin.Refused(move, "no valid ciphertext") // the search has found nothing
+	l.Must("ctl", "put", "/teams/x/secrets/core/keyring", "x")
+	l.Admin.Refused(move, "depends on this cluster")
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
 )
 
@@ -21,10 +22,10 @@ type keyChange struct {
 	move   bool // the new KEK is in a provider
 }
 
-// TestKeysKilled kills a member under load before each file operation of a rotation. The other
+// TestKeysKilledRotationFinishes kills a member under load before each file operation of a rotation. The other
 // members are then killed too, and all start together. The rotation has to finish by itself, unless
 // its command has failed.
-func TestKeysKilled(t *testing.T) {
+func TestKeysKilledRotationFinishes(t *testing.T) {
 	longKeysTest(t)
 	for _, change := range []keyChange{
 		{name: "data"}, {name: "kek", kek: true}, {name: "secret", kek: true, secret: true}, {name: "provider", kek: true, move: true},
@@ -56,19 +57,16 @@ func newRotating(t *testing.T, change keyChange) *rotating {
 	if change.move {
 		r.provider = providertest.StartKMS(t).Location()
 	}
-	s := &secured{t: t, dir: t.TempDir()}
-	s.grow(3, func(i int) []string {
-		if !change.secret {
-			return nil
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 3, func(h *clustertest.Host) {
+		if change.secret {
+			key := make([]byte, 32)
+			rand.Read(key)
+			h.Flags = []string{"--seal-kek", "file:" + mountSecret(t, h.Path("secret"), hex.AppendEncode(nil, key))}
 		}
-		key := make([]byte, 32)
-		rand.Read(key)
-		return []string{"--seal-kek", "file:" + mountSecret(t, s.path(fmt.Sprint("secret", i)), hex.AppendEncode(nil, key))}
-	})
-	binary, err := laboratory()
-	check(t, err)
-	check(t, s.members[0].stop())
-	s.members[0] = startBinary(t, binary, append(s.env(0), r.kill.env()), s.members[0].cmd.Args[1:]...)
+	}))
+	check(t, s.Members[0].Stop())
+	r.kill.launch(t, s.Members[0]).AwaitLog(clustertest.ReadyLine)
+	s.Settle()
 	r.loaded = newLoaded(s)
 	for i := range 100 { // so that tables and blob files have several chunks
 		repeats := 40
@@ -97,7 +95,7 @@ func mountSecret(t *testing.T, dir string, key []byte) string {
 
 func (r *rotating) newKeyFile() string {
 	r.files++
-	return r.path(fmt.Sprint("new-key", r.files))
+	return r.Path(fmt.Sprint("new-key", r.files))
 }
 
 // begin runs the command that starts the rotation of member i.
@@ -111,16 +109,14 @@ func (r *rotating) begin(i int, keyFile string) error {
 	case r.kek:
 		args = append(args, "--kek")
 	}
-	if out, err := r.run(args...); err != nil {
-		return fmt.Errorf("holdfast %s: %w\n%s", strings.Join(args, " "), err, out)
-	}
-	return nil
+	_, err := r.Run(args...)
+	return err
 }
 
 // store puts the new key into the Secret of member i, if it has one.
 func (r *rotating) store(i int, keyFile string) {
 	if r.secret {
-		mountSecret(r.t, r.path(fmt.Sprint("secret", i)), contentsOf(r.t, keyFile))
+		mountSecret(r.t, r.Members[i].Path("secret"), contentsOf(r.t, keyFile))
 	}
 }
 
@@ -128,14 +124,14 @@ func (r *rotating) store(i int, keyFile string) {
 func (r *rotating) finish(i int, stolen *stolenKeys) {
 	r.t.Helper()
 	if !r.awaitRotation(i, stolen.generation) {
-		r.t.Fatalf("member %d has exited:\n%s", i, tail(r.members[i].log.String()))
+		r.t.Fatalf("member %d has exited:\n%s", i, r.Members[i].Log.Tail())
 	}
 	stolen.opensNoFile()
 	if r.kek {
 		stolen.opensNoKeyring(r.keyFile(i))
 	}
 	if slots := r.mustKeysOf(i).Slots; len(slots) != 1 || !slots[0].InUse || r.move != strings.HasPrefix(slots[0].Key, "kms:") {
-		r.t.Fatalf("member %d has the slots %+v", i, slots)
+		r.t.Fatalf("member %d has the slots %+v, want only the new slot, in use", i, slots)
 	}
 	r.nothingLost(i)
 }
@@ -150,24 +146,24 @@ func (r *rotating) killAt(n int) (before string) {
 	} else {
 		r.lead(1)
 	}
-	victim, stolen, keyFile := r.members[0], r.steal(0), r.newKeyFile()
+	victim, stolen, keyFile := r.Members[0].Process, r.steal(0), r.newKeyFile()
 	r.kill.atBusy(t, n)
 	failure := r.begin(0, keyFile)
 	if failure == nil {
 		r.store(0, keyFile)
 		if r.awaitRotation(0, stolen.generation) {
-			victim.kill()
+			victim.Kill()
 		}
 	}
 	select {
-	case <-victim.done:
+	case <-victim.Done():
 	case <-time.After(10 * time.Second):
 		t.Fatalf("step %d: the member runs, but %v", n, failure)
 	}
-	_, before, _ = strings.Cut(victim.log.String(), "laboratory: killed before ")
-	before, _, _ = strings.Cut(strings.ReplaceAll(before, r.dir, ""), "\n")
-	if victim.cmd.ProcessState.Exited() {
-		t.Fatalf("step %d: the member has exited by itself:\n%s", n, tail(victim.log.String()))
+	_, before, _ = strings.Cut(victim.Log.String(), "laboratory: killed before ")
+	before, _, _ = strings.Cut(strings.ReplaceAll(before, r.Dir, ""), "\n")
+	if victim.Cmd.ProcessState.Exited() {
+		t.Fatalf("step %d: the member has exited by itself:\n%s", n, victim.Log.Tail())
 	}
 	defer func() {
 		if t.Failed() {

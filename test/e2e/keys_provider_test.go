@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,7 +14,9 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // testProvider is a key provider with the faults that it can have. Each fault is switched on and off.
@@ -70,79 +71,95 @@ func tpmProvider(t *testing.T) testProvider {
 // holdfastProvider is another cluster behind `holdfast kms`. The plugin stays up while that cluster
 // is down or slow.
 func holdfastProvider(t *testing.T) testProvider {
-	keeper, other, socket := newSecured(t, 1), newSecured(t, 1), socketPath(t)
+	keeper, other, socket := withClients(t, clustertest.Start(t, clustertest.Server, 1)), withClients(t, clustertest.Start(t, clustertest.Server, 1)), socketPath(t)
 	plugin := keeper.servePlugin(socket)
 	signal := func(s syscall.Signal) func() {
-		return func() { check(t, keeper.members[0].cmd.Process.Signal(s)) }
+		return func() { keeper.Members[0].Signal(s) }
 	}
-	switchTo := func(s *secured) func() {
+	switchTo := func(s *testCluster) func() {
 		return func() {
-			check(t, plugin.stop())
+			check(t, plugin.Stop())
 			plugin = s.servePlugin(socket)
 		}
 	}
 	return testProvider{
 		location: "kms:" + socket,
-		down: toggle(func() { keeper.members[0].kill() }, func() {
-			keeper.members[0] = start(t, keeper.env(0), keeper.members[0].cmd.Args[1:]...)
+		down: toggle(func() { keeper.Members[0].Kill() }, func() {
+			keeper.Start()
 		}),
 		slow:  toggle(signal(syscall.SIGSTOP), signal(syscall.SIGCONT)),
 		wrong: toggle(switchTo(other), switchTo(keeper)),
 		rotate: func() func() {
 			var previous struct{ KeyID string }
-			check(t, json.Unmarshal([]byte(keeper.must("kms", "status", "-o", "json")), &previous))
-			keeper.must("kms", "rotate")
-			return func() { keeper.must("kms", "disable", previous.KeyID) }
+			check(t, json.Unmarshal([]byte(keeper.Must("kms", "status", "-o", "json")), &previous))
+			keeper.Must("kms", "rotate")
+			return func() { keeper.Must("kms", "disable", previous.KeyID) }
 		},
 	}
 }
 
 // socketPath returns a path that is short enough for a Unix socket.
-func socketPath(t *testing.T) string {
-	dir, err := os.MkdirTemp("", "kms")
-	check(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	return filepath.Join(dir, "socket")
-}
+func socketPath(t *testing.T) string { return filepath.Join(testkit.TempDir(t), "socket") }
 
 // servePlugin runs `holdfast kms` for the cluster.
-func (s *secured) servePlugin(socket string) *process {
+func (s *testCluster) servePlugin(socket string) *testkit.Process {
 	s.t.Helper()
-	identity := s.path("plugin")
+	identity := s.Path("plugin")
 	if _, err := os.Stat(identity); err != nil {
-		s.must("kms", "enroll", "plugin", "--out", identity)
+		s.Must("kms", "enroll", "plugin", "--out", identity)
 	}
-	p := spawn(s.t, nil, "kms", "--listen", "unix://"+socket, "--identity", identity)
-	until(s.t, "the plugin listens", func() error {
+	p := s.NewHost("app").Spawn("kms", "--listen", "unix://"+socket, "--identity", identity)
+	testkit.Eventually(s.t, "the plugin listens", func() error {
 		_, err := os.Stat(socket)
 		return err
 	})
 	return p
 }
 
-// TestKeysProviders moves three members under load to each provider. It then tries a copy of a
+// TestKeysProvidersFailWithoutDataLoss moves three members under load to each provider. It then tries a copy of a
 // host, and gives the provider each kind of outage.
-func TestKeysProviders(t *testing.T) {
+func TestKeysProvidersFailWithoutDataLoss(t *testing.T) {
 	longKeysTest(t)
 	for name, begin := range map[string]func(*testing.T) testProvider{
-		"kms": kmsProvider, "holdfast": holdfastProvider, "transit": transitProvider, "tpm": tpmProvider,
+		"kms": kmsProvider, "holdfast": holdfastProvider, "tpm": tpmProvider,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := &provided{testProvider: begin(t)}
-			c.loaded = newLoaded(newSecured(t, 3, func(int) []string { return []string{"--admin-key", "none"} }))
-			c.move()
-			c.copyHost()
-			c.outage("down", c.down, admintypes.SealProviderUnavailable)
-			c.outage("slow", c.slow, admintypes.SealProviderUnavailable)
-			c.outage("wrong key", c.wrong, admintypes.SealSourceMismatch)
-			if c.rotate != nil {
-				c.rotateThere()
-			}
-			c.restartAll()
-			c.nothingLost(c.all()...)
+			survivesOutages(t, begin(t))
 		})
 	}
+}
+
+func TestVaultOutagesLoseNoData(t *testing.T) {
+	if os.Getenv("HOLDFAST_VAULT") == "" {
+		t.Skip("make test-vault")
+	}
+	survivesOutages(t, transitProvider(t))
+}
+
+func survivesOutages(t *testing.T, p testProvider) {
+	// Cluster.Start needs an admin's key, which must not be among the files of these hosts.
+	s := withClients(t, clustertest.New(t, clustertest.Server, 3, clustertest.Flags("--admin-key", "none")))
+	s.Admin.Start()
+	for _, m := range s.Members[1:] {
+		m.Start("--join", strings.TrimSpace(s.Must("token", "create")))
+	}
+	admin, _ := s.issue("admin", "harness")
+	for _, m := range s.Members {
+		m.ClientTLS = admin
+	}
+	s.Settle()
+	c := &provided{newLoaded(s), p}
+	c.move()
+	c.copyHost()
+	c.outage("down", c.down, admintypes.SealProviderUnavailable)
+	c.outage("slow", c.slow, admintypes.SealProviderUnavailable)
+	c.outage("wrong key", c.wrong, admintypes.SealSourceMismatch)
+	if c.rotate != nil {
+		c.rotateThere()
+	}
+	c.restartAll()
+	c.nothingLost(c.all()...)
 }
 
 // provided is a cluster whose KEKs are in a provider. The provider and the credentials for it are
@@ -155,15 +172,15 @@ type provided struct {
 const waitingLine = "waiting for the key provider"
 
 func (c *provided) move() {
-	for i := range c.members {
+	for i := range c.Members {
 		stolen, args := c.steal(i), []string{"seal", "rotate", "--to", c.location, c.at(i)}
 		if strings.HasPrefix(c.location, "tpm:") {
-			c.refused(args, "recovery code")
+			c.Admin.Refused(args, "recovery code")
 		}
-		code := c.path(fmt.Sprint("code", i))
-		replaceFile(c.t, code, []byte(c.must("seal", "recovery", "create", c.at(i))))
+		code := c.Path(fmt.Sprint("code", i))
+		replaceFile(c.t, code, []byte(c.Must("seal", "recovery", "create", c.at(i))))
 		args = append(args, "--recovery-file", code)
-		c.must(args...)
+		c.Must(args...)
 		stolen.opensNoFile()
 		stolen.opensNoKeyring(c.keyFile(i))
 	}
@@ -185,49 +202,47 @@ func (c *provided) copyHost() {
 	t := c.t
 	c.lead(1)
 	keyFile := c.keyFile(0)
-	c.members[0].kill()
-	thief := &secured{t: t, dir: t.TempDir()}
-	if out, err := exec.Command("cp", "-a", c.dataDir(0), c.path("home0"), thief.dir).CombinedOutput(); err != nil {
-		t.Fatalf("cp: %v\n%s", err, out)
-	}
+	c.Members[0].Kill()
+	thief := c.NewHost("thief")
+	run(t, "cp", "-a", c.Members[0].DataDir, c.Members[0].Path("home"), thief.Dir)
 	c.relaunch(0)
 	c.awaitServing(0)
-	keyFile = thief.dir + strings.TrimPrefix(keyFile, c.dir)
+	keyFile = thief.Dir + strings.TrimPrefix(keyFile, c.Members[0].Dir)
 	scrub := func(keyFile string) []string {
-		return []string{"debug", "scrub", "--data-dir", thief.path("d0"), "--seal-kek", "file:" + keyFile}
+		return []string{"debug", "scrub", "--data-dir", thief.DataDir, "--seal-kek", "file:" + keyFile}
 	}
 
 	var plain []string
-	check(t, filepath.WalkDir(thief.dir, func(path string, d fs.DirEntry, err error) error {
+	check(t, filepath.WalkDir(thief.Dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
 		}
 		data := contentsOf(t, path)
 		if !bytes.HasPrefix(data, []byte(sealedMagic)) && bytes.Count(data, []byte{0}) < len(data) {
-			plain = append(plain, strings.TrimPrefix(path, thief.dir))
+			plain = append(plain, strings.TrimPrefix(path, thief.Dir))
 		}
 		switch secret := findSecret(data); {
 		case strings.HasPrefix(path, keyFile+".previous-"):
-			thief.refused(scrub(path), "no given key opens the keyring")
+			thief.Refused(scrub(path), "no given key opens the keyring")
 		case secret != "":
 			t.Errorf("the copy of the host has %q in %s", secret, path)
 		}
 		return nil
 	}))
 	t.Logf("the files of the host that are not encrypted: %q", plain)
-	roots, err := filepath.Glob(thief.path("home0", ".config", "holdfast", "contexts", "*", "*", "ca.pem"))
+	roots, err := filepath.Glob(thief.Path("home", ".config", "holdfast", "contexts", "*", "*", "ca.pem"))
 	check(t, err)
 	for _, root := range roots { // The copied context names the socket of the real host, so it is left out.
-		(&secured{t: t, dir: t.TempDir()}).refused([]string{"ctl", "get", "--prefix", loadPrefix, c.at(1), "--cacert", root, "--command-timeout=2s"})
+		c.NewHost("stranger").Refused([]string{"ctl", "get", "--prefix", loadPrefix, c.at(1), "--cacert", root, "--command-timeout=2s"})
 	}
 
 	c.down(true)
-	thief.refused(scrub(keyFile), "KEYRING", "hint")
+	thief.Refused(scrub(keyFile), "KEYRING", "hint")
 	c.down(false)
 	c.wrong(true)
-	thief.refused(scrub(keyFile), "KEYRING")
+	thief.Refused(scrub(keyFile), "KEYRING")
 	c.wrong(false)
-	thief.eventually(scrub(keyFile)...) // The copy is complete: with the provider, it opens.
+	thief.Retry(scrub(keyFile)...) // The copy is complete: with the provider, it opens.
 }
 
 // problems returns the reasons of the problems that `holdfast status` reports about keys.
@@ -235,7 +250,7 @@ func (c *provided) problems(i int) (reasons []string, text string) {
 	var status struct {
 		Needs []struct{ Reason, What, Remedy string }
 	}
-	check(c.t, json.Unmarshal([]byte(c.must("status", c.at(i), "-o", "json")), &status))
+	check(c.t, json.Unmarshal([]byte(c.Must("status", c.at(i), "-o", "json")), &status))
 	for _, need := range status.Needs {
 		if strings.HasPrefix(need.Reason, "ke") {
 			reasons, text = append(reasons, need.Reason), text+need.What+" => "+need.Remedy+"\n"
@@ -246,8 +261,8 @@ func (c *provided) problems(i int) (reasons []string, text string) {
 
 func (c *provided) awaitNoProblem() {
 	c.t.Helper()
-	until(c.t, "the problem ends", func() error {
-		for i := range c.members {
+	testkit.Eventually(c.t, "the problem ends", func() error {
+		for i := range c.Members {
 			c.mustKeysOf(i) // The member tests its source now.
 		}
 		if _, text := c.problems(0); text != "" {
@@ -263,40 +278,37 @@ func (c *provided) outage(name string, fault func(bool), reason string) {
 	t := c.t
 	c.awaitNoProblem()
 	c.lead(0)
-	keyring := filepath.Join(c.dataDir(2), "KEYRING")
+	keyring := filepath.Join(c.Members[2].DataDir, "KEYRING")
 	before := contentsOf(t, keyring)
 	fault(true)
-	until(t, "status reports the provider, which is "+name, func() error {
-		<-time.After(time.Second)
+	check(t, testkit.PollSlowly(t.Context(), 3*time.Minute, func() error {
 		reasons, text := c.problems(0)
 		if !slices.Contains(reasons, reason) {
-			return fmt.Errorf("it reports %q: %s", reasons, text)
+			return fmt.Errorf("%s: status reports %q, want %s: %s", name, reasons, reason, text)
 		}
 		t.Logf("%s, while running:\n%s", name, text)
 		return nil
-	})
-	c.refused([]string{"status", "--check", c.at(0)})
-	c.refused([]string{"seal", "verify", c.at(0)})
+	}))
+	c.Admin.Refused([]string{"status", "--check", c.at(0)})
+	c.Admin.Refused([]string{"seal", "verify", c.at(0)})
 	c.awaitWrites(c.all()...)
 
 	p := c.relaunch(2)
 	if reason == admintypes.SealProviderUnavailable {
-		if !p.log.wait(waitingLine, time.Minute) {
-			t.Fatalf("%s: the starting member does not say that it waits:\n%s", name, tail(p.log.String()))
-		}
+		p.AwaitLog(waitingLine)
 	} else {
 		select {
-		case <-p.done:
+		case <-p.Done():
 		case <-time.After(time.Minute):
-			t.Fatalf("%s: the starting member does not exit:\n%s", name, tail(p.log.String()))
+			t.Fatalf("%s: the starting member does not exit:\n%s", name, p.Log.Tail())
 		}
-		if p.err == nil || !strings.Contains(p.log.String(), "hint") {
-			t.Errorf("%s: the member exits with %v and no hint", name, p.err)
+		if p.Wait() == nil || !p.Log.Contains("hint") {
+			t.Errorf("%s: the member exits with %v and no hint", name, p.Wait())
 		}
 	}
-	t.Logf("%s, at startup:\n%s", name, tail(p.log.String()))
+	t.Logf("%s, at startup:\n%s", name, p.Log.Tail())
 	c.awaitWrites(0, 1)
-	if strings.Contains(p.log.String(), readyLine) || !bytes.Equal(before, contentsOf(t, keyring)) {
+	if p.Log.Contains(clustertest.ReadyLine) || !bytes.Equal(before, contentsOf(t, keyring)) {
 		t.Fatalf("%s: the member has started, or has changed its KEYRING", name)
 	}
 	fault(false)
@@ -312,19 +324,18 @@ func (c *provided) outage(name string, fault func(bool), reason string) {
 // to move its slot to the new key, so that the previous key can be disabled.
 func (c *provided) rotateThere() {
 	c.lead(0)
-	c.members[2].kill()
+	c.Members[2].Kill()
 	var before [][]byte
-	for i := range c.members {
-		before = append(before, contentsOf(c.t, filepath.Join(c.dataDir(i), "KEYRING")))
+	for i := range c.Members {
+		before = append(before, contentsOf(c.t, filepath.Join(c.Members[i].DataDir, "KEYRING")))
 	}
 	disable := c.rotate()
 	c.relaunch(2)
 	c.awaitServing(2)
-	for i := range c.members {
-		until(c.t, fmt.Sprint("member ", i, " uses the provider's new key"), func() error {
-			<-time.After(time.Second)
-			if bytes.Equal(before[i], contentsOf(c.t, filepath.Join(c.dataDir(i), "KEYRING"))) {
-				return fmt.Errorf("its KEYRING has not changed:\n%s", tail(c.members[i].log.String()))
+	for i := range c.Members {
+		testkit.Eventually(c.t, fmt.Sprint("member ", i, " uses the provider's new key"), func() error {
+			if bytes.Equal(before[i], contentsOf(c.t, filepath.Join(c.Members[i].DataDir, "KEYRING"))) {
+				return fmt.Errorf("its KEYRING has not changed:\n%s", c.Members[i].Log.Tail())
 			}
 			return nil
 		})
@@ -333,26 +344,26 @@ func (c *provided) rotateThere() {
 	c.awaitNoProblem()
 }
 
-// TestKeysOwnProvider checks that a cluster cannot keep its KEKs in itself, directly or through
+// TestKeysOwnProviderIsRefused checks that a cluster cannot keep its KEKs in itself, directly or through
 // another cluster. It could never start again after all its members had stopped.
-func TestKeysOwnProvider(t *testing.T) {
+func TestKeysOwnProviderIsRefused(t *testing.T) {
 	longKeysTest(t)
-	first, second := newLoaded(newSecured(t, 1)), newLoaded(newSecured(t, 1))
+	first, second := newLoaded(withClients(t, clustertest.Start(t, clustertest.Server, 1))), newLoaded(withClients(t, clustertest.Start(t, clustertest.Server, 1)))
 	ofFirst, ofSecond := socketPath(t), socketPath(t)
 	first.servePlugin(ofFirst)
 	second.servePlugin(ofSecond)
 	refused := func(socket string) {
 		t.Helper()
-		keyring, keyFile := filepath.Join(first.dataDir(0), "KEYRING"), first.keyFile(0)
+		keyring, keyFile := filepath.Join(first.Members[0].DataDir, "KEYRING"), first.keyFile(0)
 		before := slices.Concat(contentsOf(t, keyring), contentsOf(t, keyFile))
-		first.refused([]string{"seal", "rotate", "--to", "kms:" + socket}, "this cluster")
-		first.refused([]string{"seal", "slots", "add", "kms:" + socket}, "this cluster")
+		first.Admin.Refused([]string{"seal", "rotate", "--to", "kms:" + socket}, "this cluster")
+		first.Admin.Refused([]string{"seal", "slots", "add", "kms:" + socket}, "this cluster")
 		if !bytes.Equal(before, slices.Concat(contentsOf(t, keyring), contentsOf(t, keyFile))) {
 			t.Error("a refused command has changed the keys")
 		}
 	}
 	refused(ofFirst)
-	second.must("seal", "rotate", "--to", "kms:"+ofFirst)
+	second.Must("seal", "rotate", "--to", "kms:"+ofFirst)
 	refused(ofSecond)
 	first.restartAll()
 	second.restartAll()

@@ -33,7 +33,7 @@ func (l *loaded) steal(i int) *stolenKeys {
 	t.Helper()
 	kek, err := seal.FileKEK(l.keyFile(i), false)
 	check(t, err)
-	s := &stolenKeys{t: t, dir: l.dataDir(i), kek: kek}
+	s := &stolenKeys{t: t, dir: l.Members[i].DataDir, kek: kek}
 	s.ring, err = seal.OpenKeyring(vfs.Default, s.dir, s.kek) // it stays in memory as it is now
 	check(t, err)
 	s.generation = s.ring.Generation()

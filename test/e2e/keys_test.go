@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // longKeysTest skips a test unless `make test-keys` runs it.
@@ -33,9 +35,9 @@ func longKeysTest(t *testing.T) {
 // loaded is a cluster in which each member has a client that writes and reads all the time. A
 // request fails the test unless its member has exited.
 type loaded struct {
-	*secured
+	*testCluster
 	web     *http.Client
-	serving []atomic.Pointer[process] // nil while a member is starting
+	serving []atomic.Pointer[testkit.Process] // nil while a member is starting
 
 	mu    sync.Mutex
 	acked map[string]bool // keys, each of which has itself as its value
@@ -46,15 +48,15 @@ type loaded struct {
 const loadPrefix = "plaintext-of-a-client/"
 
 // newLoaded starts the clients of a cluster.
-func newLoaded(s *secured) *loaded {
+func newLoaded(s *testCluster) *loaded {
 	config, _ := s.issue("admin", "clients")
 	l := &loaded{
-		secured: s, web: &http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: time.Minute},
-		serving: make([]atomic.Pointer[process], len(s.members)), acked: map[string]bool{}, count: make([]int, len(s.members)),
+		testCluster: s, web: &http.Client{Transport: &http.Transport{TLSClientConfig: config}, Timeout: time.Minute},
+		serving: make([]atomic.Pointer[testkit.Process], len(s.Members)), acked: map[string]bool{}, count: make([]int, len(s.Members)),
 	}
 	var clients sync.WaitGroup
-	for i, p := range s.members {
-		l.serving[i].Store(p)
+	for i, p := range s.Members {
+		l.serving[i].Store(p.Process)
 		clients.Go(func() { l.use(s.t.Context(), i) })
 	}
 	s.t.Cleanup(clients.Wait)
@@ -75,10 +77,10 @@ func (l *loaded) use(ctx context.Context, i int) {
 		if p := l.serving[i].Load(); p != nil {
 			if err := l.writeAndRead(i, fmt.Sprint(loadPrefix, i, "/", n)); err != nil {
 				select {
-				case <-p.done:
+				case <-p.Done():
 				case <-ctx.Done():
 				case <-time.After(3 * time.Second):
-					l.t.Errorf("a request to the running member %d failed: %v\n%s", i, err, tail(p.log.String()))
+					l.t.Errorf("a request to the running member %d failed: %v\n%s", i, err, p.Log.Tail())
 				}
 			}
 		}
@@ -112,7 +114,7 @@ func (l *loaded) post(i int, path string, request, answer any) error {
 	if err != nil {
 		return err
 	}
-	response, err := l.web.Post(l.endpoint(i)+path, "application/json", bytes.NewReader(body))
+	response, err := l.web.Post(l.Members[i].URL(clustertest.Client)+path, "application/json", bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -136,9 +138,9 @@ func (l *loaded) awaitWrites(members ...int) {
 	}
 	before := counts()
 	for _, i := range members {
-		until(l.t, "writes continue", func() error {
+		testkit.Eventually(l.t, "writes continue", func() error {
 			if counts()[i] < before[i]+2 {
-				return fmt.Errorf("member %d acknowledges none:\n%s", i, tail(l.members[i].log.String()))
+				return fmt.Errorf("member %d acknowledges none:\n%s", i, l.Members[i].Log.Tail())
 			}
 			return nil
 		})
@@ -163,43 +165,38 @@ func (l *loaded) nothingLost(members ...int) {
 		if len(missing) > 0 {
 			l.t.Fatalf("member %d has lost %d acknowledged writes", i, len(missing))
 		}
-		l.must("audit", "verify", l.at(i))
-		l.must("seal", "verify", l.at(i))
+		l.Must("audit", "verify", l.at(i))
+		l.Must("seal", "verify", l.at(i))
 	}
 }
 
 // at returns the flag that directs a command to member i.
-func (l *loaded) at(i int) string { return "--endpoints=" + l.endpoint(i) }
-
-func (l *loaded) dataDir(i int) string { return l.path(fmt.Sprint("d", i)) }
+func (l *loaded) at(i int) string { return "--endpoints=" + l.Members[i].URL(clustertest.Client) }
 
 // relaunch kills member i if it runs, and starts it again without waiting.
-func (l *loaded) relaunch(i int) *process {
-	old := l.members[i]
-	old.kill()
+func (l *loaded) relaunch(i int) *testkit.Process {
+	l.Members[i].Kill()
 	l.serving[i].Store(nil)
-	l.members[i] = spawnBinary(l.t, old.cmd.Path, old.cmd.Env[1:], old.cmd.Args[1:]...)
-	return l.members[i]
+	l.Members[i].Launch()
+	return l.Members[i].Process
 }
 
 // awaitServing waits until the members are ready, and resumes their clients.
 func (l *loaded) awaitServing(members ...int) {
 	l.t.Helper()
 	for _, i := range members {
-		if p := l.members[i]; !p.log.wait(readyLine, 2*time.Minute) {
-			l.t.Fatalf("member %d does not start:\n%s", i, tail(p.log.String()))
-		}
-		l.serving[i].Store(l.members[i])
+		l.Members[i].AwaitReady()
+		l.serving[i].Store(l.Members[i].Process)
 	}
 }
 
 // restartAll kills all members, so that each has to open its directory while the cluster is down.
 func (l *loaded) restartAll() {
 	l.t.Helper()
-	for _, p := range l.members {
-		p.kill()
+	for _, p := range l.Members {
+		p.Kill()
 	}
-	for i := range l.members {
+	for i := range l.Members {
 		l.relaunch(i)
 	}
 	l.awaitServing(l.all()...)
@@ -213,12 +210,12 @@ func (l *loaded) lead(i int) {
 		}
 		Leader string
 	}
-	until(l.t, "the leader changes", func() error {
+	testkit.Eventually(l.t, "the leader changes", func() error {
 		var s status
 		if err := l.post(i, "/v3/maintenance/status", struct{}{}, &s); err != nil || s.Leader == s.Header.Member {
 			return err
 		}
-		for from := range l.members {
+		for from := range l.Members {
 			_ = l.post(from, "/v3/maintenance/transfer-leadership", map[string]string{"targetID": s.Header.Member}, new(any)) // only the leader accepts it
 		}
 		return fmt.Errorf("the leader is %s", s.Leader)
@@ -248,48 +245,46 @@ func (l *loaded) keyFile(i int) string {
 // has no work left. It returns false if the member exits first.
 func (l *loaded) awaitRotation(i int, generation uint32) (finished bool) {
 	l.t.Helper()
-	p := l.members[i]
-	until(l.t, fmt.Sprint("the rotation of member ", i, " finishes"), func() error {
-		select {
-		case <-p.done:
+	p := l.Members[i]
+	testkit.Eventually(l.t, fmt.Sprint("the rotation of member ", i, " finishes"), func() error {
+		if !p.Running() {
 			return nil
-		case <-time.After(100 * time.Millisecond):
 		}
 		s, err := l.keysOf(i)
 		finished = err == nil && len(s.Generations) == 1 && s.Generation > generation &&
 			s.Pending == nil && s.Reencryption == nil && len(s.Problems) == 0
 		if !finished {
 			text, _ := json.Marshal(s) // only for the message
-			return errors.Join(err, fmt.Errorf("%s\n%s", text, tail(p.log.String())))
+			return errors.Join(err, fmt.Errorf("%s\n%s", text, p.Log.Tail()))
 		}
 		return nil
 	})
 	return finished
 }
 
-// TestKeysRotateUnderLoad replaces the KEKs and data keys of three members with one command, and
+// TestStolenKeysOpenNothingAfterRotation replaces the KEKs and data keys of three members with one command, and
 // then kills all members in the middle of a second rotation.
-func TestKeysRotateUnderLoad(t *testing.T) {
+func TestStolenKeysOpenNothingAfterRotation(t *testing.T) {
 	t.Parallel()
-	l := newLoaded(newSecured(t, 3))
+	l := newLoaded(withClients(t, clustertest.Start(t, clustertest.Server, 3)))
 	var stolen []*stolenKeys
-	for i := range l.members {
+	for i := range l.Members {
 		stolen = append(stolen, l.steal(i))
 	}
-	l.must("seal", "rotate", "--kek", "--all-members")
+	l.Must("seal", "rotate", "--kek", "--all-members")
 	for i, s := range stolen {
 		s.opensNoFile()
 		s.opensNoKeyring(l.keyFile(i))
 	}
 
 	again := l.steal(0)
-	l.must("seal", "rotate", "--no-wait", "--rate", "16KiB", l.at(0))
+	l.Must("seal", "rotate", "--no-wait", "--rate", "16KiB", l.at(0))
 	if l.mustKeysOf(0).Reencryption == nil {
 		t.Log("the rotation has finished before the members were killed")
 	}
 	l.restartAll()
 	if !l.awaitRotation(0, again.generation) {
-		t.Fatalf("the member has exited:\n%s", tail(l.members[0].log.String()))
+		t.Fatalf("the member has exited:\n%s", l.Members[0].Log.Tail())
 	}
 	again.opensNoFile()
 	l.nothingLost(l.all()...)

@@ -14,12 +14,16 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestKill kills members with SIGKILL at random under load and then checks every acknowledged write. Each writer has its own keys and writes each
+// TestTortureRandomKillsLoseNoWrite kills members with SIGKILL at random under load and then checks every acknowledged write. Each writer has its own keys and writes each
 // once, in a transaction that also increments a counter, so that both lost and doubled writes are found. With HOLDFAST_TORTURE=1 it does that 100
 // times on one member and on three, otherwise a few times.
-func TestKill(t *testing.T) {
+func TestTortureRandomKillsLoseNoWrite(t *testing.T) {
 	kills := 5
 	if os.Getenv("HOLDFAST_TORTURE") != "" {
 		kills = 100
@@ -41,7 +45,7 @@ func numberedValue(n int) string {
 }
 
 func torture(t *testing.T, n, kills int) {
-	c := newCluster(t, n, "--snapshot-count", "1000", "--snapshot-catchup-entries", "200")
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, n, clustertest.Flags("--snapshot-count", "1000", "--snapshot-catchup-entries", "200")))
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var acknowledged, unknown atomic.Int64
@@ -79,38 +83,27 @@ func torture(t *testing.T, n, kills int) {
 	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 7))
 	for k := range kills {
 		before := acknowledged.Load()
-		deadline := time.Now().Add(60 * time.Second)
 		target := before + 50 + rng.Int64N(400)
-		for acknowledged.Load() < target { // kill only under load that makes progress
-			if time.Now().After(deadline) {
-				t.Fatalf("kill %d: no progress for a minute:\n%s", k, tail(c.members[0].log.String()))
-			}
-			wait(ctx, 5*time.Millisecond)
-		}
+		testkit.Until(t, fmt.Sprint("writes make progress before kill ", k), func() bool { return acknowledged.Load() >= target })
 		victim := rng.IntN(n)
-		c.members[victim].kill()
-		c.restart(victim)
-		c.ready(victim)
+		c.Members[victim].Kill()
+		c.Members[victim].Start()
 	}
 	cancel()
 	writers.Wait()
 
 	check(t, verifyWrites(t, c, logs, maybe))
-	hashes := c.hashes()
-	for i, h := range hashes {
-		if h != hashes[0] {
-			t.Errorf("member %d has hash %x, member 0 %x", i, h, hashes[0])
-		}
-	}
-	t.Logf("%d kills on %d members: %d acknowledged writes all there, %d with unknown outcome, hashes %x", kills, n, acknowledged.Load(), unknown.Load(), hashes)
+	c.sameHashes()
+	t.Logf("%d writes have an unknown outcome", unknown.Load())
+	record.Figure(t, "crash", "A %d-member cluster kept all %s acknowledged writes through %d kills.", n, thousands(int(acknowledged.Load())), kills)
 }
 
 // verifyWrites reads everything back: each acknowledged key exists with version 1 and its value; nothing exists that was
 // never sent; the order of the revisions of a writer's acknowledged writes is the order in which it wrote.
-func verifyWrites(t *testing.T, c *cluster, logs [][]int, maybe []map[int]bool) error {
+func verifyWrites(t *testing.T, c *testCluster, logs [][]int, maybe []map[int]bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	for i := range c.members {
+	for i := range c.Members {
 		cl := c.dial(i)
 		for w := range logs {
 			resp, err := cl.Get(ctx, fmt.Sprintf("w%d/", w), clientv3.WithPrefix())
@@ -149,20 +142,10 @@ func verifyWrites(t *testing.T, c *cluster, logs [][]int, maybe []map[int]bool) 
 			for v := range have {
 				n, err := strconv.Atoi(v)
 				if err != nil || !maybe[w][n] {
-					return errors.New("a key exists that nobody wrote: " + v)
+					return errors.New("a key exists that was never written: " + v)
 				}
 			}
 		}
 	}
 	return nil
-}
-
-// wait returns after d or when ctx is done.
-func wait(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
 }

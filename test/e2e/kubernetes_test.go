@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // kubeAPIServer returns the path of the real program.
@@ -35,11 +36,10 @@ type kubernetes struct {
 	server, client *certHost
 }
 
-func newKubernetes(s *secured, flags ...string) *kubernetes {
+func newKubernetes(s *testCluster, flags ...string) *kubernetes {
 	s.t.Helper()
-	etcd, err := realEtcd()
-	check(s.t, err)
-	s.must("ca", "init", "hosts")
+	etcd := clustertest.EtcdProgram(s.t, "etcd")
+	s.Must("ca", "init", "hosts")
 	etcds := etcdHosts(s, etcd)
 	k := &kubernetes{t: s.t, server: apiserverHost(s, 0, kubeAPIServer(s.t), etcds), client: newCertHost(s, "client", 0, "client")}
 	k.server.args = append(k.server.args, flags...)
@@ -109,13 +109,13 @@ func (k *kubernetes) backdated(token string, by time.Duration) string {
 	return signed + "." + encoding.EncodeToString(signature)
 }
 
-// TestServiceAccountToken: a token of kube-apiserver obtains a certificate for the name of its service
+// TestRealHostsGetCertificatesForServiceAccounts: a token of kube-apiserver obtains a certificate for the name of its service
 // account, unless its audience, namespace or date is wrong.
-func TestServiceAccountToken(t *testing.T) {
+func TestRealHostsGetCertificatesForServiceAccounts(t *testing.T) {
 	if os.Getenv("HOLDFAST_HOSTS") == "" {
 		t.Skip("make test-hosts")
 	}
-	s := newSecured(t, 1)
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
 	k := newKubernetes(s)
 	for _, namespace := range []string{"shop", "blog"} {
 		k.create("/api/v1/namespaces", fmt.Sprintf(`{"metadata":{"name":%q}}`, namespace))
@@ -123,11 +123,11 @@ func TestServiceAccountToken(t *testing.T) {
 	}
 	keys, err := k.call(http.MethodGet, "/openid/v1/jwks", "")
 	check(t, err)
-	check(t, os.WriteFile(s.path("keys.json"), []byte(keys), 0o600))
-	s.must("ca", "init", "web")
-	origin := s.must("ca", "grant", "web", "--to", "shop", "--profile", "server", "--oidc-issuer", "https://kubernetes.default.svc", "--oidc-jwks", "keys.json",
+	check(t, os.WriteFile(s.Path("keys.json"), []byte(keys), 0o600))
+	s.Must("ca", "init", "web")
+	origin := s.Must("ca", "grant", "web", "--to", "shop", "--profile", "server", "--oidc-issuer", "https://kubernetes.default.svc", "--oidc-jwks", "keys.json",
 		"--audience", "holdfast", "--claim", "kubernetes.io/namespace=shop", "--host", "{kubernetes.io/serviceaccount/name}.shop.svc")
-	check(t, os.WriteFile(s.path("origin.yaml"), []byte(origin), 0o600))
+	check(t, os.WriteFile(s.Path("origin.yaml"), []byte(origin), 0o600))
 
 	good := k.token("shop", "holdfast")
 	for i, c := range []struct{ token, host, refusal string }{
@@ -139,14 +139,14 @@ func TestServiceAccountToken(t *testing.T) {
 		{good, "cart.shop.svc", ""},
 	} {
 		out := fmt.Sprint("workload", i)
-		check(t, os.WriteFile(s.path("token"), []byte(c.token), 0o600))
+		check(t, os.WriteFile(s.Path("token"), []byte(c.token), 0o600))
 		args := []string{"ca", "issue", "web", "--oidc-token-file", "token", "--origin", "origin.yaml", "--profile", "server", "--name", c.host, "--host", c.host, "--out", out}
 		if c.refusal != "" {
-			s.refused(args, c.refusal)
+			s.Admin.Refused(args, c.refusal)
 			continue
 		}
-		s.must(args...)
+		s.Must(args...)
 		s.mustOpenssl("verify", "-CAfile", out+"/ca.pem", "-untrusted", out+"/cert.pem", "-verify_hostname", c.host, out+"/cert.pem")
-		s.refused([]string{"ca", "renew", out, "--origin", "origin.yaml"}, "token")
+		s.Admin.Refused([]string{"ca", "renew", out, "--origin", "origin.yaml"}, "token")
 	}
 }

@@ -14,6 +14,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // latencies are sorted.
@@ -50,16 +52,16 @@ func steadily(t *testing.T, period time.Duration, request func(context.Context) 
 	return all
 }
 
-// TestLatencyUnderLoad measures how long a quiet client waits beside one that takes all it can get: for a put and its event beside large lists,
+// TestScaleReportsLatencyUnderLoad measures how long a quiet client waits beside one that takes all it can get: for a put and its event beside large lists,
 // and for the progress of a watch beside writes, which kube-apiserver asks for before it answers a consistent list from its cache.
-func TestLatencyUnderLoad(t *testing.T) {
+func TestScaleReportsLatencyUnderLoad(t *testing.T) {
 	if os.Getenv("HOLDFAST_SCALE") == "" {
 		t.Skip("a measurement; `make test-scale` runs it")
 	}
 	const length = 15 * time.Second
-	c := newCluster(t, 1)
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1))
 	c.fillLists(t.Context(), 100<<20)
-	awaitIdle(t, c.members[0])
+	awaitIdle(t, c.Members[0].Process)
 	cl := c.dial()
 	watch := cl.Watch(t.Context(), "quiet", clientv3.WithCreatedNotify())
 	<-watch
@@ -97,9 +99,20 @@ func TestLatencyUnderLoad(t *testing.T) {
 	var report string
 	took = steadily(t, 10*time.Millisecond, progress, func() {
 		var err error
-		report, err = runHoldfast(t, "bench", "put", "--endpoints", c.endpoint(0), "--cacert", c.ca.path, "--cert", c.client.cert, "--key", c.client.key,
+		report, err = c.Run("bench", "put", "--endpoints", c.Members[0].URL(clustertest.Client), "--cacert", c.CA.CertFile(), "--cert", c.ClientCert.CertFile(), "--key", c.ClientCert.KeyFile(),
 			"--duration", length.String(), "--warmup", "0s", "--keep")
 		check(t, err)
 	})
 	t.Logf("progress, beside 64 clients that put: %v\n%s", took, strings.TrimSpace(report))
+}
+
+// rounded formats a duration for the reliability page.
+func rounded(d time.Duration) string {
+	switch {
+	case d >= time.Second:
+		return fmt.Sprintf("%.1f s", d.Seconds())
+	case d >= 10*time.Millisecond:
+		return fmt.Sprintf("%.0f ms", d.Seconds()*1000)
+	}
+	return fmt.Sprintf("%.1f ms", d.Seconds()*1000)
 }

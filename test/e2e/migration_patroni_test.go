@@ -12,10 +12,12 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // startPatroni starts Patroni and PostgreSQL as a client of the cluster.
-func (m *migration) startPatroni() *process {
+func (m *migration) startPatroni() *testkit.Process {
 	t := m.t
 	installed, _ := filepath.Glob("/usr/lib/postgresql/*/bin") // the pattern is valid
 	out, err := exec.Command("patroni", "--version").Output()
@@ -47,22 +49,22 @@ func (m *migration) startPatroni() *process {
 		_ = asOwner(installed[0]+"/pg_ctl", "stop", "-m", "immediate", "-D", "data").Run()
 		check(t, os.RemoveAll(home))
 	})
-	share := func(file string) string {
+	share := func(name, file string) string {
 		data, err := os.ReadFile(file)
 		check(t, err)
-		file = filepath.Join(home, filepath.Base(file))
+		file = filepath.Join(home, name)
 		check(t, os.WriteFile(file, data, 0o644))
 		return file
 	}
 	type object = map[string]any
-	ports := freePorts(t, 2)
+	ports := []int{testkit.FreePort(t), testkit.FreePort(t)}
 	api, listen := fmt.Sprint("127.0.0.1:", ports[0]), fmt.Sprint("127.0.0.1:", ports[1])
-	id := m.ca.issue("patroni", func(c *x509.Certificate) { c.Subject.CommonName, c.Subject.Organization = "", []string{"patroni"} }) // etcd's gateway rejects a common name
+	id := m.CA.Issue("patroni", func(c *x509.Certificate) { c.Subject.CommonName, c.Subject.Organization = "", []string{"patroni"} }) // etcd's gateway rejects a common name
 	config, err := json.Marshal(object{
 		"namespace": "/app/", "scope": "demo", "name": "pg", "restapi": object{"listen": api, "connect_address": api}, "watchdog": object{"mode": "off"},
 		"etcd3": object{
-			"hosts": strings.ReplaceAll(strings.Join(m.endpoints(), ","), "https://", ""), "protocol": "https", "username": user, "password": "secret",
-			"cacert": share(m.ca.path), "cert": share(id.cert), "key": share(id.key),
+			"hosts": strings.ReplaceAll(strings.Join(m.Endpoints(), ","), "https://", ""), "protocol": "https", "username": user, "password": "secret",
+			"cacert": share("ca.pem", m.CA.CertFile()), "cert": share("cert.pem", id.CertFile()), "key": share("key.pem", id.KeyFile()),
 		},
 		"bootstrap": object{"dcs": object{"ttl": 130, "loop_wait": 1, "retry_timeout": 60}, "initdb": []any{"no-sync", object{"auth": "trust"}}},
 		"postgresql": object{
@@ -73,31 +75,31 @@ func (m *migration) startPatroni() *process {
 	})
 	check(t, err)
 	check(t, os.WriteFile(filepath.Join(home, "patroni.yml"), config, 0o644))
-	return launch(t, asOwner("patroni", "patroni.yml"))
+	return testkit.Spawn(t, asOwner("patroni", "patroni.yml"))
 }
 
-// TestMigrationUnderPatroni replaces the binary and rolls back while Patroni runs a primary.
-func TestMigrationUnderPatroni(t *testing.T) {
+// TestMigrationUnderPatroniKeepsThePrimary replaces the binary and rolls back while Patroni runs a primary.
+func TestMigrationUnderPatroniKeepsThePrimary(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, p etcdPrograms) {
 		m := newMigration(t, p)
 		patroni := m.startPatroni()
 		t.Cleanup(func() {
 			if t.Failed() {
-				t.Log(patroni.log.String())
+				t.Log(patroni.Log.String())
 			}
 		})
 		keepsLeading := func(store string) {
 			t.Helper()
-			from := len(patroni.log.String())
-			within(t, "Patroni renews its lock in "+store, func() bool {
-				log := patroni.log.String()
+			from := len(patroni.Log.String())
+			testkit.Until(t, "Patroni renews its lock in "+store, func() bool {
+				log := patroni.Log.String()
 				if strings.Contains(strings.ToLower(log), "demot") {
 					t.Fatalf("Patroni has demoted PostgreSQL under %s", store)
 				}
 				return strings.Count(log[from:], "INFO: no action. I am (pg), the leader with the lock") >= 5
 			})
 		}
-		if !patroni.log.wait("the leader with the lock", 5*time.Minute) { // includes initdb
+		if !logsWithin(patroni, "the leader with the lock", 5*time.Minute) { // includes initdb
 			t.Fatal("Patroni has not started a primary")
 		}
 		m.halt(0, 1, 2)

@@ -14,6 +14,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // forEachRelease runs a test for each subdirectory of HOLDFAST_ETCD_RELEASES, which contains the
@@ -41,7 +44,7 @@ func forEachRelease(t *testing.T, test func(*testing.T, etcdPrograms)) {
 
 // migration is a three-member cluster that moves between etcd and Holdfast.
 type migration struct {
-	*cluster
+	*testCluster
 	etcdPrograms
 	acked []string // keys of acknowledged writes
 	seen  position
@@ -53,20 +56,18 @@ type position struct {
 	revision             int64
 }
 
-func (c *cluster) peerURL(i int) string { return fmt.Sprintf("https://127.0.0.1:%d", c.peerPorts[i]) }
-
 // listing returns an --initial-cluster flag with the given members.
-func (c *cluster) listing(members ...int) string {
+func (c *testCluster) listing(members ...int) string {
 	var parts []string
 	for _, i := range members {
-		parts = append(parts, fmt.Sprintf("m%d=%s", i, c.peerURL(i)))
+		parts = append(parts, fmt.Sprintf("m%d=%s", i, c.Members[i].URL(clustertest.Peer)))
 	}
 	return "--initial-cluster=" + strings.Join(parts, ",")
 }
 
 // kubeadmArgs returns the flags of member i, which list only the members that joined before it.
-func (c *cluster) kubeadmArgs(i int) []string {
-	args := append(c.args(i), c.listing([]int{0, 1, 2}[:i+1]...))
+func (c *testCluster) kubeadmArgs(i int) []string {
+	args := []string{c.listing([]int{0, 1, 2}[:i+1]...)}
 	if i > 0 {
 		args = append(args, "--initial-cluster-state=existing")
 	}
@@ -74,17 +75,17 @@ func (c *cluster) kubeadmArgs(i int) []string {
 }
 
 // joinAsLearner adds member i through member 0, starts it and promotes it.
-func (c *cluster) joinAsLearner(i int, start func(members ...int)) {
+func (c *testCluster) joinAsLearner(i int, start func(members ...int)) {
 	var id uint64
-	c.eventually(0, "member add", func(ctx context.Context, cl *clientv3.Client) error {
-		added, err := cl.MemberAddAsLearner(ctx, []string{c.peerURL(i)})
+	c.retryRequest(0, "member add", func(ctx context.Context, cl *clientv3.Client) error {
+		added, err := cl.MemberAddAsLearner(ctx, []string{c.Members[i].URL(clustertest.Peer)})
 		if err == nil {
 			id = added.Member.ID
 		}
 		return err
 	})
 	start(i)
-	c.eventually(0, "member promote", func(ctx context.Context, cl *clientv3.Client) error {
+	c.retryRequest(0, "member promote", func(ctx context.Context, cl *clientv3.Client) error {
 		if _, err := cl.MemberPromote(ctx, id); !errors.Is(err, rpctypes.ErrMemberNotLearner) {
 			return err
 		}
@@ -94,8 +95,8 @@ func (c *cluster) joinAsLearner(i int, start func(members ...int)) {
 
 // newMigration builds an etcd cluster as kubeadm does, with users, leases and a compaction.
 func newMigration(t *testing.T, p etcdPrograms, extra ...string) *migration {
-	m := &migration{cluster: layOutCluster(t, 3, append(extra, "--bcrypt-cost=4")...), etcdPrograms: p}
-	m.client = m.ca.issue("root", nil)
+	m := &migration{testCluster: withClients(t, clustertest.New(t, clustertest.Etcd, 3, clustertest.Flags(append(extra, "--bcrypt-cost=4")...))), etcdPrograms: p}
+	m.ClientCert = m.CA.Issue("root")
 	for range 3 { // raises the term
 		m.runEtcd(0)
 		m.halt(0)
@@ -103,8 +104,8 @@ func newMigration(t *testing.T, p etcdPrograms, extra ...string) *migration {
 	m.runEtcd(0)
 	m.joinAsLearner(1, m.runEtcd)
 	m.joinAsLearner(2, m.runEtcd)
-	m.eventually(0, "a rejected change is logged", func(ctx context.Context, cl *clientv3.Client) error {
-		if _, err := cl.MemberAdd(ctx, []string{m.peerURL(0)}); !errors.Is(err, rpctypes.ErrPeerURLExist) {
+	m.retryRequest(0, "a rejected change is logged", func(ctx context.Context, cl *clientv3.Client) error {
+		if _, err := cl.MemberAdd(ctx, []string{m.Members[0].URL(clustertest.Peer)}); !errors.Is(err, rpctypes.ErrPeerURLExist) {
 			return fmt.Errorf("member add returned %v", err)
 		}
 		return nil
@@ -122,25 +123,25 @@ func newMigration(t *testing.T, p etcdPrograms, extra ...string) *migration {
 
 func (m *migration) runEtcd(members ...int) {
 	for _, i := range members {
-		m.members[i] = launch(m.t, exec.Command(m.etcd, m.kubeadmArgs(i)[1:]...))
+		launchEtcd(m.Members[i], m.etcd, m.kubeadmArgs(i)...)
 	}
 	for _, i := range members {
-		m.ready(i)
-	}
-}
-
-func (c *cluster) runWithKubeadmArgs(members ...int) {
-	for _, i := range members {
-		c.members[i] = spawn(c.t, nil, c.kubeadmArgs(i)...)
-	}
-	for _, i := range members {
-		c.ready(i)
+		m.Members[i].AwaitReady()
 	}
 }
 
-func (c *cluster) halt(members ...int) {
+func (c *testCluster) runWithKubeadmArgs(members ...int) {
 	for _, i := range members {
-		_ = c.members[i].stop() // etcd reports the signal as an error
+		c.Members[i].Launch(c.kubeadmArgs(i)...)
+	}
+	for _, i := range members {
+		c.Members[i].AwaitReady()
+	}
+}
+
+func (c *testCluster) halt(members ...int) {
+	for _, i := range members {
+		_ = c.Members[i].Stop() // etcd reports the signal as an error
 	}
 }
 
@@ -158,8 +159,12 @@ func (m *migration) write(i int) {
 // same cluster ID. Patroni 4.0.6 and later apply this rule to the term.
 func (m *migration) observe(i int) {
 	m.t.Helper()
-	m.awaitLeader(i)
-	s, err := m.dial(i).Status(m.t.Context(), m.endpoint(i))
+	// Settle cannot be used: with authentication, etcd's gateway rejects a certificate with a name.
+	m.retryRequest(i, "a linearizable read", func(ctx context.Context, cl *clientv3.Client) error {
+		_, err := cl.Get(ctx, "x")
+		return err
+	})
+	s, err := m.dial(i).Status(m.t.Context(), m.Members[i].URL(clustertest.Client))
 	check(m.t, err)
 	now := position{s.Header.ClusterId, s.Header.RaftTerm, s.RaftIndex, s.Header.Revision}
 	if now.revision < m.seen.revision || now.cluster == m.seen.cluster && (now.term < m.seen.term || now.index < m.seen.index) {
@@ -194,8 +199,8 @@ func (m *migration) verify(want []string, members ...int) {
 				t.Fatalf("member %d lists %v, want %d voters", i, list.Members, len(members))
 			}
 		}
-		config := m.config([]string{m.endpoint(i)})
-		config.Username, config.Password, config.TLS = "app", "secret", m.tls(m.server)
+		config := m.config([]string{m.Members[i].URL(clustertest.Client)})
+		config.Username, config.Password, config.TLS = "app", "secret", m.ServerCert.ClientTLS(m.CA)
 		app, err := clientv3.New(config)
 		check(t, err)
 		_, allowed := app.Get(ctx, "/app/x")
@@ -217,7 +222,7 @@ func (m *migration) replaceBinary(want []string, members ...int) {
 	m.t.Logf("etcd %+v, Holdfast %+v", before, m.seen)
 }
 
-func (c *cluster) saveSnapshot(i int) string {
+func (c *testCluster) saveSnapshot(i int) string {
 	file := filepath.Join(c.t.TempDir(), "snapshot.db")
 	snapshot, err := c.dial(i).Snapshot(c.t.Context())
 	check(c.t, err)
@@ -231,9 +236,9 @@ func (m *migration) returnToEtcd() {
 	file := m.saveSnapshot(0)
 	m.halt(0, 1, 2)
 	for i := range 3 {
-		check(m.t, os.Rename(m.dataDir(i), m.dataDir(i)+".holdfast"))
-		run(m.t, m.etcdutl, "snapshot", "restore", file, "--data-dir", m.dataDir(i), "--name", fmt.Sprint("m", i),
-			"--initial-advertise-peer-urls", m.peerURL(i), m.listing(0, 1, 2), "--initial-cluster-token=rollback")
+		check(m.t, os.Rename(m.Members[i].DataDir, m.Members[i].DataDir+".holdfast"))
+		run(m.t, m.etcdutl, "snapshot", "restore", file, "--data-dir", m.Members[i].DataDir, "--name", fmt.Sprint("m", i),
+			"--initial-advertise-peer-urls", m.Members[i].URL(clustertest.Peer), m.listing(0, 1, 2), "--initial-cluster-token=rollback")
 	}
 	m.runEtcd(0, 1, 2)
 }
@@ -250,9 +255,9 @@ func (m *migration) rollBack() {
 	m.write(2)
 }
 
-// TestMigrationInPlace stops the members in different orders, and writes after the first has stopped.
+// TestMigrationInPlaceKeepsAllWrites stops the members in different orders, and writes after the first has stopped.
 // The membership is either only in the log, or also in Raft snapshots.
-func TestMigrationInPlace(t *testing.T) {
+func TestMigrationInPlaceKeepsAllWrites(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, p etcdPrograms) {
 		for snapshots, order := range map[int][]int{10: {0, 1, 2}, 100000: {1, 2, 0}, 3: {2, 1, 0}} {
 			t.Run(fmt.Sprintf("stop-%d%d%d", order[0], order[1], order[2]), func(t *testing.T) {
@@ -273,31 +278,29 @@ func TestMigrationInPlace(t *testing.T) {
 	})
 }
 
-// TestMigrationLive imports a running cluster during writes, adds two members and rolls back.
-func TestMigrationLive(t *testing.T) {
+// TestMigrationLiveKeepsAllWrites imports a running cluster during writes, adds two members and rolls back.
+func TestMigrationLiveKeepsAllWrites(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, p etcdPrograms) {
 		m := newMigration(t, p)
-		w, moved := startWriters(t, m.dial()), filepath.Join(m.dir, "moved")
-		cmd := command(t, nil, m.importArgs(moved, "--from", strings.Join(m.endpoints(), ","), "--user", "root:secret",
-			"--cacert", m.ca.path, "--cert", m.client.cert, "--key", m.client.key)...)
+		w, moved := startWriters(t, m.dial()), m.Path("moved")
+		cmd := m.Admin.Command(m.importArgs(moved, "--from", strings.Join(m.Endpoints(), ","), "--user", "root:secret",
+			"--cacert", m.CA.CertFile(), "--cert", m.ClientCert.CertFile(), "--key", m.ClientCert.KeyFile())...)
 		enter, err := cmd.StdinPipe()
 		check(t, err)
-		importing := launch(t, cmd)
-		if !importing.log.wait("stop the writers", time.Minute) {
-			t.Fatalf("the import has not caught up:\n%s", tail(importing.log.String()))
-		}
+		importing := testkit.Spawn(t, cmd)
+		importing.AwaitLog("stop the writers")
 		w.stop()
 		m.write(2)
 		_, err = io.WriteString(enter, "\n")
-		<-importing.done
-		check(t, errors.Join(err, importing.err))
+		<-importing.Done()
+		check(t, errors.Join(err, importing.Wait()))
 		want := m.contents(1)
 		m.halt(0, 1, 2)
 		for i := range 3 {
-			check(t, os.RemoveAll(m.dataDir(i)))
+			check(t, os.RemoveAll(m.Members[i].DataDir))
 		}
-		m.startOn(moved)
-		check(t, os.Mkdir(m.dataDir(0), 0o700)) // returnToEtcd moves it away
+		m.Admin.Start("--data-dir", moved)
+		check(t, os.Mkdir(m.Members[0].DataDir, 0o700)) // returnToEtcd moves it away
 		m.joinAsLearner(1, m.runWithKubeadmArgs)
 		m.joinAsLearner(2, m.runWithKubeadmArgs)
 		m.verify(want, 0, 1, 2)
@@ -305,43 +308,43 @@ func TestMigrationLive(t *testing.T) {
 	})
 }
 
-// TestMigrationOfSurvivor forces a cluster from a promoted learner whose log is in --wal-dir.
-func TestMigrationOfSurvivor(t *testing.T) {
+// TestMigrationOfSurvivorKeepsAllWrites forces a cluster from a promoted learner whose log is in --wal-dir.
+func TestMigrationOfSurvivorKeepsAllWrites(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, p etcdPrograms) {
 		m := newMigration(t, p)
 		m.write(2)
 		want := m.contents(2)
 		m.halt(2, 1, 0)
-		wal := filepath.Join(m.dir, "wal")
-		check(t, os.Rename(filepath.Join(m.dataDir(2), "member", "wal"), wal))
-		args := m.importArgs(filepath.Join(m.dir, "copy"), filepath.Join(m.dataDir(2), "member", "snap", "db"))
-		if out, err := runHoldfast(t, args...); err == nil || !strings.Contains(out, "--wal-dir") {
+		wal := m.Path("wal")
+		check(t, os.Rename(filepath.Join(m.Members[2].DataDir, "member", "wal"), wal))
+		args := m.importArgs(m.Path("copy"), filepath.Join(m.Members[2].DataDir, "member", "snap", "db"))
+		if out, err := m.Run(args...); err == nil || !strings.Contains(out, "--wal-dir") {
 			t.Errorf("an import without the log: %v\n%s", err, out)
 		}
-		run(t, build(t).holdfast, append(args, "--wal-dir", wal)...)
-		m.extra = []string{"--force-new-cluster", "--wal-dir", wal}
+		m.Must(append(args, "--wal-dir", wal)...)
+		m.Members[2].Flags = []string{"--force-new-cluster", "--wal-dir", wal}
 		m.replaceBinary(want, 2)
 	})
 }
 
-// TestMigrationAfterCrash kills etcd right after a write. Holdfast either serves the write, or
+// TestMigrationAfterCrashKeepsAllWrites kills etcd right after a write. Holdfast either serves the write, or
 // refuses with a hint that works.
-func TestMigrationAfterCrash(t *testing.T) {
+func TestMigrationAfterCrashKeepsAllWrites(t *testing.T) {
 	forEachRelease(t, func(t *testing.T, p etcdPrograms) {
 		m := newMigration(t, p, "--backend-batch-interval=1h") // keeps the last writes out of the database
 		m.write(1)
 		want := m.contents(1)
-		for _, member := range m.members {
-			member.kill()
+		for _, member := range m.Members {
+			member.Kill()
 		}
 		for i := range 3 {
-			m.restart(i)
+			m.Members[i].Launch()
 		}
-		if m.members[0].log.wait(readyLine, time.Minute) {
+		if logsWithin(m.Members[0].Process, clustertest.ReadyLine, time.Minute) {
 			m.verify(want, 0, 1, 2)
 			return
 		}
-		m.says(0, "write-ahead log contains writes")
+		m.Members[0].AwaitLog("write-ahead log contains writes")
 		m.halt(0, 1, 2)
 		m.runEtcd(0, 1, 2)
 		m.halt(0, 1, 2)

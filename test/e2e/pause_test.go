@@ -9,17 +9,20 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestPausedLeader pauses the leader's process for longer than an election, while a counter grows and all members are read continuously. A read
+// TestTorturePausedLeaderServesNoStaleRead pauses the leader's process for longer than an election, while a counter grows and all members are read continuously. A read
 // that began after a write was acknowledged must return at least that write. That includes reads that waited in the paused leader's socket, and
 // reads that it gets before it knows that it no longer leads.
-func TestPausedLeader(t *testing.T) {
+func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes minutes on a busy machine; `make test-e2e` runs it")
+		t.Skip("takes minutes on a busy machine; `make test-torture` runs it")
 	}
-	t.Parallel()
-	c := newCluster(t, 3)
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 3))
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var acked, reads, answered atomic.Int64
@@ -35,7 +38,7 @@ func TestPausedLeader(t *testing.T) {
 			}
 		}
 	})
-	for i := range c.members {
+	for i := range c.Members {
 		for range 8 {
 			cl := c.dial(i)
 			work.Go(func() {
@@ -63,27 +66,22 @@ func TestPausedLeader(t *testing.T) {
 	}
 	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 9))
 	for range rounds(4, 30) {
-		lead := c.members[c.leaderIndex()]
+		lead := c.Leader()
 		before := acked.Load()
-		check(t, lead.cmd.Process.Signal(syscall.SIGSTOP))
+		lead.Signal(syscall.SIGSTOP)
 		wait(ctx, time.Duration(300+rng.IntN(4000))*time.Millisecond)
-		check(t, lead.cmd.Process.Signal(syscall.SIGCONT))
-		deadline := time.Now().Add(20 * time.Second)
-		for acked.Load() < before+50 {
-			if time.Now().After(deadline) {
-				t.Fatalf("writes do not go on after a pause:\n%s", tail(lead.log.String()))
-			}
-			wait(ctx, 10*time.Millisecond)
-		}
+		lead.Signal(syscall.SIGCONT)
+		testkit.Until(t, "writes continue after the pause", func() bool { return acked.Load() >= before+50 })
 	}
 	cancel()
 	work.Wait()
-	for i, m := range c.members {
+	for i, m := range c.Members {
 		select {
-		case <-m.done:
-			t.Errorf("member %d ended: %v\n%s", i, m.err, tail(m.log.String()))
+		case <-m.Done():
+			t.Errorf("member %d ended: %v\n%s", i, m.Wait(), m.Log.Tail())
 		default:
 		}
 	}
+	record.Figure(t, "pause", "None of %s reads was stale in %d pauses of the leader.", thousands(int(answered.Load())), rounds(4, 30))
 	t.Logf("%d writes acknowledged, %d of %d reads answered", acked.Load(), answered.Load(), reads.Load())
 }

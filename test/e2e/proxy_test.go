@@ -10,15 +10,18 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// TestProxy: `holdfast proxy` in front of a program that repeats what it is told. Streams end when their certificate is revoked, also while the
+// TestProxyClosesRevokedConnections: `holdfast proxy` in front of a program that repeats what it is told. Streams end when their certificate is revoked, also while the
 // authority is replaced, and when the only member that answers has lost the others.
-func TestProxy(t *testing.T) {
+func TestProxyClosesRevokedConnections(t *testing.T) {
 	t.Parallel()
-	s := newSecured(t, 3)
-	s.must("ca", "init", "db", "--mode", "self-signed")
-	s.must("ca", "issue", "db", "--profile", "server", "--name", "db", "--host", "127.0.0.1", "--out", s.path("db"))
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 3))
+	s.Must("ca", "init", "db", "--mode", "self-signed")
+	s.Must("ca", "issue", "db", "--profile", "server", "--name", "db", "--host", "127.0.0.1", "--out", s.Path("db"))
 	behind, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
 	defer behind.Close()
@@ -36,20 +39,18 @@ func TestProxy(t *testing.T) {
 			}()
 		}
 	}()
-	listen := fmt.Sprintf("127.0.0.1:%d", freePorts(t, 1)[0])
-	proxy := spawn(t, s.env(0), "proxy", s.path("db"), "--listen", listen, "--to", behind.Addr().String(), "--grace", "4s")
-	if !proxy.log.wait("msg=serving", 20*time.Second) {
-		t.Fatalf("the proxy does not run:\n%s", proxy.log)
-	}
+	listen := fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
+	proxy := s.Admin.Spawn("proxy", s.Path("db"), "--listen", listen, "--to", behind.Addr().String(), "--grace", "4s")
+	proxy.AwaitLog("msg=serving")
 
 	issue := func(name string) {
-		s.must("ca", "issue", "db", "--profile", "client", "--name", name, "--out", s.path(name))
+		s.Must("ca", "issue", "db", "--profile", "client", "--name", name, "--out", s.Path(name))
 	}
 	// say opens a connection and has something repeated. The connection ends with the returned channel.
 	say := func(name string) (ended chan time.Time, err error) {
-		pair, err := tls.LoadX509KeyPair(s.path(name, "cert.pem"), s.path(name, "key.pem"))
+		pair, err := tls.LoadX509KeyPair(s.Path(name, "cert.pem"), s.Path(name, "key.pem"))
 		check(t, err)
-		bundle, err := os.ReadFile(s.path("db", "ca.pem"))
+		bundle, err := os.ReadFile(s.Path("db", "ca.pem"))
 		check(t, err)
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(bundle)
@@ -74,16 +75,16 @@ func TestProxy(t *testing.T) {
 		t.Helper()
 		ended, err := say(name)
 		check(t, err)
-		s.must("ca", "revoke", "db", "--name", name)
+		s.Must("ca", "revoke", "db", "--name", name)
 		revoked := time.Now()
 		select {
 		case at := <-ended:
 			t.Logf("%s: %.2f s after the revocation", name, at.Sub(revoked).Seconds())
 		case <-time.After(5 * time.Second): // a second, unless the machine is busy
-			t.Errorf("the connection of %s lives on", name)
+			t.Errorf("the connection of %s is still open after its revocation", name)
 		}
 		if _, err := say(name); err == nil {
-			t.Errorf("%s is let in again", name)
+			t.Errorf("%s is accepted after its revocation", name)
 		}
 	}
 	for _, name := range []string{"ann", "bob", "carl", "dora", "old", "older"} {
@@ -94,38 +95,36 @@ func TestProxy(t *testing.T) {
 	revoke("bob")
 
 	// The authority is replaced. Clients of both keys are let in, and revocations of both count.
-	s.must("rotate", "ca", "db")
-	s.must("ca", "renew", s.path("db")) // with the new ca.pem, as `holdfast cert agent` does it
-	s.must("rotate", "ca", "db", "--apply")
+	s.Must("rotate", "ca", "db")
+	s.Must("ca", "renew", s.Path("db")) // with the new ca.pem, as `holdfast cert agent` does it
+	s.Must("rotate", "ca", "db", "--apply")
 	issue("next")
 	issue("new")
-	within(t, "a client with a certificate of the new key is let in", func() bool { _, err := say("new"); return err == nil })
+	testkit.Until(t, "a client with a certificate of the new key is let in", func() bool { _, err := say("new"); return err == nil })
 	revoke("old")
 	revoke("next")
 	select {
 	case <-stays:
-		t.Errorf("the connection of somebody else was cut:\n%s", tail(proxy.log.String()))
+		t.Errorf("the connection of a valid certificate was closed:\n%s", proxy.Log.Tail())
 	default:
 	}
 
 	// One member is left: it answers, but has no leader.
-	for _, m := range s.members[1:] {
-		check(t, m.cmd.Process.Signal(syscall.SIGSTOP))
-		defer m.cmd.Process.Signal(syscall.SIGCONT)
+	for _, m := range s.Members[1:] {
+		m.Signal(syscall.SIGSTOP)
+		defer m.Signal(syscall.SIGCONT)
 	}
 	select {
 	case <-stays:
 	case <-time.After(time.Minute):
-		t.Error("nobody knows what is revoked, and a connection lives on")
+		t.Error("a connection is still open, want it closed while the cluster has no leader")
 	}
 	if _, err := say("ann"); err == nil {
-		t.Error("nobody knows what is revoked, and a client is let in")
+		t.Error("a client is accepted, want a refusal while the cluster has no leader")
 	}
-	if !proxy.log.wait("because it has no leader", time.Minute) { // it waits for the two others first
-		t.Errorf("the proxy does not say why:\n%s", tail(proxy.log.String()))
+	proxy.AwaitLog("because it has no leader") // it waits for the two others first
+	for _, m := range s.Members[1:] {
+		m.Signal(syscall.SIGCONT)
 	}
-	for _, m := range s.members[1:] {
-		check(t, m.cmd.Process.Signal(syscall.SIGCONT))
-	}
-	within(t, "clients are let in again", func() bool { _, err := say("ann"); return err == nil })
+	testkit.Until(t, "clients are accepted again", func() bool { _, err := say("ann"); return err == nil })
 }

@@ -1,19 +1,26 @@
 package e2e
 
 import (
-	"strings"
 	"testing"
-	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 func TestRemovedCAVariableStopsOnlyNewMembers(t *testing.T) {
 	t.Parallel()
-	args, env := append([]string{"etcd"}, newPlainServer(t, "a").flags()...), []string{"ETCD_CA_FILE=ca.crt"}
-	if p := spawn(t, env, args...); p.log.wait(readyLine, time.Minute) || !strings.Contains(p.log.String(), "a removed security setting") {
-		t.Fatalf("a new member was not refused:\n%s", tail(p.log.String()))
+	c := clustertest.New(t, clustertest.Etcd, 1)
+	c.CA = nil
+	m, env := c.Members[0], []string{"ETCD_CA_FILE=ca.crt"}
+	m.Env = env
+	m.Launch()
+	m.AwaitLog("a removed security setting")
+	if m.Wait() == nil || m.Log.Contains(clustertest.ReadyLine) {
+		t.Fatal("a new member has started, want a refusal")
 	}
-	check(t, start(t, nil, args...).stop())
-	if log := start(t, env, args...).log.String(); !strings.Contains(log, "weakened: ETCD_CA_FILE") {
-		t.Errorf("an existing member does not report the variable:\n%s", tail(log))
-	}
+	m.Env = nil
+	m.Start()
+	check(t, m.Stop())
+	m.Env = env
+	m.Start()
+	m.AwaitLog("weakened: ETCD_CA_FILE")
 }

@@ -17,57 +17,56 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// TestRenewal: nginx and etcd serve with certificates that live for half a minute and that `holdfast cert agent` renews. No request fails, also while
+// TestRealHostsServeWhileCertificatesAreRenewed: nginx and etcd serve with certificates that live for half a minute and that `holdfast cert agent` renews. No request fails, also while
 // the cluster is away.
-func TestRenewal(t *testing.T) {
+func TestRealHostsServeWhileCertificatesAreRenewed(t *testing.T) {
 	t.Parallel()
 	nginx, err := exec.LookPath("nginx")
 	if err != nil {
-		if nginx = "/usr/sbin/nginx"; exec.Command(nginx, "-v").Run() != nil {
-			t.Skip("nginx is missing: apt-get install nginx")
-		}
+		t.Skip("nginx is missing: apt-get install nginx")
 	}
-	s := newSecured(t, 1)
-	s.must("ca", "init", "short", "--mode", "self-signed", "--life", "30s", "--max-life", "1d")
-	s.must("ca", "issue", "short", "--profile", "server", "--name", "site", "--host", "127.0.0.1", "--out", s.path("site"))
-	s.must("ca", "issue", "short", "--profile", "etcd-server", "--name", "etcd", "--host", "127.0.0.1", "--out", s.path("etcd"))
-	ports := freePorts(t, 4)
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s.Must("ca", "init", "short", "--mode", "self-signed", "--life", "30s", "--max-life", "1d")
+	s.Must("ca", "issue", "short", "--profile", "server", "--name", "site", "--host", "127.0.0.1", "--out", s.Path("site"))
+	s.Must("ca", "issue", "short", "--profile", "etcd-server", "--name", "etcd", "--host", "127.0.0.1", "--out", s.Path("etcd"))
+	sitePort, metricsPort := testkit.FreePort(t), testkit.FreePort(t)
 
-	conf := s.path("nginx.conf")
+	conf := s.Path("nginx.conf")
 	check(t, os.WriteFile(conf, fmt.Appendf(nil, `daemon off; master_process on; pid %[1]s/nginx.pid; error_log stderr;
 events {}
 http {
   access_log off;
   client_body_temp_path %[1]s/t1; proxy_temp_path %[1]s/t2; fastcgi_temp_path %[1]s/t3; uwsgi_temp_path %[1]s/t4; scgi_temp_path %[1]s/t5;
   server { listen 127.0.0.1:%[2]d ssl; ssl_certificate %[1]s/site.crt; ssl_certificate_key %[1]s/site.key; location / { return 200 "hello"; } }
-}`, s.path(), ports[0]), 0o600))
-	check(t, os.WriteFile(s.path("agent.yaml"), fmt.Appendf(nil, `
+}`, s.Path(), sitePort), 0o600))
+	check(t, os.WriteFile(s.Path("agent.yaml"), fmt.Appendf(nil, `
 metrics: 127.0.0.1:%[3]d
 certificates:
   - {dir: %[1]s/site, copy: {cert: %[1]s/site.crt, key: %[1]s/site.key}, reload: [%[2]s, -c, %[1]s/nginx.conf, -s, reload]}
   - {dir: %[1]s/etcd}
-`, s.path(), nginx, ports[3]), 0o600))
-	agent := launch(t, exec.Command(build(t).holdfast, "cert", "agent", "--config", s.path("agent.yaml")))
-	within(t, "the agent writes the files of nginx", func() bool { _, err := os.Stat(s.path("site.crt")); return err == nil })
-	web := launch(t, exec.Command(nginx, "-c", conf))
-	t.Cleanup(func() { web.stop() }) // by a kill, its workers would stay
-	etcd, err := realEtcd()
-	check(t, err)
-	launch(t, exec.Command(etcd, "--name", "x", "--data-dir", s.path("etcd-data"), "--cert-file", s.path("etcd", "cert.pem"), "--key-file", s.path("etcd", "key.pem"),
-		"--listen-client-urls", fmt.Sprintf("https://127.0.0.1:%d", ports[1]), "--advertise-client-urls", fmt.Sprintf("https://127.0.0.1:%d", ports[1]),
-		"--listen-peer-urls", fmt.Sprintf("http://127.0.0.1:%d", ports[2]), "--initial-advertise-peer-urls", fmt.Sprintf("http://127.0.0.1:%d", ports[2]),
-		"--initial-cluster", fmt.Sprintf("x=http://127.0.0.1:%d", ports[2])))
+`, s.Path(), nginx, metricsPort), 0o600))
+	agent := s.NewHost("app").Spawn("cert", "agent", "--config", s.Path("agent.yaml"))
+	testkit.Until(t, "the agent writes the files of nginx", func() bool { _, err := os.Stat(s.Path("site.crt")); return err == nil })
+	master := exec.Command(nginx, "-c", conf)
+	master.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
+	web := testkit.Spawn(t, master)
+	t.Cleanup(func() { web.Stop() }) // SIGKILL would leave its workers running
+	etcd := clustertest.New(t, clustertest.Etcd, 1).Members[0]
+	launchEtcd(etcd, clustertest.EtcdProgram(t, "etcd"), "--cert-file", s.Path("etcd", "cert.pem"), "--key-file", s.Path("etcd", "key.pem"), "--client-cert-auth=false", "--trusted-ca-file=")
 
-	bundle, err := os.ReadFile(s.path("site", "ca.pem"))
+	bundle, err := os.ReadFile(s.Path("site", "ca.pem"))
 	check(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(bundle)
 	trust := &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}
 	site := &http.Client{Transport: &http.Transport{TLSClientConfig: trust, DisableKeepAlives: true}, Timeout: 10 * time.Second}
 	get := func() (serial string, err error) {
-		resp, err := site.Get(fmt.Sprintf("https://127.0.0.1:%d/", ports[0]))
+		resp, err := site.Get(fmt.Sprintf("https://127.0.0.1:%d/", sitePort))
 		if err != nil {
 			return "", err
 		}
@@ -86,7 +85,7 @@ certificates:
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		c, err := clientv3.New(clientv3.Config{Endpoints: []string{fmt.Sprintf("127.0.0.1:%d", ports[1])}, TLS: conf, Context: ctx, Logger: zap.NewNop()})
+		c, err := clientv3.New(clientv3.Config{Endpoints: []string{etcd.Address(clustertest.Client)}, TLS: conf, Context: ctx, Logger: zap.NewNop()})
 		if err != nil {
 			return "", err
 		}
@@ -94,15 +93,15 @@ certificates:
 		_, err = c.Put(ctx, "k", "v")
 		return serial, err
 	}
-	within(t, "nginx answers", func() bool { _, err := get(); return err == nil })
-	within(t, "etcd answers", func() bool { _, err := put(); return err == nil })
+	testkit.Until(t, "nginx answers", func() bool { _, err := get(); return err == nil })
+	testkit.Until(t, "etcd answers", func() bool { _, err := put(); return err == nil })
 
 	var work sync.WaitGroup
 	end := time.Now().Add(75 * time.Second) // more than twice the life of a certificate
 	for name, ask := range map[string]func() (string, error){"nginx": get, "etcd": put} {
 		work.Go(func() {
 			good, bad, serials := 0, 0, map[string]bool{}
-			for time.Now().Before(end) {
+			for ; time.Now().Before(end); wait(t.Context(), 25*time.Millisecond) {
 				serial, err := ask()
 				if err != nil {
 					bad++
@@ -116,40 +115,30 @@ certificates:
 			}
 			t.Logf("%s: %d requests with %d certificates, %d failed", name, good, len(serials), bad)
 			if len(serials) < 3 {
-				t.Errorf("%s showed only %d certificates", name, len(serials))
+				t.Errorf("%s presented %d certificates, want at least 3", name, len(serials))
 			}
 		})
 	}
 	work.Wait()
 
 	// The host has its certificates when the cluster is away, and metrics say that they are not renewed. When it is back, so are they.
-	member := s.members[0].cmd.Process
+	member := s.Members[0].Cmd.Process
 	check(t, member.Signal(syscall.SIGSTOP))
 	defer member.Signal(syscall.SIGCONT)
 	metrics := func() string {
-		resp, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", ports[3]))
+		resp, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", metricsPort))
 		check(t, err)
 		defer resp.Body.Close()
 		text, err := io.ReadAll(resp.Body)
 		check(t, err)
 		return string(text)
 	}
-	within(t, "the agent counts failures", func() bool {
-		return strings.Contains(metrics(), `holdfast_agent_failures_total{dir="`+s.path("site")+`",step="renew"}`)
+	testkit.Until(t, "the agent counts failures", func() bool {
+		return strings.Contains(metrics(), `holdfast_agent_failures_total{dir="`+s.Path("site")+`",step="renew"}`)
 	})
-	within(t, "the certificate has ended", func() bool { _, err := get(); return err != nil })
+	testkit.Until(t, "the certificate has expired", func() bool { _, err := get(); return err != nil })
 	check(t, member.Signal(syscall.SIGCONT))
-	within(t, "a certificate that has ended is renewed", func() bool { _, err := get(); return err == nil })
-	within(t, "that of etcd too", func() bool { _, err := put(); return err == nil })
-	check(t, agent.stop())
-}
-
-// within waits a minute and a half for a condition.
-func within(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	for end := time.Now().Add(90 * time.Second); !is(); <-time.After(200 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
-		}
-	}
+	testkit.Until(t, "the expired certificate of nginx is renewed", func() bool { _, err := get(); return err == nil })
+	testkit.Until(t, "the certificate of etcd is renewed", func() bool { _, err := put(); return err == nil })
+	check(t, agent.Stop())
 }

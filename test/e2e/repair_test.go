@@ -15,6 +15,9 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // The lines of a member's log at which a repair begins and ends.
@@ -23,10 +26,10 @@ const (
 	repairEnds   = "replaced the corrupt state"
 )
 
-// TestRepairs flips one random bit in a file of the state of one of three members, which runs or does not, and lets the member help
+// TestCorruptionIsRepairedFromPeers flips one random bit in a file of the state of one of three members, which runs or does not, and lets the member help
 // itself. One in three is killed at a random moment of the repair and started again. In the end the damaged file is gone, and the member
 // serves every acknowledged byte. HOLDFAST_FLIPS sets the number of positions, HOLDFAST_SEED repeats a run on new directories.
-func TestRepairs(t *testing.T) {
+func TestCorruptionIsRepairedFromPeers(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a minute; `make test-e2e` runs it")
 	}
@@ -38,7 +41,7 @@ func TestRepairs(t *testing.T) {
 		}
 	}
 	rng := rand.New(rand.NewPCG(seed, 12))
-	c := newCluster(t, 3, "--seal-scrub-bytes-per-second", "1000000000")
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 3, clustertest.Flags("--seal-scrub-bytes-per-second", "1000000000")))
 	want := map[string]string{}
 	cl := c.dial()
 	defer cl.Close()
@@ -58,52 +61,47 @@ func TestRepairs(t *testing.T) {
 }
 
 // flipAndRepair damages member i and waits until that is over.
-func (c *cluster) flipAndRepair(i int, running bool, rng *rand.Rand, want map[string]string) string {
-	t, p := c.t, c.members[i]
+func (c *testCluster) flipAndRepair(i int, running bool, rng *rand.Rand, want map[string]string) string {
+	t, p := c.t, c.Members[i]
 	t.Helper()
 	if !running {
-		check(t, p.stop())
+		check(t, p.Stop())
 	}
-	classes := spansByClass(t, c.dataDir(i))
+	classes := spansByClass(t, c.Members[i].DataDir)
 	maps.DeleteFunc(classes, func(class string, _ []flipSpan) bool { return !strings.HasPrefix(class, "state/") })
 	names := slices.Sorted(maps.Keys(classes))
 	spans := classes[names[rng.IntN(len(names))]]
 	span := spans[rng.IntN(len(spans))]
-	path, at := filepath.Join(c.dataDir(i), span.file), span.from+rng.Int64N(max(span.used-span.from, 1))
+	path, at := filepath.Join(c.Members[i].DataDir, span.file), span.from+rng.Int64N(max(span.used-span.from, 1))
 	if err := flipByte(path, at, 1<<rng.IntN(8)); err != nil {
 		t.Logf("%s: %v", path, err) // removed meanwhile
 		return "nothing to flip"
 	}
 	if running { // it notices what it reads; for the rest the test does not wait until the next scrub
 		c.wantAll(i, want)
-		p.kill()
+		p.Kill()
 	}
-	out, err := runHoldfast(t, "debug", "scrub", "--made-by", "etcd", "--data-dir", c.dataDir(i))
+	out, err := p.Run("debug", "scrub", "--made-by", "etcd", "--data-dir", c.Members[i].DataDir)
 	damaged := err != nil && strings.Contains(out, path)
-	c.restart(i)
+	c.Members[i].Launch()
 	what := "repaired"
-	if damaged && rng.IntN(3) == 0 && c.members[i].log.wait(repairBegins, 3*time.Second) {
+	if damaged && rng.IntN(3) == 0 && logsWithin(c.Members[i].Process, repairBegins, 3*time.Second) {
 		<-time.After(time.Duration(rng.IntN(400)) * time.Millisecond)
-		c.members[i].kill()
-		c.restart(i)
+		c.Members[i].Kill()
+		c.Members[i].Launch()
 		what = "repaired after a kill"
 	}
-	c.ready(i)
+	c.Members[i].AwaitReady()
 	c.wantAll(i, want)
 	if !damaged {
 		return "harmless, or repaired while it ran"
 	}
-	for until := time.Now().Add(time.Minute); ; {
-		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
-			break
-		}
-		if time.Now().After(until) {
-			t.Fatalf("%s at %d is not repaired:\n%s", path, at, tail(c.members[i].log.String()))
-		}
-		<-time.After(10 * time.Millisecond)
-	}
+	testkit.Until(t, fmt.Sprintf("%s, which is corrupt at %d, is removed", path, at), func() bool {
+		_, err := os.Stat(path)
+		return errors.Is(err, fs.ErrNotExist)
+	})
 	c.wantAll(i, want)
-	if what == "repaired" && !strings.Contains(c.members[i].log.String(), repairEnds) {
+	if what == "repaired" && !c.Members[i].Log.Contains(repairEnds) {
 		return "dropped at start" // the storage engine needs it no more
 	}
 	return what
@@ -125,15 +123,10 @@ func flipByte(path string, at int64, bit byte) error {
 }
 
 // wantAll reads every key from member i alone. It may refuse for a while, but what it serves is right.
-func (c *cluster) wantAll(i int, want map[string]string) {
+func (c *testCluster) wantAll(i int, want map[string]string) {
 	c.t.Helper()
-	cl, err := clientv3.New(c.config([]string{c.endpoint(i)}))
-	check(c.t, err)
-	defer cl.Close()
-	for until := time.Now().Add(time.Minute); ; {
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	c.retryRequest(i, "reading all keys", func(ctx context.Context, cl *clientv3.Client) error {
 		resp, err := cl.Get(ctx, "", clientv3.WithPrefix())
-		cancel()
 		if err == nil {
 			got := map[string]string{}
 			for _, kv := range resp.Kvs {
@@ -142,10 +135,7 @@ func (c *cluster) wantAll(i int, want map[string]string) {
 			if !maps.Equal(got, want) {
 				c.t.Fatalf("member %d serves %d keys, not the %d that were acknowledged", i, len(got), len(want))
 			}
-			return
 		}
-		if time.Now().After(until) {
-			c.t.Fatalf("member %d: %v\n%s", i, err, tail(c.members[i].log.String()))
-		}
-	}
+		return err
+	})
 }

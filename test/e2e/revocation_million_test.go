@@ -22,30 +22,29 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // longList is a cluster of three whose authority big has revoked very many certificates.
 type longList struct {
-	*secured
-	operator *admin
-	conf     *tls.Config
-	consul   []int
-	pki      string
-	revoked  int
+	*testCluster
+	operator  *admin
+	conf      *tls.Config
+	pki       string
+	revoked   int
+	memberCut time.Duration // the slowest
 }
 
-// TestRevocationMillion measures revocations and the store beside a list of HOLDFAST_REVOKED serial numbers.
-func TestRevocationMillion(t *testing.T) {
-	t.Parallel()
+// TestRevocationStaysFastWithLargeCRL measures revocations and the store beside a list of HOLDFAST_REVOKED serial numbers.
+func TestRevocationStaysFastWithLargeCRL(t *testing.T) {
 	count, err := strconv.Atoi(os.Getenv("HOLDFAST_REVOKED"))
 	if err != nil {
-		t.Skip("make test-revocation-million")
+		t.Skip("make test-revocation")
 	}
-	ports := freePorts(t, 6)
-	l := &longList{consul: ports[:3], pki: fmt.Sprintf("http://127.0.0.1:%d", ports[3]), revoked: count}
-	l.secured = newSecured(t, 3, func(i int) []string {
-		return []string{"--listen-consul", fmt.Sprintf("https://127.0.0.1:%d", ports[i]), "--listen-pki", fmt.Sprintf("http://127.0.0.1:%d", ports[3+i])}
-	})
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 3, clustertest.Listen(clustertest.ConsulHTTP), listenPKI))
+	l := &longList{testCluster: s, pki: pkiURL(s.Admin), revoked: count}
 	l.conf, _ = l.issue("admin", "operator")
 	l.operator = l.admin(l.conf)
 	l.timed("import", l.fill)
@@ -57,7 +56,7 @@ func TestRevocationMillion(t *testing.T) {
 
 // timed logs what a step has cost.
 func (l *longList) timed(what string, step func()) {
-	cpu := func() time.Duration { return rateLoad{secured: l.secured}.cpu() }
+	cpu := func() time.Duration { return rateLoad{testCluster: l.testCluster}.cpu() }
 	start, before := time.Now(), cpu()
 	step()
 	load, err := os.ReadFile("/proc/loadavg")
@@ -83,15 +82,15 @@ func (l *longList) fill() {
 		rand.Read(serial)
 		fmt.Fprintf(&index, "R\t491231000000Z\t250101000000Z,keyCompromise\t01%X\tunknown\t/CN=x\n", serial)
 	}
-	check(l.t, os.WriteFile(l.path("serials"), index.Bytes(), 0o600))
-	check(l.t, os.WriteFile(l.path("settings"), []byte("[big]\ndatabase=serials\ndefault_md=sha256\ncrl_extensions=more\n[more]\nauthorityKeyIdentifier=keyid\n"), 0o600))
+	check(l.t, os.WriteFile(l.Path("serials"), index.Bytes(), 0o600))
+	check(l.t, os.WriteFile(l.Path("settings"), []byte("[big]\ndatabase=serials\ndefault_md=sha256\ncrl_extensions=more\n[more]\nauthorityKeyIdentifier=keyid\n"), 0o600))
 	l.mustOpenssl(strings.Fields("req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=big -days 900 -addext keyUsage=keyCertSign,cRLSign -keyout big.key -out big.pem")...)
 	text := l.mustOpenssl(strings.Fields("ca -config settings -name big -gencrl -crldays 7 -cert big.pem -keyfile big.key")...)
 	block, _ := pem.Decode([]byte(text)) // as PEM it is larger than an import takes
-	check(l.t, os.WriteFile(l.path("former.crl"), block.Bytes, 0o600))
-	l.must("ca", "import", "big", "--cert", "big.pem", "--key", "big.key", "--crl", "former.crl", "--pki-url", l.pki)
-	l.must("ca", "delta", "big", "--on")
-	l.must("ca", "crl", "big", "--out", "big.crl")
+	check(l.t, os.WriteFile(l.Path("former.crl"), block.Bytes, 0o600))
+	l.Must("ca", "import", "big", "--cert", "big.pem", "--key", "big.key", "--crl", "former.crl", "--pki-url", l.pki)
+	l.Must("ca", "delta", "big", "--on")
+	l.Must("ca", "crl", "big", "--out", "big.crl")
 }
 
 // cutAtMembers revokes an agent's certificate and then an admin's. The admin's connections are open all the while, and must outlive the agent's.
@@ -103,18 +102,21 @@ func (l *longList) cutAtMembers() {
 		agent.NextProtos = []string{agentapi.Protocol}
 		admin, _ := l.issue("admin", user)
 		rpc := l.openRPC(60, agent)
-		others := l.open(1000, l.consul, admin)
+		others := l.open(1000, admin)
 
 		last, _ := rpc.cut(l.operator, "agent", node)
 		ofAgent = append(ofAgent, last)
-		l.keptOut(agent, l.peer)
+		l.keptOut(agent, l.ports(clustertest.Peer))
 
 		last, _ = others.cut(l.operator, "admin", user)
 		ofAdmin = append(ofAdmin, last)
-		l.keptOut(admin, l.client)
+		l.keptOut(admin, l.ports(clustertest.Client))
 	}
 	l.spread("the last of 60 RPC connections of an agent is cut", ofAgent)
 	l.spread("the last of 1,000 connections to members is cut", ofAdmin)
+	record.Target(l.t, "revocation-time", max(slices.Max(ofAdmin), slices.Max(ofAgent)) <= time.Second,
+		"With %s revoked certificates, 1,000 admin connections were closed within %s and 60 agent connections within %s (%d revocations each).",
+		thousands(l.revoked), rounded(slices.Max(ofAdmin)), rounded(slices.Max(ofAgent)), len(ofAdmin))
 }
 
 // cutMember revokes the certificates of a fourth member. Each run needs a join, which copies the whole state, so there are few.
@@ -124,15 +126,17 @@ func (l *longList) cutMember() {
 		lasts = append(lasts, l.revokeMember(l.operator, fmt.Sprint("guest", run)))
 	}
 	l.spread("the last peer connection of a member is cut", lasts)
+	l.memberCut = slices.Max(lasts)
 }
 
 // storeBesideList writes keys one after the other, while nothing else happens, while the list is signed, and while it is sent.
 func (l *longList) storeBesideList() {
 	t := l.t
-	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{l.endpoint(0)}, TLS: l.conf})
+	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{l.Members[0].URL(clustertest.Client)}, TLS: l.conf})
 	check(t, err)
 	defer cl.Close()
-	beside := func(what string, step func()) {
+	beside := func(what string, step func()) (took, slowestPut time.Duration) {
+		began := time.Now()
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		var times []time.Duration
@@ -150,6 +154,7 @@ func (l *longList) storeBesideList() {
 		stop()
 		work.Wait()
 		l.spread("a put meanwhile", times)
+		return time.Since(began), slices.Max(times)
 	}
 	l.issueClient("big", "last")
 	version := func() string {
@@ -159,22 +164,22 @@ func (l *longList) storeBesideList() {
 		return resp.Header.Get("ETag")
 	}
 	beside("nothing", func() { wait(t.Context(), 10*time.Second) })
-	beside("from a revocation to the next full list", func() {
+	signing, whileSigning := beside("from a revocation to the next full list", func() {
 		before := version()
-		for l.operator.revoke("big", "last"); version() == before; {
-			wait(t.Context(), 100*time.Millisecond)
-		}
+		l.operator.revoke("big", "last")
+		testkit.Until(t, "the next full CRL is served", func() bool { return version() != before })
 	})
 	var der []byte
-	beside("sending it", func() { der = download(t, http.DefaultClient, l.pki+"/crl/big.crl") })
-	check(t, os.WriteFile(l.path("big.crl"), der, 0o600))
+	sending, whileSending := beside("sending it", func() { der = download(t, http.DefaultClient, l.pki+"/crl/big.crl") })
+	check(t, os.WriteFile(l.Path("big.crl"), der, 0o600))
 	l.verdict("certificate revoked", "-CAfile", "big.pem", "-CRLfile", "big.crl", "last/cert.pem")
 	list, err := x509.ParseRevocationList(der)
 	check(t, err)
 	if n := len(list.RevokedCertificateEntries); n != l.revoked+1 {
-		t.Errorf("the list has %d lines", n)
+		t.Errorf("the CRL has %d entries, want %d", n, l.revoked+1)
 	}
-	t.Logf("the list has %d bytes", len(der))
+	record.Figure(t, "large-crl", "Signing %s entries (%.1f MB) took %s and sending took %s. Meanwhile, puts took at most %s.",
+		thousands(l.revoked), float64(len(der))/1e6, rounded(signing), rounded(sending), rounded(max(whileSigning, whileSending)))
 }
 
 // cutAtProxy revokes certificates of big itself, so that the leader signs its list all the time.
@@ -192,22 +197,22 @@ func (l *longList) cutAtProxy() {
 			}(c)
 		}
 	}()
-	l.must("ca", "issue", "big", "--profile", "server", "--name", "front", "--host", "127.0.0.1", "--out", "front")
-	listen := fmt.Sprintf("127.0.0.1:%d", freePorts(t, 1)[0])
-	proxy := spawn(t, l.env(0), "proxy", l.path("front"), "--listen", listen, "--to", behind.Addr().String())
+	l.Must("ca", "issue", "big", "--profile", "server", "--name", "front", "--host", "127.0.0.1", "--out", "front")
+	listen := fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
+	proxy := l.Admin.Spawn("proxy", l.Path("front"), "--listen", listen, "--to", behind.Addr().String())
 	l.timed("the start of the proxy", func() {
-		if !proxy.log.wait("tracking revocations", 3*time.Minute) || !proxy.log.wait("msg=serving", time.Minute) {
-			t.Fatalf("the proxy does not run:\n%s", proxy.log)
+		if !logsWithin(proxy, "tracking revocations", 3*time.Minute) || !logsWithin(proxy, "msg=serving", time.Minute) {
+			t.Fatalf("the proxy does not run:\n%s", proxy.Log)
 		}
 	})
-	root, err := os.ReadFile(l.path("big.pem"))
+	root, err := os.ReadFile(l.Path("big.pem"))
 	check(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(root)
 	var lasts, answers []time.Duration
 	for run := range 50 {
 		name := fmt.Sprint("user", run)
-		c := &connections{s: l.secured, conf: &tls.Config{Certificates: []tls.Certificate{l.issueClient("big", name)}, RootCAs: roots, MinVersion: tls.VersionTLS13}}
+		c := &connections{s: l.testCluster, conf: &tls.Config{Certificates: []tls.Certificate{l.issueClient("big", name)}, RootCAs: roots, MinVersion: tls.VersionTLS13}}
 		for range 100 {
 			conn := c.dialTo(listen)
 			read := func() error { _, err := conn.Read(make([]byte, 1)); return err }
@@ -219,7 +224,10 @@ func (l *longList) cutAtProxy() {
 	}
 	l.spread("a revocation by big is answered", answers)
 	l.spread("the last of 100 connections to the proxy is cut", lasts)
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", proxy.cmd.Process.Pid))
+	record.Target(t, "revocation-time", max(l.memberCut, slices.Max(lasts)) <= time.Second,
+		"A member's peer connections were closed within %s (5 revocations), and 100 connections to `holdfast proxy` within %s (%d revocations).",
+		rounded(l.memberCut), rounded(slices.Max(lasts)), len(lasts))
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", proxy.Pid()))
 	check(t, err)
 	_, peak, _ := strings.Cut(string(status), "VmHWM:")
 	t.Logf("the proxy had at most %s kB", strings.Fields(peak)[0])

@@ -21,15 +21,17 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // openRPC opens n connections of an agent, spread over the members' peer ports, each with a blocking query.
-func (s *secured) openRPC(n int, conf *tls.Config) *connections {
+func (s *testCluster) openRPC(n int, conf *tls.Config) *connections {
 	s.t.Helper()
 	c := &connections{s: s, conf: conf}
 	s.t.Cleanup(c.close)
 	for i := range n {
-		c.blockRPC(i % len(s.peer))
+		c.blockRPC(i % len(s.Members))
 	}
 	return c
 }
@@ -51,7 +53,7 @@ func (w watchedConn) Read(b []byte) (int, error) {
 // blockRPC adds a connection on which the agents' own client waits for a service that nobody registers. What counts is the end of the
 // connection, not that of the query: a member could refuse the query and leave the connection open.
 func (c *connections) blockRPC(member int) {
-	t, address := c.s.t, fmt.Sprintf("127.0.0.1:%d", c.s.peer[member])
+	t, address := c.s.t, c.s.Members[member].Address(clustertest.Peer)
 	h := &held{kind: "agent RPC", member: member, end: make(chan struct{})}
 	var dialled atomic.Bool
 	client := agentapi.NewClient(agentapi.ClientOptions{
@@ -89,34 +91,33 @@ func (c *connections) blockRPC(member int) {
 //
 // The member is frozen meanwhile, so it is the others that close the connections, as they must if its host is in foreign hands. They would
 // give up a silent peer anyway, but only after ten seconds.
-func (s *secured) revokeMember(a *admin, name string) time.Duration {
+func (s *testCluster) revokeMember(a *admin, name string) time.Duration {
 	t := s.t
 	t.Helper()
-	ports := freePorts(t, 3)
-	url := func(i int) string { return fmt.Sprintf("https://127.0.0.1:%d", ports[i]) }
-	p := spawn(t, []string{"HOME=" + s.path(name, "home")}, "server", "--name", name, "--data-dir", s.path(name, "data"), "--advertise-host", "127.0.0.1",
-		"--listen-peer", url(0), "--listen-client", url(1), "--listen-public", url(2), "--join", strings.TrimSpace(s.must("token", "create")))
-	if !p.log.wait(readyLine, 5*time.Minute) {
-		t.Fatalf("%s did not get ready:\n%s", name, tail(p.log.String()))
+	guest := s.NewHost(name)
+	guest.Launch("--join", strings.TrimSpace(s.Must("token", "create")))
+	p := guest.Process
+	if !logsWithin(p, clustertest.ReadyLine, 5*time.Minute) {
+		t.Fatalf("%s did not get ready:\n%s", name, p.Log.Tail())
 	}
 	var links []string
-	within(t, name+" has one connection to each member, and one from each", func() bool {
+	testkit.Until(t, name+" has one connection to each member, and one from each", func() bool {
 		var to []int
 		links = nil
 		for inode, c := range s.socketsOf(p) {
-			if c.local == ports[0] {
+			if c.local == guest.Port(clustertest.Peer) {
 				links = append(links, inode)
-			} else if slices.Contains(s.peer, c.remote) {
+			} else if slices.Contains(s.ports(clustertest.Peer), c.remote) {
 				links, to = append(links, inode), append(to, c.remote)
 			}
 		}
 		slices.Sort(to)
-		return slices.Equal(to, slices.Sorted(slices.Values(s.peer))) && len(links) == 2*len(s.peer)
+		return slices.Equal(to, slices.Sorted(slices.Values(s.ports(clustertest.Peer)))) && len(links) == 2*len(s.Members)
 	})
 	id := regexp.MustCompile(`(\w+), started, ` + name + `,`)
 	var listed []string
-	within(t, name+" is listed", func() bool {
-		listed = id.FindStringSubmatch(s.eventually("ctl", "member", "list"))
+	testkit.Until(t, name+" is listed", func() bool {
+		listed = id.FindStringSubmatch(s.Admin.Retry("ctl", "member", "list"))
 		return listed != nil
 	})
 	open := func() (n int) {
@@ -129,7 +130,7 @@ func (s *secured) revokeMember(a *admin, name string) time.Duration {
 		return n
 	}
 
-	check(t, p.cmd.Process.Signal(syscall.SIGSTOP))
+	p.Signal(syscall.SIGSTOP)
 	// The kernel's table is not read in one piece, and a reading can miss a line. So what is missing has to be missing twice.
 	if n := open(); n != len(links) && open() != len(links) {
 		t.Fatalf("%d peer connections of %s ended before anything was revoked", len(links)-n, name)
@@ -147,9 +148,9 @@ func (s *secured) revokeMember(a *admin, name string) time.Duration {
 		}
 	}
 
-	p.kill()
-	s.eventually("ctl", "member", "remove", listed[1])
-	check(t, os.RemoveAll(s.path(name)))
+	p.Kill()
+	s.Admin.Retry("ctl", "member", "remove", listed[1])
+	check(t, os.RemoveAll(guest.Dir))
 	return last
 }
 
@@ -157,7 +158,7 @@ func (s *secured) revokeMember(a *admin, name string) time.Duration {
 type tcpPorts struct{ local, remote int }
 
 // established returns the TCP connections over IPv4 that neither end has closed, by the inodes of their sockets.
-func (s *secured) established() map[string]tcpPorts {
+func (s *testCluster) established() map[string]tcpPorts {
 	table, err := os.ReadFile("/proc/net/tcp")
 	check(s.t, err)
 	port := func(address string) int {
@@ -176,8 +177,8 @@ func (s *secured) established() map[string]tcpPorts {
 }
 
 // socketsOf returns those of them that a process holds.
-func (s *secured) socketsOf(p *process) map[string]tcpPorts {
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.cmd.Process.Pid))
+func (s *testCluster) socketsOf(p *testkit.Process) map[string]tcpPorts {
+	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.Pid()))
 	check(s.t, err)
 	all, own := s.established(), map[string]tcpPorts{}
 	for _, file := range files {

@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -21,6 +20,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // held is one live connection that a revocation must close, or must not close.
@@ -45,22 +47,21 @@ func (h *held) live() bool {
 
 // connections holds live connections of one certificate.
 type connections struct {
-	s      *secured
-	consul []int // ports of Consul's API
-	conf   *tls.Config
-	all    []*held
-	work   sync.WaitGroup
+	s    *testCluster
+	conf *tls.Config
+	all  []*held
+	work sync.WaitGroup
 }
 
 // open opens n connections, spread over the members and over what there is: a gRPC watch, a watch over the JSON gateway,
 // an HTTP connection that waits between two requests, a TLS connection on which nothing was asked yet, a blocking query over
 // Consul's API.
-func (s *secured) open(n int, consul []int, conf *tls.Config) *connections {
+func (s *testCluster) open(n int, conf *tls.Config) *connections {
 	s.t.Helper()
-	c := &connections{s: s, consul: consul, conf: conf}
+	c := &connections{s: s, conf: conf}
 	kinds := []func(int) *held{c.watchGRPC, c.watchHTTP, c.idleHTTP, c.idleTLS, c.blockConsul}
 	for i := range n {
-		c.all = append(c.all, kinds[i%len(kinds)](i/len(kinds)%len(s.client)))
+		c.all = append(c.all, kinds[i%len(kinds)](i/len(kinds)%len(s.Members)))
 	}
 	s.t.Cleanup(c.close)
 	return c
@@ -86,7 +87,7 @@ func (c *connections) follow(h *held, read func() error) *held {
 }
 
 func (c *connections) watchGRPC(member int) *held {
-	conn, err := grpc.NewClient(strings.TrimPrefix(c.s.endpoint(member), "https://"), grpc.WithTransportCredentials(credentials.NewTLS(c.conf.Clone())))
+	conn, err := grpc.NewClient(c.s.Members[member].Address(clustertest.Client), grpc.WithTransportCredentials(credentials.NewTLS(c.conf.Clone())))
 	check(c.s.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	w, err := pb.NewWatchClient(conn).Watch(ctx)
@@ -98,7 +99,7 @@ func (c *connections) watchGRPC(member int) *held {
 }
 
 func (c *connections) dial(member int) *tls.Conn {
-	return c.dialTo(strings.TrimPrefix(c.s.endpoint(member), "https://"))
+	return c.dialTo(c.s.Members[member].Address(clustertest.Client))
 }
 
 func (c *connections) dialTo(address string) *tls.Conn {
@@ -112,7 +113,7 @@ func (c *connections) dialTo(address string) *tls.Conn {
 // blockConsul waits for a key that nobody writes. That the server is at it is known from the answer to a query on the same
 // connection before.
 func (c *connections) blockConsul(member int) *held {
-	conn := c.dialTo(fmt.Sprintf("127.0.0.1:%d", c.consul[member]))
+	conn := c.dialTo(c.s.Members[member].Address(clustertest.ConsulHTTP))
 	r := bufio.NewReader(conn)
 	fmt.Fprint(conn, "GET /v1/kv/nobody HTTP/1.1\r\nHost: x\r\n\r\n")
 	resp, err := http.ReadResponse(r, nil)
@@ -172,7 +173,7 @@ func (c *connections) idleHTTP(member int) *held {
 func (c *connections) idleTLS(member int) *held {
 	conf := c.conf.Clone()
 	conf.ServerName, conf.NextProtos = "127.0.0.1", []string{"h2"}
-	conn, err := tls.Dial("tcp", strings.TrimPrefix(c.s.endpoint(member), "https://"), conf)
+	conn, err := tls.Dial("tcp", c.s.Members[member].Address(clustertest.Client), conf)
 	check(c.s.t, err)
 	_, err = io.WriteString(conn, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00")
 	check(c.s.t, err)
@@ -184,11 +185,11 @@ func (c *connections) idleTLS(member int) *held {
 
 // admin calls the administration over one connection that is kept, so that what is measured is the revocation.
 type admin struct {
-	s    *secured
+	s    *testCluster
 	http *http.Client
 }
 
-func (s *secured) admin(conf *tls.Config) *admin {
+func (s *testCluster) admin(conf *tls.Config) *admin {
 	a := &admin{s, &http.Client{Transport: &http.Transport{TLSClientConfig: conf.Clone()}, Timeout: 30 * time.Second}}
 	s.t.Cleanup(a.http.CloseIdleConnections)
 	return a
@@ -196,7 +197,7 @@ func (s *secured) admin(conf *tls.Config) *admin {
 
 func (a *admin) revoke(authority, name string) (answered time.Duration) {
 	a.s.t.Helper()
-	resp, err := a.http.Get(a.s.endpoint(0) + "/holdfast/v1/ca/authorities") // the connection is up
+	resp, err := a.http.Get(a.s.Members[0].URL(clustertest.Client) + "/holdfast/v1/ca/authorities") // the connection is up
 	check(a.s.t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
 	check(a.s.t, err)
@@ -204,7 +205,7 @@ func (a *admin) revoke(authority, name string) (answered time.Duration) {
 	body, err := json.Marshal(map[string]string{"commonName": name, "reason": "keyCompromise"})
 	check(a.s.t, err)
 	start := time.Now()
-	resp, err = a.http.Post(a.s.endpoint(0)+"/holdfast/v1/ca/authorities/"+authority+"/revoke", "application/json", bytes.NewReader(body))
+	resp, err = a.http.Post(a.s.Members[0].URL(clustertest.Client)+"/holdfast/v1/ca/authorities/"+authority+"/revoke", "application/json", bytes.NewReader(body))
 	check(a.s.t, err)
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
@@ -240,17 +241,17 @@ func (c *connections) cut(a *admin, authority, name string) (last, answered time
 }
 
 // revokeOnce opens connections of a certificate, revokes it, and returns how long after the call the last one had ended.
-func (s *secured) revokeOnce(a *admin, consul []int, run, connections int) (last, answered time.Duration) {
+func (s *testCluster) revokeOnce(a *admin, run, connections int) (last, answered time.Duration) {
 	s.t.Helper()
 	name := fmt.Sprintf("leaver%d", run)
 	conf, _ := s.issue("admin", name)
-	last, answered = s.open(connections, consul, conf).cut(a, "admin", name)
-	s.keptOut(conf, s.client)
+	last, answered = s.open(connections, conf).cut(a, "admin", name)
+	s.keptOut(conf, s.ports(clustertest.Client))
 	return last, answered
 }
 
 // keptOut checks that a revoked certificate does not come in again, at one port of each member.
-func (s *secured) keptOut(conf *tls.Config, ports []int) {
+func (s *testCluster) keptOut(conf *tls.Config, ports []int) {
 	s.t.Helper()
 	for i, port := range ports {
 		conn, err := (&tls.Dialer{Config: conf, NetDialer: &net.Dialer{Timeout: 5 * time.Second}}).Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port))
@@ -264,26 +265,23 @@ func (s *secured) keptOut(conf *tls.Config, ports []int) {
 	}
 }
 
-// TestRevocation: live connections of a revoked certificate are closed on every member, regardless of their protocol. Those of other certificates
+// TestRevocationClosesLiveConnections: live connections of a revoked certificate are closed on every member, regardless of their protocol. Those of other certificates
 // stay open. With HOLDFAST_REVOCATION=1 there are 200 connections, 20 rounds, and a limit of one second.
-func TestRevocation(t *testing.T) {
+func TestRevocationClosesLiveConnections(t *testing.T) {
 	t.Parallel()
 	runs, count := 1, 25
 	measure := os.Getenv("HOLDFAST_REVOCATION") != ""
 	if measure {
 		runs, count = 20, 200
 	}
-	consul := freePorts(t, 3)
-	s := newSecured(t, 3, func(i int) []string {
-		return []string{"--listen-consul", fmt.Sprintf("https://127.0.0.1:%d", consul[i])}
-	})
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 3, clustertest.Listen(clustertest.ConsulHTTP)))
 	bystander, _ := s.issue("admin", "bystander")
-	others := s.open(25, consul, bystander)
+	others := s.open(25, bystander)
 	operator, _ := s.issue("admin", "operator")
 	a := s.admin(operator)
 	var lasts, answers []time.Duration
 	for run := range runs {
-		last, answered := s.revokeOnce(a, consul, run, count)
+		last, answered := s.revokeOnce(a, run, count)
 		lasts, answers = append(lasts, last), append(answers, answered)
 	}
 	for _, h := range others.all {
@@ -292,7 +290,7 @@ func TestRevocation(t *testing.T) {
 		}
 	}
 	// They not only look alive: an event reaches every watch.
-	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{s.endpoint(1)}, TLS: bystander, DialTimeout: 5 * time.Second})
+	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{s.Members[1].URL(clustertest.Client)}, TLS: bystander, DialTimeout: 5 * time.Second})
 	check(t, err)
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -302,8 +300,9 @@ func TestRevocation(t *testing.T) {
 	slices.Sort(lasts)
 	slices.Sort(answers)
 	t.Logf("%d connections over %d members, %d runs: the last was cut after p50 %v, max %v; the call was answered after p50 %v, max %v",
-		count, len(s.client), runs, lasts[len(lasts)/2], lasts[len(lasts)-1], answers[len(answers)/2], answers[len(answers)-1])
+		count, len(s.Members), runs, lasts[len(lasts)/2], lasts[len(lasts)-1], answers[len(answers)/2], answers[len(answers)-1])
+	record.Target(t, "revocation-time", slices.Max(lasts) <= time.Second, "In %d revocations, %d client connections were closed within %s.", runs, count, rounded(slices.Max(lasts)))
 	if worst := lasts[len(lasts)-1]; measure && worst > time.Second {
-		t.Errorf("the last connection lived for %v", worst)
+		t.Errorf("the last connection was closed after %v, want at most 1s", worst)
 	}
 }

@@ -4,9 +4,14 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // copies of a data directory: what a member left at a moment.
@@ -29,28 +34,27 @@ func replaceBy(t *testing.T, dir, copied, name string) {
 	check(t, os.CopyFS(filepath.Join(dir, name), os.DirFS(filepath.Join(copied, name))))
 }
 
-// TestRollback replaces each part of a data directory by an older copy. The start must fail with advice or, if nothing is lost, the member must
+// TestOlderFilesAreDetectedAtStartup replaces each part of a data directory by an older copy. The start must fail with advice or, if nothing is lost, the member must
 // serve every acknowledged write.
-func TestRollback(t *testing.T) {
+func TestOlderFilesAreDetectedAtStartup(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, "--snapshot-count", "300", "--snapshot-catchup-entries", "100")
-	dir := c.dataDir(0)
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--snapshot-count", "300", "--snapshot-catchup-entries", "100")))
+	dir := c.Members[0].DataDir
 	first := startLoad(c, "first", 4, 500)
 	first.more(600)
 	first.stop(0)
-	c.members[0].kill()
+	c.Members[0].Kill()
 	old := keepCopy(t, dir, "old")
-	if out, err := runHoldfast(t, "seal", "recovery", "create", "--made-by", "etcd", "--data-dir", dir); err != nil { // a newer KEYRING
+	if out, err := c.Run("seal", "recovery", "create", "--made-by", "etcd", "--data-dir", dir); err != nil { // a newer KEYRING
 		t.Fatalf("%v\n%s", err, out)
 	}
-	c.restart(0)
-	c.ready(0)
+	c.Members[0].Start()
 	second := startLoad(c, "second", 4, 500)
 	second.more(1500)
 	second.stop(0)
 	wait(context.Background(), 1500*time.Millisecond) // the log is cut
 	c.mustCtl("defrag")
-	c.members[0].kill()
+	c.Members[0].Kill()
 	now := keepCopy(t, dir, "now")
 
 	for name, parts := range map[string][]string{
@@ -62,9 +66,9 @@ func TestRollback(t *testing.T) {
 		for _, p := range parts {
 			replaceBy(t, dir, old, p)
 		}
-		c.restart(0)
-		p := c.members[0]
-		if p.log.wait(readyLine, startLimit) {
+		c.Members[0].Launch()
+		p := c.Members[0].Process
+		if logsWithin(p, clustertest.ReadyLine, startLimit) {
 			lost := !c.holds(first) || !c.holds(second)
 			switch {
 			case name == "CURRENT" && !lost: // everything else is newer, and knows it
@@ -72,42 +76,42 @@ func TestRollback(t *testing.T) {
 			default:
 				t.Errorf("%s: served; acknowledged writes lost: %v", name, lost)
 			}
-			p.kill()
+			p.Kill()
 			continue
 		}
 		select {
-		case <-p.done:
+		case <-p.Done():
 		case <-time.After(time.Second):
-			t.Errorf("%s: neither serves nor ends", name)
+			t.Errorf("%s: the member hangs, want it to serve or exit", name)
 		}
-		lines := strings.Split(strings.TrimSpace(p.log.String()), "\n")
-		if last := lines[len(lines)-1]; p.err == nil || !strings.Contains(last, `"hint"`) {
-			t.Errorf("%s: refused without saying what to do: %s", name, last)
+		lines := strings.Split(strings.TrimSpace(p.Log.String()), "\n")
+		if last := lines[len(lines)-1]; p.Wait() == nil || !strings.Contains(last, `"hint"`) {
+			t.Errorf("%s: want a refusal with a hint, got: %s", name, last)
 		} else {
 			_, why, _ := strings.Cut(last, `"msg":`)
 			t.Logf("%s: refused: %.330s", name, why)
 		}
-		p.kill()
+		p.Kill()
 	}
 	check(t, os.RemoveAll(dir))
 	check(t, os.CopyFS(dir, os.DirFS(now)))
-	c.restart(0)
-	c.ready(0)
+	c.Members[0].Start()
 	first.verify(0)
 	second.verify(0)
 }
 
 // holds reports whether member 0 has every acknowledged key.
-func (c *cluster) holds(l *load) bool {
+func (c *testCluster) holds(l *load) bool {
 	c.t.Helper()
-	cl := c.dial(0)
+	resp, err := c.dial(0).Get(c.t.Context(), l.prefix+"/", clientv3.WithPrefix())
+	check(c.t, err)
+	got := map[string]string{}
+	for _, kv := range resp.Kvs {
+		got[string(kv.Key)] = string(kv.Value)
+	}
 	for _, keys := range l.keys {
 		for _, k := range keys {
-			ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
-			resp, err := cl.Get(ctx, k)
-			cancel()
-			check(c.t, err)
-			if len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != l.value(k) {
+			if got[k] != l.value(k) {
 				return false
 			}
 		}
@@ -115,54 +119,34 @@ func (c *cluster) holds(l *load) bool {
 	return true
 }
 
-// TestOldDirectoryInACluster starts one member of three with an older copy of its whole directory. The member learns from the leader that it lacks
+// TestMemberWithOlderDirectoryExits starts one member of three with an older copy of its whole directory. The member learns from the leader that it lacks
 // entries that it has acknowledged, and ends with advice. The others lose nothing.
-func TestOldDirectoryInACluster(t *testing.T) {
+func TestMemberWithOlderDirectoryExits(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3)
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 3))
 	l := startLoad(c, "load", 4, 300)
 	l.more(200)
-	victim := (c.leaderIndex() + 1) % 3
-	c.members[victim].kill()
-	dir := c.dataDir(victim)
+	victim := (slices.Index(c.Members, c.Leader()) + 1) % 3
+	c.Members[victim].Kill()
+	dir := c.Members[victim].DataDir
 	old := keepCopy(t, dir, "old")
-	c.restart(victim)
-	c.ready(victim)
+	c.Members[victim].Start()
 	l.more(300)
 	wait(context.Background(), 500*time.Millisecond) // the leader hears how far it is
-	c.members[victim].kill()
+	c.Members[victim].Kill()
 	check(t, os.RemoveAll(dir))
 	check(t, os.Rename(old, dir))
-	c.restart(victim)
-	p := c.members[victim]
+	c.Members[victim].Launch()
+	p := c.Members[victim]
 	select {
-	case <-p.done:
+	case <-p.Done():
 	case <-time.After(20 * time.Second):
-		t.Fatalf("it goes on with an old directory:\n%s", tail(p.log.String()))
+		t.Fatalf("the member runs on an older directory, want an exit:\n%s", p.Log.Tail())
 	}
-	if log := p.log.String(); p.err == nil || !strings.Contains(log, "older than the rest") || !strings.Contains(log, "join as a new member") || strings.Contains(log, "goroutine ") {
-		t.Errorf("it ended (%v) without saying what to do:\n%s", p.err, tail(log))
+	if log := p.Log.String(); p.Wait() == nil || !strings.Contains(log, "older than the rest") || !strings.Contains(log, "join as a new member") || strings.Contains(log, "goroutine ") {
+		t.Errorf("the member exited with %v, want a hint to join as a new member:\n%s", p.Wait(), log)
 	}
 	l.more(100)
 	others := []int{(victim + 1) % 3, (victim + 2) % 3}
 	l.stop(others...)
-}
-
-// leaderIndex returns which member leads.
-func (c *cluster) leaderIndex() int {
-	c.t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
-	for time.Now().Before(deadline) {
-		for i := range c.members {
-			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-			st, err := c.dial(i).Status(ctx, c.endpoint(i))
-			cancel()
-			if err == nil && st.Leader != 0 && st.Leader == st.Header.MemberId {
-				return i
-			}
-		}
-		wait(context.Background(), 50*time.Millisecond)
-	}
-	c.t.Fatal("nobody leads")
-	return 0
 }

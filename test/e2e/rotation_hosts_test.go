@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,16 +20,18 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // certHost is a host whose files `holdfast cert agent` keeps, with a program that wants client certificates.
 type certHost struct {
-	s              *secured
+	s              *testCluster
 	name, kind     string
 	address        string
 	args           []string // of the program; none: the host is a client
 	reload         string
-	agent, program *process
+	agent, program *testkit.Process
 
 	restarts *atomic.Int64 // odd during a restart that may cut its requests
 	balancer sync.Mutex    // held during a request, and while the host is out of its load balancer
@@ -36,16 +39,16 @@ type certHost struct {
 	good, cut, failed atomic.Int64
 }
 
-func newCertHost(s *secured, kind string, n int, profile string) *certHost {
-	h := &certHost{s: s, kind: kind, name: fmt.Sprint(kind, n), address: fmt.Sprint("127.0.0.1:", freePorts(s.t, 1)[0]), restarts: new(atomic.Int64)}
-	s.must("ca", "issue", "hosts", "--profile", profile, "--name", h.name, "--host", "127.0.0.1", "--out", h.name)
+func newCertHost(s *testCluster, kind string, n int, profile string) *certHost {
+	h := &certHost{s: s, kind: kind, name: fmt.Sprint(kind, n), address: fmt.Sprint("127.0.0.1:", testkit.FreePort(s.t)), restarts: new(atomic.Int64)}
+	s.Must("ca", "issue", "hosts", "--profile", profile, "--name", h.name, "--host", "127.0.0.1", "--out", h.name)
 	return h
 }
 
-func (h *certHost) file(name string) string { return h.s.path(h.name, name) }
+func (h *certHost) file(name string) string { return h.s.Path(h.name, name) }
 
-func etcdHosts(s *secured, binary string) (hosts []*certHost) {
-	ports := freePorts(s.t, 3)
+func etcdHosts(s *testCluster, binary string) (hosts []*certHost) {
+	ports := []int{testkit.FreePort(s.t), testkit.FreePort(s.t), testkit.FreePort(s.t)}
 	for i, port := range ports {
 		h, peer := newCertHost(s, "etcd", i, "etcd-server"), fmt.Sprint("https://127.0.0.1:", port)
 		h.args = []string{
@@ -62,7 +65,7 @@ func etcdHosts(s *secured, binary string) (hosts []*certHost) {
 	return hosts
 }
 
-func apiserverHost(s *secured, n int, binary string, etcds []*certHost) *certHost {
+func apiserverHost(s *testCluster, n int, binary string, etcds []*certHost) *certHost {
 	h := newCertHost(s, "kube-apiserver", n, "peer")
 	s.mustOpenssl("genrsa", "-out", h.file("sa.key"), "2048")
 	var servers []string
@@ -81,7 +84,7 @@ func apiserverHost(s *secured, n int, binary string, etcds []*certHost) *certHos
 	return h
 }
 
-func dockerHost(s *secured, n int) *certHost {
+func dockerHost(s *testCluster, n int) *certHost {
 	h := newCertHost(s, "dockerd", n, "docker-engine")
 	check(s.t, os.WriteFile(h.file("daemon.json"), []byte("{}"), 0o600))
 	h.args = []string{
@@ -93,7 +96,7 @@ func dockerHost(s *secured, n int) *certHost {
 	return h
 }
 
-func nginxHost(s *secured, n int) *certHost {
+func nginxHost(s *testCluster, n int) *certHost {
 	h := newCertHost(s, "nginx", n, "server")
 	check(s.t, os.WriteFile(h.file("nginx.conf"), fmt.Appendf(nil, `daemon off; pid %[1]s/pid; error_log stderr;
 events {}
@@ -113,10 +116,8 @@ http {
 // boot starts the agent and then the program, as their units do.
 func (h *certHost) boot() {
 	h.s.t.Helper()
-	h.agent = spawn(h.s.t, nil, "cert", "agent", h.file(""), "--reload", h.reload)
-	if !h.agent.log.wait("certificate agent started", time.Minute) {
-		h.s.t.Fatalf("the agent of %s:\n%s", h.name, h.agent.log)
-	}
+	h.agent = h.s.NewHost(h.name).Spawn("cert", "agent", h.file(""), "--reload", h.reload)
+	h.agent.AwaitLog("certificate agent started")
 	h.start()
 }
 
@@ -124,20 +125,18 @@ func (h *certHost) start() {
 	if h.args == nil {
 		return
 	}
-	cmd := exec.Command(h.args[0], h.args[1:]...)
-	cmd.WaitDelay = time.Second // its children have its output open
-	h.program = launch(h.s.t, cmd)
+	h.program = testkit.Spawn(h.s.t, exec.Command(h.args[0], h.args[1:]...))
 }
 
 func (h *certHost) stop() {
 	if h.program == nil {
 		return
 	}
-	h.program.cmd.Process.Signal(syscall.SIGTERM)
+	h.program.Signal(syscall.SIGTERM)
 	select {
-	case <-h.program.done:
+	case <-h.program.Done():
 	case <-time.After(90 * time.Second): // as systemd does
-		h.program.kill()
+		h.program.Kill()
 	}
 }
 
@@ -159,19 +158,16 @@ func (h *certHost) restart(client *certHost) {
 // await returns when the program serves a client.
 func (h *certHost) await(conf *tls.Config) {
 	h.s.t.Helper()
-	for end := time.Now().Add(4 * time.Minute); h.program != nil; <-time.After(200 * time.Millisecond) {
-		err := h.ask(conf)
-		if err == nil {
-			return
+	if h.program == nil {
+		return
+	}
+	if err := testkit.Poll(h.s.t.Context(), 4*time.Minute, func() error {
+		if !h.program.Running() {
+			return testkit.Permanent(errors.New("the program has exited"))
 		}
-		select {
-		case <-h.program.done:
-			end = time.Time{}
-		default:
-		}
-		if time.Now().After(end) {
-			h.s.t.Fatalf("%s: %v\n%s\n%s", h.name, err, tail(h.program.log.String()), tail(h.agent.log.String()))
-		}
+		return h.ask(conf)
+	}); err != nil {
+		h.s.t.Fatalf("%s does not serve: %v", h.name, err)
 	}
 }
 

@@ -9,109 +9,104 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestRotateAll: what the command shows, does and leaves to the operator, and that status asks for it after a member was removed.
-func TestRotateAll(t *testing.T) {
+// TestRotationOfAllKeysFollowsItsPlan: what the command shows, does and leaves to the operator, and that status asks for it after a member was removed.
+func TestRotationOfAllKeysFollowsItsPlan(t *testing.T) {
 	if os.Getenv("HOLDFAST_ROTATION") == "" {
 		t.Skip("make test-rotation")
 	}
-	s := newSecured(t, 3)
-	s.must("ca", "init", "web")
-	s.must("ca", "init", "corp", "--mode", "external", "--csr-out", "corp.csr")
-	check(t, os.WriteFile(s.path("former"), []byte(s.must("backup", "recovery", "create")), 0o600))
-	id := regexp.MustCompile(`(\w+), started, m2,`).FindStringSubmatch(s.must("ctl", "member", "list"))[1]
-	s.eventually("ctl", "member", "remove", id)
-	asks := func(what string) bool { return strings.Contains(s.eventually("status"), what) }
-	within(t, "status asks for a rotation", func() bool { return asks("holdfast rotate --all") })
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 3))
+	s.Must("ca", "init", "web")
+	s.Must("ca", "init", "corp", "--mode", "external", "--csr-out", "corp.csr")
+	check(t, os.WriteFile(s.Path("former"), []byte(s.Must("backup", "recovery", "create")), 0o600))
+	id := regexp.MustCompile(`(\w+), started, m2,`).FindStringSubmatch(s.Must("ctl", "member", "list"))[1]
+	s.Admin.Retry("ctl", "member", "remove", id)
+	asks := func(what string) bool { return strings.Contains(s.Admin.Retry("status"), what) }
+	testkit.Until(t, "status asks for a rotation", func() bool { return asks("holdfast rotate --all") })
 
-	before := s.must("rotate", "status")
-	s.refused([]string{"rotate", "--all", "--code-out", "former"}, "former")
-	plan := s.must("rotate", "--all", "--dry-run")
+	before := s.Must("rotate", "status")
+	s.Admin.Refused([]string{"rotate", "--all", "--code-out", "former"}, "former")
+	plan := s.Must("rotate", "--all", "--dry-run")
 	t.Log("\n" + plan)
 	for _, want := range []string{"the services root", "authority web", "holdfast ca end corp", "holdfast rotate backup"} {
 		if !strings.Contains(plan, want) {
 			t.Errorf("the plan lacks %q", want)
 		}
 	}
-	if after := s.must("rotate", "status"); after != before {
-		t.Errorf("something has changed:\n%s", after)
+	if after := s.Must("rotate", "status"); after != before {
+		t.Errorf("a dry run has changed the status:\n%s", after)
 	}
-	s.must("rotate", "--all")
-	within(t, "only backups are left", func() bool { return asks("are still valid: the backup signing key") })
-	s.must("ca", "crl", "root")
-	s.must("rotate", "backup", "--code-out", "code")
+	s.Must("rotate", "--all")
+	testkit.Until(t, "only backups are left", func() bool { return asks("are still valid: the backup signing key") })
+	s.Must("ca", "crl", "root")
+	s.Must("rotate", "backup", "--code-out", "code")
 	if asks("holdfast rotate --all") {
 		t.Error("status still asks for a rotation")
 	}
 }
 
-// eventually repeats a command until it succeeds.
-func (s *secured) eventually(args ...string) string {
-	s.t.Helper()
-	for end := time.Now().Add(90 * time.Second); time.Now().Before(end); <-time.After(300 * time.Millisecond) {
-		if out, err := s.run(args...); err == nil {
-			return out
-		}
-	}
-	return s.must(args...)
-}
-
-// TestRotationKilled kills one member, or all, at a random moment of `holdfast rotate --all`. Afterwards every member has the data and can use
+// TestRotationCompletesAfterKills kills one member, or all, at a random moment of `holdfast rotate --all`. Afterwards every member has the data and can use
 // the keys, a certificate from before is renewed, and every backup opens with its code.
-func TestRotationKilled(t *testing.T) {
+func TestRotationCompletesAfterKills(t *testing.T) {
 	rounds, _ := strconv.Atoi(os.Getenv("HOLDFAST_ROTATION"))
 	if rounds == 0 {
 		t.Skip("make test-rotation")
 	}
-	s := newSecured(t, 3)
-	s.must("ca", "init", "web")
-	s.must("ca", "issue", "web", "--profile", "client", "--name", "host", "--out", "host")
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 3))
+	s.Must("ca", "init", "web")
+	s.Must("ca", "issue", "web", "--profile", "client", "--name", "host", "--out", "host")
 	kills, interrupted := 0, 0
 	for round := range rounds {
 		code := fmt.Sprint("code", round)
-		s.eventually("ctl", "put", fmt.Sprint("round/", round), "written")
+		s.Admin.Retry("ctl", "put", fmt.Sprint("round/", round), "written")
 		done := make(chan error, 1)
 		go func() {
-			_, err := s.run("rotate", "--all", "--code-out", code)
+			_, err := s.Run("rotate", "--all", "--code-out", code)
 			done <- err
 		}()
 		after, victims := rand.N(5*time.Second), [][]int{{0}, {1}, {2}, {0, 1, 2}}[round%4]
 		t.Logf("round %d: members %v are killed after %v", round, victims, after)
 		<-time.After(after)
 		for _, i := range victims {
-			s.members[i].kill()
+			s.Members[i].Kill()
 			kills++
 		}
 		for _, i := range victims {
-			s.members[i] = spawn(t, s.env(i), s.members[i].cmd.Args[1:]...)
+			s.Members[i].Launch()
 		}
 		if <-done != nil {
 			interrupted++
-			s.eventually("rotate", "--all")
+			s.Admin.Retry("rotate", "--all")
 		}
 		s.awaitRotated("root")
-		if _, err := os.Stat(s.path(code)); err != nil {
-			s.eventually("rotate", "backup", "--code-out", code)
+		if _, err := os.Stat(s.Path(code)); err != nil {
+			s.Admin.Retry("rotate", "backup", "--code-out", code)
 		}
-		within(t, "all is sealed anew", func() bool { return strings.Contains(s.eventually("rotate", "status"), "nothing in the current state") })
-		s.eventually("rotate", "ca", "web", "--apply")
-		s.eventually("rotate", "ca", "web", "--finish")
-		s.eventually("ca", "renew", "host")
+		testkit.Until(t, "all is sealed anew", func() bool {
+			return strings.Contains(s.Admin.Retry("rotate", "status"), "nothing in the current state")
+		})
+		s.Admin.Retry("rotate", "ca", "web", "--apply")
+		s.Admin.Retry("rotate", "ca", "web", "--finish")
+		s.Admin.Retry("ca", "renew", "host")
 		s.mustOpenssl("verify", "-CAfile", "host/ca.pem", "host/cert.pem")
-		for i := range s.members {
-			at := "--endpoints=" + s.endpoint(i)
-			s.eventually("kms", "status", at)
-			s.eventually("ca", "issue", "web", at, "--profile", "client", "--name", "other", "--out", fmt.Sprint("other", round, "-", i))
-			if out := s.eventually("ctl", at, "get", "--prefix", "round/"); strings.Count(out, "written") != round+1 {
-				t.Errorf("member %d has:\n%s", i, out)
+		for i := range s.Members {
+			at := "--endpoints=" + s.Members[i].URL(clustertest.Client)
+			s.Admin.Retry("kms", "status", at)
+			s.Admin.Retry("ca", "issue", "web", at, "--profile", "client", "--name", "other", "--out", fmt.Sprint("other", round, "-", i))
+			if out := s.Admin.Retry("ctl", at, "get", "--prefix", "round/"); strings.Count(out, "written") != round+1 {
+				t.Errorf("member %d: want %d keys, got:\n%s", i, round+1, out)
 			}
 		}
-		within(t, "the root's key is in backups", func() bool { return strings.Contains(s.eventually("backup", "recovery", "show"), "in every backup") })
-		s.eventually("backup", code+".backup")
+		testkit.Until(t, "the root's key is in backups", func() bool { return strings.Contains(s.Admin.Retry("backup", "recovery", "show"), "in every backup") })
+		s.Admin.Retry("backup", code+".backup")
 	}
 	for round := range rounds {
-		s.must("backup", "verify", "--code-file", fmt.Sprint("code", round), fmt.Sprint("code", round, ".backup"))
+		s.Must("backup", "verify", "--code-file", fmt.Sprint("code", round), fmt.Sprint("code", round, ".backup"))
 	}
-	t.Logf("%d rotations, %d kills; the command had to be repeated %d times", rounds, kills, interrupted)
+	record.Figure(t, "rotation-crash", "Met in %d rotations with %d kills. The command had to be run again in %d of them.", rounds, kills, interrupted)
 }

@@ -4,30 +4,34 @@ import (
 	"context"
 	"crypto/x509"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestRootRotation follows docs/security/key-rotation.md with real programs under load, while a member and three hosts are down. It replaces the
+// TestRotationOfRootsKeepsProgramsServing follows docs/security/key-rotation.md with real programs under load, while a member and three hosts are down. It replaces the
 // cluster's root, the services root and the authority of the hosts. Certificates live for 90 days, so none is renewed because of its age.
-func TestRootRotation(t *testing.T) {
+func TestRotationOfRootsKeepsProgramsServing(t *testing.T) {
 	if os.Getenv("HOLDFAST_ROTATION") == "" {
 		t.Skip("make test-rotation")
 	}
 	dockerTools(t)
 	apiserver := kubeAPIServer(t)
-	etcd, err := realEtcd()
-	check(t, err)
-	t.Setenv("HOLDFAST_ETCD", etcd)
+	etcd := clustertest.EtcdProgram(t, "etcd")
+	t.Setenv("HOLDFAST_ETCD_PROGRAMS", filepath.Dir(etcd)) // the namespaces have no network for a build
 	if !inNamespaces(t) {
 		return
 	}
-	s := newSecured(t, 3)
-	s.must("ca", "init", "hosts")
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 3))
+	s.Must("ca", "init", "hosts")
 	etcds, client := etcdHosts(s, etcd), newCertHost(s, "client", 0, "client")
 	f := &fleet{s: s, client: client, servers: append(etcds, apiserverHost(s, 0, apiserver, etcds), apiserverHost(s, 1, apiserver, etcds), dockerHost(s, 0), nginxHost(s, 0))}
 	down := []*certHost{newCertHost(s, "client", 1, "client"), dockerHost(s, 1), nginxHost(s, 1)}
@@ -43,12 +47,12 @@ func TestRootRotation(t *testing.T) {
 		h.await(former)
 	}
 	for _, h := range down {
-		h.agent.kill()
+		h.agent.Kill()
 		h.stop()
 	}
-	s.members[2].kill()
-	within(t, "the member counts as silent", func() bool {
-		out, _ := s.run("status", "--output", "json")
+	s.Members[2].Kill()
+	testkit.Until(t, "the member counts as silent", func() bool {
+		out, _ := s.Run("status", "--output", "json")
 		return strings.Contains(out, "member-silent")
 	})
 
@@ -62,7 +66,7 @@ func TestRootRotation(t *testing.T) {
 	begun := time.Now()
 	f.rotate(down)
 
-	s.restart(2)
+	s.Members[2].Start()
 	for _, h := range down {
 		h.boot()
 	}
@@ -73,22 +77,25 @@ func TestRootRotation(t *testing.T) {
 			t.Errorf("%s still accepts a certificate of the former authority", h.name)
 		}
 	}
-	within(t, "the member that was down serves", func() bool {
-		_, err := s.run("ca", "list", "--endpoints", s.endpoint(2))
+	testkit.Until(t, "the member that was down serves", func() bool {
+		_, err := s.Run("ca", "list", "--endpoints", s.Members[2].URL(clustertest.Client))
 		return err == nil
 	})
 	stop()
 	load.Wait()
+	var good, cut, failed int64
 	for _, h := range f.servers {
+		good, cut, failed = good+h.good.Load(), cut+h.cut.Load(), failed+h.failed.Load()
 		t.Logf("%-16s %5d answered, %d cut by restarts of dockerd and etcd, %d failed", h.name, h.good.Load(), h.cut.Load(), h.failed.Load())
 		if h.good.Load() == 0 {
 			t.Errorf("%s had no load", h.name)
 		}
 	}
+	record.Figure(t, "ca-rotation", "%s requests succeeded. %d failed while etcd or dockerd restarted, and %d at other times.", thousands(int(good)), cut, failed)
 	took, cpu := time.Since(begun), time.Duration(0)
-	for _, m := range s.members {
-		m.kill()
-		cpu += m.cmd.ProcessState.UserTime() + m.cmd.ProcessState.SystemTime()
+	for _, m := range s.Members {
+		m.Kill()
+		cpu += m.Cmd.ProcessState.UserTime() + m.Cmd.ProcessState.SystemTime()
 	}
 	busy, err := os.ReadFile("/proc/loadavg")
 	check(t, err)
@@ -97,43 +104,43 @@ func TestRootRotation(t *testing.T) {
 
 // fleet is the hosts that are up.
 type fleet struct {
-	s       *secured
+	s       *testCluster
 	client  *certHost
 	servers []*certHost
 }
 
 func (f *fleet) rotate(down []*certHost) {
 	s, t := f.s, f.s.t
-	t.Log("\n" + s.must("rotate", "--all"))
+	t.Log("\n" + s.Must("rotate", "--all"))
 	s.awaitRotated("root")
 	f.follow("etcd", "kube-apiserver", "dockerd")
 
-	s.must("rotate", "ca", "hosts", "--apply")
+	s.Must("rotate", "ca", "hosts", "--apply")
 	f.refresh()
-	within(t, "only the hosts that are down have not renewed", func() bool {
-		out := s.must("rotate", "status", "hosts", "--holders")
+	testkit.Until(t, "only the hosts that are down have not renewed", func() bool {
+		out := s.Must("rotate", "status", "hosts", "--holders")
 		return strings.Count(out, "hosts.0") == len(down) && !slices.ContainsFunc(down, func(h *certHost) bool { return !strings.Contains(out, h.name) })
 	})
 	f.follow("dockerd")
 	strict := f.client.tls() // as somebody who trusts the new services root, and nothing else
 	strict.RootCAs = x509.NewCertPool()
-	strict.RootCAs.AppendCertsFromPEM([]byte(s.must("ca", "show", "services", "--output", "chain")))
+	strict.RootCAs.AppendCertsFromPEM([]byte(s.Must("ca", "show", "services", "--output", "chain")))
 	for _, h := range f.servers {
 		h.await(strict)
 	}
 
-	s.must("rotate", "ca", "hosts", "--finish")
+	s.Must("rotate", "ca", "hosts", "--finish")
 	f.follow("etcd", "kube-apiserver", "dockerd")
 	s.awaitRotated("services")
 }
 
 // refresh has the agents look now instead of within five minutes, as `systemctl reload holdfast-cert-agent` does.
 func (f *fleet) refresh() {
-	bundle := f.s.must("ca", "show", "hosts", "--output", "ca")
+	bundle := f.s.Must("ca", "show", "hosts", "--output", "ca")
 	for _, h := range append([]*certHost{f.client}, f.servers...) {
 		if !h.trusts(bundle) {
-			check(f.s.t, h.agent.cmd.Process.Signal(syscall.SIGHUP))
-			within(f.s.t, h.name+" has the present ca.pem", func() bool { return h.trusts(bundle) })
+			h.agent.Signal(syscall.SIGHUP)
+			testkit.Until(f.s.t, h.name+" has the present ca.pem", func() bool { return h.trusts(bundle) })
 		}
 	}
 }
@@ -149,16 +156,10 @@ func (f *fleet) follow(kinds ...string) {
 }
 
 // awaitRotated waits until a replacement is over. Meanwhile the certificate of the command may be refused.
-func (s *secured) awaitRotated(name string) {
+func (s *testCluster) awaitRotated(name string) {
 	s.t.Helper()
-	within(s.t, name+" is replaced", func() bool {
-		out, err := s.run("rotate", "status", name)
+	testkit.Until(s.t, name+" is replaced", func() bool {
+		out, err := s.Run("rotate", "status", name)
 		return err == nil && strings.Contains(out, "is not being replaced")
 	})
-}
-
-// restart starts a member that has ended with the same arguments.
-func (s *secured) restart(i int) {
-	s.t.Helper()
-	s.members[i] = start(s.t, s.env(i), s.members[i].cmd.Args[1:]...)
 }

@@ -16,38 +16,33 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// TestS3 keeps backups in a real store that speaks S3: by hand, by a schedule, and back again; and meets one that refuses.
-func TestS3(t *testing.T) {
+// TestS3BackupsCanBeRestored keeps backups in a real store that speaks S3: by hand, by a schedule, and back again; and meets one that refuses.
+func TestS3BackupsCanBeRestored(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds an S3 server; `make test-s3` runs it")
 	}
 	server := os.Getenv("VERSITYGW")
 	if server == "" {
-		server = filepath.Join(t.TempDir(), "versitygw")
-		cmd := exec.Command("go", "build", "-o", server, "github.com/versity/versitygw/cmd/versitygw")
-		cmd.Dir = filepath.Join("..", "compat", "s3")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s", err, out)
-		}
+		server = clustertest.Build(t, "versitygw", "test/compat/s3", "github.com/versity/versitygw/cmd/versitygw")
 	}
-	store, port := t.TempDir(), freePorts(t, 1)[0]
+	store, port := t.TempDir(), testkit.FreePort(t)
 	check(t, os.Mkdir(filepath.Join(store, "backups"), 0o700))
 	gateway := exec.Command(server, "--access", "someone", "--secret", "something-secret", "--port", fmt.Sprintf("127.0.0.1:%d", port), "posix", "--versioning-dir", t.TempDir(), store)
 	gateway.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + store}
-	check(t, gateway.Start())
-	t.Cleanup(func() { gateway.Process.Kill(); _ = gateway.Wait() }) // by the signal
+	testkit.Spawn(t, gateway)
 
-	s := newSecured(t, 1)
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
 	place := fmt.Sprintf("s3://backups/prod?endpoint=http://127.0.0.1:%d", port)
 	as := func(id, secret string) []string {
 		return []string{"AWS_ACCESS_KEY_ID=" + id, "AWS_SECRET_ACCESS_KEY=" + secret}
 	}
 	run := func(env []string, args ...string) (string, error) {
-		cmd := exec.Command(build(t).holdfast, args...)
-		cmd.Env = append(append([]string{"PATH=" + os.Getenv("PATH")}, s.env(0)...), env...)
-		cmd.Dir = s.dir
+		cmd := s.Admin.Command(args...)
+		cmd.Env = append(cmd.Env, env...)
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
@@ -60,19 +55,15 @@ func TestS3(t *testing.T) {
 		}
 		return out
 	}
-	code := filepath.Join(s.dir, "code")
-	check(t, os.WriteFile(code, []byte(s.must("backup", "recovery", "create")), 0o600))
-	s.must("ctl", "put", "k", "by hand")
-	for deadline := time.Now().Add(30 * time.Second); ; { // the gateway may not listen yet
-		out, err := run(good, "backup", place)
-		if err == nil {
-			break
+	code := s.Path("code")
+	check(t, os.WriteFile(code, []byte(s.Must("backup", "recovery", "create")), 0o600))
+	s.Must("ctl", "put", "k", "by hand")
+	testkit.Eventually(t, "the S3 server accepts a backup", func() error {
+		if out, err := run(good, "backup", place); err != nil {
+			return fmt.Errorf("%w: %s", err, out)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%v\n%s", err, out)
-		}
-		<-time.After(100 * time.Millisecond)
-	}
+		return nil
+	})
 	for want, try := range map[string]func() (string, error){
 		"S3 rejected the credentials":  func() (string, error) { return run(as("someone", "wrong"), "backup", place) },
 		"no S3 credentials were found": func() (string, error) { return run(nil, "backup", place) },
@@ -98,12 +89,10 @@ func TestS3(t *testing.T) {
 	}
 	checkLargeFile(t, strings.Replace(place, "prod", "large", 1))
 	checkLockedBucket(t, port, must)
-	s.must("ctl", "put", "k", "by the schedule")
+	s.Must("ctl", "put", "k", "by the schedule")
 	written := time.Now().UTC()
-	for !covers(s.must("backup", "status"), written) {
-		<-time.After(100 * time.Millisecond)
-	}
-	s.members[0].kill()
+	testkit.Until(t, "the backups cover the write", func() bool { return covers(s.Must("backup", "status"), written) })
+	s.Members[0].Kill()
 	files, err := filepath.Glob(filepath.Join(store, "backups", "prod", "*"))
 	check(t, err)
 	for _, f := range files {
@@ -111,14 +100,13 @@ func TestS3(t *testing.T) {
 			t.Errorf("%s is readable", f)
 		}
 	}
-	next := filepath.Join(s.dir, "restored")
-	must("restore", place, "--code-file", code, "--data-dir", next, "--advertise-host", "127.0.0.1")
+	next := s.Path("restored")
+	must("restore", place, "--name", "m0", "--code-file", code, "--data-dir", next, "--advertise-host", "127.0.0.1")
 	must("backup", "verify", place, "--code-file", code)
-	ports := freePorts(t, 1)
-	start(t, s.env(0), "server", "--data-dir", next, "--advertise-host", "127.0.0.1", "--listen-client", s.endpoint(0),
-		"--listen-peer", fmt.Sprintf("https://127.0.0.1:%d", ports[0]), "--listen-public", fmt.Sprintf("https://127.0.0.1:%d", s.public[0]))
-	if out := s.must("ctl", "get", "k"); !strings.Contains(out, "by the schedule") {
-		t.Errorf("got %q", out)
+	s.Admin.DataDir = next
+	s.Admin.Start()
+	if out := s.Must("ctl", "get", "k"); !strings.Contains(out, "by the schedule") {
+		t.Errorf("got %q, want the value of the scheduled backup", out)
 	}
 }
 
@@ -139,12 +127,12 @@ func checkLargeFile(t *testing.T, place string) {
 	_, err = in.Write(content) // returns after the first part was sent
 	check(t, err)
 	if n, err := blobstore.RemoveUnfinished(t.Context(), store, func(o blobstore.Object) bool { return o.Name != "contested" }); n != 0 || err != nil {
-		t.Errorf("removed %d uploads, %v", n, err)
+		t.Errorf("removed %d uploads (%v), want 0", n, err)
 	}
 	check(t, store.Put(t.Context(), "contested", strings.NewReader("first")))
 	in.Close()
 	if err := <-done; !errors.Is(err, blobstore.ErrExists) {
-		t.Errorf("the second writer: %v", err)
+		t.Errorf("the second writer: got %v, want ErrExists", err)
 	}
 	check(t, blobstore.Confirm(t.Context(), store, "contested", []byte("first"), 5))
 	if n, err := blobstore.RemoveUnfinished(t.Context(), store, func(blobstore.Object) bool { return true }); n != 0 || err != nil {

@@ -14,6 +14,9 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const (
@@ -21,15 +24,15 @@ const (
 	scalePerTxn = 100
 )
 
-// TestScale writes a million keys of 32 bytes with random values of 256 bytes and measures what must not grow with their number:
+// TestScaleMillionKeysStayWithinLimits writes a million keys of 32 bytes with random values of 256 bytes and measures what must not grow with their number:
 // the start after kill -9, anonymous memory, the disk per byte of payload, a page of 500 with its exact count now and at
-// an old revision, and a list beside a key with 100,000 versions. It prints figures and fails on the issue's marks.
+// an old revision, and a list beside a key with 100,000 versions. It prints figures and fails if one exceeds its limit.
 // HOLDFAST_SCALE=1 runs it.
-func TestScale(t *testing.T) {
+func TestScaleMillionKeysStayWithinLimits(t *testing.T) {
 	if os.Getenv("HOLDFAST_SCALE") == "" {
 		t.Skip("takes minutes and 2 GB of disk; `make test-scale` runs it")
 	}
-	c := newCluster(t, 1, "--quota-backend-bytes", "8589934592", "--max-txn-ops", "1000")
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", "8589934592", "--max-txn-ops", "1000")))
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
 	cl := c.dial()
@@ -64,7 +67,7 @@ func TestScale(t *testing.T) {
 	wantCount := int64(scaleKeys - scaleKeys/3)
 	t.Logf("page of 500 of %d with its count: median %v", scaleKeys, d)
 	if resp.Count != wantCount || len(resp.Kvs) != 500 {
-		t.Errorf("count %d of %d, %d keys", resp.Count, wantCount, len(resp.Kvs))
+		t.Errorf("count is %d, want %d; got %d keys, want 500", resp.Count, wantCount, len(resp.Kvs))
 	}
 	mark(t, "page of 500", d, 5*time.Millisecond)
 
@@ -88,7 +91,7 @@ func TestScale(t *testing.T) {
 	d, resp = page(old)
 	t.Logf("the same page 100,000 overwrites and 10,000 creations ago: median %v", d)
 	if resp.Count != wantCount || len(resp.Kvs) != 500 {
-		t.Errorf("old count %d of %d, %d keys", resp.Count, wantCount, len(resp.Kvs))
+		t.Errorf("old count is %d, want %d; got %d keys, want 500", resp.Count, wantCount, len(resp.Kvs))
 	}
 	mark(t, "old page of 500", d, 10*time.Millisecond)
 
@@ -98,45 +101,43 @@ func TestScale(t *testing.T) {
 	t.Logf("the page with a key of 100,000 versions in it: median %v", d)
 	mark(t, "page beside a hot key", d, 5*time.Millisecond)
 
-	c.members[0].kill()
+	c.Members[0].Kill()
 	began = time.Now()
-	c.restart(0)
-	c.ready(0)
+	c.Members[0].Start()
 	took := time.Since(began)
 	t.Logf("start after kill -9: %v", took.Round(time.Millisecond))
 	mark(t, "start after kill -9", took, time.Second)
 	cl = c.dial()
 	page(0)
-	t.Logf("anonymous memory after the start: %d MB", anonymous(t, c.members[0])>>20)
+	t.Logf("anonymous memory after the start: %d MB", anonymous(t, c.Members[0].Process)>>20)
 
 	now, err := cl.Get(ctx, "x")
 	check(t, err)
 	_, err = cl.Compact(ctx, now.Header.Revision, clientv3.WithCompactPhysical())
 	check(t, err)
 	began = time.Now()
-	_, err = cl.Defragment(ctx, c.endpoint(0))
+	_, err = cl.Defragment(ctx, c.Members[0].URL(clustertest.Client))
 	check(t, err)
 	t.Logf("compaction and defragmentation: %v", time.Since(began).Round(time.Millisecond))
 	payload := int64(scaleKeys+10_000) * (32 + 256)
-	disk := diskUsage(t, c.dataDir(0))
-	for range 100 { // replaced tables are deleted in the background
-		if float64(disk) <= 1.5*float64(payload) {
-			break
+	var disk int64
+	tooLarge := testkit.Poll(ctx, 10*time.Second, func() error { // replaced tables are deleted in the background
+		if disk = diskUsage(t, c.Members[0].DataDir); float64(disk) > 1.5*float64(payload) {
+			return fmt.Errorf("got %d bytes on disk, want at most 1.5 times the payload of %d", disk, payload)
 		}
-		wait(ctx, 100*time.Millisecond)
-		disk = diskUsage(t, c.dataDir(0))
-	}
-	mem := anonymous(t, c.members[0])
-	entries, err := os.ReadDir(c.dataDir(0))
+		return nil
+	})
+	mem := anonymous(t, c.Members[0].Process)
+	entries, err := os.ReadDir(c.Members[0].DataDir)
 	check(t, err)
 	for _, e := range entries {
 		if e.IsDir() {
-			t.Logf("  %-10s %4d MB", e.Name(), diskUsage(t, filepath.Join(c.dataDir(0), e.Name()))>>20)
+			t.Logf("  %-10s %4d MB", e.Name(), diskUsage(t, filepath.Join(c.Members[0].DataDir, e.Name()))>>20)
 		}
 	}
 	t.Logf("on disk %d MB, %.2f times the payload; anonymous memory %d MB", disk>>20, float64(disk)/float64(payload), mem>>20)
-	if float64(disk) > 1.5*float64(payload) {
-		t.Errorf("on disk %d bytes: more than 1.5 times the payload of %d", disk, payload)
+	if tooLarge != nil {
+		t.Error(tooLarge)
 	}
 	if mem > 300<<20 {
 		t.Errorf("anonymous memory %d MB: more than 300 MB", mem>>20)
@@ -146,7 +147,7 @@ func TestScale(t *testing.T) {
 func mark(t *testing.T, what string, got, limit time.Duration) {
 	t.Helper()
 	if got > limit {
-		t.Errorf("%s took %v; the mark is %v", what, got, limit)
+		t.Errorf("%s took %v, want at most %v", what, got, limit)
 	}
 }
 
@@ -182,12 +183,12 @@ func inParallel(t *testing.T, workers, n int, f func(int) error) {
 }
 
 // anonymous returns the process's anonymous resident memory in bytes.
-func anonymous(t *testing.T, p *process) int64 { return statusBytes(t, p, "RssAnon") }
+func anonymous(t *testing.T, p *testkit.Process) int64 { return statusBytes(t, p, "RssAnon") }
 
 // statusBytes returns a size that the kernel tells of a process.
-func statusBytes(t *testing.T, p *process, name string) int64 {
+func statusBytes(t *testing.T, p *testkit.Process, name string) int64 {
 	t.Helper()
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
+	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.Pid()))
 	check(t, err)
 	for line := range strings.Lines(string(data)) {
 		var kb int64

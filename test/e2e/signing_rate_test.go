@@ -26,6 +26,9 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ocsp"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 const (
@@ -36,9 +39,9 @@ const (
 	rateRounds = 8
 )
 
-// TestSigningRate measures the certificates and OCSP responses per second of members with default
+// TestSigningRateIsReported measures the certificates and OCSP responses per second of members with default
 // settings. It also compares the CPU time per stored certificate with that of bareSigner.
-func TestSigningRate(t *testing.T) {
+func TestSigningRateIsReported(t *testing.T) {
 	count, err := strconv.Atoi(os.Getenv("HOLDFAST_SIGNING"))
 	if err != nil || count <= 0 {
 		t.Skip("a measurement; `make test-signing` runs it")
@@ -61,22 +64,15 @@ func TestSigningRate(t *testing.T) {
 }
 
 func signingRate(t *testing.T, members int, csrs, requests [][]byte) {
-	ports := freePorts(t, members)
-	pki := func(i int) string { return fmt.Sprintf("http://127.0.0.1:%d", ports[i]) }
-	s := newSecured(t, members, func(i int) []string { return []string{"--listen-pki", pki(i)} })
-	for deadline := time.Now().Add(time.Minute); strings.Contains(s.must("ctl", "member", "list", "-w", "json"), `"isLearner":true`); <-time.After(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("a member does not vote")
-		}
-	}
-	s.must("ca", "init", "web")
+	s := withClients(t, clustertest.Start(t, clustertest.Server, members, listenPKI))
+	s.Must("ca", "init", "web")
 	admin, _ := s.issue("admin", "load")
 	load := rateLoad{s, &http.Client{Timeout: time.Minute, Transport: &http.Transport{TLSClientConfig: admin, MaxIdleConnsPerHost: rateClients}}}
 	defer load.client.CloseIdleConnections()
-	check(t, os.WriteFile(s.path("checkpoint"), []byte(s.must("ca", "log", "checkpoint")), 0o600))
+	check(t, os.WriteFile(s.Path("checkpoint"), []byte(s.Must("ca", "log", "checkpoint")), 0o600))
 
 	answers := load.certify(csrs, requests)
-	if out := s.must("ca", "log", "verify", "checkpoint"); !strings.Contains(out, fmt.Sprintf(" %d new", len(requests))) {
+	if out := s.Must("ca", "log", "verify", "checkpoint"); !strings.Contains(out, fmt.Sprintf(" %d new", len(requests))) {
 		t.Errorf("after %d certificates: %s", len(requests), out)
 	}
 
@@ -86,7 +82,7 @@ func signingRate(t *testing.T, members int, csrs, requests [][]byte) {
 		check(t, err)
 		return cert
 	}
-	issuer := first(s.must("ca", "show", "web", "--output", "pem"))
+	issuer := first(s.Must("ca", "show", "web", "--output", "pem"))
 	var questions [][]byte
 	for _, body := range answers[:min(len(answers), 15_000)] { // a member keeps that many answers
 		var a struct{ Certificate string }
@@ -98,7 +94,7 @@ func signingRate(t *testing.T, members int, csrs, requests [][]byte) {
 	for _, what := range []string{"OCSP answers, signed anew", "OCSP answers, asked again"} {
 		var result rateResult
 		used := load.cpu()
-		load.run(&result, questions, func(i int) string { return pki(i) + "/ocsp" })
+		load.run(&result, questions, func(i int) string { return pkiURL(s.Members[i]) + "/ocsp" })
 		load.report(what, result, load.cpu()-used)
 		for i, der := range result.answers {
 			var signer *x509.Certificate
@@ -106,14 +102,14 @@ func signingRate(t *testing.T, members int, csrs, requests [][]byte) {
 				signer = issuer
 			}
 			if r, err := ocsp.ParseResponse(der, signer); err != nil || r.Status != ocsp.Good {
-				t.Fatalf("%s: %+v, %v", what, r, err)
+				t.Fatalf("%s: got %+v (%v), want the status good", what, r, err)
 			}
 		}
 	}
 }
 
 type rateLoad struct {
-	*secured
+	*testCluster
 	client *http.Client
 }
 
@@ -127,16 +123,18 @@ type rateResult struct {
 // certify requests the certificates in rounds that alternate with the baseline, prints the figures
 // and returns the responses. The members' CPU time includes their work between the rounds.
 func (l rateLoad) certify(csrs, requests [][]byte) [][]byte {
-	bare := bareSigner{newAuthority(l.t, l.t.TempDir(), "bare")}
+	bare := bareSigner{testca.New(l.t, "bare"), l.t}
 	var result rateResult
 	var baseline time.Duration
 	used := l.cpu()
 	for round := range rateRounds {
 		from, to := len(csrs)*round/rateRounds, len(csrs)*(round+1)/rateRounds
 		baseline += bare.measure(csrs[from:to])
-		l.run(&result, requests[from:to], func(i int) string { return l.endpoint(i) + "/holdfast/v1/ca/authorities/web/sign" })
+		l.run(&result, requests[from:to], func(i int) string {
+			return l.Members[i].URL(clustertest.Client) + "/holdfast/v1/ca/authorities/web/sign"
+		})
 	}
-	l.must("ca", "log", "checkpoint") // waits until the certificate log contains the last round
+	l.Must("ca", "log", "checkpoint") // waits until the certificate log contains the last round
 	used = l.cpu() - used
 	l.report("certificates", result, used)
 	l.t.Logf("baseline (parse and check the CSR, x509.CreateCertificate): %d µs each; ratio of the members to the baseline %.2f",
@@ -145,7 +143,10 @@ func (l rateLoad) certify(csrs, requests [][]byte) [][]byte {
 }
 
 // bareSigner does the least that any CA must do for a CSR. It has no policy, storage or network.
-type bareSigner struct{ *authority }
+type bareSigner struct {
+	*testca.Pair
+	t *testing.T
+}
 
 func (b bareSigner) sign(der []byte) error {
 	csr, err := x509.ParseCertificateRequest(der)
@@ -156,9 +157,9 @@ func (b bareSigner) sign(der []byte) error {
 		return err
 	}
 	_, err = x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		RawSubject: csr.RawSubject, DNSNames: csr.DNSNames, NotBefore: b.cert.NotBefore, NotAfter: b.cert.NotAfter,
+		RawSubject: csr.RawSubject, DNSNames: csr.DNSNames, NotBefore: b.Cert.NotBefore, NotAfter: b.Cert.NotAfter,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
-	}, b.cert, csr.PublicKey, b.key)
+	}, b.Cert, csr.PublicKey, b.Key)
 	return err
 }
 
@@ -197,13 +198,13 @@ func (l rateLoad) run(result *rateResult, bodies [][]byte, url func(member int) 
 		clients.Go(func() {
 			for i := int(next.Add(1) - 1); i < len(bodies); i = int(next.Add(1) - 1) {
 				sent := time.Now()
-				r, err := l.client.Post(url(i%len(l.members)), "", bytes.NewReader(bodies[i]))
+				r, err := l.client.Post(url(i%len(l.Members)), "", bytes.NewReader(bodies[i]))
 				if err == nil {
 					answers[i], err = io.ReadAll(r.Body)
 					err = errors.Join(err, r.Body.Close())
 				}
 				if err != nil || r.StatusCode != http.StatusOK {
-					l.t.Errorf("%s: %v %s", url(i%len(l.members)), err, answers[i])
+					l.t.Errorf("%s: %v %s", url(i%len(l.Members)), err, answers[i])
 					return
 				}
 				waits[i] = time.Since(sent)
@@ -230,14 +231,8 @@ func (l rateLoad) report(what string, result rateResult, used time.Duration) {
 
 // cpu returns the processor time that all members have used.
 func (l rateLoad) cpu() (sum time.Duration) {
-	for _, m := range l.members {
-		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", m.cmd.Process.Pid))
-		check(l.t, err)
-		for _, field := range bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])[11:13] { // user and system, in hundredths of a second
-			ticks, err := strconv.Atoi(string(field))
-			check(l.t, err)
-			sum += time.Duration(ticks) * 10 * time.Millisecond
-		}
+	for _, m := range l.Members {
+		sum += spent(l.t, m.Process)
 	}
 	return sum
 }

@@ -13,11 +13,14 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // smallVolume is a cluster whose member 0 has its data on a memory file system.
 type smallVolume struct {
-	*cluster
+	*testCluster
 	remount    func(options string)
 	rows, size int
 	deleted    func(row int) bool
@@ -42,29 +45,24 @@ func atFillLevels(t *testing.T, levels []int64, test func(t *testing.T, free int
 }
 
 func layOutSmallVolume(t *testing.T, members int, extra ...string) *smallVolume {
-	c := layOutCluster(t, members, extra...)
-	v := &smallVolume{cluster: c, remount: smallDisk(t, c, 1500), deleted: func(int) bool { return false }}
+	c := withClients(t, clustertest.New(t, clustertest.Etcd, members, clustertest.Flags(extra...)))
+	v := &smallVolume{testCluster: c, remount: smallDisk(t, c, 1500), deleted: func(int) bool { return false }}
 	t.Cleanup(func() {
-		if t.Failed() && c.members[0] != nil {
-			t.Logf("%d MiB are free:\n%s", v.free()>>20, tail(c.members[0].log.String()))
+		if t.Failed() {
+			t.Logf("%d MiB are free", v.free()>>20)
 		}
 	})
 	return v
 }
 
 func (v *smallVolume) startAll() *smallVolume {
-	for i := range v.members {
-		v.restart(i)
-	}
-	for i := range v.members {
-		v.ready(i)
-	}
+	v.Start()
 	return v
 }
 
 func (v *smallVolume) usage() (used, free int64) {
 	var s syscall.Statfs_t
-	check(v.t, syscall.Statfs(v.dataDir(0), &s))
+	check(v.t, syscall.Statfs(v.Members[0].DataDir, &s))
 	return int64(s.Blocks-s.Bfree) * int64(s.Bsize), int64(s.Bavail) * int64(s.Bsize)
 }
 
@@ -73,7 +71,7 @@ func (v *smallVolume) free() int64 { _, free := v.usage(); return free }
 // leave waits until the member writes nothing, and resizes the volume so that mib MiB are free.
 func (v *smallVolume) leave(mib int64) {
 	used, since := int64(0), time.Now()
-	v.until("the volume is quiet", func() bool {
+	testkit.Until(v.t, "the volume is quiet", func() bool {
 		if now, _ := v.usage(); now != used {
 			used, since = now, time.Now()
 		}
@@ -82,18 +80,9 @@ func (v *smallVolume) leave(mib int64) {
 	v.remount(fmt.Sprintf("size=%d", used+mib<<20))
 }
 
-func (v *smallVolume) until(what string, done func() bool) {
-	v.t.Helper()
-	for deadline := time.Now().Add(5 * time.Minute); !done(); wait(v.t.Context(), 100*time.Millisecond) {
-		if time.Now().After(deadline) {
-			v.t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 func (v *smallVolume) logs(text string) {
 	v.t.Helper()
-	if !v.members[0].log.wait(text, 5*time.Minute) {
+	if !logsWithin(v.Members[0].Process, text, 5*time.Minute) {
 		v.t.Fatalf("the member did not log %q", text)
 	}
 }
@@ -116,7 +105,7 @@ func (v *smallVolume) value(row int) []byte {
 
 // write adds mib MiB of incompressible values of the given size, or stops at the first error.
 func (v *smallVolume) write(mib, size int) error {
-	cl, ctx := v.dial(len(v.members)-1), v.context()
+	cl, ctx := v.dial(len(v.Members)-1), v.context()
 	v.size = size
 	for end := v.rows + mib<<20/size; v.rows < end; {
 		var ops []clientv3.Op
@@ -149,8 +138,8 @@ func (v *smallVolume) deleteAndCompact(n int) {
 func (v *smallVolume) serves(rows int, options ...clientv3.OpOption) {
 	v.t.Helper()
 	select {
-	case <-v.members[0].done:
-		v.t.Fatalf("the member has exited: %v", v.members[0].err)
+	case <-v.Members[0].Done():
+		v.t.Fatalf("the member has exited: %v", v.Members[0].Wait())
 	default:
 	}
 	cl, ctx, page := v.dial(0), v.context(), 2<<20/v.size
@@ -174,16 +163,15 @@ func (v *smallVolume) serves(rows int, options ...clientv3.OpOption) {
 func (v *smallVolume) survivesCrash() {
 	v.t.Helper()
 	v.serves(v.rows)
-	v.members[0].kill()
-	v.restart(0)
-	v.ready(0)
+	v.Members[0].Kill()
+	v.Members[0].Start()
 	v.serves(v.rows)
 }
 
 func (v *smallVolume) acceptsWrites() {
 	v.t.Helper()
 	cl, ctx := v.dial(0), v.context()
-	v.until("writes are accepted", func() bool { _, err := cl.Put(ctx, "probe", ""); return err == nil })
+	testkit.Until(v.t, "writes are accepted", func() bool { _, err := cl.Put(ctx, "probe", ""); return err == nil })
 }
 
 // enlarge follows the documented step, and waits until the member is back in service.
@@ -196,14 +184,14 @@ func (v *smallVolume) enlarge() {
 func (v *smallVolume) isIntact() {
 	v.t.Helper()
 	v.serves(v.rows)
-	check(v.t, v.members[0].stop())
-	if out, err := runHoldfast(v.t, "debug", "scrub", "--made-by", "etcd", "--data-dir", v.dataDir(0)); err != nil {
+	check(v.t, v.Members[0].Stop())
+	if out, err := v.Run("debug", "scrub", "--made-by", "etcd", "--data-dir", v.Members[0].DataDir); err != nil {
 		v.t.Errorf("scrub: %v\n%s", err, out)
 	}
 }
 
 func (v *smallVolume) defragment() error {
-	_, err := v.dial(0).Defragment(v.context(), v.endpoint(0))
+	_, err := v.dial(0).Defragment(v.context(), v.Members[0].URL(clustertest.Client))
 	return err
 }
 
@@ -214,7 +202,7 @@ func withValueSizes(t *testing.T, levels []int64, test func(t *testing.T, free i
 	}
 }
 
-func TestSmallVolumeDefragmentation(t *testing.T) {
+func TestSmallVolumeDefragmentationKeepsData(t *testing.T) {
 	withValueSizes(t, []int64{0, 20, 150}, func(t *testing.T, free int64, size int) {
 		v := layOutSmallVolume(t, 1).startAll()
 		check(t, v.write(200, size))
@@ -235,71 +223,76 @@ func TestSmallVolumeDefragmentation(t *testing.T) {
 	})
 }
 
-// TestSmallVolumeCompaction writes until the alarm is raised, and recovers without more disk space.
-func TestSmallVolumeCompaction(t *testing.T) {
+// TestSmallVolumeCompactionFreesSpace writes until the alarm is raised, and recovers without more disk space.
+func TestSmallVolumeCompactionFreesSpace(t *testing.T) {
 	withValueSizes(t, []int64{48, 120}, func(t *testing.T, free int64, size int) {
 		v := layOutSmallVolume(t, 1).startAll()
 		v.remount("size=540m")
 		if err := v.write(540, size); err == nil || !strings.Contains(err.Error(), "database space exceeded") {
-			t.Fatalf("writing: %v", err)
+			t.Fatalf("filling the volume: got %v, want database space exceeded", err)
 		}
 		v.leave(free)
 		v.survivesCrash()
 		v.deleteAndCompact(75)
-		v.until("twice the reserve is free", func() bool { return v.free() > 256<<20 })
+		check(t, testkit.Poll(t.Context(), 5*time.Minute, func() error {
+			if free := v.free(); free <= 256<<20 {
+				return fmt.Errorf("%d MiB are free, want more than twice the reserve", free>>20)
+			}
+			return nil
+		}))
 		v.acceptsWrites()
 		v.isIntact()
 	})
 }
 
-// TestSmallVolumeReencryption fills the volume after a rotation has passed its own check.
-func TestSmallVolumeReencryption(t *testing.T) {
+// TestSmallVolumeReencryptionWaitsForSpace fills the volume after a rotation has passed its own check.
+func TestSmallVolumeReencryptionWaitsForSpace(t *testing.T) {
 	atFillLevels(t, []int64{2, 20, 140}, func(t *testing.T, free int64) {
-		socket := filepath.Join(t.TempDir(), "s")
+		socket := socketPath(t)
 		v := layOutSmallVolume(t, 1, "--admin-socket", socket).startAll()
 		check(t, v.write(80, 64<<10))
 		rotate := []string{"seal", "rotate", "--no-wait", "--rate", "8MiB", "--endpoints", "unix://" + socket}
 		v.leave(free)
-		if out, err := runHoldfast(t, rotate...); err == nil || !strings.Contains(out, "not enough free disk space") {
+		if out, err := v.Run(rotate...); err == nil || !strings.Contains(out, "not enough free disk space") {
 			t.Fatalf("the rotation was not refused: %v\n%s", err, out)
 		}
 		v.enlarge()
-		if out, err := runHoldfast(t, rotate...); err != nil {
+		if out, err := v.Run(rotate...); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
-		v.until("a file of the state is being copied", func() bool {
-			_, err := os.Stat(filepath.Join(v.dataDir(0), "state-1", "REENCRYPT.tmp"))
+		testkit.Until(v.t, "a file of the state is being copied", func() bool {
+			_, err := os.Stat(filepath.Join(v.Members[0].DataDir, "state-1", "REENCRYPT.tmp"))
 			return err == nil
 		})
-		check(t, v.members[0].cmd.Process.Signal(syscall.SIGSTOP))
+		v.Members[0].Signal(syscall.SIGSTOP)
 		v.leave(free)
-		check(t, v.members[0].cmd.Process.Signal(syscall.SIGCONT))
+		v.Members[0].Signal(syscall.SIGCONT)
 		if free < 16 {
 			v.logs("re-encryption is blocked")
 		}
-		first := v.members[0]
+		first := v.Members[0].Process
 		v.survivesCrash()
 		v.enlarge()
-		if done := "re-encrypted every file"; !strings.Contains(first.log.String(), done) {
+		if done := "re-encrypted every file"; !first.Log.Contains(done) {
 			v.logs(done)
 		}
 		v.isIntact()
 	})
 }
 
-func TestSmallVolumeSnapshotReception(t *testing.T) {
+func TestSmallVolumeSnapshotReceptionWaitsForSpace(t *testing.T) {
 	atFillLevels(t, []int64{0, 40, 130}, func(t *testing.T, free int64) {
 		v := layOutSmallVolume(t, 3, "--snapshot-count", "20", "--snapshot-catchup-entries", "10").startAll()
 		check(t, v.write(2, 64<<10))
 		old := v.rows
 		v.serves(old)
-		check(t, v.members[0].stop())
-		v.awaitLeader(1, 2)
+		check(t, v.Members[0].Stop())
+		v.Settle()
 		check(t, v.write(140, 64<<10))
 		v.leave(free)
 		for range 2 {
-			v.members[0].kill()
-			v.restart(0)
+			v.Members[0].Kill()
+			v.Members[0].Launch()
 			v.logs("are available, and the next step needs")
 			v.serves(old, clientv3.WithSerializable())
 		}
@@ -308,19 +301,19 @@ func TestSmallVolumeSnapshotReception(t *testing.T) {
 	})
 }
 
-func TestSmallVolumeRepair(t *testing.T) {
+func TestSmallVolumeRepairWaitsForSpace(t *testing.T) {
 	atFillLevels(t, []int64{0, 50}, func(t *testing.T, free int64) {
 		v := layOutSmallVolume(t, 3, "--seal-scrub-bytes-per-second", "1000000000").startAll()
 		check(t, v.write(80, 64<<10))
 		v.serves(v.rows)
-		check(t, v.members[0].stop())
-		blobs, err := filepath.Glob(filepath.Join(v.dataDir(0), "state-1", "*.blob"))
+		check(t, v.Members[0].Stop())
+		blobs, err := filepath.Glob(filepath.Join(v.Members[0].DataDir, "state-1", "*.blob"))
 		check(t, err)
 		check(t, flipByte(blobs[len(blobs)-1], 30_000, 1))
 		v.leave(free)
 		for range 2 {
-			v.members[0].kill()
-			v.restart(0)
+			v.Members[0].Kill()
+			v.Members[0].Launch()
 			v.logs("no room for a second copy")
 			v.serves(100) // these rows are in other files
 		}
@@ -330,7 +323,7 @@ func TestSmallVolumeRepair(t *testing.T) {
 	})
 }
 
-func TestSmallVolumeImport(t *testing.T) {
+func TestSmallVolumeImportFailsCleanly(t *testing.T) {
 	atFillLevels(t, []int64{1, 30, 70}, func(t *testing.T, free int64) {
 		source, snapshot := layOutSmallVolume(t, 1).startAll(), filepath.Join(t.TempDir(), "snapshot.db")
 		check(t, source.write(64, 64<<10))
@@ -338,12 +331,12 @@ func TestSmallVolumeImport(t *testing.T) {
 		v := layOutSmallVolume(t, 1)
 		v.rows, v.size = source.rows, source.size
 		v.leave(free)
-		args := []string{"import", "etcd", snapshot, "--data-dir", v.dataDir(0), "--name", "m0", "--peer-urls", fmt.Sprintf("https://127.0.0.1:%d", v.peerPorts[0])}
-		if out, err := runHoldfast(t, args...); err == nil || !strings.Contains(out, "enlarge the volume") || v.free()>>20 < free-1 {
+		args := []string{"import", "etcd", snapshot, "--data-dir", v.Members[0].DataDir, "--name", "m0", "--peer-urls", v.Members[0].URL(clustertest.Peer)}
+		if out, err := v.Run(args...); err == nil || !strings.Contains(out, "enlarge the volume") || v.free()>>20 < free-1 {
 			t.Fatalf("the import left %d bytes free: %v\n%s", v.free(), err, out)
 		}
 		v.remount("size=1500m")
-		if out, err := runHoldfast(t, args...); err != nil {
+		if out, err := v.Run(args...); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
 		v.startAll().acceptsWrites()
@@ -351,15 +344,15 @@ func TestSmallVolumeImport(t *testing.T) {
 	})
 }
 
-// TestSmallVolumeUnfinishedOutput starts a member whose volume is full of abandoned output.
-func TestSmallVolumeUnfinishedOutput(t *testing.T) {
+// TestSmallVolumeUnfinishedOutputIsRemoved starts a member whose volume is full of abandoned output.
+func TestSmallVolumeUnfinishedOutputIsRemoved(t *testing.T) {
 	atFillLevels(t, []int64{0, 8}, func(t *testing.T, free int64) {
 		v := layOutSmallVolume(t, 1).startAll()
 		check(t, v.write(40, 64<<10))
-		v.members[0].kill()
-		check(t, os.Mkdir(filepath.Join(v.dataDir(0), "state-2"), 0o700))
+		v.Members[0].Kill()
+		check(t, os.Mkdir(filepath.Join(v.Members[0].DataDir, "state-2"), 0o700))
 		for _, name := range []string{"state-1/000900.blob", "state-1/000901.sst", "state-1/REENCRYPT.tmp", "state-2/000005.sst"} {
-			check(t, os.WriteFile(filepath.Join(v.dataDir(0), name), make([]byte, 64<<20), 0o600))
+			check(t, os.WriteFile(filepath.Join(v.Members[0].DataDir, name), make([]byte, 64<<20), 0o600))
 		}
 		v.leave(free)
 		v.startAll().acceptsWrites()

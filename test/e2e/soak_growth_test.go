@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 const (
@@ -113,7 +115,7 @@ func machineLoad() string {
 func (s *soak) fetch(ctx context.Context, member int, path string) (body []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, sampleEvery)
 	defer cancel()
-	_, err = ask(ctx, s.web[member], http.MethodGet, s.endpoint(member)+path, nil, &body)
+	_, err = ask(ctx, s.web[member], http.MethodGet, s.Members[member].URL(clustertest.Client)+path, nil, &body)
 	return body, err
 }
 
@@ -140,7 +142,7 @@ func (s *soak) metrics(ctx context.Context, member int) (map[string]float64, err
 
 // diskOf returns the bytes of a member's audit record and of its other files. Files come and go meanwhile.
 func (s *soak) diskOf(member int) (other, audit float64) {
-	dir := s.path(fmt.Sprint("d", member))
+	dir := s.Members[member].DataDir
 	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return nil
@@ -159,7 +161,7 @@ func (s *soak) diskOf(member int) (other, audit float64) {
 
 // profileUntil keeps profiles of the survivor, for `go tool pprof -diff_base`.
 func (s *soak) profileUntil(ctx context.Context, began time.Time) {
-	for ok := tick(ctx, time.Minute); ok; ok = tick(ctx, 10*time.Minute) {
+	for ok := wait(ctx, time.Minute); ok; ok = wait(ctx, 10*time.Minute) {
 		for _, kind := range []string{"heap", "goroutine"} {
 			body, err := s.fetch(ctx, survivor, "/debug/pprof/"+kind)
 			if err == nil {
@@ -245,7 +247,7 @@ func madeUpSamples(length, warmUp time.Duration, change func(*soakSample)) (samp
 	return samples
 }
 
-func TestSoakTrends(t *testing.T) {
+func TestTrendsDistinguishLeaksFromNoise(t *testing.T) {
 	grown := func(t *testing.T, samples []soakSample) []trend {
 		t.Helper()
 		trends, err := soakTrends(samples)

@@ -17,6 +17,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/net/http2"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // soakLoads are the clients of a soak. They remove as much as they add, certificates apart, so the members have no reason to grow.
@@ -33,8 +36,8 @@ type soakStep func(ctx context.Context, member, n int) error
 
 func newSoakLoads(s *soak) *soakLoads {
 	l := &soakLoads{soak: s}
-	s.must("ca", "init", "soak", "--mode", "self-signed", "--subject", "/CN=Soak", "--profiles", "etcd-client")
-	until(s.t, "the node of the sessions", func() error {
+	s.Must("ca", "init", "soak", "--mode", "self-signed", "--subject", "/CN=Soak", "--profiles", "etcd-client")
+	testkit.Eventually(s.t, "the node of the sessions is registered", func() error {
 		return l.onConsul(s.t.Context(), survivor, http.MethodPut, "/v1/catalog/register", map[string]any{"Node": outside, "Address": "127.0.0.1"}, nil)
 	})
 	// Puts are large, so that the Raft log and the caches are full early although requests are few.
@@ -89,7 +92,7 @@ func (l *soakLoads) run(ctx context.Context) {
 	// These keep each client's stream open, so that what a cancelled watch leaves in its stream is not cleared away with the stream.
 	for _, cl := range l.etcd {
 		work.Go(func() {
-			for tick(ctx, time.Second) {
+			for wait(ctx, time.Second) {
 				for range cl.Watch(ctx, "lease/", clientv3.WithPrefix()) {
 				}
 			}
@@ -103,7 +106,7 @@ func (l *soakLoads) verify() (checked int) {
 	for _, w := range l.writers {
 		for _, b := range w.batches {
 			for member := range soakSize {
-				until(l.t, "reading "+b.prefix, func() error {
+				testkit.Eventually(l.t, "reading "+b.prefix, func() error {
 					ctx, cancel := context.WithTimeout(l.t.Context(), 30*time.Second)
 					defer cancel()
 					return w.compare(ctx, member, b)
@@ -271,7 +274,7 @@ func (l *soakLoads) compact(ctx context.Context, member, _ int) (err error) {
 // dropConnection opens a connection, gets it into one of the states in which a member waits, and resets it.
 func (l *soakLoads) dropConnection(ctx context.Context, member, n int) error {
 	const watch = `{"create_request":{"key":"aw=="}}`
-	port, protocol, say := l.client[member], "http/1.1", ""
+	port, protocol, say := l.Members[member].Port(clustertest.Client), "http/1.1", ""
 	switch n % 6 {
 	case 0:
 		protocol = ""
@@ -282,7 +285,7 @@ func (l *soakLoads) dropConnection(ctx context.Context, member, n int) error {
 	case 3:
 		say = fmt.Sprintf("POST /v3/watch HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s", len(watch), watch)
 	case 4:
-		port, say = l.consul[member], "GET /v1/kv/nobody?index=1000000000000&wait=600s HTTP/1.1\r\nHost: x\r\n\r\n"
+		port, say = l.Members[member].Port(clustertest.ConsulHTTP), "GET /v1/kv/nobody?index=1000000000000&wait=600s HTTP/1.1\r\nHost: x\r\n\r\n"
 	case 5:
 		protocol = "h2"
 	}
@@ -321,7 +324,7 @@ func openWatchStream(conn net.Conn) error {
 }
 
 func (l *soakLoads) onConsul(ctx context.Context, member int, method, path string, body, into any) error {
-	_, err := ask(ctx, l.web[member], method, loopback(l.consul[member])+path, body, into)
+	_, err := ask(ctx, l.web[member], method, l.Members[member].URL(clustertest.ConsulHTTP)+path, body, into)
 	return err
 }
 
@@ -365,7 +368,7 @@ func (l *soakLoads) session(ctx context.Context, member, n int) error {
 
 // block waits for a change of the locks. Some queries see one, the others run out.
 func (l *soakLoads) block(ctx context.Context, member, _ int) error {
-	url := loopback(l.consul[member]) + "/v1/kv/lock/?keys"
+	url := l.Members[member].URL(clustertest.ConsulHTTP) + "/v1/kv/lock/?keys"
 	header, err := ask(ctx, l.web[member], http.MethodGet, url, nil, nil)
 	if err == nil {
 		_, err = ask(ctx, l.web[member], http.MethodGet, url+"&wait=1s&index="+header.Get("X-Consul-Index"), nil, nil)
@@ -374,7 +377,7 @@ func (l *soakLoads) block(ctx context.Context, member, _ int) error {
 }
 
 func (l *soakLoads) certificate(ctx context.Context, member, n int) error {
-	url := l.endpoint(member) + "/holdfast/v1/ca/authorities/soak/"
+	url := l.Members[member].URL(clustertest.Client) + "/holdfast/v1/ca/authorities/soak/"
 	var issued struct{ Serial string }
 	body := map[string]string{"profile": "etcd-client", "csr": request(pkix.Name{CommonName: fmt.Sprint("client", n)})}
 	if _, err := ask(ctx, l.web[member], http.MethodPost, url+"sign", body, &issued); err != nil {

@@ -21,6 +21,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
@@ -32,10 +34,10 @@ const (
 	soakPatience = 5 * time.Minute
 )
 
-// TestSoak is row 30: three members under a light, steady load of every kind meet a fault about every 20 s, for as long as HOLDFAST_SOAK says.
+// TestSoakLeaksNoResources covers scenario 30 of the scorecard: three members under a light, steady load of every kind meet a fault about every 20 s, for as long as HOLDFAST_SOAK says.
 // No acknowledged write may be lost, and memory, descriptors, goroutines and disk may not grow. Samples, profiles and the members' logs are
 // written to the directory HOLDFAST_SOAK_OUT as the run goes on.
-func TestSoak(t *testing.T) {
+func TestSoakLeaksNoResources(t *testing.T) {
 	text := os.Getenv("HOLDFAST_SOAK")
 	if text == "" {
 		t.Skip("takes hours; `make test-soak` runs it")
@@ -82,19 +84,28 @@ func TestSoak(t *testing.T) {
 	s.revive()
 	checked := loads.verify()
 	s.sameHashes()
-	record.Row(t, 30, fmt.Sprintf("%v with the faults %v: %d operations answered; %d acknowledged writes read back; %d trends judged; %.3f cores for members and clients",
-		took.Round(time.Second), faults, s.answered.Load(), checked, len(trends), cores),
-		map[string]float64{"seconds": took.Seconds(), "answered": float64(s.answered.Load()), "writes_checked": float64(checked), "cores": cores})
+	t.Logf("%v with the faults %v: %d operations answered; %d acknowledged writes read back; %d trends judged; %.3f cores for members and clients",
+		took.Round(time.Second), faults, s.answered.Load(), checked, len(trends), cores)
+	verdict := "Resource usage did not grow."
+	if len(trends) == 0 {
+		verdict = "The run was too short to judge resource usage."
+	} else if slices.ContainsFunc(trends, trend.grew) {
+		verdict = "Resource usage grew."
+	}
+	if took < 7*24*time.Hour {
+		verdict += " A full week has not been tested."
+	}
+	record.Figure(t, "soak", "In %.0f minutes under light load, %s acknowledged writes were read back. %s", took.Minutes(), thousands(checked), verdict)
 }
 
 // soak is a cluster of `holdfast server` with one etcd client and one HTTP client for each member.
 type soak struct {
-	*secured
-	out    string
-	consul []int
-	tls    *tls.Config
-	etcd   []*clientv3.Client
-	web    []*http.Client
+	*testCluster
+	out   string
+	saved map[*testkit.Process]int // bytes of each log that are in its file
+	tls   *tls.Config
+	etcd  []*clientv3.Client
+	web   []*http.Client
 
 	written  atomic.Int64 // bytes of acknowledged values
 	answered atomic.Int64 // operations of bursts
@@ -102,7 +113,7 @@ type soak struct {
 
 func newSoak(t *testing.T) *soak {
 	t.Helper()
-	s := &soak{out: os.Getenv("HOLDFAST_SOAK_OUT"), consul: freePorts(t, soakSize)}
+	s := &soak{out: os.Getenv("HOLDFAST_SOAK_OUT"), saved: map[*testkit.Process]int{}}
 	if s.out == "" {
 		s.out = t.TempDir()
 	}
@@ -110,14 +121,12 @@ func newSoak(t *testing.T) *soak {
 	// The only setting that is not a default. Without profiles, hours would show that something leaks, but not what.
 	conf := filepath.Join(t.TempDir(), "server.yaml")
 	check(t, os.WriteFile(conf, []byte("web: {pprof: true}\n"), 0o600))
-	s.secured = newSecured(t, soakSize, func(i int) []string {
-		return []string{"--config", conf, "--listen-consul", loopback(s.consul[i])}
-	})
+	s.testCluster = withClients(t, clustertest.Start(t, clustertest.Server, soakSize, clustertest.Flags("--config", conf), clustertest.Listen(clustertest.ConsulHTTP)))
 	s.tls, _ = s.issue("admin", "soak")
 	// gRPC's own pauses between attempts would keep the load away from a member long after it is back.
 	soon := grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 250 * time.Millisecond, Multiplier: 2, MaxDelay: time.Second}, MinConnectTimeout: 20 * time.Second})
 	for i := range soakSize {
-		cl, err := clientv3.New(clientv3.Config{Endpoints: []string{s.endpoint(i)}, TLS: s.tls.Clone(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{soon}})
+		cl, err := clientv3.New(clientv3.Config{Endpoints: []string{s.Members[i].URL(clustertest.Client)}, TLS: s.tls.Clone(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{soon}})
 		check(t, err)
 		web := &http.Client{Transport: &http.Transport{TLSClientConfig: s.tls.Clone(), MaxIdleConnsPerHost: 8}}
 		s.etcd, s.web = append(s.etcd, cl), append(s.web, web)
@@ -133,14 +142,14 @@ func newSoak(t *testing.T) *soak {
 
 func (s *soak) logFile(i int) string { return filepath.Join(s.out, fmt.Sprintf("m%d.log", i)) }
 
-// keepLog moves what member i has logged so far to its file.
+// keepLog appends what member i has logged so far to its file.
 func (s *soak) keepLog(i int) {
 	f, err := os.OpenFile(s.logFile(i), os.O_APPEND|os.O_WRONLY, 0)
 	if err == nil {
-		log := s.members[i].log
-		log.mu.Lock()
-		_, err = log.buf.WriteTo(f)
-		log.mu.Unlock()
+		p := s.Members[i].Process
+		log := p.Log.String()
+		_, err = f.WriteString(log[s.saved[p]:])
+		s.saved[p] = len(log)
 		err = errors.Join(err, f.Close())
 	}
 	if err != nil {
@@ -166,7 +175,7 @@ func (s *soak) breakUntil(ctx context.Context) map[string]int {
 	made := map[string]int{}
 	for {
 		for _, k := range rand.Perm(len(kinds)) { // each kind in turn, so that all parts of the run are alike
-			if !tick(ctx, 12*time.Second+rand.N(12*time.Second)) {
+			if !wait(ctx, 12*time.Second+rand.N(12*time.Second)) {
 				return made
 			}
 			s.revive()
@@ -184,9 +193,9 @@ func (s *soak) breakUntil(ctx context.Context) map[string]int {
 
 // revive starts members that have ended by themselves. That fails the test, but the remaining hours may find more.
 func (s *soak) revive() {
-	for i, m := range s.members {
-		if m.ended() {
-			s.t.Errorf("member %d has ended by itself: %v\n%s", i, m.err, tail(m.log.String()))
+	for i, m := range s.Members {
+		if !m.Running() {
+			s.t.Errorf("member %d exited unexpectedly: %v\n%s", i, m.Wait(), m.Log.Tail())
 			s.startAgain(i)
 		}
 		s.keepLog(i)
@@ -195,22 +204,20 @@ func (s *soak) revive() {
 
 func (s *soak) startAgain(i int) {
 	s.keepLog(i)
-	s.members[i] = spawn(s.t, s.env(i), s.members[i].cmd.Args[1:]...)
-	if !s.members[i].log.wait(readyLine, soakPatience) {
-		s.t.Errorf("member %d did not get ready:\n%s", i, tail(s.members[i].log.String()))
+	s.Members[i].Launch()
+	if !logsWithin(s.Members[i].Process, clustertest.ReadyLine, soakPatience) {
+		s.t.Errorf("member %d did not get ready:\n%s", i, s.Members[i].Log.Tail())
 	}
 }
 
 func (s *soak) endAndStart(ctx context.Context, i int, signal syscall.Signal) error {
-	m := s.members[i]
-	if err := m.cmd.Process.Signal(signal); err != nil {
-		return err
-	}
+	m := s.Members[i]
+	m.Signal(signal)
 	select {
-	case <-m.done:
+	case <-m.Done():
 	case <-time.After(soakPatience):
-		s.t.Errorf("member %d does not end:\n%s", i, tail(m.log.String()))
-		m.kill()
+		s.t.Errorf("member %d does not end:\n%s", i, m.Log.Tail())
+		m.Kill()
 	}
 	wait(ctx, rand.N(4*time.Second))
 	s.startAgain(i)
@@ -218,7 +225,7 @@ func (s *soak) endAndStart(ctx context.Context, i int, signal syscall.Signal) er
 }
 
 func (s *soak) pause(ctx context.Context, i int) error {
-	p := s.members[i].cmd.Process
+	p := s.Members[i].Cmd.Process
 	if err := p.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
@@ -233,7 +240,7 @@ func (s *soak) moveLeader(ctx context.Context, to int) error {
 	var ids []uint64
 	var leader uint64
 	for i, cl := range s.etcd {
-		status, err := cl.Status(ctx, s.endpoint(i))
+		status, err := cl.Status(ctx, s.Members[i].URL(clustertest.Client))
 		if err != nil {
 			return err
 		}
@@ -241,7 +248,7 @@ func (s *soak) moveLeader(ctx context.Context, to int) error {
 	}
 	from := slices.Index(ids, leader)
 	if from < 0 {
-		return errors.New("nobody leads")
+		return errors.New("there is no leader")
 	}
 	if to == from {
 		to = (to + 1) % soakSize
@@ -253,13 +260,13 @@ func (s *soak) moveLeader(ctx context.Context, to int) error {
 func (s *soak) defragment(ctx context.Context, i int) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	_, err := s.etcd[i].Defragment(ctx, s.endpoint(i))
+	_, err := s.etcd[i].Defragment(ctx, s.Members[i].URL(clustertest.Client))
 	return err
 }
 
 // sameHashes waits until the members agree at one revision. Leases still end, and a compaction may be on its way.
 func (s *soak) sameHashes() {
-	until(s.t, "the members' hashes", func() error {
+	testkit.Eventually(s.t, "the members' hashes are equal", func() error {
 		ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 		defer cancel()
 		now, err := s.etcd[survivor].Get(ctx, "x")
@@ -268,7 +275,7 @@ func (s *soak) sameHashes() {
 		}
 		var hashes []uint32
 		for i, cl := range s.etcd {
-			h, err := cl.HashKV(ctx, s.endpoint(i), now.Header.Revision)
+			h, err := cl.HashKV(ctx, s.Members[i].URL(clustertest.Client), now.Header.Revision)
 			if err != nil {
 				return err
 			}
@@ -288,9 +295,9 @@ func (s *soak) processorTime() (sum time.Duration) {
 		check(s.t, syscall.Getrusage(who, &u))
 		sum += time.Duration(u.Utime.Nano() + u.Stime.Nano())
 	}
-	for _, m := range s.members {
-		if !m.ended() {
-			sum += spent(s.t, m)
+	for _, m := range s.Members {
+		if m.Running() {
+			sum += spent(s.t, m.Process)
 		}
 	}
 	return sum

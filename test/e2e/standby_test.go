@@ -3,7 +3,6 @@ package e2e
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,71 +13,25 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// standby is a `holdfast follow` beside a cluster, with a user of its own.
-type standby struct {
-	s        *secured
-	dir      string
-	endpoint string
-	args     []string
-	*process
-}
-
-// newStandby starts a standby of s and waits until it follows.
-func newStandby(t *testing.T, s *secured) *standby {
+// startStandby starts a standby of s and waits until it follows.
+func startStandby(t *testing.T, s *testCluster) *clustertest.Host {
 	t.Helper()
-	s.must("ca", "issue", "admin", "--name", "standby", "--out", "standby-cert")
-	ports := freePorts(t, 3)
-	b := &standby{s: s, dir: filepath.Join(s.dir, "standby.data"), endpoint: fmt.Sprintf("https://127.0.0.1:%d", ports[0])}
-	endpoints := make([]string, len(s.client))
-	for i := range endpoints {
-		endpoints[i] = s.endpoint(i)
-	}
-	endpoints = append(endpoints, b.endpoint) // as a name that leads to the new cluster after the take-over
-	at := func(file string) string { return filepath.Join(s.dir, "standby-cert", file) }
-	b.args = []string{
-		"follow", "--endpoints", strings.Join(endpoints, ","), "--cacert", at("ca.pem"), "--cert", at("cert.pem"), "--key", at("key.pem"),
-		"--name", "elsewhere", "--data-dir", b.dir, "--advertise-host", "127.0.0.1", "--listen-client", b.endpoint,
-		"--listen-peer", fmt.Sprintf("https://127.0.0.1:%d", ports[1]), "--listen-public", fmt.Sprintf("https://127.0.0.1:%d", ports[2]),
-	}
-	b.start(t)
+	b := s.NewStandby("standby")
+	// Its own endpoint stands for a name that leads to the new cluster after a failover.
+	b.Flags = []string{"--endpoints", strings.Join(append(s.Endpoints(), b.URL(clustertest.Client)), ",")}
+	b.Start()
 	return b
 }
 
-func (b *standby) start(t *testing.T) {
-	t.Helper()
-	b.process = spawn(t, b.s.env(9), b.args...)
-	if !b.log.wait("the standby is following the cluster", time.Minute) {
-		t.Fatalf("the standby does not follow:\n%s", tail(b.log.String()))
-	}
-}
-
-// run runs a command on the standby's host.
-func (b *standby) run(args ...string) (string, error) {
-	cmd := command(b.s.t, b.s.env(9), args...)
-	out, err := cmd.CombinedOutput()
-	return string(out), err
-}
-
-// status returns what `holdfast follow status` says.
-func (b *standby) status(t *testing.T) (s struct {
-	State    string
-	Revision int64
-	Covered  time.Time
-}) {
-	t.Helper()
-	out, err := b.run("follow", "status", "--data-dir", b.dir, "--output", "json")
-	if err != nil || json.Unmarshal([]byte(out), &s) != nil {
-		t.Fatalf("follow status: %v\n%s", err, out)
-	}
-	return s
-}
-
-// TestTakeOver is row 35: a standby that is killed on the way takes over under load. Nothing that was acknowledged is lost, revisions and
+// TestScorecardFailoverLosesNoWrite covers scenario 35 of the scorecard: a standby that is killed on the way takes over under load. Nothing that was acknowledged is lost, revisions and
 // leases go on, a watch goes on where it was, and the former cluster accepts nothing.
-func TestTakeOver(t *testing.T) {
+func TestScorecardFailoverLosesNoWrite(t *testing.T) {
+	t.Parallel()
 	var pauses []float64
 	for i := range record.Pick(1, 20) {
 		t.Run(strconv.Itoa(i), func(t *testing.T) { pauses = append(pauses, takeOver(t).Seconds()) })
@@ -88,22 +41,21 @@ func TestTakeOver(t *testing.T) {
 	}
 	slices.Sort(pauses)
 	p50, most := pauses[len(pauses)/2], pauses[len(pauses)-1]
-	record.Row(t, 35, fmt.Sprintf("%d take-overs under load: nothing lost; %.2f s from the last write of the former cluster to the first of the new one in the middle, %.2f s at most", len(pauses), p50, most),
-		map[string]float64{"pause p50 s": p50, "pause max s": most})
+	record.Figure(t, "failover", "No write was lost in %d failovers. Writes were unavailable for %.1f s (p50; maximum %.1f s).", len(pauses), p50, most)
 }
 
 // takeOver returns how long nobody could write.
 func takeOver(t *testing.T) time.Duration {
 	t.Helper()
-	s := newSecured(t, 1)
-	cl := s.dial(t)
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	cl := s.dial(0)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	lease, err := cl.Grant(ctx, 600)
 	check(t, err)
 	_, err = cl.Put(ctx, "leased", "v", clientv3.WithLease(lease.ID))
 	check(t, err)
-	b := newStandby(t, s)
+	b := startStandby(t, s)
 
 	acked, last, ended := 0, time.Time{}, make(chan error, 1)
 	go func() {
@@ -115,34 +67,32 @@ func takeOver(t *testing.T) time.Duration {
 			acked, last = acked+1, time.Now()
 		}
 	}()
-	b.kill()
-	b.start(t)
-	code := filepath.Join(s.dir, "code")
+	b.Kill()
+	b.Start()
+	code := s.Path("code")
 	check(t, os.WriteFile(code, []byte("nonsense"), 0o600))
-	if out, err := b.run("follow", "take-over", "--data-dir", b.dir, "--code-file", code); err == nil {
+	if out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir, "--code-file", code); err == nil {
 		t.Fatalf("a wrong recovery code is accepted:\n%s", out)
 	}
-	s.must("ctl", "put", "writable", "still")
-	out, err := b.run("follow", "take-over", "--data-dir", b.dir)
+	s.Must("ctl", "put", "writable", "still")
+	out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir)
 	if err != nil || !strings.Contains(out, "nothing was lost") {
-		t.Fatalf("take-over: %v\n%s\n%s", err, out, tail(b.log.String()))
+		t.Fatalf("take-over: %v\n%s\n%s", err, out, b.Log.Tail())
 	}
-	if out, err := b.run("follow", "take-over", "--data-dir", b.dir); err == nil || !strings.Contains(out, "belongs to a member") {
-		t.Errorf("taking over again: %v\n%s", err, out)
+	if out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "belongs to a member") {
+		t.Errorf("a second failover: want a refusal, got %v\n%s", err, out)
 	}
 	if err := <-ended; !strings.Contains(err.Error(), "read-only") {
-		t.Errorf("the former cluster: %v", err)
+		t.Errorf("writing to the previous cluster: got %v, want a read-only error", err)
 	}
 	if _, err := cl.KeepAliveOnce(ctx, lease.ID); err == nil {
 		t.Error("the former cluster still renews leases: two clients could hold one lock")
 	}
 	former, err := cl.Get(ctx, "n")
 	check(t, err)
-	if !b.log.wait(readyLine, time.Minute) {
-		t.Fatalf("the standby does not serve:\n%s", tail(b.log.String()))
-	}
+	b.AwaitLog(clustertest.ReadyLine)
 
-	next := s.dialAt(t, b.endpoint)
+	next := s.connect(s.config([]string{b.URL(clustertest.Client)}))
 	_, err = next.Put(ctx, "first", "")
 	check(t, err)
 	pause := time.Since(last)
@@ -153,13 +103,13 @@ func takeOver(t *testing.T) time.Duration {
 	}
 	ttl, err := next.TimeToLive(ctx, lease.ID, clientv3.WithAttachedKeys())
 	if err != nil || ttl.TTL < 500 || len(ttl.Keys) != 1 {
-		t.Errorf("the lease: %+v, %v", ttl, err)
+		t.Errorf("the lease: got %+v (%v), want a TTL of at least 500 and one key", ttl, err)
 	}
 	watch := next.Watch(ctx, "n", clientv3.WithRev(former.Kvs[0].ModRevision))
 	put, err := next.Put(ctx, "n", "after")
 	check(t, err)
 	if put.Header.Revision != former.Header.Revision+2 {
-		t.Errorf("revision %d follows %d", put.Header.Revision, former.Header.Revision)
+		t.Errorf("got revision %d, want %d + 2", put.Header.Revision, former.Header.Revision)
 	}
 	for seen := 0; seen < 2; {
 		w := <-watch
@@ -170,67 +120,67 @@ func takeOver(t *testing.T) time.Duration {
 	}
 
 	// The unit keeps its command line.
-	check(t, b.stop())
-	b.process = start(t, s.env(9), b.args...)
-	if out := s.must("status", "--check=false"); !strings.Contains(out, "another cluster has taken over at "+b.endpoint) {
-		t.Errorf("status of the former cluster:\n%s", out)
+	check(t, b.Stop())
+	b.Launch()
+	b.AwaitLog(clustertest.ReadyLine)
+	if out := s.Must("status", "--check=false"); !strings.Contains(out, "another cluster has taken over at "+b.URL(clustertest.Client)) {
+		t.Errorf("want the status of the previous cluster to name its successor, got:\n%s", out)
 	}
-	if out, err := s.run("read-only", "off"); err == nil || !strings.Contains(out, "is still running") {
-		t.Errorf("read-only off beside the successor: %v\n%s", err, out)
+	if out, err := s.Run("read-only", "off"); err == nil || !strings.Contains(out, "is still running") {
+		t.Errorf("read-only off while the successor runs: want a refusal, got %v\n%s", err, out)
 	}
-	s.must("read-only", "off", "--force")
+	s.Must("read-only", "off", "--force")
 	_, err = cl.Put(ctx, "n", "again")
 	check(t, err)
 	return pause
 }
 
-// TestLostCluster: a standby takes over from a cluster that is gone only if that is accepted, and stops it when it comes back.
-func TestLostCluster(t *testing.T) {
+// TestFailoverFromLostClusterFencesItOnReturn: a standby takes over from a cluster that is gone only if that is accepted, and stops it when it comes back.
+func TestFailoverFromLostClusterFencesItOnReturn(t *testing.T) {
 	t.Parallel()
-	s := newSecured(t, 1)
-	s.must("ctl", "put", "k", "v1")
-	b := newStandby(t, s)
-	for b.status(t).Revision < 2 {
-		if !tick(t.Context(), 50*time.Millisecond) {
-			t.Fatal("the write does not arrive")
-		}
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	s.Must("ctl", "put", "k", "v1")
+	b := startStandby(t, s)
+	testkit.Until(t, "the standby has the write", func() bool {
+		var status struct{ Revision int64 }
+		check(t, json.Unmarshal([]byte(b.Must("follow", "status", "--data-dir", b.DataDir, "--output", "json")), &status))
+		return status.Revision >= 2
+	})
+	s.Members[0].Kill()
+	if out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "--lost") {
+		t.Fatalf("failover without --lost: want a refusal, got %v\n%s", err, out)
 	}
-	s.members[0].kill()
-	if out, err := b.run("follow", "take-over", "--data-dir", b.dir); err == nil || !strings.Contains(out, "--lost") {
-		t.Fatalf("take-over without a word about the loss: %v\n%s", err, out)
-	}
-	check(t, b.stop()) // it also takes over while it does not run
-	if out, err := b.run("server", "--data-dir", b.dir); err == nil || !strings.Contains(out, "holdfast follow") {
+	check(t, b.Stop()) // it also takes over while it does not run
+	if out, err := b.Run("server", "--data-dir", b.DataDir); err == nil || !strings.Contains(out, "holdfast follow") {
 		t.Errorf("a member starts on the standby's data: %v\n%s", err, out)
 	}
-	out, err := b.run("follow", "take-over", "--data-dir", b.dir, "--lost")
+	out, err := b.Run("follow", "take-over", "--data-dir", b.DataDir, "--lost")
 	if err != nil || !strings.Contains(out, "may be lost") || strings.Contains(out, "since 0001") || !strings.Contains(out, "holdfast server --data-dir") {
 		t.Fatalf("take-over: %v\n%s", err, out)
 	}
-	b.process = start(t, s.env(9), b.args...)
-	cl := s.dialAt(t, b.endpoint)
+	b.Launch()
+	b.AwaitLog(clustertest.ReadyLine)
+	cl := s.connect(s.config([]string{b.URL(clustertest.Client)}))
 	r, err := cl.Get(t.Context(), "k")
 	check(t, err)
 	if len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "v1" || r.Header.Revision < 1_000_000_000 {
-		t.Errorf("%+v at revision %d", r.Kvs, r.Header.Revision)
+		t.Errorf("got %+v at revision %d, want v1 at a revision of at least a billion", r.Kvs, r.Header.Revision)
 	}
-	if out, _ := b.run("status", "--check"); !strings.Contains(out, "has been unreachable since the failover") {
+	if out, _ := b.Run("status", "--check"); !strings.Contains(out, "has been unreachable since the failover") {
 		t.Errorf("status does not say that the former cluster may come back:\n%s", out)
 	}
 
-	check(t, os.RemoveAll(filepath.Join(s.dir, "standby-cert"))) // or it has expired
-	back := start(t, s.env(0), s.members[0].cmd.Args[1:]...)
-	if !b.log.wait("the previous cluster came back and is now read-only", time.Minute) {
-		t.Fatalf("nobody stops the former cluster:\n%s", tail(b.log.String()))
-	}
-	if out, err := s.run("ctl", "put", "k", "v2"); err == nil {
+	check(t, os.RemoveAll(b.Path("identity"))) // or it has expired
+	s.Admin.Start()
+	b.AwaitLog("the previous cluster came back and is now read-only")
+	if out, err := s.Run("ctl", "put", "k", "v2"); err == nil {
 		t.Errorf("the former cluster accepts a write:\n%s", out)
 	}
-	if out, _ := b.run("status", "--check"); strings.Contains(out, "has been unreachable since the failover") {
+	if out, _ := b.Run("status", "--check"); strings.Contains(out, "has been unreachable since the failover") {
 		t.Errorf("status still waits for the former cluster:\n%s", out)
 	}
-	check(t, back.stop())
-	if _, err := os.Stat(filepath.Join(b.dir, "pki", "former")); err == nil {
+	check(t, s.Admin.Stop())
+	if _, err := os.Stat(filepath.Join(b.DataDir, "pki", "former")); err == nil {
 		t.Error("the member would ask the former cluster again")
 	}
 }

@@ -9,42 +9,38 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // backedUp is a secured member with some data and a recovery code for its backups.
-func backedUp(t *testing.T) (s *secured, code string) {
+func backedUp(t *testing.T) (s *testCluster, code string) {
 	t.Helper()
-	s = newSecured(t, 1)
-	fill(t, s.dial(t), 3000)
-	code = s.path("code")
-	check(t, os.WriteFile(code, []byte(s.must("backup", "recovery", "create")), 0o600))
+	s = withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	fill(t, s.dial(0), 3000)
+	code = s.Path("code")
+	check(t, os.WriteFile(code, []byte(s.Must("backup", "recovery", "create")), 0o600))
 	return s, code
 }
 
-// TestKilledRestore kills `holdfast restore` at its steps.
-func TestKilledRestore(t *testing.T) {
+// TestKilledRestoreCanBeRepeated kills `holdfast restore` at its steps.
+func TestKilledRestoreCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("minutes; `make test-steps` runs it")
 	}
 	s, code := backedUp(t)
-	want := s.must("ctl", "get", "--prefix", "/registry/")
-	s.must("backup", s.path("all.backup"))
-	check(t, s.members[0].stop())
-	peer := freePorts(t, 1)[0]
+	want := s.Must("ctl", "get", "--prefix", "/registry/")
+	s.Must("backup", s.Path("all.backup"))
+	check(t, s.Members[0].Stop())
 	f := &filling{
-		env: s.env(0),
+		name: "A restore", host: s.Admin,
 		fill: func(dir string) []string {
-			return []string{"restore", s.path("all.backup"), "--code-file", code, "--data-dir", dir, "--advertise-host", "127.0.0.1"}
-		},
-		run: func(dir string) []string {
-			return []string{
-				"server", "--data-dir", dir, "--advertise-host", "127.0.0.1", "--listen-client", s.endpoint(0),
-				"--listen-peer", fmt.Sprintf("https://127.0.0.1:%d", peer), "--listen-public", fmt.Sprintf("https://127.0.0.1:%d", s.public[0]),
-			}
+			return []string{"restore", s.Path("all.backup"), "--name", "m0", "--code-file", code, "--data-dir", dir, "--advertise-host", "127.0.0.1"}
 		},
 		want: func(t *testing.T) error {
-			if got := s.must("ctl", "get", "--prefix", "/registry/"); got != want {
+			if got := s.Must("ctl", "get", "--prefix", "/registry/"); got != want {
 				return fmt.Errorf("it has %d bytes of keys and values, not %d", len(got), len(want))
 			}
 			return nil
@@ -53,23 +49,23 @@ func TestKilledRestore(t *testing.T) {
 	f.killEach(t, 16)
 }
 
-// TestKilledBackup kills `holdfast backup` at its steps, and cuts the connection over which it gets the data: what has the name of a backup
+// TestKilledBackupLeavesNoPartialFile kills `holdfast backup` at its steps, and cuts the connection over which it gets the data: what has the name of a backup
 // is whole.
-func TestKilledBackup(t *testing.T) {
+func TestKilledBackupLeavesNoPartialFile(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("a minute; `make test-steps` runs it")
 	}
 	s, code := backedUp(t)
 	k := newKiller(t)
-	place := s.path("backups")
+	place := s.Path("backups")
 	check(t, os.Mkdir(place, 0o700))
 	whole := func(when string) int {
 		t.Helper()
 		files, err := filepath.Glob(filepath.Join(place, "*.backup"))
 		check(t, err)
 		for _, file := range files {
-			if out, err := s.run("backup", "verify", file, "--code-file", code); err != nil {
+			if out, err := s.Run("backup", "verify", file, "--code-file", code); err != nil {
 				t.Errorf("%s: %v\n%s", when, err, out)
 			}
 			check(t, os.Remove(file))
@@ -78,7 +74,7 @@ func TestKilledBackup(t *testing.T) {
 	}
 	kills := 0
 	for n := 1; ; n++ {
-		killed := k.command(t, n, s.dir, s.env(0), "backup", place)
+		killed := k.command(t, n, s.Admin, "backup", place)
 		if there := whole("killed before " + killed); killed == "" {
 			if there != 1 {
 				t.Errorf("a backup that was not killed has made %d files", there)
@@ -89,7 +85,7 @@ func TestKilledBackup(t *testing.T) {
 	}
 	cuts, done := 0, false
 	for bytes := int64(1000); !done; bytes += bytes / 2 {
-		out, err := s.run("backup", place, "--endpoints", cutAfter(t, s.client[0], bytes))
+		out, err := s.Run("backup", place, "--endpoints", cutAfter(t, s.Members[0].Port(clustertest.Client), bytes))
 		there := whole(fmt.Sprintf("cut off after %d bytes", bytes))
 		if done = err == nil; done && there != 1 || !done && (there != 0 || !strings.Contains(out, "error: ")) {
 			t.Errorf("cut off after %d bytes there are %d backups: %v\n%s", bytes, there, err, out)
@@ -127,43 +123,42 @@ func cutAfter(t *testing.T, port int, bytes int64) string {
 	return "https://" + l.Addr().String()
 }
 
-// TestKilledSchedule kills the member at its steps while it begins to back itself up: after its next start backups go on, and what is there
+// TestKilledScheduleResumesBackups kills the member at its steps while it begins to back itself up: after its next start backups go on, and what is there
 // can be restored.
-func TestKilledSchedule(t *testing.T) {
+func TestKilledScheduleResumesBackups(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("minutes; `make test-steps` runs it")
 	}
 	s, code := backedUp(t)
-	binary, err := laboratory()
-	check(t, err)
 	k := newKiller(t)
-	check(t, s.members[0].stop())
-	args := s.members[0].cmd.Args[1:]
-	run := func() *process { return startBinary(t, binary, append(s.env(0), k.env()), args...) }
+	check(t, s.Members[0].Stop())
+	run := func() *testkit.Process {
+		k.launch(t, s.Admin).AwaitLog(clustertest.ReadyLine)
+		return s.Admin.Process
+	}
 	p, steps := run(), []string{}
 	for n := 1; n < 24; n += stride(t, 3) { // then the first backup is there
-		place := s.path(fmt.Sprint("backups", n))
+		place := s.Path(fmt.Sprint("backups", n))
 		k.at(t, n)
-		s.run("backup", "schedule", place, "--log-every", "1s") //nolint:errcheck // it may be killed before it answers
+		s.Run("backup", "schedule", place, "--log-every", "1s") //nolint:errcheck // it may be killed before it answers
 		select {
-		case <-p.done:
+		case <-p.Done():
 		case <-time.After(time.Minute):
-			t.Fatalf("it does not come to step %d", n)
+			t.Fatalf("the member has not reached step %d", n)
 		}
-		_, killed, _ := strings.Cut(p.log.String(), "laboratory: killed before ")
+		_, killed, _ := strings.Cut(p.Log.String(), "laboratory: killed before ")
 		p = run()
-		s.must("backup", "schedule", place, "--log-every", "1s")
-		s.must("ctl", "put", "last", fmt.Sprint(n))
-		for written := time.Now().UTC(); !covers(s.must("backup", "status"), written); {
-			<-time.After(100 * time.Millisecond)
-		}
-		if out, err := s.run("backup", "verify", place, "--code-file", code); err != nil {
+		s.Must("backup", "schedule", place, "--log-every", "1s")
+		s.Must("ctl", "put", "last", fmt.Sprint(n))
+		written := time.Now().UTC()
+		testkit.Until(t, "the backups cover the write", func() bool { return covers(s.Must("backup", "status"), written) })
+		if out, err := s.Run("backup", "verify", place, "--code-file", code); err != nil {
 			t.Errorf("killed before %s: %v\n%s", killed, err, out)
 		}
-		s.must("restore", place, "--code-file", code, "--data-dir", s.path("restored"), "--advertise-host", "127.0.0.1")
-		check(t, os.RemoveAll(s.path("restored")))
-		steps = append(steps, strings.TrimSpace(strings.ReplaceAll(killed, s.dir, "")))
+		s.Must("restore", place, "--code-file", code, "--data-dir", s.Path("restored"), "--advertise-host", "127.0.0.1")
+		check(t, os.RemoveAll(s.Path("restored")))
+		steps = append(steps, strings.TrimSpace(strings.ReplaceAll(killed, s.Dir, "")))
 	}
 	t.Logf("killed before %s", strings.Join(steps, ", "))
 }

@@ -13,7 +13,7 @@ const lanes = 16
 
 // killInLanes kills a program before one of its steps after the other. newLane makes a cluster. kill has the program end before its nth step,
 // looks whether all is well afterwards, and returns what the step was; empty: the program has fewer steps.
-func killInLanes(t *testing.T, most int, newLane func(t *testing.T) (kill func(n int) (before string))) {
+func killInLanes(t *testing.T, most int, newLane func(t *testing.T) (kill func(n int) (before string))) *sharedSteps {
 	t.Helper()
 	s := &sharedSteps{next: firstStep(t), stride: stride(t, most)}
 	t.Cleanup(func() { t.Logf("killed before %d steps", s.kills) })
@@ -32,6 +32,7 @@ func killInLanes(t *testing.T, most int, newLane func(t *testing.T) (kill func(n
 			}
 		})
 	}
+	return s
 }
 
 // sharedSteps gives out the steps to the lanes.
@@ -62,18 +63,4 @@ func (s *sharedSteps) done(before string) {
 		return
 	}
 	s.kills++
-}
-
-// until waits until ask returns no error.
-func until(t *testing.T, what string, ask func() error) {
-	t.Helper()
-	for end := time.Now().Add(3 * time.Minute); ; <-time.After(50 * time.Millisecond) {
-		err := ask()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("%s: %v", what, err)
-		}
-	}
 }

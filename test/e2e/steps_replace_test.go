@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // victim is a member that is killed during a replacement.
@@ -27,22 +30,19 @@ var victims = []victim{
 	{"other-follower", func(leader int) int { return 1 - leader }, 12},
 }
 
-// TestKilledReplacement has a member with an empty disk take the place of the one that it was, and kills a member at its steps meanwhile: the
+// TestKilledReplacementCompletes has a member with an empty disk take the place of the one that it was, and kills a member at its steps meanwhile: the
 // new one, the leader, or the other follower. Started again, it goes on, and the cluster is whole in the end.
-func TestKilledReplacement(t *testing.T) {
+func TestKilledReplacementCompletes(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("minutes; `make test-steps` runs it")
 	}
-	for _, c := range []struct {
-		name  string
-		start func(*testing.T) *replacing
-	}{{"server", newReplacing}, {"etcd", newReplacingEtcd}} {
+	for _, mode := range []clustertest.Mode{clustertest.Server, clustertest.Etcd} {
 		for _, v := range victims {
-			t.Run(c.name+"/"+v.name, func(t *testing.T) {
+			t.Run(string(mode)+"/"+v.name, func(t *testing.T) {
 				t.Parallel()
 				killInLanes(t, v.stride, func(t *testing.T) func(int) string {
-					r := c.start(t)
+					r := newReplacing(t, mode)
 					return func(n int) string { return r.replace(v, n) }
 				})
 			})
@@ -52,71 +52,26 @@ func TestKilledReplacement(t *testing.T) {
 
 // replacing is a cluster whose member 2 loses its disk again and again. All members are laboratory builds.
 type replacing struct {
-	t         *testing.T
-	dir       string // in which the data directories are
-	binary    string
-	endpoints []string
-	dial      func(endpoints ...string) *clientv3.Client
-	args      [3][]string
-	env       [3][]string
-	data      string // the data directory of member 2
-	admit     func() // lets member 2 in anew
-	members   [3]*process
-	kills     [3]killer
-	others    *clientv3.Client // of members 0 and 1
+	*testCluster
+	kills  [3]killer
+	others *clientv3.Client // of members 0 and 1
 
 	mu     sync.Mutex
 	acked  map[string]string // every key and value that was acknowledged
 	writes int
 }
 
-// newReplacing makes a cluster of `holdfast server`, whose new member joins with a token.
-func newReplacing(t *testing.T) *replacing {
+// newReplacing starts the members and writes some keys.
+func newReplacing(t *testing.T, mode clustertest.Mode) *replacing {
 	t.Helper()
-	s := newSecured(t, 3)
-	r := &replacing{t: t, dir: s.dir, data: s.path("d2")}
-	r.dial = func(endpoints ...string) *clientv3.Client { return s.dialAt(t, endpoints...) }
-	for i, p := range s.members {
-		r.args[i], r.env[i] = p.cmd.Args[1:], s.env(i)
-		r.endpoints = append(r.endpoints, s.endpoint(i))
-		p.kill()
-	}
-	r.admit = func() { r.args[2][len(r.args[2])-1] = strings.TrimSpace(s.must("token", "create")) }
-	return r.start()
-}
-
-// newReplacingEtcd makes a cluster of `holdfast etcd`, which knows the new member by its certificate.
-func newReplacingEtcd(t *testing.T) *replacing {
-	t.Helper()
-	c := layOutCluster(t, 3)
-	r := &replacing{t: t, dir: c.dir, data: c.dataDir(2), endpoints: c.endpoints(), admit: func() {}}
-	r.dial = func(endpoints ...string) *clientv3.Client {
-		cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: c.tls(c.client), Logger: zap.NewNop(), DialTimeout: 10 * time.Second})
-		check(t, err)
-		t.Cleanup(func() { cl.Close() })
-		return cl
-	}
-	for i := range r.args {
-		r.args[i], r.env[i] = c.args(i), c.env()
-	}
-	return r.start()
-}
-
-// start starts the members and writes some keys.
-func (r *replacing) start() *replacing {
-	t := r.t
-	t.Helper()
-	var err error
-	r.binary, err = laboratory()
-	check(t, err)
-	for i := range r.members {
+	r := &replacing{testCluster: withClients(t, clustertest.Start(t, mode, 3))}
+	for i, m := range r.Members {
+		m.Kill()
 		r.kills[i] = newKiller(t)
-		r.restart(i)
+		r.kills[i].launch(t, m)
 	}
-	r.others = r.dial(r.endpoints[:2]...)
-	for i := range r.members {
-		until(t, "the start", func() error { return r.ready(i) })
-	}
+	r.Settle()
+	r.others = r.dial(0, 1)
 	fill(t, r.others, 1000)
 	got, err := r.others.Get(t.Context(), "/", clientv3.WithPrefix())
 	check(t, err)
@@ -127,74 +82,56 @@ func (r *replacing) start() *replacing {
 	return r
 }
 
-// restart starts member i, as its supervisor would.
-func (r *replacing) restart(i int) {
-	r.t.Helper()
-	r.members[i] = spawnBinary(r.t, r.binary, append(r.env[i][:len(r.env[i]):len(r.env[i])], r.kills[i].env()), r.args[i]...)
-}
-
 // replace has member 2 lose its disk and take the place of the one that it was, while the victim is killed before its nth step. before is
 // what that was; empty: the new member was ready sooner.
 func (r *replacing) replace(v victim, n int) (before string) {
 	t := r.t
 	t.Helper()
 	lost := r.ids()["m2"]
-	r.members[2].kill()
-	check(t, os.RemoveAll(r.data))
-	r.admit()
+	r.Members[2].Kill()
+	check(t, os.RemoveAll(r.Members[2].DataDir))
+	if flags := r.Members[2].Flags; r.Mode == clustertest.Server { // in the mode Etcd, the certificate admits the member
+		flags[slices.Index(flags, "--join")+1] = strings.TrimSpace(r.Must("token", "create"))
+	}
 	who := v.member(r.leader())
 	when := fmt.Sprintf("%s killed before step %d", v.name, n)
 	r.kills[who].at(t, n)
-	r.restart(2)
+	r.kills[2].launch(t, r.Members[2])
 	stop := r.write()
-	until(t, when+": the new member is not ready", func() error {
-		if before == "" && r.members[who].ended() {
-			_, what, ok := strings.Cut(r.members[who].log.String(), "laboratory: killed before ")
+	testkit.Eventually(t, "the new member is ready, with the "+when, func() error {
+		if before == "" && !r.Members[who].Running() {
+			_, what, ok := strings.Cut(r.Members[who].Log.String(), "laboratory: killed before ")
 			if !ok {
-				t.Fatalf("%s: it ended by itself:\n%s", when, tail(r.members[who].log.String()))
+				t.Fatalf("%s: the member exited unexpectedly:\n%s", when, r.Members[who].Log.Tail())
 			}
-			before = strings.TrimSpace(strings.ReplaceAll(what, r.dir, ""))
-			r.restart(who)
+			before = strings.TrimSpace(strings.ReplaceAll(what, r.Dir, ""))
+			r.kills[who].launch(t, r.Members[who])
 		}
-		if r.members[2].ended() {
-			t.Fatalf("%s (%s): the new member ended:\n%s", when, before, tail(r.members[2].log.String()))
+		if !r.Members[2].Running() {
+			t.Fatalf("%s (%s): the new member ended:\n%s", when, before, r.Members[2].Log.Tail())
 		}
-		return r.ready(2)
+		if !r.Members[2].Log.Contains(clustertest.ReadyLine) {
+			return errors.New("it is still starting")
+		}
+		return nil
 	})
 	stop()
 	if before == "" { // its time may still come
-		r.members[who].kill()
+		r.Members[who].Kill()
 		if err := os.Remove(string(r.kills[who])); !errors.Is(err, os.ErrNotExist) {
 			check(t, err)
 		}
-		r.restart(who)
+		r.kills[who].launch(t, r.Members[who])
 	}
 	r.whole(when+" ("+before+")", lost)
 	return before
-}
-
-// ready returns an error until member i serves.
-func (r *replacing) ready(i int) error {
-	if log := r.members[i].log.String(); !strings.Contains(log, readyLine) {
-		return fmt.Errorf("member %d says\n%s", i, tail(log))
-	}
-	return nil
-}
-
-func (p *process) ended() bool {
-	select {
-	case <-p.done:
-		return true
-	default:
-		return false
-	}
 }
 
 // ids are the members' ids by their names.
 func (r *replacing) ids() map[string]uint64 {
 	r.t.Helper()
 	ids := map[string]uint64{}
-	until(r.t, "the list of members", func() error {
+	testkit.Eventually(r.t, "the members are listed", func() error {
 		ctx, cancel := context.WithTimeout(r.t.Context(), 5*time.Second)
 		defer cancel()
 		list, err := r.others.MemberList(ctx)
@@ -213,10 +150,10 @@ func (r *replacing) ids() map[string]uint64 {
 func (r *replacing) leader() (leader int) {
 	r.t.Helper()
 	ids := r.ids()
-	until(r.t, "no leader", func() error {
+	testkit.Eventually(r.t, "member 0 or 1 is the leader", func() error {
 		ctx, cancel := context.WithTimeout(r.t.Context(), 5*time.Second)
 		defer cancel()
-		s, err := r.others.Status(ctx, r.endpoints[0])
+		s, err := r.others.Status(ctx, r.Members[0].URL(clustertest.Client))
 		if err != nil {
 			return err
 		}
@@ -238,7 +175,7 @@ func (r *replacing) write() (stop func()) {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
-		for tick(ctx, time.Second) {
+		for wait(ctx, time.Second) {
 			r.put(ctx, r.others)
 		}
 	})
@@ -264,12 +201,12 @@ func (r *replacing) put(ctx context.Context, cl *clientv3.Client) error {
 func (r *replacing) whole(when string, lost uint64) {
 	t := r.t
 	t.Helper()
-	for i := range r.members {
-		until(t, when, func() error { return r.ready(i) })
+	for i := range r.Members {
+		r.Members[i].AwaitReady()
 	}
-	cl := r.dial(r.endpoints[2])
+	cl := r.dial(2)
 	defer cl.Close()
-	until(t, when, func() error {
+	testkit.Eventually(t, when, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		list, err := cl.MemberList(ctx)
@@ -300,11 +237,11 @@ func (r *replacing) whole(when string, lost uint64) {
 		}
 	}
 	var hashes []uint32
-	for i := range r.members {
-		one := r.dial(r.endpoints[i])
+	for i := range r.Members {
+		one := r.dial(i)
 		_, err := one.Get(t.Context(), "/") // then it has applied the revision
 		check(t, err)
-		h, err := one.HashKV(t.Context(), r.endpoints[i], got.Header.Revision)
+		h, err := one.HashKV(t.Context(), r.Members[i].URL(clustertest.Client), got.Header.Revision)
 		check(t, err)
 		hashes = append(hashes, h.Hash)
 		check(t, one.Close())

@@ -5,33 +5,18 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
-)
 
-// laboratory is a build that kills itself at the step that the file in HOLDFAST_LAB_KILL names: each change of a file is one.
-var laboratory = sync.OnceValues(func() (string, error) {
-	if binary := os.Getenv("HOLDFAST_LAB_BIN"); binary != "" {
-		return binary, nil
-	}
-	p, err := builtPrograms()
-	if err != nil {
-		return "", err
-	}
-	binary := filepath.Join(filepath.Dir(p.etcdctl), "holdfast-laboratory")
-	cmd := exec.Command("go", "build", "-tags", "laboratory", "-o", binary, "./cmd/holdfast")
-	cmd.Dir = filepath.Join("..", "..")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building the laboratory's holdfast: %w\n%s", err, out)
-	}
-	return binary, nil
-})
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
+)
 
 // stride is how many steps lie between two kills; HOLDFAST_STEPS=1 kills at each.
 func stride(t *testing.T, most int) int { return number(t, "HOLDFAST_STEPS", most) }
@@ -53,12 +38,26 @@ func number(t *testing.T, variable string, unset int) int {
 	return n
 }
 
-// killer is the file by which a process learns at which step it ends.
+// killer is the file that tells a laboratory build at which step to kill itself. Each change to a
+// file is a step.
 type killer string
 
 func newKiller(t *testing.T) killer { return killer(filepath.Join(t.TempDir(), "kill")) }
 
-func (k killer) env() string { return "HOLDFAST_LAB_KILL=" + string(k) }
+// attach makes h use the laboratory build, which reads k, until detach is called.
+func (k killer) attach(t *testing.T, h *clustertest.Host) (detach func()) {
+	binary, env := h.Binary, h.Env
+	h.Binary, h.Env = clustertest.LabBinary(t), append(slices.Clip(env), "HOLDFAST_LAB_KILL="+string(k))
+	return func() { h.Binary, h.Env = binary, env }
+}
+
+// launch starts the server of h under k. Commands and later starts are not affected.
+func (k killer) launch(t *testing.T, h *clustertest.Host) *testkit.Process {
+	t.Helper()
+	defer k.attach(t, h)()
+	h.Launch()
+	return h.Process
+}
 
 // at has the process end before the nth step from now on.
 func (k killer) at(t *testing.T, n int) {
@@ -79,14 +78,11 @@ func (k killer) write(t *testing.T, text string) {
 }
 
 // command runs a command that ends before its nth step. killed is what it was going to do; empty: it has fewer steps, and has succeeded.
-func (k killer) command(t *testing.T, n int, dir string, env []string, args ...string) (killed string) {
+func (k killer) command(t *testing.T, n int, h *clustertest.Host, args ...string) (killed string) {
 	t.Helper()
-	binary, err := laboratory()
-	check(t, err)
+	defer k.attach(t, h)()
 	k.at(t, n)
-	cmd := exec.Command(binary, args...)
-	cmd.Dir = dir
-	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), k.env()}, env...)
+	cmd := h.Command(args...)
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		return ""
@@ -99,29 +95,11 @@ func (k killer) command(t *testing.T, n int, dir string, env []string, args ...s
 	return strings.TrimSpace(what)
 }
 
-// spawnBinary is spawn for another build.
-func spawnBinary(t *testing.T, binary string, env []string, args ...string) *process {
-	t.Helper()
-	cmd := exec.Command(binary, args...)
-	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH")}, env...)
-	return launch(t, cmd)
-}
-
-// startBinary is start for another build.
-func startBinary(t *testing.T, binary string, env []string, args ...string) *process {
-	t.Helper()
-	p := spawnBinary(t, binary, env, args...)
-	if !p.log.wait(readyLine, time.Minute) {
-		t.Fatalf("holdfast %s did not get ready:\n%s", strings.Join(args, " "), tail(p.log.String()))
-	}
-	return p
-}
-
 // filling is a command that fills a new data directory, and how its member starts.
 type filling struct {
-	env  []string
+	name string
+	host *clustertest.Host
 	fill func(dir string) []string
-	run  func(dir string) []string
 	want func(t *testing.T) error // looks whether the running member has everything
 }
 
@@ -131,31 +109,34 @@ func (f *filling) killEach(t *testing.T, most int) {
 	t.Helper()
 	k, kills, refused := newKiller(t), 0, 0
 	for n := firstStep(t); ; n += stride(t, most) {
-		dir := filepath.Join(t.TempDir(), "data")
-		killed := k.command(t, n, "", f.env, f.fill(dir)...)
+		dir := filepath.Join(testkit.TempDir(t), "data")
+		f.host.DataDir = dir
+		killed := k.command(t, n, f.host, f.fill(dir)...)
 		whole := killed == ""
 		if !whole && !f.empty(t, dir) {
-			p := spawn(t, f.env, f.run(dir)...)
-			if whole = p.log.wait(readyLine, time.Minute); !whole && !strings.Contains(p.log.String(), "was interrupted") {
-				t.Errorf("killed before %s: the member says\n%s", killed, tail(p.log.String()))
+			f.host.Launch()
+			p := f.host.Process
+			if whole = logsWithin(p, clustertest.ReadyLine, time.Minute); !whole && !p.Log.Contains("was interrupted") {
+				t.Errorf("killed before %s: want the member to serve or to report the interruption, got\n%s", killed, p.Log.Tail())
 			}
 			if !whole {
 				refused++
 			}
-			p.kill()
+			p.Kill()
 		}
 		if !whole {
-			if again := k.command(t, 1_000_000, "", f.env, f.fill(dir)...); again != "" {
+			if again := k.command(t, 1_000_000, f.host, f.fill(dir)...); again != "" {
 				t.Errorf("killed again: %s", again)
 			}
 		}
-		p := start(t, f.env, f.run(dir)...)
+		f.host.Start()
 		if err := f.want(t); err != nil {
 			t.Errorf("killed before %s: %v", killed, err)
 		}
-		check(t, errors.Join(p.stop(), os.RemoveAll(dir)))
+		check(t, errors.Join(f.host.Stop(), os.RemoveAll(dir)))
 		if killed == "" {
 			t.Logf("killed before %d steps of %d; a part was there %d times, and refused", kills, n-1, refused)
+			record.Figure(t, "interrupted-operation", "%s recovered from %d crashes.", f.name, kills)
 			return
 		}
 		kills++
@@ -173,38 +154,27 @@ func (f *filling) empty(t *testing.T, dir string) bool {
 	return len(entries) == 0 || len(entries) == 1 && entries[0].Name() == "LOCK"
 }
 
-// TestKilledImport kills `holdfast import etcd` at its steps.
-func TestKilledImport(t *testing.T) {
+// TestKilledImportCanBeRepeated kills `holdfast import etcd` at its steps.
+func TestKilledImportCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
 		t.Skip("minutes; `make test-steps` runs it")
 	}
-	c := newCluster(t, 1)
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1))
 	fill(t, c.dial(), 3000)
 	want, revision := dump(t, c.dial())
-	file := filepath.Join(c.dir, "etcd.db")
+	file := c.Path("etcd.db")
 	c.mustCtl("snapshot", "save", file)
-	check(t, c.members[0].stop())
+	check(t, c.Members[0].Stop())
 	f := &filling{
+		name: "An import", host: c.Admin,
 		fill: func(dir string) []string { return c.importArgs(dir, file) },
-		run:  func(dir string) []string { return c.argsOn(dir) },
 		want: func(t *testing.T) error { return c.has(t, want, revision) },
 	}
 	f.killEach(t, 9)
 }
 
-// argsOn are the options of member 0 with another data directory.
-func (c *cluster) argsOn(dir string) []string {
-	args := c.args(0)
-	for i := range args {
-		if args[i] == "--data-dir" {
-			args[i+1] = dir
-		}
-	}
-	return args
-}
-
-func (c *cluster) has(t *testing.T, want []string, revision int64) error {
+func (c *testCluster) has(t *testing.T, want []string, revision int64) error {
 	t.Helper()
 	cl := c.dial()
 	defer cl.Close()

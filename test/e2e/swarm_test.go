@@ -15,6 +15,9 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // inNamespaces runs the test again in network, process and mount namespaces of its own, and reports whether this is that run. Nothing that it starts, mounts
@@ -36,7 +39,7 @@ func inNamespaces(t *testing.T) bool {
 	group := fmt.Sprintf("/holdfast-e2e-%d", os.Getpid())
 	cmd := exec.Command("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private", "sh", "-c",
 		`mount -t tmpfs tmpfs /run && ip link set lo up && exec "$0" "$@"`, self, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout", limit.String())
-	cmd.Env = append(os.Environ(), insideName+"="+group, "HOLDFAST_BIN="+build(t).holdfast, "TMPDIR="+t.TempDir())
+	cmd.Env = append(os.Environ(), insideName+"="+group, "HOLDFAST_BIN="+clustertest.Binary(t), "TMPDIR="+testkit.TempDir(t))
 	out, err := cmd.CombinedOutput()
 	t.Logf("in namespaces:\n%s", out)
 	if err != nil {
@@ -60,15 +63,15 @@ const insideName = "HOLDFAST_E2E_INSIDE"
 
 // swarmHost is a host of a swarm: an engine with an address of its own.
 type swarmHost struct {
-	s       *secured
+	s       *testCluster
 	name    string
 	address string
 	net     string // pid of a process in its network namespace; empty: that of the test
-	daemon  *process
+	daemon  *testkit.Process
 }
 
 // newHosts makes n engines with addresses of a network between them. The first shares the network namespace of the cluster.
-func newHosts(s *secured, n int) (hosts []*swarmHost) {
+func newHosts(s *testCluster, n int) (hosts []*swarmHost) {
 	s.t.Helper()
 	sh := func(script string) {
 		s.t.Helper()
@@ -81,7 +84,7 @@ func newHosts(s *secured, n int) (hosts []*swarmHost) {
 		check(s.t, err)
 		lines := strings.Split(string(mounts), "\n")
 		for _, line := range slices.Backward(lines) {
-			if f := strings.Fields(line); len(f) > 1 && strings.HasPrefix(f[1], s.dir) {
+			if f := strings.Fields(line); len(f) > 1 && strings.HasPrefix(f[1], s.Dir) {
 				check(s.t, syscall.Unmount(f[1], syscall.MNT_DETACH))
 			}
 		}
@@ -90,11 +93,9 @@ func newHosts(s *secured, n int) (hosts []*swarmHost) {
 	for i := range n {
 		h := &swarmHost{s: s, name: fmt.Sprintf("host%d", i+1), address: fmt.Sprintf("10.77.0.%d", i+1)}
 		if i > 0 {
-			other := launch(s.t, exec.Command("unshare", "--net", "sh", "-c", "ip link set lo up && echo apart && exec sleep 1000"))
-			if !other.log.wait("apart", 10*time.Second) {
-				s.t.Fatalf("no network namespace: %s", other.log)
-			}
-			h.net = fmt.Sprint(other.cmd.Process.Pid)
+			other := testkit.Spawn(s.t, exec.Command("unshare", "--net", "sh", "-c", "ip link set lo up && echo apart && exec sleep 1000"))
+			other.AwaitLog("apart")
+			h.net = fmt.Sprint(other.Pid())
 			sh(fmt.Sprintf("ip link add port%d type veth peer name eth0 netns %s; ip link set port%[1]d master hosts up; nsenter -t %[2]s -n sh -ec 'ip addr add %[3]s/24 dev eth0; ip link set eth0 up'", i, h.net, h.address))
 		}
 		h.start()
@@ -111,27 +112,24 @@ func (h *swarmHost) command(name string, args ...string) *exec.Cmd {
 	return exec.Command("unshare", args...)
 }
 
-func (h *swarmHost) socket() string { return "unix://" + h.s.path(h.name+".sock") }
+func (h *swarmHost) socket() string { return "unix://" + h.s.Path(h.name+".sock") }
 
 func (h *swarmHost) start() {
 	h.s.t.Helper()
-	cmd := h.command("dockerd", "--bridge=none", "--iptables=false", "--ip6tables=false", "--storage-driver=vfs", "--data-root", h.s.path(h.name), "--exec-root", h.s.path(h.name+"-run"),
-		"--pidfile", h.s.path(h.name+".pid"), "--cgroup-parent", os.Getenv(insideName), "-H", h.socket())
-	cmd.WaitDelay = 5 * time.Second
-	h.daemon = launch(h.s.t, cmd)
+	cmd := h.command("dockerd", "--bridge=none", "--iptables=false", "--ip6tables=false", "--storage-driver=vfs", "--data-root", h.s.Path(h.name), "--exec-root", h.s.Path(h.name+"-run"),
+		"--pidfile", h.s.Path(h.name+".pid"), "--cgroup-parent", os.Getenv(insideName), "-H", h.socket())
+	h.daemon = testkit.Spawn(h.s.t, cmd)
 	h.s.t.Cleanup(h.stop)
-	if !h.daemon.log.wait("API listen on", 60*time.Second) {
-		h.s.t.Fatalf("dockerd does not run:\n%s", tail(h.daemon.log.String()))
-	}
+	h.daemon.AwaitLog("API listen on")
 }
 
 func (h *swarmHost) stop() {
 	h.s.t.Helper()
-	h.daemon.cmd.Process.Signal(syscall.SIGTERM)
+	h.daemon.Signal(syscall.SIGTERM)
 	select {
-	case <-h.daemon.done:
+	case <-h.daemon.Done():
 	case <-time.After(30 * time.Second):
-		h.daemon.kill()
+		h.daemon.Kill()
 	}
 }
 
@@ -147,7 +145,7 @@ func (h *swarmHost) must(args ...string) string {
 	h.s.t.Helper()
 	out, err := h.docker(args...)
 	if err != nil {
-		h.s.t.Fatalf("docker %s on %s: %v\n%s\n%s", strings.Join(args, " "), h.name, err, out, tail(h.daemon.log.String()))
+		h.s.t.Fatalf("docker %s on %s: %v\n%s\n%s", strings.Join(args, " "), h.name, err, out, h.daemon.Log.Tail())
 	}
 	return out
 }
@@ -155,37 +153,38 @@ func (h *swarmHost) must(args ...string) string {
 // issuer says who has issued the certificate of a node.
 func (h *swarmHost) issuer() string {
 	h.s.t.Helper()
-	out := h.s.mustOpenssl("x509", "-in", h.s.path(h.name, "swarm", "certificates", "swarm-node.crt"), "-noout", "-issuer")
+	out := h.s.mustOpenssl("x509", "-in", h.s.Path(h.name, "swarm", "certificates", "swarm-node.crt"), "-noout", "-issuer")
 	return strings.TrimSpace(out)
 }
 
-// TestSwarm: a swarm with a CA of its own moves to an authority, back, and to the authority again once that has another key, while its service answers.
-func TestSwarm(t *testing.T) {
+// TestDockerSwarmKeepsServingWhileItsCAChanges: a swarm with a CA of its own moves to an authority, back, and to the authority again once that has another key, while its service answers.
+func TestDockerSwarmKeepsServingWhileItsCAChanges(t *testing.T) {
+	t.Parallel()
 	dockerTools(t)
 	if !inNamespaces(t) {
 		return
 	}
-	port := freePorts(t, 1)[0]
+	port := testkit.FreePort(t)
 	url := fmt.Sprintf("https://10.77.0.1:%d", port)
-	s := newSecured(t, 1, func(int) []string { return []string{"--listen-cfssl", "swarm=" + url} })
-	s.must("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1, clustertest.Flags("--listen-cfssl", "swarm="+url)))
+	s.Must("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
 	hosts := newHosts(s, 2)
 	first, second := hosts[0], hosts[1]
 	manager := []string{"--docker", first.socket()}
 	move := append([]string{"swarm", "move", "swarm", "--url", url}, manager...)
 	leave := append([]string{"swarm", "leave", "swarm"}, manager...)
-	s.refused(move, "not a swarm manager", "not part of a swarm")
+	s.Admin.Refused(move, "not a swarm manager", "not part of a swarm")
 	first.must("swarm", "init", "--advertise-addr", first.address)
 	second.join(first)
 	asked := serve(s, hosts)
 
 	// What cannot work changes nothing.
-	s.refused([]string{"swarm", "move", "swarm", "--url", url, "--docker", second.socket()}, "not a swarm manager")
-	s.refused(append([]string{"swarm", "move", "swarm", "--url", "https://10.77.0.1:1"}, manager...), "the swarm's leader cannot connect", "connection refused")
-	s.must("ca", "init", "strict", "--mode", "self-signed", "--profiles", "swarm-node,server", "--subject", "/O=Example/CN=strict", "--field", "organizationName=match")
-	s.refused(append([]string{"swarm", "move", "strict", "--url", url}, manager...), "organizationName")
-	s.must("ca", "init", "web", "--mode", "self-signed", "--profiles", "server")
-	s.refused(append([]string{"swarm", "move", "web", "--url", url}, manager...), "swarm-node")
+	s.Admin.Refused([]string{"swarm", "move", "swarm", "--url", url, "--docker", second.socket()}, "not a swarm manager")
+	s.Admin.Refused(append([]string{"swarm", "move", "swarm", "--url", "https://10.77.0.1:1"}, manager...), "the swarm's leader cannot connect", "connection refused")
+	s.Must("ca", "init", "strict", "--mode", "self-signed", "--profiles", "swarm-node,server", "--subject", "/O=Example/CN=strict", "--field", "organizationName=match")
+	s.Admin.Refused(append([]string{"swarm", "move", "strict", "--url", url}, manager...), "organizationName")
+	s.Must("ca", "init", "web", "--mode", "self-signed", "--profiles", "server")
+	s.Admin.Refused(append([]string{"swarm", "move", "web", "--url", url}, manager...), "swarm-node")
 	issued := func(by string) {
 		t.Helper()
 		for _, h := range hosts {
@@ -196,23 +195,23 @@ func TestSwarm(t *testing.T) {
 	}
 	issued("swarm-ca")
 
-	s.must(move...)
+	s.Must(move...)
 	issued("swarm")
-	s.must(move...) // again, with nothing to do
-	s.refused([]string{"rotate", "ca", "swarm"}, "holdfast swarm leave swarm")
-	s.must(leave...)
+	s.Must(move...) // again, with nothing to do
+	s.Admin.Refused([]string{"rotate", "ca", "swarm"}, "holdfast swarm leave swarm")
+	s.Must(leave...)
 	issued("swarm-ca")
-	former := s.must("ca", "show", "swarm", "--output", "ca")
-	s.must("rotate", "ca", "swarm")
-	if s.must("ca", "show", "swarm", "--output", "ca") == former {
-		t.Error("the authority has its former key")
+	former := s.Must("ca", "show", "swarm", "--output", "ca")
+	s.Must("rotate", "ca", "swarm")
+	if s.Must("ca", "show", "swarm", "--output", "ca") == former {
+		t.Error("the CA still has its previous key")
 	}
-	s.must(move...)
+	s.Must(move...)
 	issued("swarm")
 	for _, a := range asked {
 		t.Logf("%d requests to the service on %s, %d failed", a.requests.Load(), a.host.name, a.failed.Load())
 		if a.failed.Load() > 0 {
-			t.Errorf("the service on %s did not go on", a.host.name)
+			t.Errorf("requests to the service on %s failed, want no failure", a.host.name)
 		}
 	}
 }
@@ -230,17 +229,17 @@ type asked struct {
 }
 
 // serve has a service on every host of the swarm, which is asked all the time.
-func serve(s *secured, hosts []*swarmHost) (all []*asked) {
+func serve(s *testCluster, hosts []*swarmHost) (all []*asked) {
 	t := s.t
 	t.Helper()
-	check(t, os.MkdirAll(s.path("image"), 0o700))
-	check(t, os.WriteFile(s.path("image", "main.go"), []byte("package main\n\nimport \"net/http\"\n\nfunc main() { panic(http.ListenAndServe(\":8080\", http.NotFoundHandler())) }\n"), 0o600))
-	compile := exec.Command("go", "build", "-o", s.path("image", "serve"), s.path("image", "main.go"))
+	check(t, os.MkdirAll(s.Path("image"), 0o700))
+	check(t, os.WriteFile(s.Path("image", "main.go"), []byte("package main\n\nimport \"net/http\"\n\nfunc main() { panic(http.ListenAndServe(\":8080\", http.NotFoundHandler())) }\n"), 0o600))
+	compile := exec.Command("go", "build", "-o", s.Path("image", "serve"), s.Path("image", "main.go"))
 	compile.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := compile.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	layer, err := exec.Command("tar", "-c", "-C", s.path("image"), "serve").Output()
+	layer, err := exec.Command("tar", "-c", "-C", s.Path("image"), "serve").Output()
 	check(t, err)
 	for _, h := range hosts {
 		load := exec.Command("docker", "-H", h.socket(), "import", "-", "serve:1")
@@ -261,7 +260,7 @@ func serve(s *secured, hosts []*swarmHost) (all []*asked) {
 	ctx, stop := context.WithCancel(context.Background())
 	t.Cleanup(stop)
 	for _, h := range hosts {
-		within(t, "the service runs on "+h.name, func() bool { return ask(h) == nil })
+		testkit.Until(t, "the service runs on "+h.name, func() bool { return ask(h) == nil })
 		a := &asked{host: h}
 		all = append(all, a)
 		go func() {

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // wire captures the payloads of TCP and UDP on the loopback interface, from and to some ports.
@@ -221,14 +223,14 @@ func (s *searcher) look(data []byte, old int) {
 }
 
 // givesNoCore wants a running process to leave no core file.
-func givesNoCore(t *testing.T, p *process) {
+func givesNoCore(t *testing.T, p *testkit.Process) {
 	t.Helper()
-	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/limits", p.cmd.Process.Pid))
+	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/limits", p.Pid()))
 	check(t, err)
 	for line := range strings.Lines(string(data)) {
 		var soft string
 		if n, _ := fmt.Sscanf(line, "Max core file size %s", &soft); n == 1 && soft != "0" {
-			t.Errorf("%v may leave a core file: %s", p.cmd.Args[1:3], line)
+			t.Errorf("%v may leave a core file: %s", p.Cmd.Args[1:3], line)
 		}
 	}
 }

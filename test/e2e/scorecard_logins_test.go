@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,27 +17,28 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestRowLogins is row 19: a flood of wrong passwords must not keep a client that has a token from working, nor use unlimited memory. Attempts for
+// TestScorecardLoginFloodFailsNoPut covers scenario 19 of the scorecard: a flood of wrong passwords must not keep a client that has a token from working, nor use unlimited memory. Attempts for
 // one name are soon refused without a hash. Those for ever new names all want one.
-func TestRowLogins(t *testing.T) {
+func TestScorecardLoginFloodFailsNoPut(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
+		t.Skip("`make test-scorecard-load` runs it")
 	}
 	t.Run("one-name", func(t *testing.T) { floodLogins(t, "one name", func(int) string { return "root" }) })
 	t.Run("new-names", func(t *testing.T) {
-		floodLogins(t, "ever new names", func(n int) string { return fmt.Sprint("user", n) })
+		floodLogins(t, "distinct names", func(n int) string { return fmt.Sprint("user", n) })
 	})
 }
 
 func floodLogins(t *testing.T, what string, name func(n int) string) {
-	c := newCluster(t, 1)
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1))
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	good := c.withPassword(ctx)
-	member := c.members[0]
+	member := c.Members[0].Process
 	var peak int64
 	measure := func(d time.Duration) (p50, p99 time.Duration) {
 		var all []time.Duration
@@ -54,11 +54,11 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 		return all[len(all)/2].Round(10 * time.Microsecond), all[len(all)*99/100].Round(10 * time.Microsecond)
 	}
 	quiet50, quiet99 := measure(record.Pick(500*time.Millisecond, 3*time.Second))
-	base, audit, used := peak, diskUsage(t, c.dataDir(0)+"/audit"), spent(t, member)
+	base, audit, used := peak, diskUsage(t, c.Members[0].DataDir+"/audit"), spent(t, member)
 
 	bad := &badLogins{t: t, name: name}
 	for range 8 {
-		conn, err := grpc.NewClient(strings.TrimPrefix(c.endpoint(0), "https://"), grpc.WithTransportCredentials(credentials.NewTLS(c.tls(c.client))))
+		conn, err := grpc.NewClient(c.Members[0].Address(clustertest.Client), grpc.WithTransportCredentials(credentials.NewTLS(c.adminTLS())))
 		check(t, err)
 		defer conn.Close()
 		bad.clients = append(bad.clients, pb.NewAuthClient(conn))
@@ -74,23 +74,23 @@ func floodLogins(t *testing.T, what string, name func(n int) string) {
 	seconds := time.Since(began).Seconds()
 	cores := (spent(t, member) - used).Seconds() / seconds
 	work.Wait()
-	audit = diskUsage(t, c.dataDir(0)+"/audit") - audit
+	audit = diskUsage(t, c.Members[0].DataDir+"/audit") - audit
 
 	if _, err := bad.clients[0].Authenticate(ctx, &pb.AuthenticateRequest{Name: "good", Password: "right"}); err != nil {
 		t.Errorf("a good login after the flood: %v", err)
 	}
 	if peak-base > 512<<20 {
-		t.Errorf("%d MB of memory above the %d MB before", (peak-base)>>20, base>>20)
+		t.Errorf("memory grew by %d MB from %d MB, want at most 512 MB", (peak-base)>>20, base>>20)
 	}
 	rate := float64(bad.sent) / seconds
-	record.Row(t, 19, fmt.Sprintf("%.0f bad logins a second for %s, %.0f s: %d hashed, %d refused without a hash, %d given up after %v; a good client's puts p50 %v, p99 %v (before: %v, %v), none failed; "+
+	t.Logf("%.0f bad logins a second for %s, %.0f s: %d hashed, %d refused without a hash, %d given up after %v; a good client's puts p50 %v, p99 %v (before: %v, %v), none failed; "+
 		"memory %d MB above %d MB, %.2f cores, %.1f MB of audit record; load of the machine %s",
-		rate, what, seconds, bad.hashed.Load(), bad.refused.Load(), bad.givenUp.Load(), loginPatience, loud50, loud99, quiet50, quiet99, (peak-base)>>20, base>>20, cores, float64(audit)/1e6, machineLoad()),
-		map[string]float64{"per_second": rate, "hashed": float64(bad.hashed.Load()), "p99_ms": loud99.Seconds() * 1000, "quiet_p99_ms": quiet99.Seconds() * 1000, "above_base_mb": float64((peak - base) >> 20)})
+		rate, what, seconds, bad.hashed.Load(), bad.refused.Load(), bad.givenUp.Load(), loginPatience, loud50, loud99, quiet50, quiet99, (peak-base)>>20, base>>20, cores, float64(audit)/1e6, machineLoad())
+	record.Target(t, "login-flood", loud99 <= 2*quiet99, "At %s logins per second for %s, the p99 latency of puts went from %s to %s.", thousands(int(rate)), what, rounded(quiet99), rounded(loud99))
 }
 
 // withPassword turns authentication on, and returns a client that has logged in as the user good.
-func (c *cluster) withPassword(ctx context.Context) *clientv3.Client {
+func (c *testCluster) withPassword(ctx context.Context) *clientv3.Client {
 	c.t.Helper()
 	cl := c.dial()
 	_, err := cl.RoleAdd(ctx, "root")
@@ -103,12 +103,9 @@ func (c *cluster) withPassword(ctx context.Context) *clientv3.Client {
 	}
 	_, err = cl.AuthEnable(ctx)
 	check(c.t, err)
-	conf := c.config(c.endpoints())
+	conf := c.config(c.Endpoints())
 	conf.Username, conf.Password, conf.DialTimeout = "good", "right", time.Minute
-	good, err := clientv3.New(conf)
-	check(c.t, err)
-	c.t.Cleanup(func() { good.Close() })
-	return good
+	return c.connect(conf)
 }
 
 // loginPatience is how long a bad login waits for its answer.
@@ -130,7 +127,7 @@ func (b *badLogins) send(ctx context.Context, perSecond int) {
 	var work sync.WaitGroup
 	defer work.Wait()
 	underWay := make(chan struct{}, perSecond)
-	for began := time.Now(); tick(ctx, time.Millisecond); {
+	for began := time.Now(); wait(ctx, time.Millisecond); {
 		for due := int(time.Since(began).Seconds() * float64(perSecond)); b.sent < due && len(underWay) < perSecond; b.sent++ {
 			n := b.sent
 			underWay <- struct{}{}

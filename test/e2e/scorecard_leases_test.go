@@ -11,16 +11,17 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestRowLeases is row 18: many leases with one key each expire in the same second in which the leader is killed.
-func TestRowLeases(t *testing.T) {
+// TestScorecardLeasesNeverExpireEarly covers scenario 18 of the scorecard: many leases with one key each expire in the same second in which the leader is killed.
+func TestScorecardLeasesNeverExpireEarly(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
+		t.Skip("`make test-scorecard-load` runs it")
 	}
 	leases, grantRate := record.Pick(2000, 1_000_000), record.Pick(2000, 5000) // expected at least, a second
-	c := newCluster(t, 3, "--quota-backend-bytes", "8589934592")
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 3, clustertest.Flags("--quota-backend-bytes", "8589934592")))
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 	defer cancel()
 	clients := make([]*clientv3.Client, 8)
@@ -95,10 +96,10 @@ func TestRowLeases(t *testing.T) {
 		}
 		if !killed && time.Now().After(end.Add(-500*time.Millisecond)) {
 			killed = true
-			for i, m := range c.members {
-				if r, err := c.dial(i).Status(ctx, c.endpoint(i)); err == nil && r.Leader == r.Header.MemberId {
-					m.kill()
-					c.restart(i)
+			for i, m := range c.Members {
+				if r, err := c.dial(i).Status(ctx, c.Members[i].URL(clustertest.Client)); err == nil && r.Leader == r.Header.MemberId {
+					m.Kill()
+					c.Members[i].Launch()
 					break
 				}
 			}
@@ -122,7 +123,9 @@ func TestRowLeases(t *testing.T) {
 	foreground.Lock()
 	defer foreground.Unlock()
 	before, during := p99(foreground.before), p99(foreground.during)
-	record.Row(t, 18, fmt.Sprintf("%d leases of up to %d s end in one second while the leader is killed: none early, the last key gone %.1f s after the end, puts of others p99 %v (before: %v)",
-		leases, most.Load(), gone.Sub(end).Seconds(), during, before),
-		map[string]float64{"leases": float64(leases), "early": float64(early.Load()), "late_s": gone.Sub(end).Seconds(), "p99_before_ms": before.Seconds() * 1000, "p99_during_ms": during.Seconds() * 1000})
+	t.Logf("%d leases of up to %d s end in one second while the leader is killed: none early, the last key gone %.1f s after the end, puts of others p99 %v (before: %v)",
+		leases, most.Load(), gone.Sub(end).Seconds(), during, before)
+	late := max(0, gone.Sub(end)-time.Duration(most.Load())*time.Second)
+	record.Target(t, "lease-expiry", late <= 30*time.Second, "Of %s leases, %d expired early. The new leader restarts each TTL, as in etcd; all leases were removed within %s after that TTL.", thousands(leases), early.Load(), rounded(late))
+	record.Target(t, "lease-expiry-latency", during <= 3*before, "With %s leases, the p99 latency went from %s to %s.", thousands(leases), rounded(before), rounded(during))
 }

@@ -13,11 +13,13 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // storeLoads are those that speak etcd.
 type storeLoads struct {
-	h       *house
+	h       *allAPIs
 	cl      *clientv3.Client
 	puts    *ledger
 	txns    *ledger
@@ -34,7 +36,7 @@ type storeLoads struct {
 	watched int64          // up to which revision
 }
 
-func newStoreLoads(h *house) *storeLoads {
+func newStoreLoads(h *allAPIs) *storeLoads {
 	s := &storeLoads{h: h, cl: h.dial(), puts: newLedger(), txns: newLedger(), leases: newLedger(), users: newLedger(), secrets: newLedger(), seen: map[string]int{}}
 	ctx, cancel := context.WithTimeout(h.t.Context(), 30*time.Second)
 	defer cancel()
@@ -99,9 +101,9 @@ func (s *storeLoads) lease(ctx context.Context, n int) error {
 
 // grant grants a lease of a chosen id, which the client library does not offer, over the JSON gateway.
 func (s *storeLoads) grant(ctx context.Context, id int64, key string) (*clientv3.PutResponse, error) {
-	member := int(id) % houseSize
+	member := int(id) % clusterSize
 	body := fmt.Sprintf(`{"ID": "%d", "TTL": "86400"}`, id)
-	if _, err := ask(ctx, s.h.web[member], http.MethodPost, s.h.endpoint(member)+"/v3/lease/grant", body, nil); err != nil {
+	if _, err := ask(ctx, s.h.web[member], http.MethodPost, s.h.Members[member].URL(clustertest.Client)+"/v3/lease/grant", body, nil); err != nil {
 		return nil, err
 	}
 	return s.cl.Put(ctx, key, "l-"+s.h.mark, clientv3.WithLease(clientv3.LeaseID(id)))
@@ -238,13 +240,13 @@ func (s *storeLoads) verifyLeases(t testing.TB, ctx context.Context, who int) {
 		ttl, err := cl.TimeToLive(ctx, l.ID, clientv3.WithAttachedKeys())
 		check(t, err)
 		if len(ttl.Keys) > 1 || ttl.GrantedTTL != 86400 {
-			t.Errorf("lease %x: %+v", l.ID, ttl)
+			t.Errorf("lease %x: got %+v, want a TTL of 86400 and at most one key", l.ID, ttl)
 		}
 		key := fmt.Sprintf("lease/%s/%08d", s.h.mark, int64(l.ID)-1000) // granted; the put has got no answer
 		if len(ttl.Keys) == 1 {
 			key = string(ttl.Keys[0])
 			if attached[key] == "" {
-				t.Errorf("lease %x says that %s hangs on it, and there is no such key", l.ID, key)
+				t.Errorf("lease %x lists the key %s, which does not exist", l.ID, key)
 			}
 			delete(attached, key)
 		}
@@ -267,7 +269,7 @@ func (s *storeLoads) verifyUsers(t testing.TB, ctx context.Context, who int) {
 	for _, u := range list.Users {
 		if strings.HasPrefix(u, "u-") {
 			if _, twice := have[u]; twice {
-				t.Errorf("user %s is there twice", u)
+				t.Errorf("user %s is listed twice", u)
 			}
 			have[u] = ""
 		}
@@ -278,7 +280,7 @@ func (s *storeLoads) verifyUsers(t testing.TB, ctx context.Context, who int) {
 		t.Errorf("the user's roles on member %d: %v %v", who, role, err)
 	}
 	if st, err := cl.AuthStatus(ctx); err != nil || !st.Enabled {
-		t.Errorf("auth on member %d: %v %v", who, st, err)
+		t.Errorf("auth on member %d: got %v (%v), want it enabled", who, st, err)
 	}
 }
 

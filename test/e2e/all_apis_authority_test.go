@@ -25,11 +25,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	kms "k8s.io/kms/apis/v2"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // authorityLoads are those that speak to the authorities and to the key management.
 type authorityLoads struct {
-	h       *house
+	h       *allAPIs
 	issued  *ledger // common name -> PEM of the certificate
 	revoked *ledger // serial -> ""
 	nodes   *ledger // of the swarm: common name -> PEM
@@ -46,16 +48,16 @@ type authorityLoads struct {
 	first   string   // of the first manager, which bootstrap had certified
 }
 
-func newAuthorityLoads(h *house) *authorityLoads {
+func newAuthorityLoads(h *allAPIs) *authorityLoads {
 	t := h.t
 	a := &authorityLoads{h: h, issued: newLedger(), revoked: newLedger(), nodes: newLedger(), founded: newLedger(), sealed: newLedger()}
-	h.must("ca", "init", "house", "--mode", "self-signed", "--subject", "/O=Example/CN=House", "--profiles", "etcd-client")
-	h.must("ca", "init", "inner")
-	h.must("ca", "init", "outer", "--mode", "external", "--csr-out", filepath.Join(h.given, "outer.csr"))
-	h.must("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
+	h.Must("ca", "init", "corp", "--mode", "self-signed", "--subject", "/O=Example/CN=Corp", "--profiles", "etcd-client")
+	h.Must("ca", "init", "inner")
+	h.Must("ca", "init", "outer", "--mode", "external", "--csr-out", filepath.Join(h.given, "outer.csr"))
+	h.Must("ca", "init", "swarm", "--mode", "self-signed", "--profiles", "swarm-node,server")
 	dir := filepath.Join(h.given, "swarm")
 	var made struct{ Cluster, Serial string }
-	check(t, json.Unmarshal([]byte(h.must("swarm", "bootstrap", "swarm", "--url", loopback(h.cfssl[0]), "--dir", dir, "--output", "json")), &made))
+	check(t, json.Unmarshal([]byte(h.Must("swarm", "bootstrap", "swarm", "--url", h.Members[0].URL(cfsslPort), "--dir", dir, "--output", "json")), &made))
 	a.cluster, a.first = made.Cluster, made.Serial
 	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "swarm-node.crt"), filepath.Join(dir, "swarm-node.key"))
 	check(t, err)
@@ -63,13 +65,11 @@ func newAuthorityLoads(h *house) *authorityLoads {
 	root, err := os.ReadFile(filepath.Join(dir, "swarm-root-ca.crt"))
 	check(t, err)
 	conf := &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: poolOf(t, root), MinVersion: tls.VersionTLS12}
-	for i := range houseSize {
+	for i := range clusterSize {
 		c := &http.Client{Transport: &http.Transport{TLSClientConfig: conf.Clone()}, Timeout: 10 * time.Second}
 		t.Cleanup(c.CloseIdleConnections)
 		a.swarm = append(a.swarm, c)
-		if !h.members[i].log.wait("serving a certificate authority over CFSSL", 60*time.Second) {
-			t.Fatalf("member %d does not serve CFSSL:\n%s", i, tail(h.members[i].log.String()))
-		}
+		h.Members[i].AwaitLog("serving a certificate authority over CFSSL")
 	}
 	conn, err := grpc.NewClient("unix://"+filepath.Join(h.given, "kms.sock"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	check(t, err)
@@ -102,7 +102,7 @@ func (a *authorityLoads) loads() []*task {
 func (a *authorityLoads) found(ctx context.Context, n int) error {
 	name := fmt.Sprintf("f-%d", n) // names of authorities are in logs and URLs
 	var answer struct{ Chain string }
-	err := a.h.onAdmin(ctx, n%houseSize, http.MethodPost, "ca/authorities", map[string]string{"name": name, "mode": "self-signed", "subject": "/O=org-" + a.h.mark + "/CN=f-" + a.h.mark}, &answer)
+	err := a.h.onAdmin(ctx, n%clusterSize, http.MethodPost, "ca/authorities", map[string]string{"name": name, "mode": "self-signed", "subject": "/O=org-" + a.h.mark + "/CN=f-" + a.h.mark}, &answer)
 	return a.founded.wrote(name, firstBlock(answer.Chain), err)
 }
 
@@ -118,7 +118,7 @@ func (a *authorityLoads) verifyFounded(t testing.TB, ctx context.Context, who in
 			continue
 		}
 		if _, twice := have[n.Name]; twice {
-			t.Errorf("the authority %s is there twice", n.Name)
+			t.Errorf("the authority %s is listed twice", n.Name)
 		}
 		have[n.Name] = firstBlock(n.Chain)
 		if len(have) > 8 {
@@ -150,12 +150,12 @@ func request(subject pkix.Name) string {
 // again asks with ask, and if there was no answer once more another member: the same request gets the same certificate.
 func again(ctx context.Context, n int, ask func(context.Context, int) error) error {
 	first, done := context.WithTimeout(ctx, 4*time.Second)
-	err := ask(first, n%houseSize)
+	err := ask(first, n%clusterSize)
 	done()
 	if err == nil {
 		return nil
 	}
-	return ask(ctx, (n+1)%houseSize)
+	return ask(ctx, (n+1)%clusterSize)
 }
 
 func (a *authorityLoads) issue(ctx context.Context, n int) error {
@@ -163,7 +163,7 @@ func (a *authorityLoads) issue(ctx context.Context, n int) error {
 	body := map[string]any{"profile": "etcd-client", "csr": request(pkix.Name{CommonName: name, OrganizationalUnit: []string{"ou-" + a.h.mark}, Organization: []string{"org-" + a.h.mark}})}
 	var answer struct{ Certificate, Serial string }
 	err := again(ctx, n, func(ctx context.Context, member int) error {
-		return a.h.onAdmin(ctx, member, http.MethodPost, "ca/authorities/house/sign", body, &answer)
+		return a.h.onAdmin(ctx, member, http.MethodPost, "ca/authorities/corp/sign", body, &answer)
 	})
 	if err != nil {
 		return a.issued.wrote(name, "", err)
@@ -210,7 +210,7 @@ func (a *authorityLoads) revoke(ctx context.Context, n int) error {
 	serial := a.serials[0]
 	a.serials = a.serials[3:]
 	a.mu.Unlock()
-	err := a.h.onAdmin(ctx, n%houseSize, http.MethodPost, "ca/authorities/house/revoke", map[string]string{"serial": serial, "reason": "superseded"}, nil)
+	err := a.h.onAdmin(ctx, n%clusterSize, http.MethodPost, "ca/authorities/corp/revoke", map[string]string{"serial": serial, "reason": "superseded"}, nil)
 	return a.revoked.wrote(serial, "superseded", err)
 }
 
@@ -227,7 +227,7 @@ func (a *authorityLoads) enrol(ctx context.Context, n int) error {
 		Errors  []struct{ Message string }
 	}
 	err := again(ctx, n, func(ctx context.Context, member int) error {
-		_, err := ask(ctx, a.swarm[member], http.MethodPost, loopback(a.h.cfssl[member])+"/api/v1/cfssl/sign", body, &answer)
+		_, err := ask(ctx, a.swarm[member], http.MethodPost, a.h.Members[member].URL(cfsslPort)+"/api/v1/cfssl/sign", body, &answer)
 		return err
 	})
 	if err == nil && !answer.Success {
@@ -244,7 +244,7 @@ func (a *authorityLoads) seal(ctx context.Context, n int) error {
 			KeyID  string
 			Number int64
 		}
-		if err := a.h.onAdmin(ctx, n%houseSize, http.MethodPost, "kms/rotate", struct{}{}, &status); err != nil {
+		if err := a.h.onAdmin(ctx, n%clusterSize, http.MethodPost, "kms/rotate", struct{}{}, &status); err != nil {
 			return err
 		}
 		if before := a.rotated.Swap(status.Number); status.Number <= before {
@@ -301,7 +301,7 @@ func (a *authorityLoads) certificates(t testing.TB, ctx context.Context, who int
 			t.Errorf("certificate %s of %s: %v", c.Serial, name, err)
 		}
 		if serials[c.Serial] {
-			t.Errorf("serial %s of %s is there twice", c.Serial, name)
+			t.Errorf("serial %s of %s is listed twice", c.Serial, name)
 		}
 		listener := len(leaf.Subject.OrganizationalUnit) == 0 // of CFSSL: a new one at each start
 		if _, twice := have[leaf.Subject.CommonName]; twice && !listener {
@@ -326,7 +326,7 @@ func matches(t testing.TB, what string, l *ledger, have map[string]string) {
 }
 
 func (a *authorityLoads) verifyIssued(t testing.TB, ctx context.Context, who int) {
-	matches(t, fmt.Sprintf("ca issue, member %d", who), a.issued, a.certificates(t, ctx, who, "house"))
+	matches(t, fmt.Sprintf("ca issue, member %d", who), a.issued, a.certificates(t, ctx, who, "corp"))
 }
 
 func (a *authorityLoads) verifyNodes(t testing.TB, ctx context.Context, who int) {
@@ -342,14 +342,14 @@ func (a *authorityLoads) verifyNodes(t testing.TB, ctx context.Context, who int)
 
 func (a *authorityLoads) verifyRevoked(t testing.TB, ctx context.Context, who int) {
 	have := map[string]string{}
-	for _, c := range a.index(t, ctx, who, "house") {
+	for _, c := range a.index(t, ctx, who, "corp") {
 		if c.Status == "revoked" {
 			have[c.Serial] = c.Reason
 		}
 	}
 	a.revoked.compare(t, fmt.Sprintf("ca revoke, member %d", who), have)
 	var list []byte
-	_, err := ask(ctx, a.h.web[who], http.MethodGet, a.h.endpoint(who)+"/holdfast/v1/ca/authorities/house/crl", nil, &list)
+	_, err := ask(ctx, a.h.web[who], http.MethodGet, a.h.Members[who].URL(clustertest.Client)+"/holdfast/v1/ca/authorities/corp/crl", nil, &list)
 	check(t, err)
 	crl, err := x509.ParseRevocationList(list)
 	check(t, err)

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -24,6 +23,8 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
@@ -43,10 +44,10 @@ func (lengths) Unmarshal(data mem.BufferSlice, v any) error {
 }
 
 // rawConn connects to a member without decoding what it answers; every connection reads through wrap.
-func (c *cluster) rawConn(member int, wrap func(net.Conn) net.Conn) *grpc.ClientConn {
+func (c *testCluster) rawConn(member int, wrap func(net.Conn) net.Conn) *grpc.ClientConn {
 	c.t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+strings.TrimPrefix(c.endpoint(member), "https://"),
-		grpc.WithTransportCredentials(credentials.NewTLS(c.tls(c.client))),
+	conn, err := grpc.NewClient("passthrough:///"+c.Members[member].Address(clustertest.Client),
+		grpc.WithTransportCredentials(credentials.NewTLS(c.adminTLS())),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<31-1), grpc.ForceCodecV2(lengths{})),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -61,7 +62,7 @@ func (c *cluster) rawConn(member int, wrap func(net.Conn) net.Conn) *grpc.Client
 }
 
 // fillLists puts total bytes of values of 16 KiB each under "list/".
-func (c *cluster) fillLists(ctx context.Context, total int64) {
+func (c *testCluster) fillLists(ctx context.Context, total int64) {
 	c.t.Helper()
 	const size = 16 << 10
 	cl := c.dial(0)
@@ -76,17 +77,17 @@ func (c *cluster) fillLists(ctx context.Context, total int64) {
 	})
 }
 
-// TestRowLists is row 16: full lists in a loop on the port on which a thousand watchers wait for events.
-func TestRowLists(t *testing.T) {
+// TestScorecardLargeListsLoseNoEvent covers scenario 16 of the scorecard: full lists in a loop on the port on which a thousand watchers wait for events.
+func TestScorecardLargeListsLoseNoEvent(t *testing.T) {
 	size, lists := record.Pick[int64](8<<20, 500<<20), record.Pick(2, 10)
 	watchers, rate, lasts := record.Pick(100, 1000), 200, record.Pick(2*time.Second, time.Minute)
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
+		t.Skip("`make test-scorecard-load` runs it")
 	}
 	if n, err := strconv.ParseInt(os.Getenv("ROW16_BYTES"), 10, 64); err == nil {
 		size = n // ten lists of 500 MB under way take 12 GB of the member, and half as much of this process
 	}
-	c := newCluster(t, 1, "--quota-backend-bytes", strconv.Itoa(8<<30))
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(8<<30))))
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
 	c.fillLists(ctx, size)
@@ -145,9 +146,7 @@ func TestRowLists(t *testing.T) {
 		}
 	}
 	settle := func() []time.Duration {
-		for deadline := time.Now().Add(time.Minute); got.Load() < total && time.Now().Before(deadline); {
-			<-time.After(10 * time.Millisecond)
-		}
+		testkit.Until(t, "every event has arrived", func() bool { return got.Load() >= total })
 		mu.Lock()
 		defer mu.Unlock()
 		d := delays
@@ -187,10 +186,9 @@ func TestRowLists(t *testing.T) {
 	if lost != 0 || wrong.Load() != 0 {
 		t.Errorf("%d events lost, %d doubled or out of order", lost, wrong.Load())
 	}
-	record.Row(t, 16, fmt.Sprintf("%d lists of %d MB in loops beside %d watchers: delay of an event p50 %.1f ms, p99 %.1f ms, max %.1f ms (without lists p99 %.1f ms), %d lost, %d out of order",
-		lists, size>>20, watchers, p(loud, .5), p(loud, .99), p(loud, 1), p(quiet, .99), lost, wrong.Load()),
-		map[string]float64{"p50_ms": p(loud, .5), "p99_ms": p(loud, .99), "max_ms": p(loud, 1), "quiet_p99_ms": p(quiet, .99), "lost": float64(lost), "wrong": float64(wrong.Load()),
-			"lists_done": float64(listed.Load()), "list_bytes": float64(bytes.Load()), "events": float64(total)})
+	t.Logf("%d lists with %d bytes were read", listed.Load(), bytes.Load())
+	record.Target(t, "large-lists", p(loud, .99) <= 150, "With %d repeated lists of %d MB and %s watchers, %d of %s events were lost. Latency was p50 %.0f ms, p99 %.0f ms, maximum %.0f ms (p99 %.0f ms without lists).",
+		lists, size>>20, thousands(watchers), lost, thousands(int(total)), p(loud, .5), p(loud, .99), p(loud, 1), p(quiet, .99))
 }
 
 // slowly reads a kilobyte a second, once it is told to.
@@ -207,12 +205,12 @@ func (s slowly) Read(b []byte) (int, error) {
 	return s.Conn.Read(b[:min(len(b), 1024)])
 }
 
-// TestRowSlowReaders is row 17: clients that request all keys and read only a kilobyte a second must not use more memory than the member's budget,
+// TestScorecardSlowReadersUseBoundedMemory covers scenario 17 of the scorecard: clients that request all keys and read only a kilobyte a second must not use more memory than the member's budget,
 // or block other clients. A client that reads as fast as it can gets one answer that is larger than the budget.
-func TestRowSlowReaders(t *testing.T) {
+func TestScorecardSlowReadersUseBoundedMemory(t *testing.T) {
 	size, readers := record.Pick[int64](16<<20, 1<<30), record.Pick(4, 50)
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
+		t.Skip("`make test-scorecard-load` runs it")
 	}
 	if n, err := strconv.ParseInt(os.Getenv("ROW17_BYTES"), 10, 64); err == nil {
 		size = n
@@ -220,11 +218,11 @@ func TestRowSlowReaders(t *testing.T) {
 	if n, err := strconv.Atoi(os.Getenv("ROW17_READERS")); err == nil {
 		readers = n
 	}
-	c := newCluster(t, 1, "--quota-backend-bytes", strconv.Itoa(8<<30))
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 1, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(8<<30))))
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
 	c.fillLists(ctx, size)
-	base := anonymous(t, c.members[0])
+	base := anonymous(t, c.Members[0].Process)
 	inPieces := c.slowReaders(ctx, readers, "RangeStream", base+8*size)
 	if inPieces.peak > base+512<<20 {
 		t.Errorf("RangeStream to %d slow readers took %d MB above the %d MB before", readers, (inPieces.peak-base)>>20, base>>20)
@@ -238,17 +236,17 @@ func TestRowSlowReaders(t *testing.T) {
 		t.Errorf("Range to %d slow readers took %d MB above the %d MB before", readers, (whole.peak-base)>>20, base>>20)
 	}
 	if cut := c.metric(0, "holdfast_answers_cut_total"); record.Full() && cut == 0 {
-		t.Error("nobody was cut although others waited")
+		t.Error("no slow response was cut, although other clients waited")
 	}
 	above := func(r slowReading) int64 { return (r.peak - base) >> 20 }
-	record.Row(t, 17, fmt.Sprintf("%d readers of 1 kB/s ask for %d MB each, base %d MB. RangeStream: memory %d MB above it, other clients' read and write at most %v, %d readers refused. Range: %d MB, %v, %d; one that reads as fast as it can: %d MB",
-		readers, size>>20, base>>20, above(inPieces), inPieces.others.Round(time.Millisecond), inPieces.refused, above(whole), whole.others.Round(time.Millisecond), whole.refused, (one-base)>>20),
-		map[string]float64{"stream_above_base_mb": float64(above(inPieces)), "above_base_mb": float64(above(whole)), "one_above_base_mb": float64((one - base) >> 20), "base_mb": float64(base >> 20), "stream_others_max_ms": float64(inPieces.others.Milliseconds()),
-			"others_max_ms": float64(whole.others.Milliseconds()), "stream_refused": float64(inPieces.refused), "refused": float64(whole.refused)})
+	t.Logf("%d readers of 1 kB/s ask for %d MB each, base %d MB. RangeStream: memory %d MB above it, other clients' read and write at most %v, %d readers refused. Range: %d MB, %v, %d; one that reads as fast as it can: %d MB",
+		readers, size>>20, base>>20, above(inPieces), inPieces.others.Round(time.Millisecond), inPieces.refused, above(whole), whole.others.Round(time.Millisecond), whole.refused, (one-base)>>20)
+	record.Figure(t, "slow-readers", "With %d readers of %s MB lists, memory grew by %d MB (%d MB with `RangeStream`). Other clients waited at most %s.",
+		readers, thousands(int(size>>20)), above(whole), above(inPieces), rounded(max(whole.others, inPieces.others)))
 }
 
 // largestAnswer asks for the whole list with one Range, reads it as fast as it can, and returns the peak of the member's memory.
-func (c *cluster) largestAnswer(ctx context.Context, limit int64) (peak int64) {
+func (c *testCluster) largestAnswer(ctx context.Context, limit int64) (peak int64) {
 	c.t.Helper()
 	conn := c.rawConn(0, func(c net.Conn) net.Conn { return c })
 	ended := make(chan error, 1)
@@ -259,7 +257,7 @@ func (c *cluster) largestAnswer(ctx context.Context, limit int64) (peak int64) {
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		if peak = max(peak, anonymous(c.t, c.members[0])); peak > limit {
+		if peak = max(peak, anonymous(c.t, c.Members[0].Process)); peak > limit {
 			c.t.Fatalf("stopped at %d MB", peak>>20)
 		}
 		select {
@@ -274,16 +272,11 @@ func (c *cluster) largestAnswer(ctx context.Context, limit int64) (peak int64) {
 }
 
 // metric returns a number that a member shows.
-func (c *cluster) metric(member int, name string) float64 {
+func (c *testCluster) metric(member int, name string) float64 {
 	c.t.Helper()
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: c.tls(c.client)}, Timeout: 10 * time.Second}
-	defer client.CloseIdleConnections()
-	resp, err := client.Get(c.endpoint(member) + "/metrics")
+	_, body, err := c.Members[member].Request(clustertest.Client, "GET /metrics", "")
 	check(c.t, err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	check(c.t, err)
-	for line := range strings.Lines(string(body)) {
+	for line := range strings.Lines(body) {
 		if value, ok := strings.CutPrefix(line, name+" "); ok {
 			n, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
 			check(c.t, err)
@@ -303,7 +296,7 @@ type slowReading struct {
 
 // slowReaders lets readers ask the first member for the whole list with a call of KV and read a kilobyte a second for a while,
 // or until the member's memory passes limit.
-func (c *cluster) slowReaders(ctx context.Context, readers int, call string, limit int64) slowReading {
+func (c *testCluster) slowReaders(ctx context.Context, readers int, call string, limit int64) slowReading {
 	t := c.t
 	t.Helper()
 	asking, stop := context.WithCancel(ctx)
@@ -325,7 +318,7 @@ func (c *cluster) slowReaders(ctx context.Context, readers int, call string, lim
 			}
 		})
 	}
-	r := slowReading{peak: anonymous(t, c.members[0])}
+	r := slowReading{peak: anonymous(t, c.Members[0].Process)}
 	other := c.dial(0)
 	for end := time.Now().Add(record.Pick(3*time.Second, time.Minute)); time.Now().Before(end); {
 		begin := time.Now()
@@ -340,7 +333,7 @@ func (c *cluster) slowReaders(ctx context.Context, readers int, call string, lim
 			break
 		}
 		r.others = max(r.others, time.Since(begin))
-		if r.peak = max(r.peak, anonymous(t, c.members[0])); r.peak > limit {
+		if r.peak = max(r.peak, anonymous(t, c.Members[0].Process)); r.peak > limit {
 			t.Errorf("%s: stopped at %d MB", call, r.peak>>20)
 			break
 		}

@@ -20,24 +20,24 @@ import (
 	"testing"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// TestHouse uses all interfaces of one cluster of three members at the same time, and kills members while each of them is in use. Then it checks
+// TestAllAPIsSurviveKillsAndLeakNoSecret uses all interfaces of one cluster of three members at the same time, and kills members while each of them is in use. Then it checks
 // that no acknowledged write is lost or doubled, that the members are equal in every space, that deletes and compactions of etcd clients affect
-// only etcd's space, that a member that was away catches up, and that no data is readable on a disk or in a log. HOLDFAST_HOUSE is the number of
+// only etcd's space, that a member that was away catches up, and that no data is readable on a disk or in a log. HOLDFAST_ROUNDS is the number of
 // rounds. In each round a member is killed once for every interface.
-func TestHouse(t *testing.T) {
+func TestAllAPIsSurviveKillsAndLeakNoSecret(t *testing.T) {
 	rounds := 1
-	if text := os.Getenv("HOLDFAST_HOUSE"); text != "" {
+	if text := os.Getenv("HOLDFAST_ROUNDS"); text != "" {
 		var err error
 		rounds, err = strconv.Atoi(text)
 		check(t, err)
 	} else if testing.Short() {
-		t.Skip("takes minutes; `make test-house` runs it in full")
+		t.Skip("takes minutes; `make test-all-apis` runs it in full")
 	}
-	h := newHouse(t)
+	h := startAllAPIs(t)
 	h.run()
 	for round := range rounds {
 		for i, l := range h.loads {
@@ -56,9 +56,11 @@ func TestHouse(t *testing.T) {
 	h.killAll()
 	h.verify("after all were killed at once")
 	h.rights()
-	for _, p := range append(h.members, h.agent, h.plugin) {
-		givesNoCore(t, p)
+	for _, m := range h.Members {
+		givesNoCore(t, m.Process)
 	}
+	givesNoCore(t, h.agent)
+	givesNoCore(t, h.plugin)
 	h.wireControl()
 	h.end()
 	h.canary()
@@ -68,23 +70,17 @@ func TestHouse(t *testing.T) {
 	t.Logf("%d kills of members in %d rounds", h.kills, rounds)
 }
 
-// house is a cluster of `holdfast server` with everything that it can serve, an agent and a KMS plugin.
-type house struct {
-	*secured
-	given      string // what users write and keep: configurations, identities, certificates
-	mark       string // in everything that is written
-	args       [][]string
-	peer       []int
-	consul     []int
-	dns        []int
-	serf       []int
-	cfssl      []int
-	agentHTTP  int
+// allAPIs is a cluster of `holdfast server` with everything that it can serve, an agent and a KMS plugin.
+type allAPIs struct {
+	*testCluster
+	given      string            // what users write and keep: configurations, identities, certificates
+	mark       string            // in everything that is written
+	app        *clustertest.Host // runs the agent and the plugin
 	agentArgs  []string
 	pluginArgs []string
-	agent      *process
-	plugin     *process
-	all        []*process // that ever ran, for their logs
+	agent      *testkit.Process
+	plugin     *testkit.Process
+	all        []*testkit.Process // that ever ran, for their logs
 	tls        *tls.Config
 	web        []*http.Client // one for each member
 	local      *http.Client   // to the agent, in the clear on loopback
@@ -104,47 +100,44 @@ type house struct {
 	keys      []string          // of the encryption configuration, oldest first
 }
 
-const houseSize = 3
+const (
+	clusterSize                  = 3
+	cfsslPort   clustertest.Port = "cfssl"
+)
 
-func newHouse(t *testing.T) *house {
+func startAllAPIs(t *testing.T) *allAPIs {
 	t.Helper()
-	base := t.TempDir()
-	h := &house{
-		secured: &secured{t: t, dir: filepath.Join(base, "sealed")}, given: filepath.Join(base, "given"),
+	h := &allAPIs{
+		testCluster: withClients(t, clustertest.New(t, clustertest.Server, clusterSize, clustertest.Listen(clustertest.ConsulHTTP, clustertest.DNS, clustertest.Gossip))), given: testkit.TempDir(t), down: -1,
 		mark: "canary" + rand32(7), rng: rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 3)), secrets: map[string][]byte{},
 		local: &http.Client{Timeout: 10 * time.Second},
 	}
-	for _, dir := range []string{"sealed/tmp", "given"} {
-		check(t, os.MkdirAll(filepath.Join(base, dir), 0o700))
+	check(t, os.Mkdir(h.Path("tmp"), 0o700))
+	h.app = h.NewHost("web1")
+	h.app.Env = []string{"TMPDIR=" + h.Path("tmp")}
+	captured := []int{h.app.Port(clustertest.Gossip)} // DNS and the agent's HTTP API are plaintext
+	for _, p := range []clustertest.Port{clustertest.Client, clustertest.Public, clustertest.Peer, clustertest.ConsulHTTP, clustertest.Gossip, cfsslPort} {
+		captured = append(captured, h.ports(p)...)
 	}
-	ports := freePorts(t, 7*houseSize+3)
-	take := func(n int) []int { p := ports[:n:n]; ports = ports[n:]; return p }
-	h.client, h.public, h.peer, h.consul, h.dns, h.serf, h.cfssl = take(houseSize), take(houseSize), take(houseSize), take(houseSize), take(houseSize), take(houseSize), take(houseSize)
-	h.wire = listenOnWire(t, slices.Concat(h.client, h.public, h.peer, h.consul, h.serf, h.cfssl, ports[2:3])...) // not DNS, nor the agent's own HTTP
+	h.wire = listenOnWire(t, captured...)
 	h.newKey()
 	conf := filepath.Join(h.given, "server.yaml")
 	check(t, os.WriteFile(conf, []byte("raft: {snapshot-count: 1000, snapshot-catchup-entries: 300}\n"), 0o600))
-	for i := range houseSize {
-		args := []string{
-			"server", "--config", conf, "--name", fmt.Sprintf("m%d", i), "--data-dir", h.path(fmt.Sprintf("d%d", i)), "--advertise-host", "127.0.0.1", "--log-level", "debug",
-			"--listen-client", h.endpoint(i), "--listen-public", loopback(h.public[i]), "--listen-peer", loopback(h.peer[i]), "--listen-consul", loopback(h.consul[i]),
-			"--listen-dns", strings.TrimPrefix(loopback(h.dns[i]), "https://"), "--listen-gossip", strings.TrimPrefix(loopback(h.serf[i]), "https://"),
-			"--listen-cfssl", "swarm=" + loopback(h.cfssl[i]), "--encryption-provider-config", h.encryption(i),
+	for i, m := range h.Members {
+		m.Env = h.app.Env
+		m.Flags = append(m.Flags, "--config", conf, "--log-level", "debug", "--listen-cfssl", "swarm="+m.URL(cfsslPort), "--encryption-provider-config", h.encryption(i))
+	}
+	h.Start()
+	for i, m := range h.Members {
+		if h.all = append(h.all, m.Process); i > 0 {
+			h.secrets[fmt.Sprintf("join token %d", i)] = []byte(m.Flags[slices.Index(m.Flags, "--join")+1])
 		}
-		if i > 0 {
-			token := strings.TrimSpace(h.must("token", "create"))
-			h.secrets[fmt.Sprintf("join token %d", i)] = []byte(token)
-			args = append(args, "--join", token)
-		}
-		h.args, h.members = append(h.args, args), append(h.members, nil)
-		h.start(i)
-		h.ready(i)
 	}
 	h.tls, _ = h.issueAside("admin", "boss")
-	for range houseSize {
+	for range clusterSize {
 		h.web = append(h.web, &http.Client{Transport: &http.Transport{TLSClientConfig: h.tls.Clone()}, Timeout: 10 * time.Second})
 	}
-	h.startAgent(take(3))
+	h.startAgent()
 	h.startPlugin()
 	h.store, h.discovery, h.authority = newStoreLoads(h), newDiscoveryLoads(h), newAuthorityLoads(h)
 	h.loads = append(append(h.store.loads(), h.discovery.loads()...), h.authority.loads()...)
@@ -174,15 +167,13 @@ func rand32(n int) string {
 	return string(text)
 }
 
-func loopback(port int) string { return fmt.Sprintf("https://127.0.0.1:%d", port) }
-
 // encryption is the file of member i's encryption configuration.
-func (h *house) encryption(i int) string {
+func (h *allAPIs) encryption(i int) string {
 	return filepath.Join(h.given, fmt.Sprintf("encryption%d.yaml", i))
 }
 
 // newKey puts a new key first into every member's encryption configuration; it is in force once one of them starts.
-func (h *house) newKey() {
+func (h *allAPIs) newKey() {
 	h.t.Helper()
 	key := make([]byte, 32)
 	for i := range key {
@@ -197,100 +188,68 @@ func (h *house) newKey() {
 		fmt.Fprintf(&b, "      - {name: key%d, secret: %s}\n", i, h.keys[i-1])
 	}
 	b.WriteString("  - identity: {}\n")
-	for i := range houseSize {
+	for i := range clusterSize {
 		check(h.t, os.WriteFile(h.encryption(i), []byte(b.String()), 0o600))
 	}
 }
 
-func (h *house) spawn(env []string, args ...string) *process {
+// spawn starts a command, and keeps its log for the search for secrets.
+func (h *allAPIs) spawn(host *clustertest.Host, args ...string) *testkit.Process {
 	h.t.Helper()
-	p := spawn(h.t, append(env, "TMPDIR="+h.path("tmp")), args...)
+	p := host.Spawn(args...)
 	h.all = append(h.all, p)
 	return p
 }
 
-func (h *house) start(i int) {
+func (h *allAPIs) start(i int) {
 	h.t.Helper()
-	h.members[i] = h.spawn(h.env(i), h.args[i]...)
+	h.Members[i].Launch()
+	h.all = append(h.all, h.Members[i].Process)
 	h.down = -1
 }
 
-func (h *house) ready(i int) {
-	h.t.Helper()
-	if !h.members[i].log.wait(readyLine, 60*time.Second) {
-		h.t.Fatalf("member %d did not get ready:\n%s", i, tail(h.members[i].log.String()))
-	}
-}
-
 // issueAside makes a certificate whose files are among what users keep.
-func (h *house) issueAside(authority, name string, more ...string) (*tls.Config, string) {
+func (h *allAPIs) issueAside(authority, name string, more ...string) (*tls.Config, string) {
 	h.t.Helper()
 	dir := filepath.Join(h.given, authority+"-"+name)
-	h.must(append([]string{"ca", "issue", authority, "--name", name, "--out", dir}, more...)...)
-	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
-	check(h.t, err)
-	h.noteKey(authority+" "+name, cert.PrivateKey)
-	ca, err := os.ReadFile(filepath.Join(dir, "ca.pem"))
-	check(h.t, err)
-	return &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: poolOf(h.t, ca), MinVersion: tls.VersionTLS13}, dir
+	h.Must(append([]string{"ca", "issue", authority, "--name", name, "--out", dir}, more...)...)
+	conf := loadIdentity(h.t, dir)
+	h.noteKey(authority+" "+name, conf.Certificates[0].PrivateKey)
+	return conf, dir
 }
 
 // startAgent starts an agent without state, with a certificate of the cluster.
-func (h *house) startAgent(ports []int) {
+func (h *allAPIs) startAgent() {
 	t := h.t
 	t.Helper()
 	_, dir := h.issueAside("agent", "web1", "--profile", "agent")
 	issuer := filepath.Join(h.given, "members.pem")
-	check(t, os.WriteFile(issuer, []byte(h.must("ca", "show", "member", "--output", "pem")), 0o600))
-	key := strings.TrimSpace(h.must("consul", "keygen", "-cluster"))
+	check(t, os.WriteFile(issuer, []byte(h.Must("ca", "show", "member", "--output", "pem")), 0o600))
+	key := strings.TrimSpace(h.Must("consul", "keygen", "-cluster"))
 	raw, err := base64.StdEncoding.DecodeString(key)
 	check(t, err)
 	h.secrets["gossip key"], h.secrets["gossip key, base64"] = raw, []byte(key)
 	var join []string
-	for _, p := range h.serf {
+	for _, p := range h.ports(clustertest.Gossip) {
 		join = append(join, fmt.Sprintf("127.0.0.1:%d", p))
 	}
-	h.agentHTTP = ports[0]
 	data, err := json.Marshal(map[string]any{
-		"node_name": "web1", "bind_addr": "127.0.0.1", "data_dir": h.path("web1.data"), "encrypt": key, "retry_join": join, "retry_interval": "1s", "log_level": "DEBUG",
-		"ports": map[string]any{"http": ports[0], "dns": ports[1], "serf_lan": ports[2]},
+		"node_name": "web1", "bind_addr": "127.0.0.1", "data_dir": h.Path("web1.data"), "encrypt": key, "retry_join": join, "retry_interval": "1s", "log_level": "DEBUG",
+		"ports": map[string]any{"http": h.app.Port(clustertest.ConsulHTTP), "dns": h.app.Port(clustertest.DNS), "serf_lan": h.app.Port(clustertest.Gossip)},
 		"tls":   map[string]any{"internal_rpc": map[string]any{"ca_file": issuer, "cert_file": filepath.Join(dir, "cert.pem"), "key_file": filepath.Join(dir, "key.pem"), "verify_outgoing": true}},
 	})
 	check(t, err)
 	file := filepath.Join(h.given, "web1.json")
 	check(t, os.WriteFile(file, data, 0o600))
 	h.agentArgs = []string{"consul", "agent", "-config-file", file}
-	h.agent = h.spawn(nil, h.agentArgs...)
+	h.agent = h.spawn(h.app, h.agentArgs...)
 }
 
-func (h *house) startPlugin() {
+func (h *allAPIs) startPlugin() {
 	h.t.Helper()
-	h.must("kms", "enroll", "control-plane", "--out", filepath.Join(h.given, "kms"))
-	h.pluginArgs = []string{"kms", "--listen", "unix://" + filepath.Join(h.given, "kms.sock"), "--identity", filepath.Join(h.given, "kms"), "--endpoints", strings.Join(h.endpoints(), ",")}
-	h.plugin = h.spawn(nil, h.pluginArgs...)
-}
-
-func (h *house) endpoints() (all []string) {
-	for i := range houseSize {
-		all = append(all, h.endpoint(i))
-	}
-	return all
-}
-
-// dial returns an etcd client of the given members, or of all.
-func (h *house) dial(members ...int) *clientv3.Client {
-	h.t.Helper()
-	endpoints := h.endpoints()
-	if len(members) > 0 {
-		endpoints = nil
-		for _, m := range members {
-			endpoints = append(endpoints, h.endpoint(m))
-		}
-	}
-	cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: h.tls.Clone(), Logger: zap.NewNop()})
-	check(h.t, err)
-	h.t.Cleanup(func() { cl.Close() })
-	return cl
+	h.Must("kms", "enroll", "control-plane", "--out", filepath.Join(h.given, "kms"))
+	h.pluginArgs = []string{"kms", "--listen", "unix://" + filepath.Join(h.given, "kms.sock"), "--identity", filepath.Join(h.given, "kms"), "--endpoints", strings.Join(h.Endpoints(), ",")}
+	h.plugin = h.spawn(h.app, h.pluginArgs...)
 }
 
 // statusError is an answer that is not 200.
@@ -342,13 +301,13 @@ func ask(ctx context.Context, c *http.Client, method, url string, body, into any
 }
 
 // onConsul asks member i over Consul's HTTP API.
-func (h *house) onConsul(ctx context.Context, i int, method, path string, body, into any) (http.Header, error) {
-	return ask(ctx, h.web[i], method, loopback(h.consul[i])+path, body, into)
+func (h *allAPIs) onConsul(ctx context.Context, i int, method, path string, body, into any) (http.Header, error) {
+	return ask(ctx, h.web[i], method, h.Members[i].URL(clustertest.ConsulHTTP)+path, body, into)
 }
 
 // onAdmin asks member i's administration.
-func (h *house) onAdmin(ctx context.Context, i int, method, path string, body, into any) error {
-	_, err := ask(ctx, h.web[i], method, h.endpoint(i)+"/holdfast/v1/"+path, body, into)
+func (h *allAPIs) onAdmin(ctx context.Context, i int, method, path string, body, into any) error {
+	_, err := ask(ctx, h.web[i], method, h.Members[i].URL(clustertest.Client)+"/holdfast/v1/"+path, body, into)
 	return err
 }
 
@@ -389,7 +348,7 @@ func (l *task) run(ctx context.Context) {
 }
 
 // run starts every load.
-func (h *house) run() {
+func (h *allAPIs) run() {
 	ctx, cancel := context.WithCancel(context.Background())
 	h.stop = cancel
 	for _, l := range h.loads {
@@ -400,49 +359,36 @@ func (h *house) run() {
 }
 
 // rest ends the loads after what they are doing.
-func (h *house) rest() {
+func (h *allAPIs) rest() {
 	h.stop()
 	h.stop = nil
 	h.running.Wait()
 }
 
 // progress waits until a load has got n more acknowledgements.
-func (h *house) progress(l *task, n int64, when string) {
+func (h *allAPIs) progress(l *task, n int64, when string) {
 	h.t.Helper()
 	target := l.acked.Load() + n
-	for end := time.Now().Add(90 * time.Second); l.acked.Load() < target; wait(h.t.Context(), 5*time.Millisecond) {
-		if time.Now().After(end) {
-			h.t.Fatalf("%s %s: nothing was acknowledged for 90 s; last error: %v\n%s", l.name, when, l.lastError(), h.tails())
-		}
+	testkit.Eventually(h.t, l.name+" makes progress "+when, func() error {
 		h.alive()
-	}
+		if got := l.acked.Load(); got < target {
+			return fmt.Errorf("got %d acknowledgements, want %d; last error: %v", got, target, l.lastError())
+		}
+		return nil
+	})
 }
 
-// alive fails the test when a member has ended by itself.
-func (h *house) alive() {
+// alive fails the test when a member exited unexpectedly.
+func (h *allAPIs) alive() {
 	h.t.Helper()
-	for i, m := range h.members {
+	for i, m := range h.Members {
 		if i == h.down {
 			continue
 		}
 		select {
-		case <-m.done:
-			h.t.Fatalf("member %d has ended by itself: %v\n%s", i, m.err, tail(m.log.String()))
+		case <-m.Done():
+			h.t.Fatalf("member %d exited unexpectedly: %v\n%s", i, m.Wait(), m.Log.Tail())
 		default:
 		}
 	}
-}
-
-func (h *house) tails() string {
-	var b strings.Builder
-	for i, m := range h.members {
-		var told []string
-		for line := range strings.Lines(m.log.String()) {
-			if !strings.Contains(line, " debug ") {
-				told = append(told, line)
-			}
-		}
-		fmt.Fprintf(&b, "member %d:\n%s\n", i, tail(strings.Join(told, "")))
-	}
-	return b.String()
 }

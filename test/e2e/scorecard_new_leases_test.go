@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,32 +13,22 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
-// TestRowYoungLeases is row 31: leases are granted through a follower, which applies each before the leader does: that one has
+// TestScorecardNewLeasesCanBeRenewedAtOnce covers scenario 31 of the scorecard: leases are granted through a follower, which applies each before the leader does: that one has
 // watchers to tell and writes to take. They are renewed and looked at in the same moment.
-func TestRowYoungLeases(t *testing.T) {
+func TestScorecardNewLeasesCanBeRenewedAtOnce(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
+		t.Skip("`make test-scorecard-load` runs it")
 	}
 	leases, watchers, writers := record.Pick(200, 2000), record.Pick(1000, 20_000), 32
-	c := newCluster(t, 3)
+	c := withClients(t, clustertest.Start(t, clustertest.Etcd, 3))
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()
-	leader, follower := -1, -1
-	for i := range c.members {
-		r, err := c.dial(i).Status(ctx, c.endpoint(i))
-		check(t, err)
-		if r.Leader == r.Header.MemberId {
-			leader = i
-		} else {
-			follower = i
-		}
-	}
-	if leader < 0 || follower < 0 {
-		t.Fatalf("leader %d, follower %d", leader, follower)
-	}
+	leader := slices.Index(c.Members, c.Leader())
+	follower := (leader + 1) % 3
 
 	watching := c.dial(leader)
 	var told, written atomic.Int64
@@ -58,7 +49,7 @@ func TestRowYoungLeases(t *testing.T) {
 		})
 	}
 	for i := range writers {
-		cl := c.dial(i % len(c.members))
+		cl := c.dial(i % len(c.Members))
 		work.Go(func() {
 			for n := i; load.Err() == nil; n += writers {
 				if _, err := cl.Put(load, fmt.Sprintf("load/%05d", n%watchers), fmt.Sprintf("%0256d", n)); err == nil {
@@ -92,9 +83,9 @@ func TestRowYoungLeases(t *testing.T) {
 		t.Errorf("of %d leases of a minute %d were reported as ended when they were renewed at once, %d when they were looked at", leases, ended.Load(), unknown.Load())
 	}
 	if written.Load() == 0 || told.Load() == 0 {
-		t.Error("nothing was written, or nobody was told: this shows nothing")
+		t.Error("got no writes or no events, want load during the test")
 	}
-	record.Row(t, 31, fmt.Sprintf("%d leases granted through a follower and renewed at once, beside %d watchers on the leader and %.0f writes a second: %d reported as ended",
-		leases, watchers, float64(written.Load())/took, ended.Load()+unknown.Load()),
-		map[string]float64{"leases": float64(leases), "ended": float64(ended.Load() + unknown.Load()), "watchers": float64(watchers), "writes_s": float64(written.Load()) / took})
+	t.Logf("%d leases granted through a follower and renewed at once, beside %d watchers on the leader and %.0f writes a second: %d reported as ended",
+		leases, watchers, float64(written.Load())/took, ended.Load()+unknown.Load())
+	record.Figure(t, "new-leases", "Of %s leases, %d were reported as expired.", thousands(leases), ended.Load()+unknown.Load())
 }

@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -21,60 +22,51 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // verify holds everything that was acknowledged against what each member has, and members against each other.
-func (h *house) verify(when string) {
+func (h *allAPIs) verify(when string) {
 	h.t.Helper()
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 3*time.Minute)
 	defer cancel()
 	h.settle(ctx)
-	for who := range houseSize {
+	for who := range clusterSize {
 		for _, l := range h.loads {
 			l.verify(h.t, ctx, who)
 		}
 	}
 	var out string
 	var err error
-	for range 20 { // members must stand at the same entry to be compared whole
-		if out, err = h.runCommand("debug", "hashes"); err != nil || strings.Contains(out, "everything: equal") {
-			break
-		}
-		wait(ctx, 300*time.Millisecond)
-	}
+	testkit.Until(h.t, "the members are compared at the same entry", func() bool {
+		out, err = h.runCommand("debug", "hashes")
+		return err != nil || strings.Contains(out, "everything: equal")
+	})
 	if err != nil || !strings.Contains(out, "everything: equal") {
 		h.t.Errorf("%s: members are not shown to be equal: %v\n%s", when, err, out)
 	}
 	if h.t.Failed() {
-		h.t.Fatalf("%s: see above\n%s", when, h.tails())
+		h.t.Fatalf("%s: see above", when)
 	}
 	h.t.Logf("%s, all is there and equal (looked at for %v):\n%s", when, time.Since(began).Round(time.Millisecond), out)
 }
 
 // settle waits until every member answers and the watch and the agents have caught up.
-func (h *house) settle(ctx context.Context) {
+func (h *allAPIs) settle(ctx context.Context) {
 	h.t.Helper()
-	for who := range houseSize {
+	for who := range clusterSize {
 		for _, path := range []string{"/v1/catalog/nodes", "/v1/agent/self"} {
-			for {
-				_, err := h.onConsul(ctx, who, http.MethodGet, path, nil, new([]byte))
-				if err == nil {
-					break
-				}
-				if ctx.Err() != nil {
-					h.t.Fatalf("member %d does not answer %s: %v\n%s", who, path, err, h.tails())
-				}
-				wait(ctx, 100*time.Millisecond)
-			}
+			awaitResponse(h.t, h.Members[who], path, contains())
 		}
 	}
-	follow, cancel := context.WithTimeout(ctx, 60*time.Second)
+	follow, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var watch sync.WaitGroup
 	watch.Go(func() { h.store.follow(follow) })
-	for {
+	testkit.Until(h.t, "the watch has seen every acknowledged transaction", func() bool {
 		missing := 0
 		keys := h.store.txns.all()
 		h.store.mu.Lock()
@@ -84,23 +76,20 @@ func (h *house) settle(ctx context.Context) {
 			}
 		}
 		h.store.mu.Unlock()
-		if missing == 0 || follow.Err() != nil {
-			break
-		}
-		wait(follow, 50*time.Millisecond)
-	}
+		return missing == 0
+	})
 	wait(follow, time.Second) // what was sent without an answer, and what agents have to put right
 	cancel()
 	watch.Wait()
 }
 
 // away takes a member away, writes on every path, deletes and compacts all that etcd's clients see, and lets it come back.
-func (h *house) away() {
+func (h *allAPIs) away() {
 	t := h.t
 	t.Helper()
-	late := h.leader()
+	late := slices.Index(h.Members, h.Leader())
 	h.kill(late)
-	stays := []int{(late + 1) % houseSize, (late + 2) % houseSize}
+	stays := []int{(late + 1) % clusterSize, (late + 2) % clusterSize}
 	h.run()
 	for _, l := range h.loads {
 		h.progress(l, 10, "with two members")
@@ -120,7 +109,7 @@ func (h *house) away() {
 	_, err = cl.Compact(ctx, got.Header.Revision, clientv3.WithCompactPhysical())
 	check(t, err)
 	for _, i := range stays {
-		_, err := cl.Defragment(ctx, h.endpoint(i))
+		_, err := cl.Defragment(ctx, h.Members[i].URL(clustertest.Client))
 		check(t, err)
 	}
 	h.store.emptied(got.Header.Revision)
@@ -128,16 +117,14 @@ func (h *house) away() {
 		check(t, h.store.secret(ctx, 1_000_000+i))
 	}
 	h.start(late)
-	h.ready(late)
-	if !h.members[late].log.wait("installed a snapshot", 60*time.Second) {
-		t.Fatalf("the member that was away got no snapshot:\n%s", tail(h.members[late].log.String()))
-	}
+	h.Members[late].AwaitReady()
+	h.Members[late].AwaitLog("installed a snapshot")
 	h.verify("after everything of etcd was deleted and compacted, with a member that was away")
 	// And through it: a certificate, a registration, a key, a value.
-	at := 2_000_000 - 2_000_000%houseSize + late
+	at := 2_000_000 - 2_000_000%clusterSize + late
 	a, d := h.authority, h.discovery
 	for what, step := range []func(context.Context, int) error{a.issue, a.enrol, d.pair, d.lock, d.session, a.issue, a.issue, a.revoke} {
-		if err := step(ctx, at+12*houseSize*what); err != nil {
+		if err := step(ctx, at+12*clusterSize*what); err != nil {
 			t.Errorf("step %d through the member that was away: %v", what, err)
 		}
 	}
@@ -145,7 +132,7 @@ func (h *house) away() {
 }
 
 // bulk writes more entries than the log keeps for who is away.
-func (h *house) bulk(members []int) {
+func (h *allAPIs) bulk(members []int) {
 	h.t.Helper()
 	ctx, cancel := context.WithTimeout(h.t.Context(), 2*time.Minute)
 	defer cancel()
@@ -165,26 +152,26 @@ func (h *house) bulk(members []int) {
 }
 
 // killAll kills every member at once.
-func (h *house) killAll() {
+func (h *allAPIs) killAll() {
 	h.t.Helper()
-	for i := range houseSize {
+	for i := range clusterSize {
 		h.kill(i)
 	}
-	for i := range houseSize {
+	for i := range clusterSize {
 		h.start(i)
 	}
-	for i := range houseSize {
-		h.ready(i)
+	for i := range clusterSize {
+		h.Members[i].AwaitReady()
 	}
 }
 
 // rights asks what must be refused.
-func (h *house) rights() {
+func (h *allAPIs) rights() {
 	t := h.t
 	t.Helper()
 	ctx := t.Context()
 	conf, _ := h.issueAside("client", "reader-"+h.mark)
-	cl, err := clientv3.New(clientv3.Config{Endpoints: h.endpoints(), TLS: conf, Username: "reader-" + h.mark, Password: "p-" + h.mark, Logger: zap.NewNop(), DialTimeout: 10 * time.Second})
+	cl, err := clientv3.New(clientv3.Config{Endpoints: h.Endpoints(), TLS: conf, Username: "reader-" + h.mark, Password: "p-" + h.mark, Logger: zap.NewNop(), DialTimeout: 10 * time.Second})
 	check(t, err)
 	defer cl.Close()
 	if _, err := cl.Put(ctx, "own/"+h.mark, "v"); err != nil {
@@ -197,28 +184,28 @@ func (h *house) rights() {
 		"a stranger's key":    func() error { _, err := cl.Get(ctx, "/registry/"); return err },
 		"everything":          func() error { _, err := cl.Delete(ctx, "", clientv3.WithPrefix()); return err },
 		"a compaction":        func() error { _, err := cl.Compact(ctx, 1); return err },
-		"hashes of the store": func() error { _, err := cl.HashKV(ctx, h.endpoint(0), 0); return err },
+		"hashes of the store": func() error { _, err := cl.HashKV(ctx, h.Members[0].URL(clustertest.Client), 0); return err },
 	} {
 		if err := call(); err == nil || !strings.Contains(err.Error(), "permission denied") {
-			t.Errorf("%s, as a user with one prefix: %v", what, err)
+			t.Errorf("%s, as a user with one prefix: got %v, want permission denied", what, err)
 		}
 	}
 	web := &http.Client{Transport: &http.Transport{TLSClientConfig: conf.Clone()}, Timeout: 10 * time.Second}
 	defer web.CloseIdleConnections()
-	for i := range houseSize {
+	for i := range clusterSize {
 		for _, path := range []string{"hashes", "ca/authorities", "encryption/status", "kms/status", "gossip-key"} {
-			if _, err := ask(ctx, web, http.MethodGet, h.endpoint(i)+"/holdfast/v1/"+path, nil, nil); err == nil {
+			if _, err := ask(ctx, web, http.MethodGet, h.Members[i].URL(clustertest.Client)+"/holdfast/v1/"+path, nil, nil); err == nil {
 				t.Errorf("member %d answers %s to a client", i, path)
 			}
 		}
-		if _, err := ask(ctx, web, http.MethodPut, loopback(h.consul[i])+"/v1/kv/x", "y", nil); err == nil {
+		if _, err := ask(ctx, web, http.MethodPut, h.Members[i].URL(clustertest.ConsulHTTP)+"/v1/kv/x", "y", nil); err == nil {
 			t.Errorf("member %d lets a client write Consul's keys", i)
 		}
 	}
 	list, err := h.dial(0).MemberList(ctx)
 	check(t, err)
-	if len(list.Members) != houseSize {
-		t.Errorf("%d members", len(list.Members))
+	if len(list.Members) != clusterSize {
+		t.Errorf("got %d members, want %d", len(list.Members), clusterSize)
 	}
 	if t.Failed() {
 		t.FailNow()
@@ -226,18 +213,18 @@ func (h *house) rights() {
 }
 
 // end stops everything as an init system would.
-func (h *house) end() {
+func (h *allAPIs) end() {
 	h.t.Helper()
 	h.untend()
-	for name, p := range map[string]*process{"the agent": h.agent, "the plugin": h.plugin, "m0": h.members[0], "m1": h.members[1], "m2": h.members[2]} {
-		if err := p.stop(); err != nil {
-			h.t.Errorf("%s did not end cleanly: %v\n%s", name, err, tail(p.log.String()))
+	for name, p := range map[string]*testkit.Process{"the agent": h.agent, "the plugin": h.plugin, "m0": h.Members[0].Process, "m1": h.Members[1].Process, "m2": h.Members[2].Process} {
+		if err := p.Stop(); err != nil {
+			h.t.Errorf("%s did not exit cleanly: %v\n%s", name, err, p.Log.Tail())
 		}
 	}
 }
 
 // noteKey notes the forms of a private key that must not be found where everything is sealed.
-func (h *house) noteKey(name string, key any) {
+func (h *allAPIs) noteKey(name string, key any) {
 	h.t.Helper()
 	k, ok := key.(*ecdsa.PrivateKey)
 	if !ok {
@@ -268,14 +255,14 @@ const (
 )
 
 // wireControl sends it: not the marker itself, which a log may quote.
-func (h *house) wireControl() {
+func (h *allAPIs) wireControl() {
 	if h.wire != nil {
-		h.wire.control(h.client[0], controlText+h.mark[6:])
+		h.wire.control(h.Members[0].Port(clustertest.Client), controlText+h.mark[6:])
 	}
 }
 
 // canary looks for everything that was written, in each form, in every file of members, agent and plugin, and in every log.
-func (h *house) canary() {
+func (h *allAPIs) canary() {
 	t := h.t
 	t.Helper()
 	needles := formsOf("the marker", []byte(h.mark))
@@ -297,7 +284,7 @@ func (h *house) canary() {
 			}
 		}
 	}
-	check(t, filepath.WalkDir(h.dir, func(path string, d fs.DirEntry, err error) error {
+	check(t, filepath.WalkDir(h.Dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
@@ -307,17 +294,17 @@ func (h *house) canary() {
 		}
 		files, size = files+1, size+int64(len(data))
 		more := keyForms()
-		if rest, _ := filepath.Rel(h.dir, path); strings.HasPrefix(rest, "home") {
+		if rest, _ := filepath.Rel(h.Dir, path); strings.Contains(rest, "/home/") {
 			more = nil // a client context is a user's own key
 		}
 		search(path, append([]byte(filepath.Base(path)+"\n"), data...), more)
 		return nil
 	}))
 	for _, p := range h.all {
-		size += int64(len(p.log.String()))
-		search("the log of "+strings.Join(p.cmd.Args[1:4], " "), []byte(p.log.String()), keyForms())
+		size += int64(len(p.Log.String()))
+		search("the log of "+strings.Join(p.Cmd.Args[1:4], " "), []byte(p.Log.String()), keyForms())
 	}
-	numbers := map[string]float64{"files": float64(files), "logs": float64(len(h.all)), "bytes": float64(size), "secrets": float64(len(h.secrets) + 1), "forms": float64(len(needles)), "kills": float64(h.kills)}
+	packets := 0
 	if h.wire != nil {
 		found, lost := h.wire.search(needles)
 		for what, n := range found {
@@ -328,15 +315,15 @@ func (h *house) canary() {
 			t.Errorf("%s is readable on the wire, %d times", what, n)
 		}
 		if found[wireControl] != 1 {
-			t.Errorf("the capture holds what was sent in the clear %d times: it does not look", found[wireControl])
+			t.Errorf("the capture contains the plaintext control %d times, want 1", found[wireControl])
 		}
-		numbers["packets captured"], numbers["bytes captured"], numbers["packets lost to the capture"] = float64(h.wire.packets), float64(h.wire.bytes), float64(lost)
+		packets = h.wire.packets
+		t.Logf("captured %d packets with %d bytes; the capture dropped %d", packets, h.wire.bytes, lost)
 	}
-	numbers["hits"] = float64(hits)
-	record.Row(t, 24, "canaries in keys, values, users, passwords, tokens, private keys, sessions, services and certificates, after kills, compactions, re-encryption and a snapshot transfer: readable nowhere", numbers)
+	record.Figure(t, "secret-leakage", "A search for %d secrets in %d files, %d logs and %s packets had %d matches.", len(h.secrets)+1, files, len(h.all), thousands(packets), hits)
 	t.Logf("searched %d files and %d logs, %d bytes, for %d forms of %d secrets: %d hits", files, len(h.all), size, len(needles), len(h.secrets)+1, hits)
 	if files < 30 || len(needles) < 60 {
-		t.Errorf("%d files, %d forms: the search did not look", files, len(needles))
+		t.Errorf("searched %d files for %d forms, want at least 30 and 60", files, len(needles))
 	}
 	h.proveNeedles()
 }
@@ -356,7 +343,7 @@ func formsOf(what string, b []byte) map[string][]byte {
 }
 
 // proveNeedles: what is searched for is what stands in the files that users keep, and in every form of what is longer.
-func (h *house) proveNeedles() {
+func (h *allAPIs) proveNeedles() {
 	h.t.Helper()
 	for shift := range 3 {
 		longer := strings.Repeat("x", shift) + h.mark + "tail"

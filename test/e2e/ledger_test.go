@@ -80,12 +80,12 @@ func (l *ledger) compare(t testing.TB, what string, have map[string]string) {
 		got, ok := have[key]
 		switch {
 		case l.gone[key] && ok:
-			complain("%s was removed, with an answer, and is there", key)
+			complain("%s exists after its acknowledged removal", key)
 		case l.gone[key] || l.leaving[key] && !ok:
 		case !ok:
 			complain("%s was acknowledged and is lost", key)
 		case got != value:
-			complain("%s is %q, and %q was written", key, got, value)
+			complain("%s is %q, want %q", key, got, value)
 		}
 	}
 	for key, got := range have {
@@ -95,11 +95,11 @@ func (l *ledger) compare(t testing.TB, what string, have map[string]string) {
 		want, ok := l.maybe[key]
 		switch {
 		case !ok:
-			complain("%s is there, and nobody wrote it", key)
+			complain("%s exists, but was never written", key)
 		case want != got:
-			complain("%s is %q, and %q was written", key, got, want)
+			complain("%s is %q, want %q", key, got, want)
 		case l.gone[key]:
-			complain("%s was removed, with an answer, and is there", key)
+			complain("%s exists after its acknowledged removal", key)
 		}
 	}
 	if complaints > 10 {

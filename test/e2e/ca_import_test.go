@@ -5,14 +5,16 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // typed runs lines as a user types them. `says TEXT COMMAND…` wants a command to succeed and print TEXT, `fails TEXT COMMAND…` to fail with it.
-func (s *secured) typed(script string, env ...string) string {
+func (s *testCluster) typed(script string, env ...string) string {
 	s.t.Helper()
 	cmd := exec.Command("bash", "-c", `set -eE; trap 'echo "failed: $BASH_COMMAND"' ERR
 holdfast() { "$BIN" "$@"; }
@@ -21,7 +23,7 @@ fails() { ! out=$("${@:2}" 2>&1) && [[ $out == *$1* ]] || { echo "${*:2}: want a
 ec='-newkey ec -pkeyopt ec_paramgen_curve:P-256'
 echo 'open sesame' > word; echo wrong > wrong
 `+script)
-	cmd.Dir, cmd.Env = s.dir, append(append(env, "PATH="+os.Getenv("PATH"), "BIN="+build(s.t).holdfast), s.env(0)...)
+	cmd.Dir, cmd.Env = s.Dir, slices.Concat(s.Admin.Command().Env, env, []string{"BIN=" + clustertest.Binary(s.t)})
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		s.t.Fatalf("%v\n%s", err, out)
@@ -72,10 +74,10 @@ done
 $sub -revoke bad.pem -crl_reason keyCompromise; $sub -gencrl -out before.crl; $root -gencrl -out ca/crl.pem
 `
 
-// TestMoveInOpenSSL: who trusts the files from before sees the same authority, and openssl's index comes out as it went in.
-func TestMoveInOpenSSL(t *testing.T) {
+// TestImportedOpenSSLCAKeepsItsIndex: who trusts the files from before sees the same authority, and openssl's index comes out as it went in.
+func TestImportedOpenSSLCAKeepsItsIndex(t *testing.T) {
 	t.Parallel()
-	newSecured(t, 1).typed(byHand + `
+	withClients(t, clustertest.Start(t, clustertest.Server, 1)).typed(byHand + `
 fails --password-file holdfast ca import sub ca/sub
 fails 'password does not decrypt' holdfast ca import sub ca/sub --password-file wrong
 fails 'password does not decrypt' holdfast ca import top ca --password-file wrong
@@ -116,10 +118,10 @@ holdfast rotate ca top
 `)
 }
 
-// TestMoveInPKCS12: authorities out of openssl's files, and certificates into files that openssl opens.
-func TestMoveInPKCS12(t *testing.T) {
+// TestPKCS12FilesInteroperateWithOpenSSL: authorities out of openssl's files, and certificates into files that openssl opens.
+func TestPKCS12FilesInteroperateWithOpenSSL(t *testing.T) {
 	t.Parallel()
-	newSecured(t, 1).typed(byHand + `
+	withClients(t, clustertest.Start(t, clustertest.Server, 1)).typed(byHand + `
 for form in '' '-keypbe PBE-SHA1-3DES -certpbe PBE-SHA1-3DES -macalg sha1'; do
 openssl pkcs12 -export $form -in chain.pem -inkey ca/sub/key.pem -passin 'pass:open sesame' -passout file:word -out sub.p12
 fails 'password does not decrypt' holdfast ca import sub sub.p12 --password-file wrong
@@ -144,10 +146,10 @@ says TripleDES openssl pkcs12 -info -in b.p12 -passin file:word -noout
 `)
 }
 
-// TestMoveInCopy: the copy from the safe comes into another cluster, but not damaged, and not without a word on later revocations.
-func TestMoveInCopy(t *testing.T) {
+// TestExportedCAKeepsLaterRevocations: the copy from the safe comes into another cluster, but not damaged, and not without a word on later revocations.
+func TestExportedCAKeepsLaterRevocations(t *testing.T) {
 	t.Parallel()
-	newSecured(t, 1).typed(`
+	withClients(t, clustertest.Start(t, clustertest.Server, 1)).typed(`
 there() { env "$THERE" "$BIN" "$@"; }
 holdfast ca init web
 for n in good bad late; do holdfast ca issue web --profile client --name $n --out $n; done
@@ -177,7 +179,7 @@ $verify good/cert.pem new/cert.pem
 for n in bad late; do fails 'certificate revoked' $verify $n/cert.pem; done
 holdfast ca import web web.age --code-file code --as-of-copy
 says '2 revoked' holdfast ca show web
-`, "THERE="+newSecured(t, 1).env(0)[0])
+`, "THERE=HOME="+clustertest.Start(t, clustertest.Server, 1).Admin.Path("home"))
 }
 
 func movingIn(t *testing.T) int {
@@ -188,10 +190,10 @@ func movingIn(t *testing.T) int {
 	return n
 }
 
-// TestMoveInPrograms: easy-rsa, keytool and age.
-func TestMoveInPrograms(t *testing.T) {
+// TestCAImportWorksWithEasyRSAKeytoolAndAge: easy-rsa, keytool and age.
+func TestCAImportWorksWithEasyRSAKeytoolAndAge(t *testing.T) {
 	movingIn(t)
-	newSecured(t, 1).typed(`
+	withClients(t, clustertest.Start(t, clustertest.Server, 1)).typed(`
 easy='/usr/share/easy-rsa/easyrsa --batch'
 $easy init-pki; echo 'set_var EASYRSA_CERT_EXPIRE 200' >> pki/vars; $easy build-ca nopass
 $easy build-server-full vpn nopass; $easy build-client-full ann nopass; cp pki/issued/ann.crt .; $easy revoke ann; $easy gen-crl
@@ -220,11 +222,11 @@ age -d -i safe.key vpn.age | tail -c +7 | head -c -64 | zstd -d | grep -c 'BEGIN
 `)
 }
 
-// TestMoveInLarge: a large index, of which every second line is revoked. The first import is killed.
-func TestMoveInLarge(t *testing.T) {
+// TestCAImportOfLargeIndexResumesAfterKill: a large index, of which every second line is revoked. The first import is killed.
+func TestCAImportOfLargeIndexResumesAfterKill(t *testing.T) {
 	n := movingIn(t)
-	s := newSecured(t, 1)
-	f, err := os.Create(filepath.Join(s.dir, "index.txt"))
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
+	f, err := os.Create(s.Path("index.txt"))
 	check(t, err)
 	w := bufio.NewWriter(f)
 	for i := range n {
@@ -245,5 +247,5 @@ echo "server: $(( ($(cpu)-before)*10 )) ms of CPU, $(grep VmHWM /proc/$SERVER/st
 until holdfast ca show large | grep ' revoked'; do kill -0 $SERVER; done
 holdfast ca crl large --out large.crl
 test $(openssl crl -in large.crl -CAfile ca.crt -noout -text | grep -c 'Serial Number') = $((N/2))
-`, fmt.Sprint("N=", n), fmt.Sprint("SERVER=", s.members[0].cmd.Process.Pid))))
+`, fmt.Sprint("N=", n), fmt.Sprint("SERVER=", s.Members[0].Pid()))))
 }

@@ -21,6 +21,8 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
@@ -155,26 +157,39 @@ func floods() []flood {
 	}
 }
 
-// TestRowFloods is row 20: clients that open connections or streams and then send nothing must not use unlimited memory or descriptors, or block
+// TestScorecardConnectionFloodsUseBoundedMemory covers scenario 20 of the scorecard: clients that open connections or streams and then send nothing must not use unlimited memory or descriptors, or block
 // other clients.
-func TestRowFloods(t *testing.T) {
+func TestScorecardConnectionFloodsUseBoundedMemory(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
+		t.Skip("`make test-scorecard-load` runs it")
 	}
 	var limit syscall.Rlimit
 	check(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
 	limit.Cur = limit.Max
 	check(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit))
+	var total floodResults
 	for _, f := range floods() {
 		f.n = min(f.n, int(limit.Cur)-1000) // this process has other files
-		t.Run(strings.ReplaceAll(f.name, " ", "-"), func(t *testing.T) { runFlood(t, f) })
+		t.Run(strings.ReplaceAll(f.name, " ", "-"), func(t *testing.T) { runFlood(t, f, &total) })
 	}
+	record.Figure(t, "connection-floods", "In %d kinds of flood, memory grew by at most %d MB, and %d legitimate requests failed. The member recovered within %s.",
+		len(total.latencies), total.memory>>20, total.failed, rounded(total.recovery))
+	record.Target(t, "flood-latency", !total.slowed, "The p99 latency was %s. Without a flood, it was at most %s.", strings.Join(total.latencies, ", "), rounded(total.quiet))
 }
 
-func runFlood(t *testing.T, f flood) {
-	s := newSecured(t, 1)
+// floodResults holds the worst results of all floods.
+type floodResults struct {
+	memory          int64
+	failed          int
+	recovery, quiet time.Duration
+	latencies       []string
+	slowed          bool // a flood has more than doubled the p99 latency
+}
+
+func runFlood(t *testing.T, f flood, total *floodResults) {
+	s := withClients(t, clustertest.Start(t, clustertest.Server, 1))
 	conf, _ := s.issue("client", "flood")
-	admin, err := clientv3.New(clientv3.Config{Endpoints: []string{s.endpoint(0)}, TLS: conf.Clone(), DialTimeout: 10 * time.Second, Logger: zap.NewNop()})
+	admin, err := clientv3.New(clientv3.Config{Endpoints: []string{s.Members[0].URL(clustertest.Client)}, TLS: conf.Clone(), DialTimeout: 10 * time.Second, Logger: zap.NewNop()})
 	check(t, err)
 	defer admin.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
@@ -207,7 +222,7 @@ func runFlood(t *testing.T, f flood) {
 		check(t, err)
 	}
 	quiet, _ := measure(record.Pick(time.Second, 5*time.Second))
-	base, descriptors := anonymous(t, s.members[0]), openFiles(t, s.members[0])
+	base, descriptors := anonymous(t, s.Members[0].Process), openFiles(t, s.Members[0].Process)
 
 	flooding, stop := context.WithCancel(ctx)
 	var work sync.WaitGroup
@@ -217,7 +232,7 @@ func runFlood(t *testing.T, f flood) {
 			running.Add(1)
 			defer running.Add(-1)
 			for flooding.Err() == nil { // whoever is thrown out comes again
-				f.one(flooding, strings.TrimPrefix(s.endpoint(0), "https://"), conf)
+				f.one(flooding, s.Members[0].Address(clustertest.Client), conf)
 				select {
 				case <-flooding.Done():
 				case <-time.After(100 * time.Millisecond):
@@ -231,7 +246,7 @@ func runFlood(t *testing.T, f flood) {
 	go func() {
 		defer close(sampled)
 		for flooding.Err() == nil {
-			peak, files = max(peak, anonymous(t, s.members[0])), max(files, openFiles(t, s.members[0]))
+			peak, files = max(peak, anonymous(t, s.Members[0].Process)), max(files, openFiles(t, s.Members[0].Process))
 			<-time.After(50 * time.Millisecond)
 		}
 	}()
@@ -251,18 +266,20 @@ func runFlood(t *testing.T, f flood) {
 		t.Errorf("%d requests of a good client failed", failed)
 	}
 	if peak-base > 512<<20 {
-		t.Errorf("%d MB of memory above the %d MB before", (peak-base)>>20, base>>20)
+		t.Errorf("memory grew by %d MB from %d MB, want at most 512 MB", (peak-base)>>20, base>>20)
 	}
 	if recovered < 0 {
 		t.Error("the member did not recover within a minute")
 	}
-	record.Row(t, 20, fmt.Sprintf("%d × %s: memory %d MB above %d MB, %d descriptors above %d, a good client's p99 %v (before: %v), %d of its requests failed, recovered after %v",
-		f.n, f.name, (peak-base)>>20, base>>20, files-descriptors, descriptors, loud.Round(100*time.Microsecond), quiet.Round(100*time.Microsecond), failed, recovered.Round(100*time.Millisecond)),
-		map[string]float64{"n": float64(f.n), "above_base_mb": float64((peak - base) >> 20), "descriptors": float64(files - descriptors), "p99_ms": loud.Seconds() * 1000, "quiet_p99_ms": quiet.Seconds() * 1000, "failed": float64(failed), "recovered_s": recovered.Seconds()})
+	t.Logf("%d × %s: memory %d MB above %d MB, %d descriptors above %d, a good client's p99 %v (before: %v), %d of its requests failed, recovered after %v",
+		f.n, f.name, (peak-base)>>20, base>>20, files-descriptors, descriptors, loud.Round(100*time.Microsecond), quiet.Round(100*time.Microsecond), failed, recovered.Round(100*time.Millisecond))
+	total.memory, total.failed = max(total.memory, peak-base), total.failed+failed
+	total.recovery, total.quiet = max(total.recovery, recovered), max(total.quiet, quiet)
+	total.latencies, total.slowed = append(total.latencies, rounded(loud)+" with "+f.name), total.slowed || loud > 2*quiet
 }
 
-func openFiles(t *testing.T, p *process) int {
-	names, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.cmd.Process.Pid))
+func openFiles(t *testing.T, p *testkit.Process) int {
+	names, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.Pid()))
 	if errors.Is(err, os.ErrNotExist) {
 		return 0
 	}

@@ -11,11 +11,14 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // discoveryLoads are those that speak Consul.
 type discoveryLoads struct {
-	h         *house
+	h         *allAPIs
 	pairs     *ledger
 	sessions  *ledger
 	locks     *ledger            // key -> session that holds it
@@ -33,7 +36,7 @@ type discoveryLoads struct {
 // outside is a node that nobody runs: what is registered for it lives until it is deregistered.
 const outside = "outside"
 
-func newDiscoveryLoads(h *house) *discoveryLoads {
+func newDiscoveryLoads(h *allAPIs) *discoveryLoads {
 	d := &discoveryLoads{h: h, pairs: newLedger(), sessions: newLedger(), locks: newLedger(), nodes: map[string]*ledger{}}
 	for _, node := range []string{outside, "m0", "m1", "m2", "web1"} {
 		d.nodes[node] = newLedger()
@@ -41,18 +44,8 @@ func newDiscoveryLoads(h *house) *discoveryLoads {
 	t := h.t
 	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
 	defer cancel()
-	for i := range houseSize { // until gossip has made them known
-		for {
-			var nodes []struct{ Node string }
-			_, err := h.onConsul(ctx, i, http.MethodGet, "/v1/catalog/nodes", nil, &nodes)
-			if err == nil && len(nodes) == houseSize+1 {
-				break
-			}
-			if ctx.Err() != nil {
-				t.Fatalf("the members and the agent do not get into the catalog: %v %v\n%s", nodes, err, h.tails())
-			}
-			wait(ctx, 100*time.Millisecond)
-		}
+	for i := range clusterSize { // until gossip has made them known
+		awaitResponse(t, h.Members[i], "/v1/catalog/nodes", contains(`"m0"`, `"m1"`, `"m2"`, `"web1"`))
 	}
 	_, err := h.onConsul(ctx, 0, http.MethodPut, "/v1/catalog/register", map[string]any{"Node": outside, "Address": "192.0.2.1"}, nil)
 	check(t, err)
@@ -99,7 +92,7 @@ func (d *discoveryLoads) loads() []*task {
 	}
 }
 
-// put asks for a put that must be done: a refusal is an error of the house.
+// put asks for a put that must be done: a refusal is a failure of the test.
 func (d *discoveryLoads) put(ctx context.Context, member int, path, value string) error {
 	var ok bool
 	_, err := d.h.onConsul(ctx, member, http.MethodPut, path, value, &ok)
@@ -113,21 +106,21 @@ func (d *discoveryLoads) put(ctx context.Context, member int, path, value string
 func (d *discoveryLoads) pair(ctx context.Context, n int) error {
 	key := func(n int) string { return fmt.Sprintf("kv/%s/%08d", d.h.mark, n) }
 	if n%4 == 3 {
-		_, err := d.h.onConsul(ctx, n%houseSize, http.MethodDelete, "/v1/kv/"+key(n-1), nil, nil)
+		_, err := d.h.onConsul(ctx, n%clusterSize, http.MethodDelete, "/v1/kv/"+key(n-1), nil, nil)
 		return d.pairs.removed(key(n-1), err)
 	}
 	value := fmt.Sprintf("c-%s-%d", d.h.mark, n)
-	return d.pairs.wrote(key(n), value, d.put(ctx, n%houseSize, "/v1/kv/"+key(n)+"?cas=0&flags="+strconv.Itoa(n), value))
+	return d.pairs.wrote(key(n), value, d.put(ctx, n%clusterSize, "/v1/kv/"+key(n)+"?cas=0&flags="+strconv.Itoa(n), value))
 }
 
 // lock acquires keys; every third is released in the next step.
 func (d *discoveryLoads) lock(ctx context.Context, n int) error {
 	key := func(n int) string { return fmt.Sprintf("lock/%s/%08d", d.h.mark, n) }
 	if n%3 == 2 {
-		_, err := d.h.onConsul(ctx, n%houseSize, http.MethodPut, "/v1/kv/"+key(n-1)+"?release="+d.holder, "", nil)
+		_, err := d.h.onConsul(ctx, n%clusterSize, http.MethodPut, "/v1/kv/"+key(n-1)+"?release="+d.holder, "", nil)
 		return d.locks.removed(key(n-1), err)
 	}
-	return d.locks.wrote(key(n), d.holder, d.put(ctx, n%houseSize, "/v1/kv/"+key(n)+"?acquire="+d.holder, "h-"+d.h.mark))
+	return d.locks.wrote(key(n), d.holder, d.put(ctx, n%clusterSize, "/v1/kv/"+key(n)+"?acquire="+d.holder, "h-"+d.h.mark))
 }
 
 // kvEntry is a pair as Consul's API shows it.
@@ -156,7 +149,7 @@ func (d *discoveryLoads) contend(me int) func(context.Context, int) error {
 	mine := d.contender[me]
 	lock, count := "hot/"+d.h.mark, "count/"+d.h.mark
 	return func(ctx context.Context, n int) error {
-		member := n % houseSize
+		member := n % clusterSize
 		var ok bool
 		if _, err := d.h.onConsul(ctx, member, http.MethodPut, "/v1/kv/"+lock+"?acquire="+mine, mine, &ok); err != nil {
 			return err // it may hold it now: then the next acquire says so
@@ -165,11 +158,11 @@ func (d *discoveryLoads) contend(me int) func(context.Context, int) error {
 			return nil // the other one has it
 		}
 		if !d.inside.CompareAndSwap(0, 1) {
-			d.h.t.Error("two hold the same lock")
+			d.h.t.Error("two sessions hold the same lock")
 		}
 		defer d.inside.Store(0)
 		for try := range 60 { // until it is known whether the count was written; nobody else may write it meanwhile
-			done, err := d.count(ctx, (member+try)%houseSize, count)
+			done, err := d.count(ctx, (member+try)%clusterSize, count)
 			if done {
 				break
 			}
@@ -202,7 +195,7 @@ func (d *discoveryLoads) count(ctx context.Context, member int, key string) (don
 		return true, nil
 	case want - 1:
 	default:
-		d.h.t.Errorf("the count is %d, and was %d", now, want-1)
+		d.h.t.Errorf("the count is %d, want %d", now, want-1)
 	}
 	var ok bool
 	if _, err := d.h.onConsul(ctx, member, http.MethodPut, fmt.Sprintf("/v1/kv/%s?cas=%d", key, index), strconv.FormatInt(want, 10), &ok); err != nil || !ok {
@@ -225,11 +218,11 @@ func (d *discoveryLoads) session(ctx context.Context, n int) error {
 		d.sessions.mu.Unlock()
 	}
 	if last != "" {
-		_, err := d.h.onConsul(ctx, n%houseSize, http.MethodPut, "/v1/session/destroy/"+last, nil, nil)
+		_, err := d.h.onConsul(ctx, n%clusterSize, http.MethodPut, "/v1/session/destroy/"+last, nil, nil)
 		return d.sessions.removed(last, err)
 	}
 	name := fmt.Sprintf("s%d", n)
-	id, err := d.createSession(ctx, n%houseSize, name, "")
+	id, err := d.createSession(ctx, n%clusterSize, name, "")
 	if err != nil {
 		id = "unknown " + name // its id was in the answer
 	}
@@ -240,7 +233,7 @@ func (d *discoveryLoads) session(ctx context.Context, n int) error {
 func (d *discoveryLoads) renew(ctx context.Context) {
 	for n := 0; ctx.Err() == nil; n++ {
 		call, done := context.WithTimeout(ctx, 5*time.Second)
-		_, err := d.h.onConsul(call, n%houseSize, http.MethodPut, "/v1/session/renew/"+d.beating, nil, nil)
+		_, err := d.h.onConsul(call, n%clusterSize, http.MethodPut, "/v1/session/renew/"+d.beating, nil, nil)
 		done()
 		var s *statusError
 		if errors.As(err, &s) && s.status == http.StatusNotFound {
@@ -256,7 +249,7 @@ func (d *discoveryLoads) follow(ctx context.Context) {
 	index := uint64(0)
 	for n := 0; ctx.Err() == nil; n++ {
 		call, done := context.WithTimeout(ctx, 8*time.Second)
-		head, err := d.h.onConsul(call, n%houseSize, http.MethodGet, fmt.Sprintf("/v1/catalog/services?index=%d&wait=2s", index), nil, new([]byte))
+		head, err := d.h.onConsul(call, n%clusterSize, http.MethodGet, fmt.Sprintf("/v1/catalog/services?index=%d&wait=2s", index), nil, new([]byte))
 		done()
 		if err == nil {
 			now, err := strconv.ParseUint(head.Get("X-Consul-Index"), 10, 64)
@@ -281,7 +274,7 @@ func (d *discoveryLoads) service(ctx context.Context, n int) error {
 	old := fmt.Sprintf("svc-%s-%d", d.h.mark, k-1)
 	remove := k%4 == 3
 	if kind == 0 {
-		member := k % houseSize
+		member := k % clusterSize
 		if remove {
 			_, err := d.h.onConsul(ctx, member, http.MethodPut, "/v1/catalog/deregister", map[string]any{"Node": outside, "ServiceID": old}, nil)
 			return d.nodes[outside].removed(old, err)
@@ -293,11 +286,11 @@ func (d *discoveryLoads) service(ctx context.Context, n int) error {
 		return d.nodes[outside].wrote(id, said, err)
 	}
 	node, call := "web1", func(path string, body any) error {
-		_, err := ask(ctx, d.h.local, http.MethodPut, fmt.Sprintf("http://127.0.0.1:%d%s", d.h.agentHTTP, path), body, nil)
+		_, err := ask(ctx, d.h.local, http.MethodPut, fmt.Sprintf("http://127.0.0.1:%d%s", d.h.app.Port(clustertest.ConsulHTTP), path), body, nil)
 		return err
 	}
 	if kind == 1 {
-		member := (k / 4) % houseSize
+		member := (k / 4) % clusterSize
 		node, call = fmt.Sprintf("m%d", member), func(path string, body any) error {
 			_, err := d.h.onConsul(ctx, member, http.MethodPut, path, body, nil)
 			return err
@@ -355,13 +348,10 @@ func (d *discoveryLoads) verifyLocks(t testing.TB, ctx context.Context, who int)
 	}
 	d.locks.compare(t, fmt.Sprintf("consul lock, member %d", who), have)
 	if left := d.list(t, ctx, who, "silent/"); len(left) != 0 {
-		for range 100 { // nobody renews it; it may have been renewed by a change of leader
-			if entry, err := d.get(ctx, who, "silent/"+d.h.mark); err == nil && entry == nil {
-				return
-			}
-			wait(ctx, 300*time.Millisecond)
-		}
-		t.Errorf("the lock of a session that nobody renews is held: %+v", left)
+		testkit.Until(t, "the lock of the session that is not renewed expires", func() bool { // a new leader restarts its TTL
+			entry, err := d.get(ctx, who, "silent/"+d.h.mark)
+			return err == nil && entry == nil
+		})
 	}
 }
 
@@ -446,12 +436,12 @@ func (d *discoveryLoads) verifyNames(t testing.TB, ctx context.Context, who int)
 	var own, agent []struct{ Node, ServiceID string }
 	_, err := d.h.onConsul(ctx, who, http.MethodGet, path, nil, &own)
 	check(t, err)
-	_, err = ask(ctx, d.h.local, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d%s", d.h.agentHTTP, path), nil, &agent)
+	_, err = ask(ctx, d.h.local, http.MethodGet, fmt.Sprintf("http://127.0.0.1:%d%s", d.h.app.Port(clustertest.ConsulHTTP), path), nil, &agent)
 	check(t, err)
 	if len(own) < 3 || fmt.Sprint(own) != fmt.Sprint(agent) {
 		t.Errorf("member %d has %d instances, the agent says %d", who, len(own), len(agent))
 	}
-	dns := (&consulCluster{t: d.h.t, dns: d.h.dns}).resolver(who)
+	dns := resolver(d.h.Members[who])
 	hosts, err := dns.LookupHost(ctx, "web-"+d.h.mark+"-1.service.consul.")
 	if err != nil || len(hosts) != 2 || !slices.Contains(hosts, "192.0.2.1") { // the node that nobody runs, and the loopback address of all others
 		t.Errorf("DNS of member %d: %v %v", who, hosts, err)
