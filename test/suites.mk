@@ -95,8 +95,11 @@ test-robustness-quick: ## Run two scenarios of the robustness suite once
 
 ##@ End-to-end tests
 
-test-e2e: build ## Run the end-to-end tests in test/e2e
-	cd test && $(GO) test -count=1 -v -timeout 30m ./e2e
+# Each target that runs test/e2e selects its tests by a prefix that no other target uses.
+# test-suites-quick runs the remaining tests, which -short does not affect. FLIPS is the number of
+# corrupted positions (default 60 on one member, and 12 in a cluster).
+test-e2e: build ## Compare and exchange data with etcd, corrupt files, and run the demo
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(if $(FLIPS),HOLDFAST_FLIPS=$(FLIPS)) $(GO) test -count=1 -v -parallel 2 -timeout 30m -run '^Test(Etcd|Corruption|Demo)' ./e2e
 
 # Some commands require root, and are skipped otherwise.
 test-guides: build ## Run the commands in the tutorials and check their output
@@ -115,17 +118,17 @@ test-migration: $(if $(HOLDFAST_BIN),,build) ## Migrate from five etcd releases 
 
 # Builds the server from its Go module.
 test-s3: build ## Test backups against a real S3 server
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -run TestS3 ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -run '^TestS3' ./e2e
 
 # Requires Prometheus (apt-get install prometheus).
 test-alerts: build ## Check that Prometheus raises alerts for a broken cluster
 	promtool check rules deploy/prometheus/alerts.yaml
 	cd deploy/prometheus && promtool test rules alerts_test.yaml
-	cd test && $(GO) test -count=1 -v -timeout 20m -run 'TestAlerts$$' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 20m -run '^TestAlerts' ./e2e
 
 # Replaces both running and failed servers, in three rounds.
 test-consul-servers: build ## Replace three Consul servers one by one during writes
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run 'TestConsulServersReplaced$$' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^TestConsulServers' ./e2e
 
 # Requires tcpdump and permission to capture on the loopback interface. The capture is restricted to
 # the test's own ports.
@@ -147,14 +150,10 @@ test-oracle-consul: ## Check Consul against the same model of ACLs
 
 ##@ Certificate and key tests
 
-# Revokes 20 times on three members.
-test-revocation: build ## Measure how fast a revocation closes 200 connections
-	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_REVOCATION=1 $(GO) test -count=1 -v -timeout 30m -run 'TestRevocation$$' ./e2e
-
-# Revokes 1,000 connections 50 times, and writes while a CRL is signed. REVOKED sets the number of
-# revoked serial numbers. Requires openssl.
-test-revocation-million: build ## Test revocation with a CRL of a million entries
-	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_REVOKED=$(or $(REVOKED),1000000) $(GO) test -count=1 -v -timeout 60m -run 'TestRevocationMillion$$' ./e2e
+# Revokes 200 connections 20 times. Then imports a CRL of REVOKED entries (default a million), revokes
+# 1,000 connections 50 times, and writes while the CRL is signed. Requires openssl.
+test-revocation: build ## Measure how fast a revocation closes connections
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_REVOCATION=1 HOLDFAST_REVOKED=$(or $(REVOKED),1000000) $(GO) test -count=1 -v -timeout 90m -run '^TestRevocation' ./e2e
 
 # Builds step and go-discover from their Go modules. Requires root, certbot, lego, caddy, strongSwan's
 # pki, node, pwsh and jq.
@@ -164,40 +163,43 @@ test-programs: build ## Run real ACME, EST and HTTP clients, and cloud auto-join
 
 # Requires cfssl and curl (apt-get install golang-cfssl curl).
 test-cfssl: build ## Test the real cfssl as a client of a grant
-	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_CFSSL=1 $(GO) test -count=1 -v -run 'TestCFSSLClient$$' ./e2e
+	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_CFSSL=1 $(GO) test -count=1 -v -run '^TestCFSSL' ./e2e
 
 # Also tests age and an index of RECORDS lines (default 100000). Requires Debian's easy-rsa, age,
 # zstd and a JRE.
 test-moving-in: build ## Import CAs from easy-rsa and keytool
-	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_MOVING_IN=$(or $(RECORDS),100000) $(GO) test -count=1 -v -timeout 60m -run 'TestMoveIn' ./e2e
+	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_MOVING_IN=$(or $(RECORDS),100000) $(GO) test -count=1 -v -timeout 60m -run '^TestCAImport' ./e2e
 
 # Also kills members during ROUNDS rotations (default 20). Requires kube-apiserver in PATH or in
 # KUBE_APISERVER.
 test-rotation: engine-tools build ## Rotate root CAs under etcd, dockerd, nginx and kube-apiserver
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_ROTATION=$(or $(ROUNDS),20) $(GO) test -count=1 -v -timeout 60m -run '^Test(RootRotation|RotateAll|RotationKilled)$$' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_ROTATION=$(or $(ROUNDS),20) $(GO) test -count=1 -v -timeout 60m -run '^TestRotation' ./e2e
 
 # Kills a member before every file operation of each rotation; STEPS=5 kills before every fifth.
-# ONLY=Killed/kek FIRST=40 resumes one test at a given step. The tests of a provider are skipped
-# unless swtpm or vault is in PATH, or in SWTPM or VAULT.
+# ONLY=Killed/kek FIRST=40 resumes one test at a given step. Requires swtpm in PATH or in SWTPM.
 test-keys: build ## Test key rotation with crashes, and key providers with outages
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_KEYS=1 HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(GO) test -count=1 -v -parallel 4 -timeout 120m -run '^TestKeys$(ONLY)' ./e2e
+
+# Requires vault in PATH, or its path in VAULT.
+test-vault: build ## Test Vault's transit engine as a key provider with outages
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_VAULT=1 $(GO) test -count=1 -v -timeout 30m -run '^TestVault' ./e2e
 
 # Requires aws-encryption-provider in PATH, or its absolute path in AWS_ENCRYPTION_PROVIDER. The
 # plugin talks only to a mock of AWS KMS on the loopback interface.
 test-aws-kms: build ## Rotate keys behind the real AWS KMS plugin
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_AWS_KMS=1 $(GOTEST) -count=1 -v -run '^TestAWSKeyRotation$$' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_AWS_KMS=1 $(GOTEST) -count=1 -v -run '^TestAWS' ./e2e
 
 # Requires root on Linux, and 3 GiB of memory. ONLY=Repair selects one writer.
 test-full-disk: build ## Run each background writer on a nearly full volume
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_FULL_DISK=1 $(GO) test -exec 'unshare --mount' -count=1 -v -parallel 2 -timeout 60m -run '^TestSmallVolume$(ONLY)' ./e2e
 
 test-docker: engine-tools build ## Test the Docker plugin, the proxy and Swarm with real engines
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^Test(Docker|Swarm)$$' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^TestDocker' ./e2e
 
-# Covers new members, a rotation, a failover and service account tokens. Requires kube-apiserver in
-# PATH or in KUBE_APISERVER.
+# Covers new members, a rotation, a failover, renewals and service account tokens. Requires nginx,
+# and kube-apiserver in PATH or in KUBE_APISERVER.
 test-hosts: engine-tools build ## Test the KMS and Docker plugins through cluster changes
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_HOSTS=1 $(GO) test -count=1 -v -timeout 30m -run '^Test(RealHostsFollow|ServiceAccountToken)$$' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_HOSTS=1 $(GO) test -count=1 -v -timeout 30m -run '^TestRealHosts' ./e2e
 
 # Fails if dockerd cannot run. Otherwise the tests that need it would be skipped and appear to pass.
 engine-tools:
@@ -205,18 +207,20 @@ engine-tools:
 
 ##@ Fault tests
 
-# Runs HOUSE rounds (default 5) on three members.
-test-house: build ## Kill members during every kind of operation (about 9 minutes)
-	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_HOUSE=$${HOUSE:-5} $(GO) test -count=1 -v -timeout 60m -run 'TestHouse$$' ./e2e
+# Runs ROUNDS rounds (default 5) on three members; HOUSE is another name for ROUNDS. Then searches
+# files and logs for secrets, and as root also the packets on the members' ports.
+test-all-apis: build ## Kill members while every API is in use (about 9 minutes)
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_ROUNDS=$(or $(ROUNDS),$(HOUSE),5) $(GO) test -count=1 -v -timeout 60m -run '^TestAllAPIs' ./e2e
 
-# Runs on one member and on three.
-test-torture: build ## Kill members 100 times at random under load
-	cd test && HOLDFAST_TORTURE=1 $(GO) test -count=1 -v -timeout 60m -run TestKill ./e2e
+# Kills members at random, and during startup, compactions and snapshots, and pauses the leader.
+# TORTURE=short injects only a few faults of each kind.
+test-torture: build ## Kill and pause members hundreds of times under load
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_TORTURE=$(if $(filter short,$(TORTURE)),,1) $(GO) test -count=1 -v -timeout 60m -run '^TestTorture' ./e2e
 
 # A step is a change to a file. By default, the tests kill at every few steps; STEPS=1 kills at
 # every step. KILL=TestKilledJoin FIRST=117 resumes one test at a given step.
 test-steps: build ## Kill backup, restore, import, join and replacement midway
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(GO) test -count=1 -v -parallel 14 -timeout 300m -run '$(or $(KILL),TestKilled)' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(GO) test -count=1 -v -parallel 14 -timeout 300m -run '$(or $(KILL),^TestKilled)' ./e2e
 
 # Checks the history that clients observed. LAB passes options, such as LAB="-for 1h -members 5".
 test-lab: ## Inject random faults into real members (10 minutes, as root)
@@ -242,16 +246,19 @@ test-lifecycle: $(if $(HOLDFAST_BIN),,build) ## Run random sequences of operator
 test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted fixes
 	cd test && LIFECYCLE_PLANTED=1 $(GO) test -count=1 -v -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle
 
-# Runs the rows of docs/reference/reliability.md that have their own test. Appends the results to
-# SCORECARD_RESULTS (default bin/scorecard.jsonl).
-test-scorecard: build ## Run the reliability scorecard in full (hours)
-	cd test && SCORECARD=full SCORECARD_RESULTS=$${SCORECARD_RESULTS:-$(CURDIR)/bin/scorecard.jsonl} $(GO) test -count=1 -v -timeout 600m ./scorecard/...
-	cd test && SCORECARD=full SCORECARD_RESULTS=$${SCORECARD_RESULTS:-$(CURDIR)/bin/scorecard.jsonl} HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_HOUSE=1 $(GO) test -count=1 -v -timeout 300m -run 'TestHouse$$|TestRow' ./e2e
+# These two targets run the scenarios of docs/reference/reliability.md that have their own test.
+# SCORECARD=short selects small samples.
+test-scorecard-storage: build ## Run the storage scenarios of the scorecard (hours)
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) SCORECARD=$(or $(SCORECARD),full) $(GO) test -count=1 -v -timeout 600m ./scorecard
+
+# Requires root and FUSE. The full setting requires 20 GB of memory and 15 GB of disk space.
+test-scorecard-load: build ## Run the load and recovery scenarios of the scorecard (over an hour)
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) SCORECARD=$(or $(SCORECARD),full) $(GO) test -count=1 -v -timeout 300m -run '^TestScorecard' ./e2e
 
 # Runs three members with a fault every 20 s. FOR sets the duration. Writes samples, profiles and
 # logs to bin/soak.
 test-soak: build ## Check for resource leaks under load and faults (2 hours)
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SOAK=$(or $(FOR),2h) HOLDFAST_SOAK_OUT=$(CURDIR)/bin/soak $(GO) test -count=1 -v -timeout 0 -run 'TestSoak$$' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SOAK=$(or $(FOR),2h) HOLDFAST_SOAK_OUT=$(CURDIR)/bin/soak $(GO) test -count=1 -v -timeout 0 -run '^TestSoak' ./e2e
 
 # Runs two targets at a time and prints a table. FUZZ=pattern selects targets, and RESUME=1
 # continues an earlier run.
@@ -271,17 +278,17 @@ test-kubernetes-load: build ## Compare Holdfast and etcd under a large Kubernete
 # Measures startup time, memory, disk usage, paginated lists, and responses with 50 service
 # instances.
 test-scale: build ## Measure a million keys and the cost of service discovery
-	cd test && HOLDFAST_SCALE=1 $(GO) test -count=1 -v -timeout 60m -run 'TestScale|TestCostOfDiscovery|TestLatencyUnderLoad' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SCALE=1 $(GO) test -count=1 -v -timeout 60m -run '^TestScale' ./e2e
 
 # Draws docs/reference/growth.svg, and compacts as many versions under load. The default requires 10
-# GB of disk space.
+# GB of disk space. With KEYS, the chart is bin/growth.svg.
 test-growth: build ## Measure resource usage up to KEYS keys (default 10 million)
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_GROWTH=$(or $(KEYS),10000000) HOLDFAST_CHART=$(CURDIR)/docs/reference/growth.svg $(GO) test -count=1 -v -timeout 120m -run TestGrowth ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_GROWTH=$(or $(KEYS),10000000) HOLDFAST_CHART=$(CURDIR)/$(if $(KEYS),bin,docs/reference)/growth.svg $(GO) test -count=1 -v -timeout 120m -run '^TestGrowth' ./e2e
 
 # Signs and stores CERTIFICATES certificates (default 8000), on one member and on three.
 # Prints the CPU time per certificate as a multiple of a bare CSR check and x509.CreateCertificate.
 test-signing: build ## Measure certificates and OCSP responses per second
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SIGNING=$(or $(CERTIFICATES),8000) $(GO) test -count=1 -v -run 'TestSigningRate$$' ./e2e
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SIGNING=$(or $(CERTIFICATES),8000) $(GO) test -count=1 -v -run '^TestSigning' ./e2e
 
 ##@ Packages
 
@@ -294,7 +301,7 @@ test-package: ## Install and use each package in a clean root directory
 test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the image under Docker and a kubelet
 	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/image
 	cd test && PATH=$$PATH:/usr/sbin HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/image/*.oci.tar) \
-		HOLDFAST_EARLIER_IMAGE=$$(ls $(CURDIR)/bin/image-5cc28946/*.oci.tar) $(GOTEST) -count=1 -v -run '^TestImage$$/$(ONLY)' ./e2e
+		HOLDFAST_EARLIER_IMAGE=$$(ls $(CURDIR)/bin/image-5cc28946/*.oci.tar) $(GOTEST) -count=1 -v -run '^TestImage/$(ONLY)' ./e2e
 
 # The packages of a released commit.
 bin/image-%/SHA256SUMS:
@@ -310,4 +317,7 @@ ALIASES := race conformance conformance-quick conformance-e2e conformance-consul
 .PHONY: $(ALIASES)
 $(ALIASES): %: test-%
 package-test: test-package
+test-house: test-all-apis
+test-revocation-million: test-revocation
+test-scorecard: test-scorecard-storage test-scorecard-load
 test-quick: test
