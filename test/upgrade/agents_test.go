@@ -7,15 +7,18 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // pool is a rolling cluster with client agents, which are set up as the release documents it.
 type pool struct {
 	*rolling
-	agents    map[string]*Server
-	agentArgs map[string][]string
+	agents     map[string]*clustertest.Host
+	agentHosts *clustertest.Cluster // lays out agents that join by gossip and are not enrolled
 }
 
 // TestRollingAgents upgrades three members and their agents from the last release, and rotates the
@@ -25,10 +28,10 @@ func TestRollingAgents(t *testing.T) {
 		t.Skip("make test-upgrade runs this test")
 	}
 	t.Parallel()
-	p := &pool{newRolling(t, releases[2]), map[string]*Server{}, map[string][]string{}}
-	p.gossip = true
-	p.startServers()
-	admin := p.members[0]
+	r := startRolling(t, releases[2], clustertest.Server, clustertest.Listen(clustertest.Gossip))
+	p := &pool{r, map[string]*clustertest.Host{}, clustertest.New(t, clustertest.Consul, 0)}
+	p.agentHosts.CA = nil
+	admin := p.Members[0]
 	for _, name := range []string{"web", "db", "lost", "stolen"} {
 		p.enroll(name, p.former)
 	}
@@ -41,31 +44,31 @@ func TestRollingAgents(t *testing.T) {
 	p.rotate(true, 7)
 
 	t.Log("a key that travels by gossip must not reach a removed agent")
-	check(t, admin.cli("access", "remove", "lost")())
+	admin.Must("access", "remove", "lost")
 	p.refused("still take part: lost", "rotate", "gossip")
-	status, body, err := admin.Ask("consul", http.MethodPost, "/v1/operator/keyring", `{"Key":"X4SYOinf2pTAcAHRhpj7dA=="}`)
-	if check(t, err); status == http.StatusOK || !strings.Contains(string(body), "lost") {
-		t.Errorf("installing a key: %d %s", status, body)
+	status, body, err := admin.Request(clustertest.ConsulHTTP, "POST /v1/operator/keyring", `{"Key":"X4SYOinf2pTAcAHRhpj7dA=="}`)
+	if check(t, err); status == http.StatusOK || !strings.Contains(body, "lost") {
+		t.Errorf("installing a key: got %d %s, want a refusal that names the agent lost", status, body)
 	}
-	check(t, p.agents["lost"].Stop())
+	_ = p.agents["lost"].Stop()
 
 	t.Log("older agents at the new feature level")
 	p.upgradeMember(1)
 	p.upgradeMember(2)
-	check(t, admin.await("the upgrade is finished", admin.cli("upgrade", "finish")))
+	admin.Retry("upgrade", "finish")
 	p.expect("web", "db", "stolen")
 	p.restartAgent("stolen", p.former) // an upgraded member sees its certificate
 	p.expect("web", "db", "stolen")
 	p.rotate(true, 6)
 
 	t.Log("the only older agent has been removed, and another agent is off")
-	check(t, admin.cli("access", "remove", "stolen")())
-	check(t, admin.cli("access", "add", "stolen", "--role", "agent", "--out", admin.path("replacement"))())
+	admin.Must("access", "remove", "stolen")
+	admin.Must("access", "add", "stolen", "--role", "agent", "--out", admin.Path("replacement"))
 	p.refused("still take part: stolen", "rotate", "gossip")
 	p.restartAgent("db", p.today)
 	p.enroll("newcomer", p.today)
 	p.expect("web", "db", "stolen", "newcomer")
-	check(t, p.agents["db"].Stop())
+	_ = p.agents["db"].Stop()
 	p.expect("web", "stolen", "newcomer")
 	if r := p.rotate(false, 5); !slices.Equal(r.Enrolled, []string{"newcomer", "stolen"}) {
 		t.Errorf("enrolled since the revocation: %q", r.Enrolled)
@@ -74,8 +77,8 @@ func TestRollingAgents(t *testing.T) {
 	p.expect("web", "db", "newcomer")
 	stolen := p.agents["stolen"]
 	var rings []struct{ Keys map[string]int }
-	check(t, stolen.within(3*patience, "the removed agent lists its keys", func() error {
-		return stolen.must("consul", http.MethodGet, "/v1/operator/keyring", nil, &rings)
+	check(t, testkit.Poll(t.Context(), 3*time.Minute, func() error {
+		return stolen.Call(clustertest.ConsulHTTP, "GET /v1/operator/keyring", nil, &rings)
 	}))
 	if keys := rings[0].Keys; len(keys) != 1 || keys[p.key()] > 0 {
 		t.Error("the removed agent has received a key")
@@ -92,13 +95,13 @@ func TestRollingAgents(t *testing.T) {
 	}
 
 	t.Log("a removed member does not hold up a rotation")
-	check(t, admin.cli("member", "remove", "m2")())
+	admin.Must("member", "remove", "m2")
 	p.rotate(false, 6)
 }
 
 func (p *pool) key() string {
 	p.t.Helper()
-	key, err := p.members[0].run("consul", "keygen", "-cluster")
+	key, err := p.Members[0].Run("consul", "keygen", "-cluster")
 	check(p.t, err)
 	return strings.TrimSpace(key)
 }
@@ -106,37 +109,39 @@ func (p *pool) key() string {
 // enroll starts an agent with a service of the same name.
 func (p *pool) enroll(name, binary string) {
 	p.t.Helper()
-	admin, a := p.members[0], &Server{Dir: p.t.TempDir()}
-	p.t.Cleanup(func() { _ = a.Kill() })
-	check(p.t, admin.cli("access", "add", name, "--role", "agent", "--out", a.path("id"))())
-	issuer, err := admin.run("ca", "show", "member", "--output", "pem")
+	admin, a := p.Members[0], p.agentHosts.NewAgent(name)
+	admin.Must("access", "add", name, "--role", "agent", "--out", a.Path("id"))
+	issuer, err := admin.Run("ca", "show", "member", "--output", "pem")
 	check(p.t, err)
-	check(p.t, os.WriteFile(a.path("members.pem"), []byte(issuer), 0o600))
-	p.agents[name], p.agentArgs[name] = a, []string{
-		"consul", "agent", "-node", name, "-bind", "127.0.0.1", "-data-dir", a.path("data"), "-encrypt", p.key(),
-		"-retry-join", fmt.Sprintf("127.0.0.1:%d", admin.port("gossip")), "-retry-interval", "1s",
-		"-hcl", fmt.Sprintf("ports { http=%d, serf_lan=%d, dns=-1 }\nservice { name=%q }", a.port("consul"), a.port("gossip"), name),
-		"-hcl", `tls { internal_rpc { ca_file="members.pem", cert_file="id/cert.pem", key_file="id/key.pem", verify_outgoing=true } }`,
+	check(p.t, os.WriteFile(a.Path("members.pem"), []byte(issuer), 0o600))
+	a.Config = map[string]any{
+		"encrypt": p.key(), "retry_join": []string{admin.Address(clustertest.Gossip)}, "retry_interval": "1s",
+		"service": map[string]string{"name": name},
+		"tls": map[string]any{"internal_rpc": map[string]any{
+			"ca_file": a.Path("members.pem"), "cert_file": a.Path("id", "cert.pem"), "key_file": a.Path("id", "key.pem"), "verify_outgoing": true,
+		}},
 	}
+	p.agents[name] = a
 	p.restartAgent(name, binary)
 }
 
 func (p *pool) restartAgent(name, binary string) {
 	p.t.Helper()
 	a := p.agents[name]
-	check(p.t, a.Stop())
+	if a.Running() {
+		_ = a.Stop()
+	}
 	a.Binary = binary
-	check(p.t, a.spawn(p.agentArgs[name]))
-	check(p.t, a.awaitLog("Consul agent running!"))
-	check(p.t, a.connect())
+	a.Launch()
+	a.AwaitLog("Consul agent running!")
 }
 
 func (p *pool) upgradeMember(i int) {
 	p.t.Helper()
-	m := p.members[i]
-	check(p.t, m.Stop())
+	m := p.Members[i]
+	_ = m.Stop()
 	m.Binary = p.today
-	check(p.t, m.Start(p.args[i]))
+	m.Start()
 }
 
 // expect waits until every member sees exactly the members and the named agents alive, and the agent
@@ -144,14 +149,14 @@ func (p *pool) upgradeMember(i int) {
 func (p *pool) expect(agents ...string) {
 	p.t.Helper()
 	want := slices.Sorted(slices.Values(append([]string{"m0", "m1", "m2"}, agents...)))
-	for _, m := range p.members {
-		check(p.t, m.await(fmt.Sprint(want, " are alive"), func() error {
+	for _, m := range p.Members {
+		m.Eventually(fmt.Sprint(want, " are alive"), func() error {
 			var members []struct {
 				Name   string
 				Status int
 			}
 			var alive []string
-			err := m.must("consul", http.MethodGet, "/v1/agent/members", nil, &members)
+			err := m.Call(clustertest.ConsulHTTP, "GET /v1/agent/members", nil, &members)
 			for _, m := range members {
 				if m.Status == 1 || m.Status == 2 { // alive or leaving
 					alive = append(alive, m.Name)
@@ -161,25 +166,25 @@ func (p *pool) expect(agents ...string) {
 				err = fmt.Errorf("alive: %v", alive)
 			}
 			return err
-		}))
+		})
 	}
 	web := p.agents["web"]
 	for _, name := range agents {
-		check(p.t, web.await(name+" is healthy", func() error {
+		web.Eventually(name+" is healthy", func() error {
 			var instances []any
-			err := web.must("consul", http.MethodGet, "/v1/health/service/"+name+"?passing", nil, &instances)
+			err := web.Call(clustertest.ConsulHTTP, "GET /v1/health/service/"+name+"?passing", nil, &instances)
 			if err == nil && len(instances) != 1 {
 				err = fmt.Errorf("%d instances", len(instances))
 			}
 			return err
-		}))
+		})
 	}
 }
 
 func (p *pool) rotate(byGossip bool, agents int) (r admintypes.GossipRotation) {
 	p.t.Helper()
 	before := p.key()
-	check(p.t, p.members[0].runJSON(&r, "rotate", "gossip"))
+	check(p.t, runJSON(p.Admin, &r, "rotate", "gossip"))
 	if r.ByGossip != byGossip || r.Agents != agents || r.Former > 0 || p.key() == before {
 		p.t.Fatalf("want a new key on %d agents, by gossip: %t; got %+v", agents, byGossip, r)
 	}
@@ -189,7 +194,7 @@ func (p *pool) rotate(byGossip bool, agents int) (r admintypes.GossipRotation) {
 func (p *pool) refused(want string, args ...string) {
 	p.t.Helper()
 	before := p.key()
-	if _, err := p.members[0].run(args...); err == nil || !strings.Contains(err.Error(), want) || p.key() != before {
+	if _, err := p.Members[0].Run(args...); err == nil || !strings.Contains(err.Error(), want) || p.key() != before {
 		p.t.Fatalf("want the same key and an error with %q, got %v", want, err)
 	}
 }

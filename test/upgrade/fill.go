@@ -10,19 +10,20 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // Way is one of the commands that start a member, with all data that such a member can have.
 type Way struct {
-	Name string
-	Args func(s *Server) []string
-	fill func(g *golden) error
+	Name      string
+	configure func(*clustertest.Host)
+	fill      func(g *golden) error
 
 	prepare func(s *Server) error // if not nil, it runs before the first start
 
-	admin     string // the port of its admin API
-	discovery bool   // it speaks Consul
-	hashes    bool   // its user may ask for checksums of every space
+	admin     clustertest.Port // the port of its admin API
+	discovery bool             // it speaks Consul
+	hashes    bool             // its user may ask for checksums of every space
 }
 
 // Password is that of etcd's users in the golden data.
@@ -37,41 +38,10 @@ const sealCodeFile = "seal-code"
 // Ways returns all of them.
 func Ways() []Way {
 	return []Way{
-		{Name: "server", Args: serverArgs, fill: fillServer, admin: "client", discovery: true, hashes: true},
-		{Name: "etcd", Args: etcdArgs, fill: fillEtcd, admin: "client"},
-		{Name: "consul", Args: consulArgs, fill: fillConsul, admin: "consul", discovery: true},
+		{Name: "server", configure: configureServer, fill: fillServer, admin: clustertest.Client, discovery: true, hashes: true},
+		{Name: "etcd", configure: configureEtcd, fill: fillEtcd, admin: clustertest.Client},
+		{Name: "consul", configure: configureConsul, fill: fillConsul, admin: clustertest.ConsulHTTP, discovery: true},
 	}
-}
-
-func loopback(scheme string, port int) string { return fmt.Sprintf("%s://127.0.0.1:%d", scheme, port) }
-
-func serverArgs(s *Server) []string {
-	url := func(purpose string) string { return loopback("https", s.port(purpose)) }
-	return []string{
-		"server", "--name", "golden", "--data-dir", s.path("data"), "--seal-kek", "file:" + s.path("key"), "--advertise-host", "127.0.0.1",
-		"--listen-client", url("client"), "--listen-peer", url("peer"), "--listen-public", url("public"), "--listen-consul", url("consul"),
-		"--listen-gossip", fmt.Sprintf("127.0.0.1:%d", s.port("gossip")), "--listen-cfssl", "swarm=" + url("cfssl"),
-		"--encryption-provider-config", s.path("encryption.yaml"),
-	}
-}
-
-func etcdArgs(s *Server) []string {
-	peer, client := loopback("http", s.port("peer")), loopback("http", s.port("client"))
-	return []string{
-		"etcd", "--name", "golden", "--data-dir", s.path("data"), "--initial-cluster", "golden=" + peer, "--initial-advertise-peer-urls", peer,
-		"--listen-peer-urls", peer, "--listen-client-urls", client, "--advertise-client-urls", client, "--strict-reconfig-check=false",
-	}
-}
-
-func consulArgs(s *Server) []string {
-	return []string{"consul", "agent", "-data-dir", s.path("data"), "-config-file", s.path("agent.json"), "-config-file", s.path("ports.json")}
-}
-
-// writePorts has a Consul agent listen where nobody else does.
-func (s *Server) writePorts() error {
-	return writeJSON(s.path("ports.json"), map[string]any{"ports": map[string]int{
-		"http": s.port("consul"), "dns": s.port("dns"), "server": s.port("peer"), "serf_lan": s.port("gossip"), "serf_wan": -1, "grpc": -1,
-	}})
 }
 
 func writeJSON(name string, v any) error {
@@ -90,9 +60,9 @@ func largeValue(name string) string {
 }
 
 // blobFiles returns the blob files in the member's data directory.
-func (s *Server) blobFiles() ([]string, error) {
+func blobFiles(h *clustertest.Host) ([]string, error) {
 	var found []string
-	err := fs.WalkDir(os.DirFS(s.path("data")), ".", func(name string, _ fs.DirEntry, err error) error {
+	err := fs.WalkDir(os.DirFS(h.DataDir), ".", func(name string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(name, ".blob") {
 			found = append(found, name)
 		}
@@ -112,13 +82,13 @@ func steps(all ...func() error) error {
 }
 
 func (g *golden) put(key, value string, lease int64) error {
-	return g.must("client", http.MethodPost, "/v3/kv/put", map[string]any{"key": b64(key), "value": b64(value), "lease": lease}, nil)
+	return g.Call(clustertest.Client, "POST /v3/kv/put", map[string]any{"key": b64(key), "value": b64(value), "lease": lease}, nil)
 }
 
 // fillStore writes what an etcd client can write, and ends with authentication on.
 func (g *golden) fillStore() error {
 	v3 := func(path string, body any) func() error {
-		return func() error { return g.must("client", http.MethodPost, "/v3/"+path, body, nil) }
+		return func() error { return g.Call(clustertest.Client, "POST /v3/"+path, body, nil) }
 	}
 	for i := range 30 {
 		if err := steps(
@@ -159,14 +129,14 @@ func (g *golden) fillStore() error {
 // putFirstLarge writes a large value that is replaced later, and notes its revision.
 func (g *golden) putFirstLarge() error {
 	var put struct{ Header struct{ Revision string } }
-	err := g.must("client", http.MethodPost, "/v3/kv/put", map[string]string{"key": b64("large/replaced"), "value": b64(largeValue("first"))}, &put)
+	err := g.Call(clustertest.Client, "POST /v3/kv/put", map[string]string{"key": b64("large/replaced"), "value": b64(largeValue("first"))}, &put)
 	g.firstLarge = put.Header.Revision
 	return err
 }
 
 // askStore asks for everything that fillStore wrote.
 func (g *golden) askStore() {
-	v3 := func(path string, body any) { g.ask("client", http.MethodPost, "/v3/"+path, body) }
+	v3 := func(path string, body any) { g.ask(clustertest.Client, http.MethodPost, "/v3/"+path, body) }
 	all := map[string]any{"key": "AA==", "range_end": "AA=="}
 	v3("kv/range", all)
 	for _, revision := range []int{40, 55, 61} {
@@ -193,7 +163,7 @@ func (g *golden) askStore() {
 
 // raiseAlarm raises NOSPACE for a member that does not exist, so that no member clears it. It is the last step, because writes fail afterwards.
 func (g *golden) raiseAlarm() error {
-	return g.must("client", http.MethodPost, "/v3/maintenance/alarm", map[string]string{"action": "ACTIVATE", "memberID": "42", "alarm": "NOSPACE"}, nil)
+	return g.Call(clustertest.Client, "POST /v3/maintenance/alarm", map[string]string{"action": "ACTIVATE", "memberID": "42", "alarm": "NOSPACE"}, nil)
 }
 
 // clearAlarm undoes raiseAlarm.
@@ -202,13 +172,13 @@ func (s *Server) clearAlarm(w Way) error {
 		return nil
 	}
 	alarm := map[string]string{"action": "DEACTIVATE", "memberID": "42", "alarm": "NOSPACE"}
-	return s.must("client", http.MethodPost, "/v3/maintenance/alarm", alarm, nil)
+	return s.Call(clustertest.Client, "POST /v3/maintenance/alarm", alarm, nil)
 }
 
 // cli returns a step that runs a command.
 func (s *Server) cli(args ...string) func() error {
 	return func() error {
-		_, err := s.run(args...)
+		_, err := s.Run(args...)
 		return err
 	}
 }
@@ -216,11 +186,11 @@ func (s *Server) cli(args ...string) func() error {
 // oneMemberMore adds a learner that never starts, and removes it if gone.
 func (g *golden) oneMemberMore(url string, gone bool) error {
 	var added struct{ Member struct{ ID string } }
-	err := g.must("client", http.MethodPost, "/v3/cluster/member/add", map[string]any{"peerURLs": []string{url}, "isLearner": true}, &added)
+	err := g.Call(clustertest.Client, "POST /v3/cluster/member/add", map[string]any{"peerURLs": []string{url}, "isLearner": true}, &added)
 	if err != nil || !gone {
 		return err
 	}
-	return g.must("client", http.MethodPost, "/v3/cluster/member/remove", map[string]string{"ID": added.Member.ID}, nil)
+	return g.Call(clustertest.Client, "POST /v3/cluster/member/remove", map[string]string{"ID": added.Member.ID}, nil)
 }
 
 func fillEtcd(g *golden) error {
@@ -230,7 +200,7 @@ func fillEtcd(g *golden) error {
 		g.fillStore,
 		func() error { return g.login(password) },
 		// Otherwise, the data would be only in the log, and there would be no blob file.
-		func() error { return g.must("client", http.MethodPost, "/v3/maintenance/defragment", struct{}{}, nil) },
+		func() error { return g.Call(clustertest.Client, "POST /v3/maintenance/defragment", struct{}{}, nil) },
 		g.raiseAlarm,
 	); err != nil {
 		return err
@@ -243,7 +213,7 @@ func fillEtcd(g *golden) error {
 // fillCatalog writes pairs, nodes, services, checks and sessions, and what the agent itself keeps.
 func (g *golden) fillCatalog() error {
 	put := func(path string, body any) func() error {
-		return func() error { return g.must("consul", http.MethodPut, path, body, nil) }
+		return func() error { return g.Call(clustertest.ConsulHTTP, "PUT "+path, body, nil) }
 	}
 	var session struct{ ID string }
 	if err := steps(
@@ -253,15 +223,15 @@ func (g *golden) fillCatalog() error {
 			"Checks":  []any{map[string]any{"CheckID": "disk", "Name": "Disk", "Status": "passing"}, map[string]any{"CheckID": "db", "Name": "Query", "Status": "warning", "Output": "slow", "ServiceID": "db-1"}},
 		}),
 		func() error {
-			return g.must("consul", http.MethodPut, "/v1/session/create", map[string]any{"Name": "holder", "Node": "outside", "Checks": []string{}, "LockDelay": "0s"}, &session)
+			return g.Call(clustertest.ConsulHTTP, "PUT /v1/session/create", map[string]any{"Name": "holder", "Node": "outside", "Checks": []string{}, "LockDelay": "0s"}, &session)
 		},
 		put("/v1/kv/app/plain?flags=42", "value"),
 		put("/v1/kv/app/deep/er", strings.Repeat("long ", 100)),
 		put("/v1/kv/app/large?flags=7", largeValue("pair")),
 		put("/v1/kv/app/gone", "x"),
-		func() error { return g.must("consul", http.MethodDelete, "/v1/kv/app/gone", nil, nil) },
+		func() error { return g.Call(clustertest.ConsulHTTP, "DELETE /v1/kv/app/gone", nil, nil) },
 		func() error {
-			return g.must("consul", http.MethodPut, "/v1/kv/app/lock?acquire="+session.ID, "held", nil)
+			return g.Call(clustertest.ConsulHTTP, "PUT /v1/kv/app/lock?acquire="+session.ID, "held", nil)
 		},
 		put("/v1/agent/service/register", map[string]any{
 			"ID": "web-1", "Name": "web", "Port": 8080, "Tags": []string{"v1", "blue"}, "Meta": map[string]string{"owner": "golden"},
@@ -277,7 +247,7 @@ func (g *golden) fillCatalog() error {
 		"/v1/kv/?recurse", "/v1/kv/app/?keys", "/v1/catalog/nodes", "/v1/catalog/services", "/v1/catalog/service/web", "/v1/catalog/service/db", "/v1/health/node/outside",
 		"/v1/health/service/web", "/v1/session/list", "/v1/agent/services", "/v1/agent/checks",
 	} {
-		g.ask("consul", http.MethodGet, path, nil)
+		g.ask(clustertest.ConsulHTTP, http.MethodGet, path, nil)
 	}
 	return nil
 }
@@ -285,7 +255,7 @@ func (g *golden) fillCatalog() error {
 // fillConsul adds each kind of ACL object to the catalog.
 func fillConsul(g *golden) error {
 	put := func(path string, body map[string]any) func() error {
-		return func() error { return g.must("consul", http.MethodPut, "/v1/acl/"+path, body, nil) }
+		return func() error { return g.Call(clustertest.ConsulHTTP, "PUT /v1/acl/"+path, body, nil) }
 	}
 	const accessor = "5f0c1d7e-3b2a-4c69-9e48-a7d6b1c20f35"
 	readers := []any{map[string]string{"Name": "readers"}}
@@ -298,7 +268,7 @@ func fillConsul(g *golden) error {
 		return err
 	}
 	for _, path := range []string{"policies", "policy/name/readers", "roles", "token/" + accessor} {
-		g.ask("consul", http.MethodGet, "/v1/acl/"+path, nil)
+		g.ask(clustertest.ConsulHTTP, http.MethodGet, "/v1/acl/"+path, nil)
 	}
 	return nil
 }
@@ -311,24 +281,24 @@ func (s *Server) seal(w Way, stopped bool, args ...string) []string {
 	args = append([]string{"seal"}, args...)
 	switch {
 	case stopped && w.Name == "server":
-		return append(args, "--data-dir", s.path("data"), "--seal-kek", "file:"+s.path("key"))
+		return append(args, "--data-dir", s.DataDir, "--seal-kek", "file:"+s.Path("key"))
 	case stopped:
-		return append(args, "--data-dir", s.path("data"))
+		return append(args, "--data-dir", s.DataDir)
 	case w.Name == "server":
 		return args
 	}
-	return append(args, "--endpoints", "unix://"+s.path(socketFile))
+	return append(args, "--endpoints", "unix://"+s.Path(socketFile))
 }
 
 // rotateKeys creates a recovery code for the keyring of the stopped member. It then starts the
 // member, and replaces the KEK and the data keys. That re-encrypts the audit log.
 func (g *golden) rotateKeys(w Way) error {
-	code, err := g.run(g.seal(w, true, "recovery", "create")...)
+	code, err := g.Run(g.seal(w, true, "recovery", "create")...)
 	if err != nil {
 		return err
 	}
 	return steps(
-		func() error { return os.WriteFile(g.path(sealCodeFile), []byte(code), 0o400) },
+		func() error { return os.WriteFile(g.Path(sealCodeFile), []byte(code), 0o400) },
 		func() error { return g.Open(w, &g.record) },
 		g.cli(g.seal(w, false, "rotate", "--kek")...),
 	)
@@ -367,20 +337,20 @@ func fillServer(g *golden) error {
 	}
 	g.askStore()
 	for _, path := range []string{"status", "ca/authorities", "ca/authorities/self/certs", "ca/authorities/inner/certs", "ca/authorities/admin/certs", "kms/status", "encryption/status", "access", "credentials?kind=consul-token"} {
-		g.ask("client", http.MethodGet, "/holdfast/v1/"+path, nil)
+		g.ask(clustertest.Client, http.MethodGet, "/holdfast/v1/"+path, nil)
 	}
-	g.ask("client", http.MethodPost, "/holdfast/v1/encryption/stored", map[string]string{"key": b64("/registry/secrets/default/one")})
+	g.ask(clustertest.Client, http.MethodPost, "/holdfast/v1/encryption/stored", map[string]string{"key": b64("/registry/secrets/default/one")})
 	return nil
 }
 
 // fillKeys has a value encrypted with a key of the cluster, before another one becomes the present key.
 func (g *golden) fillKeys() error {
 	var sealed struct{ KeyID, Ciphertext string }
-	if err := g.must("client", http.MethodPost, "/holdfast/v1/kms/encrypt", map[string]string{"plaintext": b64("a seed")}, &sealed); err != nil {
+	if err := g.Call(clustertest.Client, "POST /holdfast/v1/kms/encrypt", map[string]string{"plaintext": b64("a seed")}, &sealed); err != nil {
 		return err
 	}
-	g.ask("client", http.MethodPost, "/holdfast/v1/kms/decrypt", map[string]string{"keyID": sealed.KeyID, "ciphertext": sealed.Ciphertext})
-	return g.must("client", http.MethodPost, "/holdfast/v1/kms/rotate", struct{}{}, nil)
+	g.ask(clustertest.Client, http.MethodPost, "/holdfast/v1/kms/decrypt", map[string]string{"keyID": sealed.KeyID, "ciphertext": sealed.Ciphertext})
+	return g.Call(clustertest.Client, "POST /holdfast/v1/kms/rotate", struct{}{}, nil)
 }
 
 // prepare writes what the user of each way in has before the first start.
@@ -389,10 +359,10 @@ func (s *Server) prepare() error {
 	encryption := "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n- resources: [secrets]\n  providers:\n  - aesgcm:\n      keys:\n" +
 		"      - {name: key1, secret: " + key + "}\n  - identity: {}\n"
 	return steps(
-		func() error { return os.MkdirAll(s.path("home"), 0o700) },
-		func() error { return os.WriteFile(s.path("encryption.yaml"), []byte(encryption), 0o600) },
+		func() error { return os.MkdirAll(s.Path("home"), 0o700) },
+		func() error { return os.WriteFile(s.Path("encryption.yaml"), []byte(encryption), 0o600) },
 		func() error {
-			return writeJSON(s.path("agent.json"), map[string]any{
+			return writeJSON(s.Path("agent.json"), map[string]any{
 				"node_name": "golden", "server": true, "bootstrap": true, "bind_addr": "127.0.0.1", "client_addr": "127.0.0.1", "encrypt": key,
 				"node_meta": map[string]string{"kind": "golden"},
 				"acl": map[string]any{
@@ -401,6 +371,5 @@ func (s *Server) prepare() error {
 				},
 			})
 		},
-		s.writePorts,
 	)
 }

@@ -2,8 +2,6 @@ package upgrade
 
 import (
 	"cmp"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -11,17 +9,18 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io/fs"
-	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func check(t testing.TB, err error) {
@@ -29,40 +28,6 @@ func check(t testing.TB, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// binaries is where this package's tests build what they run.
-var binaries string
-
-func TestMain(m *testing.M) {
-	var err error
-	if binaries, err = os.MkdirTemp("", "holdfast-upgrade-"); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	code := m.Run()
-	os.RemoveAll(binaries)
-	os.Exit(code)
-}
-
-// steppable builds today's holdfast with a clock that can be stepped: certificates in the golden data expire.
-// HOLDFAST_LAB_BIN names such a build.
-var steppable = sync.OnceValues(func() (string, error) {
-	if binary := os.Getenv("HOLDFAST_LAB_BIN"); binary != "" {
-		return binary, nil
-	}
-	return buildFrom(filepath.Join("..", ".."), "steppable", "-tags", "laboratory")
-})
-
-// buildFrom builds the binary of a source tree.
-func buildFrom(tree, name string, flags ...string) (string, error) {
-	binary := filepath.Join(binaries, name)
-	cmd := exec.Command("go", append(append([]string{"build", "-trimpath", "-ldflags=-w", "-o", binary}, flags...), "./cmd/holdfast")...)
-	cmd.Dir, cmd.Env = tree, append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("building holdfast: %w\n%s", err, out)
-	}
-	return binary, nil
 }
 
 // TestGolden opens the data directories of each released format version, compares all answers with those of that release, writes more data, and
@@ -79,7 +44,7 @@ func TestGolden(t *testing.T) {
 			t.Run(filepath.Base(format)+"/"+w.Name, func(t *testing.T) {
 				t.Parallel()
 				s, r := open(t, format, w.Name, time.Minute)
-				check(t, s.checkBlobFiles(r.FeatureLevel))
+				check(t, checkBlobFiles(s.Host, r.FeatureLevel))
 				for _, q := range r.Questions {
 					if q.Path == "/v1/agent/checks" || w.Name == "consul" { // the server's space is full: its catalog takes no correction
 						correct(q.Answer)
@@ -88,16 +53,16 @@ func TestGolden(t *testing.T) {
 				for range 2 {
 					check(t, s.Open(w, &r))
 					compare(t, s, &r)
-					check(t, s.Stop())
+					check(t, s.shutDown())
 					audit, err := s.audit(r.Audit.Events)
 					check(t, err)
 					if audit != r.Audit {
-						t.Errorf("the audit record begins with %+v, and was %+v", audit, r.Audit)
+						t.Errorf("the audit log begins with %+v, want %+v", audit, r.Audit)
 					}
 				}
 				check(t, s.Open(w, &r))
-				goOn(t, s, w, &r)
-				check(t, s.Stop())
+				writeMore(t, s, w, &r)
+				check(t, s.shutDown())
 			})
 		}
 	}
@@ -107,20 +72,19 @@ func TestGolden(t *testing.T) {
 // processes shows the given time after the archive was written, so nothing in it ever expires.
 func open(t *testing.T, format, name string, after time.Duration) (*Server, Record) {
 	t.Helper()
-	binary, err := steppable()
-	check(t, err)
 	var r Record
 	data, err := os.ReadFile(filepath.Join(format, name+".json"))
 	check(t, err)
 	check(t, json.Unmarshal(data, &r))
-	s := &Server{Binary: binary, Dir: t.TempDir(), Skew: time.Until(r.Written) + after}
+	w := Ways()[slices.IndexFunc(Ways(), func(w Way) bool { return strings.HasPrefix(name, w.Name) })]
+	s := newServer(t, w, clustertest.LabBinary(t))
+	s.skew = time.Until(r.Written) + after
 	check(t, Unpack(filepath.Join(format, name+".tar.gz"), s.Dir))
-	clock := s.path("clock")
-	check(t, os.WriteFile(clock, fmt.Append(nil, int64(s.Skew)), 0o600))
+	clock := s.Path("clock")
+	check(t, os.WriteFile(clock, fmt.Append(nil, int64(s.skew)), 0o600))
 	s.Env = []string{"HOLDFAST_LAB_CLOCK=" + clock}
 	answers := relocate(t, s, &r).Replace(string(data)) // they contain ports too
 	check(t, json.Unmarshal([]byte(answers), &r))
-	t.Cleanup(func() { s.Kill() }) //nolint:errcheck // it has been stopped, or the test has failed
 	return s, r
 }
 
@@ -130,7 +94,7 @@ func relocate(t *testing.T, s *Server, r *Record) *strings.Replacer {
 	t.Helper()
 	pairs := []string{r.Dir, s.Dir}
 	for purpose, port := range r.Ports {
-		pairs = append(pairs, fmt.Sprint("127.0.0.1:", port), fmt.Sprint("127.0.0.1:", s.port(purpose)))
+		pairs = append(pairs, fmt.Sprint("127.0.0.1:", port), s.Address(purpose))
 	}
 	replacer := strings.NewReplacer(pairs...)
 	check(t, filepath.WalkDir(s.Dir, func(name string, _ fs.DirEntry, err error) error {
@@ -164,18 +128,18 @@ func correct(answer any) {
 	}
 }
 
-// compare asks what was asked then, and wants every answer to hold what it held.
+// compare repeats the recorded requests, and checks that each response contains the recorded one.
 func compare(t *testing.T, s *Server, r *Record) {
 	t.Helper()
-	most := patience
+	most := testkit.Patience
 	for _, want := range r.Questions {
-		err := s.within(most, "the answer is what it was", func() error {
+		err := testkit.Poll(t.Context(), most, func() error {
 			have, err := s.once(want)
 			if err != nil {
 				return err
 			}
 			if have.Status != want.Status {
-				return fmt.Errorf("status %d, and was %d: %v", have.Status, want.Status, have.Answer)
+				return fmt.Errorf("status %d, want %d: %v", have.Status, want.Status, have.Answer)
 			}
 			return missing("", want.Answer, have.Answer)
 		})
@@ -194,21 +158,21 @@ func compare(t *testing.T, s *Server, r *Record) {
 	have, err := s.hashes("?" + at.Encode())
 	check(t, err)
 	if len(have) < len(r.Hashes) {
-		t.Fatalf("checksums of %v, and were of %v", have, r.Hashes)
+		t.Fatalf("got the checksums %v, want %v", have, r.Hashes)
 	}
 	for i, h := range r.Hashes {
 		if have[i] != h {
-			t.Errorf("the checksum is %+v, and was %+v", have[i], h)
+			t.Errorf("the checksum is %+v, want %+v", have[i], h)
 		}
 	}
 }
 
-// goOn writes to the opened data, because reading it is not enough.
-func goOn(t *testing.T, s *Server, w Way, r *Record) {
+// writeMore writes to the opened data, because reading it is not enough.
+func writeMore(t *testing.T, s *Server, w Way, r *Record) {
 	t.Helper()
 	check(t, s.clearAlarm(w))
 	if w.discovery {
-		check(t, s.must("consul", http.MethodPut, "/v1/kv/app/after", "later", nil))
+		check(t, s.Call(clustertest.ConsulHTTP, "PUT /v1/kv/app/after", "later", nil))
 	}
 	if w.Name == "consul" {
 		finishUpgrade(t, s, w, r)
@@ -219,9 +183,9 @@ func goOn(t *testing.T, s *Server, w Way, r *Record) {
 	var got struct {
 		KVs []struct{ Version, Value string }
 	}
-	check(t, s.must("client", http.MethodPost, "/v3/kv/range", map[string]string{"key": b64("key/01")}, &got))
+	check(t, s.Call(clustertest.Client, "POST /v3/kv/range", map[string]string{"key": b64("key/01")}, &got))
 	if len(got.KVs) != 1 || got.KVs[0].Version != "2" || got.KVs[0].Value != b64("after the upgrade") {
-		t.Errorf("the key that was written again: %+v", got)
+		t.Errorf("got %+v, want version 2 of the key with its new value", got)
 	}
 	if w.Name != "server" {
 		return
@@ -230,10 +194,10 @@ func goOn(t *testing.T, s *Server, w Way, r *Record) {
 	for _, authority := range []string{"self", "inner", "swarm"} { // their keys open
 		profile := map[string]string{"self": "server", "inner": "client", "swarm": "server"}[authority]
 		var signed struct{ Certificate string }
-		if err := s.must("client", http.MethodPost, "/holdfast/v1/ca/authorities/"+authority+"/sign", map[string]any{"profile": profile, "csr": request(t), "hosts": []string{"after.example.com"}}, &signed); err != nil {
+		if err := s.Call(clustertest.Client, "POST /holdfast/v1/ca/authorities/"+authority+"/sign", map[string]any{"profile": profile, "csr": request(t), "hosts": []string{"after.example.com"}}, &signed); err != nil {
 			t.Errorf("%s: %v", authority, err)
 		} else if !strings.Contains(signed.Certificate, "BEGIN CERTIFICATE") {
-			t.Errorf("no certificate of %s", authority)
+			t.Errorf("the response of the CA %s contains no certificate", authority)
 		}
 	}
 }
@@ -242,14 +206,14 @@ func goOn(t *testing.T, s *Server, w Way, r *Record) {
 func finishUpgrade(t *testing.T, s *Server, w Way, r *Record) {
 	t.Helper()
 	var status upgradeStatus
-	check(t, s.must(w.admin, http.MethodGet, "/holdfast/v1/upgrade", nil, &status))
+	check(t, s.Call(w.admin, "GET /holdfast/v1/upgrade", nil, &status))
 	if want := cmp.Or(r.FeatureLevel, int(state.StaticLevel)); status.FeatureLevel != want {
 		t.Errorf("the feature level is %d before the upgrade is finished, want %d", status.FeatureLevel, want)
 	}
 	if r.FeatureLevel == int(state.MaxLevel) {
 		return // no level was added since the release
 	}
-	check(t, s.must(w.admin, http.MethodPost, "/holdfast/v1/upgrade/finish", nil, &status))
+	check(t, s.Call(w.admin, "POST /holdfast/v1/upgrade/finish", nil, &status))
 	if status.FeatureLevel != int(state.MaxLevel) {
 		t.Errorf("the feature level is %d after the upgrade, want %d", status.FeatureLevel, state.MaxLevel)
 	}
@@ -258,9 +222,7 @@ func finishUpgrade(t *testing.T, s *Server, w Way, r *Record) {
 // request is a signing request for a fresh key.
 func request(t *testing.T) string {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
-	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: "after"}}, key)
+	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: "after"}}, testca.NewKey(t))
 	check(t, err)
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 }

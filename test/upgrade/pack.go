@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"archive/tar"
+	"bytes"
 	"compress/gzip"
 	"errors"
 	"io"
@@ -88,6 +89,18 @@ func extract(root *os.Root, name string, in io.Reader, mode fs.FileMode) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, in)
-	return errors.Join(err, f.Close())
+	size, err := io.Copy(sparse{f}, in)
+	return errors.Join(err, f.Truncate(size), f.Close())
+}
+
+// sparse skips blocks of zeros, which make up most of a log segment.
+type sparse struct{ f *os.File }
+
+// Write implements io.Writer.
+func (s sparse) Write(p []byte) (int, error) {
+	if bytes.Count(p, []byte{0}) < len(p) {
+		return s.f.Write(p)
+	}
+	_, err := s.f.Seek(int64(len(p)), io.SeekCurrent)
+	return len(p), err
 }

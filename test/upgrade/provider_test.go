@@ -15,15 +15,15 @@ func TestGoldenProviderSlots(t *testing.T) {
 	w, locations := etcdWay(), startProviders(t)
 	eachOpensAlone := func() {
 		t.Helper()
-		for _, source := range append([]string{"recovery-file:" + s.path(sealCodeFile)}, locations...) {
-			check(t, s.cli("debug", "scrub", "--data-dir", s.path("data"), "--seal-kek", source)())
+		for _, source := range append([]string{"recovery-file:" + s.Path(sealCodeFile)}, locations...) {
+			s.Must("debug", "scrub", "--data-dir", s.DataDir, "--seal-kek", source)
 		}
 	}
 	eachOpensAlone()
 	check(t, s.useProviders(locations...))
 	check(t, s.Open(w, &r))
 	compare(t, s, &r)
-	check(t, s.cli(s.seal(w, false, "rotate", "--kek", "--recovery-file", s.path(sealCodeFile))...)())
-	check(t, s.Stop())
+	s.Must(s.seal(w, false, "rotate", "--kek", "--recovery-file", s.Path(sealCodeFile))...)
+	check(t, s.shutDown())
 	eachOpensAlone()
 }

@@ -2,12 +2,12 @@ package upgrade
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // Record has the answers of a release about the data that it wrote.
@@ -29,9 +31,9 @@ type Record struct {
 	Questions []Question `json:"questions"`
 
 	// Format 1 has none of the following.
-	FeatureLevel int            `json:"featureLevel,omitempty"`
-	Ports        map[string]int `json:"ports,omitempty"` // by purpose; the user's files name them
-	Moments      []Moment       `json:"moments,omitempty"`
+	FeatureLevel int                      `json:"featureLevel,omitempty"`
+	Ports        map[clustertest.Port]int `json:"ports,omitempty"` // by purpose; the user's files name them
+	Moments      []Moment                 `json:"moments,omitempty"`
 
 	// ACLToken is the management token of a Consul agent, from format 3 on.
 	ACLToken string `json:"aclToken,omitempty"`
@@ -52,12 +54,12 @@ type Audit struct {
 
 // Question is a request and its answer, without what changes with time and place.
 type Question struct {
-	Port   string `json:"port"`
-	Method string `json:"method"`
-	Path   string `json:"path"`
-	Body   string `json:"body,omitempty"`
-	Status int    `json:"status"`
-	Answer any    `json:"answer"`
+	Port   clustertest.Port `json:"port"`
+	Method string           `json:"method"`
+	Path   string           `json:"path"`
+	Body   string           `json:"body,omitempty"`
+	Status int              `json:"status"`
+	Answer any              `json:"answer"`
 }
 
 // golden is a server whose data is to be kept.
@@ -67,7 +69,7 @@ type golden struct {
 	firstLarge string // revision of the large value that fillStore replaces
 }
 
-func (g *golden) ask(port, method, path string, body any) {
+func (g *golden) ask(port clustertest.Port, method, path string, body any) {
 	q := Question{Port: port, Method: method, Path: path}
 	if body != nil {
 		data, err := json.Marshal(body)
@@ -80,20 +82,20 @@ func (g *golden) ask(port, method, path string, body any) {
 }
 
 // Write creates the golden data of one way with a binary: NAME.tar.gz and NAME.json in out.
-func Write(binary string, w Way, out string) error {
-	return write(binary, w, filepath.Join(out, w.Name), func(g *golden) error { return g.rotateAndRecord(w) })
+func Write(t testkit.TB, binary string, w Way, out string) error {
+	return write(t, binary, w, filepath.Join(out, w.Name), func(g *golden) error { return g.rotateAndRecord(w) })
 }
 
 // rotateAndRecord rotates the keys of a filled member, records its answers and stops it.
 func (g *golden) rotateAndRecord(w Way) error {
 	if err := steps(
-		g.Stop,
+		g.shutDown,
 		func() error { return g.rotateKeys(w) },
-		g.Stop,
+		g.shutDown,
 		func() error { return g.Open(w, &g.record) }, // what it answers after a restart is what any later start has to answer
 		func() error { return g.answer(w) },
-		g.Stop,
-		func() error { return g.checkBlobFiles(g.record.FeatureLevel) },
+		g.shutDown,
+		func() error { return checkBlobFiles(g.Host, g.record.FeatureLevel) },
 	); err != nil {
 		return err
 	}
@@ -104,8 +106,8 @@ func (g *golden) rotateAndRecord(w Way) error {
 
 // checkBlobFiles checks that a member with flushed large values has blob files if, and only if, its
 // feature level allows them.
-func (s *Server) checkBlobFiles(level int) error {
-	found, err := s.blobFiles()
+func checkBlobFiles(h *clustertest.Host, level int) error {
+	found, err := blobFiles(h)
 	if err == nil && (len(found) > 0) != (level >= int(state.LargeValueLevel)) {
 		err = fmt.Errorf("found %d blob files at feature level %d", len(found), level)
 	}
@@ -114,19 +116,10 @@ func (s *Server) checkBlobFiles(level int) error {
 
 // write starts a new member, fills it and calls finish, which has to stop the member. It then
 // writes the files name.tar.gz and name.json.
-func write(binary string, w Way, name string, finish func(*golden) error) error {
-	dir, err := os.MkdirTemp("", "holdfast-golden-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	g := &golden{Server: &Server{Binary: binary, Dir: dir, socket: true}}
-	defer g.Kill() //nolint:errcheck // it has been stopped, unless there is another error
-	version, err := g.run("version")
-	if err != nil {
-		return err
-	}
-	g.record.Release, g.record.Dir = strings.TrimSpace(version), dir
+func write(t testkit.TB, binary string, w Way, name string, finish func(*golden) error) error {
+	g := &golden{Server: newServer(t, w, binary)}
+	g.socket = true
+	g.record.Release, g.record.Dir = strings.TrimSpace(g.Must("version")), g.Dir
 	if w.Name == "consul" {
 		g.record.ACLToken = managementToken
 	}
@@ -144,8 +137,11 @@ func write(binary string, w Way, name string, finish func(*golden) error) error 
 	); err != nil {
 		return err
 	}
-	g.record.Written, g.record.Ports = time.Now().UTC().Truncate(time.Second), g.ports
-	if err := Pack(dir, name+".tar.gz"); err != nil {
+	g.record.Written, g.record.Ports = time.Now().UTC().Truncate(time.Second), map[clustertest.Port]int{}
+	for _, port := range []clustertest.Port{clustertest.Client, clustertest.Peer, clustertest.Public, clustertest.ConsulHTTP, clustertest.DNS, clustertest.Gossip, cfsslPort} {
+		g.record.Ports[port] = g.Port(port)
+	}
+	if err := Pack(g.Dir, name+".tar.gz"); err != nil {
 		return err
 	}
 	return writeJSON(name+".json", g.record)
@@ -163,67 +159,25 @@ type upgradeStatus struct {
 
 // recordLevel waits until a new cluster has reached the highest feature level of its binary.
 func (g *golden) recordLevel(w Way) error {
-	return g.await("the feature level is the highest", func() error {
+	return testkit.Poll(context.Background(), testkit.Patience, func() error {
 		var status upgradeStatus
-		if err := g.must(w.admin, http.MethodGet, "/holdfast/v1/upgrade", nil, &status); err != nil {
+		if err := g.Call(w.admin, "GET /holdfast/v1/upgrade", nil, &status); err != nil {
 			return err
 		}
 		// A cluster of `holdfast etcd` stays at StaticLevel until its member has published its own.
 		if status.Upgrade != nil || status.FeatureLevel <= int(state.StaticLevel) {
-			return fmt.Errorf("it is %d", status.FeatureLevel)
+			return fmt.Errorf("the feature level is %d, want the highest", status.FeatureLevel)
 		}
 		g.record.FeatureLevel = status.FeatureLevel
 		return nil
 	})
 }
 
-// Open starts the server on its data and logs in where users have to.
-func (s *Server) Open(w Way, r *Record) error {
-	s.acl = r.ACLToken
-	if err := s.writePorts(); err != nil {
-		return err
-	}
-	args := w.Args(s)
-	if s.socket && w.Name != "server" {
-		args = append(args, "--admin-socket", s.path(socketFile))
-	}
-	if err := s.Start(args); err != nil {
-		return err
-	}
-	if err := s.connect(); err != nil {
-		return err
-	}
-	if w.discovery {
-		if err := s.await("it speaks Consul", func() error { return s.must("consul", http.MethodGet, "/v1/agent/checks", nil, nil) }); err != nil {
-			return err
-		}
-	}
-	if r.Password != "" {
-		return s.login(r.Password)
-	}
-	return nil
-}
-
-// answer notes what the release answers once it answers the same twice: gossip and checks take a moment after a start.
+// answer records the answers once they are stable, because gossip and checks take a
+// moment after a start.
 func (g *golden) answer(w Way) error {
-	for i := range g.record.Questions {
-		q := &g.record.Questions[i]
-		var last *Question
-		if err := g.await("the answer stays the same", func() error {
-			now, err := g.once(*q)
-			if err != nil {
-				return err
-			}
-			same := last != nil && last.Status == now.Status && reflect.DeepEqual(last.Answer, now.Answer)
-			last = &now
-			if !same {
-				return errors.New(q.Path + " changes")
-			}
-			return nil
-		}); err != nil {
-			return err
-		}
-		*q = *last
+	if err := testkit.PollSlowly(context.Background(), testkit.Patience, g.stableAnswers()); err != nil {
+		return err
 	}
 	if !w.hashes {
 		return nil
@@ -233,14 +187,34 @@ func (g *golden) answer(w Way) error {
 	return err
 }
 
+// stableAnswers returns a probe that records all answers, and succeeds when none has changed for a second.
+func (g *golden) stableAnswers() func() error {
+	changed, what := time.Now(), "the answers"
+	return func() error {
+		for i, previous := range g.record.Questions {
+			current, err := g.once(previous)
+			if err != nil {
+				return err
+			}
+			if g.record.Questions[i] = current; !reflect.DeepEqual(current, previous) {
+				changed, what = time.Now(), "the answer to "+current.Path
+			}
+		}
+		if time.Since(changed) < time.Second {
+			return errors.New(what + " changed within the last second")
+		}
+		return nil
+	}
+}
+
 func (s *Server) once(q Question) (Question, error) {
-	status, data, err := s.Ask(q.Port, q.Method, q.Path, q.Body)
+	status, data, err := s.Request(q.Port, q.Method+" "+q.Path, q.Body)
 	if err != nil {
 		return q, err
 	}
-	q.Status, q.Answer = status, string(data)
+	q.Status, q.Answer = status, data
 	var v any
-	if json.Unmarshal(data, &v) == nil {
+	if json.Unmarshal([]byte(data), &v) == nil {
 		q.Answer = lasting(v, passing(q.Path))
 	}
 	return q, nil
@@ -288,17 +262,17 @@ func lasting(v any, passing []string) any {
 // hashes asks for the checksums of every space, at the revisions that the query names.
 func (s *Server) hashes(query string) ([]Hash, error) {
 	var answer struct{ Spaces []Hash }
-	err := s.must("client", http.MethodGet, "/holdfast/v1/hashes"+query, nil, &answer)
+	err := s.Call(clustertest.Client, "GET /holdfast/v1/hashes"+query, nil, &answer)
 	return answer.Spaces, err
 }
 
 // audit reads the record of a server that does not run: all of it, or its first events.
 func (s *Server) audit(first int) (Audit, error) {
-	args := []string{"debug", "audit", "--data-dir", s.path("data")}
-	if _, err := os.Stat(s.path("key")); err == nil {
-		args = append(args, "--seal-kek", "file:"+s.path("key"))
+	args := []string{"debug", "audit", "--data-dir", s.DataDir}
+	if _, err := os.Stat(s.Path("key")); err == nil {
+		args = append(args, "--seal-kek", "file:"+s.Path("key"))
 	}
-	out, err := s.run(args...)
+	out, err := s.Run(args...)
 	if err != nil {
 		return Audit{}, err
 	}
@@ -340,7 +314,7 @@ func missing(at string, want, have any) error {
 		return nil
 	}
 	if !reflect.DeepEqual(want, have) {
-		return fmt.Errorf("%s is %.300v, and was %.300v", at, have, want)
+		return fmt.Errorf("%s is %.300v, want %.300v", at, have, want)
 	}
 	return nil
 }

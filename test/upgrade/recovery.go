@@ -1,15 +1,18 @@
 package upgrade
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // Moment is the content of a cluster at one time.
@@ -46,8 +49,8 @@ const agentLifetime = 72 * time.Hour
 // WriteRecovery creates NAME-recovery.tar.gz and NAME-recovery.json in out, with a manual backup
 // and its recovery code. For `holdfast server` it adds a schedule's destination, a standby's
 // directory, a CA export and the files of `holdfast cert agent`.
-func WriteRecovery(binary string, w Way, out string) error {
-	return write(binary, w, filepath.Join(out, w.Name+"-recovery"), func(g *golden) error {
+func WriteRecovery(t testkit.TB, binary string, w Way, out string) error {
+	return write(t, binary, w, filepath.Join(out, w.Name+"-recovery"), func(g *golden) error {
 		g.record.Questions = slices.DeleteFunc(g.record.Questions, func(q Question) bool {
 			return !survivesRestore(q)
 		})
@@ -58,10 +61,10 @@ func WriteRecovery(binary string, w Way, out string) error {
 		if w.Name == "server" {
 			all = append(all, func() error { return g.fillRecovery(w) })
 		}
-		err := steps(append(all, g.Stop)...)
+		err := steps(append(all, g.shutDown)...)
 		g.record.Questions = nil // the moments have them
 		if w.Name != "server" {
-			err = errors.Join(err, os.RemoveAll(g.path("data")))
+			err = errors.Join(err, os.RemoveAll(g.DataDir))
 		}
 		return err
 	})
@@ -82,17 +85,17 @@ func survivesRestore(q Question) bool {
 
 // backUp creates the recovery code and takes the manual backup.
 func (g *golden) backUp(w Way) error {
-	to := []string{"--endpoints", loopback(g.scheme, g.port(w.admin))}
+	to := []string{"--endpoints", g.URL(w.admin)}
 	if g.record.Password != "" {
 		to = append(to, "--user", "root:"+g.record.Password)
 	}
-	code, err := g.run(append([]string{"backup", "recovery", "create"}, to...)...)
+	code, err := g.Run(append([]string{"backup", "recovery", "create"}, to...)...)
 	if err != nil {
 		return err
 	}
 	return steps(
-		func() error { return os.WriteFile(g.path(codeFile), []byte(code), 0o600) },
-		g.cli(append([]string{"backup", g.path(manualFile)}, to...)...),
+		func() error { return os.WriteFile(g.Path(codeFile), []byte(code), 0o600) },
+		g.cli(append([]string{"backup", g.Path(manualFile)}, to...)...),
 		func() error { return g.moment(w, momentManual) },
 	)
 }
@@ -100,23 +103,23 @@ func (g *golden) backUp(w Way) error {
 // fillRecovery continues to write while a schedule and a standby copy the log.
 func (g *golden) fillRecovery(w Way) error {
 	standby := g.standby()
-	defer standby.Kill() //nolint:errcheck // it has been stopped, unless there is another error
+	covered := func() error { return awaitCovered(g.Host, g.skew) }
 	return steps(
-		func() error { return os.Mkdir(g.path(scheduleDir), 0o700) },
+		func() error { return os.Mkdir(g.Path(scheduleDir), 0o700) },
 		// The state keeps this absolute path. It has to lead into every copy of the directory.
 		g.cli("backup", "schedule", "/proc/self/cwd/"+scheduleDir, "--log-every", "1s"),
-		g.awaitCovered,
-		g.cli("ca", "issue", "admin", "--name", "standby", "--out", standby.path("identity")),
+		covered,
+		g.cli("ca", "issue", "admin", "--name", "standby", "--out", standby.Path("identity")),
 		standby.prepare,
-		func() error { return standby.follow(g.Server) },
-		func() error { return standby.awaitFollowing(g.Server) },
+		standby.follow,
+		standby.awaitFollowing,
 		func() error { return g.change("first") },
 		g.cli("ca", "issue", "self", "--profile", "server", "--name", "late", "--host", "late.example.com", "--out", "late"),
 		func() error { return g.moment(w, momentStandby) },
-		func() error { return standby.awaitFollowing(g.Server) },
-		standby.Stop,
-		g.awaitCovered,
-		g.Stop, // the chain continues in another term
+		standby.awaitFollowing,
+		standby.shutDown,
+		covered,
+		g.shutDown, // the chain continues in another term
 		func() error { return g.Open(w, &g.record) },
 		func() error { return g.change("second") },
 		g.cli("ca", "revoke", "self", "--name", "late"),
@@ -124,7 +127,7 @@ func (g *golden) fillRecovery(w Way) error {
 		g.fillAgent,
 		g.cli("ca", "export", "self", "--out", exportFile),
 		func() error { return g.moment(w, momentLast) },
-		g.awaitCovered,
+		covered,
 	)
 }
 
@@ -135,8 +138,8 @@ func (g *golden) change(name string) error {
 		map[string]any{"request_delete_range": map[string]string{"key": b64("many versions")}},
 	}}
 	return steps(
-		func() error { return g.must("client", http.MethodPost, "/v3/kv/txn", both, nil) },
-		func() error { return g.must("consul", http.MethodPut, "/v1/kv/app/"+name, name, nil) },
+		func() error { return g.Call(clustertest.Client, "POST /v3/kv/txn", both, nil) },
+		func() error { return g.Call(clustertest.ConsulHTTP, "PUT /v1/kv/app/"+name, name, nil) },
 		func() error { return g.put("/registry/secrets/default/"+name, name, 0) },
 		func() error { return g.put("key/02", name, 0) },
 		func() error { return g.put("many versions", name, 0) },
@@ -146,22 +149,20 @@ func (g *golden) change(name string) error {
 // fillAgent runs `holdfast cert agent` until it has written its copy and run its reload command.
 func (g *golden) fillAgent() error {
 	config := fmt.Sprintf("certificates:\n- dir: %s\n  copy: {combined: %s}\n  reload-shell: echo >> %s\n",
-		g.path(agentDir), g.path(agentCopy), g.path(agentReloads))
+		g.Path(agentDir), g.Path(agentCopy), g.Path(agentReloads))
 	return steps(
 		g.cli("ca", "init", "short", "--mode", "self-signed", "--life", agentLifetime.String()),
 		g.cli("ca", "issue", "short", "--profile", "server", "--name", "site", "--host", "site.example.com", "--out", agentDir),
-		func() error { return os.WriteFile(g.path(agentFile), []byte(config), 0o600) },
+		func() error { return os.WriteFile(g.Path(agentFile), []byte(config), 0o600) },
 		g.runAgent,
 	)
 }
 
 // runAgent runs `holdfast cert agent` until its reload command has run once.
 func (s *Server) runAgent() error {
-	agent := &Server{Binary: s.Binary, Dir: s.Dir, Env: s.Env}
-	if err := agent.spawn([]string{"cert", "agent", "--config", s.path(agentFile)}); err != nil {
-		return err
-	}
-	return errors.Join(agent.awaitLog(" command="), agent.Stop()) // logged after a successful reload; the message differs between releases
+	agent := s.Spawn("cert", "agent", "--config", s.Path(agentFile))
+	agent.AwaitLog(" command=") // logged after a successful reload; the message differs between releases
+	return agent.Stop()
 }
 
 // moment records the current answers. It returns after the clock has passed the moment's time.
@@ -190,13 +191,13 @@ func (s *Server) revision() (int64, error) {
 			Revision int64 `json:"revision,string"`
 		}
 	}
-	err := s.must("client", http.MethodPost, "/v3/kv/range", map[string]string{"key": "AA=="}, &answer)
+	err := s.Call(clustertest.Client, "POST /v3/kv/range", map[string]string{"key": "AA=="}, &answer)
 	return answer.Header.Revision, err
 }
 
 // runJSON runs a command with --output json and decodes what it prints.
-func (s *Server) runJSON(into any, args ...string) error {
-	out, err := s.run(append(args, "--output", "json")...)
+func runJSON(h *clustertest.Host, into any, args ...string) error {
+	out, err := h.Run(append(args, "--output", "json")...)
 	if err != nil {
 		return err
 	}
@@ -204,15 +205,15 @@ func (s *Server) runJSON(into any, args ...string) error {
 }
 
 // awaitCovered waits until the schedule has copied everything that was written before the call.
-func (s *Server) awaitCovered() error {
-	now := time.Now().Add(s.Skew)
-	return s.await("the schedule has copied everything", func() error {
+func awaitCovered(h *clustertest.Host, skew time.Duration) error {
+	now := time.Now().Add(skew)
+	return testkit.PollSlowly(context.Background(), testkit.Patience, func() error {
 		var status struct{ Progress struct{ Covered time.Time } }
-		if err := s.runJSON(&status, "backup", "status"); err != nil {
+		if err := runJSON(h, &status, "backup", "status"); err != nil {
 			return err
 		}
 		if !status.Progress.Covered.After(now) {
-			return fmt.Errorf("it covers %v, want %v", status.Progress.Covered, now)
+			return fmt.Errorf("the schedule covers %v, want %v", status.Progress.Covered, now)
 		}
 		return nil
 	})
@@ -220,31 +221,39 @@ func (s *Server) awaitCovered() error {
 
 // standby returns the standby in the directory of s, without starting it.
 func (s *Server) standby() *Server {
-	return &Server{Binary: s.Binary, Dir: s.path(standbyDir), Env: s.Env, Skew: s.Skew}
+	standby := &Server{Host: s.cluster.NewHost(standbyDir), cluster: s.cluster, t: s.t, skew: s.skew}
+	standby.layOut(serverWay(), s.Path(standbyDir), s.Binary)
+	standby.Env = s.Env
+	return standby
 }
 
-// follow starts s as a standby of source.
-func (s *Server) follow(source *Server) error {
-	return s.spawn(slices.Concat([]string{
-		"follow", "--endpoints", loopback("https", source.port("client")),
-		"--cacert", s.path("identity", "ca.pem"), "--cert", s.path("identity", "cert.pem"),
-		"--key", s.path("identity", "key.pem"),
-	}, serverArgs(s)[1:]))
+// serverWay returns the way of `holdfast server`.
+func serverWay() Way { return Ways()[0] }
+
+// follow starts the standby s with the certificate in its directory. Cluster.NewStandby would issue
+// a new certificate.
+func (s *Server) follow() error {
+	s.Process = s.Spawn(slices.Concat([]string{
+		"follow", "--endpoints", s.cluster.Admin.URL(clustertest.Client),
+		"--cacert", s.Path("identity", "ca.pem"), "--cert", s.Path("identity", "cert.pem"),
+		"--key", s.Path("identity", "key.pem"),
+	}, s.Args()[1:])...)
+	return nil
 }
 
-// awaitFollowing waits until the standby s has everything that source wrote before the call.
-func (s *Server) awaitFollowing(source *Server) error {
-	now := time.Now().Add(source.Skew)
-	return s.await("the standby has everything", func() error {
+// awaitFollowing waits until the standby s has everything that its cluster wrote before the call.
+func (s *Server) awaitFollowing() error {
+	now := time.Now().Add(s.skew)
+	return testkit.PollSlowly(context.Background(), testkit.Patience, func() error {
 		var status struct {
 			State, Reason string
 			Covered       time.Time
 		}
-		if err := s.runJSON(&status, "follow", "status", "--data-dir", s.path("data")); err != nil {
+		if err := runJSON(s.Host, &status, "follow", "status", "--data-dir", s.DataDir); err != nil {
 			return err
 		}
 		if status.State != "following" || !status.Covered.After(now) {
-			return fmt.Errorf("%+v", status)
+			return fmt.Errorf("the standby reports %+v, want it to follow and cover %v", status, now)
 		}
 		return nil
 	})

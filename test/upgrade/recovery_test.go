@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // eachRecovery runs test in parallel for each format that has files for a recovery.
@@ -30,9 +32,6 @@ func eachRecovery(t *testing.T, name string, test func(t *testing.T, format stri
 	}
 }
 
-// serverWay returns the way of `holdfast server`.
-func serverWay() Way { return Ways()[0] }
-
 // at returns the moment with the given name.
 func (r *Record) at(name string) Moment {
 	return r.Moments[slices.IndexFunc(r.Moments, func(m Moment) bool { return m.Name == name })]
@@ -41,18 +40,18 @@ func (r *Record) at(name string) Moment {
 // restore replaces the member's data directory and key by a restore, and starts the member.
 func restore(t *testing.T, s *Server, w Way, r *Record, from string, flags ...string) {
 	t.Helper()
-	check(t, s.Kill())
-	check(t, os.RemoveAll(s.path("data")))
-	check(t, os.RemoveAll(s.path("key")))
-	flags = append(flags, s.path(from), "--code-file", s.path(codeFile))
-	check(t, s.cli(append([]string{"backup", "verify"}, flags...)...)())
+	s.Kill()
+	check(t, os.RemoveAll(s.DataDir))
+	check(t, os.RemoveAll(s.Path("key")))
+	flags = append(flags, s.Path(from), "--code-file", s.Path(codeFile))
+	s.Must(append([]string{"backup", "verify"}, flags...)...)
 	switch w.Name {
 	case "server":
-		flags = append(flags, "--name", "golden", "--advertise-host", "127.0.0.1", "--seal-kek", "file:"+s.path("key"))
+		flags = append(flags, "--name", "golden", "--advertise-host", "127.0.0.1", "--seal-kek", "file:"+s.Path("key"))
 	case "etcd":
-		flags = append(flags, "--name", "golden", "--peer-urls", loopback("http", s.port("peer")))
+		flags = append(flags, "--name", "golden", "--peer-urls", s.URL(clustertest.Peer))
 	}
-	check(t, s.cli(append([]string{"restore", "--data-dir", s.path("data")}, flags...)...)())
+	s.Must(append([]string{"restore", "--data-dir", s.DataDir}, flags...)...)
 	check(t, s.Open(w, r))
 }
 
@@ -114,12 +113,12 @@ func TestGoldenScheduleContinues(t *testing.T) {
 		check(t, s.Open(w, &r))
 		g := &golden{Server: s, record: Record{Questions: slices.Clone(r.at(momentLast).Questions)}}
 		check(t, g.change("before the feature level is raised"))
-		check(t, s.awaitCovered())
+		check(t, awaitCovered(s.Host, s.skew))
 		finishUpgrade(t, s, w, &r)
 		check(t, g.change("after it"))
 		w.hashes = false
 		check(t, g.answer(w))
-		check(t, s.awaitCovered())
+		check(t, awaitCovered(s.Host, s.skew))
 
 		restore(t, s, w, &r, scheduleDir)
 		compare(t, s, &g.record)
@@ -136,18 +135,18 @@ func TestGoldenStandby(t *testing.T) {
 		s, r := open(t, format, "server-recovery", time.Minute)
 		check(t, s.Open(serverWay(), &r))
 		standby := startStandby(t, s)
-		check(t, standby.awaitFollowing(s))
+		check(t, standby.awaitFollowing())
 		finishUpgrade(t, s, serverWay(), &r)
-		check(t, standby.awaitFollowing(s))
+		check(t, standby.awaitFollowing())
 		takeOver(t, standby, s)
 		compare(t, standby, &Record{Questions: r.at(momentLast).Questions})
 		check(t, (&golden{Server: standby}).change("after the failover"))
 	})
 	eachRecovery(t, "lost", func(t *testing.T, format string) {
 		s, r := open(t, format, "server-recovery", time.Minute)
-		check(t, s.connect())
+		check(t, s.loadContext())
 		standby := startStandby(t, s)
-		check(t, standby.await("it answers", standby.cli("follow", "status", "--data-dir", standby.path("data"))))
+		standby.Retry("follow", "status", "--data-dir", standby.DataDir)
 		takeOver(t, standby, s, "--lost")
 		compare(t, standby, &Record{Questions: r.at(momentStandby).Questions})
 		check(t, (&golden{Server: standby}).change("after the failover"))
@@ -157,18 +156,17 @@ func TestGoldenStandby(t *testing.T) {
 func startStandby(t *testing.T, source *Server) *Server {
 	t.Helper()
 	standby := source.standby()
-	t.Cleanup(func() { standby.Kill() }) //nolint:errcheck // the test has ended
-	check(t, standby.follow(source))
+	check(t, standby.follow())
 	return standby
 }
 
 // takeOver makes a standby a member, to which clients connect with their certificates of source.
 func takeOver(t *testing.T, standby, source *Server, flags ...string) {
 	t.Helper()
-	flags = append(flags, "--data-dir", standby.path("data"), "--code-file", source.path(codeFile))
-	check(t, standby.cli(append([]string{"follow", "take-over"}, flags...)...)())
-	check(t, standby.ready())
-	standby.web, standby.scheme = source.web, source.scheme
+	flags = append(flags, "--data-dir", standby.DataDir, "--code-file", source.Path(codeFile))
+	standby.Must(append([]string{"follow", "take-over"}, flags...)...)
+	standby.AwaitLog(clustertest.ReadyLine)
+	standby.ClientTLS = source.ClientTLS
 }
 
 // TestGoldenExport imports a CA export into a new cluster, with its key and all its records.
@@ -176,16 +174,16 @@ func TestGoldenExport(t *testing.T) {
 	t.Parallel()
 	eachRecovery(t, "", func(t *testing.T, format string) {
 		old, r := open(t, format, "server-recovery", time.Minute)
-		s := &Server{Binary: old.Binary, Dir: t.TempDir(), Env: old.Env, Skew: old.Skew}
-		t.Cleanup(func() { s.Kill() }) //nolint:errcheck // the test has ended
+		s := newServer(t, serverWay(), old.Binary)
+		s.Env, s.skew = old.Env, old.skew
 		check(t, s.prepare())
 		check(t, s.Open(serverWay(), &Record{}))
-		check(t, s.cli("ca", "import", "self", old.path(exportFile), "--code-file", old.path(codeFile), "--as-of-copy")())
+		s.Must("ca", "import", "self", old.Path(exportFile), "--code-file", old.Path(codeFile), "--as-of-copy")
 		compare(t, s, &Record{Questions: slices.DeleteFunc(r.at(momentLast).Questions, func(q Question) bool {
 			return q.Path != "/holdfast/v1/ca/authorities/self/certs"
 		})})
-		check(t, s.cli("ca", "issue", "self", "--profile", "server", "--name", "new", "--host", "new.example.com", "--out", "new")())
-		verify(t, s, s.path("new", "cert.pem"), s.path("new", "key.pem"), old.path("good", "ca.pem"), "new.example.com")
+		s.Must("ca", "issue", "self", "--profile", "server", "--name", "new", "--host", "new.example.com", "--out", "new")
+		verify(t, s, s.Path("new", "cert.pem"), s.Path("new", "key.pem"), old.Path("good", "ca.pem"), "new.example.com")
 	})
 }
 
@@ -196,8 +194,8 @@ func TestGoldenAgent(t *testing.T) {
 		s, r := open(t, format, "server-recovery", agentLifetime+time.Hour)
 		check(t, s.Open(serverWay(), &r))
 		check(t, s.runAgent())
-		verify(t, s, s.path(agentCopy), s.path(agentCopy), s.path(agentDir, "ca.pem"), "site.example.com")
-		reloads, err := os.ReadFile(s.path(agentReloads))
+		verify(t, s, s.Path(agentCopy), s.Path(agentCopy), s.Path(agentDir, "ca.pem"), "site.example.com")
+		reloads, err := os.ReadFile(s.Path(agentReloads))
 		check(t, err)
 		if n := bytes.Count(reloads, []byte("\n")); n != 2 {
 			t.Errorf("the reload command has run %d times, want once by the release and once now", n)
@@ -214,6 +212,6 @@ func verify(t *testing.T, s *Server, certFile, keyFile, caFile, host string) {
 	check(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(bundle)
-	_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: host, CurrentTime: time.Now().Add(s.Skew)})
+	_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: host, CurrentTime: time.Now().Add(s.skew)})
 	check(t, err)
 }

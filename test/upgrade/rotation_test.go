@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io/fs"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +13,8 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestGoldenRotation rotates the data keys and the KEK of each golden data directory, on a running
@@ -60,13 +61,13 @@ func (m *rotated) seal(args ...string) []string {
 
 func (m *rotated) keys() (s admintypes.SealState) {
 	m.t.Helper()
-	check(m.t, m.runJSON(&s, m.seal("status")...))
+	check(m.t, runJSON(m.Host, &s, m.seal("status")...))
 	return s
 }
 
 func (m *rotated) refused(want string, args ...string) {
 	m.t.Helper()
-	if _, err := m.run(m.seal(args...)...); err == nil || !strings.Contains(err.Error(), want) {
+	if _, err := m.Run(m.seal(args...)...); err == nil || !strings.Contains(err.Error(), want) {
 		m.t.Fatalf("seal %s: want an error with %q, got %v", args, want, err)
 	}
 }
@@ -75,7 +76,7 @@ func (m *rotated) refused(want string, args ...string) {
 func (m *rotated) oldest() uint32 {
 	m.t.Helper()
 	var all []uint32
-	check(m.t, filepath.WalkDir(m.path("data"), func(path string, d fs.DirEntry, err error) error {
+	check(m.t, filepath.WalkDir(m.DataDir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
 		}
@@ -92,7 +93,7 @@ func (m *rotated) oldest() uint32 {
 func (m *rotated) rotateData() {
 	m.t.Helper()
 	before := m.keys().Generation
-	check(m.t, m.cli(m.seal("rotate")...)())
+	m.Must(m.seal("rotate")...)
 	if after := m.keys(); len(after.Generations) != 1 || m.oldest() <= before {
 		m.t.Fatalf("generation %d remains after the rotation: %+v", m.oldest(), after)
 	}
@@ -106,27 +107,27 @@ func (m *rotated) rotateKEK(codeFile string, flags ...string) {
 	before := m.keys()
 	key, err := os.ReadFile(strings.TrimPrefix(before.Key, "file:"))
 	check(t, err)
-	check(t, os.WriteFile(m.path("previous-key"), key, 0o400))
-	check(t, m.cli(m.seal(append([]string{"rotate", "--kek"}, flags...)...)...)())
+	check(t, os.WriteFile(m.Path("previous-key"), key, 0o400))
+	m.Must(m.seal(append([]string{"rotate", "--kek"}, flags...)...)...)
 	if m.stopped { // Only a running member drops the previous slot.
 		m.stopped = false
 		check(t, m.Open(m.way, m.record))
 	}
-	check(t, m.await("the previous keys are destroyed", func() error {
+	check(t, testkit.PollSlowly(t.Context(), testkit.Patience, func() error {
 		if s := m.keys(); s.Generation <= before.Generation || len(s.Generations) != 1 || s.Pending != nil {
-			return fmt.Errorf("%+v", s)
+			return fmt.Errorf("the previous keys are not destroyed: %+v", s)
 		}
 		return nil
 	}))
-	check(t, m.cli(m.seal("verify")...)())
-	check(t, m.Stop())
+	m.Must(m.seal("verify")...)
+	check(t, m.shutDown())
 	if oldest := m.oldest(); oldest <= before.Generation {
 		t.Errorf("a file still has generation %d", oldest)
 	}
 	scrub := func(kek string) error {
-		return m.cli("debug", "scrub", "--data-dir", m.path("data"), "--seal-kek", kek)()
+		return m.cli("debug", "scrub", "--data-dir", m.DataDir, "--seal-kek", kek)()
 	}
-	if err := scrub("file:" + m.path("previous-key")); err == nil || !strings.Contains(err.Error(), "no given key opens the keyring") {
+	if err := scrub("file:" + m.Path("previous-key")); err == nil || !strings.Contains(err.Error(), "no given key opens the keyring") {
 		t.Errorf("the previous KEK: want a refusal, got %v", err)
 	}
 	if codeFile != "" {
@@ -142,10 +143,10 @@ func (m *rotated) removeLearners() {
 			IsLearner bool
 		}
 	}
-	check(m.t, m.must("client", http.MethodPost, "/v3/cluster/member/list", struct{}{}, &list))
+	check(m.t, m.Call(clustertest.Client, "POST /v3/cluster/member/list", struct{}{}, &list))
 	for _, member := range list.Members {
 		if member.IsLearner {
-			check(m.t, m.must("client", http.MethodPost, "/v3/cluster/member/remove", map[string]string{"ID": member.ID}, nil))
+			check(m.t, m.Call(clustertest.Client, "POST /v3/cluster/member/remove", map[string]string{"ID": member.ID}, nil))
 		}
 	}
 }
@@ -159,17 +160,17 @@ func (m *rotated) golden() {
 	}
 	finishUpgrade(t, m.Server, m.way, r)
 	if m.stopped {
-		check(t, m.Stop())
+		check(t, m.shutDown())
 	}
 	m.rotateData()
-	code := m.path(sealCodeFile)
+	code := m.Path(sealCodeFile)
 	if _, err := os.Stat(code); err != nil {
 		// The earlier formats have a slot for a recovery code, but the code was not kept.
 		code = ""
 		for _, slot := range m.keys().Slots {
 			if slot.Recovery {
 				m.refused("--recovery-file", "rotate", "--kek")
-				check(t, m.cli(m.seal("slots", "remove", fmt.Sprint(slot.ID))...)())
+				m.Must(m.seal("slots", "remove", fmt.Sprint(slot.ID))...)
 			}
 		}
 	}
@@ -177,7 +178,7 @@ func (m *rotated) golden() {
 	audit, err := m.audit(r.Audit.Events)
 	check(t, err)
 	if audit != r.Audit {
-		t.Errorf("the audit log begins with %+v, and was %+v", audit, r.Audit)
+		t.Errorf("the audit log begins with %+v, want %+v", audit, r.Audit)
 	}
 	check(t, m.Open(m.way, r))
 	r.Questions = slices.DeleteFunc(r.Questions, func(q Question) bool {
@@ -206,42 +207,47 @@ func TestRotationNeedsUpgrade(t *testing.T) {
 		}
 		t.Run(release.commit[:7], func(t *testing.T) {
 			t.Parallel()
-			r := newRolling(t, release)
-			m := &rotated{t: t, Server: r.members[0], way: serverWay(), record: new(Record)}
+			former, today := clustertest.Release(t, release.commit), clustertest.Binary(t)
+			m := &rotated{t: t, Server: newServer(t, serverWay(), former), way: serverWay(), record: new(Record)}
 			check(t, m.prepare())
 			restart := func(binary string) {
 				t.Helper()
-				check(t, m.Stop())
+				check(t, m.shutDown())
 				m.Binary, m.stopped = binary, false
 				check(t, m.Open(m.way, m.record))
 			}
-			restart(r.former)
+			restart(former)
 			check(t, (&golden{Server: m.Server}).put("load/key", "value", 0))
-			r.answered("load/key", "value")
-			code, err := m.run("seal", "recovery", "create")
+			hasKey := func(when string) {
+				t.Helper()
+				if got := m.cluster.Get("load/key"); got != "value" {
+					t.Errorf("%s, the key has the value %q, want %q", when, got, "value")
+				}
+			}
+			code, err := m.Run("seal", "recovery", "create")
 			check(t, err)
-			check(t, os.WriteFile(m.path(sealCodeFile), []byte(code), 0o400))
+			check(t, os.WriteFile(m.Path(sealCodeFile), []byte(code), 0o400))
 
-			restart(r.today)
+			restart(today)
 			check(t, m.cli("seal", "recovery", "create")()) // its slot must not prevent a downgrade
-			withCode := []string{"--recovery-file", m.path(sealCodeFile)}
+			withCode := []string{"--recovery-file", m.Path(sealCodeFile)}
 			for _, m.stopped = range []bool{false, true} {
 				if m.stopped {
-					check(t, m.Stop())
+					check(t, m.shutDown())
 				}
 				m.refused("finish the upgrade", "rotate")
 				m.refused("finish the upgrade", append([]string{"rotate", "--kek"}, withCode...)...)
 			}
-			restart(r.former)
-			r.hasAcked(0, "after a downgrade")
+			restart(former)
+			hasKey("after a downgrade")
 
-			restart(r.today)
-			check(t, m.await("the upgrade is finished", m.cli("upgrade", "finish")))
+			restart(today)
+			m.Retry("upgrade", "finish")
 			m.rotateData()
 			m.refused("--recovery-file", "rotate", "--kek")
-			m.rotateKEK(m.path(sealCodeFile), withCode...)
-			restart(r.today)
-			r.hasAcked(0, "after the rotations")
+			m.rotateKEK(m.Path(sealCodeFile), withCode...)
+			restart(today)
+			hasKey("after the rotations")
 		})
 	}
 }

@@ -2,11 +2,13 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/upgrade"
 )
 
@@ -15,13 +17,15 @@ func main() {
 	out := flag.String("out", "", "a new directory for what it writes")
 	recovery := flag.Bool("recovery", true, "also write backups and the other files for a recovery")
 	flag.Parse()
-	if err := write(*binary, *out, *recovery); err != nil {
+	t := new(testkit.Scope)
+	err := t.Try(func() { testkit.Check(t, write(t, *binary, *out, *recovery)) })
+	if err := errors.Join(err, t.Close()); err != nil {
 		fmt.Fprintln(os.Stderr, "error:", err)
 		os.Exit(1)
 	}
 }
 
-func write(binary, out string, recovery bool) error {
+func write(t testkit.TB, binary, out string, recovery bool) error {
 	if binary == "" || out == "" {
 		return fmt.Errorf("both -binary and -out are needed")
 	}
@@ -33,15 +37,15 @@ func write(binary, out string, recovery bool) error {
 		return fmt.Errorf("golden data is written once: %w", err)
 	}
 	for _, w := range upgrade.Ways() {
-		if err := upgrade.Write(binary, w, out); err != nil {
+		if err := upgrade.Write(t, binary, w, out); err != nil {
 			return fmt.Errorf("%s: %w", w.Name, err)
 		}
 		if !recovery {
 			continue
 		}
-		if err := upgrade.WriteRecovery(binary, w, out); err != nil {
+		if err := upgrade.WriteRecovery(t, binary, w, out); err != nil {
 			return fmt.Errorf("%s, files for a recovery: %w", w.Name, err)
 		}
 	}
-	return upgrade.WriteProviders(binary, out)
+	return upgrade.WriteProviders(t, binary, out)
 }
