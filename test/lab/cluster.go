@@ -14,24 +14,22 @@ import (
 
 	"go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/lab/powerfs"
 )
 
 // diskSize is what each member's disk holds: more than twice the reserve below which Holdfast raises its alarm.
 const diskSize = 4 << 30
 
-// member is one server with the slot (namespace, address, disk) that it lives in. Its fields but id are set before it starts.
+// member is one server with the slot (namespace, address, disk) that it lives in. The user's home is not on that disk.
 type member struct {
+	*clustertest.Host
 	slot     int
-	name     string
 	disk     *powerfs.Disk
-	mount    string // where the disk is
-	home     string // HOME: keys and client contexts, on no disk that loses power
-	log      string // file
-	clock    string // file by which its wall clock is stepped
-	join     []string
-	id       uint64 // in the cluster; 0 until it was ready once
-	proc     *process
+	log      string    // file
+	clock    string    // file by which its wall clock is stepped
+	id       uint64    // in the cluster; 0 until it was ready once
 	wanted   bool      // the supervisor starts it again if it ends
 	excused  time.Time // until then it may end by itself: something was done to it that may make it
 	starting time.Time
@@ -39,10 +37,8 @@ type member struct {
 
 // server is a kind of server that the laboratory can run.
 type server interface {
-	// prepare makes what members need before the first of them starts.
-	prepare(c *cluster) error
-	// command is what starts a member, for the first time and again.
-	command(c *cluster, m *member) (binary string, args, env []string)
+	// layOut returns a cluster without members, which applies configure to each new member.
+	layOut(t testkit.TB, n *network, configure func(*clustertest.Host)) *clustertest.Cluster
 	// found starts the first members as one cluster and makes the clients' certificate.
 	found(ctx context.Context, c *cluster) error
 	// add lets a new member join; when it returns, the member votes.
@@ -52,11 +48,12 @@ type server interface {
 // cluster is the members, their network, and what is known of them.
 type cluster struct {
 	dir     string
+	scope   *testkit.Scope
+	hosts   *clustertest.Cluster // mu guards its Members
 	net     *network
 	kind    server
-	fell    func(m *member, excused bool) // is told of each member that ended by itself
-	plant   string                        // the bug that a laboratory build is to have
-	started int                           // members ever made
+	fell    func(m *member, exit error, excused bool) // is told of each member that ended by itself
+	started int                                       // members ever made
 
 	mu      sync.Mutex
 	members []*member
@@ -64,9 +61,20 @@ type cluster struct {
 	clients map[int]*clientv3.Client // by slot, of the laboratory itself
 }
 
-func newCluster(dir string, size int, kind server, n *network) (*cluster, error) {
-	c := &cluster{dir: dir, net: n, kind: kind, clients: map[int]*clientv3.Client{}}
-	if err := kind.prepare(c); err != nil {
+// newCluster lays out a cluster. plant names the bug that a laboratory build is to have.
+func newCluster(scope *testkit.Scope, dir string, size int, kind server, n *network, plant string) (*cluster, error) {
+	c := &cluster{dir: dir, scope: scope, net: n, kind: kind, clients: map[int]*clientv3.Client{}}
+	if err := scope.Try(func() {
+		c.hosts = kind.layOut(scope, n, func(h *clustertest.Host) {
+			// Each member has its own address, so all use the default ports.
+			for port, number := range map[clustertest.Port]int{clustertest.Public: 2378, clustertest.Client: 2379, clustertest.Peer: 2380, clustertest.ConsulHTTP: 8500} {
+				h.SetPort(port, number)
+			}
+			if plant != "" {
+				h.Env = []string{"HOLDFAST_LAB_PLANT=" + plant}
+			}
+		})
+	}); err != nil {
 		return c, err
 	}
 	for i := range size {
@@ -81,15 +89,22 @@ func newCluster(dir string, size int, kind server, n *network) (*cluster, error)
 func (c *cluster) make(slot int) (*member, error) {
 	c.mu.Lock()
 	c.started++
-	m := &member{slot: slot, name: fmt.Sprintf("m%d", c.started)}
+	m, name := &member{slot: slot}, fmt.Sprint("m", c.started)
+	err := c.scope.Try(func() { m.Host = c.hosts.NewMember() })
 	c.mu.Unlock()
-	m.mount, m.home = filepath.Join(c.dir, m.name, "disk"), filepath.Join(c.dir, m.name, "home")
-	m.log, m.clock = filepath.Join(c.dir, m.name+".log"), filepath.Join(c.dir, m.name, "clock")
-	if err := errors.Join(os.MkdirAll(m.mount, 0o700), os.MkdirAll(m.home, 0o700), writeWhole(m.clock, "0")); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	var err error
-	if m.disk, err = powerfs.New(m.mount, diskSize); err != nil {
+	m.Name, m.IP, m.Dir = name, c.net.address(slot), filepath.Join(c.dir, name)
+	m.DataDir, m.log, m.clock = m.Path("disk", "data"), m.Dir+".log", m.Path("clock")
+	m.Env = append(m.Env, "HOLDFAST_LAB_CLOCK="+m.clock)
+	if c.hosts.Mode == clustertest.Server {
+		clustertest.Listen(clustertest.ConsulHTTP)(m.Host)
+	}
+	if err := errors.Join(os.MkdirAll(m.Path("disk"), 0o700), os.MkdirAll(m.Path("home"), 0o700), m.step(0)); err != nil {
+		return nil, err
+	}
+	if m.disk, err = powerfs.New(m.Path("disk"), diskSize); err != nil {
 		return nil, err
 	}
 	c.mu.Lock()
@@ -108,42 +123,37 @@ func writeWhole(name, text string) error {
 
 func (c *cluster) all() []*member { c.mu.Lock(); defer c.mu.Unlock(); return slices.Clone(c.members) }
 
-func (c *cluster) endpoint(m *member) string { return "https://" + c.net.address(m.slot) + ":2379" }
-
 func (c *cluster) endpoints() (all []string) {
 	for _, m := range c.all() {
-		all = append(all, c.endpoint(m))
+		all = append(all, m.URL(clustertest.Client))
 	}
 	return all
 }
 
-// up starts a member that is not running.
+// up starts a member in its namespace, and appends its output to its log file.
 func (c *cluster) up(m *member) error {
-	binary, args, env := c.kind.command(c, m)
-	env = append(env, "HOME="+m.home, "HOLDFAST_LAB_CLOCK="+m.clock)
-	if c.plant != "" {
-		env = append(env, "HOLDFAST_LAB_PLANT="+c.plant)
-	}
-	p, err := start(c.net.namespace(m.slot), m.log, binary, args, env)
+	log, err := os.OpenFile(m.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	m.proc, m.wanted, m.starting = p, true, time.Now()
-	return nil
+	defer log.Close()
+	return c.scope.Try(func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		cmd := m.Command(m.Args()...)
+		cmd.Stdout, cmd.Stderr = log, log
+		m.Process = testkit.SpawnFrom(c.scope, cmd, func() error { return enter(c.net.namespace(m.slot)) })
+		m.wanted, m.starting = true, time.Now()
+	})
 }
 
 // down kills a member, and the supervisor leaves it alone until it is up again.
-func (c *cluster) down(m *member) error {
+func (c *cluster) down(m *member) {
 	c.mu.Lock()
 	m.wanted = false
-	p := m.proc
+	p := m.Process
 	c.mu.Unlock()
-	if p == nil {
-		return nil
-	}
-	return p.kill()
+	p.Kill()
 }
 
 // excuse allows a member to end by itself for some time.
@@ -160,14 +170,15 @@ func (c *cluster) supervise(ctx context.Context) {
 	for ; ctx.Err() == nil; wait(ctx, 200*time.Millisecond) {
 		for _, m := range c.all() {
 			c.mu.Lock()
-			fell := m.wanted && m.proc != nil && m.proc.ended()
+			fell := m.wanted && m.Process != nil && !m.Running()
+			p := m.Process
 			excused := time.Now().Before(m.excused)
 			again := time.Since(m.starting) > time.Second
 			c.mu.Unlock()
 			if !fell || !again {
 				continue
 			}
-			c.fell(m, excused)
+			c.fell(m, p.Wait(), excused)
 			if err := c.up(m); err != nil {
 				fmt.Fprintln(os.Stderr, "lab:", err)
 			}
@@ -197,7 +208,7 @@ func (c *cluster) status(ctx context.Context, m *member, limit time.Duration) (*
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	return cl.Status(ctx, c.endpoint(m))
+	return cl.Status(ctx, m.URL(clustertest.Client))
 }
 
 // leader returns the member that leads, as those members say that know of the latest term; nil if nobody does.
@@ -228,28 +239,49 @@ func (c *cluster) leader(ctx context.Context) *member {
 
 // ready waits until a member answers a linearizable read.
 func (c *cluster) ready(ctx context.Context, m *member, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	var last error
-	for ctx.Err() == nil {
-		cl, err := c.client(m.slot)
-		if err != nil {
+	cl, err := c.client(m.slot)
+	if err != nil {
+		return err
+	}
+	if err := testkit.Poll(ctx, limit, func() error {
+		call, done := context.WithTimeout(ctx, 3*time.Second)
+		defer done()
+		if _, err := cl.Get(call, "ready"); err != nil {
 			return err
 		}
-		call, done := context.WithTimeout(ctx, 3*time.Second)
-		_, last = cl.Get(call, "ready")
-		done()
-		if last == nil {
-			if s, err := c.status(ctx, m, 3*time.Second); err == nil {
-				c.mu.Lock()
-				m.id = s.Header.MemberId
-				c.mu.Unlock()
-				return nil
-			}
+		s, err := c.status(ctx, m, 3*time.Second)
+		if err == nil {
+			c.mu.Lock()
+			m.id = s.Header.MemberId
+			c.mu.Unlock()
 		}
-		wait(ctx, 50*time.Millisecond)
+		return err
+	}); err != nil {
+		return fmt.Errorf("%s does not answer: %w\n%s", m.Name, err, tail(m.log))
 	}
-	return fmt.Errorf("%s does not answer within %v: %w\n%s", m.name, limit, last, tail(m.log))
+	return nil
+}
+
+// list returns the first member that answers, and its member list. It
+// does not ask except, which may be nil.
+func (c *cluster) list(ctx context.Context, except *member) (asked *member, members []*member3, err error) {
+	err = errors.New("there is no member to ask")
+	for _, m := range c.all() {
+		if m == except {
+			continue
+		}
+		var cl *clientv3.Client
+		if cl, err = c.client(m.slot); err != nil {
+			break
+		}
+		var list *clientv3.MemberListResponse
+		call, done := context.WithTimeout(ctx, 3*time.Second)
+		list, err = cl.MemberList(call)
+		if done(); err == nil {
+			return m, list.Members, nil
+		}
+	}
+	return nil, nil, err
 }
 
 // remove takes a member out of the cluster, ends it, and gives its disk up.
@@ -274,7 +306,7 @@ func (c *cluster) remove(ctx context.Context, m *member) error {
 	}
 	if err != nil {
 		c.leave(m, false)
-		return fmt.Errorf("removing %s: %w", m.name, err)
+		return fmt.Errorf("removing %s: %w", m.Name, err)
 	}
 	return c.discard(m)
 }
@@ -284,11 +316,12 @@ func (c *cluster) leave(m *member, alone bool) { c.mu.Lock(); m.wanted = !alone;
 
 // discard ends a member that does not belong to the cluster, and deletes its disk.
 func (c *cluster) discard(m *member) error {
-	err := c.down(m)
+	c.down(m)
 	c.mu.Lock()
+	c.hosts.Forget(m.Host)
 	c.members = slices.DeleteFunc(c.members, func(x *member) bool { return x == m })
 	c.mu.Unlock()
-	return errors.Join(err, m.disk.Close())
+	return m.disk.Close()
 }
 
 // freeSlot is the slot that no member lives in.
@@ -309,7 +342,7 @@ func (c *cluster) freeSlot() int {
 func (c *cluster) close() error {
 	var err error
 	for _, m := range c.all() {
-		err = errors.Join(err, c.down(m))
+		c.down(m)
 	}
 	c.mu.Lock()
 	for _, cl := range c.clients {
@@ -327,7 +360,7 @@ func (m *member) step(d time.Duration) error {
 	return writeWhole(m.clock, strconv.FormatInt(int64(d), 10))
 }
 
-// wait returns after d or when ctx is done.
+// wait lets a fault last or paces a client. It returns after d or when ctx is done.
 func wait(ctx context.Context, d time.Duration) {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // apart returns the directions between two groups of members.
@@ -43,7 +46,7 @@ func (i *incident) cutLeader(ctx context.Context) error {
 	if leads == nil {
 		leads = i.shuffled()[0]
 	}
-	i.note("%s", leads.name)
+	i.note("%s", leads.Name)
 	return i.cutFor(ctx, i.alone(leads))
 }
 
@@ -78,7 +81,7 @@ func ring(all []*member) (cuts []direction) {
 func (i *incident) cutBridge(ctx context.Context) error {
 	all := i.shuffled()
 	half := (len(all) - 1) / 2
-	i.note("%s | %s, and %s hears both", names(all[1:1+half]), names(all[1+half:]), all[0].name)
+	i.note("%s | %s, and %s hears both", names(all[1:1+half]), names(all[1+half:]), all[0].Name)
 	return i.cutFor(ctx, apart(all[1:1+half], all[1+half:]))
 }
 
@@ -96,7 +99,7 @@ func (i *incident) oneWay() (cuts []direction) {
 		}
 		cuts = append(cuts, d)
 	}
-	i.note("%s is %s", all[0].name, map[bool]string{true: "deaf", false: "mute"}[deaf])
+	i.note("%s is %s", all[0].Name, map[bool]string{true: "deaf", false: "mute"}[deaf])
 	return cuts
 }
 
@@ -125,7 +128,7 @@ func (i *incident) cutFlapping(ctx context.Context) error {
 // cutAnswers drops only answers: requests of clients are processed, but the clients do not get the result.
 func (i *incident) cutAnswers(ctx context.Context) error {
 	m := i.shuffled()[0]
-	i.note("%s", m.name)
+	i.note("%s", m.Name)
 	return i.cutFor(ctx, []direction{{m.slot, host}})
 }
 
@@ -148,7 +151,7 @@ func (i *incident) slowLinks(ctx context.Context) error {
 func (i *incident) lossyLinks(ctx context.Context) error {
 	m := i.shuffled()[0]
 	l := link{Delay: time.Duration(i.rng.Int64N(int64(20 * time.Millisecond))), Jitter: 5 * time.Millisecond, Loss: 0.05 + 0.25*i.rng.Float64(), Duplicate: 0.1}
-	i.note("%s loses %.0f %%", m.name, 100*l.Loss)
+	i.note("%s loses %.0f %%", m.Name, 100*l.Loss)
 	return i.slowFor(ctx, i.alone(m), l)
 }
 
@@ -171,7 +174,7 @@ func (i *incident) narrowLink(ctx context.Context) error {
 		return nil
 	}
 	m := i.shuffled()[0]
-	i.note("%s", m.name)
+	i.note("%s", m.Name)
 	err := i.c.net.setNarrow(m.slot, "256kbit")
 	wait(ctx, i.length)
 	return errors.Join(err, i.c.net.setNarrow(m.slot, ""))
@@ -192,53 +195,41 @@ func (i *incident) replace(ctx context.Context) error {
 		return err
 	}
 	if err := i.c.kind.add(ctx, i.c, m); err != nil {
-		i.note("%s did not get in: %.200v", m.name, err)
+		i.note("%s did not get in: %.200v", m.Name, err)
 	} else {
-		i.note("%s joined", m.name)
+		i.note("%s joined", m.Name)
 		wait(ctx, i.length)
 		call, done := context.WithTimeout(ctx, 10*time.Second)
 		err := i.c.remove(call, leaves[0])
 		done()
-		i.note("%s leaves%s", leaves[0].name, map[bool]string{true: " later"}[err != nil])
+		i.note("%s leaves%s", leaves[0].Name, map[bool]string{true: " later"}[err != nil])
 	}
-	return i.c.reconcile(ctx, size)
+	err = i.c.reconcile(ctx, size)
+	if !slices.Contains(i.c.all(), leaves[0]) {
+		i.replaced.Add(1)
+	}
+	return err
 }
 
 // reconcile makes the cluster's member list and the laboratory's the same, with so many members.
 func (c *cluster) reconcile(ctx context.Context, size int) error {
-	var last error
-	for end := time.Now().Add(2 * time.Minute); time.Now().Before(end) && ctx.Err() == nil; wait(ctx, 500*time.Millisecond) {
-		listed := map[string]uint64{} // name to id; one that never started has none
-		var asked *member
+	return testkit.PollSlowly(ctx, 2*time.Minute, func() error {
+		asked, members, err := c.list(ctx, nil)
+		if err != nil {
+			return err
+		}
+		listed, known := map[string]uint64{}, map[string]*member{}
+		for _, x := range members {
+			listed[x.Name] = x.ID // a member that never started has no name
+		}
 		for _, m := range c.all() {
-			cl, err := c.client(m.slot)
-			if err != nil {
-				return err
-			}
-			call, done := context.WithTimeout(ctx, 3*time.Second)
-			list, err := cl.MemberList(call)
-			done()
-			if last = err; err == nil {
-				for _, x := range list.Members {
-					listed[x.Name] = x.ID
-				}
-				asked = m
-				break
-			}
+			known[m.Name] = m
 		}
-		if asked == nil {
-			continue
+		if again, err := c.settle(ctx, asked, listed, known, size); again || err != nil {
+			return errors.Join(fmt.Errorf("the cluster has the members %v, want %d known members", listed, size), err)
 		}
-		known := map[string]*member{}
-		for _, m := range c.all() {
-			known[m.name] = m
-		}
-		again, err := c.settle(ctx, asked, listed, known, size)
-		if last = err; !again && err == nil {
-			return nil
-		}
-	}
-	return fmt.Errorf("the members did not become %d again: %w", size, last)
+		return nil
+	})
 }
 
 // settle takes one step of reconcile and reports whether there was one to take.
@@ -264,7 +255,7 @@ func (c *cluster) settle(ctx context.Context, asked *member, listed map[string]u
 	case len(known) > size:
 		for _, m := range known {
 			if m != asked {
-				m.id = listed[m.name]
+				m.id = listed[m.Name]
 				return true, c.remove(call, m)
 			}
 		}

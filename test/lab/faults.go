@@ -9,9 +9,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/test/history"
 	"holdfast.dev/holdfast/test/lab/powerfs"
 )
@@ -23,6 +25,8 @@ type injector struct {
 	rec   *recoveries
 	say   func(format string, args ...any)
 	boxed map[string]int // faults by kind
+
+	replaced atomic.Int64 // members
 
 	mu      sync.Mutex
 	claimed map[*member]bool
@@ -120,7 +124,7 @@ func (i *incident) majority() int { return len(i.c.all())/2 + 1 }
 func names(members []*member) string {
 	var all []string
 	for _, m := range members {
-		all = append(all, m.name)
+		all = append(all, m.Name)
 	}
 	return strings.Join(all, ", ")
 }
@@ -136,7 +140,7 @@ func (i *incident) kill(ctx context.Context, members []*member, mode powerfs.Mod
 	at := i.l.tape.now()
 	var work sync.WaitGroup
 	for _, m := range members {
-		work.Go(func() { _ = i.c.down(m) }) // that it has ended is certain
+		work.Go(func() { i.c.down(m) })
 	}
 	if measure {
 		i.rec.leaderDied(ctx, at, slices.DeleteFunc(i.c.all(), func(m *member) bool { return m == leads }))
@@ -208,13 +212,14 @@ func (i *incident) restart(ctx context.Context) error {
 	for _, m := range members {
 		i.c.mu.Lock()
 		m.wanted = false
-		p := m.proc
+		p := m.Process
 		i.c.mu.Unlock()
-		err = errors.Join(err, p.signal(syscall.SIGTERM))
+		p.Signal(syscall.SIGTERM)
 		select {
-		case <-p.done:
+		case <-p.Done():
 		case <-time.After(30 * time.Second):
-			err = errors.Join(err, fmt.Errorf("%s does not end within 30 s of SIGTERM", m.name), i.c.down(m))
+			err = errors.Join(err, fmt.Errorf("%s does not end within 30 s of SIGTERM", m.Name))
+			i.c.down(m)
 		}
 		err = errors.Join(err, i.c.up(m))
 		wait(ctx, i.length)
@@ -229,15 +234,14 @@ func (i *incident) pause(ctx context.Context, members []*member) error {
 		return nil
 	}
 	i.note("%s", names(members))
-	var err error
 	for _, m := range members {
-		err = errors.Join(err, m.proc.signal(syscall.SIGSTOP))
+		m.Signal(syscall.SIGSTOP)
 	}
 	wait(ctx, i.length)
 	for _, m := range members {
-		err = errors.Join(err, m.proc.signal(syscall.SIGCONT))
+		m.Signal(syscall.SIGCONT)
 	}
-	return err
+	return nil
 }
 
 func (i *incident) pauseLeader(ctx context.Context) error {
@@ -255,7 +259,7 @@ func (i *incident) clockStep(ctx context.Context) error {
 	var err error
 	for _, m := range members {
 		off := time.Duration(i.rng.Int64N(int64(2*time.Hour))) - time.Hour
-		i.note("%s is off by %v", m.name, off.Round(time.Second))
+		i.note("%s is off by %v", m.Name, off.Round(time.Second))
 		err = errors.Join(err, m.step(off))
 	}
 	wait(ctx, i.length)
@@ -289,21 +293,21 @@ func (i *incident) noDescriptors(ctx context.Context) error {
 	members := i.claim(1)
 	defer i.release(members)
 	for _, m := range members {
-		p := m.proc
-		open, err := p.descriptors()
+		p := m.Process
+		open, err := descriptors(p)
 		if err != nil {
-			i.note("%s is not running", m.name)
+			i.note("%s is not running", m.Name)
 			continue
 		}
 		i.c.excuse(m, i.length+30*time.Second)
 		limit := uint64(open + i.rng.IntN(4))
-		before, err := p.limitDescriptors(limit)
+		before, err := limitDescriptors(p, limit)
 		if err != nil {
 			return err
 		}
-		i.note("%s may have %d files open", m.name, limit)
+		i.note("%s may have %d files open", m.Name, limit)
 		wait(ctx, i.length)
-		if _, err := p.limitDescriptors(before); err != nil && !errors.Is(err, syscall.ESRCH) && !errors.Is(err, os.ErrProcessDone) {
+		if _, err := limitDescriptors(p, before); err != nil && !errors.Is(err, syscall.ESRCH) && !errors.Is(err, os.ErrProcessDone) {
 			return err
 		}
 	}
@@ -319,7 +323,7 @@ func (i *incident) diskFull(ctx context.Context) error {
 		if i.rng.IntN(2) == 0 {
 			left = 64 << 20
 		}
-		i.note("%s has %d KiB left", m.name, left>>10)
+		i.note("%s has %d KiB left", m.Name, left>>10)
 		i.c.excuse(m, i.length+30*time.Second)
 		m.disk.Fill(left)
 		wait(ctx, i.length)
@@ -333,7 +337,7 @@ func (i *incident) diskSlow(ctx context.Context) error {
 	defer i.release(members)
 	for _, m := range members {
 		delay := 100*time.Millisecond + time.Duration(i.rng.Int64N(int64(1900*time.Millisecond)))
-		i.note("%s: %v", m.name, delay.Round(time.Millisecond))
+		i.note("%s: %v", m.Name, delay.Round(time.Millisecond))
 		m.disk.Slow(delay)
 		wait(ctx, i.length)
 		m.disk.Slow(0)
@@ -346,12 +350,12 @@ func (i *incident) diskError(ctx context.Context) error {
 	members := i.claim(1)
 	defer i.release(members)
 	for _, m := range members {
-		i.note("%s", m.name)
+		i.note("%s", m.Name)
 		i.c.excuse(m, i.length+30*time.Second)
 		m.disk.FailSyncs(1)
-		p := m.proc
+		p := m.Process
 		select {
-		case <-p.done:
+		case <-p.Done():
 			i.note("it ended")
 		case <-time.After(i.length + time.Second):
 			i.note("it met none, or goes on")
@@ -378,7 +382,7 @@ func (i *incident) transfer(ctx context.Context) error {
 			call, done := context.WithTimeout(ctx, 5*time.Second)
 			_, err = cl.MoveLeader(call, to.id)
 			done()
-			i.note("%s to %s%s", leads.name, to.name, map[bool]string{true: " refused"}[err != nil])
+			i.note("%s to %s%s", leads.Name, to.Name, map[bool]string{true: " refused"}[err != nil])
 		}
 		wait(ctx, i.length/5)
 	}
@@ -408,8 +412,8 @@ func (i *incident) compact(ctx context.Context) error {
 	for _, m := range i.c.all() {
 		if cl, err := i.c.client(m.slot); err == nil {
 			call, done := context.WithTimeout(ctx, 10*time.Second)
-			if _, err := cl.Defragment(call, i.c.endpoint(m)); err != nil {
-				i.note("%s is not defragmented", m.name)
+			if _, err := cl.Defragment(call, m.URL(clustertest.Client)); err != nil {
+				i.note("%s is not defragmented", m.Name)
 			}
 			done()
 		}

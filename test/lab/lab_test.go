@@ -5,30 +5,23 @@ import (
 	"context"
 	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/test/history"
 )
 
-// TestShort breaks a real cluster for some seconds: kills, a cut, and the power of all members at once.
-func TestShort(t *testing.T) {
+// TestClusterSurvivesShortSchedule breaks a real cluster for some seconds: kills, a cut, and the power of all members at once.
+func TestClusterSurvivesShortSchedule(t *testing.T) {
 	if err := able(); err != nil {
 		t.Skip("the laboratory cannot run here: ", err)
 	}
-	o := options{server: "holdfast-etcd", binary: os.Getenv("HOLDFAST_BIN"), members: 3, clients: 6, length: 30 * time.Second, round: 30 * time.Second, pause: 20 * time.Millisecond, seed: 1, out: t.TempDir()}
+	o := options{server: "holdfast-etcd", binary: clustertest.Binary(t), members: 3, clients: 6, length: 30 * time.Second, round: 30 * time.Second, pause: 20 * time.Millisecond, seed: 1, out: t.TempDir()}
 	schedule := []fault{{At: 0, Kind: "kill-leader", For: 200 * time.Millisecond, Seed: 1}, {At: 2 * time.Second, Kind: "power-all", For: 100 * time.Millisecond, Seed: 2}, {At: 3 * time.Second, Kind: "cut-leader", For: 2 * time.Second, Seed: 3}}
-	if o.binary == "" {
-		o.binary = filepath.Join(o.out, "holdfast")
-		if out, err := exec.CommandContext(t.Context(), "go", "-C", filepath.Join("..", ".."), "build", "-o", o.binary, "./cmd/holdfast").CombinedOutput(); err != nil {
-			t.Fatalf("building holdfast: %v\n%s", err, out)
-		}
-	}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	r, err := o.one(ctx, schedule)
@@ -37,10 +30,10 @@ func TestShort(t *testing.T) {
 	}
 	r.print(os.Stdout)
 	if r.bad() {
-		t.Error("something is wrong with the cluster")
+		t.Error("the run found violations, want none")
 	}
 	if r.total() != len(schedule) || r.PowerCuts != 3 || r.Hashes != 1 || r.Operations["answered"] < 50 || r.Events < 20 || r.Judged["linearizable reads"] == 0 {
-		t.Errorf("the run did not do what it was to do: %+v", r)
+		t.Errorf("got %+v, want 3 faults, 3 power cuts, 1 comparison, 50 responses, 20 events and a linearizable read", r)
 	}
 }
 
@@ -57,8 +50,8 @@ func small() history.History {
 		Watches: []history.Watch{{Client: 2, Key: allKeys[0], End: allKeys[1], Start: 2, Opened: 1, Created: 1, Responses: []history.WatchResponse{event(2, "a"), event(3, "b"), event(4, "c")}}}}
 }
 
-// TestItCanFail: what is corrupted in a good history is found, by the ledger that knows no model and by the judges.
-func TestItCanFail(t *testing.T) {
+// TestCorruptHistoryIsDetected checks the ledger and the checkers with faults in a valid history.
+func TestCorruptHistoryIsDetected(t *testing.T) {
 	judge := func(h history.History) (r result) {
 		r = newResult()
 		for _, v := range append(r.count(h, nil), history.Check(h, history.Options{}).Violations...) {

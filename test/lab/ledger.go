@@ -35,6 +35,7 @@ type result struct {
 	Excused         int      `json:"excused,omitempty"` // the same after something that may: no disk, no descriptors
 	Kept            []string `json:"kept,omitempty"`    // histories
 
+	Replaced    int       `json:"replaced"`   // members
 	PowerCuts   int       `json:"power_cuts"` // of members
 	LostFiles   int       `json:"power_cut_files"`
 	LostNames   int       `json:"power_cut_directories"`

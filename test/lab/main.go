@@ -22,6 +22,8 @@ import (
 
 	"go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/history"
 )
 
@@ -115,6 +117,9 @@ func top(ctx context.Context, o options) error {
 		if ctx.Err() != nil {
 			break
 		}
+		if o.server == "holdfast" && o.plant == "" && !r.bad() {
+			r.figures(new(testkit.Scope))
+		}
 	}
 	sideBySide(os.Stdout, results)
 	if o.json != "" {
@@ -182,11 +187,17 @@ func (o options) plan() ([]fault, error) {
 
 // one runs one kind of server under the schedule.
 func (o options) one(ctx context.Context, schedule []fault) (r result, err error) {
-	kind, program, err := o.build(ctx)
+	scope := new(testkit.Scope)
+	defer func() { err = errors.Join(err, scope.Close()) }()
+	var kind server
+	var program string
+	if err := scope.Try(func() { kind, program = o.build(scope) }); err != nil {
+		return result{}, err
+	}
+	dir, err := filepath.Abs(filepath.Join(o.out, o.server))
 	if err != nil {
 		return result{}, err
 	}
-	dir := filepath.Join(o.out, o.server)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return result{}, err
 	}
@@ -199,12 +210,11 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 		return result{}, err
 	}
 	defer func() { err = errors.Join(err, network.close()) }()
-	c, err := newCluster(dir, o.members, kind, network)
+	c, err := newCluster(scope, dir, o.members, kind, network, o.plant)
 	defer func() { err = errors.Join(err, c.close()) }()
 	if err != nil {
 		return result{}, err
 	}
-	c.plant = o.plant
 	began := time.Now()
 	lab := &laboratory{o: o, c: c, schedule: schedule, result: newResult()}
 	lab.result.Server, lab.result.Program, lab.result.Members, lab.result.Clients, lab.result.Seed = o.server, program, o.members, o.clients, o.seed
@@ -213,7 +223,10 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	if err := kind.found(ctx, c); err != nil {
 		return lab.result, err
 	}
-	lab.say("the cluster stands after %.1f s", time.Since(began).Seconds())
+	if err := scope.Try(c.hosts.Settle); err != nil {
+		return lab.result, err
+	}
+	lab.say("the cluster has settled after %.1f s", time.Since(began).Seconds())
 	running, rest := context.WithCancel(ctx)
 	var tended sync.WaitGroup
 	defer tended.Wait()
@@ -228,21 +241,22 @@ func (o options) one(ctx context.Context, schedule []fault) (r result, err error
 	tended.Go(func() { lab.rec.listen(running) })
 	err = lab.run(ctx)
 	lab.result.Seconds = time.Since(began).Seconds()
+	lab.result.Replaced = int(lab.faults.replaced.Load())
 	lab.result.recovered(lab.rec.result())
 	lab.result.PowerCuts, lab.result.LostFiles, lab.result.LostNames = lab.faults.cuts, lab.faults.loss.Files, lab.faults.loss.Names
 	return lab.result, err
 }
 
 // fell notes that a member ended by itself.
-func (lab *laboratory) fell(m *member, excused bool) {
+func (lab *laboratory) fell(m *member, exit error, excused bool) {
 	lab.mu.Lock()
 	defer lab.mu.Unlock()
 	if excused {
 		lab.result.Excused++
-		lab.say("%s ended by itself, as it may: %v", m.name, m.proc.err)
+		lab.say("%s ended by itself, as it may: %v", m.Name, exit)
 		return
 	}
-	words := fmt.Sprintf("%s ended by itself: %v\n%s", m.name, m.proc.err, tail(m.log))
+	words := fmt.Sprintf("%s ended by itself: %v\n%s", m.Name, exit, tail(m.log))
 	if slices.Contains(lab.result.Fell, words) {
 		return
 	}
@@ -255,42 +269,24 @@ func (lab *laboratory) say(format string, args ...any) {
 	fmt.Printf("%s  %s\n", time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
 }
 
-// build makes the server that is asked for and says what it is.
-func (o options) build(ctx context.Context) (server, string, error) {
-	binary := o.binary
-	compile := func(name, dir string, args ...string) (string, error) {
-		to, err := filepath.Abs(filepath.Join(o.out, "bin", name))
-		if err != nil {
-			return "", err
-		}
-		if _, err := os.Stat(to); err == nil {
-			return to, nil
-		}
-		args = append([]string{"-C", dir, "build", "-o", to}, args...)
-		cmd := exec.CommandContext(ctx, "go", args...)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, out)
-		}
-		return to, nil
+// build returns the selected server and its description.
+func (o options) build(t testkit.TB) (server, string) {
+	if o.server == "etcd" {
+		binary := clustertest.EtcdProgram(t, "etcd")
+		version, err := testkit.Output(exec.Command(binary, "--version"))
+		testkit.Check(t, err)
+		return &foreign{binary}, strings.SplitN(version, "\n", 2)[0]
 	}
-	var err error
-	switch o.server {
-	case "holdfast", "holdfast-etcd":
-		if binary == "" {
-			if binary, err = compile("holdfast", "..", "-tags", "laboratory", "./cmd/holdfast"); err != nil {
-				return nil, "", err
-			}
-		}
-		if o.server == "holdfast" {
-			return house{binary}, "holdfast server", nil
-		}
-		return &foreign{binary: binary, first: []string{"etcd"}}, "holdfast etcd", nil
-	case "etcd":
-		if binary, err = compile("etcd", "compat/etcd", "go.etcd.io/etcd/server/v3"); err != nil {
-			return nil, "", err
-		}
-		out, err := exec.Command(binary, "--version").Output()
-		return &foreign{binary: binary}, strings.SplitN(string(out), "\n", 2)[0], err
+	if o.server != "holdfast" && o.server != "holdfast-etcd" {
+		t.Fatalf("-server %s: holdfast, holdfast-etcd or etcd", o.server)
 	}
-	return nil, "", fmt.Errorf("-server %s: holdfast, holdfast-etcd or etcd", o.server)
+	if o.binary == "" {
+		o.binary = clustertest.LabBinary(t)
+	}
+	binary, err := filepath.Abs(o.binary)
+	testkit.Check(t, err)
+	if o.server == "holdfast" {
+		return native{binary}, "holdfast server"
+	}
+	return &foreign{binary}, "holdfast etcd"
 }

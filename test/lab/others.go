@@ -32,7 +32,7 @@ const wakeAllowance = time.Minute
 
 // others starts the clients of what only `holdfast server` has: Consul's API, and certificates that are revoked.
 func (lab *laboratory) others(ctx context.Context, work *sync.WaitGroup) {
-	h, ok := lab.c.kind.(house)
+	h, ok := lab.c.kind.(native)
 	if !ok {
 		return
 	}
@@ -274,7 +274,7 @@ func (c *consulClient) session(ctx context.Context) {
 
 // revoke makes a certificate, asks all members by it, revokes it, and goes on asking: nothing is to be answered any more.
 // What is asked is linearizable: a member that hears nobody cannot know, and has to refuse.
-func (lab *laboratory) revoke(ctx context.Context, h house, name string) []revoked {
+func (lab *laboratory) revoke(ctx context.Context, h native, name string) []revoked {
 	dir := filepath.Join(lab.c.dir, name)
 	defer os.RemoveAll(dir)
 	if _, err := h.run(ctx, lab.c, "ca", "issue", "admin", "--name", name, "--out", dir); err != nil {

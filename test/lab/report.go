@@ -11,6 +11,9 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // print writes the figures for people.
@@ -47,29 +50,43 @@ func sideBySide(w io.Writer, results []result) {
 	}
 }
 
-// tail is the end of a log, each line cut.
-func tail(name string) string {
-	f, err := os.Open(name)
-	if err != nil {
-		return err.Error()
-	}
-	defer f.Close()
-	const keep = 16 << 10
-	if s, err := f.Stat(); err == nil && s.Size() > keep {
-		_, _ = f.Seek(-keep, io.SeekEnd) // from the begin, if it cannot: longer, and just as true
-	}
-	data, err := io.ReadAll(f)
-	if err != nil {
-		return err.Error()
-	}
-	var lines []string
-	for line := range strings.Lines(string(data)) {
-		line = strings.TrimRight(line[:min(len(line), 500)], "\n")
-		if !slices.Contains(lines, line) { // what cannot start says the same again and again
-			lines = append(lines, line)
+// figures reports the results of a run without violations for the reliability page.
+func (r *result) figures(t record.Logger) {
+	count := func(parts ...string) (n int) {
+		for kind, times := range r.Faults {
+			if slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(kind, part) }) {
+				n += times
+			}
 		}
+		return n
 	}
-	return strings.Join(lines[max(0, len(lines)-15):], "\n")
+	if kills, cuts := count("kill-"), count("power-"); kills+cuts > 0 {
+		record.Figure(t, "crash", "There was no violation in %d crashes and %d power failures of one or more members.", kills, cuts)
+	}
+	if n := len(r.Recovered); n > 0 {
+		p99 := r.Recovered[(99*n+99)/100-1]
+		record.Target(t, "leader-failure", p99 <= 1.5, "In %d failures with %d members, writes resumed after %.2f s (p50; maximum %.2f s).", n, r.Members, r.RecoveryP50, r.RecoveryMax)
+	}
+	if r.Replaced > 0 {
+		record.Figure(t, "member-replacement", "There was no violation in %d replacements.", r.Replaced)
+	}
+	if cuts, links := count("cut-"), count("-link"); cuts+links > 0 {
+		record.Figure(t, "network-faults", "There was no violation in %d partitions and %d link faults.", cuts, links)
+	}
+	if n := count("clock-"); n > 0 {
+		record.Figure(t, "clock-faults", "None of %d leases expired early in a run with %d clock faults.", r.Judged["leases"], n)
+	}
+}
+
+// tail returns the end of a log file.
+func tail(name string) string {
+	data, err := os.ReadFile(name)
+	if err != nil {
+		return err.Error()
+	}
+	var log testkit.Log
+	_, _ = log.Write(data) // never fails
+	return log.Tail()
 }
 
 // clean removes what laboratories that were killed have left: that of processes which are no more.

@@ -14,6 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/history"
 )
 
@@ -211,32 +213,7 @@ const recoverWithin = 90 * time.Second
 // end waits until the cluster is whole, writes a last key, lets the watchers get there, and compares the members.
 func (lab *laboratory) end(ctx context.Context) (history.History, error) {
 	t := lab.l.tape
-	var err error
-	for _, m := range lab.c.all() {
-		if err = lab.c.ready(ctx, m, recoverWithin); err != nil {
-			err = fmt.Errorf("after the last fault of the round: %w", err)
-			break
-		}
-	}
-	var final int64
-	for end := time.Now().Add(recoverWithin); err == nil && final == 0 && ctx.Err() == nil; wait(ctx, 100*time.Millisecond) {
-		c := lab.l.client()
-		resp, outcome := c.ask(ctx, history.Request{Kind: history.Put, Key: "end", Value: lab.l.unique()})
-		if outcome == history.Answered {
-			final = resp.Revision
-		} else if time.Now().After(end) {
-			err = fmt.Errorf("no write is acknowledged within %v after the last fault of the round: %s", recoverWithin, c.why)
-		}
-	}
-	for end := time.Now().Add(recoverWithin); err == nil && ctx.Err() == nil; wait(ctx, 50*time.Millisecond) {
-		behind := slices.IndexFunc(lab.watchers, func(w *watcher) bool { return w.next.Load() <= final })
-		if behind < 0 {
-			break
-		}
-		if time.Now().After(end) {
-			err = fmt.Errorf("the watch of %q is told events or progress up to revision %d and no further within %v; the store is at %d", lab.watchers[behind].span, lab.watchers[behind].next.Load()-1, recoverWithin, final)
-		}
-	}
+	err := lab.awaitRecovery(ctx)
 	if err == nil && ctx.Err() == nil {
 		err = lab.equal(ctx)
 	}
@@ -246,19 +223,45 @@ func (lab *laboratory) end(ctx context.Context) (history.History, error) {
 	return t.rec.Finish(t.now()), err
 }
 
+// awaitRecovery waits until every member answers, and a new write has reached every watcher.
+func (lab *laboratory) awaitRecovery(ctx context.Context) error {
+	for _, m := range lab.c.all() {
+		if err := lab.c.ready(ctx, m, recoverWithin); err != nil {
+			return fmt.Errorf("after the last fault of the round: %w", err)
+		}
+	}
+	var final int64
+	if err := testkit.Poll(ctx, recoverWithin, func() error {
+		c := lab.l.client()
+		resp, outcome := c.ask(ctx, history.Request{Kind: history.Put, Key: "end", Value: lab.l.unique()})
+		if final = resp.Revision; outcome != history.Answered {
+			return fmt.Errorf("no write is acknowledged after the last fault of the round: %s", c.why)
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	return testkit.Poll(ctx, recoverWithin, func() error {
+		for _, w := range lab.watchers {
+			if reached := w.next.Load() - 1; reached < final {
+				return fmt.Errorf("the watch of %q has reached revision %d, want %d", w.span, reached, final)
+			}
+		}
+		return nil
+	})
+}
+
 // equal compares what the members keep.
 func (lab *laboratory) equal(ctx context.Context) error {
-	if h, ok := lab.c.kind.(house); ok {
-		out, err := h.run(ctx, lab.c, "debug", "hashes")
-		if err != nil {
-			return fmt.Errorf("members differ, or cannot be compared: %w\n%s", err, out)
+	if h, ok := lab.c.kind.(native); ok {
+		if _, err := h.run(ctx, lab.c, "debug", "hashes"); err != nil {
+			return fmt.Errorf("members differ, or cannot be compared: %w", err)
 		}
 		lab.result.Hashes++
 		return nil
 	}
-	var last map[string]string
-	for range 20 { // a member may not have applied the compaction yet that another has
-		last = map[string]string{}
+	return testkit.PollSlowly(ctx, 15*time.Second, func() error { // a member may not have applied the compaction yet that another has
+		last := map[string]string{}
 		var revision int64
 		for _, m := range lab.c.all() {
 			cl, err := lab.c.client(m.slot)
@@ -274,21 +277,20 @@ func (lab *laboratory) equal(ctx context.Context) error {
 			_, err = cl.Get(call, "ready") // it has applied the revision
 			var hash *clientv3.HashKVResponse
 			if err == nil {
-				hash, err = cl.HashKV(call, lab.c.endpoint(m), revision)
+				hash, err = cl.HashKV(call, m.URL(clustertest.Client), revision)
 			}
 			done()
 			if err != nil {
-				return fmt.Errorf("the hash of %s: %w", m.name, err)
+				return testkit.Permanent(fmt.Errorf("the hash of %s: %w", m.Name, err))
 			}
-			last[m.name] = fmt.Sprintf("%08x since %d", hash.Hash, hash.CompactRevision)
+			last[m.Name] = fmt.Sprintf("%08x since %d", hash.Hash, hash.CompactRevision)
 		}
 		if len(slices.Compact(slices.Sorted(maps.Values(last)))) == 1 {
 			lab.result.Hashes++
 			return nil
 		}
-		wait(ctx, 500*time.Millisecond)
-	}
-	return fmt.Errorf("members differ: %v", last)
+		return fmt.Errorf("members differ: %v", last)
+	})
 }
 
 // judge checks whether the history is possible with a correct cluster.

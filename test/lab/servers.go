@@ -1,18 +1,11 @@
 package main
 
 import (
-	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"os"
 	"os/exec"
@@ -26,6 +19,10 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 type member3 = pb.Member
@@ -40,33 +37,27 @@ func dial(endpoint string, conf *tls.Config) (*clientv3.Client, error) {
 	})
 }
 
-// house is `holdfast server`: its own authorities, mutual TLS on every port, sealed disks, tokens to join.
-type house struct{ binary string }
+// native is `holdfast server`, with its own CAs, mutual TLS, encryption at rest and join tokens.
+type native struct{ binary string }
 
-func (h house) prepare(c *cluster) error {
-	return os.WriteFile(filepath.Join(c.dir, "server.yaml"), []byte("raft: {snapshot-count: 1000, snapshot-catchup-entries: 300}\n"), 0o600)
+func (h native) layOut(t testkit.TB, _ *network, configure func(*clustertest.Host)) *clustertest.Cluster {
+	config := filepath.Join(testkit.TempDir(t), "server.yaml")
+	testkit.Check(t, os.WriteFile(config, []byte("raft: {snapshot-count: 1000, snapshot-catchup-entries: 300}\n"), 0o600))
+	return clustertest.New(t, clustertest.Server, 0, configure, func(m *clustertest.Host) {
+		m.Binary, m.Flags = h.binary, []string{"--config", config}
+	})
 }
 
-func (h house) command(c *cluster, m *member) (string, []string, []string) {
-	address := c.net.address(m.slot)
-	args := []string{"server", "--config", filepath.Join(c.dir, "server.yaml"), "--name", m.name, "--data-dir", filepath.Join(m.mount, "data"), "--advertise-host", address,
-		"--listen-client", c.endpoint(m), "--listen-peer", "https://" + address + ":2380", "--listen-public", "https://" + address + ":2378",
-		"--listen-consul", "https://" + address + ":8500"}
-	return h.binary, append(args, m.join...), nil
-}
-
-func (h house) found(ctx context.Context, c *cluster) error {
+func (h native) found(ctx context.Context, c *cluster) error {
 	first := c.all()[0]
 	if err := c.up(first); err != nil {
 		return err
 	}
 	identity := filepath.Join(c.dir, "admin")
-	var err error
-	for end := time.Now().Add(60 * time.Second); time.Now().Before(end) && ctx.Err() == nil; wait(ctx, 200*time.Millisecond) {
-		if _, err = h.run(ctx, c, "ca", "issue", "admin", "--name", "laboratory", "--out", identity); err == nil {
-			break
-		}
-	}
+	err := testkit.PollSlowly(ctx, time.Minute, func() error {
+		_, err := first.Run("ca", "issue", "admin", "--name", "laboratory", "--out", identity, "--endpoints", first.URL(clustertest.Client))
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, tail(first.log))
 	}
@@ -84,43 +75,29 @@ func (h house) found(ctx context.Context, c *cluster) error {
 	return nil
 }
 
-// run runs a command of the binary as the user who started the first member, against whoever answers.
-func (h house) run(ctx context.Context, c *cluster, args ...string) (string, error) {
-	args = append(args, "--endpoints", strings.Join(c.endpoints(), ","))
+// run runs a command against any member, with the laboratory's own admin certificate. It must not
+// use the client context of a member's host: removing that member revokes the context's certificate.
+func (h native) run(ctx context.Context, c *cluster, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, h.binary, args...)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + filepath.Join(c.dir, "m1", "home")}
-	var out, errs bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errs
-	if err := cmd.Run(); err != nil {
-		return out.String(), fmt.Errorf("holdfast %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(errs.Bytes()))
-	}
-	return out.String(), nil
+	cmd := exec.CommandContext(ctx, h.binary, append(args, "--endpoints", strings.Join(c.endpoints(), ","), "--cacert", "ca.pem", "--cert", "cert.pem", "--key", "key.pem")...)
+	cmd.Dir = filepath.Join(c.dir, "admin")
+	cmd.Env = append(clustertest.Environment(), "HOME="+cmd.Dir)
+	return testkit.Output(cmd)
 }
 
 // loadIdentity reads what `holdfast ca issue` wrote.
 func loadIdentity(dir string) (*tls.Config, error) {
-	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
-	if err != nil {
-		return nil, err
-	}
-	ca, err := os.ReadFile(filepath.Join(dir, "ca.pem"))
-	if err != nil {
-		return nil, err
-	}
-	pool := x509.NewCertPool()
-	pool.AppendCertsFromPEM(ca)
-	return &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: pool, MinVersion: tls.VersionTLS13}, nil
+	return testca.LoadTLS(filepath.Join(dir, "ca.pem"), filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem"))
 }
 
 // add gives a member a token; it joins as a learner and becomes a voter by itself.
-func (h house) add(ctx context.Context, c *cluster, m *member) error {
+func (h native) add(ctx context.Context, c *cluster, m *member) error {
 	token, err := h.run(ctx, c, "token", "create")
 	if err != nil {
 		return err
 	}
-	m.join = []string{"--join", strings.TrimSpace(token)}
+	m.Flags = append(m.Flags, "--join", strings.TrimSpace(token))
 	if err := c.up(m); err != nil {
 		return err
 	}
@@ -129,84 +106,54 @@ func (h house) add(ctx context.Context, c *cluster, m *member) error {
 
 // voting waits until a member that was started to join votes; meanwhile promote is called now and then.
 func (c *cluster) voting(ctx context.Context, m *member, promote func(*clientv3.Client, uint64)) error {
-	ctx, cancel := context.WithTimeout(ctx, 90*time.Second)
-	defer cancel()
-	for ; ctx.Err() == nil; wait(ctx, 100*time.Millisecond) {
-		for _, other := range c.all() {
-			if other == m {
-				continue
-			}
-			cl, err := c.client(other.slot)
-			if err != nil {
-				return err
-			}
-			call, done := context.WithTimeout(ctx, 2*time.Second)
-			list, err := cl.MemberList(call)
-			done()
-			if err != nil {
-				continue
-			}
-			i := slices.IndexFunc(list.Members, func(x *pb.Member) bool { return x.Name == m.name })
-			if i < 0 {
-				break
-			}
-			if !list.Members[i].IsLearner {
-				return c.ready(ctx, m, time.Minute)
-			}
-			promote(cl, list.Members[i].ID)
-			break
+	if err := testkit.Poll(ctx, 90*time.Second, func() error {
+		asked, members, err := c.list(ctx, m)
+		if err != nil {
+			return err
 		}
+		i := slices.IndexFunc(members, func(x *pb.Member) bool { return x.Name == m.Name })
+		if i < 0 {
+			return errors.New("it is not in the member list")
+		}
+		if !members[i].IsLearner {
+			return nil
+		}
+		cl, err := c.client(asked.slot)
+		if err != nil {
+			return err
+		}
+		promote(cl, members[i].ID)
+		return errors.New("it is a learner")
+	}); err != nil {
+		return fmt.Errorf("%s does not become a voter: %w\n%s", m.Name, err, tail(m.log))
 	}
-	return fmt.Errorf("%s does not become a voter:\n%s", m.name, tail(m.log))
+	return c.ready(ctx, m, time.Minute)
 }
 
 // foreign is etcd, or Holdfast in its place: etcd's flags, certificates of a CA of our own, members that are named to each other.
-type foreign struct {
-	binary string
-	first  []string // before the flags
-	ca     authority
-}
+type foreign struct{ binary string }
 
-func (f *foreign) prepare(c *cluster) error {
-	var err error
-	if f.ca, err = newAuthority(c.dir); err != nil {
-		return err
+func (f *foreign) layOut(t testkit.TB, n *network, configure func(*clustertest.Host)) *clustertest.Cluster {
+	c := clustertest.New(t, clustertest.Etcd, 0, configure, func(m *clustertest.Host) {
+		m.Binary, m.Flags = f.binary, []string{"--snapshot-count", "1000", "--snapshot-catchup-entries", "300", "--initial-cluster-token", "laboratory"}
+	})
+	validity := func(cert *x509.Certificate) { // allows for clock faults and long runs
+		cert.NotBefore, cert.NotAfter = time.Now().Add(-24*time.Hour), time.Now().Add(48*time.Hour)
 	}
-	var addresses []net.IP
-	for i := range c.net.slots {
-		addresses = append(addresses, net.ParseIP(c.net.address(i)))
-	}
-	return errors.Join(f.ca.issue("server", addresses...), f.ca.issue("client"))
-}
-
-func (f *foreign) command(c *cluster, m *member) (string, []string, []string) {
-	peer := func(m *member) string { return "https://" + c.net.address(m.slot) + ":2380" }
-	join := m.join
-	if join == nil {
-		var initial []string
-		for _, x := range c.all() {
-			initial = append(initial, x.name+"="+peer(x))
+	c.CA = testca.New(t, "laboratory", validity)
+	c.ServerCert = c.CA.Issue("server", validity, func(cert *x509.Certificate) {
+		for slot := range n.slots {
+			cert.IPAddresses = append(cert.IPAddresses, net.ParseIP(n.address(slot)))
 		}
-		m.join = []string{"--initial-cluster", strings.Join(initial, ","), "--initial-cluster-token", "laboratory"}
-		join = m.join
-	}
-	file := func(name string) string { return filepath.Join(c.dir, name) }
-	args := append(slices.Clone(f.first), "--name", m.name, "--data-dir", filepath.Join(m.mount, "data"), "--listen-client-urls", c.endpoint(m), "--advertise-client-urls", c.endpoint(m),
-		"--listen-peer-urls", peer(m), "--initial-advertise-peer-urls", peer(m), "--snapshot-count", "1000", "--snapshot-catchup-entries", "300",
-		"--cert-file", file("server.pem"), "--key-file", file("server-key.pem"), "--client-cert-auth", "--trusted-ca-file", file("ca.pem"),
-		"--peer-cert-file", file("server.pem"), "--peer-key-file", file("server-key.pem"), "--peer-client-cert-auth", "--peer-trusted-ca-file", file("ca.pem"))
-	return f.binary, append(args, join...), nil
+	})
+	c.PeerCert, c.ClientCert = c.ServerCert, c.CA.Issue("client", validity)
+	return c
 }
 
 func (f *foreign) found(ctx context.Context, c *cluster) error {
-	cert, err := tls.LoadX509KeyPair(filepath.Join(c.dir, "client.pem"), filepath.Join(c.dir, "client-key.pem"))
-	if err != nil {
-		return err
-	}
-	pool := x509.NewCertPool()
-	pool.AddCert(f.ca.cert)
-	c.tls = &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: pool, MinVersion: tls.VersionTLS12}
+	c.tls = c.hosts.ClientCert.ClientTLS(c.hosts.CA)
 	for _, m := range c.all() {
+		m.Flags = append(m.Flags, "--initial-cluster", c.hosts.InitialCluster(), "--initial-cluster-state", "new")
 		if err := c.up(m); err != nil {
 			return err
 		}
@@ -220,7 +167,7 @@ func (f *foreign) found(ctx context.Context, c *cluster) error {
 }
 
 func (f *foreign) add(ctx context.Context, c *cluster, m *member) error {
-	peer := "https://" + c.net.address(m.slot) + ":2380"
+	peer := m.URL(clustertest.Peer)
 	var initial []string
 	var err error
 	for _, other := range c.all() {
@@ -238,7 +185,7 @@ func (f *foreign) add(ctx context.Context, c *cluster, m *member) error {
 		for _, x := range added.Members {
 			name := x.Name
 			if x.ID == added.Member.ID {
-				name, m.id = m.name, x.ID
+				name, m.id = m.Name, x.ID
 			}
 			for _, u := range x.PeerURLs {
 				initial = append(initial, name+"="+u)
@@ -247,9 +194,9 @@ func (f *foreign) add(ctx context.Context, c *cluster, m *member) error {
 		break
 	}
 	if err != nil {
-		return fmt.Errorf("adding %s: %w", m.name, err)
+		return fmt.Errorf("adding %s: %w", m.Name, err)
 	}
-	m.join = []string{"--initial-cluster", strings.Join(initial, ","), "--initial-cluster-token", "laboratory", "--initial-cluster-state", "existing"}
+	m.Flags = append(m.Flags, "--initial-cluster", strings.Join(initial, ","))
 	if err := c.up(m); err != nil {
 		return err
 	}
@@ -258,46 +205,4 @@ func (f *foreign) add(ctx context.Context, c *cluster, m *member) error {
 		defer done()
 		_, _ = cl.MemberPromote(call, id) // refused until it has caught up; the member list tells
 	})
-}
-
-// authority is a CA of the laboratory's own.
-type authority struct {
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-	dir  string
-}
-
-func newAuthority(dir string) (authority, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return authority{}, err
-	}
-	t := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "laboratory"}, IsCA: true, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-24 * time.Hour), NotAfter: time.Now().Add(48 * time.Hour), KeyUsage: x509.KeyUsageCertSign}
-	der, err := x509.CreateCertificate(rand.Reader, t, t, key.Public(), key)
-	if err != nil {
-		return authority{}, err
-	}
-	cert, err := x509.ParseCertificate(der)
-	return authority{cert, key, dir}, errors.Join(err, writePEM(filepath.Join(dir, "ca.pem"), "CERTIFICATE", der))
-}
-
-// issue writes NAME.pem and NAME-key.pem.
-func (a authority) issue(name string, addresses ...net.IP) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return err
-	}
-	t := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name}, NotBefore: a.cert.NotBefore, NotAfter: a.cert.NotAfter,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}, IPAddresses: addresses}
-	der, err := x509.CreateCertificate(rand.Reader, t, a.cert, key.Public(), a.key)
-	if err != nil {
-		return err
-	}
-	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
-	return errors.Join(err, writePEM(filepath.Join(a.dir, name+".pem"), "CERTIFICATE", der), writePEM(filepath.Join(a.dir, name+"-key.pem"), "PRIVATE KEY", keyDER))
-}
-
-func writePEM(name, kind string, der []byte) error {
-	return os.WriteFile(name, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600)
 }

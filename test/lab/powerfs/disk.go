@@ -1,6 +1,7 @@
 package powerfs
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // Disk is one file system and where it is mounted. Its methods may be called at any time by anybody.
@@ -72,16 +75,10 @@ func (d *Disk) Close() error {
 	if server == nil {
 		return nil
 	}
-	var err error
-	for end := time.Now().Add(5 * time.Second); ; {
-		if err = server.Unmount(); err == nil {
-			server.Wait()
-			return nil
-		}
-		if time.Now().After(end) {
-			break
-		}
-		<-time.After(50 * time.Millisecond)
+	err := testkit.Poll(context.Background(), 5*time.Second, server.Unmount)
+	if err == nil {
+		server.Wait()
+		return nil
 	}
 	if out, lazy := exec.Command("umount", "-l", d.dir).CombinedOutput(); lazy != nil {
 		return errors.Join(fmt.Errorf("unmounting %s: %w", d.dir, err), fmt.Errorf("%w: %s", lazy, out))

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // mounted returns a disk, or skips where none can be mounted.
@@ -222,9 +224,5 @@ func TestFullAndSlow(t *testing.T) {
 	}
 	check(t, os.Remove(name))
 	check(t, f.Close())
-	for end := time.Now().Add(5 * time.Second); d.Used() != 0; <-time.After(10 * time.Millisecond) { // the kernel says later that it has let go
-		if time.Now().After(end) {
-			t.Fatalf("%d bytes are used after the only file was removed", d.Used())
-		}
-	}
+	testkit.Until(t, "the kernel has released the only file, and no byte is used", func() bool { return d.Used() == 0 })
 }
