@@ -3,9 +3,12 @@ package lifecycle
 import (
 	"encoding/base64"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // clusterStatus is the output of `holdfast status`.
@@ -41,6 +44,7 @@ func (w *world) check() {
 		for _, h := range w.members {
 			w.expect(h, w.history, atLeast(written))
 		}
+		w.awaitAgreement()
 		w.checkOneWriter()
 		w.checkLedger(w.admin())
 		for _, h := range w.members[1:] {
@@ -60,6 +64,20 @@ func (w *world) check() {
 	w.checkStatus()
 }
 
+// awaitAgreement waits until the members agree on the voters, the leader and the applied index.
+func (w *world) awaitAgreement() {
+	w.awaitQuickly("true", clustertest.Agreement(len(w.members), func() (views []clustertest.View, err error) {
+		for _, h := range w.members {
+			view, err := clustertest.EtcdView(func(path string, out any) error { return h.call(http.MethodPost, path, struct{}{}, out) })
+			if err != nil {
+				return nil, err
+			}
+			views = append(views, view)
+		}
+		return views, nil
+	}))
+}
+
 // checkOneWriter fails if a standby or a former cluster accepts a write beside the cluster.
 func (w *world) checkOneWriter() {
 	var writable []*host
@@ -75,7 +93,7 @@ func (w *world) checkOneWriter() {
 }
 
 func accepts(h *host) bool {
-	if !h.running() {
+	if !h.Running() {
 		return false
 	}
 	h.disconnect() // a connection from before a restart would fail
@@ -152,7 +170,7 @@ func standbyLine(h *host) string {
 func (w *world) awaitStandby(h *host, since instant) {
 	filter := fmt.Sprintf(`.state == "following" and .cluster == "%s" and .covered > "%s"`, w.history.ref, since.ref)
 	awaitJSON(&w.shell, standbyLine(h)+" -o json", filter, func(s standbyStatus) bool {
-		if !h.running() {
+		if !h.Running() {
 			failf("the standby on %s has exited:\n%s", h, h.log())
 		}
 		return s.State == "following" && s.Cluster == w.history.cluster && s.Covered.After(since.Time)
@@ -178,7 +196,10 @@ func (w *world) checkStatus() {
 	w.unrecorded(func() {
 		w.await(line, func() error {
 			r := w.ask("%s", line)
-			if needs := w.status(w.admin()).Needs; r.ok() || len(needs) > 0 && len(slices.DeleteFunc(needs, namesProbes)) == 0 {
+			if r.ok() {
+				return nil
+			}
+			if needs := w.status(w.admin()).Needs; len(needs) > 0 && len(slices.DeleteFunc(needs, namesProbes)) == 0 {
 				return nil
 			}
 			return fmt.Errorf("`%s` fails with %s", line, r)

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -36,8 +35,8 @@ func (w *world) checkConsole() {
 		w.openConsole()
 	}
 	for page, want := range consolePages {
-		w.await("true", func() error {
-			if !c.running() {
+		w.awaitQuickly("true", func() error {
+			if !c.Running() {
 				failf("the console on %s has exited:\n%s", c.user, c.log())
 			}
 			html, err := c.browser.load(page)
@@ -60,12 +59,12 @@ func (w *world) openConsole() {
 		w.hosts = append(w.hosts, c.host)
 		w.must("mkdir console")
 	}
-	c.signal(syscall.SIGKILL, w.patience)
+	c.Kill()
 	c.user, c.cluster = w.admin(), w.history.cluster
 	arguments := "ui -o json --context " + c.cluster
 	w.spawn(c.host, arguments, fmt.Sprintf(`HOME=$W/%s exec "$TODAY" %s >console/log 2>&1`, c.user, arguments))
-	w.await("true", func() error {
-		if !c.running() {
+	w.awaitQuickly("true", func() error {
+		if !c.Running() {
 			failf("the console on %s has exited:\n%s", c.user, c.log())
 		}
 		text, _ := os.ReadFile(filepath.Join(c.dir, "log")) // it may not exist yet

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // discoveryLimit is how long a step may interrupt service discovery.
@@ -31,14 +32,14 @@ func (w *world) enrolls() bool {
 
 // startEnrolled enrolls an agent on a new host. The admin's command runs twice.
 func (w *world) startEnrolled(dns int) *host {
-	name, port := w.newFile("agent"), w.freePort()
+	name, port := w.newFile("agent"), testkit.FreePort(w.t)
 	h := &host{name: name, dir: filepath.Join(w.dir, name), url: fmt.Sprint("http://127.0.0.1:", port)}
 	w.hosts = append(w.hosts, h)
 	w.must(`agent_host %s "$TODAY" %s`, h, h.url)
 	w.eventually("on %s consul enroll %s -out %[2]s/identity", w.admin(), h) // the member may not gossip yet
 	w.must("on %s consul enroll %s -out %[2]s/identity | grep 'already enrolled'", w.admin(), h)
 	w.must(`echo 'acl { tokens { agent_recovery = "admin-of-%s" } }' >%[1]s/agent.hcl`, h)
-	w.start(h, fmt.Sprintf("consul agent -identity %s/identity -config-file %[1]s/agent.hcl -data-dir %[1]s/data -bind 127.0.0.1 -http-port %d -dns-port %d -serf-lan-port %d", h, port, dns, w.freePort()))
+	w.start(h, fmt.Sprintf("consul agent -identity %s/identity -config-file %[1]s/agent.hcl -data-dir %[1]s/data -bind 127.0.0.1 -http-port %d -dns-port %d -serf-lan-port %d", h, port, dns, testkit.FreePort(w.t)))
 	return h
 }
 
@@ -51,14 +52,14 @@ func (w *world) checkDiscovery() {
 		if !w.enrolls() {
 			return
 		}
-		d.dns = w.freePort()
+		d.dns = testkit.FreePort(w.t)
 		d.agents = []*host{w.startEnrolled(-1), w.startEnrolled(d.dns)}
 	}
 	began, tag := time.Now(), w.newFile("version")
 	w.eventually(`register %s web %s`, d.agents[0], tag)
 	w.eventually("eval 'member_v1 %s catalog/service/web | grep -w %s'", w.admin(), tag)
 	name := tag + ".web.service.consul."
-	w.await(fmt.Sprintf("resolves %d %s", d.dns, name), func() error { return resolve(d.dns, name) })
+	w.awaitQuickly(fmt.Sprintf("resolves %d %s", d.dns, name), func() error { return resolve(d.dns, name) })
 	if took := time.Since(began); took > discoveryLimit {
 		failf("the service resolved only after %s", took.Round(time.Second))
 	}

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 //go:embed consul.sh
@@ -78,7 +80,7 @@ func (a *agent) address() string { return fmt.Sprintf("%s:%d", a.ip, a.rpc) }
 // newServer returns a host with a new name, new ports and an empty disk.
 func (w *world) newServer(binary string) *host {
 	name := w.newFile("h")
-	a := &agent{node: name, ip: "127.0.0.1", http: w.freePort(), gossip: w.freePort(), rpc: w.freePort(), key: name + "/key", expects: w.expects}
+	a := &agent{node: name, ip: "127.0.0.1", http: testkit.FreePort(w.t), gossip: testkit.FreePort(w.t), rpc: testkit.FreePort(w.t), key: name + "/key", expects: w.expects}
 	h := &host{name: name, dir: filepath.Join(w.dir, name), url: fmt.Sprintf("http://127.0.0.1:%d", a.http), data: name + "/data", agent: a}
 	w.must("consul_host %s %d", h, a.http)
 	w.must("cp key %s", a.key)
@@ -186,7 +188,7 @@ func (w *world) checkPeers() {
 	}
 	same := func(have, want []string) bool {
 		for _, h := range w.members {
-			if !h.running() {
+			if !h.Running() {
 				failf("the process on %s has exited:\n%s", h, h.log())
 			}
 		}

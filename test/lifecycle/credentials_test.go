@@ -6,12 +6,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // Each row of the table in the manual needs its own entry in credentialKinds, with a way to use it.
 func TestEveryCredentialKindIsUsed(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(repository, "docs", "security", "credentials.md"))
+	page, err := os.ReadFile(filepath.Join(clustertest.Root(t), "docs", "security", "credentials.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 //go:embed etcd.sh
@@ -89,9 +91,9 @@ func restorable(s situation) bool { return s.backup && !s.released }
 func imported(s *situation) { s.etcd, s.imported = false, true }
 
 func (w *world) newEtcdHost(binary string) *host {
-	name, client := w.newFile("h"), w.freePort()
+	name, client := w.newFile("h"), testkit.FreePort(w.t)
 	h := &host{name: name, dir: filepath.Join(w.dir, name), url: fmt.Sprintf("http://127.0.0.1:%d", client), data: name + "/data"}
-	w.must("etcd_host %s %d %d", h, client, w.freePort())
+	w.must("etcd_host %s %d %d", h, client, testkit.FreePort(w.t))
 	w.equip(binary, h)
 	w.hosts = append(w.hosts, h)
 	return h
@@ -145,4 +147,5 @@ func (w *world) checkEtcd() {
 			return slices.Equal(have, want)
 		})
 	}
+	w.unrecorded(w.awaitAgreement)
 }

@@ -132,9 +132,9 @@ func (w *world) settles(hosts ...*host) (exited *host) {
 	for _, h := range hosts {
 		anyExited, allServe = append(anyExited, "exited "+h.name), append(allServe, "serves "+h.name)
 	}
-	w.await(fmt.Sprintf("eval '%s || { %s; }'", strings.Join(anyExited, " || "), strings.Join(allServe, " && ")), func() error {
+	w.awaitQuickly(fmt.Sprintf("eval '%s || { %s; }'", strings.Join(anyExited, " || "), strings.Join(allServe, " && ")), func() error {
 		for _, h := range hosts {
-			if !h.running() {
+			if !h.Running() {
 				exited = h
 				return nil
 			}
@@ -160,7 +160,7 @@ func (w *world) awaitRefusal(reason, pattern string, hosts ...*host) {
 }
 
 func (w *world) checkRefusal(h *host, pattern string) {
-	if code := h.process.ProcessState.ExitCode(); code != 1 {
+	if code := h.Cmd.ProcessState.ExitCode(); code != 1 {
 		failf("the start on %s was refused with the exit code %d:\n%s", h, code, h.log())
 	}
 	if !w.may("logged %s '%s'", h, pattern).ok() {
@@ -182,7 +182,7 @@ const watchRounds = 4
 
 func (w *world) watch(hosts []*host, offer func(h *host, key string)) {
 	for range watchRounds {
-		if !slices.ContainsFunc(hosts, (*host).running) {
+		if !slices.ContainsFunc(hosts, (*host).Running) {
 			return
 		}
 		for _, h := range hosts {

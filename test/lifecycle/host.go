@@ -3,27 +3,27 @@ package lifecycle
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // host is a machine: a home directory, a binary, ports and at most one long-running process.
 type host struct {
+	*testkit.Process // the newest process, or nil
+
 	name, dir, url string
 	peer, public   string // HOST:PORT; only in the server mode
 	consul         string // likewise, of the Consul API
@@ -36,23 +36,12 @@ type host struct {
 	agent   *agent // Consul: its configuration; nil in the other modes
 
 	arguments string // of the newest process
-	process   *exec.Cmd
-	done      chan struct{} // closed when that process has exited
 
 	mu     sync.Mutex
 	client *http.Client // nil: the next request reads the admin's context
 }
 
 func (h *host) String() string { return h.name }
-
-func (h *host) running() bool {
-	select {
-	case <-h.done:
-		return false
-	default:
-		return h.process != nil
-	}
-}
 
 // log returns the end of what the newest process printed.
 func (h *host) log() string {
@@ -74,20 +63,6 @@ func (h *host) archiveLog() error {
 	return errors.Join(os.WriteFile(file+"s", all, 0o600), os.Remove(file))
 }
 
-// signal sends a signal to the process, if it runs, and reports whether it exited in time.
-func (h *host) signal(signal syscall.Signal, patience time.Duration) bool {
-	if !h.running() {
-		return true
-	}
-	_ = h.process.Process.Signal(signal) // it may have exited in the meantime
-	select {
-	case <-h.done:
-		return true
-	case <-time.After(patience):
-		return false
-	}
-}
-
 // connect returns a client with the certificates of the current context on the host.
 func (h *host) connect() (*http.Client, error) {
 	h.mu.Lock()
@@ -107,16 +82,10 @@ func (h *host) connect() (*http.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	pair, err := tls.LoadX509KeyPair(current.CertFile, current.KeyFile)
+	config, err := testca.LoadTLS(current.CAFile, current.CertFile, current.KeyFile)
 	if err != nil {
 		return nil, err
 	}
-	bundle, err := os.ReadFile(current.CAFile)
-	if err != nil {
-		return nil, err
-	}
-	config := &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: x509.NewCertPool()}
-	config.RootCAs.AppendCertsFromPEM(bundle)
 	h.client = &http.Client{Transport: &http.Transport{TLSClientConfig: config}}
 	return h.client, nil
 }

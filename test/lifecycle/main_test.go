@@ -1,36 +1,30 @@
 package lifecycle
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // privateVariable is set in the test process that has a mount namespace of its own.
 const privateVariable = "LIFECYCLE_PRIVATE"
 
-// binaries is the directory of the binaries that the test builds.
-var binaries string
-
 func TestMain(m *testing.M) {
 	flag.Parse()
+	if dir := os.Getenv("LIFECYCLE_ETCD"); dir != "" { // another name of the variable
+		os.Setenv(etcdVariable, dir)
+	}
 	if code, ok := runInNamespace(); ok {
 		os.Exit(code)
 	}
-	var err error
-	if binaries, err = os.MkdirTemp("", "lifecycle-binaries"); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	defer os.RemoveAll(binaries)
 	m.Run()
 }
 
@@ -53,57 +47,6 @@ func runInNamespace() (code int, ok bool) {
 	return 0, true
 }
 
-var repository = filepath.Join("..", "..")
-
-func build(tree, name string, flags ...string) (string, error) {
-	binary := filepath.Join(binaries, name)
-	cmd := exec.Command("go", append(append([]string{"build", "-trimpath", "-o", binary}, flags...), "./cmd/holdfast")...)
-	cmd.Dir, cmd.Env = tree, append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", name, err, out)
-	}
-	return binary, nil
-}
-
-// todayBinary returns the binary under test.
-var todayBinary = sync.OnceValues(func() (string, error) {
-	if binary := os.Getenv("HOLDFAST_BIN"); binary != "" {
-		return filepath.Abs(binary)
-	}
-	return build(repository, "today")
-})
-
-// releasedBinary builds the released version from the history of the repository.
-var releasedBinary = sync.OnceValues(func() (string, error) {
-	if binary := os.Getenv(releasedVariable); binary != "" {
-		return filepath.Abs(binary)
-	}
-	tree := filepath.Join(binaries, "released-tree")
-	extract := exec.Command("bash", "-o", "pipefail", "-c", `mkdir "$1" && git archive "$0" | tar -xC "$1"`, releasedCommit, tree)
-	extract.Dir = repository
-	if out, err := extract.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("%w: %s", errNoHistory, out)
-	}
-	return build(tree, "released")
-})
-
-// etcdPrograms returns a directory with the real etcd, etcdctl and etcdutl.
-var etcdPrograms = sync.OnceValues(func() (string, error) {
-	if dir := os.Getenv(etcdVariable); dir != "" {
-		return filepath.Abs(dir)
-	}
-	for name, module := range map[string]string{"etcd": "server", "etcdctl": "etcdctl", "etcdutl": "etcdutl"} {
-		cmd := exec.Command("go", "build", "-o", filepath.Join(binaries, name), "go.etcd.io/etcd/"+module+"/v3")
-		cmd.Dir = filepath.Join("..", "compat", "etcd")
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return "", fmt.Errorf("build %s: %w\n%s", name, err, out)
-		}
-	}
-	return binaries, nil
-})
-
-var errNoHistory = errors.New("the history lacks commit " + releasedCommit + "; fetch it, or set " + releasedVariable)
-
 // number returns a setting from the environment.
 func number(t *testing.T, name string, fallback uint64) uint64 {
 	t.Helper()
@@ -119,9 +62,10 @@ func number(t *testing.T, name string, fallback uint64) uint64 {
 }
 
 // settingsFor returns the settings for running plans with a binary.
-func settingsFor(t *testing.T, binary func() (string, error), plans []plan) settings {
+func settingsFor(t *testing.T, binary string, plans []plan) settings {
 	t.Helper()
 	s := settings{
+		today:    binary,
 		plant:    os.Getenv(plantVariable),
 		private:  os.Getenv(privateVariable) != "",
 		patience: time.Duration(number(t, "LIFECYCLE_PATIENCE", 180)) * time.Second,
@@ -129,21 +73,15 @@ func settingsFor(t *testing.T, binary func() (string, error), plans []plan) sett
 	if !s.private && plans[0].mode == serverMode {
 		t.Log("no mount namespace is available: the backup destination is never full")
 	}
-	var err error
-	s.today, err = binary()
 	for _, p := range plans {
-		if err == nil && p.start.released {
-			s.released, err = releasedBinary()
+		if p.start.released {
+			s.released = clustertest.Release(t, releasedCommit)
 		}
-		if err == nil && p.mode == etcdMode {
-			s.etcd, err = etcdPrograms()
+		if p.mode == etcdMode {
+			for _, name := range []string{"etcd", "etcdctl", "etcdutl"} {
+				s.etcd = filepath.Dir(clustertest.EtcdProgram(t, name)) // they share a directory
+			}
 		}
-	}
-	if errors.Is(err, errNoHistory) {
-		t.Skip(err)
-	}
-	if err != nil {
-		t.Fatal(err)
 	}
 	return s
 }

@@ -36,7 +36,7 @@ func (w *world) interrupted(c command) result {
 func (w *world) destinationFull(c command) result {
 	if w.settings.private {
 		w.may("cat /dev/zero >backups/filler")
-		if w.backups.scheduled && w.admin().running() && accepts(w.admin()) {
+		if w.backups.scheduled && w.admin().Running() && accepts(w.admin()) {
 			w.eventually("eval '! on %s backup status --check'", w.admin())
 			w.unrecorded(w.checkCoveredClaim)
 		}
@@ -49,7 +49,7 @@ func (w *world) destinationFull(c command) result {
 // retry repeats a command whose first run was disturbed, unless that run succeeded. The invariants
 // that a half-done command could break are checked in between.
 func (w *world) retry(c command, first result) result {
-	if w.admin().running() {
+	if w.admin().Running() {
 		w.unrecorded(func() { w.mode.halfway(w) })
 	}
 	if first.ok() {
@@ -90,12 +90,12 @@ func (w *world) portTaken(h *host, try func()) {
 	w.must("cp %s/url %s/url", h, squatter)
 	w.start(squatter, fmt.Sprintf("server $(flags %s %s)", squatter, h))
 	w.await(fmt.Sprintf("eval 'exited %s || serves %[1]s'", squatter), func() (err error) {
-		if squatter.running() {
+		if squatter.Running() {
 			_, err = squatter.read()
 		}
 		return err
 	})
-	if squatter.running() { // otherwise the host holds its ports already
+	if squatter.Running() { // otherwise the host holds its ports already
 		try()
 		w.crash(squatter)
 	}

@@ -3,14 +3,13 @@ package lifecycle
 import (
 	"cmp"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 )
 
 // planted lists the bugs that revert one fix each.
@@ -27,14 +26,6 @@ var planted = []struct {
 	{faultinject.StaleStandbyTrust, `follow\S* (\S+ )?rotate-ca`, `follow status .* does not show`},
 }
 
-// laboratoryBinary returns a binary in which bugs can be planted.
-var laboratoryBinary = sync.OnceValues(func() (string, error) {
-	if binary := os.Getenv("HOLDFAST_LAB_BIN"); binary != "" {
-		return filepath.Abs(binary)
-	}
-	return build(repository, "laboratory", "-tags", "laboratory")
-})
-
 // TestPlanted is `make test-lifecycle-planted`: generated seeds have to find each planted bug.
 func TestPlanted(t *testing.T) {
 	if os.Getenv("LIFECYCLE_PLANTED") == "" {
@@ -45,7 +36,7 @@ func TestPlanted(t *testing.T) {
 	for _, test := range planted {
 		t.Run(string(test.bug), func(t *testing.T) {
 			t.Parallel()
-			s := settingsFor(t, laboratoryBinary, all)
+			s := settingsFor(t, clustertest.LabBinary(t), all)
 			s.plant = string(test.bug)
 			const attempts = 6
 			for _, p := range soonest(all, regexp.MustCompile(test.trigger))[:attempts] {

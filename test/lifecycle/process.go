@@ -6,12 +6,14 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func (w *world) newHost(released bool) *host { return w.namedHost(w.newFile("h"), released) }
 
 func (w *world) namedHost(name string, released bool) *host {
-	client, peer, public, consul := w.freePort(), w.freePort(), w.freePort(), w.freePort()
+	client, peer, public, consul := testkit.FreePort(w.t), testkit.FreePort(w.t), testkit.FreePort(w.t), testkit.FreePort(w.t)
 	h := &host{name: name, dir: filepath.Join(w.dir, name), url: fmt.Sprintf("https://127.0.0.1:%d", client), released: released}
 	h.peer, h.public = fmt.Sprint("127.0.0.1:", peer), fmt.Sprint("127.0.0.1:", public)
 	h.consul = fmt.Sprint("127.0.0.1:", consul)
@@ -19,7 +21,7 @@ func (w *world) namedHost(name string, released bool) *host {
 	if released {
 		binary = "RELEASED"
 	}
-	w.must(`host %s "$%s" %d %d %d %d %d`, h, binary, client, peer, public, w.freePort(), consul)
+	w.must(`host %s "$%s" %d %d %d %d %d`, h, binary, client, peer, public, testkit.FreePort(w.t), consul)
 	w.hosts = append(w.hosts, h)
 	return h
 }
@@ -41,16 +43,7 @@ func (w *world) spawn(h *host, arguments, line string) {
 	if err := h.archiveLog(); err != nil {
 		failf("%v", err)
 	}
-	cmd := w.command(context.Background(), line)
-	if err := cmd.Start(); err != nil {
-		failf("start %s: %v", h, err)
-	}
-	done := make(chan struct{})
-	h.arguments, h.process, h.done = arguments, cmd, done
-	go func() {
-		defer close(done)
-		_ = cmd.Wait() // callers read the exit code from ProcessState
-	}()
+	h.arguments, h.Process = arguments, testkit.Spawn(w.t, w.command(context.Background(), line))
 }
 
 // serve starts a member, and waits until it serves.
@@ -68,8 +61,8 @@ func (w *world) serve(h *host, extra string) {
 
 // read waits until a member serves, and returns its data.
 func (w *world) read(h *host) (found data) {
-	w.await("serves "+h.name, func() (err error) {
-		if !h.running() {
+	w.awaitQuickly("serves "+h.name, func() (err error) {
+		if !h.Running() {
 			failf("the process on %s has exited:\n%s", h, h.log())
 		}
 		found, err = h.read()
@@ -79,8 +72,8 @@ func (w *world) read(h *host) (found data) {
 }
 
 func (w *world) awaitExit(h *host) {
-	w.await("exited "+h.name, func() error {
-		if h.running() {
+	w.awaitQuickly("exited "+h.name, func() error {
+		if h.Running() {
 			return fmt.Errorf("the process on %s still runs", h)
 		}
 		return nil
@@ -97,8 +90,9 @@ func (w *world) end(verb string, signal syscall.Signal, hosts []*host) {
 		if h.etcd { // it does not stop while a connection is open on which nothing was sent
 			h.disconnect()
 		}
-		if !h.signal(signal, w.patience) {
-			failf("the process on %s ignores the signal %q", h, signal)
+		if h.Running() {
+			h.Signal(signal)
+			_ = h.Wait() // it is a violation if the process ignores the signal
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
-	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // seedsPerProcessor seeds share a processor, because a seed mostly waits.
@@ -38,9 +39,17 @@ func (o outcome) where() string {
 	return fmt.Sprintf("seed %d, step %d, %s", o.seed, o.passed+1, o.moves[o.passed])
 }
 
-// providerOf returns the key provider of a seed.
+// providerOf returns the key provider of a seed. If the program of that provider is missing, it
+// returns a provider that needs no program.
 func providerOf(seed uint64) string {
-	return cmp.Or(os.Getenv("LIFECYCLE_PROVIDER"), []string{"kms", "holdfast", "transit", "tpm"}[seed%4])
+	names := []string{"kms", "holdfast", "transit", "tpm"}
+	name := names[seed%4]
+	if program := map[string]string{"transit": "vault", "tpm": "swtpm"}[name]; program != "" {
+		if _, err := exec.LookPath(cmp.Or(os.Getenv(strings.ToUpper(program)), program)); err != nil {
+			name = names[seed%2]
+		}
+	}
+	return cmp.Or(os.Getenv("LIFECYCLE_PROVIDER"), name)
 }
 
 func startProvider(t *testing.T, name string) keyProvider {
@@ -67,17 +76,11 @@ func startProvider(t *testing.T, name string) keyProvider {
 // runPlan executes a plan in a temporary directory.
 func runPlan(t *testing.T, s settings, p plan) (o outcome) {
 	t.Run(fmt.Sprint("seed-", p.seed), func(t *testing.T) {
-		// The name of t.TempDir is too long for the sockets in a data directory.
-		dir, err := os.MkdirTemp("", "lifecycle")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer os.RemoveAll(dir)
-		w := newWorld(s, dir, p, func() int { return testkit.FreePort(t) })
+		w := newWorld(t, s, p)
 		o.plan = p
 		if slices.ContainsFunc(p.moves, func(m move) bool { return m.step.name == "move-to-provider" }) {
 			o.provider = providerOf(p.seed)
-			w.provider = startProvider(t, o.provider) // skips the seed if a program is missing
+			w.provider = startProvider(t, o.provider) // skips the seed if the program of PROVIDER is missing
 		}
 		began := time.Now()
 		o.passed, o.failure = w.execute(p)
@@ -176,7 +179,7 @@ func TestSeeds(t *testing.T) {
 		}
 		plans = []plan{p}
 	}
-	s := settingsFor(t, todayBinary, plans)
+	s := settingsFor(t, clustertest.Binary(t), plans)
 	began, limit := time.Now(), time.Duration(number(t, "LIFECYCLE_MINUTES", 0))*time.Minute
 	missing := m.possiblePairs()
 	possible, seeds, failed, moves := len(missing), 0, 0, 0

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // prelude has the shell functions that both the test and a reproduction use.
@@ -29,7 +31,7 @@ var replay string
 const (
 	releasedCommit   = "c21bc77"                            // the step "upgrade" starts from it
 	releasedVariable = "HOLDFAST_RELEASE_" + releasedCommit // names a binary of that commit
-	etcdVariable     = "LIFECYCLE_ETCD"                     // names a directory with etcd, etcdctl and etcdutl
+	etcdVariable     = "HOLDFAST_ETCD_PROGRAMS"             // names a directory with etcd, etcdctl and etcdutl
 	plantVariable    = "HOLDFAST_LAB_PLANT"                 // selects the bug of a laboratory build
 )
 
@@ -64,6 +66,12 @@ func (r result) decode(into any) bool { return json.Unmarshal([]byte(r.stdout), 
 type violation string
 
 func failf(format string, args ...any) { panic(violation(fmt.Sprintf(format, args...))) }
+
+// violating turns the failures of the harness into violations, so that they have a reproduction.
+type violating struct{ testkit.TB }
+
+// Fatalf implements testkit.TB.
+func (violating) Fatalf(format string, args ...any) { failf(format, args...) }
 
 // record adds a line to the script without running it.
 func (s *shell) record(format string, args ...any) {
@@ -154,16 +162,16 @@ func (s *shell) refused(reason, format string, args ...any) result {
 // await polls until condition returns nil. probe is the same condition as a shell command.
 func (s *shell) await(probe string, condition func() error) {
 	s.record("await %s", probe)
-	deadline := time.Now().Add(s.patience)
-	for pause := 20 * time.Millisecond; ; pause = min(pause*3/2, time.Second) {
-		err := condition()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			failf("after %s: %v", s.patience, err)
-		}
-		<-time.After(pause)
+	if err := testkit.PollSlowly(context.Background(), s.patience, condition); err != nil {
+		failf("%v", err)
+	}
+}
+
+// awaitQuickly is like await, for a condition that starts no process.
+func (s *shell) awaitQuickly(probe string, condition func() error) {
+	s.record("await %s", probe)
+	if err := testkit.Poll(context.Background(), s.patience, condition); err != nil {
+		failf("%v", err)
 	}
 }
 

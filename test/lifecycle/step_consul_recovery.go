@@ -90,7 +90,7 @@ func (w *world) recoverMajority(survivors int, restart func(survivors []*host)) 
 		fresh = append(fresh, w.newServer(todayBinaryName))
 	}
 	if w.suffers(replacementsFirst) { // an auto-scaling group is faster than the operator
-		w.boot(slices.DeleteFunc(slices.Clone(left), (*host).running)...)
+		w.boot(slices.DeleteFunc(slices.Clone(left), (*host).Running)...)
 		w.boot(fresh...)
 		w.acceptNothing("the cluster has lost its majority", slices.Concat(left, fresh)...)
 	}
@@ -105,7 +105,7 @@ func (w *world) recoverMajority(survivors int, restart func(survivors []*host)) 
 	}
 	w.members = slices.Concat(left, fresh)
 	for _, h := range fresh {
-		if h.process == nil {
+		if h.Process == nil {
 			w.boot(h)
 		}
 	}

@@ -58,9 +58,9 @@ func (w *world) wipeServer() {
 // leave runs `consul leave` on a server that the model no longer counts.
 func (w *world) leave(h *host) {
 	w.resumeWrites()
-	w.perform(command{host: h, program: "cli", arguments: "leave", done: func(r result) bool { return r.ok() || !h.running() }})
+	w.perform(command{host: h, program: "cli", arguments: "leave", done: func(r result) bool { return r.ok() || !h.Running() }})
 	w.awaitExit(h)
-	if code := h.process.ProcessState.ExitCode(); code != 0 {
+	if code := h.Cmd.ProcessState.ExitCode(); code != 0 {
 		failf("%s has left with the exit code %d:\n%s", h, code, h.log())
 	}
 	w.checkPeers()

@@ -99,7 +99,7 @@ func beginFollowing(w *world, c *credential) {
 	holdCertificate(w, c)
 	_, stop := w.openStream(c, w.admin())
 	defer stop()
-	w.await("true", func() error {
+	w.awaitQuickly("true", func() error {
 		if !w.isListed(c, w.admin()) {
 			return fmt.Errorf("%s follows, but is not listed", c)
 		}
@@ -114,7 +114,7 @@ type entry struct{ ID, Subject string }
 func (w *world) entries(kind *credentialKind, h *host) []entry {
 	var page struct{ Credentials []entry }
 	w.unrecorded(func() {
-		w.await("true", func() error {
+		w.awaitQuickly("true", func() error {
 			return h.call(http.MethodGet, "/holdfast/v1/credentials?kind="+kind.name, nil, &page)
 		})
 	})
@@ -199,7 +199,7 @@ func (w *world) attempt(c *credential, use func() error) (refused error) {
 // decision is like attempt for any holder.
 func (w *world) decision(holder string, use func() error) (refused error) {
 	w.unrecorded(func() {
-		w.await("true", func() error {
+		w.awaitQuickly("true", func() error {
 			if refused = use(); refused == nil || errors.Is(refused, errRefused) {
 				return nil
 			}
@@ -284,7 +284,7 @@ func (w *world) revokeConnected(c *credential) {
 		failf("a connection of %s was closed before the revocation", c)
 	}
 	w.revokeCredential(c)
-	w.await("true", func() error {
+	w.awaitQuickly("true", func() error {
 		if slices.ContainsFunc(closed, func(isClosed func() bool) bool { return !isClosed() }) {
 			return fmt.Errorf("%s was revoked in step %d, but keeps a connection", c, c.changed)
 		}

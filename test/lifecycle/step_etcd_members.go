@@ -32,7 +32,7 @@ func (w *world) enrol(h *host) {
 		id := w.memberID(h)
 		w.quietly(func() {
 			w.perform(command{host: w.admin(), program: "ctl", arguments: "member promote " + id, done: func(r result) bool {
-				if !h.running() {
+				if !h.Running() {
 					failf("the process on %s has exited:\n%s", h, h.log())
 				}
 				return r.ok() || strings.HasSuffix(strings.TrimSpace(r.stderr), "can only promote a learner member")

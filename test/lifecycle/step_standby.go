@@ -73,14 +73,14 @@ func (w *world) promote(h *host, flags string) result {
 		w.mishap.listen(w, h, func() {
 			if done = w.may("%s", w.line(c, h)).ok(); done {
 				w.read(h)
-			} else if w.admin().running() {
+			} else if w.admin().Running() {
 				w.awaitWrites(1)
 			}
 		})
 		if done {
 			return result{}
 		}
-		if !h.running() {
+		if !h.Running() {
 			w.start(h, h.arguments)
 			w.eventually("%s", standbyLine(h))
 		}

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"syscall"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // settings are the same for all seeds of a run.
@@ -27,7 +29,7 @@ type world struct {
 	seed     uint64
 	settings settings
 	random   *rand.Rand
-	freePort func() int
+	t        testkit.TB
 	writer   writer
 
 	step   int     // number of the current step, from 1
@@ -62,11 +64,11 @@ type world struct {
 }
 
 // newWorld returns a world without processes in an empty directory.
-func newWorld(s settings, dir string, p plan, freePort func() int) *world {
+func newWorld(t testkit.TB, s settings, p plan) *world {
 	variables := map[string]string{"TODAY": s.today, "RELEASED": s.released, "TOOLS": s.etcd, plantVariable: s.plant}
 	return &world{
-		shell: shell{dir: dir, patience: s.patience, variables: variables, prelude: prelude + p.mode.prelude},
-		mode:  p.mode, seed: p.seed, settings: s, random: rand.New(rand.NewPCG(p.seed, 1)), freePort: freePort, mishap: new(mishap),
+		shell: shell{dir: testkit.TempDir(t), patience: s.patience, variables: variables, prelude: prelude + p.mode.prelude},
+		mode:  p.mode, seed: p.seed, settings: s, random: rand.New(rand.NewPCG(p.seed, 1)), t: violating{t}, mishap: new(mishap),
 	}
 }
 
@@ -78,7 +80,7 @@ func (w *world) execute(p plan) (passed int, failure violation) {
 	defer func() {
 		cancel()
 		for _, h := range w.hosts {
-			h.signal(syscall.SIGKILL, w.patience)
+			h.Kill()
 		}
 		<-stopped
 		for _, h := range w.hosts {
@@ -178,7 +180,7 @@ func (w *world) resumeWrites() {
 // awaitWrites waits until the cluster has acknowledged n more writes.
 func (w *world) awaitWrites(n int) {
 	before, _ := w.history.ackedBefore(time.Now())
-	w.await(fmt.Sprintf("writes %d %d", n, w.history.number), func() error {
+	w.awaitQuickly(fmt.Sprintf("writes %d %d", n, w.history.number), func() error {
 		if count, _ := w.history.ackedBefore(time.Now()); count < before+n {
 			return fmt.Errorf("the cluster accepts no writes: %v", w.writer.lastFailure())
 		}
