@@ -4,7 +4,7 @@
 // in this process, on a memory file system that crashes, fails, fills up and forgets. Not its job: power loss, partitions and
 // kills of real processes, which are other programs under test.
 //
-// Each row has a short setting, which `make test` runs, and a full one, SCORECARD=full, which `make test-scorecard` runs;
-// SCORECARD_RESULTS names a file for the figures (package record), SCORECARD_SEED repeats a run, SCORECARD_PART=0.1 asks for a tenth
+// Each row has a short setting, which `go test` runs, and a full one, SCORECARD=full, which `make test-scorecard` runs;
+// SCORECARD_SEED repeats a run, SCORECARD_PART=0.1 asks for a tenth
 // of the full setting where that can be divided; the figures say how much was done.
 package scorecard

@@ -141,7 +141,7 @@ func (d *disk) do(o op, run func(part float64) error) error {
 	// The engine of a member that was abandoned tries its flush again and again, which only the end of a process stops. Some dozens of them
 	// would leave no processor for the test.
 	if d.refused.Load() > 2000 {
-		pause(time.Second)
+		<-time.After(time.Second)
 	}
 	d.gate.RLock()
 	defer d.gate.RUnlock()

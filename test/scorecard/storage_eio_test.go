@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
@@ -110,22 +111,24 @@ func lifetime(cl *clientv3.Client, w *writer) error {
 // shortly after it starts.
 func awaitLargeValues(ctx context.Context, cl *clientv3.Client) error {
 	web := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	for ; cl.Ctx().Err() == nil; pause(10 * time.Millisecond) {
+	return testkit.Poll(cl.Ctx(), testkit.Patience, func() error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+cl.Endpoints()[0]+"/holdfast/v1/upgrade", nil)
 		if err != nil {
-			return err
+			return testkit.Permanent(err)
 		}
 		response, err := web.Do(request)
 		if err != nil {
-			return err
+			return testkit.Permanent(err)
 		}
 		var status struct{ FeatureLevel uint32 }
-		err = errors.Join(json.NewDecoder(response.Body).Decode(&status), response.Body.Close())
-		if err != nil || status.FeatureLevel >= state.LargeValueLevel {
-			return err
+		if err := errors.Join(json.NewDecoder(response.Body).Decode(&status), response.Body.Close()); err != nil {
+			return testkit.Permanent(err)
 		}
-	}
-	return cl.Ctx().Err()
+		if status.FeatureLevel < state.LargeValueLevel {
+			return fmt.Errorf("the feature level is %d, want %d", status.FeatureLevel, state.LargeValueLevel)
+		}
+		return nil
+	})
 }
 
 // wantLargeValueFiles checks that a run has written a blob file and a reserved segment.
@@ -353,10 +356,8 @@ func TestIOErrors(t *testing.T) {
 		}
 	}
 	y.log(t)
-	record.Row(t, 7, "each operation of a member's disk fails once: acknowledged writes lost 0, unaided starts 100 %; slowest end is an upper bound", map[string]float64{
-		"operations": float64(operations), "faults": float64(strikes), "refused at start": float64(y.counts["the start failed"]), "ended by itself": float64(y.ended),
-		"of them within a second": float64(y.within), "slowest end, s": y.slowest.Seconds(), "went on": float64(y.counts["went on"]), "seconds": time.Since(start).Seconds(),
-	})
+	t.Logf("%d operations in %s; %d exits, %d of them within a second, the slowest within %s", operations, time.Since(start), y.ended, y.within, y.slowest)
+	record.Figure(t, "io-error", "No write was lost in %d I/O errors on a single member.", strikes)
 }
 
 // TestIOErrorsOfOne is row 7 on one member of three under load: the others go on, and the struck one comes back by itself.
@@ -402,13 +403,7 @@ func TestIOErrorsOfOne(t *testing.T) {
 			k.on(victim.disk, errEIO)
 		}
 		stop := l.load(cl, 4, c.rng.Uint64())
-		deadline := time.Now().Add(2 * time.Minute)
-		for k.at.Load() == nil && time.Now().Before(deadline) {
-			pause(time.Millisecond)
-		}
-		if k.at.Load() == nil {
-			t.Fatalf("round %d: operation %d is never reached\n%s", round, k.n, c.logs())
-		}
+		testkit.Until(t, fmt.Sprintf("round %d reaches operation %d", round, k.n), func() bool { return k.at.Load() != nil })
 		before := time.Now()
 		c.goesOn(l, cl, round)
 		worst = max(worst, time.Since(before))
@@ -432,8 +427,6 @@ func TestIOErrorsOfOne(t *testing.T) {
 		step()
 	}
 	y.log(t)
-	record.Row(t, 7, "one member of three is struck under load: acknowledged writes lost 0, unaided starts 100 %, the others go on", map[string]float64{
-		"faults": float64(rounds), "ended by itself": float64(y.ended), "of them within a second": float64(y.within), "went on": float64(y.counts["went on"]),
-		"refused at start": float64(y.counts["the start failed"]), "acknowledged": float64(acked + l.acked.Load()), "longest until 5 more writes, s": worst.Seconds(),
-	})
+	t.Logf("%d exits, %d of them within a second", y.ended, y.within)
+	record.Figure(t, "io-error", "In %d errors on one of three members, none of %d writes was lost, and the other members accepted writes within %.1f s.", rounds, acked+l.acked.Load(), worst.Seconds())
 }

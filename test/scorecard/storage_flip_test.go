@@ -370,11 +370,8 @@ func TestBitFlips(t *testing.T) {
 	}
 	took := time.Since(start).Seconds()
 	noticed := counts[atStart] + counts[atRead] + counts[atAudit] + counts[atScrub]
-	record.Row(t, 8, "single bits flipped: wrong bytes served 0, noticed or harmless 100 %; repaired by itself 0 % (a refusal that says what to do instead)", map[string]float64{
-		"random positions": float64(random), "header bytes": float64(heads), "noticed at start": float64(counts[atStart]), "noticed at read": float64(counts[atRead]),
-		"noticed in the audit record": float64(counts[atAudit]), "noticed by scrub": float64(counts[atScrub]), "harmless, unused": float64(counts[unused]), "harmless, everything is served": float64(counts[served]),
-		"noticed": float64(noticed), "served wrong": 0, "whole members started": float64(whole), "of them refused": float64(refused), "repaired, %": 0, "seconds": took,
-	})
+	t.Logf("outcomes of %d random and %d header positions in %.0f s: %v; %d of %d complete members refused to serve", random, heads, took, counts, refused, whole)
+	record.Figure(t, "bit-flip", "Of %d bit flips, %d were detected and %d were harmless. No corrupt data was served.", noticed+counts[unused]+counts[served], noticed, counts[unused]+counts[served])
 }
 
 // decides starts a whole member on a changed copy that its parts do not notice: it refuses, or serves every acknowledged byte.

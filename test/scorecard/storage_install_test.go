@@ -15,6 +15,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
@@ -122,14 +123,7 @@ func (c *cluster) lag(victim *member, l *ledger) error {
 	target := l.acked.Load() + 260
 	stop := l.load(cl, 4, c.rng.Uint64()) // few at once: entries, not bytes, make the log go
 	defer stop()
-	deadline := time.Now().Add(5 * time.Minute) // the machine may be busy
-	for l.acked.Load() < target {
-		if time.Now().After(deadline) {
-			return fmt.Errorf("no progress:\n%s", c.logs())
-		}
-		pause(time.Millisecond)
-	}
-	return nil
+	return l.awaitAcked(c.t.Context(), target, 5*time.Minute) // the machine may be busy
 }
 
 // interruption is one: the n-th operation of a step, or bytes of the stream.
@@ -183,7 +177,7 @@ func TestInstallInterrupted(t *testing.T) {
 		t.Fatalf("not every step is seen: %v", lengths)
 	}
 	all := plan(record.Pick(1, part(50)), lengths, rng)
-	steps, start, tick := map[string]map[string]int{}, time.Now(), progress(t, len(all))
+	steps, tick := map[string]map[string]int{}, progress(t, len(all))
 	for round, x := range all {
 		tick()
 		if round%16 == 15 {
@@ -196,14 +190,14 @@ func TestInstallInterrupted(t *testing.T) {
 			steps[x.step][what]++
 		}
 	}
-	numbers := map[string]float64{"interruptions": float64(len(all)), "panics": 0, "seconds": time.Since(start).Seconds()}
+	interruptions := 0
 	for _, step := range slices.Sorted(maps.Keys(steps)) {
 		t.Logf("%-28s %v", step, steps[step])
 		for _, n := range steps[step] {
-			numbers["at "+step] += float64(n)
+			interruptions += n
 		}
 	}
-	record.Row(t, 14, "a snapshot's install interrupted in each step by power loss, an I/O error, a full disk, a cut stream: converges 100 %, equal hashes, panics 0", numbers)
+	record.Figure(t, "snapshot-installation", "The member caught up after all %d interruptions.", interruptions)
 }
 
 // interrupt has the victim need a snapshot, interrupts the reception, and wants it to converge. It returns how it was
@@ -309,12 +303,10 @@ func (c *cluster) waitForIt(m *member, k *strike, powered chan struct{}) {
 
 // installed waits until the member has installed a snapshot.
 func installed(m *member) error {
-	deadline := time.Now().Add(2 * time.Minute)
-	for !strings.Contains(m.log.String(), "installed a snapshot") {
-		if time.Now().After(deadline) {
-			return fmt.Errorf("no snapshot was needed:\n%s", tail(m.log))
+	return testkit.Poll(m.c.t.Context(), testkit.Patience, func() error {
+		if !strings.Contains(m.log.String(), "installed a snapshot") {
+			return fmt.Errorf("%s has not installed a snapshot", m.config.Name)
 		}
-		pause(time.Millisecond)
-	}
-	return nil
+		return nil
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"runtime/pprof"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -96,9 +97,6 @@ func boundHeap(t *testing.T) {
 	before := debug.SetGCPercent(50)
 	t.Cleanup(func() { debug.SetGCPercent(before) })
 }
-
-// pause waits real time: programs under test have timers of their own.
-func pause(d time.Duration) { <-time.After(d) }
 
 // text is all that an error says.
 func text(err error) string {
@@ -263,6 +261,9 @@ func newCluster(t *testing.T, size int, rng *rand.Rand, change ...func(*config.C
 		m.config.Bootstrap.InitialCluster = strings.Join(initial, ",")
 	}
 	t.Cleanup(func() {
+		if t.Failed() && slices.ContainsFunc(c.members, func(m *member) bool { return m.node != nil }) {
+			t.Log(c.logs())
+		}
 		for _, m := range c.members {
 			m.abandon()
 		}

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // ledger has the expected content of the store: for each key the last acknowledged value, and other possible values if an answer was lost. Only one writer writes a key, and it
@@ -133,6 +135,16 @@ func (w *writer) run(ctx context.Context, cl *clientv3.Client) {
 			}
 		}
 	}
+}
+
+// awaitAcked waits until the number of acknowledged writes has reached target.
+func (l *ledger) awaitAcked(ctx context.Context, target int64, limit time.Duration) error {
+	return testkit.Poll(ctx, limit, func() error {
+		if got := l.acked.Load(); got < target {
+			return fmt.Errorf("got %d acknowledged writes, want %d", got, target)
+		}
+		return nil
+	})
 }
 
 // load starts n writers and returns what ends them.

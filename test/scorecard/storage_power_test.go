@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
@@ -24,7 +25,7 @@ func (c *cluster) cutPower(members []*member, l *ledger, keep int, dead bool) {
 	for _, m := range members {
 		m.disk.gate.Lock()
 	}
-	pause(3 * time.Millisecond)
+	<-time.After(3 * time.Millisecond)
 	if !dead {
 		l.freeze(true)
 	}
@@ -180,9 +181,8 @@ func TestPowerLoss(t *testing.T) {
 				m.disk = nil
 			}
 		}
-		record.Row(t, 5, "power cuts of a whole cluster; acknowledged writes lost 0; started unaided 100 %", map[string]float64{
-			"members": float64(size), "cuts": float64(rounds), "acknowledged": float64(acked), "lost": 0, "seconds": time.Since(start).Seconds(),
-		})
+		t.Logf("took %s", time.Since(start))
+		record.Figure(t, "power-loss", "None of %d writes was lost in %d power failures of a whole %d-member cluster.", acked, rounds, size)
 	}
 }
 
@@ -238,19 +238,13 @@ func TestPowerLossOfSome(t *testing.T) {
 		c.verify(l, round)
 		step()
 	}
-	record.Row(t, 5, "power cuts of one or two members of three under load; acknowledged writes lost 0; started unaided 100 %", map[string]float64{
-		"members": 3, "cuts": float64(rounds), "acknowledged": float64(acked + l.acked.Load()), "lost": 0,
-	})
+	record.Figure(t, "power-loss", "None of %d writes was lost in %d power failures of one or two of three members.", acked+l.acked.Load(), rounds)
 }
 
 // goesOn waits for further acknowledged writes.
 func (c *cluster) goesOn(l *ledger, _ *clientv3.Client, round int) {
 	c.t.Helper()
-	target, deadline := l.acked.Load()+5, time.Now().Add(2*time.Minute)
-	for l.acked.Load() < target {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("round %d: the others do not go on\n%s", round, c.logs())
-		}
-		pause(2 * time.Millisecond)
+	if err := l.awaitAcked(c.t.Context(), l.acked.Load()+5, testkit.Patience); err != nil {
+		c.t.Fatalf("round %d: the other members accept no writes: %v", round, err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
@@ -77,11 +78,8 @@ func TestRepairs(t *testing.T) {
 		t.Logf("%-18s %v", class, n)
 	}
 	repaired := r.counts[repairedAtStart] + r.counts[repairedLive] + r.counts[repairedLater]
-	record.Row(t, 8, "one bit flipped in the state of one of three members: repaired from another one without a person, served wrong 0", map[string]float64{
-		"positions": float64(r.done), "harmless": float64(r.counts[notDamaged]), "damaged": float64(r.done - r.counts[notDamaged]), "repaired": float64(repaired),
-		"at start": float64(r.counts[repairedAtStart]), "while running": float64(r.counts[repairedLive]), "at the next scrub": float64(r.counts[repairedLater]),
-		"served wrong": 0, "seconds": time.Since(start).Seconds(),
-	})
+	t.Logf("outcomes: %v", r.counts)
+	record.Figure(t, "bit-flip", "In clusters, %d of %d corrupt states were repaired.", repaired, r.done-r.counts[notDamaged])
 }
 
 // TestRepairsEverywhere is row 9: one bit flips in a table of each of three members, at different places. No member has a whole good
@@ -110,9 +108,8 @@ func TestRepairsEverywhere(t *testing.T) {
 		}
 		c.verify(l, done)
 	}
-	record.Row(t, 9, "a table of each of three members damaged at another place: all repaired, served wrong 0", map[string]float64{
-		"rounds": float64(done), "states composed of several members' rows": float64(composed), "served wrong": 0, "seconds": time.Since(start).Seconds(),
-	})
+	t.Logf("%d states were assembled from several members", composed)
+	record.Figure(t, "corruption-everywhere", "All %d corrupt states were repaired. No corrupt data was served.", done*len(c.members))
 }
 
 // fillTables writes so much that the rows of a table are in many blocks.
@@ -226,14 +223,15 @@ func (m *member) damageAndRepair(t *testing.T, l *ledger, rng *rand.Rand, runnin
 
 // repairs waits until the damaged file is gone, if the member has begun to replace its state.
 func (m *member) repairs(limit time.Duration, gone func() bool) bool {
-	until := time.Now().Add(limit)
-	for !gone() {
-		if time.Now().After(until) || limit < time.Minute && !strings.Contains(m.log.String(), "this member's state is corrupt") {
-			return false
+	return testkit.Poll(m.c.t.Context(), limit, func() error {
+		switch {
+		case gone():
+			return nil
+		case limit < time.Minute && !strings.Contains(m.log.String(), "this member's state is corrupt"):
+			return testkit.Permanent(errors.New("no repair has begun"))
 		}
-		pause(5 * time.Millisecond)
-	}
-	return true
+		return errors.New("the corrupt file remains")
+	}) == nil
 }
 
 // named reports whether a scrub of the stopped member names a file.
@@ -253,15 +251,10 @@ func (m *member) readsRight(t *testing.T, l *ledger) {
 	check(t, err)
 	defer cl.Close()
 	var got map[string]string
-	for until := time.Now().Add(time.Minute); ; {
-		if got, _, err = readAll(cl); err == nil {
-			break
-		}
-		if time.Now().After(until) {
-			t.Fatalf("%s cannot be read: %v\n%s", m.config.Name, err, m.c.logs())
-		}
-		pause(10 * time.Millisecond)
-	}
+	testkit.Eventually(t, m.config.Name+" serves all keys", func() (err error) {
+		got, _, err = readAll(cl)
+		return err
+	})
 	if wrong := l.settle(got); len(wrong) > 0 {
 		t.Fatalf("%s serves %d keys wrong: %v", m.config.Name, len(wrong), wrong[:min(3, len(wrong))])
 	}

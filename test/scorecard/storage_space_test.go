@@ -3,6 +3,7 @@ package scorecard
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
@@ -118,12 +120,8 @@ func (m *member) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally, kek
 	cl, err := dial(m)
 	check(t, err)
 	defer cl.Close()
-	for !putsAgain(t.Context(), cl, l) {
-		if time.Since(start) > 30*time.Second {
-			t.Errorf("full at operation %d: with space again writes do not go on\n%s", f.n, tail(m.log))
-			break
-		}
-		pause(5 * time.Millisecond)
+	if err := awaitPuts(t.Context(), cl, l, start); err != nil {
+		t.Errorf("full at operation %d: %v\n%s", f.n, err, tail(m.log))
 	}
 	y.mu.Lock()
 	y.slowest = max(y.slowest, time.Since(start))
@@ -192,10 +190,8 @@ func TestDiskFullAnywhere(t *testing.T) {
 	}
 	close(queue)
 	wait.Wait()
-	record.Row(t, 11, "the disk full at every operation that needs space, without a reserve: acknowledged writes lost 0, nothing damaged; the member ends (reads with it) and serves again after a start with space, no disarming", map[string]float64{
-		"positions": float64(tried), "ended": float64(y.ended), "refused at start": float64(y.refused), "went on": float64(y.alive), "served after a restart on the full disk": float64(y.startsOn),
-		"longest from space to a write, restart included, s": y.slowest.Seconds(), "seconds": time.Since(start).Seconds(),
-	})
+	t.Logf("in %s, %d starts were refused, %d members continued, and %d served after a restart on the full disk", time.Since(start), y.refused, y.alive, y.startsOn)
+	record.Target(t, "full-disk-no-reserve", y.ended == 0, "The member exited in %d of %d cases, and no write was lost. Writes resumed within %.1f s of freeing space, including the restart.", y.ended, tried, y.slowest.Seconds())
 }
 
 // TestReserve is row 11 as it goes in daily life: free space falls below the reserve on one member, of one and of three. Writes are
@@ -221,42 +217,42 @@ func TestReserve(t *testing.T) {
 			plenty := victim.disk.usage.Load()
 			victim.disk.usage.Store(&little)
 			start := time.Now()
-			for {
+			check(t, testkit.Poll(t.Context(), 20*time.Second, func() error {
 				_, err := cl.Put(t.Context(), "probe", "x")
 				l.begin("probe", "x")
 				if err == nil {
 					l.end("probe", "x")
-				} else if strings.Contains(err.Error(), "database space exceeded") {
-					break
-				} else {
-					t.Fatalf("round %d: refused with %v", round, err)
+					return fmt.Errorf("round %d: a write succeeded, want a refusal because the disk is nearly full", round)
 				}
-				if time.Since(start) > 20*time.Second {
-					t.Fatalf("round %d: writes go on although the disk is nearly full", round)
+				if !strings.Contains(err.Error(), "database space exceeded") {
+					t.Fatalf("round %d: got %v, want an error about space", round, err)
 				}
-				pause(5 * time.Millisecond)
-			}
+				return nil
+			}))
 			raise = max(raise, time.Since(start))
 			check(t, whileFull(cl, l))
 			victim.disk.usage.Store(plenty)
 			start = time.Now()
-			for !putsAgain(t.Context(), cl, l) {
-				if time.Since(start) > 30*time.Second {
-					t.Fatalf("round %d: writes are still refused", round)
-				}
-				pause(5 * time.Millisecond)
-			}
+			check(t, awaitPuts(t.Context(), cl, l, start))
 			resume = max(resume, time.Since(start))
 		}
 		cl.Close()
 		c.verify(l, rounds)
-		record.Row(t, 11, "free disk below the reserve: reads, deletes, compaction and defragmentation work, writes are refused, and go on by themselves when there is space", map[string]float64{
-			"members": float64(size), "rounds": float64(rounds), "longest until writes are refused, s": raise.Seconds(), "longest from space to a write, s": resume.Seconds(),
-		})
+		record.Figure(t, "full-disk", "In %d rounds on a %d-member cluster, writes were rejected within %.1f s and resumed within %.1f s.", rounds, size, raise.Seconds(), resume.Seconds())
 		for _, m := range c.members {
 			m.drop()
 		}
 	}
+}
+
+// awaitPuts waits until a put succeeds, for up to 30 seconds after space was freed.
+func awaitPuts(ctx context.Context, cl *clientv3.Client, l *ledger, freed time.Time) error {
+	return testkit.Poll(ctx, 30*time.Second-time.Since(freed), func() error {
+		if !putsAgain(ctx, cl, l) {
+			return errors.New("writes are refused although the disk has space")
+		}
+		return nil
+	})
 }
 
 // putsAgain reports whether a put is taken: a delete would be while the disk is full.

@@ -211,10 +211,9 @@ func TestExchanges(t *testing.T) {
 	for _, how := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("%-26s %v", how, counts[how])
 	}
-	record.Row(t, 10, fmt.Sprintf("blocks and files of another place, time or member: noticed, or harmless, except what is documented: %v; the whole directory of a sole member", slices.Sorted(maps.Keys(unnoticed))), map[string]float64{
-		"exchanges": float64(done), "noticed": float64(noticed), "harmless": sumOf(counts, "harmless: everything acknowledged is there"),
-		"not noticed, documented": sumOf(counts, "not noticed, and documented"), "seconds": time.Since(start).Seconds(),
-	})
+	t.Logf("took %s; undetected, as documented: %v", time.Since(start), slices.Sorted(maps.Keys(unnoticed)))
+	record.Figure(t, "misplaced-data", "Of %d substitutions, %d were detected, %.0f were harmless and %.0f were documented exceptions.",
+		done, noticed, sumOf(counts, "harmless: everything acknowledged is there"), sumOf(counts, "not noticed, and documented"))
 }
 
 func sumOf(counts map[string]map[string]int, what string) (n float64) {

@@ -271,10 +271,7 @@ func TestTornWrites(t *testing.T) {
 		})
 	}
 	torn := boots.Load() - garbage.Load()
-	record.Row(t, 6, "the newest write to every kind of file torn at every byte, with nothing, the old bytes or zeros behind, and without each of its sectors: starts 100 %, acknowledged writes lost 0", map[string]float64{
-		"kinds of files": float64(kinds), "starts": float64(torn), "seconds": time.Since(start).Seconds(),
-	})
-	record.Row(t, 6, "the same with random bytes behind the tear: acknowledged writes lost 0; some are refused as damage, with what to do", map[string]float64{
-		"starts": float64(garbage.Load()), "refused": float64(refused.Load()),
-	})
+	t.Logf("took %s", time.Since(start))
+	record.Figure(t, "torn-write", "The member started with all acknowledged writes after %d torn writes in %d kinds of files.", torn, kinds)
+	record.Figure(t, "torn-write", "With random bytes after the torn write, it reported the file as corrupt in %d of %d cases.", refused.Load(), garbage.Load())
 }
