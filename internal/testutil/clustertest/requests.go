@@ -87,6 +87,8 @@ func (h *Host) Request(port Port, request, body string) (status int, response st
 // ErrNotFound is wrapped by the error of a Call that received status 404.
 var ErrNotFound = errors.New("not found")
 
+var errNotImplemented = errors.New("status 501")
+
 // Call is like Request, but requires status 200. It sends in as JSON unless in is nil or a string,
 // and decodes the response into out unless out is nil.
 func (h *Host) Call(port Port, request string, in, out any) error {
@@ -103,6 +105,8 @@ func (h *Host) Call(port Port, request string, in, out any) error {
 	case err != nil:
 	case status == http.StatusNotFound:
 		err = ErrNotFound
+	case status == http.StatusNotImplemented:
+		err = fmt.Errorf("%w: %s", errNotImplemented, response)
 	case status != http.StatusOK:
 		err = fmt.Errorf("status %d: %s", status, response)
 	case out != nil:

@@ -175,6 +175,9 @@ func (h *Host) consulView() (v View, err error) {
 	}
 	err = h.Call(ConsulHTTP, "GET /v1/operator/raft/configuration?stale", nil, &raft)
 	v = View{Self: h.Address(Peer), Applied: self.Stats.Raft.Applied}
+	if errors.Is(err, errNotImplemented) { // an early release
+		err = errors.Join(h.Call(ConsulHTTP, "GET /v1/status/peers", nil, &v.Voters), h.Call(ConsulHTTP, "GET /v1/status/leader", nil, &v.Leader))
+	}
 	for _, s := range raft.Servers {
 		if s.Voter {
 			v.Voters = append(v.Voters, s.Address)
