@@ -76,7 +76,7 @@ vulncheck: build ## Check the binary against Go's vulnerability database
 ##@ Console
 
 # These targets require Node.js 20 and npm. The tests and the screenshots also require Chromium in
-# PATH (apt-get install chromium).
+# PATH (apt-get install chromium-headless-shell).
 test/console/node_modules: test/console/package-lock.json
 	cd test/console && npm ci --ignore-scripts --no-audit --no-fund
 
@@ -86,7 +86,7 @@ lint-console: test/console/node_modules ## Type-check and lint the JavaScript
 
 # ONLY=keys runs test/console/keys.test.js.
 test-console: build test/console/node_modules ## Test the console in headless Chromium
-	cd test/console && HOLDFAST_BIN=$(abspath $(BIN)) node --test --test-concurrency=2 --test-reporter=spec $(or $(ONLY),*).test.js
+	cd test/console && HOLDFAST_BIN=$(abspath $(BIN)) node --test --test-concurrency=4 --test-reporter=spec $(or $(ONLY),*).test.js
 
 # SCENE is demo (the default), empty, down or large. The demo scene also rewrites the README's
 # image. The large scene stores a million keys and 100,000 certificates, and also compares the

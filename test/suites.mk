@@ -4,6 +4,9 @@
 CONFORM := cd test/compat/etcd && $(GO) run ./conformance -binary ../../../$(BIN)
 CONSUL  := cd test/compat/consul && $(GO) run ./conformance -binary ../../../$(BIN)
 
+# SUITE runs tests against the binary. `make verify` needs -v to see which tests were skipped.
+SUITE = HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) $(GO) test -vet=off -count=1 -v
+
 ##@ Package tests, and the short forms of other suites
 
 test-slow: ## Run the package tests that `make test` skips or shortens
@@ -70,25 +73,25 @@ test-conformance-consul-quick: build ## Run the Consul client tests that CI runs
 # postgresql and python3-consul.
 test-consul-clients: build ## Run real Consul clients with least-privilege ACL tokens
 	GOBIN=$(CURDIR)/bin $(GO) -C test/compat/consul/template install tool
-	cd test && PATH=$(CURDIR)/bin:$$PATH HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_CLIENTS=1 $(GOTEST) -count=1 -v -run '^TestPolicies$$' ./clients
+	cd test && PATH=$(CURDIR)/bin:$$PATH HOLDFAST_CLIENTS=1 $(SUITE) -parallel 4 -run '^TestPolicies$$' ./clients
 
 # Requires Consul 1.7.3, which conda-forge provides, on the PATH or its absolute path in CONSUL_BIN.
 test-consul-migration: build ## Migrate five Consul agents by the guide, and roll back
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_MIGRATE_FROM=$${CONSUL_BIN:-consul} $(GOTEST) -count=1 -v -timeout 20m -run '^TestConsulMigration$$' ./clients
+	cd test && HOLDFAST_MIGRATE_FROM=$${CONSUL_BIN:-consul} $(SUITE) -parallel 4 -timeout 20m -run '^TestConsulMigration$$' ./clients
 
 test-conformance-k8s: build ## Test encryption and KMS v2 against Kubernetes' packages
-	cd test/compat/k8s && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 ./...
+	cd test/compat/k8s && $(SUITE) ./...
 
 test-conformance-k8s-storage: build ## Run Kubernetes' storage tests on Holdfast and on etcd
-	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_STORAGE=1 $(GO) test -count=1 -timeout 60m -run '^TestStorage$$'
+	cd test/compat/apiserver && HOLDFAST_STORAGE=1 $(SUITE) -timeout 60m -run '^TestStorage$$'
 
 # Requires root. Builds kube-apiserver and kubeadm unless they are in PATH, which takes many minutes.
 test-apiserver: build ## Migrate a running kube-apiserver, and retire its KMS keys
-	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 120m -skip '^Test(Storage|Load)$$' .
+	cd test/compat/apiserver && $(SUITE) -timeout 120m -skip '^Test(Storage|Load)$$' .
 
-# Runs every scenario three times with fault injection.
+# Runs every scenario RUNS times (default 3) with fault injection.
 test-robustness: ## Run etcd's robustness suite (15 to 30 minutes)
-	cd test/compat/robustness && $(GO) run .
+	cd test/compat/robustness && $(GO) run . -runs $(or $(RUNS),3)
 
 test-robustness-quick: ## Run two scenarios of the robustness suite once
 	cd test/compat/robustness && $(GO) run . -quick
@@ -99,41 +102,41 @@ test-robustness-quick: ## Run two scenarios of the robustness suite once
 # test-suites-quick runs the remaining tests, which -short does not affect. FLIPS is the number of
 # corrupted positions (default 60 on one member, and 12 in a cluster).
 test-e2e: build ## Compare and exchange data with etcd, corrupt files, and run the demo
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(if $(FLIPS),HOLDFAST_FLIPS=$(FLIPS)) $(GO) test -count=1 -v -parallel 2 -timeout 30m -run '^Test(Etcd|Corruption|Demo)' ./e2e
+	cd test && $(if $(FLIPS),HOLDFAST_FLIPS=$(FLIPS)) $(SUITE) -parallel 2 -timeout 30m -run '^Test(Etcd|Corruption|Demo)' ./e2e
 
 # Some commands require root, and are skipped otherwise.
 test-guides: build ## Run the commands in the tutorials and check their output
 	.ci/guides
 
 # Mixes each released version with the current code, and opens the files that releases wrote.
-test-upgrade: ## Upgrade and downgrade clusters ROUNDS times (default 10)
-	cd test && HOLDFAST_UPGRADE=$${ROUNDS:-10} $(GO) test -count=1 -v -timeout 60m ./upgrade
+test-upgrade: build ## Upgrade and downgrade clusters ROUNDS times (default 10)
+	cd test && HOLDFAST_UPGRADE=$${ROUNDS:-10} $(SUITE) -timeout 60m ./upgrade
 
 # Builds etcd 3.5 to 3.7 from their Go modules into RELEASES. Requires etcd and etcdctl 3.4 in ETCD34
 # (default /usr/bin), PostgreSQL, and Patroni 4.0.6 or later. ONLY=InPlace/3.5.16 selects tests.
 test-migration: RELEASES ?= bin/etcd-releases
 test-migration: $(if $(HOLDFAST_BIN),,build) ## Migrate from five etcd releases and roll back
-	GO=$(GO) test/compat/etcd-releases/build $(RELEASES)
-	cd test && HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) HOLDFAST_ETCD_RELEASES=$(abspath $(RELEASES)) $(GOTEST) -count=1 -v -timeout 60m -run '^Test(Migration|KubeadmRestore)$(ONLY)' ./e2e
+	GO=$(SUITE)/compat/etcd-releases/build $(RELEASES)
+	cd test && HOLDFAST_ETCD_RELEASES=$(abspath $(RELEASES)) $(SUITE) -parallel 4 -timeout 60m -run '^Test(Migration|KubeadmRestore)$(ONLY)' ./e2e
 
 # Builds the server from its Go module.
 test-s3: build ## Test backups against a real S3 server
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -run '^TestS3' ./e2e
+	cd test && $(SUITE) -run '^TestS3' ./e2e
 
 # Requires Prometheus (apt-get install prometheus).
 test-alerts: build ## Check that Prometheus raises alerts for a broken cluster
 	promtool check rules deploy/prometheus/alerts.yaml
 	cd deploy/prometheus && promtool test rules alerts_test.yaml
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 20m -run '^TestAlerts' ./e2e
+	cd test && $(SUITE) -timeout 20m -run '^TestAlerts' ./e2e
 
 # Replaces both running and failed servers, in three rounds.
 test-consul-servers: build ## Replace three Consul servers one by one during writes
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^TestConsulServers' ./e2e
+	cd test && $(SUITE) -timeout 30m -run '^TestConsulServers' ./e2e
 
 # Requires tcpdump and permission to capture on the loopback interface. The capture is restricted to
 # the test's own ports.
 test-tls-migration: ## Move five Consul agents to TLS under load, and inspect their packets
-	HOLDFAST_CAPTURE=1 $(GO) test -count=1 -v -timeout 10m -run 'TestMigrateUnderLoad$$' ./internal/cli/consulcmd
+	HOLDFAST_CAPTURE=1 $(SUITE) -timeout 10m -run 'TestMigrateUnderLoad$$' ./internal/cli/consulcmd
 
 # Sends CASES requests (default 100000) of every kind from every kind of caller, generated from
 # SEED. WORLDS selects server configurations; see docs/development/oracle.md.
@@ -153,7 +156,7 @@ test-oracle-consul: ## Check Consul against the same model of ACLs
 # Revokes 200 connections 20 times. Then imports a CRL of REVOKED entries (default a million), revokes
 # 1,000 connections 50 times, and writes while the CRL is signed. Requires openssl.
 test-revocation: build ## Measure how fast a revocation closes connections
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_REVOCATION=1 HOLDFAST_REVOKED=$(or $(REVOKED),1000000) $(GO) test -count=1 -v -timeout 90m -run '^TestRevocation' ./e2e
+	cd test && HOLDFAST_REVOCATION=1 HOLDFAST_REVOKED=$(or $(REVOKED),1000000) $(SUITE) -timeout 90m -run '^TestRevocation' ./e2e
 
 # Builds step and go-discover from their Go modules. Requires root, certbot, lego, caddy, strongSwan's
 # pki, node, pwsh and jq.
@@ -163,64 +166,65 @@ test-programs: build ## Run real ACME, EST and HTTP clients, and cloud auto-join
 
 # Requires cfssl and curl (apt-get install golang-cfssl curl).
 test-cfssl: build ## Test the real cfssl as a client of a grant
-	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_CFSSL=1 $(GO) test -count=1 -v -run '^TestCFSSL' ./e2e
+	cd test && HOLDFAST_CFSSL=1 $(SUITE) -run '^TestCFSSL' ./e2e
 
 # Also tests age and an index of RECORDS lines (default 100000). Requires Debian's easy-rsa, age,
 # zstd and a JRE.
 test-moving-in: build ## Import CAs from easy-rsa and keytool
-	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_MOVING_IN=$(or $(RECORDS),100000) $(GO) test -count=1 -v -timeout 60m -run '^TestCAImport' ./e2e
+	cd test && HOLDFAST_MOVING_IN=$(or $(RECORDS),100000) $(SUITE) -timeout 60m -run '^TestCAImport' ./e2e
 
 # Also kills members during ROUNDS rotations (default 20). Requires kube-apiserver in PATH or in
 # KUBE_APISERVER.
 test-rotation: engine-tools build ## Rotate root CAs under etcd, dockerd, nginx and kube-apiserver
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_ROTATION=$(or $(ROUNDS),20) $(GO) test -count=1 -v -timeout 60m -run '^TestRotation' ./e2e
+	cd test && HOLDFAST_ROTATION=$(or $(ROUNDS),20) $(SUITE) -timeout 60m -run '^TestRotation' ./e2e
 
 # Kills a member before every file operation of each rotation; STEPS=5 kills before every fifth.
 # ONLY=Killed/kek FIRST=40 resumes one test at a given step. Requires swtpm in PATH or in SWTPM.
 test-keys: build ## Test key rotation with crashes, and key providers with outages
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_KEYS=1 HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(GO) test -count=1 -v -parallel 4 -timeout 120m -run '^TestKeys$(ONLY)' ./e2e
+	cd test && HOLDFAST_KEYS=1 HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(SUITE) -parallel 4 -timeout 120m -run '^TestKeys$(ONLY)' ./e2e
 
 # Requires vault in PATH, or its path in VAULT.
 test-vault: build ## Test Vault's transit engine as a key provider with outages
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_VAULT=1 $(GO) test -count=1 -v -timeout 30m -run '^TestVault' ./e2e
+	cd test && HOLDFAST_VAULT=1 $(SUITE) -timeout 30m -run '^TestVault' ./e2e
+	$(SUITE) -run '^TestVault' ./internal/security/keyprovider
 
 # Requires aws-encryption-provider in PATH, or its absolute path in AWS_ENCRYPTION_PROVIDER. The
 # plugin talks only to a mock of AWS KMS on the loopback interface.
 test-aws-kms: build ## Rotate keys behind the real AWS KMS plugin
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_AWS_KMS=1 $(GOTEST) -count=1 -v -run '^TestAWS' ./e2e
+	cd test && HOLDFAST_AWS_KMS=1 $(SUITE) -parallel 4 -run '^TestAWS' ./e2e
 
 # Requires root on Linux, and 3 GiB of memory. ONLY=Repair selects one writer.
 test-full-disk: build ## Run each background writer on a nearly full volume
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_FULL_DISK=1 $(GO) test -exec 'unshare --mount' -count=1 -v -parallel 2 -timeout 60m -run '^TestSmallVolume$(ONLY)' ./e2e
+	cd test && HOLDFAST_FULL_DISK=1 $(SUITE) -exec 'unshare --mount' -parallel 2 -timeout 60m -run '^TestSmallVolume$(ONLY)' ./e2e
 
 test-docker: engine-tools build ## Test the Docker plugin, the proxy and Swarm with real engines
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^TestDocker' ./e2e
+	cd test && $(SUITE) -timeout 30m -run '^TestDocker' ./e2e
 
 # Covers new members, a rotation, a failover, renewals and service account tokens. Requires nginx,
 # and kube-apiserver in PATH or in KUBE_APISERVER.
 test-hosts: engine-tools build ## Test the KMS and Docker plugins through cluster changes
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_HOSTS=1 $(GO) test -count=1 -v -timeout 30m -run '^TestRealHosts' ./e2e
+	cd test && HOLDFAST_HOSTS=1 $(SUITE) -timeout 30m -run '^TestRealHosts' ./e2e
 
 # Fails if dockerd cannot run. Otherwise the tests that need it would be skipped and appear to pass.
 engine-tools:
-	@PATH=$$PATH:/usr/sbin:/sbin; dockerd --version && unshare --net --mount --pid --fork true || { echo "this needs root and dockerd: apt-get install docker.io"; exit 1; }
+	@dockerd --version && unshare --net --mount --pid --fork true || { echo "this needs root and dockerd: apt-get install docker.io"; exit 1; }
 
 ##@ Fault tests
 
 # Runs ROUNDS rounds (default 5) on three members; HOUSE is another name for ROUNDS. Then searches
 # files and logs for secrets, and as root also the packets on the members' ports.
 test-all-apis: build ## Kill members while every API is in use (about 9 minutes)
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_ROUNDS=$(or $(ROUNDS),$(HOUSE),5) $(GO) test -count=1 -v -timeout 60m -run '^TestAllAPIs' ./e2e
+	cd test && HOLDFAST_ROUNDS=$(or $(ROUNDS),$(HOUSE),5) $(SUITE) -timeout 60m -run '^TestAllAPIs' ./e2e
 
 # Kills members at random, and during startup, compactions and snapshots, and pauses the leader.
 # TORTURE=short injects only a few faults of each kind.
 test-torture: build ## Kill and pause members hundreds of times under load
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_TORTURE=$(if $(filter short,$(TORTURE)),,1) $(GO) test -count=1 -v -timeout 60m -run '^TestTorture' ./e2e
+	cd test && HOLDFAST_TORTURE=$(if $(filter short,$(TORTURE)),,1) $(SUITE) -timeout 60m -run '^TestTorture' ./e2e
 
 # A step is a change to a file. By default, the tests kill at every few steps; STEPS=1 kills at
 # every step. KILL=TestKilledJoin FIRST=117 resumes one test at a given step.
 test-steps: build ## Kill backup, restore, import, join and replacement midway
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(GO) test -count=1 -v -parallel 14 -timeout 300m -run '$(or $(KILL),^TestKilled)' ./e2e
+	cd test && HOLDFAST_STEPS=$(STEPS) HOLDFAST_FIRST_STEP=$(FIRST) $(SUITE) -parallel 14 -timeout 300m -run '$(or $(KILL),^TestKilled)' ./e2e
 
 # Checks the history that clients observed. LAB passes options, such as LAB="-for 1h -members 5".
 test-lab: ## Inject random faults into real members (10 minutes, as root)
@@ -230,10 +234,10 @@ test-lab: ## Inject random faults into real members (10 minutes, as root)
 # of processes (default 2), and MINUTES limits the run time. FLIPS=1 continuously flips bits in the
 # members' state.
 test-simulate: ## Simulate SEEDS clusters (default 5000)
-	cd test && $(if $(FLIPS),SIM_FLIPS=1) $(if $(MINUTES),SIM_MINUTES=$(MINUTES)) SIM_SEEDS=$(or $(SEEDS),5000) SIM_FIRST=$(or $(FIRST),1) SIM_PROCS=$(or $(PROCS),2) $(GO) test -count=1 -v -timeout 0 -run 'TestSeeds$$' ./simulation
+	cd test && $(if $(FLIPS),SIM_FLIPS=1) $(if $(MINUTES),SIM_MINUTES=$(MINUTES)) SIM_SEEDS=$(or $(SEEDS),5000) SIM_FIRST=$(or $(FIRST),1) SIM_PROCS=$(or $(PROCS),2) $(SUITE) -timeout 0 -run 'TestSeeds$$' ./simulation
 
 test-simulate-planted: ## Check that 200 simulation seeds find each planted bug
-	cd test && SIM_PLANTED=1 $(GO) test -count=1 -v -timeout 0 -run 'TestPlantedSeeds$$' ./simulation
+	cd test && SIM_PLANTED=1 $(SUITE) -timeout 0 -run 'TestPlantedSeeds$$' ./simulation
 
 # MODE is server, etcd or consul. SEEDS is the number of sequences; the default covers every pair of
 # steps. FIRST is the first seed (default 1), PROCS is the number of processors (default 2), and
@@ -241,24 +245,24 @@ test-simulate-planted: ## Check that 200 simulation seeds find each planted bug
 # or tpm; by default, the seed selects the key provider.
 test-lifecycle: $(if $(HOLDFAST_BIN),,build) ## Run random sequences of operator commands and failures
 	mkdir -p bin
-	cd test && HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) LIFECYCLE_MODE=$(or $(MODE),server) LIFECYCLE_SEEDS=$(SEEDS) LIFECYCLE_FIRST=$(FIRST) LIFECYCLE_PROCS=$(PROCS) LIFECYCLE_MINUTES=$(MINUTES) LIFECYCLE_PLAN='$(PLAN)' LIFECYCLE_PROVIDER=$(PROVIDER) LIFECYCLE_OUT=$(CURDIR)/bin $(GO) test -count=1 -v -timeout 0 -run 'TestSeeds$$' ./lifecycle
+	cd test && LIFECYCLE_MODE=$(or $(MODE),server) LIFECYCLE_SEEDS=$(SEEDS) LIFECYCLE_FIRST=$(FIRST) LIFECYCLE_PROCS=$(PROCS) LIFECYCLE_MINUTES=$(MINUTES) LIFECYCLE_PLAN='$(PLAN)' LIFECYCLE_PROVIDER=$(PROVIDER) LIFECYCLE_OUT=$(CURDIR)/bin $(SUITE) -timeout 0 -run 'TestSeeds$$' ./lifecycle
 
 test-lifecycle-planted: ## Check that test-lifecycle finds each of six reverted fixes
-	cd test && LIFECYCLE_PLANTED=1 $(GO) test -count=1 -v -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle
+	cd test && LIFECYCLE_PLANTED=1 $(SUITE) -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle
 
 # These two targets run the scenarios of docs/reference/reliability.md that have their own test.
 # SCORECARD=short selects small samples.
 test-scorecard-storage: build ## Run the storage scenarios of the scorecard (hours)
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) SCORECARD=$(or $(SCORECARD),full) $(GO) test -count=1 -v -timeout 600m ./scorecard
+	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 600m ./scorecard
 
 # Requires root and FUSE. The full setting requires 20 GB of memory and 15 GB of disk space.
 test-scorecard-load: build ## Run the load and recovery scenarios of the scorecard (over an hour)
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) SCORECARD=$(or $(SCORECARD),full) $(GO) test -count=1 -v -timeout 300m -run '^TestScorecard' ./e2e
+	cd test && SCORECARD=$(or $(SCORECARD),full) $(SUITE) -timeout 300m -run '^TestScorecard' ./e2e
 
 # Runs three members with a fault every 20 s. FOR sets the duration. Writes samples, profiles and
 # logs to bin/soak.
 test-soak: build ## Check for resource leaks under load and faults (2 hours)
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SOAK=$(or $(FOR),2h) HOLDFAST_SOAK_OUT=$(CURDIR)/bin/soak $(GO) test -count=1 -v -timeout 0 -run '^TestSoak' ./e2e
+	cd test && HOLDFAST_SOAK=$(or $(FOR),2h) HOLDFAST_SOAK_OUT=$(CURDIR)/bin/soak $(SUITE) -timeout 0 -run '^TestSoak' ./e2e
 
 # Runs two targets at a time and prints a table. FUZZ=pattern selects targets, and RESUME=1
 # continues an earlier run.
@@ -273,22 +277,22 @@ fuzz-seeds: ## Run the fuzz corpora and check that they reach every decoder
 # Builds kube-apiserver unless it is in PATH or in KUBE_APISERVER. The settings are in
 # docs/development/kubernetes-tests.md.
 test-kubernetes-load: build ## Compare Holdfast and etcd under a large Kubernetes load
-	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_LOAD=1 $(GO) test -count=1 -timeout 120m -run '^TestLoad$$'
+	cd test/compat/apiserver && HOLDFAST_LOAD=1 $(SUITE) -timeout 120m -run '^TestLoad$$'
 
 # Measures startup time, memory, disk usage, paginated lists, and responses with 50 service
 # instances.
 test-scale: build ## Measure a million keys and the cost of service discovery
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SCALE=1 $(GO) test -count=1 -v -timeout 60m -run '^TestScale' ./e2e
+	cd test && HOLDFAST_SCALE=1 $(SUITE) -timeout 60m -run '^TestScale' ./e2e
 
 # Draws docs/reference/growth.svg, and compacts as many versions under load. The default requires 10
 # GB of disk space. With KEYS, the chart is bin/growth.svg.
 test-growth: build ## Measure resource usage up to KEYS keys (default 10 million)
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_GROWTH=$(or $(KEYS),10000000) HOLDFAST_CHART=$(CURDIR)/$(if $(KEYS),bin,docs/reference)/growth.svg $(GO) test -count=1 -v -timeout 120m -run '^TestGrowth' ./e2e
+	cd test && HOLDFAST_GROWTH=$(or $(KEYS),10000000) HOLDFAST_CHART=$(CURDIR)/$(if $(KEYS),bin,docs/reference)/growth.svg $(SUITE) -timeout 120m -run '^TestGrowth' ./e2e
 
 # Signs and stores CERTIFICATES certificates (default 8000), on one member and on three.
 # Prints the CPU time per certificate as a multiple of a bare CSR check and x509.CreateCertificate.
 test-signing: build ## Measure certificates and OCSP responses per second
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_SIGNING=$(or $(CERTIFICATES),8000) $(GO) test -count=1 -v -run '^TestSigning' ./e2e
+	cd test && HOLDFAST_SIGNING=$(or $(CERTIFICATES),8000) $(SUITE) -run '^TestSigning' ./e2e
 
 ##@ Packages
 
@@ -300,7 +304,7 @@ test-package: ## Install and use each package in a clean root directory
 # or later) in PATH. ONLY=docker/compose selects subtests.
 test-image: build bin/image-5cc28946/SHA256SUMS ## Replace containers of the image under Docker and a kubelet
 	cd tools/package && $(GO) run . build -arch $$($(GO) env GOARCH) -dist bin/image
-	cd test && PATH=$$PATH:/usr/sbin HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/image/*.oci.tar) \
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_IMAGE=$$(ls $(CURDIR)/bin/image/*.oci.tar) \
 		HOLDFAST_EARLIER_IMAGE=$$(ls $(CURDIR)/bin/image-5cc28946/*.oci.tar) $(GOTEST) -count=1 -v -run '^TestImage/$(ONLY)' ./e2e
 
 # The packages of a released commit.

@@ -30,7 +30,7 @@ jobs:
           make verify LIST=1 | sed -nE 's/^  apt-get /sudo &/p; /^  micromamba /p' >"$RUNNER_TEMP/install"
           bash -ex "$RUNNER_TEMP/install"
       # The excluded suites need Debian, cgroup v1, or programs for which Ubuntu has no package.
-      - run: sudo env "PATH=$PATH" make verify SHORT=1 JOBS=2 MINUTES=330 ONLY=-aws-kms,-image,-migration,-package,-vault
+      - run: sudo env "PATH=$PATH" make verify SHORT=1 JOBS=2 MINUTES=330 ONLY=-aws-kms,-image,-migration,-package
       - uses: actions/upload-artifact@v4
         if: always()
         with:

@@ -295,7 +295,7 @@ func (m *member) judge(s *strike, y *tally) {
 	}
 }
 
-// TestIOErrors is row 7 on one member: every disk operation of a long run fails once, each in a separate run. At the next start the member works without help and has all
+// TestIOErrors covers this case on one member: every disk operation of a long run fails once, each in a separate run. At the next start the member works without help and has all
 // acknowledged writes. The long run is divided into lifetimes. Each is repeated from a copy of the disk: first with its first operation failing, then its second, and so on.
 func TestIOErrors(t *testing.T) {
 	notInBrief(t)
@@ -360,7 +360,7 @@ func TestIOErrors(t *testing.T) {
 	record.Figure(t, "io-error", "No write was lost in %d I/O errors on a single member.", strikes)
 }
 
-// TestIOErrorsOfOne is row 7 on one member of three under load: the others go on, and the struck one comes back by itself.
+// TestIOErrorsOfOne covers this case on one member of three under load: the others go on, and the struck one comes back by itself.
 func TestIOErrorsOfOne(t *testing.T) {
 	notInBrief(t)
 	s := seed(t)

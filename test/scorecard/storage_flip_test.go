@@ -293,7 +293,7 @@ type flipper struct {
 	bit uint
 }
 
-// TestBitFlips is row 8: one flipped bit at any position. Either the damage is detected, or no answer depends on the bit. The test opens and reads the directory with the
+// TestBitFlips covers this case: one flipped bit at any position. Either the damage is detected, or no answer depends on the bit. The test opens and reads the directory with the
 // member's own code. For some positions it also starts a whole member.
 func TestBitFlips(t *testing.T) {
 	s := seed(t)

@@ -143,7 +143,7 @@ func plan(times int, lengths map[string]int64, rng *rand.Rand) (out []interrupti
 	return out
 }
 
-// TestInstallInterrupted is row 14: a member that needs a snapshot is interrupted in each step of the installation, at a disk operation or during the transfer. After a restart
+// TestInstallInterrupted covers this case: a member that needs a snapshot is interrupted in each step of the installation, at a disk operation or during the transfer. After a restart
 // it has all acknowledged writes and the same hash as the others.
 func TestInstallInterrupted(t *testing.T) {
 	notInBrief(t)

@@ -158,7 +158,7 @@ func (c *cluster) verify(l *ledger, round int) {
 	}
 }
 
-// TestPowerLoss is row 5: a whole cluster loses its power again and again, at a random disk operation. Data that was not synced is lost, completely or in part.
+// TestPowerLoss covers this case: a whole cluster loses its power again and again, at a random disk operation. Data that was not synced is lost, completely or in part.
 func TestPowerLoss(t *testing.T) {
 	s := seed(t)
 	for _, size := range []int{1, 3} {
@@ -186,7 +186,7 @@ func TestPowerLoss(t *testing.T) {
 	}
 }
 
-// TestPowerLossOfSome is row 5 too: one member of three, and then two, lose their power under load while the others continue.
+// TestPowerLossOfSome covers this case: one member of three, and then two, lose their power under load while the others continue.
 func TestPowerLossOfSome(t *testing.T) {
 	s := seed(t)
 	rounds := record.Pick(2, part(300))

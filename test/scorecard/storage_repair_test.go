@@ -47,7 +47,7 @@ func (r *repairs) add(class, what string) {
 	r.classes[class][what]++
 }
 
-// TestRepairs is row 8 for a cluster: one bit flips in a file of the state of one of three members, which runs or does not. Nobody
+// TestRepairs covers this case for a cluster: one bit flips in a file of the state of one of three members, which runs or does not. Nobody
 // helps. The member serves what was acknowledged, and the damaged file goes with the state that it belonged to.
 func TestRepairs(t *testing.T) {
 	notInBrief(t)
@@ -82,7 +82,7 @@ func TestRepairs(t *testing.T) {
 	record.Figure(t, "bit-flip", "In clusters, %d of %d corrupt states were repaired.", repaired, r.done-r.counts[notDamaged])
 }
 
-// TestRepairsEverywhere is row 9: one bit flips in a table of each of three members, at different places. No member has a whole good
+// TestRepairsEverywhere covers this case: one bit flips in a table of each of three members, at different places. No member has a whole good
 // state; together they have every row.
 func TestRepairsEverywhere(t *testing.T) {
 	notInBrief(t)

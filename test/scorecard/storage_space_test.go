@@ -140,7 +140,7 @@ func (m *member) oneFull(base *vfs.MemFS, l *ledger, f *full, y *spaceTally, kek
 	}
 }
 
-// TestDiskFullAnywhere is the hard part of row 11: the disk becomes full at every operation of a lifetime in turn, without a reserve.
+// TestDiskFullAnywhere covers this case: the disk becomes full at every operation of a lifetime in turn, without a reserve.
 func TestDiskFullAnywhere(t *testing.T) {
 	notInBrief(t)
 	s := seed(t)
@@ -194,7 +194,7 @@ func TestDiskFullAnywhere(t *testing.T) {
 	record.Target(t, "full-disk-no-reserve", y.ended == 0, "The member exited in %d of %d cases, and no write was lost. Writes resumed within %.1f s of freeing space, including the restart.", y.ended, tried, y.slowest.Seconds())
 }
 
-// TestReserve is row 11 as it goes in daily life: free space falls below the reserve on one member, of one and of three. Writes are
+// TestReserve covers this case: free space falls below the reserve on one member, of one and of three. Writes are
 // refused, reads, deletes and compactions work; with space again writes go on by themselves.
 func TestReserve(t *testing.T) {
 	notInBrief(t)

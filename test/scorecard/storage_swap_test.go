@@ -122,7 +122,7 @@ func wholeFiles(now, old *original, others []*vfs.MemFS) (out []exchange) {
 	return out
 }
 
-// TestExchanges is row 10: misdirected and stale blocks, files from another time, place or member, and an older directory.
+// TestExchanges covers this case: misdirected and stale blocks, files from another time, place or member, and an older directory.
 func TestExchanges(t *testing.T) {
 	notInBrief(t)
 	s := seed(t)

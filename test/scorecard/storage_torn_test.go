@@ -201,7 +201,7 @@ func twins(t *testing.T, n int, rng *rand.Rand) []*member {
 	return pool
 }
 
-// TestTornWrites is row 6: power fails in the middle of a write. The newest write to every kind of file, during the first start, normal work and shutdown, is torn at every byte in
+// TestTornWrites covers this case: power fails in the middle of a write. The newest write to every kind of file, during the first start, normal work and shutdown, is torn at every byte in
 // three ways, and each of its sectors is left out once. The member starts and has every acknowledged write.
 func TestTornWrites(t *testing.T) {
 	boundHeap(t)

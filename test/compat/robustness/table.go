@@ -49,11 +49,13 @@ func report(w io.Writer, table []*tally, results string) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "scenario\tpassed\tfailed\tnot judged\twith a snapshot\tfailpoints drawn, or why it was left out")
 	var wrong []string
+	judged := 0
 	for _, t := range table {
 		if t.out != "" {
 			fmt.Fprintf(tw, "%s\t-\t-\t-\t-\tleft out: %s\n", t.scenario.name, t.out)
 			continue
 		}
+		judged++
 		var drawn []string
 		for name, n := range t.failpoints {
 			drawn = append(drawn, fmt.Sprintf("%s %d", name, n))
@@ -73,5 +75,6 @@ func report(w io.Writer, table []*tally, results string) error {
 	if len(wrong) > 0 {
 		return fmt.Errorf("%d scenarios are not as they should be; reports are in %s", len(wrong), results)
 	}
+	fmt.Fprintf(w, "scenarios passed: %d of %d\n", judged, len(table))
 	return nil
 }

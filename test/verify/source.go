@@ -1,0 +1,54 @@
+package main
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// source identifies what a suite has tested.
+type source struct {
+	Commit string `json:"commit"` // ends in "-dirty" if the working tree differs
+	// Digest covers the working tree, except the files that a run writes. A commit of the results
+	// therefore does not outdate them, and an uncommitted change does.
+	Digest string `json:"digest"`
+}
+
+func identify(root string) (s source, err error) {
+	git := func(args ...string) string {
+		out, failure := testkit.Output(exec.Command("git", slices.Concat([]string{"--no-optional-locks", "-C", root}, args)...))
+		err = errors.Join(err, failure)
+		return out
+	}
+	paths := []string{"--", ":!" + resultFile + "*", ":!" + pageFile + "*", ":!" + chartFile}
+	s.Commit = strings.TrimSpace(git("rev-parse", "--short=8", "HEAD"))
+	if git(append([]string{"status", "--porcelain"}, paths...)...) != "" {
+		s.Commit += "-dirty"
+	}
+	names := git(append([]string{"ls-files", "-z", "--cached", "--others", "--exclude-standard"}, paths...)...)
+	if err != nil {
+		return s, err
+	}
+	digest := sha256.New()
+	for _, name := range sortedSet(strings.Split(names, "\x00")) {
+		path := filepath.Join(root, name)
+		if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && info.IsDir() {
+			continue
+		}
+		data, err := os.ReadFile(path)
+		if err != nil {
+			return s, err
+		}
+		fmt.Fprintf(digest, "%q %x\n", name, sha256.Sum256(data))
+	}
+	s.Digest = fmt.Sprintf("%.8x", digest.Sum(nil))
+	return s, nil
+}

@@ -1,0 +1,136 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+)
+
+// suite is a target of test/suites.mk.
+type suite struct {
+	name    string
+	target  string // with its settings; the default is test-NAME
+	short   string // the settings that SHORT=1 adds
+	minutes int    // a rough duration on two cores, until there is a result
+	needs   string // the names of requirements
+	alone   bool   // it measures time, so no other suite may run beside it
+	// summary matches the text with which a program other than `go test -v` reports its result.
+	summary string
+	// inapplicable matches the tests that no installed program could keep from being skipped.
+	inapplicable string
+}
+
+// shortMinutes is the rough duration of a shortened suite.
+const shortMinutes = 5
+
+const (
+	engine         = "root dockerd ip openssl"
+	packageNeeds   = "root curl openssl pki swtpm vault"
+	packageSkips   = `^Fuzz\w+/|^TestWycheproof` // see docs/development/verify.md
+	oracleSummary  = `^\d+ cases, seed .* differences`
+	seedsSummary   = `\d+ seeds, \d+ failed, \d+ steps`
+	guidesSummary  = `^\d+ guides: .*`
+	simulatedSeeds = `\d+ of \d+ seeds from \d+ on, \d+ failed`
+)
+
+var suites = []suite{
+	{name: "cfssl", minutes: 1, needs: "cfssl curl openssl"},
+	{name: "oracle", minutes: 6, short: "CASES=20000", summary: oracleSummary},
+	{name: "oracle-etcd", minutes: 4, short: "CASES=10000", summary: oracleSummary},
+	{name: "oracle-consul", minutes: 4, short: "CASES=10000", needs: "consul", summary: oracleSummary},
+	{name: "e2e", minutes: 6},
+	{name: "guides", minutes: 3, needs: engine + " curl dig", summary: guidesSummary},
+	{name: "programs", minutes: 3, needs: "root caddy certbot jq lego node pki pwsh", summary: guidesSummary},
+	{name: "alerts", minutes: 3, needs: "prometheus"},
+	{name: "s3", minutes: 3},
+	{name: "moving-in", minutes: 2, needs: "age easy-rsa keytool openssl zstd"},
+	{name: "docker", minutes: 2, needs: engine},
+	{name: "hosts", minutes: 7, needs: engine + " kube-apiserver nginx"},
+	{name: "rotation", minutes: 20, short: "ROUNDS=4", needs: engine + " kube-apiserver nginx"},
+	{name: "aws-kms", minutes: 2, needs: "aws-encryption-provider"},
+	{name: "vault", minutes: 5, needs: "vault"},
+	{name: "keys", minutes: 60, short: "STEPS=50", needs: "swtpm"},
+	{name: "upgrade", minutes: 15, short: "ROUNDS=1"},
+	{name: "migration", minutes: 10, needs: "etcd-3.4 patroni-4 postgresql"},
+
+	{name: "consul-servers", minutes: 5},
+	{name: "consul-clients", minutes: 5, needs: "patroni postgresql python3-consul tofu"},
+	{name: "consul-migration", minutes: 3, needs: "consul"},
+	{name: "tls-migration", minutes: 2, needs: "root tcpdump"},
+	{name: "conformance-consul", minutes: 8, summary: `\d+ of \d+ tests in scope pass`},
+	{name: "conformance", minutes: 17, summary: `^\d+ passed, \d+ failed, \d+ skipped`},
+	{name: "conformance-e2e", minutes: 8, needs: "root curl ip", summary: `^of \d+ tests .*`},
+	{name: "conformance-k8s", minutes: 3},
+	{name: "conformance-k8s-storage", minutes: 8},
+	{name: "apiserver", minutes: 15, needs: "root curl ip kube-apiserver kubeadm"},
+	{name: "package", minutes: 20, needs: "root debootstrap ip openssl", summary: `^parts passed: .*`},
+	{name: "image", minutes: 10, needs: engine + " cgroup-v1 curl docker-compose kubeadm kubelet"},
+
+	{name: "race", minutes: 40, needs: packageNeeds + " gcc", inapplicable: packageSkips},
+	{name: "fips", minutes: 12, needs: packageNeeds, inapplicable: packageSkips},
+	{name: "fuzz-seeds", target: "fuzz-seeds", minutes: 8, summary: `\d+ targets in \d+ packages`},
+	{name: "fuzz", target: "fuzz", minutes: 65, short: "FUZZTIME=2s", summary: `^\d+ targets: .*`},
+
+	{name: "all-apis", minutes: 9, short: "ROUNDS=1", needs: "root"},
+	{name: "torture", minutes: 15, short: "TORTURE=short"},
+	{name: "steps", minutes: 15, short: "STEPS=100"},
+	{name: "full-disk", minutes: 13, needs: "root"},
+	{name: "lifecycle", minutes: 60, short: "MINUTES=3", needs: "root curl swtpm", summary: seedsSummary},
+	{name: "lifecycle-etcd", target: "test-lifecycle MODE=etcd", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
+	{name: "lifecycle-consul", target: "test-lifecycle MODE=consul", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
+	{name: "lifecycle-planted", minutes: 20, needs: "root curl"},
+	{name: "simulate", target: "test-simulate MINUTES=60", minutes: 62, short: "SEEDS=100", summary: simulatedSeeds},
+	{name: "simulate-flips", target: "test-simulate FLIPS=1 MINUTES=30", minutes: 32, short: "SEEDS=20", summary: simulatedSeeds},
+	{name: "simulate-planted", minutes: 10},
+	{name: "scorecard-storage", minutes: 180, short: "SCORECARD=short"},
+	{name: "soak", minutes: 122, short: "FOR=5m"},
+
+	{name: "lab", minutes: 12, short: "LAB='-for 5m -seed 41227'", needs: "root fuse ip", alone: true, summary: `\d+ members, seed .*`},
+	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
+	{name: "scorecard-load", minutes: 75, short: "SCORECARD=short", needs: "root fuse", alone: true},
+	{name: "revocation", minutes: 8, needs: "openssl", alone: true},
+	{name: "signing", minutes: 1, alone: true},
+	{name: "scale", minutes: 5, alone: true},
+	{name: "growth", minutes: 40, short: "KEYS=100000", alone: true},
+	{name: "kubernetes-load", minutes: 20, short: "TURNS=1 OBJECTS=1000 NODES=200", needs: "kube-apiserver", alone: true},
+}
+
+// command returns the shell command that runs the suite.
+func (s suite) command(short bool) string {
+	command := "make " + cmp.Or(s.target, "test-"+s.name)
+	if short && s.short != "" {
+		command += " " + s.short
+	}
+	return command
+}
+
+// selectSuites applies the patterns in only from left to right. A pattern that begins with "-"
+// excludes suites, and if it comes first, the selection begins with all suites.
+func selectSuites(all []suite, only string) (selected []suite, err error) {
+	patterns := strings.Fields(strings.ReplaceAll(only, ",", " "))
+	if len(patterns) == 0 || strings.HasPrefix(patterns[0], "-") {
+		selected = slices.Clone(all)
+	}
+	for _, pattern := range patterns {
+		pattern, excludes := strings.CutPrefix(pattern, "-")
+		matches := func(s suite) bool {
+			ok, _ := path.Match(strings.TrimPrefix(pattern, "test-"), s.name) // a malformed pattern matches nothing
+			return ok
+		}
+		if !slices.ContainsFunc(all, matches) {
+			return nil, fmt.Errorf("no suite matches %q; `make verify LIST=1` lists the suites", pattern)
+		}
+		selected = slices.DeleteFunc(selected, matches)
+		for _, s := range all {
+			if matches(s) && !excludes {
+				selected = append(selected, s)
+			}
+		}
+	}
+	if len(selected) == 0 {
+		return nil, fmt.Errorf("ONLY=%s excludes every suite", only)
+	}
+	return selected, nil
+}

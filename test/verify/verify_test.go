@@ -1,0 +1,154 @@
+package main
+
+import (
+	"context"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+const sampleMakefile = `
+test-good:
+	@echo $@$(SIZE)$(ONLY) >>bin/ran; echo '    a_test.go:1: figure crash: 3 | 4 kills.'; echo '--- PASS: TestA (0s)'
+test-bad:
+	@echo $@ >>bin/ran; echo 'figure crash: Nothing was lost.'; echo '--- FAIL: TestB (0s)'; false
+test-partial:
+	@echo '--- PASS: TestA (0s)'; echo '    --- SKIP: TestA/tpm (0s)'
+test-empty:
+	@echo 'ok  a  0.1s [no tests to run]'
+test-edits:
+	@echo '--- PASS: TestA (0s)' | tee new.go
+test-endless:
+	@echo $@ >>bin/ran; exec sleep 600
+`
+
+var sampleSuites = []suite{
+	{name: "bad"}, {name: "good", short: "SIZE=1", minutes: 90}, {name: "partial"}, {name: "empty"},
+	{name: "lacking", needs: "no-such-program"}, {name: "edits"}, {name: "endless"},
+}
+
+// sampleRepository returns the options for a new repository with the sample suites.
+func sampleRepository(t *testing.T, only string) options {
+	o := options{root: t.TempDir(), only: only, jobs: 1, out: io.Discard}
+	for name, text := range map[string]string{
+		"Makefile": sampleMakefile, ".gitignore": "bin\n", "bin/ran": "",
+		pageFile: "| Crash | <!-- crash -->old | `good`, `bad`, `endless` |\n\n| Suite |\n",
+	} {
+		testkit.Check(t, os.MkdirAll(filepath.Dir(filepath.Join(o.root, name)), 0o700))
+		testkit.Check(t, os.WriteFile(filepath.Join(o.root, name), []byte(text), 0o600))
+	}
+	commit(t, o)
+	return o
+}
+
+func commit(t *testing.T, o options) {
+	cmd := exec.Command("sh", "-c", "git init && git add . && git -c user.name=test -c user.email=test@example.com commit -m test")
+	cmd.Dir, cmd.Env = o.root, clustertest.Environment()
+	_, err := testkit.Output(cmd)
+	testkit.Check(t, err)
+}
+
+func read(t *testing.T, root, name string) string {
+	data, err := os.ReadFile(filepath.Join(root, name))
+	testkit.Check(t, err)
+	return string(data)
+}
+
+func TestOnlyACompleteRunCountsAsPassed(t *testing.T) {
+	o := sampleRepository(t, "")
+	for _, c := range []struct {
+		name string
+		want outcome
+	}{{"good", passed}, {"bad", failed}, {"partial", skipped}, {"empty", failed}, {"lacking", skipped}, {"misspelled", ""}, {"edits", ""}} {
+		o.only = c.name
+		failure := verify(t.Context(), o, sampleSuites)
+		results, err := load(o.root)
+		testkit.Check(t, err)
+		if got := results[c.name].Outcome; got != c.want || (failure == nil) != (c.want == passed) {
+			t.Errorf("%s: got the outcome %q and the error %v, want %q", c.name, got, failure, c.want)
+		}
+	}
+	if page, want := read(t, o.root, pageFile), "-->3 \\| 4 kills.<br>`bad`: failed.<br>`endless`: not run. |"; !strings.Contains(page, want) {
+		t.Errorf("the page does not contain %q:\n%s", want, page)
+	}
+}
+
+func TestRunResumesUntilTheSourceChanges(t *testing.T) {
+	t.Setenv("ONLY", "-leaked")
+	o := sampleRepository(t, "go*,bad")
+	runs := func(when, want string) {
+		t.Helper()
+		before := read(t, o.root, "bin/ran")
+		if verify(t.Context(), o, sampleSuites) == nil {
+			t.Errorf("%s: the run succeeded although a suite fails", when)
+		}
+		if got := strings.Join(strings.Fields(read(t, o.root, "bin/ran")[len(before):]), " "); got != want {
+			t.Errorf("%s: ran %q, want %q", when, got, want)
+		}
+	}
+	o.limit = time.Hour
+	runs("with too little time", "test-bad")
+	o.short = true
+	runs("shortened", "test-good1 test-bad")
+	o.short, o.limit = false, 0
+	runs("in full", "test-good test-bad")
+	commit(t, o)
+	runs("after the results were committed", "test-bad")
+	testkit.Check(t, os.WriteFile(filepath.Join(o.root, "new.go"), nil, 0o600))
+	runs("after a change", "test-good test-bad")
+}
+
+func TestInterruptedSuiteHasNoResult(t *testing.T) {
+	o := sampleRepository(t, "endless")
+	ctx, interrupt := context.WithCancel(t.Context())
+	done := make(chan error)
+	go func() { done <- verify(ctx, o, sampleSuites) }()
+	testkit.Until(t, "the suite runs", func() bool { return read(t, o.root, "bin/ran") != "" })
+	interrupt()
+	failure := <-done
+	if results, err := load(o.root); failure == nil || err != nil || len(results) > 0 {
+		t.Errorf("got the error %v and the results %v (%v), want an error and no result", failure, results, err)
+	}
+}
+
+func TestPageMatchesTheResultFile(t *testing.T) {
+	root := clustertest.Root(t)
+	results, err := load(root)
+	testkit.Check(t, err)
+	page := read(t, root, pageFile)
+	if render(page, suites, results) != page {
+		t.Errorf("%s differs from the result file; run `make docs`", pageFile)
+	}
+	for _, m := range scenarioCells.FindAllStringSubmatch(page, -1) {
+		if _, err := selectSuites(suites, strings.ReplaceAll(m[2], "`", "")); err != nil {
+			t.Errorf("scenario %s: %v", m[1], err)
+		}
+	}
+}
+
+func TestEveryTargetBelongsToATier(t *testing.T) {
+	root := clustertest.Root(t)
+	rules := read(t, root, "test/suites.mk")
+	integration := regexp.MustCompile(`INTEGRATION := (.*\\\n)*.*`).FindString(read(t, root, "Makefile"))
+	known := append(strings.Fields(integration), "test-robustness-quick") // a subset of test-robustness
+	for _, s := range suites {
+		target := strings.Fields(s.command(false))[1]
+		if known = append(known, target); !strings.Contains(rules, "\n"+target+":") {
+			t.Errorf("suite %s has no target %s", s.name, target)
+		}
+	}
+	for _, m := range regexp.MustCompile(`(?m)^((?:test-|fuzz)\S*):.*\n\t`).FindAllStringSubmatch(rules, -1) {
+		if !slices.Contains(known, m[1]) {
+			t.Errorf("no tier runs %s; add it to suites.go, or to INTEGRATION in the Makefile", m[1])
+		}
+	}
+}
