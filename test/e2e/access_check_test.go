@@ -74,7 +74,8 @@ var checkedRequests = []struct{ check, request, body, shows string }{
 // requester returns a function that sends requests with the certificate in a directory. A port that
 // rejects the certificate counts as status 403.
 func (s *testCluster) requester(dir, consul string) func(request, body string) (int, string) {
-	transport := &http.Transport{TLSClientConfig: loadIdentity(s.t, s.Path(dir))}
+	// All callers share the admin's transport, which must not repeat the handshake for each request.
+	transport := &http.Transport{TLSClientConfig: loadIdentity(s.t, s.Path(dir)), MaxIdleConnsPerHost: 32}
 	s.t.Cleanup(transport.CloseIdleConnections)
 	return func(request, body string) (int, string) {
 		method, path, _ := strings.Cut(request, " ")

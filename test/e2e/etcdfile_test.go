@@ -66,7 +66,7 @@ func TestEtcdRestoresExportedSnapshot(t *testing.T) {
 	dir := t.TempDir()
 	file, again := filepath.Join(dir, "etcdctl.db"), filepath.Join(dir, "holdfast.db")
 	run(t, clustertest.EtcdProgram(t, "etcdctl"), "--endpoints", from.Members[0].URL(clustertest.Client), "--dial-timeout=1m", "--user", "root:root", "snapshot", "save", file)
-	from.Must("ctl", "--endpoints", from.Members[0].URL(clustertest.Client), "--command-timeout=1m", "--user", "root:root", "snapshot", "save", again)
+	from.Must("ctl", "--endpoints", from.Members[0].URL(clustertest.Client), "--dial-timeout=1m", "--user", "root:root", "snapshot", "save", again)
 	a := from.dialAs("root")
 	now, err := a.Get(t.Context(), "\x00", clientv3.WithFromKey(), clientv3.WithCountOnly())
 	check(t, err)
