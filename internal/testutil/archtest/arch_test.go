@@ -12,7 +12,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const module = "holdfast.dev/holdfast/"
@@ -36,12 +39,22 @@ func (tr tree) written() []source {
 	return slices.DeleteFunc(slices.Clone(tr.files), func(s source) bool { return ast.IsGenerated(s.file) })
 }
 
-// load parses every Go file of the main module. test/ and tools/ are separate modules.
+// load returns every Go file of the main module. The tests share the result and must not change it.
 func load(t *testing.T) tree {
 	t.Helper()
+	tr, err := parseModule()
+	testkit.Check(t, err)
+	if len(tr.files) < 10 {
+		t.Fatalf("got %d files, want the whole module", len(tr.files))
+	}
+	return tr
+}
+
+// parseModule omits test/ and tools/, which are separate modules.
+var parseModule = sync.OnceValues(func() (tree, error) {
 	root, err := filepath.Abs("../../..")
 	if err != nil {
-		t.Fatal(err)
+		return tree{}, err
 	}
 	tr := tree{fset: token.NewFileSet()}
 	err = filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {
@@ -73,21 +86,17 @@ func load(t *testing.T) tree {
 		tr.files = append(tr.files, source{name: rel, pkg: path.Dir(rel), test: strings.HasSuffix(rel, "_test.go"), lines: strings.Count(string(text), "\n"), file: f})
 		return nil
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(tr.files) < 10 {
-		t.Fatalf("found %d files: the walk is wrong", len(tr.files))
-	}
-	return tr
-}
+	return tr, err
+})
+
+var majorVersion = regexp.MustCompile(`^v\d+$`)
 
 func (s source) imports() map[string]string {
 	names := map[string]string{}
 	for _, im := range s.file.Imports {
 		p, _ := strconv.Unquote(im.Path.Value)
 		name := path.Base(p)
-		if regexp.MustCompile(`^v\d+$`).MatchString(name) {
+		if majorVersion.MatchString(name) {
 			name = path.Base(path.Dir(p))
 		}
 		if im.Name != nil {
@@ -242,9 +251,10 @@ func TestBans(t *testing.T) {
 	t.Parallel()
 	tr := load(t)
 	todo := regexp.MustCompile(`\b(TODO|FIXME|XXX)\b`)
+	vague := regexp.MustCompile(`^(utils?|commons?|helpers?|managers?|misc)(_test)?\.go$`)
 	for _, s := range tr.written() {
 		base := path.Base(s.name)
-		if regexp.MustCompile(`^(utils?|commons?|helpers?|managers?|misc)(_test)?\.go$`).MatchString(base) {
+		if vague.MatchString(base) {
 			t.Errorf("%s: name the file after its subject", s.name)
 		}
 		for _, d := range s.file.Decls {

@@ -59,7 +59,7 @@ func (w *flow) call(c *ast.CallExpr) {
 		}
 	case *types.Func:
 		if mask == 0 {
-			w.collect(c, recv, w.functions[o.Origin().FullName()])
+			w.collect(c, recv, w.functions[fullName(o.Origin())])
 			return
 		}
 		w.function(c, o.Origin(), mask, recv)
@@ -117,9 +117,9 @@ func (w *flow) function(c *ast.CallExpr, o *types.Func, mask uint64, recv ast.Ex
 		}
 	}
 	if o.Name() == "ServeHTTP" || o.Name() == "HandlerFunc" { // behind a handler may be all that the target has made handlers of
-		w.value(c, mask, signatureOf(types.NewSignatureType(nil, nil, nil, o.Signature().Params(), o.Signature().Results(), false)))
+		w.value(c, mask, signatureOf(o.Signature()))
 	}
-	if f := w.functions[o.FullName()]; f != nil {
+	if f := w.functions[fullName(o)]; f != nil {
 		if o.Signature().Variadic() { // all that is left is one parameter
 			n := o.Signature().Params().Len()
 			if mask>>n != 0 {
@@ -139,7 +139,7 @@ func (w *flow) function(c *ast.CallExpr, o *types.Func, mask uint64, recv ast.Ex
 	if recv != nil {
 		w.taintRoot(recv)
 	}
-	if o.FullName() == "os.WriteFile" { // from here on the name leads to the bytes
+	if fullName(o) == "os.WriteFile" { // from here on the name leads to the bytes
 		w.taintRoot(c.Args[0])
 	}
 	for _, a := range c.Args { // a function of others may put anything into what it is given
@@ -184,7 +184,7 @@ func (w *flow) fill(t types.Type, seen map[types.Type]bool) {
 			return
 		}
 		for m := range n.Methods() {
-			if f := w.functions[m.Origin().FullName()]; f != nil && reflected[m.Name()] {
+			if f := w.functions[fullName(m.Origin())]; f != nil && reflected[m.Name()] {
 				w.enter(f, ^uint64(0))
 			}
 		}

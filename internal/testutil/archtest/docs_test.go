@@ -8,27 +8,33 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 var (
-	code     = regexp.MustCompile("(?s)```.*?```|`[^`\n]*`")
-	link     = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	heading  = regexp.MustCompile(`(?m)^#+ +(.+)$`)
-	mention  = regexp.MustCompile(`\b(docs/[\w/.-]+\.(?:md|txt|json))\b(?:#([\w-]+))?`)
-	required = regexp.MustCompile(`(?m)^(?:require)?\s+([\w.-]+\.[\w.-]+/\S+) v\S+$`) // a line with a comment is an indirect requirement
-	tool     = regexp.MustCompile(`(?m)^(?:tool)?\s+([\w.-]+\.[\w.-]+/\S+)$`)
-	onPage   = regexp.MustCompile("`([\\w.-]+\\.\\w+/[^`]+)`")
+	code       = regexp.MustCompile("(?s)```.*?```|`[^`\n]*`")
+	link       = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	fenced     = regexp.MustCompile("(?s)```.*?```")
+	linkTarget = regexp.MustCompile(`\]\([^)]*\)`)
+	heading    = regexp.MustCompile(`(?m)^#+ +(.+)$`)
+	mention    = regexp.MustCompile(`\b(docs/[\w/.-]+\.(?:md|txt|json))\b(?:#([\w-]+))?`)
+	required   = regexp.MustCompile(`(?m)^(?:require)?\s+([\w.-]+\.[\w.-]+/\S+) v\S+$`) // a line with a comment is an indirect requirement
+	tool       = regexp.MustCompile(`(?m)^(?:tool)?\s+([\w.-]+\.[\w.-]+/\S+)$`)
+	onPage     = regexp.MustCompile("`([\\w.-]+\\.\\w+/[^`]+)`")
 )
 
 // TestLinks: every link between pages, and every page that a source file names, leads somewhere.
 func TestLinks(t *testing.T) {
 	t.Parallel()
 	texts := repository(t)
+	anchorsOf := memoize(func(name string) []string { return anchors(texts[name]) })
 	for name, text := range texts {
 		if path.Ext(name) != ".md" {
-			for _, m := range mention.FindAllStringSubmatch(text, -1) {
-				if !exists(m[1]) || m[2] != "" && !slices.Contains(anchors(texts[m[1]]), m[2]) {
+			for _, m := range mention.FindAllStringSubmatch(linesWith(text, "docs/"), -1) {
+				if !exists(m[1]) || m[2] != "" && !slices.Contains(anchorsOf(m[1]), m[2]) {
 					t.Errorf("%s refers to %s, which does not exist", name, m[0])
 				}
 			}
@@ -45,7 +51,7 @@ func TestLinks(t *testing.T) {
 			}
 			if !exists(target) {
 				t.Errorf("%s links to %s, which is not there", name, m[1])
-			} else if anchor != "" && !slices.Contains(anchors(texts[target]), anchor) {
+			} else if anchor != "" && !slices.Contains(anchorsOf(target), anchor) {
 				t.Errorf("%s links to %s, but that page has no such heading", name, m[1])
 			}
 		}
@@ -122,6 +128,12 @@ func TestDependenciesPage(t *testing.T) {
 // repository returns the pages, the sources and what builds them, by their paths below the root.
 func repository(t *testing.T) map[string]string {
 	t.Helper()
+	texts, err := readRepository()
+	testkit.Check(t, err)
+	return texts
+}
+
+var readRepository = sync.OnceValues(func() (map[string]string, error) {
 	texts := map[string]string{}
 	err := fs.WalkDir(os.DirFS("../../.."), ".", func(name string, d fs.DirEntry, err error) error {
 		switch {
@@ -137,10 +149,18 @@ func repository(t *testing.T) map[string]string {
 		texts[name] = string(text)
 		return err
 	})
-	if err != nil {
-		t.Fatal(err)
+	return texts, err
+})
+
+// linesWith returns the lines that contain part. It is much faster than a regular expression.
+func linesWith(text, part string) string {
+	var found strings.Builder
+	for line := range strings.Lines(text) {
+		if strings.Contains(line, part) {
+			found.WriteString(line)
+		}
 	}
-	return texts
+	return found.String()
 }
 
 func exists(name string) bool {
@@ -150,7 +170,7 @@ func exists(name string) bool {
 
 // anchors returns the names that a page's headings get where it is shown: small letters, hyphens, nothing else but digits.
 func anchors(text string) (names []string) {
-	for _, m := range heading.FindAllStringSubmatch(regexp.MustCompile("(?s)```.*?```").ReplaceAllString(text, ""), -1) {
+	for _, m := range heading.FindAllStringSubmatch(fenced.ReplaceAllString(text, ""), -1) {
 		names = append(names, strings.Map(func(r rune) rune {
 			switch {
 			case r == ' ':
@@ -159,7 +179,7 @@ func anchors(text string) (names []string) {
 				return r
 			}
 			return -1
-		}, strings.ToLower(regexp.MustCompile(`\]\([^)]*\)`).ReplaceAllString(m[1], ""))))
+		}, strings.ToLower(linkTarget.ReplaceAllString(m[1], ""))))
 	}
 	return names
 }

@@ -6,6 +6,7 @@ import (
 	"go/types"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // A flow says which functions bytes from outside arrive at, if they are given to a fuzz target. It is an estimate of the
@@ -81,7 +82,7 @@ func (g *graph) addFunction(d *ast.FuncDecl, test bool) {
 	if !ok || d.Body == nil {
 		return
 	}
-	f := &function{name: obj.FullName(), pkg: obj.Pkg().Path(), obj: obj, decl: d, test: test, sig: signatureOf(obj.Type())}
+	f := &function{name: fullName(obj), pkg: obj.Pkg().Path(), obj: obj, decl: d, test: test, sig: signatureOf(obj.Type())}
 	f.calls, f.lits = g.named(d.Body)
 	f.given = g.values(d.Body)
 	for _, lit := range f.lits {
@@ -103,7 +104,7 @@ func (g *graph) named(n ast.Node) (names []string, lits []*ast.FuncLit) {
 		case *ast.Ident:
 			switch o := g.info.Uses[n].(type) {
 			case *types.Func:
-				names = append(names, o.Origin().FullName())
+				names = append(names, fullName(o.Origin()))
 			case *types.Var:
 				if o.Pkg() != nil && o.Parent() == o.Pkg().Scope() {
 					names = append(names, "var "+objectName(o))
@@ -129,7 +130,7 @@ func (g *graph) values(n ast.Node) map[string]bool {
 			}
 		case *ast.Ident:
 			if o, ok := g.info.Uses[n].(*types.Func); ok && !called[n] {
-				given[o.Origin().FullName()] = true
+				given[fullName(o.Origin())] = true
 			}
 		}
 		return true
@@ -144,7 +145,27 @@ func objectName(o types.Object) string {
 	return o.Pkg().Path() + "." + o.Name()
 }
 
-func signatureOf(t types.Type) string {
+// memoize caches the results of f. The returned function is safe for concurrent use.
+func memoize[K comparable, V any](f func(K) V) func(K) V {
+	var results sync.Map
+	return func(k K) V {
+		v, ok := results.Load(k)
+		if !ok {
+			v = f(k)
+			results.Store(k, v)
+		}
+		return v.(V)
+	}
+}
+
+// The analysis needs the same names millions of times.
+var (
+	typeString  = memoize(types.Type.String)
+	fullName    = memoize((*types.Func).FullName)
+	signatureOf = memoize(formatSignature)
+)
+
+func formatSignature(t types.Type) string {
 	s, ok := types.Unalias(t).Underlying().(*types.Signature)
 	if !ok {
 		return ""
@@ -238,9 +259,15 @@ func (w *flow) hold(name string) {
 
 // carries reports whether a value of that type can hold bytes from outside that somebody could decode.
 func carries(t types.Type) bool {
-	switch t.String() {
-	case "error", "*testing.T", "*testing.F", "*testing.B", "testing.TB", "context.Context":
-		return false
+	named := t
+	if p, ok := t.(*types.Pointer); ok {
+		named = p.Elem()
+	}
+	if _, ok := named.(*types.Named); ok {
+		switch typeString(t) {
+		case "error", "*testing.T", "*testing.F", "*testing.B", "testing.TB", "context.Context":
+			return false
+		}
 	}
 	switch u := t.Underlying().(type) {
 	case *types.Basic:

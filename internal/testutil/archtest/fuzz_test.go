@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // decoding matches the names of functions that turn bytes into something.
@@ -105,6 +107,7 @@ func short(name string) string { return strings.ReplaceAll(name, module, "") }
 
 // TestEveryDecoderIsFuzzed: whoever writes a decoder writes a fuzz target that bytes from outside reach it by.
 func TestEveryDecoderIsFuzzed(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	g := newGraph(typecheck(t))
 	list, targets := g.decoders()

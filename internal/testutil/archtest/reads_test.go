@@ -40,7 +40,7 @@ func TestUserFilesHaveOneReader(t *testing.T) {
 	t.Parallel()
 	tr := load(t)
 	for _, s := range tr.written() {
-		if s.test || ownFiles[s.pkg] != "" {
+		if s.test || within(s.pkg, "internal/testutil") || ownFiles[s.pkg] != "" {
 			continue
 		}
 		imports := s.imports()

@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // listed is what `go list` says of a package.
@@ -89,9 +91,7 @@ func typecheck(t *testing.T) *program {
 		}
 	}
 	for _, l := range p.pkgs {
-		if err := p.checkTests(l); err != nil && fuzzes(l) {
-			t.Fatal(err) // tests without fuzz targets may be broken: whoever runs them sees it
-		}
+		testkit.Check(t, p.checkTests(l))
 	}
 	return p
 }
@@ -132,7 +132,7 @@ func (p *program) Import(path string) (*types.Package, error) {
 	if l.files, err = p.parse(l, l.GoFiles); err != nil {
 		return nil, err
 	}
-	l.plain, err = p.check(path, l.files, p)
+	l.plain, err = (&types.Config{Importer: p}).Check(path, p.fset, l.files, p.info)
 	return l.plain, err
 }
 
@@ -148,28 +148,45 @@ func (p *program) parse(l *listed, names []string) (files []*ast.File, err error
 }
 
 func (p *program) check(path string, files []*ast.File, from types.Importer) (*types.Package, error) {
-	c := types.Config{Importer: from, Error: func(error) {}}
-	pkg, err := c.Check(path, p.fset, files, p.info)
-	return pkg, err
+	var first error
+	c := types.Config{Importer: from, Error: func(err error) {
+		// Import checks the other files, from which checkTests removes the function bodies.
+		if first == nil && strings.HasSuffix(p.fset.Position(err.(types.Error).Pos).Filename, "_test.go") {
+			first = err
+		}
+	}}
+	pkg, _ := c.Check(path, p.fset, files, p.info)
+	return pkg, first
 }
 
-// checkTests types a package once more, now with its tests.
+// checkTests types a package once more, now with its tests, if they include a fuzz target.
 func (p *program) checkTests(l *listed) (err error) {
+	if l.testFiles, err = p.parse(l, l.TestGoFiles); err != nil {
+		return err
+	}
+	if l.externalTestFiles, err = p.parse(l, l.XTestGoFiles); err != nil {
+		return err
+	}
+	if !fuzzes(l) {
+		l.testFiles, l.externalTestFiles = nil, nil
+		return nil
+	}
 	again, err := p.parse(l, l.GoFiles)
 	if err != nil {
 		return err
 	}
-	if l.testFiles, err = p.parse(l, l.TestGoFiles); err != nil {
-		return err
+	for _, f := range again {
+		for _, d := range f.Decls {
+			if d, ok := d.(*ast.FuncDecl); ok {
+				d.Body = nil // Import has checked it
+			}
+		}
 	}
 	if l.tested, err = p.check(l.ImportPath, append(again, l.testFiles...), p); err != nil {
 		return err
 	}
 	if len(l.XTestGoFiles) == 0 {
 		return nil
-	}
-	if l.externalTestFiles, err = p.parse(l, l.XTestGoFiles); err != nil {
-		return err
 	}
 	l.external, err = p.check(l.ImportPath+"_test", l.externalTestFiles, withTested{p, l})
 	return err
