@@ -7,11 +7,14 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/test/scorecard/record"
 )
 
 // verdict is the result of one seed, which a child process prints on a separate line.
@@ -36,6 +39,8 @@ func TestSeeds(t *testing.T) {
 	first, count := number(t, "SIM_FIRST", 1), number(t, "SIM_SEEDS", 12)
 	total, judged, failed := bulk(t, os.Args[0], os.Environ(), first, count)
 	t.Logf("%d of %d seeds from %d on, %d failed: %s\njudged: %s", total.Seeds, count, first, len(failed), total, judgedText(judged))
+	record.Figure(t, "simulation", "%d of %d simulated clusters failed, in %.0f hours of virtual time with %d faults.",
+		len(failed), total.Seeds, float64(total.Seeds)*seedPlan(first).Duration.Hours(), total.Faults)
 }
 
 // runSeeds is a child.
@@ -146,8 +151,7 @@ func some(violations []string) string {
 // having said what came of a seed fails that seed.
 func child(t *testing.T, binary string, env []string, first, count uint64, take func(v verdict)) (next uint64) {
 	c := exec.Command(binary, "-test.run", "^TestSeeds$", "-test.timeout", "0")
-	// One driver wants one processor, and the heap of a cluster is small beside what it makes in passing: a seventh less time.
-	c.Env = append(slices.Clone(env), "GOMAXPROCS=1", "GOGC=400", "SIM_CHILD=1", fmt.Sprintf("SIM_FIRST=%d", first), fmt.Sprintf("SIM_SEEDS=%d", count))
+	c.Env = append(slices.Clone(env), "SIM_CHILD=1", fmt.Sprintf("SIM_FIRST=%d", first), fmt.Sprintf("SIM_SEEDS=%d", count))
 	out, err := c.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -187,6 +191,7 @@ func child(t *testing.T, binary string, env []string, first, count uint64, take 
 
 // TestSame runs a few seeds twice in one process: they must do the same thing.
 func TestSame(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the trace must not depend on scheduling
 	for seed := uint64(1); seed <= number(t, "SIM_SAME", 1); seed++ {
 		a, b := simulate(t, seedPlan(seed), nil, nil), simulate(t, seedPlan(seed), nil, nil)
 		if a.hash != b.hash || a.lines != b.lines {

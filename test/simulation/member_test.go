@@ -11,6 +11,7 @@ import (
 	"net"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing/synctest"
@@ -109,7 +110,7 @@ func (f *fatal) get() error {
 
 func (m *member) up() bool { return m.stepper != nil }
 
-func (m *member) name() string { return fmt.Sprintf("m%d", m.number) }
+func (m *member) name() string { return "m" + strconv.Itoa(m.number) }
 
 func (m *member) url() string {
 	if m.peerURL != "" {

@@ -66,7 +66,7 @@ func (w *world) begin(ctx context.Context, o *operation, f func(ctx context.Cont
 		w.give(o, errRevoked)
 		return
 	}
-	go func() {
+	w.spawn(func() {
 		ended := false
 		defer func() {
 			if !ended {
@@ -78,7 +78,7 @@ func (w *world) begin(ctx context.Context, o *operation, f func(ctx context.Cont
 		}()
 		o.value, o.err = f(ctx, c)
 		ended = true
-	}()
+	})
 }
 
 // give tells the caller that there will be no answer.

@@ -13,13 +13,13 @@ import (
 
 // seedsThatFind are, for each bug that a laboratory build can plant, a seed whose simulation finds it.
 func seedsThatFind() map[faultinject.Bug]uint64 {
-	return map[faultinject.Bug]uint64{faultinject.SkipSync: 1, faultinject.LocalRead: 1, faultinject.DropEvent: 1, faultinject.SplitBatch: 2, faultinject.Repropose: 5, faultinject.ForgetRevocation: 1, faultinject.TrustDisk: 3}
+	return map[faultinject.Bug]uint64{faultinject.SkipSync: 1, faultinject.LocalRead: 1, faultinject.DropEvent: 1, faultinject.SplitBatch: 2, faultinject.Repropose: 6, faultinject.ForgetRevocation: 1, faultinject.TrustDisk: 3}
 }
 
 // laboratory builds this package's tests with the bugs in them, asleep.
 func laboratory(t *testing.T) (binary string) {
 	binary = filepath.Join(t.TempDir(), "laboratory")
-	out, err := exec.Command("go", "test", "-tags", "laboratory", "-c", "-o", binary, ".").CombinedOutput()
+	out, err := exec.Command("go", "test", "-tags", "laboratory", "-vet=off", "-ldflags=-s -w", "-c", "-o", binary, ".").CombinedOutput()
 	if err != nil {
 		t.Fatalf("build with planted bugs: %v\n%s", err, out)
 	}

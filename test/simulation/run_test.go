@@ -18,6 +18,14 @@ import (
 	"holdfast.dev/holdfast/test/history"
 )
 
+func TestMain(m *testing.M) {
+	// A simulation runs one goroutine at a time, so further processors would only spin. Its live heap
+	// is small compared with its garbage.
+	runtime.GOMAXPROCS(1)
+	debug.SetGCPercent(400)
+	m.Run()
+}
+
 // result is the result of one simulation.
 type result struct {
 	seed       uint64

@@ -26,6 +26,7 @@ type world struct {
 	began   time.Time
 	timer   *time.Timer
 	queue   eventQueue
+	idle    chan func() // see spawn
 	seq     uint64
 	trace   *trace
 	verbose io.Writer
@@ -181,6 +182,8 @@ func newWorld(p plan, traceTo, verbose io.Writer) *world {
 func (w *world) run() {
 	w.timer = time.NewTimer(time.Hour)
 	defer w.timer.Stop()
+	w.idle = make(chan func())
+	defer close(w.idle)
 	w.record.Begin(fmt.Sprintf("seed %d", w.plan.Seed), history.Initial{})
 	if err := w.found(); err != nil {
 		w.violate("the cluster cannot be founded: %v", err)
@@ -305,17 +308,30 @@ func (w *world) start(m *member) {
 	w.net.memberStarted(w, m)
 }
 
-// guard runs f on a goroutine of its own, so that a storage engine that meets a fault ends that one. It reports whether f
-// returned.
+// guard runs f on another goroutine, which the storage engine ends if it meets a fault. It reports
+// whether f returned.
 func (w *world) guard(f func()) bool {
 	done := make(chan bool, 1)
-	go func() {
+	w.spawn(func() {
 		ok := false
 		defer func() { done <- ok }()
 		f()
 		ok = true
-	}()
+	})
 	return <-done
+}
+
+// spawn is like a go statement, but reuses an idle goroutine, whose stack has already grown.
+func (w *world) spawn(f func()) {
+	select {
+	case w.idle <- f:
+	default:
+		go func() {
+			for ; f != nil; f = <-w.idle {
+				f()
+			}
+		}()
+	}
 }
 
 // do takes a step of a member, unless its process stands still: then it takes it when it goes on.
