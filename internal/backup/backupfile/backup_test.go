@@ -14,6 +14,7 @@ import (
 	"filippo.io/age"
 
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // cluster is who writes backups in a test.
@@ -111,6 +112,7 @@ func TestNothingIsReadable(t *testing.T) {
 }
 
 func TestEveryChangeIsNoticed(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	c := newCluster(t)
 	file := write(t, c.options(), []byte("a body"))

@@ -22,6 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 func check(t testing.TB, err error) {
@@ -66,13 +67,9 @@ func newFormer(t testing.TB) *former {
 	keys, err := seal.NewBoxes(bytes.Repeat([]byte{1}, 32))
 	check(t, err)
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
-	der, err := x509.CreateCertificate(nil, template, template, key.Public(), key)
-	check(t, err)
-	cert, err := x509.ParseCertificate(der)
-	check(t, err)
+	cert := testca.Sign(t, &x509.Certificate{SerialNumber: big.NewInt(1)}, key, nil).Cert
 	f := &former{t: t, m: openMachine(t, e), keys: keys, issuer: certs.KeyDigest(cert)}
-	f.put("root/client", string(der))
+	f.put("root/client", string(cert.Raw))
 	return f
 }
 

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // connection is a reader that only remembers that it was cut.
@@ -279,9 +281,10 @@ func TestLostPiecesComeBack(t *testing.T) {
 		*lost = append(*lost, 1)
 	}
 	a.Complete()
-	for deadline := time.Now().Add(10 * time.Second); b.Stats().Used > mb && time.Now().Before(deadline); {
+	testkit.Until(t, "the lost pieces are released", func() bool {
 		runtime.GC()
-	}
+		return b.Stats().Used <= mb
+	})
 	if used := b.Stats().Used; used != mb || string(*kept) != "still here" {
 		t.Fatalf("%d bytes are held", used)
 	}

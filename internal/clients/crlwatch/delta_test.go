@@ -24,7 +24,7 @@ func (i *issuing) delta(number int64, base byte, serials ...int64) []byte {
 	for _, s := range serials {
 		l.RevokedCertificateEntries = append(l.RevokedCertificateEntries, x509.RevocationListEntry{SerialNumber: big.NewInt(s), RevocationTime: time.Now()})
 	}
-	der, err := x509.CreateRevocationList(rand.Reader, l, i.cert, i.key)
+	der, err := x509.CreateRevocationList(rand.Reader, l, i.Cert, i.Key)
 	if err != nil {
 		i.t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func TestFollowDeltas(t *testing.T) {
 	testkit.ParallelWithFakeClock(t)
 	synctest.Test(t, func(t *testing.T) {
 		d := newIssuing(t, "docker")
-		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(d.cert)), Lists: []string{"docker"}, Deltas: []string{"docker"}}}
+		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(d.Cert)), Lists: []string{"docker"}, Deltas: []string{"docker"}}}
 		f, changes := follow(t, m)
 		run(t, f)
 		serve := func(full, delta []byte) {

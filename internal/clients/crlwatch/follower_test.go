@@ -3,11 +3,8 @@ package crlwatch
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"errors"
 	"log/slog"
 	"math/big"
@@ -22,48 +19,24 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
+// issuing is a CA whose certificates and CRLs have the numbers that a test chooses.
 type issuing struct {
-	t    testing.TB
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
+	*testca.Pair
+	t testing.TB
 }
+
+func longLived(c *x509.Certificate) { c.NotAfter = time.Now().Add(1000 * time.Hour) }
 
 func newIssuing(t testing.TB, name string) *issuing {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	i := &issuing{t: t, key: key}
-	i.cert = i.sign(&x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-	}, key)
-	return i
-}
-
-func (i *issuing) sign(template *x509.Certificate, key *ecdsa.PrivateKey) *x509.Certificate {
-	i.t.Helper()
-	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(1000*time.Hour)
-	parent := i.cert
-	if parent == nil {
-		parent = template
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), i.key)
-	if err != nil {
-		i.t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		i.t.Fatal(err)
-	}
-	return cert
+	return &issuing{testca.New(t, name, longLived), t}
 }
 
 func (i *issuing) leaf(serial int64) *x509.Certificate {
-	return i.sign(&x509.Certificate{SerialNumber: big.NewInt(serial), Subject: pkix.Name{CommonName: "ann"}}, i.key)
+	return i.Issue("ann", longLived, func(c *x509.Certificate) { c.SerialNumber = big.NewInt(serial) }).Cert
 }
 
 func (i *issuing) list(number int64, serials ...int64) []byte {
@@ -72,7 +45,7 @@ func (i *issuing) list(number int64, serials ...int64) []byte {
 	for _, s := range serials {
 		l.RevokedCertificateEntries = append(l.RevokedCertificateEntries, x509.RevocationListEntry{SerialNumber: big.NewInt(s), RevocationTime: time.Now()})
 	}
-	der, err := x509.CreateRevocationList(rand.Reader, l, i.cert, i.key)
+	der, err := x509.CreateRevocationList(rand.Reader, l, i.Cert, i.Key)
 	if err != nil {
 		i.t.Fatal(err)
 	}
@@ -152,7 +125,7 @@ func TestFollow(t *testing.T) {
 	testkit.ParallelWithFakeClock(t)
 	synctest.Test(t, func(t *testing.T) {
 		docker, other := newIssuing(t, "docker"), newIssuing(t, "docker") // of the same name
-		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(docker.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
+		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(docker.Cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
 		f, changes := follow(t, m)
 		wants(t, f, docker.leaf(8), ErrClusterUnreachable) // nothing is known yet
 		run(t, f)
@@ -160,7 +133,7 @@ func TestFollow(t *testing.T) {
 		wants(t, f, docker.leaf(8), nil)
 		wants(t, f, docker.leaf(7), ErrRevoked)
 		wants(t, f, other.leaf(8), ErrUnknownIssuer)
-		if err := f.Check(policy.Certificate{Issuer: certs.KeyDigest(docker.cert), Serial: "7"}); !errors.Is(err, ErrRevoked) {
+		if err := f.Check(policy.Certificate{Issuer: certs.KeyDigest(docker.Cert), Serial: "7"}); !errors.Is(err, ErrRevoked) {
 			t.Error(err)
 		}
 
@@ -195,7 +168,7 @@ func TestRetiredKeyIsDroppedAtNextPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		current, previous := newIssuing(t, "docker"), newIssuing(t, "docker")
 		m := &members{
-			trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(current.cert, previous.cert)), Lists: []string{"docker", "docker.0"}},
+			trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(current.Cert, previous.Cert)), Lists: []string{"docker", "docker.0"}},
 			lists: map[string][]byte{"docker": current.list(1), "docker.0": previous.list(1)},
 		}
 		f, _ := follow(t, m)
@@ -216,7 +189,7 @@ func TestLists(t *testing.T) {
 		docker, other := newIssuing(t, "docker"), newIssuing(t, "docker")
 		older := docker.list(4)
 		wait.For(t.Context(), time.Minute)
-		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(docker.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
+		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(docker.Cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
 		f, _ := follow(t, m)
 		run(t, f)
 		wait.For(t.Context(), time.Second)
@@ -242,7 +215,7 @@ func TestReplaced(t *testing.T) {
 	testkit.ParallelWithFakeClock(t)
 	synctest.Test(t, func(t *testing.T) {
 		former, next := newIssuing(t, "docker"), newIssuing(t, "docker")
-		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(former.cert, next.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": former.list(5, 7)}}
+		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(former.Cert, next.Cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": former.list(5, 7)}}
 		f, _ := follow(t, m)
 		run(t, f)
 		wait.For(t.Context(), time.Second)
@@ -259,7 +232,7 @@ func TestReplaced(t *testing.T) {
 			wants(t, f, c.of.leaf(c.serial), c.want)
 		}
 		m.set(func() {
-			m.trust = pkitypes.Trust{CA: string(certs.EncodeCertificates(next.cert)), Lists: []string{"docker"}}
+			m.trust = pkitypes.Trust{CA: string(certs.EncodeCertificates(next.Cert)), Lists: []string{"docker"}}
 			delete(m.lists, "docker.0")
 		})
 		wait.For(t.Context(), 5*time.Second)
@@ -278,7 +251,7 @@ func FuzzList(f *testing.F) {
 	f.Fuzz(func(t *testing.T, der []byte) {
 		fuzztest.Bounded(t, len(der), func() {
 			follower, _ := follow(t, &members{})
-			_, err := follower.applyFull(0, der, []*x509.Certificate{docker.cert})
+			_, err := follower.applyFull(0, der, []*x509.Certificate{docker.Cert})
 			if (err == nil) != bytes.Equal(der, good) && !bytes.Contains(der, good[:len(good)/2]) { // a signature has more than one encoding
 				t.Errorf("%x: %v", der, err)
 			}

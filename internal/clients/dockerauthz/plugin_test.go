@@ -2,9 +2,6 @@ package dockerauthz
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/json"
@@ -17,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 const rules = `
@@ -96,20 +93,8 @@ var errRevoked = errors.New("it is revoked")
 
 func certificate(t testing.TB, name string, until time.Time) []byte {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
 	template := &x509.Certificate{SerialNumber: big.NewInt(7), Subject: pkix.Name{CommonName: name}, NotBefore: until.Add(-time.Hour), NotAfter: until}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return certs.EncodeCertificates(cert)
+	return testca.Sign(t, template, nil, nil).CertPEM()
 }
 
 func newPlugin(t testing.TB, log *bytes.Buffer) *Plugin {

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // setup is a set of files and the names of the findings about it.
@@ -317,6 +319,7 @@ func TestControlPlaneSetups(t *testing.T) {
 
 // TestLimits: a limit that is reached is a finding.
 func TestLimits(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	var doubling strings.Builder
 	for i := range 20 {

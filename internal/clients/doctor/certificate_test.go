@@ -1,12 +1,8 @@
 package doctor
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"math/big"
 	"os"
 	"slices"
@@ -14,22 +10,16 @@ import (
 	"testing"
 	"testing/fstest"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // certificate makes a self-signed one.
 func certificate(t *testing.T, left, life time.Duration, names ...string) []byte {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
 	end := now.Add(left)
 	c := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "a"}, NotBefore: end.Add(-life), NotAfter: end, DNSNames: names, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
-	der, err := x509.CreateCertificate(rand.Reader, c, c, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	return testca.Sign(t, c, nil, nil).CertPEM()
 }
 
 func TestCertificates(t *testing.T) {

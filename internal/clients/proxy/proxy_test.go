@@ -3,93 +3,48 @@ package proxy
 import (
 	"bufio"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"math/big"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // stand is a proxy in front of a unix socket.
 type stand struct {
-	t      *testing.T
-	proxy  *Proxy
-	addr   string
-	roots  *x509.CertPool
-	ca     *x509.Certificate
-	key    *ecdsa.PrivateKey
-	serial int64
-	bad    atomic.Pointer[error] // what Check says
-	ahead  atomic.Int64          // of the clock
-	log    logBook
-}
-
-// logBook collects log lines.
-type logBook struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (b *logBook) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *logBook) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
+	t     *testing.T
+	proxy *Proxy
+	addr  string
+	ca    *testca.Pair
+	bad   atomic.Pointer[error] // what Check says
+	ahead atomic.Int64          // of the clock
+	log   testkit.Log
 }
 
 func newStand(t *testing.T, service func(net.Conn), allow func(user, method, uri string) bool) *stand {
 	t.Helper()
 	t.Parallel()
-	s := &stand{t: t, roots: x509.NewCertPool()}
-	template := &x509.Certificate{Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
-	ca := s.issue(template)
-	dir := t.TempDir()
-	write := func(name string, blocks ...*pem.Block) string {
-		var text []byte
-		for _, b := range blocks {
-			text = append(text, pem.EncodeToMemory(b)...)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return filepath.Join(dir, name)
-	}
-	s.ca, s.key = ca.Leaf, ca.PrivateKey.(*ecdsa.PrivateKey)
-	s.roots.AddCert(s.ca)
-	server := s.issue(&x509.Certificate{DNSNames: []string{"localhost"}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}})
-	keyDER, err := x509.MarshalPKCS8PrivateKey(server.PrivateKey)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s, dir := &stand{t: t, ca: testca.New(t, "ca")}, testkit.TempDir(t)
+	server := s.ca.Issue("server")
 	registry, log := authn.NewRegistry(), slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	now := func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 	id, err := authn.New(authn.Config{
-		Side: authn.ClientSide, ClientCertAuth: true, TrustedCAFile: write("ca.pem", &pem.Block{Type: "CERTIFICATE", Bytes: s.ca.Raw}),
-		CertFile: write("cert.pem", &pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate[0]}), KeyFile: write("key.pem", &pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}),
+		Side: authn.ClientSide, ClientCertAuth: true, TrustedCAFile: s.ca.CertFile(), CertFile: server.CertFile(), KeyFile: server.KeyFile(),
 	}, authn.Env{Now: now, Rand: rand.Reader, Log: log, Registry: registry})
 	if err != nil {
 		t.Fatal(err)
@@ -135,33 +90,10 @@ func newStand(t *testing.T, service func(net.Conn), allow func(user, method, uri
 	return s
 }
 
-func (s *stand) issue(template *x509.Certificate) tls.Certificate {
-	s.t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.serial++
-	template.SerialNumber, template.NotBefore, template.NotAfter = big.NewInt(s.serial), time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
-	parent, signer := s.ca, s.key
-	if parent == nil {
-		parent, signer = template, key
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	leaf, err := x509.ParseCertificate(der)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key, Leaf: leaf}
-}
-
 func (s *stand) dial(name string, protocols ...string) *tls.Conn {
 	s.t.Helper()
-	client := s.issue(&x509.Certificate{Subject: pkix.Name{CommonName: name}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
-	c, err := tls.Dial("tcp", s.addr, &tls.Config{RootCAs: s.roots, ServerName: "localhost", Certificates: []tls.Certificate{client}, NextProtos: protocols})
+	client := s.ca.Issue(name, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(time.Hour) }).TLS()
+	c, err := tls.Dial("tcp", s.addr, &tls.Config{RootCAs: s.ca.Pool(), ServerName: "localhost", Certificates: []tls.Certificate{client}, NextProtos: protocols})
 	if err != nil {
 		s.t.Fatal(err)
 	}

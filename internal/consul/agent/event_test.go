@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestEventIndex(t *testing.T) {
@@ -90,8 +91,8 @@ func TestEventsTravel(t *testing.T) {
 	has := func(x *Agent, want ...string) func() bool {
 		return func() bool { return strings.Join(sorted(names(x)), ",") == strings.Join(want, ",") }
 	}
-	until(t, "the sender lists what concerns it", has(a, "all", "end", "node"))
-	until(t, "the other lists what concerns it", has(b, "all", "end", "service", "tag"))
+	testkit.Until(t, "the sender lists what concerns it", has(a, "all", "end", "node"))
+	testkit.Until(t, "the other lists what concerns it", has(b, "all", "end", "service", "tag"))
 	events, _ := b.Events("all")
 	if e := events[0]; string(e.Payload) != "pay\x00" || e.LTime == 0 || e.Version != 1 {
 		t.Errorf("%+v", e)

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/serf/serf"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // plainSerf starts an unmodified serf peer that has joined a.
@@ -38,7 +40,7 @@ func TestGossipCannotListOrChangeReplicatedKeyring(t *testing.T) {
 	a := build(t, o)
 	stop := start(t, a)
 	peer := plainSerf(t, a, old)
-	until(t, "the peer lists the keys while they travel by gossip", func() bool {
+	testkit.Until(t, "the peer lists the keys while they travel by gossip", func() bool {
 		r, err := peer.KeyManager().ListKeys()
 		return err == nil && r.Keys[text(old)] == 2
 	})
@@ -129,5 +131,5 @@ func TestAgentWithoutKeyJoinsOnceItHasFetchedOne(t *testing.T) {
 	if err := a.SetKeyring(Keyring{Keys: [][]byte{k}, Replicated: true}); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the agent has joined", func() bool { return statusOf(server, "node-03") == MemberAlive })
+	testkit.Until(t, "the agent has joined", func() bool { return statusOf(server, "node-03") == MemberAlive })
 }

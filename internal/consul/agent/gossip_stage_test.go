@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/memberlist"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestGossipLevels checks each level against an agent without a key and against an agent on which
@@ -48,7 +50,7 @@ func TestGossipLevels(t *testing.T) {
 			t.Errorf("level %d: serf has the key: %t", c.level, exposed)
 		}
 		if c.exposing { // a query needs packets in both directions
-			until(t, "both agents list the key", func() bool {
+			testkit.Until(t, "both agents list the key", func() bool {
 				answer, err := sealed.ListKeys()
 				return err == nil && answer.NumNodes == 2
 			})

@@ -20,6 +20,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func key(t *testing.T, n int) []byte {
@@ -55,7 +56,7 @@ func joined(t *testing.T, a, b *Agent) {
 	if n, err := a.Join([]string{b.gossipAddress()}); err != nil || n != 1 {
 		t.Fatalf("joined %d: %v", n, err)
 	}
-	until(t, "they know each other", func() bool {
+	testkit.Until(t, "they know each other", func() bool {
 		return statusOf(a, b.o.Node.Name) == MemberAlive && statusOf(b, a.o.Node.Name) == MemberAlive
 	})
 }
@@ -96,19 +97,19 @@ func TestMembers(t *testing.T) {
 		t.Errorf("%+v", a.Self())
 	}
 	stop() // without a word
-	until(t, "the silent one is failed", func() bool { return statusOf(a, "node-02") == MemberFailed })
-	until(t, "the failure is recent", func() bool { return a.JustFailed("node-02") && !a.JustFailed("node-01") })
+	testkit.Until(t, "the silent one is failed", func() bool { return statusOf(a, "node-02") == MemberFailed })
+	testkit.Until(t, "the failure is recent", func() bool { return a.JustFailed("node-02") && !a.JustFailed("node-01") })
 	if err := a.ForceLeave("nobody", false); err == nil || err.Error() != "agent: No node found with name 'nobody'" {
 		t.Error(err)
 	}
 	if err := a.ForceLeave("node-02", false); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "it is made to have left", func() bool { return statusOf(a, "node-02") == MemberLeft })
+	testkit.Until(t, "it is made to have left", func() bool { return statusOf(a, "node-02") == MemberLeft })
 	if err := a.ForceLeave("node-02", true); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "it is forgotten", func() bool { return statusOf(a, "node-02") == MemberNone })
+	testkit.Until(t, "it is forgotten", func() bool { return statusOf(a, "node-02") == MemberNone })
 	if err := a.ForceLeave("node-01", false); err != nil || statusOf(a, "node-01") != MemberAlive {
 		t.Errorf("an agent that was told to eject itself: %v, %d", err, statusOf(a, "node-01"))
 	}
@@ -119,7 +120,7 @@ func TestMembers(t *testing.T) {
 	if err := c.Leave(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "it left", func() bool { return statusOf(a, "node-03") == MemberLeft })
+	testkit.Until(t, "it left", func() bool { return statusOf(a, "node-03") == MemberLeft })
 	registered(t, c, `{"Name":"late"}`)
 	if d.service("node-03", "late") != nil {
 		t.Error("an agent that left still writes into the catalog")
@@ -193,17 +194,21 @@ func TestARenamedAgentComesBack(t *testing.T) {
 	b := build(t, before)
 	stop := start(t, b)
 	joined(t, b, a)
-	until(t, "it is in the catalog", func() bool { return len(d.look(catalog.QueryNode, "node-02").Nodes) == 1 })
+	testkit.Until(t, "it is in the catalog", func() bool { return len(d.look(catalog.QueryNode, "node-02").Nodes) == 1 })
 	if err := b.Leave(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	stop()
+	testkit.Until(t, "the server knows that the old name is gone", func() bool {
+		status := statusOf(a, "node-02")
+		return status != MemberAlive && status != MemberLeaving
+	})
 	after := gossiping(t, d, "node-03", k)
 	after.Node.ID, after.Gossip.Tags["id"] = before.Node.ID, before.Node.ID
 	b = build(t, after)
 	start(t, b)
 	joined(t, b, a)
-	until(t, "the catalog has it under its new name alone", func() bool {
+	testkit.Until(t, "the catalog has it under its new name alone", func() bool {
 		n := d.look(catalog.QueryNode, "node-03").Nodes
 		return len(n) == 1 && n[0].ID == before.Node.ID && len(d.look(catalog.QueryNode, "node-02").Nodes) == 0
 	})
@@ -282,7 +287,7 @@ func TestRejoinAfterLeave(t *testing.T) {
 		}
 		if rejoin {
 			start(t, build(t, o))
-			until(t, "it is back", func() bool { return statusOf(a, "node-02") == MemberAlive })
+			testkit.Until(t, "it is back", func() bool { return statusOf(a, "node-02") == MemberAlive })
 		}
 	}
 }
@@ -322,7 +327,7 @@ func TestGarbageDoesNoHarm(t *testing.T) {
 	c := build(t, gossiping(t, d, "node-03", k))
 	start(t, c)
 	joined(t, c, a)
-	until(t, "everybody is alive", func() bool {
+	testkit.Until(t, "everybody is alive", func() bool {
 		return statusOf(a, "node-02") == MemberAlive && statusOf(b, "node-03") == MemberAlive && len(a.Members()) == 3 && len(a.events.events) == 0
 	})
 }
@@ -335,7 +340,7 @@ func captured(t *testing.T, k []byte) [][]byte {
 	net1 := &memberlist.MockNetwork{}
 	make1 := func(name string) *memberlist.Memberlist {
 		c := memberlist.DefaultLocalConfig()
-		c.Name, c.SecretKey, c.LogOutput = name, k, logging(t)
+		c.Name, c.SecretKey, c.LogOutput = name, k, testkit.NewLog(t, name)
 		c.Transport = &tapped{NodeAwareTransport: net1.NewTransport(name), tap: func(p []byte) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -353,7 +358,7 @@ func captured(t *testing.T, k []byte) [][]byte {
 	if _, err := x.Join([]string{y.LocalNode().FullAddress().Addr}); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "packets were sent", func() bool { mu.Lock(); defer mu.Unlock(); return len(packets) > 3 })
+	testkit.Until(t, "packets were sent", func() bool { mu.Lock(); defer mu.Unlock(); return len(packets) > 3 })
 	mu.Lock()
 	defer mu.Unlock()
 	return slices.Clone(packets)
@@ -375,8 +380,10 @@ func TestKeyring(t *testing.T) {
 	k1, k2 := key(t, 32), key(t, 16)
 	text1, text2 := base64.StdEncoding.EncodeToString(k1), base64.StdEncoding.EncodeToString(k2)
 	oa, ob := gossiping(t, d, "node-01", k1), gossiping(t, d, "node-02", k1)
+	// Both agents must answer every query. With short timeouts, a busy machine makes one seem dead.
+	oa.Gossip.quick, ob.Gossip.quick, oa.Gossip.Port = false, false, testkit.FreePort(t)
 	a, b := build(t, oa), build(t, ob)
-	start(t, a)
+	stopFirst := start(t, a)
 	stop := start(t, b)
 	joined(t, a, b)
 	step := func(what string, answer KeyringAnswer, err error) KeyringAnswer {
@@ -413,12 +420,21 @@ func TestKeyring(t *testing.T) {
 		t.Error(err)
 	}
 	stop()
+	stopFirst()
+
+	// The remaining steps wait for the detection of a failure.
+	oa.Gossip.quick, ob.Gossip.quick = true, true
+	a, b = build(t, oa), build(t, ob)
+	start(t, a)
+	stop = start(t, b)
+	joined(t, a, b)
+	stop()
 
 	// The configuration still names the first key: the rotation outlives the restart, and so does who was there.
 	ob.Gossip.Key = k1
 	b = build(t, ob)
 	stop = start(t, b)
-	until(t, "the restarted agent finds its way back by itself, at another port", func() bool {
+	testkit.Until(t, "the restarted agent finds its way back by itself, at another port", func() bool {
 		return statusOf(b, "node-01") == MemberAlive && slices.ContainsFunc(a.Members(), func(m Member) bool {
 			return m.Name == "node-02" && m.Status == MemberAlive && m.Port == b.Self().Port
 		})
@@ -527,7 +543,7 @@ func TestRetryJoin(t *testing.T) {
 	o.Gossip.Port = int(first.Self().Port)
 	c := build(t, o)
 	start(t, c)
-	until(t, "they found each other", func() bool { return statusOf(c, "node-02") == MemberAlive })
+	testkit.Until(t, "they found each other", func() bool { return statusOf(c, "node-02") == MemberAlive })
 }
 
 // TestMovedToOtherCluster: an agent that is told to join others does not bring along those whom it knew before.
@@ -580,7 +596,7 @@ func TestGossipLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	until(t, "a packet that does not decrypt is told at the level ERROR", func() bool {
+	testkit.Until(t, "a packet that does not decrypt is told at the level ERROR", func() bool {
 		if _, err := c.Write(bytes.Repeat([]byte{1}, 100)); err != nil {
 			t.Fatal(err)
 		}

@@ -19,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 var errDown = errors.New("no leader")
@@ -222,35 +223,8 @@ func (s *shelf) names() []string {
 func options(t *testing.T, d Directory, name string) Options {
 	return Options{
 		Node:      catalog.Node{ID: "00000000-0000-0000-0000-0000000000" + name[len(name)-2:], Name: name, Address: "127.0.0.1", Datacenter: "dc1"},
-		Directory: d, Store: newShelf(), UpdateInterval: 5 * time.Minute, Now: time.Now, Rand: rand.Reader, Log: slog.New(slog.NewTextHandler(logging(t), &slog.HandlerOptions{Level: slog.LevelDebug})),
+		Directory: d, Store: newShelf(), UpdateInterval: 5 * time.Minute, Now: time.Now, Rand: rand.Reader, Log: slog.New(slog.NewTextHandler(testkit.NewLog(t, "an agent"), &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
-}
-
-// logTo writes records to the test's log, for as long as there is one.
-type logTo struct {
-	mu sync.Mutex
-	t  *testing.T
-}
-
-func logging(t *testing.T) *logTo {
-	l := &logTo{t: t}
-	if t != nil {
-		t.Cleanup(func() {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			l.t = nil
-		})
-	}
-	return l
-}
-
-func (l *logTo) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.t != nil {
-		l.t.Logf("%s", bytes.TrimSpace(p))
-	}
-	return len(p), nil
 }
 
 func build(t *testing.T, o Options) *Agent {
@@ -293,22 +267,6 @@ func registered(t *testing.T, a *Agent, def string) {
 	t.Helper()
 	if err := a.RegisterService(t.Context(), configuration{}, serviceOf(t, def), false); err != nil {
 		t.Fatal(err)
-	}
-}
-
-// until waits for a condition of the real world: sockets and processes.
-func until(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	deadline := time.NewTimer(20 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for !holds() {
-		select {
-		case <-deadline.C:
-			t.Fatalf("still not so: %s", what)
-		case <-tick.C:
-		}
 	}
 }
 

@@ -22,6 +22,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	grpchealth "google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // probing returns an agent that may do everything, and the function that probes a definition once.
@@ -237,7 +239,7 @@ func TestScriptsEndWithTheirChildren(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the child is dead", func() bool {
+	testkit.Until(t, "the child is dead", func() bool {
 		stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 		return err != nil && syscall.Kill(pid, 0) != nil || strings.Contains(string(stat), ") Z ")
 	})
@@ -259,8 +261,8 @@ func TestAProbeReachesTheCatalog(t *testing.T) {
 	stop := start(t, a)
 	defer stop()
 	registered(t, a, fmt.Sprintf(`{"Name":"web","Check":{"HTTP":%q,"Interval":"1s"}}`, server.URL))
-	until(t, "passing", func() bool { return d.check("node-01", "service:web").Status == Passing })
+	testkit.Until(t, "passing", func() bool { return d.check("node-01", "service:web").Status == Passing })
 	<-answer
 	answer <- http.StatusTooManyRequests
-	until(t, "warning", func() bool { return d.check("node-01", "service:web").Status == Warning })
+	testkit.Until(t, "warning", func() bool { return d.check("node-01", "service:web").Status == Warning })
 }

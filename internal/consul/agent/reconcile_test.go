@@ -55,12 +55,12 @@ func TestReconcile(t *testing.T) {
 		}
 	}
 	for _, node := range []string{"node-01", "node-02", "node-03", "node-04"} {
-		until(t, node+" is healthy in the catalog", health(node, Passing, "Agent alive and reachable"))
+		testkit.Until(t, node+" is healthy in the catalog", health(node, Passing, "Agent alive and reachable"))
 		if n := d.look(catalog.QueryNode, node).Nodes[0]; n.Address != "127.0.0.1" || n.ID == "" {
 			t.Errorf("%+v", n)
 		}
 	}
-	until(t, "the servers are the service consul", func() bool {
+	testkit.Until(t, "the servers are the service consul", func() bool {
 		s := d.service("node-02", ConsulService)
 		return d.service("node-01", ConsulService) != nil && s != nil && s.Port == 8300 && s.Meta["version"] == "1.22.0"
 	})
@@ -69,16 +69,16 @@ func TestReconcile(t *testing.T) {
 	}
 
 	stopC()
-	until(t, "a silent agent is critical", health("node-03", Critical, "Agent not live or unreachable"))
+	testkit.Until(t, "a silent agent is critical", health("node-03", Critical, "Agent not live or unreachable"))
 	if err := a.ForceLeave("node-03", false); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "an agent that left is deregistered", func() bool { return len(d.look(catalog.QueryNode, "node-03").Nodes) == 0 })
+	testkit.Until(t, "an agent that left is deregistered", func() bool { return len(d.look(catalog.QueryNode, "node-03").Nodes) == 0 })
 
 	if err := b.Leave(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "a server that left the gossip but votes is critical", health("node-02", Critical, "Agent not live or unreachable"))
+	testkit.Until(t, "a server that left the gossip but votes is critical", health("node-02", Critical, "Agent not live or unreachable"))
 	if d.service("node-02", ConsulService) == nil {
 		t.Error("its services are gone")
 	}
@@ -95,14 +95,14 @@ func TestOnlyTheLeaderReconciles(t *testing.T) {
 	leading(&o, func() bool { mu.Lock(); defer mu.Unlock(); asked++; return leads }, "node-01")
 	a := build(t, o)
 	start(t, a)
-	until(t, "it looked several times", func() bool { mu.Lock(); defer mu.Unlock(); return asked > 3 })
+	testkit.Until(t, "it looked several times", func() bool { mu.Lock(); defer mu.Unlock(); return asked > 3 })
 	if d.check("node-01", SerfHealth) != nil {
 		t.Error("an agent that does not lead wrote what is the leader's")
 	}
 	mu.Lock()
 	leads = true
 	mu.Unlock()
-	until(t, "the new leader reconciles", func() bool { return d.check("node-01", SerfHealth) != nil })
+	testkit.Until(t, "the new leader reconciles", func() bool { return d.check("node-01", SerfHealth) != nil })
 }
 
 // TestComplaintOnce: a catalog that takes nothing for a while, as one without space, is in the log once, and so is its end.
@@ -127,19 +127,19 @@ func TestComplaintOnce(t *testing.T) {
 	leading(&o, always, "node-01")
 	start(t, build(t, o))
 	const failing, over = "failed to reconcile gossip members with the catalog", "resumed reconciling gossip members with the catalog"
-	until(t, "it tried several times", func() bool { mu.Lock(); defer mu.Unlock(); return refused > 6 })
+	testkit.Until(t, "it tried several times", func() bool { mu.Lock(); defer mu.Unlock(); return refused > 6 })
 	if n := count(failing); n != 1 || count(errDown.Error()) == 0 || count(over) != 0 {
 		t.Errorf("it is in the log %d times, want once with its cause", n)
 	}
 	mu.Lock()
 	down = false
 	mu.Unlock()
-	until(t, "the end is in the log", func() bool { return count(over) > 0 })
+	testkit.Until(t, "the end is in the log", func() bool { return count(over) > 0 })
 	mu.Lock()
 	seen := refused
 	mu.Unlock()
 	d.do(catalog.Op{Verb: catalog.NodeDelete, Node: &catalog.Node{Name: "node-01"}})
-	until(t, "it went on", func() bool { mu.Lock(); defer mu.Unlock(); return refused > seen })
+	testkit.Until(t, "it went on", func() bool { mu.Lock(); defer mu.Unlock(); return refused > seen })
 	if count(failing) != 1 || count(over) != 1 {
 		t.Errorf("said %d and %d times", count(failing), count(over))
 	}

@@ -156,7 +156,7 @@ func TestADeadServiceStaysDeadOverARestart(t *testing.T) {
 	a := build(t, o)
 	start(t, a)
 	registered(t, a, `{"Name":"web","Check":{"TCP":"`+address+`","Interval":"1s","Status":"passing"}}`)
-	until(t, "the service is found dead", func() bool { return local(t, a, "service:web").Status == Critical })
+	testkit.Until(t, "the service is found dead", func() bool { return local(t, a, "service:web").Status == Critical })
 	d.set(func() { d.down = true })
 	if c := local(t, build(t, o), "service:web"); c.Status != Critical || !strings.Contains(c.Output, address) {
 		t.Errorf("%+v", c.Check)

@@ -137,17 +137,3 @@ func mustFail(t *testing.T, what string, err, want error) {
 		t.Errorf("%s: %v; want %v", what, err, want)
 	}
 }
-
-func until(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	deadline := time.After(10 * time.Second)
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !is() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("%s: not within 10 s", what)
-		}
-	}
-}

@@ -3,18 +3,12 @@ package agentapi
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"io"
 	"log/slog"
-	"math/big"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -22,81 +16,22 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
-// authority issues certificates for 127.0.0.1.
-type authority struct {
-	t    *testing.T
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-}
-
-func newAuthority(t *testing.T) *authority {
+// tlsIdentity returns the TLS identity of an agent that presents pair and trusts root.
+func tlsIdentity(t *testing.T, pair, root *testca.Pair) *authn.Identity {
 	t.Helper()
-	key, err := certs.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	a := &authority{t: t, key: key}
-	a.cert = a.sign(&x509.Certificate{Subject: pkix.Name{CommonName: "CA"}, IsCA: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign}, nil, key)
-	return a
-}
-
-func (a *authority) sign(c, parent *x509.Certificate, key *ecdsa.PrivateKey) *x509.Certificate {
-	a.t.Helper()
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 100))
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	c.SerialNumber, c.NotBefore, c.NotAfter, c.BasicConstraintsValid = serial, time.Now().Add(-time.Hour), time.Now().Add(time.Hour), true
-	if parent == nil {
-		parent = c
-	}
-	der, err := x509.CreateCertificate(rand.Reader, c, parent, key.Public(), a.key)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	return cert
-}
-
-// identity is the TLS of an agent with a certificate of a, which trusts trusted.
-func (a *authority) identity(name string, trusted *authority) *authn.Identity {
-	a.t.Helper()
-	key, err := certs.GenerateKey(rand.Reader)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	cert := a.sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, KeyUsage: x509.KeyUsageDigitalSignature, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}, a.cert, key)
-	keyPEM, err := certs.EncodeKey(key)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	dir := a.t.TempDir()
 	config := authn.Config{
 		Side: authn.PeerSide, ClientCertAuth: true, SkipClientSANVerify: true, AnyServer: true,
-		CertFile: filepath.Join(dir, "crt"), KeyFile: filepath.Join(dir, "key"), TrustedCAFile: filepath.Join(dir, "ca"),
-	}
-	for name, data := range map[string][]byte{
-		config.CertFile: certs.EncodeCertificates(cert), config.KeyFile: keyPEM, config.TrustedCAFile: certs.EncodeCertificates(trusted.cert),
-	} {
-		if err := os.WriteFile(name, data, 0o600); err != nil {
-			a.t.Fatal(err)
-		}
+		CertFile: pair.CertFile(), KeyFile: pair.KeyFile(), TrustedCAFile: root.CertFile(),
 	}
 	id, err := authn.New(config, authn.Env{
 		Now: time.Now, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler), Registry: authn.NewRegistry(), Resolver: net.DefaultResolver,
 	})
 	if err != nil {
-		a.t.Fatal(err)
+		t.Fatal(err)
 	}
 	return id
 }
@@ -128,9 +63,9 @@ func secured(t *testing.T, id *authn.Identity, d *directory) (address string) {
 // TestCertificatesDecide: behind a gate with mutual TLS, only a certificate of the cluster's CA gets through, and each end
 // proves itself to the other.
 func TestCertificatesDecide(t *testing.T) {
-	house, stranger := newAuthority(t), newAuthority(t)
+	ca, otherCA := testca.New(t, "CA"), testca.New(t, "CA")
 	d := &directory{}
-	address := secured(t, house.identity("server", house), d)
+	address := secured(t, tlsIdentity(t, ca.Issue("server"), ca), d)
 	ask := func(dial func(context.Context, string) (net.Conn, error)) error {
 		o := impatient(options(address))
 		o.Dial = dial
@@ -154,8 +89,8 @@ func TestCertificatesDecide(t *testing.T) {
 	}
 	for name, dial := range map[string]func(context.Context, string) (net.Conn, error){
 		"no certificate": bare, "no TLS": dialPlain,
-		"a certificate of another CA": with(stranger.identity("agent", house)),
-		"a server of another CA":      with(house.identity("agent", stranger)),
+		"a certificate of another CA": with(tlsIdentity(t, otherCA.Issue("agent"), ca)),
+		"a server of another CA":      with(tlsIdentity(t, ca.Issue("agent"), otherCA)),
 	} {
 		if err := ask(dial); err == nil {
 			t.Errorf("%s: it was answered", name)
@@ -164,7 +99,7 @@ func TestCertificatesDecide(t *testing.T) {
 	if n := d.calls.Load(); n != 0 {
 		t.Fatalf("%d calls of strangers reached the directory", n)
 	}
-	if err := ask(with(house.identity("agent-7", house))); err != nil {
+	if err := ask(with(tlsIdentity(t, ca.Issue("agent-7"), ca))); err != nil {
 		t.Fatal(err, fault.From(err).Hint)
 	}
 	if len(d.whos) != 2 || d.whos[0] != "agent-7" || d.whos[1] != "agent-7" {

@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestEveryCall(t *testing.T) {
@@ -163,7 +164,7 @@ func TestBounds(t *testing.T) {
 			}
 		})
 		// One at a time: there is room for one body only.
-		until(t, "the question waits", func() bool { return d.calls.Load() > 0 })
+		testkit.Until(t, "the question waits", func() bool { return d.calls.Load() > 0 })
 		d.calls.Store(0)
 	}
 	d.waiting.Wait()

@@ -3,10 +3,12 @@ package consulapi
 import (
 	"net/url"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // population is the catalog that HashiCorp's client tests filter.
@@ -89,8 +91,14 @@ func TestFilters(t *testing.T) {
 	}
 }
 
+// cpuTime returns the user CPU time of the process, so a test that calls it cannot be parallel.
+func cpuTime(t *testing.T) time.Duration {
+	var usage syscall.Rusage
+	testkit.Check(t, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano())
+}
+
 func TestFiltersThatAreNone(t *testing.T) {
-	t.Parallel()
 	l := start(t, nil)
 	l.population()
 	const prefix = "Failed to create boolean expression evaluator: "
@@ -118,13 +126,13 @@ func TestFiltersThatAreNone(t *testing.T) {
 		t.Errorf("a filter of no text: %d %s", a.status, a.body)
 	}
 	// Nesting makes the grammar's parser start over again and again: its work is bounded.
-	began := time.Now()
+	began := cpuTime(t)
 	nested := strings.Repeat("(", 2000) + "Node == a" + strings.Repeat(")", 2000)
 	if a := l.get("/v1/catalog/nodes?filter=" + url.QueryEscape(nested)); a.status != 500 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
-	if took := time.Since(began); took > 10*time.Second {
-		t.Errorf("a nested filter took %v", took)
+	if took := cpuTime(t) - began; took > 10*time.Second {
+		t.Errorf("a nested filter took %v of CPU time, want at most 10s", took)
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestKV(t *testing.T) {
@@ -320,19 +322,14 @@ func TestBlockingOnTwo(t *testing.T) {
 // waiting waits until n blocking queries are held and have reached the directory.
 func (l *lab) waiting(n int) {
 	l.t.Helper()
-	deadline := time.Now().Add(20 * time.Second)
-	for {
+	testkit.Eventually(l.t, "the queries block", func() error {
 		l.api.waiters.mu.Lock()
-		held := l.api.waiters.all
-		l.api.waiters.mu.Unlock()
-		if held == n {
-			return
+		defer l.api.waiters.mu.Unlock()
+		if got := l.api.waiters.all; got != n {
+			return fmt.Errorf("got %d blocking queries, want %d", got, n)
 		}
-		if time.Now().After(deadline) {
-			l.t.Fatalf("%d blocking queries, want %d", held, n)
-		}
-		<-time.After(time.Millisecond)
-	}
+		return nil
+	})
 }
 
 func TestWaitIsLimited(t *testing.T) {

@@ -26,6 +26,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // directory is the real catalog over an engine in memory, without a log in between.
@@ -215,24 +216,7 @@ type lab struct {
 	agent *agent.Agent
 	api   *API
 	url   string
-	log   *syncBuffer
-}
-
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *syncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
-func (s *syncBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
+	log   *testkit.Log
 }
 
 const ownNodeID = "bf0b901d-f9b5-7c92-62fa-796d6b1574af"
@@ -243,7 +227,7 @@ func start(t testing.TB, change func(o *Options)) *lab { t.Helper(); return star
 // startWith is start with gossip.
 func startWith(t testing.TB, gossip *agent.GossipOptions, change func(o *Options)) *lab {
 	t.Helper()
-	l := &lab{t: t, dir: newDirectory(t), log: &syncBuffer{}}
+	l := &lab{t: t, dir: newDirectory(t), log: &testkit.Log{}}
 	log := slog.New(slog.NewTextHandler(l.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	who := policy.NewAnonymous()
 	self := catalog.Node{ID: ownNodeID, Name: "dev1", Address: "127.0.0.1", Datacenter: "dc1", Meta: map[string]string{"consul-version": "1.22.0"},
@@ -290,17 +274,11 @@ func startWith(t testing.TB, gossip *agent.GossipOptions, change func(o *Options
 // compared waits until the agent has read what the catalog has of its node: what a test registers there later it lets be for a minute.
 func (l *lab) compared() {
 	l.t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); ; <-time.After(time.Millisecond) {
+	testkit.Until(l.t, "the agent has read its checks from the catalog", func() bool {
 		l.dir.mu.Lock()
-		done := slices.ContainsFunc(l.dir.lookups, func(r core.LookupRequest) bool { return r.Query.Kind == catalog.QueryNodeChecks })
-		l.dir.mu.Unlock()
-		if done {
-			return
-		}
-		if time.Now().After(deadline) {
-			l.t.Fatal("the agent does not look at the catalog")
-		}
-	}
+		defer l.dir.mu.Unlock()
+		return slices.ContainsFunc(l.dir.lookups, func(r core.LookupRequest) bool { return r.Query.Kind == catalog.QueryNodeChecks })
+	})
 }
 
 // must does operations that may not fail.

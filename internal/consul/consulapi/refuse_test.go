@@ -2,9 +2,6 @@ package consulapi
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"fmt"
@@ -16,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 func TestRefusals(t *testing.T) {
@@ -100,20 +98,9 @@ func TestFaults(t *testing.T) {
 
 func TestRoots(t *testing.T) {
 	t.Parallel()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
 	serial := new(big.Int).SetBytes([]byte{9, 9, 1, 2, 3, 4, 5, 6, 7, 8})
 	template := &x509.Certificate{SerialNumber: serial, Subject: pkix.Name{CommonName: "holdfast root"}, SubjectKeyId: []byte{0xae, 0xc6}, NotBefore: time.Unix(1e9, 0), NotAfter: time.Unix(2e9, 0), IsCA: true, BasicConstraintsValid: true}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	cert := testca.Sign(t, template, nil, nil).Cert
 	index := make(chan uint64, 1)
 	index <- 7
 	l := start(t, func(o *Options) {

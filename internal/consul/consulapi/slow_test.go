@@ -8,7 +8,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestSlowLongBodies: while long bodies come slowly no more of them are read than take turns, and small ones pass.
@@ -32,12 +33,11 @@ func TestSlowLongBodies(t *testing.T) {
 			}
 		})
 	}
-	for deadline := time.Now().Add(10 * time.Second); len(l.api.large) < largeBodies; {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d long bodies are read", len(l.api.large))
-		}
+	testkit.Until(t, "every slot for a large body is in use", func() bool {
+		full := len(l.api.large) == largeBodies
 		l.ok("PUT", "/v1/kv/small", strings.Repeat("x", smallBody-1))
-	}
+		return full
+	})
 	cancel()
 	sending.Wait()
 	l.ok("PUT", "/v1/kv/long", strings.Repeat("x", maxValue)) // every turn is given back

@@ -1,28 +1,19 @@
 package consulconf
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestIdentity(t *testing.T) {
 	t.Parallel()
-	dir, template := t.TempDir(), &x509.Certificate{Subject: pkix.Name{CommonName: "web1"}}
-	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, "cert.pem"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	dir := t.TempDir()
+	testkit.Check(t, os.WriteFile(filepath.Join(dir, "cert.pem"), testca.New(t, "CA").Issue("web1").CertPEM(), 0o600))
 	with := func(args ...string) (*Result, error) {
 		o := options()
 		o.ReadFile = os.ReadFile

@@ -145,6 +145,7 @@ func TestRotationStopsForRevokedHostWithCertificateFiles(t *testing.T) {
 
 // TestRevocationDuringRotation revokes a host that has received the key of an unfinished rotation.
 func TestRevocationDuringRotation(t *testing.T) {
+	t.Parallel()
 	for _, finish := range []bool{false, true} {
 		t.Run(fmt.Sprint("finish=", finish), func(t *testing.T) {
 			l, d := newLab(t), new(disk)

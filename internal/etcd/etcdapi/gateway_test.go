@@ -13,7 +13,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
@@ -29,6 +28,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func readBody(t testing.TB, resp *http.Response) (int, string) {
@@ -158,26 +158,11 @@ func TestGatewayWebsocket(t *testing.T) {
 	}
 }
 
-// syncBuffer collects a log at the debug level.
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *syncBuffer) everything(o *Options) {
-	o.Logger = slog.New(slog.NewTextHandler(s, &slog.HandlerOptions{Level: slog.LevelDebug}))
-}
-
-func (s *syncBuffer) Write(b []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(b)
-}
-
-func (s *syncBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
+// debugLog makes the API write to log at the debug level.
+func debugLog(log *testkit.Log) func(*Options) {
+	return func(o *Options) {
+		o.Logger = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	}
 }
 
 // TestWebsocketEnds: an open websocket does not keep the API from ending.
@@ -216,8 +201,8 @@ func (e *endless) Read(b []byte) (int, error) {
 
 // TestGatewayMessageSize: the messages of a stream have a maximum size too, also before the caller is identified.
 func TestGatewayMessageSize(t *testing.T) {
-	log := &syncBuffer{}
-	m := startMember(t, memberOptions{api: log.everything})
+	log := new(testkit.Log)
+	m := startMember(t, memberOptions{api: debugLog(log)})
 	for name, text := range map[string]struct {
 		head string
 		fill byte
@@ -277,8 +262,8 @@ func TestMessageBound(t *testing.T) {
 
 // TestWebsocketKeepsSecrets: data sent over a websocket is not logged at any level.
 func TestWebsocketKeepsSecrets(t *testing.T) {
-	log := &syncBuffer{}
-	m := startMember(t, memberOptions{api: log.everything})
+	log := new(testkit.Log)
+	m := startMember(t, memberOptions{api: debugLog(log)})
 	ws, _, err := websocket.DefaultDialer.DialContext(short(t), "ws"+strings.TrimPrefix(m.web.URL, "http")+"/v3/watch", nil)
 	must(t, err)
 	defer ws.Close()

@@ -22,6 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestLargeAnswersMatchSmall: an answer that is built in pieces has the same bytes as one that is built at once.
@@ -160,20 +161,16 @@ func TestQuorumWaitHoldsNoMemory(t *testing.T) {
 		if !other.TryGrow(8 << 20) {
 			t.Fatal("no room")
 		}
-		freed := make(chan struct{})
-		go func() { // once the call waits
-			defer close(freed)
-			tick := time.NewTicker(time.Millisecond)
-			defer tick.Stop()
-			for b.Stats().Waiting == 0 && ctx.Err() == nil {
-				<-tick.C
-			}
-			other.End()
+		before, done := rounds.Load(), make(chan error, 1)
+		var got *clientv3.GetResponse
+		go func() {
+			var err error
+			got, err = c.Get(ctx, "", append(opts, clientv3.WithPrefix())...)
+			done <- err
 		}()
-		before := rounds.Load()
-		got, err := c.Get(ctx, "", append(opts, clientv3.WithPrefix())...)
-		must(t, err)
-		<-freed
+		testkit.Until(t, "the read waits for memory", func() bool { return b.Stats().Waiting > 0 })
+		other.End()
+		must(t, <-done)
 		if len(got.Kvs) != 3 || held.Load() != 0 || rounds.Load() == before {
 			t.Errorf("%s: %d keys, %d bytes held in %d rounds of the log", name, len(got.Kvs), held.Load(), rounds.Load()-before)
 		}
@@ -191,12 +188,10 @@ func TestLostAnswerReleasesMemory(t *testing.T) {
 	next, err := a.reserve(short(t), 3<<20)
 	must(t, err)
 	next.drop()
-	for deadline := time.Now().Add(10 * time.Second); a.o.Budget.Stats().Used > 0 && time.Now().Before(deadline); {
+	testkit.Until(t, "all memory is released", func() bool {
 		runtime.GC()
-	}
-	if s := a.o.Budget.Stats(); s.Used != 0 {
-		t.Errorf("%d bytes are held", s.Used)
-	}
+		return a.o.Budget.Stats().Used == 0
+	})
 }
 
 // stalled is the connection of a client that stops reading when the test says so. Cutting it closes both ends.
@@ -262,11 +257,7 @@ func TestSlowReaderIsCut(t *testing.T) {
 		_, err := pb.NewKVClient(conn).Range(ctx, all)
 		given <- err
 	}()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for b.Stats().Used < 10<<20 && ctx.Err() == nil {
-		<-tick.C
-	}
+	testkit.Until(t, "the unread response holds 10 MiB", func() bool { return b.Stats().Used >= 10<<20 })
 	got, err := c.Get(ctx, "k", clientv3.WithPrefix())
 	must(t, err)
 	if len(got.Kvs) != n {

@@ -36,6 +36,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // etcdFile is a snapshot that bbolt has opened and checked.
@@ -269,6 +270,7 @@ func TestSnapshotOfManyStates(t *testing.T) {
 
 // TestLargeSnapshot has 100,000 keys, and branches over branches.
 func TestLargeSnapshot(t *testing.T) {
+	testkit.Slow(t)
 	m := startMember(t, memberOptions{})
 	c, ctx := m.client(), t.Context()
 	const keys, each = 100_000, 100

@@ -12,11 +12,13 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestAnchor: a relying party that wants a root takes what a host gets as ca.pem, and accepts this authority's certificates and no other's, neither
 // one below the same root nor one below the same external CA.
 func TestAnchor(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	h := newHouse(t)
 	above, err := certs.GenerateKey(rand.Reader)

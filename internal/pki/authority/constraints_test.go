@@ -13,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // TestNameConstraints: an authority's constraints are in its certificate, in what relying parties trust, and in the certificates that replace it.
@@ -92,17 +93,12 @@ func TestRequestedConstraints(t *testing.T) {
 func TestForeignConstraintsReplaced(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	key, err := certs.GenerateKey(rand.Reader)
-	h.check(err)
 	own := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "corp"}, NotBefore: h.now.Add(-time.Hour), NotAfter: h.now.Add(yearOff),
 		IsCA: true, BasicConstraintsValid: true, PermittedDNSDomains: []string{".corp.example"},
 	}
-	own.Raw, err = x509.CreateCertificate(rand.Reader, own, own, key.Public(), key)
-	h.check(err)
-	secret, err := certs.EncodeKey(key)
-	h.check(err)
-	h.moveIn("corp", &pkitypes.Portable{Chain: string(certs.EncodeCertificates(own)), Key: string(secret), Policy: certs.DefaultPolicy()}, nil)
+	ca := testca.Sign(t, own, nil, nil)
+	h.moveIn("corp", &pkitypes.Portable{Chain: string(ca.CertPEM()), Key: string(ca.KeyPEM()), Policy: certs.DefaultPolicy()}, nil)
 	h.replace("corp", pkitypes.Staged, pkitypes.Applied)
 	n, err := h.Directory.Lookup(t.Context(), "corp")
 	if h.check(err); !reflect.DeepEqual(n.Certificate().PermittedDNSDomains, own.PermittedDNSDomains) {

@@ -15,6 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // edition is a list as anybody gets it.
@@ -158,6 +159,7 @@ func TestDeltaAtOnce(t *testing.T) {
 
 // TestLongList: neither a revocation nor the regular work signs a long list. The delta list has the revocation at once.
 func TestLongList(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	h := newHouse(t)
 	n := h.withDeltas()

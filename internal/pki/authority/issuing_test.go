@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // TestCachedCAFollowsChanges checks that a change to a CA applies to the next request.
@@ -91,11 +92,8 @@ func TestCachedChainIsValidatedAgain(t *testing.T) {
 	h.check(err)
 	template := *root.Certificate
 	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
-	der, err := x509.CreateCertificate(rand.Reader, &template, &template, root.Signer.Public(), root.Signer)
-	h.check(err)
 	again.Chain = slices.Clone(again.Chain)
-	again.Chain[1], err = x509.ParseCertificate(der)
-	h.check(err)
+	again.Chain[1] = testca.Sign(t, &template, root.Signer, nil).Cert
 	h.wantError("a server certificate below a root for clients", certify(again), certs.ErrPolicy)
 }
 

@@ -2,11 +2,11 @@ package authority
 
 import (
 	"crypto/rand"
-	"crypto/x509"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // replaceAll replaces the authority web and the cluster's own, to the end.
@@ -40,10 +40,7 @@ func TestRenewalNeedsRecordedCertificate(t *testing.T) {
 		h.check(err)
 		signer, err := h.signers.signer(ctx, n)
 		h.check(err)
-		der, err := x509.CreateCertificate(rand.Reader, issued[name].Certificate, n.Certificate(), key.Public(), signer)
-		h.check(err)
-		cert, err := x509.ParseCertificate(der)
-		h.check(err)
+		cert := testca.Sign(t, issued[name].Certificate, key, &testca.Pair{Cert: n.Certificate(), Key: signer}).Cert
 		copied[name] = held{cert, key}
 	}
 	h.replaceAll()

@@ -8,10 +8,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestForgetRequests: old requests go, however many they are. One that was made again meanwhile stays, and keeps no other from going.
 func TestForgetRequests(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
 	ask := func(n int) {

@@ -26,6 +26,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func now() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
@@ -362,6 +363,7 @@ func TestMemberURI(t *testing.T) {
 
 // TestOpenSSLAgrees: another implementation accepts and refuses the same chains.
 func TestOpenSSLAgrees(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	openssl, err := exec.LookPath("openssl")
 	if err != nil {

@@ -28,6 +28,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func named(t *testing.T, subject string) Authority {
@@ -443,6 +444,7 @@ func TestDN(t *testing.T) {
 
 // TestDNAsOpenSSL: a subject that somebody takes over from an openssl command names the same.
 func TestDNAsOpenSSL(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	openssl, err := exec.LookPath("openssl")
 	if err != nil {

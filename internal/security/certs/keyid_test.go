@@ -6,6 +6,8 @@ import (
 	"crypto/ed25519"
 	"crypto/x509"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // TestSubjectKeyID compares the identifier with the identifier that crypto/x509 gives to a CA.
@@ -20,15 +22,7 @@ func TestSubjectKeyID(t *testing.T) {
 		keys = append(keys, k)
 	}
 	for _, k := range keys {
-		template := &x509.Certificate{IsCA: true, BasicConstraintsValid: true}
-		der, err := x509.CreateCertificate(source().Rand, template, template, k.Public(), k)
-		if err != nil {
-			t.Fatal(err)
-		}
-		want, err := x509.ParseCertificate(der)
-		if err != nil {
-			t.Fatal(err)
-		}
+		want := testca.Sign(t, &x509.Certificate{IsCA: true, BasicConstraintsValid: true}, k, nil).Cert
 		if got, err := subjectKeyID(k.Public()); err != nil || !bytes.Equal(got, want.SubjectKeyId) {
 			t.Errorf("%T: got %x (%v), want %x", k, got, err, want.SubjectKeyId)
 		}

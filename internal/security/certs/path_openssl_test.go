@@ -13,10 +13,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestOpenSSLTakesWhatIsTaken: each leaf that CheckPath takes below a constrained root, OpenSSL takes too.
 func TestOpenSSLTakesWhatIsTaken(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip("no openssl")

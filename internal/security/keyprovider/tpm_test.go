@@ -33,6 +33,7 @@ func wantNoHandles(t *testing.T, device *providertest.TPM) {
 }
 
 func TestTPM(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	device := providertest.StartTPM(t)
 	p, wrapped := testContract(t, device, device.Pause, device.Resume)
@@ -91,6 +92,7 @@ func TestTPM(t *testing.T) {
 }
 
 func TestTPMPCRs(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	device := providertest.StartTPM(t)
 	extend := func(pcr tpm2.TPMHandle) {
@@ -133,6 +135,7 @@ func TestTPMPCRs(t *testing.T) {
 // TestTPMBus records the traffic to a TPM. It also responds to every second command with
 // TPM_RC_RETRY.
 func TestTPMBus(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	device, l := providertest.StartTPM(t), listenUnix(t)
 	var traffic testkit.Log

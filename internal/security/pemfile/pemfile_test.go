@@ -2,9 +2,6 @@ package pemfile
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/pem"
@@ -16,6 +13,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 func block(label, content string) string {
@@ -247,18 +245,6 @@ func TestKeyPair(t *testing.T) {
 
 func selfSigned(t testing.TB) (cert, key string) {
 	t.Helper()
-	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, k.Public(), k)
-	if err != nil {
-		t.Fatal(err)
-	}
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(k)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return block("CERTIFICATE", string(der)), block("PRIVATE KEY", string(pkcs8))
+	pair := testca.Sign(t, &x509.Certificate{SerialNumber: big.NewInt(1)}, nil, nil)
+	return string(pair.CertPEM()), string(pair.KeyPEM())
 }

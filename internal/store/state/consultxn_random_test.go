@@ -12,6 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // randomOp is one operation on a few names, well-formed, most of the time possible.
@@ -40,6 +41,7 @@ func randomOp(rng *rand.Rand) catalog.Op {
 // unflushed data, and from snapshots. Entries come twice, and the leaders' clocks jump back. A batch that fails changes nothing: a
 // member that applies an empty entry instead has the same spaces. STATE_SEEDS sets the number of runs.
 func TestConsulTxnRandom(t *testing.T) {
+	testkit.Slow(t)
 	seeds := 40
 	if n, err := strconv.Atoi(os.Getenv("STATE_SEEDS")); err == nil {
 		seeds = n
