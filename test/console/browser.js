@@ -1,19 +1,34 @@
 // Drives the console in headless Chromium, and checks what must hold on every page.
 
 import assert from "node:assert/strict";
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import { delimiter, join } from "node:path";
-
-import axe from "axe-core";
-import { chromium } from "playwright-core";
 
 import { Process, cleanUp } from "./processes.js";
 
+/** @import axe from "axe-core" */
 /** @import { Browser, BrowserContextOptions, Page } from "playwright-core" */
 /** @import { Host } from "./clusters.js" */
 
 /** Tries to leave every context of HTML, a URL and a shell. It must appear on pages as text. */
 export const hostile = `"'><img src=x onerror=alert(1) class=injected></textarea>{{.}}$(id)&amp;%2F?#`;
+
+// An import would also scan Playwright's bundle for exports, which takes almost a second.
+const require = createRequire(import.meta.url);
+const { chromium } = require("playwright-core");
+
+// Only pages run axe-core, so Node.js need not compile it.
+const axeSource = readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
+
+/** Disables the rules whose violations are never serious, and which Tab.check would ignore. */
+const axeSettings = `axe.configure({
+  rules: axe.getRules().map(({ ruleId }) => ({ id: ruleId, enabled: false }))
+    .filter(({ id }) => ["minor", "moderate"].includes(axe.utils.getRule(id).impact)),
+})`;
+
+/** The headless shell draws no browser window, and therefore needs half of the CPU time. */
+const browsers = ["chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"];
 
 /** @type {Promise<Browser> | undefined} */
 let browser;
@@ -21,8 +36,8 @@ let browser;
 /** @returns {Promise<Browser>} */
 function launch() {
   const directories = (process.env.PATH ?? "").split(delimiter);
-  const executablePath = ["chromium", "chromium-browser", "google-chrome"].flatMap((name) => directories.map((d) => join(d, name))).find(existsSync);
-  assert.ok(executablePath, "chromium is not in PATH; install it with `apt-get install chromium`");
+  const executablePath = browsers.flatMap((name) => directories.map((d) => join(d, name))).find(existsSync);
+  assert.ok(executablePath, "chromium is not in PATH; install it with `apt-get install chromium-headless-shell`");
   return chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic", "--no-proxy-server", "--host-resolver-rules=MAP *.example 127.0.0.1"] });
 }
 
@@ -144,7 +159,7 @@ export class Tab {
   async check() {
     await this.loaded();
     assert.equal(await this.page.locator(".injected, main img, main script, [data-state=failed]").count(), 0, await this.text());
-    if (!(await this.page.evaluate("'axe' in window"))) await this.page.evaluate(axe.source);
+    if (!(await this.page.evaluate("'axe' in window"))) await this.page.evaluate(`${axeSource}\n;${axeSettings}`);
     /** @type {axe.AxeResults} */
     const { violations } = await this.page.evaluate("axe.run({resultTypes: ['violations'], preload: false})");
     const serious = violations.filter((v) => v.impact === "serious" || v.impact === "critical");
