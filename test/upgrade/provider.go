@@ -16,7 +16,7 @@ const providerName = "etcd-providers"
 func etcdWay() Way { return Ways()[1] }
 
 // startProviders starts the plugins of the golden data, and returns their locations.
-func startProviders(t providertest.TB) (locations []string) {
+func startProviders(t testkit.TB) (locations []string) {
 	for _, id := range []string{"golden-1", "golden-2"} {
 		plugin := providertest.StartKMS(t)
 		plugin.UseFixedKey(id)
@@ -37,13 +37,7 @@ func (s *Server) useProviders(locations ...string) error {
 
 // WriteProviders creates the golden data with provider slots in out.
 func WriteProviders(t testkit.TB, binary, out string) error {
-	w, locations := etcdWay(), startProviders(neverSkip{t})
+	w, locations := etcdWay(), startProviders(t)
 	w.prepare = func(s *Server) error { return s.useProviders(locations...) }
 	return write(t, binary, w, filepath.Join(out, providerName), func(g *golden) error { return g.rotateAndRecord(w) })
 }
-
-// neverSkip fails where a test would be skipped.
-type neverSkip struct{ testkit.TB }
-
-// Skipf implements providertest.TB.
-func (t neverSkip) Skipf(format string, args ...any) { t.Fatalf(format, args...) }

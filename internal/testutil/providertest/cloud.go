@@ -17,6 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 	kmsv2 "k8s.io/kms/apis/v2"
 	"k8s.io/kms/pkg/service"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // KeyState is the condition of a key in a Cloud.
@@ -115,11 +117,11 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // Plugin starts a KMS v2 plugin for a key, and returns its location. After any failed request, all
 // plugins of the account report that they are unhealthy.
-func (c *Cloud) Plugin(t TB, key string) string {
+func (c *Cloud) Plugin(t testkit.TB, key string) string {
 	t.Helper()
-	socket := filepath.Join(shortDir(t), key+".sock")
+	socket := filepath.Join(testkit.TempDir(t), key+".sock")
 	l, err := net.Listen("unix", socket)
-	must(t, err)
+	testkit.Check(t, err)
 	server := grpc.NewServer()
 	kmsv2.RegisterKeyManagementServiceServer(server, service.NewGRPCService(socket, time.Minute, cloudPlugin{c, key}))
 	go func() { _ = server.Serve(l) }() // Serve returns when the plugin is stopped.

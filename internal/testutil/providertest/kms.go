@@ -18,12 +18,14 @@ import (
 	"google.golang.org/grpc"
 	kmsv2 "k8s.io/kms/apis/v2"
 	"k8s.io/kms/pkg/service"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // KMS is a Kubernetes KMS v2 plugin that keeps its keys in memory. It decrypts only if it receives
 // the key ID and the annotations that it returned from Encrypt.
 type KMS struct {
-	t      TB
+	t      testkit.TB
 	socket string
 	server *grpc.Server // nil while stopped
 
@@ -46,9 +48,9 @@ type kmsKey struct {
 }
 
 // StartKMS starts a plugin with one key.
-func StartKMS(t TB) *KMS {
+func StartKMS(t testkit.TB) *KMS {
 	t.Helper()
-	k := &KMS{t: t, socket: filepath.Join(shortDir(t), "kms.sock")}
+	k := &KMS{t: t, socket: filepath.Join(testkit.TempDir(t), "kms.sock")}
 	k.annotations = map[string][]byte{"plugin.example.com": {0, 1, 0xff}}
 	for range 2 {
 		k.other, k.keys = k.keys, &kmsKeys{byID: map[string]kmsKey{}, disabled: map[string]bool{}}
@@ -72,7 +74,7 @@ func (k *KMS) Start() {
 		return
 	}
 	l, err := net.Listen("unix", k.socket)
-	must(k.t, err)
+	testkit.Check(k.t, err)
 	l.(*net.UnixListener).SetUnlinkOnClose(false) // a late Close must not remove the socket of the next Start
 	server := grpc.NewServer()
 	kmsv2.RegisterKeyManagementServiceServer(server, service.NewGRPCService(k.socket, time.Minute, kmsService{k}))
@@ -85,7 +87,7 @@ func (k *KMS) Stop() {
 	if k.server != nil {
 		k.server.Stop()
 		k.server = nil
-		must(k.t, os.RemoveAll(k.socket))
+		testkit.Check(k.t, os.RemoveAll(k.socket))
 	}
 }
 
@@ -119,9 +121,9 @@ func (k *KMS) Rotate() {
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // never fails
 	block, err := aes.NewCipher(key)
-	must(k.t, err)
+	testkit.Check(k.t, err)
 	aead, err := cipher.NewGCMWithRandomNonce(block)
-	must(k.t, err)
+	testkit.Check(k.t, err)
 	k.keys.current = fmt.Sprintf("key-%d-%s", len(k.keys.byID)+1, rand.Text()[:8])
 	k.keys.byID[k.keys.current] = kmsKey{aead, maps.Clone(k.annotations)}
 }

@@ -4,6 +4,8 @@ import (
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/sha256"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // UseFixedKey makes the plugin encrypt with a key that is derived from id alone. A plugin in a
@@ -13,9 +15,9 @@ func (k *KMS) UseFixedKey(id string) {
 	defer k.mu.Unlock()
 	key := sha256.Sum256([]byte(id))
 	block, err := aes.NewCipher(key[:])
-	must(k.t, err)
+	testkit.Check(k.t, err)
 	aead, err := cipher.NewGCMWithRandomNonce(block)
-	must(k.t, err)
+	testkit.Check(k.t, err)
 	k.keys.current = id
 	k.keys.byID[id] = kmsKey{AEAD: aead, annotations: map[string][]byte{"plugin.example.com": []byte(id)}}
 }

@@ -3,21 +3,22 @@ package providertest
 import (
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TPM is the TPM 2.0 emulator swtpm. It has the additional methods Stop, Pause and Resume. A
 // restart resets its PCRs, like a reboot.
 type TPM struct {
-	process
-	path, dir string
+	external
 }
 
 // StartTPM starts the swtpm that $SWTPM names, or the swtpm on the PATH.
-func StartTPM(t TB) *TPM {
+func StartTPM(t testkit.TB) *TPM {
 	t.Helper()
-	p := &TPM{process: process{t: t}, path: program(t, "swtpm", "SWTPM"), dir: shortDir(t)}
-	t.Cleanup(p.Stop)
+	p := &TPM{external{t: t, path: program(t, "swtpm", "SWTPM"), dir: testkit.TempDir(t)}}
 	p.Start()
 	return p
 }
@@ -31,17 +32,21 @@ func (p *TPM) Location() string { return "tpm:" + p.Socket() }
 // Start starts the TPM, unless it is running.
 func (p *TPM) Start() {
 	p.t.Helper()
-	if p.cmd != nil {
+	if p.process.Running() {
 		return
 	}
 	state := filepath.Join(p.dir, "state")
-	must(p.t, os.MkdirAll(state, 0o700))
-	must(p.t, os.RemoveAll(p.Socket()))
-	p.start(func() bool {
+	testkit.Check(p.t, os.MkdirAll(state, 0o700))
+	testkit.Check(p.t, os.RemoveAll(p.Socket()))
+	p.process = testkit.Spawn(p.t, exec.Command(p.path, "socket", "--tpm2", "--tpmstate", "dir="+state,
+		"--server", "type=unixio,path="+p.Socket(), "--flags", "not-need-init,startup-clear"))
+	p.process.Eventually("the TPM accepts connections", func() error {
 		c, err := net.Dial("unix", p.Socket())
-		return err == nil && c.Close() == nil
-	}, p.path, "socket", "--tpm2", "--tpmstate", "dir="+state,
-		"--server", "type=unixio,path="+p.Socket(), "--flags", "not-need-init,startup-clear")
+		if err != nil {
+			return err
+		}
+		return c.Close()
+	})
 }
 
 // WrongKey replaces the TPM with a different TPM at the same location. WrongKey(false) brings the
@@ -51,10 +56,10 @@ func (p *TPM) WrongKey(on bool) {
 	p.Stop()
 	state, original := filepath.Join(p.dir, "state"), filepath.Join(p.dir, "original")
 	if on {
-		must(p.t, os.Rename(state, original))
+		testkit.Check(p.t, os.Rename(state, original))
 	} else {
-		must(p.t, os.RemoveAll(state))
-		must(p.t, os.Rename(original, state))
+		testkit.Check(p.t, os.RemoveAll(state))
+		testkit.Check(p.t, os.Rename(original, state))
 	}
 	p.Start()
 }

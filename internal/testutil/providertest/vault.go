@@ -2,22 +2,17 @@ package providertest
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/fips140"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -28,25 +23,26 @@ path "transit/decrypt/holdfast" { capabilities = ["update"] }`
 // Vault is a Vault server with file storage, TLS and the transit key transit/holdfast. It has the
 // additional methods Pause and Resume.
 type Vault struct {
-	process
+	external
 	Address   string // HOST:PORT of the TLS listener
 	TokenFile string // contains a periodic token with VaultPolicy
 	CAFile    string // verifies the TLS listener
 
-	path, dir, plain string
-	root, unsealKey  string
-	backup           any // the original key while WrongKey is in effect
+	plain           string // HOST:PORT of the plaintext listener
+	root, unsealKey string
+	backup          any // the original key while WrongKey is in effect
 }
 
 // StartVault starts, initializes and unseals the Vault that $VAULT names, or the vault on the PATH.
-func StartVault(t TB) *Vault {
+func StartVault(t testkit.TB) *Vault {
 	t.Helper()
-	v := &Vault{process: process{t: t}, path: program(t, "vault", "VAULT"), dir: shortDir(t)}
-	v.Address, v.plain = v.claimAddress(), v.claimAddress()
+	v := &Vault{external: external{t: t, path: program(t, "vault", "VAULT"), dir: testkit.TempDir(t)}}
+	v.Address, v.plain = fmt.Sprint("127.0.0.1:", testkit.FreePort(t)), fmt.Sprint("127.0.0.1:", testkit.FreePort(t))
 	v.TokenFile, v.CAFile = filepath.Join(v.dir, "token"), filepath.Join(v.dir, "ca.pem")
-	keyFile := filepath.Join(v.dir, "key.pem")
-	v.writeCertificate(keyFile)
-	must(t, os.WriteFile(filepath.Join(v.dir, "vault.hcl"), fmt.Appendf(nil, `disable_mlock = true
+	ca := testca.New(t, "vault CA")
+	server := ca.Issue("vault")
+	testkit.Check(t, os.WriteFile(v.CAFile, ca.CertPEM(), 0o600))
+	testkit.Check(t, os.WriteFile(filepath.Join(v.dir, "vault.hcl"), fmt.Appendf(nil, `disable_mlock = true
 storage "file" { path = %q }
 listener "tcp" {
   address = %q
@@ -57,37 +53,13 @@ listener "tcp" {
   address = %q
   tls_disable = true
 }
-`, filepath.Join(v.dir, "data"), v.Address, v.CAFile, keyFile, v.plain), 0o600))
-	t.Cleanup(v.Stop)
+`, filepath.Join(v.dir, "data"), v.Address, server.CertFile(), server.KeyFile(), v.plain), 0o600))
 	v.Start()
 	v.Do("POST", "sys/mounts/transit", map[string]any{"type": "transit"})
 	v.createKey()
 	v.Do("PUT", "sys/policy/holdfast", map[string]any{"policy": VaultPolicy})
 	v.NewToken(map[string]any{"policies": []string{"holdfast"}, "period": "24h"})
 	return v
-}
-
-func (v *Vault) claimAddress() string {
-	port, release, err := testkit.ClaimPort()
-	must(v.t, err)
-	v.t.Cleanup(release)
-	return fmt.Sprintf("127.0.0.1:%d", port)
-}
-
-func (v *Vault) writeCertificate(keyFile string) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(v.t, err)
-	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "vault"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
-	}
-	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	must(v.t, err)
-	der, err := x509.MarshalECPrivateKey(key)
-	must(v.t, err)
-	must(v.t, os.WriteFile(v.CAFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), 0o600))
-	must(v.t, os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}), 0o600))
 }
 
 // Location returns the KEK location. Append further options with "&".
@@ -104,13 +76,14 @@ func (v *Vault) Location() string {
 // Start starts and unseals Vault, unless it is running.
 func (v *Vault) Start() {
 	v.t.Helper()
-	if v.cmd != nil {
+	if v.process.Running() {
 		return
 	}
-	v.start(func() bool {
+	v.process = testkit.Spawn(v.t, exec.Command(v.path, "server", "-config", filepath.Join(v.dir, "vault.hcl")))
+	v.process.Eventually("Vault responds", func() error {
 		_, err := v.request("GET", "sys/seal-status", nil)
-		return err == nil
-	}, v.path, "server", "-config", filepath.Join(v.dir, "vault.hcl"))
+		return err
+	})
 	if v.root == "" {
 		r := v.Do("PUT", "sys/init", map[string]any{"secret_shares": 1, "secret_threshold": 1})
 		v.root, v.unsealKey = r["root_token"].(string), r["keys"].([]any)[0].(string)
@@ -121,10 +94,10 @@ func (v *Vault) Start() {
 // Stop stops Vault. It seals Vault first, which waits for requests in progress, because the file
 // storage loses an entry if Vault is killed during a write such as the renewal of a token.
 func (v *Vault) Stop() {
-	if v.cmd != nil && suspend(v.cmd.Process, false) == nil {
+	if v.process.Running() && suspend(v.process.Cmd.Process, false) == nil {
 		_, _ = v.request("PUT", "sys/seal", nil) // It fails if Vault is already sealed.
 	}
-	v.process.Stop()
+	v.process.Kill()
 }
 
 // Seal seals the running Vault.
@@ -134,9 +107,9 @@ func (v *Vault) Seal() { v.Do("PUT", "sys/seal", nil) }
 func (v *Vault) Unseal() {
 	v.t.Helper()
 	v.Do("PUT", "sys/unseal", map[string]any{"key": v.unsealKey})
-	v.until(func() bool {
+	v.process.Eventually("Vault is unsealed", func() error {
 		_, err := v.request("GET", "sys/mounts", nil)
-		return err == nil
+		return err
 	})
 }
 
@@ -144,8 +117,8 @@ func (v *Vault) Unseal() {
 func (v *Vault) NewToken(parameters map[string]any) string {
 	v.t.Helper()
 	token := v.Do("POST", "auth/token/create", parameters)["auth"].(map[string]any)["client_token"].(string)
-	must(v.t, os.WriteFile(v.TokenFile+".new", []byte(token+"\n"), 0o600))
-	must(v.t, os.Rename(v.TokenFile+".new", v.TokenFile))
+	testkit.Check(v.t, os.WriteFile(v.TokenFile+".new", []byte(token+"\n"), 0o600))
+	testkit.Check(v.t, os.Rename(v.TokenFile+".new", v.TokenFile))
 	return token
 }
 
@@ -182,7 +155,7 @@ func (v *Vault) WrongKey(on bool) {
 func (v *Vault) Do(method, path string, body map[string]any) map[string]any {
 	v.t.Helper()
 	r, err := v.request(method, path, body)
-	must(v.t, err)
+	testkit.Check(v.t, err)
 	return r
 }
 
