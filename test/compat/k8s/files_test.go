@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -13,6 +14,7 @@ import (
 	"k8s.io/apiserver/pkg/storage/value"
 
 	"holdfast.dev/holdfast/internal/store/k8sencrypt"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // written is a file as the documentation has it, with a name for its key and a secret.
@@ -86,8 +88,14 @@ func TestFiles(t *testing.T) {
 				t.Errorf("kube-apiserver does not read %.40q: %v", stored, err)
 			}
 			again, err := k8sencrypt.Parse(ours.Canonical())
-			if err != nil || string(again.Canonical()) != string(ours.Canonical()) || len(again.Warnings()) != len(ours.Warnings()) {
-				t.Errorf("the canonical form says something else: %v", err)
+			testkit.Check(t, err)
+			if got, want := string(again.Canonical()), string(ours.Canonical()); got != want {
+				t.Errorf("the canonical form is read as %s, want %s", got, want)
+			}
+			// The canonical form has only one document.
+			want := slices.DeleteFunc(ours.Warnings(), func(w string) bool { return strings.Contains(w, "only the first YAML document") })
+			if got := again.Warnings(); !slices.Equal(got, want) {
+				t.Errorf("the canonical form has the warnings %q, want %q", got, want)
 			}
 		})
 	}
