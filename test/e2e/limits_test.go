@@ -26,17 +26,17 @@ func (c *testCluster) sender(member int) *clientv3.Client {
 // TestEtcdRequestsUpToTheLimitReachAllMembers checks that requests up to --max-request-bytes reach every member, even if the others have other limits, and that larger ones
 // are refused with etcd's error while other writes continue.
 func TestEtcdRequestsUpToTheLimitReachAllMembers(t *testing.T) {
-	// Not parallel: a leader that is short of CPU time misses heartbeats during a large request.
-	large := 100 << 20
-	if testing.Short() {
-		large = 10 << 20
+	large, election := 100<<20, "1000"
+	if testing.Short() { // Other suites compete for the CPU, so a large request can delay heartbeats.
+		t.Parallel()
+		large, election = 10<<20, "5000"
 	}
 	for _, x := range []struct {
 		name   string
 		limits [3]int // 0: the default
 	}{{"default", [3]int{}}, {"large", [3]int{large, large, large}}, {"different", [3]int{large, 0, 0}}} {
 		t.Run(x.name, func(t *testing.T) {
-			c := withClients(t, clustertest.New(t, clustertest.Etcd, 3, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(8<<30))))
+			c := withClients(t, clustertest.New(t, clustertest.Etcd, 3, clustertest.Flags("--quota-backend-bytes", strconv.Itoa(8<<30), "--election-timeout", election)))
 			for i, limit := range x.limits {
 				if m := c.Members[i]; limit != 0 {
 					m.Flags = append(m.Flags, "--max-request-bytes", strconv.Itoa(limit))
