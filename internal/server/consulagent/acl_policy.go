@@ -109,11 +109,13 @@ func (a *Agent) learnPolicy(s access.ACLSettings) {
 	}
 }
 
-// learnMode records the mode that another server has reported.
+// learnMode records the mode that another server has reported. That report never weakens a
+// server's policy, because the other server may be one that has not enabled ACLs yet. followPolicy
+// weakens it once this server can read the cluster's state.
 func (a *Agent) learnMode(mode policy.ACLMode) {
 	s := access.ACLSettings{Mode: mode}
 	if a.config.Consul.Server {
-		s = s.Stricter(a.configuredPolicy())
+		s = s.Stricter(a.configuredPolicy()).Stricter(*a.acl.learned.Load())
 	}
 	if a.ctx.Err() == nil {
 		a.learnPolicy(s)
