@@ -103,6 +103,9 @@ func TestCheckNames(t *testing.T) {
 // flags and arguments of all examples are valid.
 func TestExamples(t *testing.T) {
 	t.Parallel()
+	// Parsing changes a command's flags, so the nth example of each command uses the nth tree.
+	var trees []*cobra.Command
+	uses := map[*cobra.Command]int{}
 	for _, cmd := range allCommands(newRoot("")) {
 		checkWidth(t, "examples of "+cmd.CommandPath(), cmd.Example)
 		if cmd.Name() != "completion" && strings.Contains(cmd.Long, "\n  holdfast ") {
@@ -110,7 +113,12 @@ func TestExamples(t *testing.T) {
 		}
 		shown := false
 		for _, args := range commandLines(cmd.Example) {
-			root := newRoot("") // parsing changes the flags
+			target, _ := resolve(cmd.Root(), args)
+			if uses[target] == len(trees) {
+				trees = append(trees, newRoot(""))
+			}
+			root := trees[uses[target]]
+			uses[target]++
 			used, rest := resolve(root, args)
 			shown = shown || strings.HasPrefix(used.CommandPath()+" ", cmd.CommandPath()+" ")
 			err := checkNames(root, args)

@@ -1,16 +1,18 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
@@ -25,11 +27,30 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"holdfast": command, "etcd": command, "etcdctl": command})
 }
 
+// isQuickScript reports whether a script starts few enough processes for `make test`.
+func isQuickScript(file string) bool {
+	quick := []string{"backup", "context", "demo", "etcd", "etcdflags", "input", "member", "names", "server", "ui", "usage"}
+	return slices.Contains(quick, strings.TrimSuffix(filepath.Base(file), ".txt"))
+}
+
 func TestScripts(t *testing.T) {
 	t.Parallel()
+	runScripts(t, true)
+}
+
+func TestScriptsSlow(t *testing.T) {
+	testkit.Slow(t)
+	t.Parallel()
+	runScripts(t, false)
+}
+
+func runScripts(t *testing.T, quick bool) {
+	files, err := filepath.Glob(filepath.Join("testdata", "*.txt"))
+	testkit.Check(t, err)
 	testscript.Run(t, testscript.Params{
-		Dir: "testdata",
+		Files: slices.DeleteFunc(files, func(file string) bool { return isQuickScript(file) != quick }),
 		Setup: func(env *testscript.Env) error {
+			env.Setenv("GOGC", "400") // most commands then exit before their first garbage collection
 			env.Setenv("HOME", env.WorkDir+"/home")
 			env.Setenv("XDG_CONFIG_HOME", env.WorkDir+"/home/config")
 			for i := range 9 {
@@ -77,13 +98,13 @@ func completes(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: completes PATTERN WORD...")
 	}
 	want := regexp.MustCompile("(?m)" + args[0])
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); {
+	ts.Check(testkit.PollSlowly(context.Background(), testkit.Patience, func() error {
 		ts.Check(ts.Exec("holdfast", append([]string{"__complete"}, args[1:]...)...))
-		if want.MatchString(ts.ReadFile("stdout")) {
-			return
+		if !want.MatchString(ts.ReadFile("stdout")) {
+			return fmt.Errorf("%q: no completion matches %s", args[1:], args[0])
 		}
-	}
-	ts.Fatalf("%q: no completion matches %s", args[1:], args[0])
+		return nil
+	}))
 }
 
 // printsJSON runs holdfast with -o json and requires that it prints one JSON value: json WORD...
@@ -114,21 +135,13 @@ func waitLog(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: waitlog FILE TEXT")
 	}
-	deadline := time.NewTimer(30 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	ts.Check(testkit.Poll(context.Background(), testkit.Patience, func() error {
 		data, err := os.ReadFile(ts.MkAbs(args[0]))
-		if err == nil && strings.Contains(string(data), args[1]) {
-			return
+		if err == nil && !strings.Contains(string(data), args[1]) {
+			return fmt.Errorf("want %q in %s, got:\n%s", args[1], args[0], data)
 		}
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			ts.Fatalf("%s does not hold %q (%v):\n%s", args[0], args[1], err, data)
-		}
-	}
+		return err
+	}))
 }
 
 // brokenOutput is an output that cannot be written.

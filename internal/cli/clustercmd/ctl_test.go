@@ -1,10 +1,6 @@
 package clustercmd
 
 import (
-	"crypto/rand"
-	"crypto/x509"
-	"encoding/pem"
-	"math/big"
 	"net"
 	"net/http"
 	"slices"
@@ -14,8 +10,8 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/contexts"
-	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -58,21 +54,8 @@ func TestForeignEndpoint(t *testing.T) {
 // saveContext writes a context with a certificate of a throw-away authority.
 func saveContext(t *testing.T, dir, endpoint string) {
 	t.Helper()
-	key, err := certs.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, err := certs.EncodeKey(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	if err := contexts.Save(dir, contexts.Context{Name: "aa", Endpoints: []string{endpoint}}, contexts.Credentials{CA: cert, Cert: cert, Key: text}); err != nil {
+	ca := testca.New(t, "context")
+	if err := contexts.Save(dir, contexts.Context{Name: "aa", Endpoints: []string{endpoint}}, contexts.Credentials{CA: ca.CertPEM(), Cert: ca.CertPEM(), Key: ca.KeyPEM()}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -3,8 +3,6 @@ package clustercmd
 import (
 	"context"
 	"fmt"
-	"log/slog"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -13,8 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/server/node"
-	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 )
 
 // TestServerFlags: each flag of `holdfast server` reaches the configuration.
@@ -57,15 +54,12 @@ func TestServerFlags(t *testing.T) {
 // TestStopDuringTheStart: SIGTERM is no failure, also while a member still looks for its cluster.
 func TestStopDuringTheStart(t *testing.T) {
 	t.Parallel()
-	url := func() string { return fmt.Sprintf("http://127.0.0.1:%d", testkit.FreePort(t)) }
-	c, log := config.Etcd(), &testkit.Log{}
-	c.DataDir, c.Listen.Client, c.Listen.Peer = filepath.Join(t.TempDir(), "data"), config.MustURLs(url()), config.MustURLs(url())
-	c.Advertise.Client, c.Advertise.Peer = c.Listen.Client, c.Listen.Peer
-	c.Bootstrap.State, c.Bootstrap.InitialCluster = "existing", c.Name+"="+c.Listen.Peer.String()+",other="+url()
+	m := inprocess.NewEtcd(t, 2)[0]
+	m.Config.Bootstrap.State = "existing"
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
-	if err := serve(ctx, c, node.System(slog.New(slog.NewTextHandler(log, nil)))); err != nil || !strings.Contains(log.String(), "stopped during startup") {
-		t.Errorf("%v\n%s", err, log)
+	if err := serve(ctx, m.Config, m.Env); err != nil || !m.Log.Contains("stopped during startup") {
+		t.Errorf("got error %v, want none and a log entry about the stop", err)
 	}
 }
 

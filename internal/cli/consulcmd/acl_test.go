@@ -3,7 +3,6 @@
 package consulcmd
 
 import (
-	"context"
 	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/sha256"
@@ -13,7 +12,6 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -22,11 +20,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/consul/consulconf"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/consulagent"
-	"holdfast.dev/holdfast/internal/server/node"
-	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 )
 
 func tempFile(t *testing.T, content string) string {
@@ -79,29 +74,6 @@ func TestACLOutputIsEscaped(t *testing.T) {
 	}
 }
 
-// startACLAgent starts a server that denies by default, and returns its data directory.
-func startACLAgent(t *testing.T) (scriptAgent, string) {
-	t.Helper()
-	port, dir := testkit.FreePort(t), filepath.Join(t.TempDir(), "d")
-	r, err := consulconf.Parse([]string{"-server", "-bootstrap", "-node=n1", "-bind=127.0.0.1", "-dns-port=-1", "-data-dir", dir,
-		"-hcl", `acl { enabled = true, default_policy = "deny" }`,
-		"-hcl", fmt.Sprintf("ports { http = %d, serf_lan = %d, server = %d }", port, testkit.FreePort(t), testkit.FreePort(t))}, consulconf.System())
-	if err != nil {
-		t.Fatal(err)
-	}
-	a, err := consulagent.Start(t.Context(), r.Config, node.System(slog.New(slog.DiscardHandler)), consulagent.Hooks{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := a.Stop(context.Background(), false); err != nil {
-			t.Error(err)
-		}
-	})
-	<-a.Ready()
-	return scriptAgent(fmt.Sprintf("127.0.0.1:%d", port)), dir
-}
-
 // signedJWT returns a JWT with the claim app, and the configuration of an auth method that accepts it.
 func signedJWT(t *testing.T, app string) (jwt, config string) {
 	key, err := certs.GenerateKey(rand.Reader)
@@ -123,7 +95,9 @@ func signedJWT(t *testing.T, app string) (jwt, config string) {
 
 func TestACLCommands(t *testing.T) {
 	t.Parallel()
-	a, dataDir := startACLAgent(t)
+	server := inprocess.NewConsulHCL(t, "n1", `server = true, bootstrap = true, acl { enabled = true, default_policy = "deny" }`)
+	inprocess.Start(server)
+	a, dataDir := scriptAgent(server.ConsulAddress()), server.Config.DataDir
 	const root, accessor, secret = "7c1f0a52-3b6e-4d0c-9d55-0a6d1f3c2b11", "abcdef01-0000-4000-8000-000000000001", "abcdef01-0000-4000-8000-000000000002"
 	jwt, config := signedJWT(t, "web")
 	dir := t.TempDir()

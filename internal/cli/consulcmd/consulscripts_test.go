@@ -3,12 +3,9 @@
 package consulcmd
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -21,9 +18,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/consul/consulconf"
-	"holdfast.dev/holdfast/internal/server/consulagent"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -32,22 +27,9 @@ type scriptAgent string
 
 func startScriptAgent(t *testing.T) scriptAgent {
 	t.Helper()
-	port := testkit.FreePort(t)
-	r, err := consulconf.Parse([]string{"-server", "-bootstrap", "-node=n1", "-bind=127.0.0.1", "-dns-port=-1", "-node-meta=rack:a", "-data-dir", filepath.Join(t.TempDir(), "d"),
-		"-hcl", fmt.Sprintf("ports { http = %d, serf_lan = %d, server = %d }", port, testkit.FreePort(t), testkit.FreePort(t))}, consulconf.System())
-	if err != nil {
-		t.Fatal(err)
-	}
-	a, err := consulagent.Start(t.Context(), r.Config, node.System(slog.New(slog.DiscardHandler)), consulagent.Hooks{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := a.Stop(context.Background(), false); err != nil {
-			t.Error(err)
-		}
-	})
-	at := scriptAgent(fmt.Sprintf("127.0.0.1:%d", port))
+	server := inprocess.NewConsulHCL(t, "n1", `server = true, bootstrap = true, node_meta { rack = "a" }`)
+	inprocess.Start(server)
+	at := scriptAgent(server.ConsulAddress())
 	// A session needs the node's serfHealth, which the leader writes some time after the start.
 	at.expect(t, "watch|-type=checks|grep -q serfHealth && exit 7; true", 1, "exit status 7")
 	return at
@@ -67,23 +49,11 @@ func (a scriptAgent) run(line string, in io.Reader, out io.Writer) (code int) {
 	return 1
 }
 
-// syncBuffer collects the output of a command and of its child.
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *syncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
 func (a scriptAgent) expect(t *testing.T, line string, code int, pattern string) {
 	t.Helper()
-	var out syncBuffer
-	if got := a.run(line, strings.NewReader("input"), &out); got != code || !regexp.MustCompile(pattern).Match(out.b.Bytes()) {
-		t.Errorf("%s: exit code %d, want %d and %q:\n%s", line, got, code, pattern, &out.b)
+	var out testkit.Log
+	if got := a.run(line, strings.NewReader("input"), &out); got != code || !regexp.MustCompile(pattern).MatchString(out.String()) {
+		t.Errorf("%s: exit code %d, want %d and %q:\n%s", line, got, code, pattern, &out)
 	}
 }
 

@@ -50,7 +50,7 @@ func capturePackets(t *testing.T, hosts []*tlsHost, gossipKey *string) (seen pac
 	var ports []string
 	gossip := map[uint16]bool{}
 	for _, h := range hosts {
-		ports, gossip[uint16(h.gossip)] = append(ports, fmt.Sprintf("port %d or port %d", h.gossip, h.rpc)), true
+		ports, gossip[uint16(h.Config.Consul.GossipPort)] = append(ports, fmt.Sprintf("port %d or port %d", h.Config.Consul.GossipPort, h.Config.Consul.RPCPort)), true
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	var problems testkit.Log
@@ -67,7 +67,7 @@ func capturePackets(t *testing.T, hosts []*tlsHost, gossipKey *string) (seen pac
 	defer cancel()
 	go func() { // a join causes gossip over TCP, which is otherwise rare
 		for n := 0; wait.For(ctx, 200*time.Millisecond); n++ {
-			_, _, _ = hosts[n%len(hosts)].request(ctx, "PUT", fmt.Sprintf("agent/join/127.0.0.1:%d", hosts[(n+1)%len(hosts)].gossip), "")
+			_, _, _ = hosts[n%len(hosts)].request(ctx, "PUT", fmt.Sprintf("agent/join/127.0.0.1:%d", hosts[(n+1)%len(hosts)].Config.Consul.GossipPort), "")
 		}
 	}()
 	read := func(n uint32) []byte {

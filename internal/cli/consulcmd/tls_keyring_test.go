@@ -5,8 +5,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const firstGossipKey, nextGossipKey = "X4SYOinf2pTAcAHRhpj7dA==", "bmV4dCBnb3NzaXAga2V5IQ=="
@@ -14,15 +12,15 @@ const firstGossipKey, nextGossipKey = "X4SYOinf2pTAcAHRhpj7dA==", "bmV4dCBnb3Nza
 func (h *tlsHost) expectKeyring(flag string, fails bool, pattern string) {
 	h.t.Helper()
 	var out strings.Builder
-	err := consulKeyring([]string{fmt.Sprintf("-http-addr=127.0.0.1:%d", h.http), "-token=" + h.token, flag}, streams{nil, &out, &out})
+	err := consulKeyring([]string{"-http-addr=" + h.ConsulAddress(), "-token=" + h.token, flag}, streams{nil, &out, &out})
 	if (err != nil) != fails || !regexp.MustCompile(pattern).MatchString(out.String()+fmt.Sprint(err)) {
-		h.t.Fatalf("consul keyring %s on %s: %v, want %s\n%s", flag, h.name, err, pattern, &out)
+		h.t.Fatalf("consul keyring %s on %s: %v, want %s\n%s", flag, h.Config.Name, err, pattern, &out)
 	}
 }
 
 func (h *tlsHost) awaitReplicatedKeyring() {
 	h.t.Helper()
-	testkit.Until(h.t, "the keyring is replicated", func() bool { return strings.Contains(h.log.String(), "keyring is now replicated") })
+	h.AwaitLog("keyring is now replicated")
 }
 
 // TestKeyringExcludesRevokedHost rotates the key of a migrated cluster while a revoked agent runs
@@ -43,20 +41,18 @@ func TestKeyringExcludesRevokedHost(t *testing.T) {
 	roots := writeTemp(t, "ca.pem", []byte(s1.expectTLS("host roots", "", "", false, "BEGIN CERTIFICATE")))
 	newcomer := startTLSHost(t, "newcomer", s1, encrypt+fmt.Sprintf("ca_file=%q\nverify_server_hostname=true\nauto_encrypt { tls=true }", roots))
 	newcomer.works()
-	if err := off.agent.Stop(t.Context(), true); err != nil {
-		t.Fatal(err)
-	}
+	off.Leave()
 	newcomer.expectKeyring("-use="+nextGossipKey, true, "not in the keyring")
 	newcomer.expectKeyring("-install="+nextGossipKey, false, `\.\.\.\nWARNING: node "newcomer": it enrolled after a revocation.*\n<nil>`)
 	newcomer.expectKeyring("-remove="+firstGossipKey, true, "primary key")
 	newcomer.expectKeyring("-use="+nextGossipKey, false, "")
 	newcomer.expectKeyring("-remove="+firstGossipKey, false, "")
 
-	if _, _, err := revoked.request(t.Context(), "PUT", fmt.Sprintf("agent/join/127.0.0.1:%d", s1.gossip), ""); err == nil {
+	if _, _, err := revoked.request(t.Context(), "PUT", fmt.Sprintf("agent/join/127.0.0.1:%d", s1.Config.Consul.GossipPort), ""); err == nil {
 		t.Error("the revoked agent can still join")
 	}
-	testkit.Until(t, "the server rejects the revoked agent's gossip", func() bool { return strings.Contains(s1.log.String(), "no installed keys") })
-	off.start()
+	s1.AwaitLog("no installed keys")
+	off.Launch()
 	off.works()
 	off.expectKeyring("-list", false, `:\n  `+nextGossipKey+` \[3/3\]\n<nil>`)
 }

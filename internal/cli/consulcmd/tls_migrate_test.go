@@ -2,15 +2,11 @@ package consulcmd
 
 import (
 	"context"
-	"crypto/rand"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
-	"math/big"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -23,65 +19,32 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/agenttls"
-	"holdfast.dev/holdfast/internal/consul/consulconf"
-	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/consulagent"
-	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // tlsHost is an agent that always starts with the same configuration.
 type tlsHost struct {
-	t                 *testing.T
-	name, dir, config string
-	token             string
-	http, gossip, rpc int
-	log               *testkit.Log
-	agent             *consulagent.Agent
+	*inprocess.Member
+	t     *testing.T
+	token string
 }
 
 // startTLSHost starts an agent that joins first, which may be nil.
 func startTLSHost(t *testing.T, name string, first *tlsHost, config string) *tlsHost {
 	t.Helper()
-	h := &tlsHost{t: t, name: name, dir: filepath.Join(t.TempDir(), name), http: testkit.FreePort(t), gossip: testkit.FreePort(t), rpc: testkit.FreePort(t), log: &testkit.Log{}}
-	h.config = fmt.Sprintf("node_name=%q\ndata_dir=%q\nbind_addr=\"127.0.0.1\"\nretry_interval=\"100ms\"\nports { http=%d, serf_lan=%d, server=%d, dns=-1 }\n%s\n", name, h.dir, h.http, h.gossip, h.rpc, config)
+	h := &tlsHost{Member: inprocess.NewConsulHCL(t, name, config), t: t}
 	if first != nil {
-		h.config += fmt.Sprintf("retry_join=[\"127.0.0.1:%d\"]\n", first.gossip)
+		h.HCL += fmt.Sprintf("retry_join=[%q]\n", first.Config.Consul.Gossip)
 		h.token = first.token
 	}
-	h.start()
-	t.Cleanup(func() {
-		if h.stop(); t.Failed() {
-			t.Logf("log of %s:\n%s", name, h.log)
-		}
-	})
+	h.Launch()
 	return h
 }
 
-func (h *tlsHost) start() {
-	h.t.Helper()
-	parsed, err := consulconf.Parse([]string{"-hcl", h.config}, consulconf.System())
-	if err != nil {
-		h.t.Fatal(err)
-	}
-	env := node.System(slog.New(slog.NewTextHandler(h.log, nil)))
-	env.UserConfigDir = ""
-	if h.agent, err = consulagent.Start(context.Background(), parsed.Config, env, consulagent.Hooks{}); err != nil {
-		h.t.Fatal(err)
-	}
-}
-
-func (h *tlsHost) stop() {
-	if h.agent != nil {
-		if err := h.agent.Stop(context.Background(), false); err != nil {
-			h.t.Errorf("stopping %s: %v", h.name, err)
-		}
-		h.agent = nil
-	}
-}
-
 func (h *tlsHost) request(ctx context.Context, method, path, body string) (answer, index string, err error) {
-	r, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://127.0.0.1:%d/v1/%s", h.http, path), strings.NewReader(body))
+	r, err := http.NewRequestWithContext(ctx, method, "http://"+h.ConsulAddress()+"/v1/"+path, strings.NewReader(body))
 	if err != nil {
 		return "", "", err
 	}
@@ -95,7 +58,7 @@ func (h *tlsHost) request(ctx context.Context, method, path, body string) (answe
 	defer response.Body.Close()
 	data, err := io.ReadAll(response.Body)
 	if err == nil && response.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s %s on %s: %s: %s", method, path, h.name, response.Status, data)
+		err = fmt.Errorf("%s %s on %s: %s: %s", method, path, h.Config.Name, response.Status, data)
 	}
 	return string(data), response.Header.Get("X-Consul-Index"), err
 }
@@ -105,7 +68,7 @@ func (h *tlsHost) until(method, path, body, pattern string) string {
 	h.t.Helper()
 	var found []string
 	re := regexp.MustCompile(pattern)
-	testkit.Until(h.t, fmt.Sprintf("%s %s on %s matches %s", method, path, h.name, pattern), func() bool {
+	testkit.Until(h.t, fmt.Sprintf("%s %s on %s matches %s", method, path, h.Config.Name, pattern), func() bool {
 		answer, _, err := h.request(h.t.Context(), method, path, body)
 		found = re.FindStringSubmatch(answer)
 		return err == nil && found != nil
@@ -117,14 +80,14 @@ func (h *tlsHost) until(method, path, body, pattern string) string {
 // works waits until a write through the agent succeeds and the catalog has its node.
 func (h *tlsHost) works() {
 	h.t.Helper()
-	h.until("PUT", "kv/works", h.name, "true")
-	h.until("GET", "health/node/"+h.name, "", `"Status":\s*"passing"`)
+	h.until("PUT", "kv/works", h.Config.Name, "true")
+	h.until("GET", "health/node/"+h.Config.Name, "", `"Status":\s*"passing"`)
 }
 
 // tls runs `consul tls` against the agent.
 func (h *tlsHost) tls(command, flags, input string) (string, error) {
 	var out strings.Builder
-	args := append(strings.Fields(command), fmt.Sprintf("-http-addr=127.0.0.1:%d", h.http), "-token="+h.token)
+	args := append(strings.Fields(command), "-http-addr="+h.ConsulAddress(), "-token="+h.token)
 	err := consulTLS(append(args, strings.Fields(flags)...), streams{strings.NewReader(input), &out, &out})
 	return out.String(), err
 }
@@ -178,12 +141,12 @@ func applyLoad(t *testing.T, hosts []*tlsHost, pause time.Duration) (stop func()
 		index := h.until("GET", "kv/works", "", `"ModifyIndex":\s*(\d+)`)
 		repeat(func(n int) error {
 			value := fmt.Sprint(loadMarker, n)
-			if _, _, err := h.request(ctx, "PUT", "kv/load/"+h.name, value); err != nil {
+			if _, _, err := h.request(ctx, "PUT", "kv/load/"+h.Config.Name, value); err != nil {
 				return err
 			}
-			got, _, err := h.request(ctx, "GET", "kv/load/"+h.name+"?raw&consistent", "")
+			got, _, err := h.request(ctx, "GET", "kv/load/"+h.Config.Name+"?raw&consistent", "")
 			if err == nil && got != value {
-				err = fmt.Errorf("%s read %q after writing %q", h.name, got, value)
+				err = fmt.Errorf("%s read %q after writing %q", h.Config.Name, got, value)
 			}
 			return err
 		})
@@ -208,6 +171,7 @@ func applyLoad(t *testing.T, hosts []*tlsHost, pause time.Duration) (stop func()
 // TestMigrateUnderLoad moves three servers and two client agents to TLS and back. With
 // HOLDFAST_CAPTURE set, it raises the load and also inspects the packets.
 func TestMigrateUnderLoad(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	const server = "server=true\nbootstrap_expect=3"
 	s1 := startTLSHost(t, "s1", nil, server)
@@ -217,6 +181,7 @@ func TestMigrateUnderLoad(t *testing.T) {
 			f(h)
 		}
 	}
+	inprocess.Settle(hosts[:3]...)
 	each((*tlsHost).works)
 	capturing, pause := os.Getenv("HOLDFAST_CAPTURE") != "", 50*time.Millisecond
 	if capturing {
@@ -243,21 +208,22 @@ func TestMigrateUnderLoad(t *testing.T) {
 	}
 	stop()
 
-	each((*tlsHost).stop)
-	each((*tlsHost).start)
+	each((*tlsHost).Stop)
+	each((*tlsHost).Launch)
 	each(func(h *tlsHost) {
 		self := h.until("GET", "agent/self", "", `(?s).*`)
 		if !strings.Contains(self, `"EncryptedRPC":true`) || !strings.Contains(self, `"EncryptedGossip":true`) || strings.Contains(self, "peer side") || strings.Contains(self, "tls migrate") {
-			t.Errorf("%s after a restart: %s", h.name, self)
+			t.Errorf("%s after a restart: %s", h.Config.Name, self)
 		}
 	})
+	inprocess.Settle(hosts[:3]...)
 	each((*tlsHost).works)
 
 	applyLoad(t, hosts, pause)
 	s1.expectTLS("migrate back", "-timeout=1s", "", true, "did not reach")
 	each(func(h *tlsHost) {
 		h.until("GET", "agent/self", "", `"EncryptedRPC":true`)
-		if err := os.WriteFile(filepath.Join(h.dir, agenttls.UnlockFile), nil, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(h.Config.DataDir, agenttls.UnlockFile), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -276,12 +242,12 @@ func TestJoinAfterMigration(t *testing.T) {
 	c1, s2 := startTLSHost(t, "c1", s1, config), startTLSHost(t, "s2", s1, config+"server=true")
 	c1.works()
 	key := s1.until("GET", "operator/tls", "", `"Pending":{"Key":"(\w+)","From":"[^"]+","Server":true`)
-	if peers, _, err := s1.request(t.Context(), "GET", "operator/raft/configuration", ""); err != nil || strings.Contains(peers, fmt.Sprintf(`:%d"`, s2.rpc)) || !strings.Contains(s2.log.String(), key) {
+	if peers, _, err := s1.request(t.Context(), "GET", "operator/raft/configuration", ""); err != nil || strings.Contains(peers, fmt.Sprintf(`:%d"`, s2.Config.Consul.RPCPort)) || !s2.Log.Contains(key) {
 		t.Fatalf("before the approval: %s, %v", peers, err)
 	}
 	s1.expectTLS("host approve", "s2 "+strings.Repeat("0", 32), "", true, "no such key")
 	s1.expectTLS("host approve", "s2 "+key, "", false, "Approved")
-	s1.until("GET", "operator/raft/configuration", "", `"Node":"s2"[^}]*"Voter":true`)
+	inprocess.Settle(s1, s2)
 	s2.works()
 	if all := s1.expectTLS("host roots", "", "", false, ""); s1.activeRoot() != all || s2.activeRoot() != all {
 		t.Error("the active root lacks the CA of a server")
@@ -292,23 +258,12 @@ func TestJoinAfterMigration(t *testing.T) {
 // TestAutoEncrypt enrolls a client agent with a server that has certificate files and ACLs.
 func TestAutoEncrypt(t *testing.T) {
 	t.Parallel()
-	key, err := certs.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	own := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "server"}, NotAfter: time.Now().Add(time.Hour), DNSNames: []string{"server.dc1.consul"}, IsCA: true, BasicConstraintsValid: true,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, own, own, key.Public(), key)
-	keyPEM, err2 := certs.EncodeKey(key)
-	if err := errors.Join(err, err2); err != nil {
-		t.Fatal(err)
-	}
+	own := testca.New(t, "server", func(c *x509.Certificate) { c.DNSNames, c.KeyUsage = []string{"server.dc1.consul"}, 0 })
 	const root = "0b6f7c1e-53a4-4f0b-9a52-6d1c0e7f3a11"
-	cert := writeTemp(t, "cert.pem", certs.EncodeCertificates(&x509.Certificate{Raw: der}))
+	cert := own.CertFile()
 	common := fmt.Sprintf("encrypt=\"X4SYOinf2pTAcAHRhpj7dA==\"\nca_file=%q\nverify_outgoing=true\nverify_server_hostname=true\n", cert)
 	s1 := startTLSHost(t, "s1", nil, common+fmt.Sprintf("server=true\nbootstrap=true\nverify_incoming=true\ncert_file=%q\nkey_file=%q\nauto_encrypt { allow_tls=true }\n"+
-		"acl { enabled=true, default_policy=\"deny\", tokens { initial_management=%q } }", cert, writeTemp(t, "key.pem", keyPEM), root))
+		"acl { enabled=true, default_policy=\"deny\", tokens { initial_management=%q } }", cert, own.KeyFile(), root))
 	s1.expectTLS("host list", "", "", true, "403")
 	s1.expectTLS("host revoke", "s1", "", true, "403")
 	s1.token = root
@@ -320,10 +275,10 @@ func TestAutoEncrypt(t *testing.T) {
 	https, right := testkit.FreePort(t), tokenOf("c1")
 	client := common + fmt.Sprintf("ports { https=%d }\nauto_encrypt { tls=true, dns_san=[\"web.example.com\"] }\nacl { enabled=true, tokens { agent=%q } }", https, tokenOf("another"))
 	c1 := startTLSHost(t, "c1", s1, client)
-	testkit.Until(t, "the token of another node is refused", func() bool { return strings.Contains(c1.log.String(), "node:write") })
-	c1.stop()
-	c1.config = regexp.MustCompile(`agent="[^"]+"`).ReplaceAllString(c1.config, fmt.Sprintf("agent=%q", right))
-	c1.start()
+	c1.AwaitLog("node:write")
+	c1.Stop()
+	c1.HCL = regexp.MustCompile(`agent="[^"]+"`).ReplaceAllString(c1.HCL, fmt.Sprintf("agent=%q", right))
+	c1.Launch()
 	c1.works()
 
 	roots := writeTemp(t, "roots.pem", []byte(s1.activeRoot()))
@@ -338,7 +293,7 @@ func TestAutoEncrypt(t *testing.T) {
 
 	deleteToken := func(accessor string) string {
 		var out strings.Builder
-		if err := aclTokens.remove([]string{fmt.Sprintf("-http-addr=127.0.0.1:%d", c1.http), "-token=" + root, "-accessor-id=" + accessor}, streams{nil, &out, &out}); err != nil {
+		if err := aclTokens.remove([]string{"-http-addr=" + c1.ConsulAddress(), "-token=" + root, "-accessor-id=" + accessor}, streams{nil, &out, &out}); err != nil {
 			t.Fatal(err)
 		}
 		return out.String()
@@ -374,7 +329,7 @@ func TestAutoEncrypt(t *testing.T) {
 	s1.expectTLS("host approve", "c1 "+pending, "", false, "Approved")
 	c1.works()
 	c1.until("GET", "operator/keyring", "", `"PrimaryKeys":{"`+nextGossipKey+`":2}`)
-	if logs := s1.log.String() + c1.log.String(); strings.Contains(logs, right) {
+	if logs := s1.History.String() + c1.History.String(); strings.Contains(logs, right) {
 		t.Error("a log contains the agent's token")
 	}
 }

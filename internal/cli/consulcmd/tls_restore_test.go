@@ -2,14 +2,12 @@ package consulcmd
 
 import (
 	"fmt"
-	"log/slog"
 	"os"
 	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
-	"holdfast.dev/holdfast/internal/consul/consulconf"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -28,26 +26,22 @@ func TestRestoredServerRequiresTLS(t *testing.T) {
 	s1.expectTLS("migrate", "-yes", "", false, "reached the stage complete")
 	s1.awaitReplicatedKeyring() // the restored server gets this key from the backup
 	gossip := s1.until("GET", "operator/keyring", "", `"Keys":\s*{\s*"([^"]+)"`)
-	admin := &consulClient{address: fmt.Sprintf("http://127.0.0.1:%d", s1.http)}
+	admin := &consulClient{address: "http://" + s1.ConsulAddress()}
 	recovery, err := callJSON[struct{ Code string }](admin, "POST", "/holdfast/v1/backup/recovery", nil, []byte("{}"))
 	check(err)
 	backup, err := admin.call("GET", "/holdfast/v1/backup", nil, nil)
 	check(err)
-	s1.stop()
-	check(os.RemoveAll(s1.dir))
+	s1.Stop()
+	check(os.RemoveAll(s1.Config.DataDir))
 
 	code := seal.NewSecret([]byte(recovery.Code))
 	from, err := restore.Find(t.Context(), restore.Options{From: writeTemp(t, "backup", backup), Keys: backupfile.Keys{Code: &code}, Getenv: os.Getenv})
 	check(err)
-	parsed, err := consulconf.Parse([]string{"-hcl", s1.config}, consulconf.System())
-	check(err)
-	env := node.System(slog.New(slog.DiscardHandler))
-	env.UserConfigDir = ""
-	_, err = node.Restore(t.Context(), parsed.Config, env, from, nil)
+	_, err = node.Restore(t.Context(), s1.Config, s1.Env, from, nil)
 	check(err)
 	for range 2 {
-		s1.stop()
-		s1.start()
+		s1.Stop()
+		s1.Launch()
 		self := s1.until("GET", "agent/self", "", `(?s).*`)
 		if !strings.Contains(self, `"EncryptedRPC":true`) || !strings.Contains(self, `"EncryptedGossip":true`) || strings.Contains(self, "peer side") {
 			t.Fatalf("the restored server accepts plaintext: %s", self)

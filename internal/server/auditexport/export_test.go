@@ -26,6 +26,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // plainKEK wraps by turning bytes around.
@@ -129,16 +130,12 @@ func (l *lab) commit(n int) {
 // await waits until f is true.
 func (l *lab) await(what string, f func() bool) {
 	l.t.Helper()
-	late := time.After(20 * time.Second)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !f() {
-		select {
-		case <-tick.C:
-		case <-late:
-			l.t.Fatalf("%s: %+v", what, l.exporter.Status())
+	testkit.Eventually(l.t, what, func() error {
+		if !f() {
+			return fmt.Errorf("the exporter's status is %+v", l.exporter.Status())
 		}
-	}
+		return nil
+	})
 }
 
 func (l *lab) sent(n int) func() bool {

@@ -14,22 +14,24 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const rootToken, recoveryToken = "HUSH-root", "HUSH-recovery"
 
 // aclAgent returns an agent with ACLs. It is the first server if first is nil.
-func aclAgent(t *testing.T, name string, first *consulRun, server bool) *consulRun {
-	c := consulServer(t, name)
+func aclAgent(t *testing.T, name string, first *testAgent, server bool) *testAgent {
+	m := inprocess.NewConsul(t, name)
+	c := m.Config
 	c.Consul.ACL = config.ConsulACL{Enabled: true, DefaultPolicy: "allow", PersistTokens: true, Tokens: map[string]string{"agent_recovery": recoveryToken}}
 	if c.Consul.Server = server; server {
 		c.Consul.ACL.DefaultPolicy, c.Consul.ACL.InitialManagement, c.Consul.ACL.KeyListPolicy = "deny", rootToken, true
 	}
 	if first != nil {
-		c.Consul.Bootstrap, c.Consul.Retry = false, []string{first.c.Consul.Gossip}
+		c.Consul.Bootstrap, c.Consul.Retry = false, []string{first.Config.Consul.Gossip}
 	}
-	return &consulRun{c: c}
+	return &testAgent{m}
 }
 
 type reply struct {
@@ -39,13 +41,13 @@ type reply struct {
 }
 
 // as sends a request, given as "METHOD path body", with a token.
-func (r *consulRun) as(t *testing.T, token, request string) reply {
+func (r *testAgent) as(t *testing.T, token, request string) reply {
 	t.Helper()
 	parts := append(strings.SplitN(request, " ", 3), "")
 	if !strings.HasPrefix(parts[1], "/") {
 		parts[1] = "/v1/" + parts[1]
 	}
-	req, err := http.NewRequestWithContext(t.Context(), parts[0], r.c.Consul.HTTP[0]+parts[1], strings.NewReader(parts[2]))
+	req, err := http.NewRequestWithContext(t.Context(), parts[0], r.Config.Consul.HTTP[0]+parts[1], strings.NewReader(parts[2]))
 	if err != nil {
 		return reply{body: err.Error()}
 	}
@@ -65,17 +67,17 @@ func (r *consulRun) as(t *testing.T, token, request string) reply {
 
 // want checks the status of a response, and that its body contains text. If text begins with "!",
 // the body must not contain the rest.
-func (r *consulRun) want(t *testing.T, token, request string, status int, text string) reply {
+func (r *testAgent) want(t *testing.T, token, request string, status int, text string) reply {
 	t.Helper()
 	got := r.as(t, token, request)
 	if rest, absent := strings.CutPrefix(text, "!"); got.status != status || strings.Contains(got.body, rest) == absent {
-		t.Errorf("%s: %s with %q: %d %.300s; want %d with %q", r.c.Name, request, token, got.status, got.body, status, text)
+		t.Errorf("%s: %s with %q: %d %.300s; want %d with %q", r.Config.Name, request, token, got.status, got.body, status, text)
 	}
 	return got
 }
 
 // await waits until the management token's response has the given property; see want.
-func (r *consulRun) await(t *testing.T, request, text string) {
+func (r *testAgent) await(t *testing.T, request, text string) {
 	t.Helper()
 	rest, absent := strings.CutPrefix(text, "!")
 	testkit.Until(t, request+" shows "+text, func() bool {
@@ -86,7 +88,7 @@ func (r *consulRun) await(t *testing.T, request, text string) {
 }
 
 // token creates a token with the given rules.
-func (r *consulRun) token(t *testing.T, name, rules string) (secret, accessor string) {
+func (r *testAgent) token(t *testing.T, name, rules string) (secret, accessor string) {
 	t.Helper()
 	r.want(t, rootToken, fmt.Sprintf(`PUT acl/policy {"Name":%q,"Rules":%q}`, name, rules), 200, "")
 	var token struct{ SecretID, AccessorID string }
@@ -97,20 +99,17 @@ func (r *consulRun) token(t *testing.T, name, rules string) (secret, accessor st
 func TestACLs(t *testing.T) {
 	t.Parallel()
 	server := aclAgent(t, "server", nil, true)
-	server.start(t)
-	defer func() { server.end(false) }()
+	server.Start()
 	server.want(t, rootToken, "GET kv/?keys", 200, "[]") // right after the election
 	server.want(t, rootToken, "PUT kv/app/a 1", 200, "true")
 	server.want(t, "", "PUT acl/bootstrap", 403, "no longer allowed")
 	client := aclAgent(t, "client", server, false)
-	client.c.Consul.DNS = []string{fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))}
-	client.c.Consul.Services = []json.RawMessage{[]byte(`{"Name":"blocked"}`)}
-	client.start(t)
-	defer func() { client.end(false) }()
+	client.Config.Consul.DNS = []string{inprocess.Address(t)}
+	client.Config.Consul.Services = []json.RawMessage{[]byte(`{"Name":"blocked"}`)}
+	client.Start()
 	open := aclAgent(t, "open", server, false)
-	open.c.Consul.ACL = config.ConsulACL{}
-	open.start(t)
-	defer open.end(false)
+	open.Config.Consul.ACL = config.ConsulACL{}
+	open.Start()
 
 	t.Run("stored data", func(t *testing.T) { testStoredData(t, server, client, open) })
 	t.Run("no token", func(t *testing.T) { testNoToken(t, server, client) })
@@ -128,25 +127,25 @@ func TestACLs(t *testing.T) {
 	web, _ := server.token(t, "beat", `service "beat" { policy = "write" }`)
 	client.want(t, web, `PUT agent/service/register {"Name":"beat","Check":{"TTL":"1h"}}`, 200, "")
 	client.want(t, rootToken, `PUT agent/token/default {"Token":"HUSH-unknown"}`, 200, "")
-	client.end(false)
-	logs := client.m.log.String()
-	client.start(t)
+	client.Stop()
+	logs := client.Log.String()
+	client.Start()
 	client.want(t, "", "GET kv/app/a", 403, "ACL not found (the request has no token, so the agent's token acl.tokens.default was used)")
 	client.want(t, web, "PUT agent/check/update/service:beat {\"Status\":\"passing\",\"Output\":\"restarted\"}", 200, "")
 	server.await(t, "GET health/checks/beat", "restarted")
 
-	server.end(false)
+	server.Stop()
 	client.want(t, web, "PUT agent/check/pass/service:beat", 200, "")
 	client.want(t, "HUSH-uncached", "GET agent/self", 403, "!ACL not found")
 	client.want(t, recoveryToken, `PUT agent/token/default {"Token":""}`, 200, "")
 	client.want(t, recoveryToken, `PUT agent/service/register {"Name":"x"}`, 403, "service:write")
-	if logs += server.m.log.String() + client.m.log.String(); strings.Contains(logs, "HUSH") || strings.Contains(logs, web) {
+	if logs += server.Log.String() + client.Log.String(); strings.Contains(logs, "HUSH") || strings.Contains(logs, web) {
 		t.Errorf("a secret is in a log:\n%s", logs)
 	}
 }
 
 // testStoredData: the server's rules apply through every agent, even one without ACL settings.
-func testStoredData(t *testing.T, agents ...*consulRun) {
+func testStoredData(t *testing.T, agents ...*testAgent) {
 	const filtered = "X-Consul-Results-Filtered-By-ACLs"
 	app, id := agents[1].token(t, "app", `key_prefix "app/" { policy = "write" } key "app/secret" { policy = "deny" } key_prefix "ro/" { policy = "read" }`)
 	agents[0].want(t, rootToken, "PUT kv/app/secret 1", 200, "true")
@@ -158,10 +157,10 @@ func testStoredData(t *testing.T, agents ...*consulRun) {
 		r.want(t, app, "GET kv/ro/?keys", 403, "key:list")
 		r.want(t, app, `PUT txn [{"KV":{"Verb":"set","Key":"app/b"}},{"KV":{"Verb":"get","Key":"other"}}]`, 409, `"OpIndex":1`)
 		if got := r.want(t, app, "GET kv/app/?keys", 200, "!secret"); got.header.Get(filtered) != "true" || got.body != `["app/a"]` {
-			t.Errorf("%s: a filtered list: %s %v", r.c.Name, got.body, got.header)
+			t.Errorf("%s: a filtered list: %s %v", r.Config.Name, got.body, got.header)
 		}
 		if got := r.want(t, "", "GET catalog/nodes", 200, "[]"); got.header.Get(filtered) != "" {
-			t.Errorf("%s: the anonymous token learns of hidden nodes", r.c.Name)
+			t.Errorf("%s: the anonymous token learns of hidden nodes", r.Config.Name)
 		}
 		r.want(t, "HUSH-unknown", "GET status/leader", 200, ":")
 		for _, request := range []string{"GET snapshot", "PUT snapshot x", "GET operator/raft/configuration", "DELETE operator/raft/peer?id=x", "PUT operator/autopilot/configuration {}"} {
@@ -169,7 +168,7 @@ func testStoredData(t *testing.T, agents ...*consulRun) {
 		}
 		r.want(t, rootToken, "GET snapshot", 200, "")
 		r.want(t, rootToken, "GET operator/raft/configuration", 200, "server")
-		r.m.logs("missing-permission=key:read")
+		r.AwaitLog("missing-permission=key:read")
 	}
 	agents[2].want(t, rootToken, "GET acl/tokens", 401, "ACL support disabled")
 	upgrade := "GET " + admintypes.AdminPrefix + "upgrade"
@@ -178,14 +177,14 @@ func testStoredData(t *testing.T, agents ...*consulRun) {
 	agents[0].want(t, rootToken, upgrade, 200, "")
 }
 
-func testNoToken(t *testing.T, agents ...*consulRun) {
+func testNoToken(t *testing.T, agents ...*testAgent) {
 	for _, r := range agents {
 		r.want(t, rootToken, `PUT agent/check/register {"Name":"disk","TTL":"1h"}`, 200, "")
 		r.want(t, rootToken, "PUT event/fire/deploy", 200, "")
 		r.await(t, "GET event/list", "deploy")
 		for request, permission := range map[string]string{
 			"GET agent/self": "agent:read", "GET agent/metrics": "agent:read", "PUT agent/leave": "agent:write", "PUT agent/reload": "agent:write",
-			"PUT agent/join/" + r.c.Consul.Gossip: "agent:write", "PUT agent/token/default {}": "agent:write", "PUT agent/force-leave/x": "operator:write",
+			"PUT agent/join/" + r.Config.Consul.Gossip: "agent:write", "PUT agent/token/default {}": "agent:write", "PUT agent/force-leave/x": "operator:write",
 			"PUT agent/maintenance?enable=true": "node:write", "PUT agent/check/pass/disk": "node:write", "PUT agent/check/deregister/disk": "node:write",
 			`PUT agent/check/register {"Name":"c","TTL":"1h"}`: "node:write", `PUT agent/service/register {"Name":"x"}`: "service:write",
 			"GET agent/health/service/name/x": "service:read", "PUT event/fire/deploy": "event:write", "GET operator/keyring": "keyring:read",
@@ -204,14 +203,14 @@ func testNoToken(t *testing.T, agents ...*consulRun) {
 }
 
 // testServices: the client agent has no token of its own at first.
-func testServices(t *testing.T, server, client *consulRun) {
+func testServices(t *testing.T, server, client *testAgent) {
 	web, _ := server.token(t, "web", `service "web" { policy = "write" }`)
 	server.await(t, "GET catalog/nodes", "client")
 	client.want(t, rootToken, `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200, "")
 	client.want(t, web, `PUT agent/service/register {"Name":"web","Port":80}`, 200, "")
 	server.want(t, rootToken, "GET catalog/services", 200, "web")
 	server.want(t, rootToken, "GET catalog/services", 200, "!blocked")
-	client.m.logs("service blocked with the anonymous token")
+	client.AwaitLog("service blocked with the anonymous token")
 	for _, request := range []string{
 		`PUT agent/service/register {"Name":"web","ID":"db"}`, `PUT agent/service/register {"Name":"web","ID":"DB"}`, "PUT agent/service/deregister/db",
 		`PUT agent/check/register {"Name":"service:db","ServiceID":"web","TTL":"1h"}`, `PUT agent/check/register {"Name":"c","ServiceID":"db","TTL":"1h"}`,
@@ -224,7 +223,7 @@ func testServices(t *testing.T, server, client *consulRun) {
 	client.want(t, rootToken, "GET agent/services", 200, "!"+web)
 
 	resolver := net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, client.c.Consul.DNS[0])
+		return new(net.Dialer).DialContext(ctx, network, client.Config.Consul.DNS[0])
 	}}
 	_, err := resolver.LookupHost(t.Context(), "client.node.consul.")
 	if failed, ok := errors.AsType[*net.DNSError](err); !ok || !failed.IsNotFound {
@@ -243,7 +242,7 @@ func testServices(t *testing.T, server, client *consulRun) {
 }
 
 // testRevocation: deleting a token ends its blocking queries, and its service can still leave.
-func testRevocation(t *testing.T, server, client *consulRun) {
+func testRevocation(t *testing.T, server, client *testAgent) {
 	node, _ := server.token(t, "node", `node "client" { policy = "write" } service_prefix "" { policy = "read" }`)
 	client.want(t, rootToken, `PUT agent/token/agent {"Token":"`+node+`"}`, 200, "")
 	server.await(t, "GET catalog/node/client", "consul-version")
@@ -279,21 +278,22 @@ func testRevocation(t *testing.T, server, client *consulRun) {
 func TestServersNeedNoTokens(t *testing.T) {
 	t.Parallel()
 	first := aclAgent(t, "first", nil, true)
-	first.c.Consul.ACL.KeyListPolicy = false
-	first.start(t)
-	defer first.end(false)
+	first.Config.Consul.ACL.KeyListPolicy = false
+	first.Start()
 	first.want(t, "", "GET kv/?keys", 404, "") // the status must not reveal whether keys exist
 	first.want(t, rootToken, "PUT kv/a 1", 200, "true")
 	first.want(t, "", "GET kv/?keys", 404, "")
 	for _, name := range []string{"leaves", "fails"} {
 		other := aclAgent(t, name, first, true)
-		other.start(t)
+		other.Start()
 		other.want(t, rootToken, "GET kv/a", 200, "")
-		other.m.logs("promoted to a voting member")
-		other.end(name == "leaves")
-		if name == "leaves" {
+		inprocess.Settle(first, other)
+		if name == "fails" {
+			other.Stop()
+		} else {
+			other.Leave()
 			first.await(t, "GET operator/raft/configuration", "!leaves")
-			if log := other.m.log.String(); strings.Contains(log, "without giving up its vote") {
+			if log := other.Log.String(); strings.Contains(log, "without giving up its vote") {
 				t.Errorf("the server did not resign:\n%s", log)
 			}
 		}

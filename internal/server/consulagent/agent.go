@@ -514,6 +514,10 @@ func (a *Agent) tickTLS() {
 	}
 }
 
+// Member returns the member that this server runs, or nil if it is not in a cluster. Only tests
+// call it.
+func (a *Agent) Member() *node.Node { return a.member.Load() }
+
 // Ready returns a channel that is closed when the agent has found a leader.
 func (a *Agent) Ready() <-chan struct{} { return a.ready }
 

@@ -19,11 +19,12 @@ import (
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // admin sends a request to Holdfast's administration at the agent's HTTP API, over its unix socket if it is given.
-func (r *consulRun) admin(t *testing.T, socket, method, path, body string) (int, []byte) {
+func (r *testAgent) admin(t *testing.T, socket, method, path, body string) (int, []byte) {
 	t.Helper()
 	transport := &http.Transport{DisableKeepAlives: true}
 	if socket != "" {
@@ -31,7 +32,7 @@ func (r *consulRun) admin(t *testing.T, socket, method, path, body string) (int,
 			return new(net.Dialer).DialContext(ctx, "unix", socket)
 		}
 	}
-	req, err := http.NewRequestWithContext(t.Context(), method, r.c.Consul.HTTP[0]+"/holdfast/v1/"+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(t.Context(), method, r.Config.Consul.HTTP[0]+"/holdfast/v1/"+path, strings.NewReader(body))
 	check(t, err)
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	check(t, err)
@@ -45,27 +46,25 @@ func (r *consulRun) admin(t *testing.T, socket, method, path, body string) (int,
 // its services and its lock, and a further server joins.
 func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "holdfast") // the path of a socket has about 100 bytes at most
-	check(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	socket := filepath.Join(dir, "http.sock")
-	runs := make([]*consulRun, 3)
+	socket := filepath.Join(testkit.TempDir(t), "http.sock")
+	runs := make([]*testAgent, 3)
 	for i, name := range []string{"server1", "server2", "agent1"} {
-		c := consulServer(t, name)
+		m := inprocess.NewConsul(t, name)
+		c := m.Config
 		if i == 0 {
 			c.Consul.HTTP = append(c.Consul.HTTP, "unix://"+socket)
 		} else {
-			c.Consul.Bootstrap, c.Consul.Retry = false, []string{runs[0].c.Consul.Gossip}
+			c.Consul.Bootstrap, c.Consul.Retry = false, []string{runs[0].Config.Consul.Gossip}
 		}
 		if i == 2 {
 			c.Consul.Server = false
 			c.Consul.Services = []json.RawMessage{json.RawMessage(`{"id":"web","name":"web","port":80}`)}
 		}
-		runs[i] = &consulRun{c: c}
-		runs[i].start(t)
+		runs[i] = &testAgent{m}
+		runs[i].Start()
 	}
 	one, two, agent := runs[0], runs[1], runs[2]
-	two.m.logs("promoted to a voting member")
+	inprocess.Settle(one, two)
 	var session struct{ ID string }
 	check(t, json.Unmarshal([]byte(agent.ask(t, "PUT", "session/create", `{"TTL":"60s"}`)), &session))
 	if got := agent.ask(t, "PUT", "kv/lock?acquire="+session.ID, "held"); got != "true" {
@@ -91,32 +90,30 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	agent.ask(t, "PUT", "kv/after", "the schedule")
 	written := time.Now()
-	for _, server := range []*consulRun{one, two} { // one of them does not lead
-		testkit.Until(t, server.c.Name+" tells of a copy", func() bool {
+	for _, server := range []*testAgent{one, two} { // one of them does not lead
+		testkit.Until(t, server.Config.Name+" tells of a copy", func() bool {
 			var s backup.Status
 			_, text := server.admin(t, "", "GET", "backup/schedule", "")
 			return json.Unmarshal(text, &s) == nil && s.Progress != nil && s.Progress.Covered.After(written)
 		})
 
 	}
-	one.end(false)
-	two.end(false)
+	one.Stop()
+	two.Stop()
 
-	former := one.c.DataDir
-	one.c.DataDir += "-restored"
+	former := one.Config.DataDir
+	one.Config.DataDir += "-restored"
 	from, err := restore.Find(t.Context(), restore.Options{From: place, Keys: backupfile.Keys{Code: &code}, Getenv: os.Getenv})
 	check(t, err)
-	own := *one.c
-	r, err := node.Restore(t.Context(), &own, (&member{t: t}).env(), from, nil)
+	own := *one.Config
+	r, err := node.Restore(t.Context(), &own, one.Env, from, nil)
 	check(t, err)
 	if r.BackedUpTo != place {
 		t.Errorf("backed up to %q", r.BackedUpTo)
 	}
-	one.start(t)
-	defer func() { one.end(false) }()
-	defer func() { agent.end(false) }()
+	one.Start()
 	testkit.Until(t, "the agent goes on", func() bool {
-		req, err := http.NewRequestWithContext(t.Context(), "GET", agent.c.Consul.HTTP[0]+"/v1/health/service/web?passing", nil)
+		req, err := http.NewRequestWithContext(t.Context(), "GET", agent.Config.Consul.HTTP[0]+"/v1/health/service/web?passing", nil)
 		check(t, err)
 		resp, err := http.DefaultClient.Do(req)
 		check(t, err)
@@ -139,10 +136,9 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("a write: %s", got)
 	}
 	// The other server of the former cluster is refused with its data, and taken in without.
-	two.c.DataDir += "-new"
-	two.start(t)
-	defer func() { two.end(false) }()
-	two.m.logs("promoted to a voting member")
+	two.Config.DataDir += "-new"
+	two.Start()
+	inprocess.Settle(one, two)
 	if got := two.ask(t, "GET", "kv/more?raw&stale", ""); got != "x" {
 		t.Errorf("the new server has %q", got)
 	}

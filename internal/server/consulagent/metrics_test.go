@@ -11,30 +11,32 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestMetrics: a server and a client agent have the metrics of their kind, with values that fit what happened. When the server is gone, the
 // client's metrics say so.
 func TestMetrics(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
-	runs := make([]*consulRun, 2)
+	runs := make([]*testAgent, 2)
 	for i, name := range []string{"server", "client"} {
-		c := consulServer(t, name)
+		m := inprocess.NewConsul(t, name)
+		c := m.Config
 		c.Consul.Telemetry.Retention, c.Consul.Telemetry.DisableHostname = time.Hour, true
 		if i > 0 {
-			c.Consul.DNS = []string{fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))}
-			c.Consul.Bootstrap, c.Consul.Server, c.Consul.Retry = false, false, []string{runs[0].c.Consul.Gossip}
+			c.Consul.DNS = []string{inprocess.Address(t)}
+			c.Consul.Bootstrap, c.Consul.Server, c.Consul.Retry = false, false, []string{runs[0].Config.Consul.Gossip}
 		}
-		runs[i] = &consulRun{c: c}
-		runs[i].start(t)
+		runs[i] = &testAgent{m}
+		runs[i].Start()
 	}
-	defer runs[1].end(false)
 	server, client := runs[0], runs[1]
 	client.ask(t, "PUT", "kv/secret-name", "x")
 	client.ask(t, "GET", "kv/secret-name", "")
 	names := &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, client.c.Consul.DNS[0])
+		return new(net.Dialer).DialContext(ctx, network, client.Config.Consul.DNS[0])
 	}}
 	testkit.Until(t, "the client's node is in the catalog", func() bool {
 		_, err := names.LookupHost(t.Context(), "client.node.consul.")
@@ -43,21 +45,20 @@ func TestMetrics(t *testing.T) {
 
 	server.ask(t, "PUT", "agent/service/register", `{"Name":"web","Port":80}`)
 
-	until := func(r *consulRun, what string, patterns ...string) string {
+	awaitMetrics := func(r *testAgent, what string, patterns ...string) string {
 		t.Helper()
 		var text string
-		for end := time.Now().Add(time.Minute); ; <-time.After(100 * time.Millisecond) { // values are reported every few seconds
+		testkit.Eventually(t, what, func() error { // values are reported every few seconds
 			text = r.ask(t, "GET", "agent/metrics?format=prometheus", "")
 			missing := slices.DeleteFunc(slices.Clone(patterns), func(p string) bool { return regexp.MustCompile("(?m)^" + p + "$").MatchString(text) })
-			if len(missing) == 0 {
-				return text
+			if len(missing) > 0 {
+				return fmt.Errorf("want %q in:\n%s", missing, text)
 			}
-			if time.Now().After(end) {
-				t.Fatalf("did not happen: %s: no %q in\n%s\n%s", what, missing, text, r.m.log)
-			}
-		}
+			return nil
+		})
+		return text
 	}
-	text := until(server, "the server's metrics are there",
+	text := awaitMetrics(server, "the server's metrics are there",
 		`consul_server_isLeader 1`, `consul_raft_state_leader 1`, `consul_raft_applied_index [1-9]\d*`, `consul_raft_apply [1-9]\d*`,
 		`consul_autopilot_healthy 1`, `consul_autopilot_failure_tolerance 0`, `consul_members_servers\{datacenter="dc1"\} 1`, `consul_members_clients\{datacenter="dc1"\} 1`,
 		`consul_state_kv_entries\{datacenter="dc1"\} 1`, `consul_state_nodes\{datacenter="dc1"\} 2`, `consul_state_services\{datacenter="dc1"\} 2`,
@@ -67,7 +68,7 @@ func TestMetrics(t *testing.T) {
 	if strings.Contains(text, "consul_client_rpc") || strings.Contains(text, "secret-name") {
 		t.Errorf("the server has metrics of a client, or names of keys:\n%s", text)
 	}
-	text = until(client, "the client's metrics are there", `consul_client_rpc [1-9]\d*`, `consul_client_rpc_failed \d+`, `holdfast_needs\{reason="no-servers"\} 0`,
+	text = awaitMetrics(client, "the client's metrics are there", `consul_client_rpc [1-9]\d*`, `consul_client_rpc_failed \d+`, `holdfast_needs\{reason="no-servers"\} 0`,
 		`consul_api_http_count\{method="PUT",path="v1.kv._"\} 1`, `consul_dns_domain_query_count\{node="client"\} [1-9]\d*`, `consul_runtime_alloc_bytes [\d.e+]+`)
 	if strings.Contains(text, "isLeader") || strings.Contains(text, "secret-name") {
 		t.Errorf("the client has metrics of a server, or names of keys:\n%s", text)
@@ -84,6 +85,6 @@ func TestMetrics(t *testing.T) {
 	if summary.Timestamp == "" || len(summary.Gauges) == 0 || len(summary.Samples) == 0 {
 		t.Errorf("%+v", summary)
 	}
-	server.end(false)
-	until(client, "the client says that it has lost its servers", `holdfast_needs\{reason="no-servers"\} 1`)
+	server.Stop()
+	awaitMetrics(client, "the client says that it has lost its servers", `holdfast_needs\{reason="no-servers"\} 1`)
 }

@@ -9,26 +9,14 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// consulRun is one agent that is started again and again over its data.
-type consulRun struct {
-	c   *config.Config
-	m   *member
-	end func(leave bool)
-}
-
-func (r *consulRun) start(t *testing.T) {
-	t.Helper()
-	r.m, r.end = launchConsul(t, r.c, true)
-}
-
 // ask sends a request to the agent's HTTP API and returns the answer.
-func (r *consulRun) ask(t *testing.T, method, path, body string) string {
+func (r *testAgent) ask(t *testing.T, method, path, body string) string {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, r.c.Consul.HTTP[0]+"/v1/"+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(t.Context(), method, r.Config.Consul.HTTP[0]+"/v1/"+path, strings.NewReader(body))
 	check(t, err)
 	resp, err := http.DefaultClient.Do(req)
 	check(t, err)
@@ -36,21 +24,18 @@ func (r *consulRun) ask(t *testing.T, method, path, body string) string {
 	data, err := io.ReadAll(resp.Body)
 	check(t, err)
 	if resp.StatusCode != http.StatusOK {
-		t.Fatalf("%s: %s %s: %s %s\n%s", r.c.Name, method, path, resp.Status, data, r.m.log)
+		t.Fatalf("%s: %s %s: %s %s\n%s", r.Config.Name, method, path, resp.Status, data, r.Log)
 	}
 	return strings.TrimSpace(string(data))
 }
 
-// deadAddress is one where nobody listens.
-func deadAddress(t *testing.T) string { return fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t)) }
-
 // register gives an agent services of every health there is: by probes, by signs of life, in maintenance, and not looked at yet.
-func (r *consulRun) register(t *testing.T, alive string) {
+func (r *testAgent) register(t *testing.T, alive string) {
 	t.Helper()
-	n := r.c.Name
+	n := r.Config.Name
 	for _, def := range []string{
 		`{"ID":"well-%s","Name":"well","Check":{"TCP":"` + alive + `","Interval":"1s"}}`,
-		`{"ID":"dead-%s","Name":"dead","Check":{"TCP":"` + deadAddress(t) + `","Interval":"1s","Status":"passing","DeregisterCriticalServiceAfter":"1h"}}`,
+		`{"ID":"dead-%s","Name":"dead","Check":{"TCP":"` + inprocess.Address(t) + `","Interval":"1s","Status":"passing","DeregisterCriticalServiceAfter":"1h"}}`,
 		`{"ID":"beat-%s","Name":"beat","Checks":[{"CheckID":"beat-%[1]s","TTL":"10m"},{"CheckID":"warn-%[1]s","TTL":"10m"}]}`,
 		`{"ID":"later-%s","Name":"later","Check":{"TCP":"` + alive + `","Interval":"1000h"}}`,
 	} {
@@ -63,7 +48,7 @@ func (r *consulRun) register(t *testing.T, alive string) {
 
 // known is what this agent's cluster says of services, checks, sessions and locks. With indexes it tells also whether anything was written
 // since. What gossip says of nodes changes with every stop, and is left out.
-func (r *consulRun) known(t *testing.T, indexes bool) string {
+func (r *testAgent) known(t *testing.T, indexes bool) string {
 	t.Helper()
 	var all []any
 	for _, path := range []string{"health/service/well", "health/service/dead", "health/service/beat", "health/service/later", "health/service/file", "session/list", "kv/?recurse"} {
@@ -102,6 +87,7 @@ func strip(v any, indexes bool) any {
 // written meanwhile: no dead service was healthy for a moment, and no healthy one was not. An agent that leaves and comes back, as systemd has
 // it do, brings all of it along.
 func TestConsulRestarts(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
@@ -116,28 +102,24 @@ func TestConsulRestarts(t *testing.T) {
 		}
 	}()
 
-	runs := make([]*consulRun, 5)
+	runs := make([]*testAgent, 5)
 	for i, name := range []string{"server1", "server2", "server3", "agent1", "agent2"} {
-		c := consulServer(t, name)
+		m := inprocess.NewConsul(t, name)
+		c := m.Config
 		if i > 0 {
-			c.Consul.Bootstrap, c.Consul.Retry = false, []string{runs[0].c.Consul.Gossip}
+			c.Consul.Bootstrap, c.Consul.Retry = false, []string{runs[0].Config.Consul.Gossip}
 		}
 		if i > 2 {
 			c.Consul.Server = false
 			c.Consul.Services = []json.RawMessage{json.RawMessage(`{"id":"file","name":"file","port":80}`)}
 		}
-		runs[i] = &consulRun{c: c}
-		runs[i].start(t)
+		runs[i] = &testAgent{m}
+		runs[i].Start()
 		if i == 1 || i == 2 {
-			runs[i].m.logs("promoted to a voting member")
+			inprocess.Settle(runs[:i+1]...)
 		}
 	}
-	runs[0].c.Consul.Retry = []string{runs[1].c.Consul.Gossip}
-	defer func() {
-		for _, r := range runs {
-			r.end(false)
-		}
-	}()
+	runs[0].Config.Consul.Retry = []string{runs[1].Config.Consul.Gossip}
 	agents := runs[3:]
 	for _, a := range agents {
 		a.register(t, l.Addr().String())
@@ -147,7 +129,7 @@ func TestConsulRestarts(t *testing.T) {
 	if got := runs[0].ask(t, "PUT", "kv/lock?acquire="+made.ID, "mine"); got != "true" {
 		t.Fatalf("the lock was not given: %s", got)
 	}
-	passing := func(r *consulRun, service string) int {
+	passing := func(r *testAgent, service string) int {
 		return strings.Count(r.ask(t, "GET", "health/service/"+service+"?passing", ""), `"Service":{`)
 	}
 	testkit.Until(t, "the services are looked at", func() bool {
@@ -156,25 +138,25 @@ func TestConsulRestarts(t *testing.T) {
 
 	before := runs[0].known(t, true)
 	for i, r := range runs {
-		r.end(false)
-		r.start(t)
+		r.Stop()
+		r.Start()
 		other := runs[(i+1)%len(runs)]
-		for _, from := range []*consulRun{r, other} {
+		for _, from := range []*testAgent{r, other} {
 			if after := from.known(t, true); after != before {
-				t.Fatalf("after a restart of %s, %s knows\n%s\nbefore it was\n%s\n%s", r.c.Name, from.c.Name, after, before, r.m.log)
+				t.Fatalf("after a restart of %s, %s knows\n%s\nbefore it was\n%s\n%s", r.Config.Name, from.Config.Name, after, before, r.Log)
 			}
 		}
 	}
 
 	before = runs[0].known(t, false)
 	for _, a := range agents {
-		a.end(true)
-		testkit.Until(t, a.c.Name+" is out of the catalog", func() bool {
-			return !strings.Contains(runs[0].ask(t, "GET", "catalog/nodes", ""), `"`+a.c.Name+`"`)
+		a.Leave()
+		testkit.Until(t, a.Config.Name+" is out of the catalog", func() bool {
+			return !strings.Contains(runs[0].ask(t, "GET", "catalog/nodes", ""), `"`+a.Config.Name+`"`)
 		})
 
-		a.start(t)
-		testkit.Until(t, a.c.Name+" is back with what it had", func() bool {
+		a.Start()
+		testkit.Until(t, a.Config.Name+" is back with what it had", func() bool {
 			if passing(runs[0], "dead")+passing(runs[0], "file") > 0 {
 				t.Error("for a moment a service was healthy that is not")
 			}

@@ -10,11 +10,12 @@ import (
 // TestForcedAfterRemoval: a server that was removed while it was down is forced where it reaches no
 // other server. The running cluster has newer data, and keeps it when the two meet.
 func TestForcedAfterRemoval(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	s := formed(t, 3)
 	kept, stale := s.runs[:2], s.runs[2]
-	s.stop(false, stale)
-	address := stale.c.Consul.RPC
+	stale.Stop()
+	address := stale.Config.Consul.RPC
 	testkit.Until(t, "the server is removed", func() bool {
 		s.try(kept[0], "DELETE", "operator/raft/peer?address="+address, "")
 		peers := s.try(kept[0], "GET", "status/peers", "")
@@ -23,22 +24,22 @@ func TestForcedAfterRemoval(t *testing.T) {
 
 	s.put(kept[0], "b")
 	s.form("b", kept...)
-	s.stop(false, kept...)
+	s.stop(kept...)
 
-	stale.c.Bootstrap.ForceNewCluster = true
-	s.start(stale)
+	stale.Config.Bootstrap.ForceNewCluster = true
+	stale.Launch()
 	s.put(stale, "c")
-	s.stop(false, stale)
+	stale.Stop()
 	s.start(kept...)
 	s.put(kept[0], "d")
 	s.form("d", kept...)
-	s.start(stale)
+	stale.Launch()
 	testkit.Until(t, "the conflict is reported, or the forced server gives way", func() bool {
-		if strings.Contains(stale.m.log.String(), "was removed from its cluster") {
+		if stale.Log.Contains("was removed from its cluster") {
 			kept = s.runs
 			return true
 		}
-		return strings.Contains(kept[0].m.log.String(), "servers from another cluster") && strings.Contains(kept[1].m.log.String(), "servers from another cluster")
+		return kept[0].Log.Contains("servers from another cluster") && kept[1].Log.Contains("servers from another cluster")
 	})
 
 	s.form("b", kept...)
@@ -50,14 +51,14 @@ func TestPeersFileWithoutData(t *testing.T) {
 	t.Parallel()
 	s := newServers(t, 1)
 	r := s.runs[0]
-	r.c.Consul.Expect = 3
-	s.start(r)
-	s.stop(false, r)
+	r.Config.Consul.Expect = 3
+	r.Launch()
+	r.Stop()
 	writePeers(t, r)
-	r.c.Consul.Expect, r.c.Consul.Bootstrap = 0, true
+	r.Config.Consul.Expect, r.Config.Consul.Bootstrap = 0, true
 	for range 2 { // the second start has no file
-		s.start(r)
-		r.m.logs("will not bootstrap a new cluster")
-		s.stop(false, r)
+		r.Launch()
+		r.AwaitLog("will not bootstrap a new cluster")
+		r.Stop()
 	}
 }

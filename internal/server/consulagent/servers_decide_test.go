@@ -1,16 +1,16 @@
 package consulagent_test
 
 import (
-	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // awaitStatus waits until a request without a token gets the given status.
-func (r *consulRun) awaitStatus(t *testing.T, request string, status int) {
+func (r *testAgent) awaitStatus(t *testing.T, request string, status int) {
 	t.Helper()
 	testkit.Until(t, request+" changes its status", func() bool { return r.as(t, "", request).status == status })
 }
@@ -18,12 +18,10 @@ func (r *consulRun) awaitStatus(t *testing.T, request string, status int) {
 func TestClientWithOnlyTokensLendsNothing(t *testing.T) {
 	t.Parallel()
 	server := aclAgent(t, "server", nil, true)
-	server.start(t)
-	defer func() { server.end(false) }()
+	server.Start()
 	client := aclAgent(t, "client", server, false)
-	client.c.Consul.ACL = config.ConsulACL{Tokens: map[string]string{"agent": rootToken}}
-	client.start(t)
-	defer func() { client.end(false) }()
+	client.Config.Consul.ACL = config.ConsulACL{Tokens: map[string]string{"agent": rootToken}}
+	client.Start()
 	web, _ := server.token(t, "web", `service "web" { policy = "write" }`)
 	client.want(t, web, `PUT agent/service/register {"Name":"web","Check":{"AliasService":"db"}}`, 200, "")
 	client.want(t, rootToken, `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200, "")
@@ -32,7 +30,7 @@ func TestClientWithOnlyTokensLendsNothing(t *testing.T) {
 	client.want(t, web, `PUT agent/service/register {"Name":"payroll"}`, 403, "lacks permission")
 	server.await(t, "GET "+admintypes.AdminPrefix+"audit", "payroll")
 	for _, request := range []string{
-		"PUT event/fire/x", "PUT agent/force-leave/server", "PUT agent/join/" + server.c.Consul.Gossip, "GET operator/keyring",
+		"PUT event/fire/x", "PUT agent/force-leave/server", "PUT agent/join/" + server.Config.Consul.Gossip, "GET operator/keyring",
 		`PUT agent/service/register {"Name":"x"}`, "PUT agent/service/deregister/db", "PUT agent/check/pass/service:db", "PUT agent/maintenance?enable=true",
 		`PUT agent/check/register {"Name":"alias","ServiceID":"web","AliasService":"db"}`,
 	} {
@@ -53,37 +51,35 @@ func TestClientWithOnlyTokensLendsNothing(t *testing.T) {
 	const later = "1b7f0a52-3b6e-4d0c-9d55-0a6d1f3c2b11"
 	client.want(t, web, `PUT agent/service/register {"ID":"later","Name":"web","Token":"`+later+`"}`, 200, "")
 	client.want(t, "", "GET agent/self", 200, `"refused_changes":"1"`)
-	client.m.logs("the catalog refused a change")
-	client.end(false)
+	client.AwaitLog("the catalog refused a change")
+	client.Stop()
 	server.want(t, rootToken, `PUT acl/token {"SecretID":"`+later+`","Policies":[{"Name":"web"}]}`, 200, "")
-	client.c.Consul.ACL = config.ConsulACL{}
-	client.start(t)
+	client.Config.Consul.ACL = config.ConsulACL{}
+	client.Start()
 	server.await(t, "GET catalog/service/web", "later")
 
 	// Without a server, only known tokens work, and only on this node.
 	client.want(t, rootToken, "GET agent/members", 200, "server")
-	server.end(false)
+	server.Stop()
 	client.want(t, rootToken, "PUT event/fire/x", 500, "")
 	client.want(t, rootToken, "PUT agent/service/deregister/db", 200, "")
-	client.end(false)
-	client.m, client.end = launchConsul(t, client.c, false)
+	client.Stop()
+	client.Launch()
 	client.want(t, "", "PUT agent/service/deregister/web", 403, "no server is available")
-	client.end(false)
-	server.start(t)
-	client.start(t)
+	client.Stop()
+	server.Start()
+	client.Start()
 	server.await(t, "GET catalog/services", `!"db"`)
 }
 
 func TestServerWithoutACLBlockEnforcesTheRecord(t *testing.T) {
 	t.Parallel()
 	first := aclAgent(t, "first", nil, true)
-	first.start(t)
-	defer func() { first.end(false) }()
+	first.Start()
 	first.want(t, rootToken, "PUT kv/a 1", 200, "true")
 	second := aclAgent(t, "second", first, true)
-	second.c.Consul.ACL = config.ConsulACL{}
-	second.m, second.end = launchConsul(t, second.c, false)
-	defer func() { second.end(false) }()
+	second.Config.Consul.ACL = config.ConsulACL{}
+	second.Launch()
 	requests := []string{"GET snapshot?stale", "GET " + admintypes.AdminPrefix + "audit", "PUT event/fire/x", "PUT kv/a 2", "GET kv/a?stale"}
 	testkit.Until(t, "the second server reports the mismatch", func() bool {
 		for _, request := range requests {
@@ -91,22 +87,22 @@ func TestServerWithoutACLBlockEnforcesTheRecord(t *testing.T) {
 				t.Fatalf("%s succeeded without a token while the server was joining", request)
 			}
 		}
-		return strings.Contains(second.m.log.String(), "differ from the cluster's ACL policy")
+		return second.Log.Contains("differ from the cluster's ACL policy")
 	})
 
-	second.m.logs("promoted to a voting member")
+	inprocess.Settle(first, second)
 	for _, request := range append(requests, "PUT agent/leave", "GET kv/?keys") {
 		second.want(t, "", request, 403, "")
 	}
 	second.want(t, rootToken, "GET acl/token/self", 200, "AccessorID")
 
-	first.end(false)
-	second.end(false)
-	second.m, second.end = launchConsul(t, second.c, false)
+	first.Stop()
+	second.Stop()
+	second.Launch()
 	second.want(t, "", "GET agent/self", 403, "")
 
-	first.c.Consul.ACL = config.ConsulACL{}
-	first.start(t)
+	first.Config.Consul.ACL = config.ConsulACL{}
+	first.Start()
 	first.awaitStatus(t, "GET kv/a", 200)
 	second.awaitStatus(t, "GET kv/a", 200)
 }
@@ -114,29 +110,28 @@ func TestServerWithoutACLBlockEnforcesTheRecord(t *testing.T) {
 func TestServerWithoutACLBlockKeepsAnUnrecordedPolicy(t *testing.T) {
 	t.Parallel()
 	first := aclAgent(t, "first", nil, true)
-	enabled := first.c.Consul.ACL
-	first.c.Consul.ACL = config.ConsulACL{}
-	first.start(t)
-	defer func() { first.end(false) }()
+	enabled := first.Config.Consul.ACL
+	first.Config.Consul.ACL = config.ConsulACL{}
+	first.Start()
 	second := aclAgent(t, "second", first, true)
-	second.c.Consul.ACL = enabled
-	second.start(t)
-	defer func() { second.end(false) }()
-	first.m.logs("but ACLs are enabled on second")
+	second.Config.Consul.ACL = enabled
+	second.Start()
+	first.AwaitLog("but ACLs are enabled on second")
 
 	third := aclAgent(t, "third", first, true)
-	third.start(t)
-	defer func() { third.end(false) }()
-	third.m.logs("promoted to a voting member")
+	third.Start()
+	inprocess.Settle(first, second, third)
 	third.awaitStatus(t, "PUT kv/a 1", 403)
-	third.end(false)
-	third.c.Consul.ACL = config.ConsulACL{}
-	third.start(t)
-	third.m.logs("but enforces the cluster's policy")
+	third.Stop()
+	third.Config.Consul.ACL = config.ConsulACL{}
+	third.Start()
+	third.AwaitLog("but enforces the cluster's policy")
+	// Until its member is ready, it forwards requests, possibly to the server that has no ACLs.
+	third.AwaitLog("differ from the cluster's ACL policy")
 	third.want(t, "", "PUT kv/a 1", 403, "")
 
-	second.end(false)
-	second.c.Consul.ACL = config.ConsulACL{}
-	second.start(t)
+	second.Stop()
+	second.Config.Consul.ACL = config.ConsulACL{}
+	second.Start()
 	third.awaitStatus(t, "PUT kv/a 1", 200)
 }

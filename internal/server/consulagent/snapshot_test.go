@@ -12,12 +12,13 @@ import (
 	"holdfast.dev/holdfast/internal/consul/consulfile"
 	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 )
 
 // snapshot sends a request for a snapshot and returns the answer.
-func (r *consulRun) snapshot(t *testing.T, method, query string, body []byte) (*http.Response, []byte) {
+func (r *testAgent) snapshot(t *testing.T, method, query string, body []byte) (*http.Response, []byte) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, r.c.Consul.HTTP[0]+"/v1/snapshot"+query, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(t.Context(), method, r.Config.Consul.HTTP[0]+"/v1/snapshot"+query, bytes.NewReader(body))
 	check(t, err)
 	resp, err := http.DefaultClient.Do(req)
 	check(t, err)
@@ -31,18 +32,18 @@ func (r *consulRun) snapshot(t *testing.T, method, query string, body []byte) (*
 // changes nothing. Then the servers take the snapshot of a real Consul.
 func TestSnapshot(t *testing.T) {
 	t.Parallel()
-	runs := make([]*consulRun, 3)
+	runs := make([]*testAgent, 3)
 	for i, name := range []string{"server1", "server2", "agent1"} {
-		c := consulServer(t, name)
+		m := inprocess.NewConsul(t, name)
+		c := m.Config
 		if i > 0 {
-			c.Consul.Bootstrap, c.Consul.Retry, c.Consul.Server = false, []string{runs[0].c.Consul.Gossip}, i == 1
+			c.Consul.Bootstrap, c.Consul.Retry, c.Consul.Server = false, []string{runs[0].Config.Consul.Gossip}, i == 1
 		}
-		runs[i] = &consulRun{c: c}
-		runs[i].start(t)
-		defer runs[i].end(false)
+		runs[i] = &testAgent{m}
+		runs[i].Start()
 	}
 	one, two, agent := runs[0], runs[1], runs[2]
-	two.m.logs("promoted to a voting member")
+	inprocess.Settle(one, two)
 	// The service is on an external node. An agent's anti-entropy could remove its own service again after the restore.
 	agent.ask(t, "PUT", "catalog/register", `{"Node":"external","Address":"10.0.0.9","Service":{"Service":"web","Port":80}}`)
 	var session struct{ ID string }
@@ -73,7 +74,7 @@ func TestSnapshot(t *testing.T) {
 	one.ask(t, "PUT", "kv/new", "")
 	agent.ask(t, "PUT", "catalog/deregister", `{"Node":"external","ServiceID":"web"}`)
 	index := func() string {
-		resp, err := http.Get(two.c.Consul.HTTP[0] + "/v1/kv/lock")
+		resp, err := http.Get(two.Config.Consul.HTTP[0] + "/v1/kv/lock")
 		check(t, err)
 		resp.Body.Close()
 		return resp.Header.Get("X-Consul-Index")
@@ -82,9 +83,9 @@ func TestSnapshot(t *testing.T) {
 	go func() { woken <- two.ask(t, "GET", "kv/lock?wait=5m&index="+index, "") }()
 
 	for what, bad := range map[string][]byte{"nothing": nil, "text": []byte("hello"), "a half": saved[:len(saved)/2], "all but the end": saved[:len(saved)-1]} {
-		for _, at := range []*consulRun{one, agent} {
+		for _, at := range []*testAgent{one, agent} {
 			if resp, text := at.snapshot(t, "PUT", "", bad); resp.StatusCode != http.StatusBadRequest || !strings.Contains(string(text), "corrupt") {
-				t.Errorf("%s as a snapshot for %s: %s %s", what, at.c.Name, resp.Status, text)
+				t.Errorf("%s as a snapshot for %s: %s %s", what, at.Config.Name, resp.Status, text)
 			}
 		}
 	}
@@ -126,9 +127,8 @@ func TestSnapshot(t *testing.T) {
 // TestSnapshotWithACLsOff checks that a server without ACLs stores the ACLs of a snapshot.
 func TestSnapshotWithACLsOff(t *testing.T) {
 	t.Parallel()
-	r := &consulRun{c: consulServer(t, "server1")}
-	r.start(t)
-	defer r.end(false)
+	r := &testAgent{inprocess.NewConsul(t, "server1")}
+	r.Start()
 	r.ask(t, "PUT", "kv/a", "")
 	restore := func(rules string) (int, string) {
 		policy := &access.Policy{ID: "6a3ac0d1-0000-0000-0000-00000000000a", Name: "p", Source: rules}

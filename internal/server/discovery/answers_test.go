@@ -5,13 +5,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
-	"time"
 
 	"holdfast.dev/holdfast/internal/base/budget"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // pairs is a directory that answers everything with the same pairs, and counts.
@@ -56,19 +56,11 @@ func TestLargeAnswersOfDiscovery(t *testing.T) {
 		t.Fatal("a small answer was asked for again")
 	}
 	large := &pairs{found: core.Answer{Answer: catalog.Answer{Pairs: []catalog.Pair{{Value: make([]byte, 1<<20)}}}}}
-	go func() { // once it waits
-		tick := time.NewTicker(time.Millisecond)
-		defer tick.Stop()
-		for b.Stats().Waiting == 0 {
-			select {
-			case <-t.Context().Done():
-				return
-			case <-tick.C:
-			}
-		}
-		other.End()
-	}()
-	if held := ask(large); held < 5<<20 {
+	answered := make(chan int64, 1)
+	go func() { answered <- ask(large) }()
+	testkit.Until(t, "the request waits for memory", func() bool { return b.Stats().Waiting > 0 })
+	other.End()
+	if held := <-answered; held < 5<<20 {
 		t.Errorf("%d bytes are held while the answer is written", held)
 	}
 	if len(large.asked) != 2 || large.asked[1].MinIndex != 0 || large.asked[1].Wait != 0 {

@@ -1,10 +1,12 @@
 package gctune
 
 import (
+	"fmt"
 	"runtime"
 	"runtime/metrics"
 	"testing"
-	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestPace: memory without pointers allows little garbage, memory with pointers as much as by default, and GOGC is obeyed.
@@ -24,15 +26,14 @@ func TestPace(t *testing.T) {
 		stop := Pace()
 		reached := func(least, most uint64) {
 			set := []metrics.Sample{{Name: "/gc/gogc:percent"}}
-			for deadline := time.Now().Add(time.Minute); ; <-time.After(period / 5) {
+			testkit.Eventually(t, "GOGC suits "+x.name, func() error {
 				runtime.GC()
 				metrics.Read(set)
-				if got := set[0].Value.Uint64(); least <= got && got <= most {
-					return
-				} else if time.Now().After(deadline) {
-					t.Fatalf("%s: %d %%", x.name, got)
+				if got := set[0].Value.Uint64(); got < least || got > most {
+					return fmt.Errorf("got %d, want %d to %d", got, least, most)
 				}
-			}
+				return nil
+			})
 		}
 		if x.gogc == "" {
 			reached(maxPercent, maxPercent)

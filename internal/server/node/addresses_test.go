@@ -4,167 +4,146 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// servers starts a cluster of `holdfast server`.
-func servers(t *testing.T, size int) []*member {
-	t.Helper()
-	members := []*member{server(t, "m0")}
-	members[0].start()
-	for i := 1; i < size; i++ {
-		m := server(t, fmt.Sprintf("m%d", i))
-		m.config.Join = members[0].token()
-		m.start()
-		members = append(members, m)
-	}
-	return members
-}
-
 // moveTo gives a stopped member another peer port.
 func (m *member) moveTo(port string) {
-	m.config.Listen.Peer = config.MustURLs("https://127.0.0.1:" + port)
+	m.Config.Listen.Peer = config.MustURLs("https://127.0.0.1:" + port)
 }
 
 // listed waits until the list of members that m serves has urls for the member of a name.
 func (m *member) listed(name string, urls []string) {
 	m.t.Helper()
 	cl := m.client()
-	deadline := time.Now().Add(30 * time.Second)
-	for {
+	testkit.Eventually(m.t, "the member list is updated", func() error {
 		list, err := cl.MemberList(timeout(m.t))
 		check(m.t, err)
 		for _, x := range list.Members {
 			if x.Name == name && slices.Equal(x.PeerURLs, urls) {
-				return
+				return nil
 			}
 		}
-		if time.Now().After(deadline) {
-			m.t.Fatalf("%s is not listed at %v: %v\n%s", name, urls, list.Members, m.log)
-		}
-	}
+		return fmt.Errorf("got %v, want %s at %v", list.Members, name, urls)
+	})
 }
 
 // TestMovedMember starts members at other addresses than those in the list of members: a single one, one of three, and then two that have
 // exchanged their addresses.
 func TestMovedMember(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := servers(t, 1)
 	sole := members[0]
-	sole.stop()
+	sole.Stop()
 	sole.moveTo(fmt.Sprint(testkit.FreePort(t)))
-	sole.config.Advertise.Host = "localhost.example"
-	sole.config.Advertise.Client = config.MustURLs("https://localhost.example:1")
-	sole.start()
-	sole.logs("renewed this member's certificates")
+	sole.Config.Advertise.Host = "localhost.example"
+	sole.Config.Advertise.Client = config.MustURLs("https://localhost.example:1")
+	sole.Start()
+	sole.AwaitLog("renewed this member's certificates")
 	token, err := certs.ParseToken(sole.token())
 	check(t, err)
-	public := sole.config.Listen.Public[0]
+	public := sole.Config.Listen.Public[0]
 	if want := []string{"localhost.example:" + public.Port(), public.Host}; !slices.Equal(token.Endpoints, want) {
 		t.Errorf("a token leads to %q, not to %q", token.Endpoints, want)
 	}
-	sole.stop()
-	sole.config.Advertise.Host, sole.config.Advertise.Client = "127.0.0.1", nil
-	sole.start()
-	sole.logs("this member's address differs from its address in the member list")
-	sole.listed("m0", sole.config.Listen.Peer.Strings())
+	sole.Stop()
+	sole.Config.Advertise.Host, sole.Config.Advertise.Client = "127.0.0.1", nil
+	sole.Start()
+	sole.AwaitLog("this member's address differs from its address in the member list")
+	sole.listed("m0", sole.Config.Listen.Peer.Strings())
 	for i := 1; i < 3; i++ {
 		m := server(t, fmt.Sprintf("m%d", i))
-		m.config.Join = sole.token()
-		m.start()
+		m.Config.Join = sole.token()
+		m.Start()
 		members = append(members, m)
 	}
+	inprocess.Settle(members...)
 	last := members[2]
-	last.stop()
+	last.Stop()
 	last.moveTo(fmt.Sprint(testkit.FreePort(t)))
-	last.start()
-	sole.listed("m2", last.config.Listen.Peer.Strings())
+	last.Start()
+	sole.listed("m2", last.Config.Listen.Peer.Strings())
 
 	one, two := members[1], members[2]
-	one.stop()
-	two.stop()
-	ports := []string{one.config.Listen.Peer[0].Port(), two.config.Listen.Peer[0].Port()}
+	one.Stop()
+	two.Stop()
+	ports := []string{one.Config.Listen.Peer[0].Port(), two.Config.Listen.Peer[0].Port()}
 	one.moveTo(ports[1])
 	two.moveTo(ports[0])
-	one.launch()
-	two.launch()
-	one.ready()
-	two.ready()
-	sole.listed("m1", one.config.Listen.Peer.Strings())
-	sole.listed("m2", two.config.Listen.Peer.Strings())
+	one.Launch()
+	two.Launch()
+	one.AwaitReady()
+	two.AwaitReady()
+	inprocess.Settle(members...)
+	sole.listed("m1", one.Config.Listen.Peer.Strings())
+	sole.listed("m2", two.Config.Listen.Peer.Strings())
 	put(t, two.client(), "k", "v")
 }
 
 // TestAwayWhileOthersMoved: a member that was down finds the others at addresses that its list of members does not contain.
 func TestAwayWhileOthersMoved(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := servers(t, 3)
 	away := members[2]
-	away.stop()
+	away.Stop()
 	for _, m := range members[:2] {
-		m.stop()
+		m.Stop()
 		m.moveTo(fmt.Sprint(testkit.FreePort(t)))
 	}
 	for _, m := range members[:2] {
-		m.launch()
+		m.Launch()
 	}
-	away.start()
+	away.Start()
 	put(t, away.client(), "k", "v")
 }
 
 // TestAllMoved: if all members move while all are down, they cannot find each other until one of them gets another's address.
 func TestAllMoved(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := servers(t, 3)
 	for _, m := range members {
-		m.stop()
+		m.Stop()
 		m.moveTo(fmt.Sprint(testkit.FreePort(t)))
 	}
 	for _, m := range members[1:] {
-		m.config.Bootstrap.InitialCluster = "m0=" + members[0].config.Listen.Peer.String()
+		m.Config.Bootstrap.InitialCluster = "m0=" + members[0].Config.Listen.Peer.String()
 	}
-	for _, m := range members {
-		m.launch()
-	}
-	for _, m := range members {
-		m.ready()
-	}
+	inprocess.Start(members...)
 	put(t, members[1].client(), "k", "v")
 	for _, m := range members {
-		members[0].listed(m.config.Name, m.config.Listen.Peer.Strings())
+		members[0].listed(m.Config.Name, m.Config.Listen.Peer.Strings())
 	}
 }
 
 // TestJoinerThatNobodyReaches: a member is admitted, but the cluster cannot connect to it. It stops with an error that contains the address, and
 // continues when it is started with the right one.
 func TestJoinerThatNobodyReaches(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	one := server(t, "one")
-	one.start()
+	one.Start()
 	two := server(t, "two")
-	two.config.Join = one.token()
-	two.config.Advertise.Peer = config.MustURLs("https://127.0.0.1:1")
-	var ahead atomic.Int64
-	two.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-	two.launch()
-	two.logs("not ready yet")
-	ahead.Store(int64(2 * time.Minute))
-	select {
-	case <-two.node.Done():
-	case <-time.After(20 * time.Second):
-		t.Fatalf("it goes on waiting\n%s", two.log)
+	two.Config.Join = one.token()
+	two.Config.Advertise.Peer = config.MustURLs("https://127.0.0.1:1")
+	var clock inprocess.Clock
+	two.Env.Now = clock.Now
+	two.Launch()
+	two.AwaitLog("not ready yet")
+	clock.Advance(2 * time.Minute)
+	if err := two.WaitWithin(20 * time.Second); err == nil || !strings.Contains(inprocess.ErrorText(err), "no peer connected to https://127.0.0.1:1") {
+		t.Fatalf("the member exited with %v, want an error that names its address", err)
 	}
-	if err := two.node.Wait(); err == nil || !strings.Contains(fullText(err), "no peer connected to https://127.0.0.1:1") {
-		t.Fatalf("it ended with %v", err)
-	}
-	two.node, two.now = nil, nil
-	two.config.Advertise.Peer = nil
-	two.start()
+	two.Env.Now = time.Now
+	two.Config.Advertise.Peer = nil
+	two.Start()
 	put(t, two.client(), "k", "v")
 }

@@ -5,17 +5,17 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // record reads the audit record of a stopped member.
 func (m *member) record() (events []audit.Event) {
 	m.t.Helper()
-	d, err := datadir.OpenExisting(m.config, m.env().DataDirForTest())
+	d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
 	check(m.t, err)
 	_, err = d.ReadAudit(func(e audit.Event) error { events = append(events, e); return nil })
 	check(m.t, err)
@@ -27,16 +27,16 @@ func (m *member) record() (events []audit.Event) {
 func TestAuthorityIsRecorded(t *testing.T) {
 	t.Parallel()
 	one, two, other := server(t, "one"), server(t, "two"), server(t, "other")
-	one.start()
+	one.Start()
 	secret := one.token()
-	two.config.Join = secret
-	two.start()
+	two.Config.Join = secret
+	two.Start()
 	var recovery struct{ Code string }
 	if code := one.admin(http.MethodPost, "recovery", "{}", &recovery); code != http.StatusOK {
 		t.Fatalf("no recovery code: %d", code)
 	}
 	client, _ := one.as(certs.Request{Profile: certs.ClientProfile, CommonName: "reader"})
-	other.start()
+	other.Start()
 	foreign := other.clientTLS()
 	foreign.RootCAs = one.clientTLS().RootCAs
 	own := foreign.Certificates
@@ -46,9 +46,9 @@ func TestAuthorityIsRecorded(t *testing.T) {
 		own = []tls.Certificate{*c}
 	}
 	foreign.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own[0], nil } // asked for or not
-	at := one.config.Listen.Client[0].String()
+	at := one.Config.Listen.Client[0].String()
 	for _, path := range []string{"tokens", "recovery"} {
-		c := &http.Client{Transport: &http.Transport{TLSClientConfig: client, DisableKeepAlives: true}, Timeout: 10 * time.Second}
+		c := &http.Client{Transport: &http.Transport{TLSClientConfig: client, DisableKeepAlives: true}, Timeout: testkit.Patience}
 		resp, err := c.Post(at+"/holdfast/v1/"+path, "application/json", strings.NewReader("{}"))
 		check(t, err)
 		resp.Body.Close()
@@ -56,14 +56,14 @@ func TestAuthorityIsRecorded(t *testing.T) {
 			t.Errorf("%s: %s", path, resp.Status)
 		}
 	}
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: foreign, DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: foreign, DisableKeepAlives: true}, Timeout: testkit.Patience}
 	if resp, err := c.Get(at + "/version"); err == nil {
 		resp.Body.Close()
 		t.Errorf("a foreign certificate came in: %s", resp.Status)
 	}
-	one.logs("rejected connection on client endpoint")
-	two.stop()
-	one.stop()
+	one.AwaitLog("rejected connection on client endpoint")
+	two.Stop()
+	one.Stop()
 	events := one.record()
 	for _, want := range []struct{ action, who, subject, outcome string }{
 		{"certificate issue", "", `peer certificate `, "asked"},
@@ -102,21 +102,21 @@ func TestAuthorityIsRecorded(t *testing.T) {
 func TestAuthorityUnrecorded(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
-	slots, token := m.node.SlotsForTest(), m.token()
-	check(t, m.node.CloseRecordForTest())
+	m.Start()
+	slots, token := m.Node.SlotsForTest(), m.token()
+	check(t, m.Node.CloseRecordForTest())
 	for _, path := range []string{"tokens", "recovery"} {
 		if code := m.admin(http.MethodPost, path, "{}", nil); code < 500 {
 			t.Errorf("%s without a record: %d", path, code)
 		}
 	}
-	if n := m.node.SlotsForTest(); n != slots {
+	if n := m.Node.SlotsForTest(); n != slots {
 		t.Errorf("the keyring has %d slots, had %d", n, slots)
 	}
-	if _, err := m.node.IssueForTest(timeout(t), certs.Request{Profile: certs.AdminProfile, CommonName: "x"}); err == nil || !strings.Contains(err.Error(), "audit") {
+	if _, err := m.Node.IssueForTest(timeout(t), certs.Request{Profile: certs.AdminProfile, CommonName: "x"}); err == nil || !strings.Contains(err.Error(), "audit") {
 		t.Errorf("a certificate without a record: %v", err)
 	}
-	if err := m.node.ClaimForTest(timeout(t), token); err == nil || !strings.Contains(err.Error(), "audit") {
+	if err := m.Node.ClaimForTest(timeout(t), token); err == nil || !strings.Contains(err.Error(), "audit") {
 		t.Errorf("a join without a record: %v", err)
 	}
 }

@@ -20,8 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/datadir"
-	"holdfast.dev/holdfast/internal/server/node"
-	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -36,17 +35,14 @@ func blobValue(i, version int) string { return valueOf(i) + valueOf(version<<8|i
 // blobFiles returns the paths of the member's blob files.
 func (m *member) blobFiles() []string {
 	m.t.Helper()
-	paths, err := filepath.Glob(filepath.Join(m.config.DataDir, "state-*", "*.blob"))
+	paths, err := filepath.Glob(filepath.Join(m.Config.DataDir, "state-*", "*.blob"))
 	check(m.t, err)
 	return paths
 }
 
-// fillBlobs waits for the feature level, writes large values and moves them to blob files.
+// fillBlobs writes large values and moves them to blob files.
 func fillBlobs(t *testing.T, cl *clientv3.Client, members ...*member) {
 	t.Helper()
-	for _, m := range members {
-		testkit.Until(t, "the feature level allows blob files", func() bool { return m.node.FeatureLevelForTest(t.Context()) >= state.LargeValueLevel })
-	}
 	for i := range blobKeys {
 		put(t, cl, blobKey(i), blobValue(i, 0))
 	}
@@ -59,7 +55,7 @@ func fillBlobs(t *testing.T, cl *clientv3.Client, members ...*member) {
 		_, err := own.Defragment(timeout(t), own.Endpoints()[0])
 		check(t, err)
 		if len(m.blobFiles()) == 0 {
-			t.Fatalf("%s has no blob file", m.config.Name)
+			t.Fatalf("%s has no blob file", m.Config.Name)
 		}
 	}
 }
@@ -83,7 +79,7 @@ func wantBlobs(t *testing.T, cl *clientv3.Client, replaced int) {
 // wantRepaired waits until the member has replaced its state, which contained the file at path.
 func wantRepaired(t *testing.T, m *member, path string) {
 	t.Helper()
-	m.logs("replaced the corrupt state")
+	m.AwaitLog("replaced the corrupt state")
 	wantBlobs(t, dial(t, m), 0)
 	testkit.Until(t, "the corrupt state is deleted", func() bool {
 		_, err := os.Stat(filepath.Dir(path))
@@ -99,7 +95,7 @@ func wantRepaired(t *testing.T, m *member, path string) {
 func blobCluster(t *testing.T) *member {
 	t.Helper()
 	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })
-	startAll(members)
+	inprocess.Start(members...)
 	fillBlobs(t, dial(t, members...), members...)
 	return members[1]
 }
@@ -107,29 +103,30 @@ func blobCluster(t *testing.T) *member {
 // TestCorruptBlobFile corrupts a blob file of a stopped member in several ways. A client must get
 // the correct values, and the member must replace its state.
 func TestCorruptBlobFile(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	m := blobCluster(t)
 	for _, place := range []float64{0, 0.5, 0.9999} { // the file header, a value and the footer
-		m.stop()
+		m.Stop()
 		path := flipBitAt(t, m, ".blob", place)
-		m.start()
+		m.Start()
 		wantBlobs(t, dial(t, m), 0)
 		wantRepaired(t, m, path)
 	}
 
-	m.stop()
+	m.Stop()
 	path := m.blobFiles()[0]
 	check(t, os.Truncate(path, 1000))
-	m.start()
+	m.Start()
 	wantBlobs(t, dial(t, m), 0)
 	wantRepaired(t, m, path)
 
 	// Without a read, the scrub must find the corruption.
-	m.stop()
+	m.Stop()
 	path = flipBit(t, m, ".blob")
-	m.config.Seal.ScrubBytesPerSecond = 1 << 30
-	m.start()
-	m.logs("the scrub found a corrupt file")
+	m.Config.Seal.ScrubBytesPerSecond = 1 << 30
+	m.Start()
+	m.AwaitLog("the scrub found a corrupt file")
 	wantRepaired(t, m, path)
 }
 
@@ -138,11 +135,11 @@ func TestCorruptBlobFile(t *testing.T) {
 func TestScrubFindsMissingFiles(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })[0]
-	m.start()
+	m.Start()
 	cl := dial(t, m)
 	fillBlobs(t, cl, m)
 	wantBlobs(t, cl, 0)
-	m.stop()
+	m.Stop()
 	scrub := func(d *datadir.Dir, want ...string) {
 		t.Helper()
 		var got []string
@@ -153,20 +150,20 @@ func TestScrubFindsMissingFiles(t *testing.T) {
 	}
 	stopped := func(want ...string) {
 		t.Helper()
-		d, err := datadir.OpenExisting(m.config, m.env().DataDirForTest())
+		d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
 		check(t, err)
 		scrub(d, want...)
 		check(t, d.Close())
 	}
 	stopped()
 
-	m.start()
+	m.Start()
 	wantBlobs(t, dial(t, m), 0)
-	scrub(m.node.DataForTest())
+	scrub(m.Node.DataForTest())
 	blob := m.blobFiles()[0]
 	check(t, os.Remove(blob))
-	scrub(m.node.DataForTest(), blob)
-	m.stop()
+	scrub(m.Node.DataForTest(), blob)
+	m.Stop()
 	tables, err := filepath.Glob(filepath.Join(filepath.Dir(blob), "*.sst"))
 	check(t, err)
 	check(t, os.Remove(tables[0]))
@@ -208,16 +205,13 @@ func (f *pausedFile) SyncData() error { f.pause(); return f.File.SyncData() }
 func TestRotationDuringBlobRewrite(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	disk := &rewritePause{FS: vfs.Default, paused: make(chan struct{}), resume: make(chan struct{})}
-	env, c := m.env(), *m.config
-	env.FS = disk
-	var err error
-	m.node, err = node.Start(t.Context(), &c, env)
-	check(t, err)
-	t.Cleanup(m.stop)
+	disk := &rewritePause{FS: m.Env.FS, paused: make(chan struct{}), resume: make(chan struct{})}
+	m.Env.FS = disk
+	m.Launch()
 	resume := sync.OnceFunc(func() { close(disk.resume) })
 	t.Cleanup(resume)
-	m.ready()
+	m.AwaitReady()
+	inprocess.Settle(m)
 	cl := m.client()
 	fillBlobs(t, cl, m)
 	wantBlobs(t, cl, 0)
@@ -229,7 +223,7 @@ func TestRotationDuringBlobRewrite(t *testing.T) {
 		check(t, err)
 		revision = resp.Header.Revision
 	}
-	_, err = cl.Compact(timeout(t), revision, clientv3.WithCompactPhysical())
+	_, err := cl.Compact(timeout(t), revision, clientv3.WithCompactPhysical())
 	check(t, err)
 	defragmented := make(chan error, 1)
 	go func(ctx context.Context) {
@@ -245,7 +239,7 @@ func TestRotationDuringBlobRewrite(t *testing.T) {
 	keys := func(op admintypes.SealOp) (s admintypes.SealState) {
 		t.Helper()
 		if status := m.admin(http.MethodPost, "seal", fmt.Sprintf(`{"op":%q}`, op), &s); status != http.StatusOK {
-			t.Fatalf("%s: status %d\n%s", op, status, m.log)
+			t.Fatalf("%s: status %d\n%s", op, status, m.Log)
 		}
 		return s
 	}
@@ -260,7 +254,7 @@ func TestRotationDuringBlobRewrite(t *testing.T) {
 	wantBlobs(t, cl, replaced)
 
 	// A sole member cannot repair itself, so the values must come from the re-encrypted files.
-	m.stop()
-	m.start()
+	m.Stop()
+	m.Start()
 	wantBlobs(t, m.client(), replaced)
 }

@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"bytes"
+	"crypto"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
@@ -16,6 +17,9 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestListsOfChain: an internal authority and the root above it each have a list. Hosts whose clock is behind accept it, it is newer than the
@@ -23,7 +27,7 @@ import (
 func TestListsOfChain(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	c := m.authorities()
 	if list, _ := m.list("services"); list != nil {
 		t.Error("a list of the services root before there is one")
@@ -77,7 +81,7 @@ func TestListsOfChain(t *testing.T) {
 		t.Errorf("number %v of %s after number %v of %s", after.Number, after.ThisUpdate, before.Number, before.ThisUpdate)
 	}
 	w := httptest.NewRecorder()
-	m.node.PublicHandlerForTest().ServeHTTP(w, httptest.NewRequestWithContext(timeout(t), http.MethodGet, "/v1/crl/web.crl", nil))
+	m.Node.PublicHandlerForTest().ServeHTTP(w, httptest.NewRequestWithContext(timeout(t), http.MethodGet, "/v1/crl/web.crl", nil))
 	if at, err := http.ParseTime(w.Header().Get("Last-Modified")); err != nil || at.Before(fetched) {
 		t.Errorf("who has the list of before (curl -z) hears that the new one is from %s, %s earlier (%v)", at, fetched.Sub(at), err)
 	}
@@ -87,26 +91,34 @@ func TestListsOfChain(t *testing.T) {
 func TestListsApart(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	var ahead timeShift
-	m.now = ahead.now
-	m.start()
+	var clock inprocess.Clock
+	m.Env.Now = clock.Now
+	m.Start()
 	c := m.authorities()
 	for _, name := range []string{"broken", "web"} {
 		c.must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
 	}
 	chain, err := certs.ParseCertificates([]byte(info(c, "broken").Chain))
 	check(t, err)
-	check(t, m.node.RevokeForTest(timeout(t), policy.Certificate{Issuer: certs.KeyDigest(chain[0]), Serial: "no number"}))
-	ahead.add(4 * 24 * time.Hour) // more than half of a list's life
-	eventually(t, "the list of the other is renewed", func() bool { list, _ := m.list("web"); return list.Number.Int64() == 2 })
+	check(t, m.Node.RevokeForTest(timeout(t), policy.Certificate{Issuer: certs.KeyDigest(chain[0]), Serial: "no number"}))
+	clock.Advance(4 * 24 * time.Hour) // more than half of a list's life
+	testkit.Until(t, "the list of the other is renewed", func() bool { list, _ := m.list("web"); return list.Number.Int64() == 2 })
 }
+
+// requestedKey is the key of a CSR. It can be certified, but cannot sign.
+type requestedKey struct {
+	crypto.Signer
+	public crypto.PublicKey
+}
+
+func (k requestedKey) Public() crypto.PublicKey { return k.public }
 
 // TestAcceptAnew: a renewed certificate of an external authority is accepted only if earlier certificates still verify; its revocation list is
 // always available.
 func TestAcceptAnew(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	c := m.authorities()
 	var ext pkitypes.Info
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "ext", Mode: pkitypes.ModeExternal, Subject: "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example"}, &ext)
@@ -130,10 +142,7 @@ func TestAcceptAnew(t *testing.T) {
 			BasicConstraintsValid: true, IsCA: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, SubjectKeyId: []byte(id),
 		}
 		change(template)
-		der, err := x509.CreateCertificate(rand.Reader, template, top, request.PublicKey, key)
-		check(t, err)
-		own, err := x509.ParseCertificate(der)
-		check(t, err)
+		own := testca.Sign(t, template, requestedKey{public: request.PublicKey}, &testca.Pair{Cert: top, Key: key}).Cert
 		return c.do(http.MethodPost, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(own, top))}, nil)
 	}
 	same := func(*x509.Certificate) {}

@@ -32,6 +32,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -48,8 +49,8 @@ func (c caller) do(method, path string, body, into any) (int, string) {
 	c.m.t.Helper()
 	data, err := json.Marshal(body)
 	check(c.m.t, err)
-	h := &http.Client{Transport: &http.Transport{TLSClientConfig: c.conf, DisableKeepAlives: true}, Timeout: 20 * time.Second}
-	req, err := http.NewRequestWithContext(c.m.t.Context(), method, c.m.config.Listen.Client[0].String()+"/holdfast/v1/ca/authorities"+path, bytes.NewReader(data))
+	h := &http.Client{Transport: &http.Transport{TLSClientConfig: c.conf, DisableKeepAlives: true}, Timeout: testkit.Patience}
+	req, err := http.NewRequestWithContext(c.m.t.Context(), method, c.m.Config.Listen.Client[0].String()+"/holdfast/v1/ca/authorities"+path, bytes.NewReader(data))
 	check(c.m.t, err)
 	resp, err := h.Do(req)
 	check(c.m.t, err)
@@ -119,8 +120,8 @@ func (c caller) certified(authority, profile, name string, hosts ...string) (*tl
 // list reads an authority's revocation list from the public port, without a certificate.
 func (m *member) list(name string) (*x509.RevocationList, []byte) {
 	m.t.Helper()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}, Timeout: 10 * time.Second} //nolint:gosec // the list is signed
-	resp, err := c.Get(m.config.Listen.Public[0].String() + "/v1/crl/" + name + ".crl")
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}, Timeout: testkit.Patience} //nolint:gosec // the list is signed
+	resp, err := c.Get(m.Config.Listen.Public[0].String() + "/v1/crl/" + name + ".crl")
 	check(m.t, err)
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
@@ -133,27 +134,11 @@ func (m *member) list(name string) (*x509.RevocationList, []byte) {
 	return list, data
 }
 
-// eventually waits for a condition.
-func eventually(t *testing.T, what string, is func() bool) {
-	t.Helper()
-	deadline := time.NewTimer(time.Minute)
-	defer deadline.Stop()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for !is() {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			t.Fatalf("never: %s", what)
-		}
-	}
-}
-
 // TestAuthorities: the three modes, which callers have rights, and refused requests.
 func TestAuthorities(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	c := m.authorities()
 	for _, path := range []string{"", "/x/sign", "/x/revoke", "/x/accept"} {
 		client, _ := c.certified("client", "", "alice")
@@ -235,13 +220,13 @@ func TestAuthorities(t *testing.T) {
 	// No certificate of a named authority gives access to the cluster, whatever names it contains.
 	for _, name := range []string{"inner", "self", "ext"} {
 		conf, _ := c.certified(name, "client", "admin")
-		if err := alive(timeout(t), conf, m.config.Listen.Client[0].Host); err == nil {
+		if err := alive(timeout(t), conf, m.Config.Listen.Client[0].Host); err == nil {
 			t.Errorf("a certificate of %s comes in", name)
 		}
 	}
 	// The authorities exist after a restart.
-	m.stop()
-	m.start()
+	m.Stop()
+	m.Start()
 	_, leaf = m.authorities().certified("self", "client", "again")
 	check(t, leaf.CheckSignatureFrom(chains["self"][0]))
 }
@@ -256,9 +241,9 @@ func info(c caller, name string) (i pkitypes.Info) {
 func TestSignTwice(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	var ahead timeShift
-	m.now = ahead.now
-	m.start()
+	var clock inprocess.Clock
+	m.Env.Now = clock.Now
+	m.Start()
 	c := m.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	csr, _ := signingRequest(t, "x", "x.example.com")
@@ -302,34 +287,21 @@ func TestSignTwice(t *testing.T) {
 	if after.Repeated || after.Serial == serials[0] {
 		t.Errorf("a revoked certificate is handed out again: %+v", after)
 	}
-	ahead.add(2 * authority.RepeatWindow)
+	clock.Advance(2 * authority.RepeatWindow)
 	if a := sign(body); a.Repeated || a.Serial == after.Serial {
 		t.Errorf("after the window: %+v", a)
 	}
-	ahead.add(2 * authority.RepeatWindow)
-	eventually(t, "requests are forgotten", func() bool { return m.node.RowsForTest(timeout(t), "request/") == 0 })
-}
-
-// timeShift is a clock that a test moves.
-type timeShift struct {
-	mu sync.Mutex
-	by time.Duration
-}
-
-func (s *timeShift) now() time.Time { s.mu.Lock(); defer s.mu.Unlock(); return time.Now().Add(s.by) }
-func (s *timeShift) add(d time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.by += d
+	clock.Advance(2 * authority.RepeatWindow)
+	testkit.Until(t, "requests are forgotten", func() bool { return m.Node.RowsForTest(timeout(t), "request/") == 0 })
 }
 
 // TestRevoke: by serial number, file and name; twice, unknown, foreign; and the list that follows.
 func TestRevoke(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	var ahead timeShift
-	m.now = ahead.now
-	m.start()
+	var clock inprocess.Clock
+	m.Env.Now = clock.Now
+	m.Start()
 	c := m.authorities()
 	for _, name := range []string{"web", "other"} {
 		c.must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
@@ -357,7 +329,7 @@ func TestRevoke(t *testing.T) {
 		t.Errorf("%+v", out)
 	}
 	first := out.Revoked[0].At
-	ahead.add(5 * time.Second)
+	clock.Advance(5 * time.Second)
 	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: a.SerialNumber.String()}, &out) // in decimal, as cfssl and step have it
 	if len(out.Revoked) != 1 || !out.Revoked[0].Already || out.Revoked[0].Serial != serial {
 		t.Errorf("in decimal: %+v", out)
@@ -407,14 +379,14 @@ func TestRevoke(t *testing.T) {
 	if len(page.Certificates) != 3 || page.Certificates[0].Status != "revoked" || page.Certificates[0].PEM == "" || page.Certificates[0].By != "admin" || page.Certificates[0].Profile != "client" {
 		t.Errorf("index: %+v", page)
 	}
-	ahead.add(4 * 24 * time.Hour) // more than half of a list's life
-	eventually(t, "the list is renewed", func() bool { list, _ := m.list("web"); return list.Number.Cmp(big.NewInt(4)) == 0 })
-	m.stop()
-	ahead.add(-4 * 24 * time.Hour) // that clock was wrong
-	m.start()
-	eventually(t, "a list of now follows one of the future", func() bool {
+	clock.Advance(4 * 24 * time.Hour) // more than half of a list's life
+	testkit.Until(t, "the list is renewed", func() bool { list, _ := m.list("web"); return list.Number.Cmp(big.NewInt(4)) == 0 })
+	m.Stop()
+	clock.Advance(-4 * 24 * time.Hour) // that clock was wrong
+	m.Start()
+	testkit.Until(t, "a list of now follows one of the future", func() bool {
 		list, _ := m.list("web")
-		return list.Number.Cmp(big.NewInt(5)) == 0 && !list.ThisUpdate.After(ahead.now())
+		return list.Number.Cmp(big.NewInt(5)) == 0 && !list.ThisUpdate.After(clock.Now())
 	})
 }
 
@@ -422,9 +394,9 @@ func TestRevoke(t *testing.T) {
 func TestRevokeRoles(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	var ahead timeShift
-	m.now = ahead.now
-	m.start()
+	var clock inprocess.Clock
+	m.Env.Now = clock.Now
+	m.Start()
 	c := m.authorities()
 	only := leafOf(t, c.conf)
 	c.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, "the last valid admin certificate", "--force")
@@ -441,11 +413,11 @@ func TestRevokeRoles(t *testing.T) {
 	other := caller{m, conf}
 	other.must(http.MethodPost, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, nil)
 	other.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "second"}, "the last valid admin certificate")
-	if err := alive(timeout(t), c.conf, m.config.Listen.Client[0].Host); err == nil {
+	if err := alive(timeout(t), c.conf, m.Config.Listen.Client[0].Host); err == nil {
 		t.Error("the first admin comes in again")
 	}
-	ahead.add(2 * time.Minute)
-	eventually(t, "the member's own host has a new admin certificate", func() bool { return !leafOf(t, m.clientTLS()).Equal(only) })
+	clock.Advance(2 * time.Minute)
+	testkit.Until(t, "the member's own host has a new admin certificate", func() bool { return !leafOf(t, m.clientTLS()).Equal(only) })
 	c = m.authorities()
 	c.must(http.MethodPost, "/admin/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(second))}, nil)
 	c.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "admin"}, "the last valid admin certificate")
@@ -470,26 +442,26 @@ func leafOf(t *testing.T, conf *tls.Config) *x509.Certificate {
 func TestEnrol(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	c := m.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	who := policy.Certificate{Issuer: "ab", Serial: "12"}
 	csr, _ := signingRequest(t, "x", "x.example.com")
 	r := authority.SignRequest{Authority: "web", Profile: "server", CSR: []byte(csr)}
-	if _, err := m.node.EnrolForTest(timeout(t), who, r); err != nil {
+	if _, err := m.Node.EnrolForTest(timeout(t), who, r); err != nil {
 		t.Error(err)
 	}
 	for name := range map[string]bool{"admin": true, "client": true, "member": true, "agent": true} {
 		r := r
 		r.Authority, r.Profile = name, name
-		if _, err := m.node.EnrolForTest(timeout(t), who, r); err == nil {
+		if _, err := m.Node.EnrolForTest(timeout(t), who, r); err == nil {
 			t.Errorf("%s enrols", name)
 		}
 	}
-	check(t, m.node.RevokeForTest(timeout(t), who))
+	check(t, m.Node.RevokeForTest(timeout(t), who))
 	csr, _ = signingRequest(t, "y", "y.example.com")
 	r.CSR = []byte(csr)
-	if _, err := m.node.EnrolForTest(timeout(t), who, r); err == nil || err.Error() != state.ErrRevoked.Error() {
+	if _, err := m.Node.EnrolForTest(timeout(t), who, r); err == nil || err.Error() != state.ErrRevoked.Error() {
 		t.Errorf("a revoked principal: %v", err)
 	}
 }
@@ -499,11 +471,7 @@ func TestEnrol(t *testing.T) {
 func TestMemberRevocation(t *testing.T) {
 	t.Parallel()
 	members := []*member{server(t, "one"), server(t, "two"), server(t, "three")}
-	members[0].start()
-	for _, m := range members[1:] {
-		m.config.Join = members[0].token()
-		m.start()
-	}
+	formCluster(members...)
 	one, two, three := members[0], members[1], members[2]
 	c := one.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
@@ -511,7 +479,7 @@ func TestMemberRevocation(t *testing.T) {
 	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(leaf))}, nil)
 	_, want := one.list("web")
 	for _, m := range members[1:] {
-		eventually(t, "the same list on "+m.config.Name, func() bool { _, got := m.list("web"); return bytes.Equal(got, want) })
+		testkit.Until(t, "the same list on "+m.Config.Name, func() bool { _, got := m.list("web"); return bytes.Equal(got, want) })
 	}
 	held := func(name string) (serials []string) {
 		t.Helper()
@@ -528,8 +496,8 @@ func TestMemberRevocation(t *testing.T) {
 	c.refused(http.StatusConflict, "/member/revoke", admintypes.RevokeBody{Serial: held("two")[0]}, "would break quorum", "1 of 3")
 	put(t, one.client(), "k", "v")
 	wantKey(t, two.client(), "k", "v")
-	lonely := connect(t, clientv3.Config{Endpoints: three.config.Listen.Client.Strings(), TLS: three.clientTLS()})
-	eventually(t, "the revoked member is alone", func() bool {
+	lonely := connect(t, clientv3.Config{Endpoints: three.Config.Listen.Client.Strings(), TLS: three.clientTLS()})
+	testkit.Until(t, "the revoked member is alone", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := lonely.Put(ctx, "k", "from three")
@@ -545,7 +513,7 @@ func TestMemberRevocation(t *testing.T) {
 			check(t, err)
 		}
 	}
-	eventually(t, "the removed member's certificates are revoked", func() bool {
+	testkit.Until(t, "the removed member's certificates are revoked", func() bool {
 		var page pkitypes.IssuedPage
 		c.must(http.MethodGet, "/member/certs", nil, &page)
 		revoked := 0
@@ -559,7 +527,7 @@ func TestMemberRevocation(t *testing.T) {
 		}
 		return revoked == 2
 	})
-	if err := three.ended(); !errors.Is(err, node.ErrRemoved) {
+	if err := three.Wait(); !errors.Is(err, node.ErrRemoved) {
 		t.Errorf("the removed member is told nothing: it ended with %v", err)
 	}
 	put(t, two.client(), "k2", "v2")
@@ -581,7 +549,7 @@ func (s *stuck) Write(b []byte) (int, error) {
 func slowReaders(t *testing.T, m *member) {
 	t.Helper()
 	ask := func(w http.ResponseWriter) {
-		m.node.PublicHandlerForTest().ServeHTTP(w, httptest.NewRequestWithContext(timeout(t), http.MethodGet, "/v1/crl/web.crl", nil))
+		m.Node.PublicHandlerForTest().ServeHTTP(w, httptest.NewRequestWithContext(timeout(t), http.MethodGet, "/v1/crl/web.crl", nil))
 	}
 	reading, release := make(chan struct{}), make(chan struct{})
 	var readers sync.WaitGroup
@@ -606,16 +574,17 @@ func slowReaders(t *testing.T, m *member) {
 
 // TestManyCertificates: more than one page of an index, more than one transaction of revocations, more than one page of a list.
 func TestManyCertificates(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	c := m.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	const many = 620
 	for i := range many {
 		csr, _ := signingRequest(t, "many")
 		who := policy.Certificate{Issuer: "ab", Serial: fmt.Sprintf("%x", i+1)}
-		_, err := m.node.EnrolForTest(timeout(t), who, authority.SignRequest{Authority: "web", Profile: "client", CSR: []byte(csr)})
+		_, err := m.Node.EnrolForTest(timeout(t), who, authority.SignRequest{Authority: "web", Profile: "client", CSR: []byte(csr)})
 		check(t, err)
 	}
 	_, spared := c.certified("web", "client", "spared")
@@ -654,18 +623,18 @@ func TestManyCertificates(t *testing.T) {
 func TestSigningPortTaken(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	taken, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t)))
+	taken, err := net.Listen("tcp", inprocess.Address(t))
 	check(t, err)
 	defer taken.Close()
 	urls, err := config.ParseURLs("https://" + taken.Addr().String())
 	check(t, err)
-	m.config.Listen.CFSSL = map[string]config.URLs{"swarm": urls}
-	m.start()
+	m.Config.Listen.CFSSL = map[string]config.URLs{"swarm": urls}
+	m.Start()
 	c := m.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "swarm", Mode: pkitypes.ModeSelfSigned}, nil)
-	testkit.Until(t, "the port is taken", func() bool { return strings.Contains(m.log.String(), "address already in use") })
+	m.AwaitLog("address already in use")
 	check(t, taken.Close())
-	testkit.Until(t, "the endpoint opens", func() bool { return strings.Contains(m.log.String(), "serving a certificate authority over CFSSL") })
+	m.AwaitLog("serving a certificate authority over CFSSL")
 	var page pkitypes.IssuedPage
 	c.must(http.MethodGet, "/swarm/certs", nil, &page)
 	if len(page.Certificates) != 1 {

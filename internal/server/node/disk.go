@@ -36,6 +36,7 @@ const (
 func (d *disk) storeOptions() replica.StoreOptions {
 	o := d.data.StoreOptions()
 	o.FlushEntries, o.KeepEntries = d.config.Raft.SnapshotCount, d.config.Raft.CatchUpEntries
+	o.SegmentBytes = d.env.SegmentBytes
 	return o
 }
 

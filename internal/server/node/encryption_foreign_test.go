@@ -7,7 +7,6 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -35,15 +34,15 @@ func TestForeignValuesStayReadable(t *testing.T) {
 			}
 		}
 	}
-	m.start()
+	m.Start()
 	writeAndRead("before")
-	m.stop()
+	m.Stop()
 	m.encryptWith("key1")
-	m.start()
+	m.Start()
 	writeAndRead("during")
-	m.stop()
-	m.config.Seal.EncryptionConfig = ""
-	m.start()
+	m.Stop()
+	m.Config.Seal.EncryptionConfig = ""
+	m.Start()
 	writeAndRead("after")
 	if code := m.admin(http.MethodPost, "encryption/forget", "{}", nil); code != http.StatusOK {
 		t.Errorf("forget: %d", code)
@@ -56,20 +55,19 @@ func TestKeyNameOfClientIsRefused(t *testing.T) {
 	t.Parallel()
 	const key, value = "/registry/secrets/one/s1", "k8s:enc:aesgcm:v1:key1:encrypted with another secret"
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	put(t, m.client(), key, value)
-	m.stop()
+	m.Stop()
 	m.encryptWith("key1")
-	c := *m.config
-	n, err := node.Start(t.Context(), &c, m.env())
+	err := m.TryLaunch()
 	if err == nil {
-		err = n.Wait()
+		err = m.Wait()
 	}
 	if !errors.Is(err, core.ErrKeyNameTaken) {
 		t.Fatalf("got %v", err)
 	}
-	m.config.Seal.EncryptionConfig = ""
-	m.start()
+	m.Config.Seal.EncryptionConfig = ""
+	m.Start()
 	wantKey(t, m.client(), key, value)
 }
 
@@ -80,11 +78,11 @@ func TestForgetEncryptionKeys(t *testing.T) {
 	const key = "/registry/secrets/one/s1"
 	m := server(t, "one")
 	m.encryptWith("key1")
-	m.start()
+	m.Start()
 	put(t, m.client(), key, "v")
-	m.stop()
+	m.Stop()
 	m.encryptWith("key2")
-	m.start()
+	m.Start()
 	if _, err := m.client().Get(timeout(t), key); err == nil {
 		t.Error("the store serves its own ciphertext")
 	}
@@ -92,8 +90,8 @@ func TestForgetEncryptionKeys(t *testing.T) {
 		t.Fatalf("forget-keys: %d", code)
 	}
 	wantKey(t, m.client(), key, m.storedAs(key))
-	m.stop()
+	m.Stop()
 	m.encryptWith("key2", "key1")
-	m.start()
+	m.Start()
 	wantKey(t, m.client(), key, "v")
 }

@@ -30,7 +30,7 @@ func (m *member) encryptWith(names ...string) {
 	file := filepath.Join(m.t.TempDir(), "encryption.json")
 	check(m.t, os.WriteFile(file, fmt.Appendf(nil, `{"kind":"EncryptionConfiguration","apiVersion":"apiserver.config.k8s.io/v1","resources":[{"resources":["secrets"],"providers":[%s,{"identity":{}}]}]}`,
 		strings.Join(providers, ",")), 0o600))
-	m.config.Seal.EncryptionConfig = file
+	m.Config.Seal.EncryptionConfig = file
 }
 
 func (m *member) storedAs(key string) string {
@@ -49,14 +49,14 @@ func TestEncryptionOnEveryMember(t *testing.T) {
 	const key, canary = "/registry/secrets/one/s1", "canary-of-a-secret"
 	one := server(t, "one")
 	one.encryptWith("key1")
-	one.start()
+	one.Start()
 	put(t, one.client(), key, canary)
 	two := server(t, "two")
-	two.user, two.config.Join = one.user, one.token()
-	two.start()
+	two.Env.UserConfigDir, two.Config.Join = one.Env.UserConfigDir, one.token()
+	two.Start()
 	three := server(t, "three")
-	three.user, three.config.Join = one.user, one.token()
-	three.start()
+	three.Env.UserConfigDir, three.Config.Join = one.Env.UserConfigDir, one.token()
+	three.Start()
 	ctx := timeout(t)
 	prefix := "k8s:enc:aesgcm:v1:key1:"
 	for i, m := range []*member{one, two, three} {
@@ -64,17 +64,17 @@ func TestEncryptionOnEveryMember(t *testing.T) {
 		got, err := cl.Get(ctx, key)
 		check(t, err)
 		if string(got.Kvs[0].Value) != canary {
-			t.Errorf("%s: %q", m.config.Name, got.Kvs[0].Value)
+			t.Errorf("%s: %q", m.Config.Name, got.Kvs[0].Value)
 		}
 		got, err = cl.Get(ctx, key, clientv3.WithSerializable())
 		check(t, err)
 		if string(got.Kvs[0].Value) != canary {
-			t.Errorf("%s, serializable: %q", m.config.Name, got.Kvs[0].Value)
+			t.Errorf("%s, serializable: %q", m.Config.Name, got.Kvs[0].Value)
 		}
 		if stored := m.storedAs(key); !strings.HasPrefix(stored, prefix) {
-			t.Errorf("%s: %q", m.config.Name, stored)
+			t.Errorf("%s: %q", m.Config.Name, stored)
 		}
-		own := fmt.Sprintf("/registry/secrets/one/by-%s", m.config.Name)
+		own := fmt.Sprintf("/registry/secrets/one/by-%s", m.Config.Name)
 		watch := two.client().Watch(ctx, own, clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
 		<-watch
 		put(t, cl, own, canary+"-before")
@@ -94,19 +94,19 @@ func TestEncryptionOnEveryMember(t *testing.T) {
 		res, err := cl.Txn(ctx).If(clientv3.Compare(clientv3.Value(own), "=", canary)).Then(clientv3.OpPut(own, canary, clientv3.WithPrevKV())).Commit()
 		check(t, err)
 		if !res.Succeeded || string(res.Responses[0].GetResponsePut().PrevKv.Value) != canary {
-			t.Errorf("a comparison of values through %s: %+v", m.config.Name, res)
+			t.Errorf("a comparison of values through %s: %+v", m.Config.Name, res)
 		}
 	}
 	// Another member brings a newer one: it is in force everywhere, also where an older one was declared.
-	three.stop()
+	three.Stop()
 	three.encryptWith("key2", "key1")
-	three.start()
+	three.Start()
 	put(t, two.client(), key, canary)
 	if stored := one.storedAs(key); !strings.HasPrefix(stored, "k8s:enc:aesgcm:v1:key2:") {
 		t.Errorf("after the rotation: %q", stored)
 	}
-	one.stop()
-	one.start() // it has the same configuration as before, so it declares nothing
+	one.Stop()
+	one.Start() // it has the same configuration as before, so it declares nothing
 	put(t, one.client(), key, canary)
 	if stored := two.storedAs(key); !strings.HasPrefix(stored, "k8s:enc:aesgcm:v1:key2:") {
 		t.Errorf("after a restart with the older file: %q", stored)
@@ -116,7 +116,7 @@ func TestEncryptionOnEveryMember(t *testing.T) {
 		t.Errorf("%+v", s.Encryption)
 	}
 	for _, m := range []*member{one, two, three} {
-		m.stop()
+		m.Stop()
 		m.holdsNo(canary)
 	}
 }
@@ -124,20 +124,20 @@ func TestEncryptionOnEveryMember(t *testing.T) {
 // holdsNo checks that text is not in any row or log entry of a stopped member.
 func (m *member) holdsNo(text string) {
 	m.t.Helper()
-	d, err := datadir.OpenExisting(m.config, m.env().DataDirForTest())
+	d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
 	check(m.t, err)
 	rows, entries := 0, 0
 	check(m.t, d.Rows(m.t.Context(), storage.Span{Start: []byte{0}}, 1<<20, func(key, value []byte) error {
 		rows++
 		if bytes.Contains(value, []byte(text)) {
-			m.t.Errorf("%s: the row %q holds the plaintext", m.config.Name, key)
+			m.t.Errorf("%s: the row %q holds the plaintext", m.Config.Name, key)
 		}
 		return nil
 	}))
-	check(m.t, datadir.ReadLog(m.config, m.env().DataDirForTest(), func(e replica.Logged) error {
+	check(m.t, datadir.ReadLog(m.Config, m.Env.DataDir(), func(e replica.Logged) error {
 		entries++
 		if bytes.Contains(e.Data, []byte(text)) {
-			m.t.Errorf("%s: entry %d holds the plaintext", m.config.Name, e.Index)
+			m.t.Errorf("%s: entry %d holds the plaintext", m.Config.Name, e.Index)
 		}
 		return nil
 	}))
@@ -153,16 +153,16 @@ func TestForgetEncryption(t *testing.T) {
 	const key = "/registry/secrets/one/s1"
 	m := server(t, "one")
 	m.encryptWith("key1")
-	m.start()
+	m.Start()
 	put(t, m.client(), key, "v")
 	forget := func() int { return m.admin(http.MethodPost, "encryption/forget", "{}", nil) }
 	if code := forget(); code != http.StatusConflict {
 		t.Errorf("while it is declared: %d", code)
 	}
-	m.stop()
-	with := m.config.Seal.EncryptionConfig
-	m.config.Seal.EncryptionConfig = ""
-	m.start()
+	m.Stop()
+	with := m.Config.Seal.EncryptionConfig
+	m.Config.Seal.EncryptionConfig = ""
+	m.Start()
 	if code := forget(); code != http.StatusConflict {
 		t.Errorf("while a value is encrypted: %d", code)
 	}
@@ -172,14 +172,14 @@ func TestForgetEncryption(t *testing.T) {
 	if _, err := m.client().Put(timeout(t), key, "k8s:enc:aesgcm:v1:key1:by an API server"); err == nil {
 		t.Error("a value that nobody could read is taken")
 	}
-	m.stop()
+	m.Stop()
 	data, err := os.ReadFile(with)
 	check(t, err)
 	plain := strings.Replace(string(data), `"providers":[`, `"providers":[{"identity":{}},`, 1)
 	plain = strings.Replace(plain, `,{"identity":{}}]`, `]`, 1)
 	check(t, os.WriteFile(with, []byte(plain), 0o600))
-	m.config.Seal.EncryptionConfig = with
-	m.start()
+	m.Config.Seal.EncryptionConfig = with
+	m.Start()
 	var step struct{ Written int }
 	if code := m.admin(http.MethodPost, "encryption/rewrite", "{}", &step); code != http.StatusOK || step.Written != 1 {
 		t.Errorf("%d, %+v", code, step)
@@ -187,9 +187,9 @@ func TestForgetEncryption(t *testing.T) {
 	if stored := m.storedAs(key); stored != "v" {
 		t.Errorf("%q", stored)
 	}
-	m.stop()
-	m.config.Seal.EncryptionConfig = ""
-	m.start()
+	m.Stop()
+	m.Config.Seal.EncryptionConfig = ""
+	m.Start()
 	if code := forget(); code != http.StatusOK {
 		t.Errorf("when nothing needs it: %d", code)
 	}
@@ -205,10 +205,10 @@ func TestWrongEncryptionConfig(t *testing.T) {
 		`{"kind":"EncryptionConfiguration","apiVersion":"apiserver.config.k8s.io/v1","resources":[{"resources":["secrets"],"providers":[{"kms":{"apiVersion":"v2","name":"k","endpoint":"unix:///x"}}]}]}`: "KMS providers are not supported",
 	} {
 		m := server(t, "one")
-		m.config.Seal.EncryptionConfig = filepath.Join(t.TempDir(), "encryption.json")
-		check(t, os.WriteFile(m.config.Seal.EncryptionConfig, []byte(text), 0o600))
-		m.refuses(want)
-		if _, err := os.Stat(m.config.DataDir); err == nil {
+		m.Config.Seal.EncryptionConfig = filepath.Join(t.TempDir(), "encryption.json")
+		check(t, os.WriteFile(m.Config.Seal.EncryptionConfig, []byte(text), 0o600))
+		m.StartFails(want)
+		if _, err := os.Stat(m.Config.DataDir); err == nil {
 			t.Error("a wrong file founded a cluster")
 		}
 	}

@@ -37,6 +37,8 @@ type Env struct {
 	TPM string
 	// ServerCommand is true if `holdfast server` has started the member, and not `holdfast follow`.
 	ServerCommand bool
+	// SegmentBytes is the size of a Raft log segment, or 0 for the default. Only tests set it.
+	SegmentBytes int64
 }
 
 // System returns the Env backed by the operating system.

@@ -14,7 +14,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +21,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // device is a client of EST.
@@ -35,12 +36,12 @@ type device struct {
 // ask sends a request and returns the answer.
 func (d device) ask(method, path, body string) (status int, header http.Header, answer string) {
 	d.m.t.Helper()
-	conf := &tls.Config{RootCAs: d.m.clientTLS().RootCAs, Time: d.m.now}
+	conf := &tls.Config{RootCAs: d.m.clientTLS().RootCAs, Time: d.m.Env.Now}
 	if d.own != nil {
 		conf.Certificates = []tls.Certificate{*d.own}
 	}
-	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: 20 * time.Second}
-	r, err := http.NewRequestWithContext(d.m.t.Context(), method, d.m.config.Listen.Public[0].String()+"/.well-known/est/"+path, strings.NewReader(body))
+	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: testkit.Patience}
+	r, err := http.NewRequestWithContext(d.m.t.Context(), method, d.m.Config.Listen.Public[0].String()+"/.well-known/est/"+path, strings.NewReader(body))
 	check(d.m.t, err)
 	if r.Header.Set("Content-Type", "application/pkcs10"); d.kind != "" {
 		r.Header.Set("Content-Type", d.kind)
@@ -130,9 +131,9 @@ func TestEST(t *testing.T) {
 	t.Parallel()
 	needs(t, "openssl")
 	m := server(t, "one")
-	var ahead atomic.Int64
-	m.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-	m.start()
+	var clock inprocess.Clock
+	m.Env.Now = clock.Now
+	m.Start()
 	c, p := m.authorities(), certs.DefaultPolicy()
 	p.SANs, p.Life, p.RenewGrace = []string{"dns:**.example"}, certs.Duration(time.Hour), new(certs.Duration)
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, Policy: &p}, nil)
@@ -233,7 +234,7 @@ func TestEST(t *testing.T) {
 	again, _ := estRequest(t, "a.lab.example")
 	holder.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
 	device{m: m, own: &tls.Certificate{Certificate: [][]byte{renewed.Raw}, PrivateKey: nextKey}}.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
-	ahead.Store(int64(2 * time.Hour))
+	clock.Advance(2 * time.Hour)
 	ended.refused(http.StatusForbidden, "web/simplereenroll", again, "does not renew expired certificates")
 
 	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{}, nil)
@@ -242,13 +243,14 @@ func TestEST(t *testing.T) {
 
 // TestESTClients: programs that others wrote get a certificate and renew it.
 func TestESTClients(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	c, dir := m.authorities(), t.TempDir()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
-	at := m.config.Listen.Public[0].String()
+	at := m.Config.Listen.Public[0].String()
 	run := func(t *testing.T, line string) string {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)

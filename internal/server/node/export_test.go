@@ -79,9 +79,6 @@ func (n *Node) EnrolForTest(ctx context.Context, cert policy.Certificate, r auth
 	return n.authority.Signing.Enrol(ctx, policy.NewHolder("somebody", cert, policy.RoleNone, false), r)
 }
 
-// DataDirForTest returns the environment of e's data directory.
-func (e Env) DataDirForTest() datadir.Env { return e.DataDir() }
-
 // RowsForTest counts the rows that the copy of a standby has in storage.
 func (s *Standby) RowsForTest() (n int, err error) {
 	it, err := s.engine.NewIter(storage.Span{Start: []byte{0}})

@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,7 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/node"
-	"holdfast.dev/holdfast/internal/testutil/testkit"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 )
 
 // TestFailedSync makes syncing one kind of file fail under a running member. The member stops with that error, acknowledges nothing more, and
@@ -32,10 +31,9 @@ func TestFailedSync(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			m := etcdCluster(t, 1)[0]
-			m.t = t
 			var broken, gone atomic.Bool
-			env := m.env()
-			env.FS = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			disk := m.Env.FS
+			m.Env.FS = errorfs.Wrap(disk, errorfs.InjectorFunc(func(op errorfs.Op) error {
 				if gone.Load() { // what stands still must not disturb the end of the test
 					return injected
 				}
@@ -47,15 +45,12 @@ func TestFailedSync(t *testing.T) {
 				}
 				return nil
 			}))
-			c := *m.config
-			n, err := node.Start(t.Context(), &c, env)
-			check(t, err)
-			m.node = n
-			m.ready()
+			m.Start()
 			cl := dial(t, m)
 			put(t, cl, "before", "v")
 			broken.Store(true)
 			acked := true
+			var err error
 			if name == "log" {
 				_, err = cl.Put(timeout(t), "after", "v")
 				acked = err == nil
@@ -66,25 +61,20 @@ func TestFailedSync(t *testing.T) {
 			if err == nil {
 				t.Error("the call that needed the sync was answered as if it had been done")
 			}
-			select {
-			case <-n.Done():
-			case <-time.After(10 * time.Second):
-				t.Fatalf("the member goes on after a failed sync\n%s", m.log)
+			if err := m.WaitWithin(10 * time.Second); !errors.Is(err, injected) {
+				t.Errorf("the member exited with %v, want %v", err, injected)
 			}
-			if err := n.Wait(); !errors.Is(err, injected) {
-				t.Errorf("it ended with %v", err)
-			}
-			m.node = nil
+			m.Env.FS = disk
 			gone.Store(true)
-			dir := m.config.DataDir // the former one may still be locked: what stands still does not close
-			m.config.DataDir += ".again"
-			check(t, os.CopyFS(m.config.DataDir, os.DirFS(dir)))
+			dir := m.Config.DataDir // the former one may still be locked: what stands still does not close
+			m.Config.DataDir += ".again"
+			check(t, os.CopyFS(m.Config.DataDir, os.DirFS(dir)))
 			key, err := os.ReadFile(dir + ".kek")
 			check(t, err)
-			check(t, os.WriteFile(m.config.DataDir+".kek", key, 0o400))
-			m.config.Listen.Client = config.MustURLs(fmt.Sprintf("http://127.0.0.1:%d", testkit.FreePort(t)))
-			m.config.Advertise.Client = m.config.Listen.Client
-			m.start()
+			check(t, os.WriteFile(m.Config.DataDir+".kek", key, 0o400))
+			m.Config.Listen.Client = config.MustURLs("http://" + inprocess.Address(t))
+			m.Config.Advertise.Client = m.Config.Listen.Client
+			m.Start()
 			cl = dial(t, m)
 			wantKey(t, cl, "before", "v")
 			if acked {
@@ -98,24 +88,21 @@ func TestFailedSync(t *testing.T) {
 func TestFullDiskAtStart(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	m.start()
+	m.Start()
 	put(t, dial(t, m), "before", "v")
-	m.stop()
-	env := m.env()
-	env.FS = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	m.Stop()
+	m.Env.FS = errorfs.Wrap(m.Env.FS, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileWrite && strings.HasPrefix(filepath.Base(op.Path), "MANIFEST-") {
 			return syscall.ENOSPC
 		}
 		return nil
 	}))
-	c := *m.config
-	n, err := node.Start(t.Context(), &c, env)
+	err := m.TryLaunch()
 	if err == nil {
-		<-n.Done()
-		err = n.Wait()
+		err = m.Wait()
 	}
 	if !errors.Is(err, syscall.ENOSPC) {
-		t.Errorf("it ended with %v", err)
+		t.Errorf("the member exited with %v, want %v", err, syscall.ENOSPC)
 	}
 }
 
@@ -135,8 +122,7 @@ func stopOnADeadDisk(t *testing.T, log bool) {
 	m := etcdCluster(t, 1, func(_ int, c *config.Config) { c.Raft.SnapshotCount, c.Raft.CatchUpEntries = 30, 10 })[0]
 	var dead atomic.Bool
 	reached, ending := make(chan struct{}), make(chan struct{})
-	env := m.env()
-	env.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+	m.Env.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpFileSync && strings.HasPrefix(filepath.Base(op.Path), "MANIFEST-") && dead.CompareAndSwap(true, false) {
 			close(reached)
 			<-ending
@@ -144,14 +130,8 @@ func stopOnADeadDisk(t *testing.T, log bool) {
 		}
 		return nil
 	}))
-	c := *m.config
-	n, err := node.Start(t.Context(), &c, env)
-	check(t, err)
-	select {
-	case <-n.Ready():
-	case <-time.After(30 * time.Second):
-		t.Fatal("not ready")
-	}
+	m.Start()
+	n := m.Node
 	cl := dial(t, m)
 	put(t, cl, "k", "v")
 	dead.Store(true)
@@ -169,15 +149,16 @@ func stopOnADeadDisk(t *testing.T, log bool) {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- n.Stop(ctx) }()
-	m.logs("closing server")
+	m.AwaitLog("closing server")
 	if !log {
 		<-n.Ending()
 	}
 	close(ending)
 	select {
 	case err := <-ended:
+		m.Node = nil
 		if !errors.Is(err, injected) {
-			t.Errorf("it ended with %v", err)
+			t.Errorf("the member exited with %v, want %v", err, injected)
 		}
 	case <-time.After(15 * time.Second):
 		t.Fatal("the member does not end")

@@ -4,30 +4,18 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
-
-// ended waits until a member has ended by itself.
-func (m *member) ended() error {
-	m.t.Helper()
-	select {
-	case <-m.node.Done():
-	case <-time.After(30 * time.Second):
-		m.t.Fatalf("%s goes on\n%s", m.config.Name, m.log)
-	}
-	err := m.node.Wait()
-	m.node = nil
-	return err
-}
 
 // anyClient asks m as its kind of cluster is asked.
 func (m *member) anyClient() *clientv3.Client {
-	if m.config.Mode == config.ModeEtcd {
+	if m.Config.Mode == config.ModeEtcd {
 		return dial(m.t, m)
 	}
 	return m.client()
@@ -36,12 +24,13 @@ func (m *member) anyClient() *clientv3.Client {
 // TestForceOnce keeps --force-new-cluster in the options, as units do: it counts once, and does not cost the members that have joined
 // since. It is refused while another member answers, and the former members are refused, also where two of them could make a majority.
 func TestForceOnce(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	for name, start := range map[string]func(*testing.T) []*member{
 		"server": func(t *testing.T) []*member { return servers(t, 3) },
 		"etcd": func(t *testing.T) []*member {
 			members := etcdCluster(t, 3)
-			startAll(members)
+			inprocess.Start(members...)
 			return members
 		},
 	} {
@@ -51,52 +40,52 @@ func TestForceOnce(t *testing.T) {
 			sole, others := members[1], []*member{members[0], members[2]}
 			put(t, members[0].anyClient(), "k", "v")
 			wantKey(t, sole.anyClient(), "k", "v") // the other two members can commit the write without this one
-			sole.stop()
-			sole.config.Join, sole.config.Bootstrap.ForceNewCluster = "", true
-			sole.refuses("another member of the cluster is running")
+			sole.Stop()
+			sole.Config.Join, sole.Config.Bootstrap.ForceNewCluster = "", true
+			sole.StartFails("another member of the cluster is running")
 			for _, m := range others {
-				m.stop()
+				m.Stop()
 			}
-			sole.launch() // as a supervisor would
-			sole.logs("because it was refused at an earlier start")
-			sole.stop()
-			if strings.Contains(sole.log.String(), "forced a new cluster") {
+			sole.Launch() // as a supervisor would
+			sole.AwaitLog("because it was refused at an earlier start")
+			sole.Stop()
+			if sole.Log.Contains("forced a new cluster") {
 				t.Fatal("a refused flag took effect at the next start")
 			}
 			sole.rearmForce()
-			sole.start()
-			sole.logs("writes that only the other members had are lost")
-			for line := range strings.Lines(sole.log.String()) {
+			sole.Start()
+			sole.AwaitLog("writes that only the other members had are lost")
+			for line := range strings.Lines(sole.Log.String()) {
 				if !strings.Contains(line, "writes that only the other members had are lost") {
 					continue
 				}
 				for _, m := range others {
-					if !strings.Contains(line, m.config.Name+" (") {
-						t.Errorf("it does not say that it has removed %s: %s", m.config.Name, line)
+					if !strings.Contains(line, m.Config.Name+" (") {
+						t.Errorf("it does not say that it has removed %s: %s", m.Config.Name, line)
 					}
 				}
 			}
 			wantKey(t, sole.anyClient(), "k", "v")
 
 			for _, m := range others {
-				m.launch()
+				m.Launch()
 			}
 			for _, m := range others {
-				if err := m.ended(); !errors.Is(err, node.ErrRemoved) {
-					t.Errorf("%s ended with %v\n%s", m.config.Name, err, m.log)
+				if err := m.Wait(); !errors.Is(err, node.ErrRemoved) {
+					t.Errorf("%s ended with %v\n%s", m.Config.Name, err, m.Log)
 				}
 			}
 			if name == "etcd" {
 				return
 			}
 			next := server(t, "next")
-			next.config.Join = sole.token()
-			next.start()
-			next.stop()
-			sole.stop()
-			sole.launch() // nobody answers, and the flag is still there
-			sole.logs("was applied at an earlier start")
-			next.start()
+			next.Config.Join = sole.token()
+			next.Start()
+			next.Stop()
+			sole.Stop()
+			sole.Launch() // nobody answers, and the flag is still there
+			sole.AwaitLog("was applied at an earlier start")
+			next.Start()
 			list, err := next.client().MemberList(timeout(t))
 			check(t, err)
 			if len(list.Members) != 2 {
@@ -109,22 +98,22 @@ func TestForceOnce(t *testing.T) {
 func TestRefusedForceDoesNotPreventRepair(t *testing.T) {
 	t.Parallel()
 	members := etcdCluster(t, 3)
-	startAll(members)
+	inprocess.Start(members...)
 	fill(t, members, 10)
 	m := members[1]
-	m.stop()
-	m.config.Bootstrap.ForceNewCluster = true
-	m.refuses("another member of the cluster is running")
+	m.Stop()
+	m.Config.Bootstrap.ForceNewCluster = true
+	m.StartFails("another member of the cluster is running")
 	flipBit(t, m, "OPTIONS-")
-	m.start()
-	m.logs("replaced the corrupt state")
+	m.Start()
+	m.AwaitLog("replaced the corrupt state")
 	wantFilled(t, m, 10)
 }
 
 // rearmForce starts a stopped member once without --force-new-cluster, and sets the flag again.
 func (m *member) rearmForce() {
-	m.config.Bootstrap.ForceNewCluster = false
-	m.launch()
-	m.stop()
-	m.config.Bootstrap.ForceNewCluster = true
+	m.Config.Bootstrap.ForceNewCluster = false
+	m.Launch()
+	m.Stop()
+	m.Config.Bootstrap.ForceNewCluster = true
 }

@@ -14,10 +14,10 @@ import (
 func TestForeignNames(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	m.start()
+	m.Start()
 	put(t, dial(t, m), "k", "v")
-	m.stop()
-	dir := m.config.DataDir
+	m.Stop()
+	dir := m.Config.DataDir
 	copied := func(from, to string) string {
 		data, err := os.ReadFile(filepath.Join(dir, from))
 		check(t, err)
@@ -44,9 +44,9 @@ func TestForeignNames(t *testing.T) {
 	check(t, os.Mkdir(filepath.Join(dir, "state-7"), 0o700)) // a leftover of its own
 
 	for range 2 {
-		m.start()
+		m.Start()
 		wantKey(t, dial(t, m), "k", "v")
-		m.stop()
+		m.Stop()
 	}
 	for _, name := range names {
 		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
@@ -56,7 +56,7 @@ func TestForeignNames(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "state-7")); err == nil {
 		t.Error("a leftover of a snapshot that never came to count is still there")
 	}
-	d, err := datadir.OpenExisting(m.config, m.env().DataDirForTest())
+	d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
 	check(t, err)
 	defer d.Close()
 	check(t, d.Scrub(t.Context(), datadir.Unlimited, func(f seal.Finding) { t.Errorf("the scrub calls %s %s", f.Path, f.Kind) }))

@@ -5,32 +5,26 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // rotateGossip replaces the key, and waits until so many agents have it.
 func (m *member) rotateGossip(agents int) {
 	m.t.Helper()
-	limit, tick := time.NewTimer(time.Minute), time.NewTicker(200*time.Millisecond)
-	defer limit.Stop()
-	defer tick.Stop()
 	body := "{}"
-	for {
+	testkit.Eventually(m.t, "the agents have the new gossip key", func() error {
 		var answer admintypes.GossipRotation
-		if m.admin(http.MethodPost, "gossip-key", body, &answer) == http.StatusOK { // gossip begins a moment after the member
+		status := m.admin(http.MethodPost, "gossip-key", body, &answer)
+		if status == http.StatusOK { // gossip begins a moment after the member
 			if body = `{"finish":true}`; answer.Agents == agents {
-				return
+				return nil
 			}
 		}
-		select {
-		case <-tick.C:
-		case <-limit.C:
-			m.t.Fatalf("%+v\n%s", answer, m.log)
-		}
-	}
+		return fmt.Errorf("got status %d and %+v, want %d agents", status, answer, agents)
+	})
 }
 
 func (m *member) gossipKey() string {
@@ -42,25 +36,26 @@ func (m *member) gossipKey() string {
 
 // TestRotateGossipKey replaces the key of two members that gossip, and one of them starts again.
 func TestRotateGossipKey(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	one, two, silent := server(t, "one"), server(t, "two"), server(t, "silent")
 	for _, m := range []*member{one, two} {
-		m.config.Listen.Gossip = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
+		m.Config.Listen.Gossip = inprocess.Address(t)
 	}
-	one.start()
+	one.Start()
 	one.rotateGossip(1)
 	first := one.gossipKey()
-	two.config.Join = one.token()
-	two.start()
+	two.Config.Join = one.token()
+	two.Start()
 	one.rotateGossip(2) // two has not found one yet, and misses the change
 	if next := two.gossipKey(); next == first || next == "" {
 		t.Error("the cluster still has the former key")
 	}
-	two.stop()
-	two.start()
+	two.Stop()
+	two.Start()
 	two.rotateGossip(2)
 
-	silent.start()
+	silent.Start()
 	if code, text := silent.adminAnswer(http.MethodPost, "gossip-key", "{}"); code == http.StatusOK || !strings.Contains(string(text), "--listen-gossip") {
 		t.Errorf("a member without gossip: %d %s", code, text)
 	}

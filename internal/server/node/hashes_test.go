@@ -11,7 +11,7 @@ import (
 func TestHashes(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	put(t, m.client(), "k", "v")
 	var h admintypes.HashesAnswer
 	if code := m.admin(http.MethodGet, "hashes", "", &h); code != http.StatusOK || len(h.Spaces) != 5 || h.Applied == 0 {
@@ -28,8 +28,8 @@ func TestHashes(t *testing.T) {
 		}
 	}
 	other := etcdCluster(t, 1)[0]
-	other.start()
-	resp, err := http.Get(other.config.Listen.Client[0].String() + "/holdfast/v1/hashes")
+	other.Start()
+	resp, err := http.Get(other.Config.Listen.Client[0].String() + "/holdfast/v1/hashes")
 	check(t, err)
 	resp.Body.Close()
 	if resp.StatusCode != http.StatusOK { // "auth off = all" there, as for etcd's own hash

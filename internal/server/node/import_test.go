@@ -23,23 +23,23 @@ func TestImport(t *testing.T) {
 			return errors.Join(l.Close(), end)
 		}
 	}
-	if _, err := node.Import(t.Context(), m.config, m.env(), "etcd", fill(broken)); !errors.Is(err, broken) {
+	if _, err := node.Import(t.Context(), m.Config, m.Env, "etcd", fill(broken)); !errors.Is(err, broken) {
 		t.Fatalf("the import: %v", err)
 	}
-	m.refuses("was interrupted")
-	_, err := node.Import(t.Context(), m.config, m.env(), "etcd", fill(nil))
+	m.StartFails("was interrupted")
+	_, err := node.Import(t.Context(), m.Config, m.Env, "etcd", fill(nil))
 	check(t, err)
-	if _, err := node.Import(t.Context(), m.config, m.env(), "etcd", fill(nil)); err == nil {
+	if _, err := node.Import(t.Context(), m.Config, m.Env, "etcd", fill(nil)); err == nil {
 		t.Error("imported over a member")
 	}
-	m.start()
+	m.Start()
 	got, err := m.client().Get(timeout(t), "k")
 	check(t, err)
 	if len(got.Kvs) != 1 || got.Kvs[0].ModRevision != 901 || got.Kvs[0].Version != 7 || got.Header.Revision != 901 {
 		t.Errorf("%v", got)
 	}
 	second := server(t, "two")
-	second.config.Join = m.token()
-	second.start()
+	second.Config.Join = m.token()
+	second.Start()
 	wantKey(t, second.client(), "k", "v")
 }

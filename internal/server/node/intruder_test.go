@@ -30,13 +30,14 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // as is TLS with a certificate that the cluster issued.
 func (m *member) as(r certs.Request) (*tls.Config, policy.Certificate) {
 	m.t.Helper()
-	pair, err := m.node.IssueForTest(timeout(m.t), r)
+	pair, err := m.Node.IssueForTest(timeout(m.t), r)
 	check(m.t, err)
 	return m.showing(pair), certs.Name(pair.Chain[0], pair.Chain[1])
 }
@@ -56,11 +57,11 @@ func (m *member) showing(pair authn.Pair) *tls.Config {
 func TestClientRole(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	admin := m.client()
 	put(t, admin, "k", "v")
 	conf, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "root"}) // the name of a user is no right either
-	cl := connect(t, clientv3.Config{Endpoints: m.config.Listen.Client.Strings(), TLS: conf})
+	cl := connect(t, clientv3.Config{Endpoints: m.Config.Listen.Client.Strings(), TLS: conf})
 	ctx := timeout(t)
 	key := []byte("k")
 	all := []byte{0}
@@ -110,8 +111,8 @@ func TestClientRole(t *testing.T) {
 	if r, ok := <-w; ok && (r.Err() == nil || len(r.Events) > 0) {
 		t.Errorf("watch: %+v", r)
 	}
-	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: 10 * time.Second}
-	at := m.config.Listen.Client[0].String()
+	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: testkit.Patience}
+	at := m.Config.Listen.Client[0].String()
 	for call, want := range map[string]int{
 		"POST /v3/kv/range": 403, "POST /v3/kv/put": 403, "POST /v3/maintenance/status": 403, "POST /v3/cluster/member/list": 403,
 		"GET /holdfast/v1/status": 403, "POST /holdfast/v1/tokens": 403, "POST /holdfast/v1/recovery": 403,
@@ -140,8 +141,8 @@ func TestClientRole(t *testing.T) {
 func TestForeignCertificates(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
-	src := certs.Source{Now: time.Now(), Rand: m.env().Rand}
+	m.Start()
+	src := certs.Source{Now: time.Now(), Rand: m.Env.Rand}
 	key, err := certs.GenerateKey(src.Rand)
 	check(t, err)
 	root, err := certs.NewRoot(src, key, 1, time.Hour)
@@ -150,7 +151,7 @@ func TestForeignCertificates(t *testing.T) {
 	check(t, err)
 	forged, err := certs.Issue(src, certs.Authority{Certificate: issuer, Signer: key, Role: policy.RoleAdmin}, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public(), Life: time.Hour})
 	check(t, err)
-	client, peer := m.config.Listen.Client[0].Host, m.config.Listen.Peer[0].Host
+	client, peer := m.Config.Listen.Client[0].Host, m.Config.Listen.Peer[0].Host
 	conf := map[string]*tls.Config{"forged admin": m.showing(authn.Pair{Chain: []*x509.Certificate{forged, issuer}, Key: key})}
 	for name, p := range map[string]certs.Profile{"agent": certs.AgentProfile, "client": certs.ClientProfile, "admin": certs.AdminProfile} {
 		conf[name], _ = m.as(certs.Request{Profile: p, CommonName: name})
@@ -182,13 +183,13 @@ func TestForeignCertificates(t *testing.T) {
 func TestTokenMakesOneMember(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.config.Raft.MaxLearners = 16 // so that it is not this bound that holds
-	m.start()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: 20 * time.Second} //nolint:gosec // a stranger does not verify
+	m.Config.Raft.MaxLearners = 16 // so that it is not this bound that holds
+	m.Start()
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: testkit.Patience} //nolint:gosec // a stranger does not verify
 	defer c.CloseIdleConnections()
-	key, err := certs.GenerateKey(m.env().Rand)
+	key, err := certs.GenerateKey(m.Env.Rand)
 	check(t, err)
-	csr, err := x509.CreateCertificateRequest(m.env().Rand, &x509.CertificateRequest{}, key)
+	csr, err := x509.CreateCertificateRequest(m.Env.Rand, &x509.CertificateRequest{}, key)
 	check(t, err)
 	join := func(token string, csr []byte, port int) (code int, member string) {
 		body, err := json.Marshal(pkitypes.JoinRequest{
@@ -197,7 +198,7 @@ func TestTokenMakesOneMember(t *testing.T) {
 		if err != nil {
 			return 0, err.Error()
 		}
-		resp, err := c.Post(m.config.Listen.Public[0].String()+"/v1/join", "application/json", bytes.NewReader(body))
+		resp, err := c.Post(m.Config.Listen.Public[0].String()+"/v1/join", "application/json", bytes.NewReader(body))
 		if err != nil {
 			return 0, err.Error()
 		}
@@ -235,9 +236,9 @@ func TestTokenMakesOneMember(t *testing.T) {
 	check(t, err)
 	port, err := strconv.Atoi(url.Port())
 	check(t, err)
-	other, err := certs.GenerateKey(m.env().Rand)
+	other, err := certs.GenerateKey(m.Env.Rand)
 	check(t, err)
-	stranger, err := x509.CreateCertificateRequest(m.env().Rand, &x509.CertificateRequest{}, other)
+	stranger, err := x509.CreateCertificateRequest(m.Env.Rand, &x509.CertificateRequest{}, other)
 	check(t, err)
 	if code, member := join(token, stranger, port); code != http.StatusForbidden {
 		t.Errorf("a used token and another key: %d %s", code, member)
@@ -251,15 +252,15 @@ func TestTokenMakesOneMember(t *testing.T) {
 func TestStreamsAreBounded(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	for _, c := range []struct {
 		at   string
 		alpn []string
 		most uint32
 	}{
-		{m.config.Listen.Client[0].Host, []string{"h2"}, 10_000},
-		{m.config.Listen.Client[0].Host, []string{"h2", "http/1.1"}, 10_000},
-		{m.config.Listen.Public[0].Host, []string{"h2", "http/1.1"}, 16},
+		{m.Config.Listen.Client[0].Host, []string{"h2"}, 10_000},
+		{m.Config.Listen.Client[0].Host, []string{"h2", "http/1.1"}, 10_000},
+		{m.Config.Listen.Public[0].Host, []string{"h2", "http/1.1"}, 16},
 	} {
 		conf := m.clientTLS()
 		conf.NextProtos = c.alpn
@@ -291,11 +292,11 @@ func TestStreamsAreBounded(t *testing.T) {
 func TestForeignPages(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	m.Start()
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: testkit.Patience}
 	for path, body := range map[string]string{"/holdfast/v1/tokens": "{}", "/holdfast/v1/recovery": "{}", "/v3/kv/put": `{"key":"aw=="}`} {
-		for origin, want := range map[string]int{"https://evil.example": http.StatusForbidden, m.config.Listen.Client[0].String(): http.StatusOK} {
-			req, err := http.NewRequestWithContext(timeout(t), http.MethodPost, m.config.Listen.Client[0].String()+path, strings.NewReader(body))
+		for origin, want := range map[string]int{"https://evil.example": http.StatusForbidden, m.Config.Listen.Client[0].String(): http.StatusOK} {
+			req, err := http.NewRequestWithContext(timeout(t), http.MethodPost, m.Config.Listen.Client[0].String()+path, strings.NewReader(body))
 			check(t, err)
 			req.Header.Set("Origin", origin)
 			req.Header.Set("Content-Type", "text/plain") // what a page may send without asking first
@@ -313,16 +314,16 @@ func TestForeignPages(t *testing.T) {
 func TestDirectoryIsLookedAt(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
-	m.stop()
-	if text := m.log.String(); strings.Contains(text, "accessible to other users") || strings.Contains(text, "this member's audit log is missing") {
+	m.Start()
+	m.Stop()
+	if text := m.Log.String(); strings.Contains(text, "accessible to other users") || strings.Contains(text, "this member's audit log is missing") {
 		t.Errorf("a good directory is blamed:\n%s", text)
 	}
-	check(t, os.Chmod(m.config.DataDir, 0o755))
-	check(t, os.RemoveAll(filepath.Join(m.config.DataDir, "audit")))
-	m.start()
+	check(t, os.Chmod(m.Config.DataDir, 0o755))
+	check(t, os.RemoveAll(filepath.Join(m.Config.DataDir, "audit")))
+	m.Start()
 	for _, want := range []string{"accessible to other users", "this member's audit log is missing"} {
-		if !strings.Contains(m.log.String(), want) {
+		if !m.Log.Contains(want) {
 			t.Errorf("the log does not say %q", want)
 		}
 	}
@@ -351,17 +352,17 @@ func alive(ctx context.Context, conf *tls.Config, at string) error {
 func TestRevocationCuts(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	conf, cert := m.as(certs.Request{Profile: certs.AdminProfile, CommonName: "leaver"})
-	cl := connect(t, clientv3.Config{Endpoints: m.config.Listen.Client.Strings(), TLS: conf})
+	cl := connect(t, clientv3.Config{Endpoints: m.Config.Listen.Client.Strings(), TLS: conf})
 	put(t, cl, "k", "v")
 	conf = conf.Clone()
 	conf.NextProtos, conf.ServerName = []string{"h2"}, "127.0.0.1"
 	d := tls.Dialer{Config: conf}
-	c, err := d.DialContext(timeout(t), "tcp", m.config.Listen.Client[0].Host)
+	c, err := d.DialContext(timeout(t), "tcp", m.Config.Listen.Client[0].Host)
 	check(t, err)
 	defer c.Close()
-	check(t, m.node.RevokeForTest(timeout(t), cert))
+	check(t, m.Node.RevokeForTest(timeout(t), cert))
 	start := time.Now()
 	check(t, c.SetReadDeadline(start.Add(30*time.Second)))
 	if n, err := io.Copy(io.Discard, c); os.IsTimeout(err) { // `make test-revocation` measures how soon
@@ -372,11 +373,11 @@ func TestRevocationCuts(t *testing.T) {
 	if _, err := cl.Get(ctx, "k"); err == nil {
 		t.Error("a revoked certificate reads")
 	}
-	if err := alive(t.Context(), conf, m.config.Listen.Client[0].Host); err == nil {
+	if err := alive(t.Context(), conf, m.Config.Listen.Client[0].Host); err == nil {
 		t.Error("a revoked certificate comes in again")
 	}
-	if !strings.Contains(m.log.String(), "revoked") {
-		t.Errorf("nothing says why\n%s", m.log)
+	if !m.Log.Contains("revoked") {
+		t.Errorf("nothing says why\n%s", m.Log)
 	}
 	put(t, m.client(), "k2", fmt.Sprint(1))
 }
@@ -385,12 +386,12 @@ func TestRevocationCuts(t *testing.T) {
 func TestMetricsRoles(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.config.Listen.Metrics = config.URLs{{Scheme: "https", Host: fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))}}
-	m.start()
+	m.Config.Listen.Metrics = config.URLs{{Scheme: "https", Host: inprocess.Address(t)}}
+	m.Start()
 	for profile, in := range map[certs.Profile]bool{certs.AdminProfile: true, certs.ClientProfile: true, certs.KMSProfile: false} {
 		conf, _ := m.as(certs.Request{Profile: profile, CommonName: "x"})
-		c := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: 10 * time.Second}
-		resp, err := c.Get(m.config.Listen.Metrics[0].String() + "/livez")
+		c := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: testkit.Patience}
+		resp, err := c.Get(m.Config.Listen.Metrics[0].String() + "/livez")
 		if (err == nil) != in {
 			t.Errorf("profile %v: %v", profile, err)
 		}

@@ -2,13 +2,11 @@ package node_test
 
 import (
 	"bytes"
-	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -25,7 +24,7 @@ import (
 func (m *member) answers(path, body string, status int, text string) {
 	m.t.Helper()
 	if code, data := m.adminAnswer(http.MethodPost, path, body); code != status || !strings.Contains(string(data), text) {
-		m.t.Fatalf("%s on %s: got %d %s, want %d with %q", path, m.config.Name, code, data, status, text)
+		m.t.Fatalf("%s on %s: got %d %s, want %d with %q", path, m.Config.Name, code, data, status, text)
 	}
 }
 
@@ -43,9 +42,7 @@ func (m *member) needsKMSKey(id string) bool {
 func TestDisabledKMSKey(t *testing.T) {
 	t.Parallel()
 	one, two, next := server(t, "one"), server(t, "two"), server(t, "next")
-	one.start()
-	two.config.Join = one.token()
-	two.start()
+	formCluster(one, two)
 	var sealed pkitypes.Sealed
 	one.admin(http.MethodPost, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &sealed)
 	decrypt, remedy := jsonText(t, sealed), "holdfast kms enable "+sealed.KeyID
@@ -61,7 +58,7 @@ func TestDisabledKMSKey(t *testing.T) {
 	one.replaceSecret()
 	one.answers("kms/decrypt", decrypt, http.StatusConflict, remedy)
 
-	s, err := node.OpenStandby(next.config, next.env(), one.asFollowed())
+	s, err := node.OpenStandby(next.Config, next.Env, one.asFollowed())
 	check(t, err)
 	recipient, err := s.Recipient()
 	check(t, err)
@@ -70,17 +67,17 @@ func TestDisabledKMSKey(t *testing.T) {
 	_, err = s.TakeOver(nil, nil)
 	check(t, err)
 	check(t, s.Close())
-	next.start()
+	next.Start()
 	next.answers("kms/decrypt", decrypt, http.StatusConflict, remedy)
 
 	for _, m := range []*member{next, two} {
 		m.answers("kms/enable", `{"key":"1"}`, http.StatusOK, "")
 		m.answers("kms/decrypt", decrypt, http.StatusOK, "c2VlZA==")
 		if m.needsKMSKey(sealed.KeyID) {
-			t.Errorf("%s reports a key that is enabled", m.config.Name)
+			t.Errorf("%s reports a key that is enabled", m.Config.Name)
 		}
 	}
-	two.stop()
+	two.Stop()
 	events := two.record()
 	for _, want := range [][2]string{{"kms decrypt", "the KMS key is disabled"}, {"kms key enable", "asked"}} {
 		if !slices.ContainsFunc(events, func(e audit.Event) bool {
@@ -94,22 +91,20 @@ func TestDisabledKMSKey(t *testing.T) {
 // TestSupersededKeysLeaveTheState replaces keys of every kind, and searches the raw rows of a
 // leader and a follower for the values that the key rows had before.
 func TestSupersededKeysLeaveTheState(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
-	var ahead atomic.Int64
+	var clock inprocess.Clock
 	one, two, removed := server(t, "one"), server(t, "two"), server(t, "removed")
 	one.encryptWith("key1")
-	one.config.Listen.Gossip = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
-	removed.config.Seal.EncryptionConfig = one.config.Seal.EncryptionConfig
+	one.Config.Listen.Gossip = inprocess.Address(t)
+	removed.Config.Seal.EncryptionConfig = one.Config.Seal.EncryptionConfig
 	for _, m := range []*member{one, two, removed} {
-		m.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-		if m != one {
-			m.config.Join = one.token()
-		}
-		m.start()
+		m.Env.Now = clock.Now
 	}
+	formCluster(one, two, removed)
 	old := map[string]string{}
 	current := func() map[string]string {
-		rows, err := one.node.KeyMaterialForTest(t.Context())
+		rows, err := one.Node.KeyMaterialForTest(t.Context())
 		check(t, err)
 		maps.Copy(old, rows)
 		return rows
@@ -126,11 +121,11 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 		return err == nil
 	})
 
-	if removed.ended() == nil {
+	if removed.Wait() == nil {
 		t.Error("the removed member exits without an error")
 	}
 	testkit.Until(t, "the removed member's configuration is deleted", func() bool {
-		return one.node.RowsForTest(t.Context(), "secret/encryption/") == 1
+		return one.Node.RowsForTest(t.Context(), "secret/encryption/") == 1
 	})
 
 	one.rotateGossip(1)
@@ -157,7 +152,7 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 		return n
 	}
 	raw := func(m *member) []byte {
-		data, err := m.node.RawStateForTest()
+		data, err := m.Node.RawStateForTest()
 		check(t, err)
 		return data
 	}
@@ -165,7 +160,7 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 		t.Fatalf("the search finds %d of %d values before the compaction", n, len(old))
 	}
 	testkit.Until(t, "the superseded values are deleted", func() bool {
-		ahead.Add(int64(10 * time.Second))
+		clock.Advance(10 * time.Second)
 		return remaining(raw(one))+remaining(raw(two)) == 0
 	})
 
@@ -177,18 +172,18 @@ func TestSupersededKeysLeaveTheState(t *testing.T) {
 	}
 	two.answers("kms/encrypt", `{"plaintext":"c2VlZA=="}`, http.StatusOK, "")
 	for _, m := range []*member{two, one} {
-		m.stop()
-		d, err := datadir.OpenExisting(m.config, m.env().DataDirForTest())
+		m.Stop()
+		d, err := datadir.OpenExisting(m.Config, m.Env.DataDir())
 		check(t, err)
 		rows := 0
 		check(t, d.Rows(t.Context(), storage.Span{Start: []byte{0}}, 1<<20, func(key, value []byte) error {
 			if rows++; remaining(value) > 0 {
-				t.Errorf("%s: the row %q holds a superseded value", m.config.Name, key)
+				t.Errorf("%s: the row %q holds a superseded value", m.Config.Name, key)
 			}
 			return nil
 		}))
 		if check(t, d.Close()); rows == 0 {
-			t.Errorf("%s has no rows", m.config.Name)
+			t.Errorf("%s has no rows", m.Config.Name)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"os"
 	"regexp"
@@ -14,9 +15,13 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.yaml.in/yaml/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -101,7 +106,7 @@ func questions(expr string) (out []question) {
 // scrape reads the metrics of a member.
 func (m *member) scrape() map[string]*dto.MetricFamily {
 	m.t.Helper()
-	req, err := http.NewRequestWithContext(timeout(m.t), http.MethodGet, m.config.Advertise.Client[0].String()+"/metrics", nil)
+	req, err := http.NewRequestWithContext(timeout(m.t), http.MethodGet, m.Config.Advertise.Client[0].String()+"/metrics", nil)
 	check(m.t, err)
 	resp, err := http.DefaultClient.Do(req)
 	check(m.t, err)
@@ -170,10 +175,11 @@ func shipped(t *testing.T) (queries []string) {
 // TestMetricsOfAlerts evaluates the queries of etcd's alert rules and dashboards, and of ours, on a follower, before and after the other members stop one by
 // one.
 func TestMetricsOfAlerts(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Web.MetricsLevel = "extensive" })
-	startAll(members)
-	lead := leader(t, members)
+	inprocess.Start(members...)
+	lead := inprocess.Settle(members...)
 	i := slices.IndexFunc(members, func(m *member) bool { return m != lead })
 	m := members[i]
 	cl := dial(t, m)
@@ -185,17 +191,17 @@ func TestMetricsOfAlerts(t *testing.T) {
 		return exists && silent == 0
 	})
 
-	resp, err := http.Get(m.config.Advertise.Client[0].String() + "/holdfast/v1/status") // it asks the others
+	resp, err := http.Get(m.Config.Advertise.Client[0].String() + "/holdfast/v1/status") // it asks the others
 	check(t, err)
 	check(t, resp.Body.Close())
-	lead.stop()
+	lead.Stop()
 	for _, name := range []string{"a", "b", "c"} {
 		put(t, cl, name, "v")
 		wantKey(t, cl, name, "v")
 	}
 	for _, other := range members {
 		if other != m {
-			other.stop()
+			other.Stop()
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -203,12 +209,14 @@ func TestMetricsOfAlerts(t *testing.T) {
 	if _, err := cl.Put(ctx, "without a quorum", "v"); err == nil {
 		t.Fatal("a member alone has written")
 	}
-	if _, err := cl.Get(timeout(t), "a"); err == nil {
+	direct, err := grpc.NewClient(m.Config.Listen.Client[0].Host, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	check(t, err)
+	defer direct.Close()
+	// The etcd client would repeat this read until its deadline.
+	if _, err := pb.NewKVClient(direct).Range(timeout(t), &pb.RangeRequest{Key: []byte("a")}); err == nil {
 		t.Fatal("a member alone answers a linearizable read")
 	}
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	deadline := time.Now().Add(time.Minute) // one round of reports alone may take 7 s
+	after := m.scrape()
 	all := watched
 	for _, ask := range shipped(t) {
 		if strings.Contains(ask, "holdfast_backup_") || strings.Contains(ask, "holdfast_certificate_") || strings.Contains(ask, "no-servers") || strings.Contains(ask, "holdfast_standby_") {
@@ -225,18 +233,15 @@ func TestMetricsOfAlerts(t *testing.T) {
 			t.Errorf("%s asks for nothing", w.ask)
 		}
 		for _, q := range asked {
-			for {
+			testkit.Eventually(t, "the metrics answer "+w.ask, func() error {
 				was, _ := q.value(before)
-				is, ok := q.value(m.scrape())
+				is, ok := q.value(after)
 				if ok && (!w.moves || is > was) {
-					break
+					return nil
 				}
-				if time.Now().After(deadline) {
-					t.Errorf("%s: %s is there: %v; it was %v and is %v", w.ask, q.name, ok, was, is)
-					break
-				}
-				<-tick.C
-			}
+				after = m.scrape()
+				return fmt.Errorf("%s (exists: %t) went from %v to %v", q.name, ok, was, is)
+			})
 		}
 	}
 }

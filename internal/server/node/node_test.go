@@ -14,21 +14,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
-// fullText is an error with its hint.
-func fullText(err error) string {
-	var f *fault.Error
-	if errors.As(err, &f) {
-		return err.Error() + ": " + f.Hint
-	}
-	return err.Error()
-}
-
-// put writes a key. It tries again while the cluster elects a leader: on a busy machine that happens at any time.
+// put writes a key. It tries again during an election, because tests write right after they stop or revoke a leader.
 func put(t *testing.T, cl *clientv3.Client, key, value string) {
 	t.Helper()
 	ctx := timeout(t)
@@ -51,22 +43,22 @@ func wantKey(t *testing.T, cl *clientv3.Client, key, value string) {
 func TestStartRestart(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	m.start()
+	m.Start()
 	put(t, dial(t, m), "k", "v")
 	begin := time.Now()
-	m.stop()
+	m.Stop()
 	if took := time.Since(begin); took > 10*time.Second { // it has waited for its clients
 		t.Errorf("the stop took %s", took)
 	}
-	m.start()
+	m.Start()
 	cl := dial(t, m)
 	wantKey(t, cl, "k", "v")
 	put(t, cl, "k", "v2")
 	wantKey(t, cl, "k", "v2")
-	if _, err := os.Stat(m.config.DataDir + ".kek"); err != nil {
+	if _, err := os.Stat(m.Config.DataDir + ".kek"); err != nil {
 		t.Errorf("the key is not beside the data directory: %v", err)
 	}
-	if !strings.Contains(m.log.String(), "plain text") {
+	if !m.Log.Contains("plain text") {
 		t.Error("the weakening is not in the log")
 	}
 }
@@ -89,7 +81,7 @@ func TestRefusals(t *testing.T) {
 			check(t, err)
 			data[len(data)/2] ^= 1
 			check(t, os.WriteFile(path, data, 0o600))
-		}, "keyring"},
+		}, "/KEYRING: "},
 		"keyring lost": {func(t *testing.T, c *config.Config) { check(t, os.Remove(filepath.Join(c.DataDir, "KEYRING"))) }, "no KEYRING"},
 		"log lost":     {func(t *testing.T, c *config.Config) { check(t, os.RemoveAll(filepath.Join(c.DataDir, "log"))) }, "as a new member"},
 		"marker lost":  {func(t *testing.T, c *config.Config) { check(t, os.Remove(filepath.Join(c.DataDir, "CURRENT"))) }, ""},
@@ -108,12 +100,11 @@ func TestRefusals(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			m := etcdCluster(t, 1)[0]
-			m.t = t
-			m.start()
+			m.Start()
 			put(t, dial(t, m), "k", "v")
-			m.stop()
-			test.spoil(t, m.config)
-			m.refuses(test.want)
+			m.Stop()
+			test.spoil(t, m.Config)
+			m.StartFails(test.want)
 		})
 	}
 }
@@ -121,15 +112,15 @@ func TestRefusals(t *testing.T) {
 func TestForeignDirectory(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	check(t, os.MkdirAll(filepath.Join(m.config.DataDir, "member", "snap"), 0o700))
-	check(t, os.WriteFile(filepath.Join(m.config.DataDir, "member", "snap", "db"), []byte("bbolt"), 0o600))
-	m.refuses("the source is not etcd data")
-	check(t, os.RemoveAll(filepath.Join(m.config.DataDir, "member")))
-	m.refuses("cannot create an empty cluster")
+	check(t, os.MkdirAll(filepath.Join(m.Config.DataDir, "member", "snap"), 0o700))
+	check(t, os.WriteFile(filepath.Join(m.Config.DataDir, "member", "snap", "db"), []byte("bbolt"), 0o600))
+	m.StartFails("the source is not etcd data")
+	check(t, os.RemoveAll(filepath.Join(m.Config.DataDir, "member")))
+	m.StartFails("cannot create an empty cluster")
 	m = etcdCluster(t, 1)[0]
-	check(t, os.MkdirAll(filepath.Join(m.config.DataDir, "diaries"), 0o700))
-	m.refuses("diaries")
-	if names, err := os.ReadDir(m.config.DataDir); err != nil || len(names) != 1 {
+	check(t, os.MkdirAll(filepath.Join(m.Config.DataDir, "diaries"), 0o700))
+	m.StartFails("diaries")
+	if names, err := os.ReadDir(m.Config.DataDir); err != nil || len(names) != 1 {
 		t.Errorf("something was written into a foreign directory: %v %v", names, err)
 	}
 }
@@ -137,17 +128,18 @@ func TestForeignDirectory(t *testing.T) {
 func TestLocked(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	m.start()
-	second := *m
-	second.refuses("the data directory is in use by another process")
+	m.Start()
+	second := etcdCluster(t, 1)[0]
+	second.Config = m.Config
+	second.StartFails("the data directory is in use by another process")
 }
 
 func TestThreeMembers(t *testing.T) {
 	t.Parallel()
 	members := etcdCluster(t, 3)
-	startAll(members)
+	inprocess.Start(members...)
 	for _, m := range members {
-		m.logs("feature level raised") // all began at the level at which a member of any release would have
+		m.AwaitLog("feature level raised") // all began at the level at which a member of any release would have
 	}
 	for i, m := range members {
 		put(t, dial(t, m), fmt.Sprintf("k%d", i), "v")
@@ -159,9 +151,9 @@ func TestThreeMembers(t *testing.T) {
 		}
 	}
 	// The leader goes in order: the others have one again at once.
-	lead := leader(t, members)
+	lead := inprocess.Settle(members...)
 	begin := time.Now()
-	lead.stop()
+	lead.Stop()
 	if took := time.Since(begin); took > 10*time.Second { // it has waited for its clients
 		t.Errorf("the leader's stop took %s", took)
 	}
@@ -172,25 +164,11 @@ func TestThreeMembers(t *testing.T) {
 		}
 	}
 	put(t, dial(t, rest...), "after", "v")
-	lead.start()
+	lead.Start()
 	wantKey(t, dial(t, lead), "after", "v")
-	if strings.Contains(lead.log.String(), "level=ERROR") {
-		t.Errorf("errors in normal operation:\n%s", lead.log)
+	if lead.Log.Contains("level=ERROR") {
+		t.Errorf("errors in normal operation:\n%s", lead.Log)
 	}
-}
-
-func leader(t *testing.T, members []*member) *member {
-	t.Helper()
-	for _, m := range members {
-		cl := dial(t, m)
-		s, err := cl.Status(timeout(t), cl.Endpoints()[0])
-		check(t, err)
-		if s.Leader == s.Header.MemberId {
-			return m
-		}
-	}
-	t.Fatal("no leader")
-	return nil
 }
 
 // TestAddRemove adds a member to a running cluster as etcd's users do, and removes one, which then stops by itself.
@@ -199,16 +177,16 @@ func TestAddRemove(t *testing.T) {
 	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Raft.StrictReconfig = false })
 	late := members[2]
 	for _, m := range members[:2] {
-		parts := strings.Split(m.config.Bootstrap.InitialCluster, ",")
-		m.config.Bootstrap.InitialCluster = strings.Join(parts[:2], ",")
+		parts := strings.Split(m.Config.Bootstrap.InitialCluster, ",")
+		m.Config.Bootstrap.InitialCluster = strings.Join(parts[:2], ",")
 	}
-	startAll(members[:2])
+	inprocess.Start(members[:2]...)
 	cl := dial(t, members[:2]...)
 	put(t, cl, "k", "v")
-	_, err := cl.MemberAdd(timeout(t), late.config.Advertise.Peer.Strings())
+	_, err := cl.MemberAdd(timeout(t), late.Config.Advertise.Peer.Strings())
 	check(t, err)
-	late.config.Bootstrap.State = "existing"
-	late.start()
+	late.Config.Bootstrap.State = "existing"
+	late.Start()
 	wantKey(t, dial(t, late), "k", "v")
 	list, err := cl.MemberList(timeout(t))
 	check(t, err)
@@ -217,21 +195,15 @@ func TestAddRemove(t *testing.T) {
 	}
 	var id uint64
 	for _, m := range list.Members {
-		if m.Name == late.config.Name {
+		if m.Name == late.Config.Name {
 			id = m.ID
 		}
 	}
 	_, err = cl.MemberRemove(timeout(t), id)
 	check(t, err)
-	select {
-	case <-late.node.Done():
-	case <-time.After(20 * time.Second):
-		t.Fatalf("the removed member goes on\n%s", late.log)
+	if err := late.WaitWithin(20 * time.Second); !errors.Is(err, node.ErrRemoved) {
+		t.Errorf("the member exited with %v, want %v", err, node.ErrRemoved)
 	}
-	if err := late.node.Wait(); !errors.Is(err, node.ErrRemoved) {
-		t.Errorf("it ended with %v", err)
-	}
-	late.node = nil
 	put(t, cl, "k", "v2")
 }
 
@@ -239,72 +211,75 @@ func TestAddRemove(t *testing.T) {
 func TestForceNewCluster(t *testing.T) {
 	t.Parallel()
 	members := etcdCluster(t, 3)
-	startAll(members)
+	inprocess.Start(members...)
 	put(t, dial(t, members...), "k", "v")
 	sole := members[1]
 	wantKey(t, dial(t, sole), "k", "v") // the other two members can commit the write without this one
 	for _, m := range members {
-		m.stop()
+		m.Stop()
 	}
-	sole.config.Bootstrap.ForceNewCluster = true
-	sole.start()
+	sole.Config.Bootstrap.ForceNewCluster = true
+	sole.Start()
 	cl := dial(t, sole)
 	wantKey(t, cl, "k", "v")
 	put(t, cl, "k", "v2")
 	list, err := cl.MemberList(timeout(t))
 	check(t, err)
-	if len(list.Members) != 1 || list.Members[0].Name != sole.config.Name {
+	if len(list.Members) != 1 || list.Members[0].Name != sole.Config.Name {
 		t.Errorf("members: %v", list.Members)
 	}
-	sole.stop()
-	sole.config.Bootstrap.ForceNewCluster = false
-	sole.start()
+	sole.Stop()
+	sole.Config.Bootstrap.ForceNewCluster = false
+	sole.Start()
 	wantKey(t, dial(t, sole), "k", "v2")
 }
 
 // TestLaggardGetsSnapshot truncates the log while a member is down.
 func TestLaggardGetsSnapshot(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Raft.SnapshotCount, c.Raft.CatchUpEntries = 50, 20 })
-	startAll(members)
+	inprocess.Start(members...)
 	late := members[2]
-	late.stop()
+	late.Stop()
 	cl := dial(t, members[:2]...)
 	for i := range 1500 {
 		put(t, cl, fmt.Sprintf("k%d", i%100), fmt.Sprint(i))
 	}
 	put(t, cl, "last", "v")
-	late.start()
+	late.Start()
 	wantKey(t, dial(t, late), "last", "v")
-	if !strings.Contains(late.log.String(), "installed a snapshot") {
-		t.Errorf("it caught up without a snapshot:\n%s", late.log)
+	if !late.Log.Contains("installed a snapshot") {
+		t.Errorf("it caught up without a snapshot:\n%s", late.Log)
 	}
 }
 
 // TestOneLimitOfTheLog: kubeadm sets --snapshot-count and not --snapshot-catchup-entries. The one that is not given keeps its default, so a
 // member that was down for a moment needs no snapshot, and few entries need few files.
 func TestOneLimitOfTheLog(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	for name, limits := range map[string][2]uint64{"snapshot-count": {50, 0}, "snapshot-catchup-entries": {0, 5000}, "never": {math.MaxUint64, math.MaxUint64}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Raft.SnapshotCount, c.Raft.CatchUpEntries = limits[0], limits[1] })
-			startAll(members)
+			members[0].Env.SegmentBytes = 0 // its segments are counted
+			inprocess.Start(members...)
 			late := members[2]
-			late.stop()
+			late.Stop()
 			cl := dial(t, members[:2]...)
 			for i := range 300 {
 				put(t, cl, "k", fmt.Sprint(i))
 			}
-			late.start()
+			late.Start()
 			wantKey(t, dial(t, late), "k", "299")
-			if strings.Contains(late.log.String(), "installed a snapshot") {
+			if late.Log.Contains("installed a snapshot") {
 				t.Error("it needed a snapshot")
 			}
-			if engine, _ := members[0].node.Core().Storage(mvcc.SpaceEtcd); limits[0] != 50 && engine.Flushes > 2 {
+			if engine, _ := members[0].Node.Core().Storage(mvcc.SpaceEtcd); limits[0] != 50 && engine.Flushes > 2 {
 				t.Errorf("%d flushes", engine.Flushes)
 			}
-			if segments, _ := filepath.Glob(filepath.Join(members[0].config.DataDir, "log", "*.seg")); len(segments) == 0 || len(segments) > 2 {
+			if segments, _ := filepath.Glob(filepath.Join(members[0].Config.DataDir, "log", "*.seg")); len(segments) == 0 || len(segments) > 2 {
 				t.Errorf("segments: %q", segments)
 			}
 		})
@@ -315,7 +290,7 @@ func TestOneLimitOfTheLog(t *testing.T) {
 func TestMaxLearnersZero(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1, func(_ int, c *config.Config) { c.Raft.MaxLearners = 0 })
-	startAll(m)
+	inprocess.Start(m...)
 	_, err := dial(t, m...).MemberAddAsLearner(timeout(t), []string{"http://127.0.0.1:1"})
 	if !errors.Is(err, rpctypes.ErrTooManyLearners) {
 		t.Errorf("a learner among none: %v", err)

@@ -1,16 +1,15 @@
 package node_test
 
 import (
-	"fmt"
 	"io"
 	"net/http"
 	"testing"
-	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -18,13 +17,14 @@ import (
 func TestPlainObjects(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	base := fmt.Sprintf("http://127.0.0.1:%d", testkit.FreePort(t))
-	m.config.Listen.PKI = config.MustURLs(base)
-	m.start()
+	m.Config.Raft.StrictReconfig = true // or the status would list an insecure setting
+	base := "http://" + inprocess.Address(t)
+	m.Config.Listen.PKI = config.MustURLs(base)
+	m.Start()
 	c := m.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{base + "/ocsp"}}, nil)
 	c.refused(http.StatusBadRequest, "", admintypes.CreateBody{Name: "x", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{"ldap://x"}}, "OCSP URL")
-	plain := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	plain := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: testkit.Patience}
 	for path, want := range map[string]int{
 		"/crl/web.crl": 200, "/ca/web.crt": 200, "/crl/root.crl": 200, "/crl/none.crl": 404, "/ocsp": 200, "/v1/root": 404, "/v1/renew": 404, "/v1/join": 404, "/livez": 404, "/holdfast/v1/status": 404, "/metrics": 404, "/v3/kv/range": 404,
 	} {

@@ -15,13 +15,14 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // probe requests a health endpoint of the member.
 func (m *member) probe(path string) (ok bool, body string) {
 	m.t.Helper()
-	req, err := http.NewRequestWithContext(timeout(m.t), http.MethodGet, m.config.Advertise.Client[0].String()+path, nil)
+	req, err := http.NewRequestWithContext(timeout(m.t), http.MethodGet, m.Config.Advertise.Client[0].String()+path, nil)
 	check(m.t, err)
 	resp, err := http.DefaultClient.Do(req)
 	check(m.t, err)
@@ -34,33 +35,26 @@ func (m *member) probe(path string) (ok bool, body string) {
 // TestSlowDiskIsNotReady delays the log syncs of the leader. Only its readiness check fails, the
 // status of another member reports it, and it recovers although the cluster is idle.
 func TestSlowDiskIsNotReady(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := etcdCluster(t, 3)
 	var slowMember atomic.Pointer[member]
 	for _, m := range members {
-		env := m.env()
 		// The files are in memory, so that a busy disk of the host cannot make the peers slow.
-		env.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		m.Env.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind == errorfs.OpFileSyncData && filepath.Ext(op.Path) == ".seg" && slowMember.Load() == m {
 				<-time.After(300 * time.Millisecond)
 			}
 			return nil
 		}))
-		c := *m.config
-		n, err := node.Start(t.Context(), &c, env)
-		check(t, err)
-		m.node = n
-		t.Cleanup(m.stop)
 	}
-	for _, m := range members {
-		m.ready()
-	}
-	slow := leader(t, members)
+	inprocess.Start(members...)
+	slow := inprocess.Settle(members...)
 	others := slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m == slow })
 	cl := dial(t, others...)
 	// A status request makes the member compare its disk without waiting for the next round.
 	problem := func(m *member) string {
-		s, err := m.node.Status(timeout(t), policy.NewSystem("test"))
+		s, err := m.Node.Status(timeout(t), policy.NewSystem("test"))
 		check(t, err)
 		if i := slices.IndexFunc(s.Needs, func(n node.StatusNeed) bool { return n.Reason == "disk-slow" }); i >= 0 {
 			return s.Needs[i].What
@@ -70,9 +64,9 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 
 	slowMember.Store(slow)
 	put(t, cl, "k", "v")
-	slow.logs("log syncs are persistently slow")
+	slow.AwaitLog("log syncs are persistently slow")
 	testkit.Until(t, "the member reports its disk", func() bool { return problem(slow) != "" })
-	if what := problem(others[0]); !strings.Contains(what, "the disk of "+slow.config.Name) {
+	if what := problem(others[0]); !strings.Contains(what, "the disk of "+slow.Config.Name) {
 		t.Errorf("another member reports %q", what)
 	}
 	testkit.Until(t, "a startup probe succeeds despite the slow disk", func() bool {
@@ -87,7 +81,7 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 	}
 	for _, m := range others {
 		if ok, body := m.probe("/readyz/disk_latency"); !ok {
-			t.Errorf("%s has a fast disk: %s", m.config.Name, body)
+			t.Errorf("%s has a fast disk: %s", m.Config.Name, body)
 		}
 	}
 	for _, path := range []string{"/livez", "/health?serializable=true", "/readyz?exclude=disk_latency&exclude=linearizable_read"} {
@@ -97,7 +91,7 @@ func TestSlowDiskIsNotReady(t *testing.T) {
 	}
 
 	slowMember.Store(nil)
-	slow.logs("log syncs are no longer slow")
+	slow.AwaitLog("log syncs are no longer slow")
 	testkit.Until(t, "the member is ready again", func() bool {
 		ok, _ := slow.probe("/readyz")
 		return ok

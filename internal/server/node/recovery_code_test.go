@@ -14,7 +14,7 @@ import (
 func TestRecoveryCodeSteps(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	for _, path := range []string{"backup/recovery", "backup/rotate", "recovery"} {
 		step := func(name, ticket, code string, want int) (s admintypes.CodeState) {
 			t.Helper()

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"encoding/pem"
-	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -28,7 +28,7 @@ import (
 func TestHolderRenews(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	c := m.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal}, nil)
 	csr, key := signingRequest(t, "a.example", "a.example")
@@ -69,17 +69,16 @@ func TestHolderRenews(t *testing.T) {
 
 // TestHolderKnowsAllMembers: a certificate says where all members are, and is renewed by one of them if another one is gone.
 func TestHolderKnowsAllMembers(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	one.start()
-	two.config.Join = one.token()
-	two.start()
+	formCluster(one, two)
 	c := one.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
-	eventually(t, "the first member knows the public port of the second", func() bool {
+	testkit.Until(t, "the first member knows the public port of the second", func() bool {
 		var i pkitypes.Info
 		c.must(http.MethodGet, "/web", nil, &i)
-		return i.Renew != nil && slices.Equal(i.Renew.Members, []string{one.config.Listen.Public[0].Host, two.config.Listen.Public[0].Host})
+		return i.Renew != nil && slices.Equal(i.Renew.Members, []string{one.Config.Listen.Public[0].Host, two.Config.Listen.Public[0].Host})
 	})
 	csr, key := signingRequest(t, "a.example")
 	var first admintypes.SignAnswer
@@ -87,10 +86,10 @@ func TestHolderKnowsAllMembers(t *testing.T) {
 	chain, err := certs.ParseCertificates([]byte(first.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
-	first.Renew.Members[0] = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t)) // nobody
+	first.Renew.Members[0] = inprocess.Address(t) // nobody
 	next, err := adminclient.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
 	check(t, err)
-	if next.Serial == first.Serial || next.Renew.Members[0] != two.config.Listen.Public[0].Host {
+	if next.Serial == first.Serial || next.Renew.Members[0] != two.Config.Listen.Public[0].Host {
 		t.Errorf("%+v", next)
 	}
 }
@@ -99,8 +98,8 @@ func TestHolderKnowsAllMembers(t *testing.T) {
 func TestStatusNamesEndingCertificates(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.now = func() time.Time { return time.Now().Add(-7 * 24 * time.Hour) }
-	m.start()
+	m.Env.Now = func() time.Time { return time.Now().Add(-7 * 24 * time.Hour) }
+	m.Start()
 	c, p := m.authorities(), certs.DefaultPolicy()
 	p.Life = certs.Duration(8 * 24 * time.Hour)
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, Policy: &p}, nil)
@@ -117,9 +116,9 @@ func TestStatusNamesEndingCertificates(t *testing.T) {
 	if got := needs(); len(got) != 0 {
 		t.Errorf("on the first day: %+v", got)
 	}
-	m.stop()
-	m.now = nil
-	m.start()
+	m.Stop()
+	m.Env.Now = time.Now
+	m.Start()
 	if got := needs(); len(got) != 1 || !strings.Contains(got[0].What, "a.example") || !strings.Contains(got[0].Remedy, first.Serial) {
 		t.Fatalf("on the last day: %+v", got)
 	}
@@ -128,15 +127,15 @@ func TestStatusNamesEndingCertificates(t *testing.T) {
 	block, _ := pem.Decode([]byte(csr))
 	_, err = adminclient.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
 	check(t, err)
-	eventually(t, "nobody is needed", func() bool { return len(needs()) == 0 })
+	testkit.Until(t, "nobody is needed", func() bool { return len(needs()) == 0 })
 }
 
 // served is the certificate that a member shows at its public port.
 func (m *member) served() *x509.Certificate {
 	m.t.Helper()
 	conf := m.clientTLS()
-	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: 10 * time.Second}
-	resp, err := h.Get(m.config.Listen.Public[0].String() + "/livez")
+	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: testkit.Patience}
+	resp, err := h.Get(m.Config.Listen.Public[0].String() + "/livez")
 	check(m.t, err)
 	check(m.t, resp.Body.Close())
 	return resp.TLS.PeerCertificates[0]

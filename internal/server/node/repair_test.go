@@ -15,6 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -24,7 +25,7 @@ func flipBit(t *testing.T, m *member, name string) string { return flipBitAt(t, 
 // flipBitAt does so at a place from 0 to 1 in the file.
 func flipBitAt(t *testing.T, m *member, name string, place float64) string {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(m.config.DataDir, "state-*", "*"+name+"*"))
+	files, err := filepath.Glob(filepath.Join(m.Config.DataDir, "state-*", "*"+name+"*"))
 	check(t, err)
 	var path string
 	var data []byte
@@ -58,6 +59,7 @@ func fill(t *testing.T, members []*member, keys int) {
 	for i := range keys {
 		put(t, cl, fmt.Sprintf("k%05d", i), valueOf(i))
 	}
+	inprocess.Settle(members...)
 	for _, e := range cl.Endpoints() {
 		_, err := cl.Defragment(timeout(t), e)
 		check(t, err)
@@ -81,19 +83,20 @@ func wantFilled(t *testing.T, m *member, keys int) {
 
 // TestDamagedStateAtStart: a member of three whose state was damaged while it did not run takes that of another one before it serves.
 func TestDamagedStateAtStart(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := etcdCluster(t, 3)
-	startAll(members)
+	inprocess.Start(members...)
 	fill(t, members, 300)
 	hurt := members[1]
 	for _, name := range []string{"MANIFEST-", ".sst", "OPTIONS-", "marker."} {
-		hurt.stop()
+		hurt.Stop()
 		path := flipBit(t, hurt, name)
 		put(t, dial(t, members[0], members[2]), "meanwhile", name)
-		hurt.start()
+		hurt.Start()
 		wantKey(t, dial(t, hurt), "meanwhile", name)
 		wantFilled(t, hurt, 300)
-		hurt.logs("replaced the corrupt state")
+		hurt.AwaitLog("replaced the corrupt state")
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s is still there: %v", path, err)
 		}
@@ -102,17 +105,18 @@ func TestDamagedStateAtStart(t *testing.T) {
 
 // TestDamageFoundByScrub: a table is damaged where nobody reads. The member serves, and takes another state as soon as the scrub names it.
 func TestDamageFoundByScrub(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 1 << 30 })
-	startAll(members)
+	inprocess.Start(members...)
 	fill(t, members, 300)
-	hurt := leader(t, members)
-	hurt.stop()
+	hurt := inprocess.Settle(members...)
+	hurt.Stop()
 	path := flipBit(t, hurt, ".sst")
-	hurt.start()
+	hurt.Start()
 	put(t, dial(t, hurt), "meanwhile", "v")
-	hurt.logs("the scrub found a corrupt file")
-	hurt.logs("replaced the corrupt state")
+	hurt.AwaitLog("the scrub found a corrupt file")
+	hurt.AwaitLog("replaced the corrupt state")
 	wantFilled(t, hurt, 300)
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("%s is still there: %v", path, err)
@@ -124,38 +128,39 @@ func TestDamageFoundByScrub(t *testing.T) {
 func TestDamageIsRead(t *testing.T) {
 	t.Parallel()
 	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })
-	startAll(members)
+	inprocess.Start(members...)
 	fill(t, members, 300)
 	for _, hurt := range members {
-		hurt.stop()
+		hurt.Stop()
 		flipBit(t, hurt, ".sst")
-		hurt.start()
+		hurt.Start()
 		wantFilled(t, hurt, 300)
-		hurt.logs("replaced the corrupt state")
+		hurt.AwaitLog("replaced the corrupt state")
 	}
 }
 
 // TestDamageEverywhere: every member has a damaged table, each at another place, so none has a whole good state. They make one of what
 // they can still read.
 func TestDamageEverywhere(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 1 << 30 })
-	startAll(members)
+	inprocess.Start(members...)
 	fill(t, members, 300)
 	for i, m := range members {
-		m.stop()
+		m.Stop()
 		flipBitAt(t, m, ".sst", 0.3+0.2*float64(i))
 	}
-	startAll(members)
+	inprocess.Start(members...)
 	cl := dial(t, members...)
 	for i := range 50 { // the members apply meanwhile
 		put(t, cl, "meanwhile", fmt.Sprint(i))
 	}
 	composed := 0
 	for _, m := range members {
-		m.logs("replaced the corrupt state")
+		m.AwaitLog("replaced the corrupt state")
 		wantFilled(t, m, 300)
-		composed += strings.Count(m.log.String(), "assembling a state")
+		composed += strings.Count(m.Log.String(), "assembling a state")
 	}
 	if composed == 0 {
 		t.Error("no state was composed: some member had a whole good one")
@@ -163,7 +168,7 @@ func TestDamageEverywhere(t *testing.T) {
 	hashes := map[uint32]bool{}
 	for _, m := range members {
 		wantKey(t, dial(t, m), "meanwhile", "49")
-		h, err := cl.HashKV(timeout(t), m.config.Advertise.Client.Strings()[0], 0)
+		h, err := cl.HashKV(timeout(t), m.Config.Advertise.Client.Strings()[0], 0)
 		check(t, err)
 		hashes[h.Hash] = true
 	}
@@ -176,27 +181,22 @@ func TestDamageEverywhere(t *testing.T) {
 func TestDamageOfSoleMember(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	m.start()
+	m.Start()
 	fill(t, []*member{m}, 300)
-	m.stop()
+	m.Stop()
 	flipBit(t, m, "MANIFEST-")
-	m.refuses("corrupt")
+	m.StartFails("corrupt")
 	flipBit(t, m, "MANIFEST-") // and back
 	flipBit(t, m, ".sst")
-	m.start()
+	m.Launch()
+	m.AwaitReady()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second) // the client asks again and again
 	defer cancel()
 	resp, err := dial(t, m).Get(ctx, "k", clientv3.WithPrefix())
 	if err == nil {
 		t.Errorf("%d keys were served out of a damaged table", len(resp.Kvs))
 	}
-	select {
-	case <-m.node.Done():
-	case <-time.After(10 * time.Second):
-		t.Fatalf("the member goes on\n%s", m.log)
+	if err := m.WaitWithin(10 * time.Second); fault.From(err).Kind != fault.Corrupt {
+		t.Errorf("the member exited with %v, want a corruption error", err)
 	}
-	if err := m.node.Wait(); fault.From(err).Kind != fault.Corrupt {
-		t.Errorf("it ended with %v", err)
-	}
-	m.node = nil
 }

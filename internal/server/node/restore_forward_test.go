@@ -23,6 +23,7 @@ import (
 // TestForwardOnlyState restores a moment at which the cluster was read-only, before rotations and
 // revocations, and uses what was carried over.
 func TestForwardOnlyState(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	post := func(m *member, path, body string, into any) {
 		m.t.Helper()
@@ -31,7 +32,7 @@ func TestForwardOnlyState(t *testing.T) {
 		}
 	}
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	c := m.authorities()
 	for _, name := range []string{"web", "old"} {
 		c.must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
@@ -54,7 +55,7 @@ func TestForwardOnlyState(t *testing.T) {
 	moment := covered()
 
 	post(m, "read-only", `{"on":false}`, nil)
-	previousSecrets := m.node.SecretsForTest()
+	previousSecrets := m.Node.SecretsForTest()
 	m.replaceSecret()
 	post(m, "kms/rotate", "{}", nil)
 	var sealed pkitypes.Sealed
@@ -66,7 +67,7 @@ func TestForwardOnlyState(t *testing.T) {
 	post(m, "ca/grants/"+grant.ID+"/revoke", "{}", nil)
 	post(m, "ca/authorities/web/rotation", `{"step":"stage"}`, nil)
 	covered()
-	m.stop()
+	m.Stop()
 
 	for _, skip := range []bool{false, true} {
 		t.Run(fmt.Sprint("skip=", skip), func(t *testing.T) {
@@ -76,7 +77,7 @@ func TestForwardOnlyState(t *testing.T) {
 			o.Keys.Code = code
 			from, err := restore.Find(t.Context(), o)
 			check(t, err)
-			r, err := node.Restore(t.Context(), x.config, x.env(), from, &node.RestoreOptions{SkipLaterRevocations: skip})
+			r, err := node.Restore(t.Context(), x.Config, x.Env, from, &node.RestoreOptions{SkipLaterRevocations: skip})
 			check(t, err)
 			if undone := r.Carried.Undone; len(undone) != 1 || !slices.Equal(undone[0].Commands, []string{"holdfast rotate ca web"}) {
 				t.Errorf("undone: %+v", undone)
@@ -84,7 +85,7 @@ func TestForwardOnlyState(t *testing.T) {
 			if !r.WasReadOnly || !strings.Contains(r.ScheduleCommand, "--keep 90d") {
 				t.Errorf("read-only: %t, schedule: %s", r.WasReadOnly, r.ScheduleCommand)
 			}
-			x.start()
+			x.Start()
 			put(t, x.client(), "k", "v")
 
 			testkit.Until(t, "everything is encrypted with the later secret", func() bool {
@@ -93,7 +94,7 @@ func TestForwardOnlyState(t *testing.T) {
 				return s.Done
 			})
 
-			if _, opened, err := x.node.OpenedForTest(t.Context(), previousSecrets); err != nil || opened > 0 {
+			if _, opened, err := x.Node.OpenedForTest(t.Context(), previousSecrets); err != nil || opened > 0 {
 				t.Errorf("the previous cluster secret opens %d rows: %v", opened, err)
 			}
 			var plain admintypes.Plain

@@ -40,10 +40,10 @@ func (m *member) recoveryCode() *seal.Secret {
 func (m *member) download(path string) (int, []byte) {
 	m.t.Helper()
 	tr := &http.Transport{DisableKeepAlives: true}
-	if strings.HasPrefix(m.config.Listen.Client[0].String(), "https") {
+	if strings.HasPrefix(m.Config.Listen.Client[0].String(), "https") {
 		tr.TLSClientConfig = m.clientTLS()
 	}
-	req, err := http.NewRequestWithContext(m.t.Context(), http.MethodGet, m.config.Listen.Client[0].String()+"/holdfast/v1/"+path, nil)
+	req, err := http.NewRequestWithContext(m.t.Context(), http.MethodGet, m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, nil)
 	check(m.t, err)
 	resp, err := (&http.Client{Transport: tr}).Do(req)
 	check(m.t, err)
@@ -79,14 +79,14 @@ func (m *member) restore(o restore.Options) (*node.Restored, error) {
 	if err != nil {
 		return nil, err
 	}
-	return node.Restore(m.t.Context(), m.config, m.env(), from, nil)
+	return node.Restore(m.t.Context(), m.Config, m.Env, from, nil)
 }
 
 // TestBackupAndRestore loses a whole cluster and restores its backup on another host, with only the recovery code.
 func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	if status, text := m.download("backup"); status != http.StatusConflict || !strings.Contains(string(text), "backup recovery create") {
 		t.Errorf("without a code: %d %s", status, text)
 	}
@@ -103,10 +103,10 @@ func TestBackupAndRestore(t *testing.T) {
 	file := m.backup()
 	before, err := cl.Get(timeout(t), "k")
 	check(t, err)
-	m.stop()
+	m.Stop()
 
 	next := server(t, "two")
-	next.config.Listen.Public = m.config.Listen.Public // where the token leads
+	next.Config.Listen.Public = m.Config.Listen.Public // where the token leads
 	r := next.restored(restore.Options{From: file, Keys: backupfile.Keys{Code: code}})
 	if r.Revision != before.Header.Revision || !r.RootKey {
 		t.Errorf("restored %+v", r)
@@ -114,7 +114,7 @@ func TestBackupAndRestore(t *testing.T) {
 	if _, err := next.restore(restore.Options{From: file, Keys: backupfile.Keys{Code: code}}); err == nil || !strings.Contains(err.Error(), "already holds a member") {
 		t.Errorf("restored over a member: %v", err)
 	}
-	next.start()
+	next.Start()
 	again := next.client()
 	got, err := again.Get(timeout(t), "k")
 	check(t, err)
@@ -137,15 +137,15 @@ func TestBackupAndRestore(t *testing.T) {
 		}
 	}
 	// Clients keep their certificates.
-	wantKey(t, connect(t, clientv3.Config{Endpoints: next.config.Listen.Client.Strings(), TLS: former}), "leased", "v")
+	wantKey(t, connect(t, clientv3.Config{Endpoints: next.Config.Listen.Client.Strings(), TLS: former}), "leased", "v")
 	third := server(t, "three")
-	third.config.Join = token
-	third.refuses("unknown, used up or expired")
+	third.Config.Join = token
+	third.StartFails("unknown, used up or expired")
 	fourth := server(t, "four")
-	fourth.config.Join = next.token()
-	fourth.start()
+	fourth.Config.Join = next.token()
+	fourth.Start()
 	wantKey(t, fourth.client(), "k", "v")
-	if strings.Contains(next.log.String(), "this member's audit log is missing") {
+	if next.Log.Contains("this member's audit log is missing") {
 		t.Error("the restored member misses its audit record")
 	}
 }
@@ -154,7 +154,7 @@ func TestBackupAndRestore(t *testing.T) {
 func TestWhoMayBackUp(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	m.recoveryCode()
 	conf, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
 	c := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}}
@@ -164,7 +164,7 @@ func TestWhoMayBackUp(t *testing.T) {
 			if path == "backup" && method == http.MethodPost || path != "backup" && method == http.MethodGet {
 				continue
 			}
-			req, err := http.NewRequestWithContext(t.Context(), method, m.config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader(`{}`))
+			req, err := http.NewRequestWithContext(t.Context(), method, m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader(`{}`))
 			check(t, err)
 			resp, err := c.Do(req)
 			check(t, err)
@@ -178,11 +178,12 @@ func TestWhoMayBackUp(t *testing.T) {
 
 // TestBackupWithoutQuorum: a backup that may lack acknowledged writes is made only for who asks for it.
 func TestBackupWithoutQuorum(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := servers(t, 2)
 	m := members[0]
 	m.recoveryCode()
-	members[1].stop()
+	members[1].Stop()
 	if status, text := m.download("backup"); status != http.StatusServiceUnavailable || !strings.Contains(string(text), "no quorum") || !strings.Contains(string(text), "--local") {
 		t.Errorf("without a quorum: %d %s", status, text)
 	}
@@ -195,7 +196,7 @@ func TestBackupWithoutQuorum(t *testing.T) {
 func TestScheduleToBadPlace(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	m.recoveryCode()
 	file := filepath.Join(t.TempDir(), "file")
 	check(t, os.WriteFile(file, nil, 0o600))
@@ -223,7 +224,7 @@ func (m *member) laterState(place string) {
 func TestMoments(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	cl := m.client()
 	put(t, cl, "k", "before all backups")
 	code := m.recoveryCode()
@@ -254,7 +255,7 @@ func TestMoments(t *testing.T) {
 	last := time.Now()
 	covered(last)
 	m.laterState(place)
-	m.stop()
+	m.Stop()
 
 	for name, want := range map[string]struct {
 		o       restore.Options
@@ -273,7 +274,7 @@ func TestMoments(t *testing.T) {
 			if carried(r, "revocation") != want.revoked || r.BackedUpTo != place {
 				t.Errorf("%d revocations of later, backed up to %q", carried(r, "revocation"), r.BackedUpTo)
 			}
-			x.start()
+			x.Start()
 			wantKey(t, x.client(), "k", want.value)
 			testkit.Until(t, "the revocation list has the certificate", func() bool {
 				list, _ := x.list("client")
@@ -298,18 +299,18 @@ func TestMoments(t *testing.T) {
 func TestRestoreEtcd(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	m.start()
+	m.Start()
 	cl := dial(t, m)
 	put(t, cl, "k", "v")
 	_, err := cl.RoleAdd(timeout(t), "reader")
 	check(t, err)
-	resp, err := http.Post(m.config.Listen.Client[0].String()+"/holdfast/v1/backup/recovery", "application/json", strings.NewReader("{}"))
+	resp, err := http.Post(m.Config.Listen.Client[0].String()+"/holdfast/v1/backup/recovery", "application/json", strings.NewReader("{}"))
 	check(t, err)
 	defer resp.Body.Close()
 	var answer struct{ Code string }
 	check(t, json.NewDecoder(resp.Body).Decode(&answer))
 	code := seal.NewSecret([]byte(answer.Code))
-	scheduled, err := http.Post(m.config.Listen.Client[0].String()+"/holdfast/v1/backup/schedule", "application/json",
+	scheduled, err := http.Post(m.Config.Listen.Client[0].String()+"/holdfast/v1/backup/schedule", "application/json",
 		strings.NewReader(fmt.Sprintf(`{"to":%q,"every":86400,"log":5,"keep":86400}`, t.TempDir())))
 	check(t, err)
 	scheduled.Body.Close()
@@ -317,11 +318,11 @@ func TestRestoreEtcd(t *testing.T) {
 		t.Errorf("somebody whom nothing identifies sets a schedule: %s", scheduled.Status)
 	}
 	file := m.backup()
-	m.stop()
+	m.Stop()
 
 	next := etcdCluster(t, 1)[0]
 	next.restored(restore.Options{From: file, Keys: backupfile.Keys{Code: &code}})
-	next.start()
+	next.Start()
 	again := dial(t, next)
 	wantKey(t, again, "k", "v")
 	if _, err := again.RoleGet(timeout(t), "reader"); err != nil {
@@ -337,24 +338,24 @@ func TestRestoreReadsEncryptedValues(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
 	m.encryptWith("a")
-	m.start()
+	m.Start()
 	put(t, m.client(), "/registry/secrets/x", "secret")
 	code := m.recoveryCode()
 	file := m.backup()
 	if data, err := os.ReadFile(file); err != nil || bytes.Contains(data, []byte("secret/encryption")) {
 		t.Errorf("the backup is readable: %v", err)
 	}
-	m.stop()
+	m.Stop()
 	next := server(t, "two")
 	next.restored(restore.Options{From: file, Keys: backupfile.Keys{Code: code}})
 	for range 2 { // and after a restart
-		next.start()
+		next.Start()
 		wantKey(t, next.client(), "/registry/secrets/x", "secret")
 		put(t, next.client(), "/registry/secrets/y", "new")
 		if stored := next.storedAs("/registry/secrets/y"); !strings.HasPrefix(stored, "k8s:enc:") {
 			t.Errorf("a new value is stored as %q", stored)
 		}
-		next.stop()
+		next.Stop()
 	}
 }
 
@@ -362,46 +363,47 @@ func TestRestoreReadsEncryptedValues(t *testing.T) {
 func TestRestoreInterrupted(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	put(t, m.client(), "k", "v")
 	code := m.recoveryCode()
 	file := m.backup()
-	m.stop()
+	m.Stop()
 	next := server(t, "two")
 	ctx, cancel := context.WithCancel(t.Context())
 	o := restore.Options{From: file, Keys: backupfile.Keys{Code: code}, Progress: func(int64) { cancel() }, Getenv: os.Getenv}
 	from, err := restore.Find(ctx, o)
 	check(t, err)
-	if _, err := node.Restore(ctx, next.config, next.env(), from, nil); err == nil {
+	if _, err := node.Restore(ctx, next.Config, next.Env, from, nil); err == nil {
 		t.Fatal("an interrupted restore succeeded")
 	}
 	next.restored(restore.Options{From: file, Keys: backupfile.Keys{Code: code}})
-	next.start()
+	next.Start()
 	wantKey(t, next.client(), "k", "v")
 }
 
 // TestLeftoverMember: a member of the former cluster does not go on beside the restored one when it is given a token, whether a new one or that
 // with which it had joined.
 func TestLeftoverMember(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	one.start()
+	one.Start()
 	code := one.recoveryCode()
-	two.config.Join = one.token()
-	two.start()
+	two.Config.Join = one.token()
+	two.Start()
 	file := one.backup()
-	two.stop()
-	two.start() // with the token that it has used
-	two.stop()
-	one.stop()
-	check(t, os.RemoveAll(one.config.DataDir))
+	two.Stop()
+	two.Start() // with the token that it has used
+	two.Stop()
+	one.Stop()
+	check(t, os.RemoveAll(one.Config.DataDir))
 	one.restored(restore.Options{From: file, Keys: backupfile.Keys{Code: code}})
-	one.start()
-	two.refuses("the join token and the data directory belong to different clusters")
-	two.config.Join = one.token()
-	two.refuses("the join token and the data directory belong to different clusters")
-	check(t, os.RemoveAll(two.config.DataDir))
-	two.start()
+	one.Start()
+	two.StartFails("the join token and the data directory belong to different clusters")
+	two.Config.Join = one.token()
+	two.StartFails("the join token and the data directory belong to different clusters")
+	check(t, os.RemoveAll(two.Config.DataDir))
+	two.Start()
 }
 
 // TestListNumbersAfterRestore: a list of the restored cluster is newer, by its number, than all of the former one.
@@ -415,14 +417,14 @@ func TestListNumbersAfterRestore(t *testing.T) {
 		return list.Number.Int64()
 	}
 	m, next := server(t, "one"), server(t, "two")
-	m.start()
+	m.Start()
 	revoke(m)
 	code := m.recoveryCode()
 	file := m.backup()
 	former := max(revoke(m), revoke(m), revoke(m))
-	m.stop()
+	m.Stop()
 	next.restored(restore.Options{From: file, Keys: backupfile.Keys{Code: code}})
-	next.start()
+	next.Start()
 	if number := revoke(next); number <= former {
 		t.Errorf("list %d follows list %d", number, former)
 	}

@@ -26,7 +26,7 @@ import (
 func TestBackupWhileStaged(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	code := m.recoveryCode()
 	csr, _ := signingRequest(t, "holder")
 	m.authorities().must(http.MethodPost, "/client/sign", admintypes.SignBody{CSR: csr}, nil) // the rotation waits for it
@@ -39,9 +39,9 @@ func TestBackupWhileStaged(t *testing.T) {
 	step(m, "stage")
 	next := server(t, "two")
 	next.restored(restore.Options{From: m.backup(), Keys: backupfile.Keys{Code: code}})
-	next.start()
+	next.Start()
 	step(next, "apply")
-	if !next.node.HasRootKeyForTest() {
+	if !next.Node.HasRootKeyForTest() {
 		t.Error("the restored cluster lacks the key of its root")
 	}
 	testkit.Until(t, "the client context has both roots", func() bool {
@@ -52,8 +52,8 @@ func TestBackupWhileStaged(t *testing.T) {
 	step(m, "apply")
 	last := server(t, "three")
 	last.restored(restore.Options{From: m.backup(), Keys: backupfile.Keys{Code: code}})
-	last.start()
-	if !last.node.HasRootKeyForTest() {
+	last.Start()
+	if !last.Node.HasRootKeyForTest() {
 		t.Error("a backup right after the step lacks the key of the root")
 	}
 }
@@ -62,12 +62,12 @@ func TestBackupWhileStaged(t *testing.T) {
 func TestBackupKeysReplaced(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	first := m.recoveryCode()
 	before := m.backup()
 
 	other := server(t, "standby")
-	s, err := node.OpenStandby(other.config, other.env(), m.asFollowed())
+	s, err := node.OpenStandby(other.Config, other.Env, m.asFollowed())
 	check(t, err)
 	defer func() { check(t, s.Close()) }()
 	recipient, err := s.Recipient()
@@ -93,7 +93,7 @@ func TestBackupKeysReplaced(t *testing.T) {
 
 	out, in := io.Pipe()
 	defer out.Close()
-	from := adminclient.New(adminclient.Options{Endpoints: m.config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
+	from := adminclient.New(adminclient.Options{Endpoints: m.Config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
 	r := backup.FollowRequest{Standby: "standby", Recipient: recipient}
 	r.After = s.Position()
 	go func() { in.CloseWithError(backup.FollowCluster(t.Context(), from, r, in)) }()

@@ -3,6 +3,7 @@ package node_test
 import (
 	"crypto/rand"
 	"encoding/pem"
+	"fmt"
 	"net/http"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // rotate replaces the cluster's authority and waits until nothing of the former one is accepted.
@@ -20,36 +22,30 @@ func (m *member) rotate(generation int) {
 	if code, data := m.adminAnswer(http.MethodPost, "ca/rotation", `{"step":"stage"}`); code != http.StatusOK {
 		m.t.Fatalf("%d: %s", code, data)
 	}
-	limit, tick := time.NewTimer(time.Minute), time.NewTicker(100*time.Millisecond)
-	defer limit.Stop()
-	defer tick.Stop()
-	for {
+	testkit.Eventually(m.t, "the rotation has finished", func() error {
 		var r pkitypes.Rotation
 		m.admin(http.MethodGet, "ca/rotation", "", &r)
-		if r.Phase == pkitypes.Idle && r.Generation == generation {
-			return
+		if r.Phase != pkitypes.Idle || r.Generation != generation {
+			return fmt.Errorf("got %+v, want generation %d", r, generation)
 		}
-		select {
-		case <-tick.C:
-		case <-limit.C:
-			m.t.Fatalf("it waits: %+v\n%s", r, m.log)
-		}
-	}
+		return nil
+	})
 }
 
 // TestRotation replaces root and issuers twice while one of three members is off, which then finds back. It went off in the middle of a renewal.
 func TestRotation(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	one, two, three := server(t, "one"), server(t, "two"), server(t, "three")
-	one.start()
+	one.Start()
 	put(t, one.client(), "k", "v")
-	two.config.Join = one.token()
-	two.start()
-	three.config.Join = one.token()
-	three.start()
+	two.Config.Join = one.token()
+	two.Start()
+	three.Config.Join = one.token()
+	three.Start()
 	wantKey(t, three.client(), "k", "v")
-	check(t, three.node.LoseKeyForTest(t.Context()))
-	three.stop()
+	check(t, three.Node.LoseKeyForTest(t.Context()))
+	three.Stop()
 	former, token := one.clientTLS(), one.token()
 	c := one.authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
@@ -70,21 +66,21 @@ func TestRotation(t *testing.T) {
 		t.Errorf("a certificate from before the change of the root is not renewed: %v", err)
 	}
 
-	web := &http.Client{Transport: &http.Transport{TLSClientConfig: former, DisableKeepAlives: true}, Timeout: 10 * time.Second}
-	if resp, err := web.Get(one.config.Listen.Client[0].String() + "/health"); err == nil {
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: former, DisableKeepAlives: true}, Timeout: testkit.Patience}
+	if resp, err := web.Get(one.Config.Listen.Client[0].String() + "/health"); err == nil {
 		resp.Body.Close()
 		t.Error("a certificate of the former authority is accepted, or the member shows one")
 	}
 
-	three.start() // with the token from before
+	three.Start() // with the token from before
 	wantKey(t, three.client(), "k", "after")
-	one.stop()
+	one.Stop()
 	put(t, three.client(), "k", "without one")
-	one.start()
+	one.Start()
 	wantKey(t, one.client(), "k", "without one")
 
 	four := server(t, "four")
-	four.config.Join = token // of two roots ago
-	four.start()
+	four.Config.Join = token // of two roots ago
+	four.Start()
 	wantKey(t, four.client(), "k", "without one")
 }

@@ -15,26 +15,26 @@ func TestNamesForAddresses(t *testing.T) {
 	t.Parallel()
 	members := etcdCluster(t, 2, func(_ int, c *config.Config) { c.Raft.StrictReconfig = false })
 	first, late := members[0], members[1]
-	initial := first.config.Bootstrap.InitialCluster
-	first.config.Bootstrap.InitialCluster = byName(strings.Split(initial, ",")[0])
-	first.start()
-	first.stop()
-	first.start()
-	if strings.Contains(first.log.String(), "differs from its address in the member list") {
-		t.Errorf("the member takes its name for another address:\n%s", first.log)
+	initial := first.Config.Bootstrap.InitialCluster
+	first.Config.Bootstrap.InitialCluster = byName(strings.Split(initial, ",")[0])
+	first.Start()
+	first.Stop()
+	first.Start()
+	if first.Log.Contains("differs from its address in the member list") {
+		t.Errorf("the member takes its name for another address:\n%s", first.Log)
 	}
 	cl := dial(t, first)
 	put(t, cl, "k", "v")
 
-	late.config.Bootstrap.State = "existing"
-	late.refuses("holdfast ctl member add " + late.config.Name + " --peer-urls=" + late.config.Advertise.Peer.String())
-	_, err := cl.MemberAdd(timeout(t), []string{byName(late.config.Advertise.Peer.String())})
+	late.Config.Bootstrap.State = "existing"
+	late.StartFails("holdfast ctl member add " + late.Config.Name + " --peer-urls=" + late.Config.Advertise.Peer.String())
+	_, err := cl.MemberAdd(timeout(t), []string{byName(late.Config.Advertise.Peer.String())})
 	check(t, err)
-	late.config.Bootstrap.InitialCluster = strings.Split(initial, ",")[1]
-	late.refuses("cannot fetch cluster info from peer urls")
-	late.config.Bootstrap.InitialCluster = initial + ",m7=http://127.0.0.1:1"
-	late.refuses("start this member with --initial-cluster=")
-	late.config.Bootstrap.InitialCluster = initial
-	late.start()
+	late.Config.Bootstrap.InitialCluster = strings.Split(initial, ",")[1]
+	late.StartFails("cannot fetch cluster info from peer urls")
+	late.Config.Bootstrap.InitialCluster = initial + ",m7=http://127.0.0.1:1"
+	late.StartFails("start this member with --initial-cluster=")
+	late.Config.Bootstrap.InitialCluster = initial
+	late.Start()
 	wantKey(t, dial(t, late), "k", "v")
 }

@@ -20,21 +20,21 @@ import (
 // replaceSecret replaces the cluster secret and waits until the former one opens nothing.
 func (m *member) replaceSecret() {
 	m.t.Helper()
-	former := m.node.SecretsForTest()
+	former := m.Node.SecretsForTest()
 	var s admintypes.SecretRotation
 	if code, text := m.adminAnswer(http.MethodPost, "cluster-secret", "{}"); code != http.StatusOK {
-		m.t.Fatalf("%d %s\n%s", code, text, m.log)
+		m.t.Fatalf("%d %s\n%s", code, text, m.Log)
 	}
 	testkit.Until(m.t, "everything is sealed anew", func() bool {
 		m.admin(http.MethodGet, "cluster-secret", "", &s)
 		return s.Done
 	})
 
-	sealed, opened, err := m.node.OpenedForTest(m.t.Context(), former)
+	sealed, opened, err := m.Node.OpenedForTest(m.t.Context(), former)
 	if err != nil || opened != 0 || sealed < 6 {
 		m.t.Errorf("the former secret opens %d of %d: %v", opened, sealed, err)
 	}
-	if sealed, opened, err := m.node.OpenedForTest(m.t.Context(), m.node.SecretsForTest()); err != nil || opened != sealed {
+	if sealed, opened, err := m.Node.OpenedForTest(m.t.Context(), m.Node.SecretsForTest()); err != nil || opened != sealed {
 		m.t.Errorf("%d of %d can be opened: %v", opened, sealed, err)
 	}
 }
@@ -42,17 +42,15 @@ func (m *member) replaceSecret() {
 // TestReplaceClusterSecret replaces it with every kind of secret in the state while one of three members is off. That one finds back, and a new
 // member joins.
 func TestReplaceClusterSecret(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	const secret = "/registry/secrets/one/s1"
 	one, two, three := server(t, "one"), server(t, "two"), server(t, "three")
 	one.encryptWith("key1")
 	for _, m := range []*member{one, two, three} {
-		m.config.Seal.EncryptionConfig = one.config.Seal.EncryptionConfig
-		if m != one {
-			m.config.Join = one.token()
-		}
-		m.start()
+		m.Config.Seal.EncryptionConfig = one.Config.Seal.EncryptionConfig
 	}
+	formCluster(one, two, three)
 	put(t, one.client(), secret, "v")
 	c := one.authorities()
 	for name, mode := range map[string]pkitypes.Mode{"web": pkitypes.ModeSelfSigned, "inner": pkitypes.ModeInternal} {
@@ -65,7 +63,7 @@ func TestReplaceClusterSecret(t *testing.T) {
 	}
 	one.recoveryCode()
 	one.backup() // makes its signer
-	three.stop()
+	three.Stop()
 
 	two.replaceSecret()
 	one.replaceSecret()
@@ -76,34 +74,35 @@ func TestReplaceClusterSecret(t *testing.T) {
 		m.authorities().must(http.MethodPost, "/"+name+"/sign", admintypes.SignBody{Profile: "server", CSR: csr}, nil)
 	}
 	sign(two, "web")
-	three.start()
+	three.Start()
 	wantKey(t, three.client(), secret, "v")
 	res, err := three.client().Txn(timeout(t)).If(clientv3.Compare(clientv3.Value(secret), "=", "v")).Then(clientv3.OpPut(secret, "w")).Commit()
 	if err != nil || !res.Succeeded {
 		t.Errorf("a comparison through the member that was off: %v %v", res, err)
 	}
 	sign(three, "inner")
-	if got := three.node.SecretsForTest(); string(got[len(got)-32:]) != string(one.node.SecretsForTest()[len(got)-32:]) {
+	if got := three.Node.SecretsForTest(); string(got[len(got)-32:]) != string(one.Node.SecretsForTest()[len(got)-32:]) {
 		t.Error("the member that was off seals under another secret")
 	}
 	four := server(t, "four")
-	four.config.Join = three.token()
-	four.start()
+	four.Config.Join = three.token()
+	four.Start()
 	wantKey(t, four.client(), secret, "w")
 	sign(four, "web")
-	two.stop()
-	two.start()
+	two.Stop()
+	two.Start()
 	wantKey(t, two.client(), secret, "w")
 	four.replaceSecret()
 }
 
 // TestRestoreAcrossSecrets restores a moment after the secret was replaced from a whole state that is older.
 func TestRestoreAcrossSecrets(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	const secret = "/registry/secrets/one/s1"
 	m := server(t, "one")
 	m.encryptWith("key1")
-	m.start()
+	m.Start()
 	put(t, m.client(), secret, "v")
 	code := m.recoveryCode()
 	place := filepath.Join(t.TempDir(), "backups")
@@ -123,11 +122,11 @@ func TestRestoreAcrossSecrets(t *testing.T) {
 	m.replaceSecret()
 	put(t, m.client(), secret, "w")
 	covered(time.Now())
-	m.stop()
+	m.Stop()
 
 	next := server(t, "two")
 	next.restored(restore.Options{From: place, Keys: backupfile.Keys{Code: code}})
-	next.start()
+	next.Start()
 	wantKey(t, next.client(), secret, "w")
 	next.replaceSecret()
 }

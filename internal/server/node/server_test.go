@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -25,26 +24,14 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
-
-// server prepares a member of `holdfast server`.
-func server(t *testing.T, name string) *member {
-	t.Helper()
-	dir := t.TempDir()
-	c := config.Server()
-	c.Name, c.DataDir, c.Advertise.Host = name, filepath.Join(dir, "data"), "127.0.0.1"
-	for _, u := range []config.URLs{c.Listen.Client, c.Listen.Peer, c.Listen.Public} {
-		u[0].Host = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
-	}
-	c.Raft.Heartbeat, c.Raft.Election = 20*time.Millisecond, 200*time.Millisecond
-	return &member{t: t, config: c, user: filepath.Join(dir, "user")}
-}
 
 // outbound returns the certificate of the member's client context.
 func (m *member) outbound() authn.Outbound {
 	m.t.Helper()
-	f, err := contexts.Load(m.user)
+	f, err := contexts.Load(m.Env.UserConfigDir)
 	check(m.t, err)
 	c, err := f.Get("")
 	check(m.t, err)
@@ -54,17 +41,13 @@ func (m *member) outbound() authn.Outbound {
 // clientTLS returns the TLS configuration from the client context that the member has written.
 func (m *member) clientTLS() *tls.Config {
 	m.t.Helper()
-	now := time.Now
-	if m.now != nil {
-		now = m.now
-	}
-	conf, err := authn.OutboundConfig(m.outbound(), authn.Env{Now: now, Rand: rand.Reader})
+	conf, err := authn.OutboundConfig(m.outbound(), authn.Env{Now: m.Env.Now, Rand: rand.Reader})
 	check(m.t, err)
 	return conf
 }
 
 func (m *member) client() *clientv3.Client {
-	return connect(m.t, clientv3.Config{Endpoints: m.config.Listen.Client.Strings(), TLS: m.clientTLS()})
+	return connect(m.t, clientv3.Config{Endpoints: m.Config.Listen.Client.Strings(), TLS: m.clientTLS()})
 }
 
 // admin calls Holdfast's own administration with the member's client context.
@@ -79,8 +62,8 @@ func (m *member) admin(method, path, body string, into any) int {
 
 func (m *member) adminAnswer(method, path, body string) (status int, data []byte) {
 	m.t.Helper()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: 10 * time.Second}
-	req, err := http.NewRequestWithContext(m.t.Context(), method, m.config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader(body))
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: testkit.Patience}
+	req, err := http.NewRequestWithContext(m.t.Context(), method, m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader(body))
 	check(m.t, err)
 	resp, err := c.Do(req)
 	check(m.t, err)
@@ -104,7 +87,8 @@ func (m *member) token() string {
 func TestServer(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Config.Raft.StrictReconfig = true // or the status would list an insecure setting
+	m.Start()
 	cl := m.client()
 	put(t, cl, "k", "v")
 	wantKey(t, cl, "k", "v")
@@ -123,12 +107,12 @@ func TestServer(t *testing.T) {
 	}
 	// Without a certificate nothing is served on the data port, and the public port serves no data.
 	bare := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // it is the refusal that is tested
-	plain := &http.Client{Transport: &http.Transport{TLSClientConfig: bare, DisableKeepAlives: true}, Timeout: 5 * time.Second}
-	if resp, err := plain.Get(m.config.Listen.Client[0].String() + "/version"); err == nil {
+	plain := &http.Client{Transport: &http.Transport{TLSClientConfig: bare, DisableKeepAlives: true}, Timeout: testkit.Patience}
+	if resp, err := plain.Get(m.Config.Listen.Client[0].String() + "/version"); err == nil {
 		resp.Body.Close()
 		t.Errorf("the data port answered without a certificate: %s", resp.Status)
 	}
-	public := m.config.Listen.Public[0].String()
+	public := m.Config.Listen.Public[0].String()
 	for path, want := range map[string]int{"/livez": 200, "/v1/root": 200, "/version": 404, "/holdfast/v1/status": 404, "/v3/kv/range": 404, "/metrics": 404} {
 		resp, err := plain.Get(public + path)
 		check(t, err)
@@ -137,10 +121,10 @@ func TestServer(t *testing.T) {
 			t.Errorf("public %s: %d, want %d", path, resp.StatusCode, want)
 		}
 	}
-	m.stop()
-	m.start()
+	m.Stop()
+	m.Start()
 	wantKey(t, m.client(), "k", "v")
-	if key, err := filepath.Glob(filepath.Join(m.user, "holdfast", "kek", "*.kek")); err != nil || len(key) != 1 {
+	if key, err := filepath.Glob(filepath.Join(m.Env.UserConfigDir, "holdfast", "kek", "*.kek")); err != nil || len(key) != 1 {
 		t.Errorf("the sealing key is not under the user's configuration directory: %v %v", key, err)
 	}
 }
@@ -150,41 +134,43 @@ func TestServer(t *testing.T) {
 func TestNeverInTheClear(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
-	m.stop()
-	m.config.Mode = config.ModeEtcd
-	key, err := filepath.Glob(filepath.Join(m.user, "holdfast", "kek", "*.kek"))
+	m.Start()
+	m.Stop()
+	m.Config.Mode = config.ModeEtcd
+	key, err := filepath.Glob(filepath.Join(m.Env.UserConfigDir, "holdfast", "kek", "*.kek"))
 	if err != nil || len(key) != 1 {
 		t.Fatal(key, err)
 	}
-	m.config.Seal.KEK = "file:" + key[0]
-	m.refuses("`holdfast server`")
-	check(t, os.Remove(filepath.Join(m.config.DataDir, "pki", "member")))
-	m.refuses("without the file pki/member")
-	check(t, os.RemoveAll(filepath.Join(m.config.DataDir, "audit"))) // as if it had crashed before it wrote who it is
-	m.refuses("`holdfast server`")
-	check(t, os.RemoveAll(filepath.Join(m.config.DataDir, "pki")))
-	m.refuses("`holdfast server`")
-	if _, err := os.Stat(filepath.Join(m.config.DataDir, "pki", "member")); err == nil {
+	m.Config.Seal.KEK = "file:" + key[0]
+	m.StartFails("`holdfast server`")
+	check(t, os.Remove(filepath.Join(m.Config.DataDir, "pki", "member")))
+	m.StartFails("without the file pki/member")
+	check(t, os.RemoveAll(filepath.Join(m.Config.DataDir, "audit"))) // as if it had crashed before it wrote who it is
+	m.StartFails("`holdfast server`")
+	check(t, os.RemoveAll(filepath.Join(m.Config.DataDir, "pki")))
+	m.StartFails("`holdfast server`")
+	if _, err := os.Stat(filepath.Join(m.Config.DataDir, "pki", "member")); err == nil {
 		t.Error("the refused start left a file that says who the member is")
 	}
 }
 
 // TestJoin adds a second and a third member with tokens.
 func TestJoin(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	one.start()
+	one.Config.Raft.StrictReconfig, two.Config.Raft.StrictReconfig = true, true
+	one.Start()
 	cl := one.client()
 	put(t, cl, "k", "v")
-	two.config.Join = one.token()
-	two.start()
+	two.Config.Join = one.token()
+	two.Start()
 	wantKey(t, two.client(), "k", "v")
-	f, err := contexts.Load(two.user)
+	f, err := contexts.Load(two.Env.UserConfigDir)
 	check(t, err)
 	c, err := f.Get("")
 	check(t, err)
-	if want := append(two.config.Listen.Client.Strings(), one.config.Listen.Client.Strings()...); !slices.Equal(c.Endpoints, want) {
+	if want := append(two.Config.Listen.Client.Strings(), one.Config.Listen.Client.Strings()...); !slices.Equal(c.Endpoints, want) {
 		t.Errorf("the context of the second member has the endpoints %v, want %v", c.Endpoints, want)
 	}
 	list, err := cl.MemberList(timeout(t))
@@ -199,59 +185,60 @@ func TestJoin(t *testing.T) {
 	}
 	// The token is used up, and one of another cluster does not fit.
 	three := server(t, "three")
-	three.config.Join = two.config.Join
-	three.refuses("unknown, used up or expired")
-	three.refuses("`holdfast token create`")
+	three.Config.Join = two.Config.Join
+	three.StartFails("unknown, used up or expired")
+	three.StartFails("`holdfast token create`")
 	other := server(t, "other")
-	other.start()
-	at := strings.Index(two.config.Join, "@")
+	other.Start()
+	at := strings.Index(two.Config.Join, "@")
 	foreign := other.token()
-	three.config.Join = foreign[:strings.Index(foreign, "@")] + two.config.Join[at:]
-	three.refuses("") // its checksum covers the endpoints
+	three.Config.Join = foreign[:strings.Index(foreign, "@")] + two.Config.Join[at:]
+	three.StartFails("") // its checksum covers the endpoints
 	// A joined member restarts without its token, and its own user is an admin too.
-	two.stop()
-	two.start()
+	two.Stop()
+	two.Start()
 	put(t, two.client(), "k2", "v2")
 	wantKey(t, cl, "k2", "v2")
-	three.config.Join = two.token()
-	three.start()
+	three.Config.Join = two.token()
+	three.Start()
 	wantKey(t, three.client(), "k2", "v2")
 }
 
 // TestForceNewServer continues with the data of one member when the other is lost for good, and then adds members again. The first member has not
 // flushed its state since the other joined, so only its log contains the other one.
 func TestForceNewServer(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	two.config.Bootstrap.ForceNewCluster = true
-	two.refuses("--force-new-cluster requires the data of an existing member")
-	two.config.Bootstrap.ForceNewCluster = false
-	one.start()
+	two.Config.Bootstrap.ForceNewCluster = true
+	two.StartFails("--force-new-cluster requires the data of an existing member")
+	two.Config.Bootstrap.ForceNewCluster = false
+	one.Start()
 	put(t, one.client(), "k", "v")
-	two.config.Join = one.token()
-	two.start()
-	one.stop()
-	two.stop()
-	two.launch()
-	two.logs("this member is not connected to any peer")
-	two.stop()
+	two.Config.Join = one.token()
+	two.Start()
+	one.Stop()
+	two.Stop()
+	two.Launch()
+	two.AwaitLog("this member is not connected to any peer")
+	two.Stop()
 	var next *member
 	for i, sole := range []*member{one, two} {
-		sole.config.Join, sole.config.Bootstrap.ForceNewCluster = "", true
+		sole.Config.Join, sole.Config.Bootstrap.ForceNewCluster = "", true
 		if i == 1 {
-			sole.refuses("another member of the cluster is running")
-			one.stop()
-			next.stop()
+			sole.StartFails("another member of the cluster is running")
+			one.Stop()
+			next.Stop()
 			sole.rearmForce()
 		}
-		sole.start()
+		sole.Start()
 		wantKey(t, sole.client(), "k", "v")
-		sole.stop()
-		sole.config.Bootstrap.ForceNewCluster = false
-		sole.start()
+		sole.Stop()
+		sole.Config.Bootstrap.ForceNewCluster = false
+		sole.Start()
 		next = server(t, fmt.Sprint("next", i))
-		next.config.Join = sole.token()
-		next.start()
+		next.Config.Join = sole.token()
+		next.Start()
 		wantKey(t, next.client(), "k", "v")
 		list, err := next.client().MemberList(timeout(t))
 		check(t, err)
@@ -265,22 +252,12 @@ func TestForceNewServer(t *testing.T) {
 func TestRenewal(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	var ahead atomic.Int64
-	m.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
-	m.start()
+	var clock inprocess.Clock
+	m.Env.Now = clock.Now
+	m.Start()
 	before := m.serial()
-	ahead.Store(int64(25 * 24 * time.Hour))
-	deadline := time.NewTimer(20 * time.Second)
-	defer deadline.Stop()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for m.serial() == before {
-		select {
-		case <-tick.C:
-		case <-deadline.C:
-			t.Fatalf("not renewed\n%s", m.log)
-		}
-	}
+	clock.Advance(25 * 24 * time.Hour)
+	testkit.Until(t, "the certificate is renewed", func() bool { return m.serial() != before })
 	put(t, m.client(), "k", "v")
 }
 
@@ -302,7 +279,7 @@ func (m *member) shown() (cert *x509.Certificate) {
 	d := tls.Dialer{Config: conf}
 	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Second)
 	defer cancel()
-	c, err := d.DialContext(ctx, "tcp", m.config.Listen.Client[0].Host)
+	c, err := d.DialContext(ctx, "tcp", m.Config.Listen.Client[0].Host)
 	check(m.t, err)
 	c.Close()
 	return cert
@@ -312,10 +289,10 @@ func (m *member) shown() (cert *x509.Certificate) {
 func TestNoPlaintextSecrets(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	put(t, m.client(), "canary-key", "canary-value")
-	m.stop()
-	err := filepath.WalkDir(m.config.DataDir, func(path string, d os.DirEntry, err error) error {
+	m.Stop()
+	err := filepath.WalkDir(m.Config.DataDir, func(path string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
@@ -337,36 +314,36 @@ func TestNoPlaintextSecrets(t *testing.T) {
 func TestForeignCertificate(t *testing.T) {
 	t.Parallel()
 	one, other := server(t, "one"), server(t, "other")
-	one.start()
-	other.start()
+	one.Start()
+	other.Start()
 	conf := other.clientTLS()
 	conf.RootCAs = one.clientTLS().RootCAs
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: 5 * time.Second}
-	resp, err := c.Get(one.config.Listen.Client[0].String() + "/version")
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: testkit.Patience}
+	resp, err := c.Get(one.Config.Listen.Client[0].String() + "/version")
 	if err == nil {
 		resp.Body.Close()
 		t.Fatalf("it came in: %s", resp.Status)
 	}
-	one.logs("rejected connection on client endpoint") // in TLS 1.3 the client knows before the server has said so
+	one.AwaitLog("rejected connection on client endpoint") // in TLS 1.3 the client knows before the server has said so
 }
 
 // TestRecoveryCode opens a data directory whose key was lost.
 func TestRecoveryCode(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	put(t, m.client(), "k", "v")
 	var answer struct{ Code string }
 	if code := m.admin(http.MethodPost, "recovery", "{}", &answer); code != http.StatusOK || answer.Code == "" {
 		t.Fatalf("no code: %d", code)
 	}
-	m.stop()
-	check(t, os.RemoveAll(filepath.Join(m.user, "holdfast", "kek")))
-	m.refuses("does not exist")
+	m.Stop()
+	check(t, os.RemoveAll(filepath.Join(m.Env.UserConfigDir, "holdfast", "kek")))
+	m.StartFails("does not exist")
 	paper := filepath.Join(t.TempDir(), "paper")
 	check(t, os.WriteFile(paper, []byte(strings.ToLower(answer.Code)+"\n"), 0o600))
-	m.config.Seal.KEK = "recovery-file:" + paper
-	m.start()
+	m.Config.Seal.KEK = "recovery-file:" + paper
+	m.Start()
 	wantKey(t, m.client(), "k", "v")
 }
 
@@ -374,16 +351,16 @@ func TestRecoveryCode(t *testing.T) {
 func TestDirectory(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	put(t, m.client(), "k", "v")
 	env := datadir.System(slog.New(slog.DiscardHandler))
-	env.UserConfigDir = m.user
-	c := *m.config
+	env.UserConfigDir = m.Env.UserConfigDir
+	c := *m.Config
 	if d, err := datadir.OpenExisting(&c, env); err == nil {
 		d.Close()
 		t.Fatal("opened while the member runs")
 	}
-	m.stop()
+	m.Stop()
 	d, err := datadir.OpenExisting(&c, env)
 	check(t, err)
 	if s := d.Sealing(); s.Fingerprint == "" || len(s.Slots) != 1 {
@@ -396,12 +373,12 @@ func TestDirectory(t *testing.T) {
 func TestPublicBadInput(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: 10 * time.Second} //nolint:gosec // a stranger does not verify
+	m.Start()
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: testkit.Patience} //nolint:gosec // a stranger does not verify
 	defer c.CloseIdleConnections()
 	post := func(body string) (int, string) {
 		t.Helper()
-		resp, err := c.Post(m.config.Listen.Public[0].String()+"/v1/join", "application/json", strings.NewReader(body))
+		resp, err := c.Post(m.Config.Listen.Public[0].String()+"/v1/join", "application/json", strings.NewReader(body))
 		check(t, err)
 		defer resp.Body.Close()
 		data, err := io.ReadAll(resp.Body)
@@ -435,9 +412,9 @@ func TestPublicBadInput(t *testing.T) {
 func TestTokensNeedAdmin(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	m.start()
+	m.Start()
 	for _, path := range []string{"tokens", "recovery"} {
-		resp, err := http.Post(m.config.Listen.Client[0].String()+"/holdfast/v1/"+path, "application/json", strings.NewReader("{}"))
+		resp, err := http.Post(m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, "application/json", strings.NewReader("{}"))
 		check(t, err)
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusForbidden {

@@ -4,18 +4,19 @@ import "testing"
 
 // TestSkipEntry: the flag is refused if its entry cannot be skipped; otherwise the member waits for the entry. Package state tests the skip itself.
 func TestSkipEntry(t *testing.T) {
+	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	m.start()
+	m.Start()
 	_, err := dial(t, m).Put(timeout(t), "a", "1")
 	check(t, err)
-	m.stop()
+	m.Stop()
 	for text, want := range map[string]string{
 		"812": "--skip-entry: invalid entry ID", "1:00000000000000ff": "cannot skip an entry that has already been applied",
 	} {
-		m.config.SkipEntry = text
-		m.refuses(want)
+		m.Config.SkipEntry = text
+		m.StartFails(want)
 	}
-	m.config.SkipEntry = "1000000:00000000000000ff"
-	m.start()
-	m.logs("a Raft log entry will be skipped")
+	m.Config.SkipEntry = "1000000:00000000000000ff"
+	m.Start()
+	m.AwaitLog("a Raft log entry will be skipped")
 }

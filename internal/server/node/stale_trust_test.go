@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -38,33 +39,29 @@ type probeOf struct {
 // answers waits until the answer has want.
 func (p probeOf) answers(t *testing.T, want string) {
 	t.Helper()
-	last := ""
-	defer func() {
-		if t.Failed() {
-			t.Log("the last answer:", last)
-		}
-	}()
-	eventually(t, p.url+" answers "+want, func() bool {
+	testkit.Eventually(t, p.url+" answers", func() error {
 		resp, err := send(t.Context(), p.as, p.url, p.body)
 		if err != nil {
-			last = err.Error()
-			return false
+			return err
 		}
 		defer resp.Body.Close()
-		text, _ := io.ReadAll(resp.Body) // what has come is judged
-		last = resp.Status + " " + string(text)
-		return strings.Contains(last, want)
+		text, _ := io.ReadAll(resp.Body) // a truncated body may still contain want
+		if got := resp.Status + " " + string(text); !strings.Contains(got, want) {
+			return fmt.Errorf("got %s, want %q", got, want)
+		}
+		return nil
 	})
 }
 
 // TestStaleTrust: a member without a leader stops answering certificates where that is asked for, also after a restart, but never those of
 // admins, nor health checks.
 func TestStaleTrust(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	m, other := server(t, "one"), server(t, "two")
-	base, consul := m.config.Listen.Client[0].String(), fmt.Sprintf("https://127.0.0.1:%d", testkit.FreePort(t))
-	m.config.TLS.StaleTrust, m.config.Listen.Consul = 3*time.Second, config.MustURLs(consul)
-	m.start()
+	base, consul := m.Config.Listen.Client[0].String(), "https://"+inprocess.Address(t)
+	m.Config.TLS.StaleTrust, m.Config.Listen.Consul = 3*time.Second, config.MustURLs(consul)
+	m.Start()
 	cl := m.client()
 	put(t, cl, "k", "v")
 	_, err := cl.UserAdd(timeout(t), "root", "password")
@@ -76,8 +73,8 @@ func TestStaleTrust(t *testing.T) {
 	user, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "root"})
 	agent, _ := m.as(certs.Request{Profile: certs.AgentProfile, CommonName: "a"})
 	kms, _ := m.as(certs.Request{Profile: certs.KMSProfile, CommonName: "k"})
-	other.config.Join = m.token()
-	other.start()
+	other.Config.Join = m.token()
+	other.Start()
 
 	const read, value = `{"key":"aw==","serializable":true}`, `"dg=="`
 	refused := []probeOf{
@@ -91,13 +88,13 @@ func TestStaleTrust(t *testing.T) {
 		p.answers(t, p.want)
 	}
 	var watch *http.Response
-	eventually(t, "a watch begins", func() bool {
+	testkit.Until(t, "a watch begins", func() bool {
 		watch, err = send(t.Context(), user, base+"/v3/watch", `{"create_request":{"key":"aw=="}}`)
 		return err == nil
 	})
 	defer watch.Body.Close()
 
-	other.stop()
+	other.Stop()
 	if _, err := io.Copy(io.Discard, watch.Body); os.IsTimeout(err) {
 		t.Fatalf("the watch goes on: %v", err)
 	}
@@ -117,15 +114,15 @@ func TestStaleTrust(t *testing.T) {
 		p.answers(t, p.want)
 	}
 
-	m.stop()
-	m.config.TLS.StaleTrust = 0
-	m.launch()
+	m.Stop()
+	m.Config.TLS.StaleTrust = 0
+	m.Launch()
 	refused[0].answers(t, value)
-	m.stop()
-	m.config.TLS.StaleTrust = time.Hour
-	m.launch()
+	m.Stop()
+	m.Config.TLS.StaleTrust = time.Hour
+	m.Launch()
 	refused[0].answers(t, "no leader")
-	other.start()
+	other.Start()
 	for _, p := range refused {
 		p.answers(t, p.want)
 	}

@@ -21,25 +21,27 @@ import (
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestStandbyCutOff cuts the power at every step to the disk: while a standby copies the whole state for the second time, and while it takes
 // over. Afterwards the directory is that of a standby that goes on, or that of the new member, and never something in between.
 func TestStandbyCutOff(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	put(t, m.client(), "k", "v")
 	next := server(t, "two")
 	disk := vfs.NewCrashableMem()
 	var log *slog.Logger
 	open := func(fs vfs.FS) (*node.Standby, error) {
-		env := next.env()
+		env := next.Env
 		env.FS = fs
 		if log != nil {
 			env.Log = log
 		}
-		return node.OpenStandby(next.config, env, m.asFollowed())
+		return node.OpenStandby(next.Config, env, m.asFollowed())
 	}
 	s, err := open(disk)
 	check(t, err)
@@ -52,7 +54,7 @@ func TestStandbyCutOff(t *testing.T) {
 	begin := func(s *node.Standby) error { return s.Begin(t.Context(), bytes.NewReader(file), func(int64) {}) }
 	check(t, begin(s))
 	revision := s.Revision()
-	if age := next.env().Now().Sub(s.LastEntryTime()); age > time.Hour {
+	if age := next.Env.Now().Sub(s.LastEntryTime()); age > time.Hour {
 		t.Errorf("the copy says that it is %s old", age)
 	}
 	check(t, s.Close())
@@ -139,9 +141,9 @@ func TestStandbyCutOff(t *testing.T) {
 func TestStandbySweeps(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
-	m.start()
+	m.Start()
 	next := server(t, "two")
-	s, err := node.OpenStandby(next.config, next.env(), m.asFollowed())
+	s, err := node.OpenStandby(next.Config, next.Env, m.asFollowed())
 	check(t, err)
 	defer func() { check(t, s.Close()) }()
 	recipient, err := s.Recipient()
@@ -149,7 +151,7 @@ func TestStandbySweeps(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	out, in := io.Pipe()
-	from := adminclient.New(adminclient.Options{Endpoints: m.config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
+	from := adminclient.New(adminclient.Options{Endpoints: m.Config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
 	go func() {
 		in.CloseWithError(backup.FollowCluster(ctx, from, backup.FollowRequest{Standby: "two", Recipient: recipient}, in))
 	}()
@@ -193,19 +195,14 @@ func changesDisk(k errorfs.OpKind) bool {
 // startsOn starts the member on a disk and reads a key.
 func startsOn(t *testing.T, m *member, fs vfs.FS) {
 	t.Helper()
-	env := m.env()
-	env.FS = fs
-	c := *m.config
-	n, err := node.Start(t.Context(), &c, env)
-	check(t, err)
-	m.node = n
-	m.ready()
+	m.Env.FS = fs
+	m.Start()
 	wantKey(t, m.client(), "k", "v")
-	m.stop()
+	m.Stop()
 }
 
 // asFollowed returns the endpoints and the certificate with which a standby follows m.
 func (m *member) asFollowed() *node.RemoteCluster {
 	files := m.outbound()
-	return &node.RemoteCluster{Endpoints: m.config.Listen.Client.Strings(), CAFile: files.CAFile, CertFile: files.CertFile, KeyFile: files.KeyFile}
+	return &node.RemoteCluster{Endpoints: m.Config.Listen.Client.Strings(), CAFile: files.CAFile, CertFile: files.CertFile, KeyFile: files.KeyFile}
 }

@@ -9,6 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // stapled returns what the OCSP answer in a handshake says, or -1 if there is none. It has to be about the certificate that is shown.
@@ -34,8 +35,8 @@ func TestStapling(t *testing.T) {
 	t.Parallel()
 	needs(t, "curl")
 	m := server(t, "one")
-	m.start()
-	client, public := m.config.Listen.Client[0].Host, m.config.Listen.Public[0].Host
+	m.Start()
+	client, public := m.Config.Listen.Client[0].Host, m.Config.Listen.Public[0].Host
 	curl := func() ([]byte, error) {
 		return exec.CommandContext(t.Context(), "curl", "-sS", "--noproxy", "*", "--cert-status", "--cacert", m.outbound().CAFile, "https://"+public+"/livez").CombinedOutput()
 	}
@@ -46,13 +47,13 @@ func TestStapling(t *testing.T) {
 		t.Fatalf("%v: %s", err, out)
 	}
 	m.rotate(1)
-	eventually(t, "an answer about the new certificate", func() bool { status, _ := m.stapled(public); return status == ocsp.Good })
+	testkit.Until(t, "an answer about the new certificate", func() bool { status, _ := m.stapled(public); return status == ocsp.Good })
 	if out, err := curl(); err != nil {
 		t.Fatalf("after the replacement: %v: %s", err, out)
 	}
 	_, shown := m.stapled(client)
 	m.authorities().must("POST", "/member/revoke", map[string]any{"serial": shown.Serial, "force": true}, nil)
-	eventually(t, "the revocation", func() bool { status, _ := m.stapled(public); return status == ocsp.Revoked })
+	testkit.Until(t, "the revocation", func() bool { status, _ := m.stapled(public); return status == ocsp.Revoked })
 	if out, err := curl(); err == nil {
 		t.Errorf("curl takes a revoked certificate: %s", out)
 	}

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	collector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
 	"google.golang.org/grpc"
@@ -20,6 +19,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -77,8 +78,8 @@ func (c *traceCollector) Export(_ context.Context, r *collector.ExportTraceServi
 func (c *traceCollector) wait(t *testing.T, trace string, want ...string) map[string]collectedSpan {
 	t.Helper()
 	slices.Sort(want)
-	for end := time.Now().Add(30 * time.Second); ; <-time.After(50 * time.Millisecond) {
-		found := map[string]collectedSpan{}
+	found := map[string]collectedSpan{}
+	testkit.Eventually(t, "the collector has trace "+trace, func() error {
 		c.mu.Lock()
 		for _, s := range c.spans {
 			if s.trace == trace {
@@ -86,14 +87,12 @@ func (c *traceCollector) wait(t *testing.T, trace string, want ...string) map[st
 			}
 		}
 		c.mu.Unlock()
-		got := slices.Sorted(maps.Keys(found))
-		if slices.Equal(got, want) {
-			return found
+		if got := slices.Sorted(maps.Keys(found)); !slices.Equal(got, want) {
+			return fmt.Errorf("got spans %q, want %q", got, want)
 		}
-		if time.Now().After(end) {
-			t.Fatalf("spans of trace %s:\n%s\nwant:\n%s", trace, strings.Join(got, "\n"), strings.Join(want, "\n"))
-		}
-	}
+		return nil
+	})
+	return found
 }
 
 // traced returns a context whose calls are part of a client's trace.
@@ -109,14 +108,14 @@ func TestTraces(t *testing.T) {
 	members := etcdCluster(t, 4, func(i int, config *config.Config) {
 		config.Tracing.Enabled, config.Tracing.Endpoint, config.Tracing.InstanceID = i < 3, c.address, config.Name
 	})
-	startAll(members)
+	inprocess.Start(members...)
 	cl := dial(t, members[0])
 	status, err := cl.Status(timeout(t), cl.Endpoints()[0])
 	check(t, err)
 	var leader, asked, other *member
 	for _, m := range members[:3] {
 		switch {
-		case m.node.MemberID() == status.Leader:
+		case m.Node.MemberID() == status.Leader:
 			leader = m
 		case asked == nil:
 			asked = m
@@ -125,9 +124,10 @@ func TestTraces(t *testing.T) {
 		}
 	}
 	if leader == nil {
-		_, err := dial(t, members[3]).MoveLeader(timeout(t), members[0].node.MemberID())
+		_, err := dial(t, members[3]).MoveLeader(timeout(t), members[0].Node.MemberID())
 		check(t, err)
 		leader, asked, other = members[0], members[1], members[2]
+		inprocess.Settle(members...)
 	}
 	const trace, parent = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
 	cl = dial(t, asked)
@@ -137,14 +137,14 @@ func TestTraces(t *testing.T) {
 	check(t, err)
 	at := func(m *member, names ...string) (out []string) {
 		for _, name := range names {
-			out = append(out, m.config.Name+": "+name)
+			out = append(out, m.Config.Name+": "+name)
 		}
 		return out
 	}
 	log := []string{"sync log", "commit", "apply"}
 	const root = "etcdserverpb.KV/Put"
 	spans := c.wait(t, trace, slices.Concat(at(asked, root, "queue", "forward to leader"), at(asked, log...), at(leader, log...), at(other, log...))...)
-	of := func(m *member, name string) collectedSpan { return spans[m.config.Name+": "+name] }
+	of := func(m *member, name string) collectedSpan { return spans[m.Config.Name+": "+name] }
 	call := of(asked, root)
 	if call.parent != parent || call.service != "etcd" {
 		t.Errorf("the call's span: %+v", call)
@@ -152,7 +152,7 @@ func TestTraces(t *testing.T) {
 	forward := of(asked, "forward to leader")
 	for _, s := range spans {
 		want := call.id
-		if s.instance == leader.config.Name {
+		if s.instance == leader.Config.Name {
 			want = forward.id
 		}
 		if s != call && s.parent != want {
@@ -182,7 +182,7 @@ func TestTraces(t *testing.T) {
 	}
 
 	const json = "3af7651916cd43dd8448eb211c80319c"
-	r, err := http.NewRequestWithContext(timeout(t), http.MethodPost, leader.config.Listen.Client.Strings()[0]+"/v3/kv/range", strings.NewReader(`{"key": "YQ==", "serializable": true}`))
+	r, err := http.NewRequestWithContext(timeout(t), http.MethodPost, leader.Config.Listen.Client.Strings()[0]+"/v3/kv/range", strings.NewReader(`{"key": "YQ==", "serializable": true}`))
 	check(t, err)
 	r.Header.Set("traceparent", "00-"+json+"-"+parent+"-01")
 	resp, err := http.DefaultClient.Do(r)
@@ -208,23 +208,24 @@ func TestTraces(t *testing.T) {
 // request of Consul's API is traced like one of etcd's.
 func TestSecuredTraces(t *testing.T) {
 	t.Parallel()
-	files := peerFiles(t)
-	credentials, err := credentials.NewServerTLSFromFile(files.CertFile, files.KeyFile)
+	ca := testca.New(t, "collectors")
+	pair := ca.Issue("collector")
+	credentials, err := credentials.NewServerTLSFromFile(pair.CertFile(), pair.KeyFile())
 	check(t, err)
 	c := collectTraces(t, grpc.Creds(credentials))
 	m := server(t, "one")
-	m.config.Listen.Consul = config.MustURLs(fmt.Sprintf("https://127.0.0.1:%d", testkit.FreePort(t)))
-	m.config.Tracing.Endpoint, m.config.Tracing.SamplingRate = "https://"+c.address, config.AllRequests
-	m.start() // the collector's CA is none of the system's
+	m.Config.Listen.Consul = config.MustURLs("https://" + inprocess.Address(t))
+	m.Config.Tracing.Endpoint, m.Config.Tracing.SamplingRate = "https://"+c.address, config.AllRequests
+	m.Start() // the collector's CA is none of the system's
 	_, err = m.client().Put(timeout(t), "secret-key", "secret-value")
 	check(t, err)
-	m.logs("failed to send traces to the collector")
-	m.logs("certificate signed by unknown authority")
-	m.stop()
+	m.AwaitLog("failed to send traces to the collector")
+	m.AwaitLog("certificate signed by unknown authority")
+	m.Stop()
 
-	m.config.Tracing.CAFile = files.TrustedCAFile
-	m.start()
-	m.logs("serving discovery")
+	m.Config.Tracing.CAFile = ca.CertFile()
+	m.Start()
+	m.AwaitLog("serving discovery")
 	m.consul(http.MethodPut, "/v1/kv/secret-key", "secret-value")
 	want := []string{"one: PUT /v1/kv/", "one: apply", "one: commit", "one: queue", "one: sync log"}
 	testkit.Until(t, "the request is traced", func() bool {

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -22,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -37,8 +37,8 @@ func (m *member) goOver(token string) (status int, text string) {
 // consul sends a request to the member's port for Consul's API.
 func (m *member) consul(method, path, body string) {
 	m.t.Helper()
-	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: 10 * time.Second}
-	req, err := http.NewRequestWithContext(m.t.Context(), method, m.config.Listen.Consul[0].String()+path, strings.NewReader(body))
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: testkit.Patience}
+	req, err := http.NewRequestWithContext(m.t.Context(), method, m.Config.Listen.Consul[0].String()+path, strings.NewReader(body))
 	check(m.t, err)
 	resp, err := c.Do(req)
 	check(m.t, err)
@@ -52,12 +52,12 @@ func (m *member) consul(method, path, body string) {
 func TestTransferRefused(t *testing.T) {
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	two.config.Listen.Consul = config.MustURLs(fmt.Sprintf("https://127.0.0.1:%d", testkit.FreePort(t)))
-	two.config.Listen.Gossip = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
-	one.start()
-	two.start()
-	two.logs("serving discovery")
-	cluster := two.node.ClusterID()
+	two.Config.Listen.Consul = config.MustURLs("https://" + inprocess.Address(t))
+	two.Config.Listen.Gossip = inprocess.Address(t)
+	one.Start()
+	two.Start()
+	two.AwaitLog("serving discovery")
+	cluster := two.Node.ClusterID()
 	good := one.token()
 	refused := func(token, want string) {
 		t.Helper()
@@ -68,7 +68,7 @@ func TestTransferRefused(t *testing.T) {
 	refused("HF1-nonsense", "invalid join token")
 	refused(two.token(), "this member's own cluster")
 	void := one.token()
-	check(t, one.node.ClaimForTest(t.Context(), void))
+	check(t, one.Node.ClaimForTest(t.Context(), void))
 	check(t, removeUnnamed(t, one))
 	refused(void, "did not admit this member")
 
@@ -114,7 +114,7 @@ func TestTransferRefused(t *testing.T) {
 		}
 		refused(good, use.want)
 	}
-	if two.node.ClusterID() != cluster {
+	if two.Node.ClusterID() != cluster {
 		t.Error("it has another cluster")
 	}
 	put(t, cl, "still", "there")
@@ -129,10 +129,10 @@ func TestTransferRefused(t *testing.T) {
 func TestTransferAfterRefusal(t *testing.T) {
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	one.start()
-	two.start()
+	one.Start()
+	two.Start()
 	token := one.token()
-	_, err := one.client().MemberAddAsLearner(timeout(t), []string{two.config.Listen.Peer[0].String(), "https://127.0.0.1:1"})
+	_, err := one.client().MemberAddAsLearner(timeout(t), []string{two.Config.Listen.Peer[0].String(), "https://127.0.0.1:1"})
 	check(t, err)
 	if status, text := two.goOver(token); status == http.StatusOK || !strings.Contains(text, "holdfast ctl member remove") {
 		t.Fatalf("%d %s", status, text)
@@ -141,10 +141,10 @@ func TestTransferAfterRefusal(t *testing.T) {
 	if status, text := two.goOver(token); status != http.StatusOK {
 		t.Fatalf("%d %s", status, text)
 	}
-	if err := two.node.Wait(); !errors.Is(err, node.ErrStartAgain) {
+	if err := two.Wait(); !errors.Is(err, node.ErrStartAgain) {
 		t.Fatal(err)
 	}
-	two.start()
+	two.Start()
 }
 
 // removeUnnamed removes the members that were admitted and have never started.
@@ -164,25 +164,25 @@ func removeUnnamed(t *testing.T, m *member) error {
 func TestTransferNoAnswer(t *testing.T) {
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	one.start()
-	two.start()
+	one.Start()
+	two.Start()
 	token := one.token()
-	one.stop()
+	one.Stop()
 	if status, text := two.goOver(token); status != http.StatusConflict || !strings.Contains(text, "is unreachable") {
 		t.Errorf("%d %s", status, text)
 	}
 	put(t, two.client(), "k", "v")
 	three := server(t, "three")
-	three.config.Join = two.token()
-	three.start()
-	one.start()
+	three.Config.Join = two.token()
+	three.Start()
+	one.Start()
 	if status, text := three.goOver(one.token()); status != http.StatusConflict || !strings.Contains(text, "another member, a key") {
 		t.Errorf("%d %s", status, text)
 	}
 
 	plain := etcdCluster(t, 1)[0]
-	plain.start()
-	resp, err := http.Post(plain.config.Listen.Client[0].String()+"/holdfast/v1/join", "application/json", strings.NewReader(`{"token":"x"}`))
+	plain.Start()
+	resp, err := http.Post(plain.Config.Listen.Client[0].String()+"/holdfast/v1/join", "application/json", strings.NewReader(`{"token":"x"}`))
 	check(t, err)
 	defer resp.Body.Close()
 	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusNotImplemented || !strings.Contains(string(text), "etcdctl member add") {
@@ -193,40 +193,33 @@ func TestTransferNoAnswer(t *testing.T) {
 // TestTransfer: a member that nobody uses becomes one of another cluster, with its sealing key, its recovery code and its audit record. The
 // power is cut at every step to the disk: the next start goes on.
 func TestTransfer(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
-	one.start()
+	one.Start()
 	put(t, one.client(), "k", "v")
 	disk := vfs.NewCrashableMem()
-	begin := func(fs vfs.FS) (*node.Node, error) {
-		env := two.env()
-		env.FS = fs
-		c := *two.config
-		return node.Start(t.Context(), &c, env)
-	}
-	var err error
-	two.node, err = begin(disk)
-	check(t, err)
-	two.ready()
+	two.Env.FS = disk
+	two.Start()
 	cl := two.client()
 	put(t, cl, "tried", "v")
-	_, err = cl.Delete(timeout(t), "tried")
+	_, err := cl.Delete(timeout(t), "tried")
 	check(t, err)
 	var recovery struct{ Code string }
 	if status := two.admin(http.MethodPost, "recovery", "{}", &recovery); status != http.StatusOK {
 		t.Fatal(status)
 	}
-	left := node.HexID(two.node.ClusterID())
+	left := node.HexID(two.Node.ClusterID())
 	var joined struct{ Left, Cluster, Member string }
 	status, text := two.goOver(one.token())
-	if err := json.Unmarshal([]byte(text), &joined); err != nil || status != http.StatusOK || joined.Left != left || joined.Cluster != node.HexID(one.node.ClusterID()) {
+	if err := json.Unmarshal([]byte(text), &joined); err != nil || status != http.StatusOK || joined.Left != left || joined.Cluster != node.HexID(one.Node.ClusterID()) {
 		t.Fatalf("%d %s %v", status, text, err)
 	}
-	if err := two.node.Wait(); !errors.Is(err, node.ErrStartAgain) {
-		t.Fatalf("it ended with %v\n%s", err, two.log)
+	if err := two.Wait(); !errors.Is(err, node.ErrStartAgain) {
+		t.Fatalf("it ended with %v\n%s", err, two.Log)
 	}
 
-	one.stop() // nobody is asked any more
+	one.Stop() // nobody is asked any more
 	lost := errors.New("the power is gone")
 	const done = "this host has left its unused cluster"
 	var after *vfs.MemFS
@@ -236,48 +229,46 @@ func TestTransfer(t *testing.T) {
 		fs := disk.CrashClone(vfs.CrashCloneCfg{})
 		var writes atomic.Int64
 		var cut atomic.Bool
-		n, err := begin(errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if changesDisk(op.Kind) && writes.Add(1) > int64(cuts) && (cut.Load() || !strings.Contains(two.log.String(), done)) {
+		log := two.History
+		logged := len(log.String())
+		two.Env.FS = errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if changesDisk(op.Kind) && writes.Add(1) > int64(cuts) && (cut.Load() || !strings.Contains(log.String()[logged:], done)) {
 				cut.Store(true)
 				return lost
 			}
 			return nil
-		})))
+		}))
+		err := two.TryLaunch()
 		after = fs.CrashClone(vfs.CrashCloneCfg{})
-		if whole = err == nil; whole {
-			check(t, n.Stop(t.Context()))
+		whole = err == nil
+		two.Stop()
+		two.Env.FS = after
+		if err := two.TryLaunch(); err != nil {
+			t.Fatalf("cut at step %d: %v\n%s", cuts, err, two.Log)
 		}
-		if n, err = begin(after); err != nil {
-			t.Fatalf("cut at step %d: %v\n%s", cuts, err, two.log)
-		}
-		if got := node.HexID(n.ClusterID()); got != joined.Cluster || node.HexID(n.MemberID()) != joined.Member {
+		if got := node.HexID(two.Node.ClusterID()); got != joined.Cluster || node.HexID(two.Node.MemberID()) != joined.Member {
 			t.Errorf("cut at step %d: it is a member of %s", cuts, got)
 		}
-		check(t, n.Stop(t.Context()))
+		two.Stop()
 	}
 	if tries < 10 {
 		t.Errorf("only %d starts were cut off", tries)
 	}
 
-	one.start()
-	two.node, err = begin(after)
-	check(t, err)
-	t.Cleanup(two.stop)
-	two.ready()
+	one.Start()
+	two.Start()
 	wantKey(t, two.client(), "k", "v")
-	f, err := contexts.Load(two.user)
+	f, err := contexts.Load(two.Env.UserConfigDir)
 	check(t, err)
 	if len(f.Contexts) != 1 || f.Current != joined.Cluster {
 		t.Errorf("contexts: %+v", f)
 	}
-	two.stop()
+	two.Stop()
 	code := filepath.Join(t.TempDir(), "code")
 	check(t, os.WriteFile(code, []byte(recovery.Code), 0o600))
-	c := *two.config
+	c := *two.Config
 	c.Seal.KEK = "recovery-file:" + code
-	env := two.env()
-	env.FS = after
-	d, err := datadir.OpenExisting(&c, env.DataDir())
+	d, err := datadir.OpenExisting(&c, two.Env.DataDir())
 	check(t, err)
 	var did []string
 	_, err = d.ReadAudit(func(e audit.Event) error { did = append(did, e.Action); return nil })

@@ -12,11 +12,11 @@ import (
 func TestAdministrationByUsers(t *testing.T) {
 	t.Parallel()
 	m := etcdCluster(t, 1)[0]
-	m.start()
+	m.Start()
 	cl := dial(t, m)
 	ask := func(method, path, token string) int {
 		t.Helper()
-		req, err := http.NewRequestWithContext(timeout(t), method, m.config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader("{}"))
+		req, err := http.NewRequestWithContext(timeout(t), method, m.Config.Listen.Client[0].String()+"/holdfast/v1/"+path, strings.NewReader("{}"))
 		check(t, err)
 		if token != "" {
 			req.Header.Set("Authorization", token)

@@ -18,20 +18,17 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestYearOff: all members were off for a year, so each certificate of theirs and of their clients has ended. They find each other, renew themselves
 // and write a new context for their user; and a host that was off too renews what it has.
 func TestYearOff(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	later := func() time.Time { return time.Now().Add(366 * 24 * time.Hour) }
 	members := []*member{server(t, "one"), server(t, "two"), server(t, "three")}
-	for i, m := range members {
-		if i > 0 {
-			m.config.Join = members[0].token()
-		}
-		m.start()
-	}
+	formCluster(members...)
 	put(t, members[2].client(), "k", "v")
 	c := members[0].authorities()
 	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal}, nil)
@@ -39,21 +36,21 @@ func TestYearOff(t *testing.T) {
 	var held admintypes.SignAnswer
 	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &held)
 	for _, m := range members {
-		m.stop()
-		m.now = later
+		m.Stop()
+		m.Env.Now = later
 	}
 	if cert := members[0].leaf(); later().Before(cert.NotAfter) {
 		t.Fatalf("the certificate of the context is valid until %v: nothing would be shown", cert.NotAfter)
 	}
 
 	for _, m := range members {
-		m.launch()
+		m.Launch()
 	}
 	for _, m := range members {
-		m.ready()
-		eventually(t, "a member shows a valid certificate", func() bool { return later().Before(m.shown().NotAfter) })
+		m.AwaitReady()
+		testkit.Until(t, "a member shows a valid certificate", func() bool { return later().Before(m.shown().NotAfter) })
 	}
-	eventually(t, "the user has a valid certificate", func() bool { return later().Before(members[0].leaf().NotAfter) })
+	testkit.Until(t, "the user has a valid certificate", func() bool { return later().Before(members[0].leaf().NotAfter) })
 	wantKey(t, members[0].client(), "k", "v")
 	put(t, members[0].client(), "k", "after")
 
@@ -70,18 +67,19 @@ func TestYearOff(t *testing.T) {
 // TestExpiredMember: while two of four members cannot renew their expired certificates, they get nothing of each other in the name of clients.
 // With a third one they renew them, and get everything over the same connections.
 func TestExpiredMember(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	members := servers(t, 4)
 	for _, m := range members {
-		m.stop()
-		m.now = func() time.Time { return time.Now().Add(40 * 24 * time.Hour) }
+		m.Stop()
+		m.Env.Now = func() time.Time { return time.Now().Add(40 * 24 * time.Hour) }
 	}
 	a, b := members[0], members[1]
-	a.launch()
-	b.launch()
+	a.Launch()
+	b.Launch()
 	answer := func(method string) (text string) {
-		eventually(t, "a connection", func() bool {
-			err := a.node.CallForTest(timeout(t), b.node, method)
+		testkit.Until(t, "a connection", func() bool {
+			err := a.Node.CallForTest(timeout(t), b.Node, method)
 			text = fmt.Sprint(err)
 			return !errors.Is(err, replica.ErrUnreachable)
 		})
@@ -93,8 +91,8 @@ func TestExpiredMember(t *testing.T) {
 			t.Errorf("%s: %s", method, got)
 		}
 	}
-	members[2].start()
-	eventually(t, "a member that has renewed its certificate may ask", func() bool { return !strings.Contains(answer("core/token"), expired) })
+	members[2].Start()
+	testkit.Until(t, "a member that has renewed its certificate may ask", func() bool { return !strings.Contains(answer("core/token"), expired) })
 }
 
 // leaf returns the certificate in the member's client context.

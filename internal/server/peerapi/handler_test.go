@@ -2,11 +2,7 @@ package peerapi
 
 import (
 	"context"
-	"crypto/ed25519"
 	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"io"
 	"log/slog"
@@ -14,8 +10,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
-	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -26,6 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/testutil/testca"
 )
 
 // These IDs are too large for a JSON number.
@@ -72,25 +67,11 @@ func must[T any](v T, err error) T {
 
 // peerIdentity returns an identity whose certificate is issued by a new CA.
 func peerIdentity(t *testing.T, r *authn.Registry) *authn.Identity {
-	dir := t.TempDir()
-	write := func(name, kind string, der []byte) string {
-		name = filepath.Join(dir, name)
-		must(0, os.WriteFile(name, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600))
-		return name
-	}
-	_, caKey, _ := ed25519.GenerateKey(nil)
-	_, key, _ := ed25519.GenerateKey(nil)
-	from, to := time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
-	ca := &x509.Certificate{Subject: pkix.Name{CommonName: "CA"}, NotBefore: from, NotAfter: to, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
-	leaf := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "peer"}, NotBefore: from, NotAfter: to, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}
+	ca := testca.New(t, "CA")
+	peer := ca.Issue("peer")
 	return must(authn.New(authn.Config{
 		Side: authn.PeerSide, ClientCertAuth: true, SkipClientSANVerify: true,
-		TrustedCAFile: write("ca", "CERTIFICATE", must(x509.CreateCertificate(rand.Reader, ca, ca, caKey.Public(), caKey))),
-		CertFile:      write("cert", "CERTIFICATE", must(x509.CreateCertificate(rand.Reader, leaf, ca, key.Public(), caKey))),
-		KeyFile:       write("key", "PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(key))),
+		TrustedCAFile: ca.CertFile(), CertFile: peer.CertFile(), KeyFile: peer.KeyFile(),
 	}, authn.Env{Now: time.Now, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler), Registry: r}))
 }
 

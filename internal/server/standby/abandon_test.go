@@ -10,11 +10,13 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // abandon does what `holdfast follow abandon` does.
 func (h *host) abandon() (*Abandonment, error) {
-	a, err := PlanAbandon(h.t.Context(), Options{Config: new(*h.config), Env: h.env})
+	a, err := PlanAbandon(h.t.Context(), Options{Config: new(*h.Config), Env: h.Env})
 	if err == nil {
 		err = a.Commit(h.t.Context())
 	}
@@ -54,6 +56,7 @@ func TestAbandonPlannedFailover(t *testing.T) {
 }
 
 func TestAbandonWhileClusterIsDown(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	for name, earlier := range map[string]bool{"this release": false, "earlier release": true} {
 		t.Run(name, func(t *testing.T) {
@@ -66,7 +69,7 @@ func TestAbandonWhileClusterIsDown(t *testing.T) {
 			b.stop()
 			for _, file := range []string{"lineage", "standing"} {
 				if earlier { // only the audit log records the failover, and the standby's key is gone
-					must(t, os.RemoveAll(filepath.Join(b.config.DataDir, datadir.SealedFiles, file)))
+					must(t, os.RemoveAll(filepath.Join(b.Config.DataDir, datadir.SealedFiles, file)))
 				}
 			}
 			if earlier { // a writable cluster is the only sign that the flag is new
@@ -81,11 +84,11 @@ func TestAbandonWhileClusterIsDown(t *testing.T) {
 
 			a.serve()
 			old := newHost(t, "old")
-			old.env.UserConfigDir, old.config.DataDir = b.env.UserConfigDir, done.SetAside
+			old.Env.UserConfigDir, old.Config.DataDir = b.Env.UserConfigDir, done.SetAside
 			if old.serve().writable() {
 				t.Error("the abandoned member has accepted a write")
 			}
-			old.until("it yields", func() bool { return !old.writable() && len(old.cluster().Needs) == 1 })
+			testkit.Until(t, "host old yields", func() bool { return !old.writable() && len(old.cluster().Needs) == 1 })
 			if old.stop(); !a.writable() {
 				t.Fatal("the abandoned member has made the cluster read-only")
 			}
@@ -93,20 +96,22 @@ func TestAbandonWhileClusterIsDown(t *testing.T) {
 			// Another member of the abandoned cluster returns before the standby does.
 			must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: b.endpoint() + " (cluster " + taken.Cluster + ")"}))
 			must(t, b.follow(false))
-			a.until("it is writable", a.writable)
+			testkit.Until(t, "host a is writable", a.writable)
 			b.catchUp(a)
 		})
 	}
 }
 
 func TestAbandonClusterWithSeveralMembers(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
 	a.stop()
 	b.mustTakeOver(true)
 	others := []*host{newHost(t, "b2").join(b), newHost(t, "b3").join(b)}
-	b.until("all three vote", func() bool { s := b.cluster(); return s.Quorum.Voters == 3 && len(s.ClientURLs()) == 3 })
+	b.awaitStandbyEnd()
+	inprocess.Settle(b, others[0], others[1])
 	b.stop()
 	_, err := b.abandon()
 	wantError(t, err, errMembersRun)
@@ -119,10 +124,9 @@ func TestAbandonClusterWithSeveralMembers(t *testing.T) {
 	_, err = b.abandon()
 	must(t, err)
 
-	n, err := node.Start(t.Context(), new(*others[0].config), others[0].env) // serve would wait for a quorum
-	must(t, err)
-	defer func() { must(t, stop(n)) }()
-	others[1].serve().until("it is refused and read-only", func() bool {
+	others[0].Launch() // serve would wait for a quorum
+	others[1].serve()
+	testkit.Until(t, "b3 is refused and read-only", func() bool {
 		s := others[1].cluster()
 		return s.ReadOnly != nil && slices.ContainsFunc(s.Needs, func(n node.StatusNeed) bool { return strings.Contains(n.What, "was abandoned") })
 	})
@@ -132,6 +136,7 @@ func TestAbandonClusterWithSeveralMembers(t *testing.T) {
 }
 
 func TestUnchangedCommandLineKeepsPromotedMember(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
@@ -140,7 +145,7 @@ func TestUnchangedCommandLineKeepsPromotedMember(t *testing.T) {
 	taken := b.mustTakeOver(false)
 	for _, earlier := range []bool{false, true} {
 		if b.stop(); earlier { // an earlier release has no record of the flag
-			must(t, os.Remove(filepath.Join(b.config.DataDir, datadir.SealedFiles, "lineage")))
+			must(t, os.Remove(filepath.Join(b.Config.DataDir, datadir.SealedFiles, "lineage")))
 		}
 		if must(t, b.follow(true)); b.cluster().Cluster != taken.Cluster {
 			t.Fatal("the restart has replaced the member")
@@ -156,6 +161,7 @@ func TestUnchangedCommandLineKeepsPromotedMember(t *testing.T) {
 }
 
 func TestFailbackWithoutCertificateFiles(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
@@ -182,7 +188,7 @@ func TestDryRunChangesNothing(t *testing.T) {
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
 	var d DryRun
-	dryRun := func(o TakeOver) error { return Ask(t.Context(), b.config.DataDir, "dry-run", o, &d) }
+	dryRun := func(o TakeOver) error { return Ask(t.Context(), b.Config.DataDir, "dry-run", o, &d) }
 	wantText(t, dryRun(TakeOver{Code: "wrong"}), "recovery code")
 	if must(t, dryRun(TakeOver{})); !d.Complete || !a.writable() {
 		t.Errorf("with a running cluster: %+v", d)
@@ -197,12 +203,13 @@ func TestDryRunChangesNothing(t *testing.T) {
 }
 
 func TestFailoverOfRevertedStandbyFencesAfterAbandon(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
 	b.stop()
 	snapshot := filepath.Join(t.TempDir(), "data")
-	must(t, os.CopyFS(snapshot, os.DirFS(b.config.DataDir)))
+	must(t, os.CopyFS(snapshot, os.DirFS(b.Config.DataDir)))
 	failOver := func() {
 		a.stop()
 		must(t, b.follow(false))
@@ -214,10 +221,11 @@ func TestFailoverOfRevertedStandbyFencesAfterAbandon(t *testing.T) {
 	_, err := b.abandon()
 	must(t, err)
 
-	must(t, os.RemoveAll(b.config.DataDir))
-	must(t, os.Rename(snapshot, b.config.DataDir))
+	must(t, os.RemoveAll(b.Config.DataDir))
+	must(t, os.Rename(snapshot, b.Config.DataDir))
 	failOver()
-	a.serve().until("the second failover makes it read-only", func() bool { return !a.writable() })
+	a.serve()
+	testkit.Until(t, "the second failover makes it read-only", func() bool { return !a.writable() })
 	if !b.writable() {
 		t.Error("the successor is read-only")
 	}

@@ -3,7 +3,6 @@ package standby
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -32,8 +32,8 @@ func TestTakeOverChecksFirst(t *testing.T) {
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
 	var taken net.Listener
-	b.until("the port is free", func() bool { // the standby's own check opens it for a moment
-		taken, _ = net.Listen("tcp", b.config.Listen.Peer[0].Host)
+	testkit.Until(t, "the port is free", func() bool { // the standby's own check opens it for a moment
+		taken, _ = net.Listen("tcp", b.Config.Listen.Peer[0].Host)
 		return taken != nil
 	})
 	_, err := b.takeOver(false)
@@ -46,7 +46,7 @@ func TestTakeOverChecksFirst(t *testing.T) {
 	if _, err := b.takeOver(false); err != nil && !errors.Is(err, errMember) || !b.writable() || a.writable() {
 		t.Errorf("the second take-over: %v", err)
 	}
-	if log := b.log.String(); strings.Contains(log, "damaged") || strings.Contains(log, "corrupt") {
+	if log := strings.ReplaceAll(b.History.String(), "damaged=0", ""); strings.Contains(log, "damaged") || strings.Contains(log, "corrupt") {
 		t.Error("the member reports the standby's socket as corrupt")
 	}
 }
@@ -73,7 +73,7 @@ func TestInterruptedTakeOver(t *testing.T) {
 	b := standbyOf(a, "b")
 	a.stop()
 	b.await("it notices", func(s Status) bool { return s.State == StateWaiting })
-	silent, err := net.Listen("tcp", a.config.Listen.Client[0].Host)
+	silent, err := net.Listen("tcp", a.Config.Listen.Client[0].Host)
 	must(t, err)
 	ctx, interrupt := context.WithCancel(t.Context())
 	go func() { // the take-over asks the former cluster, which does not answer
@@ -83,12 +83,12 @@ func TestInterruptedTakeOver(t *testing.T) {
 				return
 			}
 			defer c.Close()
-			if strings.Contains(b.log.String(), "starting a failover") {
+			if b.History.Contains("starting a failover") {
 				interrupt()
 			}
 		}
 	}()
-	err = Ask(ctx, b.config.DataDir, "take-over", TakeOver{Lost: true}, new(TakenOver))
+	err = Ask(ctx, b.Config.DataDir, "take-over", TakeOver{Lost: true}, new(TakenOver))
 	wantText(t, err, errCanceled.Reason, "The standby has not taken over")
 	must(t, silent.Close())
 	a.serve()
@@ -101,7 +101,7 @@ func TestUnfinishedTakeOverIsUndone(t *testing.T) {
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
 	b.stop()
-	f, err := New(Options{Config: new(*b.config), Env: b.env})
+	f, err := New(Options{Config: new(*b.Config), Env: b.Env})
 	must(t, err)
 	must(t, f.dir.SetReadOnlyRequested(true))
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: f.dir.Name()}))
@@ -111,7 +111,7 @@ func TestUnfinishedTakeOverIsUndone(t *testing.T) {
 		t.Fatal("another standby has withdrawn this standby's take-over")
 	}
 	must(t, b.follow(false))
-	a.until("it is writable", a.writable)
+	testkit.Until(t, "host a is writable", a.writable)
 }
 
 func TestReadOnlyOff(t *testing.T) {
@@ -125,7 +125,7 @@ func TestReadOnlyOff(t *testing.T) {
 	b.stop()
 	must(t, a.setReadOnly(admintypes.ReadOnlyChange{}))
 	must(t, b.follow(false)) // the same command line starts the member
-	b.until("the successor is read-only after its return", func() bool { return !b.writable() })
+	testkit.Until(t, "the successor is read-only after its return", func() bool { return !b.writable() })
 	wantText(t, b.setReadOnly(admintypes.ReadOnlyChange{}), "is still running")
 	must(t, b.setReadOnly(admintypes.ReadOnlyChange{Force: true}))
 	if !a.writable() || !b.writable() {
@@ -135,6 +135,7 @@ func TestReadOnlyOff(t *testing.T) {
 
 // a is lost, b takes over, c takes over from b, and b is switched off. Only c is left to stop a.
 func TestChainOfTakeOvers(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
@@ -150,7 +151,7 @@ func TestChainOfTakeOvers(t *testing.T) {
 	wantError(t, a.follow(false), errFormerMember) // a's own data does not say so
 	wantError(t, b.follow(false), errFormerMember)
 	a.serve()
-	a.until("it is read-only", func() bool { return !a.writable() })
+	testkit.Until(t, "host a is read-only", func() bool { return !a.writable() })
 }
 
 func TestSecondStandby(t *testing.T) {
@@ -178,34 +179,40 @@ func TestSecondStandby(t *testing.T) {
 }
 
 func TestFailback(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	former := []*host{a, newHost(t, "a2").join(a), newHost(t, "a3").join(a)}
+	inprocess.Settle(former...)
 	b := standbyOf(a, "b")
 	b.mustTakeOver(false)
 	for _, h := range former {
-		h.until("it is read-only", func() bool { return !h.writable() })
+		testkit.Until(t, h.Config.Name+" is read-only", func() bool { return !h.writable() })
 	}
 	for _, h := range former {
 		h.stop()
 	}
 	for _, h := range former {
+		h.Config.Raft.StrictReconfig = true // the hosts must join in spite of it
 		h.from = h.admin().At(b.endpoint())
 		wantError(t, h.follow(false), errFormerMember)
 		must(t, h.follow(true))
 		h.catchUp(b)
-		if aside, _ := filepath.Glob(h.config.DataDir + ".replaced-*/CURRENT"); len(aside) != 1 {
-			t.Errorf("the former data of %s is in %q", h.config.Name, aside)
+		if aside, _ := filepath.Glob(h.Config.DataDir + ".replaced-*/CURRENT"); len(aside) != 1 {
+			t.Errorf("the former data of %s is in %q", h.Config.Name, aside)
 		}
 	}
 	back := a.mustTakeOver(false)
-	a.until("all three vote", func() bool { return a.cluster().Quorum.Voters == 3 })
+	for _, h := range former {
+		h.awaitStandbyEnd()
+		h.AwaitReady()
+	}
+	inprocess.Settle(former...)
 	for _, h := range former[:2] {
-		h.until("it is ready", func() bool { return strings.Count(h.log.String(), "ready to serve client requests") == 2 })
 		h.stop()
 		must(t, h.follow(true)) // the flag stays in the unit
 		if s := h.cluster(); s.Cluster != back.Cluster {
-			t.Errorf("after a restart %s belongs to cluster %s", h.config.Name, s.Cluster)
+			t.Errorf("after a restart %s belongs to cluster %s", h.Config.Name, s.Cluster)
 		}
 	}
 	b.stop()
@@ -214,6 +221,7 @@ func TestFailback(t *testing.T) {
 }
 
 func TestFailbackWarnsLateHost(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	const warning = "instead of joining the cluster"
 	a := newHost(t, "a").serve()
@@ -228,7 +236,7 @@ func TestFailbackWarnsLateHost(t *testing.T) {
 	a.mustTakeOver(false)
 	must(t, late.follow(true))
 	late.catchUp(a)
-	if strings.Contains(a.log.String(), warning) || !strings.Contains(late.log.String(), warning) {
+	if a.History.Contains(warning) || !late.History.Contains(warning) {
 		t.Errorf("only the late host must log %q", warning)
 	}
 }
@@ -236,11 +244,11 @@ func TestFailbackWarnsLateHost(t *testing.T) {
 func TestForgetSaysWhatThereIs(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "a").serve()
-	down := fmt.Sprintf("https://127.0.0.1:%d", testkit.FreePort(t))
-	members := a.admin().At(a.endpoint(), down).Client(a.env)
+	down := "https://" + inprocess.Address(t)
+	members := a.admin().At(a.endpoint(), down).Client(a.Env)
 	wantText(t, members.ForgetStandby(t.Context(), "c"), "has no standbys")
 	standbyOf(a, "b")
-	a.until("it names its standby", func() bool {
+	testkit.Until(t, "host a names its standby", func() bool {
 		return strings.Contains(fault.From(members.ForgetStandby(t.Context(), "c")).Hint, `standbys: "b"`)
 	})
 	err := members.ForgetStandby(t.Context(), "former")
@@ -263,7 +271,7 @@ func TestFailbackAfterLoss(t *testing.T) {
 	must(t, a.follow(true))
 	a.catchUp(b)
 	a.mustTakeOver(false)
-	a.until("it has no problem", func() bool { return len(a.cluster().Needs) == 0 })
+	testkit.Until(t, "host a has no problem", func() bool { return len(a.cluster().Needs) == 0 })
 }
 
 func TestFollowRefusesMember(t *testing.T) {
@@ -273,7 +281,7 @@ func TestFollowRefusesMember(t *testing.T) {
 	a.stop()
 	wantError(t, a.follow(false), errOwnMember)
 	wantError(t, a.follow(true), errNoSuccessor)
-	if _, err := os.Stat(filepath.Join(a.config.DataDir, "CURRENT")); err != nil {
+	if _, err := os.Stat(filepath.Join(a.Config.DataDir, "CURRENT")); err != nil {
 		t.Errorf("the member was moved: %v", err)
 	}
 }
@@ -284,13 +292,13 @@ func diverge(t *testing.T) (a, b *host, index uint64) {
 	a = newHost(t, "a").serve()
 	b = standbyOf(a, "b")
 	a.stop()
-	earlier := filepath.Join(a.dir, "earlier")
-	must(t, os.CopyFS(earlier, os.DirFS(a.config.DataDir)))
+	earlier := filepath.Join(a.Dir, "earlier")
+	must(t, os.CopyFS(earlier, os.DirFS(a.Config.DataDir)))
 	a.serve()
 	b.catchUp(a)
 	b.stop()
 	a.stop()
-	must(t, errors.Join(os.RemoveAll(a.config.DataDir), os.Rename(earlier, a.config.DataDir)))
+	must(t, errors.Join(os.RemoveAll(a.Config.DataDir), os.Rename(earlier, a.Config.DataDir)))
 	a.serve()
 	for range 20 { // the cluster's log becomes longer than the copy
 		a.write()
@@ -308,7 +316,7 @@ func TestDivergedStandbyKeepsItsCopy(t *testing.T) {
 	if s := b.await("it answers", func(Status) bool { return true }); s.State != StateDiverged || s.Index != index || !hasProblem(s, "diverged") {
 		t.Fatalf("after a restart: %+v", s)
 	}
-	wantText(t, Ask(t.Context(), b.config.DataDir, "reseed", struct{}{}, new(Reseeded)), "has kept its copy")
+	wantText(t, Ask(t.Context(), b.Config.DataDir, "reseed", struct{}{}, new(Reseeded)), "has kept its copy")
 	a.serve()
 	_, err := b.takeOver(false)
 	wantError(t, err, errDiverged)
@@ -316,11 +324,11 @@ func TestDivergedStandbyKeepsItsCopy(t *testing.T) {
 	b.catchUp(a)
 
 	salvaged := newHost(t, "salvaged")
-	salvaged.env.UserConfigDir = b.env.UserConfigDir // for the sealing key
-	_, err = Salvage(t.Context(), Options{Config: b.config, Env: b.env})
+	salvaged.Env.UserConfigDir = b.Env.UserConfigDir // for the sealing key
+	_, err = Salvage(t.Context(), Options{Config: b.Config, Env: b.Env})
 	wantError(t, err, errNotSetAside)
-	salvaged.config.DataDir = r.SetAside
-	_, err = Salvage(t.Context(), Options{Config: salvaged.config, Env: salvaged.env})
+	salvaged.Config.DataDir = r.SetAside
+	_, err = Salvage(t.Context(), Options{Config: salvaged.Config, Env: salvaged.Env})
 	must(t, err)
 	if salvaged.serve(); salvaged.writable() || !a.writable() {
 		t.Error("the wrong cluster is writable")

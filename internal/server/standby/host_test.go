@@ -7,8 +7,6 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
-	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -23,40 +21,30 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // host is a machine that runs a member or a standby in this process.
 type host struct {
-	t      *testing.T
-	dir    string
-	config *config.Config
-	env    node.Env
-	log    *testkit.Log
-	from   *node.RemoteCluster // what the command line of its standby says
-	stop   func()
+	*inprocess.Member
+	t    *testing.T
+	from *node.RemoteCluster // what the command line of its standby says
+
+	// These are set while its standby is running.
+	cancel context.CancelFunc
+	ended  chan followResult
+}
+
+// followResult is the member that a standby has become, if any.
+type followResult struct {
+	node *node.Node
+	err  error
 }
 
 func newHost(t *testing.T, name string) *host {
-	t.Helper()
-	dir, err := os.MkdirTemp("", "standby") // short: the path of a unix socket is limited
-	must(t, err)
-	h := &host{t: t, dir: dir, config: config.Server(), log: testkit.NewLog(t, "the member"), stop: func() {}}
-	c := h.config
-	c.Name, c.DataDir, c.Advertise.Host = name, filepath.Join(dir, "data"), "127.0.0.1"
-	for _, u := range []config.URLs{c.Listen.Client, c.Listen.Peer, c.Listen.Public} {
-		u[0].Host = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
-	}
-	c.Raft.Heartbeat, c.Raft.Election = 50*time.Millisecond, 500*time.Millisecond
-	h.env = node.System(slog.New(slog.NewTextHandler(h.log, nil)))
-	h.env.UserConfigDir, h.env.Mounts = filepath.Join(dir, "user"), nil
-	t.Cleanup(func() {
-		h.stop()
-		if t.Failed() {
-			t.Logf("log of %s:\n%s", name, h.log)
-		}
-		must(t, os.RemoveAll(dir))
-	})
+	h := &host{Member: inprocess.NewServer(t, name), t: t}
+	h.Env.Mounts = nil
 	return h
 }
 
@@ -74,33 +62,21 @@ func wantError(t *testing.T, err, want error) {
 	}
 }
 
-func (h *host) endpoint() string { return h.config.Listen.Client.String() }
-
-func (h *host) until(what string, holds func() bool) {
-	h.t.Helper()
-	testkit.Until(h.t, h.config.Name+": "+what, holds)
-}
+func (h *host) endpoint() string { return h.Config.Listen.Client.String() }
 
 // serve starts the host's member and waits until it is ready.
 func (h *host) serve() *host {
 	h.t.Helper()
-	env := h.env
-	env.ServerCommand = true
-	n, err := node.Start(h.t.Context(), new(*h.config), env)
-	must(h.t, err)
-	h.stop = sync.OnceFunc(func() { must(h.t, stop(n)) })
-	select {
-	case <-n.Ready():
-	case <-n.Done():
-		h.t.Fatal(n.Wait())
-	}
+	h.Env.ServerCommand = true
+	h.Start()
+	h.Env.ServerCommand = false
 	return h
 }
 
 // admin returns the client context that the host's member has written.
 func (h *host) admin() *node.RemoteCluster {
 	h.t.Helper()
-	file, err := contexts.Load(h.env.UserConfigDir)
+	file, err := contexts.Load(h.Env.UserConfigDir)
 	must(h.t, err)
 	c := file.Contexts[len(file.Contexts)-1]
 	if c.Local() {
@@ -110,19 +86,19 @@ func (h *host) admin() *node.RemoteCluster {
 }
 
 func (h *host) call(path string, body, into any) error {
-	return h.admin().Client(h.env).Call(h.t.Context(), path, body, into)
+	return h.admin().Client(h.Env).Call(h.t.Context(), path, body, into)
 }
 
 func (h *host) cluster() (s node.Status) {
 	h.t.Helper()
-	must(h.t, h.admin().Client(h.env).Status(h.t.Context(), &s))
+	must(h.t, h.admin().Client(h.Env).Status(h.t.Context(), &s))
 	return s
 }
 
 func (h *host) writable() bool { return h.cluster().ReadOnly == nil }
 
 func (h *host) setReadOnly(c admintypes.ReadOnlyChange) error {
-	_, err := h.admin().Client(h.env).SetReadOnly(h.t.Context(), c)
+	_, err := h.admin().Client(h.Env).SetReadOnly(h.t.Context(), c)
 	return err
 }
 
@@ -138,8 +114,8 @@ func (h *host) join(member *host) *host {
 	h.t.Helper()
 	var answer admintypes.TokenAnswer
 	must(h.t, member.call("tokens", admintypes.TokenRequest{}, &answer))
-	h.config.Join = answer.Token
-	defer func() { h.config.Join = "" }()
+	h.Config.Join = answer.Token
+	defer func() { h.Config.Join = "" }()
 	return h.serve()
 }
 
@@ -149,7 +125,7 @@ func standbyOf(member *host, name string, adjust ...func(*config.Config)) *host 
 	t.Helper()
 	h := newHost(t, name)
 	for _, f := range adjust {
-		f(h.config)
+		f(h.Config)
 	}
 	key, err := certs.GenerateKey(rand.Reader)
 	must(t, err)
@@ -160,8 +136,8 @@ func standbyOf(member *host, name string, adjust ...func(*config.Config)) *host 
 	var answer admintypes.SignAnswer
 	must(t, member.call(adminIssuer+"/sign", admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}, &answer))
 	write := func(file, text string) string {
-		must(t, os.WriteFile(filepath.Join(h.dir, file), []byte(text), 0o600))
-		return filepath.Join(h.dir, file)
+		must(t, os.WriteFile(filepath.Join(h.Dir, file), []byte(text), 0o600))
+		return filepath.Join(h.Dir, file)
 	}
 	h.from = &node.RemoteCluster{
 		Endpoints: []string{member.endpoint()},
@@ -169,49 +145,71 @@ func standbyOf(member *host, name string, adjust ...func(*config.Config)) *host 
 	}
 	must(t, h.follow(false))
 	h.catchUp(member)
-	h.until("it knows the public ports", func() bool { _, err := os.Stat(filepath.Join(h.dir, "renew.yaml")); return err == nil })
+	testkit.Until(h.t, h.Config.Name+" knows the public ports", func() bool { _, err := os.Stat(filepath.Join(h.Dir, "renew.yaml")); return err == nil })
 	return h
 }
 
 // follow does what `holdfast follow` does. It returns when a standby or a member has started.
 func (h *host) follow(replace bool) error {
+	h.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	started, ended := make(chan struct{}), make(chan error, 1)
-	ready := sync.OnceFunc(func() { close(started) })
+	started, ended := make(chan struct{}), make(chan followResult, 1)
+	o := Options{Config: new(*h.Config), Env: h.Env, From: h.from, Replace: replace}
 	go func() {
-		c := *h.config
-		m, err := Run(ctx, Options{Config: &c, Env: h.env, From: h.from, Replace: replace}, ready)
-		if err == nil && m != nil && m.Node == nil {
-			c.Join = m.Join
-			m.Node, err = node.Start(ctx, &c, h.env)
+		m, err := Run(ctx, o, sync.OnceFunc(func() { close(started) }))
+		if err != nil || m == nil {
+			ended <- followResult{err: err}
+			return
 		}
-		if err == nil && m != nil {
-			select {
-			case <-m.Node.Ready():
-				ready()
-			case <-ctx.Done():
-			}
-			<-ctx.Done()
-			err = stop(m.Node)
+		if m.Node == nil {
+			o.Config.Join = m.Join
+			m.Node, err = node.Start(ctx, o.Config, o.Env)
 		}
-		ended <- err
+		ended <- followResult{m.Node, err}
 	}()
+	h.t.Cleanup(h.stop)
 	select {
-	case err := <-ended:
+	case r := <-ended:
 		cancel()
-		return err
+		if h.Node = r.node; h.Node != nil {
+			h.AwaitReady()
+		}
+		return r.err
 	case <-started:
+		h.cancel, h.ended = cancel, ended
+		return nil
 	}
-	h.stop = sync.OnceFunc(func() { cancel(); must(h.t, <-ended) })
-	return nil
+}
+
+// awaitStandbyEnd waits until the standby has ended. If it has become a member, Node is then set.
+func (h *host) awaitStandbyEnd() {
+	h.t.Helper()
+	select {
+	case r := <-h.ended:
+		h.cancel()
+		h.Node, h.cancel, h.ended = r.node, nil, nil
+		must(h.t, r.err)
+	case <-time.After(testkit.Patience):
+		h.t.Fatalf("the standby on %s is still running, want it to end", h.Config.Name)
+	}
+}
+
+// stop stops the host's standby or member.
+func (h *host) stop() {
+	h.t.Helper()
+	if h.cancel != nil {
+		h.cancel()
+		h.awaitStandbyEnd()
+	}
+	h.Stop()
 }
 
 // await waits until the standby has a status that ok accepts.
 func (h *host) await(what string, ok func(Status) bool) (s Status) {
 	h.t.Helper()
-	h.until(what, func() bool {
+	testkit.Until(h.t, h.Config.Name+": "+what, func() bool {
 		s = Status{}
-		return Ask(h.t.Context(), h.config.DataDir, "status", nil, &s) == nil && ok(s)
+		return Ask(h.t.Context(), h.Config.DataDir, "status", nil, &s) == nil && ok(s)
 	})
 	return s
 }
@@ -224,7 +222,7 @@ func (h *host) catchUp(member *host) {
 }
 
 func (h *host) takeOver(lost bool) (t TakenOver, err error) {
-	err = Ask(h.t.Context(), h.config.DataDir, "take-over", TakeOver{Lost: lost}, &t)
+	err = Ask(h.t.Context(), h.Config.DataDir, "take-over", TakeOver{Lost: lost}, &t)
 	return t, err
 }
 
@@ -240,7 +238,7 @@ func (h *host) mustTakeOver(lost bool) TakenOver {
 
 func (h *host) reseed() (r Reseeded) {
 	h.t.Helper()
-	must(h.t, Ask(h.t.Context(), h.config.DataDir, "reseed", struct{}{}, &r))
+	must(h.t, Ask(h.t.Context(), h.Config.DataDir, "reseed", struct{}{}, &r))
 	return r
 }
 
@@ -252,7 +250,7 @@ func (h *host) rotate(step string, keepRoot bool) {
 	if !keepRoot || step != "apply" || !errors.Is(err, pkitypes.ErrNotRotating) { // new issuers are applied automatically
 		must(h.t, err)
 	}
-	h.until("it adopts the step "+step, func() bool {
+	testkit.Until(h.t, h.Config.Name+" adopts the step "+step, func() bool {
 		r.Waiting = nil
 		return h.call("ca/rotation", nil, &r) == nil && len(r.Waiting) == 0
 	})

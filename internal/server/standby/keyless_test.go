@@ -15,17 +15,19 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // A standby renews its certificate, restarts and takes over without its key file. The new member,
 // which has no unencrypted key either, makes the previous cluster read-only when it returns.
 func TestFailoverWithoutKeyFiles(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b", func(c *config.Config) { c.Auth.AdminKey = config.AdminKeyNone })
 	must(t, os.Remove(b.from.KeyFile))
 	b.stop()
-	stopped, err := datadir.OpenKeys(b.config, b.env.DataDir()) // the feature level is read from the copy
+	stopped, err := datadir.OpenKeys(b.Config, b.Env.DataDir()) // the feature level is read from the copy
 	must(t, err)
 	_, err = stopped.Keys().Do(t.Context(), admintypes.SealRequest{Op: admintypes.SealAddSlot, To: "file:" + filepath.Join(t.TempDir(), "spare")})
 	must(t, errors.Join(err, stopped.Close()))
@@ -34,11 +36,11 @@ func TestFailoverWithoutKeyFiles(t *testing.T) {
 	}
 	must(t, b.follow(false))
 	b.catchUp(a)
-	sockets, err := filepath.Glob(filepath.Join(b.env.UserConfigDir, "holdfast", "run", "*.sock"))
+	sockets, err := filepath.Glob(filepath.Join(b.Env.UserConfigDir, "holdfast", "run", "*.sock"))
 	if err != nil || len(sockets) != 1 {
 		t.Fatalf("the standby's admin sockets: %v, %v", sockets, err)
 	}
-	local := (&node.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.env)
+	local := (&node.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env)
 	var keys admintypes.SealState
 	must(t, local.Call(t.Context(), admintypes.PathSeal, admintypes.SealRequest{Op: admintypes.SealRotateData}, &keys))
 	if keys.Generation != 2 {
@@ -51,8 +53,8 @@ func TestFailoverWithoutKeyFiles(t *testing.T) {
 
 	a.serve()
 	b.write()
-	a.until("it is read-only", func() bool { return !a.writable() })
-	if _, err := os.Stat(b.from.KeyFile); err == nil || len(contexts.Keys(b.env.UserConfigDir)) > 0 {
+	testkit.Until(t, "host a is read-only", func() bool { return !a.writable() })
+	if _, err := os.Stat(b.from.KeyFile); err == nil || len(contexts.Keys(b.Env.UserConfigDir)) > 0 {
 		t.Error("the standby's host has an unencrypted key")
 	}
 }
@@ -64,7 +66,7 @@ func TestFailbackAndAdminKeys(t *testing.T) {
 		return slices.ContainsFunc(advice, func(a node.StatusNeed) bool { return strings.Contains(a.What, file) })
 	}
 	a := newHost(t, "a")
-	a.config.Auth.AdminKey = config.AdminKeyNone
+	a.Config.Auth.AdminKey = config.AdminKeyNone
 	b := standbyOf(a.serve(), "b")
 	b.await("it names its key file", func(s Status) bool { return names(s.Advice, b.from.KeyFile) })
 	taken := b.mustTakeOver(false)
@@ -73,17 +75,17 @@ func TestFailbackAndAdminKeys(t *testing.T) {
 		t.Errorf("the result of the failover omits a key: %+v", taken)
 	}
 
-	a.until("it is read-only", func() bool { return !a.writable() })
+	testkit.Until(t, "host a is read-only", func() bool { return !a.writable() })
 	a.stop()
-	a.config.Auth.AdminKey, a.from = config.AdminKeyAuto, b.from.At(b.endpoint())
+	a.Config.Auth.AdminKey, a.from = config.AdminKeyAuto, b.from.At(b.endpoint())
 	must(t, a.follow(true))
 	a.catchUp(b)
 	a.mustTakeOver(false)
-	if keys := contexts.Keys(a.env.UserConfigDir); len(keys) > 0 {
+	if keys := contexts.Keys(a.Env.UserConfigDir); len(keys) > 0 {
 		t.Errorf("the promoted standby wrote %v", keys)
 	}
 
-	b.until("it is read-only", func() bool { return !b.writable() })
+	testkit.Until(t, "host b is read-only", func() bool { return !b.writable() })
 	b.stop()
 	must(t, b.follow(true))
 	b.catchUp(a)
@@ -97,11 +99,11 @@ func TestFailoverNeedsTheKEK(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
-	keys := filepath.Join(b.env.UserConfigDir, "holdfast", "kek")
+	keys := filepath.Join(b.Env.UserConfigDir, "holdfast", "kek")
 	must(t, os.Rename(keys, keys+".moved"))
-	sockets, err := filepath.Glob(filepath.Join(b.env.UserConfigDir, "holdfast", "run", "*.sock"))
+	sockets, err := filepath.Glob(filepath.Join(b.Env.UserConfigDir, "holdfast", "run", "*.sock"))
 	must(t, err)
-	_, err = (&node.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.env).Seal(t.Context(), admintypes.SealRequest{Op: admintypes.SealStatus})
+	_, err = (&node.RemoteCluster{Endpoints: []string{contexts.SocketScheme + sockets[0]}}).Client(b.Env).Seal(t.Context(), admintypes.SealRequest{Op: admintypes.SealStatus})
 	must(t, err)
 	_, err = b.takeOver(false)
 	wantText(t, err, "does not open the keyring")

@@ -18,11 +18,13 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // The standby follows after a restart of the member at each step, or is off for all of them.
 func TestFollowThroughRotation(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	for _, keepRoot := range []bool{false, true} {
 		t.Run(fmt.Sprint("keepRoot=", keepRoot), func(t *testing.T) {
@@ -44,6 +46,7 @@ func TestFollowThroughRotation(t *testing.T) {
 }
 
 func TestTakeOverDuringRotation(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	for _, steps := range [][]string{{"stage"}, {"stage", "apply"}} {
 		t.Run(steps[len(steps)-1], func(t *testing.T) {
@@ -71,6 +74,7 @@ func TestStandbyLearnsMembers(t *testing.T) {
 	b := standbyOf(a, "b")
 	a2 := newHost(t, "a2").join(a)
 	a3 := newHost(t, "a3").join(a)
+	inprocess.Settle(a, a2, a3)
 	b.await("it knows them", func(s Status) bool {
 		return slices.Contains(s.From, a2.endpoint()) && slices.Contains(s.From, a3.endpoint())
 	})
@@ -81,18 +85,19 @@ func TestStandbyLearnsMembers(t *testing.T) {
 }
 
 func TestStandbyFindsSuccessorOfLostCluster(t *testing.T) {
+	testkit.Slow(t)
 	t.Parallel()
 	a := newHost(t, "a").serve()
 	b, c := standbyOf(a, "b"), standbyOf(a, "c")
-	b.until("it knows the other standby", func() bool {
-		o, _ := certagent.ReadOrigin(filepath.Join(b.dir, certagent.OriginFile))
+	testkit.Until(t, "host b knows the other standby", func() bool {
+		o, _ := certagent.ReadOrigin(filepath.Join(b.Dir, certagent.OriginFile))
 		return len(o.Standbys) == 2
 	})
 	a.stop()
 	taken := c.mustTakeOver(true)
 	b.await("it names the successor", func(s Status) bool { return strings.Contains(fmt.Sprint(s), "to follow cluster "+taken.Cluster) })
 	var done Reseeded
-	if must(t, Ask(t.Context(), b.config.DataDir, "reseed", struct{}{}, &done)); done.Cluster != taken.Cluster {
+	if must(t, Ask(t.Context(), b.Config.DataDir, "reseed", struct{}{}, &done)); done.Cluster != taken.Cluster {
 		t.Errorf("the standby follows cluster %s, want %s", done.Cluster, taken.Cluster)
 	}
 }
@@ -109,21 +114,21 @@ func TestRenew(t *testing.T) {
 		public  bool
 		renewed bool
 	}{{17, true, false}, {21, true, true}, {38, true, false}, {42, false, true}} {
-		a.env.Now = func() time.Time { return time.Now().Add(c.after * 24 * time.Hour) }
-		b.env.Now = a.env.Now
+		a.Env.Now = func() time.Time { return time.Now().Add(c.after * 24 * time.Hour) }
+		b.Env.Now = a.Env.Now
 		if !c.public {
-			a.config.Advertise.Host = "localhost"
-			a.config.Listen.Public = nil
-			must(t, os.Remove(filepath.Join(b.dir, certagent.OriginFile)))
+			a.Config.Advertise.Host = "localhost"
+			a.Config.Listen.Public = nil
+			must(t, os.Remove(filepath.Join(b.Dir, certagent.OriginFile)))
 		}
 		a.serve()
-		before, _, err := certagent.In(b.dir).Pair()
+		before, _, err := certagent.In(b.Dir).Pair()
 		must(t, err)
-		b.until("it reaches the member", func() bool { // which renews its own certificate first
-			members, err := (&access{env: b.env}).refresh(t.Context(), b.from)
+		testkit.Until(t, "host b reaches the member", func() bool { // which renews its own certificate first
+			members, err := (&access{env: b.Env}).refresh(t.Context(), b.from)
 			return err == nil && len(members) == 1
 		})
-		after, _, err := certagent.In(b.dir).Pair()
+		after, _, err := certagent.In(b.Dir).Pair()
 		must(t, err)
 		if after.Equal(before) == c.renewed || after.Subject.CommonName != "b" {
 			t.Errorf("after %d days: %v until %v, before until %v", c.after, after.Subject, after.NotAfter, before.NotAfter)
@@ -135,7 +140,7 @@ func TestRenew(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	a := newHost(t, "a").serve()
-	url := fmt.Sprintf("https://127.0.0.1:%d", testkit.FreePort(t))
+	url := "https://" + inprocess.Address(t)
 	b := standbyOf(a, "b", func(c *config.Config) {
 		var err error
 		c.Listen.Metrics, err = config.ParseURLs(url)
@@ -153,7 +158,7 @@ func TestMetrics(t *testing.T) {
 		return string(text), errors.Join(err, resp.Body.Close())
 	}
 	shows := func(line string) {
-		b.until(line, func() bool { text, _ := scrape(own); return strings.Contains(text, "\n"+line+"\n") })
+		testkit.Until(t, line, func() bool { text, _ := scrape(own); return strings.Contains(text, "\n"+line+"\n") })
 	}
 	shows("holdfast_standby_connected 1")
 	shows("holdfast_standby_problems 0")

@@ -29,7 +29,7 @@ type restrictedImport struct {
 // restrictedImports is searched in order, and the first match applies.
 var restrictedImports = []restrictedImport{
 	{"go.etcd.io/raft", []string{"store/replica"}, "only replica depends on the consensus library"},
-	{"github.com/cockroachdb/pebble/v2/vfs", []string{"store/storage", "store/storage/storagetest", "security/seal", "store/replica", "store/repair", "server/node", "server/datadir", "security/audit", "testutil/fuzztest/onemember", "base/diskspace", "base/faultinject", "cli/..."}, "all durable writes use this interface, so encryption and fault injection can wrap it"},
+	{"github.com/cockroachdb/pebble/v2/vfs", []string{"store/storage", "store/storage/storagetest", "security/seal", "store/replica", "store/repair", "server/node", "server/datadir", "security/audit", "testutil/fuzztest/onemember", "testutil/clustertest/inprocess", "base/diskspace", "base/faultinject", "cli/..."}, "all durable writes use this interface, so encryption and fault injection can wrap it"},
 	{"github.com/cockroachdb/pebble", []string{"store/storage", "security/seal"}, "only storage uses the engine; seal implements its file system interface"},
 	{"go.etcd.io/etcd/api", []string{"etcd/etcdapi", "etcd/etcdapi/lockpb", "etcd/etcdimport", "clients/loadgen", "console/backend", "console/keys"}, "etcd's wire types stay in the packages that speak its protocol or read its files"},
 	{"go.etcd.io/bbolt", []string{"etcd/etcdimport"}, "it is only used to read etcd's files"},

@@ -1,0 +1,181 @@
+// Package inprocess runs members and Consul agents in the process of a test. Use it instead of
+// package clustertest to inject a clock or a file system, to inspect a member, or to run a member
+// under the race detector.
+//
+// A Member is not safe for concurrent use. It is stopped when its test finishes.
+package inprocess
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/consulagent"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// Member is a member or a Consul agent. Changes to Config, HCL and Env apply from its next start.
+type Member struct {
+	Config *config.Config
+	HCL    string // if set, every start replaces Config with this Consul configuration
+	Env    node.Env
+	Dir    string // contains the data directory and the user's configuration directory
+
+	Log     *testkit.Log // since the latest start
+	History *testkit.Log // of all starts; its end is printed if the test fails
+
+	Node  *node.Node         // set while a member is running
+	Agent *consulagent.Agent // set while a Consul agent is running
+
+	t testing.TB
+}
+
+// service is what a member and a Consul agent have in common.
+type service interface {
+	Ready() <-chan struct{}
+	Ending() <-chan struct{}
+	Wait() error
+}
+
+func (m *Member) running() service {
+	m.t.Helper()
+	if m.Agent != nil {
+		return m.Agent
+	}
+	if m.Node == nil {
+		m.t.Fatalf("%s is not running", m.Config.Name)
+	}
+	return m.Node
+}
+
+func (m *Member) resetLog() {
+	m.Log = new(testkit.Log)
+	m.Env.Log = slog.New(slog.NewTextHandler(io.MultiWriter(m.Log, m.History), &slog.HandlerOptions{Level: slog.LevelDebug}))
+}
+
+// TryLaunch is like Launch, but returns the error.
+func (m *Member) TryLaunch() (err error) {
+	m.t.Helper()
+	if m.Node != nil || m.Agent != nil {
+		m.t.Fatalf("%s is already running", m.Config.Name)
+	}
+	if m.HCL != "" {
+		m.parseHCL()
+	}
+	m.resetLog()
+	m.t.Cleanup(m.Stop)
+	ctx, cancel := context.WithTimeout(m.t.Context(), testkit.Patience)
+	defer cancel()
+	c := *m.Config // a start fills in derived settings
+	if c.Mode == config.ModeConsul {
+		c.Consul = new(*c.Consul)
+		m.Agent, err = consulagent.Start(ctx, &c, m.Env, consulagent.Hooks{})
+	} else {
+		m.Node, err = node.Start(ctx, &c, m.Env)
+	}
+	return err
+}
+
+// Launch starts the member without waiting until it is ready.
+func (m *Member) Launch() {
+	m.t.Helper()
+	if err := m.TryLaunch(); err != nil {
+		m.t.Fatalf("starting %s: %s", m.Config.Name, ErrorText(err))
+	}
+}
+
+// AwaitReady waits until the member serves requests.
+func (m *Member) AwaitReady() {
+	m.t.Helper()
+	s := m.running()
+	select {
+	case <-s.Ready():
+	case <-s.Ending():
+		m.t.Fatalf("%s exited with %v, want it to become ready", m.Config.Name, m.Wait())
+	case <-time.After(testkit.Patience):
+		m.t.Fatalf("%s is not ready after %s", m.Config.Name, testkit.Patience)
+	}
+}
+
+// Start starts the member and waits until it is ready. A cluster that has no other member has then
+// settled too, except under Consul, whose servers join at any time. For other clusters, use the
+// functions Start and Settle.
+func (m *Member) Start() {
+	m.t.Helper()
+	m.Launch()
+	m.AwaitReady()
+	if m.Node != nil && len(m.Node.Raft().Peers) == 0 {
+		Settle(m)
+	}
+}
+
+// StartFails requires that a start fails, and that its error or hint contains want.
+func (m *Member) StartFails(want string) {
+	m.t.Helper()
+	if err := m.TryLaunch(); err == nil || !strings.Contains(ErrorText(err), want) {
+		m.t.Fatalf("starting %s: got %s, want an error with %q", m.Config.Name, ErrorText(err), want)
+	}
+}
+
+// AwaitLog waits until the member has logged text since its latest start.
+func (m *Member) AwaitLog(text string) {
+	m.t.Helper()
+	testkit.Until(m.t, m.Config.Name+" logs "+text, func() bool { return m.Log.Contains(text) })
+}
+
+// Wait waits until the member exits by itself, and returns the reason.
+func (m *Member) Wait() error {
+	m.t.Helper()
+	return m.WaitWithin(testkit.Patience)
+}
+
+// WaitWithin is like Wait, but requires that the member exits within limit.
+func (m *Member) WaitWithin(limit time.Duration) (err error) {
+	m.t.Helper()
+	s, exited := m.running(), make(chan error, 1)
+	go func() { exited <- s.Wait() }()
+	select {
+	case err = <-exited:
+	case <-time.After(limit):
+		m.t.Fatalf("%s is still running after %s, want it to exit", m.Config.Name, limit)
+	}
+	m.Node, m.Agent = nil, nil
+	return err
+}
+
+// Stop stops the member gracefully, if it is running.
+func (m *Member) Stop() { m.stop(false) }
+
+// Leave is like Stop, but a Consul agent leaves its cluster first.
+func (m *Member) Leave() { m.stop(true) }
+
+func (m *Member) stop(leave bool) {
+	var err error
+	switch {
+	case m.Agent != nil:
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		err = m.Agent.Stop(ctx, leave)
+	case m.Node != nil:
+		ctx, cancel := node.StopContext()
+		defer cancel()
+		err = m.Node.Stop(ctx)
+	}
+	if m.Node, m.Agent = nil, nil; err != nil {
+		m.t.Errorf("stopping %s: %s", m.Config.Name, ErrorText(err))
+	}
+}
+
+// ErrorText returns the text of err, followed by its hint.
+func ErrorText(err error) string {
+	if err == nil {
+		return "no error"
+	}
+	return strings.TrimSuffix(err.Error()+": "+fault.From(err).Hint, ": ")
+}
