@@ -28,9 +28,7 @@ func (d *disk) buildState(dir string, f *bootstrap.Member) error {
 // createFilled creates the Raft log and a state that is populated by fill.
 func (d *disk) createFilled(f *bootstrap.Member, fill func(*storage.Engine) error) error {
 	var failed error // the original error, before Create wraps it
-	o := d.data.StoreOptions()
-	o.SegmentBytes = d.env.SegmentBytes
-	store, err := replica.Create(o, replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: []uint64{f.Member}}, func(dir string) error {
+	store, err := replica.Create(d.storeOptions(), replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: []uint64{f.Member}}, func(dir string) error {
 		failed = d.fillState(dir, fill)
 		return failed
 	})
