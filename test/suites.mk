@@ -126,7 +126,7 @@ test-s3: build ## Test backups against a real S3 server
 # Requires Prometheus (apt-get install prometheus).
 test-alerts: build ## Check that Prometheus raises alerts for a broken cluster
 	promtool check rules deploy/prometheus/alerts.yaml
-	cd deploy/prometheus && promtool test rules alerts_test.yaml
+	cd deploy/prometheus && promtool test rules alerts_test.yaml alerts_days_test.yaml
 	cd test && $(SUITE) -timeout 20m -run '^TestAlerts' ./e2e
 
 # Replaces both running and failed servers, in three rounds.
