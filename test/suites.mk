@@ -116,7 +116,7 @@ test-upgrade: build ## Upgrade and downgrade clusters ROUNDS times (default 10)
 # (default /usr/bin), PostgreSQL, and Patroni 4.0.6 or later. ONLY=InPlace/3.5.16 selects tests.
 test-migration: RELEASES ?= bin/etcd-releases
 test-migration: $(if $(HOLDFAST_BIN),,build) ## Migrate from five etcd releases and roll back
-	GO=$(SUITE)/compat/etcd-releases/build $(RELEASES)
+	GO=$(GO) test/compat/etcd-releases/build $(RELEASES)
 	cd test && HOLDFAST_ETCD_RELEASES=$(abspath $(RELEASES)) $(SUITE) -parallel 4 -timeout 60m -run '^Test(Migration|KubeadmRestore)$(ONLY)' ./e2e
 
 # Builds the server from its Go module.
