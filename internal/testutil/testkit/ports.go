@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"syscall"
 )
 
 // claims keeps ClaimPort's listeners reachable, so that the garbage collector does not close them.
@@ -32,13 +33,26 @@ func ClaimPort() (port int, release func(), err error) {
 		if err != nil {
 			continue
 		}
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err != nil {
+		if !isFree(port) {
 			claim.Close()
 			continue
 		}
 		claims.Store(port, claim)
-		return port, func() { claims.Delete(port); claim.Close() }, l.Close()
+		return port, func() { claims.Delete(port); claim.Close() }, nil
 	}
 	return 0, nil, errors.New("no free port")
+}
+
+// isFree reports whether a port is unused on all IPv4 addresses. Gossip and DNS also need UDP.
+func isFree(port int) bool {
+	// A child that another goroutine forks now would keep the port bound until it calls exec.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	for _, kind := range []int{syscall.SOCK_STREAM, syscall.SOCK_DGRAM} {
+		fd, err := syscall.Socket(syscall.AF_INET, kind, 0)
+		if err != nil || errors.Join(syscall.Bind(fd, &syscall.SockaddrInet4{Port: port}), syscall.Close(fd)) != nil {
+			return false
+		}
+	}
+	return true
 }

@@ -20,10 +20,11 @@ type Process struct {
 	err  error
 }
 
-// Spawn starts cmd. The cleanup of t kills the process, and prints its log if t has failed.
+// Spawn starts cmd. The cleanup of t kills the process with its group, and prints its log if t has
+// failed.
 func Spawn(t TB, cmd *exec.Cmd) *Process {
 	t.Helper()
-	return SpawnFrom(t, cmd, func() error { return nil })
+	return SpawnFrom(t, cmd, nil)
 }
 
 // SpawnFrom is like Spawn, but first calls enter on the thread that starts cmd. Nothing else runs on
@@ -44,7 +45,12 @@ func SpawnFrom(t TB, cmd *exec.Cmd, enter func() error) *Process {
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread() // the parent-death signal is tied to this thread
-		err := enter()
+		var err error
+		if enter != nil {
+			err = enter()
+		} else {
+			defer runtime.UnlockOSThread() // ending the thread would signal the children that it started earlier
+		}
 		if err == nil {
 			err = cmd.Start()
 		}
@@ -59,6 +65,9 @@ func SpawnFrom(t TB, cmd *exec.Cmd, enter func() error) *Process {
 	t.Cleanup(func() {
 		if t.Failed() && p.Log.String() != "" {
 			t.Logf("%s:\n%s", p, p.Log.Tail())
+		}
+		if p.Running() { // otherwise, the kernel may have reused its ID
+			killGroup(p.Pid())
 		}
 		p.Kill()
 	})
@@ -153,6 +162,11 @@ func (p *Process) AwaitLog(text string) {
 func Output(cmd *exec.Cmd) (string, error) {
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	if cmd.SysProcAttr == nil {
+		cmd.SysProcAttr = commandAttributes()
+	}
+	runtime.LockOSThread() // the parent-death signal is tied to this thread
+	defer runtime.UnlockOSThread()
 	if err := cmd.Run(); err != nil {
 		out := stdout.String() + stderr.String()
 		return out, fmt.Errorf("%s: %w\n%s", cmd, err, out)

@@ -5,3 +5,7 @@ package testkit
 import "syscall"
 
 func childAttributes() *syscall.SysProcAttr { return nil }
+
+func commandAttributes() *syscall.SysProcAttr { return nil }
+
+func killGroup(int) {}

@@ -29,11 +29,26 @@ func Check(t TB, err error) {
 	}
 }
 
-// TempDir returns a new directory. Unlike testing.T.TempDir, its path leaves room for the name of a
-// Unix socket.
+// TempDir returns a new directory. Unlike testing.T.TempDir, its path omits the name of the test.
 func TempDir(t TB) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "holdfast")
+	return tempDirIn(t, os.TempDir())
+}
+
+// SocketDir is like TempDir, but uses /tmp if TMPDIR leaves too little of the 107 bytes that the path
+// of a Unix socket may have. Large files belong in TempDir.
+func SocketDir(t TB) string {
+	t.Helper()
+	const maxParent = 30
+	if len(os.TempDir()) > maxParent {
+		return tempDirIn(t, "/tmp")
+	}
+	return TempDir(t)
+}
+
+func tempDirIn(t TB, parent string) string {
+	t.Helper()
+	dir, err := os.MkdirTemp(parent, "holdfast")
 	Check(t, err)
 	t.Cleanup(func() { Check(t, os.RemoveAll(dir)) })
 	return dir
