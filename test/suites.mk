@@ -27,6 +27,7 @@ test-lifecycle-quick: build ## Run a few lifecycle sequences in each mode
 	$(MAKE) test-lifecycle MODE=consul PLAN='replace-dead leave-and-return peers-json'
 
 test-tools: ## Test the tools, and the runners of other projects' suites
+	$(GOTEST) -tags laboratory ./internal/base/faultinject
 	cd test/compat/etcd && $(GOTEST) ./conformance
 	cd test/compat/consul && $(GOTEST) ./conformance
 	cd test/compat/robustness && $(GOTEST) .
