@@ -60,6 +60,9 @@ func (r *result) judge(s suite, exit error, output string) {
 			tests[m[1]] = append(tests[m[1]], m[2])
 		}
 	}
+	if s.incomplete != "" {
+		tests["SKIP"] = append(tests["SKIP"], regexp.MustCompile(s.incomplete).FindAllString(output, -1)...)
+	}
 	r.Figures = map[string][]string{}
 	for _, m := range figureLine.FindAllStringSubmatch(output, -1) {
 		r.Figures[m[1]] = append(r.Figures[m[1]], m[2])

@@ -98,6 +98,9 @@ func (r *runner) run(ctx context.Context, s suite, estimate time.Duration) error
 		r.printf("%s takes about %s, which MINUTES does not leave", s.name, estimate)
 		return nil
 	default:
+		if err := r.checkSource(); err != nil {
+			return fmt.Errorf("%s was not started: %w", s.name, err)
+		}
 		log := filepath.Join(r.root, logDir, s.name+".log")
 		r.printf("%s >%s (about %s)", res.Command, log, estimate)
 		exit := r.execute(ctx, res.Command, log)
@@ -109,14 +112,23 @@ func (r *runner) run(ctx context.Context, s suite, estimate time.Duration) error
 		if err != nil {
 			return errors.Join(exit, err)
 		}
-		if now, err := identify(r.root); err != nil || now.Digest != r.source.Digest {
-			return errors.Join(err, fmt.Errorf("the source changed while %s ran, so its result is not recorded", s.name))
+		// A failure is always recorded, because a fuzz target that fails adds its input to the source.
+		if err := r.checkSource(); err != nil && exit == nil {
+			return fmt.Errorf("the result of %s is not recorded: %w", s.name, err)
 		}
 		res.Seconds = int(time.Since(res.Started).Seconds())
 		res.judge(s, exit, string(output))
 	}
 	r.printf("%s", strings.TrimSuffix(fmt.Sprintf("%s %s: %s", s.name, res.verdict(), res.Reason), ": "))
 	return update(r.root, r.all, res)
+}
+
+func (r *runner) checkSource() error {
+	now, err := identify(r.root)
+	if err == nil && now.Digest != r.source.Digest {
+		return errors.New("the source has changed during the run; see `git status`")
+	}
+	return err
 }
 
 func (r *runner) execute(ctx context.Context, command, log string) error {
@@ -151,5 +163,6 @@ func (r *runner) execute(ctx context.Context, command, log string) error {
 
 // inherited matches the variables that suites inherit: those of the toolchains, and the locations of
 // programs. Any other variable, such as ONLY or SEEDS, could shrink a suite without a record.
-var inherited = regexp.MustCompile(`^(PATH|HOME|USER|TMPDIR|LANG|CC|GO\w*|XDG_\w+|SSL_\w+|NODE_\w+|(?i:\w+_proxy|npm_\w+)|` +
+// Under sudo, git needs SUDO_UID to accept the repository of another user.
+var inherited = regexp.MustCompile(`^(PATH|HOME|USER|SUDO_UID|TMPDIR|LANG|CC|GO\w*|XDG_\w+|SSL_\w+|NODE_\w+|(?i:\w+_proxy|npm_\w+)|` +
 	`HOLDFAST_RELEASE_\w+|HOLDFAST_ETCD_PROGRAMS|RELEASES|ETCD34|ROOTS)=`)

@@ -20,6 +20,8 @@ type suite struct {
 	summary string
 	// inapplicable matches the tests that no installed program could keep from being skipped.
 	inapplicable string
+	// incomplete matches the text with which a program reports work that it has left out.
+	incomplete string
 }
 
 // shortMinutes is the rough duration of a shortened suite.
@@ -71,13 +73,13 @@ var suites = []suite{
 	{name: "race", minutes: 40, needs: packageNeeds + " gcc", inapplicable: packageSkips},
 	{name: "fips", minutes: 12, needs: packageNeeds, inapplicable: packageSkips},
 	{name: "fuzz-seeds", target: "fuzz-seeds", minutes: 8, summary: `\d+ targets in \d+ packages`},
-	{name: "fuzz", target: "fuzz", minutes: 65, short: "FUZZTIME=2s", summary: `^\d+ targets: .*`},
+	{name: "fuzz", target: "fuzz", minutes: 65, short: "FUZZTIME=2s", summary: `^\d+ targets: .*`, incomplete: `[1-9]\d* not finished`},
 
 	{name: "all-apis", minutes: 9, short: "ROUNDS=1", needs: "root"},
 	{name: "torture", minutes: 15, short: "TORTURE=short"},
 	{name: "steps", minutes: 15, short: "STEPS=100"},
 	{name: "full-disk", minutes: 13, needs: "root"},
-	{name: "lifecycle", minutes: 60, short: "MINUTES=3", needs: "root curl swtpm", summary: seedsSummary},
+	{name: "lifecycle", minutes: 60, short: "MINUTES=3", needs: "root curl swtpm vault", summary: seedsSummary},
 	{name: "lifecycle-etcd", target: "test-lifecycle MODE=etcd", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
 	{name: "lifecycle-consul", target: "test-lifecycle MODE=consul", minutes: 20, short: "MINUTES=2", needs: "curl", summary: seedsSummary},
 	{name: "lifecycle-planted", minutes: 20, needs: "root curl"},

@@ -27,6 +27,10 @@ test-empty:
 	@echo 'ok  a  0.1s [no tests to run]'
 test-edits:
 	@echo '--- PASS: TestA (0s)' | tee new.go
+test-unfinished:
+	@echo '--- PASS: TestA (0s)'; echo '2 not finished'
+test-finds:
+	@touch failing-input; false
 test-endless:
 	@echo $@ >>bin/ran; exec sleep 600
 `
@@ -34,6 +38,7 @@ test-endless:
 var sampleSuites = []suite{
 	{name: "bad"}, {name: "good", short: "SIZE=1", minutes: 90}, {name: "partial"}, {name: "empty"},
 	{name: "lacking", needs: "no-such-program"}, {name: "edits"}, {name: "endless"},
+	{name: "unfinished", incomplete: `\d+ not finished`}, {name: "finds"},
 }
 
 // sampleRepository returns the options for a new repository with the sample suites.
@@ -68,7 +73,7 @@ func TestOnlyACompleteRunCountsAsPassed(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		want outcome
-	}{{"good", passed}, {"bad", failed}, {"partial", skipped}, {"empty", failed}, {"lacking", skipped}, {"misspelled", ""}, {"edits", ""}} {
+	}{{"good", passed}, {"bad", failed}, {"partial", skipped}, {"unfinished", skipped}, {"empty", failed}, {"lacking", skipped}, {"misspelled", ""}, {"edits", ""}} {
 		o.only = c.name
 		failure := verify(t.Context(), o, sampleSuites)
 		results, err := load(o.root)
@@ -105,6 +110,16 @@ func TestRunResumesUntilTheSourceChanges(t *testing.T) {
 	runs("after the results were committed", "test-bad")
 	testkit.Check(t, os.WriteFile(filepath.Join(o.root, "new.go"), nil, 0o600))
 	runs("after a change", "test-good test-bad")
+}
+
+func TestFailureThatChangesTheSourceIsRecordedAndEndsTheRun(t *testing.T) {
+	o := sampleRepository(t, "finds,good")
+	failure := verify(t.Context(), o, sampleSuites)
+	results, err := load(o.root)
+	testkit.Check(t, err)
+	if ran := read(t, o.root, "bin/ran"); failure == nil || results["finds"].Outcome != failed || ran != "" {
+		t.Errorf("got the error %v and the results %v after running %q, want a recorded failure and no later suite", failure, results, ran)
+	}
 }
 
 func TestInterruptedSuiteHasNoResult(t *testing.T) {
