@@ -86,6 +86,19 @@ func awaitResponse(t *testing.T, h *clustertest.Host, path string, good func(sta
 	return body
 }
 
+// These limits are shorter than the minute after which anti-entropy would repair a missed update.
+const (
+	syncLimit       = 10 * time.Second
+	membershipLimit = 30 * time.Second
+)
+
+func awaitResponseWithin(t *testing.T, limit time.Duration, h *clustertest.Host, path string, good func(status int, body string) bool) {
+	t.Helper()
+	began := time.Now()
+	awaitResponse(t, h, path, good)
+	requireWithin(t, limit, began, "the expected response to "+path)
+}
+
 // putKV writes a Consul KV entry through an agent.
 func putKV(h *clustertest.Host, key, value string) error {
 	status, body, err := h.Request(clustertest.ConsulHTTP, "PUT /v1/kv/"+key, value)
@@ -153,7 +166,7 @@ func TestConsulGuideYieldsSecuredCluster(t *testing.T) {
 	const canary = "a-canary-that-nobody-else-writes"
 	check(t, putKV(c.agent, "app/secret", canary))
 	for _, h := range c.agents {
-		awaitResponse(t, h, "/v1/kv/app/secret?raw", contains(canary))
+		awaitResponseWithin(t, syncLimit, h, "/v1/kv/app/secret?raw", contains(canary))
 	}
 	out := c.Must("consul", "members", "-http-addr", c.agent.Address(clustertest.ConsulHTTP))
 	for i, kind := range []string{"server", "server", "server", "client"} {
@@ -198,11 +211,11 @@ func (c *guideCluster) discoversService() {
 	def := fmt.Sprintf(`{"Name": "web", "Tags": ["v1"], "Port": 8080, "Checks": [{"CheckID": "alive", "Name": "alive", "HTTP": %q, "Interval": "200ms"}, {"CheckID": "beat", "Name": "beat", "TTL": "60s"}]}`, web.URL)
 	check(t, c.agent.Call(clustertest.ConsulHTTP, "PUT /v1/agent/service/register", def, nil))
 	for _, at := range c.agents {
-		awaitResponse(t, at, "/v1/health/service/web", contains(`"Service":"web"`, `"Status":"critical"`))
+		awaitResponseWithin(t, syncLimit, at, "/v1/health/service/web", contains(`"Service":"web"`, `"Status":"critical"`))
 	}
 	check(t, c.agent.Call(clustertest.ConsulHTTP, "PUT /v1/agent/check/pass/beat", nil, nil))
 	for _, at := range c.agents {
-		awaitResponse(t, at, "/v1/health/service/web?passing", contains(`"Service":"web"`))
+		awaitResponseWithin(t, syncLimit, at, "/v1/health/service/web?passing", contains(`"Service":"web"`))
 		hosts, err := resolver(at).LookupHost(t.Context(), "web.service.consul.")
 		if err != nil || len(hosts) != 1 || hosts[0] != "127.0.0.1" {
 			t.Errorf("DNS of %s: got %v (%v), want 127.0.0.1", at, hosts, err)
@@ -274,12 +287,14 @@ func (c *guideCluster) survivesLossOfLeader() {
 	t.Helper()
 	victim, client := c.Leader(), c.agent
 	victim.Kill()
+	killed := time.Now()
 	client.Eventually("writes resume", func() error { return putKV(client, "app/after", "the kill") })
-	awaitResponse(t, client, "/v1/health/node/"+victim.Name, contains(`"serfHealth"`, `"critical"`))
+	requireWithin(t, membershipLimit, killed, "resuming writes")
+	awaitResponseWithin(t, membershipLimit, client, "/v1/health/node/"+victim.Name, contains(`"serfHealth"`, `"critical"`))
 	victim.Launch()
-	awaitResponse(t, victim, "/v1/kv/app/after?raw&stale", contains("the kill"))
-	awaitResponse(t, client, "/v1/health/node/"+victim.Name, contains(`"serfHealth"`, `"passing"`))
-	awaitResponse(t, victim, "/v1/health/service/web?passing", contains(`"Service":"web"`))
+	awaitResponseWithin(t, membershipLimit, victim, "/v1/kv/app/after?raw&stale", contains("the kill"))
+	awaitResponseWithin(t, membershipLimit, client, "/v1/health/node/"+victim.Name, contains(`"serfHealth"`, `"passing"`))
+	awaitResponseWithin(t, membershipLimit, victim, "/v1/health/service/web?passing", contains(`"Service":"web"`))
 }
 
 // TestConsulServerThatLeavesLosesItsVote: servers with bootstrap_expect found one cluster together; one that leaves gives its vote up.
@@ -289,8 +304,8 @@ func TestConsulServerThatLeavesLosesItsVote(t *testing.T) {
 	check(t, putKV(c.Members[1], "x", "y"))
 	c.Members[2].Must("consul", "leave")
 	<-c.Members[2].Done()
-	awaitResponse(t, c.Admin, "/v1/status/peers", hasPeers(2))
-	awaitResponse(t, c.Admin, "/v1/catalog/nodes", func(status int, body string) bool { return status == http.StatusOK && !strings.Contains(body, `"m2"`) })
+	awaitResponseWithin(t, membershipLimit, c.Admin, "/v1/status/peers", hasPeers(2))
+	awaitResponseWithin(t, membershipLimit, c.Admin, "/v1/catalog/nodes", func(status int, body string) bool { return status == http.StatusOK && !strings.Contains(body, `"m2"`) })
 }
 
 // TestConsulReloadAppliesOnlyValidConfiguration: SIGHUP takes services and the log's level anew; an error leaves the old ones in force.
@@ -307,13 +322,13 @@ func TestConsulReloadAppliesOnlyValidConfiguration(t *testing.T) {
 		server.AwaitLog(line)
 	}
 	hup("reloaded services")
-	awaitResponse(t, agent, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
+	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
 	check(t, os.WriteFile(file, []byte(`{"data_dri": 1}`), 0o600))
 	hup("invalid config key data_dri")
-	awaitResponse(t, agent, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
+	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/one", contains(`"ServiceName":"one"`))
 	server.Config["service"] = map[string]any{"name": "two", "port": 2}
 	server.WriteConfig()
 	check(t, server.Call(clustertest.ConsulHTTP, "PUT /v1/agent/reload", nil, nil))
-	awaitResponse(t, agent, "/v1/catalog/service/two", contains(`"ServiceName":"two"`))
-	awaitResponse(t, agent, "/v1/catalog/service/one", contains("[]"))
+	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/two", contains(`"ServiceName":"two"`))
+	awaitResponseWithin(t, syncLimit, agent, "/v1/catalog/service/one", contains("[]"))
 }

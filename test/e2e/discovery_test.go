@@ -91,6 +91,7 @@ func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 	}
 	// Revoked, the agent is cut off and gets in no more.
 	s.Must("ca", "revoke", "agent", "--cert", filepath.Join("web1", "cert.pem"))
+	revoked := time.Now()
 	testkit.Until(t, "the members refuse the revoked agent", func() bool {
 		status, _ := put("/v1/agent/service/register", `{"Name": "late"}`)
 		_, body := ask(0, admin, http.MethodGet, "/v1/catalog/service/late", "")
@@ -99,6 +100,7 @@ func TestServerAuthorizesDiscoveryByCertificate(t *testing.T) {
 		r.Body.Close()
 		return status != 0 && !strings.Contains(body, "late") && r.StatusCode != 200
 	})
+	requireWithin(t, 20*time.Second, revoked, "refusing the revoked agent")
 	if raw, err := os.ReadFile(s.Path("web1.data", "KEYRING")); err != nil || bytes.Contains(raw, []byte(key)) {
 		t.Errorf("want a KEYRING without the plaintext gossip key (read error: %v)", err)
 	}

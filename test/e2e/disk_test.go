@@ -116,6 +116,7 @@ func TestSmallVolumeFillsWithoutLosingWrites(t *testing.T) {
 			remount("size=1g")
 			c.Members[0].Start()
 			l.verify(0)
+			restarted := time.Now()
 			c.retryRequest(0, "a write", func(ctx context.Context, cl *clientv3.Client) error {
 				_, err := cl.Put(ctx, "after", "room again")
 				if err != nil {
@@ -123,6 +124,7 @@ func TestSmallVolumeFillsWithoutLosingWrites(t *testing.T) {
 				}
 				return err
 			})
+			requireWithin(t, 20*time.Second, restarted, "resuming writes")
 			check(t, c.Members[0].Stop())
 			out, err := c.Run("debug", "scrub", "--made-by", "etcd", "--data-dir", c.Members[0].DataDir)
 			if err != nil {

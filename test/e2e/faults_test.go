@@ -266,6 +266,14 @@ func wait(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// requireWithin is for a limit that is an assertion about the product, unlike testkit.Patience.
+func requireWithin(t *testing.T, limit time.Duration, since time.Time, what string) {
+	t.Helper()
+	if took := time.Since(since); took > limit {
+		t.Errorf("%s took %s, want at most %s", what, took.Round(time.Millisecond), limit)
+	}
+}
+
 // logsWithin reports whether p prints text before it exits and before limit has passed. Unlike
 // Process.AwaitLog, it leaves the verdict to a test in which a start may be refused.
 func logsWithin(p *testkit.Process, text string, limit time.Duration) bool {

@@ -71,7 +71,9 @@ func TestTorturePausedLeaderServesNoStaleRead(t *testing.T) {
 		lead.Signal(syscall.SIGSTOP)
 		wait(ctx, time.Duration(300+rng.IntN(4000))*time.Millisecond)
 		lead.Signal(syscall.SIGCONT)
+		resumed := time.Now()
 		testkit.Until(t, "writes continue after the pause", func() bool { return acked.Load() >= before+50 })
+		requireWithin(t, 20*time.Second, resumed, "resuming writes")
 	}
 	cancel()
 	work.Wait()

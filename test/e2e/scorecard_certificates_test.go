@@ -156,7 +156,9 @@ func TestScorecardCertificateReplacementFailsNoRequest(t *testing.T) {
 			}
 			check(t, testkit.Poll(ctx, 15*time.Second, func() error { return c.presents(port, want) }))
 		}
+		replaced := time.Now()
 		testkit.Until(t, "the new CRL is in effect", func() bool { return c.refusesTLS(c.Members[0].Port(clustertest.Client), gone, tls.VersionTLS13) })
+		requireWithin(t, 15*time.Second, replaced, "loading the new CRL")
 	}
 	stop()
 	work.Wait()
