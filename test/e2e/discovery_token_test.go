@@ -74,6 +74,7 @@ func TestSubjectUsesItsLocalAgent(t *testing.T) {
 	})
 	const leftover = "1b7f0a52-3b6e-4d0c-9d55-0a6d1f3c2b11" // a token that Consul issued
 	check(t, send(leftover, "GET catalog/services", 200))
+	check(t, send(one, `PUT agent/service/register {"Name":"app","Token":"`+leftover+`"}`, 403))
 	check(t, send("recovery", `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200))
 	for _, request := range []string{
 		"PUT agent/service/deregister/db", "PUT agent/check/pass/service:db", "PUT agent/maintenance?enable=true", "PUT agent/leave",

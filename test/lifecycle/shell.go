@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"syscall"
@@ -122,9 +121,6 @@ func (s *shell) ask(format string, args ...any) result {
 	var stdout, stderr bytes.Buffer
 	cmd := s.command(ctx, line)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	// Pdeathsig fires when the starting thread exits, so testkit.Spawn must not take over this thread.
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
 	if err := cmd.Run(); ctx.Err() != nil || cmd.ProcessState == nil {
 		failf("`%s` did not finish (%v): %s%s", line, err, &stdout, &stderr)
 	}

@@ -92,8 +92,12 @@ func (c *call) agentToken() error {
 	return c.done()
 }
 
-// refuseToken rejects a token in a definition if it would have no effect.
+// refuseToken rejects a token in a definition if it would have no effect. An enrolled agent would
+// sync such a definition with its own permissions.
 func (c *call) refuseToken(what, token string) error {
+	if token != "" && c.api.o.Tokens.Enrolled() && !access.IsSubjectSecret(token) {
+		return errNoSubjectToken
+	}
 	if token != "" && !c.api.o.Tokens.Used() {
 		return refuse(http.StatusBadRequest, "Invalid %s: a token in the definition is not supported: ACLs are disabled", what)
 	}

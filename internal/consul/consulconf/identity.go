@@ -1,6 +1,7 @@
 package consulconf
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -22,6 +23,8 @@ func (r *reader) identity(s *settings, c *config.Config, o Options) error {
 		return nil
 	case s.server:
 		return errors.New("-identity is for client agents: the members of `holdfast server` are the servers")
+	case cmp.Or(s.acl.down[:]...) == "allow":
+		return errors.New(`acl.down_policy "allow" cannot be used with -identity: during an outage, every caller would have the agent's permissions`)
 	case !strings.EqualFold(s.datacenter, "dc1"):
 		return fmt.Errorf("datacenter %q cannot be used with -identity: the datacenter of `holdfast server` is dc1", s.datacenter)
 	}

@@ -21,7 +21,7 @@ func TestIdentity(t *testing.T) {
 	}
 	for flag, want := range map[string]string{
 		"-server": "for client agents", "-dev": "for client agents", "-node=web2": `for the node "web1"`, "-datacenter=dc2": "is dc1",
-		"-identity=" + t.TempDir(): "identity directory", "-client=0.0.0.0": "unencrypted",
+		"-identity=" + t.TempDir(): "identity directory", "-client=0.0.0.0": "unencrypted", `-hcl=acl { down_policy = "allow" }`: "during an outage",
 	} {
 		if _, err := with(flag); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", flag, err, want)
