@@ -25,8 +25,8 @@ func FreePort(t TB) int {
 // until release is called or this process exits.
 func ClaimPort() (port int, release func(), err error) {
 	for range 1000 {
-		// Stay below the kernel's ephemeral port range.
-		port := 10_000 + rand.IntN(20_000)
+		// Avoid the default ports, and the ranges of the kernel and of etcd's and Consul's suites.
+		port := 2400 + rand.IntN(5600)
 		// Claim the port with an abstract socket. Tests of other packages run concurrently, and
 		// would otherwise see the port as free before it is used and whenever its member is down.
 		claim, err := net.Listen("unix", fmt.Sprintf("@holdfast-test-port-%d", port))

@@ -111,19 +111,24 @@ func (p *Process) Signal(s os.Signal) {
 // Wait waits until the process exits, and returns the result of exec.Cmd.Wait.
 func (p *Process) Wait() error {
 	p.t.Helper()
+	return p.wait(Patience)
+}
+
+func (p *Process) wait(limit time.Duration) error {
+	p.t.Helper()
 	select {
 	case <-p.done:
-	case <-time.After(Patience):
-		p.t.Fatalf("%s did not exit within %s", p, Patience)
+	case <-time.After(limit):
+		p.t.Fatalf("%s did not exit within %s", p, limit)
 	}
 	return p.err
 }
 
-// Stop sends SIGTERM, as an init system does, and returns the result of Wait.
+// Stop is like Wait, but sends SIGTERM and allows only the default grace period of Kubernetes.
 func (p *Process) Stop() error {
 	p.t.Helper()
 	p.Signal(syscall.SIGTERM)
-	return p.Wait()
+	return p.wait(30 * time.Second)
 }
 
 // Kill sends SIGKILL if the process is running, and waits until it has exited.
