@@ -10,7 +10,7 @@ SUITE = HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) $(GO) test -vet=off
 ##@ Package tests, and the short forms of other suites
 
 test-slow: ## Run the package tests that `make test` skips or shortens
-	tests=$$(.ci/slow-tests) && $(GOTEST) $$tests
+	tests=$$(.ci/slow-tests) && $(GOTEST) -count=1 $$tests
 
 test-suites-quick: build ## Run the short tests of the suites in test/
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GOTEST) -count=1 -short $$($(GO) list ./... | grep -Ev '/(smoke|simulation)$$')

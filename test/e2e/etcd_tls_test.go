@@ -67,7 +67,7 @@ func TestHardeningGuideRejectsInvalidCertificates(t *testing.T) {
 	if out, err := c.etcdctl("get", "foo"); err != nil || out != "foo\nbar\n" {
 		t.Fatalf("the server does not serve after the refusals: %v\n%s", err, out)
 	}
-	out, err := exec.Command("curl", "--silent", "--max-time", "5", "--cacert", ca.CertFile(), "--cert", client.CertFile(), "--key", client.KeyFile(),
+	out, err := exec.Command("curl", "--silent", "--noproxy", "*", "--max-time", "5", "--cacert", ca.CertFile(), "--cert", client.CertFile(), "--key", client.KeyFile(),
 		url+"/v3/kv/range", "-X", "POST", "-d", `{"key":"Zm9v"}`).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), `"value":"YmFy"`) {
 		t.Errorf("the gateway over the guide's curl line: %v\n%s", err, out)
@@ -88,7 +88,7 @@ func TestPeerPortRejectsUntrustedClients(t *testing.T) {
 	// A peer port refuses a stranger's certificate and a client without one.
 	stranger := testca.New(t, "stranger").Issue("stranger")
 	for _, args := range [][]string{{}, {"--cert", stranger.CertFile(), "--key", stranger.KeyFile()}} {
-		all := append([]string{"--silent", "--show-error", "--max-time", "5", "--cacert", c.CA.CertFile(),
+		all := append([]string{"--silent", "--noproxy", "*", "--show-error", "--max-time", "5", "--cacert", c.CA.CertFile(),
 			c.Members[0].URL(clustertest.Peer) + "/version"}, args...)
 		if out, err := exec.Command("curl", all...).CombinedOutput(); err == nil {
 			t.Errorf("curl %v reached the peer port: %s", args, out)

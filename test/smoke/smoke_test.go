@@ -4,6 +4,7 @@ package smoke
 
 import (
 	"fmt"
+	"path/filepath"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
@@ -59,6 +60,7 @@ func TestStandbyServesAllWritesAfterFailover(t *testing.T) {
 	t.Parallel()
 	c := clustertest.Start(t, clustertest.Server, 1)
 	standby := c.NewStandby("standby")
+	standby.DataDir = filepath.Join(testkit.SocketDir(t), "data") // it contains the control socket
 	standby.Start()
 	c.Put("color", "blue")
 	standby.Must("follow", "take-over", "--data-dir", standby.DataDir)

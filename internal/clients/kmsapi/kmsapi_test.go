@@ -17,6 +17,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestSocket(t *testing.T) {
@@ -28,7 +29,7 @@ func TestSocket(t *testing.T) {
 			t.Errorf("%q: %q, %v", endpoint, got, err)
 		}
 	}
-	path := filepath.Join(t.TempDir(), "kms.sock")
+	path := filepath.Join(testkit.SocketDir(t), "kms.sock")
 	if err := os.WriteFile(path, []byte("not a socket"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +76,7 @@ func TestSocket(t *testing.T) {
 // TestSocketDirectory: Listen creates a missing directory, and leaves an existing directory as it is.
 func TestSocketDirectory(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	if err := errors.Join(os.WriteFile(filepath.Join(dir, "file"), nil, 0o600), os.Mkdir(filepath.Join(dir, "own"), 0o700)); err != nil {
 		t.Fatal(err)
 	}

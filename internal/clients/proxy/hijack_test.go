@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 const (
@@ -127,7 +129,7 @@ type engine struct{ net.Listener }
 
 func newEngine(t testing.TB) engine {
 	t.Helper()
-	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
+	l, err := net.Listen("unix", filepath.Join(testkit.SocketDir(t), "s"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -39,7 +39,7 @@ type stand struct {
 func newStand(t *testing.T, service func(net.Conn), allow func(user, method, uri string) bool) *stand {
 	t.Helper()
 	t.Parallel()
-	s, dir := &stand{t: t, ca: testca.New(t, "ca")}, testkit.TempDir(t)
+	s, dir := &stand{t: t, ca: testca.New(t, "ca")}, testkit.SocketDir(t)
 	server := s.ca.Issue("server")
 	registry, log := authn.NewRegistry(), slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	now := func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }

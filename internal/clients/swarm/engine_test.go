@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestUpdateWaitsForTheAuthority: right after `holdfast rotate ca` or `ca init` the endpoint is not ready, and Docker refuses the move.
@@ -29,7 +31,7 @@ func TestUpdateWaitsForTheAuthority(t *testing.T) {
 		{"another refusal", "update out of sequence", 1, 1, time.Hour, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			socket := filepath.Join(t.TempDir(), "s")
+			socket := filepath.Join(testkit.SocketDir(t), "s")
 			l, err := net.Listen("unix", socket)
 			if err != nil {
 				t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestDialVerifies: an outgoing connection believes its CA, for the right host, within dates, for servers, unrevoked.
@@ -307,7 +308,7 @@ func TestPlainSides(t *testing.T) {
 			t.Errorf("nobody can change everything with metrics: %q", w)
 		}
 	}
-	socket, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
+	socket, err := net.Listen("unix", filepath.Join(testkit.SocketDir(t), "s"))
 	if err != nil {
 		t.Fatal(err)
 	}

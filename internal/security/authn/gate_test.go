@@ -94,7 +94,7 @@ func TestCurl(t *testing.T) {
 			"https://" + secure.address: `who: kind=2 role=0 name="me"`,
 			"http://" + plain.address:   `who: kind=1 role=0 name="anonymous"`,
 		} {
-			args := []string{"-sSi", "--max-time", "10", "--cacert", c.TrustedCAFile, "--cert", certFile, "--key", keyFile, url}
+			args := []string{"-sSi", "--noproxy", "*", "--max-time", "10", "--cacert", c.TrustedCAFile, "--cert", certFile, "--key", keyFile, url}
 			if version != "" {
 				args = append(args, version)
 			}
@@ -104,7 +104,7 @@ func TestCurl(t *testing.T) {
 			}
 		}
 	}
-	out, err := exec.CommandContext(t.Context(), curl, "-sSk", "--max-time", "10", "https://"+secure.address).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), curl, "-sSk", "--noproxy", "*", "--max-time", "10", "https://"+secure.address).CombinedOutput()
 	if err == nil {
 		t.Errorf("curl without certificate: %s", out)
 	}
@@ -469,11 +469,7 @@ func TestPlainPeers(t *testing.T) {
 func TestUnixSocket(t *testing.T) {
 	l := newLab(t)
 	a := makeAuthority(t, "CA")
-	dir, err := os.MkdirTemp("", "hf")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testkit.SocketDir(t)
 	path := filepath.Join(dir, "s")
 	plan, err := PlanSockets([]string{"unixs://" + path})
 	if err != nil {

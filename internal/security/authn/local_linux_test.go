@@ -53,9 +53,7 @@ func mustLocal(t *testing.T, err error) {
 
 // sharedDir returns a directory that all users can enter.
 func sharedDir(t *testing.T) string {
-	dir, err := os.MkdirTemp("", "local")
-	mustLocal(t, err)
-	t.Cleanup(func() { os.RemoveAll(dir) })
+	dir := testkit.SocketDir(t)
 	mustLocal(t, os.Chmod(dir, 0o755))
 	return dir
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,6 +18,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/testutil/providertest"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestKMS(t *testing.T) {
@@ -73,11 +73,9 @@ func (s *scriptedPlugin) Decrypt(_ context.Context, r *kmsv2.DecryptRequest) (*k
 
 func listenUnix(t *testing.T) net.Listener {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "provider") // The path of t.TempDir can be too long for a socket.
+	l, err := net.Listen("unix", filepath.Join(testkit.SocketDir(t), "s"))
 	check(t, err)
-	l, err := net.Listen("unix", filepath.Join(dir, "s"))
-	check(t, err)
-	t.Cleanup(func() { l.Close(); os.RemoveAll(dir) })
+	t.Cleanup(func() { l.Close() })
 	return l
 }
 

@@ -46,7 +46,7 @@ func (r *testAgent) admin(t *testing.T, socket, method, path, body string) (int,
 // its services and its lock, and a further server joins.
 func TestBackupAndRestore(t *testing.T) {
 	t.Parallel()
-	socket := filepath.Join(testkit.TempDir(t), "http.sock")
+	socket := filepath.Join(testkit.SocketDir(t), "http.sock")
 	runs := make([]*testAgent, 3)
 	for i, name := range []string{"server1", "server2", "agent1"} {
 		m := inprocess.NewConsul(t, name)

@@ -11,12 +11,13 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestSyslog: records reach the syslog daemon with facility and severity, beside the other outputs; the level may change.
 func TestSyslog(t *testing.T) {
 	t.Parallel()
-	socket := filepath.Join(t.TempDir(), "log")
+	socket := filepath.Join(testkit.SocketDir(t), "log")
 	daemon, err := net.ListenPacket("unixgram", socket)
 	if err != nil {
 		t.Fatal(err)

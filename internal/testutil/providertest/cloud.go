@@ -119,7 +119,7 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // plugins of the account report that they are unhealthy.
 func (c *Cloud) Plugin(t testkit.TB, key string) string {
 	t.Helper()
-	socket := filepath.Join(testkit.TempDir(t), key+".sock")
+	socket := filepath.Join(testkit.SocketDir(t), key+".sock")
 	l, err := net.Listen("unix", socket)
 	testkit.Check(t, err)
 	server := grpc.NewServer()

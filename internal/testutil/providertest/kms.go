@@ -50,7 +50,7 @@ type kmsKey struct {
 // StartKMS starts a plugin with one key.
 func StartKMS(t testkit.TB) *KMS {
 	t.Helper()
-	k := &KMS{t: t, socket: filepath.Join(testkit.TempDir(t), "kms.sock")}
+	k := &KMS{t: t, socket: filepath.Join(testkit.SocketDir(t), "kms.sock")}
 	k.annotations = map[string][]byte{"plugin.example.com": {0, 1, 0xff}}
 	for range 2 {
 		k.other, k.keys = k.keys, &kmsKeys{byID: map[string]kmsKey{}, disabled: map[string]bool{}}

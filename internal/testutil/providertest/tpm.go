@@ -18,7 +18,7 @@ type TPM struct {
 // StartTPM starts the swtpm that $SWTPM names, or the swtpm on the PATH.
 func StartTPM(t testkit.TB) *TPM {
 	t.Helper()
-	p := &TPM{external{t: t, path: program(t, "swtpm", "SWTPM"), dir: testkit.TempDir(t)}}
+	p := &TPM{external{t: t, path: program(t, "swtpm", "SWTPM"), dir: testkit.SocketDir(t)}}
 	p.Start()
 	return p
 }

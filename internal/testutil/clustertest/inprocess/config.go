@@ -31,7 +31,7 @@ func Address(t testing.TB) string {
 
 func newMember(t testing.TB, name string, c *config.Config) *Member {
 	t.Helper()
-	m := &Member{t: t, Config: c, Env: node.System(nil), Dir: testkit.TempDir(t), History: testkit.NewLog(t, name)}
+	m := &Member{t: t, Config: c, Env: node.System(nil), Dir: testkit.SocketDir(t), History: testkit.NewLog(t, name)}
 	c.Name, c.DataDir, c.Raft.Heartbeat = name, filepath.Join(m.Dir, "data"), heartbeat
 	m.Env.FS, m.Env.SegmentBytes = unsyncedFS{m.Env.FS}, segmentBytes
 	m.Env.UserConfigDir, m.Env.ServiceSocket, m.Env.TPM = "", "", ""
