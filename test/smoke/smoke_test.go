@@ -4,7 +4,7 @@ package smoke
 
 import (
 	"fmt"
-	"path/filepath"
+	"strings"
 	"testing"
 
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
@@ -60,7 +60,7 @@ func TestStandbyServesAllWritesAfterFailover(t *testing.T) {
 	t.Parallel()
 	c := clustertest.Start(t, clustertest.Server, 1)
 	standby := c.NewStandby("standby")
-	standby.DataDir = filepath.Join(testkit.SocketDir(t), "data") // it contains the control socket
+	standby.DataDir = standby.Path(strings.Repeat("data", 30)) // too long for the address of its control socket
 	standby.Start()
 	c.Put("color", "blue")
 	standby.Must("follow", "take-over", "--data-dir", standby.DataDir)

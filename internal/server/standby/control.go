@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -53,11 +54,14 @@ func notRunning(dir string) error {
 	return errNoStandby.WithHint("%s is not a standby's data directory. Run this command on the standby's host, with the same --data-dir as `holdfast follow`", dir)
 }
 
-func socketOf(dir string) string { return filepath.Join(dir, datadir.SocketName) }
+// socketOf returns the address of the control socket in dir, which is valid until release is called.
+func socketOf(dir string) (address string, release func(), err error) {
+	address, pinned, err := authn.ShortAddress(filepath.Join(dir, datadir.SocketName))
+	return address, func() { pinned.Close() }, err // pinned is nil for a short path, which Close accepts
+}
 
-// listen opens the control socket.
-func (f *Follower) listen(ctx context.Context) (net.Listener, error) {
-	path := socketOf(f.o.Config.DataDir)
+// listenControl opens the control socket.
+func listenControl(ctx context.Context, path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -78,13 +82,19 @@ func (f *Follower) control(ctx context.Context) (stop func()) {
 		f.log.Error("the standby's control socket is unavailable; stop the standby before you run `holdfast follow take-over`", "error", err)
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	listener, err := f.listen(ctx)
+	var listener net.Listener
+	address, release, err := socketOf(f.o.Config.DataDir)
+	if err == nil {
+		listener, err = listenControl(ctx, address)
+	}
 	if err != nil {
+		release()
 		report(err)
 		return cancel
 	}
 	var serving sync.WaitGroup
 	serving.Go(func() {
+		defer release()
 		if err := f.serve(ctx, listener); err != nil {
 			report(err)
 		}
@@ -193,7 +203,12 @@ func Ask(ctx context.Context, dir, path string, body, into any) error {
 		defer context.AfterFunc(interrupt, func() { time.AfterFunc(interruptWait, func() { giveUp(errNoOutcome) }) })()
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
-		c, err := new(net.Dialer).DialContext(interrupt, "unix", socketOf(dir))
+		address, release, err := socketOf(dir)
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+		c, err := new(net.Dialer).DialContext(interrupt, "unix", address)
 		if unix, ok := c.(*net.UnixConn); ok {
 			context.AfterFunc(interrupt, func() { unix.CloseWrite() })
 		}
