@@ -143,7 +143,9 @@ func (r *runner) execute(ctx context.Context, command, log string) error {
 	// `make verify` has built the binary, and other suites may be running it.
 	cmd := exec.CommandContext(ctx, "sh", "-c", "exec "+command+" --assume-old=build")
 	cmd.Dir, cmd.Stdout, cmd.Stderr = r.root, out, out
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool { return !inherited.MatchString(entry) })
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool {
+		return !inherited.MatchString(entry) || strings.HasPrefix(entry, "GOFLAGS=") // it could contain -skip
+	})
 	cmd.SysProcAttr, cmd.WaitDelay = &syscall.SysProcAttr{Setpgid: true}, stopTime
 	signal := func(s syscall.Signal) error { return syscall.Kill(-cmd.Process.Pid, s) }
 	cmd.Cancel = func() error { return signal(syscall.SIGINT) }
