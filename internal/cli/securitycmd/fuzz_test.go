@@ -3,11 +3,15 @@ package securitycmd
 import (
 	"bytes"
 	"crypto/ed25519"
+	"errors"
+	"io"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/audit"
 )
 
@@ -29,6 +33,7 @@ func FuzzAuditKeys(f *testing.F) {
 	key := strings.Repeat("ab", ed25519.PublicKeySize)
 	f.Add([]byte("# two\n" + key + " 00000000000000aa a\n\n" + strings.ToUpper(key) + "\n"))
 	f.Add([]byte("abc"))
+	f.Add([]byte("\xff\xfea\x00\n\x00")) // UTF-16
 	f.Fuzz(func(t *testing.T, data []byte) {
 		keys, err := readAuditKeys(data)
 		for record, k := range keys {
@@ -41,8 +46,9 @@ func FuzzAuditKeys(f *testing.F) {
 		}
 		proof := audit.Proof{Key: func(string) ed25519.PublicKey { return nil }}
 		n, err := addLines(bytes.NewReader(data), "-", &proof, func(int, error) {})
-		if err != nil || n != bytes.Count(append(data[:len(data):len(data)], '\n'), []byte("\n")) && !bytes.HasSuffix(data, []byte("\n")) && len(data) > 0 {
-			t.Errorf("%d lines, %v", n, err)
+		text, wantErr := io.ReadAll(userfile.TextStream(bytes.NewReader(data)))
+		if want := len(slices.Collect(bytes.Lines(text))); n != want || !errors.Is(err, wantErr) {
+			t.Errorf("addLines(%q) = %d, %v; want %d, %v", data, n, err, want, wantErr)
 		}
 	})
 }

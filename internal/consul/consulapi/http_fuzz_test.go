@@ -106,8 +106,8 @@ func FuzzForms(f *testing.F) {
 					t.Fatal(err)
 				}
 				var back lockDelay
-				if err := back.UnmarshalJSON(again); err != nil || back != d && time.Duration(d) != time.Duration(d).Round(time.Nanosecond) {
-					t.Errorf("%s is the delay %d, %s is %d (%v)", data, d, again, back, err)
+				if err := back.UnmarshalJSON(again); err != nil || back != d {
+					t.Errorf("lock delay %s was written as %s and read back as %d, %v; want %d", data, again, back, err, d)
 				}
 			}
 			e := readExtra(data)
