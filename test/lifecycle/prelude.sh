@@ -55,3 +55,10 @@ corrupt() { printf 'corrupt!' | dd of="$1" bs=1 seek=$(($(stat -c %s "$1") - 24)
 code_id() { on "$1" backup status -o json | grep -oE '"code": ?"[^"]*"'; }
 secret_since() { api "$1" cluster-secret >secret && sed -En 's/.*"since": ?"([^"]*)".*/\1/p' secret; }
 said_revision() { grep -oE '^restored.* revision [0-9]+|"revision": ?[0-9]+' said | head -1 | grep -oE '[0-9]+$'; }
+
+# copy_running FROM TO fails if the member has added or removed a file meanwhile. A copy with the
+# state from before a flush and the log from after it is incomplete, and no member accepts it.
+copy_running() {
+	local before
+	rm -rf "$2" && before=$(ls -R "$1") && cp -r --sparse=always "$1" "$2" && [ "$(ls -R "$1")" = "$before" ]
+}

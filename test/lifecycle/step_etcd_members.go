@@ -117,7 +117,7 @@ func (w *world) kubeadmCopy() {
 	h, copied := w.members[len(w.members)-1], w.newFile("copy")
 	w.pauseWrites()
 	kept := w.acknowledged()
-	w.eventually("eval 'rm -rf %s; cp -r --sparse=always %s %[1]s'", copied, h.data)
+	w.eventually("copy_running %s %s", h.data, copied)
 	w.resumeWrites()
 	w.awaitWrites(2)
 	if w.random.IntN(2) == 0 {
