@@ -16,6 +16,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
@@ -89,15 +90,14 @@ func TestRepairsEverywhere(t *testing.T) {
 	rng, l := newRand(seed(t), 9), newLedger()
 	c := newCluster(t, 3, rng, func(o *config.Config) { o.Seal.ScrubBytesPerSecond = 1 << 30 })
 	check(t, c.startAll())
-	check(t, c.fillTables(l, rng))
 	rounds, start := record.Pick(1, part(1000)), time.Now()
 	limit, done, composed := start.Add(record.Pick(time.Hour, repairTime(t))), 0, 0
 	for ; done < rounds && time.Now().Before(limit); done++ {
-		check(t, c.fill(l, rng))
+		check(t, c.fillTables(l, rng))
 		var damaged []string
-		for _, m := range c.members {
+		for i, m := range c.members {
 			check(t, m.stop())
-			damaged = append(damaged, m.flipTable(t, rng))
+			damaged = append(damaged, m.flipTable(t, rng, i))
 		}
 		check(t, c.startAll())
 		for i, m := range c.members {
@@ -112,15 +112,16 @@ func TestRepairsEverywhere(t *testing.T) {
 	record.Figure(t, "corruption-everywhere", "All %d corrupt states were repaired. No corrupt data was served.", done*len(c.members))
 }
 
-// fillTables writes so much that the rows of a table are in many blocks.
+// fillTables writes so much that the rows of a table are in many blocks. Larger values would go
+// to blob files.
 func (c *cluster) fillTables(l *ledger, rng *rand.Rand) error {
 	cl, err := dial(c.members...)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	for i := range 300 {
-		key, value := fmt.Sprintf("large/%05d", i), bytesOf(rng, 1500)
+	for i := range 800 {
+		key, value := fmt.Sprintf("large/%05d", i), bytesOf(rng, storage.MaxInlineValue*2/5)
 		l.begin(key, value)
 		if _, err := cl.Put(c.t.Context(), key, value); err != nil {
 			return err
@@ -131,7 +132,8 @@ func (c *cluster) fillTables(l *ledger, rng *rand.Rand) error {
 }
 
 // flipTable flips a bit in the rows of the largest table of a member that does not run: not in what says where they are.
-func (m *member) flipTable(t *testing.T, rng *rand.Rand) string {
+// Each part, from 0 to 2, is in other blocks.
+func (m *member) flipTable(t *testing.T, rng *rand.Rand, part int) string {
 	t.Helper()
 	var f file
 	for _, x := range m.stateFiles() {
@@ -141,7 +143,7 @@ func (m *member) flipTable(t *testing.T, rng *rand.Rand) string {
 	}
 	b, err := m.disk.mem.UnsafeGetFileDataBuffer(f.path)
 	check(t, err)
-	b[f.size/10+rng.Int64N(f.size*7/10)] ^= 1 << rng.UintN(8)
+	b[f.size*int64(4+5*part)/20+rng.Int64N(f.size/10)] ^= 1 << rng.UintN(8)
 	return f.path
 }
 
