@@ -188,19 +188,29 @@ func (p *program) checkTests(l *listed) (err error) {
 	if len(l.XTestGoFiles) == 0 {
 		return nil
 	}
-	l.external, err = p.check(l.ImportPath+"_test", l.externalTestFiles, withTested{p, l})
+	l.external, err = p.check(l.ImportPath+"_test", l.externalTestFiles, withTested{p, map[string]*types.Package{l.ImportPath: l.tested}})
 	return err
 }
 
 // withTested lets a test package import the package that it tests together with that one's own tests.
 type withTested struct {
 	*program
-	under *listed
+	variants map[string]*types.Package
 }
 
+// Import implements types.Importer. As in the go command, the packages between a test and the
+// package under test, such as the harness, get a variant of their own.
 func (w withTested) Import(path string) (*types.Package, error) {
-	if path == w.under.ImportPath {
-		return w.under.tested, nil
+	if variant := w.variants[path]; variant != nil {
+		return variant, nil
 	}
-	return w.program.Import(path)
+	pkg, err := w.program.Import(path)
+	if err == nil && w.pkgs[path] != nil && slices.ContainsFunc(pkg.Imports(), func(plain *types.Package) bool {
+		variant, _ := w.Import(plain.Path()) // Check reports an error
+		return variant != plain
+	}) {
+		pkg, err = (&types.Config{Importer: w, IgnoreFuncBodies: true}).Check(path, w.fset, w.pkgs[path].files, nil)
+	}
+	w.variants[path] = pkg
+	return pkg, err
 }
