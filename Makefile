@@ -58,11 +58,11 @@ test: build ## Run the package tests and a short test of each mode
 # longest come first. Requires gcc, curl, openssl, swtpm and what test-console requires.
 INTEGRATION := test-simulate-quick test-console test-suites-quick test-slow test-conformance-quick \
 	test-lifecycle-quick test-race-quick test-conformance-consul-quick test-tools
-test-integration: ## Run the other tests of CI
-	$(MAKE) --no-print-directory --keep-going --output-sync --jobs=$(or $(JOBS),3) $(INTEGRATION)
+test-integration: build ## Run the other tests of CI
+	$(MAKE) --no-print-directory --assume-old=build --keep-going --output-sync --jobs=$(or $(JOBS),3) $(INTEGRATION)
 
 # See docs/development/verify.md.
-verify: $(if $(LIST),,build) ## Run every other suite (hours); takes ONLY, MINUTES and LIST=1
+verify: $(if $(filter 1,$(LIST)),,build) ## Run every other suite (hours); takes ONLY, MINUTES and LIST=1
 	@$(GO) -C test build -o ../bin/verify ./verify
 	@bin/verify -only='$(ONLY)' -minutes='$(or $(MINUTES),0)' -jobs='$(or $(JOBS),1)' -short=$(or $(SHORT),0) -list=$(or $(LIST),0)
 

@@ -44,6 +44,9 @@ func main() {
 	flag.BoolVar(&o.short, "short", false, "shorten the longest suites (SHORT=1)")
 	flag.BoolVar(&o.list, "list", false, "list the suites and what they lack, and run nothing (LIST=1)")
 	page := flag.Bool("page", false, "only rewrite the reliability page from the result file")
+	flag.Usage = func() {
+		fmt.Fprintln(os.Stderr, "usage: make verify [ONLY=NAME,...] [MINUTES=NUMBER] [JOBS=NUMBER] [SHORT=1] [LIST=1]")
+	}
 	flag.Parse()
 	o.limit = time.Duration(*minutes) * time.Minute
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -112,7 +115,7 @@ func (r *runner) summarize(selected []suite) error {
 	}
 	fmt.Fprintf(r.out, "\n%d passed, %d failed, %d skipped, %d not run. The results are in %s.\n", counts[passed], counts[failed], counts[skipped], counts[notRun], resultFile)
 	if left := len(selected) - counts[passed]; left > 0 && !r.list {
-		return fmt.Errorf("%d of %d suites have not passed; the same command continues with them, and the logs are in %s", left, len(selected), logDir)
+		return fmt.Errorf("%d of %d suites have not passed; the next run continues with them, and the logs are in %s", left, len(selected), logDir)
 	}
 	return nil
 }

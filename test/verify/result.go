@@ -100,7 +100,7 @@ func load(root string) (map[string]result, error) {
 		err = json.Unmarshal(data, &list)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("reading %s: %w; restore it with `git checkout`, or delete it", resultFile, err)
+		return nil, fmt.Errorf("reading %s: %w; restore it with `git checkout HEAD -- %[1]s`", resultFile, err)
 	}
 	results := map[string]result{}
 	for _, r := range list {

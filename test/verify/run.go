@@ -75,7 +75,7 @@ func (r *runner) runAll(ctx context.Context, selected []suite) error {
 		slots <- struct{}{}
 		running.Go(func() {
 			defer func() { <-slots }()
-			errs[i] = r.run(ctx, s, r.estimate(s, results[s.name]))
+			errs[i] = r.run(ctx, s, results[s.name])
 		})
 		if s.alone {
 			running.Wait()
@@ -86,16 +86,20 @@ func (r *runner) runAll(ctx context.Context, selected []suite) error {
 }
 
 // run records the result of a suite, unless it is interrupted or there is no time for it.
-func (r *runner) run(ctx context.Context, s suite, estimate time.Duration) error {
+func (r *runner) run(ctx context.Context, s suite, last result) error {
+	estimate := r.estimate(s, last)
 	res := result{Suite: s.name, Command: s.command(r.short), Shortened: r.short && s.short != "", source: r.source, Started: time.Now().UTC(), Cores: runtime.NumCPU()}
 	deadline, limited := ctx.Deadline()
 	switch missing := s.missing(); {
 	case ctx.Err() != nil:
 		return nil
+	case len(missing) > 0 && last.Summary != "": // keep the result of a machine that could run it
+		r.printf("%s %s", s.name, describe(missing))
+		return nil
 	case len(missing) > 0:
 		res.Outcome, res.Reason = skipped, describe(missing)
 	case limited && time.Until(deadline) < estimate:
-		r.printf("%s takes about %s, which MINUTES does not leave", s.name, estimate)
+		r.printf("%s was not started: it takes about %s; run it with a larger MINUTES", s.name, estimate)
 		return nil
 	default:
 		if err := r.checkSource(); err != nil {

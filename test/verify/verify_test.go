@@ -122,6 +122,17 @@ func TestFailureThatChangesTheSourceIsRecordedAndEndsTheRun(t *testing.T) {
 	}
 }
 
+func TestMissingProgramKeepsAnEarlierResultButFailsTheRun(t *testing.T) {
+	o := sampleRepository(t, "good")
+	testkit.Check(t, verify(t.Context(), o, sampleSuites))
+	before := read(t, o.root, resultFile)
+	testkit.Check(t, os.WriteFile(filepath.Join(o.root, "new.go"), nil, 0o600))
+	failure := verify(t.Context(), o, []suite{{name: "good", needs: "no-such-program"}})
+	if after := read(t, o.root, resultFile); failure == nil || after != before {
+		t.Errorf("got the error %v and the results %s, want an error and %s", failure, after, before)
+	}
+}
+
 func TestInterruptedSuiteHasNoResult(t *testing.T) {
 	o := sampleRepository(t, "endless")
 	ctx, interrupt := context.WithCancel(t.Context())
