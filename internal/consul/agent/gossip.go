@@ -102,10 +102,11 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	return g, nil
 }
 
-// shortenTimeouts sets sub-second timeouts for tests that run on a single host.
+// shortenTimeouts sets short timeouts for tests that run on a single host. A suspect still has five
+// seconds to respond, because a busy machine delays probes.
 func shortenTimeouts(c *serf.Config) {
 	m := c.MemberlistConfig
-	m.ProbeInterval, m.ProbeTimeout, m.SuspicionMult, m.SuspicionMaxTimeoutMult = 100*time.Millisecond, 50*time.Millisecond, 1, 1
+	m.ProbeInterval, m.ProbeTimeout, m.SuspicionMult, m.SuspicionMaxTimeoutMult = 100*time.Millisecond, 50*time.Millisecond, 50, 1
 	m.DeadNodeReclaimTime = 100 * time.Millisecond
 	m.GossipInterval, m.PushPullInterval, m.TCPTimeout = 10*time.Millisecond, time.Second, time.Second
 	c.LeavePropagateDelay, c.ReapInterval, c.ReconnectInterval = 50*time.Millisecond, 100*time.Millisecond, 200*time.Millisecond

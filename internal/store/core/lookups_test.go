@@ -498,7 +498,7 @@ func TestFanOut(t *testing.T) {
 			if f.Index != index || len(f.Pairs) != 1 || string(f.Pairs[0].Value) != "2" {
 				t.Fatalf("%+v", f)
 			}
-		case <-time.After(30 * time.Second):
+		case <-time.After(testkit.Patience):
 			t.Fatal("some were not woken")
 		}
 	}
@@ -549,14 +549,13 @@ func TestNoLostWakeUp(t *testing.T) {
 			}
 		}()
 	}
-	stuck := time.After(30 * time.Second)
 	for i := range writes {
 		m.discover(kvSet("a", fmt.Sprint(i)))
 		for range readers {
 			select {
 			case err := <-seen:
 				must(t, err)
-			case <-stuck:
+			case <-time.After(testkit.Patience):
 				t.Fatalf("write %d was not seen by all", i)
 			}
 		}

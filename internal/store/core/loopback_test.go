@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/internal/store/watch"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // loopback is a log of one member. Wake applies the waiting requests at once, in the caller's goroutine, unless hold or keep is set.
@@ -393,8 +394,8 @@ func later(t testing.TB, f func() error) func() error {
 		select {
 		case err := <-done:
 			return err
-		case <-time.After(30 * time.Second):
-			return errors.New("still waiting after 30 s")
+		case <-time.After(testkit.Patience):
+			return errors.New("the call is still blocked")
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"runtime/debug"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -77,12 +78,13 @@ func TestArriving(t *testing.T) {
 func TestAppendInParts(t *testing.T) {
 	for broken := 1; ; broken++ {
 		mem := vfs.NewCrashableMem()
-		writes, armed := 0, false
+		var writes atomic.Int64 // the log prepares its next segment in the background
+		var armed atomic.Bool
 		disk := errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if !armed || op.Kind != errorfs.OpFileWriteAt && op.Kind != errorfs.OpFileWrite {
+			if !armed.Load() || op.Kind != errorfs.OpFileWriteAt && op.Kind != errorfs.OpFileWrite {
 				return nil
 			}
-			if writes++; writes == broken {
+			if writes.Add(1) == int64(broken) {
 				return errors.New("the power is gone")
 			}
 			return nil
@@ -90,9 +92,9 @@ func TestAppendInParts(t *testing.T) {
 		s := newTestStore(t, disk)
 		s.log.limits.frame = 1 << 10
 		entries := entriesFrom(2, 1, 400, 400, 700, 20, 20, 20, 1500, 9)
-		armed = true
+		armed.Store(true)
 		failed := s.log.append(&hardState{term: 1, vote: 1, commit: 9}, entries)
-		armed = false
+		armed.Store(false)
 		if failed == nil {
 			if err := s.log.sync(); err != nil {
 				t.Fatal(err)
