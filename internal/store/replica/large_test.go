@@ -81,7 +81,7 @@ func TestAppendInParts(t *testing.T) {
 		var writes atomic.Int64 // the log prepares its next segment in the background
 		var armed atomic.Bool
 		disk := errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if !armed.Load() || op.Kind != errorfs.OpFileWriteAt && op.Kind != errorfs.OpFileWrite {
+			if !armed.Load() || strings.HasSuffix(op.Path, "next.zero") || op.Kind != errorfs.OpFileWriteAt && op.Kind != errorfs.OpFileWrite {
 				return nil
 			}
 			if writes.Add(1) == int64(broken) {
