@@ -150,6 +150,18 @@ func (d *disk) files(mem *vfs.MemFS, dir string) []file {
 	return files
 }
 
+// written is like files, but adds the reserved segments of this run, which the member may already
+// have trimmed from its log.
+func (d *disk) written(dir string) []file {
+	files := d.files(d.mem, dir)
+	for path := range d.reserved.Range {
+		if d.classOf(path.(string)) == reservedSegment {
+			files = append(files, file{path: path.(string), class: reservedSegment, used: 1}) // at least its header
+		}
+	}
+	return files
+}
+
 // survivable are the failed operations after which a member may go on, because nothing that was promised rests on them.
 func survivable(o *op) bool {
 	switch o.kind {
@@ -330,7 +342,7 @@ func TestIOErrors(t *testing.T) {
 		check(t, lifetime(cl, l.writer(s)))
 		cl.Close()
 		check(t, m.stop())
-		wantLargeValueFiles(t, m.disk.files(m.disk.mem, m.config.DataDir))
+		wantLargeValueFiles(t, m.disk.written(m.config.DataDir))
 		length := life.seen.Load()
 		next := m.disk.mem
 		queue := make(chan int64)

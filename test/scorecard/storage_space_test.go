@@ -166,7 +166,7 @@ func TestDiskFullAnywhere(t *testing.T) {
 	check(t, lifetime(cl, probe.writer(s)))
 	cl.Close()
 	check(t, m.stop())
-	wantLargeValueFiles(t, m.disk.files(m.disk.mem, m.config.DataDir))
+	wantLargeValueFiles(t, m.disk.written(m.config.DataDir))
 	length := count.seen.Load()
 	var y spaceTally
 	queue, step := make(chan *full), progress(t, int(2*length))
