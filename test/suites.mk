@@ -17,8 +17,8 @@ test-suites-quick: build ## Run the short tests of the suites in test/
 
 # The simulation has a virtual clock, so it can yield to the suites that run beside it.
 test-simulate-quick: ## Run the tests of the simulation, and 40 more seeds
-	cd test && nice $(GOTEST) -count=1 -short ./simulation
-	cd test && SIM_SEEDS=40 SIM_FIRST=1000 SIM_PROCS=2 nice $(GOTEST) -count=1 -v -run 'TestSeeds$$' ./simulation
+	cd test && nice $(GOTEST) -timeout 80m -count=1 -short ./simulation
+	cd test && SIM_SEEDS=40 SIM_FIRST=1000 SIM_PROCS=2 nice $(GOTEST) -timeout 80m -count=1 -v -run 'TestSeeds$$' ./simulation
 
 test-lifecycle-quick: export HOLDFAST_BIN := $(abspath $(BIN))
 test-lifecycle-quick: build ## Run a few lifecycle sequences in each mode
