@@ -185,7 +185,7 @@ func TestCorrectConsul(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(1000) {
 		h := History{Consul: generateConsul(seed, 40+int(seed%400))}
-		if r := Check(h, Options{Timeout: 20 * time.Second, WakeAllowance: 100 * time.Millisecond}); !r.OK() {
+		if r := Check(h, Options{WakeAllowance: 100 * time.Millisecond}); !r.OK() {
 			t.Fatalf("seed %d:\n%s", seed, r)
 		}
 	}

@@ -25,13 +25,17 @@ func TestCorrectHistories(t *testing.T) {
 			s.unknown = []float64{0.01, 0.05, 0.2}[rnd.IntN(3)]
 		}
 		h := generate(seed, s)
-		r := Check(h, Options{SettledAt: h.End, ExpiryAllowance: time.Second, Timeout: 500 * time.Millisecond})
+		o, decidable := Options{SettledAt: h.End, ExpiryAllowance: time.Second}, s.whole && !canceled(h.Watches[0])
+		if !decidable {
+			o.Timeout = 500 * time.Millisecond
+		}
+		r := Check(h, o)
 		if len(r.Violations) > 0 {
 			t.Fatalf("seed %d, %+v:\n%s", seed, s, r)
 		}
 		if len(r.Undecided) > 0 {
 			undecided++
-			if s.whole && !canceled(h.Watches[0]) {
+			if decidable {
 				t.Fatalf("seed %d, %+v: undecided, although everything was watched: %s", seed, s, r)
 			}
 		}

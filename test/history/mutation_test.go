@@ -222,7 +222,7 @@ func BenchmarkCheck(b *testing.B) {
 	h := generate(1, shape{clients: 10, steps: 11000, keys: 20, watches: 10, whole: true, unknown: 0.02, leases: true, step: 1 + 10*ms, calm: true})
 	b.ReportMetric(float64(len(h.Operations)), "operations")
 	for b.Loop() {
-		if r := Check(h, Options{Timeout: 10 * time.Second}); !r.OK() {
+		if r := Check(h, Options{}); !r.OK() {
 			b.Fatal(r)
 		}
 	}
@@ -233,7 +233,7 @@ func BenchmarkCheckLarge(b *testing.B) {
 	h := generate(1, shape{clients: 100, steps: 370000, keys: 20, watches: 10, whole: true, unknown: 0.01, step: 1 + ms, calm: true})
 	b.ReportMetric(float64(len(h.Operations)), "operations")
 	for b.Loop() {
-		if r := Check(h, Options{Timeout: 10 * time.Second}); !r.OK() {
+		if r := Check(h, Options{}); !r.OK() {
 			b.Fatal(r)
 		}
 	}
