@@ -93,7 +93,9 @@ func (s *Start) open() (*state.Machine, error) {
 		return m, err // if no other state is available, replica.New reports the error with a hint
 	}
 	e, at := m.Engine(), m.Applied()
-	return nil, errors.Join(errOlder.WithHint("the state ends at entry %d", at), m.Close(), e.Close())
+	err = errOlder.WithHint("the state ends at entry %d, which can result from copying the data directory of a running member. "+
+		"If no other member has the data, restore a backup or a snapshot (docs/cluster/backup.md)", at)
+	return nil, errors.Join(err, m.Close(), e.Close())
 }
 
 // replaceable reports whether err indicates a corrupt state that another member may be able to
