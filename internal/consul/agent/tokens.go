@@ -2,6 +2,7 @@ package agent
 
 import (
 	"cmp"
+	"crypto/subtle"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -17,6 +18,8 @@ type Requester interface {
 	// MayWrite returns an error unless the client may change the service or node with the given
 	// name. The agent calls MayWrite while it holds its lock, so MayWrite must not block.
 	MayWrite(space policy.Space, name string) error
+	// Unverified reports whether MayWrite allows everything only because no server has responded.
+	Unverified() bool
 }
 
 // configuration is the Requester of the definitions in configuration files.
@@ -24,19 +27,41 @@ type configuration struct{}
 
 func (configuration) Token() string                       { return "" }
 func (configuration) MayWrite(policy.Space, string) error { return nil }
+func (configuration) Unverified() bool                    { return false }
+
+var errUnverified = &Error{
+	Kind: fault.Unavailable, Text: "no server is available to authorize the change",
+	Hint: "retry when this agent has reached a server, or use the token that the service or check was registered with",
+}
+
+// lend checks that the agent may write a change of by with the credential c. The servers decide on
+// the change of an unverified client only if they receive it with that client's own token.
+func (a *Agent) lend(by Requester, c credential) error {
+	if !by.Unverified() {
+		return nil
+	}
+	if !c.token && a.o.Tokens.Privileged() || c.secret != "" && !sameSecret(c, a.credentialOf(by.Token(), false, false)) {
+		return errUnverified
+	}
+	return nil
+}
+
+func sameSecret(a, b credential) bool {
+	return subtle.ConstantTimeCompare([]byte(a.secret), []byte(b.secret)) == 1
+}
 
 // permitServiceLocked checks that by may change the service with the given ID, if it exists. The
 // catalog ignores the case of IDs, so the check covers every spelling. It also covers the IDs that
 // Holdfast manages, because the agent deregisters with its own identity.
 func (a *Agent) permitServiceLocked(by Requester, id string) error {
 	if strings.EqualFold(id, ConsulService) {
-		if err := by.MayWrite(policy.Service, ConsulService); err != nil {
+		if err := cmp.Or(by.MayWrite(policy.Service, ConsulService), a.lend(by, credential{})); err != nil {
 			return err
 		}
 	}
-	for other, s := range a.mu.services {
+	for other := range a.mu.services {
 		if strings.EqualFold(other, id) {
-			if err := by.MayWrite(policy.Service, s.s.Name); err != nil {
+			if err := a.permitOwnerLocked(by, other); err != nil {
 				return err
 			}
 		}
@@ -47,7 +72,7 @@ func (a *Agent) permitServiceLocked(by Requester, id string) error {
 // permitCheckLocked is like permitServiceLocked, but for a check.
 func (a *Agent) permitCheckLocked(by Requester, id string) error {
 	if strings.EqualFold(id, SerfHealth) || strings.EqualFold(id, NodeMaintenanceID) {
-		if err := a.permitOwnerLocked(by, ""); err != nil {
+		if err := cmp.Or(a.permitOwnerLocked(by, ""), a.lend(by, credential{})); err != nil {
 			return err
 		}
 	}
@@ -58,7 +83,7 @@ func (a *Agent) permitCheckLocked(by Requester, id string) error {
 	}
 	for other, c := range a.mu.checks {
 		if strings.EqualFold(other, id) {
-			if err := a.permitOwnerLocked(by, c.c.ServiceID); err != nil {
+			if err := cmp.Or(a.permitOwnerLocked(by, c.c.ServiceID), a.lend(by, a.checkCredential(c))); err != nil {
 				return err
 			}
 		}
@@ -70,7 +95,7 @@ func (a *Agent) permitCheckLocked(by Requester, id string) error {
 // serviceID is empty.
 func (a *Agent) permitOwnerLocked(by Requester, serviceID string) error {
 	if s := a.mu.services[serviceID]; s != nil {
-		return by.MayWrite(policy.Service, s.s.Name)
+		return cmp.Or(by.MayWrite(policy.Service, s.s.Name), a.lend(by, a.credentialOf(s.def.Token, s.local, false)))
 	}
 	return by.MayWrite(policy.Node, a.o.Node.Name)
 }

@@ -15,6 +15,8 @@ type webOnly struct{}
 
 func (webOnly) Token() string { return "" }
 
+func (webOnly) Unverified() bool { return false }
+
 func (webOnly) MayWrite(space policy.Space, name string) error {
 	if space != policy.Service || name != "web" {
 		return errNotWeb

@@ -42,6 +42,8 @@ type ClientOptions struct {
 	Plain bool
 	// ACLs is true if this agent's configuration enables ACLs.
 	ACLs bool
+	// Enforced returns the ACL mode that this agent enforces. It is nil unless the agent is a server.
+	Enforced func() policy.ACLMode
 	// AgentToken returns the ACL token for calls that the agent makes as the system. It may be nil.
 	AgentToken func() string
 	// Trusts returns the key digests of the member issuers that this agent trusts. It is nil unless

@@ -306,7 +306,9 @@ func (r *Resolver) down(key tokenKey, who policy.Principal) (core.Caller, error)
 		case id != nil && (id.mode == policy.ACLDeny || !denies):
 			return r.caller(who, id)
 		case who.ACL() == policy.ACLAllow && !denies && !access.IsSubjectSecret(who.Secret()):
-			return r.caller(who, &identity{})
+			caller, err := r.caller(who, &identity{})
+			caller.Assumed = !r.Informed()
+			return caller, err
 		}
 	}
 	return core.Caller{}, ErrTokenUnresolved

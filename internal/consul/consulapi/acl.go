@@ -96,7 +96,8 @@ func (c *call) agentToken() error {
 // sync such a definition with its own permissions.
 func (c *call) refuseToken(what, token string) error {
 	if token != "" && c.api.o.Tokens.Enrolled() && !access.IsSubjectSecret(token) {
-		return errNoSubjectToken
+		return refuse(http.StatusForbidden, "Permission denied: the token in the %s definition is not the token of a subject. "+
+			"Remove it, or use a token from `holdfast access add NAME --service SERVICE --consul-token`", what)
 	}
 	if token != "" && !c.api.o.Tokens.Used() {
 		return refuse(http.StatusBadRequest, "Invalid %s: a token in the definition is not supported: ACLs are disabled", what)

@@ -206,9 +206,14 @@ func (a *Agent) binder() listeners.Binder {
 // openRPC creates the RPC client for calls to servers. On a server, openRPC also opens the RPC and
 // replication port.
 func (a *Agent) openRPC(ctx context.Context) (err error) {
-	a.client = agentapi.NewClient(agentapi.ClientOptions{
-		Servers: a.otherServers, Dial: a.dialRPC, Trusts: a.enrollment.trusts(), ACLs: a.acl.tokens.Enabled(), AgentToken: a.agentToken, Plain: !a.requiresTLS(), Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
-	})
+	o := agentapi.ClientOptions{
+		Servers: a.otherServers, Dial: a.dialRPC, Trusts: a.enrollment.trusts(), Plain: !a.requiresTLS(),
+		ACLs: a.acl.tokens.Enabled(), AgentToken: a.agentToken, Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
+	}
+	if a.config.Consul.Server {
+		o.Enforced = func() policy.ACLMode { return a.enforcedPolicy().Mode }
+	}
+	a.client = agentapi.NewClient(o)
 	a.acl.resolver = agentapi.NewResolver(agentapi.ResolverOptions{
 		Client: a.client, DownPolicy: a.downPolicy(), Unconfigured: !a.config.Consul.ACL.Enabled,
 		Last: a.acl.learned.Load().Mode, Learned: a.learnMode,

@@ -57,6 +57,9 @@ func askAny[T any](ctx context.Context, a *Agent, write bool, call func(clusterD
 		}
 	}
 	result, err = call(a.client)
+	if n := a.voter(); n != nil && errors.Is(err, agentapi.ErrNotMember) { // no other server began the call
+		return askMember(ctx, a, n, write, call)
+	}
 	if errors.Is(err, agentapi.ErrNotMember) || server && errors.Is(err, agentapi.ErrNoServers) {
 		err = core.ErrNoLeader
 	}

@@ -15,6 +15,43 @@ func (r *testAgent) awaitStatus(t *testing.T, request string, status int) {
 	testkit.Until(t, request+" changes its status", func() bool { return r.as(t, "", request).status == status })
 }
 
+// refusesUntil checks that requests without a token fail until done returns true.
+func (r *testAgent) refusesUntil(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	testkit.Until(t, what, func() bool {
+		for _, request := range []string{"PUT kv/a 2", "PUT event/fire/x", "GET operator/raft/configuration", "GET agent/self"} {
+			if got := r.as(t, "", request); got.status == 200 {
+				t.Fatalf("%s succeeded without a token before %s", request, what)
+			}
+		}
+		return done()
+	})
+}
+
+func TestClientLendsNothingBeforeItReachesAServer(t *testing.T) {
+	t.Parallel()
+	server := aclAgent(t, "server", nil, true)
+	client := aclAgent(t, "client", server, false)
+	client.Config.Consul.ACL = config.ConsulACL{Tokens: map[string]string{"agent": rootToken}}
+	client.Launch()
+	client.want(t, rootToken, `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200, "")
+	client.want(t, rootToken, `PUT agent/check/register {"Name":"disk","TTL":"1h","Status":"passing"}`, 200, "")
+	client.want(t, rootToken, "PUT agent/check/pass/service:db", 200, "")
+	client.want(t, "", `PUT agent/service/register {"Name":"intruder"}`, 200, "")
+	for _, request := range []string{
+		"PUT agent/service/deregister/db", "PUT agent/check/fail/service:db", "PUT agent/check/deregister/disk",
+		"PUT agent/service/maintenance/db?enable=true", `PUT agent/service/register {"ID":"DB","Name":"other"}`,
+		`PUT agent/check/register {"Name":"x","ServiceID":"db","TTL":"1h"}`,
+	} {
+		client.want(t, "", request, 500, "no server is available to authorize")
+		client.want(t, "another", request, 500, "no server is available to authorize")
+	}
+	server.Start()
+	server.await(t, "GET health/service/db?passing", "service:db")
+	client.AwaitLog("the catalog refused a change")
+	server.want(t, rootToken, "GET catalog/services", 200, "!intruder")
+}
+
 func TestClientWithOnlyTokensLendsNothing(t *testing.T) {
 	t.Parallel()
 	server := aclAgent(t, "server", nil, true)
@@ -115,7 +152,8 @@ func TestServerWithoutACLBlockKeepsAnUnrecordedPolicy(t *testing.T) {
 	first.Start()
 	second := aclAgent(t, "second", first, true)
 	second.Config.Consul.ACL = enabled
-	second.Start()
+	second.Launch() // until it votes, it can forward requests only to the server without ACLs
+	second.refusesUntil(t, "the second server decides", func() bool { return second.as(t, "", "PUT kv/a 1").status == 403 })
 	first.AwaitLog("but ACLs are enabled on second")
 
 	third := aclAgent(t, "third", first, true)
@@ -124,10 +162,8 @@ func TestServerWithoutACLBlockKeepsAnUnrecordedPolicy(t *testing.T) {
 	third.awaitStatus(t, "PUT kv/a 1", 403)
 	third.Stop()
 	third.Config.Consul.ACL = config.ConsulACL{}
-	third.Start()
-	third.AwaitLog("but enforces the cluster's policy")
-	// Until its member is ready, it forwards requests, possibly to the server that has no ACLs.
-	third.AwaitLog("differ from the cluster's ACL policy")
+	third.Launch()
+	third.refusesUntil(t, "the third server reports the mismatch", func() bool { return third.Log.Contains("differ from the cluster's ACL policy") })
 	third.want(t, "", "PUT kv/a 1", 403, "")
 
 	second.Stop()

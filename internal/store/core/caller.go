@@ -20,6 +20,9 @@ type Caller struct {
 	View policy.View
 	// Leaderless reports that the member knew no leader, so the permissions may be outdated.
 	Leaderless bool
+	// Assumed reports that an agent assumed these permissions, because no server has told it yet
+	// whether the cluster has ACLs.
+	Assumed bool
 }
 
 // Decide calls policy.Decide.
