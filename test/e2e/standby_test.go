@@ -41,7 +41,7 @@ func TestScorecardFailoverLosesNoWrite(t *testing.T) {
 	}
 	slices.Sort(pauses)
 	p50, most := pauses[len(pauses)/2], pauses[len(pauses)-1]
-	record.Figure(t, "failover", "No write was lost in %d failovers. Writes were unavailable for %.1f s (p50; maximum %.1f s).", len(pauses), p50, most)
+	record.Figure(t, "failover", "No write was lost in %s. Writes were unavailable for %.1f s (p50; maximum %.1f s).", record.Count(len(pauses), "failover"), p50, most)
 }
 
 // takeOver returns how long nobody could write.

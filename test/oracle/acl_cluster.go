@@ -63,10 +63,25 @@ func (r *aclRunner) startCluster(t testkit.TB) {
 			if r.world.name == tokensOnly {
 				h.Config["acl"] = object{"tokens": object{"agent": managerSecret}}
 			}
-			h.Start()
+			startClient(t, h)
 		}
 		h.Eventually(name+" serves ACL requests and is in the catalog", func() error { return r.ready(h) })
 	}
+}
+
+// startClient starts a client agent. Consul 1.7.3 can panic at startup, if its ACL monitor runs
+// before its list of servers exists, and is then started again.
+func startClient(t testkit.TB, h *clustertest.Host) {
+	h.Launch()
+	testkit.Eventually(t, h.Name+" reads the catalog", func() error {
+		if !h.Running() {
+			if !h.Log.Contains("(*Client).monitorACLMode") {
+				return testkit.Permanent(fmt.Errorf("%s has exited", h))
+			}
+			h.Launch()
+		}
+		return h.Call(clustertest.ConsulHTTP, "GET /v1/catalog/nodes", nil, nil)
+	})
 }
 
 func (r *aclRunner) ready(h *clustertest.Host) error {

@@ -194,6 +194,7 @@ func filesBelow(mem *vfs.MemFS, dir string) (out []file) {
 // live has the member live three lives and returns what its disk holds: after an end in order, and after a power cut.
 func live(t *testing.T, m *member, seed uint64, kek seal.KEK) []*original {
 	t.Helper()
+	m.config.Raft.CatchUpEntries = 64 // more than one run writes, so that its reserved segment is not trimmed
 	l := newLedger()
 	var out []*original
 	var last *disk // of the latest run

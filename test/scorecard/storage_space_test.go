@@ -238,7 +238,7 @@ func TestReserve(t *testing.T) {
 		}
 		cl.Close()
 		c.verify(l, rounds)
-		record.Figure(t, "full-disk", "In %d rounds on a %d-member cluster, writes were rejected within %.1f s and resumed within %.1f s.", rounds, size, raise.Seconds(), resume.Seconds())
+		record.Figure(t, "full-disk", "In %s on a %d-member cluster, writes were rejected within %.2f s and resumed within %.1f s.", record.Count(rounds, "round"), size, raise.Seconds(), resume.Seconds())
 		for _, m := range c.members {
 			m.drop()
 		}

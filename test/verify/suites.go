@@ -92,7 +92,7 @@ var suites = []suite{
 	{name: "lab", minutes: 12, short: "LAB='-for 5m -seed 41227'", needs: "root fuse ip", alone: true, summary: `\d+ members, seed .*`},
 	{name: "robustness", minutes: 30, short: "RUNS=1", alone: true, summary: `^scenarios passed: .*`},
 	{name: "scorecard-load", minutes: 75, short: "SCORECARD=short", needs: "root fuse", alone: true},
-	{name: "revocation", minutes: 8, needs: "openssl", alone: true},
+	{name: "revocation", minutes: 8, short: "REVOKED=10000", needs: "openssl", alone: true},
 	{name: "signing", minutes: 1, alone: true},
 	{name: "scale", minutes: 5, alone: true},
 	{name: "growth", minutes: 40, short: "KEYS=100000", alone: true},

@@ -36,3 +36,11 @@ func Target(t Logger, scenario string, met bool, format string, args ...any) {
 	}
 	Figure(t, scenario, format, args...)
 }
+
+// Count returns n followed by noun, in the plural unless n is 1.
+func Count(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprint(n, " ", noun)
+}
