@@ -116,7 +116,7 @@ test-upgrade: build ## Upgrade and downgrade clusters ROUNDS times (default 10)
 
 # Builds etcd 3.5 to 3.7 from their Go modules into RELEASES. Requires etcd and etcdctl 3.4 in ETCD34
 # (default /usr/bin), PostgreSQL, and Patroni 4.0.6 or later. ONLY=InPlace/3.5.16 selects tests.
-test-migration: RELEASES ?= bin/etcd-releases
+RELEASES ?= bin/etcd-releases
 test-migration: $(if $(HOLDFAST_BIN),,build) ## Migrate from five etcd releases and roll back
 	GO=$(GO) test/compat/etcd-releases/build $(RELEASES)
 	cd test && HOLDFAST_ETCD_RELEASES=$(abspath $(RELEASES)) $(SUITE) -parallel 4 -timeout 60m -run '^Test(Migration|KubeadmRestore)$(ONLY)' ./e2e

@@ -28,7 +28,7 @@ var requirements = []requirement{
 	{name: "dig", debian: "dnsutils"},
 	{name: "dockerd", debian: "docker.io"},
 	{name: "easy-rsa", probe: "test -d /usr/share/easy-rsa", debian: "easy-rsa"},
-	{name: "etcd-3.4", probe: `"${ETCD34:-/usr/bin}/etcd" --version | grep 'Version: 3.4'`, advice: "Put etcd and etcdctl 3.4 in /usr/bin or in the directory ETCD34. Debian 12 has them."},
+	{name: "etcd-3.4", probe: `"${ETCD34:-/usr/bin}/etcd" --version | grep 'Version: 3.4' && test -x "${ETCD34:-/usr/bin}/etcdctl"`, advice: "Put etcd and etcdctl 3.4 in /usr/bin or in the directory ETCD34. Debian 12 has them."},
 	{name: "gcc", debian: "gcc"},
 	{name: "ip", debian: "iproute2"},
 	{name: "jq", debian: "jq"},
