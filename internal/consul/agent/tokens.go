@@ -2,7 +2,6 @@ package agent
 
 import (
 	"cmp"
-	"crypto/subtle"
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
@@ -18,7 +17,7 @@ type Requester interface {
 	// MayWrite returns an error unless the client may change the service or node with the given
 	// name. The agent calls MayWrite while it holds its lock, so MayWrite must not block.
 	MayWrite(space policy.Space, name string) error
-	// Unverified reports whether MayWrite allows everything only because no server has responded.
+	// Unverified reports whether MayWrite allows everything only because no server has ever responded.
 	Unverified() bool
 }
 
@@ -31,23 +30,28 @@ func (configuration) Unverified() bool                    { return false }
 
 var errUnverified = &Error{
 	Kind: fault.Unavailable, Text: "no server is available to authorize the change",
-	Hint: "retry when this agent has reached a server, or use the token that the service or check was registered with",
+	Hint: "until this agent has reached a server for the first time, it accepts only new services",
 }
 
-// lend checks that the agent may write a change of by with the credential c. The servers decide on
-// the change of an unverified client only if they receive it with that client's own token.
-func (a *Agent) lend(by Requester, c credential) error {
-	if !by.Unverified() {
-		return nil
-	}
-	if !c.token && a.o.Tokens.Privileged() || c.secret != "" && !sameSecret(c, a.credentialOf(by.Token(), false, false)) {
+// permitLocked checks that by may change an existing service or the node. Unlike a new service, such
+// a change can reach the catalog with another identity than the token of by.
+func (a *Agent) permitLocked(by Requester, space policy.Space, name string) error {
+	if by.Unverified() && a.hasCredentialsLocked() {
 		return errUnverified
 	}
-	return nil
+	return by.MayWrite(space, name)
 }
 
-func sameSecret(a, b credential) bool {
-	return subtle.ConstantTimeCompare([]byte(a.secret), []byte(b.secret)) == 1
+// hasCredentialsLocked reports whether the agent could write more than an anonymous client may.
+func (a *Agent) hasCredentialsLocked() bool {
+	has := a.o.Tokens.Privileged() || a.o.Tokens.Certified()
+	for _, s := range a.mu.services {
+		has = has || s.def.Token != ""
+	}
+	for _, c := range a.mu.checks {
+		has = has || c.def.Token != "" || c.updater != ""
+	}
+	return has
 }
 
 // permitServiceLocked checks that by may change the service with the given ID, if it exists. The
@@ -55,13 +59,13 @@ func sameSecret(a, b credential) bool {
 // Holdfast manages, because the agent deregisters with its own identity.
 func (a *Agent) permitServiceLocked(by Requester, id string) error {
 	if strings.EqualFold(id, ConsulService) {
-		if err := cmp.Or(by.MayWrite(policy.Service, ConsulService), a.lend(by, credential{})); err != nil {
+		if err := a.permitLocked(by, policy.Service, ConsulService); err != nil {
 			return err
 		}
 	}
-	for other := range a.mu.services {
+	for other, s := range a.mu.services {
 		if strings.EqualFold(other, id) {
-			if err := a.permitOwnerLocked(by, other); err != nil {
+			if err := a.permitLocked(by, policy.Service, s.s.Name); err != nil {
 				return err
 			}
 		}
@@ -72,7 +76,7 @@ func (a *Agent) permitServiceLocked(by Requester, id string) error {
 // permitCheckLocked is like permitServiceLocked, but for a check.
 func (a *Agent) permitCheckLocked(by Requester, id string) error {
 	if strings.EqualFold(id, SerfHealth) || strings.EqualFold(id, NodeMaintenanceID) {
-		if err := cmp.Or(a.permitOwnerLocked(by, ""), a.lend(by, credential{})); err != nil {
+		if err := a.permitOwnerLocked(by, ""); err != nil {
 			return err
 		}
 	}
@@ -83,7 +87,7 @@ func (a *Agent) permitCheckLocked(by Requester, id string) error {
 	}
 	for other, c := range a.mu.checks {
 		if strings.EqualFold(other, id) {
-			if err := cmp.Or(a.permitOwnerLocked(by, c.c.ServiceID), a.lend(by, a.checkCredential(c))); err != nil {
+			if err := a.permitOwnerLocked(by, c.c.ServiceID); err != nil {
 				return err
 			}
 		}
@@ -95,9 +99,9 @@ func (a *Agent) permitCheckLocked(by Requester, id string) error {
 // serviceID is empty.
 func (a *Agent) permitOwnerLocked(by Requester, serviceID string) error {
 	if s := a.mu.services[serviceID]; s != nil {
-		return cmp.Or(by.MayWrite(policy.Service, s.s.Name), a.lend(by, a.credentialOf(s.def.Token, s.local, false)))
+		return a.permitLocked(by, policy.Service, s.s.Name)
 	}
-	return by.MayWrite(policy.Node, a.o.Node.Name)
+	return a.permitLocked(by, policy.Node, a.o.Node.Name)
 }
 
 // credential is the identity with which the agent reads or writes the catalog. The zero value is

@@ -129,6 +129,32 @@ func (c *Client) identify(ctx context.Context, who policy.Principal, serializabl
 	return nil, answered, err
 }
 
+// requirePolicy keeps a server from forwarding the call of who to a server with a weaker ACL mode.
+// A server forwards calls only until it votes, so the additional round trip does not matter.
+func (c *Client) requirePolicy(ctx context.Context, address string, who policy.Principal) error {
+	if c.suffices(policy.ACLOff) || who.Kind() == policy.System || who.Kind() == policy.Nobody {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, quickCallTimeout)
+	defer cancel()
+	body, err := c.attempt(ctx, address, rpcRequest{path: pathIdentify, body: []byte{flagByte(true)}})
+	if err == nil {
+		if id, err := decodeIdentity(body); err == nil && c.suffices(id.mode) {
+			return nil
+		}
+	}
+	return &failure{err: ErrNotMember, notStarted: true}
+}
+
+// suffices reports whether mode is at least as strict as the mode that this agent enforces.
+func (c *Client) suffices(mode policy.ACLMode) bool {
+	if c.o.Enforced == nil || mode == policy.ACLDeny {
+		return true
+	}
+	own := c.o.Enforced()
+	return own == policy.ACLOff || own == mode
+}
+
 // ResolverOptions configure a Resolver.
 type ResolverOptions struct {
 	Client *Client
@@ -138,9 +164,9 @@ type ResolverOptions struct {
 	// Unconfigured is set if the agent's configuration does not enable ACLs. Unless the servers are
 	// known to enforce ACLs, no failure of a server then keeps the agent from serving its endpoints.
 	Unconfigured bool
-	// Last is the ACL mode that a server reported before the agent was restarted. Learned, if not
-	// nil, is called whenever a server reports another mode.
-	Last    policy.ACLMode
+	// Last, if not nil, is the ACL mode that a server reported before the agent was restarted.
+	// Learned, if not nil, is called whenever a server reports another mode.
+	Last    *policy.ACLMode
 	Learned func(policy.ACLMode)
 }
 
@@ -175,8 +201,8 @@ type resolution struct {
 // NewResolver returns a resolver with an empty cache.
 func NewResolver(o ResolverOptions) *Resolver {
 	r := &Resolver{o: o, log: o.Client.o.Log, cached: map[tokenKey]*identity{}, pending: map[tokenKey]*resolution{}}
-	if o.Last != policy.ACLOff {
-		r.seen.Store(int32(o.Last) + 1)
+	if o.Last != nil && *o.Last != policy.ACLOff {
+		r.seen.Store(int32(*o.Last) + 1)
 	}
 	return r
 }
@@ -240,7 +266,7 @@ func (r *Resolver) lookUp(ctx context.Context, key tokenKey, who policy.Principa
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.o.Client.o.Now()
-	if id := r.cached[key]; id != nil && serializable && now.Sub(id.asked) < freshFor {
+	if id := r.cached[key]; id != nil && serializable && r.o.Client.suffices(id.mode) && now.Sub(id.asked) < freshFor {
 		return id, nil, nil
 	}
 	if call := r.pending[key]; call != nil && (serializable || !call.serializable) {
@@ -302,12 +328,13 @@ func (r *Resolver) down(key tokenKey, who policy.Principal) (core.Caller, error)
 		r.mu.Lock()
 		id := r.cached[key]
 		r.mu.Unlock()
-		switch denies := r.seen.Load() == int32(policy.ACLDeny)+1; {
+		seen := r.seen.Load()
+		switch denies := seen == int32(policy.ACLDeny)+1 || !r.o.Client.suffices(policy.ACLAllow); {
 		case id != nil && (id.mode == policy.ACLDeny || !denies):
 			return r.caller(who, id)
 		case who.ACL() == policy.ACLAllow && !denies && !access.IsSubjectSecret(who.Secret()):
 			caller, err := r.caller(who, &identity{})
-			caller.Assumed = !r.Informed()
+			caller.Assumed = seen == 0 && r.o.Last == nil
 			return caller, err
 		}
 	}

@@ -66,6 +66,9 @@ var errRetired = errors.New("the connection was replaced")
 
 // attempt calls one server. Every error is either a *failure or a fault returned by the server.
 func (c *Client) attempt(ctx context.Context, address string, q rpcRequest) ([]byte, error) {
+	if err := c.requirePolicy(ctx, address, q.who); err != nil {
+		return nil, err
+	}
 	for {
 		c.pool.mu.Lock()
 		g := c.pool.current

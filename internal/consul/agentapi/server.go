@@ -238,10 +238,6 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 	if from.who.ACL() != policy.ACLDeny { // the server may have learned the policy while the body arrived
 		from = s.callerOf(r)
 	}
-	if err := requirePolicy(r.Header, from.who.ACL()); err != nil {
-		s.answer(w, nil, err)
-		return
-	}
 	result, err := c(r.Context(), from, body)
 	switch {
 	case err != nil && from.stopping.Err() != nil:

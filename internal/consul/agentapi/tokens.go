@@ -15,8 +15,6 @@ import (
 const (
 	headerToken = "Holdfast-Token" // the caller's ACL secret, escaped like a query value
 	headerOwn   = "Holdfast-Own"   // present if the agent makes the call on its own behalf
-	// headerPolicy is the default policy of a server that forwards a call: "allow" or "deny".
-	headerPolicy = "Holdfast-Policy"
 
 	// queryDetails tells a server that the agent can decode details about filtered and denied calls.
 	queryDetails = "acl"
@@ -49,23 +47,10 @@ func (c *Client) present(h http.Header, who policy.Principal) {
 		if c.o.AgentToken != nil {
 			secret = c.o.AgentToken()
 		}
-	} else if c.o.Enforced != nil && who.Kind() != policy.Nobody {
-		h.Set(headerPolicy, policyNames[c.o.Enforced()])
 	}
 	if secret != "" { // a longer secret is unknown either way, and would exceed the header limit
 		h.Set(headerToken, url.QueryEscape(secret[:min(len(secret), access.MaxSecretBytes+1)]))
 	}
-}
-
-var policyNames = map[policy.ACLMode]string{policy.ACLAllow: "allow", policy.ACLDeny: "deny"}
-
-// requirePolicy refuses a call that a server with a stricter policy has forwarded, so that the
-// forwarding server tries another server. The header grants nothing, so it needs no authentication.
-func requirePolicy(h http.Header, own policy.ACLMode) error {
-	if want := h.Get(headerPolicy); want != "" && own != policy.ACLDeny && want != policyNames[own] {
-		return refusal{ErrNotMember}
-	}
-	return nil
 }
 
 // callerOf returns the caller of a request. This server's ACL mode applies, regardless of the

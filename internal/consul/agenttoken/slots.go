@@ -72,6 +72,8 @@ type Options struct {
 	Forwards bool
 	// Enrolled is set on an agent that is enrolled with `holdfast server`.
 	Enrolled bool
+	// Certified, if not nil, reports whether the servers issue a certificate to this agent's node.
+	Certified func() bool
 	// Configured holds the tokens from the configuration, by slot name.
 	Configured map[string]string
 	// Store, if not nil, persists the tokens that Set receives.
@@ -81,12 +83,13 @@ type Options struct {
 // Slots holds the tokens of an agent. A nil *Slots is valid: ACLs are disabled, and all slots are
 // empty.
 type Slots struct {
-	mode     policy.ACLMode
-	enforced func() (policy.ACLMode, bool)
-	forwards bool
-	enrolled bool
-	store    Store
-	current  atomic.Pointer[contents]
+	mode      policy.ACLMode
+	enforced  func() (policy.ACLMode, bool)
+	forwards  bool
+	enrolled  bool
+	certified func() bool
+	store     Store
+	current   atomic.Pointer[contents]
 
 	mu         sync.Mutex
 	configured map[string]string
@@ -101,7 +104,7 @@ type contents struct {
 
 // Open returns the slots, with any tokens that were persisted earlier.
 func Open(o Options) (*Slots, error) {
-	s := &Slots{mode: o.Mode, enforced: o.Enforced, forwards: o.Forwards, enrolled: o.Enrolled, store: o.Store, configured: o.Configured, set: map[string]string{}}
+	s := &Slots{mode: o.Mode, enforced: o.Enforced, forwards: o.Forwards, enrolled: o.Enrolled, certified: o.Certified, store: o.Store, configured: o.Configured, set: map[string]string{}}
 	if o.Store != nil {
 		data, ok, err := o.Store.Load(documentName)
 		if err != nil {
@@ -154,6 +157,9 @@ func (s *Slots) Used() bool {
 func (s *Slots) Privileged() bool {
 	return s.Used() && (!s.forwards || s.Enabled() || s.Get(Agent) != "" || s.Get(Default) != "" || s.Get(Registration) != "")
 }
+
+// Certified reports whether the agent has a node identity that does not depend on a token.
+func (s *Slots) Certified() bool { return s != nil && s.certified != nil && s.certified() }
 
 // Present returns who as a caller that presents secret to the servers. An empty secret selects the
 // anonymous token. If tokens are not used, Present returns who unchanged.

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/consul/aclapi"
 	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/consul/agenttls"
 	"holdfast.dev/holdfast/internal/consul/agenttoken"
 	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -31,6 +32,7 @@ type aclState struct {
 
 	learned  atomic.Pointer[access.ACLSettings] // see learnPolicy
 	learning sync.Mutex                         // held while learned is stored
+	stored   *policy.ACLMode                    // the mode in the data directory, or nil; guarded by learning
 
 	// prepared is closed once the initial management token exists, or cannot be created. It is
 	// closed from the start unless this is a server with ACLs.
@@ -63,6 +65,7 @@ func (a *Agent) openACLs(context.Context) (err error) {
 	if err := a.loadLearnedPolicy(); err != nil {
 		return err
 	}
+	o.Certified = func() bool { return c.AutoEncrypt.TLS || a.issued != nil && a.issued.Stage() != agenttls.Off }
 	if c.Server {
 		o.Enforced = a.enforcedMode
 	}

@@ -216,7 +216,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.client = agentapi.NewClient(o)
 	a.acl.resolver = agentapi.NewResolver(agentapi.ResolverOptions{
 		Client: a.client, DownPolicy: a.downPolicy(), Unconfigured: !a.config.Consul.ACL.Enabled,
-		Last: a.acl.learned.Load().Mode, Learned: a.learnMode,
+		Last: a.acl.stored, Learned: a.learnMode,
 	})
 	if !a.config.Consul.Server {
 		a.snapshots = a.client

@@ -34,14 +34,13 @@ func TestClientLendsNothingBeforeItReachesAServer(t *testing.T) {
 	client := aclAgent(t, "client", server, false)
 	client.Config.Consul.ACL = config.ConsulACL{Tokens: map[string]string{"agent": rootToken}}
 	client.Launch()
-	client.want(t, rootToken, `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200, "")
-	client.want(t, rootToken, `PUT agent/check/register {"Name":"disk","TTL":"1h","Status":"passing"}`, 200, "")
-	client.want(t, rootToken, "PUT agent/check/pass/service:db", 200, "")
+	client.want(t, rootToken, `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h","Status":"passing"}}`, 200, "")
 	client.want(t, "", `PUT agent/service/register {"Name":"intruder"}`, 200, "")
 	for _, request := range []string{
-		"PUT agent/service/deregister/db", "PUT agent/check/fail/service:db", "PUT agent/check/deregister/disk",
+		"PUT agent/service/deregister/db", "PUT agent/check/fail/service:db", "PUT agent/check/deregister/service:db",
 		"PUT agent/service/maintenance/db?enable=true", `PUT agent/service/register {"ID":"DB","Name":"other"}`,
-		`PUT agent/check/register {"Name":"x","ServiceID":"db","TTL":"1h"}`,
+		`PUT agent/check/register {"Name":"x","ServiceID":"db","TTL":"1h"}`, "PUT agent/maintenance?enable=false",
+		"PUT agent/service/deregister/intruder", `PUT agent/service/register {"Name":"x","Check":{"CheckID":"service:db","TTL":"1h"}}`,
 	} {
 		client.want(t, "", request, 500, "no server is available to authorize")
 		client.want(t, "another", request, 500, "no server is available to authorize")
@@ -50,6 +49,24 @@ func TestClientLendsNothingBeforeItReachesAServer(t *testing.T) {
 	server.await(t, "GET health/service/db?passing", "service:db")
 	client.AwaitLog("the catalog refused a change")
 	server.want(t, rootToken, "GET catalog/services", 200, "!intruder")
+}
+
+func TestClientOfClusterWithoutACLsAcceptsChangesWithoutAServer(t *testing.T) {
+	t.Parallel()
+	server := aclAgent(t, "server", nil, true)
+	client := aclAgent(t, "client", server, false)
+	server.Config.Consul.ACL, client.Config.Consul.ACL = config.ConsulACL{}, config.ConsulACL{}
+	client.Launch()
+	client.want(t, "", `PUT agent/service/register {"Name":"db"}`, 200, "")
+	client.want(t, "", "PUT agent/service/deregister/db", 200, "")
+
+	server.Start()
+	client.awaitStatus(t, "GET catalog/nodes", 200)
+	client.want(t, "unused", `PUT agent/service/register {"Name":"db"}`, 200, "")
+	client.Stop()
+	server.Stop()
+	client.Launch()
+	client.want(t, "", "PUT agent/service/deregister/db", 200, "")
 }
 
 func TestClientWithOnlyTokensLendsNothing(t *testing.T) {
