@@ -252,7 +252,10 @@ func (l *loaded) awaitRotation(i int, generation uint32) (finished bool) {
 		}
 		s, err := l.keysOf(i)
 		finished = err == nil && len(s.Generations) == 1 && s.Generation > generation &&
-			s.Pending == nil && s.Reencryption == nil && len(s.Problems) == 0
+			s.Pending == nil && s.Reencryption == nil
+		for _, p := range s.Problems { // a move to a provider leaves that step to the admin
+			finished = finished && p.Reason == "recovery-code-missing"
+		}
 		if !finished {
 			text, _ := json.Marshal(s) // only for the message
 			return errors.Join(err, fmt.Errorf("%s\n%s", text, p.Log.Tail()))
