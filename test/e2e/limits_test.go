@@ -26,8 +26,9 @@ func (c *testCluster) sender(member int) *clientv3.Client {
 // TestEtcdRequestsUpToTheLimitReachAllMembers checks that requests up to --max-request-bytes reach every member, even if the others have other limits, and that larger ones
 // are refused with etcd's error while other writes continue.
 func TestEtcdRequestsUpToTheLimitReachAllMembers(t *testing.T) {
-	large, election := 100<<20, "1000"
-	if testing.Short() { // Other suites compete for the CPU, so a large request can delay heartbeats.
+	// The request timeout grows with the election timeout, and must suffice on a busy machine.
+	large, election := 100<<20, "15000"
+	if testing.Short() {
 		t.Parallel()
 		large, election = 10<<20, "5000"
 	}
