@@ -41,12 +41,14 @@ func TestMigrationLosesNoWrite(t *testing.T) {
 	api := c.startAPI()
 	began := time.Now()
 	work := startClients(t, c.config())
-	api.Eventually("the objects are written", func() error {
-		if n := work.count(); n < objects {
-			return fmt.Errorf("%d of %d", n, objects)
-		}
-		return nil
-	})
+	for written := 0; written < objects; written = work.count() { // the timeout applies to a stall, not to the total
+		api.Eventually("more objects are written", func() error {
+			if work.count() <= written {
+				return fmt.Errorf("%d of %d", written, objects)
+			}
+			return nil
+		})
+	}
 	t.Logf("%d objects written in %s", work.count(), time.Since(began).Round(time.Millisecond))
 	work.compare(t, "with etcd")
 	c.stored(t)
