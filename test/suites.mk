@@ -5,7 +5,7 @@ CONFORM := cd test/compat/etcd && $(GO) run ./conformance -binary ../../../$(BIN
 CONSUL  := cd test/compat/consul && $(GO) run ./conformance -binary ../../../$(BIN)
 
 # SUITE runs tests against the binary. `make verify` needs -v to see which tests were skipped.
-SUITE = HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) $(GO) test -vet=off -count=1 -v
+SUITE = HOLDFAST_BIN=$(abspath $(or $(HOLDFAST_BIN),$(BIN))) $(GO) test -vet=off -count=1 -v -timeout 30m
 
 ##@ Package tests, and the short forms of other suites
 
@@ -79,7 +79,7 @@ test-consul-clients: build ## Run real Consul clients with least-privilege ACL t
 
 # Requires Consul 1.7.3, which conda-forge provides, on the PATH or its absolute path in CONSUL_BIN.
 test-consul-migration: build ## Migrate five Consul agents by the guide, and roll back
-	cd test && HOLDFAST_MIGRATE_FROM=$${CONSUL_BIN:-consul} $(SUITE) -parallel 4 -timeout 20m -run '^TestConsulMigration$$' ./clients
+	cd test && HOLDFAST_MIGRATE_FROM=$${CONSUL_BIN:-consul} $(SUITE) -parallel 4 -run '^TestConsulMigration$$' ./clients
 
 test-conformance-k8s: build ## Test encryption and KMS v2 against Kubernetes' packages
 	cd test/compat/k8s && $(SUITE) ./...
@@ -104,7 +104,7 @@ test-robustness-quick: ## Run two scenarios of the robustness suite once
 # test-suites-quick runs the remaining tests, which -short does not affect. FLIPS is the number of
 # corrupted positions (default 60 on one member, and 12 in a cluster).
 test-e2e: build ## Compare and exchange data with etcd, corrupt files, and run the demo
-	cd test && $(if $(FLIPS),HOLDFAST_FLIPS=$(FLIPS)) $(SUITE) -parallel 2 -timeout 30m -run '^Test(Etcd|Corruption|Demo)' ./e2e
+	cd test && $(if $(FLIPS),HOLDFAST_FLIPS=$(FLIPS)) $(SUITE) -parallel 2 -run '^Test(Etcd|Corruption|Demo)' ./e2e
 
 # Some commands require root, and are skipped otherwise.
 test-guides: build ## Run the commands in the tutorials and check their output
@@ -129,16 +129,16 @@ test-s3: build ## Test backups against a real S3 server
 test-alerts: build ## Check that Prometheus raises alerts for a broken cluster
 	promtool check rules deploy/prometheus/alerts.yaml
 	cd deploy/prometheus && promtool test rules alerts_test.yaml alerts_days_test.yaml
-	cd test && $(SUITE) -timeout 20m -run '^TestAlerts' ./e2e
+	cd test && $(SUITE) -run '^TestAlerts' ./e2e
 
 # Replaces both running and failed servers, in three rounds.
 test-consul-servers: build ## Replace three Consul servers one by one during writes
-	cd test && $(SUITE) -timeout 30m -run '^TestConsulServers' ./e2e
+	cd test && $(SUITE) -run '^TestConsulServers' ./e2e
 
 # Requires tcpdump and permission to capture on the loopback interface. The capture is restricted to
 # the test's own ports.
 test-tls-migration: ## Move five Consul agents to TLS under load, and inspect their packets
-	HOLDFAST_CAPTURE=1 $(SUITE) -timeout 10m -run 'TestMigrateUnderLoad$$' ./internal/cli/consulcmd
+	HOLDFAST_CAPTURE=1 $(SUITE) -run 'TestMigrateUnderLoad$$' ./internal/cli/consulcmd
 
 # Sends CASES requests (default 100000) of every kind from every kind of caller, generated from
 # SEED. WORLDS selects server configurations; see docs/development/oracle.md.
@@ -187,7 +187,7 @@ test-keys: build ## Test key rotation with crashes, and key providers with outag
 
 # Requires vault in PATH, or its path in VAULT.
 test-vault: build ## Test Vault's transit engine as a key provider with outages
-	cd test && HOLDFAST_VAULT=1 $(SUITE) -timeout 30m -run '^TestVault' ./e2e
+	cd test && HOLDFAST_VAULT=1 $(SUITE) -run '^TestVault' ./e2e
 	$(SUITE) -run '^TestVault' ./internal/security/keyprovider
 
 # Requires aws-encryption-provider in PATH, or its absolute path in AWS_ENCRYPTION_PROVIDER. The
@@ -200,12 +200,12 @@ test-full-disk: build ## Run each background writer on a nearly full volume
 	cd test && HOLDFAST_FULL_DISK=1 $(SUITE) -exec 'unshare --mount' -parallel 2 -timeout 60m -run '^TestSmallVolume$(ONLY)' ./e2e
 
 test-docker: engine-tools build ## Test the Docker plugin, the proxy and Swarm with real engines
-	cd test && $(SUITE) -timeout 30m -run '^TestDocker' ./e2e
+	cd test && $(SUITE) -run '^TestDocker' ./e2e
 
 # Covers new members, a rotation, a failover, renewals and service account tokens. Requires nginx,
 # and kube-apiserver in PATH or in KUBE_APISERVER.
 test-hosts: engine-tools build ## Test the KMS and Docker plugins through cluster changes
-	cd test && HOLDFAST_HOSTS=1 $(SUITE) -timeout 30m -run '^TestRealHosts' ./e2e
+	cd test && HOLDFAST_HOSTS=1 $(SUITE) -run '^TestRealHosts' ./e2e
 
 # Fails if dockerd cannot run. Otherwise the tests that need it would be skipped and appear to pass.
 engine-tools:

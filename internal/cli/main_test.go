@@ -50,7 +50,8 @@ func runScripts(t *testing.T, quick bool) {
 	testscript.Run(t, testscript.Params{
 		Files: slices.DeleteFunc(files, func(file string) bool { return isQuickScript(file) != quick }),
 		Setup: func(env *testscript.Env) error {
-			env.Setenv("GOGC", "400") // most commands then exit before their first garbage collection
+			env.Setenv("GOGC", "400")                 // most commands then exit before their first garbage collection
+			env.Setenv("GORACE", "atexit_sleep_ms=0") // by default, each command would take a second longer
 			env.Setenv("HOME", env.WorkDir+"/home")
 			env.Setenv("XDG_CONFIG_HOME", env.WorkDir+"/home/config")
 			for i := range 9 {

@@ -222,6 +222,7 @@ func TestNamesakeLeaves(t *testing.T) {
 	seen := make(chan string, 1000)
 	o := gossiping(t, d, "node-01", k)
 	o.Log = slog.New(slog.NewTextHandler(writer(func(p []byte) (int, error) { seen <- string(p); return len(p), nil }), nil))
+	o.Gossip.quick = false // a namesake that is suspected of having failed is no conflict
 	a, b := build(t, o), build(t, gossiping(t, d, "node-02", k))
 	start(t, a)
 	start(t, b)
