@@ -90,7 +90,7 @@ func (r *runner) summarize(selected []suite) error {
 		return err
 	}
 	table := tabwriter.NewWriter(r.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "\nSUITE\tTIME\tOUTCOME\tNOTE")
+	fmt.Fprintln(table, "\nSUITE\tESTIMATE\tOUTCOME\tNOTE")
 	counts := map[outcome]int{}
 	var lacking []requirement
 	for _, s := range selected {

@@ -63,7 +63,7 @@ var suites = []suite{
 	{name: "tls-migration", minutes: 2, needs: "root tcpdump"},
 	{name: "conformance-consul", minutes: 8, summary: `\d+ of \d+ tests in scope pass`},
 	{name: "conformance", minutes: 17, summary: `^\d+ passed, \d+ failed, \d+ skipped`},
-	{name: "conformance-e2e", minutes: 8, needs: "root curl ip", summary: `^of \d+ tests .*`},
+	{name: "conformance-e2e", minutes: 8, needs: "root curl ip", alone: true, summary: `^of \d+ tests .*`},
 	{name: "conformance-k8s", minutes: 3},
 	{name: "conformance-k8s-storage", minutes: 8},
 	{name: "apiserver", minutes: 15, needs: "root curl ip kube-apiserver kubeadm"},

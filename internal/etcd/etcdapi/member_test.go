@@ -26,6 +26,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // member is one real core behind one real API, over a log that commits at once.
@@ -146,7 +147,7 @@ func discard() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 // short returns a context with a timeout, so that a test cannot hang.
 func short(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.Patience)
 	t.Cleanup(cancel)
 	return ctx
 }
