@@ -104,6 +104,7 @@ func FuzzPattern(f *testing.F) {
 			fuzztest.Hinted(t, err)
 			return
 		}
+		name = strings.TrimSpace(name) // as it appears in the certificate
 		if err := policy.allow(names); err == nil && !strings.HasPrefix(name, "*.") && !p.host(name) && !slices.ContainsFunc(names.ips, p.address) {
 			t.Errorf("%q lets in %q", text, name)
 		}

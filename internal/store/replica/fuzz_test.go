@@ -171,7 +171,8 @@ func FuzzIntroduction(f *testing.F) {
 	f.Add(introduction{directory: 1, run: 2, acked: position{300, 3}}.encode())
 	f.Add(directoryFile{own: 7, peer: map[uint64]uint64{1: 2, 3: 4}, acked: position{9, 2}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if i, err := readIntroduction(bytes.NewReader(b)); err == nil && !bytes.HasPrefix(b[1:], i.encode()[1:]) {
+		// An earlier release sends fewer fields.
+		if i, err := readIntroduction(bytes.NewReader(b)); err == nil && !bytes.HasPrefix(b[1:], i.encode()[1:][:min(b[0], introductionSize)]) {
 			t.Fatalf("%+v does not encode to what it was", i)
 		}
 		if k, err := decodeDirectoryFile(b); err == nil {
