@@ -147,6 +147,17 @@ func (rl *CRLs) renewOnce(ctx context.Context, n *CA, needed int64) (bool, error
 
 // signCRL completes and signs a CRL record whose number and issue date are already set.
 func (rl *CRLs) signCRL(ctx context.Context, n *CA, r *crlRecord, life time.Duration, lines certs.Entries) error {
+	// Accept may have replaced the certificate between the reads of n and of r.Revision. A CRL with
+	// the previous key identifier would then count as current, but no member could reproduce it.
+	if n.Mode == pkitypes.ModeExternal {
+		current, err := rl.directory.lookup(ctx, n.Name, true)
+		if err != nil {
+			return err
+		}
+		if c := current.Certificate(); c != nil && certs.KeyDigest(c) == certs.KeyDigest(n.Certificate()) {
+			n = current
+		}
+	}
 	key, err := rl.signers.signer(ctx, n)
 	if err != nil {
 		return err
