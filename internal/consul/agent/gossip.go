@@ -37,7 +37,8 @@ type gossip struct {
 	log            *serfLog
 	events         chan serf.Event
 	changedMembers chan []string // names of members that changed, for reconcile
-	nameConflict   atomic.Bool   // another agent uses the same node name; cleared when the catalog accepts this agent
+	nameConflict   atomic.Bool   // another agent may use the same node name; cleared when the catalog accepts this agent
+	conflictLogged sync.Once
 
 	storedMembers []string
 	failedAt      sync.Map // maps the name of a failed member to the time.Time of its failure
@@ -331,26 +332,29 @@ func (g *gossip) NotifyMerge(members []*serf.Member) error {
 			return fmt.Errorf("Member '%s' has conflicting node ID '%s' with this agent's ID", m.Name, id)
 		}
 	}
-	if g.o.OnMember != nil {
-		for _, m := range members {
+	for _, m := range members {
+		if g.o.OnMember != nil {
 			g.o.OnMember(toMember(*m))
 		}
-	}
-	if len(members) == 1 { // a single member is alive, whereas the list from a join also includes failed members
-		g.reportNameConflict(members[0])
+		g.checkName(m, len(members) == 1) // the list from a join also includes suspected and failed members
 	}
 	return nil
 }
 
-// reportNameConflict logs an error if m is a different agent with the same node name. A conflict
-// typically occurs when two agents on the same host use the default name.
-func (g *gossip) reportNameConflict(m *serf.Member) {
+// checkName records a conflict if m is a different agent with the same node name, and logs it if m
+// is known to be alive. A conflict typically occurs when two agents on one host use the default name.
+func (g *gossip) checkName(m *serf.Member, alive bool) {
 	id := g.o.Tags["id"]
-	if m.Name != g.a.o.Node.Name || id == "" || m.Tags["id"] == "" || m.Tags["id"] == id || m.Status == serf.StatusLeft || g.nameConflict.Swap(true) {
+	if m.Name != g.a.o.Node.Name || id == "" || m.Tags["id"] == "" || m.Tags["id"] == id || m.Status == serf.StatusLeft {
 		return
 	}
-	g.a.o.Log.Error("node name conflict with another agent; the agent that joined first keeps the name", "name", m.Name, "other", net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))),
-		"hint", "node names must be unique in a cluster; start the second agent with a different -node (node_name)")
+	if g.nameConflict.Store(true); !alive {
+		return
+	}
+	g.conflictLogged.Do(func() {
+		g.a.o.Log.Error("node name conflict with another agent; the agent that joined first keeps the name", "name", m.Name, "other", net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))),
+			"hint", "node names must be unique in a cluster; start the second agent with a different -node (node_name)")
+	})
 }
 
 // leave announces to the other members that this agent is leaving. leave is a no-op if another

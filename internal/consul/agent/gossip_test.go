@@ -222,7 +222,7 @@ func TestNamesakeLeaves(t *testing.T) {
 	seen := make(chan string, 1000)
 	o := gossiping(t, d, "node-01", k)
 	o.Log = slog.New(slog.NewTextHandler(writer(func(p []byte) (int, error) { seen <- string(p); return len(p), nil }), nil))
-	o.Gossip.quick = false // a namesake that is suspected of having failed is no conflict
+	o.Gossip.quick = false // a busy machine must not make the first agent appear to fail
 	a, b := build(t, o), build(t, gossiping(t, d, "node-02", k))
 	start(t, a)
 	start(t, b)
@@ -247,6 +247,16 @@ func TestNamesakeLeaves(t *testing.T) {
 		if line := <-seen; strings.Contains(line, "EventMemberLeave") || strings.Contains(line, "EventMemberFailed") {
 			t.Errorf("the first agent is gone for the others: %s", line)
 		}
+	}
+}
+
+// The list from a join does not say whether a member is alive, suspected or failed.
+func TestSuspectedNamesakeIsAConflict(t *testing.T) {
+	t.Parallel()
+	g := &gossip{a: build(t, options(t, openDirectory(t), "node-02")), o: GossipOptions{Tags: map[string]string{"id": "second"}}}
+	err := g.NotifyMerge([]*serf.Member{{Name: "node-01"}, {Name: "node-02", Tags: map[string]string{"id": "first"}}})
+	if got := g.nameConflict.Load(); err != nil || !got {
+		t.Errorf("conflict = %t with error %v, want a conflict and no error", got, err)
 	}
 }
 
