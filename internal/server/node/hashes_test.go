@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestHashes: only an admin can read the checksums of every space, and unknown parameters are refused.
@@ -14,9 +15,12 @@ func TestHashes(t *testing.T) {
 	m.Start()
 	put(t, m.client(), "k", "v")
 	var h admintypes.HashesAnswer
-	if code := m.admin(http.MethodGet, "hashes", "", &h); code != http.StatusOK || len(h.Spaces) != 5 || h.Applied == 0 {
-		t.Fatalf("%d %+v", code, h)
-	}
+	testkit.Until(t, "no background write overlaps the hash", func() bool {
+		if code := m.admin(http.MethodGet, "hashes", "", &h); code != http.StatusOK || len(h.Spaces) != 5 {
+			t.Fatalf("got status %d and %+v, want 200 and five key spaces", code, h)
+		}
+		return h.Applied != 0
+	})
 	for i, name := range []string{"etcd", "consul-kv", "catalog", "ca", "system"} {
 		if h.Spaces[i].Space != name || (name == "etcd" || name == "ca") && h.Spaces[i].Hash == "00000000" {
 			t.Errorf("space %d: %+v", i, h.Spaces[i])
