@@ -17,7 +17,7 @@ type Requester interface {
 	// MayWrite returns an error unless the client may change the service or node with the given
 	// name. The agent calls MayWrite while it holds its lock, so MayWrite must not block.
 	MayWrite(space policy.Space, name string) error
-	// Unverified reports whether MayWrite allows everything only because no server has ever responded.
+	// Unverified reports whether MayWrite allows everything only because no server has responded yet.
 	Unverified() bool
 }
 
@@ -30,7 +30,7 @@ func (configuration) Unverified() bool                    { return false }
 
 var errUnverified = &Error{
 	Kind: fault.Unavailable, Text: "no server is available to authorize the change",
-	Hint: "until this agent has reached a server for the first time, it accepts only new services",
+	Hint: "retry when `holdfast consul members` shows a live server; until then, this agent accepts only new services",
 }
 
 // permitLocked checks that by may change an existing service or the node. Unlike a new service, such

@@ -18,6 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/access"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -42,8 +43,8 @@ type ClientOptions struct {
 	Plain bool
 	// ACLs is true if this agent's configuration enables ACLs.
 	ACLs bool
-	// Enforced returns the ACL mode that this agent enforces. It is nil unless the agent is a server.
-	Enforced func() policy.ACLMode
+	// Enforced returns the ACL settings that this agent enforces. It is nil on a client agent.
+	Enforced func() access.ACLSettings
 	// AgentToken returns the ACL token for calls that the agent makes as the system. It may be nil.
 	AgentToken func() string
 	// Trusts returns the key digests of the member issuers that this agent trusts. It is nil unless
@@ -132,6 +133,11 @@ func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 		},
 		decode: func(body []byte) (err error) { found, err = decodeFound(body); return err },
 	})
+	if err == nil { // after the query, because permissions can change while it blocks
+		if err := c.requireList(ctx, who, &r); err != nil {
+			return core.Answer{}, err
+		}
+	}
 	return found, err
 }
 

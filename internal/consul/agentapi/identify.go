@@ -143,16 +143,29 @@ func (c *Client) requirePolicy(ctx context.Context, address string, who policy.P
 			return nil
 		}
 	}
-	return &failure{err: ErrNotMember, notStarted: true}
+	return &failure{err: ErrNotMember, notStarted: true} // the caller tries the next server, or its own member
+}
+
+// requireList applies the key list policy of a forwarding server, which its peer may not have.
+func (c *Client) requireList(ctx context.Context, who policy.Principal, r *core.LookupRequest) error {
+	prefix, required := r.Listed()
+	if !required || c.suffices(policy.ACLOff) || who.Kind() == policy.System {
+		return nil
+	}
+	id, _, err := c.identify(ctx, who, r.Serializable)
+	if err != nil {
+		return err
+	}
+	caller, err := id.caller(who, c.o.Now())
+	if err != nil {
+		return err
+	}
+	return caller.Check(policy.List, prefix)
 }
 
 // suffices reports whether mode is at least as strict as the mode that this agent enforces.
 func (c *Client) suffices(mode policy.ACLMode) bool {
-	if c.o.Enforced == nil || mode == policy.ACLDeny {
-		return true
-	}
-	own := c.o.Enforced()
-	return own == policy.ACLOff || own == mode
+	return c.o.Enforced == nil || c.o.Enforced().Stricter(access.ACLSettings{Mode: mode}).Mode == mode
 }
 
 // ResolverOptions configure a Resolver.
@@ -164,9 +177,10 @@ type ResolverOptions struct {
 	// Unconfigured is set if the agent's configuration does not enable ACLs. Unless the servers are
 	// known to enforce ACLs, no failure of a server then keeps the agent from serving its endpoints.
 	Unconfigured bool
-	// Last, if not nil, is the ACL mode that a server reported before the agent was restarted.
+	// Last is the ACL mode that a server reported before the agent was restarted. ACLOff counts as
+	// no report, because the servers may have enabled ACLs while the agent was stopped.
 	// Learned, if not nil, is called whenever a server reports another mode.
-	Last    *policy.ACLMode
+	Last    policy.ACLMode
 	Learned func(policy.ACLMode)
 }
 
@@ -201,8 +215,8 @@ type resolution struct {
 // NewResolver returns a resolver with an empty cache.
 func NewResolver(o ResolverOptions) *Resolver {
 	r := &Resolver{o: o, log: o.Client.o.Log, cached: map[tokenKey]*identity{}, pending: map[tokenKey]*resolution{}}
-	if o.Last != nil && *o.Last != policy.ACLOff {
-		r.seen.Store(int32(*o.Last) + 1)
+	if o.Last != policy.ACLOff {
+		r.seen.Store(int32(o.Last) + 1)
 	}
 	return r
 }
@@ -334,7 +348,7 @@ func (r *Resolver) down(key tokenKey, who policy.Principal) (core.Caller, error)
 			return r.caller(who, id)
 		case who.ACL() == policy.ACLAllow && !denies && !access.IsSubjectSecret(who.Secret()):
 			caller, err := r.caller(who, &identity{})
-			caller.Assumed = seen == 0 && r.o.Last == nil
+			caller.Assumed = seen == 0
 			return caller, err
 		}
 	}

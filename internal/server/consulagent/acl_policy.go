@@ -89,7 +89,6 @@ func (a *Agent) loadLearnedPolicy() error {
 				s = known
 			}
 		}
-		a.acl.stored = &s.Mode
 	}
 	if err != nil {
 		return fmt.Errorf("loading the cluster's ACL policy: %w", err)
@@ -102,11 +101,9 @@ func (a *Agent) loadLearnedPolicy() error {
 func (a *Agent) learnPolicy(s access.ACLSettings) {
 	a.acl.learning.Lock()
 	defer a.acl.learning.Unlock()
-	// A client also stores that there are no ACLs, to tell this from never having reached a server.
-	if *a.acl.learned.Swap(&s) == s && (a.config.Consul.Server || a.acl.stored != nil) {
+	if *a.acl.learned.Swap(&s) == s {
 		return
 	}
-	a.acl.stored = &s.Mode
 	if err := a.data.Store(learnedPolicyName, []byte(storedPolicy(s))); err != nil {
 		a.log.Warn("failed to store the cluster's ACL policy", "error", err)
 	}

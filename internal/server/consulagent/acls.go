@@ -32,7 +32,6 @@ type aclState struct {
 
 	learned  atomic.Pointer[access.ACLSettings] // see learnPolicy
 	learning sync.Mutex                         // held while learned is stored
-	stored   *policy.ACLMode                    // the mode in the data directory, or nil; guarded by learning
 
 	// prepared is closed once the initial management token exists, or cannot be created. It is
 	// closed from the start unless this is a server with ACLs.

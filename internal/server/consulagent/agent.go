@@ -211,12 +211,12 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 		ACLs: a.acl.tokens.Enabled(), AgentToken: a.agentToken, Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
 	}
 	if a.config.Consul.Server {
-		o.Enforced = func() policy.ACLMode { return a.enforcedPolicy().Mode }
+		o.Enforced = a.enforcedPolicy
 	}
 	a.client = agentapi.NewClient(o)
 	a.acl.resolver = agentapi.NewResolver(agentapi.ResolverOptions{
 		Client: a.client, DownPolicy: a.downPolicy(), Unconfigured: !a.config.Consul.ACL.Enabled,
-		Last: a.acl.stored, Learned: a.learnMode,
+		Last: a.acl.learned.Load().Mode, Learned: a.learnMode,
 	})
 	if !a.config.Consul.Server {
 		a.snapshots = a.client

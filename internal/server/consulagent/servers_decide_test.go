@@ -63,10 +63,40 @@ func TestClientOfClusterWithoutACLsAcceptsChangesWithoutAServer(t *testing.T) {
 	server.Start()
 	client.awaitStatus(t, "GET catalog/nodes", 200)
 	client.want(t, "unused", `PUT agent/service/register {"Name":"db"}`, 200, "")
-	client.Stop()
 	server.Stop()
-	client.Launch()
 	client.want(t, "", "PUT agent/service/deregister/db", 200, "")
+	client.want(t, "", `PUT agent/service/register {"Name":"web"}`, 200, "")
+	client.Stop()
+	client.Launch()
+	client.want(t, "", "PUT agent/service/maintenance/web?enable=true", 200, "")
+
+	// The servers may have enabled ACLs while the client was stopped.
+	client.Stop()
+	client.Config.Consul.ACL.Tokens = map[string]string{"agent": rootToken}
+	client.Launch()
+	client.want(t, "", "PUT agent/service/deregister/web", 500, "no server is available to authorize")
+}
+
+func TestStartingServerAppliesItsKeyListPolicy(t *testing.T) {
+	t.Parallel()
+	first := aclAgent(t, "first", nil, true)
+	first.Config.Consul.ACL.KeyListPolicy = false
+	first.Start()
+	first.want(t, rootToken, "PUT kv/app/a 1", 200, "true")
+	reader, _ := first.token(t, "reader", `key_prefix "app/" { policy = "read" }`)
+	lister, _ := first.token(t, "lister", `key_prefix "app/" { policy = "list" }`)
+	first.want(t, rootToken, `PUT operator/autopilot/configuration {"ServerStabilizationTime":"1h","LastContactThreshold":"10s","MaxTrailingLogs":250}`, 200, "")
+	second := aclAgent(t, "second", first, true)
+	second.Config.Consul.ACL.KeyListPolicy = true
+	second.Launch()
+	second.await(t, "GET kv/app/a", "app/a")
+	for _, request := range []string{"GET kv/app/?keys", "GET kv/app/?recurse&stale"} {
+		first.want(t, reader, request, 200, "app/a")
+		second.want(t, reader, request, 403, "lacks permission")
+		second.want(t, lister, request, 200, "app/a")
+	}
+	second.want(t, reader, "GET kv/app/a", 200, "app/a")
+	first.await(t, "GET operator/raft/configuration", `"Voter":false`)
 }
 
 func TestClientWithOnlyTokensLendsNothing(t *testing.T) {

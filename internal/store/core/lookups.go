@@ -130,13 +130,19 @@ func (s *datedAnswer) newer(index uint64) bool {
 	return s.index() > index || s.Index < index && index < s.compacted
 }
 
+// Listed returns the prefix on which the request requires the list permission, if there is one.
+func (r *LookupRequest) Listed() (prefix policy.Resource, required bool) {
+	if q := &r.Query; q.Kind == catalog.QueryPairs || q.Kind == catalog.QueryKeys {
+		return policy.Resource{Space: policy.Key, Name: q.Name}, r.ListPolicy
+	}
+	// Locks are listed with their keys, which can have any prefix.
+	return policy.Resource{Space: policy.Key}, r.ListPolicy && r.Query.Kind == catalog.QueryLocks
+}
+
 // authorize returns an error unless who may make the request.
 func (r *LookupRequest) authorize(m *state.Machine, who policy.Principal) error {
-	if q := &r.Query; r.ListPolicy && (q.Kind == catalog.QueryPairs || q.Kind == catalog.QueryKeys) {
-		return m.AuthorizeResource(who, policy.List, policy.Resource{Space: policy.Key, Name: q.Name})
-	}
-	if r.ListPolicy && r.Query.Kind == catalog.QueryLocks { // the answer lists keys with any prefix
-		return m.AuthorizeResource(who, policy.List, policy.Resource{Space: policy.Key})
+	if prefix, required := r.Listed(); required {
+		return m.AuthorizeResource(who, policy.List, prefix)
 	}
 	return m.AuthorizeLookup(who, r.Query)
 }
