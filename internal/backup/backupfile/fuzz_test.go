@@ -75,3 +75,20 @@ func FuzzEntries(f *testing.F) {
 		}
 	})
 }
+
+// FuzzHistory checks that an accepted history ID fits into 14 digits and survives a round trip.
+func FuzzHistory(f *testing.F) {
+	for _, text := range []string{"000001deadbeef", "FFFFFFFFFFFFFF", "100000000000000", "-1", ""} {
+		f.Add([]byte(text))
+	}
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var h, again History
+		if h.UnmarshalText(text) != nil {
+			return
+		}
+		written, err := h.MarshalText()
+		if err != nil || len(written) != 14 || again.UnmarshalText(written) != nil || again != h {
+			t.Errorf("%q is written as %q (%v), which is read as %s", text, written, err, again)
+		}
+	})
+}

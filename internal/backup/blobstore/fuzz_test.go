@@ -23,6 +23,9 @@ func FuzzAt(f *testing.F) {
 		if _, local := store.(directory); err == nil && local == IsURL(dest) {
 			t.Errorf("%T for %q", store, dest)
 		}
+		if bucket, _ := bucketOf(dest); err == nil && (bucket != "") != IsURL(dest) {
+			t.Errorf("%q is a %T, but its credentials are for the bucket %q", dest, store, bucket)
+		}
 		if strings.ContainsAny(dest, "?") {
 			return
 		}

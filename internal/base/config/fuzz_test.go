@@ -3,6 +3,7 @@ package config
 import (
 	"bytes"
 	"net"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -94,6 +95,32 @@ func FuzzInitialCluster(f *testing.F) {
 			if strings.TrimSpace(peers[i].Name) == peers[i].Name && (again[i].Name != peers[i].Name || again[i].URLs.String() != peers[i].URLs.String()) {
 				t.Errorf("%v became %v", peers[i], again[i])
 			}
+		}
+	})
+}
+
+// FuzzAuditTarget checks that the audit log leaves the host in plaintext only if the operator
+// allows it, and that a target's name contains neither credentials nor options.
+func FuzzAuditTarget(f *testing.F) {
+	for _, text := range []string{
+		"syslog:", "file:///var/log/audit", "syslog+tls://logs.example#ca=a&cert=b&key=c", "syslog+udp://[::1]",
+		"syslog+tcp://logs.example:514", "http://logs.example#insecure-allow-plaintext",
+		"https://logs.example/in#token-file=t", "https://user:secret@logs.example", "https://%", "syslog:#ca",
+	} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		target, err := parseAuditTarget(text)
+		if err != nil {
+			return
+		}
+		u, err := url.Parse(target.Name)
+		if err != nil || u.User != nil || u.Fragment != "" {
+			t.Fatalf("%q has the name %q (%v)", text, target.Name, err)
+		}
+		exposed := u.Host != "" && !Loopback(*u) && u.Scheme != "https" && u.Scheme != "syslog+tls"
+		if target.Plaintext != exposed || exposed && !strings.Contains(text[len(target.Name):], "insecure-allow-plaintext") {
+			t.Errorf("%q is accepted as %+v", text, target)
 		}
 	})
 }

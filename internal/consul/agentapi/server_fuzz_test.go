@@ -81,3 +81,25 @@ func FuzzCalls(f *testing.F) {
 		})
 	})
 }
+
+// FuzzResponse checks that a call succeeds only if the server reports success, and that the client
+// retries a write only if the server refused to start it.
+func FuzzResponse(f *testing.F) {
+	f.Add([]byte{}, true)
+	for head := range byte(answerDenied + 2) {
+		f.Add([]byte{head}, false)
+		f.Add(appendFault([]byte{head}, ErrUnknownOutcome), true)
+	}
+	f.Fuzz(func(t *testing.T, response []byte, write bool) {
+		fuzztest.Bounded(t, len(response), func() {
+			result, err := new(Client).decodeResponse(rpcRequest{write: write}, response)
+			want, done := bytes.CutPrefix(response, []byte{answerDone})
+			if done != (err == nil) || done && !bytes.Equal(result, want) {
+				t.Errorf("%x is decoded as %x (%v)", response, result, err)
+			}
+			if write && retryable(err, write) && !bytes.HasPrefix(response, []byte{answerRefused}) {
+				t.Errorf("a write is retried after the response %x", response)
+			}
+		})
+	})
+}

@@ -35,3 +35,24 @@ func FuzzArguments(f *testing.F) {
 		})
 	})
 }
+
+// FuzzBrowserURL checks that an accepted value of -ui-url is reduced to a single HTTP origin.
+func FuzzBrowserURL(f *testing.F) {
+	for _, text := range []string{"HTTPS://Consul.Example:443/ui/?a#b", "http://user@[::1]:8500", "https://:443", "ftp://a", "%"} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		r := newReader()
+		if r.addBrowserURL(text) != nil {
+			return
+		}
+		urls := r.settings.ui.urls
+		if len(urls) != 1 {
+			t.Fatalf("%q adds the origins %v", text, urls)
+		}
+		scheme, host, _ := strings.Cut(urls[0].String(), "://")
+		if scheme != "http" && scheme != "https" || host == "" || strings.ContainsAny(host, "/?#@ \r\n") {
+			t.Errorf("%q has the origin %q", text, &urls[0])
+		}
+	})
+}

@@ -3,6 +3,7 @@ package authority
 import (
 	"bytes"
 	"crypto/rand"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"io"
@@ -214,4 +215,23 @@ func TestImportedKeyIsKept(t *testing.T) {
 			t.Fatalf("after the step to %q: %+v, %v, want %q", step.to, r, err, step.want)
 		}
 	}
+}
+
+// FuzzImportedAnchor checks that an import accepts only a trust anchor with the CA's own key.
+func FuzzImportedAnchor(f *testing.F) {
+	h := newHouse(f)
+	own, err := NewBootstrap(certs.Source{Now: h.now, Rand: rand.Reader}, 1)
+	h.check(err)
+	f.Add(own.Root.Raw)
+	f.Add(own.Root.Raw[:40])
+	f.Add(own.Issuers[0].Certificate.Raw)
+	f.Fuzz(func(t *testing.T, der []byte) {
+		r, err := h.Mover().record(t.Context(), h.admin, &pkitypes.Portable{Anchor: der}, []*x509.Certificate{own.Root}, nil)
+		if err != nil && (!errors.Is(err, pkitypes.ErrBadRequest) || bytes.Equal(der, own.Root.Raw)) {
+			t.Errorf("%x: %v", der, err)
+		}
+		if err == nil && r.Anchor != nil && !bytes.Contains(r.Anchor, own.Root.RawSubjectPublicKeyInfo) {
+			t.Errorf("the trust anchor %x has another key", r.Anchor)
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/asn1"
 	"errors"
 	"net"
 	"net/netip"
@@ -238,4 +239,32 @@ func addrOf(t testing.TB, text string) netip.Addr {
 func equalKeys(a, b crypto.PublicKey) bool {
 	own, ok := a.(interface{ Equal(crypto.PublicKey) bool })
 	return ok && own.Equal(b)
+}
+
+// FuzzDirectoryConstraint checks that a subject passes a directory name constraint either as a
+// permitted or as an excluded subtree, and that a malformed constraint rejects the subject in both.
+func FuzzDirectoryConstraint(f *testing.F) {
+	encode := func(t testing.TB, v any) []byte {
+		der, err := asn1.Marshal(v)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return der
+	}
+	leaf := &x509.Certificate{RawSubject: encode(f, pkix.Name{Organization: []string{"Example"}, CommonName: "a"}.ToRDNSequence())}
+	f.Add(leaf.RawSubject[:5])
+	for _, organization := range []string{" EXAMPLE", "Other"} {
+		f.Add(encode(f, pkix.Name{Organization: []string{organization}}.ToRDNSequence()))
+	}
+	f.Fuzz(func(t *testing.T, name []byte) {
+		allows := func(s subtrees) bool {
+			ca := &x509.Certificate{Extensions: []pkix.Extension{{Id: extensionID(30), Value: encode(t, s)}}}
+			return allowsSubject(ca, leaf) == nil
+		}
+		list := []subtree{{Base: asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 4, IsCompound: true, Bytes: name}}}
+		inside, outside := allows(subtrees{Permitted: list}), allows(subtrees{Excluded: list})
+		if _, err := directories(list); inside && outside || (inside || outside) != (err == nil) {
+			t.Errorf("%x (%v): the subject is inside: %t, outside: %t", name, err, inside, outside)
+		}
+	})
 }

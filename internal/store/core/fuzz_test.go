@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
+	"encoding/binary"
 	"encoding/pem"
 	"errors"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
@@ -174,5 +176,39 @@ func FuzzAnswersOfMembers(f *testing.F) {
 				fuzztest.Typed(t, err)
 			}
 		})
+	})
+}
+
+// FuzzPinCalls checks that a member pins its state only for a well-formed call, and serves pages
+// only from a pinned state.
+func FuzzPinCalls(f *testing.F) {
+	pins, from := start(f, nil).Pins, policy.NewMember("b", policy.Certificate{})
+	for _, index := range []uint64{0, 1, 1 << 63} {
+		f.Add(binary.BigEndian.AppendUint64(nil, index))
+	}
+	f.Add([]byte{1})
+	f.Add([]byte("an index and a key"))
+	f.Fuzz(func(t *testing.T, payload []byte) {
+		defer pins.expire(time.Time{})
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel() // do not wait for a future index
+		if _, err := pins.servePin(ctx, from, payload); errors.Is(err, errMalformedCall) != (len(payload) != 8) {
+			t.Errorf("pin %x: %v", payload, err)
+		}
+		if _, err := pins.servePage(ctx, from, payload); errors.Is(err, errMalformedCall) != (len(payload) < 8) {
+			t.Errorf("page %x: %v", payload, err)
+		}
+		info, err := pins.pinAt(ctx, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		call := append(binary.BigEndian.AppendUint64(nil, info.Index), payload...)
+		if _, err := pins.servePage(ctx, from, call); err != nil {
+			t.Errorf("page after the key %x: %v", payload, err)
+		}
+		pins.expire(time.Time{})
+		if _, err := pins.servePage(ctx, from, call); !errors.Is(err, errNotPinned) {
+			t.Errorf("page of a released state: %v", err)
+		}
 	})
 }

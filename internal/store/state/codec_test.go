@@ -314,6 +314,7 @@ func FuzzRows(f *testing.F) {
 	f.Add(u.encode())
 	f.Add((&role{name: "r", perms: []Permission{{Span: storage.KeySpan([]byte("k")), Read: true}}}).encode())
 	f.Add((&window{high: 2000}).append(nil))
+	f.Add(Progress{Directory: 7, Index: 300, Term: 3}.append([]byte{rowVersion}))
 	f.Add(memberRow{Member: sampleConf().Change.Member, level: 1}.encode())
 	f.Add(appliedRow{Position{Index: 9, Term: 3}, -1}.encode())
 	f.Fuzz(func(t *testing.T, value []byte) {
@@ -340,6 +341,9 @@ func FuzzRows(f *testing.F) {
 			if again, err := decodeWindow(key, w.append(nil)); err != nil || *again != *w {
 				t.Errorf("window %x", value)
 			}
+		}
+		if p, err := decodeProgress(key[:8], value); err == nil && !bytes.Equal(p.append([]byte{rowVersion}), value) {
+			t.Errorf("progress %x", value)
 		}
 		if i, err := decodeInfo(value); err == nil && !bytes.Equal(i.append(nil), value) {
 			t.Errorf("info %x", value)
