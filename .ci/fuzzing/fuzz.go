@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -195,10 +194,16 @@ func (c *campaign) saveLocked() error {
 
 // The lines of a fuzzing test that say something.
 var (
-	progress = regexp.MustCompile(`^fuzz: elapsed: (\S+), execs: (\d+) \(\d+/sec\), new interesting: (\d+)`)
+	progress = regexp.MustCompile(`^fuzz: elapsed: \S+, execs: (\d+) \(\d+/sec\), new interesting: (\d+)`)
+	fuzzing  = regexp.MustCompile(`^fuzz: elapsed: .*, (now fuzzing|execs:) `) // without a corpus, only the latter
 	written  = regexp.MustCompile(`Failing input written to (\S+)`)
 )
 
+// corpusLimit is the time that a target may take to run its corpus, before its own time starts.
+const corpusLimit = 10 * time.Minute
+
+// execute runs a target's corpus and then fuzzes for the remaining time. Go's -fuzztime includes
+// the corpus, so it serves only as an upper limit, and an interrupt ends a regular run.
 func (c *campaign) execute(ctx context.Context, t target, binary string) *done {
 	d := &done{Commit: c.commit, Result: "ok"}
 	dir, err := filepath.Abs(t.dir)
@@ -206,7 +211,8 @@ func (c *campaign) execute(ctx context.Context, t target, binary string) *done {
 		d.Result = err.Error()
 		return d
 	}
-	cmd := exec.CommandContext(ctx, binary, "-test.run=^$", "-test.fuzz=^"+t.name+"$", "-test.fuzztime="+c.remaining(t).Round(time.Second).String(), "-test.parallel=1",
+	fuzzTime := max(c.remaining(t), time.Second)
+	cmd := exec.CommandContext(ctx, binary, "-test.run=^$", "-test.fuzz=^"+t.name+"$", "-test.fuzztime="+(corpusLimit+fuzzTime).String(), "-test.parallel=1",
 		"-test.fuzzminimizetime=2s", // for each interesting input, too: a minute of it leaves no time for new ones
 		"-test.fuzzcachedir="+filepath.Join(c.cache, t.dir), "-test.timeout=0")
 	cmd.Dir = dir
@@ -215,6 +221,12 @@ func (c *campaign) execute(ctx context.Context, t target, binary string) *done {
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	pipe, w := io.Pipe()
 	cmd.Stdout, cmd.Stderr = w, w
+	if err := cmd.Start(); err != nil {
+		d.Result = err.Error()
+		return d
+	}
+	var began time.Time // when the corpus was complete
+	var timer *time.Timer
 	var tail []string
 	var reading sync.WaitGroup
 	reading.Go(func() {
@@ -222,12 +234,13 @@ func (c *campaign) execute(ctx context.Context, t target, binary string) *done {
 		lines.Buffer(nil, 1<<20)
 		for lines.Scan() {
 			line := lines.Text()
+			if timer == nil && fuzzing.MatchString(line) {
+				began = time.Now()
+				timer = time.AfterFunc(fuzzTime, func() { _ = cmd.Cancel() }) // fails only if the process has exited
+			}
 			if m := progress.FindStringSubmatch(line); m != nil {
-				if elapsed, err := time.ParseDuration(m[1]); err == nil {
-					d.Seconds = elapsed.Seconds()
-				}
-				d.Execs, _ = strconv.ParseInt(m[2], 10, 64)
-				d.Interesting, _ = strconv.ParseInt(m[3], 10, 64)
+				d.Execs, _ = strconv.ParseInt(m[1], 10, 64)
+				d.Interesting, _ = strconv.ParseInt(m[2], 10, 64)
 				c.mu.Lock()
 				c.running[t.String()] = strings.TrimPrefix(line, "fuzz: ")
 				c.mu.Unlock()
@@ -242,19 +255,21 @@ func (c *campaign) execute(ctx context.Context, t target, binary string) *done {
 		}
 		io.Copy(io.Discard, pipe)
 	})
-	err = cmd.Run()
+	err = cmd.Wait()
 	w.Close()
 	reading.Wait()
+	if timer != nil {
+		timer.Stop()
+		d.Seconds = time.Since(began).Seconds()
+	}
 	if s := cmd.ProcessState; s != nil { // with its worker, which it has waited for
 		d.Processor = (s.UserTime() + s.SystemTime()).Seconds()
 	}
 	switch {
 	case ctx.Err() != nil:
 		d.Result = "stopped"
-	case err != nil && d.Input == "" && slices.ContainsFunc(tail, func(s string) bool { return strings.TrimSpace(s) == "context deadline exceeded" }):
-		d.Result = "ok" // the go command's words for a worker that was not done when the time was over
-	case err == nil && d.Execs == 0:
-		d.Result = "too slow" // the seeds alone took the time
+	case err == nil && d.Seconds < fuzzTime.Seconds():
+		d.Result = "too slow" // the corpus took longer than corpusLimit
 	case err != nil:
 		d.Result = "FAILED"
 		fmt.Printf("%s:\n    %s\n", t, strings.Join(tail, "\n    "))

@@ -38,7 +38,7 @@ type options struct {
 
 func main() {
 	var o options
-	flag.DurationVar(&o.time, "time", or("FUZZTIME", 30*time.Second, time.ParseDuration), "how long to run each target (FUZZTIME)")
+	flag.DurationVar(&o.time, "time", or("FUZZTIME", 30*time.Second, time.ParseDuration), "how long to fuzz each target after its corpus has run (FUZZTIME)")
 	flag.StringVar(&o.pattern, "run", os.Getenv("FUZZ"), "only targets that this regular expression matches, as internal/security/certs.FuzzKey (FUZZ)")
 	flag.IntVar(&o.jobs, "jobs", or("FUZZJOBS", 2, func(s string) (n int, err error) { _, err = fmt.Sscan(s, &n); return n, err }), "how many targets at once, each on one processor (FUZZJOBS)")
 	flag.StringVar(&o.file, "state", "bin/fuzz.json", "where to write down what was run")
