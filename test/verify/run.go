@@ -116,7 +116,7 @@ func (r *runner) run(ctx context.Context, s suite, last result) error {
 		if err != nil {
 			return errors.Join(exit, err)
 		}
-		// A failure is always recorded, because a fuzz target that fails adds its input to the source.
+		// A failure is always recorded, because a suite that fails may leave files in the source.
 		if err := r.checkSource(); err != nil && exit == nil {
 			return fmt.Errorf("the result of %s is not recorded: %w", s.name, err)
 		}

@@ -30,10 +30,12 @@ func identify(root string) (s source, err error) {
 	}
 	paths := []string{"--", ":!" + resultFile + "*", ":!" + pageFile + "*", ":!" + chartFile}
 	s.Commit = strings.TrimSpace(git("rev-parse", "--short=8", "HEAD"))
-	if git(append([]string{"status", "--porcelain"}, paths...)...) != "" {
+	// A fuzz target that fails writes its input to testdata. The input is source once it is tracked.
+	untracked := git(append([]string{"ls-files", "-z", "--others", "--exclude-standard", "--exclude=**/testdata/fuzz/"}, paths...)...)
+	if untracked != "" || git(append([]string{"status", "--porcelain", "--untracked-files=no"}, paths...)...) != "" {
 		s.Commit += "-dirty"
 	}
-	names := git(append([]string{"ls-files", "-z", "--cached", "--others", "--exclude-standard"}, paths...)...)
+	names := untracked + git(append([]string{"ls-files", "-z", "--cached"}, paths...)...)
 	if err != nil {
 		return s, err
 	}

@@ -30,7 +30,7 @@ test-edits:
 test-unfinished:
 	@echo '--- PASS: TestA (0s)'; echo '2 not finished'
 test-finds:
-	@touch failing-input; false
+	@touch leftover; false
 test-endless:
 	@echo $@ >>bin/ran; exec sleep 600
 `
@@ -119,6 +119,32 @@ func TestFailureThatChangesTheSourceIsRecordedAndEndsTheRun(t *testing.T) {
 	testkit.Check(t, err)
 	if ran := read(t, o.root, "bin/ran"); failure == nil || results["finds"].Outcome != failed || ran != "" {
 		t.Errorf("got the error %v and the results %v after running %q, want a recorded failure and no later suite", failure, results, ran)
+	}
+}
+
+func TestFuzzInputIsSourceOnlyOnceItIsTracked(t *testing.T) {
+	o := sampleRepository(t, "")
+	write := func(name, text string) source {
+		path := filepath.Join(o.root, name)
+		testkit.Check(t, os.MkdirAll(filepath.Dir(path), 0o700))
+		testkit.Check(t, os.WriteFile(path, []byte(text), 0o600))
+		s, err := identify(o.root)
+		testkit.Check(t, err)
+		return s
+	}
+	const input = "a/b/testdata/fuzz/FuzzA/1"
+	clean, err := identify(o.root)
+	testkit.Check(t, err)
+	if got := write(input, "found"); got != clean {
+		t.Errorf("an untracked input changed the source from %v to %v", clean, got)
+	}
+	for _, name := range []string{input, "a/b/testdata/golden"} {
+		commit(t, o)
+		before, err := identify(o.root)
+		testkit.Check(t, err)
+		if got := write(name, "edited"); got.Digest == before.Digest || got.Commit != before.Commit+"-dirty" {
+			t.Errorf("the source is %v before and %v after writing %s", before, got, name)
+		}
 	}
 }
 
