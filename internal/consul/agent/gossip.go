@@ -362,6 +362,7 @@ func (g *gossip) checkName(m *serf.Member, alive bool) {
 // other agent's node, services and sessions from the catalog.
 func (g *gossip) leave() error {
 	if g.nameConflict.Load() {
+		g.a.o.Log.Warn("leaving without an announcement, because another agent may have the same node name")
 		return nil
 	}
 	return g.serf.Leave()

@@ -55,9 +55,6 @@ func (a *Agent) syncLoop(ctx context.Context) {
 			fullSync = true
 			err = a.syncFull(ctx)
 			if err == nil {
-				if a.gossip != nil {
-					a.gossip.nameConflict.Store(false)
-				}
 				d := a.o.SyncInterval * time.Duration(intervalScale(len(a.Members())))
 				full.Reset(d + a.stagger(d/16))
 			}
@@ -335,12 +332,22 @@ func (a *Agent) propose(ctx context.Context, batch []unit) error {
 		return r
 	}
 	a.nodeRejected = a.nodeRejected && skipped == 0
+	if skipped > 0 && !ops[0].SkipNodeUpdate {
+		a.ownsName()
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, u := range batch {
 		u.written()
 	}
 	return nil
+}
+
+// ownsName records that the catalog has this agent's ID under its node name.
+func (a *Agent) ownsName() {
+	if a.gossip != nil {
+		a.gossip.nameConflict.Store(false)
+	}
 }
 
 // changeID updates this node's ID in the catalog if the catalog has a previous ID. The catalog
@@ -398,6 +405,9 @@ func (a *Agent) compareAndWrite(ctx context.Context) error {
 	a.compared = true
 	if left {
 		return nil
+	}
+	if len(node.Nodes) > 0 && node.Nodes[0].ID == a.o.Node.ID {
+		a.ownsName()
 	}
 	wrong := len(node.Nodes) == 0 || !sameNode(&node.Nodes[0], &a.o.Node)
 	if err := a.write(ctx, a.units(), wrong); err != nil {
