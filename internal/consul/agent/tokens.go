@@ -44,7 +44,7 @@ func (a *Agent) permitLocked(by Requester, space policy.Space, name string) erro
 
 // hasCredentialsLocked reports whether the agent could write more than an anonymous client may.
 func (a *Agent) hasCredentialsLocked() bool {
-	has := a.o.Tokens.Privileged() || a.o.Tokens.Certified()
+	has := a.o.Tokens.HasCredentials()
 	for _, s := range a.mu.services {
 		has = has || s.def.Token != ""
 	}
@@ -52,6 +52,14 @@ func (a *Agent) hasCredentialsLocked() bool {
 		has = has || c.def.Token != "" || c.updater != ""
 	}
 	return has
+}
+
+// permitReuseLocked keeps an unverified caller from canceling a pending removal by reusing its ID.
+func (a *Agent) permitReuseLocked(by Requester, pending map[string]credential, id string) error {
+	if remover, ok := pending[id]; ok && by.Unverified() && (remover.secret != "" || a.hasCredentialsLocked()) {
+		return errUnverified
+	}
+	return nil
 }
 
 // permitServiceLocked checks that by may change the service with the given ID, if it exists. The
@@ -70,7 +78,7 @@ func (a *Agent) permitServiceLocked(by Requester, id string) error {
 			}
 		}
 	}
-	return nil
+	return a.permitReuseLocked(by, a.mu.goneServices, id)
 }
 
 // permitCheckLocked is like permitServiceLocked, but for a check.
@@ -92,7 +100,7 @@ func (a *Agent) permitCheckLocked(by Requester, id string) error {
 			}
 		}
 	}
-	return nil
+	return a.permitReuseLocked(by, a.mu.goneChecks, id)
 }
 
 // permitOwnerLocked checks that by may change the checks of a service, or those of the node if

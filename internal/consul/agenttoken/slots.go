@@ -155,11 +155,19 @@ func (s *Slots) Used() bool {
 // Privileged reports whether the agent's own identity may have permissions that ACLs deny to a
 // caller without a token, or whether such a caller has a token after all.
 func (s *Slots) Privileged() bool {
-	return s.Used() && (!s.forwards || s.Enabled() || s.Get(Agent) != "" || s.Get(Default) != "" || s.Get(Registration) != "")
+	return s.Used() && (!s.forwards || s.Enabled() || s.hasWriter())
 }
 
-// Certified reports whether the agent has a node identity that does not depend on a token.
-func (s *Slots) Certified() bool { return s != nil && s.certified != nil && s.certified() }
+// hasWriter reports whether a slot holds a token with which the agent writes to the catalog.
+func (s *Slots) hasWriter() bool {
+	return s.Get(Agent) != "" || s.Get(Default) != "" || s.Get(Registration) != ""
+}
+
+// HasCredentials reports whether the agent has a token or a node certificate, or is a server with
+// ACLs.
+func (s *Slots) HasCredentials() bool {
+	return s != nil && (s.hasWriter() || s.certified != nil && s.certified() || !s.forwards && s.Enabled())
+}
 
 // Present returns who as a caller that presents secret to the servers. An empty secret selects the
 // anonymous token. If tokens are not used, Present returns who unchanged.

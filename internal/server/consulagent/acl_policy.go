@@ -23,7 +23,7 @@ import (
 // learnedPolicyName names the encrypted file with the ACL settings that this agent last learned.
 const learnedPolicyName = "acl-policy"
 
-// askPolicyEvery is how often an agent without ACLs asks whether the servers have enabled them.
+// askPolicyEvery is how often a client that knows no policy asks whether the servers enforce ACLs.
 const askPolicyEvery = time.Minute
 
 // configuredPolicy returns the ACL settings in this agent's configuration.
@@ -134,12 +134,13 @@ func (a *Agent) followPolicy() {
 		a.learnPolicy(a.enforcedPolicy())
 	}
 	for delay := time.Duration(0); wait.For(a.ctx, delay); {
-		if delay = leaderPeriod; !a.config.Consul.Server && (a.config.Consul.ACL.Enabled || a.acl.resolver.Informed()) {
+		if delay = leaderPeriod; !a.config.Consul.Server && a.acl.resolver.Informed() {
 			delay = askPolicyEvery
 		}
 		n := a.voter()
 		if n == nil {
-			if due := !a.acl.resolver.Informed() && a.env.Now().Sub(asked) >= time.Second || delay == askPolicyEvery; due && a.enforcedPolicy().Mode == policy.ACLOff {
+			due := !a.acl.resolver.Informed() && a.env.Now().Sub(asked) >= time.Second || delay == askPolicyEvery
+			if due && a.acl.learned.Load().Mode == policy.ACLOff {
 				asked = a.env.Now()
 				_, _ = a.acl.resolver.Identify(a.ctx, a.system.WithSecret("", policy.ACLAllow), true) // calls learnPolicy
 			}

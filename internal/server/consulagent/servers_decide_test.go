@@ -75,6 +75,26 @@ func TestClientOfClusterWithoutACLsAcceptsChangesWithoutAServer(t *testing.T) {
 	client.Config.Consul.ACL.Tokens = map[string]string{"agent": rootToken}
 	client.Launch()
 	client.want(t, "", "PUT agent/service/deregister/web", 500, "no server is available to authorize")
+	client.want(t, "", `PUT agent/service/register {"Name":"db"}`, 500, "no server is available to authorize") // its removal is pending
+}
+
+func TestServerWithoutACLsAcceptsChangesBeforeItBootstraps(t *testing.T) {
+	t.Parallel()
+	server := aclAgent(t, "server", aclAgent(t, "absent", nil, true), true)
+	server.Config.Consul.ACL = config.ConsulACL{}
+	server.Launch()
+	server.want(t, "", `PUT agent/service/register {"Name":"db","Check":{"TTL":"1h"}}`, 200, "")
+	server.want(t, "", "PUT agent/check/pass/service:db", 200, "")
+}
+
+func TestClientWithACLsAsksForThePolicyWithoutARequest(t *testing.T) {
+	t.Parallel()
+	server := aclAgent(t, "server", nil, true)
+	client := aclAgent(t, "client", server, false)
+	server.Config.Consul.ACL = config.ConsulACL{}
+	server.Start()
+	client.Launch()
+	client.AwaitLog("ACLs are enabled on this agent but disabled on a server")
 }
 
 func TestStartingServerAppliesItsKeyListPolicy(t *testing.T) {
