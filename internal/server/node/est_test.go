@@ -3,6 +3,7 @@ package node_test
 import (
 	"bytes"
 	"crypto"
+	"crypto/fips140"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
@@ -262,7 +263,11 @@ func TestESTClients(t *testing.T) {
 		}
 		return string(out)
 	}
-	check(t, os.WriteFile(filepath.Join(dir, "strongswan.conf"), []byte("libtls {\n  version_max = 1.3\n}\n"), 0o600))
+	settings := "version_max = 1.3\n"
+	if fips140.Enabled() { // see docs/SECURITY.md
+		settings += "ke_group = ecp256\n"
+	}
+	check(t, os.WriteFile(filepath.Join(dir, "strongswan.conf"), []byte("libtls {\n"+settings+"}\n"), 0o600))
 	const request = `curl -sSfk "$AT/v1/root" -o root.pem
 for key in %[1]s-1 %[1]s-2; do
 	openssl req -new -newkey rsa:2048 -nodes -keyout $key.key -subj /CN=%[1]s.example -addext subjectAltName=DNS:%[1]s.example -outform DER -out $key.der 2>/dev/null
