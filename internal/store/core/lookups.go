@@ -259,7 +259,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 	// reading and waiting.
 	for {
 		rechecked, installs := l.rechecked(), l.installs.Load()
-		if err := l.checkRunning(ctx); err != nil { // detect a Close call that closed the previous channel
+		if err := l.reauthorize(ctx, who, r); err != nil { // a revocation or Close may have closed the previous channel
 			return Answer{}, err
 		}
 		unchanged, err := l.unchanged(who, r, w)
@@ -279,6 +279,7 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 			select {
 			case <-w.changes.Woken():
 				woken = true
+				continue
 			case <-rechecked:
 				rechecked = l.rechecked()
 			case <-lost:
@@ -318,7 +319,7 @@ func (l *Lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLo
 	return unchanged && err == nil, err
 }
 
-// reauthorize checks that who may still read the answer after waiting.
+// reauthorize checks that who may still read the answer.
 func (l *Lookups) reauthorize(ctx context.Context, who policy.Principal, r *LookupRequest) error {
 	if err := l.checkRunning(ctx); err != nil {
 		return err

@@ -446,6 +446,10 @@ func TestLookupRights(t *testing.T) {
 	must(t, err)
 	_, err = held()
 	want(t, err, state.ErrRevoked)
+	want(t, later(t, func() error { // the revocation precedes the wait
+		_, err := m.Lookups.Lookup(m.ctx, agent, LookupRequest{Query: nodes, MinIndex: 1, Wait: time.Minute})
+		return err
+	})(), state.ErrRevoked)
 	m.auth(nil)
 	_, err = anon()
 	if err == nil {
