@@ -18,6 +18,9 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
+// httpClient keeps no connections, because an agent can restart before a pool notices that it stopped.
+var httpClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+
 const rootToken, recoveryToken = "HUSH-root", "HUSH-recovery"
 
 // aclAgent returns an agent with ACLs. It is the first server if first is nil.
@@ -56,7 +59,7 @@ func (r *testAgent) as(t *testing.T, token, request string) reply {
 	} else if token != "" {
 		req.Header.Set("X-Consul-Token", token)
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := httpClient.Do(req)
 	if err != nil {
 		return reply{body: err.Error()}
 	}

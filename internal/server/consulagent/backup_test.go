@@ -115,7 +115,7 @@ func TestBackupAndRestore(t *testing.T) {
 	testkit.Until(t, "the agent goes on", func() bool {
 		req, err := http.NewRequestWithContext(t.Context(), "GET", agent.Config.Consul.HTTP[0]+"/v1/health/service/web?passing", nil)
 		check(t, err)
-		resp, err := http.DefaultClient.Do(req)
+		resp, err := httpClient.Do(req)
 		check(t, err)
 		defer resp.Body.Close()
 		data, err := io.ReadAll(resp.Body)

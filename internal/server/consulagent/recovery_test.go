@@ -63,7 +63,7 @@ func (s *servers) try(r *testAgent, method, path, body string) string {
 	req, err := http.NewRequestWithContext(s.t.Context(), method, r.Config.Consul.HTTP[0]+"/v1/"+path, strings.NewReader(body))
 	check(s.t, err)
 	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := httpClient.Do(req)
 	if err != nil {
 		return err.Error()
 	}

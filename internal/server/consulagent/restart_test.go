@@ -18,7 +18,7 @@ func (r *testAgent) ask(t *testing.T, method, path, body string) string {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, r.Config.Consul.HTTP[0]+"/v1/"+path, strings.NewReader(body))
 	check(t, err)
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := httpClient.Do(req)
 	check(t, err)
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)

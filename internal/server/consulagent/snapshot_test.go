@@ -20,7 +20,7 @@ func (r *testAgent) snapshot(t *testing.T, method, query string, body []byte) (*
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, r.Config.Consul.HTTP[0]+"/v1/snapshot"+query, bytes.NewReader(body))
 	check(t, err)
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := httpClient.Do(req)
 	check(t, err)
 	defer resp.Body.Close()
 	data, err := io.ReadAll(resp.Body)
