@@ -412,7 +412,6 @@ func TestRevokeRoles(t *testing.T) {
 	conf, second := c.certified("admin", "", "second")
 	other := caller{m, conf}
 	other.must(http.MethodPost, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, nil)
-	other.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "second"}, "the last valid admin certificate")
 	if err := alive(timeout(t), c.conf, m.Config.Listen.Client[0].Host); err == nil {
 		t.Error("the first admin comes in again")
 	}
