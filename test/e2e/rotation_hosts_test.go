@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
+	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -90,7 +91,7 @@ func dockerHost(s *testCluster, n int) *certHost {
 	h.args = []string{
 		"unshare", "--mount", // its mounts end with it
 		"dockerd", "--config-file", h.file("daemon.json"), "--bridge=none", "--iptables=false", "--ip6tables=false", "--storage-driver=vfs", "--data-root", h.file("data"),
-		"--exec-root", "/run/" + h.name, "--pidfile", h.file("pid"), "--cgroup-parent", os.Getenv(insideName), "-H", "tcp://" + h.address,
+		"--exec-root", "/run/" + h.name, "--pidfile", h.file("pid"), "--cgroup-parent", os.Getenv(clustertest.CgroupVariable), "-H", "tcp://" + h.address,
 		"--tlsverify", "--tlscacert", h.file("ca.pem"), "--tlscert", h.file("cert.pem"), "--tlskey", h.file("key.pem"),
 	}
 	return h

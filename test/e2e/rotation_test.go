@@ -27,7 +27,7 @@ func TestRotationOfRootsKeepsProgramsServing(t *testing.T) {
 	apiserver := kubeAPIServer(t)
 	etcd := clustertest.EtcdProgram(t, "etcd")
 	t.Setenv("HOLDFAST_ETCD_PROGRAMS", filepath.Dir(etcd)) // the namespaces have no network for a build
-	if !inNamespaces(t) {
+	if !clustertest.InNamespaces(t) {
 		return
 	}
 	s := withClients(t, clustertest.Start(t, clustertest.Server, 3))

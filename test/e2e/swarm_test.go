@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -19,47 +17,6 @@ import (
 	"holdfast.dev/holdfast/internal/testutil/clustertest"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
-
-// inNamespaces runs the test again in network, process and mount namespaces of its own, and reports whether this is that run. Nothing that it starts, mounts
-// or connects there outlives it.
-func inNamespaces(t *testing.T) bool {
-	t.Helper()
-	if os.Getenv(insideName) != "" {
-		return true
-	}
-	self, err := os.Executable()
-	check(t, err)
-	if out, err := exec.Command("unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "true").CombinedOutput(); err != nil {
-		t.Skipf("no namespaces here: %s", out)
-	}
-	limit := 10 * time.Minute
-	if end, ok := t.Deadline(); ok {
-		limit = time.Until(end) - 10*time.Second
-	}
-	group := fmt.Sprintf("/holdfast-e2e-%d", os.Getpid())
-	cmd := exec.Command("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation", "private", "sh", "-c",
-		`mount -t tmpfs tmpfs /run && ip link set lo up && exec "$0" "$@"`, self, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout", limit.String())
-	cmd.Env = append(os.Environ(), insideName+"="+group, "HOLDFAST_BIN="+clustertest.Binary(t), "TMPDIR="+testkit.TempDir(t))
-	out, err := cmd.CombinedOutput()
-	t.Logf("in namespaces:\n%s", out)
-	if err != nil {
-		t.Errorf("in namespaces: %v", err)
-	}
-	var made []string
-	check(t, filepath.WalkDir("/sys/fs/cgroup", func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && strings.Contains(path+"/", group+"/") {
-			made = append(made, path)
-		}
-		return nil // others come and go meanwhile
-	}))
-	for _, dir := range slices.Backward(made) { // those within come first
-		check(t, os.Remove(dir))
-	}
-	return false
-}
-
-// insideName is the variable that has the control group of a test in namespaces of its own.
-const insideName = "HOLDFAST_E2E_INSIDE"
 
 // swarmHost is a host of a swarm: an engine with an address of its own.
 type swarmHost struct {
@@ -117,7 +74,7 @@ func (h *swarmHost) socket() string { return "unix://" + h.s.Path(h.name+".sock"
 func (h *swarmHost) start() {
 	h.s.t.Helper()
 	cmd := h.command("dockerd", "--bridge=none", "--iptables=false", "--ip6tables=false", "--storage-driver=vfs", "--data-root", h.s.Path(h.name), "--exec-root", h.s.Path(h.name+"-run"),
-		"--pidfile", h.s.Path(h.name+".pid"), "--cgroup-parent", os.Getenv(insideName), "-H", h.socket())
+		"--pidfile", h.s.Path(h.name+".pid"), "--cgroup-parent", os.Getenv(clustertest.CgroupVariable), "-H", h.socket())
 	h.daemon = testkit.Spawn(h.s.t, cmd)
 	h.s.t.Cleanup(h.stop)
 	h.daemon.AwaitLog("API listen on")
@@ -161,7 +118,7 @@ func (h *swarmHost) issuer() string {
 func TestDockerSwarmKeepsServingWhileItsCAChanges(t *testing.T) {
 	t.Parallel()
 	dockerTools(t)
-	if !inNamespaces(t) {
+	if !clustertest.InNamespaces(t) {
 		return
 	}
 	port := testkit.FreePort(t)

@@ -20,6 +20,9 @@ func TestClusterSurvivesShortSchedule(t *testing.T) {
 	if err := able(); err != nil {
 		t.Skip("the laboratory cannot run here: ", err)
 	}
+	if !clustertest.InNamespaces(t) {
+		return
+	}
 	o := options{server: "holdfast-etcd", binary: clustertest.Binary(t), members: 3, clients: 6, length: 30 * time.Second, round: 30 * time.Second, pause: 20 * time.Millisecond, seed: 1, out: t.TempDir()}
 	schedule := []fault{{At: 0, Kind: "kill-leader", For: 200 * time.Millisecond, Seed: 1}, {At: 2 * time.Second, Kind: "power-all", For: 100 * time.Millisecond, Seed: 2}, {At: 3 * time.Second, Kind: "cut-leader", For: 2 * time.Second, Seed: 3}}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
