@@ -153,7 +153,7 @@ func addCompletions(root *cobra.Command) {
 				f = func(context.Context, *cobra.Command, []string) []string { return words }
 			}
 			if f != nil {
-				cmd.RegisterFlagCompletionFunc(flag.Name, f.cobraFunc()) //nolint:errcheck // the flag exists and has no completion function yet
+				cmd.RegisterFlagCompletionFunc(flag.Name, f.cobraFunc()) // the flag exists and has no completion function yet
 			}
 		})
 		for _, sub := range cmd.Commands() {

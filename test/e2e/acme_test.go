@@ -68,7 +68,7 @@ func (o *orderer) ServeDNS(w dns.ResponseWriter, r *dns.Msg) {
 	if ok && r.Question[0].Qtype == dns.TypeTXT {
 		m.Answer = []dns.RR{&dns.TXT{Hdr: dns.RR_Header{Name: r.Question[0].Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET}, Txt: []string{text}}}
 	}
-	w.WriteMsg(m) //nolint:errcheck // the member asks again
+	w.WriteMsg(m) // the member asks again
 }
 
 func newOrderer(t *testing.T) *orderer {
@@ -81,7 +81,7 @@ func newOrderer(t *testing.T) *orderer {
 	server := &dns.Server{PacketConn: socket, Handler: o}
 	started := make(chan struct{})
 	server.NotifyStartedFunc = func() { close(started) }
-	go server.ActivateAndServe() //nolint:errcheck // it ends with the test
+	go server.ActivateAndServe()
 	<-started
 	t.Cleanup(func() { server.Shutdown() })
 	return o

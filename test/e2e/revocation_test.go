@@ -79,7 +79,7 @@ func (c *connections) close() {
 func (c *connections) follow(h *held, read func() error) *held {
 	h.end = make(chan struct{})
 	c.work.Go(func() {
-		for read() == nil { //nolint:revive // until it ends
+		for read() == nil {
 		}
 		h.ended()
 	})

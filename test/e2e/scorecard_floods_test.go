@@ -37,7 +37,7 @@ type flood struct {
 func stay(ctx context.Context, conn net.Conn) {
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	io.Copy(io.Discard, conn) //nolint:errcheck // it ends when it ends
+	io.Copy(io.Discard, conn)
 	conn.Close()
 }
 
@@ -91,7 +91,7 @@ func floods() []flood {
 			if err != nil {
 				return
 			}
-			conn.Write([]byte{0x16, 3, 1, 0x02, 0x00, 1, 0, 1, 0xfc, 3, 3}) //nolint:errcheck // the server may be gone
+			conn.Write([]byte{0x16, 3, 1, 0x02, 0x00, 1, 0, 1, 0xfc, 3, 3}) // the server may be gone
 			stay(ctx, conn)
 		}},
 		{"slow headers", record.Pick(100, 2000), func(ctx context.Context, address string, conf *tls.Config) {

@@ -112,9 +112,9 @@ func cutAfter(t *testing.T, port int, bytes int64) string {
 				client.Close()
 				return
 			}
-			go io.Copy(server, client) //nolint:errcheck // it ends with the connection
+			go io.Copy(server, client)
 			go func() {
-				io.CopyN(client, server, bytes) //nolint:errcheck // an error ends it too
+				io.CopyN(client, server, bytes)
 				client.Close()
 				server.Close()
 			}()
@@ -141,7 +141,7 @@ func TestKilledScheduleResumesBackups(t *testing.T) {
 	for n := 1; n < 24; n += stride(t, 3) { // then the first backup is there
 		place := s.Path(fmt.Sprint("backups", n))
 		k.at(t, n)
-		s.Run("backup", "schedule", place, "--log-every", "1s") //nolint:errcheck // it may be killed before it answers
+		s.Run("backup", "schedule", place, "--log-every", "1s") // it may be killed before it answers
 		select {
 		case <-p.Done():
 		case <-time.After(time.Minute):

@@ -127,7 +127,7 @@ func (s *shell) end() error {
 	err := syscall.Kill(-s.cmd.Process.Pid, syscall.SIGKILL)
 	for range s.out { // until the last process that could print is gone
 	}
-	s.cmd.Wait() //nolint:errcheck // it was killed
+	s.cmd.Wait()
 	return err
 }
 

@@ -49,7 +49,7 @@ var (
 // anyServer returns a configuration that does not verify members. A holder that has missed a
 // rotation must be refused by the cluster, and not by its own stale roots.
 func anyServer() *tls.Config {
-	return &tls.Config{InsecureSkipVerify: true} //nolint:gosec // see above
+	return &tls.Config{InsecureSkipVerify: true}
 }
 
 // connect opens one connection, which is never opened again.

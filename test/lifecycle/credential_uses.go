@@ -118,7 +118,7 @@ func (c *credential) renew(h *host, cert *tls.Certificate) error {
 	var fresh struct{ Nonce []byte }
 	body, err := c.ask(h, "/v1/renew", nil)
 	if err != nil || json.Unmarshal(body, &fresh) != nil {
-		return fmt.Errorf("%s sends no nonce: %v", h, err) //nolint:errorlint // it refuses no credential
+		return fmt.Errorf("%s sends no nonce: %v", h, err)
 	}
 	csr := c.csr()
 	proof := certain(certs.SignRenewal(rand.Reader, cert.PrivateKey.(crypto.Signer), cert.Leaf, csr, fresh.Nonce))
@@ -129,7 +129,7 @@ func (c *credential) renew(h *host, cert *tls.Certificate) error {
 func checkCRL(_ *world, c *credential, h *host) error {
 	der, err := c.ask(h, "/v1/crl/web.crl?present", nil)
 	if err != nil {
-		return fmt.Errorf("%s sends no CRL: %v", h, err) //nolint:errorlint // it refuses no credential
+		return fmt.Errorf("%s sends no CRL: %v", h, err)
 	}
 	crl, cert := certain(x509.ParseRevocationList(der)), c.newest().Leaf
 	switch {

@@ -244,7 +244,7 @@ func TestEntries(t *testing.T) {
 			t.Fatalf("%+v, %v; want %+v", got, err, w)
 		}
 	}
-	if _, err := in.Next(); err != io.EOF { //nolint:errorlint // io.EOF itself is promised
+	if _, err := in.Next(); err != io.EOF { // io.EOF itself is promised
 		t.Errorf("at the end: %v", err)
 	}
 	if _, err := NewEntries(bytes.NewReader(body), 5).Next(); !errors.Is(err, ErrCorrupt) {

@@ -71,10 +71,10 @@ func Open(r io.Reader, k Keys) (*Reader, error) {
 // Read implements io.Reader.
 func (r *Reader) Read(p []byte) (int, error) {
 	n, err := r.body.Read(p)
-	if err == nil || err == io.EOF && r.signed.verified { //nolint:errorlint // io.Reader's contract
+	if err == nil || err == io.EOF && r.signed.verified {
 		return n, err
 	}
-	if err == io.EOF { //nolint:errorlint // likewise
+	if err == io.EOF {
 		return n, ErrCorrupt.WithHint("the file is truncated")
 	}
 	if r.signed.err != nil {
@@ -142,7 +142,7 @@ type source struct {
 // Read implements io.Reader.
 func (s *source) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
-	if err != nil && err != io.EOF { //nolint:errorlint // io.Reader's contract
+	if err != nil && err != io.EOF {
 		s.err = err
 	}
 	if missing := headBytes - len(s.head); missing > 0 {
@@ -281,7 +281,7 @@ func (s *signedReader) end(signature []byte, err error) error {
 	switch {
 	case s.raw.err != nil:
 		return s.raw.err
-	case err != io.EOF || len(signature) != ed25519.SignatureSize: //nolint:errorlint // io.Reader's contract
+	case err != io.EOF || len(signature) != ed25519.SignatureSize:
 		return ErrCorrupt.WithHint("the file was modified or truncated: %v", err)
 	case ed25519.VerifyWithOptions(s.signer, s.digest.Sum(nil), signature, signOptions()) != nil:
 		return errForeign.WithHint("the signature is invalid")

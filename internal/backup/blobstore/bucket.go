@@ -127,7 +127,7 @@ func (d *download) Read(p []byte) (int, error) {
 	n, err := d.body.Read(p)
 	d.remaining -= int64(n)
 	switch {
-	case err == nil || err == io.EOF: //nolint:errorlint // io.Reader's contract
+	case err == nil || err == io.EOF:
 	case errors.Is(err, io.ErrUnexpectedEOF): // a caller would mistake this for a truncated file
 		err = errConnectionCut
 	default:

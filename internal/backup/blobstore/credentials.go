@@ -17,7 +17,7 @@ import (
 
 // Environment variables that configure S3.
 const (
-	keyID, secretKey, sessionToken = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN" //nolint:gosec // names, not values
+	keyID, secretKey, sessionToken = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"
 	s3Endpoint, anyEndpoint        = "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"
 	amazonEndpoint                 = "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"
 	regionName, defaultRegion      = "AWS_REGION", "AWS_DEFAULT_REGION"

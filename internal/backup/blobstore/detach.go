@@ -123,7 +123,7 @@ const firstChunk, largestChunk = 16 << 10, 256 << 10
 
 // fileReader is an open file whose reads can be abandoned when the context is done.
 type fileReader struct {
-	ctx     context.Context //nolint:containedctx // context of the Open call
+	ctx     context.Context // context of the Open call
 	calls   *calls
 	file    *os.File
 	buf     []byte // an abandoned call may still write to buf, so no reads follow one

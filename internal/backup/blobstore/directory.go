@@ -166,7 +166,7 @@ func (d directory) Remove(ctx context.Context, name string) error {
 
 // contextReader is a reader that fails once its context is done.
 type contextReader struct {
-	ctx context.Context //nolint:containedctx // scoped to one call
+	ctx context.Context
 	io.Reader
 }
 

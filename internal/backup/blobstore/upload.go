@@ -3,7 +3,7 @@ package blobstore
 import (
 	"bytes"
 	"context"
-	"crypto/md5" //nolint:gosec // S3's checksum against corruption in transit
+	"crypto/md5" // S3's checksum against corruption in transit
 	"crypto/sha256"
 	"encoding/base64"
 	"errors"
@@ -82,7 +82,7 @@ func (u *upload) next() error {
 }
 
 func contentMD5(content []byte) string {
-	sum := md5.Sum(content) //nolint:gosec // see the import
+	sum := md5.Sum(content)
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 

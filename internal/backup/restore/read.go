@@ -149,7 +149,7 @@ func (s *Source) readIncrement(ctx context.Context, f *backupplan.File, keys bac
 // done.
 type countingReader struct {
 	r      io.Reader
-	ctx    context.Context //nolint:containedctx // scoped to one call
+	ctx    context.Context
 	onRead func(int64)
 }
 

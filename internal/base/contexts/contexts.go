@@ -142,7 +142,7 @@ func Save(dir string, c Context, p Credentials) error {
 	if err != nil {
 		return err
 	}
-	before, _ := f.Get(c.Name) //nolint:errcheck // the context may not exist yet
+	before, _ := f.Get(c.Name) // the context may not exist yet
 	sum := sha256.Sum256(p.Cert)
 	all := filepath.Join(dir, "holdfast", "contexts", c.Name)
 	base := filepath.Join(all, hex.EncodeToString(sum[:6]))

@@ -70,7 +70,7 @@ type Key struct {
 // Keys returns all keys under dir, including previous keys and the keys of unlisted contexts.
 func Keys(dir string) (keys []Key) {
 	all := filepath.Join(dir, "holdfast", "contexts")
-	found, _ := fs.Glob(os.DirFS(all), "*/*/key.pem") //nolint:errcheck // the pattern is valid
+	found, _ := fs.Glob(os.DirFS(all), "*/*/key.pem") // the pattern is valid
 	for _, name := range found {
 		context, _, _ := strings.Cut(name, "/")
 		file := filepath.Join(all, name)

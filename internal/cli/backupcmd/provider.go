@@ -73,7 +73,7 @@ func (h hostKeys) providers(dir string) (lists []providerList) {
 	}
 	locations := []string{h.service}
 	for _, folder := range folders {
-		names, _ := fs.Glob(os.DirFS(folder), "*.kek") //nolint:errcheck // the pattern is valid
+		names, _ := fs.Glob(os.DirFS(folder), "*.kek") // the pattern is valid
 		for _, name := range names {
 			if file := filepath.Join(folder, name); trusted(file) {
 				locations = append(locations, "file:"+file)

@@ -68,7 +68,7 @@ func servePlain(t *testing.T, address string) (stop func()) {
 		t.Fatal(err)
 	}
 	s := &http.Server{ReadHeaderTimeout: time.Second}
-	go s.Serve(l) //nolint:errcheck // it ends with the test
+	go s.Serve(l)
 	return func() { s.Close() }
 }
 

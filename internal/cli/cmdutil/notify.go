@@ -16,5 +16,5 @@ func NotifySystemd(state string) {
 		return // the notification is optional
 	}
 	defer c.Close()
-	_, _ = c.Write([]byte(state)) //nolint:errcheck // the notification is optional
+	_, _ = c.Write([]byte(state)) // the notification is optional
 }

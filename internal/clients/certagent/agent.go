@@ -324,7 +324,7 @@ func (k *keeper) reload(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, k.reloadLimit())
 	defer cancel()
-	c := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // the operator's own command
+	c := exec.CommandContext(ctx, command[0], command[1:]...)
 	useProcessGroup(c)
 	c.WaitDelay = time.Second
 	output, err := c.CombinedOutput()

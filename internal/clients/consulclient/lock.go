@@ -60,7 +60,7 @@ type Lock struct {
 	session string
 	kind    protocol
 
-	alive context.Context //nolint:containedctx // ends when the lock is lost or released
+	alive context.Context // ends when the lock is lost or released
 	lose  context.CancelCauseFunc
 	owned sync.WaitGroup
 }

@@ -72,7 +72,7 @@ func (p *Plugin) Handler() http.Handler {
 		reply(w, p.decide(q))
 	})
 	mux.HandleFunc("POST /AuthZPlugin.AuthZRes", func(w http.ResponseWriter, r *http.Request) { // the request has already been authorized
-		io.Copy(io.Discard, r.Body) //nolint:errcheck // dockerd waits for its question to be read
+		io.Copy(io.Discard, r.Body) // dockerd waits for its question to be read
 		reply(w, response{Allow: true})
 	})
 	return mux
@@ -80,7 +80,7 @@ func (p *Plugin) Handler() http.Handler {
 
 func reply(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", mediaType)
-	json.NewEncoder(w).Encode(v) //nolint:errcheck // dockerd refuses a request without an answer
+	json.NewEncoder(w).Encode(v) // dockerd refuses a request without an answer
 }
 
 // decide authorizes one request. It logs the decision, except for allowed read-only requests from

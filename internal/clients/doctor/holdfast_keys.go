@@ -12,7 +12,7 @@ import (
 // userDirs are Holdfast's configuration directories of the users who may run a member.
 func (holdfast) hostKeys(x *audit, userDirs []string) {
 	list := func(dir string) []fs.DirEntry {
-		entries, _ := x.list(dir) //nolint:errcheck // keysBelow has reported an unreadable directory
+		entries, _ := x.list(dir) // keysBelow has reported an unreadable directory
 		return entries
 	}
 	for _, dir := range userDirs {

@@ -147,6 +147,6 @@ func (l *sameUserListener) Accept() (net.Conn, error) {
 		if peer, err := authn.PeerOf(conn); err == nil && peer.IsOwnUser() {
 			return conn, nil
 		}
-		conn.Close() //nolint:errcheck // the connection is refused
+		conn.Close()
 	}
 }

@@ -72,7 +72,7 @@ func (p *Proxy) forwardHijacking(w http.ResponseWriter, r *http.Request) {
 	kind, _, _ := strings.Cut(answer.Header.Get("Content-Type"), ";")
 	stream := slices.Contains([]string{"application/vnd.docker.raw-stream", "application/vnd.docker.multiplexed-stream"}, kind)
 	if !stream || answer.StatusCode != http.StatusOK || answer.ContentLength >= 0 || len(answer.TransferEncoding) > 0 {
-		io.Copy(client, service) //nolint:errcheck // the client sees how much has arrived
+		io.Copy(client, service)
 		return
 	}
 	if _, err := io.CopyN(service, buffered, int64(buffered.Reader.Buffered())); err == nil {

@@ -40,7 +40,7 @@ func attached(c net.Conn) {
 	defer c.Close()
 	if rest, uri, body, err := afterRequest(c); err == nil {
 		fmt.Fprintf(c, "%s%s %s\n", rawStream, uri, body)
-		io.Copy(c, rest) //nolint:errcheck // the client sees it
+		io.Copy(c, rest)
 		fmt.Fprintln(c, "goodbye")
 	}
 }

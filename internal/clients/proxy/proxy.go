@@ -52,12 +52,12 @@ func (p *Proxy) Serve(ctx context.Context) error {
 	var work sync.WaitGroup
 	defer work.Wait()
 	web := p.newWebServer()
-	work.Go(func() { web.Serve(connListener{p.web, ctx, p.o.Gate.Addr()}) }) //nolint:errcheck // it ends with ctx
+	work.Go(func() { web.Serve(connListener{p.web, ctx, p.o.Gate.Addr()}) })
 	work.Go(func() {
 		<-ctx.Done()
-		p.o.Gate.Close() //nolint:errcheck // it is over
+		p.o.Gate.Close()
 		p.o.Registry.CutAll(func(authn.Live) bool { return true })
-		web.Close() //nolint:errcheck // likewise
+		web.Close()
 	})
 	work.Go(func() { p.watch(ctx) })
 	work.Go(func() {
@@ -162,7 +162,7 @@ func splice(client, service net.Conn) (in, out int64) {
 		client.Close()
 	} else {
 		closeWrite(client)
-		client.SetReadDeadline(time.Now().Add(halfCloseTimeout)) //nolint:errcheck // then the client is gone
+		client.SetReadDeadline(time.Now().Add(halfCloseTimeout))
 	}
 	other.Wait()
 	return in, out

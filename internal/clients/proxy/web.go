@@ -112,13 +112,13 @@ func writeError(w http.ResponseWriter, status int, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Connection", "close")
 	w.WriteHeader(status)
-	json.NewEncoder(w).Encode(map[string]string{"message": "holdfast proxy: " + reason}) //nolint:errcheck // the client is gone
+	json.NewEncoder(w).Encode(map[string]string{"message": "holdfast proxy: " + reason})
 }
 
 // connListener is a net.Listener that yields connections that have already been accepted.
 type connListener struct {
 	conns chan net.Conn
-	ctx   context.Context //nolint:containedctx // ends with Serve
+	ctx   context.Context // ends with Serve
 	addr  net.Addr
 }
 

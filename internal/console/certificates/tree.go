@@ -60,7 +60,7 @@ func tree(all []pkitypes.Info) []treeRow {
 func parentOf(i pkitypes.Info, all []pkitypes.Info, chains map[string][]*x509.Certificate) string {
 	own := chains[i.Name]
 	at := slices.IndexFunc(all, func(p pkitypes.Info) bool {
-		switch i.Mode { //nolint:exhaustive // the other modes have no parent
+		switch i.Mode { // the other modes have no parent
 		case pkitypes.ModeRole:
 			return p.Name == clusterRoot
 		case pkitypes.ModeInternal:

@@ -12,7 +12,7 @@ import (
 // connections are closed after its last call.
 type generation struct {
 	transport *http.Transport
-	retired   context.Context //nolint:containedctx // canceled by Reconnect
+	retired   context.Context // canceled by Reconnect
 	retire    context.CancelFunc
 	calls     int // guarded by generations.mu
 }

@@ -54,7 +54,7 @@ func TestSnapshots(t *testing.T) {
 	old := http.Server{Handler: http.NotFoundHandler(), Protocols: new(http.Protocols)} // an earlier version
 	old.Protocols.SetUnencryptedHTTP2(true)
 	l := listen(t)
-	go old.Serve(l) //nolint:errcheck // it ends with the test
+	go old.Serve(l)
 	t.Cleanup(func() { old.Close() })
 	address, _ := serve(t, listen(t), ServerOptions{Directory: &directory{}, Principal: open, Snapshots: s})
 	c := client(t, inOrder(options(l.Addr().String(), address)))

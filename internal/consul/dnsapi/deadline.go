@@ -12,7 +12,7 @@ type deadline struct {
 	at time.Time
 
 	mu     sync.Mutex
-	ctx    context.Context    //nolint:containedctx // the parent until Done is called, and then a child with the deadline
+	ctx    context.Context    // the parent until Done is called, and then a child with the deadline
 	cancel context.CancelFunc // nil until Done is called
 	ended  bool               // release was called
 }

@@ -112,7 +112,7 @@ type API struct {
 	passedReadyz   atomic.Bool // see healthDisk
 	received, sent atomic.Uint64
 	goroutines     sync.WaitGroup
-	ended          context.Context //nolint:containedctx // canceled by Wait, because a websocket outlives the server that accepted it
+	ended          context.Context // canceled by Wait, because a websocket outlives the server that accepted it
 	end            context.CancelFunc
 	webGRPC        sync.Once // logs the slow path once
 }

@@ -222,7 +222,7 @@ func TestGatewayMessageSize(t *testing.T) {
 				t.Errorf("%s to %s: no end", name, path)
 			}
 			if err == nil {
-				io.Copy(io.Discard, resp.Body) //nolint:errcheck // the end is all that matters
+				io.Copy(io.Discard, resp.Body)
 				resp.Body.Close()
 			}
 			if sent := body.sent.Load(); sent > 64<<20 {

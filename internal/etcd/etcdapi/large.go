@@ -19,7 +19,7 @@ const largeBytes = budget.PieceBytes
 
 // largeResponse is a large response that is already encoded.
 type largeResponse struct {
-	ctx     context.Context //nolint:containedctx // the call's context, needed because encoding may wait for memory
+	ctx     context.Context // the call's context, needed because encoding may wait for memory
 	share   *budget.Answer
 	credit  int64 // bytes reserved for future pieces
 	pieces  mem.BufferSlice

@@ -63,7 +63,7 @@ func (s maintenanceServer) writeStore(ctx context.Context, store *state.StoreCop
 
 // blobWriter splits the file into messages.
 type blobWriter struct {
-	ctx          context.Context //nolint:containedctx // scoped to one call
+	ctx          context.Context
 	out          chan<- *pb.SnapshotResponse
 	stallTimeout time.Duration
 	digest       hash.Hash

@@ -59,7 +59,7 @@ func (a *API) serveWebsocket(conn *websocket.Conn, r *http.Request, next http.Ha
 		defer asked.Close()
 		defer func() {
 			if p := recover(); p != nil {
-				a.clientError(r.URL.Path, a.panicked(r.URL.Path, p)) //nolint:errcheck // already logged; the client sees the stream close
+				a.clientError(r.URL.Path, a.panicked(r.URL.Path, p)) // already logged; the client sees the stream close
 			}
 		}()
 		next.ServeHTTP(&streamResponseWriter{body: answer}, req)

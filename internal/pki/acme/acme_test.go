@@ -110,7 +110,7 @@ func newHouse(t testing.TB) *house {
 		} else if !ok {
 			http.NotFound(w, r)
 		}
-		io.WriteString(w, page) //nolint:errcheck // the client sees it
+		io.WriteString(w, page)
 	}))
 	t.Cleanup(h.host.Close)
 	for i := range h.members {
@@ -660,7 +660,7 @@ func TestTLSProof(t *testing.T) {
 			if err != nil {
 				return
 			}
-			conn.(*tls.Conn).Handshake() //nolint:errcheck // the other end judges it
+			conn.(*tls.Conn).Handshake()
 			conn.Close()
 		}
 	}()

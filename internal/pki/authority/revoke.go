@@ -432,7 +432,7 @@ func (rv *Revoker) checkEssential(ctx context.Context, n *CA, targets []revocati
 	for _, g := range own {
 		issuers = append(issuers, certs.KeyDigest(g.Certificate()))
 	}
-	switch n.role { //nolint:exhaustive // nothing depends on the others
+	switch n.role {
 	case policy.RoleAdmin:
 		return rv.checkLastAdmin(ctx, issuers, good)
 	case policy.RoleMember:

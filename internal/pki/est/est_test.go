@@ -102,7 +102,7 @@ func TestBinding(t *testing.T) {
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 		var other string
 		for _, good := range []bool{true, false} { // the second connection sends what belongs to the first
-			c, err := tls.Dial("tcp", web.Listener.Addr().String(), &tls.Config{InsecureSkipVerify: true, MaxVersion: version}) //nolint:gosec // it is this test's
+			c, err := tls.Dial("tcp", web.Listener.Addr().String(), &tls.Config{InsecureSkipVerify: true, MaxVersion: version})
 			check(t, err)
 			cs := c.ConnectionState()
 			binding := cs.TLSUnique

@@ -269,7 +269,7 @@ func (s *Server) refuse(c *call, operation string, err error) {
 	}
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	c.w.WriteHeader(status)
-	io.WriteString(c.w, text+"\n") //nolint:errcheck // the client notices a failed write
+	io.WriteString(c.w, text+"\n") // the client notices a failed write
 }
 
 func statusOf(f *fault.Error) int {

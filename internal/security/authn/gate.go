@@ -87,7 +87,7 @@ type Gate struct {
 	counts  gateCounts
 	open    atomic.Int64 // open connections; counted only if they are limited
 
-	ctx    context.Context //nolint:containedctx // ends with Close
+	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
 	work   sync.WaitGroup // running handshakes; incremented only while Serve runs
 

@@ -145,7 +145,7 @@ func (l *localListener) Close() (err error) {
 		err = l.Listener.Close()
 	}
 	if l.dir != nil {
-		l.dir.Close() //nolint:errcheck // nothing was written, and Close may be called twice
+		l.dir.Close() // nothing was written, and Close may be called twice
 	}
 	return err
 }

@@ -260,7 +260,7 @@ func (c *Config) checkFileStrength(file string, certificates []*x509.Certificate
 		if err := certs.CheckKey(cert.PublicKey); err != nil {
 			return fmt.Errorf("%s: the certificate of %q: %w", file, cert.Subject, err)
 		}
-		switch cert.SignatureAlgorithm { //nolint:exhaustive // the others are good
+		switch cert.SignatureAlgorithm {
 		case x509.SHA1WithRSA, x509.ECDSAWithSHA1, x509.DSAWithSHA1, x509.MD5WithRSA, x509.MD2WithRSA:
 			return fmt.Errorf("%s: %w", file, ErrWeakSignature.WithHint(
 				"the certificate of %q is signed with the insecure algorithm %s; sign it again with -sha256 (openssl ca: default_md = sha256)", cert.Subject, cert.SignatureAlgorithm))

@@ -104,7 +104,7 @@ func (a *API) CFSSLHandler(name string, subject func(context.Context) (pkix.Name
 		}})
 	})
 	mux.HandleFunc("POST "+cfsslPrefix+"info", func(w http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, admintypes.MaxBody)) //nolint:errcheck // label and profile are ignored: there is only one CA
+		io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, admintypes.MaxBody)) // label and profile are ignored: there is only one CA
 		n, err := a.o.Authority.Directory.Lookup(r.Context(), name)
 		if err == nil && n.Certificate() == nil {
 			err = pkitypes.ErrNoSuchAuthority

@@ -89,7 +89,7 @@ type Agent struct {
 	recovering     atomic.Pointer[standing] // set while a recovery is waiting
 	membershipWork sync.WaitGroup           // tracks the goroutine that starts members
 
-	ctx      context.Context //nolint:containedctx // canceled by Stop or after a fatal error
+	ctx      context.Context // canceled by Stop or after a fatal error
 	cancel   context.CancelCauseFunc
 	owned    sync.WaitGroup
 	ready    chan struct{}

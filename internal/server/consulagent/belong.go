@@ -148,7 +148,7 @@ func (a *Agent) maintainMembership() {
 func (a *Agent) track(n *node.Node) error {
 	members, err := n.Core().Membership.Members(a.ctx, a.system, false)
 	if err != nil {
-		return nil //nolint:nilerr // the member is stopping
+		return nil // the member is stopping
 	}
 	status := n.Raft()
 	connected := func(id uint64) bool {

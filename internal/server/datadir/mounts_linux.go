@@ -49,7 +49,7 @@ func device(path string) (dev uint64, kind int64, err error) {
 			err = syscall.Statfs(path, &vfs)
 		}
 		if err == nil {
-			return uint64(st.Dev), int64(vfs.Type), nil //nolint:unconvert // the widths differ between architectures
+			return uint64(st.Dev), int64(vfs.Type), nil // the widths differ between architectures
 		}
 		parent := filepath.Dir(path)
 		if err != syscall.ENOENT || parent == path {

@@ -94,7 +94,7 @@ type Server struct {
 	webs   []*http.Server
 	names  *dnsapi.Server
 	pairs  []dnsPair
-	ctx    context.Context //nolint:containedctx // canceled by Close
+	ctx    context.Context // canceled by Close
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 }

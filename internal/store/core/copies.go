@@ -134,7 +134,7 @@ type whileCurrent struct {
 	w   io.Writer
 	log *consensus
 	g   *generation
-	ctx context.Context //nolint:containedctx // of one call
+	ctx context.Context
 }
 
 // Write implements io.Writer.

@@ -200,7 +200,7 @@ func (p *Pins) pageAt(index uint64, after []byte) (page []byte, err error) {
 // composed is a snapshot assembled from the rows of several members.
 type composed struct {
 	pins    *Pins
-	ctx     context.Context //nolint:containedctx // WriteTo has none
+	ctx     context.Context
 	info    state.SnapshotInfo
 	members []uint64
 }

@@ -19,7 +19,7 @@ func (r *Replica) AppliedAfter(index, maxBytes uint64) (entries []Entry, ok bool
 		return nil, true, nil
 	}
 	list, err := r.log.Entries(index+1, applied+1, maxBytes)
-	if err == raft.ErrCompacted { //nolint:errorlint // raft.Storage returns this error unwrapped
+	if err == raft.ErrCompacted { // raft.Storage returns this error unwrapped
 		return nil, false, nil
 	}
 	if err != nil {

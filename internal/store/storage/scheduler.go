@@ -39,7 +39,7 @@ type scheduler struct {
 	grown   atomic.Bool  // corruption was found, and tables may have been added since the last check
 	pause   atomic.Int64 // no compaction starts before this time, in Unix nanoseconds
 
-	healthy     context.Context //nolint:containedctx // canceled with the cause when a compaction finds corruption
+	healthy     context.Context // canceled with the cause when a compaction finds corruption
 	markCorrupt context.CancelCauseFunc
 
 	mu      sync.Mutex // leaf lock

@@ -54,7 +54,7 @@ func (it *Iterator) Walked(start, limit []byte) {
 // it is significant.
 type wasteTracker struct {
 	compact func(context.Context, Span)
-	ctx     context.Context //nolint:containedctx // canceled when the engine is closed
+	ctx     context.Context // canceled when the engine is closed
 	cancel  context.CancelFunc
 	work    sync.WaitGroup
 

@@ -136,7 +136,7 @@ func (h *host) start(manifest string, instead ...string) (*testkit.Process, pod)
 // ready waits until the API server says that it works, which needs the store.
 func (h *host) ready(p *testkit.Process) {
 	h.t.Helper()
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}} //nolint:gosec // readiness only
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	p.Eventually("the API server is ready", func() error { return answers(client, "https://"+address+":6443/readyz") })
 }
 
