@@ -36,7 +36,7 @@ test-tools: ## Test the tools, and the runners of other projects' suites
 	cd tools/package && $(GOTEST) .
 
 # Pebble is very slow under the race detector, so the tests with large values are left to test-race.
-CONCURRENT := backup base/budget clients/certagent clients/proxy consul/agent consul/agentapi consul/gossipkeys \
+CONCURRENT := api/hostcert backup base/budget clients/certagent clients/proxy consul/agent consul/agentapi consul/gossipkeys \
 	etcd/etcdapi security/authn store/core store/replica store/watch
 test-race-quick: ## Run the short tests of the concurrent packages with the race detector
 	CGO_ENABLED=1 $(GOTEST) -race -short -parallel 3 -skip 'Large|PageEnds|KeptAnswers' $(CONCURRENT:%=./internal/%)

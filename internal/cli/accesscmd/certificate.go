@@ -14,11 +14,11 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
@@ -37,7 +37,7 @@ func (a *adder) addSubject() error {
 	if err != nil {
 		return err
 	}
-	exists, err := a.has(certagent.CertFile)
+	exists, err := a.has(hostcert.CertFile)
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (a *adder) identify(endpoints []string) (self admintypes.AccessSelf, err er
 	if a.kind() == policy.AgentRole.String() {
 		return a.identifyAgent()
 	}
-	files := certagent.In(a.dir)
+	files := hostcert.In(a.dir)
 	c := contexts.Context{Endpoints: endpoints, CAFile: files.CA, CertFile: files.Cert, KeyFile: files.Key}
 	err = adminclient.New(cmdutil.ClientOptions(c)).Call(a.cmd.Context(), admintypes.PathAccessSelf, nil, &self)
 	return self, err
@@ -137,7 +137,7 @@ func (a *adder) clusterIsDown() bool {
 // newCertificate sends the request, and then issues a certificate and writes all files. If it is
 // interrupted, it leaves no files, and the key of an issued certificate is lost.
 func (a *adder) newCertificate() error {
-	names := []string{certagent.KeyFile, certagent.CAFile, certagent.OriginFile, envFile, certagent.CertFile}
+	names := []string{hostcert.KeyFile, hostcert.CAFile, hostcert.OriginFile, envFile, hostcert.CertFile}
 	files, err := a.reserve(names...)
 	if err != nil {
 		return err
@@ -166,8 +166,8 @@ func (a *adder) newCertificate() error {
 	if a.result.Written = append(names, a.result.Written...); origin != nil {
 		return nil
 	}
-	a.result.Written = slices.DeleteFunc(a.result.Written, func(name string) bool { return name == certagent.OriginFile })
-	return os.Remove(a.path(certagent.OriginFile))
+	a.result.Written = slices.DeleteFunc(a.result.Written, func(name string) bool { return name == hostcert.OriginFile })
+	return os.Remove(a.path(hostcert.OriginFile))
 }
 
 // issue generates a key and requests a certificate for it.
@@ -190,7 +190,7 @@ func (a *adder) issue() (keyPEM []byte, signed admintypes.SignAnswer, err error)
 
 func (a *adder) certificateEnv() (environment, error) {
 	dir, err := filepath.Abs(a.dir)
-	files := certagent.In(dir)
+	files := hostcert.In(dir)
 	env := environment{
 		{cmdutil.EndpointsVariable, strings.Join(a.result.Endpoints, ",")},
 		{cmdutil.CAVariable, files.CA}, {cmdutil.CertVariable, files.Cert}, {cmdutil.KeyVariable, files.Key},
@@ -225,12 +225,12 @@ func (a *adder) verify(own []string) error {
 		return err
 	}
 	r.Serial, r.Expires = leaf.SerialNumber.Text(16), leaf.NotAfter
-	r.Renewable, err = a.has(certagent.OriginFile)
+	r.Renewable, err = a.has(hostcert.OriginFile)
 	return err
 }
 
 func (a *adder) certificate() (*x509.Certificate, error) {
-	text, err := userfile.ReadFile(a.path(certagent.CertFile), pemfile.MaxSize)
+	text, err := userfile.ReadFile(a.path(hostcert.CertFile), pemfile.MaxSize)
 	if err != nil {
 		return nil, err
 	}
@@ -243,7 +243,7 @@ func (a *adder) certificate() (*x509.Certificate, error) {
 
 // advise determines the next steps for the holder of the certificate.
 func (a *adder) advise() {
-	r, files, quote := &a.result, certagent.In(a.dir), shell.Quote
+	r, files, quote := &a.result, hostcert.In(a.dir), shell.Quote
 	connection := fmt.Sprintf("--endpoints %s --cacert %s --client-cert %s --client-key %s",
 		quote(strings.Join(r.Endpoints, ",")), quote(files.CA), quote(files.Cert), quote(files.Key))
 	switch {

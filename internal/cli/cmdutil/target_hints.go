@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/shell"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 )
 
 // reviseHint returns the error to print for err. It improves the hints of connection errors with
@@ -42,11 +42,11 @@ func renewableDirectory(cmd *cobra.Command) string {
 		return ""
 	}
 	file := (&Target{Context: name.Value.String(), CAFile: ca.Value.String()}).WithEnvironment().CAFile
-	if filepath.Base(file) != certagent.CAFile {
+	if filepath.Base(file) != hostcert.CAFile {
 		return ""
 	}
 	dir := filepath.Dir(file)
-	if _, err := os.Stat(filepath.Join(dir, certagent.OriginFile)); err != nil {
+	if _, err := os.Stat(filepath.Join(dir, hostcert.OriginFile)); err != nil {
 		return ""
 	}
 	return dir

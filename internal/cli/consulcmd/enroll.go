@@ -19,11 +19,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/shell"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -98,7 +98,7 @@ func (e *enrolling) run(ctx context.Context) error {
 	if err := e.checkCluster(ctx); err != nil {
 		return err
 	}
-	store := certagent.In(e.Directory)
+	store := hostcert.In(e.Directory)
 	if _, err := os.Lstat(store.Cert); errors.Is(err, fs.ErrNotExist) {
 		return e.create(ctx, issuer.Renew)
 	}
@@ -136,7 +136,7 @@ func (e *enrolling) checkCluster(ctx context.Context) error {
 
 // checkExisting returns an error unless the cluster still renews the certificate in the directory.
 // An identity is never replaced, so a repeated command cannot readmit a revoked host.
-func (e *enrolling) checkExisting(ctx context.Context, store certagent.Store) error {
+func (e *enrolling) checkExisting(ctx context.Context, store hostcert.Store) error {
 	unusable := func(why any) error {
 		return cmdutil.WithHint(fmt.Errorf("%s contains no usable identity of %s: %v", e.Directory, e.Name, why), "if the host should have access to this cluster, run the command with a new directory")
 	}
@@ -164,7 +164,7 @@ func (e *enrolling) checkExisting(ctx context.Context, store certagent.Store) er
 
 // create writes a new key and its certificate.
 func (e *enrolling) create(ctx context.Context, origin *pkitypes.Origin) error {
-	files, err := cmdutil.CreateFiles(e.Directory, true, 0o600, certagent.KeyFile, certagent.CertFile, certagent.CAFile, certagent.OriginFile)
+	files, err := cmdutil.CreateFiles(e.Directory, true, 0o600, hostcert.KeyFile, hostcert.CertFile, hostcert.CAFile, hostcert.OriginFile)
 	if err != nil {
 		return err
 	}

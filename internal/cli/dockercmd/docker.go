@@ -18,10 +18,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/clients/crlwatch"
 	"holdfast.dev/holdfast/internal/clients/dockerauthz"
 	"holdfast.dev/holdfast/internal/clients/kmsapi"
@@ -65,7 +65,7 @@ type followFlags struct {
 	grace time.Duration
 	rules string
 
-	trackers []*certagent.Tracker // set by the follower method
+	trackers []*hostcert.Tracker // set by the follower method
 }
 
 func (f *followFlags) flags(cmd *cobra.Command) {
@@ -128,9 +128,9 @@ func (f *followFlags) follower(paths []string, log *slog.Logger, changed func())
 		if info, err := os.Stat(path); err != nil {
 			return nil, err
 		} else if info.IsDir() {
-			path = filepath.Join(path, certagent.OriginFile)
+			path = filepath.Join(path, hostcert.OriginFile)
 		}
-		tracker := certagent.NewTracker(cmdutil.HostEnv(), path)
+		tracker := hostcert.NewTracker(cmdutil.HostEnv(), path)
 		if _, err := tracker.Origin(); err != nil {
 			return nil, err
 		}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/clients/crlwatch"
 	"holdfast.dev/holdfast/internal/clients/dockerauthz"
 	"holdfast.dev/holdfast/internal/clients/proxy"
@@ -151,15 +151,15 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 
 // identity returns the proxy's TLS identity, which reloads its files when they change.
 func (f *proxyFlags) identity(dir string, o proxy.Options, follower *crlwatch.Follower) (*authn.Identity, error) {
-	files := certagent.In(dir)
+	files := hostcert.In(dir)
 	var more []string
 	for _, other := range f.clients {
 		if info, err := os.Stat(other); err != nil {
 			return nil, err
 		} else if !info.IsDir() {
-			return nil, cmdutil.UsageError(fmt.Errorf("--clients %s: expected a directory with %s and %s", other, certagent.CAFile, certagent.OriginFile))
+			return nil, cmdutil.UsageError(fmt.Errorf("--clients %s: expected a directory with %s and %s", other, hostcert.CAFile, hostcert.OriginFile))
 		}
-		more = append(more, filepath.Join(other, certagent.CAFile))
+		more = append(more, filepath.Join(other, hostcert.CAFile))
 	}
 	env := cmdutil.HostEnv()
 	env.Log, env.Registry = o.Log, o.Registry
@@ -180,9 +180,9 @@ func (f *proxyFlags) identity(dir string, o proxy.Options, follower *crlwatch.Fo
 			case "client-cert-allowed-cn":
 				return "--name"
 			case "trusted-ca-file":
-				return certagent.CAFile
+				return hostcert.CAFile
 			case "cert-file":
-				return certagent.CertFile
+				return hostcert.CertFile
 			}
 			return name
 		},

@@ -17,10 +17,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/pemfile"
@@ -98,7 +98,7 @@ The profiles are:
 			} else if name != "" || o.subject == "" && o.profile != "spiffe" { // the SPIFFE ID serves as the name
 				return cmdutil.UsageError(errors.New("specify exactly one of --name or --subject: --name COMMON-NAME, or --subject /O=Example/CN=NAME"))
 			}
-			names := []string{certagent.KeyFile, certagent.CertFile, certagent.CAFile, certagent.OriginFile}
+			names := []string{hostcert.KeyFile, hostcert.CertFile, hostcert.CAFile, hostcert.OriginFile}
 			files, err := cmdutil.CreateFiles(out, true, 0o600, names...)
 			if err != nil {
 				return err
@@ -118,7 +118,7 @@ The profiles are:
 				return cmdutil.UnwrittenCertificate(err, args[0], answer.Serial)
 			}
 			if origin == nil { // not renewable, or the member runs an earlier release or has no public port
-				if err := os.Remove(filepath.Join(out, certagent.OriginFile)); err != nil {
+				if err := os.Remove(filepath.Join(out, hostcert.OriginFile)); err != nil {
 					return err
 				}
 			}
@@ -190,7 +190,7 @@ func (o *issueFlags) sign(cmd *cobra.Command, authority string, csr []byte, b ad
 		return nil, cmdutil.UsageError(errors.New("--oidc-token-file and --origin must be used together, and without --token-file"))
 	case o.oidcToken != "":
 		cmdutil.WarnUnused(cmd, "with --oidc-token-file")
-		origin, err := certagent.ReadOrigin(o.origin)
+		origin, err := hostcert.ReadOrigin(o.origin)
 		if err != nil {
 			return nil, err
 		}
@@ -214,7 +214,7 @@ func (o *issueFlags) sign(cmd *cobra.Command, authority string, csr []byte, b ad
 			return nil, fmt.Errorf("--token-file %s: %w", o.token, err)
 		}
 		if o.origin != "" { // the token still pins the root
-			origin, err := certagent.ReadOrigin(o.origin)
+			origin, err := hostcert.ReadOrigin(o.origin)
 			if err != nil {
 				return nil, err
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/clients/certagent"
@@ -82,7 +83,7 @@ automatically.`,
 			if p.Password, err = readPassword(cmd, passwordFile, "new password", "repeat the password"); err != nil {
 				return err
 			}
-			if err = s.WritePKCS12(p); errors.Is(err, certagent.ErrNoKey) && s.Key == s.Cert {
+			if err = p.Write(s); errors.Is(err, hostcert.ErrNoKey) && s.Key == s.Cert {
 				return cmdutil.WithHint(err, "if the key is in a separate file, specify it with --key FILE")
 			} else if err != nil {
 				return err

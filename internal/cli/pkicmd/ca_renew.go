@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 )
 
 func newCARenew() *cobra.Command {
@@ -46,7 +46,7 @@ Applications must reload the certificate files after a renewal.
 				return err
 			}
 			answer, err := s.Renew(cmd.Context(), cmdutil.HostEnv(), newKey)
-			if errors.Is(err, certagent.ErrNoKey) && s.Key == s.Cert {
+			if errors.Is(err, hostcert.ErrNoKey) && s.Key == s.Cert {
 				return cmdutil.WithHint(err, "if the key is in a separate file, specify it with --key FILE")
 			}
 			if err != nil {
@@ -71,17 +71,17 @@ Applications must reload the certificate files after a renewal.
 }
 
 // storeAt returns the certificate store for name, which is a directory or a certificate file.
-func storeAt(name, key, origin string) (certagent.Store, error) {
+func storeAt(name, key, origin string) (hostcert.Store, error) {
 	info, err := os.Stat(name)
 	if err != nil {
-		return certagent.Store{}, err
+		return hostcert.Store{}, err
 	}
-	s := certagent.Store{Cert: name, Key: cmp.Or(key, name), Origin: filepath.Join(filepath.Dir(name), certagent.OriginFile)}
+	s := hostcert.Store{Cert: name, Key: cmp.Or(key, name), Origin: filepath.Join(filepath.Dir(name), hostcert.OriginFile)}
 	if info.IsDir() {
 		if key != "" {
 			return s, cmdutil.UsageError(errors.New("--key applies only to a certificate file, not to a directory"))
 		}
-		s = certagent.In(name)
+		s = hostcert.In(name)
 	}
 	s.Origin = cmp.Or(origin, s.Origin)
 	return s, nil

@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/cli/cmdutil"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -25,7 +25,7 @@ const (
 	endpointsFile = "endpoints"
 )
 
-// kmsIdentity manages the identity directory of a KMS plugin. It implements certagent.ClientPort.
+// kmsIdentity manages the identity directory of a KMS plugin. It implements hostcert.ClientPort.
 type kmsIdentity struct {
 	*adminclient.KeyClient
 	dir     string
@@ -36,16 +36,16 @@ type kmsIdentity struct {
 
 // agent returns the agent that renews the certificate and keeps the root certificates and endpoints
 // up to date.
-func (k *kmsIdentity) agent(log *slog.Logger) *certagent.Agent {
+func (k *kmsIdentity) agent(log *slog.Logger) *hostcert.Keeper {
 	certAndKey := filepath.Join(k.dir, identityFile)
-	store := certagent.Store{Cert: certAndKey, Key: certAndKey, CA: filepath.Join(k.dir, caFile), Origin: filepath.Join(k.dir, certagent.OriginFile)}
-	if o, err := certagent.ReadOrigin(store.Origin); err == nil {
+	store := hostcert.Store{Cert: certAndKey, Key: certAndKey, CA: filepath.Join(k.dir, caFile), Origin: filepath.Join(k.dir, hostcert.OriginFile)}
+	if o, err := hostcert.ReadOrigin(store.Origin); err == nil {
 		k.cluster = o.Cluster
 	}
-	return certagent.NewOwn(store, "kms", k, cmdutil.HostEnv(), log)
+	return hostcert.NewOwn(store, "kms", k, cmdutil.HostEnv(), log)
 }
 
-// Learned implements certagent.ClientPort.
+// Learned implements hostcert.ClientPort.
 func (k *kmsIdentity) Learned(t *pkitypes.Trust) error {
 	if k.fixed || len(t.Endpoints) == 0 {
 		return nil
@@ -84,7 +84,7 @@ func writeIdentity(dir string, key []byte, answer pkitypes.EnrolResponse) error 
 	}
 	files := map[string][]byte{identityFile: append(chain, key...), caFile: roots, endpointsFile: endpointsText(answer.Endpoints)}
 	if answer.Renew != nil {
-		if files[certagent.OriginFile], err = answer.Renew.Text(); err != nil {
+		if files[hostcert.OriginFile], err = answer.Renew.Text(); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -103,7 +104,7 @@ func (c *Config) Check() error {
 		if one.Dir == "" {
 			return bad("certificate %d has no dir; set it to a directory written by `holdfast ca issue --out DIR`", i+1)
 		}
-		for _, name := range append(one.Copy.names(), filepath.Join(one.Dir, CertFile)) {
+		for _, name := range append(one.Copy.names(), filepath.Join(one.Dir, hostcert.CertFile)) {
 			name = filepath.Clean(name)
 			if other, ok := taken[name]; ok {
 				return bad("output file %s is configured for both %s and %s", name, other, one.Dir)
@@ -132,7 +133,7 @@ func (c *Certificate) check() error {
 }
 
 // attributes resolves the configured owner, group and mode.
-func (c *Certificate) attributes() (a Attributes, err error) {
+func (c *Certificate) attributes() (a hostcert.Attributes, err error) {
 	if c.Mode != "" {
 		mode, err := strconv.ParseUint(c.Mode, 8, 9)
 		if err != nil || mode&0o400 == 0 {

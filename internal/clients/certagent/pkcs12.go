@@ -9,6 +9,7 @@ import (
 
 	"software.sslmate.com/src/go-pkcs12"
 
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
@@ -32,24 +33,24 @@ func Password(text []byte) (string, error) {
 	return line, nil
 }
 
-// WritePKCS12 writes the contents of the store in PKCS #12 format. Each file is replaced
+// Write writes the contents of the store in PKCS #12 format. Each file is replaced
 // atomically.
-func (s Store) WritePKCS12(p PKCS12) error {
-	h, err := s.loadPair()
+func (p PKCS12) Write(s hostcert.Store) error {
+	h, err := s.Load()
 	if err != nil {
 		return err
 	}
-	return p.write(h, s.CA, Attributes{})
+	return p.write(h, s.CA, hostcert.Attributes{})
 }
 
-func (p PKCS12) write(h *keyPair, caFile string, a Attributes) error {
+func (p PKCS12) write(h *hostcert.KeyPair, caFile string, a hostcert.Attributes) error {
 	if p.Password == "" {
 		return errors.New("the PKCS #12 password must not be empty, because applications handle empty passwords inconsistently")
 	}
 	if p.TrustStore != "" {
 		data, err := p.trusted(h, caFile)
 		if err == nil {
-			_, err = replace(p.TrustStore, data, a, 0o600) // not world-readable, because the file could be used to brute-force the key's password
+			_, err = hostcert.Replace(p.TrustStore, data, a, 0o600) // not world-readable, because the file could be used to brute-force the key's password
 		}
 		if err != nil {
 			return err
@@ -58,14 +59,14 @@ func (p PKCS12) write(h *keyPair, caFile string, a Attributes) error {
 	if p.KeyStore == "" {
 		return nil
 	}
-	data, err := p.encoder(h, certs.EncodeCertificates(h.chain...)).Encode(h.key, h.leaf(), h.chain[1:], p.Password)
+	data, err := p.encoder(h, certs.EncodeCertificates(h.Chain...)).Encode(h.Key, h.Leaf(), h.Chain[1:], p.Password)
 	if err == nil {
-		_, err = replace(p.KeyStore, data, a, 0o600)
+		_, err = hostcert.Replace(p.KeyStore, data, a, 0o600)
 	}
 	return err
 }
 
-func (p PKCS12) trusted(h *keyPair, caFile string) ([]byte, error) {
+func (p PKCS12) trusted(h *hostcert.KeyPair, caFile string) ([]byte, error) {
 	text, err := userfile.ReadFile(caFile, pemfile.MaxSize)
 	if err != nil {
 		return nil, err
@@ -85,9 +86,9 @@ func (p PKCS12) trusted(h *keyPair, caFile string) ([]byte, error) {
 // encoder returns an encoder whose salts are derived from the private key and the file's contents.
 // The salts are unpredictable but deterministic, so the file is rewritten and the application is
 // reloaded only when the contents change.
-func (p PKCS12) encoder(h *keyPair, content []byte) *pkcs12.Encoder {
+func (p PKCS12) encoder(h *hostcert.KeyPair, content []byte) *pkcs12.Encoder {
 	salts := sha3.NewSHAKE256()
-	fmt.Fprintf(salts, "holdfast pkcs12 salts %t %q %q %q", p.Legacy, h.keyText, p.Password, content)
+	fmt.Fprintf(salts, "holdfast pkcs12 salts %t %q %q %q", p.Legacy, h.KeyText, p.Password, content)
 	if p.Legacy {
 		return pkcs12.LegacyDES.WithRand(salts)
 	}
@@ -95,7 +96,7 @@ func (p PKCS12) encoder(h *keyPair, content []byte) *pkcs12.Encoder {
 }
 
 // copyPKCS12 writes the PKCS #12 copies.
-func (k *keeper) copyPKCS12(h *keyPair) error {
+func (k *keeper) copyPKCS12(h *hostcert.KeyPair) error {
 	if k.PasswordFile == "" {
 		return nil
 	}

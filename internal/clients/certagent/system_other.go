@@ -2,10 +2,6 @@
 
 package certagent
 
-import (
-	"io/fs"
-	"os/exec"
-)
+import "os/exec"
 
-func ownerOf(fs.FileInfo) (uid, gid int, ok bool) { return 0, 0, false }
-func useProcessGroup(*exec.Cmd)                   {}
+func useProcessGroup(*exec.Cmd) {}

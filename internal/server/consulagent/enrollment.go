@@ -12,9 +12,9 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -44,7 +44,7 @@ type clusterView struct {
 
 // enrollment is the state of an agent that runs with -identity.
 type enrollment struct {
-	store   certagent.Store
+	store   hostcert.Store
 	view    atomic.Pointer[clusterView]
 	changed chan struct{} // signaled when the view has changed; capacity 1
 	stored  []byte        // the content of clusterViewName; used only by the tracker
@@ -56,9 +56,9 @@ func (a *Agent) openEnrollment(context.Context) error {
 	if dir == "" {
 		return nil
 	}
-	e := &enrollment{store: certagent.In(dir), changed: make(chan struct{}, 1)}
+	e := &enrollment{store: hostcert.In(dir), changed: make(chan struct{}, 1)}
 	a.enrollment = e
-	origin, err := certagent.ReadOrigin(e.store.Origin)
+	origin, err := hostcert.ReadOrigin(e.store.Origin)
 	if err == nil && origin.Authority != "agent" {
 		err = fmt.Errorf("%s contains a certificate of the CA %q, which does not issue to agents", dir, origin.Authority)
 	}
@@ -115,7 +115,7 @@ func (e *enrollment) identity(view *clusterView, node string) (*authn.Issued, er
 
 // runTracker follows the cluster and renews the certificate until the agent stops.
 func (a *Agent) runTracker() {
-	certagent.NewFollower(a.enrollment.store, a.learn, a.authnEnv(), a.log).Run(a.ctx, func() {})
+	hostcert.NewFollower(a.enrollment.store, a.learn, a.authnEnv(), a.log).Run(a.ctx, func() {})
 }
 
 // learn starts using a response from the cluster, and the certificate that is in the directory.

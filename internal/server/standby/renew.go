@@ -14,10 +14,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/node"
@@ -85,11 +85,11 @@ func (f *Follower) noteSuccessor(t *pkitypes.Trust) {
 }
 
 // access connects a standby to the tracker of the other host programs. It implements
-// certagent.ClientPort with the followed cluster.
+// hostcert.ClientPort with the followed cluster.
 type access struct {
 	env   node.Env
-	store certagent.Store
-	agent *certagent.Agent
+	store hostcert.Store
+	agent *hostcert.Keeper
 
 	member *adminclient.Client // nil while the cluster is unreachable
 	found  pkitypes.Trust      // the cluster that the last refresh found, which can be a successor
@@ -103,12 +103,12 @@ func (a *access) refresh(ctx context.Context, from *node.RemoteCluster) (members
 	if status != nil {
 		members, a.member = status.ClientURLs(), from.At(address).Client(a.env)
 	}
-	store := certagent.Store{Cert: from.CertFile, Key: from.KeyFile, KeyText: from.Key, CA: from.CAFile, Origin: filepath.Join(filepath.Dir(from.CertFile), certagent.OriginFile)}
+	store := hostcert.Store{Cert: from.CertFile, Key: from.KeyFile, KeyText: from.Key, CA: from.CAFile, Origin: filepath.Join(filepath.Dir(from.CertFile), hostcert.OriginFile)}
 	if err := store.CheckWritable(); err != nil {
 		return members, fmt.Errorf("the standby's user must be able to write its certificate and CA files: %w", err)
 	}
 	if a.agent == nil || a.store != store {
-		a.store, a.agent = store, certagent.NewPinned(store, "admin", a, authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.env.Log}, a.env.Log)
+		a.store, a.agent = store, hostcert.NewPinned(store, "admin", a, authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.env.Log}, a.env.Log)
 	}
 	if err = a.agent.Check(ctx); status != nil {
 		return members, err
@@ -122,7 +122,7 @@ func (a *access) refresh(ctx context.Context, from *node.RemoteCluster) (members
 	return nil, err
 }
 
-// Trust implements certagent.ClientPort.
+// Trust implements hostcert.ClientPort.
 func (a *access) Trust(ctx context.Context) (t pkitypes.Trust, err error) {
 	if a.member == nil {
 		return t, errors.ErrUnsupported
@@ -131,13 +131,13 @@ func (a *access) Trust(ctx context.Context) (t pkitypes.Trust, err error) {
 	return t, err
 }
 
-// Learned implements certagent.ClientPort.
+// Learned implements hostcert.ClientPort.
 func (a *access) Learned(t *pkitypes.Trust) error {
 	a.found = *t
 	return nil
 }
 
-// Renew implements certagent.ClientPort. It uses the standby's admin permissions, so it also replaces
+// Renew implements hostcert.ClientPort. It uses the standby's admin permissions, so it also replaces
 // a certificate that is not renewable. That request needs a CSR with a subject.
 func (a *access) Renew(ctx context.Context, _ []byte) (r pkitypes.EnrolResponse, err error) {
 	if a.member == nil {

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/hostcert"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/testutil/clustertest/inprocess"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -90,7 +90,7 @@ func TestStandbyFindsSuccessorOfLostCluster(t *testing.T) {
 	a := newHost(t, "a").serve()
 	b, c := standbyOf(a, "b"), standbyOf(a, "c")
 	testkit.Until(t, "host b knows the other standby", func() bool {
-		o, _ := certagent.ReadOrigin(filepath.Join(b.Dir, certagent.OriginFile))
+		o, _ := hostcert.ReadOrigin(filepath.Join(b.Dir, hostcert.OriginFile))
 		return len(o.Standbys) == 2
 	})
 	a.stop()
@@ -119,16 +119,16 @@ func TestRenew(t *testing.T) {
 		if !c.public {
 			a.Config.Advertise.Host = "localhost"
 			a.Config.Listen.Public = nil
-			must(t, os.Remove(filepath.Join(b.Dir, certagent.OriginFile)))
+			must(t, os.Remove(filepath.Join(b.Dir, hostcert.OriginFile)))
 		}
 		a.serve()
-		before, _, err := certagent.In(b.Dir).Pair()
+		before, _, err := hostcert.In(b.Dir).Pair()
 		must(t, err)
 		testkit.Until(t, "host b reaches the member", func() bool { // which renews its own certificate first
 			members, err := (&access{env: b.Env}).refresh(t.Context(), b.from)
 			return err == nil && len(members) == 1
 		})
-		after, _, err := certagent.In(b.Dir).Pair()
+		after, _, err := hostcert.In(b.Dir).Pair()
 		must(t, err)
 		if after.Equal(before) == c.renewed || after.Subject.CommonName != "b" {
 			t.Errorf("after %d days: %v until %v, before until %v", c.after, after.Subject, after.NotAfter, before.NotAfter)

@@ -9,7 +9,7 @@ import (
 // layers orders the package groups from top to bottom. A package may import its own group and the
 // groups of lower layers.
 var layers = [][]string{
-	{"cmd"}, {"testutil"}, {"cli"}, {"console"}, {"server"}, {"clients"}, {"backup"}, {"pki"}, {"etcd", "consul"},
+	{"cmd"}, {"testutil"}, {"cli"}, {"console"}, {"server", "clients"}, {"backup"}, {"pki"}, {"etcd", "consul"},
 	{"store"}, {"api"}, {"security"}, {"base"},
 }
 
@@ -85,6 +85,7 @@ func TestLayerRule(t *testing.T) {
 		{"store/core", "pki/authority", false},
 		{"etcd/etcdapi", "consul/agent", false},
 		{"consul/agent", "etcd/etcdapi", false},
+		{"server/standby", "clients/certagent", false},
 		{"clients/kmsapi", "store/core", false},
 		{"clients/kmsapi", "clients/doctor", false},
 		{"cmd/holdfast", "testutil/testkit", false},

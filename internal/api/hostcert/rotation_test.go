@@ -1,21 +1,22 @@
-package certagent
+package hostcert
 
 import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/publicport"
 )
 
 // TestAgentFollowsRotation: a young certificate is renewed, once, when another authority signs; also on a host that was off for all of it.
 func TestAgentFollowsRotation(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t)
-	awake, asleep := c.issue("web"), c.issue("web")
+	c := publicport.Start(t)
+	awake, asleep := c.Issue("web"), c.Issue("web")
 	look := func(dir string, renewed bool, trusted int) {
 		t.Helper()
 		before := read(t, dir, CertFile)
-		k, log := c.keeper(Certificate{Dir: dir})
+		k, log := newKeeper(c, dir)
 		k.reconcile(t.Context())
 		anchors, err := certs.ParseCertificates([]byte(read(t, dir, CAFile)))
 		check(t, err)
@@ -25,7 +26,7 @@ func TestAgentFollowsRotation(t *testing.T) {
 	}
 	step := func(to pkitypes.Phase) {
 		t.Helper()
-		_, err := c.own.NamedRotation.Rotate(t.Context(), admin(), pkitypes.RotationStep{Name: "web", To: to})
+		_, err := c.CA.NamedRotation.Rotate(t.Context(), publicport.Admin(), pkitypes.RotationStep{Name: "web", To: to})
 		check(t, err)
 	}
 	step(pkitypes.Staged)

@@ -1,4 +1,4 @@
-package certagent
+package hostcert
 
 import (
 	"cmp"
@@ -27,47 +27,42 @@ type ClientPort interface {
 	Learned(t *pkitypes.Trust) error
 }
 
-// NewOwn returns an Agent for the certificate that a program uses to connect to its cluster. issuer
+// NewOwn returns a Keeper for the certificate that a program uses to connect to its cluster. issuer
 // must be one of the cluster's built-in CAs. Each renewal generates a new key.
-func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Agent {
-	a := &Agent{env: env, log: log, metrics: newMetrics()}
-	k := a.newKeeper(Certificate{Dir: filepath.Dir(s.Cert), NewKey: true}, s)
-	k.port, k.issuer, k.notify = port, issuer, port.Learned
-	return a
+func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Keeper {
+	k := NewFollower(s, port.Learned, env, log)
+	k.port, k.issuer, k.o.NewKey = port, issuer, true
+	return k
 }
 
 // NewFollower is like NewOwn for a program that has no client port. learned is called with each
 // up-to-date response from the cluster and after each renewal, and may read the store. Renewals keep
 // the key, so `holdfast cert agent` can safely run for the same directory.
-func NewFollower(s Store, learned func(*pkitypes.Trust) error, env authn.Env, log *slog.Logger) *Agent {
-	a := &Agent{env: env, log: log, metrics: newMetrics()}
-	a.newKeeper(Certificate{Dir: filepath.Dir(s.Cert)}, s).notify = learned
-	return a
+func NewFollower(s Store, learned func(*pkitypes.Trust) error, env authn.Env, log *slog.Logger) *Keeper {
+	k := NewKeeper(s, Options{}, env, log.With("certificate", filepath.Dir(s.Cert)))
+	k.notify = learned
+	return k
 }
 
 // NewPinned is like NewOwn, for a standby, which holds a copy of one cluster. While port responds,
-// the Agent follows no other cluster. Renewals keep the key.
-func NewPinned(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Agent {
-	a := NewOwn(s, issuer, port, env, log)
-	k := a.keepers[0]
-	k.NewKey, k.pinned, k.refusalDelay = false, true, time.Minute
-	return a
+// the Keeper follows no other cluster. Renewals keep the key.
+func NewPinned(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Keeper {
+	k := NewOwn(s, issuer, port, env, log)
+	k.o.NewKey, k.pinned, k.refusalDelay = false, true, time.Minute
+	return k
 }
 
 // Check makes one round of Run, for a program that notices changes in the cluster itself. It returns
 // the errors that keep the files from being up to date.
-func (a *Agent) Check(ctx context.Context) (err error) {
-	for _, k := range a.keepers {
-		if k.reconcile(ctx); k.adopted != nil {
-			k.tracker.CheckIn(ctx, k.store, k.log)
-		}
-		err = errors.Join(err, cmp.Or(k.lastLogged[stepRead].err, k.lastLogged[stepRenew].err, k.refusal, k.lastLogged[stepRefresh].err))
+func (k *Keeper) Check(ctx context.Context) error {
+	if k.reconcile(ctx); k.adopted != nil {
+		k.tracker.CheckIn(ctx, k.store, k.log)
 	}
-	return err
+	return cmp.Or(k.lastLogged[stepRead].err, k.lastLogged[stepRenew].err, k.refusal, k.lastLogged[stepRefresh].err)
 }
 
 // trust fetches trust data from the public ports or the client port.
-func (k *keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
+func (k *Keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
 	if k.pinned {
 		if t, ok := k.trustFromPort(ctx); ok {
 			return t, nil
@@ -89,7 +84,7 @@ func (k *keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
 
 // trustFromPort passes the client port's trust data to the tracker, and reports whether the data is
 // up to date.
-func (k *keeper) trustFromPort(ctx context.Context) (pkitypes.Trust, bool) {
+func (k *Keeper) trustFromPort(ctx context.Context) (pkitypes.Trust, bool) {
 	t, err := k.port.Trust(ctx)
 	if err != nil || t.Stale {
 		return t, false
@@ -104,15 +99,15 @@ func (k *keeper) trustFromPort(ctx context.Context) (pkitypes.Trust, bool) {
 
 // renew renews the certificate through the public ports or the client port. The client port can
 // also renew a valid certificate whose record was lost in a restore.
-func (k *keeper) renew(ctx context.Context, h *keyPair) (*admintypes.SignAnswer, error) {
+func (k *Keeper) renew(ctx context.Context, h *KeyPair) (*admintypes.SignAnswer, error) {
 	public, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	answer, err := k.store.renew(public, k.tracker, h, k.NewKey)
+	answer, err := k.store.renew(public, k.tracker, h, k.o.NewKey)
 	publicErr := err
 	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrKeyCompromised) || errors.Is(err, pkitypes.ErrTakenOver) {
 		return answer, err
 	}
-	keyText, csr, err := k.store.request(k.agent.env, h, k.NewKey)
+	keyText, csr, err := k.store.request(k.env, h, k.o.NewKey)
 	if err != nil {
 		return nil, err
 	}
@@ -133,13 +128,13 @@ func (k *keeper) renew(ctx context.Context, h *keyPair) (*admintypes.SignAnswer,
 	if err != nil {
 		return nil, err
 	}
-	subject, err := certs.SubjectOf(renewed.leaf())
+	subject, err := certs.SubjectOf(renewed.Leaf())
 	if err == nil {
 		err = k.store.keepCA(roots)
 	}
 	if err != nil {
 		return nil, err
 	}
-	answer = &admintypes.SignAnswer{Subject: subject.String(), Serial: renewed.leaf().SerialNumber.Text(16), NotAfter: renewed.leaf().NotAfter}
+	answer = &admintypes.SignAnswer{Subject: subject.String(), Serial: renewed.Leaf().SerialNumber.Text(16), NotAfter: renewed.Leaf().NotAfter}
 	return answer, k.store.install(chain, keyText)
 }

@@ -1,4 +1,4 @@
-package certagent
+package hostcert
 
 import (
 	"bytes"
@@ -19,11 +19,11 @@ type Attributes struct {
 	Mode     fs.FileMode // 0 leaves the mode unchanged
 }
 
-// replace atomically replaces the contents of a file, and reports whether anything changed. An
+// Replace atomically replaces the contents of a file, and reports whether anything changed. An
 // existing file keeps its owner and mode unless the attributes in a override them. The fresh
 // argument specifies the default mode for a new file. If name is a symbolic link, its target is
 // replaced.
-func replace(name string, data []byte, a Attributes, fresh fs.FileMode) (bool, error) {
+func Replace(name string, data []byte, a Attributes, fresh fs.FileMode) (bool, error) {
 	if behind, err := filepath.EvalSymlinks(name); err == nil {
 		name = behind
 	}

@@ -1,4 +1,4 @@
-package certagent
+package hostcert
 
 import (
 	"bytes"
@@ -52,20 +52,21 @@ func In(dir string) Store {
 	return Store{Cert: filepath.Join(dir, CertFile), Key: filepath.Join(dir, KeyFile), CA: filepath.Join(dir, CAFile), Origin: filepath.Join(dir, OriginFile)}
 }
 
-// keyPair is the certificate chain and key loaded from a Store.
-type keyPair struct {
-	chain   []*x509.Certificate
-	key     crypto.Signer
-	keyText []byte    // PEM
+// KeyPair is the certificate chain and key loaded from a Store.
+type KeyPair struct {
+	Chain   []*x509.Certificate
+	Key     crypto.Signer
+	KeyText []byte    // PEM
 	issued  time.Time // estimated time of issuance
 
 	replaced bool // the issuer was rotated, so peers reject the certificate or soon will
 }
 
-func (h *keyPair) leaf() *x509.Certificate { return h.chain[0] }
+// Leaf returns the certificate of the key.
+func (h *KeyPair) Leaf() *x509.Certificate { return h.Chain[0] }
 
-// loadPair reads the certificate and key, after completing any update that a crash interrupted.
-func (s Store) loadPair() (*keyPair, error) {
+// Load reads the certificate and key, after completing any update that a crash interrupted.
+func (s Store) Load() (*KeyPair, error) {
 	if err := s.finish(); err != nil {
 		return nil, err
 	}
@@ -88,9 +89,9 @@ func (s Store) loadPair() (*keyPair, error) {
 	return h, nil
 }
 
-// load reads a store.
-func (s Store) load() (*keyPair, error) {
-	h, err := s.loadPair()
+// loadDated is like Load, and also estimates when the certificate was issued.
+func (s Store) loadDated() (*KeyPair, error) {
+	h, err := s.Load()
 	if err != nil {
 		return nil, err
 	}
@@ -98,12 +99,12 @@ func (s Store) load() (*keyPair, error) {
 	if err != nil {
 		return nil, err
 	}
-	h.issued = issuedAt(h.leaf(), info.ModTime())
+	h.issued = issuedAt(h.Leaf(), info.ModTime())
 	return h, nil
 }
 
 // parse reads certificates and their key.
-func parse(text, keyText []byte) (*keyPair, error) {
+func parse(text, keyText []byte) (*KeyPair, error) {
 	chain, err := pemfile.Certificates(text, pemfile.Known)
 	if err != nil {
 		return nil, err
@@ -120,7 +121,7 @@ func parse(text, keyText []byte) (*keyPair, error) {
 	if !ok {
 		return nil, errors.New("the key does not support signing")
 	}
-	return &keyPair{chain: chain, key: key, keyText: block.Text()}, nil
+	return &KeyPair{Chain: chain, Key: key, KeyText: block.Text()}, nil
 }
 
 // issuedAt estimates when a certificate was issued. NotBefore is backdated by up to an hour, which
@@ -162,7 +163,7 @@ func ReadOrigin(name string) (pkitypes.Origin, error) {
 // Renew generates a new key of the same type. Otherwise the existing key is reused, so that the
 // certificate and key files match at all times.
 func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintypes.SignAnswer, error) {
-	h, err := s.load()
+	h, err := s.loadDated()
 	if err != nil {
 		return nil, err
 	}
@@ -182,16 +183,16 @@ func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintyp
 }
 
 // request returns the PEM-encoded key and the CSR for a renewal.
-func (s Store) request(env authn.Env, h *keyPair, newKey bool) (keyText, csr []byte, err error) {
+func (s Store) request(env authn.Env, h *KeyPair, newKey bool) (keyText, csr []byte, err error) {
 	for _, name := range []string{s.Cert, cmp.Or(s.Key, s.Cert), s.Origin} { // check first, to avoid issuing a certificate that cannot be written
 		if err := checkDirWritable(filepath.Dir(name)); err != nil {
 			return nil, nil, err
 		}
 	}
 	src := certs.Source{Now: env.Now(), Rand: env.Rand}
-	key, keyText := h.key, h.keyText
+	key, keyText := h.Key, h.KeyText
 	if newKey {
-		if key, err = newKeyLike(src, h.key); err != nil {
+		if key, err = newKeyLike(src, h.Key); err != nil {
 			return nil, nil, err
 		}
 		if keyText, err = certs.EncodeKey(key); err != nil {
@@ -202,7 +203,7 @@ func (s Store) request(env authn.Env, h *keyPair, newKey bool) (keyText, csr []b
 	return keyText, csr, err
 }
 
-func (s Store) renew(ctx context.Context, t *Tracker, h *keyPair, newKey bool) (*admintypes.SignAnswer, error) {
+func (s Store) renew(ctx context.Context, t *Tracker, h *KeyPair, newKey bool) (*admintypes.SignAnswer, error) {
 	origin, err := t.Origin()
 	if err != nil {
 		return nil, err
@@ -211,7 +212,7 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *keyPair, newKey bool) (
 	if err != nil {
 		return nil, err
 	}
-	answer, err := adminclient.NewRenewer(t.env, origin).Renew(ctx, h.leaf(), h.key, csr)
+	answer, err := adminclient.NewRenewer(t.env, origin).Renew(ctx, h.Leaf(), h.Key, csr)
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +260,7 @@ func (s Store) keepCA(text []byte) error {
 	if _, err := certs.ParseCertificates(text); err != nil {
 		return fmt.Errorf("invalid CA bundle in the member's response: %w", err)
 	}
-	_, err := replace(s.CA, text, s.Attributes, 0o644)
+	_, err := Replace(s.CA, text, s.Attributes, 0o644)
 	return err
 }
 
@@ -271,19 +272,19 @@ func (s Store) pending() string { return s.Cert + ".renewed" }
 // writes, finish completes the update.
 func (s Store) install(chain, key []byte) error {
 	if s.Key == s.Cert {
-		_, err := replace(s.Cert, slices.Concat(chain, key), s.Attributes, 0o600)
+		_, err := Replace(s.Cert, slices.Concat(chain, key), s.Attributes, 0o600)
 		return err
 	}
 	if s.Key == "" {
 		if _, err := parse(chain, []byte(s.KeyText)); err != nil {
 			return fmt.Errorf("%s: %w", s.Cert, err)
 		}
-		_, err := replace(s.Cert, chain, s.Attributes, 0o644)
+		_, err := Replace(s.Cert, chain, s.Attributes, 0o644)
 		return err
 	}
 	if old, err := userfile.ReadFile(s.Key, pemfile.MaxSize); err == nil {
 		if block, err := pemfile.FindOne(old, pemfile.PrivateKey, pemfile.Known); err == nil && bytes.Equal(block.Text(), key) {
-			_, err := replace(s.Cert, chain, s.Attributes, 0o644)
+			_, err := Replace(s.Cert, chain, s.Attributes, 0o644)
 			return err
 		}
 	}
@@ -306,11 +307,54 @@ func (s Store) finish() error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.pending(), err)
 	}
-	if _, err := replace(s.Key, h.keyText, s.Attributes, 0o600); err != nil {
+	if _, err := Replace(s.Key, h.KeyText, s.Attributes, 0o600); err != nil {
 		return err
 	}
-	if _, err := replace(s.Cert, certs.EncodeCertificates(h.chain...), s.Attributes, 0o644); err != nil {
+	if _, err := Replace(s.Cert, certs.EncodeCertificates(h.Chain...), s.Attributes, 0o644); err != nil {
 		return err
 	}
 	return os.Remove(s.pending())
+}
+
+// Pair returns the certificate and its key.
+func (s Store) Pair() (*x509.Certificate, crypto.Signer, error) {
+	h, err := s.Load()
+	if err != nil {
+		return nil, nil, err
+	}
+	return h.Leaf(), h.Key, nil
+}
+
+// CheckWritable returns an error if the files cannot be updated for a renewal or a root rotation.
+func (s Store) CheckWritable() error {
+	for _, name := range []string{s.Cert, s.CA, s.Origin} {
+		if name == "" {
+			continue
+		}
+		if err := checkDirWritable(filepath.Dir(name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// adopt stores the CA bundle from a response, and records in h whether the certificate's issuer has
+// been rotated.
+func (s Store) adopt(t *pkitypes.Trust, h *KeyPair) error {
+	if t.Replaced != "" {
+		former, err := certs.ParseCertificates([]byte(t.Replaced))
+		if err != nil {
+			return fmt.Errorf("invalid previous CA certificates in the member's response: %w", err)
+		}
+		h.replaced = slices.ContainsFunc(former, func(c *x509.Certificate) bool { return h.Leaf().CheckSignatureFrom(c) == nil })
+	}
+	return s.keepCA([]byte(t.CA))
+}
+
+// Adopt stores the public ports and roots that a member has reported for the certificate's CA.
+func (s Store) Adopt(o pkitypes.Origin, bundle string) error {
+	if err := writeOrigin(s.Origin, o); err != nil {
+		return err
+	}
+	return s.keepCA([]byte(bundle))
 }

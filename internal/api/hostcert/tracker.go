@@ -1,4 +1,4 @@
-package certagent
+package hostcert
 
 import (
 	"context"
@@ -104,7 +104,7 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	if err != nil {
 		return
 	}
-	h, err := s.loadPair()
+	h, err := s.Load()
 	if err != nil {
 		return
 	}
@@ -112,7 +112,7 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	t.mu.Lock()
 	digest := (&pkitypes.Trust{Roots: t.stored.Roots, CA: string(bundle)}).Digest()
 	t.mu.Unlock()
-	state, now := h.leaf().SerialNumber.Text(16)+string(digest), t.env.Now()
+	state, now := h.Leaf().SerialNumber.Text(16)+string(digest), t.env.Now()
 	if state == t.reported && now.Sub(t.reportedAt).Abs() < pkitypes.CheckInInterval {
 		return
 	}
@@ -120,7 +120,7 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	defer cancel()
 	changed := state != t.reported
 	t.reported, t.reportedAt = state, now
-	switch err := adminclient.NewRenewer(t.env, origin).CheckIn(ctx, h.leaf(), h.key, digest); {
+	switch err := adminclient.NewRenewer(t.env, origin).CheckIn(ctx, h.Leaf(), h.Key, digest); {
 	case err == nil && changed:
 		log.Info("reported this host's trusted CAs to the cluster")
 	case err != nil && !isRefusal(err) && !errors.Is(err, admintypes.ErrNoRoute):
@@ -152,7 +152,7 @@ func (t *Tracker) Run(ctx context.Context, log *slog.Logger) {
 func writeOrigin(file string, o pkitypes.Origin) error {
 	text, err := o.Text()
 	if err == nil {
-		_, err = replace(file, text, Attributes{}, 0o600)
+		_, err = Replace(file, text, Attributes{}, 0o600)
 	}
 	return err
 }
